@@ -1,8 +1,6 @@
 package main
 
 import (
-	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -12,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/ctl"
 	"github.com/musterhq/muster/cmd/muster/ctlv2"
-	core "github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/released"
 	"github.com/musterhq/muster/registrar"
 )
@@ -51,32 +48,6 @@ func TestReleasedCommandsAndFlagsStay(t *testing.T) {
 	offered(ctlv2.Command("", ""), "muster ctl --api 2", now, implied)
 	offered(ctl.Etcdutl(), "etcdutl", now, implied)
 	released.Hold(t, released.Commands, now, implied)
-}
-
-// Settings have the names of flags in the environment and in the file, too.
-func TestAMembersReleasedFlagsAreVariablesAndFieldsOfItsFile(t *testing.T) {
-	cfg := core.Default()
-	set := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags := cfg.AddFlags(set)
-	file := filepath.Join(t.TempDir(), "muster.yaml")
-	var fields, environ []string
-	for name := range released.Names(t, released.Commands, "muster server --") {
-		switch name {
-		case "help", "version", "config-file":
-			continue
-		}
-		fields = append(fields, name+":\n")
-		suffix := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-		environ = append(environ, "MUSTER_"+suffix+"=", "ETCD_"+suffix+"=")
-	}
-	if err := os.WriteFile(file, []byte(strings.Join(fields, "")), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	warnings, err := flags.Resolve(append(environ, "MUSTER_CONFIG_FILE="+file))
-	if err != nil || len(warnings) > 0 || len(fields) < 100 {
-		t.Errorf("of %d settings that a release had some are unknown: members that are started with them don't start, or ignore them.\n%v\n%s",
-			len(fields), err, strings.Join(warnings, "\n"))
-	}
 }
 
 func TestReleasedFieldsOfTheRegistrarsFileStay(t *testing.T) {

@@ -77,8 +77,6 @@ type Config struct {
 	WatchProgressNotifyInterval                 time.Duration
 	WarningUnaryRequestDuration                 time.Duration
 	Metrics                                     string // basic or extensive
-	// SuspectTime is how long registrations are kept when too many of them would expire at once.
-	SuspectTime time.Duration
 	// AuthToken is what users get for their password: simple, or jwt with options.
 	AuthToken  string
 	BcryptCost int
@@ -102,20 +100,10 @@ type Config struct {
 
 	ignored []error // see Flags.Resolve
 
-	// Moot are settings of etcd's that change nothing here, as names and values for the log.
-	Moot []any
+	// Logged are further names and values for the log's first line: etcd's settings that change nothing here, and those of mounted parts.
+	Logged []any
 
-	// DNSListen is where the DNS service answers; empty disables it. The
-	// server only carries it for the command that mounts that service.
-	DNSListen, DNSZone string
-	// DNSForward and DNSNetworks are carried likewise: other resolvers, and who may have them asked.
-	DNSForward, DNSNetworks []string
-	// DNSRequired is set when DNSListen was chosen rather than defaulted:
-	// then a taken port is an error, otherwise a warning, so that several
-	// members on one machine start without saying anything about DNS.
-	DNSRequired bool
-
-	// Suspects says what registrations are; SuspectTime goes with it.
+	// Suspects says which leases are kept when too many would expire at once. The zero value keeps none.
 	Suspects node.SuspectConfig
 
 	// SoughtKey is a key that isn't there. Who looks for it is remembered, see InProcess.Seekers.
@@ -165,7 +153,6 @@ func Default() Config {
 		WatchProgressNotifyInterval: 10 * time.Minute,
 		WarningUnaryRequestDuration: 300 * time.Millisecond,
 		Metrics:                     "basic",
-		SuspectTime:                 10 * time.Minute,
 		AuthToken:                   "simple",
 		BcryptCost:                  login.DefaultCost,
 		AuthTokenTTL:                uint(login.DefaultTTL / time.Second),
@@ -177,8 +164,6 @@ func Default() Config {
 		Founders:                    Founders{DialTimeout: 2 * time.Second, RequestTimeout: 5 * time.Second, Insecure: true},
 		LogRotation:                 defaultLogRotation,
 		Traces:                      ops.TracesConfig{Collector: "localhost:4317", Service: "etcd"},
-		DNSListen:                   "127.0.0.1:8600",
-		DNSZone:                     "muster.internal.",
 	}
 }
 

@@ -59,7 +59,7 @@ snapshot-count: 5000
 	if !slices.Equal(warnings, []string{"unrecognized environment variable ETCD_VERIFY"}) {
 		t.Errorf("warnings: %q", warnings)
 	}
-	if !f.Given("data-dir") || f.Given("dns-listen") || f.Given("log-level") {
+	if !f.Given("data-dir") || f.Given("wal-dir") || f.Given("log-level") {
 		t.Error("Given tells defaults and choices apart wrongly")
 	}
 }
@@ -176,7 +176,6 @@ func TestValidateNamesTheFlagAndTheRemedy(t *testing.T) {
 		{func(c *Config) { c.LogLevel = "loud" }, []string{"--log-level"}},
 		{func(c *Config) { c.LogFormat = "xml" }, []string{"--log-format"}},
 		{func(c *Config) { c.Metrics = "all" }, []string{"--metrics"}},
-		{func(c *Config) { c.DNSListen = "8600" }, []string{"--dns-listen", "host:port"}},
 	} {
 		cfg := Default()
 		c.change(&cfg)

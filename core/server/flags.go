@@ -44,7 +44,6 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "how much history is kept: a duration such as 30m, a number of hours or, with --auto-compaction-mode revision, of revisions (0: all)")
 	fs.DurationVar(&c.WatchProgressNotifyInterval, "watch-progress-notify-interval", c.WatchProgressNotifyInterval, "how often idle watchers hear up to which revision they have seen everything, if they ask for it")
 	fs.DurationVar(&c.WarningUnaryRequestDuration, "warning-unary-request-duration", c.WarningUnaryRequestDuration, "how long a request may take before it is logged")
-	fs.DurationVar(&c.SuspectTime, "suspect-time", c.SuspectTime, "how long registrations are kept, as suspect, when an unusual share of them would expire at once (0: not at all)")
 	fs.Var(word{&c.Metrics}, "metrics", "basic, or extensive to add latency histograms per method and all of Go's runtime")
 	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "what users get for their password: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m; alike on all members")
 	fs.UintVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "seconds that a simple token lasts without being used")
@@ -61,10 +60,6 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.BoolVar(&c.MemoryLock, "memory-mlock", c.MemoryLock, "keep the process in memory, never swapped out (needs CAP_IPC_LOCK and no limit on locked memory)")
 	fs.BoolVar(&c.ForceNewCluster, "force-new-cluster", c.ForceNewCluster, "give up the other members, which are lost, and begin a new cluster with this one's data; once, as 'muster ctl cluster recover' does")
 	fs.BoolVar(&c.UnsafeNoFsync, "unsafe-no-fsync", c.UnsafeNoFsync, "acknowledge writes before they are on disk: for tests only, loses data")
-	fs.StringVar(&c.DNSListen, "dns-listen", c.DNSListen, "where DNS is answered, UDP and TCP (empty: nowhere)")
-	fs.StringVar(&c.DNSZone, "dns-zone", c.DNSZone, "the zone DNS answers for")
-	fs.Var(list{&c.DNSForward, "addresses"}, "dns-forward", "resolvers that DNS asks about names outside its zone (default: such names are refused)")
-	fs.Var(list{&c.DNSNetworks, "networks"}, "dns-networks", "your own networks: they may use --dns-forward, and are answered without a rate limit (default: loopback and private ones)")
 	fs.StringVar(&f.file, "config-file", "", "YAML file with settings, each under its flag's name")
 	addMootFlags(fs)
 	return f
@@ -130,7 +125,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		errs = append(errs, f.readFile(given))
 		warnings = append(warnings, f.keepDirectory(given)...)
 	}
-	f.cfg.Moot = f.etcdsOwn()
+	f.cfg.Logged = f.etcdsOwn()
 	return append(warnings, f.mootWarnings()...), errors.Join(errs...)
 }
 

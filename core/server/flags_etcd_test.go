@@ -120,8 +120,8 @@ func TestASettingWithoutEffectIsWarnedOfOnceIfItAsksForSomething(t *testing.T) {
 				t.Errorf("%v %v: %q, want %q", c.args, c.env, warnings[i], w)
 			}
 		}
-		if len(c.args) == 2 && !slices.Equal(cfg.Moot, []any{"max-wals", int64(3)}) && c.args[0] == "--max-wals" {
-			t.Errorf("the log's first line will have %v", cfg.Moot)
+		if len(c.args) == 2 && !slices.Equal(cfg.Logged, []any{"max-wals", int64(3)}) && c.args[0] == "--max-wals" {
+			t.Errorf("the log's first line will have %v", cfg.Logged)
 		}
 	}
 	for _, args := range [][]string{{"--discovery=https://discovery.etcd.io/x"}, {"--proxy=on"}, {"--feature-gates=Nonsense=true"}, {"--pre-vote=maybe"}} {

@@ -85,8 +85,7 @@ func (c *Config) startAttrs(versionLine string) []any {
 		"quota-backend-bytes", c.QuotaBackendBytes, "max-request-bytes", c.MaxRequestBytes, "max-txn-ops", c.MaxTxnOps,
 		"max-concurrent-streams", c.MaxConcurrentStreams, "max-pending-requests", c.MaxPendingRequests,
 		"auto-compaction-mode", c.AutoCompactionMode, "auto-compaction-retention", c.AutoCompactionRetention,
-		"unsafe-no-fsync", c.UnsafeNoFsync, "dns-listen", c.DNSListen, "dns-zone", c.DNSZone,
-		"dns-forward", c.DNSForward, "dns-networks", c.DNSNetworks,
+		"unsafe-no-fsync", c.UnsafeNoFsync,
 		"snapshot-count", c.SnapshotCount,
-	}, c.Moot...)
+	}, c.Logged...)
 }

@@ -69,10 +69,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 		Logger: c.Logger,
 	}
 	nc.Watch = watch.Config{Logger: c.Logger}
-	if c.SuspectTime > 0 {
-		nc.Suspects = c.Suspects
-		nc.Suspects.Keep = c.SuspectTime
-	}
+	nc.Suspects = c.Suspects
 	nc.NoSync = c.UnsafeNoFsync
 	nc.NoStrictReconfig = !c.StrictReconfigCheck
 	nc.MaxPending = int(c.MaxPendingRequests)

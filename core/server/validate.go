@@ -184,11 +184,6 @@ func (c *Config) validateLimits() []error {
 			bad("distributed-tracing-sampling-rate", "%d is not between 0 and %d", n, ops.MaxPerMillion)
 		}
 	}
-	if c.DNSListen != "" {
-		if _, _, err := net.SplitHostPort(c.DNSListen); err != nil {
-			bad("dns-listen", "%q is not host:port, such as 127.0.0.1:8600", c.DNSListen)
-		}
-	}
 	return errs
 }
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/musterhq/muster/internal/typed"
 )
 
@@ -20,6 +22,9 @@ type list struct {
 	to *[]string
 	of string
 }
+
+// List is a flag's value for a list of things that help calls of. The configuration file may give it as a YAML list.
+func List(to *[]string, of string) pflag.Value { return list{to, of} }
 
 func (l list) String() string {
 	if l.to == nil {

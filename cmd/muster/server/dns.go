@@ -4,37 +4,60 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/dnsserver"
 )
 
-// mountDNS makes the member answer DNS from its catalog.
-func mountDNS(cfg *server.Config, reg prometheus.Registerer, index *lateIndex) error {
-	if cfg.DNSListen == "" {
+// dnsPart is the settings of the member's DNS server.
+type dnsPart struct {
+	listen, zone      string
+	forward, networks []string
+	// required makes a taken port an error. With the default address it is a warning, so that several members start on one machine.
+	required bool
+}
+
+func (d *dnsPart) addFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&d.listen, "dns-listen", d.listen, "where DNS is answered, UDP and TCP (empty: nowhere)")
+	fs.StringVar(&d.zone, "dns-zone", d.zone, "the zone DNS answers for")
+	fs.Var(server.List(&d.forward, "addresses"), "dns-forward", "resolvers that DNS asks about names outside its zone (default: such names are refused)")
+	fs.Var(server.List(&d.networks, "networks"), "dns-networks", "your own networks: they may use --dns-forward, and are answered without a rate limit (default: loopback and private ones)")
+}
+
+func (d *dnsPart) validate() error {
+	if _, _, err := net.SplitHostPort(d.listen); err != nil && d.listen != "" {
+		return fmt.Errorf("--dns-listen: %q is not host:port, such as 127.0.0.1:8600", d.listen)
+	}
+	return nil
+}
+
+// mount makes the member answer DNS from its catalog.
+func (d *dnsPart) mount(cfg *server.Config, index *lateIndex) error {
+	cfg.Logged = append(cfg.Logged, "dns-listen", d.listen, "dns-zone", d.zone, "dns-forward", d.forward, "dns-networks", d.networks)
+	if d.listen == "" {
 		return nil
 	}
-	if cfg.DNSZone == "." && !cfg.FoundsNow() {
+	if d.zone == "." && !cfg.FoundsNow() {
 		cfg.Logger.Warn("DNS is not served: --dns-zone is the root, which is not answered any more: name a zone such as muster.internal.")
 		return nil
 	}
-	forward, err := dnsserver.ParseForward(cfg.DNSForward)
+	forward, err := dnsserver.ParseForward(d.forward)
 	if err != nil {
 		return fmt.Errorf("--dns-forward: %w", err)
 	}
-	networks, err := dnsserver.ParseNetworks(cfg.DNSNetworks)
+	networks, err := dnsserver.ParseNetworks(d.networks)
 	if err != nil {
 		return fmt.Errorf("--dns-networks: %w", err)
 	}
 	dns := dnsserver.Config{
-		Listen: cfg.DNSListen, Zone: cfg.DNSZone, Forward: forward, Networks: networks, Logger: cfg.Logger, Registerer: reg, Source: index,
+		Listen: d.listen, Zone: d.zone, Forward: forward, Networks: networks, Logger: cfg.Logger, Registerer: cfg.Registry, Source: index,
 	}
-	required := cfg.DNSRequired
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
 		err := serveDNS(ctx, local, dns, index)
-		if err == nil || required || ctx.Err() != nil || errors.Is(err, dnsserver.ErrConfig) {
+		if err == nil || d.required || ctx.Err() != nil || errors.Is(err, dnsserver.ErrConfig) {
 			return err
 		}
 		dns.Logger.Warn("DNS is not served; choose another --dns-listen, or an empty one for none", "error", err)

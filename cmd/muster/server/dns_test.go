@@ -11,14 +11,14 @@ import (
 )
 
 func TestDNSIsNeverOpenToTheWorld(t *testing.T) {
-	for flag, set := range map[string]func(*server.Config){
-		"--dns-networks": func(c *server.Config) { c.DNSNetworks = []string{"0.0.0.0/0"} },
-		"--dns-forward":  func(c *server.Config) { c.DNSForward = []string{"dns.example"} },
+	for flag, set := range map[string]func(*dnsPart){
+		"--dns-networks": func(c *dnsPart) { c.networks = []string{"0.0.0.0/0"} },
+		"--dns-forward":  func(c *dnsPart) { c.forward = []string{"dns.example"} },
 	} {
-		cfg := server.Default()
+		cfg, parts := server.Default(), defaultParts()
 		cfg.Logger, cfg.Registry = slog.New(slog.DiscardHandler), prometheus.NewRegistry()
-		set(&cfg)
-		if err := mount(&cfg); err == nil || !strings.HasPrefix(err.Error(), flag) {
+		set(&parts.dns)
+		if err := parts.mount(&cfg); err == nil || !strings.HasPrefix(err.Error(), flag) {
 			t.Errorf("%s: %v", flag, err)
 		}
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -15,7 +16,7 @@ func usage(cmd *cobra.Command) error {
 	if _, err := fmt.Fprintf(out, "Usage:\n  %s\n", cmd.UseLine()); err != nil {
 		return err
 	}
-	for _, s := range append(server.Subjects(), server.Subject{Title: "Help", Flags: []string{"help", "version"}}) {
+	for _, s := range subjects() {
 		below := pflag.NewFlagSet(s.Title, pflag.ContinueOnError)
 		below.SortFlags = false
 		for _, name := range s.Flags {
@@ -26,4 +27,16 @@ func usage(cmd *cobra.Command) error {
 		}
 	}
 	return nil
+}
+
+// subjects are the core's, with the mounted parts' flags behind those for users.
+func subjects() []server.Subject {
+	mounted := server.Subject{Title: "Services, DNS and the console"}
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	fs.SortFlags = false
+	new(parts).addFlags(fs)
+	fs.VisitAll(func(f *pflag.Flag) { mounted.Flags = append(mounted.Flags, f.Name) })
+	all := server.Subjects()
+	users := slices.IndexFunc(all, func(s server.Subject) bool { return s.Title == "Users" })
+	return append(slices.Insert(all, users+1, mounted), server.Subject{Title: "Help", Flags: []string{"help", "version"}})
 }

@@ -18,10 +18,10 @@ import (
 
 // mountRegistry makes the member serve the registry over HTTP. It returns the catalog that it
 // answers from, for DNS to do so, too.
-func mountRegistry(cfg *server.Config) *lateIndex {
+func mountRegistry(cfg *server.Config, zone string) *lateIndex {
 	cfg.SoughtKey = discovery.Prefix
 	index := &lateIndex{since: time.Now(), synced: make(chan struct{})}
-	log, zone := cfg.Logger, cfg.DNSZone
+	log := cfg.Logger
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
 		client, err := inProcess(ctx, local, door.Part{Name: "registry", Reads: discovery.Prefix})
 		if err != nil {
@@ -42,9 +42,9 @@ func mountRegistry(cfg *server.Config) *lateIndex {
 
 // suspects says which leases are kept when an unusual share of the registrations would expire at once: more than 15 in a
 // hundred, 20 at least. That one host goes with all it runs is usual.
-func suspects() node.SuspectConfig {
+func suspects(keep time.Duration) node.SuspectConfig {
 	return node.SuspectConfig{
-		Below: discovery.Leased(), Mark: discovery.SuspectMark,
+		Below: discovery.Leased(), Mark: discovery.SuspectMark, Keep: keep,
 		Breaker: lease.Breaker{Share: 0.15, Least: 20, Owners: 2},
 	}
 }

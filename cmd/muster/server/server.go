@@ -53,7 +53,7 @@ func (usageError) ExitCode() int { return 2 }
 
 // Command is `muster server`.
 func Command() *cobra.Command {
-	cfg := server.Default()
+	cfg, parts := server.Default(), defaultParts()
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run a member",
@@ -73,7 +73,7 @@ environment, the environment over the file.`,
 	cmd.SetVersionTemplate(fmt.Sprintf("etcd Version: %s\nGit SHA: none, this is muster\nGo Version: %s\nGo OS/Arch: %s/%s\n",
 		server.EtcdVersion, runtime.Version(), runtime.GOOS, runtime.GOARCH))
 	cmd.InitDefaultVersionFlag()
-	flags := settings(&cfg, cmd.Flags())
+	flags := settings(&cfg, &parts, cmd.Flags())
 	cmd.SetUsageFunc(usage)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -81,14 +81,14 @@ environment, the environment over the file.`,
 		if err != nil {
 			return usageError{err}
 		}
-		cfg.DNSRequired = flags.Given("dns-listen")
+		parts.dns.required = flags.Given("dns-listen")
 		if !flags.Given("data-dir") && AsEtcd(os.Args[0]) {
 			cfg.DataDir = cfg.Name + ".etcd"
 		}
 		if AsEtcd(os.Args[0]) {
 			warnings = append(warnings, asOpenAsEtcd(&cfg, flags)...)
 		}
-		if err := cfg.Validate(); err != nil {
+		if err := errors.Join(cfg.Validate(), parts.validate()); err != nil {
 			return usageError{err}
 		}
 		logs, err := cfg.OpenLog()
@@ -115,7 +115,7 @@ environment, the environment over the file.`,
 			}
 		}
 		cfg.Registry = prometheus.NewRegistry()
-		if err := mount(&cfg); err != nil {
+		if err := parts.mount(&cfg); err != nil {
 			return usageError{err}
 		}
 		tuneRuntime()
@@ -125,17 +125,11 @@ environment, the environment over the file.`,
 }
 
 // settings are a member's flags, read as people type them.
-func settings(cfg *server.Config, fs *pflag.FlagSet) *server.Flags {
+func settings(cfg *server.Config, p *parts, fs *pflag.FlagSet) *server.Flags {
+	p.addFlags(fs)
 	flags := cfg.AddFlags(fs)
 	asked.Set(fs)
 	return flags
-}
-
-// mount puts beside the core all that this program serves there.
-func mount(cfg *server.Config) error {
-	cfg.Suspects = suspects()
-	mountRecipes(cfg)
-	return mountDNS(cfg, cfg.Registry, mountRegistry(cfg))
 }
 
 // asOpenAsEtcd lets who stands in for etcd start as etcd would, and warns of what muster refuses.

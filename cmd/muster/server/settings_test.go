@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -13,10 +14,17 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/released"
 )
 
+// allSettings are those of the core and of the mounted parts.
+type allSettings struct {
+	server.Config
+	parts parts
+}
+
 // told is what a member makes of its flags, its environment and its configuration file.
-func told(t *testing.T, args, environ []string, file string) (server.Config, error) {
+func told(t *testing.T, args, environ []string, file string) (allSettings, error) {
 	t.Helper()
 	if file != "" {
 		path := filepath.Join(t.TempDir(), "muster.yml")
@@ -25,15 +33,15 @@ func told(t *testing.T, args, environ []string, file string) (server.Config, err
 		}
 		args = append(args, "--config-file="+path)
 	}
-	cfg := server.Default()
+	cfg := allSettings{server.Default(), defaultParts()}
 	fs := pflag.NewFlagSet("server", pflag.ContinueOnError)
-	flags := settings(&cfg, fs)
+	flags := settings(&cfg.Config, &cfg.parts, fs)
 	err := fs.Parse(args)
 	if err == nil {
 		_, err = flags.Resolve(environ)
 	}
 	if err == nil {
-		err = cfg.Validate()
+		err = errors.Join(cfg.Validate(), cfg.parts.validate())
 	}
 	return cfg, err
 }
@@ -85,7 +93,7 @@ func TestSettingsMeanTheSameHoweverTheyAreTyped(t *testing.T) {
 			if c.name == "auto-compaction-retention" {
 				got.AutoCompactionRetention = want.AutoCompactionRetention
 			}
-			got.Moot, want.Moot = nil, nil
+			got.Logged, want.Logged = nil, nil
 			if err != nil || !reflect.DeepEqual(got, want) {
 				t.Errorf("%s %s: %s: %v\n%+v\n%+v", place, c.name, c.typed, err, got, want)
 			}
@@ -126,6 +134,7 @@ func TestWhatASettingCantMeanIsToldWithTheRightForm(t *testing.T) {
 		{"pre-vote", "maybe", "write true or false"},
 		{"listen-client-urls", "127.0.0.1:2379", "write http://host:port"},
 		{"listen-client-urls", "http://::1:2379", "write http://[::1]:2379"},
+		{"dns-listen", "8600", "host:port"},
 		{"log-level", "loud", "write debug, info, warn or error"},
 		{"auto-compaction-retention", "1.5", "neither whole hours nor a duration"},
 	} {
@@ -174,4 +183,30 @@ func TestHelpHasEachFlagBelowOneSubject(t *testing.T) {
 			t.Errorf("--%s can't be understood by itself: %s", f.Name, f.Usage)
 		}
 	})
+}
+
+// Settings have the names of flags in the environment and in the file, too.
+func TestAMembersReleasedFlagsAreVariablesAndFieldsOfItsFile(t *testing.T) {
+	cfg, parts := server.Default(), defaultParts()
+	set := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags := settings(&cfg, &parts, set)
+	file := filepath.Join(t.TempDir(), "muster.yaml")
+	var fields, environ []string
+	for name := range released.Names(t, released.Commands, "muster server --") {
+		switch name {
+		case "help", "version", "config-file":
+			continue
+		}
+		fields = append(fields, name+":\n")
+		suffix := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		environ = append(environ, "MUSTER_"+suffix+"=", "ETCD_"+suffix+"=")
+	}
+	if err := os.WriteFile(file, []byte(strings.Join(fields, "")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	warnings, err := flags.Resolve(append(environ, "MUSTER_CONFIG_FILE="+file))
+	if err != nil || len(warnings) > 0 || len(fields) < 100 {
+		t.Errorf("of %d settings that a release had some are unknown: members that are started with them don't start, or ignore them.\n%v\n%s",
+			len(fields), err, strings.Join(warnings, "\n"))
+	}
 }

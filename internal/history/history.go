@@ -142,6 +142,9 @@ const patience = 20 * time.Second
 func shrink(t *testing.T, play Play, steps []Step, failure error) (_ []Step, said string, _ error) {
 	t.Helper()
 	began := time.Now()
+	if h := (&History{left: steps}); play(t, h) != nil {
+		steps = steps[:len(steps)-len(h.left)] // the rest was never played
+	}
 	for chunk := len(steps); chunk > 0; {
 		smaller := false
 		for from := 0; from < len(steps) && time.Since(began) < patience; {

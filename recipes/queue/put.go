@@ -66,6 +66,15 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 	ids := make([]string, len(ms))
 	for slices.Contains(ids, "") {
 		b, err := q.prepare(ctx, ms, ids)
+		if errors.Is(err, ErrFull) { // a message that is in already needs no room
+			found, err := q.recall(ctx, ms, ids)
+			if err != nil {
+				return nil, err
+			}
+			if found {
+				continue
+			}
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -97,10 +106,34 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 	return ids, nil
 }
 
+// recall fills in the IDs of messages whose DedupID was used before, and reports whether it found any.
+func (q *Queue) recall(ctx context.Context, ms []Message, ids []string) (found bool, err error) {
+	var t sdk.Txn
+	var keyed []int
+	for i, m := range ms {
+		if m.DedupID != "" && ids[i] == "" {
+			t.Then, keyed = append(t.Then, sdk.OpGet(q.at(dedup, m.DedupID))), append(keyed, i)
+		}
+	}
+	if len(keyed) == 0 {
+		return false, nil
+	}
+	r, err := q.client.Txn(ctx, t)
+	if err != nil {
+		return false, err
+	}
+	for i, at := range keyed {
+		if kv, _ := r.Results[i].Get.First(); len(kv.Value) > 0 {
+			ids[at], found = string(kv.Value), true
+		}
+	}
+	return found, nil
+}
+
 // prepare makes the transaction for those messages that have no ID yet.
 func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*batch, error) {
 	b := &batch{ids: slices.Clone(known)}
-	if err := q.place(ctx, b); err != nil {
+	if err := q.place(ctx, b, newItems(ms, known)); err != nil {
 		return nil, err
 	}
 	nonce, now := rand.Uint64(), time.Now()
@@ -165,8 +198,18 @@ func (q *Queue) delay(ctx context.Context, d time.Duration) (mark string, op sdk
 	return mark, sdk.OpPut(q.at(marks, mark), nil, sdk.WithLease(lease)), nil
 }
 
+// newItems counts the messages that have no ID yet, those that share a DedupID as one.
+func newItems(ms []Message, ids []string) (n int) {
+	for i, m := range ms {
+		if ids[i] == "" && (m.DedupID == "" || !slices.ContainsFunc(ms[:i], func(o Message) bool { return o.DedupID == m.DedupID })) {
+			n++
+		}
+	}
+	return n
+}
+
 // place finds the revision that new items are placed by, and holds the queue to its bound.
-func (q *Queue) place(ctx context.Context, b *batch) error {
+func (q *Queue) place(ctx context.Context, b *batch, missing int) error {
 	rev, recent := q.known()
 	if recent && !q.strict && q.maxDepth == 0 {
 		b.rev = rev
@@ -180,12 +223,6 @@ func (q *Queue) place(ctx context.Context, b *batch) error {
 	b.rev = r.Header.Revision
 	if q.maxDepth == 0 {
 		return nil
-	}
-	missing := 0
-	for _, id := range b.ids {
-		if id == "" {
-			missing++
-		}
 	}
 	if depth := r.Results[1].Get.Count + r.Results[2].Get.Count; depth+int64(missing) > int64(q.maxDepth) {
 		return fmt.Errorf("%w: it has %d items of at most %d; put more when some are done", ErrFull, depth, q.maxDepth)

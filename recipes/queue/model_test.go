@@ -1,0 +1,355 @@
+package queue_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/history"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Delays and work times end early in a step, so the model is exact at each step's end although leases end up to 2 s late.
+const (
+	stepTime    = 10 * time.Second
+	delayTime   = 12 * time.Second
+	workTime    = 41 * time.Second
+	maxAttempts = 2
+	maxDepth    = 6
+)
+
+// job is an item as the model has it.
+type job struct {
+	id, value string
+	priority  int8
+	attempts  int
+	place     string    // ready, delayed, working, dead or gone
+	until     time.Time // the end of its delay or work time
+	claim     *claimed  // the latest
+}
+
+// claimed is one claim of a job. It may have ended.
+type claimed struct {
+	*queue.Item
+	job *job
+	by  *worker
+}
+
+func (c *claimed) holds() bool { return c.job.place == "working" && c.job.claim == c }
+
+type worker struct {
+	*queue.Consumer
+	session *sdk.Session
+	waiting chan *queue.Item // set while it waits in Claim
+	giveUp  context.CancelFunc
+}
+
+type firstPut struct {
+	id string
+	at time.Time
+}
+
+// model is a queue and what it should hold.
+type model struct {
+	t       *testing.T
+	h       *history.History
+	client  *sdk.Client
+	queue   *queue.Queue
+	strict  bool
+	jobs    []*job     // in the order of their puts
+	claims  []*claimed // neither acked nor nacked
+	dedup   map[string]firstPut
+	workers [3]*worker
+}
+
+// in lists the jobs of some places in the order of service.
+func (m *model) in(places ...string) []*job {
+	jobs := slices.DeleteFunc(slices.Clone(m.jobs), func(j *job) bool { return !slices.Contains(places, j.place) })
+	slices.SortStableFunc(jobs, func(a, b *job) int { return cmp.Compare(b.priority, a.priority) })
+	return jobs
+}
+
+// schedule makes a job claimable after a delay, or a dead letter.
+func (j *job) schedule(delay time.Duration) {
+	switch {
+	case j.attempts >= maxAttempts:
+		j.place = "dead"
+	case delay > 0:
+		j.place, j.until = "delayed", time.Now().Add(delay)
+	default:
+		j.place = "ready"
+	}
+}
+
+func (m *model) join(i int) {
+	s, err := sdk.NewSession(m.t.Context(), m.client, sdk.WithTTL(time.Minute))
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	m.t.Cleanup(s.Orphan)
+	m.workers[i] = &worker{Consumer: join(m.t, m.queue, s), session: s}
+}
+
+func (m *model) put(s history.Step) error {
+	j := &job{value: fmt.Sprint(len(m.jobs), strings.Repeat(" ", int(s[1]/200)*2000)), priority: int8(s[1]%3) - 1}
+	msg := queue.Message{Value: []byte(j.value), Priority: j.priority, Delay: time.Duration(s[2]/192) * delayTime, DedupID: []string{"", "", "a", "b"}[s[3]%4]}
+	first := m.dedup[msg.DedupID]
+	age := time.Since(first.at)
+	full := len(m.in("ready", "delayed", "working")) >= maxDepth
+	if age >= 5*time.Minute && age < 5*time.Minute+35*time.Second {
+		return nil // the ID may or may not be remembered
+	}
+	m.h.Say("put %.3s: priority %d, delay %v, dedup ID %q", j.value, j.priority, msg.Delay, msg.DedupID)
+	ids, err := m.queue.Put(m.t.Context(), msg)
+	switch {
+	case age < 5*time.Minute:
+		return same("the repeated put", fmt.Sprint(ids, err), fmt.Sprint([]string{first.id}, nil))
+	case full:
+		return is("the put", err, queue.ErrFull)
+	case err != nil:
+		return err
+	}
+	j.id = ids[0]
+	j.schedule(msg.Delay)
+	m.jobs = append(m.jobs, j)
+	if msg.DedupID != "" {
+		m.dedup[msg.DedupID] = firstPut{j.id, time.Now()}
+	}
+	return nil
+}
+
+// took notes a claim that was made in the step that began at a time.
+func (m *model) took(w *worker, item *queue.Item, at time.Time, among []*job) error {
+	i := slices.IndexFunc(among, func(j *job) bool { return j.id == item.ID })
+	if i < 0 {
+		return fmt.Errorf("%.3s was claimed out of turn", item.Value)
+	}
+	j := among[i]
+	if j.claim != nil && !j.claim.Token().Less(item.Token()) {
+		return fmt.Errorf("token %v follows %v", item.Token(), j.claim.Token())
+	}
+	j.attempts++
+	j.place, j.until, j.claim = "working", at.Add(workTime), &claimed{item, j, w}
+	m.claims = append(m.claims, j.claim)
+	return errors.Join(same("the attempt", item.Attempt, j.attempts), same("the value", string(item.Value), j.value))
+}
+
+func (m *model) tryClaim(w *worker, n int) error {
+	items, err := w.TryClaim(m.t.Context(), n)
+	err = errors.Join(err, same("nothing was claimed", len(items) == 0, len(m.in("ready")) == 0), same("too many were claimed", len(items) > n, false))
+	for _, item := range items {
+		among := m.in("ready")
+		if m.strict {
+			among = among[:min(1, len(among))]
+		}
+		err = errors.Join(err, m.took(w, item, time.Now(), among))
+	}
+	return err
+}
+
+// settle acks, nacks or extends a claim, which may have ended long ago.
+func (m *model) settle(s history.Step) error {
+	i := len(m.claims) - 1 - int(s[1])%min(3, len(m.claims))
+	c, ctx, want := m.claims[i], m.t.Context(), queue.ErrNotHeld
+	j := &job{} // a claim that has ended changes nothing
+	if c.holds() {
+		j, want = c.job, nil
+	}
+	if s[2]%5 == 0 {
+		m.h.Say("attempt %d at %.3s is extended", c.Attempt, c.Value)
+		j.until = time.Now().Add(workTime)
+		return is("the extension", c.Extend(ctx, workTime), want)
+	}
+	m.claims = slices.Delete(m.claims, i, i+1)
+	if s[2]%5 < 3 {
+		m.h.Say("attempt %d at %.3s is acked", c.Attempt, c.Value)
+		j.place = "gone"
+		return is("the ack", c.Ack(ctx), want)
+	}
+	delay := time.Duration(s[3]%2) * delayTime
+	m.h.Say("attempt %d at %.3s is nacked for %v", c.Attempt, c.Value, delay)
+	j.schedule(delay)
+	return c.Nack(ctx, delay, "later")
+}
+
+// replace ends a worker and starts another in its place.
+func (m *model) replace(i int, dies bool) (err error) {
+	w := m.workers[i]
+	m.h.Say("worker %d is replaced; it died: %t", i, dies)
+	if dies {
+		err = m.client.Revoke(m.t.Context(), w.session.Lease())
+		w.session.Orphan()
+		synctest.Wait()
+	}
+	w.Close()
+	for _, j := range m.in("working") {
+		if j.claim.by != w {
+			continue
+		}
+		if !dies {
+			j.attempts--
+		}
+		j.schedule(0)
+	}
+	m.join(i)
+	return err
+}
+
+// bury replays or drops the first dead letter, or all.
+func (m *model) bury(replay, all bool) error {
+	dead, ids, do, place := m.in("dead"), []string(nil), m.queue.Drop, "gone"
+	if !all && len(dead) > 0 {
+		dead, ids = dead[:1], []string{dead[0].id}
+	}
+	if replay {
+		do, place = m.queue.Replay, "ready"
+	}
+	m.h.Say("the first %d dead letters become %s", len(dead), place)
+	for _, j := range dead {
+		j.place, j.attempts = place, 0
+	}
+	n, err := do(m.t.Context(), ids...)
+	return errors.Join(err, same("the number of dead letters", n, len(dead)))
+}
+
+func (m *model) step(s history.Step) error {
+	i := int(s[1]) % len(m.workers)
+	switch w, op := m.workers[i], s[0]%16; {
+	case op < 4:
+		return m.put(s)
+	case op < 6:
+		return m.replace(i, s[2]%3 > 0)
+	case op < 7:
+		return m.bury(s[2]%3 > 0, s[3]%2 == 0)
+	case op < 11 && len(m.claims) > 0:
+		return m.settle(s)
+	case op < 14:
+		m.h.Say("worker %d tries to claim %d", i, s[2]%2+1)
+		return m.tryClaim(w, int(s[2]%2)+1)
+	case w.waiting != nil:
+		m.h.Say("worker %d stops waiting", i)
+		w.giveUp()
+		w.waiting = nil
+	default:
+		m.h.Say("worker %d waits", i)
+		ctx, cancel := context.WithCancel(m.t.Context())
+		got := make(chan *queue.Item, 1)
+		w.waiting, w.giveUp = got, cancel
+		go func() {
+			if item, err := w.Claim(ctx); err == nil {
+				got <- item
+			}
+		}()
+	}
+	return nil
+}
+
+// pass lets a step's time go by, in which waiting workers get what is ready.
+func (m *model) pass() (err error) {
+	began := time.Now()
+	<-time.After(stepTime)
+	synctest.Wait()
+	for _, j := range m.in("delayed", "working") {
+		if j.until.Before(time.Now()) {
+			j.schedule(0)
+		}
+	}
+	for _, w := range m.workers {
+		if len(w.waiting) > 0 {
+			err = errors.Join(err, m.took(w, <-w.waiting, began, m.in("ready")))
+			w.waiting = nil
+		}
+	}
+	return err
+}
+
+func (m *model) check() error {
+	ctx := m.t.Context()
+	count := func(place string) int64 { return int64(len(m.in(place))) }
+	stats, err := m.queue.Stats(ctx)
+	stats.Oldest = 0
+	err = errors.Join(err, m.listed("ready", m.queue.Peek(ctx)), m.listed("dead", m.queue.Dead(ctx)), same("the counts", stats,
+		queue.Stats{Ready: count("ready"), Working: count("working"), Delayed: count("delayed"), Dead: count("dead"), Consumers: int64(len(m.workers))}))
+	for _, w := range m.workers {
+		err = errors.Join(err, same("a worker waits beside a ready item", w.waiting != nil && count("ready") > 0, false))
+	}
+	for _, c := range m.claims {
+		err = errors.Join(err, same(fmt.Sprintf("the context of attempt %d at %.3s lives", c.Attempt, c.Value), c.Context().Err() == nil, c.holds()))
+	}
+	return err
+}
+
+func (m *model) listed(place string, entries iter.Seq2[queue.Entry, error]) error {
+	var got, want string
+	for e, err := range entries {
+		if err != nil {
+			return err
+		}
+		got += fmt.Sprintf("[%.3s after %d attempts]", e.Value, e.Attempts)
+	}
+	for _, j := range m.in(place) {
+		want += fmt.Sprintf("[%.3s after %d attempts]", j.value, j.attempts)
+	}
+	return same(place, got, want)
+}
+
+func same[T comparable](what string, got, want T) error {
+	if got != want {
+		return fmt.Errorf("%s: %+v, want %+v", what, got, want)
+	}
+	return nil
+}
+
+func is(what string, got, want error) error {
+	if errors.Is(got, want) {
+		return nil
+	}
+	return same(what, got, want)
+}
+
+func playQueue(t *testing.T, h *history.History) (err error) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		first, _ := h.Next()
+		m := &model{t: t, h: h, client: membertest.Open(t).Client(t), strict: first[0]%2 == 0, dedup: map[string]firstPut{}}
+		opts := []queue.Option{queue.WithMaxAttempts(maxAttempts), queue.WithMaxDepth(maxDepth), queue.WithWorkTime(workTime)}
+		if m.strict {
+			h.Say("the order is strict")
+			opts = append(opts, queue.WithStrictOrder())
+		}
+		m.queue = queue.New(m.client, "jobs", opts...)
+		for i := range m.workers {
+			m.join(i)
+		}
+		for s, ok := h.Next(); ok && err == nil; s, ok = h.Next() {
+			err = errors.Join(m.step(s), m.pass(), m.check())
+		}
+	})
+	return err
+}
+
+func TestItemsGoWhereTheModelSays(t *testing.T) {
+	history.Check(t, history.Size{Steps: 70, Runs: 12}, playQueue, simbug.NeverDead, simbug.LateAck, simbug.BackAtOnce, simbug.ReplayedWorn, simbug.DedupShort)
+}
+
+func TestARepeatedPutNeedsNoRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, msg := queue.New(membertest.Open(t).Client(t), "jobs", queue.WithMaxDepth(1)), queue.Message{DedupID: "a"}
+		if first, again := put(t, q, msg, msg), put(t, q, msg); again[0] != first[0] {
+			t.Errorf("it was put as %s and as %s", first, again)
+		}
+		if _, err := q.Put(t.Context(), msg, queue.Message{DedupID: "b"}); !errors.Is(err, queue.ErrFull) {
+			t.Errorf("a new message beside it: %v", err)
+		}
+	})
+}

@@ -81,6 +81,10 @@ const bodyTime = 30 * time.Second
 // RouterConfig says what a Router asks of the rest of the member.
 type RouterConfig struct {
 	Door *Door
+	// Routes is the access table. Nil means that of a member, [Routes].
+	Routes []Route
+	// Identify, if set, returns a request's context with its caller. An agent uses it: the cluster checks the credentials, not Door.
+	Identify func(*http.Request) context.Context
 	// Hosts are the names this member is known by, beside localhost and addresses. One that is "*" allows any.
 	Hosts []string
 	// Known is asked about a name that isn't in Hosts. Nil: it is a stranger's.
@@ -120,7 +124,10 @@ type Router struct {
 
 // NewRouter makes one that serves nothing yet.
 func NewRouter(cfg RouterConfig) *Router {
-	return &Router{cfg: cfg, routes: Routes(), mux: http.NewServeMux(), origin: http.NewCrossOriginProtection(), taken: map[string]bool{}}
+	if cfg.Routes == nil {
+		cfg.Routes = Routes()
+	}
+	return &Router{cfg: cfg, routes: cfg.Routes, mux: http.NewServeMux(), origin: http.NewCrossOriginProtection(), taken: map[string]bool{}}
 }
 
 // Handle mounts a handler at a pattern of http.ServeMux. What fails is told by Err.
@@ -277,6 +284,9 @@ func (r *Router) pass(w http.ResponseWriter, q *http.Request, row *Route, h http
 			Deny(w, q, "etcdserver: too many requests", http.StatusTooManyRequests)
 			return
 		}
+	}
+	if r.cfg.Identify != nil {
+		q = q.WithContext(r.cfg.Identify(q))
 	}
 	if r.cfg.Door.Asks(row.Access) {
 		ctx, err := r.enter(q, row, c)

@@ -1,0 +1,160 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+// agent is what the parts share. Parts call its methods from prepare and start only, unless a method says otherwise.
+type agent struct {
+	cfg     *config // as it was at the start
+	log     *slog.Logger
+	metrics *prometheus.Registry
+	// client acts as the agent's own user. It must never carry out a caller's request: callers.client does that.
+	client  *sdk.Client
+	callers *callers
+	// registrarOptions may be changed in prepare; registrar is there from start on.
+	registrarOptions registrar.Options
+	registrar        *registrar.Registrar
+	// router serves --http-listen. It is nil without that flag.
+	router *door.Router
+	// control serves the socket in the data directory, which only the agent's own account and root can open.
+	control *http.ServeMux
+
+	copy      registryCopy
+	reporters []func() partStatus
+	serving   []func() // run once all parts have started
+	stops     []func() error
+	failed    chan error
+	reloading sync.Mutex
+}
+
+// partStatus is a part's entry in `muster agent status`.
+type partStatus struct {
+	Name    string `json:"name"`
+	Summary string `json:"summary"`
+	// Problems are what an operator should look at, one line each.
+	Problems []string `json:"problems,omitempty"`
+	// Details appear in the JSON form only.
+	Details any `json:"details,omitempty"`
+}
+
+// open starts the parts of a validated configuration. The agent runs until close, whatever happens to ctx.
+func open(ctx context.Context, cfg *config, log *slog.Logger) (*agent, error) {
+	a := &agent{cfg: cfg, log: log, metrics: prometheus.NewRegistry(), control: http.NewServeMux(), failed: make(chan error, 1)}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	a.onStop(func() error { cancel(); return nil })
+	if err := a.start(ctx); err != nil {
+		return nil, errors.Join(err, a.close())
+	}
+	return a, nil
+}
+
+func (a *agent) start(ctx context.Context) error {
+	if a.cfg.dataDir != "" {
+		if err := os.MkdirAll(a.cfg.dataDir, 0o700); err != nil {
+			return fmt.Errorf("--data-dir: %w", err)
+		}
+	}
+	store, err := a.cfg.access.Config()
+	if err != nil {
+		return err
+	}
+	store.Logger, store.AnyCluster = a.log, true
+	if a.client, err = sdk.Open(ctx, store); err != nil {
+		return err
+	}
+	a.onStop(a.client.Close)
+	if a.callers, err = openCallers(ctx, a, store); err != nil {
+		return err
+	}
+	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
+	for _, p := range a.cfg.parts {
+		if p, ok := p.(preparer); ok {
+			if err := p.prepare(ctx, a); err != nil {
+				return err
+			}
+		}
+	}
+	for _, p := range a.cfg.parts {
+		if err := p.start(ctx, a); err != nil {
+			return err
+		}
+	}
+	for _, serve := range a.serving {
+		serve()
+	}
+	return nil
+}
+
+// onStop adds a step to the shutdown. The steps run in reverse order.
+func (a *agent) onStop(stop func() error) { a.stops = append(a.stops, stop) }
+
+// spawn runs a goroutine, which the shutdown cancels and awaits in its turn. An earlier error ends the agent.
+func (a *agent) spawn(ctx context.Context, run func(context.Context) error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := run(ctx); err != nil && ctx.Err() == nil {
+			a.fail(err)
+		}
+	})
+	a.onStop(func() error { cancel(); wg.Wait(); return nil })
+}
+
+// fail ends the agent with an error. Any goroutine may call it.
+func (a *agent) fail(err error) {
+	select {
+	case a.failed <- err:
+	default:
+	}
+}
+
+// report adds an entry to `muster agent status`. Any goroutine may call status.
+func (a *agent) report(status func() partStatus) { a.reporters = append(a.reporters, status) }
+
+// reload applies a validated configuration, or changes nothing. Any goroutine may call it.
+func (a *agent) reload(next *config) error {
+	a.reloading.Lock()
+	defer a.reloading.Unlock()
+	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
+		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
+	}
+	var steps []func()
+	for i, p := range a.cfg.parts {
+		if p, ok := p.(reloader); ok {
+			apply, err := p.reload(next.parts[i])
+			if err != nil {
+				return err
+			}
+			if apply != nil {
+				steps = append(steps, apply)
+			}
+		}
+	}
+	for _, apply := range steps {
+		apply()
+	}
+	return nil
+}
+
+func (a *agent) close() (err error) {
+	for _, stop := range slices.Backward(a.stops) {
+		err = errors.Join(err, stop())
+	}
+	a.stops = nil
+	return err
+}

@@ -1,0 +1,3 @@
+package agent
+
+func consulParts() []part { return nil }

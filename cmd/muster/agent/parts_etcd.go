@@ -1,0 +1,3 @@
+package agent
+
+func etcdParts() []part { return nil }

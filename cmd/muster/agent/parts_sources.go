@@ -1,0 +1,3 @@
+package agent
+
+func sourceParts() []part { return nil }

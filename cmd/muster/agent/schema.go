@@ -1,0 +1,229 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/yamlfile"
+)
+
+// schema lists the settings. Every flag is also a variable and a key of the file; sections exist only in the file.
+type schema struct {
+	flags    *pflag.FlagSet
+	sections map[string]*section
+	live     map[string]bool // flags that a reload may change
+	owner    part            // the part that is declaring
+}
+
+type section struct {
+	into  any
+	owner part
+	value yamlfile.Value
+}
+
+func newSchema() *schema {
+	return &schema{flags: pflag.NewFlagSet("agent", pflag.ContinueOnError), sections: map[string]*section{}, live: map[string]bool{}}
+}
+
+// section decodes the file's top-level key name into a value with yaml tags, or copies it to a *yamlfile.Value. Keys of the section
+// that spell a flag (listen in consul, for --consul-listen) go to that flag instead.
+func (s *schema) section(name string, into any) {
+	s.sections[name] = &section{into: into, owner: s.owner}
+}
+
+// reloadable lets a reload change these flags. A change to any other flag needs a restart.
+func (s *schema) reloadable(flags ...string) {
+	for _, name := range flags {
+		s.live[name] = true
+	}
+}
+
+// An assignment gives a flag its values, and remembers where they were written.
+type assignment struct {
+	where  string
+	values []string
+}
+
+// assignments are keyed by flag name.
+type assignments map[string]assignment
+
+func (s *schema) assign(all assignments) error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		f := s.flags.Lookup(name)
+		f.Changed = true
+		for _, v := range all[name].values {
+			if err := f.Value.Set(v); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %q: %w", all[name].where, v, err))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func variableOf(flag string) string {
+	return "MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+func (s *schema) variables(getenv func(string) string) assignments {
+	found := assignments{}
+	s.flags.VisitAll(func(f *pflag.Flag) {
+		if v := getenv(variableOf(f.Name)); v != "" {
+			found[f.Name] = assignment{variableOf(f.Name), []string{v}}
+		}
+	})
+	return found
+}
+
+// readFile decodes the sections and returns what the file says about flags.
+func (s *schema) readFile(name string, file yamlfile.Value) (assignments, error) {
+	if file.Kind != yamlfile.Section && file.Kind != yamlfile.Nothing {
+		return nil, &yamlfile.Error{Line: file.Line, Problem: "the file is " + file.Kind.String(), Remedy: "write names with values, as in dns-listen: 127.0.0.1:8600"}
+	}
+	r := fileReader{schema: s, name: name, found: assignments{}}
+	for _, f := range r.takeFlags("", file.Fields) {
+		sec := s.sections[f.Name]
+		if sec == nil {
+			r.refuseUnknown("", f)
+			continue
+		}
+		sec.value = f.Value
+		if raw, ok := sec.into.(*yamlfile.Value); ok {
+			*raw = f.Value
+		} else if err := f.Decode(sec.into); err != nil {
+			r.errs = append(r.errs, within(f.Name, err))
+		}
+	}
+	return r.found, errors.Join(r.errs...)
+}
+
+// within puts a section's name before the fields that its errors name.
+func within(section string, err error) error {
+	var joined interface{ Unwrap() []error }
+	var one *yamlfile.Error
+	if errors.As(err, &joined) {
+		for _, e := range joined.Unwrap() {
+			if !errors.As(e, &one) {
+				continue
+			}
+			if one.Field != "" && one.Field[0] != '[' {
+				one.Field = "." + one.Field
+			}
+			one.Field = section + one.Field
+		}
+	}
+	return err
+}
+
+type fileReader struct {
+	*schema
+	name  string
+	found assignments
+	errs  []error
+}
+
+func flagOf(path string) string { return strings.NewReplacer("_", "-", ".", "-").Replace(path) }
+
+// takeFlags collects the fields that spell flags, and returns the others.
+func (r *fileReader) takeFlags(prefix string, fields []yamlfile.Field) (rest []yamlfile.Field) {
+	for _, f := range fields {
+		path := prefix + f.Name
+		flag := r.flags.Lookup(flagOf(path))
+		switch {
+		case f.Kind == yamlfile.Section && (flag == nil || r.sections[path] != nil || len(r.below(path+".")) > 0):
+			f.Fields = r.takeFlags(path+".", f.Fields)
+			rest = append(rest, f)
+		case flag == nil || flag.Name == "config" || f.Kind == yamlfile.List && r.sections[path] != nil:
+			rest = append(rest, f)
+		case f.Kind != yamlfile.Nothing:
+			r.take(flag, path, f)
+		}
+	}
+	return rest
+}
+
+func (r *fileReader) take(flag *pflag.Flag, path string, f yamlfile.Field) {
+	refuse := func(problem, remedy string) {
+		r.errs = append(r.errs, &yamlfile.Error{Line: f.Line, Field: path, Problem: problem, Remedy: remedy})
+	}
+	if _, twice := r.found[flag.Name]; twice {
+		refuse(flag.Name+" is set twice", "keep one")
+	}
+	items := []yamlfile.Value{f.Value}
+	if kind := flag.Value.Type(); f.Kind == yamlfile.List && (kind == "stringSlice" || kind == "stringArray") {
+		items = f.Items
+	}
+	a := assignment{where: fmt.Sprintf("%s: line %d: %s", r.name, f.Line, path)}
+	for _, item := range items {
+		if item.Kind != yamlfile.Text {
+			refuse("it is "+item.Kind.String(), "write one value, in quotation marks if it has brackets")
+		}
+		a.values = append(a.values, item.Text)
+	}
+	r.found[flag.Name] = a
+}
+
+// below lists the keys that spell flags after a prefix such as "dns.".
+func (r *fileReader) below(prefix string) (keys []string) {
+	r.flags.VisitAll(func(f *pflag.Flag) {
+		if key, ok := strings.CutPrefix(f.Name, flagOf(prefix)); ok {
+			keys = append(keys, key)
+		}
+	})
+	return keys
+}
+
+func (r *fileReader) refuseUnknown(prefix string, f yamlfile.Field) {
+	path := prefix + f.Name
+	keys := r.below(path + ".")
+	e := &yamlfile.Error{Line: f.Line, Problem: fmt.Sprintf("unknown setting %.80q", path)}
+	switch {
+	case len(keys) > 0 && (f.Kind == yamlfile.Section || f.Kind == yamlfile.Nothing):
+		for _, inner := range f.Fields {
+			r.refuseUnknown(path+".", inner)
+		}
+		return
+	case len(keys) > 0:
+		e.Problem, e.Remedy = path+" is a section", "its keys are "+strings.Join(keys, ", ")
+	case prefix != "":
+		e.Remedy = "there are " + strings.Join(r.below(prefix), ", ")
+	default:
+		e.Remedy = "use a flag's name from 'muster agent --help', or one of " + strings.Join(slices.Sorted(maps.Keys(r.sections)), ", ")
+	}
+	r.errs = append(r.errs, e)
+}
+
+// needRestart names the settings that differ in next and that a reload cannot change.
+func (s *schema) needRestart(next *schema) (names []string) {
+	s.flags.VisitAll(func(f *pflag.Flag) {
+		if !s.live[f.Name] && f.Value.String() != next.flags.Lookup(f.Name).Value.String() {
+			names = append(names, f.Name)
+		}
+	})
+	for name, sec := range s.sections {
+		if _, ok := sec.owner.(reloader); !ok && content(sec.value) != content(next.sections[name].value) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// content renders a value without line numbers and key order.
+func content(v yamlfile.Value) string {
+	var inner []string
+	for _, f := range v.Fields {
+		inner = append(inner, strconv.Quote(f.Name)+content(f.Value))
+	}
+	slices.Sort(inner)
+	for _, item := range v.Items {
+		inner = append(inner, content(item))
+	}
+	return fmt.Sprintf("%q%s", v.Text, inner)
+}

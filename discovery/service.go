@@ -2,6 +2,7 @@ package discovery
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -25,13 +26,17 @@ type Service struct {
 	EmptyAnswer string
 	// MaxAnswers bounds the addresses in one DNS answer; 0 takes the server's default (16).
 	MaxAnswers uint32
+	// Failover lists linked data centres that take the service's traffic, in order, while too few of its instances here are healthy.
+	Failover []string
+	// FailoverBelow is the healthy share, 0 to 1, below which failover begins. With 0 it begins when no instance is healthy.
+	FailoverBelow float64
 	// Meta is free text by name.
 	Meta map[string]string
 	// By says who set the policy last, Reason why, AtUnixMS when, in milliseconds since 1970.
 	By, Reason string
 	AtUnixMS   int64
 
-	// unknown holds the policies this release doesn't apply (failover …) too: they survive rewriting.
+	// unknown holds the policies this release doesn't know: they survive rewriting.
 	unknown string
 }
 
@@ -69,6 +74,7 @@ func (s *Service) Validate() error {
 	if !(s.ProtectThreshold >= 0 && s.ProtectThreshold <= 1) {
 		p.add("protect_threshold", fmt.Sprintf("%v is out of range", s.ProtectThreshold), "use a share of 0 to 1, such as 0.3")
 	}
+	p.failover(s)
 	p.word("lb_policy", s.LBPolicy, LBPolicies...)
 	p.text("affinity", s.Affinity, MaxText)
 	if s.ExternalName != "" {
@@ -89,6 +95,42 @@ func (s *Service) Validate() error {
 	p.text("by", s.By, MaxText)
 	p.text("reason", s.Reason, MaxText)
 	return p.err()
+}
+
+// maxFailover bounds Service.Failover.
+const maxFailover = 16
+
+func (p *problems) failover(s *Service) {
+	if !(s.FailoverBelow >= 0 && s.FailoverBelow <= 1) {
+		p.add("failover_below", fmt.Sprintf("%v is out of range", s.FailoverBelow), "use a share of 0 to 1, such as 0.3")
+	}
+	if len(s.Failover) > maxFailover {
+		p.add("failover_dcs", fmt.Sprintf("has %d names", len(s.Failover)), fmt.Sprintf("use at most %d", maxFailover))
+		return
+	}
+	for k, dc := range s.Failover {
+		field := fmt.Sprintf("failover_dcs[%d]", k)
+		p.dc(field, dc)
+		if slices.Contains(s.Failover[:k], dc) {
+			p.add(field, fmt.Sprintf("%q is listed twice", clip(dc)), "list each data centre once")
+		}
+	}
+}
+
+// ParseDC reads a data centre's name: one DNS label, in which capital letters are the same as small ones.
+func ParseDC(s string) (string, error) {
+	var p problems
+	s = strings.ToLower(s)
+	p.dc("data centre", s)
+	return s, p.err()
+}
+
+// dc checks a data centre's name. Consul's DNS forms put the name right below the zone, where more words are taken.
+func (p *problems) dc(field, v string) {
+	if v == "service" || v == "dns" || v == "dns-version" {
+		p.add(field, fmt.Sprintf("%q is a reserved word in DNS names", v), "choose another name")
+	}
+	p.name(field, v)
 }
 
 // word checks one that may be empty.

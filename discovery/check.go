@@ -1,6 +1,7 @@
 package discovery
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/url"
@@ -20,16 +21,23 @@ const (
 	CheckTCP
 	// CheckTTL is told by the service itself, and turns critical when it wasn't told for the check's TTL.
 	CheckTTL
+	// CheckUDP sends a datagram. It fails if the port is closed, or if an expected answer doesn't come.
+	CheckUDP
+	// CheckGRPC calls the standard gRPC health service.
+	CheckGRPC
+	// CheckExec runs a command: exit code 0 passes, 1 warns, any other is critical.
+	CheckExec
+	// CheckContainer follows a container's own health.
+	CheckContainer
+	// CheckAlias follows the health of another service.
+	CheckAlias
 )
 
+var checkKinds = [...]string{"http", "tcp", "ttl", "udp", "grpc", "exec", "container", "alias"}
+
 func (k CheckKind) String() string {
-	switch k {
-	case CheckHTTP:
-		return "http"
-	case CheckTCP:
-		return "tcp"
-	case CheckTTL:
-		return "ttl"
+	if k > 0 && int(k) <= len(checkKinds) {
+		return checkKinds[k-1]
 	}
 	return fmt.Sprintf("check kind %d", uint8(k))
 }
@@ -48,7 +56,7 @@ type Check struct {
 	// ID names the check within its instance, an LDH label; its kind if empty.
 	ID   string
 	Kind CheckKind
-	// Target is the URL of CheckHTTP or the host:port of CheckTCP.
+	// Target is a URL (http), host:port (tcp, udp), host:port[/service] (grpc), a container, or a service (alias).
 	Target string
 	// TTL is how long a CheckTTL believes what it was told.
 	TTL time.Duration
@@ -56,9 +64,17 @@ type Check struct {
 	Interval, Timeout time.Duration
 	// Rise and Fall are how many results in a row change the status for the better and for the worse.
 	Rise, Fall int
+	// Damp is how long a check that turned critical three times in ten minutes must stay healthy before it counts as healthy again.
+	Damp time.Duration
+	// Initial is the status before the first result. Anything but passing and warning means critical.
+	Initial Status
+	// Confined forbids commands, redirects to another address, and link-local addresses, where clouds serve credentials.
+	Confined bool
+	// Options may be nil.
+	Options *CheckOptions
 }
 
-// Normalize fills in the defaults. A CheckTTL changes at once (rise and fall 1) unless told otherwise.
+// Normalize fills in the defaults. A ttl, container or alias check changes at once (rise and fall 1) unless told otherwise.
 func (c *Check) Normalize() {
 	if c.ID == "" {
 		c.ID = c.Kind.String()
@@ -66,6 +82,9 @@ func (c *Check) Normalize() {
 	if c.Kind == CheckTTL {
 		c.Rise, c.Fall = max(1, c.Rise), max(1, c.Fall)
 		return
+	}
+	if c.Kind == CheckContainer || c.Kind == CheckAlias { // these read a verdict from memory
+		c.Interval, c.Rise, c.Fall = cmp.Or(c.Interval, time.Second), cmp.Or(c.Rise, 1), cmp.Or(c.Fall, 1)
 	}
 	if c.Interval == 0 {
 		c.Interval = DefaultCheckInterval
@@ -94,18 +113,36 @@ func (c *Check) Validate() error {
 		case u.User != nil:
 			p.add("http", "has a user and password in it", "ask a path that needs none")
 		}
-	case CheckTCP:
-		host, port, err := net.SplitHostPort(c.Target)
+	case CheckExec:
+		if c.Options == nil || len(c.Options.Command) == 0 || c.Options.Command[0] == "" {
+			p.add("exec", "names no program", "write [/path/to/program, argument, …]")
+		}
+	case CheckContainer, CheckAlias:
+		if p.text(c.Kind.String(), c.Target, MaxText); c.Target == "" {
+			p.add(c.Kind.String(), "is empty", "give a name")
+		}
+	case CheckTCP, CheckUDP, CheckGRPC:
+		addr := c.Target
+		if c.Kind == CheckGRPC {
+			addr, _, _ = strings.Cut(addr, "/")
+		}
+		host, port, err := net.SplitHostPort(addr)
 		n, perr := strconv.ParseUint(port, 10, 16)
 		if err != nil || perr != nil || n == 0 || host == "" || strings.ContainsAny(host, "/ ") {
-			p.add("tcp", fmt.Sprintf("%q is not an address", clip(c.Target)), "write host:port")
+			p.add(c.Kind.String(), fmt.Sprintf("%q is not an address", clip(c.Target)), "write host:port")
 		}
 	case CheckTTL:
 		if c.TTL < time.Second {
 			p.add("ttl", fmt.Sprintf("%v is too short", c.TTL), "use at least 1s")
 		}
 	default:
-		p.add("kind", c.Kind.String()+" is unknown", "use http, tcp or ttl")
+		p.add("kind", c.Kind.String()+" is unknown", "use one of "+strings.Join(checkKinds[:], ", "))
+	}
+	if c.Options != nil {
+		p.checkOptions(c.Kind, c.Options)
+	}
+	if c.Damp < 0 || c.Damp > time.Hour {
+		p.add("damp", fmt.Sprintf("%v is out of range", c.Damp), "use 0s to 1h")
 	}
 	if c.Kind != CheckTTL {
 		if c.Interval < MinCheckInterval {

@@ -115,6 +115,10 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
+// noEndpoints stands in place of a worker's endpoints. Earlier releases want a list there and skip the record, so programs that use them
+// and read Endpoints[0] never see a worker.
+const noEndpoints = `"none"`
+
 // Encode returns the stored form. Equal instances give equal bytes.
 func (i *Instance) Encode() []byte {
 	e := encoder{b: make([]byte, 0, 512)}
@@ -134,6 +138,10 @@ func (i *Instance) Encode() []byte {
 			e.endpoint(&i.Endpoints[k])
 		}
 		e.b = append(e.b, ']')
+	}
+	if i.Worker && len(i.Endpoints) == 0 {
+		e.key("endpoints")
+		e.b = append(e.b, noEndpoints...)
 	}
 	e.textMap("tagged_addrs", i.TaggedAddrs)
 	e.number("weight", i.Weight, i.Zero.Weight)
@@ -160,6 +168,10 @@ func (i *Instance) Encode() []byte {
 	e.text("owner", i.Owner)
 	e.uint("epoch", i.Epoch)
 	e.text("hostname", i.Hostname)
+	e.text("original_name", i.OriginalName)
+	e.text("original_id", i.OriginalID)
+	e.text("agent_source", i.Source)
+	e.text("worker_addr", i.Addr)
 	e.shut(i.unknown)
 	return e.b
 }

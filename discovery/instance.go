@@ -126,6 +126,15 @@ type Instance struct {
 	Epoch uint64
 	// Hostname is the host name of the machine or container; informative.
 	Hostname string
+	// OriginalName and OriginalID are the name and id as they were given, where Svc and ID were derived from them: see Label and LocalID.
+	OriginalName, OriginalID string
+	// Source names where its agent got it from, such as "docker". It is empty for the configuration file.
+	Source string
+	// Worker marks an instance without a port. It has no Endpoints, so lists include it only on request. Addr is its address, if known.
+	Worker bool
+	Addr   string
+	// DC is the data centre of an instance that was copied from another cluster, and empty otherwise. It is not stored.
+	DC string
 
 	unknown    string
 	newerState string // the stored text of a State this release doesn't know

@@ -312,7 +312,9 @@ func (i *Instance) member(key, val string) (err error) {
 	case "meta":
 		i.Meta, err = textMap(val)
 	case "endpoints":
-		i.Endpoints = nil
+		if i.Endpoints, i.Worker = nil, val == noEndpoints; i.Worker {
+			break
+		}
 		err = list(val, func(v string) error {
 			var e Endpoint
 			err := object(v, e.member)
@@ -345,6 +347,14 @@ func (i *Instance) member(key, val string) (err error) {
 		i.Epoch, err = u64(val)
 	case "owner":
 		i.Owner, err = text(val)
+	case "original_name", "originalName":
+		i.OriginalName, err = text(val)
+	case "original_id", "originalId":
+		i.OriginalID, err = text(val)
+	case "agent_source", "agentSource":
+		i.Source, err = text(val)
+	case "worker_addr", "workerAddr":
+		i.Addr, err = text(val)
 	case "hostname":
 		i.Hostname, err = text(val)
 	default:

@@ -102,6 +102,9 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	rev, err := r.scan(ctx, instancesPrefix(instancePrefix, ns, svc), rev, func(ref Ref, kv sdk.KV) {
 		rec := Record{Ref: ref, Rev: kv.ModRevision, Lease: kv.Lease}
 		rec.Instance, rec.Err = DecodeInstance(ref, kv.Value)
+		if rec.Instance.Worker && !r.cfg.Workers {
+			return
+		}
 		at[ref] = len(out)
 		out = append(out, rec)
 	})

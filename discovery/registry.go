@@ -101,6 +101,8 @@ type RegistryConfig struct {
 	// Held has Register note under the lease what is registered with it, for Lost, and Deregister remove the note. Who may write
 	// the registrations alone has none.
 	Held bool
+	// Workers makes List and ListAt include instances without endpoints.
+	Workers bool
 }
 
 // Registry writes and reads registrations. It holds no state of its own and may be used from any goroutine.

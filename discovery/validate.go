@@ -153,7 +153,17 @@ func (i *Instance) Validate(n Naming) error {
 	p.text("locality.zone", i.Locality.Zone, MaxText)
 	p.text("locality.host", i.Locality.Host, MaxText)
 	p.meta("locality.labels", i.Locality.Labels)
-	p.endpoints(i.Endpoints)
+	p.text("original_name", i.OriginalName, MaxText)
+	p.text("original_id", i.OriginalID, MaxText)
+	p.text("agent_source", i.Source, MaxText)
+	if problem, remedy := checkAddr(i.Addr); i.Addr != "" && problem != "" {
+		p.add("addr", problem, remedy)
+	}
+	if !i.Worker {
+		p.endpoints(i.Endpoints)
+	} else if len(i.Endpoints) > 0 {
+		p.add("endpoints", "a worker has none", "remove them, or don't mark it as a worker")
+	}
 	if len(p) == 0 {
 		p.fqdn(i, n)
 	}

@@ -74,6 +74,11 @@ func (a *agent) bulk(ctx context.Context, n int, fn func(context.Context) error)
 // step does what is due and returns when it wants to be called again; wishes is asked for what should be stored, after
 // the lease is certain. A failure is remembered, and nothing is tried before the backoff has passed.
 func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, now func() time.Time) (next time.Time, done bool) {
+	if a.lease == 0 && len(wishes()) == 0 { // a host that only resolves needs no lease
+		a.failures, a.lastErr = 0, nil
+		clear(a.stored)
+		return now().Add(resyncEvery), true
+	}
 	if t := now(); a.retryAt.After(t) {
 		return a.retryAt, false
 	}
@@ -238,6 +243,7 @@ func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wis
 		}
 		for _, ref := range p.deregister {
 			delete(a.stored, ref)
+			delete(a.adopted, ref)
 			a.logger.Info("deregistered", "instance", ref.String())
 		}
 	}
@@ -326,7 +332,7 @@ func (a *agent) register(
 		}
 		w := wishes[ref]
 		old, again := a.stored[ref]
-		a.stored[ref] = held{encoded: string(w.instance.EncodeKnown()), state: w.instance.State, health: w.health}
+		a.stored[ref] = held{encoded: string(w.instance.EncodeKnown()), state: w.instance.State, source: w.instance.Source, health: w.health}
 		delete(a.told, ref)
 		if theirs[ref] {
 			taken++

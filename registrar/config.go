@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"net/url"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -72,6 +70,8 @@ type NodeConfig struct {
 	// cidr:PREFIX, or empty for the address from which the store is reached.
 	Addr     string         `yaml:"addr"`
 	Locality LocalityConfig `yaml:"locality"`
+	// TaggedAddrs are those of services that don't give their own.
+	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
 }
 
 // LocalityConfig says where the node stands.
@@ -105,7 +105,8 @@ type APIConfig struct {
 	HTTP string `yaml:"http"`
 }
 
-// ServiceConfig is one instance of one service on this node.
+// ServiceConfig is one instance of one service on this node. Without ports it is a worker. A name or id that is no DNS label is
+// mapped to one, and the original is stored with the instance.
 type ServiceConfig struct {
 	Name string `yaml:"name"`
 	NS   string `yaml:"ns"`
@@ -122,6 +123,18 @@ type ServiceConfig struct {
 	// Zero tells which of the three are 0 because somebody said so. Otherwise 0 stands for the default.
 	Zero   discovery.Zeros `yaml:"-"`
 	Checks []CheckConfig   `yaml:"checks"`
+	// TaggedAddrs are other addresses of the instance by name, such as "wan".
+	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
+	// DeregisterAfter removes the instance from the store once a check has been critical for that long. It returns when it recovers.
+	DeregisterAfter time.Duration `yaml:"deregister_after"`
+
+	// Foreign gives Name and ID the meaning that they have in Consul: both are free text, and ID, which defaults to Name, is unique on
+	// this host only.
+	Foreign bool `yaml:"-"`
+	// Draining keeps the instance registered but out of traffic.
+	Draining bool `yaml:"-"`
+	// Trust says what its checks may do.
+	Trust Trust `yaml:"-"`
 }
 
 // Port is a port with its protocol; in YAML a number, or "53/udp".
@@ -157,22 +170,6 @@ func (p *Port) UnmarshalYAML(unmarshal func(any) error) error {
 // MarshalYAML writes the form that UnmarshalYAML reads.
 func (p Port) MarshalYAML() (any, error) { return fmt.Sprintf("%d/%s", p.Number, p.Proto), nil }
 
-// CheckConfig is one check: exactly one of HTTP, TCP and TTL.
-type CheckConfig struct {
-	// HTTP is a URL, or a path on the service's own address and its port "http", else its only port.
-	HTTP string `yaml:"http"`
-	// TCP is host:port, or the name of one of the service's ports.
-	TCP string `yaml:"tcp"`
-	// TTL is how long a report is believed.
-	TTL time.Duration `yaml:"ttl"`
-	// ID names the check, its kind if empty.
-	ID       string        `yaml:"id"`
-	Interval time.Duration `yaml:"interval"`
-	Timeout  time.Duration `yaml:"timeout"`
-	Rise     int           `yaml:"rise"`
-	Fall     int           `yaml:"fall"`
-}
-
 // Normalize fills in the defaults. The node's name comes from the host's. Capital letters in names are the same as small ones, as in
 // DNS.
 func (c *Config) Normalize() error {
@@ -204,15 +201,7 @@ func (c *Config) Normalize() error {
 		c.Drain.Timeout = DefaultDrainTimeout
 	}
 	for i := range c.Services {
-		s := &c.Services[i]
-		if s.NS == "" {
-			s.NS = discovery.DefaultNamespace
-		}
-		if s.ID == "" {
-			s.ID = c.Node.Name + "-" + s.Name
-		}
-		s.Name, s.NS, s.ID = strings.ToLower(s.Name), strings.ToLower(s.NS), strings.ToLower(s.ID)
-		s.Addr = unbracketed(s.Addr)
+		c.Services[i].normalize(c.Node.Name)
 	}
 	return nil
 }
@@ -269,172 +258,4 @@ func checkLoopback(addr string) error {
 		})
 	}
 	return nil
-}
-
-// definition is one instance to keep registered, with its checks by id.
-type definition struct {
-	instance discovery.Instance
-	checks   map[string]discovery.Check
-	// unresolved: its address isn't known yet. It is not registered, but not deregistered either.
-	unresolved bool
-}
-
-// definitions makes what is to be registered of the configuration. resolve turns an address specification (empty, iface:
-// or cidr:) into an address.
-func (c *Config) definitions(resolve func(spec string) (string, error)) (map[discovery.Ref]definition, error) {
-	out := make(map[discovery.Ref]definition, len(c.Services))
-	var errs []error
-	for i := range c.Services {
-		s := &c.Services[i]
-		where := fmt.Sprintf("services[%d] (%s)", i, s.Name)
-		d, err := c.definition(s, resolve)
-		if err != nil {
-			errs = append(errs, invalid("%s: %w", where, err))
-			continue
-		}
-		ref := d.instance.Ref()
-		if _, ok := out[ref]; ok {
-			errs = append(errs, invalid("%s: id: %q is given twice in service %s/%s: give one of them another id", where, ref.ID, ref.NS, ref.Svc))
-			continue
-		}
-		out[ref] = d
-	}
-	return out, errors.Join(errs...)
-}
-
-func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, error)) (definition, error) {
-	spec := s.Addr
-	if spec == "" {
-		spec = c.Node.Addr
-	} else if err := checkAddrSpec(spec); err != nil {
-		return definition{}, fmt.Errorf("addr: %w", err)
-	}
-	addr := spec
-	if isSpec(spec) {
-		var err error
-		if addr, err = resolve(spec); err != nil {
-			return definition{}, err
-		}
-	}
-	in := discovery.Instance{
-		ID: s.ID, NS: s.NS, Svc: s.Name, Node: c.Node.Name, Version: s.Version, Tags: s.Tags, Meta: s.Meta,
-		Weight: s.Weight, WarnWeight: s.WarnWeight, Priority: s.Priority, Zero: s.Zero, State: discovery.StateUp, Owner: c.Node.Name,
-		Locality: discovery.Locality{Region: c.Node.Locality.Region, Zone: c.Node.Locality.Zone, Labels: c.Node.Locality.Labels},
-	}
-	names := make([]string, 0, len(s.Ports))
-	for name := range s.Ports {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number})
-	}
-	in.Normalize()
-	if err := templated(s); err != nil {
-		return definition{}, err
-	}
-	if err := in.Validate(discovery.Naming{}); err != nil {
-		return definition{}, err
-	}
-	d := definition{instance: in, checks: map[string]discovery.Check{}}
-	for k := range s.Checks {
-		ch, err := s.Checks[k].check(&in)
-		if err == nil {
-			err = ch.Validate()
-		}
-		if err == nil {
-			if _, ok := d.checks[ch.ID]; ok {
-				err = fmt.Errorf("id: %q is given twice: give each check its own id", ch.ID)
-			}
-		}
-		if err != nil {
-			return definition{}, fmt.Errorf("checks[%d]: %w", k, err)
-		}
-		d.checks[ch.ID] = ch
-	}
-	return d, nil
-}
-
-// templated refuses what the fuller reference would expand, rather than registering it literally.
-func templated(s *ServiceConfig) error {
-	fields := append([]string{s.ID, s.Name, s.NS, s.Version, s.Addr}, s.Tags...)
-	for _, v := range s.Meta {
-		fields = append(fields, v)
-	}
-	for _, v := range fields {
-		if strings.Contains(v, "{{") || strings.Contains(v, "${") {
-			return fmt.Errorf("%q: expansion of {{…}} and ${…} is not supported yet: write the value out", v)
-		}
-	}
-	return nil
-}
-
-// check makes a check of its configuration, filling in the instance's address where only a path or a port is given.
-func (c *CheckConfig) check(in *discovery.Instance) (discovery.Check, error) {
-	ch := discovery.Check{ID: c.ID, TTL: c.TTL, Interval: c.Interval, Timeout: c.Timeout, Rise: c.Rise, Fall: c.Fall}
-	given := 0
-	for _, yes := range []bool{c.HTTP != "", c.TCP != "", c.TTL != 0} {
-		if yes {
-			given++
-		}
-	}
-	if given != 1 {
-		return ch, fmt.Errorf("has %d of http, tcp and ttl: give exactly one", given)
-	}
-	switch {
-	case c.HTTP != "":
-		ch.Kind, ch.Target = discovery.CheckHTTP, c.HTTP
-		if strings.HasPrefix(c.HTTP, "/") {
-			e, err := endpoint(in, "http")
-			if err != nil {
-				return ch, fmt.Errorf("http: %w", err)
-			}
-			path, err := url.ParseRequestURI(c.HTTP)
-			if err != nil {
-				return ch, fmt.Errorf("http: %q is not a path: write /path", c.HTTP)
-			}
-			ch.Target = "http://" + hostPort(e) + path.RequestURI()
-		}
-	case c.TCP != "":
-		ch.Kind, ch.Target = discovery.CheckTCP, c.TCP
-		if !strings.Contains(c.TCP, ":") {
-			e, err := endpoint(in, c.TCP)
-			if err != nil {
-				return ch, fmt.Errorf("tcp: %w", err)
-			}
-			ch.Target = hostPort(e)
-		}
-	default:
-		ch.Kind = discovery.CheckTTL
-		if c.Interval != 0 || c.Timeout != 0 {
-			return ch, errors.New("ttl: has no interval and timeout: leave them out")
-		}
-	}
-	ch.Normalize()
-	return ch, nil
-}
-
-// endpoint finds a tcp endpoint by name, or takes the only one if that isn't the name of any.
-func endpoint(in *discovery.Instance, name string) (*discovery.Endpoint, error) {
-	var only *discovery.Endpoint
-	n := 0
-	name = strings.ToLower(name)
-	for k := range in.Endpoints {
-		e := &in.Endpoints[k]
-		if e.Proto != discovery.DefaultProto {
-			continue
-		}
-		if e.Name == name {
-			return e, nil
-		}
-		only, n = e, n+1
-	}
-	if n != 1 || name != "http" && name != "tcp" {
-		return nil, fmt.Errorf("no tcp port is named %q: name one of the service's ports, or write the whole address", name)
-	}
-	return only, nil
-}
-
-func hostPort(e *discovery.Endpoint) string {
-	return net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10))
 }

@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -20,6 +21,7 @@ type wish struct {
 // tally remembers of an instance what its checks alone don't tell.
 type tally struct {
 	opened      bool // the first pass has been; until then it is registered as starting
+	assumed     bool // it has been healthy, if only by its checks' initial status
 	status      discovery.Status
 	since       time.Time
 	transitions uint32
@@ -49,55 +51,72 @@ func desire(
 		if draining {
 			w.instance.State = discovery.StateDraining
 		}
-		if d.unresolved {
-			out[ref] = w
-			continue
-		}
-		if len(d.checks) == 0 {
+		switch {
+		case d.unresolved:
+		case len(d.checks) == 0:
 			t.opened = true
-			out[ref] = w
-			continue
-		}
-		h := &discovery.Health{Checks: make(map[string]discovery.Status, len(d.checks))}
-		decided, failing, reason := true, "", ""
-		statuses := make([]discovery.Status, 0, len(d.checks))
-		for _, id := range sortedIDs(d.checks) {
-			st := states[probe.Key{Instance: ref, Check: id}]
-			if st.Status == discovery.StatusUnknown { // not started yet
-				st.Status = discovery.StatusCritical
-			}
-			h.Checks[id] = st.Status
-			statuses = append(statuses, st.Status)
-			decided = decided && st.Decided
-			if st.Status != discovery.StatusPassing && failing == "" {
-				failing = id
-				reason, _, _ = strings.Cut(st.Output, "\n")
+		default:
+			v := judge(&d, states, t, now)
+			if t.apply(&w, v, adopted[ref], now); v.lapsed {
+				continue
 			}
 		}
-		h.Status = discovery.Worst(statuses...)
-		// An instance that is registered already isn't out of traffic because the registrar restarted; but once its
-		// checks have failed often enough, what they say is written.
-		t.opened = t.opened || h.Status.Serving() || adopted[ref] && (decided || draining)
-		w.pending = !t.opened && adopted[ref]
-		if !t.opened {
-			// Also while draining: nobody was ever sent there.
-			w.instance.State = discovery.StateStarting
-			reason = waitsFor(failing, reason, len(d.checks) > 1)
-		} else if failing != "" {
-			reason = failing + ": " + reason
-		}
-		h.Reason = probe.Clip(reason, discovery.MaxReason)
-		if t.opened && t.status != h.Status {
-			if t.status != discovery.StatusUnknown {
-				t.transitions++
-			}
-			t.status, t.since = h.Status, now
-		}
-		h.SinceUnixMS, h.Transitions = t.since.UnixMilli(), t.transitions
-		w.health = h
 		out[ref] = w
 	}
 	return out
+}
+
+// verdict is what the checks of one instance say together.
+type verdict struct {
+	health          discovery.Health
+	failing, output string // the first check that doesn't pass, and the first line of its output
+	decided         bool   // the status rests on results: all checks have decided, or one has failed
+	lapsed          bool
+}
+
+func judge(d *definition, states map[probe.Key]probe.State, t *tally, now time.Time) verdict {
+	v := verdict{health: discovery.Health{Status: discovery.StatusPassing, Checks: make(map[string]discovery.Status, len(d.checks))}}
+	all, failed := true, false
+	for _, id := range sortedIDs(d.checks) {
+		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
+		if t.opened && st.At.IsZero() && d.checks[id].Kind != discovery.CheckTTL {
+			st.Status = cmp.Or(t.status, discovery.StatusPassing) // a new or changed check changes nothing before its first probe
+		}
+		st.Status = cmp.Or(st.Status, discovery.StatusCritical)
+		v.health.Checks[id], v.health.Status = st.Status, discovery.Worst(v.health.Status, st.Status)
+		all, failed = all && st.Decided, failed || st.Decided && !st.Status.Serving()
+		v.lapsed = v.lapsed || d.lapsed(st, now)
+		if st.Status != discovery.StatusPassing && v.failing == "" {
+			v.failing = id
+			v.output, _, _ = strings.Cut(st.Output, "\n")
+		}
+	}
+	v.decided = all || failed
+	return v
+}
+
+// apply completes a wish with a verdict. An adopted instance keeps its stored health until its checks have decided, so that a restart
+// of the registrar moves nothing into or out of traffic.
+func (t *tally) apply(w *wish, v verdict, adopted bool, now time.Time) {
+	h, reason := v.health, ""
+	t.assumed = t.assumed || h.Status.Serving()
+	t.opened = t.opened || v.decided && (t.assumed || adopted)
+	open := t.opened || t.assumed || adopted
+	w.pending = !t.opened && adopted && w.instance.State != discovery.StateDraining
+	if !open {
+		w.instance.State = discovery.StateStarting // also while draining: it never got traffic
+		reason = waitsFor(v.failing, v.output, len(h.Checks) > 1)
+	} else if v.failing != "" {
+		reason = v.failing + ": " + v.output
+	}
+	if t.opened && t.status != h.Status {
+		if t.status != discovery.StatusUnknown {
+			t.transitions++
+		}
+		t.status, t.since = h.Status, now
+	}
+	h.Reason, h.SinceUnixMS, h.Transitions = probe.Clip(reason, discovery.MaxReason), t.since.UnixMilli(), t.transitions
+	w.health = &h
 }
 
 // waitsFor tells everybody why an instance is not in traffic yet.

@@ -19,7 +19,7 @@ func TestTheConfigurationPageIsTrueAndComplete(t *testing.T) {
 	if !found {
 		t.Fatal("the page has no example")
 	}
-	if _, err := Parse([]byte(example), func(*Config) {}); err != nil {
+	if _, err := Parse([]byte(example), func(c *Config) { c.Services[0].Trust = TrustRoot }); err != nil {
 		t.Errorf("the page's example: %v", err)
 	}
 	var walk func(typ reflect.Type, path string)

@@ -20,11 +20,11 @@ func planned(path string) []string {
 	case "":
 		return []string{"dns", "proxy", "sources", "templates", "include", "limits"}
 	case "services":
-		return []string{"deregister_after", "initial", "hooks"}
+		return []string{"initial", "hooks"}
 	case "services.checks":
-		return []string{"grpc", "udp", "h2ping", "exec", "docker", "systemd", "alias", "expect", "tls", "send", "user"}
+		return []string{"h2ping", "docker", "systemd", "user"}
 	case "node":
-		return []string{"dc", "meta", "tagged_addrs"}
+		return []string{"dc", "meta"}
 	case "drain":
 		return []string{"leave"}
 	}
@@ -48,10 +48,6 @@ func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	if err != nil {
 		return c, invalid("%w", err)
 	}
-	services, _ := file.Field("services")
-	for i, s := range services.Items {
-		c.Services[i].Zero = discovery.Zeros{Weight: zero(s, "weight"), WarnWeight: zero(s, "warn_weight"), Priority: zero(s, "priority")}
-	}
 	for _, fn := range override {
 		fn(&c)
 	}
@@ -61,10 +57,16 @@ func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	return c, c.Validate()
 }
 
-// zero tells a number that is 0 from one that was left out.
-func zero(s yamlfile.Value, field string) bool {
-	f, _ := s.Field(field)
-	return f.Kind == yamlfile.Text && strings.Trim(f.Text, " +-0x") == ""
+// UnmarshalYAML reads a service and sets Zero.
+func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
+	type plain ServiceConfig
+	if err := read((*plain)(s)); err != nil {
+		return err
+	}
+	again := plain{Weight: 1, WarnWeight: 1, Priority: 1} // what is left out stays 1
+	err := read(&again)
+	s.Zero = discovery.Zeros{Weight: again.Weight == 0, WarnWeight: again.WarnWeight == 0, Priority: again.Priority == 0}
+	return err
 }
 
 // unsupported finds, in a section or in those of a list, what planned names.
@@ -80,7 +82,7 @@ func unsupported(v yamlfile.Value, path string) (found []error) {
 		}
 		e := &yamlfile.Error{Line: f.Line, Field: sub, Problem: fmt.Sprintf("%s is not supported yet", f.Name), Remedy: "remove it"}
 		if path == "services.checks" {
-			e.Remedy += "; checks are http, tcp or ttl"
+			e.Remedy += "; checks are http, tcp, udp, grpc, exec, ttl, container or alias"
 		}
 		found = append(found, e)
 	}

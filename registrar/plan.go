@@ -13,6 +13,7 @@ import (
 type held struct {
 	encoded string // the instance as Encode gives it, without unknown fields
 	state   discovery.State
+	source  string
 	health  *discovery.Health
 	wrote   time.Time // when its health alone was last written by this process
 }
@@ -75,5 +76,5 @@ func fromRecord(rec discovery.Record, lease int64) (held, bool) {
 	if rec.Err != nil || rec.Health != nil && rec.HealthLease != lease {
 		return held{}, true // rewrite it
 	}
-	return held{encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, health: rec.Health}, true
+	return held{encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, source: rec.Instance.Source, health: rec.Health}, true
 }

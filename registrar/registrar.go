@@ -42,6 +42,7 @@ type Registrar struct {
 	runner *probe.Runner
 	file   *leaseFile
 	agent  *agent
+	opened time.Time
 	wake   chan struct{}
 	cancel context.CancelFunc
 	ended  chan struct{} // closed when the agent's goroutine has ended
@@ -53,10 +54,17 @@ type Registrar struct {
 
 	closing sync.Mutex // serializes Close and Abandon; taken before mu
 
+	defining struct { // serializes changes of the definitions and their checks; taken before mu
+		sync.Mutex
+		sources map[string]map[discovery.Ref]ServiceConfig
+		addrs   map[string]string // by specification, the last address found
+	}
+
 	mu struct { // guards what the agent's goroutine and the methods share
 		sync.Mutex
 		cfg      Config
 		defs     map[discovery.Ref]definition
+		provided map[discovery.CheckKind]probeFunc
 		draining bool
 		away     bool // the drain was not stored: the store is silent
 		closed   bool
@@ -104,7 +112,8 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
-	r.mu.cfg = cfg
+	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
+	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	actx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.cancel = cancel
 	r.agent = &agent{
@@ -123,9 +132,12 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return urls, err
 	})
 	r.runner, err = probe.Open(ctx, probe.Config{
-		Logger: opts.Logger, Parallel: opts.Parallel, Probe: opts.Probe, Random: opts.Random,
+		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.probes(opts.Probe), Random: opts.Random,
 		OnChange: func(probe.Key, probe.State) { r.poke() },
 	})
+	if err == nil {
+		err = r.redefine() //nolint:contextcheck // checks end with the Registrar
+	}
 	if err != nil {
 		cancel()
 		file.close()
@@ -150,18 +162,20 @@ func (r *Registrar) run(ctx context.Context) {
 	leaving, said := false, ""
 	for ctx.Err() == nil {
 		// The checks run whether or not the store is there.
-		defs, draining, rerr := r.define() //nolint:contextcheck // checks end with the Registrar, not with this round
+		rerr := r.locate() //nolint:contextcheck // checks end with the Registrar, not with this round
+		r.mu.Lock()
+		draining := r.mu.draining
+		r.mu.Unlock()
 		if draining && !leaving {
-			leaving, r.agent.retryAt = true, time.Time{} // who leaves has no time to wait a failure out
+			r.agent.retryAt = time.Time{} // a drain has no time to wait a failure out
 		}
+		leaving = draining
 		if text := errorText(rerr); text != said {
 			if said = text; rerr != nil && !draining {
 				r.logger.Warn("services wait for an address to be registered at", "error", rerr)
 			}
 		}
-		next, done := r.agent.step(ctx, func() map[discovery.Ref]wish {
-			return desire(defs, r.runner.States(), r.agent.adopted, r.agent.tallies, draining, r.agent.epoch, time.Now())
-		}, time.Now)
+		next, done := r.agent.step(ctx, func() map[discovery.Ref]wish { return r.wishes(draining) }, time.Now)
 		if rerr != nil { // an address that isn't there yet
 			next = minTime(next, time.Now().Add(time.Second))
 		}
@@ -183,56 +197,13 @@ func minTime(a, b time.Time) time.Time {
 	return b
 }
 
-// addressAge is how long an address that was found out is taken for granted.
-const addressAge = 30 * time.Second
-
-// define brings definitions and checks up to date: the address of an interface may come late and may change. Where it
-// can't be found out, what was defined before stays, and what wasn't waits.
-func (r *Registrar) define() (defs map[discovery.Ref]definition, draining bool, err error) {
-	r.mu.Lock()
-	cfg, old := r.mu.cfg, r.mu.defs
-	r.mu.Unlock()
-	if time.Since(r.resolvedAt) > addressAge {
-		r.resolvedAt, r.resolved = time.Now(), map[string]string{}
-	}
-	defs, err = cfg.definitions(func(spec string) (string, error) {
-		if addr, ok := r.resolved[spec]; ok {
-			return addr, nil
-		}
-		addr, err := r.resolver.resolve(spec)
-		if err == nil {
-			r.resolved[spec] = addr
-		}
-		return addr, err
-	})
-	if err != nil {
-		var verr error
-		if defs, verr = cfg.definitions(anyAddress); verr != nil {
-			return old, false, verr // validated, so this can't be
-		}
-		for ref, d := range defs {
-			if o, ok := old[ref]; ok {
-				defs[ref] = o
-				continue
-			}
-			d.unresolved, d.checks = true, nil
-			defs[ref] = d
-		}
-	}
-	if serr := r.runner.Set(checksOf(defs)); serr != nil {
-		return old, false, serr
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.mu.defs = defs
-	return defs, r.mu.draining, err
-}
-
 func checksOf(defs map[discovery.Ref]definition) map[probe.Key]discovery.Check {
 	out := map[probe.Key]discovery.Check{}
 	for ref, d := range defs {
 		for id, c := range d.checks {
-			out[probe.Key{Instance: ref, Check: id}] = c
+			if !d.unresolved || c.Kind == discovery.CheckTTL {
+				out[probe.Key{Instance: ref, Check: id}] = c
+			}
 		}
 	}
 	return out
@@ -306,6 +277,24 @@ func (r *Registrar) Reload(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
+	r.defining.Lock()
+	defer r.defining.Unlock()
+	for _, services := range r.defining.sources {
+		for _, s := range services {
+			if _, err := cfg.definition(&s, anyAddress); err != nil {
+				return invalid("node: service %q: %w", s.Name, err)
+			}
+		}
+	}
+	if err := r.configure(cfg); err != nil {
+		return err
+	}
+	defer r.poke()
+	return r.redefine()
+}
+
+// configure replaces the configuration unless that needs a restart.
+func (r *Registrar) configure(cfg Config) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.closed {
@@ -329,7 +318,6 @@ func (r *Registrar) Reload(cfg Config) error {
 	}
 	r.mu.cfg = cfg
 	r.warnOfTags(cfg)
-	r.poke()
 	return nil
 }
 
@@ -386,6 +374,14 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// Undrain ends a Drain: the instances get traffic again as their checks allow.
+func (r *Registrar) Undrain() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.draining, r.mu.away = false, false
+	r.poke()
 }
 
 // awaitDrained waits until draining is stored, as long as there is hope.

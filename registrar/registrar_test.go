@@ -306,7 +306,7 @@ func TestReloadChangesWhatIsDesiredAndKeepsTheLease(t *testing.T) {
 		}
 		before := f.writes
 		bad := config(t, plainConfig)
-		bad.Services[0].Name = "Not A Label"
+		bad.Services[0].Name = "-not-a-label"
 		if err := r.Reload(bad); !errors.Is(err, ErrConfig) {
 			t.Fatalf("got %v", err)
 		}

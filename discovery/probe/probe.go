@@ -2,15 +2,17 @@ package probe
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
-	"net/url"
+	"net/netip"
+	"regexp"
 	"strings"
+	"syscall"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/sdk"
 )
 
 // MaxOutput bounds what is kept of a probe's output.
@@ -21,6 +23,8 @@ type Result struct {
 	Status discovery.Status
 	// Output is what the service or the attempt said, UTF-8, at most MaxOutput bytes.
 	Output string
+	// Undecided means that the probe can't tell yet. The check keeps its status, and only Output is taken.
+	Undecided bool
 }
 
 func failed(err error) Result {
@@ -42,73 +46,62 @@ type Prober struct {
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// Probe makes one attempt of an http or tcp check, within ctx.
+// maxAnswer bounds what is read of an answer.
+const maxAnswer = 64 << 10
+
+// attempt is one probe of a check. Its Options are never nil.
+type attempt struct {
+	discovery.Check
+	dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	tls  *tls.Config // nil without TLS settings
+}
+
+// Probe makes one attempt of an http, tcp, udp, grpc or exec check, within ctx.
 func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
+	a := attempt{Check: c, dial: p.Dial}
+	if a.Options == nil {
+		a.Options = new(discovery.CheckOptions)
+	}
+	if a.dial == nil {
+		a.dial = (&net.Dialer{Control: a.permit}).DialContext
+	}
+	if t := a.Options.TLS; t != nil {
+		var err error
+		if a.tls, err = sdk.LoadTLS(t.CA, t.Cert, t.Key); err != nil {
+			return failed(err)
+		}
+		a.tls.ServerName, a.tls.InsecureSkipVerify = t.ServerName, t.SkipVerify
+	}
 	switch c.Kind {
 	case discovery.CheckHTTP:
-		return p.http(ctx, c.Target)
+		return a.http(ctx)
 	case discovery.CheckTCP:
-		return p.tcp(ctx, c.Target)
+		return a.tcp(ctx)
+	case discovery.CheckUDP:
+		return a.udp(ctx)
+	case discovery.CheckGRPC:
+		return a.grpc(ctx)
+	case discovery.CheckExec:
+		return a.exec(ctx)
 	default:
 		return failed(fmt.Errorf("%s checks are not probed", c.Kind))
 	}
 }
 
-func (p *Prober) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	if p.Dial != nil {
-		return p.Dial(ctx, network, addr)
+// permit sees each address after its name is resolved and before anything is sent.
+func (a *attempt) permit(_, addr string, _ syscall.RawConn) error {
+	if to, _ := netip.ParseAddrPort(addr); a.Confined && to.Addr().IsLinkLocalUnicast() {
+		return errors.New("only a check from a local file may reach a link-local address")
 	}
-	var d net.Dialer
-	return d.DialContext(ctx, network, addr)
+	return nil
 }
 
-func (p *Prober) tcp(ctx context.Context, addr string) Result {
-	conn, err := p.dial(ctx, "tcp", addr)
-	if err != nil {
-		return failed(timedOut(ctx, err))
+func (a *attempt) matches(answer []byte) bool {
+	if a.Options.Body == "" {
+		return true
 	}
-	_ = conn.Close()
-	return Result{Status: discovery.StatusPassing, Output: "connected to " + addr}
-}
-
-func (p *Prober) http(ctx context.Context, target string) Result {
-	// A connection for each probe: a kept one would hide that the service no longer accepts.
-	tr := &http.Transport{DialContext: p.dial, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
-	defer tr.CloseIdleConnections()
-	client := &http.Client{Transport: tr, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
-	if err != nil {
-		return failed(err)
-	}
-	req.Header.Set("User-Agent", "muster-probe")
-	req.Header.Set("Accept", "*/*")
-	resp, err := client.Do(req)
-	if err != nil {
-		if u := (*url.Error)(nil); errors.As(err, &u) {
-			err = u.Err // it names the address; the URL before it would leave no room for what is wrong
-		}
-		return failed(timedOut(ctx, err))
-	}
-	defer func() { _ = resp.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, MaxOutput))
-	if err != nil {
-		return failed(fmt.Errorf("%d from %s, cut short: %w", resp.StatusCode, target, timedOut(ctx, err)))
-	}
-	out := fmt.Sprintf("%d from %s", resp.StatusCode, target)
-	if to := resp.Header.Get("Location"); to != "" && resp.StatusCode/100 == 3 {
-		out += " to " + to + " (redirects are not followed)"
-	}
-	if len(body) > 0 {
-		out += "\n" + string(body)
-	}
-	r := Result{Status: discovery.StatusCritical, Output: Clip(out, MaxOutput)}
-	switch {
-	case resp.StatusCode/100 == 2:
-		r.Status = discovery.StatusPassing
-	case resp.StatusCode == http.StatusTooManyRequests:
-		r.Status = discovery.StatusWarning
-	}
-	return r
+	ok, err := regexp.Match(a.Options.Body, answer)
+	return ok && err == nil
 }
 
 // timedOut says it plainly when the time-out ended the attempt.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"reflect"
 	"sync"
 	"time"
 
@@ -85,8 +86,10 @@ type running struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	reports chan Result
+	taken   chan struct{} // answers each report once State shows it
 
 	tracker *Tracker
+	damper  damper
 	state   State // guarded by Runner.mu
 }
 
@@ -150,7 +153,7 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 		return ErrClosed
 	}
 	for k, c := range r.mu.checks {
-		if want[k] != c.check {
+		if !reflect.DeepEqual(want[k], c.check) {
 			delete(r.mu.checks, k)
 			stopped = append(stopped, c)
 			c.cancel()
@@ -171,6 +174,10 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 func (r *Runner) start(k Key, c discovery.Check) *running {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &running{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
+	run.taken, run.damper.hold = make(chan struct{}), c.Damp
+	if c.Initial.Serving() {
+		run.tracker.status = c.Initial
+	}
 	run.state = State{Status: run.tracker.Status(), Since: time.Now()}
 	go func() {
 		defer close(run.done)
@@ -234,6 +241,7 @@ func (r *Runner) listen(ctx context.Context, run *running) {
 			return
 		case res := <-run.reports:
 			r.observe(run, res)
+			run.taken <- struct{}{}
 			timer.Reset(run.check.TTL)
 		case <-timer.C:
 			r.observe(run, Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("nothing reported for %v", run.check.TTL)})
@@ -244,16 +252,24 @@ func (r *Runner) listen(ctx context.Context, run *running) {
 
 func (r *Runner) observe(run *running, res Result) {
 	res.Output = Clip(res.Output, MaxOutput)
-	changed := run.tracker.Observe(res.Status)
 	now := time.Now()
 	r.mu.Lock()
 	s := &run.state
+	status := s.Status
+	if !res.Undecided {
+		run.tracker.Observe(res.Status)
+		if status = run.tracker.Status(); run.damper.holds(status, now) {
+			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: held until it has been healthy for %v", run.check.Damp)
+		}
+		s.Last, s.At = res.Status, now
+	}
+	changed := status != s.Status
 	news := !run.tracker.Served() && s.Output != res.Output
-	s.Last, s.At, s.Output, s.Served = res.Status, now, res.Output, run.tracker.Served()
+	s.Output, s.Served = res.Output, run.tracker.Served()
 	decided := !s.Decided && (s.Served || run.tracker.Failing())
 	s.Decided = s.Decided || decided
 	if changed {
-		s.Status, s.Since = run.tracker.Status(), now
+		s.Status, s.Since = status, now
 	}
 	state := *s
 	r.mu.Unlock()
@@ -265,7 +281,7 @@ func (r *Runner) observe(run *running, res Result) {
 	}
 }
 
-// Report tells a ttl check its status.
+// Report tells a ttl check its status. State shows it when Report returns.
 func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 	switch s {
 	case discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical:
@@ -283,6 +299,7 @@ func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 	}
 	select {
 	case run.reports <- Result{Status: s, Output: output}:
+		<-run.taken
 		return nil
 	case <-run.done:
 		return fmt.Errorf("check %s: %w", k, ErrNoCheck)

@@ -13,9 +13,11 @@ import (
 
 // Decode puts v into what into points to. Fields that nothing is said of stay as they are. A type with a method
 // UnmarshalYAML(func(any) error) error reads itself.
-func (v Value) Decode(into any) error {
+func (v Value) Decode(into any) error { return v.decode("", into) }
+
+func (v Value) decode(field string, into any) error {
 	var d decoder
-	d.put(v, "", reflect.ValueOf(into).Elem())
+	d.put(v, field, reflect.ValueOf(into).Elem())
 	return errors.Join(d.wrong...)
 }
 
@@ -35,7 +37,7 @@ func (d *decoder) put(v Value, field string, to reflect.Value) {
 		return
 	}
 	if own, ok := to.Addr().Interface().(selfReading); ok {
-		if err := own.UnmarshalYAML(v.Decode); err != nil {
+		if err := own.UnmarshalYAML(func(into any) error { return v.decode(field, into) }); err != nil {
 			if e := (*Error)(nil); !errors.As(err, &e) {
 				err = fmt.Errorf("line %d: %s: %w", v.Line, field, err)
 			}

@@ -1,0 +1,80 @@
+package discovery
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+)
+
+// CheckOptions are the settings that only some kinds of checks have. They must not be changed once the check runs.
+type CheckOptions struct {
+	// Method and Headers are those of an http check's request. The default method is GET.
+	Method  string
+	Headers map[string]string
+	// Send is the body of an http check's request, or the datagram of a udp check.
+	Send string
+	// Redirects makes an http check follow up to ten redirects.
+	Redirects bool
+	// Status lists the codes with which an http check passes, such as "200" or "3xx". The default is 2xx.
+	Status []string
+	// Body is a regular expression that the first 64 KiB of an http or udp answer must match.
+	Body string
+	// TLS configures an https check, and turns TLS on for a tcp or grpc check.
+	TLS *CheckTLS
+	// Command is the program of an exec check, with its arguments.
+	Command []string
+}
+
+// CheckTLS holds a check's TLS settings.
+type CheckTLS struct {
+	// CA, Cert and Key name PEM files, which each probe reads again.
+	CA         string `yaml:"ca"`
+	Cert       string `yaml:"cert"`
+	Key        string `yaml:"key"`
+	ServerName string `yaml:"server_name"`
+	SkipVerify bool   `yaml:"skip_verify"`
+}
+
+func (p *problems) checkOptions(kind CheckKind, o *CheckOptions) {
+	web, talks := kind == CheckHTTP, kind == CheckHTTP || kind == CheckUDP
+	for _, f := range []struct {
+		name        string
+		given, fits bool
+	}{
+		{"method", o.Method != "", web},
+		{"headers", len(o.Headers) > 0, web},
+		{"redirects", o.Redirects, web},
+		{"expect.status", len(o.Status) > 0, web},
+		{"send", o.Send != "", talks},
+		{"expect.body", o.Body != "", talks},
+		{"tls", o.TLS != nil, web || kind == CheckTCP || kind == CheckGRPC},
+	} {
+		if f.given && !f.fits {
+			p.add(f.name, fmt.Sprintf("doesn't apply to %s checks", kind), "remove it")
+		}
+	}
+	if o.Method != "" && !httpguts.ValidHeaderFieldName(o.Method) {
+		p.add("method", fmt.Sprintf("%q is not a method", clip(o.Method)), "use one such as GET, HEAD or POST")
+	}
+	p.meta("headers", o.Headers)
+	for _, name := range sortedKeys(o.Headers) {
+		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(o.Headers[name]) {
+			p.add("headers", fmt.Sprintf("%q is not a valid header", clip(name)), "use a name without spaces and a value of one line")
+		}
+	}
+	for _, s := range o.Status {
+		if len(s) != 3 || s[0] < '1' || s[0] > '5' || s[1:] != "xx" && strings.Trim(s, "0123456789") != "" {
+			p.add("expect.status", fmt.Sprintf("%q is not a status code", clip(s)), "write codes such as 200 or 3xx")
+		}
+	}
+	p.text("send", o.Send, MaxMetaValue)
+	p.text("expect.body", o.Body, MaxText)
+	if _, err := regexp.Compile(o.Body); err != nil {
+		p.add("expect.body", clip(err.Error()), "write a regular expression")
+	}
+	if o.TLS != nil && (o.TLS.Cert == "") != (o.TLS.Key == "") {
+		p.add("tls", "has only one of cert and key", "give both or none")
+	}
+}

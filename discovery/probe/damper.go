@@ -1,0 +1,38 @@
+package probe
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// A check flaps when it turns critical flapFalls times within flapWindow.
+const (
+	flapFalls  = 3
+	flapWindow = 10 * time.Minute
+)
+
+// damper keeps a flapping check critical until it has been healthy for hold. It never delays a failure. It reads no clock.
+type damper struct {
+	hold      time.Duration
+	falls     [flapFalls]time.Time // the latest ones, oldest first
+	goodSince time.Time            // zero while critical
+	flapping  bool
+}
+
+// holds takes the tracker's status after a result, and reports whether a good one is held back.
+func (d *damper) holds(s discovery.Status, now time.Time) bool {
+	if s.Serving() {
+		if d.goodSince.IsZero() {
+			d.goodSince = now
+		}
+		d.flapping = d.flapping && now.Sub(d.goodSince) < d.hold
+		return d.flapping
+	}
+	if !d.goodSince.IsZero() {
+		copy(d.falls[:], d.falls[1:])
+		d.falls[flapFalls-1], d.goodSince = now, time.Time{}
+		d.flapping = d.flapping || now.Sub(d.falls[0]) <= flapWindow
+	}
+	return false
+}

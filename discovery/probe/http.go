@@ -1,0 +1,91 @@
+package probe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+const maxRedirects = 10
+
+func (a *attempt) http(ctx context.Context) Result {
+	o := a.Options
+	// Each probe connects again: a kept connection would hide that the service no longer accepts any.
+	tr := &http.Transport{
+		// The transport's own context outlives the request, and so would a connection that hangs.
+		DialContext:     func(_ context.Context, network, addr string) (net.Conn, error) { return a.dial(ctx, network, addr) },
+		TLSClientConfig: a.tls, DisableKeepAlives: true, MaxResponseHeaderBytes: maxAnswer,
+	}
+	defer tr.CloseIdleConnections()
+	req, err := http.NewRequestWithContext(ctx, o.Method, a.Target, strings.NewReader(o.Send))
+	if err != nil {
+		return failed(err)
+	}
+	req.Header.Set("User-Agent", "muster-probe")
+	req.Header.Set("Accept", "*/*")
+	for name, value := range o.Headers {
+		req.Header.Set(name, value)
+	}
+	req.Host = req.Header.Get("Host")
+	resp, err := (&http.Client{Transport: tr, CheckRedirect: a.redirect}).Do(req)
+	if err != nil {
+		if u := (*url.Error)(nil); errors.As(err, &u) {
+			err = u.Err // it names the address; the URL before it would leave no room for what is wrong
+		}
+		return failed(timedOut(ctx, err))
+	}
+	defer func() { _ = resp.Body.Close() }()
+	return a.judge(ctx, resp)
+}
+
+func (a *attempt) redirect(next *http.Request, via []*http.Request) error {
+	switch first := via[0].URL; {
+	case !a.Options.Redirects:
+		return http.ErrUseLastResponse
+	case len(via) > maxRedirects:
+		return fmt.Errorf("more than %d redirects", maxRedirects)
+	case a.Confined && (next.URL.Host != first.Host || next.URL.Scheme != first.Scheme):
+		return fmt.Errorf("redirected to %s, but this check may only reach %s", next.URL.Host, first.Host)
+	}
+	return nil
+}
+
+func (a *attempt) judge(ctx context.Context, resp *http.Response) Result {
+	limit := int64(MaxOutput)
+	if a.Options.Body != "" {
+		limit = maxAnswer
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
+	code := strconv.Itoa(resp.StatusCode)
+	out := code + " from " + a.Target
+	if err != nil {
+		return failed(fmt.Errorf("%s, cut short: %w", out, timedOut(ctx, err)))
+	}
+	if to := resp.Header.Get("Location"); to != "" && code[0] == '3' {
+		out += " to " + to + " (redirects are not followed)"
+	}
+	status, want := discovery.StatusCritical, a.Options.Status
+	switch expected := len(want) == 0 && code[0] == '2' || slices.Contains(want, code) || slices.Contains(want, code[:1]+"xx"); {
+	case expected && a.matches(body):
+		status = discovery.StatusPassing
+	case expected:
+		out += fmt.Sprintf(", but the body doesn't match %q", a.Options.Body)
+	case resp.StatusCode == http.StatusTooManyRequests:
+		status = discovery.StatusWarning
+	case len(want) > 0:
+		out += ", expected " + strings.Join(want, " or ")
+	}
+	if len(body) > 0 {
+		out += "\n" + string(body)
+	}
+	return Result{Status: status, Output: Clip(out, MaxOutput)}
+}

@@ -1,0 +1,113 @@
+package probe
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"os/exec"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	health "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/rootcmd"
+)
+
+func passed(output string) Result {
+	return Result{Status: discovery.StatusPassing, Output: Clip(output, MaxOutput)}
+}
+
+func (a *attempt) tcp(ctx context.Context) Result {
+	conn, err := a.dial(ctx, "tcp", a.Target)
+	if err != nil {
+		return failed(timedOut(ctx, err))
+	}
+	defer conn.Close()
+	if a.tls != nil {
+		if a.tls.ServerName == "" {
+			a.tls.ServerName, _, _ = net.SplitHostPort(a.Target)
+		}
+		if err := tls.Client(conn, a.tls).HandshakeContext(ctx); err != nil {
+			return failed(timedOut(ctx, err))
+		}
+	}
+	return passed("connected to " + a.Target)
+}
+
+// refusalWithin is how long a udp check that expects no answer waits for "port unreachable".
+const refusalWithin = time.Second
+
+func (a *attempt) udp(ctx context.Context) Result {
+	conn, err := a.dial(ctx, "udp", a.Target)
+	if err != nil {
+		return failed(timedOut(ctx, err))
+	}
+	defer conn.Close()
+	if _, err := conn.Write([]byte(a.Options.Send)); err != nil {
+		return failed(err)
+	}
+	silent := a.Options.Body == ""
+	if silent {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, refusalWithin)
+		defer cancel()
+	}
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	answer := make([]byte, maxAnswer)
+	n, err := conn.Read(answer)
+	switch {
+	case silent && errors.Is(err, net.ErrClosed):
+		return passed(a.Target + " didn't refuse the datagram")
+	case err != nil:
+		return failed(timedOut(ctx, err))
+	case !a.matches(answer[:n]):
+		return failed(fmt.Errorf("the answer from %s doesn't match %q\n%s", a.Target, a.Options.Body, answer[:n]))
+	}
+	return passed(a.Target + " answered")
+}
+
+func (a *attempt) grpc(ctx context.Context) Result {
+	addr, service, _ := strings.Cut(a.Target, "/")
+	creds := insecure.NewCredentials()
+	if a.tls != nil {
+		creds = credentials.NewTLS(a.tls)
+	}
+	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(creds), grpc.WithUserAgent("muster-probe"),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return a.dial(ctx, "tcp", addr) }))
+	if err != nil {
+		return failed(err)
+	}
+	defer conn.Close()
+	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.MaxCallRecvMsgSize(maxAnswer))
+	switch {
+	case err != nil:
+		return failed(timedOut(ctx, err))
+	case resp.GetStatus() != health.HealthCheckResponse_SERVING:
+		return failed(fmt.Errorf("%s is %s", a.Target, resp.GetStatus()))
+	}
+	return passed(a.Target + " is SERVING")
+}
+
+func (a *attempt) exec(ctx context.Context) Result {
+	if a.Confined {
+		return failed(errors.New("a confined check runs no command"))
+	}
+	out, err := rootcmd.Run(ctx, a.Options.Command)
+	if err == nil {
+		return passed(out)
+	}
+	if err = timedOut(ctx, err); out != "" {
+		err = fmt.Errorf("%w: %s", err, out)
+	}
+	r := failed(err)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 {
+		r.Status = discovery.StatusWarning
+	}
+	return r
+}

@@ -1,0 +1,166 @@
+package registrar
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// CheckConfig is one check. It has exactly one of HTTP, TCP, UDP, GRPC, Exec, TTL, Container and Alias. Lists and maps are behind
+// pointers so that the type stays comparable.
+type CheckConfig struct {
+	// HTTP is a URL, or a path on the service's own address and its port "http", else its only port.
+	HTTP string `yaml:"http"`
+	// TCP is host:port, or the name of one of the service's ports.
+	TCP string `yaml:"tcp"`
+	// TTL is how long a report is believed.
+	TTL time.Duration `yaml:"ttl"`
+	// ID names the check, its kind if empty. It is a DNS label.
+	ID       string        `yaml:"id"`
+	Interval time.Duration `yaml:"interval"`
+	Timeout  time.Duration `yaml:"timeout"`
+	Rise     int           `yaml:"rise"`
+	Fall     int           `yaml:"fall"`
+
+	// UDP and GRPC are written as TCP is. GRPC may end in /SERVICE.
+	UDP  string `yaml:"udp"`
+	GRPC string `yaml:"grpc"`
+	// Exec is a program and its arguments. The service must have TrustRoot.
+	Exec *[]string `yaml:"exec"`
+	// Container is the name or id of a container whose own health the check follows.
+	Container string `yaml:"container"`
+	// Alias is a service (db, db.shop) or an instance (db/h1-db) whose health the check follows. The original name or id of a service
+	// on this host works too.
+	Alias string `yaml:"alias"`
+
+	// Damp is how long a flapping check must stay healthy before it counts as healthy again. 0 turns damping off.
+	Damp time.Duration `yaml:"damp"`
+	// Initial is the status before the first result: passing, warning or critical (the default).
+	Initial string `yaml:"initial"`
+
+	// See discovery.CheckOptions for these.
+	Method    string              `yaml:"method"`
+	Headers   *map[string]string  `yaml:"headers"`
+	Send      string              `yaml:"send"`
+	Redirects bool                `yaml:"redirects"`
+	Expect    *ExpectConfig       `yaml:"expect"`
+	TLS       *discovery.CheckTLS `yaml:"tls"`
+}
+
+// ExpectConfig describes the answer with which a check passes.
+type ExpectConfig struct {
+	// Status lists codes such as 200 or 3xx.
+	Status []string `yaml:"status"`
+	// Body is a regular expression.
+	Body string `yaml:"body"`
+}
+
+// check makes a check of its configuration, filling in the instance's address where only a path or a port is given.
+func (c *CheckConfig) check(in *discovery.Instance) (ch discovery.Check, err error) {
+	ch = discovery.Check{
+		ID: c.ID, TTL: c.TTL, Interval: c.Interval, Timeout: c.Timeout, Rise: c.Rise, Fall: c.Fall, Damp: c.Damp, Options: c.options(),
+	}
+	given := 0
+	for kind, yes := range map[discovery.CheckKind]bool{
+		discovery.CheckHTTP: c.HTTP != "", discovery.CheckTCP: c.TCP != "", discovery.CheckUDP: c.UDP != "", discovery.CheckGRPC: c.GRPC != "",
+		discovery.CheckExec: c.Exec != nil, discovery.CheckTTL: c.TTL != 0, discovery.CheckContainer: c.Container != "", discovery.CheckAlias: c.Alias != "",
+	} {
+		if yes {
+			ch.Kind, given = kind, given+1
+		}
+	}
+	if given != 1 {
+		return ch, fmt.Errorf("has %d of http, tcp, udp, grpc, exec, ttl, container and alias: give exactly one", given)
+	}
+	if ch.Kind == discovery.CheckTTL && (c.Interval != 0 || c.Timeout != 0) {
+		return ch, errors.New("ttl: has no interval and timeout: leave them out")
+	}
+	if ch.Target, err = c.target(in); err != nil {
+		return ch, fmt.Errorf("%s: %w", ch.Kind, err)
+	}
+	switch strings.ToLower(c.Initial) {
+	case "passing":
+		ch.Initial = discovery.StatusPassing
+	case "warning":
+		ch.Initial = discovery.StatusWarning
+	case "critical", "":
+	default:
+		return ch, fmt.Errorf("initial: %q is unknown: use passing, warning or critical", c.Initial)
+	}
+	ch.Normalize()
+	return ch, nil
+}
+
+// options is nil if none is given.
+func (c *CheckConfig) options() *discovery.CheckOptions {
+	o := discovery.CheckOptions{Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, TLS: c.TLS}
+	if c.Headers != nil {
+		o.Headers = *c.Headers
+	}
+	if c.Expect != nil {
+		o.Status, o.Body = c.Expect.Status, c.Expect.Body
+	}
+	if c.Exec != nil {
+		o.Command = *c.Exec
+	}
+	if reflect.ValueOf(o).IsZero() {
+		return nil
+	}
+	return &o
+}
+
+func (c *CheckConfig) target(in *discovery.Instance) (string, error) {
+	switch {
+	case strings.HasPrefix(c.HTTP, "/"):
+		path, err := url.ParseRequestURI(c.HTTP)
+		if err != nil {
+			return "", fmt.Errorf("%q is not a path: write /path", c.HTTP)
+		}
+		scheme := "http"
+		if c.TLS != nil {
+			scheme = "https"
+		}
+		addr, err := address(in, scheme, "tcp")
+		return scheme + "://" + addr + path.RequestURI(), err
+	case c.TCP != "":
+		return address(in, c.TCP, "tcp")
+	case c.UDP != "":
+		return address(in, c.UDP, "udp")
+	case c.GRPC != "":
+		port, _, _ := strings.Cut(c.GRPC, "/")
+		addr, err := address(in, port, "tcp")
+		return addr + c.GRPC[len(port):], err
+	}
+	return cmp.Or(c.HTTP, c.Container, c.Alias), nil
+}
+
+// address turns the name of a port into host:port. The name of a protocol also stands for the only port.
+func address(in *discovery.Instance, name, proto string) (string, error) {
+	if strings.Contains(name, ":") {
+		return name, nil
+	}
+	name = strings.ToLower(name)
+	var all []string
+	for _, e := range in.Endpoints {
+		if e.Proto != proto {
+			continue
+		}
+		addr := net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10))
+		if e.Name == name {
+			return addr, nil
+		}
+		all = append(all, addr)
+	}
+	if len(all) != 1 || name != proto && name != "http" && name != "https" && name != "grpc" {
+		return "", fmt.Errorf("no %s port is named %q: name one of the service's ports, or write the whole address", proto, name)
+	}
+	return all[0], nil
+}

@@ -1,0 +1,187 @@
+package registrar
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+)
+
+// definition is one instance to keep registered, with its checks by id.
+type definition struct {
+	instance discovery.Instance
+	checks   map[string]discovery.Check
+	// unresolved: its address isn't known yet. It is not registered, but not deregistered either.
+	unresolved      bool
+	spec            string   // its address as it was given
+	order           []string // the ids of its checks as they were given
+	deregisterAfter time.Duration
+}
+
+func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
+
+// lapsed reports whether one of its checks has failed for so long that the instance is deregistered.
+func (d *definition) lapsed(s probe.State, now time.Time) bool {
+	return d.deregisterAfter > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= d.deregisterAfter
+}
+
+// definitions makes what is to be registered of the configuration. resolve turns an address specification (empty, iface:
+// or cidr:) into an address.
+func (c *Config) definitions(resolve func(spec string) (string, error)) (map[discovery.Ref]definition, error) {
+	out := make(map[discovery.Ref]definition, len(c.Services))
+	var errs []error
+	for i := range c.Services {
+		s := &c.Services[i]
+		where := fmt.Sprintf("services[%d] (%s)", i, s.Name)
+		d, err := c.definition(s, resolve)
+		if err != nil {
+			errs = append(errs, invalid("%s: %w", where, err))
+			continue
+		}
+		ref := d.instance.Ref()
+		if _, ok := out[ref]; ok {
+			errs = append(errs, invalid("%s: id: %q is given twice in service %s/%s: give one of them another id", where, ref.ID, ref.NS, ref.Svc))
+			continue
+		}
+		out[ref] = d
+	}
+	return out, errors.Join(errs...)
+}
+
+func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, error)) (definition, error) {
+	if err := s.validate(); err != nil {
+		return definition{}, err
+	}
+	spec := s.Addr
+	if spec == "" {
+		spec = c.Node.Addr
+	} else if err := checkAddrSpec(spec); err != nil {
+		return definition{}, fmt.Errorf("addr: %w", err)
+	}
+	addr := spec
+	if isSpec(spec) {
+		var err error
+		if addr, err = resolve(spec); err != nil {
+			return definition{}, err
+		}
+	}
+	ref := s.ref(c.Node.Name)
+	in := discovery.Instance{
+		ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Node: c.Node.Name, Version: s.Version, Tags: s.Tags, Meta: s.Meta, TaggedAddrs: s.TaggedAddrs,
+		Weight: s.Weight, WarnWeight: s.WarnWeight, Priority: s.Priority, Zero: s.Zero, State: discovery.StateUp, Owner: c.Node.Name,
+		Locality: discovery.Locality{Region: c.Node.Locality.Region, Zone: c.Node.Locality.Zone, Labels: c.Node.Locality.Labels},
+	}
+	if ref.Svc != s.Name {
+		in.OriginalName = s.Name
+	}
+	if ref.ID != s.ID {
+		in.OriginalID = s.ID
+	}
+	if len(s.Ports) == 0 {
+		in.Worker, in.Addr = true, addr
+	}
+	if len(in.TaggedAddrs) == 0 {
+		in.TaggedAddrs = c.Node.TaggedAddrs
+	}
+	if s.Draining {
+		in.State = discovery.StateDraining
+	}
+	names := make([]string, 0, len(s.Ports))
+	for name := range s.Ports {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number})
+	}
+	in.Normalize()
+	if err := in.Validate(discovery.Naming{}); err != nil {
+		return definition{}, err
+	}
+	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter}
+	for k := range s.Checks {
+		ch, err := s.Checks[k].check(&in)
+		if err == nil {
+			err = ch.Validate()
+		}
+		if err == nil {
+			if _, ok := d.checks[ch.ID]; ok {
+				err = fmt.Errorf("id: %q is given twice: give each check its own id", ch.ID)
+			}
+		}
+		if err != nil {
+			return definition{}, fmt.Errorf("checks[%d]: %w", k, err)
+		}
+		d.checks[ch.ID], d.order = ch, append(d.order, ch.ID)
+	}
+	return d, nil
+}
+
+// templated refuses what the fuller reference would expand, rather than registering it literally.
+func templated(s *ServiceConfig) error {
+	fields := append([]string{s.ID, s.Name, s.NS, s.Version, s.Addr}, s.Tags...)
+	for _, v := range s.Meta {
+		fields = append(fields, v)
+	}
+	for _, v := range fields {
+		if strings.Contains(v, "{{") || strings.Contains(v, "${") {
+			return fmt.Errorf("%q: expansion of {{…}} and ${…} is not supported yet: write the value out", v)
+		}
+	}
+	return nil
+}
+
+// normalize fills in the defaults. It may be called again.
+func (s *ServiceConfig) normalize(node string) {
+	s.NS, s.Addr = strings.ToLower(cmp.Or(s.NS, discovery.DefaultNamespace)), unbracketed(s.Addr)
+	if s.Foreign {
+		s.ID = cmp.Or(s.ID, s.Name)
+		return
+	}
+	if !s.mapped(s.Name) {
+		s.Name = strings.ToLower(s.Name)
+	}
+	if !s.mapped(s.ID) {
+		s.ID = cmp.Or(strings.ToLower(s.ID), discovery.LocalID(node, s.Name))
+	}
+}
+
+// mapped reports whether the service's name or id is free text, and not meant as a DNS label.
+func (s *ServiceConfig) mapped(name string) bool {
+	return s.Foreign || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789-") != ""
+}
+
+// ref is the name under which a normalized service is stored.
+func (s *ServiceConfig) ref(node string) discovery.Ref {
+	ref := discovery.Ref{NS: s.NS, Svc: s.Name, ID: s.ID}
+	if s.mapped(s.Name) {
+		ref.Svc = discovery.Label(s.Name)
+	}
+	if s.mapped(s.ID) {
+		ref.ID = discovery.LocalID(node, s.ID)
+	}
+	return ref
+}
+
+// validate refuses what the validation of an instance doesn't see.
+func (s *ServiceConfig) validate() error {
+	if err := refuseExec(s); err != nil {
+		return err
+	}
+	switch {
+	case s.DeregisterAfter != 0 && s.DeregisterAfter < time.Second:
+		return fmt.Errorf("deregister_after: %v is too short: use at least 1s", s.DeregisterAfter)
+	case s.Name == "":
+		return errors.New("name: is empty: give the service a name")
+	case s.Foreign:
+		return nil
+	case strings.Contains(s.Name, "."):
+		return fmt.Errorf("name: %q is not a DNS label, and its dot would be read as SERVICE.NAMESPACE: give the namespace as ns", s.Name)
+	}
+	return templated(s)
+}

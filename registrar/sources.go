@@ -1,0 +1,199 @@
+package registrar
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+)
+
+// sourceGrace is how long a restarted registrar keeps the instances of a source that has not called Set yet.
+const sourceGrace = time.Minute
+
+// ErrDuplicate means that another source has an instance of the same name and id.
+var ErrDuplicate = errors.New("already defined")
+
+// Set replaces the services of a source, such as "docker". If one of them is refused, nothing changes. When Set returns, the checks
+// run and Services lists them; the store follows in the background. Unchanged checks keep their state. The caller must not change
+// what the services point to afterwards.
+//
+// After a restart, the stored instances of a source stay untouched until its first Set, for a minute at most.
+func (r *Registrar) Set(source string, services []ServiceConfig) error {
+	if source == "" {
+		return invalid("the source has no name")
+	}
+	if len(services) > maxServices {
+		return invalid("%d services come from %s: at most %d are allowed", len(services), source, maxServices)
+	}
+	r.defining.Lock()
+	defer r.defining.Unlock()
+	next := make(map[discovery.Ref]ServiceConfig, len(services))
+	for _, s := range services {
+		ref, err := r.vet(source, &s)
+		if err != nil {
+			return err
+		}
+		if _, twice := next[ref]; twice {
+			return invalid("%s is %w: give each instance its own id", ref, ErrDuplicate)
+		}
+		next[ref] = s
+	}
+	if old, ok := r.defining.sources[source]; ok && reflect.DeepEqual(old, next) {
+		return nil
+	}
+	r.defining.sources[source] = next
+	defer r.poke()
+	return r.redefine()
+}
+
+// Vet returns the name under which Set would register a service, or why Set would refuse it. A source uses it to leave one bad
+// service out and keep the others.
+func (r *Registrar) Vet(source string, s ServiceConfig) (discovery.Ref, error) {
+	r.defining.Lock()
+	defer r.defining.Unlock()
+	return r.vet(source, &s)
+}
+
+// vet normalizes and validates s. The caller holds r.defining.
+func (r *Registrar) vet(source string, s *ServiceConfig) (discovery.Ref, error) {
+	cfg := r.Config()
+	s.normalize(cfg.Node.Name)
+	ref := s.ref(cfg.Node.Name)
+	old, had := r.defining.sources[source][ref]
+	if had && reflect.DeepEqual(old, *s) {
+		return ref, nil
+	}
+	d, err := cfg.definition(s, anyAddress)
+	if err == nil && s.Trust == TrustNone {
+		err = cfg.confine(s, d)
+	}
+	if other, taken := r.definitions()[ref]; err == nil && taken && !had {
+		err = fmt.Errorf("%s is %w by the source %q: give it another id", ref, ErrDuplicate, other.source())
+	}
+	if err != nil {
+		return ref, invalid("service %q: %w", probe.Clip(s.Name, discovery.MaxText), err)
+	}
+	return ref, nil
+}
+
+// definitions returns what is to be registered. The map is never changed, only replaced.
+func (r *Registrar) definitions() map[discovery.Ref]definition {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.defs
+}
+
+// redefine merges the configuration and the sources, and runs their checks. The configuration wins where a reload has made them
+// overlap. The caller holds r.defining.
+func (r *Registrar) redefine() error {
+	cfg := r.Config()
+	defs := map[discovery.Ref]definition{}
+	var errs []error
+	add := func(source string, s ServiceConfig) {
+		d, err := r.located(&cfg, source, s)
+		if errs = append(errs, err); err == nil {
+			defs[d.instance.Ref()] = d
+		}
+	}
+	for _, source := range slices.Sorted(maps.Keys(r.defining.sources)) {
+		for _, s := range r.defining.sources[source] {
+			add(source, s)
+		}
+	}
+	for _, s := range cfg.Services {
+		add("", s)
+	}
+	if err := r.runner.Set(checksOf(defs)); errors.Is(err, probe.ErrClosed) {
+		return ErrClosed
+	} else if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.defs = defs
+	return errors.Join(errs...)
+}
+
+// located defines a service with the addresses found so far. Until its address is known, only its ttl checks run.
+func (r *Registrar) located(cfg *Config, source string, s ServiceConfig) (definition, error) {
+	known := true
+	d, err := cfg.definition(&s, func(spec string) (addr string, err error) {
+		if addr, known = r.defining.addrs[spec]; known {
+			return addr, nil
+		}
+		return anyAddress(spec)
+	})
+	d.instance.Source, d.unresolved = source, !known
+	if old, ok := r.definitions()[d.instance.Ref()]; ok && !known && !old.unresolved {
+		old.spec = d.spec // it stays at its old address, and checked, until the new one is found
+		return old, err
+	}
+	for id, c := range d.checks {
+		c.Confined = source != "" && s.Trust == TrustNone
+		d.checks[id] = c
+	}
+	return d, err
+}
+
+// addressAge is how long an address that was found is used before it is looked up again.
+const addressAge = 30 * time.Second
+
+// locate looks up the addresses that services need: an interface may get its address late, and may change it. Where a lookup fails,
+// the last address stays. It belongs to the agent's goroutine.
+func (r *Registrar) locate() error {
+	if time.Since(r.resolvedAt) > addressAge {
+		r.resolvedAt, r.resolved = time.Now(), map[string]string{}
+	}
+	needed := map[string]bool{}
+	for _, d := range r.definitions() {
+		if isSpec(d.spec) {
+			needed[d.spec] = true
+		}
+	}
+	var errs []error
+	for _, spec := range slices.Sorted(maps.Keys(needed)) {
+		if r.resolved[spec] != "" {
+			continue
+		}
+		addr, err := r.resolver.resolve(spec)
+		if err == nil {
+			r.resolved[spec] = addr
+			r.defining.Lock()
+			if r.defining.addrs[spec] != addr {
+				r.defining.addrs[spec] = addr
+				err = r.redefine()
+			}
+			r.defining.Unlock()
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// wishes returns what should be stored now. It belongs to the agent's goroutine.
+func (r *Registrar) wishes(draining bool) map[discovery.Ref]wish {
+	r.defining.Lock() // definitions and the checks' states must belong together
+	defer r.defining.Unlock()
+	a, defs := r.agent, r.definitions()
+	out := desire(defs, r.runner.States(), a.adopted, a.tallies, draining, a.epoch, time.Now())
+	for ref, h := range a.stored {
+		if _, defined := defs[ref]; defined || !r.awaits(h.source) {
+			continue
+		}
+		in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
+		in.State = discovery.StateDraining // written only by a drain
+		out[ref] = wish{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
+	}
+	return out
+}
+
+// awaits reports whether a source may still call Set for the first time. The caller holds r.defining.
+func (r *Registrar) awaits(source string) bool {
+	_, spoken := r.defining.sources[source]
+	return source != "" && !spoken && time.Since(r.opened) < sourceGrace
+}

@@ -237,6 +237,8 @@ func (s *Service) Encode() []byte {
 	e.texts("aliases", s.Aliases)
 	e.text("empty_answer", s.EmptyAnswer)
 	e.uint("max_answers", uint64(s.MaxAnswers))
+	e.texts("failover_dcs", s.Failover)
+	e.float("failover_below", s.FailoverBelow)
 	e.textMap("meta", s.Meta)
 	e.text("by", s.By)
 	e.text("reason", s.Reason)

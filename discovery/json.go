@@ -448,6 +448,10 @@ func (s *Service) member(key, val string) (err error) {
 		s.ExternalName, err = text(val)
 	case "aliases":
 		s.Aliases, err = texts(val)
+	case "failover_dcs", "failoverDcs":
+		s.Failover, err = texts(val)
+	case "failover_below", "failoverBelow":
+		s.FailoverBelow, err = float(val)
 	case "empty_answer", "emptyAnswer":
 		s.EmptyAnswer, err = text(val)
 	case "meta":

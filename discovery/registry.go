@@ -270,8 +270,11 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 			t.Then = append(t.Then, sdk.OpPut(w.ref.InstanceKey(), w.value, sdk.WithLease(lease)))
 			if w.health != nil {
 				t.Then = append(t.Then, sdk.OpPut(w.ref.HealthKey(), w.hvalue, sdk.WithLease(lease)))
-			} else if !simbug.On(simbug.OldHealthStays) {
+			} else {
 				t.Then = append(t.Then, sdk.OpDelete(w.ref.HealthKey()))
+				if simbug.On(simbug.OldHealthStays) {
+					t.Then = t.Then[:len(t.Then)-1]
+				}
 			}
 			if held {
 				t.Then = append(t.Then, sdk.OpPut(w.ref.heldKey(lease), nil, sdk.WithLease(lease)))

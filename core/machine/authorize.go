@@ -36,6 +36,9 @@ func (p Permit) Read(key, end []byte) error { return p.access.Read(key, end) }
 // ReadRange is Read for a range in another form.
 func (p Permit) ReadRange(r interval.Range) error { return p.access.ReadRange(r) }
 
+// Readable returns the parts of a range that ReadRange allows, in order.
+func (p Permit) Readable(r interval.Range) []interval.Range { return p.access.Readable(r) }
+
 // Txn refuses a txn that touches anything closed, on whichever path through it:
 // which one is taken would tell about keys as well.
 func (p Permit) Txn(r *pb.TxnRequest) error {

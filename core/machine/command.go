@@ -121,6 +121,9 @@ func (e *Encoded) Decode() Command {
 	}
 }
 
+// User is the name of the command's user. It aliases the entry.
+func (e *Encoded) User() []byte { return e.Bytes[commandFixed : len(e.Bytes)-len(e.body())] }
+
 // body is the request message inside the command.
 func (e *Encoded) body() []byte {
 	return e.Bytes[commandFixed+int(binary.LittleEndian.Uint16(e.Bytes[userOffset:])):]

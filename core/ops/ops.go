@@ -149,3 +149,9 @@ func getOnly(w http.ResponseWriter, r *http.Request) bool {
 	http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
 	return false
 }
+
+// Disk returns the free and the total bytes of a directory's file system, or zeros.
+func Disk(dir string) (free, size int64) {
+	readFree, readSize := diskSpace(dir)
+	return int64(readFree()), int64(readSize())
+}

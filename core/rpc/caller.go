@@ -143,11 +143,15 @@ func token(ctx context.Context) string {
 // carrier takes a caller and his address through an in-process connection, as headers beside
 // each call. Their names are drawn at random at each start: what a client sends
 // along, and a gateway passes on, can never be them.
-type carrier struct{ header, from string }
+type carrier struct {
+	header, from string
+	// via is from for the calls that a mounted gRPC service makes. They count as the program's own: the client's call was counted.
+	via string
+}
 
 func newCarrier() carrier {
 	random := strings.ToLower(rand.Text())
-	return carrier{header: "caller-" + random + "-bin", from: "from-" + random}
+	return carrier{header: "caller-" + random + "-bin", from: "from-" + random, via: "via-" + random + "-bin"}
 }
 
 // pack has the calls that are made with the context carry its caller, be it nobody. A context
@@ -170,8 +174,10 @@ func (c carrier) remote(ctx context.Context) string {
 		return ""
 	}
 	if _, inside := p.Addr.(door.Part); inside {
-		if from := metadata.ValueFromIncomingContext(ctx, c.from); len(from) > 0 {
-			return from[len(from)-1]
+		for _, name := range [...]string{c.from, c.via} {
+			if from := metadata.ValueFromIncomingContext(ctx, name); len(from) > 0 {
+				return from[len(from)-1]
+			}
 		}
 	}
 	return p.Addr.String()

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/load"
 )
 
 // guard is what every call passes on its way in and out: the access table,
@@ -35,6 +37,8 @@ type guard struct {
 	entry   *admission
 	logged  logBudget
 	traces  *traces // nil: none are made
+	meter   load.Meter
+	watches sync.Map // the clients' open *watch.Stream, each with its context
 }
 
 // method finds the table's row; a method without one is refused.
@@ -57,6 +61,9 @@ func (g *guard) countedFor(ctx context.Context, m *method) *method {
 func (g *guard) admit(ctx context.Context, m *method) (_ context.Context, requireLeader bool, err error) {
 	if requireLeader, err = g.usable(ctx, m); err == nil {
 		ctx, err = g.enter(ctx, m)
+	}
+	if m.Access == door.Mounted {
+		ctx = metadata.AppendToOutgoingContext(ctx, g.carrier.via, g.carrier.remote(ctx))
 	}
 	return ctx, requireLeader, err
 }
@@ -133,7 +140,9 @@ func (g *guard) hot(full string, serve hotHandler) (grpc.MethodHandler, error) {
 		m.received.Inc()
 		ctx, _, err := g.admit(ctx, m)
 		var reply any
-		if err == nil {
+		if g.metered(m) {
+			reply, err = g.serveMetered(ctx, err, serve, decode)
+		} else if err == nil {
 			reply, err = serve(ctx, decode)
 		}
 		g.finish(ctx, m, start, err)
@@ -193,6 +202,11 @@ func (g *guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, 
 	if err == nil {
 		reply, err = handler(ctx, req)
 	}
+	if g.metered(m) {
+		key, c := requestCost(req)
+		c.BytesOut = messageSize(reply)
+		g.count(ctx, key, c)
+	}
 	g.finish(ctx, m, start, err)
 	return reply, err
 }
@@ -229,7 +243,7 @@ func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler gr
 		return err
 	}
 	defer remove()
-	return handler(srv, &guardedStream{ServerStream: ss, ctx: reasonContext{ctx}, method: m, node: g.node, who: who})
+	return handler(srv, &guardedStream{ServerStream: ss, ctx: reasonContext{ctx}, method: m, guard: g, who: who})
 }
 
 // ownKey marks the context of a stream that the program has with itself.
@@ -243,8 +257,9 @@ type guardedStream struct {
 	grpc.ServerStream
 	ctx    context.Context
 	method *method
-	node   Node
+	guard  *guard
 	who    *standing
+	key    []byte // of the only request, if the stream is metered and has just one
 }
 
 func (s *guardedStream) Context() context.Context { return s.ctx }
@@ -253,10 +268,15 @@ func (s *guardedStream) Context() context.Context { return s.ctx }
 // checked by itself, its handler sees to that.
 func (s *guardedStream) SendMsg(m any) error {
 	if a := s.method.Access; a != door.Requests && a != door.Public {
-		if state := s.node.View().Auth; state.Enabled {
+		if state := s.guard.node.View().Auth; state.Enabled {
 			if _, err := s.who.now(state); err != nil {
 				return err
 			}
+		}
+	}
+	if s.guard.metered(s.method) {
+		if size := messageSize(m); size > 0 {
+			s.guard.count(s.ctx, s.key, load.Counts{BytesOut: size})
 		}
 	}
 	err := s.ServerStream.SendMsg(m)
@@ -270,6 +290,13 @@ func (s *guardedStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	if err == nil {
 		s.method.received.Inc()
+		if s.guard.metered(s.method) {
+			key, c := requestCost(m)
+			s.guard.count(s.ctx, key, c)
+			if s.method.Shape == door.ServerStream {
+				s.key = bytes.Clone(key)
+			}
+		}
 	}
 	return err
 }

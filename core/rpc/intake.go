@@ -62,7 +62,10 @@ func intakeOf(ctx context.Context) *semaphore.Weighted {
 type origin struct {
 	door.Addr
 	intake *semaphore.Weighted
+	text   string // formatted once, since the journal asks at each write
 }
+
+func (o origin) String() string { return o.text }
 
 // clients has each client's connection take in requests in turns.
 type clients struct {
@@ -79,7 +82,7 @@ func (l clients) Accept() (net.Conn, error) {
 	if !ok { // a part of this program
 		return c, nil
 	}
-	return client{c, origin{from, semaphore.NewWeighted(l.turns)}}, nil
+	return client{c, origin{from, semaphore.NewWeighted(l.turns), from.String()}}, nil
 }
 
 type client struct {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 )
 
@@ -17,6 +18,9 @@ import (
 type member struct {
 	node Node
 	id   identity
+
+	journal *journal.Journal // nil: none is kept
+	carrier carrier
 }
 
 // proposeMessage proposes a request that was decoded as a message tree. It is
@@ -64,6 +68,9 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, who
 	res, err := m.node.Propose(ctx, kind, body, who.User, who.Revision)
 	if err == nil {
 		err = res.Err
+		if m.journal != nil {
+			m.journal.Attribute(res.Rev, m.id.memberID, res.ID, m.carrier.remote(ctx))
+		}
 	}
 	return res, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/core/machine"
 )
 
 // Stand returns a context for which MayRead goes on answering by the newest users and roles, as for a watch: its caller is recognised
@@ -30,4 +31,9 @@ func (s *Server) MayRead(ctx context.Context, prefix string) error {
 		return door.ErrForbidden
 	}
 	return door.ErrNobody
+}
+
+// Permit says what the caller behind an HTTP request may do by a view. An error means that the caller has to log in.
+func (s *Server) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
+	return permit(ctx, v)
 }

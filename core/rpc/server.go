@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/login"
 )
 
@@ -40,6 +41,8 @@ type Config struct {
 	Services []func(grpc.ServiceRegistrar)
 	// Sought is a key that isn't there. Who looks for it is remembered: see Server.Seekers.
 	Sought string
+	// Journal is the one that Node keeps. The server adds the clients' addresses. Nil: there is none.
+	Journal *journal.Journal
 	// Users recognises callers; it is told of logins by the machine that Node has.
 	Users *login.Users
 	// Door lets them in. Default: by Users.
@@ -225,6 +228,11 @@ func (s *Server) register(cfg Config, g *guard) error {
 	who := &member{
 		node: cfg.Node,
 		id:   newIdentity(cfg.ClusterID, cfg.MemberID),
+
+		journal: cfg.Journal, carrier: g.carrier,
+	}
+	if w, ok := cfg.Watch.(*WatchServer); ok {
+		w.guard = g
 	}
 	into := receiving{s.grpc}
 	if err := (&kvServer{member: who, seekers: &s.seekers}).register(g, s.grpc); err != nil {

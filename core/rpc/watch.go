@@ -61,6 +61,8 @@ type WatchServer struct {
 	pb.UnimplementedWatchServer
 	cfg WatchConfig
 	id  identity
+
+	guard *guard // counts the load; set by NewServer
 }
 
 // NewWatchServer makes the service. The server it is registered with must use
@@ -89,6 +91,11 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 		st.LeaveOut()
 	}
 	defer st.Close()
+	counted := !own && s.guard != nil
+	if counted {
+		s.guard.watches.Store(st, ctx)
+		defer s.guard.watches.Delete(st)
+	}
 	if p, ok := peer.FromContext(ctx); ok {
 		st.Client = p.Addr.String()
 	}
@@ -112,6 +119,9 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 			}
 		}
 		if err == nil {
+			if counted && s.guard.meter.On() {
+				s.guard.countEvents(ctx, st, &r)
+			}
 			err = s.send(gs, &r)
 		}
 		if err != nil {

@@ -29,7 +29,8 @@
 // logged as "rejected connection on peer endpoint".
 //
 // A third kind of connection asks who belongs to the cluster (Ask): a member
-// about to join learns its own id and the cluster's from it.
+// about to join learns its own id and the cluster's from it. Another carries one
+// question from member to member, about what is not replicated (Transport.Query).
 //
 // # Changes of the membership
 //

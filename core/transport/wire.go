@@ -31,6 +31,7 @@ const (
 	snapshotConn connKind = 2
 	infoConn     connKind = 3 // asks who belongs to the cluster; see Ask
 	joinConn     connKind = 4 // asks to be taken into the cluster; see Introduce
+	queryConn    connKind = 5 // one question to a member; see Transport.Query
 )
 
 // status answers a hello.

@@ -1,0 +1,16 @@
+package auth
+
+import "github.com/musterhq/muster/core/interval"
+
+// Readable returns the parts of a range that ReadRange allows, in order.
+func (a *Access) Readable(r interval.Range) []interval.Range { return a.within(a.read, r) }
+
+// Writable returns the parts of a range that Write allows, in order.
+func (a *Access) Writable(r interval.Range) []interval.Range { return a.within(a.write, r) }
+
+func (a *Access) within(open interval.Set, r interval.Range) []interval.Range {
+	if a.all {
+		return []interval.Range{r}
+	}
+	return open.Within(r)
+}

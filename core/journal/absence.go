@@ -1,0 +1,30 @@
+package journal
+
+import (
+	"slices"
+	"time"
+)
+
+const maxAbsences = 256
+
+// Absence is a time during which a member did not answer the leader. The leader notes it.
+type Absence struct {
+	Member uint64    `json:"member"`
+	From   time.Time `json:"from"`
+	To     time.Time `json:"to"`
+}
+
+// Away records an absence, or extends the one that began at the same time.
+func (j *Journal) Away(a Absence) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.absences = slices.DeleteFunc(j.absences, func(b Absence) bool { return b.Member == a.Member && b.From.Equal(a.From) })
+	j.absences = append(j.absences[max(0, len(j.absences)+1-maxAbsences):], a)
+}
+
+// Absences returns the most recent absences.
+func (j *Journal) Absences() []Absence {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Clone(j.absences)
+}

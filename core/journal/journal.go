@@ -1,0 +1,169 @@
+// Package journal remembers who wrote each recent revision, when and how, and when members were away.
+//
+// The store's records do not say that, but the commands in the log carry the user, the leader's time and the member that took the
+// request. Every member notes these as it applies a command. Only the member that took the request knows the client's address, and
+// adds it afterwards. A complete answer therefore merges the journals of all members.
+//
+// A journal is in memory and holds about the last [Capacity] revisions. It is not replicated state, and no decision depends on it.
+// It reads no clock. All methods are safe for concurrent use.
+package journal
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	pageSize = 4096
+	pages    = 64
+	// Capacity is the most revisions that a journal holds. The oldest are dropped a page at a time.
+	Capacity = pageSize * pages
+
+	maxName = 128 // bytes of a user's name that are kept
+)
+
+// How is the kind of command that made a revision.
+type How uint8
+
+// Members send each other these numbers: add new ones at the end.
+const (
+	Unknown How = iota
+	Put
+	Delete
+	Txn
+	Revoke
+	Expire
+	Suspect
+)
+
+func (h How) String() string {
+	if h > Suspect {
+		h = Unknown
+	}
+	return [...]string{"unknown", "put", "delete", "txn", "revoke", "expire", "suspect"}[h]
+}
+
+// Write describes the command that made one revision.
+type Write struct {
+	Rev     int64     `json:"rev"`
+	Time    time.Time `json:"time"` // by the leader's clock
+	How     How       `json:"how"`
+	Member  uint64    `json:"member"`            // that took the request
+	User    string    `json:"user,omitempty"`    // empty while users are off
+	Address string    `json:"address,omitempty"` // empty on all other members
+}
+
+// Journal is one member's journal. The zero value is empty and ready to use.
+type Journal struct {
+	mu       sync.Mutex
+	pages    [pages]*page
+	absences []Absence
+}
+
+// page holds the revisions from first on. Entries refer to names by number, so the garbage collector has no pointers to follow in them.
+type page struct {
+	names   []string // names[0] is empty
+	numbers map[string]uint16
+	first   int64
+	entries [pageSize]entry
+}
+
+type entry struct {
+	time          int64 // 0: no such entry
+	member        uint64
+	command       uint64
+	user, address uint16
+	how           How
+}
+
+func (p *page) add(name string) uint16 {
+	n := uint16(len(p.names))
+	p.names, p.numbers[name] = append(p.names, name), n
+	return n
+}
+
+// Note records that a member's command made a revision. Revisions must rise from call to call; gaps are allowed.
+func (j *Journal) Note(rev, unixNano int64, how How, member, command uint64, user []byte) {
+	if len(user) > maxName {
+		user = append(user[:maxName:maxName], "…"...)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	p := j.pageLocked(rev)
+	if p == nil {
+		p = j.turnPageLocked(rev)
+	}
+	e := entry{time: unixNano, member: member, command: command, how: how}
+	if len(user) > 0 {
+		if e.user = p.numbers[string(user)]; e.user == 0 {
+			e.user = p.add(string(user))
+		}
+	}
+	p.entries[rev-p.first] = e
+}
+
+// pageLocked returns the page for a revision, or nil.
+func (j *Journal) pageLocked(rev int64) *page {
+	if p := j.pages[uint64(rev)/pageSize%pages]; p != nil && rev >= p.first && rev < p.first+pageSize {
+		return p
+	}
+	return nil
+}
+
+// turnPageLocked makes the page for a revision out of the oldest one.
+func (j *Journal) turnPageLocked(rev int64) *page {
+	slot := &j.pages[rev/pageSize%pages]
+	if *slot == nil {
+		*slot = &page{numbers: map[string]uint16{}}
+	}
+	p := *slot
+	clear(p.entries[:])
+	clear(p.numbers)
+	p.first, p.names = rev-rev%pageSize, append(p.names[:0], "")
+	return p
+}
+
+// Attribute adds the client's address to a revision, if that command made it. A command that changed nothing is answered with
+// somebody else's revision, and is ignored here.
+func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	p := j.pageLocked(rev)
+	if p == nil {
+		return
+	}
+	if e := &p.entries[rev-p.first]; e.member == member && e.command == command {
+		if e.address = p.numbers[address]; e.address == 0 {
+			e.address = p.add(address)
+		}
+	}
+}
+
+// Lookup returns what is known of a revision.
+func (j *Journal) Lookup(rev int64) (Write, bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	p := j.pageLocked(rev)
+	if p == nil || p.entries[rev-p.first].time == 0 {
+		return Write{}, false
+	}
+	e := &p.entries[rev-p.first]
+	return Write{Rev: rev, Time: time.Unix(0, e.time).UTC(), How: e.how, Member: e.member, User: p.names[e.user], Address: p.names[e.address]}, true
+}
+
+// Before returns the highest revision in the journal that was written at or before t, or 0. The journal may have gaps, so this is
+// the store's revision at t only if the next revision is known too, or does not exist.
+func (j *Journal) Before(t time.Time) (rev int64) {
+	for i := range pages {
+		j.mu.Lock() // a page at a time, so that writes go on
+		if p := j.pages[i]; p != nil {
+			for k := int64(pageSize - 1); k >= 0 && p.first+k > rev; k-- {
+				if at := p.entries[k].time; at != 0 && !time.Unix(0, at).After(t) {
+					rev = p.first + k
+				}
+			}
+		}
+		j.mu.Unlock()
+	}
+	return rev
+}

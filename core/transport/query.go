@@ -1,0 +1,65 @@
+package transport
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+)
+
+const (
+	maxQuestion = 1 << 20
+	// unknownKind begins the refusal with which every release answers a kind of connection that came later.
+	unknownKind = "unknown connection kind"
+)
+
+// ErrNoQueries means that the peer runs a release without Query.
+var ErrNoQueries = errors.New("the peer's release answers no queries")
+
+// Query sends a question to a peer's Config.Answer, over a connection of its own so that raft's messages never wait behind it.
+func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]byte, error) {
+	t.mu.Lock()
+	p := t.mu.peers[to]
+	t.mu.Unlock()
+	since := t.ActiveSince(to)
+	if p == nil || since.IsZero() {
+		return nil, errors.New("not connected")
+	}
+	// An older peer logs each refusal, so it is asked again only after it has reconnected.
+	if at, _ := t.noQueries.Load(to); at == since.UnixNano() {
+		return nil, ErrNoQueries
+	}
+	conn, err := t.dial(ctx, p.urls(), p.hello(queryConn))
+	if errors.Is(err, ErrRefused) && strings.Contains(err.Error(), unknownKind) {
+		t.noQueries.Store(to, since.UnixNano())
+		return nil, ErrNoQueries
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if err := answer(conn, question); err != nil {
+		return nil, err
+	}
+	return readFrame(bufio.NewReader(conn), nil)
+}
+
+// refuseQuery admits known members only. A stranger is trusted with raft's messages because it may be the leader, but nothing depends
+// on answering its questions.
+func (t *Transport) refuseQuery(h hello) (status, string) {
+	if t.cfg.Handler.Standing(h.from) != Belongs {
+		return statusRefused, fmt.Sprintf("member %s does not belong to this cluster", formatID(h.from))
+	}
+	return statusOK, ""
+}
+
+func (t *Transport) serveQuery(conn net.Conn) error {
+	question, err := readFrameUpTo(bufio.NewReader(conn), maxQuestion, nil)
+	if err != nil {
+		return err
+	}
+	return answer(conn, t.cfg.Answer(question))
+}

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
@@ -34,7 +35,10 @@ type Applier struct {
 	Publish func(*machine.View)
 	// Restore loads the checkpoint at an index.
 	Restore func(index uint64) (*machine.Machine, error)
+	// Journal is told who made each revision. Nil: none is kept.
+	Journal *journal.Journal
 
+	rev     int64             // the store's, as far as the journal has been told
 	conf    *raftpb.ConfState // as of the last entry applied
 	results []machine.Result
 }
@@ -109,6 +113,9 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 		if res.Err != nil && machine.Fatal(res.Err) {
 			return txns, fmt.Errorf("entry %d: %w", index, res.Err)
 		}
+		if res.Rev > a.rev && a.Journal != nil {
+			a.note(&c, res.Rev)
+		}
 		if c.Kind == machine.Txn {
 			txns++
 		}
@@ -142,6 +149,7 @@ func (a *Applier) restore(s *raftpb.Snapshot) error {
 	}
 	view := m.Publish()
 	a.Publish(view)
+	a.rev = view.KV.Rev()
 	a.Hub.Reset(view.KV.Rev())
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/checkpoint"
+	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/datadir"
@@ -106,6 +107,11 @@ type Config struct {
 	// ConnectedSince says since when this member has been connected to another one,
 	// on the stepper's clock. A Node asks its transport.
 	ConnectedSince func(id uint64) (time.Duration, bool)
+
+	// Journal is told who made each revision and which members were away. Nil: none is kept.
+	Journal *journal.Journal
+	// Answer replies to other members' Node.Query. Nil: queries are refused.
+	Answer func(question []byte) []byte
 }
 
 // Metrics are called with what an operator measures; nil fields are skipped.

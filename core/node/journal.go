@@ -1,0 +1,64 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/machine"
+)
+
+// note enters a command that has made a revision in the journal.
+func (a *Applier) note(c *machine.Encoded, rev int64) {
+	a.rev = rev
+	how := journal.Unknown
+	switch c.Kind {
+	case machine.Put:
+		how = journal.Put
+	case machine.DeleteRange:
+		how = journal.Delete
+	case machine.Txn:
+		how = journal.Txn
+	case machine.LeaseRevoke:
+		how = journal.Revoke
+	case machine.LeaseExpire:
+		how = journal.Expire
+	case machine.LeaseSuspect:
+		how = journal.Suspect
+	}
+	a.Journal.Note(rev, c.Time, how, c.Member, c.ID, c.User())
+}
+
+// silence is how long a member has not answered the leader's heartbeats. It is counted in ticks, so a leader that stood still itself
+// blames nobody.
+type silence struct {
+	since time.Time
+	ticks int
+}
+
+// noteAbsences runs at each tick, and enters the members that have been silent for an election timeout in the leader's journal.
+func (n *Node) noteAbsences(s *Stepper) {
+	if n.cfg.Journal == nil || s.Role() != raft.StateLeader {
+		clear(n.silent)
+		return
+	}
+	for _, m := range n.View().Members {
+		if m.ID == n.Member.ID {
+			continue
+		}
+		quiet, now := n.silent[m.ID], n.cfg.Wall()
+		if quiet.ticks++; quiet.ticks == 1 {
+			quiet.since = now
+		} else if quiet.ticks > n.cfg.ElectionTicks {
+			n.cfg.Journal.Away(journal.Absence{Member: m.ID, From: quiet.since, To: now})
+		}
+		n.silent[m.ID] = quiet
+	}
+}
+
+// Query sends a question to another member's Config.Answer.
+func (n *Node) Query(ctx context.Context, member uint64, question []byte) ([]byte, error) {
+	return n.peers.Query(ctx, member, question)
+}

@@ -10,6 +10,23 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+// A TokenSource supplies the token of each call from the call's context. It must be safe for concurrent use.
+type TokenSource interface {
+	// Token returns the token to send. An error fails the call.
+	Token(ctx context.Context) (string, error)
+	// Refused reports that a member refused a token; the token is empty for a stream. If it returns true, the client asks for a
+	// token again and repeats the call.
+	Refused(ctx context.Context, token string) (retry bool)
+}
+
+// renews reports whether another token can take the place of a refused one.
+func (f *failover) renews(ctx context.Context, refused string) bool {
+	if f.cfg.Tokens != nil {
+		return f.cfg.Tokens.Refused(ctx, refused)
+	}
+	return f.cfg.Username != ""
+}
+
 // authenticator keeps the token of Config.Username. A cluster with authentication off gives none, which is kept as the
 // empty token until a member asks for a name.
 type authenticator struct {
@@ -53,6 +70,9 @@ func (a *authenticator) tokenFrom(ctx context.Context, m *member, cfg Config) (s
 }
 
 func (a *authenticator) fetch(ctx context.Context, cc grpc.ClientConnInterface, cfg Config) (string, error) {
+	if cfg.Tokens != nil {
+		return cfg.Tokens.Token(ctx)
+	}
 	if cfg.Username == "" {
 		return "", nil
 	}

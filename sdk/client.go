@@ -30,6 +30,8 @@ type Config struct {
 	TLSFrom func() (*tls.Config, error)
 	// Username and Password authenticate; a token is fetched when first needed and renewed when refused.
 	Username, Password string
+	// Tokens replaces Username and Password in a program that makes calls for several users.
+	Tokens TokenSource
 	// DialTimeout, if set, makes Open wait this long for a first connection and fail without one.
 	DialTimeout time.Duration
 	// Timeout is the deadline of a unary call whose context has none; 5 s if zero.
@@ -59,6 +61,8 @@ func (cfg Config) Validate() error {
 		return fmt.Errorf("%w: Config.MaxMsgSize is %d; use zero for no bound", ErrInvalid, cfg.MaxMsgSize)
 	case cfg.TLS != nil && cfg.TLSFrom != nil:
 		return fmt.Errorf("%w: Config.TLS and TLSFrom are both set; use one", ErrInvalid)
+	case cfg.Tokens != nil && cfg.Username != "":
+		return fmt.Errorf("%w: Config.Tokens and Username are both set; use one", ErrInvalid)
 	case cfg.Username == "" && cfg.Password != "":
 		return fmt.Errorf("%w: Config.Password without Username; set both", ErrInvalid)
 	}

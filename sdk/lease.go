@@ -48,7 +48,7 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 	defer cancel()
 	for attempt := 0; ; attempt++ {
 		l, err := c.keepAlive(ctx, id)
-		if err == nil || ctx.Err() != nil || !c.conn.passing(err) {
+		if err == nil || ctx.Err() != nil || !c.conn.passing(ctx, err) {
 			return l, err
 		}
 		if !c.conn.backoff(ctx, attempt) {

@@ -76,7 +76,7 @@ func isLearner(err error) bool {
 }
 
 // passing tells whether a stream that failed with err may work when opened again, on this member or another.
-func (f *failover) passing(err error) bool {
+func (f *failover) passing(ctx context.Context, err error) bool {
 	if errors.Is(err, ErrClosed) || errors.Is(err, ErrCompacted) {
 		return false
 	}
@@ -85,7 +85,7 @@ func (f *failover) passing(err error) bool {
 	case elsewhere:
 		return true
 	case reauthenticate:
-		return f.cfg.Username != ""
+		return f.renews(ctx, "")
 	}
 	switch s.Code() {
 	case codes.Internal, codes.Unknown, codes.Aborted:

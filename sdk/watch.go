@@ -81,7 +81,7 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 				yield(WatchBatch{}, newError(ctx, pb.Watch_Watch_FullMethodName, "", ctx.Err()))
 				return
 			}
-			if !c.conn.passing(err) {
+			if !c.conn.passing(ctx, err) {
 				yield(WatchBatch{}, err)
 				return
 			}

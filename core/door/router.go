@@ -63,6 +63,12 @@ func Routes() []Route {
 		{Path: "/v1/leases", Access: Mounted, Body: form}, // renewals are not writes: they go on when writes are refused
 		{Path: "/v1/sd", Access: Mounted},
 		{Path: "/v1/openapi.json", Access: Public},
+		// The recipes are not marked as writes: a release must pass when writes are refused.
+		{Path: "/v1/locks", Access: Mounted, Body: form},
+		{Path: "/v1/semaphores", Access: Mounted, Body: form},
+		{Path: "/v1/elections", Access: Mounted, Body: form},
+		{Path: "/v1/queues", Access: Mounted, Body: Message},
+		{Path: "/v1/topics", Access: Mounted, Body: Message},
 
 		{Path: "/debug/vars", Access: Admin},
 		{Path: "/v3", Access: Mounted, Body: Message},

@@ -59,8 +59,12 @@ func Routes() []Route {
 		{Path: "/v1/services", Access: Mounted, Body: record, Writes: true},
 		{Path: "/v1/watch", Access: Mounted},
 		{Path: "/v1/heard", Access: Mounted},
+		{Path: "/v1/datacenters", Access: Mounted},
 		{Path: "/v1/nodes", Access: Mounted, Body: form, Writes: true},
 		{Path: "/v1/leases", Access: Mounted, Body: form}, // renewals are not writes: they go on when writes are refused
+		{Path: "/v1/inspect", Access: User},
+		{Path: "/v1/inspect/whoami", Access: Mounted},
+		{Path: "/v1/inspect/top", Access: Admin},
 		{Path: "/v1/sd", Access: Mounted},
 		{Path: "/v1/openapi.json", Access: Public},
 		// The recipes are not marked as writes: a release must pass when writes are refused.
@@ -300,10 +304,10 @@ func (r *Router) pass(w http.ResponseWriter, q *http.Request, row *Route, h http
 			turnAway(w, q, h, err)
 			return
 		}
-		if r.cfg.Carry != nil {
-			ctx = r.cfg.Carry(ctx)
-		}
 		q = q.WithContext(ctx)
+	}
+	if r.cfg.Carry != nil && row.Access != Public { // also while users are off: the journal wants the client's address
+		q = q.WithContext(r.cfg.Carry(q.Context()))
 	}
 	if q.Body != nil && q.Body != http.NoBody && row.Body != Stream {
 		q.Body = &timedBody{ReadCloser: http.MaxBytesReader(w, q.Body, r.limit(row)), control: http.NewResponseController(w)}

@@ -25,6 +25,8 @@ type entry struct {
 	rcode uint8
 	// outside is the answer's (see answer.Answer.Outside).
 	outside string
+	// far lists the data centres whose copies the answer was made from.
+	far []string
 
 	// A fixed message: all after the question, with the header's counts.
 	body       []byte
@@ -118,7 +120,7 @@ func newEntry(a *answer.Answer, q answer.Question, limit int, scratch []byte, pi
 		return nil, err
 	}
 	e := &entry{
-		basis: a.Basis, rcode: uint8(a.Rcode), outside: a.Outside,
+		basis: a.Basis, rcode: uint8(a.Rcode), outside: a.Outside, far: a.Far,
 		body: append([]byte(nil), scratch[p.Question:p.Len]...),
 		an:   p.Answers, ns: p.Authority, ar: p.Additional,
 		truncated: p.Truncated, serial: -1, uses: -1,
@@ -158,7 +160,7 @@ func addressSet(a *answer.Answer, s *answer.Sampler) *entry {
 		records = append(records, data...)
 	}
 	return &entry{
-		basis: a.Basis, records: records, stride: len(records) / len(a.Records),
+		basis: a.Basis, far: a.Far, records: records, stride: len(records) / len(a.Records),
 		sampler: s, serial: -1, uses: -1,
 	}
 }

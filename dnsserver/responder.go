@@ -167,6 +167,9 @@ func (r *responder) build(out []byte, class byte) int {
 	} else if a = r.zone.BuildReverse(r.snap, question); a == nil {
 		return r.foreign(out)
 	}
+	if a.Rcode == dns.RcodeServerFailure {
+		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable copy of that data centre")
+	}
 	// Cached is what suits the class's usual client; another limit gets its own.
 	usual := plainUDP
 	switch class {
@@ -199,10 +202,23 @@ func (r *responder) room() int {
 
 // reply copies an entry, or returns 0 if it doesn't fit this client.
 func (r *responder) reply(out []byte, e *entry) int {
+	if e.far != nil && r.unheard(e) > r.maxStale {
+		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the data centre's copy is too old")
+	}
 	if e.outside != "" && r.recursive() {
 		return r.complete(out, e)
 	}
 	return r.copyOut(out, e)
+}
+
+// unheard is the age of the oldest stale copy that an entry was made from, 0 if none is stale.
+func (r *responder) unheard(e *entry) (age time.Duration) {
+	for _, dc := range e.far {
+		if l, _ := r.snap.Link(dc); l.Stale {
+			age = max(age, r.now.Sub(l.Heard))
+		}
+	}
+	return age
 }
 
 func (r *responder) copyOut(out []byte, e *entry) int {
@@ -225,7 +241,7 @@ func (r *responder) copyOut(out []byte, e *entry) int {
 	ar := e.ar
 	if q.edns {
 		ede := uint16(0)
-		if r.stale {
+		if r.stale || e.far != nil && r.unheard(e) > 0 {
 			ede = dns.ExtendedErrorCodeStaleAnswer
 			if e.rcode == dns.RcodeNameError {
 				ede = dns.ExtendedErrorCodeStaleNXDOMAINAnswer

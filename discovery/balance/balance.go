@@ -41,6 +41,9 @@ type Balancer struct {
 	mu struct {
 		sync.Mutex
 		targets map[Target]*target
+		// linksWait runs from when the copies of other data centres are first needed; linksLate says that it has run out.
+		linksWait *time.Timer
+		linksLate bool
 	}
 }
 
@@ -63,14 +66,15 @@ func (b *Balancer) Close() { _ = b.catalog.Close() }
 // changed is told by the catalog what is new.
 func (b *Balancer) changed(c catalog.Change) {
 	services := make(map[catalog.ServiceName]bool, len(c.Services))
-	for _, s := range c.Services {
+	for _, s := range slices.Concat(c.Services, c.Far) {
 		services[s] = true
 	}
+	all := c.Old == nil || c.Old.DC() != c.New.DC() || c.Old.LinksKnown() != c.New.LinksKnown()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, t := range b.mu.targets {
-		if c.Old == nil || services[catalog.ServiceName{NS: t.NS, Name: t.Service}] {
-			t.update(c.New, b.cfg)
+		if all || services[catalog.ServiceName{NS: t.NS, Name: t.Service}] {
+			b.updateLocked(t, c.New)
 		}
 	}
 }
@@ -85,8 +89,8 @@ func (b *Balancer) target(of Target, followed bool) *target {
 		t = &target{Target: of}
 		t.mu.group, t.mu.next = &group{}, make(chan struct{})
 		if s := b.catalog.Snapshot(); s != nil {
-			t.update(s, b.cfg)
-			if !followed && t.size() == 0 {
+			b.updateLocked(t, s)
+			if g, _ := t.state(); !followed && g.known && len(g.endpoints) == 0 {
 				return t
 			}
 		}
@@ -116,19 +120,50 @@ func (t *target) state() (*group, <-chan struct{}) {
 	return t.mu.group, t.mu.next
 }
 
-// update takes over what the registry says. An address that stays keeps what is known of it.
-func (t *target) update(s *catalog.Snapshot, cfg Config) {
+// update takes over what the registry says. An address that stays keeps what is known of it. While the copies of other data centres
+// are pending, a target without endpoints counts as not known yet.
+func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old := make(map[string]*endpoint, len(t.mu.group.endpoints))
 	for _, e := range t.mu.group.endpoints {
 		old[e.addr] = e
 	}
-	g := &group{known: true, policy: cmp.Or(t.Policy, cfg.Policy)}
-	service := s.Service(t.NS, t.Service)
+	route, err := t.route(s)
+	service := route.Whole.Service
+	if route.Split != nil {
+		service = s.Service(t.NS, t.Service) // the own policy holds wherever the traffic goes
+	}
+	g := &group{policy: cmp.Or(t.Policy, cfg.Policy), err: err}
 	if service != nil {
 		g.policy = cmp.Or(t.Policy, service.Policy.LBPolicy, cfg.Policy)
 	}
+	if route.Split == nil {
+		t.fillLocked(g, service, cfg, old)
+	}
+	for _, at := range route.Split {
+		part := &group{policy: g.policy}
+		t.fillLocked(part, at.Service, cfg, old)
+		g.sites = append(g.sites, site{part, at.DC, at.Share, t.mu.group.avoidedAt(at.DC)})
+		for _, e := range part.endpoints {
+			g.add(e)
+		}
+	}
+	g.known = !pending || len(g.endpoints) > 0
+	t.mu.group = g
+	close(t.mu.next)
+	t.mu.next = make(chan struct{})
+}
+
+// add adds an endpoint to a group that is being made. Two instances may have one address.
+func (g *group) add(e *endpoint) {
+	if !slices.Contains(g.endpoints, e) {
+		g.endpoints = append(g.endpoints, e)
+	}
+}
+
+// fillLocked gives a new group the endpoints of a service, from old where that has the address.
+func (t *target) fillLocked(g *group, service *catalog.ServiceView, cfg Config, old map[string]*endpoint) {
 	for i, at := range t.listeners(service) {
 		o := offer{weight: max(float64(i.Weight(at)), leastWeight), priority: i.Instance.PriorityOrDefault(), distance: distance(&cfg.Locality, &i.Instance.Locality)}
 		if i.Serving || i.Status == discovery.StatusCritical {
@@ -146,16 +181,11 @@ func (t *target) update(s *catalog.Snapshot, cfg Config) {
 			}
 			old[addr] = e
 		}
-		if !slices.Contains(g.endpoints, e) { // two instances may have one address
-			g.endpoints = append(g.endpoints, e)
-		}
+		g.add(e)
 		e.mu.Lock()
 		e.offer = o
 		e.mu.Unlock()
 	}
-	t.mu.group = g
-	close(t.mu.next)
-	t.mu.next = make(chan struct{})
 }
 
 // listeners yields the instances that have what is asked for, serving or not, with the endpoint that does.
@@ -165,17 +195,32 @@ func (t Target) listeners(s *catalog.ServiceView) iter.Seq2[*catalog.InstanceVie
 			return
 		}
 		for _, i := range s.Instances {
-			if t.Tag != "" && !slices.Contains(i.Instance.Tags, t.Tag) {
-				continue
-			}
-			at := slices.IndexFunc(i.Instance.Endpoints, func(e discovery.Endpoint) bool {
-				return (t.Port == "" || e.Name == t.Port) && cmp.Or(e.Proto, discovery.DefaultProto) == "tcp"
-			})
-			if at >= 0 && !yield(i, &i.Instance.Endpoints[at]) {
+			if at := t.listener(i); at != nil && !yield(i, at) {
 				return
 			}
 		}
 	}
+}
+
+// listener is the endpoint of an instance that is asked for, nil if it has none.
+func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
+	if t.Tag != "" && !slices.Contains(i.Instance.Tags, t.Tag) {
+		return nil
+	}
+	for k := range i.Instance.Endpoints {
+		if e := &i.Instance.Endpoints[k]; (t.Port == "" || e.Name == t.Port) && cmp.Or(e.Proto, discovery.DefaultProto) == "tcp" {
+			return e
+		}
+	}
+	return nil
+}
+
+// unserved is the error for a target without instances. why is nil, or what is wrong with its data centre.
+func (t Target) unserved(why error) error {
+	if why != nil {
+		return fmt.Errorf("%w: %s: %w", ErrNoInstance, t, why)
+	}
+	return fmt.Errorf("%w: %s", ErrNoInstance, t)
 }
 
 func distance(from, to *discovery.Locality) int {
@@ -200,7 +245,7 @@ func (t *target) next(ctx context.Context, usable func(*endpoint) bool) (*endpoi
 			return e, nil
 		}
 		if g.known {
-			return nil, fmt.Errorf("%w: %s", ErrNoInstance, t.Target)
+			return nil, t.unserved(g.err)
 		}
 		select {
 		case <-next:
@@ -229,6 +274,7 @@ func (t *target) ended(e *endpoint, began time.Time, failed bool) {
 }
 
 // Lookup returns the addresses, as host:port, of the healthy instances of a service, such as "web" or "web.shop?port=http&tag=v2".
+// It follows the service's failover policy as DNS does; "web?dc=eu" asks for one data centre.
 func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 	t, err := ParseTarget(of)
 	if err != nil {
@@ -244,14 +290,27 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 		return nil, err
 	}
 	policy.NS, policy.Name = t.NS, t.Service
+	snap := catalog.FromRecords(rev, records).WithPolicy(policy)
+	var denied error
+	if dcs := t.others(snap); len(dcs) > 0 {
+		switch linked, err := snap.ReadLinks(ctx, c, catalog.ServiceName{NS: t.NS, Name: t.Service}, dcs...); {
+		case err == nil:
+			snap = linked
+		case t.DC == "" && errors.Is(err, sdk.ErrPermissionDenied):
+			denied = fmt.Errorf("the copies of other data centres can't be read: %w", err) // the own instances are still found
+		default:
+			return nil, err
+		}
+	}
+	route, err := t.route(snap)
 	var addrs []string
-	for i, at := range t.listeners(catalog.FromRecords(rev, records).WithPolicy(policy).Service(t.NS, t.Service)) {
+	for i, at := range t.listeners(route.Whole.Service) {
 		if i.Serving {
 			addrs = append(addrs, address(at))
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%w: %s", ErrNoInstance, t)
+		return nil, t.unserved(cmp.Or(err, denied))
 	}
 	return addrs, nil
 }

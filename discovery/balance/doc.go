@@ -26,6 +26,12 @@
 // An instance that fails five times in a row gets nothing for 10 s, longer each time, unless half of them failed already.
 // One that is new gets its share little by little over 10 s.
 //
+// # Other data centres
+//
+// web.svc.eu.dc.muster.internal and muster:///web?dc=eu go to the linked data centre eu only. Other names follow the service's failover
+// policy: only the share of requests that the own data centre can't take goes elsewhere (see catalog.Snapshot.Route). After one failed
+// connection a data centre comes last for a minute. The copies are read from when the first target needs them.
+//
 // # When something fails
 //
 //   - The store is out of reach: the last known instances are used.

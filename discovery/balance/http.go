@@ -83,7 +83,9 @@ func (t *transport) send(target *target, e *endpoint, r *http.Request) (*http.Re
 	if r.URL.Scheme == "https" {
 		by, r = t.secured(r, name)
 	}
+	r, dialed := target.watchDial(e, r)
 	answer, err := by.RoundTrip(r)
+	dialed(err)
 	failed := err != nil && r.Context().Err() == nil
 	if err == nil {
 		switch answer.StatusCode {

@@ -18,10 +18,16 @@ type group struct {
 	whole  [3]float64
 	policy string
 	known  bool // the registry was read
+	// sites divide the endpoints by data centre while the service fails over.
+	sites []site
+	err   error // why the data centre that the target names can't be used
 }
 
 // choose picks one of those in the group that usable allows, nil if there is none.
 func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *endpoint {
+	if g.sites != nil {
+		return g.chooseSite(now, key, usable)
+	}
 	all := make([]standing, 0, len(g.endpoints))
 	well := 0
 	for _, e := range g.endpoints {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,7 +24,7 @@ type Config struct {
 		Revision(ctx context.Context) (int64, error)
 	}
 	Logger *slog.Logger
-	// OnChange is called by the feed's goroutine after each published snapshot, in order. It must not block, call
+	// OnChange is called after each published snapshot, in order and one call at a time. It must not block, call
 	// Close, or change anything it is given.
 	OnChange func(Change)
 	// PingInterval is how often the store is asked for a sign of life.
@@ -33,7 +34,7 @@ type Config struct {
 	// File, if set, keeps the registry on disk. A catalog that is opened again begins with it, so that services are found while the store
 	// is out of reach; Staleness says how old that is, and the first listing replaces it. OnChange is told of it before Open returns.
 	File string
-	// MaxAge is how old the file may be to begin with; a day if 0.
+	// MaxAge is how old the file may be to begin with, and how old a copy of another data centre may be; a day if 0.
 	MaxAge time.Duration
 }
 
@@ -45,6 +46,8 @@ type Change struct {
 	Services []ServiceName
 	// Resync tells that New comes from a full listing. Services is exact all the same.
 	Resync bool
+	// Far are the services that changed in a linked data centre, or whose data centre changed its state. See [Catalog.FollowLinks].
+	Far []ServiceName
 }
 
 // Stats counts since Open.
@@ -67,6 +70,11 @@ type Catalog struct {
 	synced  chan struct{} // closed at the first snapshot
 	next    atomic.Pointer[chan struct{}]
 
+	publishing sync.Mutex    // orders the snapshots of the registry's feed and of the links' feed
+	named      chan struct{} // signalled when the cluster has a data centre's name
+	linksOnce  sync.Once
+	stopLinks  func() // set under linksOnce
+
 	undecodable, resyncs, events, publishes atomic.Uint64
 }
 
@@ -79,10 +87,7 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 	if cfg.Source == nil && cfg.Client == nil {
 		return nil, ErrNoSource
 	}
-	c := &Catalog{cfg: cfg, logger: cfg.Logger, updates: make(chan struct{}, 1), synced: make(chan struct{})}
-	if c.logger == nil {
-		c.logger = slog.New(slog.DiscardHandler)
-	}
+	c := newCatalog(cfg)
 	source, err := watchable(cfg.Source)
 	if err != nil {
 		return nil, err
@@ -99,9 +104,19 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 	return c, nil
 }
 
+func newCatalog(cfg Config) *Catalog {
+	c := &Catalog{cfg: cfg, logger: cfg.Logger, updates: make(chan struct{}, 1), synced: make(chan struct{}), named: make(chan struct{}, 1)}
+	if c.logger == nil {
+		c.logger = slog.New(slog.DiscardHandler)
+	}
+	return c
+}
+
 // Close stops the catalog and waits for its goroutines. The last snapshot stays readable. It may be called again.
 func (c *Catalog) Close() error {
 	c.feed.Close()
+	c.linksOnce.Do(func() { c.stopLinks = func() {} })
+	c.stopLinks()
 	return nil
 }
 

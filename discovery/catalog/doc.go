@@ -13,6 +13,12 @@
 // What happens under /muster/v1/ comes from a feed of package sdk/cache: while the store is out of reach the last snapshot
 // stays, and Staleness grows; with Config.File it outlives the program, too. A value that can't be decoded is left out, counted, and logged once per key.
 //
+// # Other data centres
+//
+// After Catalog.FollowLinks a second feed reads /muster/far/, where `muster link` keeps copies of other clusters' registries. Each
+// Snapshot then carries one Snapshot for each copy (Snapshot.In), and Snapshot.Route applies a service's failover policy. A change in
+// a copy publishes a new Snapshot with the same Rev.
+//
 // # Cost
 //
 // Services lie in a persistent trie of depth two and 64 children a node: publishing a change copies two such nodes, a
@@ -27,5 +33,6 @@
 //
 // # Concurrency
 //
-// The feed's goroutine owns all mutable state; Close awaits it. OnChange is called from it and must not block.
+// Each feed's goroutine owns its mutable state, and one mutex orders what the feeds publish. OnChange is called under that mutex and
+// must not block. Close awaits all goroutines.
 package catalog

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
@@ -14,6 +15,7 @@ type mirror struct {
 	c    *Catalog
 	b    *builder
 	anew bool
+	dc   string // the linked data centre whose copy this is; empty for the own registry
 	// orphans are health records whose instance isn't there: in a listing health sorts before instances, and a watch
 	// may show them in either order.
 	orphans map[discovery.Ref]orphan
@@ -51,6 +53,7 @@ func (m *mirror) Begin(anew bool) {
 	if anew {
 		m.b, m.orphans, m.overrides = newBuilder(nil), map[discovery.Ref]orphan{}, map[discovery.Ref]override{}
 		m.suspects, m.nodes = map[int64]bool{}, map[string]override{}
+		m.b.snap.dc = m.dc
 	} else {
 		m.b = newBuilder(m.c.snap.Load())
 	}
@@ -97,8 +100,22 @@ func (m *mirror) settle() {
 	}
 }
 
-// publish swaps the snapshot in and tells of it.
+// publish gives a new snapshot of the registry the links as they are by now, and publishes it.
 func (c *Catalog) publish(ch Change) {
+	c.publishing.Lock()
+	defer c.publishing.Unlock()
+	if ch.Old != nil {
+		ch.Old = c.snap.Load()
+		ch.New.links = ch.Old.links
+	}
+	c.publishLocked(ch)
+	if ch.New.dc != "" {
+		signal(c.named)
+	}
+}
+
+// publishLocked swaps the snapshot in and announces it.
+func (c *Catalog) publishLocked(ch Change) {
 	c.snap.Store(ch.New)
 	next := make(chan struct{})
 	if waited := c.next.Swap(&next); waited != nil {
@@ -110,11 +127,16 @@ func (c *Catalog) publish(ch Change) {
 	default:
 		close(c.synced)
 	}
-	if c.cfg.OnChange != nil && (ch.Resync || len(ch.Services) > 0) {
+	relinked := ch.Old != nil && (ch.Old.dc != ch.New.dc || ch.Old.LinksKnown() != ch.New.LinksKnown())
+	if c.cfg.OnChange != nil && (ch.Resync || len(ch.Services)+len(ch.Far) > 0 || relinked) {
 		c.cfg.OnChange(ch)
 	}
+	signal(c.updates)
+}
+
+func signal(c chan<- struct{}) {
 	select {
-	case c.updates <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -123,6 +145,10 @@ func (c *Catalog) publish(ch Change) {
 func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	if lease, ok := discovery.ParseSuspect(ev.KV.Key); ok {
 		m.suspect(lease, ev.Type != sdk.Delete, ev.KV.ModRevision)
+		return true
+	}
+	if ev.KV.Key == far.NameKey {
+		b.snap.dc = string(ev.KV.Value)
 		return true
 	}
 	kind, ref, err := discovery.ParseKey(ev.KV.Key)
@@ -179,6 +205,10 @@ func (m *mirror) instance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64
 	if ev.Type != sdk.Delete {
 		in, err := discovery.DecodeInstance(ref, ev.KV.Value)
 		if err == nil {
+			if m.dc != "" {
+				in.DC = m.dc
+				useWAN(&in)
+			}
 			b.putInstance(ref, &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, Suspect: m.suspects[ev.KV.Lease]})
 			if o, ok := m.orphans[ref]; ok {
 				delete(m.orphans, ref)

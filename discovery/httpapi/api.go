@@ -100,6 +100,9 @@ func (a *API) Mount(handle func(pattern string, h http.Handler) error) error {
 		err := handle(r.method+" "+r.path, mounted{func(w http.ResponseWriter, q *http.Request) {
 			err := r.check(q)
 			if err == nil {
+				q, err = a.inDC(q)
+			}
+			if err == nil {
 				err = r.serve(a, w, q)
 			}
 			if err != nil {
@@ -163,7 +166,9 @@ func streams(q *http.Request) bool {
 }
 
 // Changed wakes the streams of the services that have changed. It is for catalog.Config.OnChange.
-func (a *API) Changed(ch catalog.Change) { a.hub.wake(ch.Services, ch.Old == nil) }
+func (a *API) Changed(ch catalog.Change) {
+	a.hub.wake(slices.Concat(ch.Services, ch.Far), ch.Old == nil)
+}
 
 // refusal is an answer other than success.
 type refusal struct {
@@ -222,7 +227,8 @@ func statusOf(err error) int {
 		return http.StatusBadRequest
 	case errors.Is(err, discovery.ErrConflict):
 		return http.StatusConflict
-	case errors.Is(err, sdk.ErrLeaseNotFound), errors.Is(err, discovery.ErrNotHeld), errors.Is(err, discovery.ErrNotRegistered):
+	case errors.Is(err, sdk.ErrLeaseNotFound), errors.Is(err, discovery.ErrNotHeld), errors.Is(err, discovery.ErrNotRegistered),
+		errors.Is(err, catalog.ErrUnknownDC):
 		return http.StatusNotFound
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		return http.StatusUnauthorized

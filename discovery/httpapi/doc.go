@@ -25,6 +25,11 @@
 // as of an earlier revision (a stream that is resumed), is read from the store. While the store is out of reach the
 // last state is served, with its age in the header Age.
 //
+// # Other data centres
+//
+// With ?dc= a read is answered from the copy of a linked data centre, and permissions are those of the copy's keys. Without it, a
+// lookup follows the service's failover policy (far.go).
+//
 // # Streams
 //
 // A stream begins with a snapshot and goes on with changes. Its event ids are revisions: who comes back with the

@@ -47,11 +47,11 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 		}
 		for _, i := range f.choose(snap.Service(n.NS, n.Name), seen) {
 			for _, e := range scraped(&i.Instance, lowered(v["port"])) {
-				out = append(out, TargetGroup{Targets: []string{net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10))}, Labels: seen.labels(i, e)})
+				out = append(out, TargetGroup{Targets: []string{net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10))}, Labels: seen.labels(i, e, snap.DC())})
 			}
 		}
 	}
-	a.age(w)
+	a.age(w, dcOf(q.Context()))
 	reply(w, http.StatusOK, out)
 	return nil
 }
@@ -72,12 +72,15 @@ func scraped(in *discovery.Instance, names []string) []*discovery.Endpoint {
 	return out
 }
 
-func (s sight) labels(v *catalog.InstanceView, e *discovery.Endpoint) map[string]string {
+func (s sight) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc string) map[string]string {
 	const meta = "__meta_muster_"
 	in := &v.Instance
 	l := map[string]string{
 		meta + "service": in.Svc, meta + "namespace": in.NS, meta + "instance": in.ID, meta + "node": in.Node,
 		meta + "zone": in.Locality.Zone, meta + "port_name": e.Name, meta + "health": s.status(v).String(), meta + "version": in.Version,
+	}
+	if dc != "" {
+		l[meta+"dc"] = dc
 	}
 	if len(in.Tags) > 0 {
 		l[meta+"tags"] = "," + strings.Join(in.Tags, ",") + "," // so that a pattern finds a whole one

@@ -78,7 +78,7 @@ func TestLabelsThatCollideAreTheSameEachTime(t *testing.T) {
 	i.Meta = map[string]string{"my-key": "1", "my.key": "2", "my_key": "3", "a.b": "4", "a-b": "5"}
 	v := catalog.NewSnapshot(1, i).Instance("", "web", "a")
 	for range 50 {
-		l := all.labels(v, &v.Instance.Endpoints[0])
+		l := all.labels(v, &v.Instance.Endpoints[0], "")
 		if l["__meta_muster_meta_my_key"] != "3" || l["__meta_muster_meta_a_b"] != "5" {
 			t.Fatalf("got %v", l)
 		}

@@ -34,7 +34,9 @@ func routes() []route {
 	const services, one = "/v1/services", "/v1/services/{service}/instances/{id}"
 	minRev := param{name: "min_rev", doc: "The answer shows this revision or a later one: after a write, its rev.", kind: revision}
 	tag := param{name: "tag", doc: "Only instances with this tag; if repeated, with all of them.", many: true}
+	dc := param{name: "dc", doc: "Only this data centre, the own or a linked one, without failover."}
 	chosen := []param{
+		dc,
 		tag,
 		{name: "zone", doc: "Only instances in this zone; if repeated, in one of them.", many: true},
 		{name: "status", doc: "Left out: those that get traffic. any: all. Or one of the statuses; if repeated, any of them.", many: true},
@@ -45,7 +47,7 @@ func routes() []route {
 	return []route{
 		{
 			method: http.MethodGet, path: services, id: "listServices", summary: "List all services",
-			query: []param{{name: "namespace", doc: "Only this namespace; if repeated, one of them.", many: true}, minRev}, answer: Services{}, serve: (*API).list,
+			query: []param{{name: "namespace", doc: "Only this namespace; if repeated, one of them.", many: true}, minRev, dc}, answer: Services{}, serve: (*API).list,
 		},
 		{
 			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look a service up, or follow it with Accept: text/event-stream",
@@ -55,7 +57,7 @@ func routes() []route {
 			method: http.MethodGet, path: "/v1/watch", id: "followServices", summary: "Follow several services on one stream",
 			query: append([]param{several, minRev, resumed}, chosen...), streams: true, serve: (*API).watch,
 		},
-		{method: http.MethodGet, path: one, id: "findInstance", summary: "Look an instance up", query: []param{minRev}, answer: Instance{}, serve: (*API).get},
+		{method: http.MethodGet, path: one, id: "findInstance", summary: "Look an instance up", query: []param{minRev, dc}, answer: Instance{}, serve: (*API).get},
 		{method: http.MethodPut, path: one, id: "register", summary: "Register an instance, or replace it", body: Registration{}, answer: Grant{}, serve: (*API).register},
 		{
 			method: http.MethodDelete, path: one, id: "deregister", summary: "Deregister an instance",
@@ -65,7 +67,7 @@ func routes() []route {
 		{method: http.MethodPut, path: one + "/drain", id: "drain", summary: "Take an instance out of traffic; the body may be left out", body: Decision{}, bodyless: true, answer: Override{}, serve: (*API).drain},
 		{method: http.MethodPut, path: one + "/override", id: "override", summary: "Decide about an instance: drain, maintenance, weight", body: Override{}, answer: Override{}, serve: (*API).override},
 		{method: http.MethodDelete, path: one + "/override", id: "endOverride", summary: "End what was decided: the instance is as it says itself", query: whoAndWhy, serve: (*API).resume},
-		{method: http.MethodGet, path: "/v1/nodes", id: "listNodes", summary: "List the hosts that have instances", query: []param{minRev}, answer: Nodes{}, serve: (*API).nodes},
+		{method: http.MethodGet, path: "/v1/nodes", id: "listNodes", summary: "List the hosts that have instances", query: []param{minRev, dc}, answer: Nodes{}, serve: (*API).nodes},
 		{method: http.MethodPut, path: "/v1/nodes/{node}/override", id: "overrideNode", summary: "Take all that runs on a host out of traffic: drain or maintenance", body: Override{}, answer: Override{}, serve: (*API).overrideNode},
 		{method: http.MethodDelete, path: "/v1/nodes/{node}/override", id: "endNodeOverride", summary: "End what was decided about a host", query: whoAndWhy, serve: (*API).resumeNode},
 		{
@@ -84,6 +86,7 @@ func routes() []route {
 			query: []param{
 				{name: "service", doc: "Only this service; if repeated, each of them.", many: true},
 				tag,
+				dc,
 				{name: "port", doc: "The name of the endpoint to scrape; if repeated, of each. Left out: the one named metrics, else the first.", many: true},
 			},
 			answer: []TargetGroup{}, serve: (*API).targets,

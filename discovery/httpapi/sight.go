@@ -23,7 +23,7 @@ var all = sight{true, true, true}
 // sight asks what the caller may see of a service now. The error says that he may not see the service at all. It has to be asked
 // after the state was taken that he is to be told, so that whoever lost a permission hears nothing of what came later.
 func (a *API) sight(ctx context.Context, n catalog.ServiceName) (sight, error) {
-	err := a.cfg.Permit(ctx, discovery.Prefix)
+	err := a.permit(ctx, discovery.Prefix)
 	if err == nil {
 		return all, nil
 	}
@@ -31,10 +31,10 @@ func (a *API) sight(ctx context.Context, n catalog.ServiceName) (sight, error) {
 		return sight{}, err // a list of all, or a count, tells of each
 	}
 	of := discovery.Ref{NS: n.NS, Svc: n.Name}
-	if err := a.cfg.Permit(ctx, of.InstanceKey()); err != nil {
+	if err := a.permit(ctx, of.InstanceKey()); err != nil {
 		return sight{}, err
 	}
-	may := func(prefix string) bool { return a.cfg.Permit(ctx, prefix) == nil }
+	may := func(prefix string) bool { return a.permit(ctx, prefix) == nil }
 	return sight{
 		health:    may(of.HealthKey()),
 		decisions: may(of.OverrideKey()) && may(discovery.NodeOverrideKey("")),

@@ -78,10 +78,16 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	if err != nil {
 		return err
 	}
-	ctx := a.cfg.Stand(q.Context())
+	ctx := withDC(a.cfg.Stand(q.Context()), dcOf(q.Context()))
 	s := &follower{api: a, w: w, q: q, names: names, filter: f, least: least, known: make([][]*catalog.InstanceView, len(names))}
 	if err := s.look(ctx); err != nil {
 		return err
+	}
+	if dc := dcOf(ctx); dc != "" {
+		if _, err := a.cfg.Source.Snapshot().In(dc); err != nil {
+			return err
+		}
+		a.age(w, dc)
 	}
 	l, leave := a.hub.join(names, q.RemoteAddr)
 	defer leave()
@@ -140,6 +146,9 @@ func (s *follower) resume(ctx context.Context) error {
 	}
 	snap := s.api.cfg.Source.Snapshot()
 	for i, n := range s.names {
+		if s.reset = s.mayHaveFar(ctx, snap, n, rev); s.reset {
+			return nil
+		}
 		then := snap
 		if snap == nil || rev > snap.Rev() || rev < snap.ServiceRev(n.NS, n.Name) {
 			then, err = s.api.stored(ctx, n, rev)
@@ -174,15 +183,16 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 	if snap == nil || s.rev == 0 && snap.Rev() < s.least {
 		return s.send([]byte(": the services are not known yet\n\n")) // a browser gives up for good on any answer but 200
 	}
+	sites, unheard := s.sites(ctx, snap)
 	var out bytes.Buffer
 	switch {
 	case s.rev == 0, snap.Rev() < s.rev && idle && s.wentBack(ctx):
-		s.snapshot(&out, snap)
+		s.snapshot(&out, snap, sites)
 	case snap.Rev() >= s.rev:
-		s.changes(&out, snap)
+		s.changes(&out, snap, sites)
 	}
 	if out.Len() == 0 && idle {
-		event(&out, "bookmark", Bookmark{Rev: s.rev})
+		event(&out, "bookmark", Bookmark{Rev: s.rev, Age: int64(unheard / time.Second)})
 	}
 	if out.Len() == 0 {
 		return nil
@@ -190,6 +200,21 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 	out.Truncate(out.Len() - 1) // the empty line that ends the last event
 	fmt.Fprintf(&out, "id: %d\n\n", s.rev)
 	return s.send(out.Bytes())
+}
+
+// sites finds the site of each service, and the age of the oldest stale copy among them. A data centre that was forgotten or has
+// expired has no instances.
+func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) (sites []site, unheard time.Duration) {
+	snap, err := snap.In(dcOf(ctx))
+	if err != nil {
+		snap = catalog.NewSnapshot(0)
+	}
+	sites = make([]site, len(s.names))
+	for i, n := range s.names {
+		sites[i] = s.api.route(ctx, snap, n, s.filter, s.sees[i])
+		unheard = max(unheard, s.api.unheard(sites[i].DC))
+	}
+	return sites, unheard
 }
 
 // wentBack tells why the client is ahead of this member's catalog: the store was restored to an earlier state, or, as most
@@ -219,23 +244,23 @@ func event(out *bytes.Buffer, name string, data any) {
 }
 
 // snapshot tells everything.
-func (s *follower) snapshot(out *bytes.Buffer, snap *catalog.Snapshot) {
+func (s *follower) snapshot(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
 	for i, n := range s.names {
-		s.known[i] = s.filter.choose(snap.Service(n.NS, n.Name), s.sees[i])
-		event(out, "snapshot", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Instances: s.sees[i].describe(s.known[i])})
+		s.known[i] = s.filter.choose(sites[i].Service, sites[i].sees)
+		event(out, "snapshot", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Instances: sites[i].sees.describe(s.known[i])})
 	}
 	s.rev, s.reset = snap.Rev(), false
 }
 
 // changes tells the difference between what the client has and what there is.
-func (s *follower) changes(out *bytes.Buffer, snap *catalog.Snapshot) {
+func (s *follower) changes(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
 	for i, n := range s.names {
-		now := s.filter.choose(snap.Service(n.NS, n.Name), s.sees[i])
+		now := s.filter.choose(sites[i].Service, sites[i].sees)
 		if simbug.On(simbug.LastUntold) && len(now) == 0 {
 			now = s.known[i]
 		}
 		c := Change{Service: n.Name, Namespace: n.NS, Rev: snap.Rev()}
-		c.Changed, c.Removed = s.sees[i].difference(s.known[i], now)
+		c.Changed, c.Removed = sites[i].sees.difference(s.known[i], now)
 		if s.known[i] = now; len(c.Changed)+len(c.Removed) > 0 {
 			event(out, "change", c)
 		}

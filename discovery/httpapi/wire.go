@@ -34,6 +34,8 @@ type About struct {
 	Weight     uint32            `json:"weight,omitempty" doc:"Its share of the traffic, 100 if left out."`
 	WarnWeight uint32            `json:"warn_weight,omitempty" doc:"Its share while WARNING, a tenth of weight if left out."`
 	Priority   uint32            `json:"priority,omitempty" doc:"The lowest is tried first, 10 if left out."`
+
+	TaggedAddrs map[string]string `json:"tagged_addrs,omitempty" doc:"Other addresses by name. Linked data centres use the one named wan."`
 }
 
 // Condition is what is known of an instance's health.
@@ -104,6 +106,7 @@ type Instance struct {
 	ID        string `json:"id"`
 	Service   string `json:"service"`
 	Namespace string `json:"namespace"`
+	DC        string `json:"dc,omitempty" doc:"The linked data centre that it runs in; left out for the own one."`
 	Status    string `json:"status" doc:"PASSING, WARNING, CRITICAL, STARTING, DRAINING, MAINTENANCE, SUSPECT (its registrar isn't heard of, nor are many others: it is kept for a while) or UNKNOWN."`
 	Serving   bool   `json:"serving" doc:"Whether it gets traffic."`
 	Reason    string `json:"reason,omitempty" doc:"Why its status isn't PASSING."`
@@ -133,6 +136,7 @@ type Change struct {
 // Bookmark is a stream's sign of life: nothing has changed up to rev.
 type Bookmark struct {
 	Rev int64 `json:"rev"`
+	Age int64 `json:"age,omitempty" doc:"If the stream shows a stale copy of another data centre: its age in seconds."`
 }
 
 // Summary is a service in the list of all.
@@ -153,7 +157,7 @@ type Services struct {
 func (r *Registration) instance(ref discovery.Ref) discovery.Instance {
 	in := discovery.Instance{
 		ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Owner: owner,
-		Node: r.Node, Version: r.Version, Tags: r.Tags, Meta: r.Meta,
+		Node: r.Node, Version: r.Version, Tags: r.Tags, Meta: r.Meta, TaggedAddrs: r.TaggedAddrs,
 		Weight: r.Weight, WarnWeight: r.WarnWeight, Priority: r.Priority,
 		Locality: discovery.Locality{Region: r.Region, Zone: r.Zone},
 	}
@@ -215,9 +219,9 @@ func (e Endpoint) MarshalJSON() ([]byte, error) {
 func (s sight) found(v *catalog.InstanceView) Instance {
 	in := &v.Instance
 	out := Instance{
-		ID: in.ID, Service: in.Svc, Namespace: in.NS, Status: s.status(v).String(), Serving: v.Serving, Rev: v.Rev,
+		ID: in.ID, Service: in.Svc, Namespace: in.NS, DC: in.DC, Status: s.status(v).String(), Serving: v.Serving, Rev: v.Rev,
 		About: About{
-			Endpoints: make([]Endpoint, 0, len(in.Endpoints)), Tags: in.Tags, Meta: in.Meta, Version: in.Version, Node: in.Node,
+			Endpoints: make([]Endpoint, 0, len(in.Endpoints)), Tags: in.Tags, Meta: in.Meta, Version: in.Version, Node: in.Node, TaggedAddrs: in.TaggedAddrs,
 			Region: in.Locality.Region, Zone: in.Locality.Zone, Weight: in.WeightAt(nil, discovery.StatusPassing), WarnWeight: in.WarnWeight, Priority: in.PriorityOrDefault(),
 		},
 	}

@@ -26,7 +26,7 @@ type Question struct {
 
 // Answer is all that a snapshot holds for a question.
 type Answer struct {
-	// Rcode is dns.RcodeSuccess or dns.RcodeNameError.
+	// Rcode is dns.RcodeSuccess, dns.RcodeNameError or, for a data centre without a usable copy, dns.RcodeServerFailure.
 	Rcode int
 	// Chain is the CNAMEs that lead to Records; they stay first.
 	Chain []dns.RR
@@ -47,6 +47,8 @@ type Answer struct {
 	Outside string
 	// Seeded says that another seed might give another answer.
 	Seeded bool
+	// Far lists the linked data centres whose copies the answer was made from.
+	Far []string
 	// Basis is what the answer was made from.
 	Basis Basis
 }
@@ -59,7 +61,7 @@ func (a *Answer) Sampler() *Sampler {
 // Build answers a question from a snapshot.
 func (z *Zone) Build(snap *catalog.Snapshot, q Question) *Answer {
 	a := &Answer{Basis: Basis{pinned: -1}}
-	b := builder{z: z, snap: snap, q: q, a: a}
+	b := z.newBuilder(snap, q, a)
 	b.build(q.Name)
 	if len(a.Records) == 0 && !b.leftZone {
 		a.Authority = []dns.RR{z.soaFor(b.last, snap.Rev())}
@@ -69,9 +71,10 @@ func (z *Zone) Build(snap *catalog.Snapshot, q Question) *Answer {
 
 type builder struct {
 	z    *Zone
-	snap *catalog.Snapshot
-	q    Question
-	a    *Answer
+	root *catalog.Snapshot // the own data centre
+	scope
+	q Question
+	a *Answer
 	// leftZone is set when a CNAME points outside: what lies there isn't ours to deny.
 	leftZone bool
 	last     string // the name looked up last: the question's, or a CNAME's target
@@ -79,7 +82,7 @@ type builder struct {
 
 func (b *builder) build(name string) {
 	b.last = name
-	p := b.z.locate(name)
+	p := b.locate(name)
 	switch p.kind {
 	case apex:
 		b.apex()
@@ -104,6 +107,8 @@ func (b *builder) build(name string) {
 			return
 		}
 		b.ofService(name, p)
+	case unavailable:
+		b.a.Rcode = dns.RcodeServerFailure
 	case unknown:
 		b.a.Rcode = dns.RcodeNameError
 	default:
@@ -151,6 +156,7 @@ func (b *builder) ofService(name string, p place) {
 		b.a.Rcode = dns.RcodeNameError
 		return
 	}
+	v = b.failover(v, p)
 	chosen, found := choose(v.Instances, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
 	external := v.Policy.ExternalName != "" && len(p.filters) == 0
@@ -312,7 +318,7 @@ func (b *builder) ttl(v *catalog.ServiceView) uint32 {
 
 // follow answers a name's CNAME and, inside the zone, what its target holds.
 func (b *builder) follow(name, target string, ttl uint32) {
-	target = strings.ToLower(dns.Fqdn(target))
+	target = b.target(target)
 	rr := &dns.CNAME{Hdr: header(name, dns.TypeCNAME, ttl), Target: target}
 	if b.q.Type == dns.TypeCNAME {
 		b.a.Records = []dns.RR{rr}

@@ -31,7 +31,7 @@ func (b *builder) browseKinds(name string, v *catalog.ServiceView) {
 	}
 	slices.Sort(kinds)
 	for _, kind := range slices.Compact(kinds) {
-		b.pointer(name, b.ttl(v), kind+"."+v.Name+"."+v.NS+".svc"+b.z.suffix)
+		b.pointer(name, b.ttl(v), kind+"."+v.Name+"."+v.NS+".svc"+b.suffix())
 	}
 }
 
@@ -39,7 +39,7 @@ func (b *builder) browseKinds(name string, v *catalog.ServiceView) {
 func (b *builder) browsePort(name string, ttl uint32, v *catalog.ServiceView, chosen []*catalog.InstanceView, p place) {
 	for _, i := range chosen {
 		if i.Serving && hasPort(i, func(e *discovery.Endpoint) bool { return e.Name == p.port && proto(e) == p.proto }) {
-			b.pointer(name, ttl, i.Instance.ID+"._"+p.port+"._"+p.proto+"."+v.Name+"."+v.NS+".svc"+b.z.suffix)
+			b.pointer(name, ttl, i.Instance.ID+"._"+p.port+"._"+p.proto+"."+v.Name+"."+v.NS+".svc"+b.suffix())
 		}
 	}
 	b.limitList(v)
@@ -47,7 +47,7 @@ func (b *builder) browsePort(name string, ttl uint32, v *catalog.ServiceView, ch
 
 // ofZone answers what is asked of the zone as a whole. That shows the registry at one revision.
 func (b *builder) ofZone(name string, p place) {
-	b.a.Basis.pinned = b.snap.Rev()
+	b.basis.pinned = b.snap.Rev()
 	switch p.kind {
 	case browse:
 		if p.id != "b" && p.id != "lb" {
@@ -55,12 +55,12 @@ func (b *builder) ofZone(name string, p place) {
 			return
 		}
 		if !b.any(name) && b.q.Type == dns.TypePTR {
-			b.pointer(name, b.z.cfg.TTL, b.z.origin)
+			b.pointer(name, b.z.cfg.TTL, b.suffix()[1:])
 		}
 	case portKinds:
 		if !b.any(name) && b.q.Type == dns.TypePTR {
 			for _, k := range b.snap.PortKinds() {
-				b.pointer(name, b.z.cfg.TTL, "_"+k.Name+"._"+k.Proto+b.z.suffix)
+				b.pointer(name, b.z.cfg.TTL, "_"+k.Name+"._"+k.Proto+b.suffix())
 			}
 			b.a.Max = b.z.cfg.MaxSRV
 		}

@@ -16,6 +16,8 @@
 //	S.service.Z T.S.service.Z         as S           as Consul's clients ask, and _S._T.service.Z
 //	_services._dns-sd._udp.D          PTR            DNS-SD in the domain D: Z, or a service's name
 //	_port._proto.D                    PTR            who has such a port: SRV and TXT are at the names answered
+//	X.D.dc.Z                          as X           any name above, in the data centre D only
+//	X.service.D.Z N.node.D.Z          as X           the same, as Consul's clients ask
 //	Z                                 SOA NS         SOA serial = the catalog's revision
 //	ns.dns.Z                          A AAAA         this server
 //	dns-version.Z                     TXT            version of the Kubernetes schema
@@ -29,8 +31,10 @@
 // otherwise, and a type a name doesn't have (a musl libc gives up on a name whose
 // AAAA is NXDOMAIN).
 //
-// svc.Z, service.Z and node.Z have a start of authority of their own: a resolver that was told
+// svc.Z, service.Z, node.Z and dc.Z have a start of authority of their own: a resolver that was told
 // to ask here for one of them alone takes no denial in the name of Z.
+//
+// A name without a data centre follows the service's failover policy (catalog.Snapshot.Route). Instance names never fail over.
 //
 // Where S in the default namespace and a namespace S both exist, S.svc.Z is the service.
 //
@@ -59,6 +63,6 @@
 // # Refusals
 //
 // A name outside the zone is an error of the caller's (see Zone.Contains). Labels that
-// aren't LDH match nothing. Stored queries, other data centres and names made of addresses
+// aren't LDH match nothing. Stored queries and names made of addresses
 // aren't answered: they are NXDOMAIN like any unknown name.
 package answer

@@ -13,7 +13,7 @@ type kind uint8
 const (
 	unknown      kind = iota
 	apex              // Z
-	cut               // svc.Z, service.Z, node.Z: names below it, and a start of authority for who delegates only them
+	cut               // svc.Z, service.Z, node.Z, dc.Z: names below it, and a start of authority for who delegates only them
 	branch            // dns.Z and the like: names below it, no records
 	nsHost            // ns.dns.Z
 	version           // dns-version.Z
@@ -27,6 +27,7 @@ const (
 	portKinds         // _services._dns-sd._udp before a service or the zone
 	portInstance      // id._port._proto before a service: one that a browser was told of
 	zonePort          // _port._proto.Z: all instances that have such a port
+	unavailable       // any name in a data centre that has no usable copy
 )
 
 // place is a name taken apart.
@@ -51,7 +52,7 @@ type filter struct {
 func cutOf(rel string) string {
 	label := rel[strings.LastIndexByte(rel, '.')+1:]
 	switch label {
-	case "svc", "service", "node":
+	case "svc", "service", "node", "dc":
 		return label
 	}
 	return ""

@@ -87,7 +87,7 @@ func (b *builder) srv(name string, v *catalog.ServiceView, instances []*catalog.
 		if !i.Serving {
 			continue
 		}
-		own := b.z.instanceName(i.Instance.Ref())
+		own := b.instanceName(i.Instance.Ref())
 		var glue []dns.RR // shared by the instance's ports
 		for k := range i.Instance.Endpoints {
 			e := &i.Instance.Endpoints[k]
@@ -100,7 +100,7 @@ func (b *builder) srv(name string, v *catalog.ServiceView, instances []*catalog.
 				Port: clamp16(e.Port), Target: own,
 			}
 			if _, ok := e.IP(); !ok {
-				rr.Target = strings.ToLower(dns.Fqdn(e.Addr))
+				rr.Target = b.target(e.Addr)
 				offers = append(offers, offer{rr, nil})
 				continue
 			}
@@ -143,8 +143,8 @@ func (b *builder) limitList(v *catalog.ServiceView) {
 }
 
 // instanceName is the name of one instance.
-func (z *Zone) instanceName(r discovery.Ref) string {
-	return r.ID + "." + r.Svc + "." + r.NS + ".svc" + z.suffix
+func (b *builder) instanceName(r discovery.Ref) string {
+	return r.ID + "." + r.Svc + "." + r.NS + ".svc" + b.suffix()
 }
 
 // instanceAddrs is an instance's addresses of both families, A first.

@@ -83,7 +83,7 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	if !ok {
 		return nil
 	}
-	b := builder{z: z, snap: snap, q: q, a: &Answer{Basis: Basis{pinned: -1}}}
+	b := z.newBuilder(snap, q, &Answer{Basis: Basis{pinned: -1}})
 	var refs []discovery.Ref
 	if r.whole {
 		refs = b.refsAt(r)
@@ -119,12 +119,12 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 
 func (b *builder) namesOf(refs []discovery.Ref) []string {
 	if len(refs) == 1 {
-		return []string{b.z.instanceName(refs[0])}
+		return []string{b.instanceName(refs[0])}
 	}
 	names := make([]string, 0, len(refs))
 	node := ""
 	for k, ref := range refs {
-		names = append(names, b.z.instanceName(ref))
+		names = append(names, b.instanceName(ref))
 		on := ""
 		if i := b.snap.Instance(ref.NS, ref.Svc, ref.ID); i != nil {
 			on = i.Instance.Node

@@ -73,6 +73,7 @@ func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config,
 		return fmt.Errorf("DNS on --dns-listen %s: %w", cfg.Listen, err)
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+	index.dns.Store(s)
 	if index.WaitSynced(ctx) == nil {
 		local.Serving()
 	}

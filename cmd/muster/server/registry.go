@@ -13,6 +13,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +25,7 @@ func mountRegistry(cfg *server.Config, zone string) *lateIndex {
 	index := &lateIndex{since: time.Now(), synced: make(chan struct{})}
 	log := cfg.Logger
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
-		client, err := inProcess(ctx, local, door.Part{Name: "registry", Reads: discovery.Prefix})
+		client, err := inProcess(ctx, local, door.Part{Name: "registry", Reads: far.Reserved})
 		if err != nil {
 			return err
 		}
@@ -90,6 +92,7 @@ type lateIndex struct {
 	atomic.Pointer[catalog.Catalog]
 	since  time.Time
 	synced chan struct{}
+	dns    atomic.Pointer[dnsserver.Server] // nil while DNS is not served
 }
 
 // follow keeps the catalog until ctx ends. It knows the services as soon as the member serves: asked
@@ -103,6 +106,7 @@ func (i *lateIndex) follow(ctx context.Context, local server.InProcess, cfg cata
 	if err != nil {
 		return err
 	}
+	services.FollowLinks()
 	i.Store(services)
 	if _, err := services.WaitSynced(ctx); err == nil {
 		close(i.synced)

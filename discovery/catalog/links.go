@@ -1,0 +1,103 @@
+package catalog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/far"
+)
+
+// The errors of [Snapshot.In].
+var (
+	// ErrUnknownDC means that no data centre of that name is linked.
+	ErrUnknownDC = errors.New("unknown data centre")
+	// ErrNoCopy means that a data centre's copy has not been read, is not complete yet, or is too old to use.
+	ErrNoCopy = errors.New("no usable copy of the data centre")
+)
+
+// Link describes this cluster's copy of another data centre's registry.
+type Link struct {
+	Name string
+	// Heard is when the copy was last known to be current, zero until the first copy is complete.
+	Heard time.Time
+	// Stale says that Heard is 45 s ago or more. Expired says that it is older than [Config.MaxAge]: the copy is no longer used.
+	Stale, Expired bool
+	// SourceRev is the other cluster's revision that the copy shows.
+	SourceRev int64
+	// Error is why the copier makes no progress, if it has said so.
+	Error string
+
+	snap *Snapshot
+}
+
+// linkSet holds the links, sorted by name. It is immutable.
+type linkSet struct{ all []Link }
+
+// DC is the name of the data centre that the snapshot shows, empty if the cluster has none.
+func (s *Snapshot) DC() string { return s.dc }
+
+// Links lists the linked data centres, sorted by name: see [Catalog.FollowLinks]. The caller must not change the slice.
+func (s *Snapshot) Links() []Link {
+	if s.links == nil {
+		return nil
+	}
+	return s.links.all
+}
+
+// LinksKnown reports whether Links is complete: the copies have been read, or the cluster has no name and so no links.
+func (s *Snapshot) LinksKnown() bool { return s.links != nil || s.dc == "" }
+
+// Link finds a linked data centre.
+func (s *Snapshot) Link(dc string) (Link, bool) {
+	links := s.Links()
+	if i := slices.IndexFunc(links, func(l Link) bool { return l.Name == dc }); i >= 0 {
+		return links[i], true
+	}
+	return Link{}, false
+}
+
+// In returns the registry of a data centre: s itself for the own name or an empty one, otherwise the copy. A copy's instances have
+// their DC set and their tagged address "wan", if any, as the address of their endpoints. Its revisions are those of the own store.
+func (s *Snapshot) In(dc string) (*Snapshot, error) {
+	if dc == "" || dc == s.dc {
+		return s, nil
+	}
+	l, linked := s.Link(dc)
+	switch {
+	case !s.LinksKnown():
+		return nil, fmt.Errorf("%w %.63q: %s has not been read yet; the reader needs read permission for that prefix", ErrNoCopy, dc, far.Prefix)
+	case !linked:
+		return nil, fmt.Errorf("%w %.63q: 'muster ctl dc list' shows the linked ones", ErrUnknownDC, dc)
+	case l.Heard.IsZero():
+		return nil, fmt.Errorf("%w %q: the first copy is not complete: see 'muster ctl dc list'", ErrNoCopy, dc)
+	case l.Expired:
+		return nil, fmt.Errorf("%w %q: it was last heard at %s: see 'muster ctl dc list'", ErrNoCopy, dc, l.Heard.UTC().Format(time.RFC3339))
+	}
+	return l.snap, nil
+}
+
+// withLinks returns a snapshot that has other links. s is not changed.
+func (s *Snapshot) withLinks(links *linkSet) *Snapshot {
+	n := *s
+	n.links = links
+	return &n
+}
+
+// aged returns the links with Stale and Expired as they are at now, and the next time at which one of those changes (zero: never).
+func aged(links []Link, now time.Time, maxAge time.Duration) (_ *linkSet, next time.Time) {
+	links = slices.Clone(links)
+	passed := func(at time.Time) bool {
+		if at.After(now) && (next.IsZero() || at.Before(next)) {
+			next = at
+		}
+		return !at.After(now)
+	}
+	for i := range links {
+		l := &links[i]
+		l.Stale = passed(l.Heard.Add(far.StaleAfter))
+		l.Expired = !l.Heard.IsZero() && passed(l.Heard.Add(max(maxAge, far.StaleAfter)))
+	}
+	return &linkSet{links}, next
+}

@@ -1,0 +1,135 @@
+package catalog
+
+import (
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+// linksMirror turns the keys under /muster/far/ into one snapshot for each data centre. It belongs to the feed's goroutine.
+type linksMirror struct {
+	logger *slog.Logger
+	// publish receives the links after each commit, with the services that changed in any of them.
+	publish func(links []Link, changed []ServiceName)
+
+	copies  map[string]*farCopy
+	changed []ServiceName
+}
+
+// farCopy is the state of one data centre.
+type farCopy struct {
+	*mirror
+	cursor *far.Cursor // nil: not linked
+	// stated is the time that the cursor gives; heard is the same, but not later than when it was first seen here.
+	stated, heard time.Time
+}
+
+func newLinksMirror(logger *slog.Logger, publish func([]Link, []ServiceName)) *linksMirror {
+	return &linksMirror{logger: logger, publish: publish, copies: map[string]*farCopy{}}
+}
+
+// Begin implements cache.Mirror.
+func (m *linksMirror) Begin(anew bool) {
+	for _, c := range m.copies {
+		c.Begin(anew)
+		if anew {
+			c.cursor = nil
+		}
+	}
+}
+
+// Apply implements cache.Mirror.
+func (m *linksMirror) Apply(ev sdk.Event) {
+	dc, original, ok := far.Split(ev.KV.Key)
+	if !ok || original == far.NameKey {
+		return
+	}
+	c := m.copies[dc]
+	if c == nil {
+		collect := func(ch Change) { m.changed = append(m.changed, ch.Services...) }
+		c = &farCopy{mirror: newMirror(newCatalog(Config{Logger: m.logger.With("dc", dc), OnChange: collect}))}
+		c.dc = dc
+		c.Begin(true)
+		m.copies[dc] = c
+	}
+	switch {
+	case ev.KV.Key != far.CursorKey(dc):
+		ev.KV.Key = original
+		c.Apply(ev)
+	case ev.Type == sdk.Delete:
+		c.cursor = nil
+	default:
+		cursor, _ := far.DecodeCursor(ev.KV.Value) // the cursor carries the error
+		c.setCursor(&cursor, time.Now())
+	}
+}
+
+// setCursor takes a new cursor. A copier whose clock is ahead must not make a copy look current for longer.
+func (c *farCopy) setCursor(cursor *far.Cursor, now time.Time) {
+	c.cursor = cursor
+	if !cursor.Heard.Equal(c.stated) {
+		c.stated, c.heard = cursor.Heard, cursor.Heard
+		if c.heard.After(now) {
+			c.heard = now
+		}
+	}
+}
+
+// Commit implements cache.Mirror.
+func (m *linksMirror) Commit(rev int64) { m.finish(func(c *farCopy) { c.Commit(rev) }) }
+
+// Remember implements cache.Rememberer.
+func (m *linksMirror) Remember(rev int64, at time.Time) {
+	m.finish(func(c *farCopy) { c.Remember(rev, at) })
+}
+
+func (m *linksMirror) finish(commit func(*farCopy)) {
+	var links []Link
+	for _, dc := range slices.Sorted(maps.Keys(m.copies)) {
+		c := m.copies[dc]
+		commit(c)
+		snap := c.c.Snapshot()
+		if c.cursor != nil {
+			links = append(links, Link{Name: dc, Heard: c.heard, SourceRev: c.cursor.Source.Revision, Error: c.cursor.Error, snap: snap})
+		} else if services, _ := snap.Len(); services == 0 {
+			delete(m.copies, dc)
+		}
+	}
+	m.publish(links, m.changed)
+	m.changed = nil
+}
+
+var hostName = regexp.MustCompile(`^([A-Za-z0-9_-]{1,63}\.)*[A-Za-z][A-Za-z0-9-]{0,62}\.?$`)
+
+// useWAN gives the endpoints of a far instance its tagged address "wan", if that is an IP address or a host name. A port after the
+// address replaces the port of the first endpoint.
+func useWAN(in *discovery.Instance) {
+	addr, port := in.TaggedAddrs["wan"], uint64(0)
+	if addr == "" || len(addr) > discovery.MaxFQDN {
+		return
+	}
+	if host, p, err := net.SplitHostPort(addr); err == nil {
+		if port, err = strconv.ParseUint(p, 10, 16); err != nil {
+			return
+		}
+		addr = host
+	}
+	if ip, err := netip.ParseAddr(addr); ip.IsUnspecified() || ip.Zone() != "" || err != nil && !hostName.MatchString(addr) {
+		return
+	}
+	for k := range in.Endpoints {
+		in.Endpoints[k].Addr = addr
+		if k == 0 && port != 0 {
+			in.Endpoints[k].Port = uint32(port)
+		}
+	}
+}

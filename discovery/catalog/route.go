@@ -1,0 +1,137 @@
+package catalog
+
+import (
+	"slices"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// Site is a service in one data centre, as a destination for traffic.
+type Site struct {
+	// DC is the linked data centre, empty for the own one.
+	DC string
+	// Service is the service there, nil if it doesn't exist. Traffic goes to its instances that have Serving set.
+	Service *ServiceView
+	// Share is the part of the traffic, 0 to 1, for clients that can split it. A site with none is a fallback for failed connections.
+	Share float64
+
+	capacity float64 // the part of the traffic that it may take
+}
+
+// Route says where a service's traffic goes.
+type Route struct {
+	// Whole is the site for answers that name one data centre, as DNS and HTTP do.
+	Whole Site
+	// Split has the sites in order of preference while the service fails over, and is nil otherwise. The shares add up to 1.
+	Split []Site
+}
+
+// Route applies a service's failover policy (see discovery.Service.Failover). Only the instances that match count. It is a pure
+// function of the snapshot.
+//
+// A data centre whose healthy share h is below the policy's threshold t takes h/t of the traffic, and passes the rest down the list.
+// With t = 0.5, 1 of 4 healthy here and all healthy in eu, Split is half here and half in eu, and Whole is eu: the first data centre
+// that reaches the threshold or, failing that, the first with a healthy instance.
+//
+// Stale data centres get traffic only if no current one has a healthy instance. A protect threshold applies only if no data centre
+// of the list can take traffic.
+func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route {
+	own := Site{Service: s.Service(ns, name), Share: 1}
+	if own.Service == nil || len(own.Service.Policy.Failover) == 0 {
+		return Route{Whole: own}
+	}
+	policy := &own.Service.Policy
+	own.capacity = capacity(own.Service, policy.FailoverBelow, match)
+	if own.capacity == 1 && !own.Service.Protected {
+		return Route{Whole: own}
+	}
+	var current, stale, protected []Site
+	for _, dc := range policy.Failover {
+		there, err := s.In(dc)
+		if err != nil || there == s || there.Service(ns, name) == nil {
+			continue
+		}
+		site := Site{DC: dc, Service: there.Service(ns, name)}
+		site.capacity = capacity(site.Service, policy.FailoverBelow, match)
+		switch link, _ := s.Link(dc); {
+		case site.capacity > 0 && link.Stale:
+			stale = append(stale, site)
+		case site.capacity > 0:
+			current = append(current, site)
+		case !link.Stale && serves(site.Service, match):
+			site.Share = 1
+			protected = append(protected, site)
+		}
+	}
+	switch {
+	case len(current) > 0 && own.capacity == 1:
+		own.Service = unprotected(own.Service)
+	case len(current) > 0 && own.capacity > 0:
+		return split(append([]Site{own}, current...), stale)
+	case len(current) > 0:
+		return split(current, stale)
+	case own.capacity == 0 && len(stale) > 0:
+		return split(stale, nil)
+	case len(protected) > 0 && !serves(own.Service, match):
+		return Route{Whole: protected[0], Split: protected[:1]}
+	}
+	return Route{Whole: own}
+}
+
+// capacity is the part of the traffic that a service may take. Starting instances don't count: adding some must not cause a failover.
+func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
+	healthy, all := 0, 0
+	for _, i := range v.Instances {
+		if i.Status != discovery.StatusStarting && match(i) {
+			all++
+			if i.Status.Serving() {
+				healthy++
+			}
+		}
+	}
+	if healthy == 0 {
+		return 0
+	}
+	if share := float64(healthy) / float64(all); share < threshold {
+		return share / min(threshold, 1)
+	}
+	return 1
+}
+
+func serves(v *ServiceView, match func(*InstanceView) bool) bool {
+	return slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return i.Serving && match(i) })
+}
+
+// split fills the sites in order. If they can't take everything, all are overloaded in proportion.
+func split(sites, fallbacks []Site) Route {
+	left := 1.0
+	for i := range sites {
+		sites[i].Share = min(left, sites[i].capacity)
+		left -= sites[i].Share
+	}
+	whole := max(0, slices.IndexFunc(sites, func(s Site) bool { return s.capacity == 1 }))
+	sites = append(sites, fallbacks...)
+	for i := range sites {
+		sites[i].Share /= 1 - left
+		sites[i].Service = unprotected(sites[i].Service)
+	}
+	return Route{Whole: sites[whole], Split: sites}
+}
+
+// unprotected returns the service as it would be without a protect threshold.
+func unprotected(v *ServiceView) *ServiceView {
+	if !v.Protected {
+		return v
+	}
+	n := *v
+	n.Protected, n.Instances = false, slices.Clone(v.Instances)
+	for k, i := range n.Instances {
+		if i.Serving && !i.Status.Serving() {
+			ill := *i
+			ill.Serving = false
+			n.Instances[k] = &ill
+			n.Serving--
+		}
+	}
+	return &n
+}

@@ -1,0 +1,187 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Datacenters is the own data centre's name and the list of linked ones.
+type Datacenters struct {
+	Name        string       `json:"name" doc:"The own data centre; empty until it is named."`
+	Datacenters []Datacenter `json:"datacenters"`
+}
+
+// Datacenter describes the copy of a linked data centre's registry.
+type Datacenter struct {
+	Name      string `json:"name"`
+	State     string `json:"state" doc:"current; stale: unheard for 45 s; expired: too old to be used; new: the first copy is not complete."`
+	Age       int64  `json:"age" doc:"Seconds since the copy was last known to be current."`
+	SourceRev int64  `json:"source_rev" doc:"The other cluster's revision that the copy shows."`
+	Services  int    `json:"services"`
+	Instances int    `json:"instances"`
+	Error     string `json:"error,omitempty" doc:"Why the link makes no progress."`
+}
+
+// datacenters lists the linked data centres whose copies the caller may read.
+func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
+	s := a.cfg.Source.Snapshot()
+	if _, err := a.sight(q.Context(), catalog.ServiceName{}); err != nil {
+		return err
+	}
+	if s == nil || !s.LinksKnown() {
+		return errLinksUnread
+	}
+	out := Datacenters{Name: s.DC(), Datacenters: []Datacenter{}}
+	for _, l := range s.Links() {
+		if a.cfg.Permit(q.Context(), far.Root(l.Name)) != nil {
+			continue
+		}
+		d := Datacenter{Name: l.Name, State: "current", Age: int64(time.Since(l.Heard) / time.Second), SourceRev: l.SourceRev, Error: l.Error}
+		switch {
+		case l.Heard.IsZero():
+			d.State, d.Age = "new", 0
+		case l.Expired:
+			d.State = "expired"
+		case l.Stale:
+			d.State = "stale"
+		}
+		if there, err := s.In(l.Name); err == nil {
+			d.Services, d.Instances = there.Len()
+		}
+		out.Datacenters = append(out.Datacenters, d)
+	}
+	a.age(w, "")
+	reply(w, http.StatusOK, out)
+	return nil
+}
+
+var errLinksUnread = refuse(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again")
+
+type dcKey struct{}
+
+// inDC notes in the request's context which other data centre its parameter dc names.
+func (a *API) inDC(q *http.Request) (*http.Request, error) {
+	if q.URL.RawQuery == "" {
+		return q, nil
+	}
+	query := q.URL.Query()
+	if query.Get("dc") == "" {
+		return q, nil
+	}
+	dc, err := discovery.ParseDC(query.Get("dc"))
+	switch s := a.cfg.Source.Snapshot(); {
+	case err != nil:
+		return q, err
+	case s == nil:
+		return q, errLinksUnread
+	case dc == s.DC():
+		return q, nil
+	case query.Get("min_rev") != "":
+		return q, refuse(http.StatusBadRequest, "min_rev can't be used for another data centre, whose writes have other revisions here: leave it out")
+	}
+	return q.WithContext(withDC(q.Context(), dc)), nil
+}
+
+func withDC(ctx context.Context, dc string) context.Context {
+	return context.WithValue(ctx, dcKey{}, dc)
+}
+
+// dcOf is the other data centre that a request is about, empty for the own one.
+func dcOf(ctx context.Context) string {
+	dc, _ := ctx.Value(dcKey{}).(string)
+	return dc
+}
+
+// permit asks whether the caller may read a prefix of the registry, or its place in the copy that the request is about.
+func (a *API) permit(ctx context.Context, prefix string) error {
+	dc := dcOf(ctx)
+	if dc == "" {
+		return a.cfg.Permit(ctx, prefix)
+	}
+	err := a.cfg.Permit(ctx, far.Key(dc, prefix))
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return refuse(http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE read %s --prefix", far.Prefix)
+	}
+	return err
+}
+
+// site is the data centre that answers for a service, with what the caller may see there.
+type site struct {
+	catalog.Site
+	sees sight
+	// mark distinguishes, in an ETag, the answers that one revision of the own service can have.
+	mark string
+}
+
+// route finds the site of a service in s. A service fails over only to copies that the caller may read.
+func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees sight) site {
+	own := s.Service(n.NS, n.Name)
+	if own == nil || len(own.Policy.Failover) == 0 || !f.failsOver() {
+		return site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, sees: sees}
+	}
+	sights := map[string]sight{"": sees}
+	for _, dc := range own.Policy.Failover {
+		if there, err := a.sight(withDC(ctx, dc), n); err == nil {
+			sights[dc] = there
+		}
+	}
+	f.statuses = []string{"ANY"}
+	whole := s.Route(n.NS, n.Name, func(i *catalog.InstanceView) bool {
+		there, permitted := sights[i.Instance.DC]
+		return permitted && f.takes(i, there)
+	}).Whole
+	there, _ := s.In(whole.DC) // a route has usable copies only
+	return site{whole, sights[whole.DC], fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)}
+}
+
+// failsOver reports whether a request asks where traffic should go. One that names a data centre, or asks for instances that get no
+// traffic, is about one data centre.
+func (f filter) failsOver() bool {
+	return !f.oneDC && !slices.ContainsFunc(f.statuses, func(s string) bool { return s != "PASSING" && s != "WARNING" && s != "SUSPECT" })
+}
+
+// mayHaveFar reports whether a stream's client may have had far instances at a revision. An event's id says nothing about copies,
+// so that client needs a new snapshot.
+func (s *follower) mayHaveFar(ctx context.Context, snap *catalog.Snapshot, n catalog.ServiceName, rev int64) bool {
+	if dcOf(ctx) != "" {
+		return true
+	}
+	if snap != nil && snap.DC() == "" || !s.filter.failsOver() {
+		return false
+	}
+	if snap != nil && snap.ServiceRev(n.NS, n.Name) <= rev && rev <= snap.Rev() {
+		v := snap.Service(n.NS, n.Name)
+		return v != nil && len(v.Policy.Failover) > 0
+	}
+	r, err := s.api.cfg.Client.Get(asMember{ctx}, discovery.ServiceKey(n.NS, n.Name), sdk.WithRev(rev))
+	kv, _ := r.First()
+	policy, _ := discovery.DecodeService(n.NS, n.Name, kv.Value) // a missing or unreadable policy has no failover
+	return err != nil || len(policy.Failover) > 0
+}
+
+// age sets the header Age while the store is out of reach, or the copy of the data centre dc is stale.
+func (a *API) age(w http.ResponseWriter, dc string) {
+	if stale := max(a.cfg.Source.Staleness(), a.unheard(dc)); stale > 0 {
+		w.Header().Set("Age", strconv.FormatInt(int64(stale/time.Second), 10))
+	}
+}
+
+// unheard is the age of a data centre's copy if that is stale, otherwise 0.
+func (a *API) unheard(dc string) time.Duration {
+	if s := a.cfg.Source.Snapshot(); s != nil {
+		if l, _ := s.Link(dc); l.Stale && !l.Heard.IsZero() {
+			return time.Since(l.Heard)
+		}
+	}
+	return 0
+}

@@ -180,8 +180,11 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 func (m *mirror) suspect(lease int64, suspect bool, rev int64) {
 	if suspect {
 		m.suspects[lease] = true
-	} else if !simbug.On(simbug.SuspectForGood) {
+	} else {
 		delete(m.suspects, lease)
+	}
+	if simbug.On(simbug.SuspectForGood) {
+		m.suspects[lease] = true
 	}
 	if m.marks == nil {
 		m.marks = map[int64]mark{}

@@ -178,10 +178,11 @@ func (a *API) age(w http.ResponseWriter, dc string) {
 
 // unheard is the age of a data centre's copy if that is stale, otherwise 0.
 func (a *API) unheard(dc string) time.Duration {
-	if s := a.cfg.Source.Snapshot(); s != nil {
-		if l, _ := s.Link(dc); l.Stale && !l.Heard.IsZero() {
-			return time.Since(l.Heard)
-		}
+	if dc == "" {
+		return 0
+	}
+	if l, _ := a.cfg.Source.Snapshot().Link(dc); l.Stale && !l.Heard.IsZero() {
+		return time.Since(l.Heard)
 	}
 	return 0
 }

@@ -36,7 +36,6 @@ func routes() []route {
 	tag := param{name: "tag", doc: "Only instances with this tag; if repeated, with all of them.", many: true}
 	dc := param{name: "dc", doc: "Only this data centre, the own or a linked one, without failover."}
 	chosen := []param{
-		dc,
 		tag,
 		{name: "zone", doc: "Only instances in this zone; if repeated, in one of them.", many: true},
 		{name: "status", doc: "Left out: those that get traffic. any: all. Or one of the statuses; if repeated, any of them.", many: true},
@@ -51,11 +50,11 @@ func routes() []route {
 		},
 		{
 			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look a service up, or follow it with Accept: text/event-stream",
-			query: append(chosen[:len(chosen):len(chosen)], minRev, resumed), answer: Service{}, streams: true, serve: (*API).lookup,
+			query: append(chosen[:len(chosen):len(chosen)], minRev, resumed, dc), answer: Service{}, streams: true, serve: (*API).lookup,
 		},
 		{
 			method: http.MethodGet, path: "/v1/watch", id: "followServices", summary: "Follow several services on one stream",
-			query: append([]param{several, minRev, resumed}, chosen...), streams: true, serve: (*API).watch,
+			query: append([]param{several, minRev, resumed, dc}, chosen...), streams: true, serve: (*API).watch,
 		},
 		{method: http.MethodGet, path: one, id: "findInstance", summary: "Look an instance up", query: []param{minRev, dc}, answer: Instance{}, serve: (*API).get},
 		{method: http.MethodPut, path: one, id: "register", summary: "Register an instance, or replace it", body: Registration{}, answer: Grant{}, serve: (*API).register},
@@ -86,8 +85,8 @@ func routes() []route {
 			query: []param{
 				{name: "service", doc: "Only this service; if repeated, each of them.", many: true},
 				tag,
-				dc,
 				{name: "port", doc: "The name of the endpoint to scrape; if repeated, of each. Left out: the one named metrics, else the first.", many: true},
+				dc,
 			},
 			answer: []TargetGroup{}, serve: (*API).targets,
 		},

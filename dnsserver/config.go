@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"runtime"
 	"time"
@@ -27,6 +28,10 @@ type Config struct {
 	// Listen is the address of UDP and TCP, "127.0.0.1:8600" if empty. Port 0 takes a
 	// free one.
 	Listen string
+	// UDP and TCP, if both are set, are bound sockets to serve instead of Listen, such as those that a service manager keeps open
+	// across restarts. Close closes them.
+	UDP *net.UDPConn
+	TCP *net.TCPListener
 	// Zone is the zone answered for, "muster.internal." if empty.
 	Zone string
 	// Advertise is the addresses given for the name server ns.dns.<zone>. If empty it is
@@ -109,6 +114,8 @@ func (cfg *Config) Validate() error {
 	switch {
 	case cfg.Source == nil:
 		return fmt.Errorf("%w: Source is missing: give it a catalog", ErrConfig)
+	case (cfg.UDP == nil) != (cfg.TCP == nil):
+		return fmt.Errorf("%w: only one of UDP and TCP is set: set both, or use Listen", ErrConfig)
 	case cfg.MaxStale < 0:
 		return fmt.Errorf("%w: MaxStale is %v: use 0 for 24h, or a positive time", ErrConfig, cfg.MaxStale)
 	case cfg.Loops < 0 || cfg.CacheBytes < 0 || cfg.TCPConns < 0 || cfg.TCPConnsPerIP < 0 || cfg.TCPIdle < 0:

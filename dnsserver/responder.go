@@ -35,6 +35,8 @@ type responder struct {
 	snap    *catalog.Snapshot
 	gen     uint64
 	stale   bool
+	age     time.Duration // in whole seconds, and as the text of the extended error
+	ageText string
 	expired bool
 
 	now     time.Time
@@ -70,6 +72,9 @@ func (r *responder) sync() {
 	}
 	age := r.source.Staleness()
 	r.stale, r.expired = age > 0, age > r.maxStale
+	if age = age.Truncate(time.Second); r.stale && (age != r.age || r.ageText == "") {
+		r.age, r.ageText = age, "age "+age.String()
+	}
 	r.now = time.Now()
 }
 
@@ -240,14 +245,20 @@ func (r *responder) copyOut(out []byte, e *entry) int {
 	}
 	ar := e.ar
 	if q.edns {
-		ede := uint16(0)
-		if r.stale || e.far != nil && r.unheard(e) > 0 {
+		ede, text := uint16(0), ""
+		if unheard := r.unheard(e); r.stale || unheard > 0 {
+			if text = r.ageText; !r.stale || unheard > r.age {
+				text = "age " + unheard.Truncate(time.Second).String()
+			}
+			if off+len(text) > room { // it never displaces a record
+				text = ""
+			}
 			ede = dns.ExtendedErrorCodeStaleAnswer
 			if e.rcode == dns.RcodeNameError {
 				ede = dns.ExtendedErrorCodeStaleNXDOMAINAnswer
 			}
 		}
-		off = q.putOPT(out, off, 0, ede, "")
+		off = q.putOPT(out, off, 0, ede, text)
 		ar++
 	}
 	copy(out, q.msg[:2])

@@ -11,10 +11,12 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"os"
 	"runtime"
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/musterhq/muster/dnsserver/answer"
 	"github.com/musterhq/muster/dnsserver/forward"
@@ -41,6 +43,7 @@ type Server struct {
 	forward     *forward.Forwarder // nil: nobody else is asked
 
 	wg        sync.WaitGroup
+	loops     sync.WaitGroup // of UDP
 	closeOnce sync.Once
 	closeErr  error
 
@@ -90,7 +93,7 @@ func Open(ctx context.Context, cfg Config) (*Server, error) {
 		s.unregister = func() { cfg.Registerer.Unregister(c) }
 	}
 	for i, c := range s.udp {
-		s.wg.Go(func() { s.serveUDP(c, loops[i]) })
+		s.loops.Go(func() { s.serveUDP(c, loops[i]) })
 	}
 	s.wg.Go(s.accept)
 	s.log.Info("dns server is answering", "address", s.addr, "zone", s.zone.Origin(), "udp_sockets", len(s.udp))
@@ -141,9 +144,17 @@ func (s *Server) Zone() string { return s.zone.Origin() }
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		s.unregister()
+		// Each loop answers the queries that it has received. The rest stay queued, for the next process if the socket outlives this one.
+		for _, c := range s.udp {
+			_ = c.SetReadDeadline(time.Unix(1, 0))                             // fails only if it is closed
+			defer time.AfterFunc(time.Second, func() { _ = c.Close() }).Stop() // a loop that can't send doesn't hold up the end
+		}
+		s.loops.Wait()
 		var errs []error
 		for _, c := range s.udp {
-			errs = append(errs, c.Close())
+			if err := c.Close(); !errors.Is(err, net.ErrClosed) {
+				errs = append(errs, err)
+			}
 		}
 		if s.tcp != nil {
 			errs = append(errs, s.tcp.Close())
@@ -184,6 +195,14 @@ const portTries = 20
 
 // listen binds TCP and all UDP sockets to one address.
 func (s *Server) listen(ctx context.Context) error {
+	if s.cfg.UDP != nil {
+		_ = s.cfg.UDP.SetReadBuffer(receiveBuffer) // a smaller one works too
+		c, err := mmsg.Adopt(s.cfg.UDP)
+		if err == nil {
+			s.udp, s.tcp, s.addr = []*mmsg.Conn{c}, s.cfg.TCP, c.LocalAddr()
+		}
+		return err
+	}
 	addr, err := listenAddr(s.cfg.Listen)
 	if err != nil {
 		return err
@@ -270,7 +289,7 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 	for {
 		n, err := b.Recv()
 		if err != nil {
-			if errors.Is(err, net.ErrClosed) {
+			if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
 			// An ICMP error of some client's, or no memory for a moment: nothing that the

@@ -2,6 +2,7 @@ package mmsg
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -63,6 +64,20 @@ func Listen(ctx context.Context, addr netip.AddrPort, cfg ListenConfig) (*Conn, 
 		_ = udp.SetReadBuffer(cfg.ReadBuffer)
 	}
 	return newConn(udp, wildcard, false)
+}
+
+// Adopt takes over a bound socket. It closes the socket if it fails.
+func Adopt(udp *net.UDPConn) (*Conn, error) {
+	ip := udp.LocalAddr().(*net.UDPAddr).AddrPort().Addr()
+	c, err := newConn(udp, ip.IsUnspecified(), false)
+	if err != nil {
+		return nil, err
+	}
+	var set error
+	if err := c.raw.Control(func(fd uintptr) { set = setOptions(fd, false, c.wildcard, ip.Is6()) }); err != nil || set != nil {
+		return nil, errors.Join(err, set, udp.Close())
+	}
+	return c, nil
 }
 
 // Dial opens a socket connected to addr: queued datagrams go there and only its

@@ -71,11 +71,12 @@ func (b *builder) reuse(old *Snapshot, rev int64) []ServiceName {
 
 // sameService relies on a revision standing for one content. What was deleted beside an instance has left no revision.
 func sameService(a, b *ServiceView) bool {
-	if a.HasPolicy != b.HasPolicy || a.policyRev != b.policyRev || len(a.Instances) != len(b.Instances) {
+	as, bs := a.WithWorkers(), b.WithWorkers()
+	if a.HasPolicy != b.HasPolicy || a.policyRev != b.policyRev || len(as) != len(bs) {
 		return false
 	}
-	for i, x := range a.Instances {
-		y := b.Instances[i]
+	for i, x := range as {
+		y := bs[i]
 		if x.Rev != y.Rev || x.Instance.ID != y.Instance.ID || (x.Health == nil) != (y.Health == nil) || !sameOverride(x.Override, y.Override) ||
 			x.Suspect != y.Suspect {
 			return false
@@ -96,6 +97,7 @@ func (b *builder) service(ns, name string) *ServiceView {
 	n := &ServiceView{NS: ns, Name: name, Policy: discovery.Service{NS: ns, Name: name}}
 	if ok {
 		*n = *v
+		n.Workers = slices.Clone(v.Workers)
 		n.Instances = append(make([]*InstanceView, 0, len(v.Instances)+1), v.Instances...)
 	} else {
 		count, _ := b.snap.namespaces.get(ns)
@@ -111,7 +113,7 @@ func (b *builder) service(ns, name string) *ServiceView {
 func (b *builder) settle(v *ServiceView, rev int64) {
 	v.Rev = max(v.Rev, rev)
 	b.protect(v)
-	if v.HasPolicy || len(v.Instances) > 0 {
+	if v.HasPolicy || len(v.Instances)+len(v.Workers) > 0 {
 		return
 	}
 	delete(b.touched, v)
@@ -228,7 +230,7 @@ func (b *builder) change(ref discovery.Ref, rev int64, how func(*InstanceView)) 
 func (b *builder) suspect(marks map[int64]mark) {
 	var found []*InstanceView
 	for _, v := range b.snap.services.all() {
-		for _, i := range v.Instances {
+		for _, i := range v.WithWorkers() {
 			if m, ok := marks[i.Lease]; ok && m.suspect != i.Suspect {
 				found = append(found, i)
 			}
@@ -245,6 +247,12 @@ func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 	n.Status = discovery.Effective(&n.Instance, n.Health, n.Override, n.Suspect)
 	n.Serving = n.Status.Serving()
 	v := b.service(ref.NS, ref.Svc)
+	if n.Instance.Worker {
+		b.placeWorker(v, n)
+		b.settle(v, rev)
+		return
+	}
+	b.removeWorker(v, ref.ID)
 	i, ok := v.find(ref.ID)
 	var old *InstanceView
 	if ok {
@@ -276,15 +284,25 @@ func (b *builder) deleteInstance(ref discovery.Ref, rev int64) *discovery.Health
 		return nil
 	}
 	v := b.service(ref.NS, ref.Svc)
-	i, _ := v.find(ref.ID)
+	health := v.Instance(ref.ID).Health
+	b.remove(v, ref.ID)
+	b.settle(v, rev)
+	return health
+}
+
+// remove takes an instance or a worker, if there is one, out of its service and the indexes.
+func (b *builder) remove(v *ServiceView, id string) {
+	i, ok := v.find(id)
+	if !ok {
+		b.removeWorker(v, id)
+		return
+	}
 	old := v.Instances[i]
 	v.count(old, -1)
 	v.Instances = slices.Delete(v.Instances, i, i+1)
 	b.snap.instances--
 	b.leaveNode(old)
 	b.index(v, old, nil)
-	b.settle(v, rev)
-	return old.Health
 }
 
 // nodeList is the instances of one node, changed in place only by the builder that made it.
@@ -294,8 +312,8 @@ type nodeList struct {
 }
 
 // ownNode returns a list of the node that may be changed.
-func (b *builder) ownNode(node string) *nodeList {
-	l, ok := b.snap.nodes.get(node)
+func (b *builder) ownNode(nodes *trie[*nodeList], node string) *nodeList {
+	l, ok := nodes.get(node)
 	if ok && l.owner == b.e {
 		return l
 	}
@@ -303,7 +321,7 @@ func (b *builder) ownNode(node string) *nodeList {
 	if ok {
 		n.views = append(make([]*InstanceView, 0, len(l.views)+1), l.views...)
 	}
-	b.snap.nodes.set(b.e, node, n)
+	nodes.set(b.e, node, n)
 	return n
 }
 
@@ -311,7 +329,7 @@ func (b *builder) enterNode(n *InstanceView) {
 	if n.Instance.Node == "" {
 		return
 	}
-	l := b.ownNode(n.Instance.Node)
+	l := b.ownNode(b.nodesOf(n), n.Instance.Node)
 	if i, ok := slices.BinarySearchFunc(l.views, n, compareViews); ok {
 		l.views[i] = n
 	} else {
@@ -323,12 +341,12 @@ func (b *builder) leaveNode(n *InstanceView) {
 	if n.Instance.Node == "" {
 		return
 	}
-	l := b.ownNode(n.Instance.Node)
+	l := b.ownNode(b.nodesOf(n), n.Instance.Node)
 	if i, ok := slices.BinarySearchFunc(l.views, n, compareViews); ok {
 		l.views = slices.Delete(l.views, i, i+1)
 	}
 	if len(l.views) == 0 {
-		b.snap.nodes.remove(b.e, n.Instance.Node)
+		b.nodesOf(n).remove(b.e, n.Instance.Node)
 	}
 }
 

@@ -270,7 +270,7 @@ func (m *mirror) nodeOverride(b *builder, node string, ev sdk.Event, rev int64) 
 	if simbug.On(simbug.HostStaysDrained) && ev.Type == sdk.Delete {
 		return
 	}
-	for _, i := range slices.Clone(b.snap.Node(node)) {
+	for _, i := range slices.Concat(b.snap.Node(node), b.snap.NodeWorkers(node)) {
 		m.decide(b, i.Instance.Ref(), node, rev)
 	}
 }

@@ -20,7 +20,7 @@ const (
 func overridden(snap *catalog.Snapshot, names []catalog.ServiceName) bool {
 	return slices.ContainsFunc(names, func(n catalog.ServiceName) bool {
 		s := snap.Service(n.NS, n.Name)
-		return s != nil && slices.ContainsFunc(s.Instances, func(i *catalog.InstanceView) bool { return i.Override != nil })
+		return s != nil && slices.ContainsFunc(s.WithWorkers(), func(i *catalog.InstanceView) bool { return i.Override != nil })
 	})
 }
 

@@ -34,6 +34,7 @@ func routes() []route {
 	const services, one = "/v1/services", "/v1/services/{service}/instances/{id}"
 	minRev := param{name: "min_rev", doc: "The answer shows this revision or a later one: after a write, its rev.", kind: revision}
 	tag := param{name: "tag", doc: "Only instances with this tag; if repeated, with all of them.", many: true}
+	workers := param{name: "workers", doc: "true: include instances without endpoints."}
 	dc := param{name: "dc", doc: "Only this data centre, the own or a linked one, without failover."}
 	chosen := []param{
 		tag,
@@ -46,15 +47,15 @@ func routes() []route {
 	return []route{
 		{
 			method: http.MethodGet, path: services, id: "listServices", summary: "List all services",
-			query: []param{{name: "namespace", doc: "Only this namespace; if repeated, one of them.", many: true}, minRev, dc}, answer: Services{}, serve: (*API).list,
+			query: []param{{name: "namespace", doc: "Only this namespace; if repeated, one of them.", many: true}, workers, minRev, dc}, answer: Services{}, serve: (*API).list,
 		},
 		{
 			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look a service up, or follow it with Accept: text/event-stream",
-			query: append(chosen[:len(chosen):len(chosen)], minRev, resumed, dc), answer: Service{}, streams: true, serve: (*API).lookup,
+			query: append(chosen[:len(chosen):len(chosen)], minRev, resumed, workers, dc), answer: Service{}, streams: true, serve: (*API).lookup,
 		},
 		{
 			method: http.MethodGet, path: "/v1/watch", id: "followServices", summary: "Follow several services on one stream",
-			query: append([]param{several, minRev, resumed, dc}, chosen...), streams: true, serve: (*API).watch,
+			query: append([]param{several, minRev, resumed, workers, dc}, chosen...), streams: true, serve: (*API).watch,
 		},
 		{method: http.MethodGet, path: one, id: "findInstance", summary: "Look an instance up", query: []param{minRev, dc}, answer: Instance{}, serve: (*API).get},
 		{method: http.MethodPut, path: one, id: "register", summary: "Register an instance, or replace it", body: Registration{}, answer: Grant{}, serve: (*API).register},

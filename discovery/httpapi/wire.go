@@ -113,6 +113,9 @@ type Instance struct {
 	About
 	Override *Override `json:"override,omitempty"`
 	Rev      int64     `json:"rev" doc:"The revision of its last change."`
+
+	OriginalName string `json:"original_name,omitempty" doc:"The service's name as it was given, if that is no DNS label."`
+	OriginalID   string `json:"original_id,omitempty" doc:"The id as it was given, if id was derived from it."`
 }
 
 // Service is a service with those of its instances that were asked for.
@@ -145,6 +148,7 @@ type Summary struct {
 	Namespace string `json:"namespace"`
 	Instances int    `json:"instances"`
 	Serving   int    `json:"serving" doc:"How many of them get traffic."`
+	Workers   int    `json:"workers,omitempty" doc:"How many more instances have no endpoints."`
 }
 
 // Services is the list of all services.
@@ -220,6 +224,7 @@ func (s sight) found(v *catalog.InstanceView) Instance {
 	in := &v.Instance
 	out := Instance{
 		ID: in.ID, Service: in.Svc, Namespace: in.NS, DC: in.DC, Status: s.status(v).String(), Serving: v.Serving, Rev: v.Rev,
+		OriginalName: in.OriginalName, OriginalID: in.OriginalID,
 		About: About{
 			Endpoints: make([]Endpoint, 0, len(in.Endpoints)), Tags: in.Tags, Meta: in.Meta, Version: in.Version, Node: in.Node, TaggedAddrs: in.TaggedAddrs,
 			Region: in.Locality.Region, Zone: in.Locality.Zone, Weight: in.WeightAt(nil, discovery.StatusPassing), WarnWeight: in.WarnWeight, Priority: in.PriorityOrDefault(),

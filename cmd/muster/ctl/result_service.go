@@ -16,6 +16,8 @@ type serviceLine struct {
 	Instances int    `json:"instances"`
 	// Waiting is an instance that has never served, and why.
 	Waiting string `json:"waiting,omitempty"`
+	// Original is the name as it was given, if that is no DNS label.
+	Original string `json:"original_name,omitempty"`
 }
 
 type servicesResult struct {
@@ -32,6 +34,9 @@ func (r servicesResult) sort() {
 func (r servicesResult) simple(t *text) {
 	for _, s := range r.Services {
 		t.printf("%s, %s, %d, %d", s.Namespace, s.Name, s.Serving, s.Instances)
+		if s.Original != "" {
+			t.printf(", registered as %q", s.Original)
+		}
 		if s.Waiting != "" {
 			t.printf(", %s", s.Waiting)
 		}
@@ -129,8 +134,19 @@ func (r serviceResult) fields(t *text) {
 func (r serviceResult) json(bool) any { return r }
 
 func (r serviceResult) table() (header []string, rows [][]string) {
-	for _, l := range r.Instances {
-		rows = append(rows, []string{l.ID, l.Status, l.Node, strings.Join(l.Endpoints, " "), l.Reason})
+	header = []string{"ID", "status", "node", "endpoints", "reason"}
+	if slices.ContainsFunc(r.Instances, func(l instanceLine) bool { return l.originalID() != "" }) {
+		header = append(header, "original ID")
 	}
-	return []string{"ID", "status", "node", "endpoints", "reason"}, rows
+	for _, l := range r.Instances {
+		rows = append(rows, []string{l.ID, l.Status, l.Node, strings.Join(l.Endpoints, " "), l.Reason, l.originalID()}[:len(header)])
+	}
+	return header, rows
+}
+
+func (l instanceLine) originalID() string {
+	if l.Record == nil {
+		return ""
+	}
+	return l.Record.OriginalID
 }

@@ -27,6 +27,7 @@ func serviceCommand(g *globals) *cobra.Command {
 
 func serviceListCommand(g *globals) *cobra.Command {
 	var namespace string
+	var workers bool
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the services of all namespaces, or of one",
@@ -42,7 +43,7 @@ what the first of them waits for.`,
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := listServices(ctx, client, namespace)
+			r, err := listServices(ctx, client, namespace, workers)
 			if err != nil {
 				return err
 			}
@@ -50,12 +51,13 @@ what the first of them waits for.`,
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "only this namespace")
+	cmd.Flags().BoolVar(&workers, "workers", false, "include instances without a port")
 	return cmd
 }
 
 // listServices counts instances, and adds services that have a policy and no instance.
-func listServices(ctx context.Context, client *sdk.Client, namespace string) (servicesResult, error) {
-	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client}).List(ctx, namespace, "")
+func listServices(ctx context.Context, client *sdk.Client, namespace string, workers bool) (servicesResult, error) {
+	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: workers}).List(ctx, namespace, "")
 	if err != nil {
 		return servicesResult{}, err
 	}
@@ -71,6 +73,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string) (se
 	for _, rec := range records {
 		s := count(rec.Ref.NS, rec.Ref.Svc)
 		s.Instances++
+		s.Original = cmp.Or(s.Original, rec.Instance.OriginalName)
 		if l := newInstanceLine(rec); l.Serving {
 			s.Serving++
 		} else if l.Status == discovery.StatusStarting.String() && s.Waiting == "" {
@@ -99,6 +102,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string) (se
 
 func serviceShowCommand(g *globals) *cobra.Command {
 	var namespace string
+	var workers bool
 	cmd := &cobra.Command{
 		Use:   "show NAME",
 		Short: "Show a service's instances",
@@ -122,7 +126,7 @@ operator has decided (drain, set) is told with its end; with -w json also who ha
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := showService(ctx, client, ns, name)
+			r, err := showService(ctx, client, ns, name, workers)
 			if err != nil {
 				return err
 			}
@@ -130,6 +134,7 @@ operator has decided (drain, set) is told with its end; with -w json also who ha
 		}),
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "the service's namespace, if it is named without; else default")
+	cmd.Flags().BoolVar(&workers, "workers", false, "include instances without a port")
 	return cmd
 }
 
@@ -148,8 +153,8 @@ func lastNote(notes map[string]discovery.Note) string {
 	return strings.TrimSuffix(fmt.Sprintf("%s was deregistered %s by %s: %s", of, time.UnixMilli(last.AtUnixMS).Format(time.RFC3339), last.By, last.Reason), ": ")
 }
 
-func showService(ctx context.Context, client *sdk.Client, namespace, name string) (serviceResult, error) {
-	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
+func showService(ctx context.Context, client *sdk.Client, namespace, name string, workers bool) (serviceResult, error) {
+	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client, Workers: workers})
 	records, rev, err := registry.List(ctx, namespace, name)
 	if err != nil {
 		return serviceResult{}, err
@@ -168,7 +173,7 @@ func showService(ctx context.Context, client *sdk.Client, namespace, name string
 	if !ok && len(records) == 0 {
 		return serviceResult{}, &failure{
 			code: exitError, text: fmt.Sprintf("service %q isn't registered in namespace %q", name, namespace),
-			hint: cmp.Or(lastNote(r.Notes), "'service list' shows those there are; another namespace is chosen with --namespace"),
+			hint: cmp.Or(lastNote(r.Notes), "'service list' shows those there are; another namespace is chosen with --namespace, and --workers includes instances without a port"),
 		}
 	}
 	for _, rec := range records {

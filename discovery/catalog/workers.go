@@ -1,0 +1,51 @@
+package catalog
+
+import (
+	"slices"
+	"strings"
+)
+
+// WithWorkers returns Instances and Workers together, sorted by id. The caller must not change the slice.
+func (s *ServiceView) WithWorkers() []*InstanceView {
+	if len(s.Workers) == 0 {
+		return s.Instances
+	}
+	all := slices.Concat(s.Instances, s.Workers)
+	slices.SortFunc(all, compareViews)
+	return all
+}
+
+// NodeWorkers is Node for the instances without endpoints.
+func (s *Snapshot) NodeWorkers(node string) []*InstanceView {
+	if l, ok := s.workers.get(node); ok {
+		return l.views
+	}
+	return nil
+}
+
+func (s *ServiceView) findWorker(id string) (int, bool) {
+	return slices.BinarySearchFunc(s.Workers, id, func(v *InstanceView, id string) int { return strings.Compare(v.Instance.ID, id) })
+}
+
+// nodesOf returns the index by node that an instance belongs in.
+func (b *builder) nodesOf(n *InstanceView) *trie[*nodeList] {
+	if n.Instance.Worker {
+		return &b.snap.workers
+	}
+	return &b.snap.nodes
+}
+
+// placeWorker stores a worker in place of whatever had its id.
+func (b *builder) placeWorker(v *ServiceView, n *InstanceView) {
+	b.remove(v, n.Instance.ID)
+	i, _ := v.findWorker(n.Instance.ID)
+	v.Workers = slices.Insert(v.Workers, i, n)
+	b.enterNode(n)
+}
+
+func (b *builder) removeWorker(v *ServiceView, id string) {
+	if i, ok := v.findWorker(id); ok {
+		b.leaveNode(v.Workers[i])
+		v.Workers = slices.Delete(v.Workers, i, i+1)
+	}
+}

@@ -1,0 +1,137 @@
+// Package consuljson reads Consul's service and check definitions, from its configuration files and from its HTTP API, and translates them
+// for the registrar.
+//
+// Field names may have any case, with or without underscores. An unsupported field is refused by name unless it is empty.
+// The results have registrar.TrustNone: a caller that has read a file raises that.
+package consuljson
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/registrar"
+)
+
+// ParseFile reads the keys service, services, check and checks of a configuration file. Its other keys configure Consul's agent and are skipped.
+func ParseFile(data []byte) ([]registrar.ServiceConfig, error) {
+	var file struct {
+		Service, Services many[Service]
+		Check, Checks     many[Check]
+	}
+	if err := Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	services := append(file.Service, file.Services...)
+	for _, c := range append(file.Check, file.Checks...) {
+		i := slices.IndexFunc(services, func(s Service) bool { return s.ID == c.ServiceID })
+		if i < 0 {
+			return nil, fmt.Errorf("check %q: service_id must name a service of the same file; checks of a whole node are not supported", c.OwnID())
+		}
+		services[i] = services[i].With(c)
+	}
+	out := make([]registrar.ServiceConfig, len(services))
+	for i, s := range services {
+		var err error
+		if out[i], err = s.Config(); err != nil {
+			return nil, fmt.Errorf("service %q: %w", s.Name, err)
+		}
+	}
+	return out, nil
+}
+
+// Unmarshal is json.Unmarshal with errors for people.
+func Unmarshal(data []byte, into any) error {
+	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	err := json.Unmarshal(data, into)
+	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Errorf("line %d: %w", 1+bytes.Count(data[:e.Offset], []byte("\n")), e)
+	}
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		want, known := map[reflect.Kind]string{
+			reflect.String: "a string", reflect.Bool: "true or false", reflect.Slice: "a list", reflect.Uint16: "a number from 0 to 65535",
+		}[e.Type.Kind()]
+		if !known {
+			want = "an object"
+		}
+		return fmt.Errorf("found a JSON %s: write %s", e.Value, want)
+	}
+	return err
+}
+
+// many is a list, or a single item.
+type many[T any] []T
+
+func (m *many[T]) UnmarshalJSON(data []byte) error {
+	if data[0] == '{' {
+		data = slices.Concat([]byte("["), data, []byte("]"))
+	}
+	return Unmarshal(data, (*[]T)(m))
+}
+
+// decodeFields fills a struct from an object. Fields that are named in skip, in lower case, have no effect in Muster.
+func decodeFields(data []byte, into any, skip ...string) error {
+	var fields map[string]json.RawMessage
+	if err := Unmarshal(data, &fields); err != nil {
+		return err
+	}
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		name := strings.ToLower(strings.ReplaceAll(key, "_", ""))
+		var other any
+		target := any(&other)
+		if f := reflect.ValueOf(into).Elem().FieldByNameFunc(func(n string) bool { return strings.EqualFold(n, name) }); f.IsValid() {
+			target = f.Addr().Interface()
+		}
+		if err := Unmarshal(fields[key], target); err != nil {
+			return fmt.Errorf("%.64s: %w", key, err)
+		}
+		if !isEmpty(other) && !slices.Contains(skip, name) {
+			return fmt.Errorf("%.64q is not supported: docs/consul.md lists the fields of services and checks", key)
+		}
+	}
+	return nil
+}
+
+// isEmpty is false for an object in an object: {"sidecar_service": {}} asks for a proxy.
+func isEmpty(v any) bool {
+	switch v := v.(type) {
+	case map[string]any:
+		for _, field := range v {
+			if _, nested := field.(map[string]any); nested || !isEmpty(field) {
+				return false
+			}
+		}
+		return true
+	case []any:
+		return len(v) == 0
+	}
+	return v == nil || reflect.ValueOf(v).IsZero()
+}
+
+// duration is a string such as "10s", or a number of nanoseconds.
+type duration time.Duration
+
+func (d *duration) UnmarshalJSON(data []byte) error {
+	var text string
+	if json.Unmarshal(data, (*int64)(d)) != nil && string(data) != `""` {
+		if err := Unmarshal(data, &text); err != nil {
+			return err
+		}
+		v, err := typed.Duration(text)
+		if err != nil {
+			return err
+		}
+		*d = duration(v)
+	}
+	if *d < 0 {
+		return errors.New("is negative: write a duration such as 10s")
+	}
+	return nil
+}

@@ -1,0 +1,78 @@
+package consuljson
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/registrar"
+)
+
+const web = `{"name": "Web_1", "ID": "h:web:80", "port": 80, "tags": ["v2", ""], "meta": {"Snake_Key": "x"}, "connect": {"native": false},
+	"tagged_addresses": {"wan": {"address": "192.0.2.1", "port": 81}}, "weights": {"passing": 5}, "enable_tag_override": true, "check": {},
+	"checks": [
+		{"http": "https://localhost/up", "header": {"X_a": ["1", "2"]}, "tls_skip_verify": true, "interval": "2s", "failures_before_critical": 3},
+		{"TTL": 15000000000, "Timeout": "1s", "Status": "passing", "DeregisterCriticalServiceAfter": "5s"}]}`
+
+func TestAFileKeepsConsulsMeaning(t *testing.T) {
+	got, err := ParseFile([]byte(`{"datacenter": "eu", "service": ` + web + `, "check": {"name": "disk", "service_id": "h:web:80", "args": ["df", "-h"]}}`))
+	want := []registrar.ServiceConfig{{
+		Foreign: true, Name: "Web_1", ID: "h:web:80", Ports: map[string]registrar.Port{"": {Number: 80, Proto: "tcp"}}, Tags: []string{"v2"},
+		Meta: map[string]string{"Snake_Key": "x"}, TaggedAddrs: map[string]string{"wan": "192.0.2.1", "wan:port": "81"},
+		Weight: 5, Zero: discovery.Zeros{WarnWeight: true}, DeregisterAfter: time.Minute,
+		Checks: []registrar.CheckConfig{
+			{
+				ID: "1", HTTP: "https://localhost/up", Headers: &map[string]string{"X_a": "1, 2"}, TLS: &discovery.CheckTLS{SkipVerify: true},
+				Redirects: true, Interval: 2 * time.Second, Timeout: 2 * time.Second, Rise: 1, Fall: 3,
+			},
+			{ID: "2", TTL: 15 * time.Second, Initial: "passing", Rise: 1, Fall: 1},
+			{ID: "disk", Exec: &[]string{"df", "-h"}, Interval: 10 * time.Second, Timeout: 10 * time.Second, Rise: 1, Fall: 1},
+		},
+	}}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Fatalf("%v\n got %+v\nwant %+v", err, got, want)
+	}
+}
+
+func TestMistakesAreNamed(t *testing.T) {
+	for file, want := range map[string]string{
+		``:                                       "line 1",
+		"{\n\"service\": }":                      "line 2",
+		`[]`:                                     "write an object",
+		`{"services": [null]}`:                   "name: is missing",
+		`{"service": {"port": "80"}}`:            "port: found a JSON string: write a number",
+		`{"service": {"port": 70000}}`:           "0 to 65535",
+		`{"service": {"kind": "connect-proxy"}}`: `"kind" is not supported`,
+		`{"service": {"connect": {"sidecar_service": {}}}}`:       `"connect" is not supported`,
+		`{"service": {"check": {"docker_container_id": "c"}}}`:    `check: "docker_container_id" is not supported`,
+		`{"service": {"check": {"ttl": -1}}}`:                     "ttl: is negative",
+		`{"service": {"name": "a", "check": {"script": "true"}}}`: "without a shell",
+		`{"check": {"name": "mem", "ttl": "5s"}}`:                 "whole node",
+	} {
+		if _, err := ParseFile([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", file, err, want)
+		}
+	}
+}
+
+// The agent stores registrations in this form, so each must mean the same after a restart.
+func FuzzConsulService(f *testing.F) {
+	f.Add(web)
+	f.Fuzz(func(t *testing.T, text string) {
+		var first, second Service
+		if Unmarshal([]byte(text), &first) != nil {
+			return
+		}
+		if _, err := first.Config(); err != nil {
+			return
+		}
+		stored, _ := json.Marshal(first)
+		err := Unmarshal(stored, &second)
+		if again, _ := json.Marshal(second); err != nil || string(again) != string(stored) {
+			t.Fatalf("%v\n%s\n%s", err, stored, again)
+		}
+	})
+}

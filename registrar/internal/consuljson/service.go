@@ -1,0 +1,126 @@
+package consuljson
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/registrar"
+)
+
+// Service is a service definition. After decoding it has an ID, and all its checks are in Checks with their CheckID set.
+// It survives encoding and decoding.
+type Service struct {
+	ID, Name, Namespace, Address string             `json:",omitempty"`
+	Port                         uint16             `json:",omitempty"`
+	Ports                        []port             `json:",omitempty"`
+	Tags                         []string           `json:",omitempty"`
+	Meta                         map[string]string  `json:",omitempty"`
+	TaggedAddresses              map[string]address `json:",omitempty"`
+	Weights                      weights            `json:",omitzero"`
+	Check, Checks                many[Check]        `json:",omitempty"`
+}
+
+type port struct {
+	Name    string
+	Port    uint16
+	Default bool
+}
+
+type address struct {
+	Address string
+	Port    uint16
+}
+
+type weights struct{ Passing, Warning uint16 }
+
+// PortSuffix follows a tagged address's name in the key that holds its port, where that differs from the service's.
+const PortSuffix = ":port"
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (s *Service) UnmarshalJSON(data []byte) error {
+	if err := decodeFields(data, s, "token", "enabletagoverride"); err != nil {
+		return err
+	}
+	s.ID = cmp.Or(s.ID, s.Name)
+	s.Check, s.Checks = nil, slices.DeleteFunc(append(s.Check, s.Checks...), func(c Check) bool { return reflect.ValueOf(c).IsZero() })
+	for i := range s.Checks {
+		c, id := &s.Checks[i], "service:"+s.ID
+		if len(s.Checks) > 1 {
+			id += ":" + strconv.Itoa(i+1)
+		}
+		c.CheckID = cmp.Or(c.CheckID, c.ID, id)
+	}
+	return nil
+}
+
+// Has tells whether the service has a check with that CheckID.
+func (s Service) Has(id string) bool {
+	return slices.ContainsFunc(s.Checks, func(c Check) bool { return c.CheckID == id })
+}
+
+// Without returns a copy without a check.
+func (s Service) Without(id string) Service {
+	s.Checks = slices.DeleteFunc(slices.Clone(s.Checks), func(c Check) bool { return c.CheckID == id })
+	return s
+}
+
+// With returns a copy with a check added or replaced.
+func (s Service) With(c Check) Service {
+	c.CheckID = c.OwnID()
+	s = s.Without(c.CheckID)
+	s.Checks = append(s.Checks, c)
+	return s
+}
+
+// Config translates the definition. The registrar validates the result.
+func (s Service) Config() (registrar.ServiceConfig, error) {
+	out := registrar.ServiceConfig{
+		Foreign: true, Name: s.Name, ID: s.ID, NS: s.Namespace, Addr: s.Address, Meta: s.Meta, Ports: map[string]registrar.Port{},
+		Tags:   slices.DeleteFunc(slices.Clone(s.Tags), func(tag string) bool { return tag == "" }),
+		Weight: uint32(s.Weights.Passing), WarnWeight: uint32(s.Weights.Warning),
+	}
+	out.Zero.WarnWeight = s.Weights.Passing > 0 && s.Weights.Warning == 0
+	ports := s.Ports
+	switch {
+	case s.Name == "":
+		return out, errors.New("name: is missing: give the service a name")
+	case s.Port != 0 && len(ports) > 0:
+		return out, errors.New("port and ports exclude each other")
+	case s.Port != 0:
+		ports = []port{{Port: s.Port}}
+	}
+	for _, p := range ports {
+		out.Ports[p.Name] = registrar.Port{Number: uint32(p.Port), Proto: discovery.DefaultProto}
+	}
+	names := slices.Sorted(maps.Keys(out.Ports))
+	if len(names) < len(ports) || slices.ContainsFunc(ports, func(p port) bool { return p.Default && p.Name != names[0] }) {
+		return out, errors.New("ports: give each port its own name, and the default port the name that comes first in the alphabet")
+	}
+	for name, a := range s.TaggedAddresses {
+		if out.TaggedAddrs == nil {
+			out.TaggedAddrs = map[string]string{}
+		}
+		if out.TaggedAddrs[name] = a.Address; a.Port != s.Port {
+			out.TaggedAddrs[name+PortSuffix] = strconv.Itoa(int(a.Port))
+		}
+	}
+	for _, c := range s.Checks {
+		check, err := c.config(s.ID)
+		if err != nil {
+			return out, fmt.Errorf("check %q: %w", c.CheckID, err)
+		}
+		out.Checks = append(out.Checks, check)
+		if c.DeregisterCriticalServiceAfter > 0 {
+			after := max(time.Duration(c.DeregisterCriticalServiceAfter), time.Minute) // Consul's minimum
+			out.DeregisterAfter = min(after, cmp.Or(out.DeregisterAfter, after))
+		}
+	}
+	return out, nil
+}

@@ -190,6 +190,15 @@ test "$(inside /usr/bin/muster ctl put k v)" = OK
 `, "root="+root, "environment="+strings.Join(c.Env, " "), "user="+c.User, "command="+strings.Join(append(c.Entrypoint, c.Cmd...), " "), "health="+strings.Join(c.Healthcheck.Test[1:], " "))
 }
 
+// Copying reads every layer and checks its digest.
+func TestSkopeoReadsTheImageInBothForms(t *testing.T) {
+	for _, form := range []string{"docker-archive:", "oci-archive:"} {
+		if out, err := exec.Command("skopeo", "copy", form+only(t, made, "*-image.tar"), "dir:"+t.TempDir()).CombinedOutput(); err != nil {
+			t.Errorf("%s %v: %s", form, err, out)
+		}
+	}
+}
+
 // unpackedImage is the image's root file system, and how it wants to be run.
 func unpackedImage(t *testing.T) (root string, config v1.Config) {
 	t.Helper()

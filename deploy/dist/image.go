@@ -3,6 +3,7 @@ package main
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -112,9 +113,33 @@ func (r *release) layer(stage string) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// writeImages writes one image for all architectures as an archive in OCI's layout, which
-// docker load, podman load and skopeo read.
+// writeImages writes one archive for all architectures. Docker's classic store takes only the first from it, so each other
+// architecture has an archive of its own, too.
 func writeImages(out string, images []platformImage) error {
+	name := filepath.Join(out, "muster-"+images[0].version+"-image")
+	err := writeArchive(name+".tar", images...)
+	for _, i := range images[1:] {
+		err = errors.Join(err, writeArchive(name+"-"+i.arch+".tar", i))
+	}
+	return err
+}
+
+// dockerManifest is the manifest.json by which Docker's classic store finds an image among the blobs.
+func (i platformImage) dockerManifest() ([]byte, error) {
+	m, err := i.Manifest()
+	if err != nil {
+		return nil, err
+	}
+	blob := func(d v1.Descriptor) string { return "blobs/" + d.Digest.Algorithm + "/" + d.Digest.Hex }
+	entry := tarball.Descriptor{Config: blob(m.Config), RepoTags: []string{"muster:" + i.version}}
+	for _, layer := range m.Layers {
+		entry.Layers = append(entry.Layers, blob(layer))
+	}
+	return json.Marshal(tarball.Manifest{entry})
+}
+
+// writeArchive writes images in OCI's layout, and the first in Docker's as well.
+func writeArchive(name string, images ...platformImage) error {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, i := range images {
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
@@ -136,7 +161,14 @@ func writeImages(out string, images []platformImage) error {
 	})); err != nil {
 		return err
 	}
-	f, err := os.Create(filepath.Join(out, "muster-"+r.version+"-image.tar"))
+	manifest, err := images[0].dockerManifest()
+	if err != nil {
+		return err
+	}
+	if err := path.WriteFile("manifest.json", manifest, 0o644); err != nil {
+		return err
+	}
+	f, err := os.Create(name)
 	if err != nil {
 		return err
 	}

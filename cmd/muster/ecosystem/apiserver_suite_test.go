@@ -1,6 +1,8 @@
 package ecosystem
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -26,10 +28,29 @@ func TestKubernetesTakesTheChart(t *testing.T) {
 	everything(t)
 	members := startSecured(t, 1)
 	api := startAPI(t, kubernetes(t), members)
+	startTokenController(t, api, members)
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-run=TestAnAPIServer", ".",
 		"-args", "-api="+api.url, "-api-ca="+filepath.Join(members.pki, "ca.crt"), "-api-token=secret")
 	cmd.Dir = "../../../deploy/kubernetes/test"
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
+}
+
+// startTokenController runs the part of Kubernetes that makes the chart's join token.
+func startTokenController(t *testing.T, api *apiServer, members *secured) {
+	t.Helper()
+	home := t.TempDir()
+	config := fmt.Appendf(nil, `apiVersion: v1
+kind: Config
+current-context: c
+contexts: [{name: c, context: {cluster: c, user: u}}]
+clusters: [{name: c, cluster: {server: %q, certificate-authority: %q}}]
+users: [{name: u, user: {token: secret}}]
+`, api.url, filepath.Join(members.pki, "ca.crt"))
+	if err := os.WriteFile(filepath.Join(home, "config"), config, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	launch(t, home, nil, filepath.Join(filepath.Dir(kubernetes(t)), "kube-controller-manager"), "--kubeconfig=config", "--secure-port=0", "--leader-elect=false",
+		"--controllers=serviceaccount-token-controller", "--service-account-private-key-file", filepath.Join(members.pki, "m0/server.key"))
 }

@@ -15,7 +15,7 @@ tls:
   secret: ""
   peerSecret: ""
 
-# A secret whose key "token" all members show each other when they join. Made up if empty.
+# A secret whose key "token" all members show each other when they join. If empty, Kubernetes makes one.
 joinTokenSecret: ""
 
 storage:

@@ -5,10 +5,13 @@ package kubernetes
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -26,6 +29,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/restmapper"
@@ -39,7 +43,10 @@ var (
 )
 
 // render gives the objects that an installation with these values makes.
-func render(values string) ([]runtime.Object, error) {
+func render(values string) ([]runtime.Object, error) { return renderWith(engine.Engine{}, values) }
+
+// renderWith takes an engine that may look into a cluster. Argo CD's doesn't.
+func renderWith(helm engine.Engine, values string) ([]runtime.Object, error) {
 	chart, err := loader.Load("../muster")
 	if err != nil {
 		return nil, err
@@ -52,13 +59,14 @@ func render(values string) ([]runtime.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, err := engine.Render(chart, all)
+	files, err := helm.Render(chart, all)
 	if err != nil {
 		return nil, err
 	}
 	decoder := serializer.NewCodecFactory(scheme.Scheme, serializer.EnableStrict).UniversalDeserializer()
 	var objects []runtime.Object
-	for name, text := range files {
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		text := files[name]
 		if !strings.HasSuffix(name, ".yaml") {
 			continue
 		}
@@ -84,13 +92,34 @@ const (
 
 func TestTheChartRendersWhatKubernetesTakes(t *testing.T) {
 	for values, want := range map[string]int{
-		"":            5,
-		"replicas: 1": 4, // nothing to keep from disruption
-		secured:       5,
+		"":            6,
+		"replicas: 1": 5, // nothing to keep from disruption
+		secured:       6,
 		thorough:      4,
 	} {
 		if objects, err := render(values); err != nil || len(objects) != want {
 			t.Errorf("%s: %d objects, want %d; %v", values, len(objects), want, err)
+		}
+	}
+}
+
+func TestTheChartRendersTheSameEachTime(t *testing.T) {
+	first, err := render("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if second, err := render(""); err != nil || !reflect.DeepEqual(first, second) {
+		t.Errorf("Argo CD would change the installation at every sync: %v\n%v\n%v", err, first, second)
+	}
+}
+
+func TestEnvReplacesTheChartsSettingsAndLeavesTheOthers(t *testing.T) {
+	dir := t.TempDir()
+	pods(t, dir, `env: {MUSTER_DNS_LISTEN: "0.0.0.0:5353", MUSTER_QUOTA_BACKEND_BYTES: 4294967296}`)
+	env, err := os.ReadFile(filepath.Join(dir, "muster-0.env"))
+	for _, once := range []string{"MUSTER_DNS_LISTEN=", "=0.0.0.0:5353", "=4294967296", "MUSTER_DATA_DIR="} {
+		if strings.Count(string(env), once) != 1 {
+			t.Errorf("want %s once: %v\n%s", once, err, env)
 		}
 	}
 }
@@ -153,14 +182,60 @@ func TestAnAPIServerTakesInstallationsAndUpgrades(t *testing.T) {
 			}
 			return nil
 		}
+		tokens := map[string]bool{}
 		for _, values := range releases {
 			if err := install(values); err != nil {
 				t.Errorf("%q: %v", values, err)
 			}
+			if values != thorough {
+				tokens[joinToken(t, config, space.GetName())] = true
+			}
+		}
+		if len(tokens) > 1 {
+			t.Error("an upgrade changed the join token")
 		}
 		if err := install("storage: {size: 99Gi}"); !apierrors.IsInvalid(err) { // the chart's README has what to do instead
 			t.Errorf("volumes grow by an upgrade: %v", err)
 		}
+	}
+}
+
+// joinToken waits until Kubernetes has made the token.
+func joinToken(t *testing.T, config *rest.Config, namespace string) string {
+	t.Helper()
+	secrets := kubernetes.NewForConfigOrDie(config).CoreV1().Secrets(namespace)
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		s, err := secrets.Get(t.Context(), "muster-join-token", metav1.GetOptions{})
+		if err != nil || time.Since(began) > 2*time.Minute {
+			t.Fatalf("no join token: %v", err)
+		}
+		if len(s.Data["token"]) > 0 {
+			return string(s.Data["token"])
+		}
+	}
+}
+
+func TestAnAPIServerKeepsTheTokenOfAnEarlierChart(t *testing.T) {
+	if *api == "" {
+		t.Skip("make ecosystem starts an API server")
+	}
+	config := &rest.Config{Host: *api, BearerToken: *token, TLSClientConfig: rest.TLSClientConfig{CAFile: *ca}}
+	earlier := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "muster-join"}, Data: map[string][]byte{"token": []byte("known to the members")}}
+	if _, err := kubernetes.NewForConfigOrDie(config).CoreV1().Secrets("default").Create(t.Context(), earlier, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	objects, err := renderWith(engine.New(config), "")
+	var kept, mounted bool
+	for _, o := range objects {
+		switch o := o.(type) {
+		case *corev1.Secret:
+			kept = o.Name == earlier.Name && reflect.DeepEqual(o.Data, earlier.Data)
+		case *appsv1.StatefulSet:
+			mounted = o.Spec.Template.Spec.Volumes[0].Secret.SecretName == earlier.Name
+		}
+	}
+	if !kept || !mounted {
+		t.Errorf("kept: %t, mounted: %t, %v", kept, mounted, err)
 	}
 }
 
@@ -262,6 +337,12 @@ set -x
 cp "$work"/1/*.env "$root/etc/"
 begin 0; ready 0
 test "$(ctl put k v)" = OK
+
+if [ -z "$tls" ]; then
+  : HTTP by the names of the Service, and by no other
+  by() { curl -s -o /dev/null -w '%{http_code}' -H "Host: $1:2379" -d '{"key": "aw=="}' http://10.9.0.1:2379/v3/kv/range; }
+  test "$(by muster) $(by muster.default.svc.cluster.local) $(by other.example)" = '200 200 421'
+fi
 
 : from one to three
 cp "$work"/3/*.env "$root/etc/"

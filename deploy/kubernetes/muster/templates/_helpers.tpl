@@ -14,6 +14,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
+{{- /* The join token that the chart of release 62f3652 made up. Running members know it, so it stays. */}}
+{{- define "muster.earlierToken" -}}
+{{ lookup "v1" "Secret" .Release.Namespace (printf "%s-join" (include "muster.name" .)) | default dict | dig "data" "token" "" }}
+{{- end }}
+
 {{- define "muster.tokenSecret" -}}
-{{ .Values.joinTokenSecret | default (printf "%s-join" (include "muster.name" .)) }}
+{{- if .Values.joinTokenSecret }}{{ .Values.joinTokenSecret }}
+{{- else }}{{ include "muster.name" . }}-join{{ if not (include "muster.earlierToken" .) }}-token{{ end }}
+{{- end }}
 {{- end }}

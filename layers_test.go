@@ -89,7 +89,7 @@ var layers = []struct {
 	{"discovery/httpapi", []string{"discovery", "discovery/catalog", "sdk"}, "who asks over HTTP gets no further than an SDK client"},
 	{"discovery/balance", []string{"discovery", "discovery/catalog", "sdk"}, "a client chooses from what the catalog knows"},
 	{"discovery/...", []string{"discovery", "sdk", "sdk/cache"}, "discovery never imports core"},
-	{"dnsserver/...", []string{"discovery/...", "dnsserver/...", "sdk"}, "the DNS server never imports core"},
+	{"dnsserver/...", []string{"discovery/...", "dnsserver/...", "sdk", "sdk/cache"}, "the DNS server never imports core"},
 	{"registrar/...", []string{"discovery/...", "registrar/...", "sdk"}, "the registrar never imports core"},
 	{"examples/...", []string{"sdk", "sdk/cache", "recipes/...", "discovery/..."}, "examples are what a user would write"},
 	{"internal/simbug", nil, "any package may hold a hook for a known bug"},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
+	"github.com/musterhq/muster/dnsserver/records"
 )
 
 // Source is where answers come from; *catalog.Catalog is one.
@@ -32,6 +33,8 @@ type Config struct {
 	// across restarts. Close closes them.
 	UDP *net.UDPConn
 	TCP *net.TCPListener
+	// Records, if set, has the names that aren't services.
+	Records *records.Follower
 	// Zone is the zone answered for, "muster.internal." if empty.
 	Zone string
 	// Advertise is the addresses given for the name server ns.dns.<zone>. If empty it is

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/answer"
 	"github.com/musterhq/muster/dnsserver/forward"
+	"github.com/musterhq/muster/dnsserver/records"
 )
 
 // Size classes of cached messages, the last byte of their key.
@@ -24,6 +25,7 @@ const (
 type responder struct {
 	zone     *answer.Zone
 	source   Source
+	records  *records.Follower // nil: none
 	maxStale time.Duration
 	rnd      *rand.Rand
 	counters *counters
@@ -33,6 +35,7 @@ type responder struct {
 
 	cache   cache
 	snap    *catalog.Snapshot
+	stored  *records.Table // nil until it is known
 	gen     uint64
 	stale   bool
 	age     time.Duration // in whole seconds, and as the text of the extended error
@@ -57,7 +60,7 @@ func newResponder(z *answer.Zone, cfg *Config, g *guard, f *forward.Forwarder, t
 		size = maxTCP
 	}
 	return &responder{
-		zone: z, source: cfg.Source, maxStale: cfg.MaxStale,
+		zone: z, source: cfg.Source, records: cfg.Records, maxStale: cfg.MaxStale,
 		rnd: rnd, counters: new(counters), tcp: tcp, guard: g, forward: f,
 		cache: newCache(cfg.CacheBytes), key: make([]byte, 0, maxName+3), pack: make([]byte, size),
 	}
@@ -68,6 +71,10 @@ func newResponder(z *answer.Zone, cfg *Config, g *guard, f *forward.Forwarder, t
 func (r *responder) sync() {
 	if snap := r.source.Snapshot(); snap != r.snap {
 		r.snap = snap
+		r.gen++
+	}
+	if r.records != nil && r.records.Table() != r.stored {
+		r.stored = r.records.Table()
 		r.gen++
 	}
 	age := r.source.Staleness()
@@ -136,7 +143,7 @@ func (r *responder) current() *entry {
 		return nil
 	}
 	if e.gen != r.gen {
-		if !e.basis.Holds(r.snap) {
+		if !e.basis.Holds(r.snap) || !e.basis.HoldsStored(r.stored) {
 			return nil
 		}
 		e.revise(r.gen, r.snap.Rev())
@@ -156,8 +163,9 @@ func (r *responder) build(out []byte, class byte) int {
 	q := &r.q
 	name := text(r.key[:len(q.name)])
 	ours := r.zone.Contains(name)
+	stored := !ours && answer.IsStored(r.stored, name)
 	switch {
-	case !ours && !answer.IsReverse(name):
+	case !ours && !stored && !answer.IsReverse(name):
 		return r.foreign(out)
 	case r.snap == nil:
 		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is not synced yet")
@@ -165,15 +173,18 @@ func (r *responder) build(out []byte, class byte) int {
 		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is too old")
 	}
 	r.counters.built.Add(1)
-	question := answer.Question{Name: name, Type: q.qtype, Seed: r.rnd.Uint64(), Whole: r.tcp}
+	question := answer.Question{Name: name, Type: q.qtype, Seed: r.rnd.Uint64(), Whole: r.tcp, Stored: r.stored}
 	var a *answer.Answer
-	if ours {
+	if ours || stored {
 		a = r.zone.Build(r.snap, question)
 	} else if a = r.zone.BuildReverse(r.snap, question); a == nil {
 		return r.foreign(out)
 	}
 	if a.Rcode == dns.RcodeServerFailure {
 		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable copy of that data centre")
+	}
+	if a.Rcode == dns.RcodeNameError && r.records != nil && r.stored == nil && a.Basis.UsesStored() {
+		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the stored records are not read yet")
 	}
 	// Cached is what suits the class's usual client; another limit gets its own.
 	usual := plainUDP

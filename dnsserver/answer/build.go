@@ -8,11 +8,12 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/dnsserver/records"
 )
 
 // Question is what is asked. The class is IN.
 type Question struct {
-	// Name is absolute, in lower case, and inside the zone. Bytes of labels that aren't
+	// Name is absolute, in lower case, and inside the zone or stored. Bytes of labels that aren't
 	// letters, digits, '-' or '_' stand as any byte that isn't, such as '?': no such
 	// name exists.
 	Name string
@@ -22,6 +23,8 @@ type Question struct {
 	// Whole asks for all of a service's SRV and PTR records in an order that stays, as there is room for over TCP: who
 	// keeps a list by them would else see instances come and go with each sample.
 	Whole bool
+	// Stored has the names that aren't services, nil for none.
+	Stored *records.Table
 }
 
 // Answer is all that a snapshot holds for a question.
@@ -60,13 +63,16 @@ func (a *Answer) Sampler() *Sampler {
 
 // Build answers a question from a snapshot.
 func (z *Zone) Build(snap *catalog.Snapshot, q Question) *Answer {
-	a := &Answer{Basis: Basis{pinned: -1}}
-	b := z.newBuilder(snap, q, a)
-	b.build(q.Name)
-	if len(a.Records) == 0 && !b.leftZone {
-		a.Authority = []dns.RR{z.soaFor(b.last, snap.Rev())}
+	b := z.newBuilder(snap, q, &Answer{Basis: Basis{pinned: -1}})
+	return b.answer()
+}
+
+func (b *builder) answer() *Answer {
+	b.build(b.q.Name)
+	if len(b.a.Records) == 0 && !b.leftZone {
+		b.a.Authority = []dns.RR{b.authority(b.last)}
 	}
-	return a
+	return b.a
 }
 
 type builder struct {
@@ -82,6 +88,18 @@ type builder struct {
 
 func (b *builder) build(name string) {
 	b.last = name
+	if !b.z.Contains(name) && IsStored(b.table(), name) {
+		b.elsewhere(name)
+		return
+	}
+	chain := len(b.a.Chain)
+	b.fromRegistry(name)
+	if len(b.a.Records) == 0 && len(b.a.Chain) == chain && cutOf(strings.TrimSuffix(name, b.z.suffix)) == "" {
+		b.inZone(b.z.origin, name)
+	}
+}
+
+func (b *builder) fromRegistry(name string) {
 	p := b.locate(name)
 	switch p.kind {
 	case apex:
@@ -325,7 +343,7 @@ func (b *builder) follow(name, target string, ttl uint32) {
 		return
 	}
 	b.a.Chain = append(b.a.Chain, rr)
-	if !b.z.Contains(target) {
+	if !b.z.Contains(target) && !IsStored(b.table(), target) {
 		b.leftZone, b.a.Outside = true, target
 		return
 	}

@@ -43,6 +43,8 @@
 // host itself. A service's external name is one more of these. A CNAME can't share its name with
 // addresses, so where a service has both the addresses alone are answered.
 //
+// Names that aren't services come from Question.Stored: in Z where the registry has no answer, and outside Z where IsStored says so.
+//
 // # From snapshot to message
 //
 //   - Zone.Build gives an Answer: everything the snapshot holds for the question, in a

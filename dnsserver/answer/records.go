@@ -185,16 +185,18 @@ func metadata(name string, ttl uint32, meta map[string]string) []dns.RR {
 	slices.Sort(keys)
 	var rrs []dns.RR
 	for _, k := range keys {
-		pair := k + "=" + meta[k]
-		rr := &dns.TXT{Hdr: header(name, dns.TypeTXT, ttl)}
-		for len(pair) > maxTXTString {
-			rr.Txt = append(rr.Txt, escapeTXT(pair[:maxTXTString]))
-			pair = pair[maxTXTString:]
-		}
-		rr.Txt = append(rr.Txt, escapeTXT(pair))
-		rrs = append(rrs, rr)
+		rrs = append(rrs, text(header(name, dns.TypeTXT, ttl), k+"="+meta[k]))
 	}
 	return rrs
+}
+
+// text is a TXT record with as many character-strings as it takes.
+func text(hdr dns.RR_Header, s string) *dns.TXT {
+	rr := &dns.TXT{Hdr: hdr}
+	for part := range slices.Chunk([]byte(s), maxTXTString) {
+		rr.Txt = append(rr.Txt, escapeTXT(string(part)))
+	}
+	return rr
 }
 
 // escapeTXT turns bytes into the form that package dns unescapes when packing.

@@ -85,6 +85,12 @@ type Rememberer interface {
 	Remember(rev int64, at time.Time)
 }
 
+// Optional is a Mirror that can do without its prefix.
+type Optional interface {
+	// Refused says that the user may not read the prefix. The feed logs that once, and goes on trying.
+	Refused()
+}
+
 // Feed keeps a Mirror up to date until Close.
 type Feed struct {
 	cfg    Config
@@ -120,7 +126,7 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 		f.mirror = f.keep(m)
 	}
 	ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	f.wg.Go(func() { f.run(ctx) })
+	f.wg.Go(func() { f.run(ctx, m) })
 	f.wg.Go(func() { f.ping(ctx) })
 	if f.kept != nil {
 		f.wg.Go(func() { f.save(ctx) })
@@ -205,7 +211,9 @@ func (f *Feed) commit(rev int64) {
 }
 
 // run lists and watches until ctx ends.
-func (f *Feed) run(ctx context.Context) {
+func (f *Feed) run(ctx context.Context, m Mirror) {
+	optional, _ := m.(Optional)
+	refused := false
 	log := f.cfg.Logger
 	failures := 0
 	for ctx.Err() == nil {
@@ -213,6 +221,7 @@ func (f *Feed) run(ctx context.Context) {
 		err := f.list(ctx)
 		if err == nil {
 			f.contact(start, func(feedOK, _ *bool) { *feedOK = true })
+			refused = false
 			started := time.Now()
 			err = f.follow(ctx)
 			if time.Since(started) > f.cfg.MaxBackoff {
@@ -225,6 +234,13 @@ func (f *Feed) run(ctx context.Context) {
 		switch {
 		case errors.Is(err, errResync):
 			continue // asked for by the pinger, at its pace
+		case optional != nil && errors.Is(err, sdk.ErrPermissionDenied):
+			f.contact(time.Time{}, func(feedOK, pingOK *bool) { *feedOK, *pingOK = false, false })
+			if !refused {
+				log.Info("the user may not read this prefix; going on without it", "prefix", f.cfg.Prefix)
+				optional.Refused()
+			}
+			refused = true
 		case errors.Is(err, sdk.ErrCompacted):
 			log.Info("history that the copy needs was compacted; listing it anew", "prefix", f.cfg.Prefix, "error", err)
 		default:

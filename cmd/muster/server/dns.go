@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/sdk/cache"
 )
 
 // dnsPart is the settings of the member's DNS server.
@@ -68,14 +72,31 @@ func (d *dnsPart) mount(cfg *server.Config, index *lateIndex) error {
 
 // serveDNS listens at once, so that a taken port is told at once.
 func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config, index *lateIndex) (err error) {
+	client, err := inProcess(ctx, local, door.Part{Name: "dns", Reads: records.Prefix})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	cfg.Records = records.NewFollower()
 	s, err := dnsserver.Open(ctx, cfg)
 	if err != nil {
 		return fmt.Errorf("DNS on --dns-listen %s: %w", cfg.Listen, err)
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	index.dns.Store(s)
-	if index.WaitSynced(ctx) == nil {
+	if index.WaitSynced(ctx) != nil {
+		return nil // the member has ended
+	}
+	// The catalog tells how stale the member is, so this feed need not ask.
+	feed, err := cfg.Records.Follow(context.WithoutCancel(ctx), cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
+	if err != nil {
+		return err
+	}
+	defer feed.Close()
+	select {
+	case <-cfg.Records.Known():
 		local.Serving()
+	case <-ctx.Done():
 	}
 	<-ctx.Done()
 	return nil

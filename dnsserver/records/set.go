@@ -1,0 +1,136 @@
+package records
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// maxSet is the number of values that one name and type may have. They are replaced in one transaction.
+const maxSet = 64
+
+// ErrInvalid is wrapped by errors about a name, type or value that can't be stored.
+var ErrInvalid = errors.New("invalid record")
+
+// examples has a value of each supported type.
+var examples = map[string]string{
+	"A": "10.0.0.5", "AAAA": "2001:db8::5", "CNAME": "db.example.org", "PTR": "db.example.org", "TXT": "'any text'",
+	"MX": "'10 mail.example.org'", "SRV": "'10 100 5432 db.example.org'", "NS": "10.0.0.1, the address of a Muster DNS server",
+}
+
+// set is the records of one name and type. Their keys are the stem and a number of two digits.
+type set struct{ owner, rrtype string }
+
+func newSet(name, rrtype string) (set, error) {
+	s := set{rrtype: strings.ToUpper(rrtype)}
+	if examples[s.rrtype] == "" {
+		return s, fmt.Errorf("%w: type %q is not supported: use A, AAAA, CNAME, MX, NS, PTR, SRV or TXT", ErrInvalid, rrtype)
+	}
+	if _, err := netip.ParseAddr(name); err == nil && s.rrtype == "PTR" {
+		name, _ = dns.ReverseAddr(name)
+	}
+	if s.rrtype == "NS" {
+		name = nameServers + name
+	}
+	var err error
+	if s.owner, err = absolute(name); err != nil {
+		return s, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	if strings.Count(s.owner, ".") < 2 {
+		return s, fmt.Errorf("%w: write the whole name, such as %smuster.internal", ErrInvalid, s.owner)
+	}
+	return s, nil
+}
+
+// stems begins the keys of all of the name's sets. No label has an @, so no other name's keys begin so.
+func (s set) stems() string    { return path(s.owner) + "/@" }
+func (s set) stem() string     { return s.stems() + strings.ToLower(s.rrtype) + "-" }
+func (s set) key(i int) string { return fmt.Sprintf("%s%02d", s.stem(), i) }
+
+// encode turns a value, written as in a zone file, into its stored form.
+func (s set) encode(value string, ttl uint32) ([]byte, error) {
+	r := Record{Type: s.rrtype, TTL: ttl, TargetStrip: 1, Mail: s.rrtype == "MX"}
+	var port uint16
+	numbers := map[string][]*uint16{"MX": {&r.Priority}, "SRV": {&r.Priority, &r.Weight, &port}}[s.rrtype]
+	words := strings.Fields(value)
+	ok := len(words) == len(numbers)+1
+	for i := 0; ok && i < len(numbers); i++ {
+		n, err := strconv.ParseUint(words[i], 10, 16)
+		*numbers[i], ok = uint16(n), err == nil
+	}
+	if ok {
+		r.Host, r.Port = words[len(numbers)], int(port)
+	}
+	switch addr := r.Addr(); s.rrtype {
+	case "TXT":
+		r.Host, r.Text, ok = "", value, value != ""
+	case "A":
+		ok = addr.Is4()
+	case "AAAA":
+		ok = addr.Is6()
+	case "NS":
+		ok = addr.IsValid()
+	default:
+		ok = ok && !addr.IsValid()
+	}
+	if !ok {
+		return nil, fmt.Errorf("%w: %q is not a value of type %s: write one such as %s", ErrInvalid, value, s.rrtype, examples[s.rrtype])
+	}
+	stored, err := json.Marshal(r)
+	if err == nil {
+		_, err = Decode(s.key(0), stored)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	return stored, nil
+}
+
+// Set replaces, at once, the values that Set gave a name and type before. Records of other writers stay. The name of a PTR record may be
+// an address. With a TTL of 0 seconds the DNS server chooses one.
+func Set(ctx context.Context, c *sdk.Client, name, rrtype string, ttl uint32, values ...string) error {
+	s, err := newSet(name, rrtype)
+	if err != nil {
+		return err
+	}
+	if len(values) == 0 || len(values) > maxSet || s.rrtype == "CNAME" && len(values) > 1 {
+		return fmt.Errorf("%w: %d values: a CNAME takes one, any other type up to %d", ErrInvalid, len(values), maxSet)
+	}
+	t := sdk.Txn{Then: []sdk.Op{sdk.OpDelete(s.key(len(values)), sdk.WithRange(s.key(99)))}}
+	for i, value := range values {
+		stored, err := s.encode(value, ttl)
+		if err != nil {
+			return err
+		}
+		t.Then = append(t.Then, sdk.OpPut(s.key(i), stored))
+	}
+	for other := range examples {
+		if other != s.rrtype && slices.Contains([]string{other, s.rrtype}, "CNAME") {
+			t.If = append(t.If, sdk.CmpCreate(set{s.owner, other}.key(0), "=", 0))
+		}
+	}
+	r, err := c.Txn(ctx, t)
+	if err == nil && !r.Succeeded {
+		err = fmt.Errorf("%s would have a CNAME beside other records, which DNS forbids: delete what it has first", name)
+	}
+	return err
+}
+
+// Delete removes the values that [Set] gave a name and type, and returns their number.
+func Delete(ctx context.Context, c *sdk.Client, name, rrtype string) (int64, error) {
+	s, err := newSet(name, rrtype)
+	if err != nil {
+		return 0, err
+	}
+	r, err := c.Delete(ctx, s.stem(), sdk.WithPrefix())
+	return r.Deleted, err
+}

@@ -28,6 +28,7 @@ type InProcess struct {
 	serving   func()
 	hub       *watch.Hub
 	rpc       *rpc.Server
+	insight   *Insight
 }
 
 // MayRead tells whether the caller of a request may read all keys that begin so, as a range or a watch of his would be told now.

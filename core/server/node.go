@@ -31,6 +31,8 @@ type Node interface {
 	WaitReady(ctx context.Context) error
 	// Alive returns once the member has shown that it doesn't hang.
 	Alive(ctx context.Context) error
+	// Query asks another member about what is not replicated; see Insight.AnswerWith.
+	Query(ctx context.Context, member uint64, question []byte) ([]byte, error)
 	// Done is closed when the member stops, Err says why if by itself.
 	Done() <-chan struct{}
 	Err() error

@@ -53,6 +53,7 @@ type Server struct {
 	doorman   *doorman // who answers until clients are let in
 	rpc       *rpc.Server
 	inner     []*grpc.ClientConn // of what is mounted beside rpc and reaches it in process
+	insight   Insight
 	followers keysv2.Followers
 	gateway   *gateway.Gateway // nil: there is none
 	traces    *ops.Traces      // nil: none are made
@@ -147,6 +148,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 	nc.WaitsFor = s.doorman.WaitsFor
+	s.insight.attach(s, &nc, instruments)
 	timeFollowers(&nc.Metrics, &s.followers)
 	if err := s.cfg.placeLog(); err != nil {
 		return nil, err
@@ -254,6 +256,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) rpc.Config {
 	return rpc.Config{
 		Traces:    traces,
 		Node:      s.node,
+		Journal:   &s.insight.Journal,
 		Door:      s.door,
 		Users:     s.users,
 		ClusterID: s.node.ClusterID(), MemberID: s.node.ID(),
@@ -434,7 +437,7 @@ const mountedPatience = 10 * time.Second
 
 // InProcess reaches the member's services without a network.
 func (s *Server) InProcess() InProcess {
-	return InProcess{queue: s.mux.grpc, router: s.router, forCaller: s.rpc.ForCaller, ready: s.node.WaitReady, serving: func() {}, hub: s.node.Hub(), rpc: s.rpc}
+	return InProcess{queue: s.mux.grpc, router: s.router, forCaller: s.rpc.ForCaller, ready: s.node.WaitReady, serving: func() {}, hub: s.node.Hub(), rpc: s.rpc, insight: &s.insight}
 }
 
 // ClientURLs are where clients are served, with the ports that were chosen for 0.

@@ -21,7 +21,7 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/cmd/muster/inspect/doctor"
 )
 
 func doctorCommand(g *globals) *cobra.Command {
@@ -38,7 +38,7 @@ second and a half apart, and looks at their certificates. It changes nothing. Th
 			if err != nil {
 				return err
 			}
-			found := e.diagnose()
+			found := diagnose(e)
 			if err := p.Print(found); err != nil {
 				return err
 			}
@@ -50,44 +50,10 @@ second and a half apart, and looks at their certificates. It changes nothing. Th
 	}
 }
 
-// exam is what was found out about a cluster.
-type exam struct {
-	clusterID uint64
-	patients  []*patient // members, as one of them knows them
-	strays    []stray    // endpoints that lead to none of them
-	now       time.Time
-}
-
-// patient is a member and what it answered.
-type patient struct {
-	*pb.Member
-	endpoint string // where it was asked
-	status   *pb.StatusResponse
-	err      error  // why there is no status
-	waits    string // what a member that is starting waits for
-	// elsewhere is who answered at its URL, if not it; 0 if nobody did.
-	elsewhere    uint64
-	ahead        time.Duration // how far its clock is ahead of this machine's
-	before, then metrics       // nil where they could not be read
-	certificates []certificate
-}
-
-type certificate struct {
-	url  string
-	leaf *x509.Certificate
-}
-
-type stray struct {
-	endpoint string
-	err      error
-	waits    string // what a member that is starting waits for
-	cluster  uint64 // that it belongs to, if it answers
-}
-
 // pulse is how long the metrics are watched.
 const pulse = 1500 * time.Millisecond
 
-func (v *invocation) examine(ctx context.Context) (*exam, error) {
+func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 	client, err := v.open(ctx)
 	if err != nil {
 		return nil, err
@@ -97,7 +63,7 @@ func (v *invocation) examine(ctx context.Context) (*exam, error) {
 		return nil, err
 	}
 	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
-	e := &exam{clusterID: list.GetHeader().GetClusterId(), now: time.Now()}
+	e := &doctor.Exam{Now: time.Now()}
 	web, err := v.web()
 	if err != nil {
 		return nil, err
@@ -106,29 +72,28 @@ func (v *invocation) examine(ctx context.Context) (*exam, error) {
 	var wg, writer sync.WaitGroup
 	writer.Go(func() { haveWritten(writing, pb.NewLeaseClient(client.Conn())) })
 	for _, m := range list.GetMembers() {
-		p := &patient{Member: m}
-		e.patients = append(e.patients, p)
+		p := &doctor.Member{Member: m}
+		e.Members = append(e.Members, p)
 		wg.Go(func() { v.visit(ctx, web, p) })
 	}
-	strays := make([]stray, len(v.g.endpoints))
+	strays := make([]doctor.Stray, len(v.g.endpoints))
 	for i, endpoint := range v.g.endpoints {
+		known := func(m *pb.Member) bool {
+			return slices.Contains(m.ClientURLs, "http://"+strings.TrimPrefix(endpoint, "http://")) || slices.Contains(m.ClientURLs, endpoint)
+		}
 		wg.Go(func() {
-			st, err := v.status(ctx, client, endpoint)
-			strays[i] = stray{endpoint: endpoint, err: err, cluster: st.GetHeader().GetClusterId()}
-			if err != nil {
-				strays[i].waits = v.g.startingAt(ctx, endpoint)
+			switch st, err := v.status(ctx, client, endpoint); {
+			case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
+				strays[i] = doctor.Stray{Endpoint: endpoint}
+			case err != nil && !slices.ContainsFunc(list.GetMembers(), known):
+				strays[i] = doctor.Stray{Endpoint: endpoint, Error: reason(err), Waits: v.g.startingAt(ctx, endpoint)}
 			}
 		})
 	}
 	wg.Wait()
 	stop()
 	writer.Wait()
-	e.strays = slices.DeleteFunc(strays, func(s stray) bool {
-		known := func(p *patient) bool {
-			return slices.Contains(p.ClientURLs, "http://"+strings.TrimPrefix(s.endpoint, "http://")) || slices.Contains(p.ClientURLs, s.endpoint)
-		}
-		return s.err == nil && s.cluster == e.clusterID || s.err != nil && slices.ContainsFunc(e.patients, known)
-	})
+	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
 	return e, nil
 }
 
@@ -145,27 +110,27 @@ func haveWritten(ctx context.Context, leases pb.LeaseClient) {
 }
 
 // visit examines one member at its client URLs.
-func (v *invocation) visit(ctx context.Context, web *http.Client, p *patient) {
-	p.err = errors.New("it has told no client URL")
+func (v *invocation) visit(ctx context.Context, web *http.Client, p *doctor.Member) {
+	p.Error = "it has told no client URL"
 	for _, u := range p.ClientURLs {
 		st, err := v.status(ctx, v.client, u)
 		switch {
 		case err != nil:
-			p.err, p.waits = err, v.g.startingAt(ctx, u)
+			p.Error, p.Waits = reason(err), v.g.startingAt(ctx, u)
 			continue
 		case st.GetHeader().GetMemberId() != p.ID:
-			p.err, p.elsewhere = errors.New("another member answers there"), st.GetHeader().GetMemberId()
+			p.Error, p.Elsewhere = "another member answers there", st.GetHeader().GetMemberId()
 			continue
 		}
-		p.status, p.endpoint, p.err = st, u, nil
-		p.before, p.ahead = v.read(ctx, web, u)
+		before, ahead := v.read(ctx, web, u)
 		time.Sleep(pulse)
-		p.then, _ = v.read(ctx, web, u)
+		then, _ := v.read(ctx, web, u)
+		p.Status, p.Error, p.Ahead, p.Vitals = st, "", ahead, vitals(before, then)
 		break
 	}
 	for _, u := range slices.Concat(p.ClientURLs, p.PeerURLs) {
 		if leaf := shown(ctx, u); leaf != nil {
-			p.certificates = append(p.certificates, certificate{u, leaf})
+			p.Certificates = append(p.Certificates, doctor.Certificate{URL: u, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter})
 		}
 	}
 }
@@ -252,9 +217,20 @@ func (m metrics) syncs() (n uint64, took float64) {
 	return 0, 0
 }
 
-func (p *patient) name() string {
-	if p.Name != "" {
-		return p.Name
+// vitals reads two scrapes of one member. It returns nil if either failed.
+func vitals(before, then metrics) *doctor.Vitals {
+	if before == nil || then == nil {
+		return nil
 	}
-	return membership.FormatID(p.ID)
+	n0, took0 := before.syncs()
+	n, took := then.syncs()
+	return &doctor.Vitals{
+		Connected: then.labelled("etcd_network_active_peers", "Remote"),
+		Diverged:  then.labelled("muster_server_diverged", "Member"),
+		Sync:      time.Duration((took - took0) / float64(max(1, n-n0)) * float64(time.Second)),
+		DiskFree:  int64(then.value("muster_disk_free_bytes")),
+		DiskSize:  int64(then.value("muster_disk_size_bytes")),
+		Level:     int(then.value("muster_server_feature_level")),
+		Suspects:  int(then.value("muster_leases_suspect")),
+	}
 }

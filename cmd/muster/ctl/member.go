@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/cmd/muster/inspect/doctor"
 	"github.com/musterhq/muster/core/visible"
 )
 
@@ -68,7 +69,7 @@ func (v *invocation) warnOfTwoClusters(ctx context.Context) {
 	for i, e := range v.g.endpoints {
 		asked.Go(func() {
 			if st, err := v.status(ctx, v.client, e); err == nil {
-				found[i] = twoClusters(st)
+				found[i] = doctor.TwoClusters(st)
 			}
 		})
 	}

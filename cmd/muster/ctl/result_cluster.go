@@ -2,12 +2,13 @@ package ctl
 
 import (
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/cmd/muster/inspect/phrase"
 )
 
 type membersResult struct{ *pb.MemberListResponse }
@@ -175,17 +176,5 @@ func (r statusResult) table() (header []string, rows [][]string) {
 
 // bytesize is a size for people, in powers of ten: two digits below 10, else whole.
 func bytesize(n int64) string {
-	if n < 10 {
-		return fmt.Sprintf("%d B", n)
-	}
-	size, unit := float64(n), 0
-	units := []string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
-	for size >= 1000 {
-		size /= 1000
-		unit++
-	}
-	if size = math.Floor(size*10+0.5) / 10; size < 10 {
-		return fmt.Sprintf("%.1f %s", size, units[unit])
-	}
-	return fmt.Sprintf("%.0f %s", size, units[unit])
+	return phrase.Bytes(n)
 }

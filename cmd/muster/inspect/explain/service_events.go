@@ -1,0 +1,175 @@
+package explain
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+)
+
+// describe puts a change of one of the registry's keys into words. It returns false for one that only accompanies another.
+func (s *serviceStory) describe(c change, after *catalog.ServiceView) (Event, bool) {
+	if lease, ok := discovery.ParseSuspect(c.key()); ok {
+		return s.suspicion(c, lease, after)
+	}
+	kind, ref, err := discovery.ParseKey(c.key())
+	switch {
+	case err != nil:
+		return s.unreadable(c, err), !c.deleted()
+	case kind == discovery.KindInstance && c.deleted():
+		e := s.removal(c, ref)
+		s.removals = append(s.removals, e)
+		return e, true
+	case kind == discovery.KindInstance:
+		return s.registration(c, ref), true
+	case kind == discovery.KindHealth:
+		return s.health(c, ref), after.Instance(ref.ID) != nil
+	case kind == discovery.KindOverride:
+		return s.decision(c, "instance", ref.ID, ref.NoteKey()), true
+	case kind == discovery.KindNodeOverride:
+		return s.decision(c, "node", ref.ID, discovery.Prefix+"note-node/"+ref.ID), true
+	case c.deleted():
+		return s.event(c.rev(), info, "service.policy_removed"), true
+	}
+	policy, err := discovery.DecodeService(ref.NS, ref.Svc, c.now.Value())
+	if err != nil {
+		return s.unreadable(c, err), true
+	}
+	reason := policy.Reason
+	policy.Reason, policy.AtUnixMS = "", 0
+	return s.event(c.rev(), info, "service.policy", "value", string(policy.Encode())).because(reason), true
+}
+
+func (e Event) because(reason string) Event {
+	if reason != "" {
+		e.note("note.reason", "reason", reason)
+	}
+	return e
+}
+
+func (s *serviceStory) unreadable(c change, err error) Event {
+	return s.event(c.rev(), bad, "service.unreadable", "key", c.key(), "error", err)
+}
+
+// operator is the name that an operator gave, or else the client that the journal has.
+func (s *serviceStory) operator(c change, given string) string {
+	return cmp.Or(given, s.memory.Writer(c.rev()).Client(), "?")
+}
+
+// noteWith returns the note that was written together with a deletion.
+func (s *serviceStory) noteWith(c change, key string) (n discovery.Note, ok bool) {
+	r := s.get(s.moment(c.rev()), key)
+	ok = r.ModRevision() == c.rev() && json.Unmarshal(r.Value(), &n) == nil
+	return n, ok
+}
+
+func (s *serviceStory) registration(c change, ref discovery.Ref) Event {
+	in, err := discovery.DecodeInstance(ref, c.now.Value())
+	if err != nil {
+		return s.unreadable(c, err)
+	}
+	old, err := discovery.DecodeInstance(ref, c.old.Value())
+	level, kind := info, "instance.updated"
+	switch {
+	case err == nil && c.old.Lease() != c.now.Lease():
+		level, kind = warn, "instance.taken_over"
+	case in.State == discovery.StateDraining:
+		kind = "instance.stopping"
+	case in.State == discovery.StateStarting:
+		kind = "instance.starting"
+	case err != nil:
+		level, kind = good, "instance.registered"
+	case old.State == discovery.StateStarting || old.State == discovery.StateDraining:
+		level, kind = good, "instance.started"
+	}
+	var endpoints []string
+	for i := range in.Endpoints {
+		endpoints = append(endpoints, in.Endpoints[i].String())
+	}
+	return s.event(c.rev(), level, kind, "instance", ref.ID, "endpoints", endpoints, "node", in.Node, "owner", in.Owner)
+}
+
+func (s *serviceStory) removal(c change, ref discovery.Ref) Event {
+	if n, ok := s.noteWith(c, ref.NoteKey()); ok {
+		return s.event(c.rev(), warn, "instance.removed_by_hand", "instance", ref.ID, "who", s.operator(c, n.By)).because(n.Reason)
+	}
+	byOwner, _ := compareClients(s.memory.Writes[c.old.ModRevision()], s.memory.Writes[c.rev()])
+	switch how := s.how(c); {
+	case how == journal.Expire:
+		return s.expiry(c, "instance.expired", "instance", ref.ID)
+	case how == journal.Revoke && !byOwner:
+		return s.event(c.rev(), warn, "instance.revoked", "instance", ref.ID, "lease", LeaseID(c.old.Lease()))
+	case how == journal.Unknown:
+		return s.event(c.rev(), warn, "instance.removed", "instance", ref.ID)
+	}
+	return s.event(c.rev(), info, "instance.deregistered", "instance", ref.ID)
+}
+
+func (s *serviceStory) health(c change, ref discovery.Ref) Event {
+	h, err := discovery.DecodeHealth(ref, c.now.Value())
+	if c.deleted() || err == nil && h.Status == discovery.StatusPassing {
+		return s.event(c.rev(), good, "instance.healthy", "instance", ref.ID)
+	}
+	if err != nil {
+		return s.unreadable(c, err)
+	}
+	level, kind := bad, "instance.check_failed"
+	if h.Status == discovery.StatusWarning {
+		level, kind = warn, "instance.check_warned"
+	}
+	var checks []string
+	for id, status := range h.Checks {
+		if status == h.Status {
+			checks = append(checks, id)
+		}
+	}
+	if len(checks) == 0 {
+		return s.event(c.rev(), level, "instance.reported", "instance", ref.ID, "status", h.Status).because(h.Reason)
+	}
+	slices.Sort(checks)
+	if len(checks) == 1 {
+		h.Reason = strings.TrimPrefix(h.Reason, checks[0]+": ")
+	}
+	return s.event(c.rev(), level, kind, "instance", ref.ID, "checks", checks, "output", cmp.Or(h.Reason, h.Status.String()))
+}
+
+// decision describes an operator's override. scope is "instance" or "node".
+func (s *serviceStory) decision(c change, scope, name, noteKey string) Event {
+	if c.deleted() && s.how(c) == journal.Expire {
+		return s.event(c.rev(), info, scope+".override_expired", scope, name)
+	}
+	if c.deleted() {
+		n, _ := s.noteWith(c, noteKey)
+		return s.event(c.rev(), info, scope+".resumed", scope, name).because(n.Reason)
+	}
+	o, err := discovery.DecodeOverride(s.ref(name), c.now.Value())
+	if err != nil {
+		return s.unreadable(c, err)
+	}
+	level, kind := warn, ".drained"
+	switch o.Admin {
+	case "":
+		level, kind = info, ".weighted"
+	case discovery.AdminMaintenance:
+		kind = ".maintenance"
+	}
+	return s.event(c.rev(), level, scope+kind, scope, name, "who", s.operator(c, o.By), "until", time.Unix(o.UntilUnix, 0), "weight", o.Weight).because(o.Reason)
+}
+
+func (s *serviceStory) suspicion(c change, lease int64, after *catalog.ServiceView) (Event, bool) {
+	var ids []string
+	for _, v := range after.Instances {
+		if v.Lease == lease && s.concerns(v.Instance.ID) {
+			ids = append(ids, v.Instance.ID)
+		}
+	}
+	if c.deleted() {
+		return s.event(c.rev(), good, "instance.heard", "instance", ids), len(ids) > 0
+	}
+	return s.event(c.rev(), warn, "instance.suspect", "instance", ids), len(ids) > 0
+}

@@ -1,0 +1,155 @@
+// Package inspect serves /v1/inspect: the read-only HTTP routes behind the web console, `muster ctl explain` and `muster ctl top`.
+// docs/inspect.md is their reference.
+//
+// It is below cmd because it joins the core's state with the key layouts of the registry and the recipes, which the core does not know.
+//
+// # Permissions
+//
+// The door admits a request by its access table. A route that shows keys then takes one immutable view, asks the core for the caller's
+// Permit by that view, and reads only what the Permit allows. Lists and counts leave out the rest.
+//
+// # Other members
+//
+// Journals, load and health are each member's own. The member that is asked gathers them over the peer connections (peers.go), and
+// names the members that did not answer.
+package inspect
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/cmd/muster/inspect/phrase"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/dnsserver"
+)
+
+// Path is where the routes are.
+const Path = "/v1/inspect/"
+
+const (
+	// maxRequests bounds how many requests are worked on at once, and with that the connections to peers. Others wait.
+	maxRequests = 16
+	timeout     = 10 * time.Second
+)
+
+// API is the routes of one member.
+type API struct {
+	member   *server.Insight
+	node     server.Node
+	dns      func() *dnsserver.Server
+	started  time.Time
+	startRev int64 // a revision that existed by then
+	turns    chan struct{}
+	samples  sampler
+	queues   queueIndex
+}
+
+// Serve mounts the routes and takes samples until ctx ends. dns returns the member's DNS server, or nil.
+func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Server) error {
+	member := local.Insight()
+	a := &API{
+		member: member, node: member.Node(), dns: dns,
+		startRev: member.Node().View().KV.Rev(), started: time.Now().UTC(), turns: make(chan struct{}, maxRequests),
+	}
+	const page, moment = " from limit", " rev at"
+	for path, r := range map[string]route{
+		"whoami":          {a, a.whoami, ""},
+		"may":             {a, a.may, "user action key prefix"},
+		"overview":        {a, a.overview, ""},
+		"samples":         {a, a.charts, ""},
+		"top":             {a, a.top, "limit depth sort"},
+		"revision":        {a, a.revision, moment},
+		"keys":            {a, a.keys, "prefix flat search" + page + moment},
+		"deleted":         {a, a.deleted, "prefix" + page + moment},
+		"history":         {a, a.history, "key limit" + moment},
+		"leases":          {a, a.leases, "id" + page},
+		"locks":           {a, a.locks, "prefix elections" + page},
+		"queues":          {a, a.listQueues, "prefix" + page},
+		"service":         {a, a.service, "name" + page},
+		"dns":             {a, a.resolve, "service"},
+		"explain/key":     {a, a.explainKey, "name limit" + moment},
+		"explain/lock":    {a, a.explainLock, "name limit" + moment},
+		"explain/service": {a, a.explainService, "name limit" + moment},
+	} {
+		if err := local.Handle("GET "+Path+path, r); err != nil {
+			return err
+		}
+	}
+	member.AnswerWith(a.answerPeer)
+	local.Serving()
+	a.takeSamples(ctx)
+	return nil
+}
+
+type route struct {
+	api        *API
+	serve      func(context.Context, *query) (any, error)
+	parameters string // their names
+}
+
+func (r route) ServeHTTP(w http.ResponseWriter, request *http.Request) {
+	answer, err := r.answer(request.Context(), request.URL.RawQuery)
+	if err == nil {
+		send(w, http.StatusOK, answer)
+		return
+	}
+	refusal := refuse(http.StatusServiceUnavailable, "unavailable", "error", err)
+	errors.As(err, &refusal)
+	send(w, refusal.status, refusal)
+}
+
+func (r route) answer(ctx context.Context, rawQuery string) (any, error) {
+	q := parseQuery(rawQuery, strings.Fields(r.parameters))
+	if q.err != nil {
+		return nil, q.err
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	select {
+	case r.api.turns <- struct{}{}:
+		defer func() { <-r.api.turns }()
+		return r.serve(ctx, q)
+	case <-ctx.Done():
+		return nil, errors.New("too many requests")
+	}
+}
+
+// Refuse implements door.Refuser.
+func (route) Refuse(w http.ResponseWriter, _ *http.Request, status int, err error) {
+	kind := "unavailable"
+	switch status {
+	case http.StatusUnauthorized:
+		kind = "login"
+	case http.StatusForbidden:
+		kind = "root"
+	}
+	send(w, status, refuse(status, kind, "error", err))
+}
+
+func send(w http.ResponseWriter, status int, body any) {
+	h := w.Header()
+	h.Set("Content-Type", "application/json")
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Content-Type-Options", "nosniff")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(body) // it fails only if the client has gone
+}
+
+// Refusal is the body of every answer but 200.
+type Refusal struct {
+	Text   string            `json:"error"`
+	Kind   string            `json:"kind"`
+	Args   map[string]string `json:"args"`
+	status int
+}
+
+func (r *Refusal) Error() string { return r.Text }
+
+func refuse(status int, kind string, args ...any) *Refusal {
+	p := phrase.New("refused."+kind, args...)
+	return &Refusal{Text: p.Text, Kind: p.Kind, Args: p.Args, status: status}
+}

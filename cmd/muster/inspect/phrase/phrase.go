@@ -1,0 +1,91 @@
+// Package phrase makes sentences that programs can recognise and translate: each has a kind, named arguments and an English text.
+//
+// en.json holds the template of every kind. Kinds and argument names are part of the HTTP API: add new ones, and rename none.
+package phrase
+
+import (
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+//go:embed en.json
+var english []byte
+
+var templates = sync.OnceValue(func() (byKind map[string]string) {
+	if err := json.Unmarshal(english, &byKind); err != nil {
+		panic("phrase: en.json: " + err.Error())
+	}
+	return byKind
+})
+
+// Phrase is one sentence, or a few. Its arguments may hold any text of a user's: escape them where they are shown.
+type Phrase struct {
+	Kind string            `json:"kind"`
+	Args map[string]string `json:"args"`
+	Text string            `json:"text"`
+}
+
+// New makes a phrase from pairs of names and values. An unknown kind or a missing argument is a bug, and panics.
+func New(kind string, pairs ...any) Phrase {
+	p := Phrase{Kind: kind, Args: make(map[string]string, len(pairs)/2)}
+	for i := 0; i < len(pairs); i += 2 {
+		p.Args[pairs[i].(string)] = format(pairs[i+1])
+	}
+	template, ok := templates()[kind]
+	if !ok {
+		panic("phrase: en.json has no " + kind)
+	}
+	parts := strings.Split(template, "{")
+	for i := 1; i < len(parts); i++ {
+		name, rest, _ := strings.Cut(parts[i], "}")
+		value, ok := p.Args[name]
+		if !ok {
+			panic("phrase: " + kind + " needs " + name)
+		}
+		parts[i] = value + rest
+	}
+	p.Text = strings.Join(parts, "")
+	return p
+}
+
+func format(value any) string {
+	const longestValue, longestList = 80, 10
+	switch v := value.(type) {
+	case time.Time:
+		return v.UTC().Format(time.RFC3339)
+	case []byte:
+		if len(v) > longestValue {
+			return strconv.Quote(strings.ToValidUTF8(string(v[:longestValue]), "")) + "…"
+		}
+		return strconv.Quote(string(v))
+	case []string:
+		if len(v) > longestList {
+			return fmt.Sprintf("%s, … (%d)", strings.Join(v[:longestList], ", "), len(v))
+		}
+		return strings.Join(v, ", ")
+	}
+	return fmt.Sprint(value)
+}
+
+// Bytes writes a size in decimal units, as etcdctl does.
+func Bytes(n int64) string {
+	if n < 10 {
+		return fmt.Sprintf("%d B", n)
+	}
+	size, unit := float64(n), 0
+	units := []string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
+	for size >= 1000 {
+		size /= 1000
+		unit++
+	}
+	if size = math.Floor(size*10+0.5) / 10; size < 10 {
+		return fmt.Sprintf("%.1f %s", size, units[unit])
+	}
+	return fmt.Sprintf("%.0f %s", size, units[unit])
+}

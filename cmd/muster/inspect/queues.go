@@ -1,0 +1,92 @@
+package inspect
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/musterhq/muster/core/mvcc"
+)
+
+// The layout of a queue's keys is documented in recipes/queue.
+
+type queueList struct {
+	Head
+	Count  int          `json:"count"`
+	Queues []queueEntry `json:"queues"`
+	Next   []byte       `json:"next,omitempty"`
+}
+
+type queueEntry struct {
+	Name      []byte `json:"name"`
+	Ready     int64  `json:"ready"`
+	Claimed   int64  `json:"claimed"`
+	Delayed   int64  `json:"delayed"`
+	Dead      int64  `json:"dead"`
+	Consumers int64  `json:"consumers"`
+	Waiting   int64  `json:"waiting"`
+}
+
+func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
+	limit := q.limit(100)
+	r, err := a.read(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	names, count, next := r.pageOfNames(q, a.queues.update(r.view.KV, r.at), limit)
+	list := queueList{Head: r.Head, Count: count, Next: next, Queues: []queueEntry{}}
+	for _, name := range names {
+		n := func(folder string) int64 { return r.count(prefix(name + folder)) }
+		list.Queues = append(list.Queues, queueEntry{
+			Name: []byte(name), Ready: n("/ready/"), Claimed: n("/held/work/"), Delayed: n("/held/time/"), Dead: n("/dead/"),
+			Consumers: n("/marks/work/"), Waiting: n("/waiting/"),
+		})
+	}
+	return list, nil
+}
+
+// queueIndex finds queues, which can be anywhere in the key space. Each request looks only at what was written since the last one.
+type queueIndex struct {
+	mu    sync.Mutex
+	rev   int64
+	names map[string]bool
+}
+
+// update returns the names of the queues that have items or consumers. now is the store's current Moment.
+func (x *queueIndex) update(store *mvcc.View, now *mvcc.Moment) []string {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.names == nil {
+		x.names = map[string]bool{}
+	}
+	if store.Rev() > x.rev {
+		for key := range store.WrittenSince(x.rev + 1) {
+			if name, ok := queueOf(key); ok && !x.names[string(name)] {
+				x.names[string(name)] = true
+			}
+		}
+		x.rev = store.Rev()
+		maps.DeleteFunc(x.names, func(name string, _ bool) bool {
+			return now.Count(prefix(name+"/items/"))+now.Count(prefix(name+"/marks/work/")) == 0
+		})
+	}
+	return slices.Collect(maps.Keys(x.names))
+}
+
+// queueOf recognises the key of an item or of a consumer, and returns the queue's name.
+func queueOf(key []byte) (name []byte, ok bool) {
+	const itemID = len("7f-0000000000000-000000000000")
+	slash := bytes.LastIndexByte(key, '/') + 1
+	if id := key[slash:]; len(id) >= itemID && id[2] == '-' && id[16] == '-' {
+		return bytes.CutSuffix(key[:slash], []byte("/items/"))
+	}
+	return bytes.CutSuffix(key[:slash], []byte("/marks/work/"))
+}
+
+// partOfQueue reports whether what looks like a lock's name is one of a queue's folders.
+func partOfQueue(name string) bool {
+	return strings.HasSuffix(name, "/keepers") || strings.HasSuffix(name, "/marks/work") || strings.HasSuffix(name, "/marks/time")
+}

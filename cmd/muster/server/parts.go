@@ -38,5 +38,6 @@ func (p *parts) mount(cfg *server.Config) error {
 	}
 	mountRecipes(cfg)
 	index := mountRegistry(cfg, p.dns.zone)
+	mountInspect(cfg, index)
 	return p.dns.mount(cfg, index)
 }

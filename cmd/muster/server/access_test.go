@@ -41,6 +41,9 @@ func routes() map[string]route {
 		"/health":  {"oooo", "/health", ""},
 		"/metrics": {"oooo", "/metrics", ""},
 
+		"/console/": {"oooo", "/console/", ""},
+		"/{$}":      {"oooo", "/", ""},
+
 		"/debug/vars":          {"-xxo", "/debug/vars", ""},
 		"/debug/pprof/":        {"-xxo", "/debug/pprof/", ""},
 		"/debug/pprof/cmdline": {"-xxo", "/debug/pprof/cmdline", ""},

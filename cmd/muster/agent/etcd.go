@@ -1,0 +1,169 @@
+package agent
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/cmd/muster/agent/etcdproxy"
+	"github.com/musterhq/muster/core/pki"
+)
+
+// etcdPart serves etcd's API to the host's programs.
+type etcdPart struct {
+	listen, prefixes []string
+	advertise        string
+	maxRequestBytes  int
+	tls              pki.Config
+	// Set by `grpc-proxy start`, whose flags have etcd's names.
+	asGRPCProxy bool
+	metricsAddr string
+}
+
+func (p *etcdPart) declare(s *schema) {
+	f := s.flags
+	f.StringSliceVar(&p.listen, "etcd-listen", nil, "serve etcd's v3 API here: host:port, unix:PATH, or several")
+	f.StringSliceVar(&p.prefixes, "etcd-prefixes", nil, "key prefixes to keep on disk for serializable reads, also while the cluster is unreachable")
+	f.StringVar(&p.advertise, "etcd-advertise-client-url", "", "client URL to put in member lists, so that clients that sync their endpoints stay here")
+	f.IntVar(&p.maxRequestBytes, "etcd-max-request-bytes", 2<<20, "largest request that the etcd endpoint passes on")
+	f.StringVar(&p.tls.Cert, "etcd-cert-file", "", "certificate of the etcd endpoint, which then speaks TLS")
+	f.StringVar(&p.tls.Key, "etcd-key-file", "", "key of that certificate")
+	f.StringVar(&p.tls.CA, "etcd-trusted-ca-file", "", "accept only connections with a client certificate from these authorities")
+	f.StringVar(&p.tls.CRL, "etcd-client-crl-file", "", "list of revoked client certificates")
+}
+
+// flagNames returns the flag for the address, and what the other flags begin with.
+func (p *etcdPart) flagNames() (listen, prefix string) {
+	if p.asGRPCProxy {
+		return "listen-addr", ""
+	}
+	return "etcd-listen", "etcd-"
+}
+
+func (p *etcdPart) validate(c *config) error {
+	listen, prefix := p.flagNames()
+	switch {
+	case len(p.listen) == 0 && (p.asGRPCProxy || len(p.prefixes) > 0 || p.tls.Used()):
+		return fmt.Errorf("the etcd endpoint has settings but no address: add --%s 127.0.0.1:23790", listen)
+	case p.tls.CA != "" && p.tls.Cert == "" && !p.tls.Auto:
+		return fmt.Errorf("--%[1]strusted-ca-file needs TLS: give --%[1]scert-file and --%[1]skey-file", prefix)
+	case p.tls.CRL != "" && p.tls.CA == "":
+		return fmt.Errorf("--%[1]sclient-crl-file has no effect without --%[1]strusted-ca-file", prefix)
+	case p.maxRequestBytes < 1<<10:
+		return fmt.Errorf("the etcd endpoint's limit for requests is %d bytes: use at least 1KiB", p.maxRequestBytes)
+	}
+	errs := []error{p.tls.Validate(prefix)}
+	for _, address := range p.listen {
+		bare := strings.TrimPrefix(address, "https://")
+		switch {
+		case bare != address && !p.tls.Used():
+			errs = append(errs, fmt.Errorf("--%s %q needs --%[3]scert-file and --%[3]skey-file", listen, address, prefix))
+		case strings.HasPrefix(address, "http://") && p.tls.Used():
+			errs = append(errs, fmt.Errorf("--%s %q: with a certificate the endpoint speaks only TLS: write https://", listen, address))
+		case slices.ContainsFunc(c.access.Endpoints, func(e string) bool { return sameSocket(bare, e) }):
+			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so calls would go in a circle: name the members there", listen, address))
+		case !p.asGRPCProxy && c.access.Cert != "" && p.tls.CA == "" && checkLocal(listen, bare) != nil:
+			errs = append(errs, fmt.Errorf("--%s %q would let other hosts reach the cluster without a client certificate: "+
+				"use a loopback address, or add --%strusted-ca-file", listen, address, prefix))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// sameSocket reports whether an endpoint plainly leads to a listening address.
+func sameSocket(address, endpoint string) bool {
+	normal := func(s string) string {
+		_, s = splitAddress(strings.TrimSuffix(strings.TrimPrefix(s, "https://"), "/"))
+		for _, host := range []string{"localhost:", "0.0.0.0:", "[::]:", ":"} {
+			if port, ok := strings.CutPrefix(s, host); ok {
+				return "127.0.0.1:" + port
+			}
+		}
+		return s
+	}
+	return normal(address) == normal(endpoint)
+}
+
+func (p *etcdPart) start(ctx context.Context, a *agent) error {
+	if a.cfg.dataDir != "" {
+		if err := etcdproxy.RemoveUnused(a.cfg.dataDir, p.prefixes); err != nil {
+			a.log.Warn("copies of prefixes that are no longer configured cannot be removed", "error", err)
+		}
+	}
+	if len(p.listen) == 0 {
+		return nil
+	}
+	secure, err := p.serverTLS(a)
+	if err != nil {
+		return fmt.Errorf("the etcd endpoint's TLS files: %w", err)
+	}
+	proxy, err := etcdproxy.Open(ctx, etcdproxy.Config{
+		Client: a.client, Prefixes: p.prefixes, Dir: a.cfg.dataDir, MaxStale: a.cfg.maxStale, AdvertiseURL: p.advertise,
+		MaxRequestBytes: p.maxRequestBytes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Logger: a.log, Metrics: a.metrics,
+	})
+	if err != nil {
+		return err
+	}
+	a.onStop(func() error { proxy.Close(); return nil })
+	a.report(func() partStatus { return etcdStatus(proxy.Status()) })
+	flag, _ := p.flagNames()
+	for _, address := range p.listen {
+		l, err := a.listen(flag, strings.TrimPrefix(address, "https://"))
+		if err != nil {
+			return err
+		}
+		a.serving = append(a.serving, func() { proxy.Serve(l, secure) })
+	}
+	if p.metricsAddr != "" {
+		bare := strings.TrimPrefix(p.metricsAddr, "https://")
+		l, err := a.listen("metrics-addr", bare)
+		if err != nil {
+			return err
+		}
+		if bare != p.metricsAddr {
+			if secure == nil {
+				return errors.New("--metrics-addr with https needs --cert-file and --key-file")
+			}
+			l = tls.NewListener(l, secure)
+		}
+		a.serveHTTP(ctx, l, proxy.Monitoring())
+	}
+	return nil
+}
+
+// serverTLS returns nil for plain text.
+func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
+	if !p.tls.Used() {
+		return nil, nil
+	}
+	p.tls.Logger = a.log
+	id, err := pki.Open(p.tls, "localhost", "127.0.0.1", "::1")
+	if err != nil {
+		return nil, err
+	}
+	secure := id.Server("http/1.1", "h2")
+	current := secure.GetConfigForClient
+	secure.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		t, err := current(hello)
+		if err == nil && t.ClientAuth == tls.NoClientCert {
+			t.ClientAuth = tls.RequestClientCert // so that a user by certificate can be refused by name
+		}
+		return t, err
+	}
+	return secure, nil
+}
+
+func etcdStatus(s etcdproxy.Status) partStatus {
+	out := partStatus{Name: "etcd", Details: s, Summary: fmt.Sprintf("watches: %d here, %d at the cluster; prefixes kept: %d", s.Watchers, s.ClusterWatches, len(s.Copies))}
+	for _, c := range s.Copies {
+		if c.Revision == 0 {
+			out.Problems = append(out.Problems, fmt.Sprintf("prefix %q has not been read yet: the agent's user must be allowed to read it", c.Prefix))
+		} else if c.AgeSeconds > 0 {
+			out.Problems = append(out.Problems, fmt.Sprintf("the copy of prefix %q is %.0fs old", c.Prefix, c.AgeSeconds))
+		}
+	}
+	return out
+}

@@ -1,0 +1,175 @@
+package etcdproxy
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/sdk"
+)
+
+// rig is a real member and a proxy, with a link between them that a test can cut.
+type rig struct {
+	*testing.T
+	ctx, root       context.Context
+	member, addr    string
+	memberMetrics   *prometheus.Registry
+	cfg             Config
+	proxy           *Proxy
+	direct, through stubs
+	cut             atomic.Bool
+	link            atomic.Pointer[net.Conn]
+}
+
+type stubs struct {
+	pb.KVClient
+	pb.WatchClient
+	pb.LeaseClient
+	pb.AuthClient
+}
+
+// must is for calls that only set a test up.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func newRig(t *testing.T, prefixes ...string) *rig {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	t.Cleanup(cancel)
+	cfg := server.Default()
+	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost = t.TempDir(), true, 4
+	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
+	cfg.Logger, cfg.Registry = slog.New(slog.DiscardHandler), prometheus.NewRegistry()
+	s := must(server.Open(ctx, cfg))
+	t.Cleanup(func() { s.Close(context.WithoutCancel(ctx)) })
+	<-s.Ready()
+	r := &rig{T: t, ctx: ctx, root: ctx, member: strings.TrimPrefix(s.ClientURLs()[0], "http://"), memberMetrics: cfg.Registry}
+	r.cfg = Config{Prefixes: prefixes, Dir: t.TempDir(), MaxStale: time.Hour, MaxRequestBytes: 2 << 20, Logger: cfg.Logger}
+	r.direct = r.dial(r.member)
+	r.start()
+	t.Cleanup(r.stop)
+	return r
+}
+
+func (r *rig) dial(addr string) stubs {
+	c := must(grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithStaticStreamWindowSize(64<<10), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32))))
+	r.Cleanup(func() { c.Close() })
+	return stubs{pb.NewKVClient(c), pb.NewWatchClient(c), pb.NewLeaseClient(c), pb.NewAuthClient(c)}
+}
+
+// start runs a proxy whose own user is root.
+func (r *rig) start() {
+	r.cfg.Client = must(sdk.Open(r.ctx, sdk.Config{
+		Endpoints: []string{r.member}, Username: "root", Password: "root's",
+		Dial: func(_ context.Context, addr string) (net.Conn, error) {
+			if r.cut.Load() {
+				return nil, errors.New("the link is cut")
+			}
+			c, err := net.Dial("tcp", addr)
+			if err == nil {
+				r.link.Store(&c)
+			}
+			return c, err
+		},
+	}))
+	r.proxy = must(Open(r.ctx, r.cfg))
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	r.proxy.Serve(l, nil)
+	r.addr = l.Addr().String()
+	r.through = r.dial(r.addr)
+}
+
+func (r *rig) stop() {
+	r.proxy.Close()
+	r.cfg.Client.Close()
+}
+
+func (r *rig) dropLink() {
+	if c := r.link.Load(); c != nil {
+		(*c).Close()
+	}
+}
+
+func (r *rig) cutLink() {
+	r.cut.Store(true)
+	r.dropLink()
+}
+
+// enableUsers gives alice and bob app/, and eve app/eve/, each by a role of the same name. NAME has the password NAME's.
+func (r *rig) enableUsers() {
+	for name, prefix := range map[string]string{"root": "", "alice": "app/", "bob": "app/", "eve": "app/eve/"} {
+		must(r.direct.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"}))
+		if prefix != "" {
+			must(r.direct.RoleAdd(r.ctx, &pb.AuthRoleAddRequest{Name: name}))
+			perm := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix))}
+			must(r.direct.RoleGrantPermission(r.ctx, &pb.AuthRoleGrantPermissionRequest{Name: name, Perm: perm}))
+		}
+		must(r.direct.UserGrantRole(r.ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name}))
+	}
+	must(r.direct.AuthEnable(r.ctx, &pb.AuthEnableRequest{}))
+	r.root = must(r.logIn(r.direct, "root", "root's"))
+}
+
+func (r *rig) logIn(at stubs, name, password string) (context.Context, error) {
+	a, err := at.Authenticate(r.ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+	return metadata.AppendToOutgoingContext(r.ctx, "token", a.GetToken()), err
+}
+
+func (r *rig) as(name string) context.Context { return must(r.logIn(r.through, name, name+"'s")) }
+
+func (r *rig) revoke(name string) {
+	must(r.direct.UserRevokeRole(r.root, &pb.AuthUserRevokeRoleRequest{Name: name, Role: name}))
+}
+
+func (r *rig) put(key, value string) int64 {
+	return must(r.direct.Put(r.root, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})).Header.Revision
+}
+
+func (r *rig) await(what string, done func() bool) {
+	r.Helper()
+	for !done() {
+		if !pause(r.ctx, 5*time.Millisecond) {
+			r.Fatalf("waited in vain until %s; %+v", what, r.proxy.Status())
+		}
+	}
+}
+
+func (r *rig) wantError(what string, got, want error) {
+	r.Helper()
+	if !errors.Is(got, want) {
+		r.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func metric(in *prometheus.Registry, name string) int {
+	for _, family := range must(in.Gather()) {
+		if family.GetName() == name {
+			return int(family.Metric[0].GetGauge().GetValue() + family.Metric[0].GetCounter().GetValue())
+		}
+	}
+	panic("no metric " + name)
+}
+
+func (r *rig) awaitMemberWatches(n int) {
+	r.Helper()
+	r.await("the member has the merged watches only", func() bool { return metric(r.memberMetrics, "etcd_debugging_mvcc_watcher_total") == n })
+}

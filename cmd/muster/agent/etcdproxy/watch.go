@@ -1,0 +1,299 @@
+package etcdproxy
+
+import (
+	"context"
+	"math"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// maxCompacted is how many ids of compacted watches a stream keeps reserved until the client cancels them, as a member does.
+const maxCompacted = 256
+
+var errOtherCluster = status.Error(codes.Unavailable, "muster: another cluster answers the agent than when this watch began")
+
+// watchStream serves one client's Watch stream. One goroutine handles the requests and sends all responses.
+type watchStream struct {
+	*Proxy
+	client    grpc.ServerStream
+	caller    caller
+	identity  identity
+	accepted  bool // a member has accepted the caller's token before
+	watchers  map[int64]*watcher
+	nextID    int64
+	compacted []int64
+	header    *pb.ResponseHeader // its revision is the highest that the client has been told
+	progress  progress
+	wake      chan struct{}
+
+	woken []*watcher // guarded by watchHub.mu
+}
+
+// progress is the state of the client's progress requests. The answer names one revision for all watchers of the stream, which have
+// different feeds: each watcher must have been sent every event up to that revision, and no later one.
+type progress struct {
+	queued, serving int // requests
+	// First one feed is asked for the present revision.
+	feed  *feed
+	round int
+	// Then later events are held back until all watchers have reached it.
+	rev    int64
+	behind []*watcher
+}
+
+func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c caller) (err error) {
+	ctx, cancel := p.streamContext(ctx)
+	defer cancel(nil)
+	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.logins.identify(c), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
+	defer func() {
+		for _, w := range s.watchers {
+			s.remove(w)
+		}
+	}()
+	requests := receive[pb.WatchRequest](ctx, client, 0, cancel)
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-s.wake:
+		case r, ok := <-requests:
+			switch {
+			case !ok:
+				requests = nil // the client keeps its watches
+			case r.GetCreateRequest() != nil:
+				err = s.create(ctx, r.GetCreateRequest())
+			case r.GetCancelRequest() != nil:
+				err = s.cancel(r.GetCancelRequest().WatchId)
+			case r.GetProgressRequest() != nil:
+				s.progress.queued++
+			}
+		}
+		if err == nil {
+			err = s.flush(ctx)
+		}
+	}
+	return err
+}
+
+func (s *watchStream) taken(id int64) bool {
+	return s.watchers[id] != nil || slices.Contains(s.compacted, id)
+}
+
+func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) error {
+	refuse := func(reason string) error {
+		return s.send(&pb.WatchResponse{Header: s.lastHeader(), WatchId: noWatch, Created: true, Canceled: true, CancelReason: reason})
+	}
+	if r.WatchId != 0 && s.taken(r.WatchId) {
+		return refuse("mvcc: duplicate watch ID provided on the WatchStream")
+	}
+	if s.watches.watchers.Load() >= maxWatchers || s.watches.open.Load() >= maxFeeds {
+		return refuse("muster: the agent has too many watches: cancel some, or connect to a member")
+	}
+	w := &watcher{stream: s, id: r.WatchId, start: r.StartRevision, notify: r.ProgressNotify, topic: topic{
+		identity: s.identity, key: string(r.Key), end: string(r.RangeEnd), prevKV: r.PrevKv, fragment: r.Fragment,
+		noPut: slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT), noDelete: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
+	}}
+	first, err := s.connect(ctx, w, r.StartRevision)
+	if err != nil {
+		return err
+	}
+	if !first.Canceled {
+		for free := w.id != 0; !free; s.nextID++ {
+			w.id, free = s.nextID, !s.taken(s.nextID)
+		}
+		s.watchers[w.id], first.WatchId = w, w.id
+		s.watches.watchers.Add(1)
+		s.restartProgress()
+	}
+	return s.send(first)
+}
+
+// connect gives a watcher a feed of its own, unless the member's answer is a refusal.
+func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
+	var f *feed
+	err = s.caller.retry(ctx, unavailable, func() error {
+		f, first, err = s.openFeed(ctx, s.caller, w.topic, start)
+		return err
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case f != nil && w.feed != nil && f.topic != w.topic:
+		f.stop(nil)
+		return nil, errOtherCluster
+	case f != nil:
+		s.accepted = true
+		s.run(f, w)
+	case badToken(first.CancelReason) && s.accepted:
+		return nil, errLogInAgain
+	case badToken(first.CancelReason) && s.caller.token == "":
+		first.CancelReason = s.caller.explain(rpctypes.ErrGRPCInvalidAuthToken).Error()
+	}
+	return first, nil
+}
+
+func (s *watchStream) cancel(id int64) error {
+	if !s.taken(id) {
+		return nil
+	}
+	if w := s.watchers[id]; w != nil {
+		s.remove(w)
+	}
+	s.compacted = slices.DeleteFunc(s.compacted, func(other int64) bool { return other == id })
+	return s.send(&pb.WatchResponse{Header: s.lastHeader(), WatchId: id, Canceled: true})
+}
+
+func (s *watchStream) remove(w *watcher) {
+	delete(s.watchers, w.id)
+	s.watches.watchers.Add(-1)
+	s.watches.mu.Lock()
+	defer s.watches.mu.Unlock()
+	w.moveLocked(nil)
+}
+
+func (s *watchStream) lastHeader() *pb.ResponseHeader {
+	return headerAt(s.header, s.header.GetRevision())
+}
+
+func (s *watchStream) send(r *pb.WatchResponse) error {
+	if r.Header.GetRevision() > s.header.GetRevision() {
+		s.header = r.Header
+	}
+	return s.client.SendMsg(r)
+}
+
+// flush sends what the woken watchers owe, and then the progress that this completes.
+func (s *watchStream) flush(ctx context.Context) error {
+	s.watches.mu.Lock()
+	woken := s.woken
+	s.woken = nil
+	s.watches.mu.Unlock()
+	for _, w := range woken {
+		if err := s.deliver(ctx, w); err != nil {
+			return err
+		}
+	}
+	rev, answers := s.advanceProgress()
+	for range answers {
+		if err := s.send(&pb.WatchResponse{Header: headerAt(s.header, rev), WatchId: noWatch}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *watchStream) deliver(ctx context.Context, w *watcher) error {
+	limit := int64(math.MaxInt64)
+	if s.progress.rev != 0 {
+		limit = s.progress.rev
+	}
+	s.watches.mu.Lock()
+	w.woken = false
+	d := w.takeLocked(limit)
+	s.watches.mu.Unlock()
+	for _, b := range d.batches {
+		for _, m := range b.messages(w.id, d.from, d.to) {
+			if err := s.client.SendMsg(m); err != nil {
+				return err
+			}
+		}
+	}
+	if len(d.batches) > 0 && d.to > s.header.GetRevision() {
+		s.header = headerAt(s.header, d.to)
+	}
+	switch {
+	case d.canceled != nil:
+		return s.end(w, d.canceled)
+	case d.stranded:
+		first, err := s.connect(ctx, w, w.next)
+		if err == nil && first.Canceled {
+			return s.end(w, first)
+		}
+		return err
+	case d.progress != nil:
+		return s.send(&pb.WatchResponse{Header: d.progress, WatchId: w.id})
+	}
+	return nil
+}
+
+// end cancels a watcher for the reason that a member gave.
+func (s *watchStream) end(w *watcher, why *pb.WatchResponse) error {
+	s.remove(w)
+	if why.CompactRevision != 0 {
+		s.compacted = append(s.compacted[max(0, len(s.compacted)+1-maxCompacted):], w.id)
+	}
+	return s.send(&pb.WatchResponse{Header: why.Header, WatchId: w.id, Canceled: true, CompactRevision: why.CompactRevision, CancelReason: why.CancelReason})
+}
+
+// restartProgress queues the requests being served again, because their answer must cover a new watcher.
+func (s *watchStream) restartProgress() {
+	if s.progress.serving > 0 {
+		s.watches.mu.Lock()
+		defer s.watches.mu.Unlock()
+		s.progress.queued += s.progress.serving
+		s.finishProgressLocked()
+	}
+}
+
+// finishProgressLocked releases the events that were held back.
+func (s *watchStream) finishProgressLocked() {
+	s.progress = progress{queued: s.progress.queued}
+	for _, w := range s.watchers {
+		w.wakeLocked()
+	}
+}
+
+// advanceProgress returns how many progress requests can be answered now, and with which revision. Like a member, it drops a request if
+// the stream has no watcher, or one that starts in the future.
+func (s *watchStream) advanceProgress() (rev int64, answers int) {
+	p := &s.progress
+	if p.queued+p.serving == 0 || len(s.watchers) == 0 {
+		*p = progress{}
+		return 0, 0
+	}
+	s.watches.mu.Lock()
+	defer s.watches.mu.Unlock()
+	if p.rev == 0 && !s.chooseRevisionLocked() {
+		return 0, 0
+	}
+	for ; len(p.behind) > 0; p.behind = p.behind[1:] {
+		if w := p.behind[0]; w.feed != nil && w.next <= p.rev {
+			w.feed.reachLocked(p.rev)
+			return 0, 0
+		}
+	}
+	rev, answers = p.rev, p.serving
+	s.finishProgressLocked()
+	return rev, answers
+}
+
+// chooseRevisionLocked sets the revision of the answer, once a member has been asked after the request arrived.
+func (s *watchStream) chooseRevisionLocked() bool {
+	p := &s.progress
+	if p.feed == nil || p.behind[0].feed != p.feed { // not asked yet, or that feed no longer wakes this stream
+		for _, w := range s.watchers {
+			*p = progress{serving: p.serving + p.queued, feed: w.feed, round: w.feed.asked + 1, behind: []*watcher{w}}
+			break
+		}
+		p.feed.needed = p.round
+		p.feed.askLocked(0)
+	}
+	if p.feed.answered < p.round {
+		return false
+	}
+	p.rev = max(p.feed.now(), s.header.GetRevision())
+	for _, w := range s.watchers {
+		if w.start > p.rev {
+			s.finishProgressLocked()
+			return false
+		}
+		p.behind = append(p.behind, w)
+		w.feed.reachLocked(p.rev)
+	}
+	return true
+}

@@ -1,0 +1,119 @@
+package etcdproxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"log/slog"
+	"math"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/version"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/gateway"
+	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
+	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
+)
+
+// web is the HTTP side of the endpoint. It turns JSON into calls to the proxy's own gRPC server.
+type web struct {
+	server  *http.Server
+	conn    *grpc.ClientConn
+	gateway *gateway.Gateway
+}
+
+type secureKey struct{}
+
+func openWeb(p *Proxy) (*web, error) {
+	inside := p.newHandoff(door.Part{Name: "gateway"})
+	p.wg.Go(func() { _ = p.grpc.Serve(inside) })
+	conn, err := grpc.NewClient("passthrough:///gateway", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			return ours, inside.give(ctx, theirs)
+		}))
+	if err != nil {
+		return nil, err
+	}
+	router := door.NewRouter(door.RouterConfig{
+		Door: door.New(nil), Hosts: p.cfg.Hosts, Origins: p.cfg.Origins, Message: int64(p.cfg.MaxRequestBytes), Identify: p.basicToToken,
+	})
+	g, err := gateway.New(gateway.Config{
+		Conn: conn, Longest: router.Longest(), Services: []gateway.Service{lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler},
+	})
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	g.Register(router)
+	for _, path := range []string{"/version", "/health", "/metrics"} {
+		router.Handle(path, p.Monitoring())
+	}
+	router.Handle("/v2/keys/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "the agent does not serve etcd's v2 API: connect to a member", http.StatusNotImplemented)
+	}))
+	return &web{conn: conn, gateway: g, server: &http.Server{
+		ReadHeaderTimeout: greetTimeout, IdleTimeout: 5 * time.Minute, ErrorLog: slog.NewLogLogger(p.cfg.Logger.Handler(), slog.LevelWarn),
+		BaseContext: func(net.Listener) context.Context { return p.ctx },
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			if t, ok := c.(*clientConn).Conn.(*tls.Conn); ok {
+				return context.WithValue(ctx, secureKey{}, new(t.ConnectionState()))
+			}
+			return ctx
+		},
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			q.TLS, _ = q.Context().Value(secureKey{}).(*tls.ConnectionState) // the router checks host names only without TLS
+			router.ServeHTTP(w, q)
+		}),
+	}}, router.Err()
+}
+
+// basicToToken logs in for a request that brings a name and password. If that fails, the request goes on with a token that no member accepts.
+func (p *Proxy) basicToToken(q *http.Request) context.Context {
+	if name, password, ok := q.BasicAuth(); ok {
+		login, _ := p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})
+		q.Header.Set("Authorization", cmp.Or(login.GetToken(), noToken))
+	}
+	return q.Context()
+}
+
+func (w *web) close() {
+	w.server.Close()
+	w.conn.Close()
+	w.gateway.Wait()
+}
+
+// Monitoring serves /version, /metrics and /health. The endpoint is healthy while it reaches a quorum.
+func (p *Proxy) Monitoring() http.Handler {
+	reply := func(w http.ResponseWriter, code int, body any) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(code)
+		_ = json.NewEncoder(w).Encode(body) // fails only if the client has gone
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(p.cfg.Metrics, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
+		minor := version.Cluster(version.Version) + ".0"
+		reply(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: minor, Storage: minor})
+	})
+	mux.HandleFunc("GET /health", func(w http.ResponseWriter, q *http.Request) {
+		ctx, cancel := context.WithTimeout(caller{}.outgoing(q.Context()), patience)
+		defer cancel()
+		if _, err := pb.NewAuthClient(p.cluster).AuthStatus(ctx, &pb.AuthStatusRequest{}); err != nil {
+			reply(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": status.Convert(err).Message()})
+			return
+		}
+		reply(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
+	})
+	return mux
+}

@@ -2,8 +2,12 @@ package httpapi
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"reflect"
 	"strings"
+
+	"github.com/musterhq/muster/internal/openapi"
 )
 
 // object is a JSON object of the document.
@@ -12,8 +16,9 @@ type object = map[string]any
 // document describes the routes as OpenAPI 3.1. Names and types come from the Go types that the handlers use, and their
 // descriptions from the fields' doc tags.
 func document(rs []route) []byte {
-	schemas, paths := object{}, object{}
-	failure := object{"description": "Refused; the body says why and what to do.", "content": object{"application/json": object{"schema": schema(reflect.TypeOf(problem{}), schemas)}}}
+	schemas := openapi.Schemas{All: object{}, EncodedAs: map[reflect.Type]reflect.Type{reflect.TypeFor[Instance](): reflect.TypeFor[told]()}}
+	paths := object{}
+	failure := object{"description": "Refused; the body says why and what to do.", "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(problem{}))}}}
 	for _, r := range rs {
 		op := object{"operationId": r.id, "summary": r.summary, "responses": object{"default": failure}}
 		var params []any
@@ -34,16 +39,16 @@ func document(rs []route) []byte {
 			op["parameters"] = params
 		}
 		if r.body != nil {
-			op["requestBody"] = object{"required": !r.bodyless, "content": object{"application/json": object{"schema": schema(reflect.TypeOf(r.body), schemas)}}}
+			op["requestBody"] = object{"required": !r.bodyless, "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(r.body))}}}
 		}
 		responses := op["responses"].(object)
 		content := object{}
 		if r.answer != nil {
-			content["application/json"] = object{"schema": schema(reflect.TypeOf(r.answer), schemas)}
+			content["application/json"] = object{"schema": schemas.Of(reflect.TypeOf(r.answer))}
 		}
 		if r.streams {
 			for _, event := range []any{Service{}, Change{}, Bookmark{}} {
-				schema(reflect.TypeOf(event), schemas)
+				schemas.Of(reflect.TypeOf(event))
 			}
 			content["text/event-stream"] = object{"schema": object{
 				"type": "string", "description": "Events named snapshot, change and bookmark with a Service, a Change and a Bookmark as data; their ids are revisions.",
@@ -63,7 +68,7 @@ func document(rs []route) []byte {
 	}
 	doc, err := json.MarshalIndent(object{
 		"openapi": "3.1.0", "info": object{"title": "Muster's registry", "version": "1"}, "paths": paths,
-		"components": object{"schemas": schemas, "securitySchemes": object{
+		"components": object{"schemas": schemas.All, "securitySchemes": object{
 			"password": object{"type": "http", "scheme": "basic"}, "token": object{"type": "http", "scheme": "bearer"},
 		}},
 		"security": []any{object{}, object{"password": []any{}}, object{"token": []any{}}}, // nothing while users are off
@@ -86,69 +91,28 @@ func (p param) schema() object {
 	return s
 }
 
-// schema returns a reference to a struct's schema, which it adds to all, and other types' schemas themselves.
-func schema(t reflect.Type, all object) object {
-	switch t.Kind() {
-	case reflect.Pointer:
-		return schema(t.Elem(), all)
-	case reflect.Struct:
-		name := strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
-		if t == reflect.TypeFor[Instance]() {
-			t = reflect.TypeFor[told]()
-		}
-		if _, ok := all[name]; !ok {
-			all[name] = nil // it may lead to itself
-			properties := object{}
-			required := fields(t, properties, all)
-			s := object{"type": "object", "properties": properties}
-			if len(required) > 0 {
-				s["required"] = required
+// Include adds the paths and schemas of another OpenAPI document to /v1/openapi.json, for routes that are mounted beside this API. Call it
+// before Mount. It fails if both documents define the same thing.
+func (a *API) Include(document []byte) error {
+	var own, other object
+	if err := errors.Join(json.Unmarshal(a.openapi, &own), json.Unmarshal(document, &other)); err != nil {
+		return fmt.Errorf("httpapi: OpenAPI document: %w", err)
+	}
+	sections := func(doc object) [2]object {
+		paths, _ := doc["paths"].(object)
+		components, _ := doc["components"].(object)
+		schemas, _ := components["schemas"].(object)
+		return [2]object{paths, schemas}
+	}
+	for i, into := range sections(own) {
+		for name, v := range sections(other)[i] {
+			if into[name] != nil {
+				return fmt.Errorf("httpapi: both OpenAPI documents define %s", name)
 			}
-			all[name] = s
-		}
-		return object{"$ref": "#/components/schemas/" + name}
-	case reflect.Slice:
-		return object{"type": "array", "items": schema(t.Elem(), all)}
-	case reflect.Map:
-		if t.Elem().Kind() == reflect.Interface {
-			return object{"type": "object"}
-		}
-		return object{"type": "object", "additionalProperties": schema(t.Elem(), all)}
-	case reflect.Bool:
-		return object{"type": "boolean"}
-	case reflect.Float64:
-		return object{"type": "number", "format": "double"}
-	case reflect.String:
-		return object{"type": "string"}
-	case reflect.Int64:
-		return object{"type": "integer", "format": "int64"}
-	default:
-		return object{"type": "integer"}
-	}
-}
-
-// fields describes a struct's fields, those of embedded ones included, and returns which are always there.
-func fields(t reflect.Type, properties, all object) (required []string) {
-	for f := range t.Fields() {
-		if f.Anonymous {
-			required = append(required, fields(f.Type, properties, all)...)
-			continue
-		}
-		if !f.IsExported() {
-			continue
-		}
-		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		s := schema(f.Type, all)
-		if doc := f.Tag.Get("doc"); doc != "" {
-			s["description"] = doc
-		}
-		if only := f.Tag.Get("only"); only != "" {
-			s[only] = true
-		}
-		properties[name] = s
-		if options != "omitempty" {
-			required = append(required, name)
+			into[name] = v
 		}
 	}
-	return required
+	merged, err := json.MarshalIndent(own, "", "  ")
+	a.openapi = append(merged, '\n')
+	return err
 }

@@ -85,7 +85,10 @@ const closeTime = 5 * time.Second
 
 // Close gives back what is claimed and not acked, without counting the attempt. What it can't give back within 5 s goes
 // back when the session ends. It may be called again.
-func (c *Consumer) Close() {
+func (c *Consumer) Close() { c.close("") }
+
+// close leaves the claim with the key kept, if any, to the session's lease.
+func (c *Consumer) close(kept string) {
 	c.mu.Lock()
 	if c.mu.closed {
 		c.mu.Unlock()
@@ -110,14 +113,16 @@ func (c *Consumer) Close() {
 	r, _, err := settle.Txn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(c.q.at(held, c.mark, "/"), sdk.WithPrefix())}})
 	if err == nil {
 		for _, claim := range r.Results[1].Get.KVs {
-			if s, err := decode(claim); err == nil {
+			if s, err := decode(claim); err == nil && claim.Key != kept {
 				item := c.own(s, claim)
 				item.end(ErrClosed)
 				_ = item.release(ctx)
 			}
 		}
 	}
-	_, _, _ = settle.Txn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}})
+	if kept == "" {
+		_, _, _ = settle.Txn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}})
+	}
 }
 
 // Claim waits for an item. It ends with an error only when ctx or the session ends, or the user lacks a permission.

@@ -14,6 +14,7 @@ import (
 type Start struct {
 	oldest bool
 	rev    int64
+	seq    int64 // of the message at rev that was seen last; 0 if all were
 	cursor string
 }
 
@@ -25,6 +26,9 @@ func FromOldest() Start { return Start{oldest: true} }
 
 // FromRevision begins after a revision of the store: with that of a read, what has happened since.
 func FromRevision(rev int64) Start { return Start{rev: rev} }
+
+// FromMessage begins after a message or gap that an earlier subscription yielded. Only its Seq and Revision count.
+func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq} }
 
 // FromCursor begins after what was last saved under this name, or with the oldest message if nothing was.
 func FromCursor(name string) Start { return Start{cursor: name} }
@@ -89,7 +93,9 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 	if from.oldest {
 		return s.read(ctx, true)
 	}
-	if from.rev > 0 {
+	if from.seq > 0 {
+		s.seq, s.rev, s.next = from.seq, from.rev, from.rev
+	} else if from.rev > 0 {
 		s.next = from.rev + 1
 	}
 	return nil

@@ -1,3 +1,3 @@
 package agent
 
-func etcdParts() []part { return nil }
+func etcdParts() []part { return []part{new(etcdPart), new(recipesPart)} }

@@ -1,0 +1,22 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/musterhq/muster/recipes/httpapi"
+)
+
+// recipesPart serves locks, queues and the other recipes on --http-listen, with the handler that members use.
+type recipesPart struct{}
+
+func (*recipesPart) declare(*schema) {}
+
+func (*recipesPart) start(ctx context.Context, a *agent) error {
+	if a.router == nil {
+		return nil
+	}
+	api := httpapi.New(ctx, httpapi.Config{Client: a.callers.client})
+	// Added after the HTTP server's own step, so that the API stops before the connections close.
+	a.serving = append(a.serving, func() { a.onStop(func() error { api.Close(); return nil }) })
+	return api.Mount(a.router.Mount)
+}

@@ -1,0 +1,84 @@
+// Package openapi derives the schemas of an OpenAPI document from Go types. Names come from json tags, descriptions from doc tags.
+package openapi
+
+import (
+	"reflect"
+	"strings"
+)
+
+type object = map[string]any
+
+// Schemas collects the named schemas of one document.
+type Schemas struct {
+	// All is the document's components.schemas.
+	All map[string]any
+	// EncodedAs maps a struct with its own MarshalJSON to the struct that it writes.
+	EncodedAs map[reflect.Type]reflect.Type
+}
+
+// Of returns a reference to a struct's schema, which it adds to All, and other types' schemas themselves.
+func (c Schemas) Of(t reflect.Type) object {
+	switch t.Kind() {
+	case reflect.Pointer:
+		return c.Of(t.Elem())
+	case reflect.Struct:
+		name := strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
+		if encoded, ok := c.EncodedAs[t]; ok {
+			t = encoded
+		}
+		if _, ok := c.All[name]; !ok {
+			c.All[name] = nil // it may lead to itself
+			properties := object{}
+			required := c.fields(t, properties)
+			s := object{"type": "object", "properties": properties}
+			if len(required) > 0 {
+				s["required"] = required
+			}
+			c.All[name] = s
+		}
+		return object{"$ref": "#/components/schemas/" + name}
+	case reflect.Slice:
+		return object{"type": "array", "items": c.Of(t.Elem())}
+	case reflect.Map:
+		if t.Elem().Kind() == reflect.Interface {
+			return object{"type": "object"}
+		}
+		return object{"type": "object", "additionalProperties": c.Of(t.Elem())}
+	case reflect.Bool:
+		return object{"type": "boolean"}
+	case reflect.Float64:
+		return object{"type": "number", "format": "double"}
+	case reflect.String:
+		return object{"type": "string"}
+	case reflect.Int64:
+		return object{"type": "integer", "format": "int64"}
+	default:
+		return object{"type": "integer"}
+	}
+}
+
+// fields describes a struct's fields, those of embedded ones included, and returns which are always there.
+func (c Schemas) fields(t reflect.Type, properties object) (required []string) {
+	for f := range t.Fields() {
+		if f.Anonymous {
+			required = append(required, c.fields(f.Type, properties)...)
+			continue
+		}
+		if !f.IsExported() {
+			continue
+		}
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		s := c.Of(f.Type)
+		if doc := f.Tag.Get("doc"); doc != "" {
+			s["description"] = doc
+		}
+		if only := f.Tag.Get("only"); only != "" {
+			s[only] = true
+		}
+		properties[name] = s
+		if options != "omitempty" {
+			required = append(required, name)
+		}
+	}
+	return required
+}

@@ -1,0 +1,148 @@
+package httpapi
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/musterhq/muster/internal/typed"
+)
+
+const (
+	maxText = 1024
+	// maxValue leaves room for the keys in a request of a member's default size.
+	maxValue = 1 << 20
+)
+
+// param is a query parameter.
+type param struct {
+	name, doc string
+	kind      kind
+	required  bool
+	// The bounds and the default of a number, or of a duration in nanoseconds.
+	least, most, otherwise int64
+}
+
+type kind uint8
+
+const (
+	text kind = iota
+	number
+	duration
+	leaseID
+)
+
+func (p *param) parse(s string) (n int64, err error) {
+	switch p.kind {
+	case text:
+		if len(s) > maxText {
+			return 0, fmt.Errorf("use at most %d bytes", maxText)
+		}
+	case number:
+		if n, err = strconv.ParseInt(s, 10, 64); err != nil || n < p.least || n > p.most {
+			return 0, fmt.Errorf("write a whole number from %d to %d", p.least, p.most)
+		}
+	case duration:
+		d, err := typed.Duration(s)
+		if n = int64(d); err != nil || n < p.least || n > p.most {
+			return 0, fmt.Errorf("write a duration such as 30 or 30s, from %v to %v", time.Duration(p.least), time.Duration(p.most))
+		}
+	case leaseID:
+		if n, err = strconv.ParseInt(s, 16, 64); err != nil || n <= 0 {
+			return 0, errors.New("pass the lease exactly as the answer gave it")
+		}
+	}
+	return n, nil
+}
+
+// call is one request, checked against its route.
+type call struct {
+	*API
+	w         http.ResponseWriter
+	q         *http.Request
+	name      string
+	query     url.Values
+	numbers   map[*param]int64
+	body      []byte
+	streaming bool // the answer has begun as a stream of events
+}
+
+func (c *call) duration(p *param) time.Duration { return time.Duration(c.numbers[p]) }
+
+func (c *call) parse(r *route) (err error) {
+	if c.name = strings.TrimSuffix(c.q.PathValue("name"), "/"); c.name == "" || len(c.name) > maxText || strings.HasSuffix(c.name, "/") {
+		return refuse(http.StatusBadRequest, "a name has 1 to %d bytes, and at most one slash at its end", maxText)
+	}
+	if err := c.parseQuery(r); err != nil {
+		return refusal{http.StatusBadRequest, err.Error()}
+	}
+	// The server notices a closed connection only after the whole body has been read.
+	c.body, err = io.ReadAll(http.MaxBytesReader(c.w, c.q.Body, maxValue))
+	if tooLong, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		return refuse(http.StatusRequestEntityTooLarge, "the body is too long: send at most %d bytes", tooLong.Limit)
+	} else if err != nil {
+		return refuse(http.StatusBadRequest, "the body can't be read: %v", err)
+	}
+	if given := bytes.TrimSpace(c.body); r.body == "" && len(given) > 0 && string(given) != "{}" {
+		return refuse(http.StatusBadRequest, "this request has no body: %s", r.takes())
+	}
+	return nil
+}
+
+func (c *call) parseQuery(r *route) (err error) {
+	if c.query, err = url.ParseQuery(c.q.URL.RawQuery); err != nil {
+		return fmt.Errorf("the query can't be read: %w", err)
+	}
+	for name := range c.query {
+		if !slices.ContainsFunc(r.query, func(p *param) bool { return p.name == name }) {
+			return fmt.Errorf("parameter %.100q is unknown: %s", name, r.takes())
+		}
+	}
+	c.numbers = map[*param]int64{}
+	for _, p := range r.query {
+		switch given := c.query[p.name]; {
+		case len(given) > 1 || len(given) == 0 && p.required:
+			return fmt.Errorf("give parameter %s once. %s", p.name, p.doc)
+		case len(given) == 0:
+			c.numbers[p] = p.otherwise
+		default:
+			if c.numbers[p], err = p.parse(given[0]); err != nil {
+				return fmt.Errorf("%s=%.100q: %w", p.name, given[0], err)
+			}
+		}
+	}
+	return nil
+}
+
+func (c *call) answer(body any, err error) error {
+	switch {
+	case err != nil:
+	case body == nil:
+		c.w.WriteHeader(http.StatusNoContent)
+	default:
+		reply(c.w, http.StatusOK, body)
+	}
+	return err
+}
+
+// payload is a user's bytes in JSON.
+type payload struct {
+	Value  *string `json:"value,omitempty" doc:"The value, if it is UTF-8."`
+	Base64 string  `json:"value_base64,omitempty" doc:"The value in base64, if it is not UTF-8."`
+}
+
+func payloadOf(b []byte) payload {
+	if utf8.Valid(b) {
+		return payload{Value: new(string(b))}
+	}
+	return payload{Base64: base64.StdEncoding.EncodeToString(b)}
+}

@@ -1,0 +1,88 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// heartbeat is the longest silence on a stream.
+	heartbeat = 10 * time.Second
+	// writeTimeout ends the stream of a client that doesn't read.
+	writeTimeout = 30 * time.Second
+	stillThere   = ": alive\n\n"
+)
+
+func wantsEvents(q *http.Request) bool {
+	return strings.Contains(q.Header.Get("Accept"), "text/event-stream")
+}
+
+// event sends a server-sent event.
+func (c *call) event(name, id string, data any) error {
+	encoded, err := json.Marshal(data)
+	if err != nil {
+		return err
+	}
+	if id != "" {
+		id = "id: " + id + "\n"
+	}
+	return c.write(fmt.Sprintf("event: %s\n%sdata: %s\n\n", name, id, encoded))
+}
+
+func (c *call) write(lines string) error {
+	if !c.streaming {
+		c.streaming = true
+		c.w.Header().Set("Content-Type", "text/event-stream")
+		c.w.Header().Set("Cache-Control", "no-store")
+		c.w.Header().Set("X-Accel-Buffering", "no")
+	}
+	control := http.NewResponseController(c.w)
+	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every writer has deadlines
+	if _, err := io.WriteString(c.w, lines); err != nil {
+		return err
+	}
+	return control.Flush()
+}
+
+// follow sends what a recipe yields, with heartbeats in between, until either side fails.
+func follow[T any](ctx context.Context, c *call, source func(context.Context) iter.Seq2[T, error], send func(T) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	defer cancel(nil)
+	items := make(chan T)
+	reading.Go(func() {
+		for item, err := range source(ctx) {
+			if err != nil {
+				cancel(err)
+				return
+			}
+			select {
+			case items <- item:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	for {
+		var err error
+		select {
+		case item := <-items:
+			err = send(item)
+		case <-time.After(heartbeat):
+			err = c.write(stillThere)
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/sdk"
+)
+
+// hold is the answer to a client that has acquired or renewed something.
+type hold struct {
+	Token    string `json:"token" doc:"The fencing token, as EPOCH.REVISION."`
+	Revision int64  `json:"revision" doc:"The token as a number: a later holder has a greater one."`
+	Lease    string `json:"lease" doc:"Names this hold in later requests."`
+	TTL      int64  `json:"ttl" doc:"Seconds until the hold ends unless it is renewed."`
+	Key      string `json:"key,omitempty" doc:"The holder's key. Its create revision is revision, for guarding transactions."`
+}
+
+func holdOf(token sdk.Token, lease sdk.Lease, key string) hold {
+	return hold{token.String(), token.Revision, strconv.FormatInt(lease.ID, 16), int64(lease.TTL / time.Second), key}
+}
+
+func leaseOf(s *sdk.Session) sdk.Lease { return sdk.Lease{ID: s.Lease(), TTL: s.TTL()} }
+
+// acquired is what a recipe has granted.
+type acquired struct {
+	answer any
+	verify func(context.Context) error
+}
+
+// grant runs acquire under a new lease, and leaves the result with the client: to its renewals, or to its connection.
+func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
+	s, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(c.duration(ttl)))
+	if err != nil {
+		return err
+	}
+	defer s.Close(ctx) //nolint:errcheck // a lease that can't be revoked runs out
+	got, err := acquire(s)
+	if err != nil {
+		return err
+	}
+	// The wait has used up a part of the lease, and the answer promises all of it.
+	if _, err := c.cfg.Client.KeepAliveOnce(ctx, s.Lease()); err != nil {
+		return err
+	}
+	if !wantsEvents(c.q) {
+		s.Orphan()
+		return c.answer(got.answer, nil)
+	}
+	err = c.keep(ctx, s, got)
+	if c.q.Context().Err() == nil || c.stopping() {
+		s.Orphan() // the client has not let go, and may need the rest of the lease to notice
+	}
+	return err
+}
+
+// keep holds for as long as the connection and the session last.
+func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
+	ctx, cancel := line.Join(ctx, s)
+	defer cancel()
+	err := c.event("acquired", "", got.answer)
+	for err == nil {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(min(s.TTL()/3, heartbeat)):
+		}
+		if err = got.verify(ctx); err == nil {
+			err = c.write(stillThere)
+		} else if explain(err).code >= http.StatusTooManyRequests {
+			err = nil // the session ends in time if the store stays out of reach
+		}
+	}
+	return err
+}
+
+// await calls try as the request's wait parameter says. try returns errBusy if it would have to wait and may not.
+func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wait bool) (T, error)) (T, error) {
+	limit := c.duration(wait)
+	if limit < 0 {
+		return try(ctx, true)
+	}
+	waiting, stop := context.WithTimeout(ctx, limit)
+	defer stop()
+	// However short the wait, the client gets what is free.
+	first, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	got, err := try(first, false)
+	if !errors.Is(err, errBusy) || waiting.Err() != nil {
+		return got, err
+	}
+	got, err = try(waiting, true)
+	if deadline, _ := waiting.Deadline(); err != nil && time.Until(deadline) <= 0 {
+		err = errBusy
+	}
+	return got, err
+}

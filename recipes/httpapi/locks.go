@@ -1,0 +1,128 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/musterhq/muster/recipes/election"
+	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/semaphore"
+	"github.com/musterhq/muster/sdk"
+)
+
+// lock serves locks and elections: a leader holds a lock whose key has a value.
+func (c *call) lock(ctx context.Context) error {
+	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
+		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*line.Place, error) {
+			enter := line.EnterIfEmpty
+			if wait {
+				enter = line.Enter
+			}
+			place, err := enter(ctx, line.Config{Session: s, Prefix: c.name + "/", Value: c.body})
+			return place, busyIf(err, line.ErrTaken)
+		})
+		if err != nil {
+			return acquired{}, err
+		}
+		return acquired{holdOf(sdk.Token{Revision: place.Rev}, leaseOf(s), place.Key), place.Verify}, nil
+	})
+}
+
+func busyIf(err, busy error) error {
+	if errors.Is(err, busy) {
+		return errBusy
+	}
+	return err
+}
+
+func (c *call) acquirePermits(ctx context.Context) error {
+	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
+		sem, n := semaphore.New(s, c.name, int(c.numbers[limit])), int(c.numbers[permits])
+		permit, err := await(ctx, c, func(ctx context.Context, wait bool) (*semaphore.Permit, error) {
+			if wait {
+				return sem.Acquire(ctx, n)
+			}
+			permit, err := sem.TryAcquire(ctx, n)
+			return permit, busyIf(err, semaphore.ErrBusy)
+		})
+		if err != nil {
+			return acquired{}, err
+		}
+		return acquired{holdOf(permit.Token(), leaseOf(s), permit.Key()), permit.Verify}, nil
+	})
+}
+
+// held finds the key that the request's lease has in the line.
+func (c *call) held(ctx context.Context) (sdk.KV, error) {
+	r, err := c.cfg.Client.Get(ctx, fmt.Sprintf("%s/%x-", c.name, c.numbers[lease]), sdk.WithPrefix(), sdk.WithLimit(1))
+	kv, ok := r.First()
+	if err == nil && !ok {
+		err = errNotHeld
+	}
+	return kv, err
+}
+
+func (c *call) renew(ctx context.Context) error {
+	kv, err := c.held(ctx)
+	if err != nil {
+		return err
+	}
+	renewed, err := c.cfg.Client.KeepAliveOnce(ctx, kv.Lease)
+	return c.answer(holdOf(sdk.Token{Revision: kv.CreateRevision}, renewed, kv.Key), err)
+}
+
+func (c *call) release(ctx context.Context) error {
+	kv, err := c.held(ctx)
+	if err == nil {
+		_, _, err = settle.Txn(ctx, c.cfg.Client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}})
+	}
+	return c.answer(nil, err)
+}
+
+func (c *call) proclaim(ctx context.Context) error {
+	for {
+		kv, err := c.held(ctx)
+		if err != nil {
+			return err
+		}
+		// Tied to the last change, so that a delayed copy can't bring an older value back.
+		r, err := c.cfg.Client.Txn(ctx, sdk.Txn{
+			If: []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)}, Then: []sdk.Op{sdk.OpPut(kv.Key, c.body, sdk.WithLease(kv.Lease))},
+		})
+		if err != nil || r.Succeeded {
+			return c.answer(nil, err)
+		}
+	}
+}
+
+// holder is the client that has a lock or leads an election.
+type holder struct {
+	Token    string `json:"token" doc:"The holder's fencing token."`
+	Revision int64  `json:"revision" doc:"The token as a number."`
+	Key      string `json:"key"`
+	payload
+}
+
+func holderOf(l *election.Leader) holder {
+	return holder{l.Token.String(), l.Token.Revision, l.Key, payloadOf(l.Value)}
+}
+
+func (c *call) observe(ctx context.Context) error {
+	observer := election.NewObserver(c.cfg.Client, c.name)
+	if wantsEvents(c.q) {
+		return follow(ctx, c, observer.Observe, func(ev election.Event) error {
+			if ev.Leader == nil {
+				return c.event("vacant", "", struct{}{})
+			}
+			return c.event("holder", "", holderOf(ev.Leader))
+		})
+	}
+	leader, ok, err := observer.Leader(ctx)
+	if err == nil && !ok {
+		err = refuse(http.StatusNotFound, "%q has no holder", c.name)
+	}
+	return c.answer(holderOf(&leader), err)
+}

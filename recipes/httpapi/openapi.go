@@ -1,0 +1,68 @@
+package httpapi
+
+import (
+	"encoding/json"
+	"reflect"
+	"strings"
+
+	"github.com/musterhq/muster/internal/openapi"
+)
+
+type object = map[string]any
+
+// OpenAPI describes the routes as an OpenAPI 3.1 document.
+func OpenAPI() []byte {
+	schemas, paths := openapi.Schemas{All: object{}}, map[string]object{}
+	for _, r := range routes() {
+		op := object{"operationId": r.id, "summary": r.summary, "parameters": r.parameters(), "responses": r.responses(schemas)}
+		if r.body != "" {
+			bytes := object{"schema": object{"type": "string", "format": "binary"}}
+			op["requestBody"] = object{"description": r.body, "content": object{"application/octet-stream": bytes}}
+		}
+		if paths[r.path] == nil {
+			paths[r.path] = object{}
+		}
+		paths[r.path][strings.ToLower(r.method)] = op
+	}
+	doc, err := json.Marshal(object{
+		"openapi": "3.1.0", "info": object{"title": "Muster's recipes", "version": "1"}, "paths": paths, "components": object{"schemas": schemas.All},
+	})
+	if err != nil {
+		panic(err) // bug: the document holds only strings and numbers
+	}
+	return doc
+}
+
+func (r *route) parameters() (all []object) {
+	for _, name := range []string{"name", "id"} {
+		if strings.Contains(r.path, "{"+name+"}") {
+			all = append(all, object{"name": name, "in": "path", "required": true, "schema": object{"type": "string"}})
+		}
+	}
+	for _, p := range r.query {
+		schema := object{"type": "string"}
+		if p.kind == number {
+			schema = object{"type": "integer", "format": "int64", "minimum": p.least, "maximum": p.most}
+		}
+		all = append(all, object{"name": p.name, "in": "query", "required": p.required, "description": p.doc, "schema": schema})
+	}
+	return all
+}
+
+func (r *route) responses(schemas openapi.Schemas) object {
+	asJSON := func(v any) object { return object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(v))}} }
+	all, content := object{"default": object{"description": "Refused; the body says why.", "content": asJSON(failure{})}}, object{}
+	if r.answer != nil {
+		content = asJSON(r.answer)
+	}
+	if r.events != "" {
+		content["text/event-stream"] = object{"schema": object{"type": "string", "description": r.events}}
+	}
+	if len(content) > 0 {
+		all["200"] = object{"description": "Done.", "content": content}
+	}
+	if r.empty != "" {
+		all["204"] = object{"description": r.empty}
+	}
+	return all
+}

@@ -1,0 +1,123 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/sdk"
+)
+
+type queuedItem struct {
+	ID string `json:"id"`
+}
+
+type claimedItem struct {
+	ID string `json:"id"`
+	payload
+	Attempt int `json:"attempt" doc:"Counts the claims of this item from 1."`
+	hold
+}
+
+type queueStats struct {
+	Ready   int64 `json:"ready" doc:"Items that can be claimed."`
+	Working int64 `json:"working" doc:"Claimed items."`
+	Delayed int64 `json:"delayed"`
+	Dead    int64 `json:"dead" doc:"Dead letters."`
+}
+
+func (c *call) queue() *queue.Queue {
+	attempts, ok := c.numbers[maxAttempts]
+	if !ok {
+		attempts = maxAttempts.otherwise
+	}
+	return queue.New(c.cfg.Client, c.name, queue.WithMaxAttempts(int(attempts)), queue.WithMaxDepth(int(c.numbers[maxDepth])))
+}
+
+func (c *call) stats(ctx context.Context) error {
+	s, err := c.queue().Stats(ctx)
+	return c.answer(queueStats{s.Ready, s.Working, s.Delayed, s.Dead}, err)
+}
+
+func (c *call) put(ctx context.Context) error {
+	ids, err := c.queue().Put(ctx, queue.Message{
+		Value: c.body, Priority: int8(c.numbers[priority]), Delay: c.duration(delay), DedupID: c.query.Get(dedupID.name),
+	})
+	if err != nil {
+		return err
+	}
+	return c.answer(queuedItem{ids[0]}, nil)
+}
+
+func (c *call) claim(ctx context.Context) error {
+	q := c.queue()
+	err := c.grant(ctx, func(s *sdk.Session) (acquired, error) {
+		consumer, err := q.Join(ctx, s)
+		if err != nil {
+			return acquired{}, err
+		}
+		defer consumer.Close()
+		items, err := await(ctx, c, func(ctx context.Context, wait bool) ([]*queue.Item, error) {
+			if wait {
+				return consumer.ClaimUpTo(ctx, 1)
+			}
+			items, err := consumer.TryClaim(ctx, 1)
+			if err == nil && len(items) == 0 {
+				err = errBusy
+			}
+			return items, err
+		})
+		if err != nil {
+			return acquired{}, err
+		}
+		item := items[0]
+		item.Detach()
+		if wantsEvents(c.q) { // the stream goes on verifying the item
+			if item, err = q.Resume(ctx, s, item.ID); err != nil {
+				return acquired{}, err
+			}
+		}
+		return acquired{claimedItem{item.ID, payloadOf(item.Value), item.Attempt, holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
+	})
+	if errors.Is(err, errBusy) {
+		return c.answer(nil, nil)
+	}
+	return err
+}
+
+// withItem renews the request's lease and finds the item that was claimed with it.
+func (c *call) withItem(ctx context.Context, do func(*sdk.Session, *queue.Item) error) error {
+	s, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithSessionLease(c.numbers[lease]))
+	if err != nil {
+		return err
+	}
+	defer s.Orphan()
+	item, err := c.queue().Resume(ctx, s, c.q.PathValue("id"))
+	if err != nil {
+		return err
+	}
+	return do(s, item)
+}
+
+func (c *call) renewItem(ctx context.Context) error {
+	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error {
+		return c.answer(holdOf(item.Token(), leaseOf(s), ""), nil)
+	})
+}
+
+func (c *call) ack(ctx context.Context) error {
+	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error { return c.settled(ctx, s, item.Ack(ctx)) })
+}
+
+func (c *call) nack(ctx context.Context) error {
+	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error {
+		return c.settled(ctx, s, item.Nack(ctx, c.duration(delay), c.query.Get(reason.name)))
+	})
+}
+
+func (c *call) settled(ctx context.Context, s *sdk.Session, err error) error {
+	if err == nil {
+		_ = s.Close(ctx) // the lease holds nothing any more, and runs out otherwise
+	}
+	return c.answer(nil, err)
+}

@@ -1,0 +1,125 @@
+package httpapi
+
+import (
+	"context"
+	"math"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/recipes/queue"
+)
+
+// route is one operation. The server and the OpenAPI document are both built from these.
+type route struct {
+	method, path string
+	id, summary  string
+	query        []*param
+	body         string // what the body is; empty if there is none
+	answer       any    // a value of the JSON answer's type; nil if there is none
+	empty        string // when the answer is 204
+	events       string // the events of its stream; empty if it has none, and never waits for another client
+	serve        func(*call, context.Context) error
+}
+
+func (r *route) takes() string {
+	if len(r.query) == 0 {
+		return "it takes no parameters"
+	}
+	var names []string
+	for _, p := range r.query {
+		names = append(names, p.name)
+	}
+	return "its query takes " + strings.Join(names, ", ")
+}
+
+const (
+	day  = int64(24 * time.Hour)
+	year = 365 * day
+)
+
+var (
+	ttl = &param{
+		name: "ttl", doc: "How long the hold lasts without a renewal, as 30 or 30s; 30 s if left out.",
+		kind: duration, least: int64(time.Second), most: day, otherwise: int64(30 * time.Second),
+	}
+	wait    = &param{name: "wait", doc: "How long to wait; 0 doesn't wait. Without it, there is no limit.", kind: duration, most: day, otherwise: -1}
+	lease   = &param{name: "lease", doc: "The lease of the answer that granted the hold.", kind: leaseID, required: true}
+	limit   = &param{name: "limit", doc: "How many permits there are. The first client must give it.", kind: number, least: 1, most: 1 << 20}
+	permits = &param{name: "permits", doc: "How many to take; 1 if left out.", kind: number, least: 1, most: 1 << 20, otherwise: 1}
+
+	priority    = &param{name: "priority", doc: "Items with a greater one come first.", kind: number, least: math.MinInt8, most: math.MaxInt8}
+	delay       = &param{name: "delay", doc: "How long the item can't be claimed.", kind: duration, most: year}
+	dedupID     = &param{name: "dedup_id", doc: "Puts nothing if an item with this id was put in the last five minutes."}
+	maxDepth    = &param{name: "max_depth", doc: "Answers 429 if the queue has this many items already.", kind: number, most: math.MaxInt32}
+	reason      = &param{name: "reason", doc: "Why the work failed; a dead letter keeps it."}
+	maxAttempts = &param{
+		name: "max_attempts", doc: "Claims until an item is a dead letter; 10 if left out, 0 for no limit.",
+		kind: number, most: math.MaxInt32, otherwise: queue.DefaultMaxAttempts,
+	}
+
+	maxCount = &param{name: "max_count", doc: "Keeps this many messages.", kind: number, most: 1 << 50}
+	maxBytes = &param{name: "max_bytes", doc: "Keeps this many bytes of messages.", kind: number, most: 1 << 50}
+	maxAge   = &param{name: "max_age", doc: "Keeps this message for so long.", kind: duration, most: year}
+	from     = &param{name: "from", doc: "now (the default), oldest, or the id of the last event seen. The header Last-Event-ID overrides it."}
+)
+
+func routes() []route {
+	const (
+		get, post, put, remove       = http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete
+		locks, semaphores, elections = "/v1/locks/{name}", "/v1/semaphores/{name}", "/v1/elections/{name}"
+		queues, item, topics         = "/v1/queues/{name}", "/v1/queues/{name}/items/{id}", "/v1/topics/{name}"
+
+		done      = "Done."
+		holding   = "The connection holds. The event acquired has the JSON answer as data; ended says why the hold can no longer be relied on."
+		observing = "The events holder and vacant give the present state, and then each change."
+	)
+	taking, held := []*param{ttl, wait}, []*param{lease}
+	return []route{
+		{method: post, path: locks, id: "acquireLock", summary: "Acquire a lock", query: taking, answer: hold{}, events: holding, serve: (*call).lock},
+		{method: post, path: locks + "/renew", id: "renewLock", summary: "Renew a lock", query: held, answer: hold{}, serve: (*call).renew},
+		{method: remove, path: locks, id: "releaseLock", summary: "Release a lock", query: held, empty: done, serve: (*call).release},
+		{method: get, path: locks, id: "findLockHolder", summary: "Look a lock's holder up", answer: holder{}, events: observing, serve: (*call).observe},
+
+		{
+			method: post, path: semaphores, id: "acquirePermits", summary: "Acquire permits of a semaphore",
+			query: []*param{limit, permits, ttl, wait}, answer: hold{}, events: holding, serve: (*call).acquirePermits,
+		},
+		{method: post, path: semaphores + "/renew", id: "renewPermits", summary: "Renew permits", query: held, answer: hold{}, serve: (*call).renew},
+		{method: remove, path: semaphores, id: "releasePermits", summary: "Release permits", query: held, empty: done, serve: (*call).release},
+
+		{
+			method: post, path: elections, id: "campaign", summary: "Wait to become the leader",
+			query: taking, body: "The value that observers see.", answer: hold{}, events: holding, serve: (*call).lock,
+		},
+		{method: post, path: elections + "/renew", id: "renewLeadership", summary: "Renew a leadership", query: held, answer: hold{}, serve: (*call).renew},
+		{method: put, path: elections, id: "proclaim", summary: "Change the leader's value", query: held, body: "The value.", empty: done, serve: (*call).proclaim},
+		{method: remove, path: elections, id: "resign", summary: "Give a leadership up", query: held, empty: done, serve: (*call).release},
+		{method: get, path: elections, id: "findLeader", summary: "Look the leader up", answer: holder{}, events: observing, serve: (*call).observe},
+
+		{method: get, path: queues, id: "countItems", summary: "Count a queue's items", answer: queueStats{}, serve: (*call).stats},
+		{
+			method: post, path: queues + "/items", id: "putItem", summary: "Put an item into a queue",
+			query: []*param{priority, delay, dedupID, maxDepth}, body: "The item.", answer: queuedItem{}, serve: (*call).put,
+		},
+		{
+			method: post, path: queues + "/claim", id: "claimItem", summary: "Claim the next item",
+			query: []*param{ttl, wait, maxAttempts}, answer: claimedItem{}, empty: "No item came within the wait.", events: holding, serve: (*call).claim,
+		},
+		{method: post, path: item + "/renew", id: "renewItem", summary: "Renew a claim", query: held, answer: hold{}, serve: (*call).renewItem},
+		{method: post, path: item + "/ack", id: "ackItem", summary: "Remove an item that is done", query: held, empty: done, serve: (*call).ack},
+		{
+			method: post, path: item + "/nack", id: "nackItem", summary: "Give an item back",
+			query: []*param{lease, delay, reason, maxAttempts}, empty: done, serve: (*call).nack,
+		},
+
+		{
+			method: post, path: topics, id: "publish", summary: "Publish a message",
+			query: []*param{maxCount, maxBytes, maxAge}, body: "The message.", answer: topicMessage{}, serve: (*call).publish,
+		},
+		{
+			method: get, path: topics, id: "subscribe", summary: "Subscribe to a topic", query: []*param{from},
+			events: "The event subscribed comes first. The events message and gap have a TopicMessage as data.", serve: (*call).subscribe,
+		},
+	}
+}

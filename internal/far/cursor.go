@@ -33,7 +33,7 @@ type Cursor struct {
 	Leased bool   `json:"leased,omitempty"`
 	// Source is the cluster that is copied. The copy has every change up to Source.Revision.
 	Source Identity `json:"source,omitzero"`
-	// Witness is the last put that was copied.
+	// Witness is the last change under the copied prefix up to that revision.
 	Witness Witness `json:"witness,omitzero"`
 	// Relist says that the source has to be listed before it is watched again.
 	Relist bool `json:"relist,omitempty"`
@@ -47,10 +47,11 @@ type Cursor struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Witness is a put in the source's history. A source that lacks it has another history, whatever its ids say.
+// Witness is a change in the source's history. A source that lacks it has another history, whatever its ids say.
 type Witness struct {
 	Key      []byte `json:"key"`
 	Revision int64  `json:"revision"`
+	Deleted  bool   `json:"deleted,omitempty"`
 	// Sum is a checksum of the value, too short to give the value away.
 	Sum uint16 `json:"sum"`
 }
@@ -79,6 +80,18 @@ func DecodeCursor(value []byte) (Cursor, error) {
 // Stale reports whether the copy has gone unconfirmed for too long, or was never complete.
 func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }
 
+// Holding says what deletes wait for, and is empty if they don't.
+func (c Cursor) Holding() string {
+	const replaced = "the source was restored or founded anew: deletes wait "
+	switch {
+	case c.Replaced.IsZero():
+		return ""
+	case c.To == "":
+		return replaced + "until " + c.Replaced.Add(HoldDeletes).UTC().Format(time.RFC3339)
+	}
+	return replaced + "for muster link --accept-source"
+}
+
 // Copy is one copy of another data centre's registry or keys.
 type Copy struct {
 	DC string
@@ -105,6 +118,7 @@ func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, err
 		if dc, _, ok := Split(kv.Key); ok && kv.Key >= CursorKey(dc) {
 			from = sdk.PrefixEnd(Root(dc))
 			cursor, _ := DecodeCursor(kv.Value) // the cursor carries the error
+			cursor.To = ""
 			copies = append(copies, Copy{dc, cursor})
 		}
 	}
@@ -121,7 +135,7 @@ func KeyCopies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, 
 		if len(path) != 4 || path[1] != "keys" || path[3] != "cursor" {
 			continue
 		}
-		if to, err := url.PathUnescape(path[2]); err == nil && to != "" {
+		if to, err := url.PathUnescape(path[2]); err == nil && to != "" && kv.Key == KeysState(path[0], to)+"cursor" {
 			cursor, _ := DecodeCursor(kv.Value) // the cursor carries the error
 			cursor.To = to
 			copies = append(copies, Copy{path[0], cursor})

@@ -26,7 +26,7 @@ func serviceCommand(g *globals) *cobra.Command {
 }
 
 func serviceListCommand(g *globals) *cobra.Command {
-	var namespace string
+	var namespace, dc string
 	var workers bool
 	cmd := &cobra.Command{
 		Use:   "list",
@@ -37,13 +37,12 @@ what the first of them waits for.`,
   muster ctl service list --namespace shop -w table`,
 		Args: noArgs(g),
 		RunE: g.printing(servicesResult{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
-			client, err := v.open(ctx)
-			if err != nil {
+			if _, err := v.open(ctx); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := listServices(ctx, client, namespace, workers)
+			r, err := v.listServicesIn(ctx, dc, namespace, workers)
 			if err != nil {
 				return err
 			}
@@ -52,7 +51,21 @@ what the first of them waits for.`,
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "only this namespace")
 	cmd.Flags().BoolVar(&workers, "workers", false, "include instances without a port")
+	cmd.Flags().StringVar(&dc, "dc", "", dcUsage)
 	return cmd
+}
+
+// count adds an instance to its service's line.
+func (s *serviceLine) count(l instanceLine) {
+	s.Instances++
+	if l.Record != nil {
+		s.Original = cmp.Or(s.Original, l.Record.OriginalName)
+	}
+	if l.Serving {
+		s.Serving++
+	} else if l.Status == discovery.StatusStarting.String() && s.Waiting == "" {
+		s.Waiting = l.ID + ": " + l.Reason
+	}
 }
 
 // listServices counts instances, and adds services that have a policy and no instance.
@@ -71,14 +84,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 		return counts[k]
 	}
 	for _, rec := range records {
-		s := count(rec.Ref.NS, rec.Ref.Svc)
-		s.Instances++
-		s.Original = cmp.Or(s.Original, rec.Instance.OriginalName)
-		if l := newInstanceLine(rec); l.Serving {
-			s.Serving++
-		} else if l.Status == discovery.StatusStarting.String() && s.Waiting == "" {
-			s.Waiting = l.ID + ": " + l.Reason
-		}
+		count(rec.Ref.NS, rec.Ref.Svc).count(newInstanceLine(rec))
 	}
 	prefix := discovery.ServiceKey(namespace, "")
 	if namespace == "" {
@@ -101,7 +107,7 @@ func listServices(ctx context.Context, client *sdk.Client, namespace string, wor
 }
 
 func serviceShowCommand(g *globals) *cobra.Command {
-	var namespace string
+	var namespace, dc string
 	var workers bool
 	cmd := &cobra.Command{
 		Use:   "show NAME",
@@ -120,13 +126,12 @@ operator has decided (drain, set) is told with its end; with -w json also who ha
 			if err != nil {
 				return badArgs("%s: %v", args[0], err)
 			}
-			client, err := v.open(ctx)
-			if err != nil {
+			if _, err := v.open(ctx); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
 			defer cancel()
-			r, err := showService(ctx, client, ns, name, workers)
+			r, err := v.showServiceIn(ctx, dc, ns, name, workers)
 			if err != nil {
 				return err
 			}
@@ -135,6 +140,7 @@ operator has decided (drain, set) is told with its end; with -w json also who ha
 	}
 	cmd.Flags().StringVar(&namespace, "namespace", "", "the service's namespace, if it is named without; else default")
 	cmd.Flags().BoolVar(&workers, "workers", false, "include instances without a port")
+	cmd.Flags().StringVar(&dc, "dc", "", dcUsage)
 	return cmd
 }
 

@@ -21,6 +21,7 @@ func serviceSetCommand(g *globals) *cobra.Command {
 		Long: `Set a service's policy, which holds for all its instances and needs none. What no flag names stays as it is; an empty value
 takes a setting back. 'service show' tells the policy with -w json.`,
 		Example: `  muster ctl service set web --dns-ttl 30 --lb least --protect-threshold 0.3 --reason "checks flap"
+  muster ctl service set web --failover eu,ap --failover-below 0.3
   muster ctl service set mail --external-name smtp.example.org
   muster ctl service set db.prod --alias db,postgres --max-answers 4 --wait`,
 	}
@@ -36,6 +37,10 @@ takes a setting back. 'service show' tells the policy with -w json.`,
 	set["max-answers"] = func(to *discovery.Service) { to.MaxAnswers = s.MaxAnswers }
 	fs.Float64Var(&s.ProtectThreshold, "protect-threshold", 0, "while no larger share of the instances is well, 0 to 1, the ill ones serve, too (0: never)")
 	set["protect-threshold"] = func(to *discovery.Service) { to.ProtectThreshold = s.ProtectThreshold }
+	fs.StringSliceVar(&s.Failover, "failover", nil, "linked data centres that take the traffic, in order, while too few instances here are healthy")
+	set["failover"] = func(to *discovery.Service) { to.Failover = s.Failover }
+	fs.Float64Var(&s.FailoverBelow, "failover-below", 0, "the healthy share, 0 to 1, below which failover begins (0: when no instance is healthy)")
+	set["failover-below"] = func(to *discovery.Service) { to.FailoverBelow = s.FailoverBelow }
 	fs.StringSliceVar(&s.Aliases, "alias", nil, "further names in DNS, relative to the zone")
 	set["alias"] = func(to *discovery.Service) { to.Aliases = s.Aliases }
 	fs.StringToStringVar(&s.Meta, "meta", nil, "free text, KEY=VALUE,…")
@@ -55,6 +60,9 @@ takes a setting back. 'service show' tells the policy with -w json.`,
 		ns, name, err := discovery.ParseService(within(args[0], namespace))
 		if err != nil {
 			return badArgs("%s: %v; an instance's share of the traffic is set with 'service weight'", args[0], err)
+		}
+		for i, dc := range s.Failover {
+			s.Failover[i] = strings.ToLower(dc)
 		}
 		var changes []func(*discovery.Service)
 		for flag, apply := range set {
@@ -85,6 +93,7 @@ takes a setting back. 'service show' tells the policy with -w json.`,
 		if err != nil {
 			return err
 		}
+		v.warnUnlinked(doing, s.Failover)
 		err = wait.await(ctx, v, client, []string{name + "." + ns}, store.Rev)
 		return errors.Join(err, p.Print(changesResult{Changes: []changeLine{{args[0], "set"}}}))
 	})

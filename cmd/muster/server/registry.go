@@ -23,13 +23,18 @@ import (
 func mountRegistry(cfg *server.Config, zone string) *lateIndex {
 	cfg.SoughtKey = discovery.Prefix
 	index := &lateIndex{since: time.Now(), synced: make(chan struct{})}
-	log := cfg.Logger
+	log, metrics := cfg.Logger, cfg.Registry
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
 		client, err := inProcess(ctx, local, door.Part{Name: "registry", Reads: far.Reserved})
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, client.Close()) }()
+		links := newLinkMetrics(ctx, client, index)
+		if err := metrics.Register(links); err != nil {
+			return err
+		}
+		defer metrics.Unregister(links)
 		api := httpapi.New(httpapi.Config{
 			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
 			Permit: permit(local), Stand: local.Stand, Await: index.await, Owed: owed(local), Deaf: deaf(local),

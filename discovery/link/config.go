@@ -1,0 +1,105 @@
+package link
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+// The defaults of Config.
+const (
+	DefaultMaxCount = 100_000
+	DefaultMaxBytes = 128 << 20
+)
+
+// Config describes one copy. DC, Client and Source are needed.
+type Config struct {
+	// DC is the name of the other data centre.
+	DC string
+	// Client writes the own store. Run does not close it.
+	Client *sdk.Client
+	// Source says how to reach the other cluster. Run connects anew after each failure.
+	Source sdk.Config
+	// From and To, if set, copy the keys with the prefix From to the prefix To, instead of the registry.
+	From, To string
+	// Leased also copies plain keys that have a lease. Their copies have none, so they stay while the source is out of reach.
+	Leased bool
+	// AcceptSource releases the deletes that are held back for the source as it is when Run starts. Later replacements are held again.
+	AcceptSource bool
+	// MaxCount and MaxBytes bound the copy's instances, or plain keys, and its size. Beyond them the copy stands still and becomes stale.
+	MaxCount int
+	MaxBytes int64
+	Logger   *slog.Logger
+}
+
+// ErrForgotten ends Run after `muster ctl dc forget`.
+var ErrForgotten = errors.New("the data centre was forgotten")
+
+// refusal is an error that trying again doesn't cure.
+type refusal struct{ error }
+
+func refuse(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
+
+// Validate checks everything but Client.
+func (cfg Config) Validate() error {
+	switch _, err := discovery.ParseDC(cfg.DC); {
+	case err != nil:
+		return err
+	case cfg.MaxCount < 0 || cfg.MaxBytes < 0:
+		return errors.New("the limits of a copy can't be negative")
+	case (cfg.From == "") != (cfg.To == ""), !utf8.ValidString(cfg.From + " " + cfg.To):
+		return errors.New("a copy of keys needs two prefixes in UTF-8, such as /config/ and /eu/config/")
+	case cfg.To != "" && (overlap(cfg.From, far.Reserved) || overlap(cfg.To, far.Reserved)):
+		return fmt.Errorf("%q=%q overlaps %s, which Muster keeps itself: choose narrower prefixes", cfg.From, cfg.To, far.Reserved)
+	}
+	return cfg.Source.Validate()
+}
+
+func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
+
+// layout says which keys are copied where.
+type layout struct {
+	registry  bool
+	leased    bool
+	from, to  string
+	counted   string // the prefix, in the copy, of the keys that MaxCount bounds
+	cursorKey string
+	state     string // the prefix of the lock and the acceptance
+}
+
+func (cfg Config) layout() layout {
+	if cfg.To == "" {
+		return layout{
+			registry: true, leased: true, from: discovery.Prefix, to: far.Key(cfg.DC, discovery.Prefix), counted: far.Key(cfg.DC, far.Instances),
+			cursorKey: far.CursorKey(cfg.DC), state: far.StateRoot(cfg.DC) + "registry/",
+		}
+	}
+	state := far.KeysState(cfg.DC, cfg.To)
+	return layout{leased: cfg.Leased, from: cfg.From, to: cfg.To, counted: cfg.To, cursorKey: state + "cursor", state: state}
+}
+
+func (l layout) acceptKey() string { return l.state + "accept" }
+
+// place maps a key of the source to its key in the copy.
+func (l layout) place(key string) string { return l.to + strings.TrimPrefix(key, l.from) }
+
+// wants reports whether a key of the source belongs in the copy. Of the registry those are the records that a catalog reads.
+func (l layout) wants(kv sdk.KV) bool {
+	if !l.registry {
+		return l.leased || kv.Lease == 0
+	}
+	kind, _, err := discovery.ParseKey(kv.Key)
+	return kind != discovery.KindOther && err == nil
+}
+
+// healthOf returns the key of an instance's health record, given the instance's key. Both are keys of the copy.
+func (l layout) healthOf(key string) (string, bool) {
+	kind, ref, _ := discovery.ParseKey(l.from + strings.TrimPrefix(key, l.to))
+	return l.place(ref.HealthKey()), kind == discovery.KindInstance
+}

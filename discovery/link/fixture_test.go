@@ -1,0 +1,193 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/sdk"
+)
+
+// bubble runs a test in simulated time.
+func bubble(t *testing.T, test func(*testing.T)) {
+	t.Parallel()
+	synctest.Test(t, test)
+}
+
+// pass lets simulated time pass.
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+type dialer = func(context.Context, string) (net.Conn, error)
+
+// centre is a data centre of one member. All have the same cluster id, as clusters that are founded with the same flags do.
+type centre struct {
+	*sdk.Client
+	t      *testing.T
+	name   string
+	member *membertest.Member
+
+	mu    sync.Mutex
+	wan   dialer // how links reach it; nil while it is cut off
+	conns []net.Conn
+}
+
+func found(t *testing.T, name string) *centre {
+	c := &centre{t: t, name: name}
+	c.refound()
+	c.ok(far.SetName(t.Context(), c.Client, name, false))
+	c.heal()
+	return c
+}
+
+// refound replaces the cluster with an empty one without a name, which is cut off.
+func (c *centre) refound() {
+	c.cut()
+	c.member = membertest.Open(c.t)
+	c.Client = c.member.Client(c.t)
+}
+
+func (c *centre) ok(_ any, err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *centre) cut() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, conn := range c.conns {
+		conn.Close()
+	}
+	c.wan, c.conns = nil, nil
+}
+
+func (c *centre) heal() { c.route(c.member.Dial) }
+
+// route changes where new connections lead.
+func (c *centre) route(d dialer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.wan = d
+}
+
+func (c *centre) dial(ctx context.Context, addr string) (net.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.wan == nil {
+		return nil, errors.New("no route")
+	}
+	conn, err := c.wan(ctx, addr)
+	if err == nil {
+		c.conns = append(c.conns, conn)
+	}
+	return conn, err
+}
+
+func (c *centre) config(from *centre, changes ...func(*Config)) Config {
+	cfg := Config{DC: from.name, Client: c.Client, Source: sdk.Config{Endpoints: []string{"far:1"}, Dial: from.dial}}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	return cfg
+}
+
+func keys(from, to string) func(*Config) { return func(cfg *Config) { cfg.From, cfg.To = from, to } }
+
+func accepting(cfg *Config) { cfg.AcceptSource = true }
+
+// link starts a copier and gives it a second. stop returns what Run did.
+func (c *centre) link(from *centre, changes ...func(*Config)) (stop func() error) {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	done, cfg := make(chan error, 1), c.config(from, changes...)
+	go func() { done <- Run(ctx, cfg) }()
+	stop = sync.OnceValue(func() error { cancel(); return <-done })
+	c.t.Cleanup(func() { stop() })
+	pass(time.Second)
+	return stop
+}
+
+func (c *centre) put(key, value string, opts ...sdk.Option) {
+	c.t.Helper()
+	c.ok(c.Txn(c.t.Context(), sdk.Txn{Then: []sdk.Op{sdk.OpPut(key, []byte(value), opts...)}}))
+}
+
+func (c *centre) del(prefix string) { c.ok(c.Delete(c.t.Context(), prefix, sdk.WithPrefix())) }
+
+func (c *centre) rev() int64 {
+	id, err := far.Identify(c.t.Context(), c.Client)
+	c.ok(id, err)
+	return id.Revision
+}
+
+func (c *centre) compact() {
+	c.put("/other", "")
+	c.ok(nil, c.Compact(c.t.Context(), c.rev()))
+}
+
+func web(id any) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: fmt.Sprint(id)} }
+
+func (c *centre) register(id any, addr string, changes ...func(*discovery.Instance)) {
+	in := discovery.Instance{NS: "default", Svc: "web", ID: web(id).ID, Node: "h1", Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: 80}}}
+	for _, change := range changes {
+		change(&in)
+	}
+	c.put(web(id).InstanceKey(), string(in.Encode()))
+}
+
+func (c *centre) fail(id any) { c.put(web(id).HealthKey(), `{"status":"CRITICAL"}`) }
+
+// under reads a prefix, and leaves it out of the keys.
+func (c *centre) under(prefix string, opts ...sdk.Option) map[string]string {
+	c.t.Helper()
+	r, err := c.Get(c.t.Context(), prefix, append(opts, sdk.WithPrefix())...)
+	c.ok(r, err)
+	out := map[string]string{}
+	for _, kv := range r.KVs {
+		out[strings.TrimPrefix(kv.Key, prefix)] = string(kv.Value)
+	}
+	return out
+}
+
+// cursor is that of the first copy.
+func (c *centre) cursor() far.Cursor {
+	copies, err := far.Copies(c.t.Context(), c.Client)
+	c.ok(copies, err)
+	return copies[0].Cursor
+}
+
+// mirrors checks that the copy of a registry equals its source.
+func (c *centre) mirrors(from *centre) {
+	c.t.Helper()
+	want := from.under(discovery.Prefix)
+	maps.DeleteFunc(want, func(key, _ string) bool { return strings.HasPrefix(key, "dc/") || strings.HasPrefix(key, "note/") })
+	equal(c.t, c.under(far.Key(from.name, discovery.Prefix)), want)
+}
+
+// equal compares what two values print as.
+func equal(t *testing.T, got, want any) {
+	t.Helper()
+	if g, w := fmt.Sprint(got), fmt.Sprint(want); g != w {
+		t.Fatalf("\n got %.600s\nwant %.600s", g, w)
+	}
+}
+
+func contains(t *testing.T, got any, want string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
+		t.Fatalf("%v\nlacks %q", got, want)
+	}
+}

@@ -1,0 +1,201 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/recipes/lock"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// lockTTL is how long a standby waits for a copier that has died.
+	lockTTL = 10 * time.Second
+	// The wait after a failure doubles from minRetry to maxRetry. A copy that is too large waits longer, as each try lists the source.
+	minRetry, maxRetry, sizeRetry = 100 * time.Millisecond, 5 * time.Second, 5 * time.Minute
+)
+
+// copier keeps one copy. It belongs to the goroutine of Run.
+type copier struct {
+	layout
+	cfg Config
+	log *slog.Logger
+	own far.Identity // the own cluster, when the cursor was last found in it
+
+	guard     []sdk.Cmp  // holds while the lock is held
+	cursor    far.Cursor // as stored
+	cursorRev int64
+	held      contents // what the copy holds
+	limits    txnLimits
+	nextWrite time.Time
+	reported  time.Time // when an error was last written to the cursor
+}
+
+// Run keeps a copy until ctx ends, and then returns nil. It waits for clusters that are out of reach. It returns an error if it can't
+// begin for a reason that needs an operator, and [ErrForgotten] once the copy has been removed.
+func Run(ctx context.Context, cfg Config) error {
+	if err := cfg.Validate(); err != nil {
+		return err
+	}
+	if cfg.Client == nil {
+		return errors.New("link: no store; set Config.Client")
+	}
+	cfg.DC = strings.ToLower(cfg.DC)
+	cfg.MaxCount, cfg.MaxBytes = cmp.Or(cfg.MaxCount, DefaultMaxCount), cmp.Or(cfg.MaxBytes, DefaultMaxBytes)
+	c := &copier{layout: cfg.layout(), cfg: cfg, limits: defaultLimits}
+	c.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("dc", cfg.DC, "copy", c.to)
+	for begun, wait := false, minRetry; ; wait = min(2*wait, maxRetry) {
+		err := c.join(ctx)
+		if err == nil && !begun && cfg.AcceptSource {
+			err = c.accept(ctx)
+		}
+		if err == nil {
+			begun = true
+			since := time.Now()
+			if err = c.takeTurn(ctx); time.Since(since) > maxRetry {
+				wait = minRetry
+			}
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, ErrForgotten), !begun && errors.As(err, new(refusal)):
+			return err
+		case !begun && denied(err):
+			return fmt.Errorf("the own cluster refuses the link: %w; 'muster ctl dc admit %s --writer' makes a user for it", err, cfg.DC)
+		}
+		c.log.Warn("the link is interrupted in the own cluster; trying again", "error", err)
+		sleep(ctx, wait)
+	}
+}
+
+func denied(err error) bool {
+	return errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated)
+}
+
+// takeTurn waits for the lock, and copies until the lock is lost.
+func (c *copier) takeTurn(ctx context.Context) error {
+	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
+	if err != nil {
+		return err
+	}
+	defer func() {
+		ctx, cancel := outlast.Context(ctx, outlast.Grace)
+		defer cancel()
+		_ = session.Close(ctx) // otherwise the lease expires
+	}()
+	c.log.Info("standing by for the link's lock")
+	l, err := lock.NewMutex(session, c.state+"lock").Lock(ctx)
+	if err != nil {
+		return err
+	}
+	c.log.Info("this copier is active")
+	c.guard = l.Guard()
+
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	turn, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	defer context.AfterFunc(l.Context(), func() { end(lock.ErrNotHeld) })() //nolint:contextcheck // the lock's context ends the turn
+	watching.Go(func() {
+		for _, err := range c.cfg.Client.Watch(turn, l.Key(), sdk.WithRev(l.Token().Revision), sdk.WithFilterPut()) {
+			if err == nil { // without the watch, the next write finds out
+				end(lock.ErrNotHeld)
+			}
+		}
+	})
+	return c.work(turn)
+}
+
+// work copies, and starts over from the stored cursor after each failure.
+func (c *copier) work(ctx context.Context) error {
+	for wait := minRetry; ; wait = min(2*wait, maxRetry) {
+		if err := c.readCursor(ctx); err != nil {
+			return err
+		}
+		heard := c.cursor.Heard
+		err := c.copyFromSource(ctx)
+		if ctx.Err() != nil || errors.Is(err, errFenced) {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		if !c.cursor.Heard.Equal(heard) {
+			wait = minRetry
+		}
+		if errors.Is(err, errTooLarge) {
+			wait = sizeRetry
+		}
+		c.report(ctx, err)
+		sleep(ctx, wait)
+	}
+}
+
+// report logs why the copy stands still, and stores that in the cursor for `muster ctl dc list`.
+func (c *copier) report(ctx context.Context, cause error) {
+	next := c.cursor
+	next.Error = fmt.Sprintf("%.400s", cause)
+	// Replaying the same changes would hit the limit again even after the source has shrunk.
+	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
+	recent := next.Error == c.cursor.Error || c.cursor.Error != "" && time.Since(c.reported) < far.Heartbeat
+	if recent && next.Relist == c.cursor.Relist && !c.reported.IsZero() {
+		return
+	}
+	c.reported = time.Now()
+	c.log.Warn("the copy stands still; trying again", "error", cause)
+	if err := c.commit(ctx, nil, next); err != nil {
+		c.log.Warn("the link's error can't be stored", "error", err)
+	}
+}
+
+// copyFromSource connects to the source, and lists and watches it until something fails.
+func (c *copier) copyFromSource(ctx context.Context) error {
+	src, err := c.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer src.close()
+	for compacted := false; ; {
+		id, replaced, err := src.compare(ctx, c.cursor)
+		if err == nil && replaced {
+			err = c.replace(ctx, id)
+		}
+		if err != nil {
+			return err
+		}
+		release, err := c.released(ctx, id)
+		if err != nil {
+			return err
+		}
+		if compacted || release || c.cursor.Relist || c.cursor.Leased != c.leased {
+			err = c.relist(ctx, src, id, release)
+		} else {
+			err = c.load(ctx, func(sdk.KV) {})
+		}
+		if err == nil {
+			err = c.follow(ctx, src)
+		}
+		if compacted = errors.Is(err, sdk.ErrCompacted); !compacted && !errors.Is(err, errReleased) {
+			return err
+		}
+		sleep(ctx, minRetry)
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-ctx.Done():
+	case <-t.C:
+	}
+}

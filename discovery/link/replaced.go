@@ -1,0 +1,56 @@
+package link
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+// errReleased ends a watch for the listing that carries out the held deletes.
+var errReleased = errors.New("the held deletes are released")
+
+// replace stores that the source has another history, before anything of that history is copied.
+func (c *copier) replace(ctx context.Context, id far.Identity) error {
+	next := c.cursor
+	id.Revision = 0
+	next.Source, next.Witness, next.Relist, next.Replaced = id, far.Witness{}, true, time.Now()
+	c.log.Warn(next.Holding())
+	return c.commit(ctx, nil, next)
+}
+
+// accept stores the operator's acceptance of the source as it is now. The active copier, which may be another process, acts on it.
+func (c *copier) accept(ctx context.Context) error {
+	id, replaced, err := c.inspect(ctx)
+	if err != nil {
+		return refuse("the source can't be accepted unseen: %w", err)
+	}
+	if !replaced && c.cursor.Replaced.IsZero() {
+		c.log.Warn("no deletes are held back: remove --accept-source, or a restart may accept an emptied source")
+		return nil
+	}
+	value, err := json.Marshal(id)
+	if err != nil {
+		return err
+	}
+	c.log.Warn("the source is accepted: remove --accept-source before the next start")
+	_, err = c.cfg.Client.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(c.cursorKey, ">", 0)}, Then: []sdk.Op{sdk.OpPut(c.acceptKey(), value)}})
+	return err
+}
+
+// released reports whether deletes are held back that may now be carried out for the source id.
+func (c *copier) released(ctx context.Context, id far.Identity) (bool, error) {
+	if c.cursor.Replaced.IsZero() {
+		return false, nil
+	}
+	if c.registry && time.Since(c.cursor.Replaced) >= far.HoldDeletes {
+		return true, nil
+	}
+	r, err := c.cfg.Client.Get(ctx, c.acceptKey())
+	kv, found := r.First()
+	var accepted far.Identity
+	return found && json.Unmarshal(kv.Value, &accepted) == nil && id.Continues(accepted), err
+}

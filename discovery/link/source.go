@@ -1,0 +1,152 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// A listing asks for pageKeys keys at once, and for fewer if the answer exceeds maxMessage.
+	pageKeys   = 4096
+	maxMessage = 32 << 20
+	pageTime   = time.Minute
+)
+
+// source is a connection to the other cluster. Its methods may be called from any goroutine.
+type source struct {
+	layout
+	client  *sdk.Client
+	dc, own string // the names of both data centres
+}
+
+func (c *copier) dial(ctx context.Context) (*source, error) {
+	cfg := c.cfg.Source
+	cfg.MaxMsgSize = cmp.Or(cfg.MaxMsgSize, maxMessage)
+	client, err := sdk.Open(ctx, cfg)
+	return &source{c.layout, client, c.cfg.DC, c.own.Name}, err
+}
+
+func (s *source) close() { _ = s.client.Close() }
+
+// identify asks the source's quorum for its identity and revision, and refuses the wrong cluster. known is its identity so far.
+func (s *source) identify(ctx context.Context, known far.Identity) (far.Identity, error) {
+	id, err := far.Identify(ctx, s.client)
+	if errors.Is(err, sdk.ErrPermissionDenied) && !s.registry && known.ID == "" { // the user may read the copied prefix only
+		var r sdk.GetResult
+		r, err = s.client.Get(ctx, s.from, sdk.WithCountOnly())
+		id = far.Identity{Cluster: r.Header.ClusterID, Revision: r.Header.Revision}
+	}
+	switch {
+	case err != nil:
+		return id, s.explain(err)
+	case id.Name == s.own:
+		return id, refuse("the source is named %q, like this cluster: check its endpoints, and give each cluster its own name", id.Name)
+	case id.Name != "" && id.Name != s.dc:
+		return id, refuse("the source is named %.63q, not %q: check its endpoints and the name", id.Name, s.dc)
+	}
+	return id, nil
+}
+
+// explain adds the remedy to a refusal by the source.
+func (s *source) explain(err error) error {
+	switch {
+	case !denied(err):
+		return err
+	case s.registry:
+		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.own)
+	}
+	return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s --keys %s' there", s.dc, err, s.own, s.from)
+}
+
+// compare identifies the source, and reports whether its history is another than the one that the cursor points into.
+func (s *source) compare(ctx context.Context, cursor far.Cursor) (id far.Identity, replaced bool, err error) {
+	if id, err = s.identify(ctx, cursor.Source); err == nil {
+		err = s.refuseCopies(ctx)
+	}
+	switch {
+	case err != nil || cursor.Source == far.Identity{}:
+		return id, false, err
+	case !id.Continues(cursor.Source):
+		return id, true, nil
+	case cursor.Source.Revision == 0:
+		return id, false, nil
+	}
+	same, err := s.endsWith(ctx, cursor.Witness, cursor.Source.Revision)
+	if errors.Is(err, sdk.ErrCompacted) {
+		return id, false, nil // the listing that follows compares the keys
+	}
+	return id, !same, s.explain(err)
+}
+
+// endsWith reports whether the witness is the last change under the prefix up to a revision.
+func (s *source) endsWith(ctx context.Context, w far.Witness, rev int64) (bool, error) {
+	later, err := s.client.Get(ctx, s.from, sdk.WithPrefix(), sdk.WithRev(rev), sdk.WithMinModRev(w.Revision+1), sdk.WithLimit(1), sdk.WithKeysOnly())
+	if err != nil || len(later.KVs) > 0 || w.Revision == 0 {
+		return len(later.KVs) == 0, err
+	}
+	r, err := s.client.Get(ctx, string(w.Key), sdk.WithRev(rev))
+	kv, found := r.First()
+	if err != nil || found || !w.Deleted {
+		return found && !w.Deleted && kv.ModRevision == w.Revision && sum(kv.Value) == w.Sum, err
+	}
+	r, err = s.client.Get(ctx, string(w.Key), sdk.WithRev(w.Revision-1), sdk.WithCountOnly())
+	return r.Count > 0, err
+}
+
+func witness(ev sdk.Event) far.Witness {
+	return far.Witness{Key: []byte(ev.KV.Key), Revision: ev.KV.ModRevision, Deleted: ev.Type == sdk.Delete, Sum: sum(ev.KV.Value)}
+}
+
+func sum(value []byte) uint16 { return uint16(crc32.ChecksumIEEE(value)) }
+
+// refuseCopies refuses plain keys that the source copies itself, as far as it lets that be seen. Such links could form a loop.
+func (s *source) refuseCopies(ctx context.Context) error {
+	if s.registry {
+		return nil
+	}
+	copies, _, err := far.KeyCopies(ctx, s.client)
+	for _, other := range copies {
+		if overlap(other.To, s.from) {
+			return refuse("%q overlaps %q, which %s copies from %s: a copy is not copied again", s.from, other.To, s.dc, other.DC)
+		}
+	}
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return nil
+	}
+	return err
+}
+
+// scan reads all keys of a prefix at one revision, the present one if rev is 0.
+func scan(ctx context.Context, c *sdk.Client, prefix string, rev int64, each func(sdk.KV) error) error {
+	for from, limit := prefix, int64(pageKeys); ; {
+		paging, cancel := context.WithTimeout(ctx, pageTime)
+		r, err := c.Get(paging, from, sdk.WithRange(sdk.PrefixEnd(prefix)), sdk.WithLimit(limit), sdk.WithRev(rev))
+		cancel()
+		if status.Code(err) == codes.ResourceExhausted && limit > 1 {
+			limit /= 8
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		for _, kv := range r.KVs {
+			if err := each(kv); err != nil {
+				return err
+			}
+		}
+		if !r.More || len(r.KVs) == 0 {
+			return nil
+		}
+		from, rev = r.KVs[len(r.KVs)-1].Key+"\x00", cmp.Or(rev, r.Header.Revision)
+	}
+}

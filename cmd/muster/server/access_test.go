@@ -77,6 +77,12 @@ func routes() map[string]route {
 		"GET /v1/inspect/locks":   {"-ooo", "/v1/inspect/locks", ""},
 		"GET /v1/inspect/queues":  {"-ooo", "/v1/inspect/queues", ""},
 
+		"/v1/locks/":      {"-xoo", "/v1/locks/%2Fapp%2Fl-NAME", "{}"},
+		"/v1/semaphores/": {"-xoo", "/v1/semaphores/%2Fapp%2Fs-NAME?limit=1", "{}"},
+		"/v1/elections/":  {"-xoo", "/v1/elections/%2Fapp%2Fe-NAME", "me"},
+		"/v1/queues/":     {"-xoo", "/v1/queues/%2Fapp%2Fq/items", "job"},
+		"/v1/topics/":     {"-xoo", "/v1/topics/%2Fapp%2Ft", ""},
+
 		"/v2/machines": {"-ooo", "/v2/machines", ""},
 		"/v2/members":  {"-ooo", "/v2/members", ""},
 		"/v2/members/": {"-ooo", "/v2/members/leader", ""},

@@ -2,19 +2,21 @@ package server
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/recipes/rpc"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
 	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
 	"github.com/musterhq/muster/sdk"
 )
 
-// mountRecipes makes the member serve etcd's lock and election services. They act
+// mountRecipes makes the member serve etcd's lock and election services, and the recipes over HTTP. They act
 // through its own client port, in the name of whoever calls them.
 func mountRecipes(cfg *server.Config) {
 	ready := make(chan struct{})
@@ -35,10 +37,23 @@ func mountRecipes(cfg *server.Config) {
 			return err
 		}
 		close(ready)
-		local.Serving()
-		<-ctx.Done()
+		if err := serveRecipes(ctx, local, client); err != nil {
+			return errors.Join(err, client.Close())
+		}
 		return client.Close()
 	})
+}
+
+// serveRecipes serves the recipes over HTTP until ctx ends.
+func serveRecipes(ctx context.Context, local server.InProcess, client *sdk.Client) error {
+	api := httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting})
+	defer api.Close()
+	if err := api.Mount(local.Handle); err != nil {
+		return err
+	}
+	local.Serving()
+	<-ctx.Done()
+	return nil
 }
 
 // inProcess opens a client of this very member.

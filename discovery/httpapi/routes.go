@@ -91,6 +91,7 @@ func routes() []route {
 			},
 			answer: []TargetGroup{}, serve: (*API).targets,
 		},
+		{method: http.MethodGet, path: "/v1/datacenters", id: "listDatacenters", summary: "List the linked data centres and the age of their copies", answer: Datacenters{}, serve: (*API).datacenters},
 		{method: http.MethodGet, path: "/v1/openapi.json", id: "describe", summary: "This description", answer: map[string]any{}, serve: (*API).describe},
 	}
 }

@@ -75,7 +75,7 @@ ended by a signal.`,
 	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), snapshotCommand(g), defragCommand(g),
 		downgradeCommand(g), doctorCommand(g), explainCommand(g), topCommand(g))
 	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g))
-	add(groupServices, serviceCommand(g), nodeCommand(g), dnsCommand(g))
+	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))
 
 	finish(root, g, path)

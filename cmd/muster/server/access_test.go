@@ -99,6 +99,7 @@ func routes() map[string]route {
 		"GET /v1/sd/prometheus":                                 {"-xoo", "/v1/sd/prometheus", ""},
 		"GET /v1/services":                                      {"-xoo", "/v1/services", ""},
 		"GET /v1/services/{service}":                            {"-xoo", "/v1/services/web", ""},
+		"GET /v1/datacenters":                                   {"-xoo", "/v1/datacenters", ""},
 		"GET /v1/nodes":                                         {"-xoo", "/v1/nodes", ""},
 		"PUT /v1/nodes/{node}/override":                         {"-xoo", "/v1/nodes/NAME/override", `{"state":"drain"}`},
 		"DELETE /v1/nodes/{node}/override":                      {"-xoo", "/v1/nodes/NAME/override", ""},

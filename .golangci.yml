@@ -65,7 +65,7 @@ linters:
         text: Non-inherited new context
       # What ends a thing has a time of its own: it must not be cut short by the context that ended.
       - linters: [contextcheck]
-        text: Function `(Close|stop)` should pass the context parameter
+        text: Function `(Close|stop|identify->survey)` should pass the context parameter
       # A stream of events lives in its request's context.
       - path: ^discovery/httpapi/stream\.go$
         linters: [contextcheck]

@@ -22,9 +22,9 @@
 // copy of a request changes nothing. [Barrier.Hold] keeps it up with a key NAME/LEASE-NONCE that goes with its session. It is
 // open once, at one revision, the key isn't raised and nobody holds.
 //
-// Double: everybody puts a key NAME/LEASE-NONCE. Whoever sees n of them stand at one revision writes into the key NAME up to
-// which create revision they are inside, and later whether all of them have come to leave. So neither needs anybody in
-// particular to live on, and who comes later waits for the next party, which begins when nobody of this one is left.
+// Double: each participant puts a key NAME/LEASE-NONCE. Any participant that sees n such keys at one revision writes the last
+// admitted create revision into the key NAME, and later that all are ready to leave. No step depends on one participant staying
+// alive. A latecomer waits for the next round, which begins when this one is empty.
 //
 // # What it promises
 //
@@ -33,9 +33,9 @@
 //
 // # When something fails
 //
-// Who dies before a double barrier opens doesn't count any more when its lease ends; the others go on waiting for somebody in its
-// place. Who dies inside, or gives up at the very moment it opens, breaks the party: the others get [ErrBroken] when they leave. A
-// raised barrier stays up whoever dies; one that is only held opens when the holder's lease ends.
+// A participant that dies before a double barrier opens stops counting when its lease ends, and the others wait for a
+// replacement. A participant that dies inside, or gives up just as the barrier opens, breaks the round: the others get
+// [ErrBroken] when they leave. A raised barrier survives any death. A held barrier opens when the holder's lease ends.
 //
 // # Concurrency
 //

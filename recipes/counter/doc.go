@@ -1,4 +1,4 @@
-// Package counter adds up in a whole cluster, each addition exactly once.
+// Package counter is a distributed counter that applies each addition exactly once.
 //
 //	visits := counter.New(session, "visits")
 //	n, err := visits.Add(ctx, 1) // n is the sum with this one: nobody else gets the same

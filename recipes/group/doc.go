@@ -1,4 +1,4 @@
-// Package group tells who is here.
+// Package group tracks the members of a group of processes.
 //
 //	workers := group.New(client, "workers")
 //	me, err := workers.Join(ctx, session, []byte("10.0.0.7:8080"))
@@ -25,7 +25,7 @@
 //
 // # When something fails
 //
-// Who dies is a member until its lease ends. A member whose session is lost is told by [Membership.Context] before the others see
+// A dead process is a member until its lease ends. A member whose session is lost is told by [Membership.Context] before the others see
 // it leave. Watch ends with an error, never silently.
 //
 // # Concurrency

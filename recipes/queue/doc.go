@@ -1,4 +1,4 @@
-// Package queue hands out work: whoever puts an item in can forget about it, and one of the consumers does it.
+// Package queue is a work queue with at-least-once delivery, priorities, delays and dead letters.
 //
 //	q := queue.New(client, "mail")
 //	ids, err := q.Put(ctx, queue.Message{Value: letter})
@@ -38,7 +38,7 @@
 //
 //   - A consumer dies or is stopped: its items, with one that was handed to it while it waited, are claimable again once its
 //     lease has ended, at most its TTL later.
-//   - The consumer that keeps house is stopped: new items wait until its session ends, or a busy one comes by.
+//   - The keeper (see below) is stopped: new items wait until its session ends, or a busy one comes by.
 //   - The answer to a Put is lost: the history of the store tells whether it was executed, so it is neither lost nor
 //     doubled. If that history is compacted already, the error is sdk.ErrUnknownOutcome; a [Message] with a DedupID can be put again
 //     without harm.
@@ -58,10 +58,9 @@
 //	dead/ID        a dead letter
 //	dedup/ID       a de-duplication ID, for five minutes
 //
-// While there is plenty, consumers take items themselves, each a few places apart when they compete. Who finds nothing waits,
-// and wakes when an item was claimed in its name. One consumer keeps house for all: it hands what is ready to those who wait,
-// many at once, and returns what is held by marks that are gone. Any number of clients may do that at once; the conditions of
-// each transaction keep it right.
+// While items are ready, consumers claim them directly, a few places apart when they compete. A consumer that finds nothing waits
+// until an item is claimed in its name. One consumer, the keeper, hands ready items to waiting consumers in batches, and returns
+// the items whose marks are gone. Each transaction has conditions, so several keepers at once do no harm.
 //
 // # Concurrency
 //

@@ -37,7 +37,7 @@
 //
 // # Refused
 //
-// It is not re-entrant: who holds it to read and asks to write waits for itself. There is no upgrade for the same reason (two
+// It is not re-entrant: a reader that asks for the write lock waits for itself. There is no upgrade for the same reason (two
 // readers that want one would wait for each other), and no downgrade: unlock, and lock again. A name is for one recipe:
 // readers don't see a plain lock of the same name.
 package rwlock

@@ -10,10 +10,10 @@
 //
 // # How it works
 //
-// Who wants permits puts a key NAME/LEASE-NONCE with their number, bound to its session's lease. In order of create revision,
-// the keys whose numbers add up to no more than the limit hold their permits, the others wait. So who holds is a matter of
-// what is stored alone, and only departures change it. The limit itself is the key NAME, a plain number that whoever comes
-// first puts there. Only the first waiter watches for departures; each of the others watches the one before it.
+// A client puts a key NAME/LEASE-NONCE with the number of permits that it wants, bound to its session's lease. In order of create
+// revision, keys hold their permits while the sum stays within the limit, and the rest wait. The stored keys alone therefore
+// decide the holders. The first client stores the limit in the key NAME, as a plain number. Only the first waiter watches for
+// releases; each other waiter watches its predecessor.
 //
 // # What it promises
 //

@@ -1,4 +1,4 @@
-// Package topic tells many what one has to say: publish and subscribe.
+// Package topic is ordered publish and subscribe.
 //
 //	t := topic.New(client, "prices", topic.WithMaxCount(10_000))
 //	_, err := t.Publish(ctx, []byte("42"))

@@ -300,7 +300,10 @@ func (g *groups) add(to, name string) {
 func (g groups) names(page *strings.Builder) {
 	page.WriteString("\n| as in etcd | |\n|---|---|\n")
 	for _, owner := range g.order {
-		fmt.Fprintf(page, "| %s | `%s` |\n", owner, strings.Join(g.of[owner], "`, `"))
+		for names := range slices.Chunk(g.of[owner], 4) {
+			fmt.Fprintf(page, "| %s | `%s` |\n", owner, strings.Join(names, "`, `"))
+			owner = ""
+		}
 	}
 }
 

@@ -104,8 +104,10 @@ func TestSettingsMeanTheSameHoweverTheyAreTyped(t *testing.T) {
 func TestAConfigurationFileIsReadAsItIsSaved(t *testing.T) {
 	const text = "name: 0123\nlisten-client-urls: [http://127.0.0.1:1, 'http://127.0.0.1:2']\ndns-forward: [127.0.0.1:53]\ngrpc-keepalive-timeout: 5000000000\n" +
 		"grpc-keepalive-min-time: 30\nenable-v2: no\nlog-outputs:\n- stderr\n"
-	want, err := told(t, []string{"--name=0123", "--listen-client-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--dns-forward=127.0.0.1:53", "--grpc-keepalive-timeout=5s",
-		"--grpc-keepalive-min-time=30s", "--enable-v2=false", "--log-outputs=stderr"}, nil, "")
+	want, err := told(t, []string{
+		"--name=0123", "--listen-client-urls=http://127.0.0.1:1,http://127.0.0.1:2", "--dns-forward=127.0.0.1:53", "--grpc-keepalive-timeout=5s",
+		"--grpc-keepalive-min-time=30s", "--enable-v2=false", "--log-outputs=stderr",
+	}, nil, "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -61,8 +61,8 @@ func (p *etcdPart) validate(c *config) error {
 		switch {
 		case bare != address && !p.tls.Used():
 			errs = append(errs, fmt.Errorf("--%s %q needs --%[3]scert-file and --%[3]skey-file", listen, address, prefix))
-		case strings.HasPrefix(address, "http://") && p.tls.Used():
-			errs = append(errs, fmt.Errorf("--%s %q: with a certificate the endpoint speaks only TLS: write https://", listen, address))
+		case strings.HasPrefix(address, "http://") && p.tls.CA != "":
+			errs = append(errs, fmt.Errorf("--%s %q would let clients in without the certificate that --%strusted-ca-file demands: write https://", listen, address, prefix))
 		case slices.ContainsFunc(c.access.Endpoints, func(e string) bool { return sameSocket(bare, e) }):
 			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so calls would go in a circle: name the members there", listen, address))
 		case !p.asGRPCProxy && c.access.Cert != "" && p.tls.CA == "" && checkLocal(listen, bare) != nil:
@@ -110,12 +110,12 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	a.onStop(func() error { proxy.Close(); return nil })
 	a.report(func() partStatus { return etcdStatus(proxy.Status()) })
 	flag, _ := p.flagNames()
-	for _, address := range p.listen {
-		l, err := a.listen(flag, strings.TrimPrefix(address, "https://"))
+	for address, port := range p.ports(secure) {
+		l, err := a.listen(flag, address)
 		if err != nil {
 			return err
 		}
-		a.serving = append(a.serving, func() { proxy.Serve(l, secure) })
+		a.serving = append(a.serving, func() { proxy.Serve(l, port) })
 	}
 	if p.metricsAddr != "" {
 		bare := strings.TrimPrefix(p.metricsAddr, "https://")
@@ -132,6 +132,22 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		a.serveHTTP(ctx, l, proxy.Monitoring())
 	}
 	return nil
+}
+
+// ports groups the addresses by socket. With a certificate, only those with http:// speak plain text.
+func (p *etcdPart) ports(secure *tls.Config) map[string]etcdproxy.Port {
+	ports := map[string]etcdproxy.Port{}
+	for _, address := range p.listen {
+		bare, plain := strings.CutPrefix(strings.TrimPrefix(address, "https://"), "http://")
+		port := ports[bare]
+		if plain || secure == nil {
+			port.Plain = true
+		} else {
+			port.TLS = secure
+		}
+		ports[bare] = port
+	}
+	return ports
 }
 
 // serverTLS returns nil for plain text.

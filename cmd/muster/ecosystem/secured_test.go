@@ -20,11 +20,31 @@ type entrance struct {
 	user, password string
 }
 
-// eachEntrance runs a test in both of the ways in which a cluster is used: for everybody over plain text, and over TLS with users.
+// eachEntrance runs a test over plain text without users and over TLS with users, directly and through an agent.
 func eachEntrance(t *testing.T, test func(t *testing.T, e entrance, plain bool)) {
 	t.Helper()
 	t.Run("over plain text", func(t *testing.T) { test(t, startEntrance(t, ""), true) })
 	t.Run("over TLS with users", func(t *testing.T) { test(t, startEntrance(t, "open sesame"), false) })
+	t.Run("through an agent over TLS with users", func(t *testing.T) { test(t, startEntrance(t, "open sesame").behindAgent(t), false) })
+	if *all {
+		t.Run("through an agent over plain text", func(t *testing.T) { test(t, startEntrance(t, "").behindAgent(t), true) })
+	}
+}
+
+// behindAgent starts an agent for the member, and returns the agent's etcd endpoint.
+func (e entrance) behindAgent(t *testing.T) entrance {
+	t.Helper()
+	member := e.addr
+	e.addr = freeAddr(t)
+	args := []string{
+		"agent", "--data-dir", "agent", "--endpoints", member, "--etcd-listen", "http://" + e.addr + ",https://" + e.addr,
+		"--etcd-cert-file", filepath.Join(e.pki, "m1/server.crt"), "--etcd-key-file", filepath.Join(e.pki, "m1/server.key"),
+	}
+	if e.password != "" {
+		args = append(args, "--cacert", filepath.Join(e.pki, "ca.crt"), "--user", e.user+":"+e.password)
+	}
+	startUntil(t, t.TempDir(), "agent is ready", args...)
+	return e
 }
 
 // startEntrance starts a member that has users if there is a password for root.
@@ -50,18 +70,23 @@ func startEntrance(t *testing.T, password string) entrance {
 		}
 		args = append(args, "--initial-root-password-file", file)
 	}
-	out := program.NewOutput()
-	p, err := program.Start(out, home, nil, muster, args...)
+	startUntil(t, home, "ready to serve client requests", args...)
+	return e
+}
+
+// startUntil runs muster until the test ends, and waits for a line of its log.
+func startUntil(t *testing.T, home, line string, args ...string) {
+	t.Helper()
+	p, err := program.Start(program.NewOutput(), home, nil, muster, args...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(p.Kill)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := p.AwaitLine(ctx, "ready to serve client requests"); err != nil {
+	if err := p.AwaitLine(ctx, line); err != nil {
 		t.Fatal(err)
 	}
-	return e
 }
 
 func freeAddr(t *testing.T) string {

@@ -19,8 +19,14 @@ const (
 	greetTimeout = 10 * time.Second
 )
 
-// Serve answers gRPC and HTTP on a listener, over TLS if secure isn't nil. It returns at once; Close closes the listener.
-func (p *Proxy) Serve(l net.Listener, secure *tls.Config) {
+// Port says what a listener speaks: plain text, TLS, or both.
+type Port struct {
+	Plain bool
+	TLS   *tls.Config
+}
+
+// Serve answers gRPC and HTTP on a listener. It returns at once; Close closes the listener.
+func (p *Proxy) Serve(l net.Listener, port Port) {
 	l = netutil.LimitListener(l, maxConnections)
 	context.AfterFunc(p.ctx, func() { l.Close() })
 	calls, requests := p.newHandoff(l.Addr()), p.newHandoff(l.Addr())
@@ -32,7 +38,7 @@ func (p *Proxy) Serve(l net.Listener, secure *tls.Config) {
 			conn, err := l.Accept()
 			switch {
 			case err == nil:
-				p.wg.Go(func() { p.greet(conn, secure, calls, requests) })
+				p.wg.Go(func() { p.greet(conn, port, calls, requests) })
 			case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil:
 				return
 			default:
@@ -44,36 +50,48 @@ func (p *Proxy) Serve(l net.Listener, secure *tls.Config) {
 }
 
 // greet hands a connection to the server of its protocol.
-func (p *Proxy) greet(plain net.Conn, secure *tls.Config, calls, requests *handoff) {
+func (p *Proxy) greet(conn net.Conn, port Port, calls, requests *handoff) {
+	const http2, tlsRecord = "PRI", 0x16 // how each begins
 	ctx, cancel := context.WithTimeout(p.ctx, greetTimeout)
 	defer cancel()
-	keep := context.AfterFunc(ctx, func() { plain.Close() })
-	c := &clientConn{Conn: plain, addr: clientAddr{Addr: plain.RemoteAddr()}}
-	if secure != nil {
-		t := tls.Server(plain, secure)
-		if err := t.HandshakeContext(ctx); err != nil {
-			p.cfg.Logger.Warn("the etcd endpoint refused a connection", "from", c.addr.Addr, "error", pki.Why(err))
-			pki.Refuse(plain)
-			return
+	keep := context.AfterFunc(ctx, func() { conn.Close() })
+	c, first := peek(conn, len(http2))
+	var err error
+	switch {
+	case first == "":
+		return
+	case first[0] != tlsRecord && !port.Plain:
+		err = errors.New("it speaks plain text and only TLS is served here: use https")
+	case first[0] == tlsRecord && port.TLS == nil:
+		err = errors.New("it speaks TLS and only plain text is served here: use http")
+	case first[0] == tlsRecord:
+		t := tls.Server(c, port.TLS)
+		if err = t.HandshakeContext(ctx); err == nil {
+			c, first = peek(t, len(http2))
 		}
 		if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
 			c.addr.commonName = chain[0].Subject.CommonName
 		}
-		c.Conn = t
 	}
-	const http2, tlsRecord = "PRI", 0x16 // how each begins
-	c.reader = bufio.NewReaderSize(c.Conn, len(http2))
-	first, err := c.reader.Peek(len(http2))
-	if err != nil || first[0] == tlsRecord {
+	if err != nil {
+		p.cfg.Logger.Warn("the etcd endpoint refused a connection", "from", conn.RemoteAddr(), "error", pki.Why(err))
+		pki.Refuse(conn)
 		return
 	}
 	to := requests
-	if string(first) == http2 {
+	if first == http2 {
 		to = calls
 	}
 	if to.give(ctx, c) == nil {
 		keep()
 	}
+}
+
+// peek returns a connection's first n bytes without consuming them, or fewer if it ends before.
+func peek(conn net.Conn, n int) (*clientConn, string) {
+	c := &clientConn{Conn: conn, reader: bufio.NewReaderSize(conn, n), addr: clientAddr{Addr: conn.RemoteAddr()}}
+	first, _ := c.reader.Peek(n)
+	return c, string(first)
 }
 
 // clientConn is a connection whose first bytes have been looked at.

@@ -58,6 +58,7 @@ func newRig(t *testing.T, prefixes ...string) *rig {
 	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost = t.TempDir(), true, 4
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
 	cfg.Logger, cfg.Registry = slog.New(slog.DiscardHandler), prometheus.NewRegistry()
+	cfg.WatchProgressNotifyInterval = 500 * time.Millisecond
 	s := must(server.Open(ctx, cfg))
 	t.Cleanup(func() { s.Close(context.WithoutCancel(ctx)) })
 	<-s.Ready()
@@ -93,7 +94,7 @@ func (r *rig) start() {
 	}))
 	r.proxy = must(Open(r.ctx, r.cfg))
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	r.proxy.Serve(l, nil)
+	r.proxy.Serve(l, Port{Plain: true})
 	r.addr = l.Addr().String()
 	r.through = r.dial(r.addr)
 }

@@ -151,3 +151,23 @@ func TestIDsRefusalsAndCompactionAreAsAtAMember(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyWatchesThatAskForPeriodicProgressGetIt(t *testing.T) {
+	r := newRig(t)
+	rev := r.put("other", "")
+	future, _ := r.watch(r.ctx, rev+1) // a member tells this one nothing
+	s := must(r.through.Watch(r.ctx))
+	s.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/"), RangeEnd: []byte("app0"), ProgressNotify: true, WatchId: 7}))
+	must(s.Recv())
+	quiet, _ := r.watch(r.ctx, 0)
+	for range 2 {
+		for got := must(s.Recv()); got.WatchId != 7 || got.Header.Revision != rev; {
+			got = must(s.Recv())
+		}
+		rev = r.put("other", "")
+	}
+	rev = r.put("app/k", "")
+	r.wantEvents(future, rev, rev)
+	r.wantEvents(quiet, rev, rev)
+	r.awaitMemberWatches(1)
+}

@@ -16,7 +16,7 @@ type Moment struct {
 	cut uint64 // sequence number of the first entry after rev
 
 	lookups uint64
-	existed []uint64 // a bit for each entry from cut on: did its key exist at rev? Nil until it pays.
+	states  []keyState // of the key of each entry from cut on, four to a byte. Nil until it pays.
 }
 
 // At returns the View as of a revision; 0 is the current one.
@@ -54,38 +54,52 @@ func (m *Moment) items(r interval.Range) iter.Seq[uint64] {
 	}
 }
 
-// exists reports whether an index item's key existed at the revision.
-func (m *Moment) exists(ref uint64) bool {
+// keyState is what a key was at a Moment's revision.
+type keyState uint8
+
+const (
+	keyUnwritten keyState = iota
+	keyLive
+	keyDeleted
+)
+
+func stateOf(e entry, found bool) keyState {
+	switch {
+	case !found:
+		return keyUnwritten
+	case e.tombstone():
+		return keyDeleted
+	}
+	return keyLive
+}
+
+// state returns the state of an index item's key.
+func (m *Moment) state(ref uint64) keyState {
 	seq := ref &^ tombItem
 	if seq < m.cut {
-		return ref&tombItem == 0
+		return keyLive + keyState(ref/tombItem)
 	}
-	if m.existed == nil {
+	if m.states == nil {
 		// Following one key's links misses the cache at each step, and costs as much as reading dozens of entries in order.
-		if m.lookups++; m.lookups < (m.v.h.next-m.cut)/32 {
-			_, ok := m.v.version(ref, m.rev)
-			return ok
+		if m.lookups++; m.lookups < (m.v.h.next-m.cut)/64 {
+			_, e, ok := m.v.h.at(ref, m.rev)
+			return stateOf(e, ok)
 		}
 		m.sweep()
 	}
 	i := seq - m.cut
-	return m.existed[i/64]>>(i%64)&1 != 0
+	return m.states[i/4] >> (i % 4 * 2) & 3
 }
 
-// sweep fills existed in one pass over the later history.
+// sweep fills states in one pass over the later history.
 func (m *Moment) sweep() {
 	h := m.v.h
-	m.existed = make([]uint64, (h.next-m.cut)/64+1)
+	m.states = make([]keyState, (h.next-m.cut)/4+1)
 	h.each(h.from(m.rev+1), func(_ place, seq uint64, e entry) bool {
-		existed := false
-		if prev := e.prev(); prev >= m.cut {
-			existed = m.exists(prev)
+		if i, prev := seq-m.cut, e.prev(); prev >= m.cut {
+			m.states[i/4] |= m.state(prev) << (i % 4 * 2)
 		} else if prev != 0 {
-			before, ok := h.find(prev)
-			existed = ok && !before.tombstone()
-		}
-		if i := seq - m.cut; existed {
-			m.existed[i/64] |= 1 << (i % 64)
+			m.states[i/4] |= stateOf(h.find(prev)) << (i % 4 * 2)
 		}
 		return true
 	})
@@ -98,7 +112,7 @@ func (m *Moment) Count(r interval.Range) (n int64) {
 			from, to := m.v.ranks(bounds(r))
 			return to - from
 		}
-		if m.exists(ref) {
+		if m.state(ref) == keyLive {
 			n++
 		}
 	}
@@ -117,7 +131,7 @@ func (m *Moment) Get(key []byte) Record {
 func (m *Moment) Live(r interval.Range) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		for ref := range m.items(r) {
-			if !m.exists(ref) {
+			if m.state(ref) != keyLive {
 				continue
 			}
 			if rec, _ := m.v.version(ref, m.rev); !yield(rec) {
@@ -131,7 +145,7 @@ func (m *Moment) Live(r interval.Range) iter.Seq[Record] {
 func (m *Moment) Deleted(r interval.Range) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		for ref := range m.items(r) {
-			if m.exists(ref) {
+			if m.state(ref) != keyDeleted {
 				continue
 			}
 			if _, e, ok := m.v.h.at(ref, m.rev); ok && e.main() >= m.v.compactRev && !yield(e.record()) {

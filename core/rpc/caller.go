@@ -183,6 +183,20 @@ func (c carrier) remote(ctx context.Context) string {
 	return p.Addr.String()
 }
 
+// writer is remote for the journal. It leaves out the port of an HTTP client, which may use another connection for each request.
+func (c carrier) writer(ctx context.Context) string {
+	if p, ok := peer.FromContext(ctx); ok {
+		if o, direct := p.Addr.(origin); direct {
+			return o.text
+		}
+	}
+	address := c.remote(ctx)
+	if host, _, err := net.SplitHostPort(address); err == nil && !c.ownDoing(ctx) {
+		return host
+	}
+	return address
+}
+
 // ownDoing tells whether a call is the program's own: made in process, and not for a client's request.
 func (c carrier) ownDoing(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)

@@ -63,7 +63,7 @@ func (g *guard) admit(ctx context.Context, m *method) (_ context.Context, requir
 		ctx, err = g.enter(ctx, m)
 	}
 	if m.Access == door.Mounted {
-		ctx = metadata.AppendToOutgoingContext(ctx, g.carrier.via, g.carrier.remote(ctx))
+		ctx = metadata.AppendToOutgoingContext(ctx, g.carrier.via, g.carrier.writer(ctx))
 	}
 	return ctx, requireLeader, err
 }

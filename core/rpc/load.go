@@ -96,7 +96,7 @@ func requestCost(request any) (key []byte, c load.Counts) {
 	case *rangeRequest:
 		key, c.BytesIn = r.key, float64(len(r.key)+len(r.end))
 	case *txnRequest:
-		if key = firstKey(&r.TxnRequest); !machine.ReadOnly(&r.TxnRequest) {
+		if key = txnKey(&r.TxnRequest); !machine.ReadOnly(&r.TxnRequest) {
 			c.Writes = 1
 		}
 	case *pb.DeleteRangeRequest:
@@ -113,18 +113,26 @@ func requestCost(request any) (key []byte, c load.Counts) {
 	return key, c
 }
 
-func firstKey(r *pb.TxnRequest) []byte {
-	if len(r.Compare) > 0 {
+// txnKey is the key that stands for a txn: that of its last write, else of its last read, else of its first comparison. Guards and
+// parent folders tend to come first.
+func txnKey(r *pb.TxnRequest) (key []byte) {
+	for _, op := range slices.Backward(r.Success) {
+		switch {
+		case op.GetRequestPut() != nil:
+			return op.GetRequestPut().Key
+		case op.GetRequestDeleteRange() != nil:
+			return op.GetRequestDeleteRange().Key
+		case key != nil:
+		case op.GetRequestTxn() != nil:
+			key = txnKey(op.GetRequestTxn())
+		default:
+			key = op.GetRequestRange().GetKey()
+		}
+	}
+	if key == nil && len(r.Compare) > 0 {
 		return r.Compare[0].GetKey()
 	}
-	if len(r.Success) == 0 {
-		return nil
-	}
-	op := r.Success[0]
-	if nested := op.GetRequestTxn(); nested != nil {
-		return firstKey(nested)
-	}
-	return slices.Concat(op.GetRequestPut().GetKey(), op.GetRequestRange().GetKey(), op.GetRequestDeleteRange().GetKey())
+	return key
 }
 
 // messageSize is 0 for a watch response, which countEvents counts.

@@ -69,7 +69,7 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, who
 	if err == nil {
 		err = res.Err
 		if m.journal != nil {
-			m.journal.Attribute(res.Rev, m.id.memberID, res.ID, m.carrier.remote(ctx))
+			m.journal.Attribute(res.Rev, m.id.memberID, res.ID, m.carrier.writer(ctx))
 		}
 	}
 	return res, err

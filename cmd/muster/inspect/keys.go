@@ -14,7 +14,7 @@ import (
 
 const (
 	previewBytes = 80
-	maxSearched  = 100_000 // keys that one request compares with a search
+	maxSearched  = 50_000  // keys that one request compares with a search
 	maxBytes     = 4 << 20 // of keys and values, after which a page ends
 )
 

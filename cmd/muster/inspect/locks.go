@@ -38,6 +38,7 @@ type place struct {
 	Token int64           `json:"token"`
 	Value []byte          `json:"value,omitempty"`
 	Mode  string          `json:"mode,omitempty"`
+	Item  string          `json:"item,omitempty"` // in a queue
 	Etcd  bool            `json:"etcd,omitempty"`
 	By    *explain.Writer `json:"by,omitempty"`
 }

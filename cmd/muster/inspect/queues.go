@@ -2,12 +2,15 @@ package inspect
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/musterhq/muster/cmd/muster/inspect/explain"
+	"github.com/musterhq/muster/cmd/muster/inspect/phrase"
 	"github.com/musterhq/muster/core/mvcc"
 )
 
@@ -15,19 +18,22 @@ import (
 
 type queueList struct {
 	Head
-	Count  int          `json:"count"`
-	Queues []queueEntry `json:"queues"`
-	Next   []byte       `json:"next,omitempty"`
+	Count   int             `json:"count"`
+	Queues  []queueEntry    `json:"queues"`
+	Next    []byte          `json:"next,omitempty"`
+	Missing []phrase.Phrase `json:"missing"`
 }
 
 type queueEntry struct {
-	Name      []byte `json:"name"`
-	Ready     int64  `json:"ready"`
-	Claimed   int64  `json:"claimed"`
-	Delayed   int64  `json:"delayed"`
-	Dead      int64  `json:"dead"`
-	Consumers int64  `json:"consumers"`
-	Waiting   int64  `json:"waiting"`
+	Name      []byte   `json:"name"`
+	Ready     int64    `json:"ready"`
+	Claimed   int64    `json:"claimed"`
+	Delayed   int64    `json:"delayed"`
+	Dead      int64    `json:"dead"`
+	Consumers int64    `json:"consumers"`
+	Waiting   int64    `json:"waiting"`
+	Holders   []*place `json:"holders"`
+	Waiters   []*place `json:"waiters"`
 }
 
 func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
@@ -38,14 +44,45 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	}
 	names, count, next := r.pageOfNames(q, a.queues.update(r.view.KV, r.at), limit)
 	list := queueList{Head: r.Head, Count: count, Next: next, Queues: []queueEntry{}}
+	joined := map[*place]int64{}
 	for _, name := range names {
 		n := func(folder string) int64 { return r.count(prefix(name + folder)) }
 		list.Queues = append(list.Queues, queueEntry{
 			Name: []byte(name), Ready: n("/ready/"), Claimed: n("/held/work/"), Delayed: n("/held/time/"), Dead: n("/dead/"),
 			Consumers: n("/marks/work/"), Waiting: n("/waiting/"),
+			Holders: r.consumers(name, "/held/work/", joined), Waiters: r.consumers(name, "/waiting/work/", joined),
 		})
 	}
+	var revs []int64
+	for p, rev := range joined {
+		revs = append(revs, rev, p.Token)
+	}
+	memory := a.recall(ctx, r, revs)
+	for p, rev := range joined {
+		// Another consumer may have handed the item over, so the claim gives the time but not the client.
+		if p.By = memory.Writer(rev); p.By != nil {
+			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
+		}
+	}
+	list.Missing = memory.Missing
 	return list, nil
+}
+
+// consumers lists the claims or the waiting consumers of a queue, and adds to joined the revision at which each one's consumer joined.
+func (r *reader) consumers(queue, folder string, joined map[*place]int64) []*place {
+	places := []*place{}
+	for rec := range r.at.Live(prefix(queue + folder)) {
+		consumer, item, _ := strings.Cut(string(rec.Key()[len(queue)+len(folder):]), "/")
+		mark := r.at.Get([]byte(queue + "/marks/work/" + consumer))
+		p := &place{Key: rec.Key(), Lease: explain.LeaseID(mark.Lease()), Token: rec.ModRevision()}
+		if strings.HasPrefix(folder, "/held/") {
+			p.Item = item[strings.LastIndexByte(item, '+')+1:]
+		}
+		if places, joined[p] = append(places, p), mark.CreateRevision(); len(places) == maxPlacesShown {
+			break
+		}
+	}
+	return places
 }
 
 // queueIndex finds queues, which can be anywhere in the key space. Each request looks only at what was written since the last one.

@@ -3,7 +3,7 @@ package explain
 import (
 	"bytes"
 	"cmp"
-	"net"
+	"net/netip"
 	"slices"
 
 	"github.com/musterhq/muster/core/interval"
@@ -44,9 +44,9 @@ func Lock(src Source, name string) (Timeline, error) {
 	return s.finish(), nil
 }
 
-// holder names the client behind a place, or else the place's key.
+// holder names the client behind a place. If that would not tell it from others on its host, it names the place's key.
 func (s *lockStory) holder(place mvcc.Record) string {
-	if _, _, ok := ParsePlace(string(place.Key()), place.Lease()); !ok {
+	if _, _, ok := ParsePlace(string(place.Key()), place.Lease()); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
 	}
 	return cmp.Or(s.memory.Writer(place.CreateRevision()).Client(), string(place.Key()))
@@ -101,8 +101,8 @@ func (s *lockStory) departure(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
 	_, etcd, recipe := ParsePlace(c.key(), c.old.Lease())
 	same, other := compareClients(took, ended)
-	// Muster's recipes release by a transaction, so a plain delete of one of their keys is not a release.
-	foreignDelete := recipe && !etcd && ended.How == journal.Delete
+	// The Go recipes release by a transaction, so a plain delete of one of their keys is not a release.
+	foreignDelete := recipe && !etcd && ended.How == journal.Delete && parseAddress(took.Address).Port() != 0
 	switch {
 	case ended.How == journal.Expire:
 		return s.expiry(c, "lock.expired", "holder", holder)
@@ -117,17 +117,26 @@ func (s *lockStory) departure(c change) Event {
 }
 
 // compareClients tells whether two writes came over the same connection, or from different clients. Neither holds if the journal lacks
-// one, or if one user on one host used two members: a single client has a connection to each.
+// one, or if one user on one host used two members or HTTP: a single client then has several connections.
 func compareClients(a, b journal.Write) (same, other bool) {
 	if a.User != "" && b.User != "" && a.User != b.User {
 		return false, true
 	}
-	hostA, _, errA := net.SplitHostPort(a.Address)
-	hostB, _, errB := net.SplitHostPort(b.Address)
-	if errA != nil || errB != nil {
+	x, y := parseAddress(a.Address), parseAddress(b.Address)
+	if !x.IsValid() || !y.IsValid() {
 		return false, false
 	}
-	return a.Address == b.Address, hostA != hostB || a.Member == b.Member && a.Address != b.Address
+	oneMember := a.Member == b.Member && x.Port() != 0 && y.Port() != 0
+	return oneMember && x == y, x.Addr() != y.Addr() || oneMember && x != y
+}
+
+// parseAddress gives the port 0 for an HTTP client, and no valid address for a client on a socket file or in the member's process.
+func parseAddress(s string) netip.AddrPort {
+	if host, err := netip.ParseAddr(s); err == nil {
+		return netip.AddrPortFrom(host, 0)
+	}
+	address, _ := netip.ParseAddrPort(s)
+	return address
 }
 
 func (s *lockStory) summarise() {

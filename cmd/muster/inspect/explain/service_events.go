@@ -71,7 +71,9 @@ func (s *serviceStory) noteWith(c change, key string) (n discovery.Note, ok bool
 func (s *serviceStory) registration(c change, ref discovery.Ref) Event {
 	in, err := discovery.DecodeInstance(ref, c.now.Value())
 	if err != nil {
-		return s.unreadable(c, err)
+		e := s.unreadable(c, err)
+		e.Args["instance"], s.removals = ref.ID, append(s.removals, e) // the catalog leaves it out
+		return e
 	}
 	old, err := discovery.DecodeInstance(ref, c.old.Value())
 	level, kind := info, "instance.updated"

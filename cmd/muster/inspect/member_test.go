@@ -1,0 +1,87 @@
+package inspect
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/dnsserver"
+)
+
+// member is a real member with the routes, and an etcd client of it.
+type member struct {
+	tb testing.TB
+	*clientv3.Client
+	url  string
+	user string // who calls the routes
+}
+
+func startMember(tb testing.TB, changes ...func(*server.Config)) *member {
+	cfg := server.Default()
+	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost = tb.TempDir(), true, 4
+	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
+	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
+		return Serve(ctx, local, func() *dnsserver.Server { return nil })
+	})
+	for _, change := range changes {
+		change(&cfg)
+	}
+	s := must(server.Open(tb.Context(), cfg))
+	tb.Cleanup(func() { s.Close(context.WithoutCancel(tb.Context())) })
+	<-s.Ready()
+	m := &member{tb: tb, url: s.ClientURLs()[0]}
+	return m.as("")
+}
+
+// as connects anew, as a user.
+func (m *member) as(user string) *member {
+	c := must(clientv3.New(clientv3.Config{Endpoints: []string{m.url}, Username: user, Password: user}))
+	m.tb.Cleanup(func() { c.Close() })
+	return &member{m.tb, c, m.url, user}
+}
+
+// enableUsers makes root, and ann, who may read the prefixes.
+func (m *member) enableUsers(prefixes ...string) (root, ann *member) {
+	ctx := m.tb.Context()
+	for _, name := range []string{"root", "ann"} {
+		must(m.UserAdd(ctx, name, name))
+		must(m.RoleAdd(ctx, name))
+		must(m.UserGrantRole(ctx, name, name))
+	}
+	for _, p := range prefixes {
+		must(m.RoleGrantPermission(ctx, "ann", p, clientv3.GetPrefixRangeEnd(p), clientv3.PermissionType(clientv3.PermRead)))
+	}
+	must(m.AuthEnable(ctx))
+	return m.as("root"), m.as("ann")
+}
+
+func (m *member) put(key, value string, options ...clientv3.OpOption) int64 {
+	return must(m.Put(m.tb.Context(), key, value, options...)).Header.Revision
+}
+
+// get calls a route. It expects a refusal if T is one.
+func get[T any](m *member, route string) (answer T) {
+	m.tb.Helper()
+	q := must(http.NewRequestWithContext(m.tb.Context(), http.MethodGet, m.url+Path+route, nil))
+	if m.user != "" {
+		q.SetBasicAuth(m.user, m.user)
+	}
+	r := must(http.DefaultClient.Do(q))
+	defer r.Body.Close()
+	_, refusal := any(answer).(Refusal)
+	if err := json.NewDecoder(r.Body).Decode(&answer); err != nil || refusal == (r.StatusCode == http.StatusOK) {
+		m.tb.Fatalf("%s: %s, %v", route, r.Status, err)
+	}
+	return answer
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}

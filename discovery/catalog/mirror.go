@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -28,6 +29,8 @@ type mirror struct {
 	suspects map[int64]bool
 	marks    map[int64]mark
 	logged   map[string]bool
+	// checks are the last distinct results of checks. Most instances have the same, and share one map.
+	checks [8]map[string]discovery.Status
 }
 
 type orphan struct {
@@ -239,9 +242,25 @@ func (m *mirror) health(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) 
 		m.decodeError(ev.KV.Key, err)
 		h = discovery.Health{Status: discovery.StatusUnknown}
 	}
+	h.Checks = m.shared(h.Checks)
 	if !b.putHealth(ref, &h, rev) {
 		m.orphans[ref] = orphan{h, rev}
 	}
+}
+
+// shared returns a recent map that equals checks, or checks itself.
+func (m *mirror) shared(checks map[string]discovery.Status) map[string]discovery.Status {
+	if len(checks) == 0 {
+		return checks
+	}
+	for _, known := range m.checks {
+		if maps.Equal(known, checks) {
+			return known
+		}
+	}
+	copy(m.checks[1:], m.checks[:])
+	m.checks[0] = checks
+	return checks
 }
 
 func (m *mirror) override(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/far"
+	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -39,6 +40,9 @@ func mountRegistry(cfg *server.Config, zone string) *lateIndex {
 			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
 			Permit: permit(local), Stand: local.Stand, Await: index.await, Owed: owed(local), Deaf: deaf(local),
 		})
+		if err := api.Include(recipeapi.OpenAPI()); err != nil {
+			return err
+		}
 		if err := api.Mount(local.Handle); err != nil {
 			return err
 		}

@@ -38,7 +38,7 @@ func change[Resp proto.Message](ctx context.Context, a *authServer, r *pb.Intern
 	if err := roomFor(a.node.View().Auth, r); err != nil {
 		return none, err
 	}
-	hdr, err := a.proposeInto(ctx, machine.AuthChange, r, new(pb.AuthEnableResponse)) // none has more than a header
+	hdr, err := a.executeInto(ctx, machine.AuthChange, r, new(pb.AuthEnableResponse)) // none has more than a header
 	a.record(ctx, r, err)
 	if err != nil {
 		return none, err

@@ -65,7 +65,7 @@ func (k *kvServer) servePut(ctx context.Context, decode func(any) error) (any, e
 	err := r.check()
 	var reply any
 	if err == nil {
-		reply, err = k.propose(ctx, machine.Put, r.body)
+		reply, err = k.execute(ctx, machine.Put, r.body)
 	}
 	r.release()
 	k.puts.Put(r)
@@ -176,7 +176,7 @@ func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error)
 	if err := machine.CheckDelete(r); err != nil {
 		return nil, toStatus(err)
 	}
-	return k.proposeMessage(ctx, machine.DeleteRange, r)
+	return k.executeMessage(ctx, machine.DeleteRange, r)
 }
 
 // serveTxn takes a txn through the log, unless it only reads: then it is
@@ -191,7 +191,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 		return nil, toStatus(err)
 	}
 	if !machine.ReadOnly(r) {
-		return k.proposeMessage(ctx, machine.Txn, r)
+		return k.executeMessage(ctx, machine.Txn, r)
 	}
 	if ranges, serializable := readsOf(r); ranges == 0 || !serializable {
 		if err := k.node.ReadBarrier(ctx); err != nil {
@@ -246,7 +246,7 @@ func (k *kvServer) serveCompact(ctx context.Context, decode func(any) error) (an
 	if err := receive(ctx, decode, r); err != nil {
 		return nil, err
 	}
-	return k.proposeMessage(ctx, machine.Compact, r)
+	return k.executeMessage(ctx, machine.Compact, r)
 }
 
 // unsupported names what isn't there.

@@ -42,7 +42,7 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 		r.ID = l.nextID()
 	}
 	resp := new(pb.LeaseGrantResponse)
-	hdr, err := l.proposeInto(ctx, machine.LeaseGrant, r, resp)
+	hdr, err := l.executeInto(ctx, machine.LeaseGrant, r, resp)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 
 func (l *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	resp := new(pb.LeaseRevokeResponse)
-	hdr, err := l.proposeInto(ctx, machine.LeaseRevoke, r, resp)
+	hdr, err := l.executeInto(ctx, machine.LeaseRevoke, r, resp)
 	if err != nil {
 		return nil, err
 	}

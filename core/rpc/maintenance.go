@@ -62,7 +62,7 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 		return nil, toStatus(err)
 	}
 	resp := new(pb.AlarmResponse)
-	hdr, err := m.proposeInto(ctx, machine.Alarm, r, resp)
+	hdr, err := m.executeInto(ctx, machine.Alarm, r, resp)
 	if err != nil {
 		return nil, err
 	}

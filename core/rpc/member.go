@@ -23,18 +23,19 @@ type member struct {
 	carrier carrier
 }
 
-// proposeMessage proposes a request that was decoded as a message tree. It is
+// executeMessage proposes a request that was decoded as a message tree. It is
 // encoded anew rather than passed on as received, so that what was checked is
 // what is executed, however oddly the client encoded it.
-func (m *member) proposeMessage(ctx context.Context, kind machine.Kind, r proto.Message) (any, error) {
+func (m *member) executeMessage(ctx context.Context, kind machine.Kind, r proto.Message) (any, error) {
 	body, err := proto.Marshal(r)
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
-	return m.propose(ctx, kind, body)
+	return m.execute(ctx, kind, body)
 }
 
-func (m *member) propose(ctx context.Context, kind machine.Kind, body []byte) (any, error) {
+// execute takes an encoded request through the log and builds the reply from its result.
+func (m *member) execute(ctx context.Context, kind machine.Kind, body []byte) (any, error) {
 	res, err := m.submit(ctx, kind, body, door.From(ctx))
 	if err != nil {
 		return nil, toStatus(err)
@@ -42,9 +43,9 @@ func (m *member) propose(ctx context.Context, kind machine.Kind, body []byte) (a
 	return m.id.splice(res.Rev, m.node.Term(), res.Body), nil
 }
 
-// proposeInto proposes r and decodes what applying it gave into resp, for the
+// executeInto proposes r and decodes what applying it gave into resp, for the
 // replies that go through generated code.
-func (m *member) proposeInto(ctx context.Context, kind machine.Kind, r, resp proto.Message) (*pb.ResponseHeader, error) {
+func (m *member) executeInto(ctx context.Context, kind machine.Kind, r, resp proto.Message) (*pb.ResponseHeader, error) {
 	body, err := proto.Marshal(r)
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())

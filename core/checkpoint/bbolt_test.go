@@ -59,7 +59,7 @@ func buckets(content map[string][]pair) []checkpoint.Bucket {
 func records(n, size int) []pair {
 	out := make([]pair, n)
 	for i := range out {
-		out[i] = pair{checkpoint.AppendRevisionKey(nil, int64(i+2), 0, i%7 == 6), bytes.Repeat([]byte{byte(i)}, size)}
+		out[i] = pair{appendRevisionKey(nil, int64(i+2), 0, i%7 == 6), bytes.Repeat([]byte{byte(i)}, size)}
 	}
 	return out
 }
@@ -220,7 +220,7 @@ func TestBboltCanGoOnWritingIntoWhatWeWrote(t *testing.T) {
 		must(t, db.Update(func(tx *bolt.Tx) error {
 			for range 200 {
 				b := tx.Bucket([]byte([]string{"key", "meta", "empty"}[rng.IntN(3)]))
-				k := checkpoint.AppendRevisionKey(nil, rng.Int64N(6000), 0, false)
+				k := appendRevisionKey(nil, rng.Int64N(6000), 0, false)
 				if rng.IntN(2) == 0 {
 					if err := b.Delete(k); err != nil {
 						return err

@@ -17,7 +17,7 @@ func synthetic(n int) []checkpoint.Bucket {
 	return []checkpoint.Bucket{{Name: "key", Pairs: func(yield func(k, v []byte) bool) {
 		var k []byte
 		for i := range n {
-			k = checkpoint.AppendRevisionKey(k[:0], int64(i+2), 0, false)
+			k = appendRevisionKey(k[:0], int64(i+2), 0, false)
 			if !yield(k, value) {
 				return
 			}

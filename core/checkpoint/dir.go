@@ -292,7 +292,10 @@ func (d *Dir) Install(ctx context.Context, body io.Reader, index, term uint64) (
 			size, err = io.Copy(w, body)
 			return err
 		})
-		if err != nil || simbug.On(simbug.InstallUnverified) {
+		if simbug.On(simbug.InstallUnverified) {
+			return size, err
+		}
+		if err != nil {
 			return size, err
 		}
 		r, err := open(d.cfg.FS, d.path(temp), true)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -23,7 +24,7 @@ import (
 
 // state is what a checkpoint at an index holds in these tests.
 func state(index uint64) map[string][]pair {
-	return map[string][]pair{"key": records(50+int(index), 100), "meta": {{[]byte("consistent_index"), checkpoint.Uint64(index)}}}
+	return map[string][]pair{"key": records(50+int(index), 100), "meta": {{[]byte("consistent_index"), binary.BigEndian.AppendUint64(nil, index)}}}
 }
 
 func openDir(t testing.TB, fsys vfs.FS) *checkpoint.Dir {

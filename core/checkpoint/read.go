@@ -112,7 +112,10 @@ func verifyDigest(src io.ReaderAt, size int64) error {
 	if _, err := src.ReadAt(want[:], size-digestSize); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if got := hash.Sum(nil); !bytes.Equal(got, want[:]) && !simbug.On(simbug.RotInCheckpoint) {
+	if simbug.On(simbug.RotInCheckpoint) {
+		return nil
+	}
+	if got := hash.Sum(nil); !bytes.Equal(got, want[:]) {
 		return fmt.Errorf("%w: SHA-256 is %x, the file says %x", ErrCorrupt, got, want)
 	}
 	return nil

@@ -1,11 +1,9 @@
 package checkpoint_test
 
 import (
+	"encoding/binary"
 	"errors"
 	"testing"
-
-	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/checkpoint"
 )
@@ -19,7 +17,7 @@ func TestRevisionKeysAreEtcds(t *testing.T) {
 		{1, 0, false, "\x00\x00\x00\x00\x00\x00\x00\x01_\x00\x00\x00\x00\x00\x00\x00\x00"},
 		{0x0102030405060708, 3, true, "\x01\x02\x03\x04\x05\x06\x07\x08_\x00\x00\x00\x00\x00\x00\x00\x03t"},
 	} {
-		got := checkpoint.AppendRevisionKey(nil, tt.main, tt.sub, tt.tombstone)
+		got := appendRevisionKey(nil, tt.main, tt.sub, tt.tombstone)
 		if string(got) != tt.want {
 			t.Errorf("%d,%d: got %q, want %q", tt.main, tt.sub, got, tt.want)
 		}
@@ -38,42 +36,14 @@ func TestRevisionKeysAreEtcds(t *testing.T) {
 	}
 }
 
-func TestLeaseRecordsAreEtcds(t *testing.T) {
-	l := checkpoint.Lease{ID: 0x694d, TTL: 60, Remaining: 7}
-	b := l.Append(nil)
-	if want := "\x08\xcd\xd2\x01\x10\x3c\x18\x07"; string(b) != want {
-		t.Errorf("got %q, want %q", b, want)
+// appendRevisionKey appends a key of the key bucket: main, '_', sub, both big
+// endian, and a 't' if the revision deleted the key.
+func appendRevisionKey(b []byte, main, sub int64, tombstone bool) []byte {
+	b = binary.BigEndian.AppendUint64(b, uint64(main))
+	b = append(b, '_')
+	b = binary.BigEndian.AppendUint64(b, uint64(sub))
+	if tombstone {
+		b = append(b, 't')
 	}
-	got, err := checkpoint.ParseLease(append(b, 0x22, 1, 'x')) // with a field of the future
-	if err != nil || got != l {
-		t.Errorf("got %+v, %v, want %+v", got, err, l)
-	}
-	for _, bad := range []string{"\x08", "\x08\xff", "\x22\x05x", "\xff"} {
-		if _, err := checkpoint.ParseLease([]byte(bad)); !errors.Is(err, checkpoint.ErrSchema) {
-			t.Errorf("%q: got %v, want ErrSchema", bad, err)
-		}
-	}
-}
-
-func TestConfStateIsEtcdsJSON(t *testing.T) {
-	leave := false
-	cs := &raftpb.ConfState{Voters: []uint64{1, 2}, Learners: []uint64{3}, AutoLeave: &leave}
-	b, err := checkpoint.EncodeConfState(cs)
-	must(t, err)
-	if want := `{"voters":[1,2],"learners":[3],"auto_leave":false}`; string(b) != want {
-		t.Errorf("got %s, want %s", b, want)
-	}
-	got, err := checkpoint.ParseConfState(b)
-	if err != nil || !proto.Equal(got, cs) {
-		t.Errorf("got %v, %v, want %v", got, err, cs)
-	}
-	if _, err := checkpoint.ParseConfState([]byte("{")); !errors.Is(err, checkpoint.ErrSchema) {
-		t.Errorf("got %v, want ErrSchema", err)
-	}
-	if _, err := checkpoint.ParseUint64([]byte("abc")); !errors.Is(err, checkpoint.ErrSchema) {
-		t.Errorf("got %v, want ErrSchema", err)
-	}
-	if v, err := checkpoint.ParseUint64(checkpoint.Uint64(77)); err != nil || v != 77 {
-		t.Errorf("got %d, %v, want 77", v, err)
-	}
+	return b
 }

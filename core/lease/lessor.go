@@ -224,22 +224,32 @@ func (l *Lessor) Renew(id int64, now time.Duration) (ttl int64, err error) {
 		return 0, ErrNotLeading
 	}
 	c, ok := l.lookup(id, now)
+	if simbug.On(simbug.RenewSuspect) && c.suspect && !c.expiring && !c.recorded && !c.recording {
+		return l.prolong(id, c, now), nil
+	}
+	if simbug.On(simbug.RenewKeepsNote) && ok && !c.expiring && !c.suspect {
+		return l.prolong(id, c, now), nil
+	}
 	switch {
 	case !ok:
 		return 0, fmt.Errorf("%w: %016x", ErrNotFound, id)
 	case c.expiring:
 		return 0, fmt.Errorf("%w: %016x", ErrExpiring, id)
-	case c.suspect && !simbug.On(simbug.RenewSuspect):
+	case c.suspect:
 		return 0, fmt.Errorf("%w: %016x", ErrSuspect, id)
-	case (c.recorded || c.recording) && !simbug.On(simbug.RenewKeepsNote):
+	case c.recorded || c.recording:
 		return 0, fmt.Errorf("%w: %016x", ErrCheckpointed, id)
 	}
-	// A promotion may have set a later deadline than this renewal does; it stays.
+	return l.prolong(id, c, now), nil
+}
+
+// prolong gives a lease its full TTL from now on. A later deadline, which a promotion may have set, stays.
+func (l *Lessor) prolong(id int64, c clock, now time.Duration) (ttl int64) {
 	if d := now + seconds(c.ttl); d > c.deadline {
 		c.deadline = d
 		l.leases[id] = c
 	}
-	return c.ttl, nil
+	return c.ttl
 }
 
 // Expired hands out up to max leases whose deadline has passed, earliest first,

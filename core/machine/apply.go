@@ -204,7 +204,11 @@ func (m *Machine) applyCompact(body []byte, want bool) ([]byte, error) {
 	if err := ints(body, &rev); err != nil {
 		return nil, err
 	}
-	if err := m.kv.Compact(rev); err != nil && !simbug.On(simbug.CompactTwice) {
+	err := m.kv.Compact(rev)
+	if simbug.On(simbug.CompactTwice) {
+		err = nil
+	}
+	if err != nil {
 		return nil, err
 	}
 	m.compacting = rev
@@ -322,7 +326,10 @@ func (w *writeTx) put(p *putRequest) (prev mvcc.Record) {
 		w.m.content.drop(digest(prev))
 	}
 	if old != leaseID {
-		if old != 0 && !simbug.On(simbug.LeaseKeysStay) {
+		if simbug.On(simbug.LeaseKeysStay) {
+			old = 0
+		}
+		if old != 0 {
 			w.m.leases.Detach(p.key, old)
 		}
 		if leaseID != 0 {
@@ -360,10 +367,10 @@ func (w *writeTx) revoke(id int64) error {
 		w.m.suspects--
 	}
 	w.m.content.drop(leaseDigest(l))
-	for i, k := range keys {
-		if i == 0 && simbug.On(simbug.LeaseKeyOutlives) {
-			continue
-		}
+	if simbug.On(simbug.LeaseKeyOutlives) && len(keys) > 0 {
+		keys = keys[1:]
+	}
+	for _, k := range keys {
 		w.expire(k)
 	}
 	w.m.hash.fold(effectRevoke, uint64(id), 0)

@@ -177,9 +177,10 @@ func (v *View) leasePairs(yield func(k, v []byte) bool) {
 		}
 		b := wire.AppendInt(wire.AppendInt(value[:0], 1, l.ID), 2, l.TTL)
 		b = wire.AppendInt(b, 3, l.Remaining)
-		if !simbug.On(simbug.SuspectForgotten) {
-			b = wire.AppendInt(b, 4, l.Suspect) // ours; etcd passes over it
+		if simbug.On(simbug.SuspectForgotten) {
+			l.Suspect = 0
 		}
+		b = wire.AppendInt(b, 4, l.Suspect) // ours; etcd passes over it
 		return yield(binary.BigEndian.AppendUint64(key, uint64(l.ID)), b)
 	})
 }
@@ -217,10 +218,10 @@ func (v *View) metaPairs() (pairs, error) {
 		return nil, fmt.Errorf("conf state: %w", err)
 	}
 	index := v.Index
-	switch {
-	case simbug.On(simbug.IndexAhead):
+	if simbug.On(simbug.IndexAhead) {
 		index++
-	case simbug.On(simbug.IndexBehind) && index > 1: // a log that reaches back to nothing would be refused
+	}
+	if simbug.On(simbug.IndexBehind) && index > 1 { // a log that reaches back to nothing would be refused
 		index--
 	}
 	meta := pairs{

@@ -14,12 +14,7 @@ import (
 // proposes, so that a bad request costs no log entry; Apply makes them again,
 // because what comes out of the log is not to be trusted to have passed there.
 
-// CheckPut refuses a put that contradicts itself.
-func CheckPut(r *pb.PutRequest) error {
-	p := putOf(r)
-	return p.check()
-}
-
+// check refuses a put that contradicts itself.
 func (p *putRequest) check() error {
 	switch {
 	case len(p.key) == 0:
@@ -32,12 +27,7 @@ func (p *putRequest) check() error {
 	return nil
 }
 
-// CheckRange refuses a range without a key or with an unknown order.
-func CheckRange(r *pb.RangeRequest) error {
-	o := RangeOptions(r)
-	return checkRange(&o)
-}
-
+// checkRange refuses a range without a key or with an unknown order.
 func checkRange(o *mvcc.RangeOptions) error {
 	switch {
 	case len(o.Key) == 0:

@@ -19,7 +19,7 @@
 //     what the others accept. The leader's flags become the cluster's, once a term.
 //   - Permit: what a user may do by a View; it walks a request for all that it touches.
 //   - Origin: what a change was to clients of etcd's v2 API, kept beside the key.
-//   - CheckPut, CheckRange, CheckDelete, CheckTxn: the checks that need no state,
+//   - CheckDelete, CheckTxn: the checks that need no state,
 //     for core/rpc to make before it proposes.
 //
 // # A new command

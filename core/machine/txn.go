@@ -165,7 +165,11 @@ func (t *txnRun) checkRevision(rev int64) error {
 // checkPutState refuses a put whose lease or whose key to take over from isn't there.
 func checkPutState(state reader, leases leaseReader, p *putRequest) error {
 	if p.lease != 0 {
-		if l, ok := leases.Lookup(p.lease); (!ok || l.Suspect != 0) && !simbug.On(simbug.PutWithoutLease) {
+		l, ok := leases.Lookup(p.lease)
+		if simbug.On(simbug.PutWithoutLease) {
+			l.Suspect, ok = 0, true
+		}
+		if !ok || l.Suspect != 0 {
 			return lease.ErrNotFound
 		}
 	}

@@ -91,7 +91,11 @@ func (s *Set) IsRemoved(id uint64) bool {
 // Check says whether the change is allowed, without carrying it out.
 func (s *Set) Check(c Change) error {
 	id := c.Member.ID
-	if s.IsRemoved(id) && !simbug.On(simbug.IDReuse) {
+	removed := s.IsRemoved(id)
+	if simbug.On(simbug.IDReuse) {
+		removed = false
+	}
+	if removed {
 		return fmt.Errorf("%w: %s; a removed member rejoins with an empty data directory under a new id", ErrIDRemoved, FormatID(id))
 	}
 	old, exists := s.Lookup(id)
@@ -171,7 +175,10 @@ func (s *Set) Apply(c Change) error {
 		s.replace(m)
 	case Promote:
 		m, _ := s.Lookup(c.Member.ID)
-		m.IsLearner = simbug.On(simbug.PromotionLost)
+		m.IsLearner = false
+		if simbug.On(simbug.PromotionLost) {
+			m.IsLearner = true
+		}
 		s.replace(m)
 	case UpdatePeer:
 		m, _ := s.Lookup(c.Member.ID)

@@ -71,7 +71,10 @@ func (s *Store) mark(n int) (read int) {
 	start := s.h.chunkOf(c.seq)
 	s.h.each(place{start, s.h.chunkAt(start).lowerBound(c.seq)}, func(p place, seq uint64, e entry) bool {
 		main := e.main()
-		if main > c.target && (!simbug.On(simbug.CompactTooFar) || main > c.target+1) {
+		if simbug.On(simbug.CompactTooFar) && main == c.target+1 {
+			main--
+		}
+		if main > c.target {
 			return false
 		}
 		if read == n {
@@ -84,7 +87,10 @@ func (s *Store) mark(n int) (read int) {
 				s.h.kill(p)
 			}
 		}
-		if e.tombstone() && (main < c.target || simbug.On(simbug.DropTombstone)) {
+		if simbug.On(simbug.DropTombstone) {
+			main--
+		}
+		if e.tombstone() && main < c.target {
 			s.h.kill(p)
 			s.forget(e.key(), seq)
 		}

@@ -70,7 +70,11 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 				return done, nil, fmt.Errorf("entry %d: %w", index, err)
 			}
 			conf := a.conf
-			if a.Machine.CheckConfChange(cc) == nil || simbug.On(simbug.RefusedCounts) {
+			allowed := a.Machine.CheckConfChange(cc) == nil
+			if simbug.On(simbug.RefusedCounts) {
+				allowed = true
+			}
+			if allowed {
 				conf = a.nextConf(cc)
 				done.ConfChanges = append(done.ConfChanges, cc)
 			}
@@ -144,9 +148,11 @@ func (a *Applier) restore(s *raftpb.Snapshot) error {
 		return fmt.Errorf("load the checkpoint received at index %d: %w", md.GetIndex(), err)
 	}
 	a.Machine = m
-	if !simbug.On(simbug.ConfStale) {
-		a.conf = nil
+	if simbug.On(simbug.ConfStale) {
+		stale := a.conf
+		defer func() { a.conf = stale }()
 	}
+	a.conf = nil
 	view := m.Publish()
 	a.Publish(view)
 	a.rev = view.KV.Rev()

@@ -34,6 +34,11 @@ const learnerReadyPercent = 90
 // changes is the leader's side of membership changes. raft allows one at a
 // time; a second is refused here rather than silently turned into an empty entry.
 type changes struct {
+	*base
+	contacts  *contacts
+	proposals *proposals
+	handover  *handover
+
 	underWay   bool   // one was proposed here and is not applied:
 	member, id uint64 // this command,
 	index      uint64 // which stands there in the log, 0: not yet
@@ -45,10 +50,7 @@ type changes struct {
 	// sharedUntil is what was committed when the members last changed: up to here
 	// a member that is gone may have answered.
 	sharedUntil uint64
-	ledSince    time.Duration        // when this member became leader
-	moved       uint64               // term in which leadership was handed over for a removal
-	restored    uint64               // index of the last checkpoint that raft took
-	unsafe      []*replica.ApplyTask // the first has a change that may be forgotten to be committed
+	restored    uint64 // index of the last checkpoint that raft took
 }
 
 // changeRequest is a change that a caller of ours (from 0) or another member asks for.
@@ -67,60 +69,67 @@ type changeRequest struct {
 // refusal comes as a Completion until the deadline, when its caller stops waiting.
 // Like any request it is sent to the leader once.
 func (s *Stepper) ChangeMembers(id uint64, deadline time.Duration, context []byte) {
+	s.changes.request(id, deadline, context)
+}
+
+// request takes a local caller's change, or forwards it to the leader.
+func (ch *changes) request(id uint64, deadline time.Duration, context []byte) {
 	switch {
-	case s.role == raft.StateLeader:
-		s.takeChange(changeRequest{seq: id, context: context, lax: s.cfg.NoStrictReconfig, deadline: deadline})
-	case s.leader != 0:
+	case ch.role == raft.StateLeader:
+		ch.take(changeRequest{seq: id, context: context, lax: ch.cfg.NoStrictReconfig, deadline: deadline})
+	case ch.leader != 0:
 		kind := msgChange
-		if s.cfg.NoStrictReconfig && s.cfg.View().Level >= laxChangeSince {
+		if ch.cfg.NoStrictReconfig && ch.cfg.View().Level >= laxChangeSince {
 			kind = msgLaxChange
 		}
-		s.track(&Batch{IDs: []uint64{id}, deadline: deadline, seq: id}, s.leader)
-		s.send(s.leader, &Message{kind: kind, content: &content{seq: id, batch: context}})
+		ch.proposals.track(&Batch{IDs: []uint64{id}, deadline: deadline, seq: id}, ch.leader)
+		ch.send(ch.leader, &Message{kind: kind, content: &content{seq: id, batch: context}})
 	default:
-		s.done(Completion{ID: id, Err: ErrNoLeader})
+		ch.done(Completion{ID: id, Err: ErrNoLeader})
 	}
 }
 
 // laxChangeSince is the level at which all members know msgLaxChange.
 const laxChangeSince machine.Level = 2
 
-// receiveChange takes another member's request, unless it is a copy of one.
-func (s *Stepper) receiveChange(from uint64, m *Message) {
-	c := &s.changes
-	if slices.Contains(c.asked[from], m.seq) && !simbug.On(simbug.ChangeTwice) {
+// receive takes another member's request, unless it is a copy of one.
+func (ch *changes) receive(from uint64, m *Message) {
+	if simbug.On(simbug.ChangeTwice) {
+		clear(ch.asked)
+	}
+	if slices.Contains(ch.asked[from], m.seq) {
 		return
 	}
-	if c.asked == nil {
-		c.asked = map[uint64][]uint64{}
+	if ch.asked == nil {
+		ch.asked = map[uint64][]uint64{}
 	}
-	asked := append(c.asked[from], m.seq)
-	c.asked[from] = asked[max(0, len(asked)-maxAskedChanges):]
-	lax := m.kind == msgLaxChange || s.cfg.NoStrictReconfig && s.cfg.View().Level < laxChangeSince // else it could not say so
-	s.takeChange(changeRequest{from: from, seq: m.seq, context: m.batch, lax: lax})
+	asked := append(ch.asked[from], m.seq)
+	ch.asked[from] = asked[max(0, len(asked)-maxAskedChanges):]
+	lax := m.kind == msgLaxChange || ch.cfg.NoStrictReconfig && ch.cfg.View().Level < laxChangeSince // else it could not say so
+	ch.take(changeRequest{from: from, seq: m.seq, context: m.batch, lax: lax})
 }
 
 // maxAskedChanges is how many requests of a member are remembered.
 const maxAskedChanges = 16
 
-// takeChange is the leader's answer to a request. What it accepts is answered
+// take is the leader's answer to a request. What it accepts is answered
 // by the asking member itself, when it has applied it.
-func (s *Stepper) takeChange(r changeRequest) {
-	if err := s.tryChange(r); err != nil {
-		s.refuseChange(r, err)
+func (ch *changes) take(r changeRequest) {
+	if err := ch.try(r); err != nil {
+		ch.refuse(r, err)
 	}
 }
 
-func (s *Stepper) refuseChange(r changeRequest, err error) {
+func (ch *changes) refuse(r changeRequest, err error) {
 	if r.from == 0 {
-		s.done(Completion{ID: r.seq, Err: err})
+		ch.done(Completion{ID: r.seq, Err: err})
 		return
 	}
-	s.send(r.from, &Message{kind: msgForwardReply, content: &content{seq: r.seq, code: refusalOf(err)}})
+	ch.send(r.from, &Message{kind: msgForwardReply, content: &content{seq: r.seq, code: refusalOf(err)}})
 }
 
-func (s *Stepper) tryChange(r changeRequest) error {
-	if s.role != raft.StateLeader {
+func (ch *changes) try(r changeRequest) error {
+	if ch.role != raft.StateLeader {
 		return ErrNoLeader
 	}
 	c, err := machine.ParseChangeCommand(r.context)
@@ -133,188 +142,149 @@ func (s *Stepper) tryChange(r changeRequest) error {
 	// What is committed will be applied here, too. It may be applied elsewhere
 	// already, and the next change be asked for: the followers alone can commit
 	// while this member's disk takes its time.
-	committed := s.r.Committed()
-	busy := s.changes.underWay && (s.changes.index == 0 || s.changes.index > committed) || s.changes.waiting != nil
-	if busy && !simbug.On(simbug.SecondChange) {
+	committed := ch.r.Committed()
+	busy := ch.underWay && (ch.index == 0 || ch.index > committed) || ch.waiting != nil
+	if simbug.On(simbug.SecondChange) {
+		busy = false
+	}
+	if busy {
 		return ErrChangeUnderWay
 	}
 	if r.after == 0 {
 		r.after = committed
 	}
-	if !s.canChange(r.after) {
-		s.changes.waiting = &r
+	if !ch.canChange(r.after) {
+		ch.waiting = &r
 		return nil
 	}
-	if err := s.mayChange(c.Change, r.lax); err != nil {
+	if err := ch.mayChange(c.Change, r.lax); err != nil {
 		return err
 	}
-	if s.movesFirst(c.Change) {
+	if ch.handover.movesFirst(c.Change) {
 		return errLeaderMoves
 	}
-	machine.StampTime(c.Bytes, s.wall)
+	machine.StampTime(c.Bytes, ch.wall)
 	cc, err := c.ConfChange()
 	if err != nil {
 		return err
 	}
-	if s.r.ProposeConfChange(cc) != nil {
+	if ch.r.ProposeConfChange(cc) != nil {
 		return ErrNoLeader // raft is handing leadership over
 	}
-	s.changes.underWay, s.changes.index, s.changes.member, s.changes.id = true, 0, c.Member, c.ID
-	switch {
-	case simbug.On(simbug.ChangeAtProposal):
-		s.r.ApplyConfChange(cc)
-	case simbug.On(simbug.ChangeToldRefused):
+	ch.underWay, ch.index, ch.member, ch.id = true, 0, c.Member, c.ID
+	if simbug.On(simbug.ChangeAtProposal) {
+		ch.r.ApplyConfChange(cc)
+	}
+	if simbug.On(simbug.ChangeToldRefused) {
 		return ErrUnhealthy
-	case simbug.On(simbug.ChangeAckEarly) && r.from == 0:
-		s.done(Completion{ID: c.ID})
+	}
+	if simbug.On(simbug.ChangeAckEarly) && r.from == 0 {
+		ch.done(Completion{ID: c.ID})
 	}
 	if r.from == 0 {
-		s.track(&Batch{IDs: []uint64{c.ID}, deadline: r.deadline}, 0)
+		ch.proposals.track(&Batch{IDs: []uint64{c.ID}, deadline: r.deadline}, 0)
 	}
 	return nil
 }
 
 // canChange: raft turns a change into nothing until the leader has applied the
 // one before and all that came before its term.
-func (s *Stepper) canChange(after uint64) bool {
-	if simbug.On(simbug.SecondChange) || simbug.On(simbug.ChangeBeforeTerm) && !s.changes.underWay {
+func (ch *changes) canChange(after uint64) bool {
+	if simbug.On(simbug.SecondChange) {
 		return true
 	}
-	return s.leases.active && !s.changes.underWay && s.r.AppliedIndex() >= after && s.r.TermAt(s.r.AppliedIndex()) == s.term
+	if simbug.On(simbug.ChangeBeforeTerm) && !ch.underWay {
+		return true
+	}
+	return ch.established && !ch.underWay && ch.r.AppliedIndex() >= after && ch.r.TermAt(ch.r.AppliedIndex()) == ch.term
 }
 
-// resumeChange takes up the request that waited for this leader to begin.
-func (s *Stepper) resumeChange() {
-	if r := s.changes.waiting; r != nil && s.canChange(r.after) {
-		s.changes.waiting = nil
-		s.takeChange(*r)
+// resume takes up the request that waited for this leader to begin.
+func (ch *changes) resume() {
+	if r := ch.waiting; r != nil && ch.canChange(r.after) {
+		ch.waiting = nil
+		ch.take(*r)
 	}
 }
 
-// demote forgets what a leader had under way, and gives the request that waited. A change in the log may still be
-// applied; who asked for it learns that from its own log.
-func (c *changes) demote() (waited *changeRequest) {
-	waited = c.waiting
-	c.underWay, c.waiting = false, nil
-	return waited
+// demote forgets the change under way and refuses the one that waited. A change in the log may still be
+// applied; the member that asked for it learns that from its own log.
+func (ch *changes) demote() {
+	if ch.waiting != nil {
+		ch.refuse(*ch.waiting, ErrNoLeader)
+	}
+	ch.underWay, ch.waiting = false, nil
+}
+
+// settle notes that a member's change was applied.
+func (ch *changes) settle(member, id uint64) {
+	if ch.member == member && ch.id == id {
+		ch.underWay = false
+	}
+}
+
+// tellRaft passes on the changes that the machine has made.
+func (ch *changes) tellRaft(d ApplyDone) {
+	if len(d.ConfChanges) == 0 {
+		return
+	}
+	if !ch.isPast(d.Task) {
+		for _, cc := range d.ConfChanges {
+			if simbug.On(simbug.KeepsVote) && cc.GetChanges()[0].GetType() == raftpb.ConfChangeType_ConfChangeRemoveNode {
+				continue
+			}
+			ch.r.ApplyConfChange(cc)
+		}
+	}
+	if simbug.On(simbug.SoloEarly) {
+		return
+	}
+	ch.sharedUntil = ch.r.Committed()
 }
 
 // noteAppended finds the change under way among what goes into the log.
-func (c *changes) noteAppended(ents []*raftpb.Entry) {
-	if !c.underWay || c.index != 0 {
+func (ch *changes) noteAppended(ents []*raftpb.Entry) {
+	if !ch.underWay || ch.index != 0 {
 		return
 	}
 	for _, e := range ents {
 		if e.GetType() == raftpb.EntryType_EntryNormal {
 			continue
 		}
-		if member, id, ok := entryID(e); ok && member == c.member && id == c.id {
-			c.index = e.GetIndex()
+		if member, id, ok := entryID(e); ok && member == ch.member && id == ch.id {
+			ch.index = e.GetIndex()
 		}
 	}
-}
-
-// apply hands on a task for the machine, a change of the members only when its
-// commit is on the disk. Of two members the one that stays could not find out any
-// more that the other was removed: it would wait for its vote for ever.
-func (s *Stepper) apply(t *replica.ApplyTask) {
-	change := hasChange(t) && !simbug.On(simbug.ForgetCommit)
-	if change {
-		s.eff.Append = append(s.eff.Append, s.r.CommitTask())
-	}
-	if change || len(s.changes.unsafe) > 0 {
-		s.changes.unsafe = append(s.changes.unsafe, t)
-		return
-	}
-	s.eff.Apply = append(s.eff.Apply, t)
-}
-
-// applyDurable hands on the first change that waited, and what waited behind it
-// up to the next one.
-func (s *Stepper) applyDurable() {
-	waited := s.changes.unsafe
-	n := 1
-	for n < len(waited) && !hasChange(waited[n]) {
-		n++
-	}
-	s.eff.Apply = append(s.eff.Apply, waited[:n]...)
-	s.changes.unsafe = slices.Delete(waited, 0, n)
-}
-
-// hide keeps from a member that it is removed until that is sure to be remembered
-// here: it leaves when it hears of it. A learner would turn it away, and can't help to
-// elect the one that forgot; a voter can.
-func (s *Stepper) hide(m *raftpb.Message) {
-	if len(s.changes.unsafe) == 0 || m.Commit == nil {
-		return
-	}
-	learner := slices.ContainsFunc(s.cfg.View().Members, func(p membership.Member) bool { return p.ID == m.GetTo() && p.IsLearner })
-	for _, t := range s.changes.unsafe {
-		for _, e := range t.Entries {
-			if e.GetType() == raftpb.EntryType_EntryNormal || e.GetIndex() > m.GetCommit() {
-				continue
-			}
-			if gone := removes(e); gone == m.GetTo() || gone != 0 && learner {
-				before := e.GetIndex() - 1
-				m.Commit = &before
-				return
-			}
-		}
-	}
-}
-
-// removes is the member that a change removes, 0 if none.
-func removes(e *raftpb.Entry) uint64 {
-	cc, err := decodeConfChange(e)
-	if err != nil || len(cc.GetChanges()) != 1 || cc.GetChanges()[0].GetType() != raftpb.ConfChangeType_ConfChangeRemoveNode {
-		return 0
-	}
-	return cc.GetChanges()[0].GetNodeId()
 }
 
 // isPast reports whether a task began before the last checkpoint was taken. raft
 // goes by the members in that since, and changes from before it would be made a
 // second time: a voter be a learner again, one that was removed come back.
-func (c *changes) isPast(t *replica.ApplyTask) bool {
+func (ch *changes) isPast(t *replica.ApplyTask) bool {
 	n := len(t.Entries)
-	return n > 0 && t.Entries[n-1].GetIndex() <= c.restored && !simbug.On(simbug.ChangeFromPast)
-}
-
-func hasChange(t *replica.ApplyTask) bool {
-	return slices.ContainsFunc(t.Entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryType_EntryNormal })
-}
-
-// settleChange ends the bookkeeping of a change that was applied.
-func (s *Stepper) settleChange(e *raftpb.Entry) {
-	member, id, ok := entryID(e)
-	if !ok {
-		return
+	if simbug.On(simbug.ChangeFromPast) {
+		return false
 	}
-	if member == s.cfg.ID {
-		delete(s.inflight, id)
-	}
-	if s.changes.underWay && s.changes.member == member && s.changes.id == id {
-		s.changes.underWay = false
-	}
+	return n > 0 && t.Entries[n-1].GetIndex() <= ch.restored
 }
 
 // mayChange holds a change against etcd's strict rules, unless lax: no change may take
 // the quorum away from those who are up. What may never be is the machine's to
 // refuse, on every member alike.
-func (s *Stepper) mayChange(c membership.Change, lax bool) error {
-	set, err := membership.NewSet(s.cfg.View().Members, nil)
+func (ch *changes) mayChange(c membership.Change, lax bool) error {
+	set, err := membership.NewSet(ch.cfg.View().Members, nil)
 	if err != nil {
 		return err
 	}
 	if m, known := set.Lookup(c.Member.ID); c.Op == membership.Promote && (m.IsLearner || !known) {
-		if err := s.learnerReady(c.Member.ID); err != nil {
+		if err := ch.learnerReady(c.Member.ID); err != nil {
 			return err
 		}
 	}
 	if lax {
 		return nil
 	}
-	voters, connected := s.connectedVoters(set)
+	voters, connected := ch.contacts.connectedVoters(set)
 	switch c.Op {
 	case membership.AddVoter, membership.AddLearner:
 		if c.Op == membership.AddVoter && !set.ReadyToAdd() {
@@ -334,8 +304,8 @@ func (s *Stepper) mayChange(c membership.Change, lax bool) error {
 		case m.IsLearner:
 		case !set.ReadyToRemove(c.Member.ID):
 			return ErrNotEnoughStarted
-		case !s.inContact(c.Member.ID): // down: no part of the active quorum, if this one is of it
-			if s.inTouch(set) <= voters/2 {
+		case !ch.contacts.inContact(c.Member.ID): // down: no part of the active quorum, if this one is of it
+			if ch.contacts.inTouch(set) <= voters/2 {
 				return ErrUnhealthy
 			}
 		case connected-1 < 1+(voters-1)/2:
@@ -345,79 +315,20 @@ func (s *Stepper) mayChange(c membership.Change, lax bool) error {
 	return nil
 }
 
-func (s *Stepper) learnerReady(id uint64) error {
+func (ch *changes) learnerReady(id uint64) error {
 	if simbug.On(simbug.PromoteUnready) {
 		return nil
 	}
-	progress := s.r.Status().Progress
+	progress := ch.r.Status().Progress
 	p, ok := progress[id]
 	if !ok {
 		return fmt.Errorf("%w: %s", membership.ErrIDNotFound, formatID(id))
 	}
 	// One that is not there would make the quorum larger and not help to reach it.
-	if p.Match*100 < progress[s.cfg.ID].Match*learnerReadyPercent || !s.inContact(id) {
+	if p.Match*100 < progress[ch.cfg.ID].Match*learnerReadyPercent || !ch.contacts.inContact(id) {
 		return ErrLearnerNotReady
 	}
 	return nil
-}
-
-// connectedVoters counts the voters, and those of them that have been connected
-// to this member for the health interval; it itself is one.
-func (s *Stepper) connectedVoters(set *membership.Set) (voters, connected int) {
-	for _, m := range set.Members() {
-		if m.IsLearner {
-			continue
-		}
-		voters++
-		if m.ID == s.cfg.ID || s.inContact(m.ID) && s.connectedFor(m.ID) {
-			connected++
-		}
-	}
-	return voters, connected
-}
-
-// inTouch counts the voters that this member is in contact with, and itself. One
-// that stood still for a while takes everybody for down.
-func (s *Stepper) inTouch(set *membership.Set) (n int) {
-	for _, m := range set.Members() {
-		if !m.IsLearner && s.inContact(m.ID) {
-			n++
-		}
-	}
-	return n
-}
-
-// inContact reports whether a member was heard within an election time-out: a
-// connection alone stays up while the process behind it stands still. A new
-// leader has not heard everybody yet, for followers don't talk to each other:
-// at first a connection is all it can go by. One that stood still knows nothing:
-// what it hears first may have been sent by who is gone.
-func (s *Stepper) inContact(id uint64) bool {
-	if id == s.cfg.ID {
-		return true
-	}
-	if s.drowsy || s.standsStill() {
-		return false
-	}
-	if at, ok := s.heard[id]; ok && at >= s.awake && s.now-at <= s.cfg.ElectionTimeout {
-		return true
-	}
-	if s.now-s.changes.ledSince > s.cfg.ElectionTimeout {
-		return false
-	}
-	if s.cfg.ConnectedSince == nil {
-		return true
-	}
-	_, ok := s.cfg.ConnectedSince(id)
-	return ok
-}
-
-func (s *Stepper) connectedFor(id uint64) bool {
-	if s.cfg.ConnectedSince == nil {
-		return true
-	}
-	since, ok := s.cfg.ConnectedSince(id)
-	return ok && s.now-since >= s.cfg.HealthInterval
 }
 
 // entryID gives member and id of an entry's first command, a configuration
@@ -442,5 +353,8 @@ func entryID(e *raftpb.Entry) (member, id uint64, ok bool) {
 // addition is not confirmed: that may take the vote of one that has yet to come up,
 // and nobody relies on it before.
 func NeedsConfirmation(c membership.Change) bool {
-	return c.Op != membership.AddVoter && c.Op != membership.AddLearner && !simbug.On(simbug.ChangeUnconfirmed)
+	if simbug.On(simbug.ChangeUnconfirmed) {
+		return false
+	}
+	return c.Op != membership.AddVoter && c.Op != membership.AddLearner
 }

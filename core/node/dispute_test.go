@@ -198,7 +198,7 @@ func TestEachCheckThatFoundADifferenceIsToldOfAgain(t *testing.T) {
 	}
 	const first, last = 100, 110
 	for index := range uint64(last + 1 - first) {
-		c.steps[3].noteChecked([]machine.Checked{{Index: first + index, Hash: 7, Differs: true}})
+		c.steps[3].dispute.noteChecked([]machine.Checked{{Index: first + index, Hash: 7, Differs: true}})
 		c.ticks(9) // sooner than what is told is told again
 	}
 	c.ticks(20)
@@ -208,7 +208,7 @@ func TestEachCheckThatFoundADifferenceIsToldOfAgain(t *testing.T) {
 		}
 	}
 	before := told[last]
-	c.steps[3].noteChecked([]machine.Checked{{Index: last + 1, Hash: 7}})
+	c.steps[3].dispute.noteChecked([]machine.Checked{{Index: last + 1, Hash: 7}})
 	c.ticks(30)
 	if told[last] != before {
 		t.Errorf("it is told of a difference that is none any more")

@@ -75,9 +75,9 @@ func (b *inbox) signal() {
 	}
 }
 
-// propose queues a command and registers its waiter, unless too many wait
+// enqueue adds a command to the open batch and registers its waiter, unless too many wait
 // already. A revocation is let in longer: it gives space back.
-func (b *inbox) propose(c *machine.Command, w *waiter) (uint64, error) {
+func (b *inbox) enqueue(c *machine.Command, w *waiter) (uint64, error) {
 	b.mu.Lock()
 	if b.closed != nil {
 		b.mu.Unlock()

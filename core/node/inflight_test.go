@@ -16,12 +16,12 @@ import (
 
 // kept is how many requests a member remembers, and how many bytes of them.
 func kept(s *Stepper) (requests, bytes int) {
-	requests = len(s.inflight) + len(s.held) + len(s.reads.next) + len(s.reads.asked) + len(s.reads.ready)
+	requests = len(s.proposals.inflight) + len(s.proposals.held) + len(s.reads.next) + len(s.reads.asked) + len(s.reads.ready)
 	requests += len(s.leases.waiting) + len(s.leases.asked) + len(s.leases.parked)
 	for _, b := range s.reads.ready {
 		requests += len(b.tickets)
 	}
-	for _, b := range slices.AppendSeq(slices.Clone(s.held), maps.Values(s.inflight)) {
+	for _, b := range slices.AppendSeq(slices.Clone(s.proposals.held), maps.Values(s.proposals.inflight)) {
 		bytes += len(b.Data)
 	}
 	return requests, bytes
@@ -67,7 +67,7 @@ func TestWhatIsLostWithinATermIsForgottenWithItsCallers(t *testing.T) {
 		reads = append(reads, c.read(2))
 		c.remove(2, 3)
 		c.tick()
-		if requests, bytes := kept(c.steps[2]); requests > 3*25 || bytes > 25*64 || bytes != c.steps[2].keptBytes {
+		if requests, bytes := kept(c.steps[2]); requests > 3*25 || bytes > 25*64 || bytes != c.steps[2].proposals.keptBytes {
 			t.Fatalf("after %v: %d requests and %d bytes are kept", c.now, requests, bytes)
 		}
 	}
@@ -164,8 +164,8 @@ func TestWhatCannotBeSentWaitsForAConnectionAndIsExecutedOnce(t *testing.T) {
 	if d, told := c.done[renewal]; !told || !errors.Is(d.Err, ErrLeaseNotFound) {
 		t.Errorf("the renewal was told %v, %t; want the leader's answer", d.Err, told)
 	}
-	if requests, _ := kept(c.steps[2]); requests != 0 || c.steps[2].keptBytes != 0 {
-		t.Errorf("%d requests and %d bytes are kept in the end", requests, c.steps[2].keptBytes)
+	if requests, _ := kept(c.steps[2]); requests != 0 || c.steps[2].proposals.keptBytes != 0 {
+		t.Errorf("%d requests and %d bytes are kept in the end", requests, c.steps[2].proposals.keptBytes)
 	}
 }
 
@@ -177,7 +177,7 @@ func TestWhatCouldNotBeSentInTimeIsRefusedAndNeverExecuted(t *testing.T) {
 	for range 100 {
 		puts = append(puts, c.putBy(c.now+patience, 2, putBody(t, "k")))
 		c.tick()
-		if requests, bytes := kept(c.steps[2]); requests > 25 || bytes != c.steps[2].keptBytes {
+		if requests, bytes := kept(c.steps[2]); requests > 25 || bytes != c.steps[2].proposals.keptBytes {
 			t.Fatalf("after %v: %d requests and %d bytes are kept", c.now, requests, bytes)
 		}
 	}

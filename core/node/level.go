@@ -24,56 +24,56 @@ import (
 // no name, and the leader, who has applied all that came before its term, never heard it.
 
 type levels struct {
+	*base
+	contacts *contacts
+
 	told   map[uint64]machine.Level // by member, as of its last answer
 	raised time.Duration            // when that was proposed last
 	behind []uint64                 // who holds the level back
 }
 
-// noteLevel takes what a member's answer to a heartbeat says. It may come late, to one
+// reset forgets what members told in an earlier term.
+func (l *levels) reset() { l.told, l.raised, l.behind = map[uint64]machine.Level{}, 0, nil }
+
+// note takes what a member's answer to a heartbeat says. It may come late, to one
 // that no longer leads or, after a restart, never has.
-func (s *Stepper) noteLevel(from uint64, m *Message) {
-	if s.role == raft.StateLeader && m.Raft.GetType() == raftpb.MessageType_MsgHeartbeatResp {
-		s.levels.told[from] = max(m.level, machine.FirstLevel)
+func (l *levels) note(from uint64, m *Message) {
+	if l.role == raft.StateLeader && m.Raft.GetType() == raftpb.MessageType_MsgHeartbeatResp {
+		l.told[from] = max(m.level, machine.FirstLevel)
 	}
 }
 
-// raiseLevel proposes the level that all members speak, if the cluster's is lower.
-func (s *Stepper) raiseLevel() {
-	s.levels.behind = nil
-	v := s.cfg.View()
-	if !s.leases.active || v.Level >= s.cfg.Speaks {
+// raise proposes the level that all members speak, if the cluster's is lower.
+func (l *levels) raise() {
+	l.behind = nil
+	v := l.cfg.View()
+	if !l.established || v.Level >= l.cfg.Speaks {
 		return
 	}
-	to := s.cfg.Speaks
+	to := l.cfg.Speaks
 	for _, m := range v.Members {
-		if m.ID == s.cfg.ID {
+		if m.ID == l.cfg.ID {
 			continue
 		}
-		if !s.inContact(m.ID) && simbug.On(simbug.LevelUnheard) {
+		if simbug.On(simbug.LevelUnheard) && !l.contacts.inContact(m.ID) {
 			continue
 		}
-		if m.Name == "" && s.neverHeard(m.ID) {
+		if m.Name == "" && l.contacts.neverHeard(m.ID) {
 			continue
 		}
 		speaks := machine.FirstLevel
-		if s.inContact(m.ID) {
-			speaks = max(speaks, s.levels.told[m.ID])
+		if l.contacts.inContact(m.ID) {
+			speaks = max(speaks, l.told[m.ID])
 		}
-		if speaks < s.cfg.Speaks {
-			s.levels.behind = append(s.levels.behind, m.ID)
+		if speaks < l.cfg.Speaks {
+			l.behind = append(l.behind, m.ID)
 		}
 		to = min(to, speaks)
 	}
-	if to > v.Level && (s.levels.raised == 0 || s.now-s.levels.raised >= s.cfg.ElectionTimeout) {
-		s.levels.raised = s.now
-		s.own(machine.RaiseLevel, machine.EncodeRaiseLevel(to))
+	if to > v.Level && (l.raised == 0 || l.now-l.raised >= l.cfg.ElectionTimeout) {
+		l.raised = l.now
+		l.proposeOwn(machine.RaiseLevel, machine.EncodeRaiseLevel(to))
 	}
-}
-
-// neverHeard reports whether nothing came from a member since this one leads, though it would have by now.
-func (s *Stepper) neverHeard(id uint64) bool {
-	at, ok := s.heard[id]
-	return (!ok || at < s.changes.ledSince) && !s.drowsy && s.now-max(s.changes.ledSince, s.awake) > s.cfg.ElectionTimeout
 }
 
 // Behind are the members that hold the cluster's feature level back, as the leader

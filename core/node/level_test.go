@@ -108,7 +108,7 @@ func TestWhoHasAnsweredIsNotLeftBehindForWantOfAName(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := newTrio(t)
 			c.down = func(from, to uint64) bool { return from == 3 || to == 3 }
-			delete(c.steps[1].heard, 3) // it voted
+			delete(c.steps[1].contacts.heard, 3) // it voted
 			c.steps[2].cfg.Speaks = machine.FirstLevel
 			for range 3 {
 				c.tick()

@@ -379,7 +379,7 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 	down.stop(t)
 	eventually(t, func() error { // down is who was not heard for an election time-out
 		inContact := make(chan bool)
-		leader.inbox.post(event{call: func(s *Stepper) { inContact <- s.inContact(id) }})
+		leader.inbox.post(event{call: func(s *Stepper) { inContact <- s.contacts.inContact(id) }})
 		if <-inContact {
 			return ErrUnhealthy
 		}

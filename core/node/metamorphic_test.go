@@ -218,7 +218,7 @@ func execute(t *testing.T, all []request, rng *rand.Rand) outcome {
 				ids = append(ids, c.ID)
 			}
 			all = all[min(size, len(all)):]
-			l.n.Step.Propose(b)
+			l.n.Step.Submit(b)
 		}
 		l.settle()
 		for _, id := range ids {

@@ -64,7 +64,10 @@ func (m *Member) Standing(id uint64) transport.Standing {
 	if isMember(v.Members, id) {
 		return transport.Belongs
 	}
-	if _, removed := slices.BinarySearch(v.RemovedMembers, id); removed && !simbug.On(simbug.RemovedStays) {
+	if simbug.On(simbug.RemovedStays) {
+		return transport.Stranger
+	}
+	if _, removed := slices.BinarySearch(v.RemovedMembers, id); removed {
 		return transport.Removed
 	}
 	return transport.Stranger
@@ -89,8 +92,9 @@ func (m *Member) Info() ([]byte, error) {
 		Index: v.Index, Settled: v.Index >= changed, Members: v.Members, Removed: v.RemovedMembers, Ran: m.tail.namedAfter(v.Index),
 		Admits: m.admits, Claims: true,
 	}
-	if !simbug.On(simbug.MetForgotten) {
-		info.Ran = append(info.Ran, m.Step.met.nameless(v.Members)...)
+	info.Ran = append(info.Ran, m.Step.contacts.met.nameless(v.Members)...)
+	if simbug.On(simbug.MetForgotten) {
+		info.Ran = m.tail.namedAfter(v.Index)
 	}
 	if v.Level > machine.FirstLevel {
 		info.Version = joining.InfoVersion

@@ -204,14 +204,8 @@ func (s *Stepper) mayAsk() bool { return s.leader != 0 && !s.behindItsTerm() }
 
 // endRead tells a caller, or the renewal that waited for it, how a read ended.
 func (s *Stepper) endRead(id uint64, err error) {
-	r, ok := s.leases.takeWaiting(id)
-	switch {
-	case !ok:
+	if !s.leases.readEnded(id, err) {
 		s.done(Completion{ID: id, Err: err})
-	case err != nil:
-		s.answer(r, refusedNoLeader, leaseReply{})
-	default:
-		s.renew(r)
 	}
 }
 

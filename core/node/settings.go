@@ -21,6 +21,6 @@ func (s *Stepper) proposeSettings(have machine.Settings) {
 		}
 	}
 	if want != have {
-		s.own(machine.SetSettings, s.cfg.Settings.Encode())
+		s.proposeOwn(machine.SetSettings, s.cfg.Settings.Encode())
 	}
 }

@@ -210,7 +210,7 @@ func (c *trio) command(deadline time.Duration, at uint64, kind machine.Kind, bod
 	b := NewBatch(64, deadline)
 	id := c.nextID()
 	b.Add(&machine.Command{Kind: kind, ID: id, Member: at, Body: body})
-	c.steps[at].Propose(b)
+	c.steps[at].Submit(b)
 	return id
 }
 

@@ -167,15 +167,6 @@ func faultKinds() []faultKind {
 	}...)
 }
 
-// FaultNames are the kinds of fault there are, for Options.Without.
-func FaultNames() []string {
-	var names []string
-	for _, k := range faultKinds() {
-		names = append(names, k.name)
-	}
-	return names
-}
-
 func diskFault(kind vfs.Kind, err error) func(*World, *member) bool {
 	return func(_ *World, m *member) bool {
 		m.failNext(kind, "", err)

@@ -94,7 +94,7 @@ func (c *client) change(s *auth.State) *pb.InternalRaftRequest {
 func (m *member) handCommand(c *machine.Command) {
 	b := node.NewBatch(256, m.clock()+opTimeout)
 	b.Add(c)
-	m.step(func(s *node.Stepper) { s.Propose(b) })
+	m.step(func(s *node.Stepper) { s.Submit(b) })
 }
 
 // commandOf is a command of root's where there are users, whatever happens to them meanwhile.

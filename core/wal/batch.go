@@ -95,7 +95,10 @@ func parseBatch(seg []byte, off int64, seed uint32) (h batchHeader, payload []by
 		return h, nil, 0, errBatch
 	}
 	payload = seg[start:end]
-	if crc32.Update(seed, castagnoli, payload) != h.payloadCRC && !simbug.On(simbug.RotInLog) {
+	if simbug.On(simbug.RotInLog) {
+		h.payloadCRC = crc32.Update(seed, castagnoli, payload)
+	}
+	if crc32.Update(seed, castagnoli, payload) != h.payloadCRC {
 		return h, nil, 0, errBatch
 	}
 	return h, payload, off + padded(int(batchHeaderSize+h.length)), nil

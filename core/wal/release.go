@@ -11,11 +11,12 @@ import (
 
 // cut closes the open segment and begins the next, with room for a batch.
 func (l *Log) cut(room int64) error {
+	if simbug.On(simbug.SegmentUnsynced) {
+		l.synced = l.off
+	}
 	// The next header vouches for this file up to off, so that must be true first.
-	if !simbug.On(simbug.SegmentUnsynced) {
-		if err := l.sync(); err != nil {
-			return err
-		}
+	if err := l.sync(); err != nil {
+		return err
 	}
 	old := l.file
 	open := l.segs[len(l.segs)-1]

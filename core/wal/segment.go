@@ -142,7 +142,11 @@ func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func())
 	if _, err := f.WriteAt(content, 0); err != nil {
 		return nil, segment{}, 0, err
 	}
-	if !c.NoSync && (len(payloads) == 0 || !simbug.On(simbug.TailUnsynced)) {
+	sync := !c.NoSync
+	if simbug.On(simbug.TailUnsynced) && len(payloads) > 0 {
+		sync = false
+	}
+	if sync {
 		if err := f.Sync(); err != nil {
 			return nil, segment{}, 0, err
 		}
@@ -182,7 +186,10 @@ func (c Config) reserve(f vfs.File, end, room int64, makeRoom func()) (size int6
 const leastPart = 16
 
 func (c Config) syncDir() error {
-	if c.NoSync || simbug.On(simbug.SkipDirSync) {
+	if simbug.On(simbug.SkipDirSync) {
+		return nil
+	}
+	if c.NoSync {
 		return nil
 	}
 	return c.FS.SyncDir(c.Dir)

@@ -73,7 +73,10 @@ func (s *Stream) catchUp(room int) error {
 			w.next = max(w.next, to+1)
 		}
 	}
-	if to == target || simbug.On(simbug.JoinGap) {
+	if simbug.On(simbug.JoinGap) {
+		to = target
+	}
+	if to == target {
 		s.join(target)
 	}
 	return nil
@@ -180,7 +183,10 @@ func (s *Stream) join(target int64) {
 	for len(s.lagging) > 0 {
 		part := s.lagging[:min(chunk, len(s.lagging))]
 		h.mu.Lock()
-		if h.Rev() != target && !simbug.On(simbug.JoinGap) {
+		if simbug.On(simbug.JoinGap) {
+			target = h.Rev()
+		}
+		if h.Rev() != target {
 			h.mu.Unlock()
 			return
 		}

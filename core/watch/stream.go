@@ -228,7 +228,7 @@ func (s *Stream) removeLocked(w *watcher) {
 	}
 	h.mu.keyBytes -= w.keyBytes
 	w.gone = true
-	if w.synced && simbug.On(simbug.AfterCancel) {
+	if simbug.On(simbug.AfterCancel) && w.synced {
 		return
 	}
 	if w.synced {
@@ -251,7 +251,11 @@ func (s *Stream) RequestProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rev := h.Rev()
-	if s.mu.closed || s.mu.behind > 0 && !simbug.On(simbug.ProgressAhead) || len(s.mu.watchers) == 0 {
+	behind := s.mu.behind
+	if simbug.On(simbug.ProgressAhead) {
+		behind = 0
+	}
+	if s.mu.closed || behind > 0 || len(s.mu.watchers) == 0 {
 		return
 	}
 	for _, w := range s.mu.watchers {

@@ -1,17 +1,18 @@
 // Package simbug switches known bugs on, by name, in a build of their own.
 //
 // A checker that has never caught anything proves nothing. So the mistakes that
-// coordination stores have made (correctness.md, section 6), and some of our own, stand as
+// coordination stores have made, and some of our own, stand as
 // one statement each where they were, or would have been, made:
 //
 //	if simbug.On(simbug.SkipSync) { return nil }
 //
-// It stands by itself, never inside a condition of the product's.
+// A hook is an if statement without else whose condition begins with the call, so deleting the
+// statement leaves the plain product code. A test enforces this form.
 //
 // Without the build tag simbugs On is a constant false, and the compiler drops
 // those lines: the shipped binary holds none of them. With it they are switched on one
 // at a time. core/simtest must notice each of [Simulated] within a stated number of
-// seeds (core/simtest/DESIGN.md), the models each that their tests name (internal/history).
+// seeds (core/simtest/mutants_test.go), the models each that their tests name (internal/history).
 package simbug
 
 // Bug is the name of one.

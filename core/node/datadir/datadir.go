@@ -105,10 +105,10 @@ func ReplaceFile(fs vfs.FS, dir, name string, content []byte) error {
 		return err
 	}
 	_, err = f.Write(content)
-	if !simbug.On(simbug.StartsForgotten) {
-		err = errors.Join(err, f.Sync())
+	if simbug.On(simbug.StartsForgotten) && err == nil {
+		return errors.Join(f.Close(), fs.Rename(name+".tmp", name), fs.SyncDir(dir))
 	}
-	if err := errors.Join(err, f.Close()); err != nil {
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
 	return errors.Join(fs.Rename(name+".tmp", name), fs.SyncDir(dir))

@@ -80,7 +80,10 @@ func Alone(cfg *joining.Config) (f *Founder, clusterID uint64, _ error) {
 // Sought is told that a member of another cluster, which is at urls, looks for this
 // one, self of clusterID. It asks back and returns why this member has to stop, if it has.
 func (f *Founder) Sought(ctx context.Context, self, clusterID uint64, urls []string) error {
-	if f == nil || simbug.On(simbug.FoundAgain) {
+	if simbug.On(simbug.FoundAgain) {
+		return nil
+	}
+	if f == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, joining.AskTime)

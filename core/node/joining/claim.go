@@ -77,7 +77,10 @@ func (c *Claims) note(id uint64, by string, members []membership.Member, removed
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("read who joins, %s: %w; remove the file if nobody is about to join", filepath.Join(c.dir, datadir.Claims), err)
 	}
-	if first, ok := held[id]; ok && !simbug.On(simbug.ClaimForgotten) {
+	if simbug.On(simbug.ClaimForgotten) {
+		delete(held, id)
+	}
+	if first, ok := held[id]; ok {
 		if first != by {
 			return ErrLostData
 		}
@@ -132,7 +135,10 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 			errs = append(errs, cmp.Or(err, errors.New(a.Error)))
 		}
 	}
-	if need := len(voters)/2 + 1; noted < need && len(voters) > 0 && !simbug.On(simbug.JoinUnvouched) {
+	if simbug.On(simbug.JoinUnvouched) {
+		return nil
+	}
+	if need := len(voters)/2 + 1; noted < need && len(voters) > 0 {
 		errs = append([]error{fmt.Errorf("member %s: %w (%d of the %d that it takes noted that it joins)", membership.FormatID(id), ErrTooFewPeers, noted, need)}, errs...)
 		return errors.Join(errs...)
 	}

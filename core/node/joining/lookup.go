@@ -109,7 +109,11 @@ func FindSelf(cfg *Config, infos []Info) (membership.Member, Info, error) {
 	if ranHere(infos, m.ID) && m.Name == "" {
 		return m, info, fmt.Errorf("member %s: %w", membership.FormatID(m.ID), ErrLostData)
 	}
-	if have, need := vouchers(infos, m.ID); have < need && !simbug.On(simbug.JoinUnvouched) {
+	have, need := vouchers(infos, m.ID)
+	if simbug.On(simbug.JoinUnvouched) {
+		need = 0
+	}
+	if have < need {
 		return m, info, fmt.Errorf("member %s: %w (%d of the %d that it takes answered)", membership.FormatID(m.ID), ErrTooFewPeers, have, need)
 	}
 	switch m.Name {

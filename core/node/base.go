@@ -1,0 +1,91 @@
+package node
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/replica"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// base is what all parts of a Stepper share: raft, the time, the member's role, and the effects that they produce.
+// Only the Stepper sets the time and the role. The base knows none of the parts.
+type base struct {
+	cfg StepperConfig
+	r   *replica.Replica
+	eff Effects
+
+	now  time.Duration // monotonic, since an arbitrary origin
+	wall int64         // unix nanoseconds: what commands are stamped with
+
+	leader uint64
+	term   uint64
+	role   raft.StateType
+	// established: this member leads and has applied its term's first entry.
+	established bool
+}
+
+func (b *base) done(c Completion) { b.eff.Done = append(b.eff.Done, c) }
+
+func (b *base) send(to uint64, m *Message) {
+	b.eff.Send = append(b.eff.Send, Envelope{to, *m})
+}
+
+// proposeOwn proposes a command of the stepper's own and returns its id, 0 if raft
+// did not take it or not all members would understand it.
+func (b *base) proposeOwn(kind machine.Kind, body []byte) uint64 {
+	if kind.Since() > b.cfg.View().Level && kind != machine.RaiseLevel {
+		return 0
+	}
+	batch := NewBatch(len(body)+64, 0)
+	id := b.cfg.NextID()
+	batch.Add(&machine.Command{Kind: kind, ID: id, Member: b.cfg.ID, Body: body})
+	if simbug.On(simbug.OldLeaderExpires) && b.leader != 0 && b.role != raft.StateLeader {
+		b.send(b.leader, &Message{kind: msgForward, content: &content{seq: b.cfg.NextID(), batch: batch.Data}})
+		return id
+	}
+	batch.stamp(b.wall)
+	if b.r.Propose(batch.Data) != nil {
+		return 0
+	}
+	return id
+}
+
+// Effects is what the owner has to do. Order within each slice matters.
+type Effects struct {
+	Append    []*replica.AppendTask
+	Apply     []*replica.ApplyTask
+	Send      []Envelope
+	Snapshots []*raftpb.Message // announce and stream a checkpoint to m.To
+	Done      []Completion
+}
+
+func (e *Effects) empty() bool {
+	return len(e.Append)+len(e.Apply)+len(e.Send)+len(e.Snapshots)+len(e.Done) == 0
+}
+
+func (e *Effects) clear() {
+	clear(e.Append)
+	clear(e.Apply)
+	clear(e.Send)
+	clear(e.Snapshots)
+	clear(e.Done)
+	*e = Effects{e.Append[:0], e.Apply[:0], e.Send[:0], e.Snapshots[:0], e.Done[:0]}
+}
+
+// Envelope is a message with its receiver.
+type Envelope struct {
+	To  uint64
+	Msg Message
+}
+
+// Completion ends something a caller waits for: a command that will not be
+// applied (Err set), a read, a renewal.
+type Completion struct {
+	ID    uint64
+	Err   error
+	Lease leaseReply
+}

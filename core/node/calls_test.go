@@ -2,9 +2,11 @@ package node
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -59,5 +61,23 @@ func TestALeaseCanBeRenewedOnceItsGrantWasAcknowledged(t *testing.T) {
 	wg.Wait()
 	if n := missing.Load(); n > 0 {
 		t.Errorf("%d of %d leases were not found right after they were granted", n, id.Load())
+	}
+}
+
+// The leases' clock falls behind the member's with every pause.
+func TestLeasesAreListedByExpiryAfterTheLeaderWasPaused(t *testing.T) {
+	m := newCluster(t, 1)[0]
+	m.inbox.post(event{call: func(s *Stepper) { s.leases.stopped += time.Hour }})
+	for i, ttl := range []int64{1800, 600, 1200} {
+		body, err := proto.Marshal(&pb.LeaseGrantRequest{ID: int64(i + 1), TTL: ttl})
+		if err == nil {
+			_, err = m.Propose(t.Context(), machine.LeaseGrant, body, "", 0)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := m.LeasesByExpiry(t.Context()); err != nil || !slices.Equal(got, []int64{2, 3, 1}) {
+		t.Errorf("got %d, %v; want 2, 3, 1", got, err)
 	}
 }

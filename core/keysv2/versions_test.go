@@ -215,6 +215,9 @@ func (v *versions) doV2(ctx context.Context, h *history.History, s history.Step)
 			w.value, w.dir = "", false
 		}
 	}
+	if s[1] >= 192 {
+		m.aim(w, s)
+	}
 	form := url.Values{}
 	for name, value := range map[string]string{
 		"value": w.value, "prevExist": w.prevExist, "prevValue": w.prevValue, "prevIndex": fmt.Sprint(w.prevIndex),
@@ -238,6 +241,19 @@ func (v *versions) doV2(ctx context.Context, h *history.History, s history.Step)
 		return fmt.Errorf("%+v, want index %d", refused, before)
 	}
 	return nil
+}
+
+// aim turns a write into a swap or delete of an existing value whose conditions hold: random ones seldom do.
+func (m *model) aim(w *write, s history.Step) {
+	values := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return !m.isValue(p) })
+	if len(values) == 0 {
+		return
+	}
+	if w.method != http.MethodPut {
+		*w = write{method: http.MethodDelete}
+	}
+	w.path, w.prevExist, w.dir = one(s[1], values...), "", false
+	w.prevValue, w.prevIndex = one(s[2]>>4, "", m.keys[w.path].value), one(s[2]>>5, 0, m.keys[w.path].modified)
 }
 
 // lookBack asks by v2 for the first event from an index on, if there is one.

@@ -145,7 +145,7 @@ type pass struct {
 type loginModel struct {
 	*gate
 	on        bool
-	password  map[string]string          // of those who are there
+	password  map[string]string          // of the users that exist; "" for one that has only a certificate
 	life      map[string]int             // counts when somebody is added and when he has another password
 	former    []string                   // NAME:PASSWORD that were right once
 	has       map[string]map[string]bool // users' roles
@@ -257,13 +257,17 @@ func (m *loginModel) read(ctx context.Context, h *history.History, way byte, who
 	return nil
 }
 
-// watch opens a stream with a token.
+// watch opens a stream with a token, or with a certificate if the pass has no token.
 func (m *loginModel) watch(ctx context.Context, h *history.History, p pass, key string) error {
 	if !m.on || !m.is(p) {
 		return nil
 	}
-	ctx, p.end = context.WithCancel(withToken(ctx, p.token))
-	w, err := pb.NewWatchClient(m.plain).Watch(ctx)
+	conn := m.certs[p.name]
+	if p.token != "" {
+		conn, ctx = m.plain, withToken(ctx, p.token)
+	}
+	ctx, p.end = context.WithCancel(ctx)
+	w, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err == nil {
 		err = w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}})
 	}
@@ -298,6 +302,8 @@ func (m *loginModel) write(h *history.History, key string) error {
 		r, ended := w.events.Recv()
 		if got := ended == nil && !r.Canceled; got == w.over {
 			err = fmt.Errorf("%s, who watches it, is sent %v %v; he may have it: %v", w.name, r, ended, !w.over)
+		} else if (ended == nil) != m.is(*w) { // a lost permission ends one watcher, a lost identity the whole stream
+			err = fmt.Errorf("the stream of %s goes on: %t, want %t", w.name, ended == nil, m.is(*w))
 		}
 		if w.over {
 			w.end()
@@ -334,6 +340,12 @@ func playLogins(g *gate) history.Play {
 		if err := m.begin(t); err != nil {
 			return err
 		}
+		// Both users begin with a role, a key and a watch, so that there is something to lose.
+		for _, s := range []history.Step{{0, 0}, {3, 0}, {5, 0}, {0, 7, 0, 1}, {3, 7}, {5, 7}, {10, 0}, {10, 7}} {
+			if err := m.step(t, h, s); err != nil {
+				return err
+			}
+		}
 		for s, more := h.Next(); more; s, more = h.Next() {
 			if err := m.step(t, h, s); err != nil {
 				return err
@@ -347,18 +359,25 @@ func (m *loginModel) step(t *testing.T, h *history.History, s history.Step) erro
 	c := pb.NewAuthClient(m.plain)
 	name, role, key := people[s[1]&1], groups[s[1]>>1&1], keys[s[1]>>2&1]
 	_, there := m.password[name]
+	certOnly := there && m.password[name] == ""
 	p, password := latest(m.passes, s[2]), latest(m.former, s[2])
 	m.passwords++
 	next := fmt.Sprint("pw", m.passwords)
 	var err error
 	switch s[0] % 20 {
 	case 0, 1:
+		if there && m.password[name] == "" {
+			return nil
+		}
+		if !there && s[3]%3 == 1 {
+			next = ""
+		}
 		if there {
 			h.Say("%s has the new password %s", name, next)
 			_, err = c.UserChangePassword(m.root, &pb.AuthUserChangePasswordRequest{Name: name, Password: next})
 		} else {
-			h.Say("%s is added, password %s", name, next)
-			_, err = c.UserAdd(m.root, &pb.AuthUserAddRequest{Name: name, Password: next, Options: &authpb.UserAddOptions{}})
+			h.Say("%s is added, password %q", name, next)
+			_, err = c.UserAdd(m.root, &pb.AuthUserAddRequest{Name: name, Password: next, Options: &authpb.UserAddOptions{NoPassword: next == ""}})
 		}
 		m.password[name] = next
 		m.life[name]++
@@ -412,6 +431,9 @@ func (m *loginModel) step(t *testing.T, h *history.History, s history.Step) erro
 	case 9:
 		return m.write(h, key)
 	case 10, 11, 12:
+		if s[3]&1 == 0 {
+			p = pass{name: name, life: m.life[name]}
+		}
 		return m.watch(t.Context(), h, p, key)
 	case 13, 14:
 		if there {
@@ -421,6 +443,13 @@ func (m *loginModel) step(t *testing.T, h *history.History, s history.Step) erro
 		return m.read(t.Context(), h, s[3], password, key, p)
 	}
 	m.closed()
+	// Streams notice a change with their next event. That comes at once or later, but always before a deleted user
+	// without a password is added again: nothing would tell the two apart.
+	for _, k := range keys {
+		if err == nil && (certOnly || s[2]>>3&1 == 0) {
+			err = m.write(h, k)
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -58,7 +58,7 @@ func newTrio(t testing.TB) *trio {
 	return newGroup(t, 3)
 }
 
-func newGroup(t testing.TB, size uint64) *trio {
+func newGroup(t testing.TB, size uint64, tune ...func(*StepperConfig)) *trio {
 	t.Helper()
 	c := &trio{
 		t: t, size: size, hung: map[uint64]bool{}, queue: map[uint64][]*replica.AppendTask{}, steps: map[uint64]*Stepper{}, apps: map[uint64]*Applier{}, views: map[uint64]*machine.View{}, cut: map[[2]uint64]bool{},
@@ -70,7 +70,7 @@ func newGroup(t testing.TB, size uint64) *trio {
 		members = append(members, membership.Member{ID: id + 1, PeerURLs: []string{"http://" + formatID(id+1)}})
 	}
 	for id := range c.size {
-		c.start(id+1, members)
+		c.start(id+1, members, tune...)
 	}
 	c.steps[1].Campaign()
 	c.settle()
@@ -80,7 +80,7 @@ func newGroup(t testing.TB, size uint64) *trio {
 	return c
 }
 
-func (c *trio) start(id uint64, members []membership.Member) {
+func (c *trio) start(id uint64, members []membership.Member, tune ...func(*StepperConfig)) {
 	c.t.Helper()
 	m, err := machine.New(machine.Config{}, members...)
 	if err != nil {
@@ -97,9 +97,13 @@ func (c *trio) start(id uint64, members []membership.Member) {
 		c.t.Fatal(err)
 	}
 	c.apps[id] = &Applier{Machine: m, Hub: deafHub{}, Self: id, Publish: func(v *machine.View) { c.views[id] = v }}
-	c.steps[id] = NewStepper(StepperConfig{
+	cfg := StepperConfig{
 		ID: id, Replica: r, View: func() *machine.View { return c.views[id] }, NextID: c.nextID, ElectionTimeout: time.Second,
-	})
+	}
+	for _, change := range tune {
+		change(&cfg)
+	}
+	c.steps[id] = NewStepper(cfg)
 	c.steps[id].SetTime(c.now, 1)
 }
 

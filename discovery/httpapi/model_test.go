@@ -300,6 +300,7 @@ func (r *reader) take() error {
 	r.mu.Unlock()
 	for e := range strings.SplitSeq(text, "\n\n") {
 		var name, data string
+		resumed := r.id != ""
 		for line := range strings.SplitSeq(e, "\n") {
 			switch field, value, _ := strings.Cut(line, ": "); field {
 			case "event":
@@ -316,6 +317,9 @@ func (r *reader) take() error {
 		case "snapshot":
 			if err := json.Unmarshal([]byte(data), &s); err != nil {
 				return err
+			}
+			if s.Reset != resumed {
+				return fmt.Errorf("a snapshot has reset=%t, want %t", s.Reset, resumed)
 			}
 			clear(r.has)
 		case "change":

@@ -129,6 +129,7 @@ const (
 // What models find.
 const (
 	TrustUntimed     Bug = "trust-untimed"      // a lease that is trusted again runs out only when its suspicion would have
+	TrustStuck       Bug = "trust-stuck"        // a leader that was deposed while it ended a suspicion never ends another
 	AbsentLeads      Bug = "absent-leads"       // a leader whose disk hangs hands over to a member that is away
 	OldPassword      Bug = "old-password"       // a password that was right once is right for ever
 	OldToken         Bug = "old-token"          // a token outlives the password it was given for

@@ -1,34 +1,30 @@
-// Package auth is who may do what: users, roles and the ranges of keys that
-// roles open. It is a part of the replicated state and pure: no clock, no
-// randomness, no I/O. How somebody proves to be a user is core/login's business.
+// Package auth holds users, roles and the key ranges that roles give access to. It is part of the replicated state, and
+// pure: no clock, no randomness, no I/O. Authentication is in core/login.
 //
 // # Main types
 //
-//   - State: all users and roles at one moment. It never changes: Apply gives the
-//     next one, so every view of the machine keeps the one it was published with,
-//     and a read is judged by the very state that answers it.
-//   - Access: what one user may do by one State. core/machine walks a request and
-//     asks it about every range that the request touches.
+//   - State is all users and roles at one moment. It is immutable: Apply returns the next one. Every view of the
+//     machine keeps the State it was published with, so a read is authorized by the state that answers it.
+//   - Access is one user's permissions in one State. core/machine walks a request and asks Access about every range
+//     that the request touches.
 //
-// Requests, records and texts are etcd's (etcdserverpb, authpb), so that a
-// snapshot carries users and roles both ways.
+// Requests, records and error texts are etcd's (etcdserverpb, authpb), so snapshots carry users and roles to and from
+// etcd.
 //
 // # Concurrency
 //
-// A State may be read by any number of goroutines. What it returns must not be
-// written to.
+// Any number of goroutines may read a State. Callers must not modify what it returns.
 //
 // # Invariants
 //
-//   - What isn't granted is denied. While users are off, everybody may do everything.
-//   - Each change raises Revision, and whoever was checked at an earlier one is
-//     refused (ErrOldRevision): no right outlives its being taken away.
-//   - While users are on there is a user root with the role root, so nobody can
-//     lock all out.
-//   - No password comes here, only its hash.
+//   - Access is denied unless it was granted. While authentication is disabled, everything is allowed.
+//   - Each change raises Revision. A caller authenticated at an earlier revision is refused (ErrOldRevision), so no
+//     permission outlives its revocation.
+//   - While authentication is enabled, the user root exists and has the role root, so the cluster always has an
+//     administrator.
+//   - The package sees password hashes, never passwords.
 //
 // # Refused
 //
-// A request that carries a password in plain, and one that is none of etcd's
-// auth requests.
+// Requests that carry a plaintext password, and requests that are not among etcd's auth requests.
 package auth

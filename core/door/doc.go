@@ -1,27 +1,26 @@
-// Package door is the front door of a member's client port: whatever anybody
-// asks for, over gRPC or HTTP, comes in through the same few rules. It finds out
-// who calls, and looks up in the access table whether such a one may make such a
-// call at all. What depends on keys is decided later, by the view that answers.
+// Package door authenticates and admits every call on a member's client port, over gRPC and HTTP alike. It identifies
+// the caller and looks up in the access table whether that caller may use the method. Permissions on keys are checked
+// later, against the view that answers the call.
 //
 // # Main types
 //
-//   - [Caller] is whom a call is made for. It travels in the context: [With], [From].
-//   - [Door] lets calls in: [Door.Enter] recognises [Credentials] by way of [Users].
-//   - [Methods] is the access table. What isn't in it is served to nobody.
+//   - [Caller] is the identity that a call is made for. It travels in the context: [With], [From].
+//   - [Door] admits calls: [Door.Enter] authenticates [Credentials] through [Users].
+//   - [Methods] is the access table. A method that it doesn't list is never served.
 //   - [Router] has every HTTP route, and [Routes] a row for each.
-//   - [Turnstile] has connections take turns whose requests are being refused.
-//   - [Part] is a part of this program that calls in process.
+//   - [Turnstile] makes connections take turns while their requests are being refused.
+//   - [Part] is a component of this program that calls in process.
 //
-// # What is mounted beside the core
+// # Services mounted beside the core
 //
-// The JSON gateway, v2 keys, the registry over HTTP and the lock service reach the core through an
-// in-process connection, and each call on it carries its caller. So
-// there is one place where permissions are checked, and no superuser to borrow.
+// The JSON gateway, v2 keys, the registry's HTTP API and the lock service reach the core through an in-process
+// connection, and each call on it carries its caller. Permissions are therefore checked in one place, and no component
+// acts as a superuser.
 //
 // # Contract
 //
-// Everything may be called from any goroutine; the package starts none. While users
-// are off, Enter costs one atomic load and changes nothing.
+// Everything may be called from any goroutine; the package starts none. While authentication is disabled, Enter costs
+// one atomic load and changes nothing.
 //
-// It knows nothing of grpc-go: core/rpc and core/server translate.
+// The package doesn't depend on grpc-go: core/rpc and core/server translate.
 package door

@@ -1,32 +1,31 @@
-// Package login is how somebody proves to be a user: by a password, once, and then
-// by the token that he got for it, or by a client certificate's common name.
+// Package login authenticates users: by a password, by a token issued for that password, or by a client certificate's
+// common name.
 //
 // # Main types
 //
-//   - Users tells who a call is made for; the front door (core/door) asks it.
-//   - Guard compares passwords, hashes new ones, and slows down who guesses.
-//   - Basic recognises those who show their password with each request.
-//   - Tokens are of one of two kinds, as etcd's --auth-token has them: "simple" ones
-//     are random and known to the members, "jwt" ones are signed.
+//   - Users identifies the caller of a request, for core/door.
+//   - Guard verifies passwords, hashes new ones, and throttles failed attempts.
+//   - Basic authenticates callers that send their password with each request.
+//
+// There are two kinds of token, as with etcd's --auth-token: "simple" tokens are random and known to the members, "jwt"
+// tokens are signed.
 //
 // # A login
 //
-// Password right → a new token's digest goes through the log, in the user's name →
-// every member's Users hears of it (Learn) → the client may show the token to any of
-// them. What lags knows by the index at the token's end that it has to catch up. A
-// signed token needs no log.
+// After the password is verified, the digest of a new simple token goes through the log under the user's name. Every
+// member learns it (Users.Learn), so the client may present the token to any of them. The token ends with the entry's
+// index, which tells a lagging member to catch up first. A signed token needs no log entry.
 //
 // # Invariants
 //
-//   - Neither a password nor a token is ever logged, stored or part of an error: logs
-//     and entries hold a bcrypt hash of the one and a SHA-256 of the other.
-//   - A simple token ends with the password that it was got for, a signed one with the
-//     next change of users or roles.
-//   - Hashing costs a bounded share of the processor, whoever asks for it, and never
-//     that of the state machine.
-//   - An unknown user's refusal takes as long as a wrong password's, to whoever hasn't guessed before. Unknown names are
-//     slowed down as one, so a guesser can tell them from users.
-//   - A token that isn't signed with the one configured algorithm is none.
+//   - Passwords and tokens are never logged, stored or put into an error. Entries hold a password's bcrypt hash and a
+//     token's SHA-256.
+//   - A simple token becomes invalid when its user's password changes, a signed token with the next change of users or
+//     roles.
+//   - Hashing uses a bounded share of the processor and never runs in the state machine.
+//   - For a client without earlier failures, refusing an unknown user takes as long as refusing a wrong password. All
+//     unknown names share one throttle, so repeated guessing can tell them from existing users.
+//   - A signed token is valid only with the one configured algorithm.
 //
 // # Concurrency
 //

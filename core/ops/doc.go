@@ -1,32 +1,26 @@
-// Package ops is what operators and their tools ask a member over plain HTTP:
-// /version, /health, /livez, /readyz, /metrics and /debug/vars, with the paths, answers and
-// metric names of etcd, so that probes, dashboards and alerts work unchanged.
+// Package ops serves a member's operational HTTP endpoints: /version, /health, /livez, /readyz, /metrics and
+// /debug/vars. Paths, responses and metric names are etcd's, so probes, dashboards and alerts work unchanged.
 //
 // # Main types
 //
-//   - [Member] is what it needs to know of the member: declared here, six methods.
-//   - [Ops] holds the handlers; [New] takes a [Config]. [Ops.Register] puts
-//     them on a mux.
-//   - [Traces] sends spans of calls to a collector of OpenTelemetry's. It has a goroutine, until Close.
-//   - [Instruments] are the histograms and counters that the parts of a member
-//     feed as things happen. What can be read off the member when a scrape
-//     asks is read then, all in one go ([Stats]). A peer's round trip is that
-//     of the leader's heartbeats, its own loop and the follower's included.
+//   - [Member] is the interface that the package needs from the member.
+//   - [Ops] holds the handlers; [New] takes a [Config]. [Ops.Register] puts them on a mux.
+//   - [Traces] sends spans to an OpenTelemetry collector. It has a goroutine until Close.
+//   - [Instruments] are the histograms and counters that a member updates as events happen. All other values are read
+//     together at scrape time ([Stats]). A peer's round-trip time is measured on the leader's heartbeats, and includes
+//     the raft loops of both members.
 //
 // # Concurrency
 //
-// Everything may be called from any goroutine. The package starts none but that of [Traces].
+// Everything may be called from any goroutine. Only [Traces] starts one.
 //
 // # Invariants
 //
-//   - /livez tells whether the process should be restarted, so it never fails
-//     for want of a quorum; /readyz and /health do.
-//   - Every metric name of etcd's is present from the first scrape on. Those
-//     with nothing behind them here (bbolt's innards, the v2 store, the
-//     gRPC proxy) stay at zero: see inert.go.
+//   - /livez tells whether the process should be restarted, so it never fails on quorum loss; /readyz and /health do.
+//   - Every etcd metric is present from the first scrape. Metrics without an equivalent here (bbolt's internals, the v2
+//     store, the gRPC proxy) stay at zero: see inert.go.
 //
 // # Refused
 //
-// Every method but GET, but for profiles. Those are only there when asked for
-// ([Ops.RegisterProfiles]).
+// Methods other than GET, except on the profiling routes. Those exist only after [Ops.RegisterProfiles].
 package ops

@@ -1,27 +1,24 @@
-// Package pki is where every TLS configuration of a member is built, and built
-// anew when a file changes: for clients, for peers, for metrics.
+// Package pki builds a member's TLS configurations for clients, peers and metrics, and reloads them when a file
+// changes.
 //
 // # Main types
 //
-//   - [Config] says which files count and what is demanded of the other side.
-//   - [Identity] is what one listener, or one kind of them, goes by: [Open] reads
-//     the files, [Identity.Server] and [Identity.Client] give configurations.
-//   - [Authority] makes certificates: [NewAuthority], [LoadAuthority], [Authority.Issue].
+//   - [Config] names the files, and what the other side must present.
+//   - [Identity] is the TLS material of one listener or kind of listener: [Open] reads the files, [Identity.Server] and
+//     [Identity.Client] return configurations.
+//   - [Authority] is a certificate authority: [NewAuthority], [LoadAuthority], [Authority.Issue].
 //
-// # When a file changes
+// # Reloading
 //
-// Each handshake looks at the files (four calls of stat) and takes what is new. A file that is
-// half written, or a key that doesn't fit its certificate yet, changes nothing:
-// what was read last goes on, and the log says why. So certificates, authorities and
-// lists of revoked certificates are replaced without a restart and without a
-// refused connection: write the new authority beside the old one into the same
-// file, replace the certificates, take the old authority out.
+// Each handshake checks the files (four calls of stat) and loads changes. If a file is half written, or a key doesn't
+// match its certificate yet, the last good configuration stays in use and the log says why. Certificates, CAs and
+// revocation lists can therefore be rotated without a restart or a refused connection. To rotate a CA, add the new one
+// to the CA file, replace the certificates, then remove the old CA.
 //
-// # Who is refused
+// # Refused
 //
-// Whose certificate is no longer or not yet valid, revoked, from a foreign authority or
-// for another name. [Why] words it for both sides. Sessions are never
-// resumed, as that would pass over a revocation.
+// Certificates that are expired, not yet valid, revoked, signed by an unknown CA or issued for another name. [Why]
+// explains the failure for both sides. Sessions are never resumed, because resumption would skip the revocation check.
 //
 // # Contract
 //

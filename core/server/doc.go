@@ -1,44 +1,41 @@
-// Package server assembles a member: the one [Config], the listeners, the
-// node, the services on the client port, and what is mounted beside them.
+// Package server assembles a member: the one [Config], the listeners, the node, the services on the client port, and
+// the components mounted beside them.
 //
 // # Main types
 //
-//   - [Config], filled by flags, environment and file ([Config.AddFlags],
-//     [Flags.Resolve]) or by hand from [Default]. Precedence: flag, then
-//     MUSTER_*, then ETCD_*, then the file. Validate names the flag and the
-//     remedy.
-//   - [Server]: [Open] reads as the order of assembly, Close as its reverse.
-//   - portMux shares the client port between gRPC and HTTP/1, with TLS and
-//     without, by the first bytes of each connection.
-//   - [InProcess] reaches the services without a network, for what is mounted
-//     by Config.Background: in the name of a part of the program, or of whoever
-//     called that part.
+//   - [Config] is filled from flags, environment and file ([Config.AddFlags], [Flags.Resolve]), or in code from
+//     [Default]. Precedence: flag, then MUSTER_*, then ETCD_*, then the file. Errors from Validate name the flag and
+//     the remedy.
+//   - [Server] is the running member. [Open] starts its components in order, and Close stops them in reverse.
+//   - portMux shares the client port between gRPC and HTTP/1, with and without TLS, by the first bytes of each
+//     connection.
+//   - [InProcess] lets components mounted by Config.Background call the services without a network, with their own
+//     identity or their caller's.
 //
-// # A new setting
+// # Adding a setting
 //
-// It is a field of [Config] with its default in [Default] (config.go) and a line
-// in [Config.AddFlags] (flags.go), from which the environment variable and the
-// file's field follow. What can't work is found in Config.Validate (validate.go).
-// nodeConfig (node.go) passes it to the member, Server.rpcConfig (server.go) to
-// the services. A flag of etcd's that changes nothing here stands in mootSettings (flags_moot.go).
+//  1. Add a field to [Config], with its default in [Default] (config.go).
+//  2. Add a line to [Config.AddFlags] (flags.go). The environment variable and the file's field are derived from it.
+//  3. Reject invalid values in Config.Validate (validate.go).
+//  4. Pass it to the member in nodeConfig (node.go), or to the services in Server.rpcConfig (server.go).
+//
+// An etcd flag without effect here belongs in mootSettings (flags_moot.go).
 //
 // # Concurrency
 //
-// All goroutines are started in Open (one accept loop a listener, one short one
-// a new connection, one a server, one a background task, one that compacts if
-// asked to, two that watch the member) and awaited in Close, which may be called
-// from anywhere and again. Nothing is locked across I/O.
+// Open starts all goroutines: an accept loop per listener, a short-lived one per new connection, one per server, one
+// per background task, one for automatic compaction if it is configured, and two that watch the member. Close waits for
+// them, and may be called repeatedly from any goroutine. No lock is held across I/O.
 //
 // # Invariants
 //
-//   - Listeners are bound before the data directory is touched: a taken port is
-//     one clear error and no side effect.
-//   - A connection holds one slot from accept to close; a silent or garbled one
-//     holds nothing else.
+//   - Listeners are bound before the data directory is touched, so a port in use causes one clear error and no side
+//     effect.
+//   - A connection holds one slot from accept to close. A silent or garbled connection holds nothing else.
 //
-// # Refused, by name
+// # Refused by name
 //
-// Listening beyond this machine without TLS, and founding a cluster there whose clients could be
-// anybody, unless Config.AllowInsecure says so (validate_tls.go): refused are new clusters, while a member that served before goes on
-// with a warning. Unknown fields of the configuration file. Unknown ETCD_* and MUSTER_* variables are warned about.
+//   - A new cluster that listens beyond this machine without TLS or without client authentication, unless
+//     Config.AllowInsecure is set (validate_tls.go). A member that has served before starts with a warning.
+//   - Unknown fields in the configuration file. Unknown ETCD_* and MUSTER_* variables cause a warning.
 package server

@@ -11,7 +11,7 @@ import (
 )
 
 // mutant says within how many seeds a bug must be found, and in what kind of run
-// if not in any. Seeds count from 1; the table in DESIGN.md has what was needed.
+// if not in any. Seeds count from 1; the test prints how many each bug needed.
 type mutant struct {
 	seeds  uint64
 	narrow func(*Options)

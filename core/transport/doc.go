@@ -2,57 +2,51 @@
 //
 // # Main types
 //
-//   - [Transport] is a member's end of all connections; [Open] starts it, SetPeers
-//     says whom to talk to, Send and SendSnapshot talk.
-//   - [Handler] is who hears: core/node, as peerHandler.
-//   - [Metrics] hear of the bytes that go and come, and of what was lost.
-//   - [Ask], [DialURL] and [DialTLS] are for who has no Transport yet.
+//   - [Transport] is a member's end of all peer connections. [Open] starts it, SetPeers names the peers, Send and
+//     SendSnapshot send.
+//   - [Handler] receives messages; core/node implements it as peerHandler.
+//   - [Metrics] count the bytes sent and received, and the messages lost.
+//   - [Ask], [DialURL] and [DialTLS] are for a member that has no Transport yet.
 //
 // # Connections
 //
-// Each member dials every other one's advertised peer URL and keeps one
-// one-way stream open to it; what comes back travels on the other member's own
-// stream. A checkpoint goes over a connection of its own, so that it does not
-// hold up heartbeats. A stream whose bytes stay unacknowledged for two seconds
-// is given up and dialled anew (on Linux), so that members find each other
-// within seconds of a partition's end, however long it was. One that can't be
-// reached is dialled again after 50 ms, then less often, but five times a second at
-// least, one that refuses down to once a second; and at once when it has dialled this member.
+// Each member dials every other member's advertised peer URL and keeps one one-way stream open to it. Replies travel on
+// the other member's stream. A checkpoint uses a separate connection, so it does not delay heartbeats.
+//
+// On Linux, a stream whose bytes stay unacknowledged for two seconds is closed and dialled again, so members reconnect
+// within seconds after a partition of any length. An unreachable peer is redialled after 50 ms, backing off to five
+// times a second, or to once a second if the peer refuses. A peer that has dialled this member is redialled at once.
 //
 // # Protocol
 //
-// A connection starts with a hello (magic, protocol version, kind, cluster id,
-// sender, receiver, the sender's URLs, CRC32C) that the other side answers with
-// one status byte and, on a refusal, the reason as text. Then come frames:
-// length, CRC32C, payload. An unknown protocol version, a foreign cluster or a
-// wrong receiver is refused by name; anything that is not a hello is closed and
-// logged as "rejected connection on peer endpoint".
+// A connection starts with a hello: magic, protocol version, kind, cluster id, sender, receiver, the sender's URLs,
+// CRC32C. The other side answers with one status byte and, on a refusal, the reason as text. Frames follow: length,
+// CRC32C, payload. An unknown protocol version, a foreign cluster or a wrong receiver is refused by name. A connection
+// without a hello is closed and logged as "rejected connection on peer endpoint".
 //
-// A third kind of connection asks who belongs to the cluster (Ask): a member
-// about to join learns its own id and the cluster's from it. Another carries one
-// question from member to member, about what is not replicated (Transport.Query).
+// A third kind of connection asks for the member list (Ask), from which a joining member learns its own id and the
+// cluster's. Another kind carries one question between members about state that is not replicated (Transport.Query).
 //
-// # Changes of the membership
+// # Membership changes
 //
-// A sender that this member has not heard of is taken on trust, with the URLs
-// from its hello, up to 16 of them: a member that was away while others were
-// replaced could otherwise never be reached by a leader it does not know. For the
-// same reason a member is dialled where it says it is, too, in its last few hellos,
-// and says so again, beside its streams, when it is elsewhere. A sender that was
-// removed is told so (ErrRemoved, Handler.Expelled). A peer that leaves gets what is
-// queued for it, which may be the news of its removal.
+// A member accepts up to 16 unknown senders, with the URLs from their hellos. Otherwise a member that was down while
+// others were replaced could never be reached by a leader it does not know. For the same reason a peer is also dialled
+// at the URLs from its last few hellos, and a member whose URLs change sends a new hello outside its streams.
+//
+// A removed sender is told so (ErrRemoved, Handler.Expelled). A peer that leaves still gets its queued messages, which
+// may tell it of its removal.
 //
 // # Contract
 //
-// Send never blocks: each peer has a queue bounded in bytes, and what does not
-// fit is dropped and reported through Handler.Unreachable, which raft copes
-// with. Handler methods are called from the transport's goroutines, one
-// stream's frames in order. Open starts the goroutines, Close stops and awaits
-// all of them.
+// Send never blocks. Each peer has a queue bounded in bytes; a message that does not fit is dropped and reported
+// through Handler.Unreachable, which raft tolerates. The transport's goroutines call the Handler, with each stream's
+// frames in order. Open starts the goroutines; Close stops them and waits.
 //
-// Invariant: a frame is handed over whole and unaltered or not at all, and after
-// those sent before it on the same stream. Any may be lost.
+// Invariant: a frame is delivered whole and unaltered or not at all, and after the frames sent before it on the same
+// stream. Any frame may be lost.
 //
-// Refused: who comes under a URL that his certificate isn't good for (Config.Vouch), frames over 64 MiB, more than 1024 accepted connections, hellos of
-// another cluster, for another member, or from one that was removed.
+// # Refused
+//
+// Peers whose certificate is not valid for their URL (Config.Vouch), frames over 64 MiB, more than 1024 accepted
+// connections, and hellos from another cluster, for another member or from a removed member.
 package transport

@@ -1,12 +1,13 @@
-// Package visible shows text of users as text. Names, reasons and keys come from whoever may write to the store, and a terminal obeys
-// what it is sent: characters that colour, erase or rename, that turn the reading direction round, or that begin a line of their own.
+// Package visible escapes user-supplied text for terminals and logs. Any client with write access chooses names,
+// reasons and keys, and their control characters could change colours, erase output, set the window title, reverse the
+// text direction or forge a line.
 //
 // # Main functions
 //
-// Text is a string in one line, Lines one whose line breaks are its own, and Fprintf a print whose arguments are each a Text. JSON
-// does the same for what an encoder wrote, without changing what it means, and Log for a whole log.
+// Text escapes a string to one line. Lines keeps its line breaks. Fprintf applies Text to each argument. JSON escapes
+// an encoder's output without changing its meaning, and Log escapes a whole log.
 //
 // # Concurrency
 //
-// Everything may be used by many goroutines at once; a Log as far as the writer below it.
+// Everything is safe for concurrent use; a Log only if its underlying writer is.
 package visible

@@ -1,5 +1,5 @@
-// Package datadir names what stands in a member's data directory, and reads and writes the small files there such that a crash leaves
-// the old content or the new one. What is in the log and in the checkpoints is core/wal's and core/checkpoint's.
+// Package datadir names the contents of a member's data directory, and reads and writes its small files atomically: a
+// crash leaves the old content or the new. core/wal owns the log, and core/checkpoint the checkpoints.
 package datadir
 
 import (

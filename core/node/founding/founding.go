@@ -1,19 +1,17 @@
-// Package founding begins a cluster, and finds out who should not have.
+// Package founding bootstraps a new cluster, and detects a member that did so by mistake.
 //
-// Who founds a cluster alone may have been a member of one that others joined since:
-// its disk was lost, and its old command says that it begins anew. Flags can't tell,
-// and it knows nobody to ask. So
+// A member may found a cluster alone, be joined by others, lose its disk and restart with its original command. Its
+// flags then tell it to found a cluster again, and it knows no peer to ask. Two rules prevent a split brain:
 //
-//   - its cluster's id is made with the directory, and is in its log before it says a
-//     word: what it does alone can't pass for the older cluster's. Founders that have to
-//     agree on an id compute it, as etcd does;
-//   - the members of the older cluster find it: they look for the one they miss several
-//     times a second, and it serves nobody for the first moment (Time). Asked, they know
-//     whether a member of its id has run among them. Then it stops, and its directory
-//     holds why: no later start serves either.
+//   - A lone founder creates its cluster id with the directory, and writes it to the log before it sends anything, so
+//     the new cluster can't be mistaken for the old one. Several founders, which must agree on an id, compute it as
+//     etcd does.
+//   - The old cluster's members dial their missing peer several times a second, and a lone founder serves no client at
+//     first (Time). When they reach the founder, it asks whether a member with its id has run among them. If so, it
+//     stops and records the reason in its directory, so later starts fail too.
 //
-// A restored cluster is founded on purpose while old members may still be up, and is
-// left alone: its directory has no datadir.Founder.
+// A restored cluster is exempt, because it is founded on purpose while old members may still be up. Its directory has
+// no datadir.Founder.
 package founding
 
 import (

@@ -1,28 +1,21 @@
-// Package joining is how a member without data comes into its cluster: it finds out who it is, makes sure that no other host is, and
-// has itself taken in if nobody has added it.
+// Package joining brings a member without data into its cluster. The member finds out its id, makes sure that no other
+// host has used that id, and asks to be added if no operator has added it.
 //
-// A member that joins a running cluster begins with an empty log and no state
-// at all, at index 0: the leader brings it up with a checkpoint. All it must
-// know beforehand is who it is, and it writes that into its log's header before
-// it says a word; so whatever moment it crashes at, it starts again as the same
-// member or has never been one.
+// A joiner begins at index 0 with an empty log and no state; the leader sends it a checkpoint. It needs only its
+// identity, which it writes into the log's header before it takes part in raft. After a crash it therefore either
+// restarts as the same member or has never been one.
 //
-// That must be true: were it to take an id that another host had before, it would
-// vote a second time, with an empty log, and what the two made sure of together
-// would be lost. A list that names it proves little, as one that lags names
-// members that were removed long ago. So a joiner asks until nothing can have
-// been changed behind the back of those that answered; see vouchers.
+// The id must be unused. A host that took another host's id would vote a second time with an empty log, and committed
+// entries could be lost. One member list proves little, because a lagging peer lists members that were removed long
+// ago. A joiner therefore asks until no change can have been committed without the peers that answered; see vouchers.
 //
-// A member with Config.JoinPeers needs nobody to add it: with an empty directory it looks
-// for the cluster, asks to be taken in (Seek), joins as a learner like any other
-// (LookUp), and asks for its vote once it has caught up. With data it goes on
-// as always. So the same command line is right for ever: for the first start, the next one,
-// and one with a new disk.
+// A member with Config.JoinPeers adds itself. With an empty directory it looks for the cluster, asks to be added
+// (Seek), joins as a learner (LookUp), and asks for promotion once it has caught up. With data it starts as usual. The
+// same command line serves the first start, a restart and a start with a new disk.
 //
-// The list may be of all members, alike for each of them. Then the first of it founds the
-// cluster, alone, when all the others answer that they have no data either. That nobody
-// answers says nothing: they may be down, with the cluster's data. So two can't found, and
-// who lost its disk never founds beside the others.
+// All members may have the same list. The first member on it then founds the cluster alone, once all the others answer
+// that they have no data either. Silence is not enough: the others may be down and hold the cluster's data. So two
+// members never both found a cluster, and a member that lost its disk never founds a second one.
 package joining
 
 import (

@@ -1,0 +1,234 @@
+package consul
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/internal/consuljson"
+	"github.com/musterhq/muster/registrar/internal/consulview"
+	"github.com/musterhq/muster/sdk"
+)
+
+// apiVersion is the Consul release that clients are told they talk to.
+const apiVersion = "1.15.0"
+
+func (a *API) self(r *request) error {
+	if err := a.ready(r.Context(), false); err != nil { // clients keep the data centre's name for good
+		return err
+	}
+	node, address := a.cfg.Registrar.Config().Node, "127.0.0.1"
+	if net.ParseIP(node.Addr) != nil {
+		address = node.Addr
+	}
+	type object = map[string]any
+	return r.reply(object{
+		"Config": object{
+			"Datacenter": a.datacenter(), "NodeName": node.Name, "NodeID": consulview.NodeID(node.Name),
+			"Server": false, "Version": apiVersion, "Revision": "muster",
+		},
+		"Member": object{"Name": node.Name, "Addr": address, "Port": 0, "Status": 1, "Tags": object{"dc": a.datacenter(), "role": "node"}},
+		"Meta":   object{},
+	})
+}
+
+// local lists this host's services of all sources in the request's namespace.
+func (a *API) local(r *request) []registrar.Service {
+	ns := r.namespace()
+	return slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return s.Lapsed || s.Instance.NS != ns })
+}
+
+// readable is local without the services of which the caller may not read all these kinds of keys.
+func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
+	services := a.local(r)
+	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
+		return services, err
+	}
+	var failed error
+	for _, key := range keys {
+		services = slices.DeleteFunc(services, func(s registrar.Service) bool {
+			err := a.cfg.MayRead(r.Context(), key(discovery.Ref{NS: s.Instance.NS, Svc: s.Instance.Svc}))
+			if !errors.Is(err, sdk.ErrPermissionDenied) {
+				failed = cmp.Or(failed, err)
+			}
+			return err != nil
+		})
+	}
+	return services, failed
+}
+
+func entryOf(s *registrar.Service) consulview.Entry {
+	return consulview.View{}.Entry(&catalog.InstanceView{Instance: s.Instance})
+}
+
+func (a *API) localServices(r *request) error {
+	local, err := a.readable(r, discovery.Ref.InstanceKey)
+	if err != nil {
+		return err
+	}
+	var services []consulview.Service
+	for _, s := range local {
+		services = append(services, entryOf(&s).Service)
+	}
+	if services, err = filtered(r, services); err != nil {
+		return err
+	}
+	return r.reply(byID(services))
+}
+
+func (r *request) decode(into any) error {
+	data, err := r.body()
+	if err != nil {
+		return err
+	}
+	if err := consuljson.Unmarshal(data, into); err != nil {
+		return badRequest("Request decode failed: %v", err)
+	}
+	return nil
+}
+
+// mayChange requires the permissions that the caller would need to write an instance without the agent.
+func (a *API) mayChange(r *request, ref discovery.Ref) error {
+	if err := a.cfg.MayWrite(r.Context(), ref.InstanceKey()); err != nil {
+		return err
+	}
+	return a.cfg.MayWrite(r.Context(), ref.HealthKey())
+}
+
+// admit validates a registration and checks that the caller may change it.
+func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error) {
+	cfg, err := reg.config()
+	if err == nil {
+		ref, err = a.cfg.Registrar.Vet(Source, cfg)
+	}
+	switch {
+	case errors.Is(err, registrar.ErrForbidden):
+		return ref, refuse(http.StatusForbidden, "%v", err)
+	case err != nil:
+		return ref, badRequest("%v", err)
+	}
+	return ref, a.mayChange(r, ref)
+}
+
+// edit replaces the registration with an id by the result of change. nil stands for none on both sides. The caller needs permission for
+// both registrations, since the new one may belong to another service.
+func (a *API) edit(r *request, ns, id string, change func(old *registration) (*registration, error)) error {
+	key := tableKey(ns, id)
+	for _, s := range a.cfg.Registrar.Services() {
+		if keyOf(&s) == key && s.Source != Source {
+			return cmp.Or(a.mayChange(r, s.Instance.Ref()), badRequest("service ID %q comes from the agent's source %q: change it there, or use muster ctl service drain", id, s.Source))
+		}
+	}
+	for {
+		old := (*a.registrations.table.Load())[key]
+		next, err := change(old)
+		var ref discovery.Ref
+		for _, reg := range []*registration{old, next} {
+			if err == nil && reg != nil {
+				ref, err = a.admit(r, *reg) // asks the cluster, so no lock is held
+			}
+		}
+		if err == nil {
+			err = a.registrations.swap(key, old, next)
+		}
+		if err == nil {
+			a.awaitStored(r.Context(), ref, func(i *catalog.InstanceView) bool { return shows(i, next) })
+		}
+		if !errors.Is(err, errRaced) {
+			return err
+		}
+	}
+}
+
+// shows tells whether the stored instance reflects a registration.
+func shows(i *catalog.InstanceView, reg *registration) bool {
+	if i == nil || reg == nil {
+		return i == nil && reg == nil
+	}
+	want, _ := reg.config()
+	got, checks := consulview.View{}.Entry(i).Service, 0
+	if i.Health != nil {
+		checks = len(i.Health.Checks)
+	}
+	state := i.Instance.State
+	return slices.Equal(got.Tags, want.Tags) && maps.Equal(got.Meta, want.Meta) && checks == len(want.Checks) &&
+		(want.Addr == "" || got.Address == want.Addr) && (reg.Service.Port == 0 || got.Port == int(reg.Service.Port)) &&
+		(state == discovery.StateStarting || (state == discovery.StateDraining) == want.Draining)
+}
+
+// storeTime bounds awaitStored. The registrar writes an instance's health at most once a second.
+const storeTime = 2 * time.Second
+
+// awaitStored lets a client read its own write, as it can from Consul. The write is safe on disk, so waiting in vain is no error.
+func (a *API) awaitStored(ctx context.Context, ref discovery.Ref, stored func(*catalog.InstanceView) bool) {
+	woken, leave := a.indexes.join(topic{service: catalog.ServiceName{NS: ref.NS, Name: ref.Svc}})
+	defer leave()
+	ctx, cancel := context.WithTimeout(ctx, storeTime)
+	defer cancel()
+	for ctx.Err() == nil && a.cfg.Catalog.Staleness() == 0 {
+		if snap := a.indexes.now(a.cfg.Catalog).snap; snap != nil && stored(snap.Instance(ref.NS, ref.Svc, ref.ID)) {
+			return
+		}
+		select {
+		case <-woken:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (a *API) register(r *request) error {
+	var s consuljson.Service
+	replace, err := r.flag("replace-existing-checks")
+	if err = cmp.Or(err, r.decode(&s)); err != nil {
+		return err
+	}
+	s.Namespace = strings.ToLower(cmp.Or(s.Namespace, r.namespace()))
+	return a.edit(r, s.Namespace, s.ID, func(old *registration) (*registration, error) {
+		next := &registration{Service: s}
+		if old == nil {
+			return next, nil
+		}
+		next.Maintenance, next.Reason = old.Maintenance, old.Reason
+		for _, c := range old.Service.Checks {
+			if !replace && !s.Has(c.CheckID) {
+				next.Service = next.Service.With(c)
+			}
+		}
+		return next, nil
+	})
+}
+
+// editKnown is edit for a registration that must exist.
+func (a *API) editKnown(r *request, id string, change func(registration) *registration) error {
+	return a.edit(r, r.namespace(), id, func(old *registration) (*registration, error) {
+		if old == nil {
+			return nil, refuse(http.StatusNotFound, "Unknown service ID %q: give the ID, not the name, and ask the agent that it was registered with", id)
+		}
+		return change(*old), nil
+	})
+}
+
+func (a *API) deregister(r *request) error {
+	return a.editKnown(r, r.name, func(registration) *registration { return nil })
+}
+
+func (a *API) maintenance(r *request) error {
+	enable, err := r.flag("enable")
+	if err != nil || !r.query.Has("enable") {
+		return badRequest("Missing value for enable: add ?enable=true or ?enable=false")
+	}
+	return a.editKnown(r, r.name, func(reg registration) *registration {
+		reg.Maintenance, reg.Reason = enable, probe.Clip(r.query.Get("reason"), discovery.MaxText)
+		return &reg
+	})
+}

@@ -1,0 +1,241 @@
+package consul
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Config is what an API needs. The fields up to MayWrite are required.
+type Config struct {
+	// Catalog answers lookups. Its changes must be passed to [API.Changed].
+	Catalog *catalog.Catalog
+	// Revision asks a quorum for the store's revision.
+	Revision func(ctx context.Context) (int64, error)
+	// Registrar keeps the clients' services registered.
+	Registrar *registrar.Registrar
+	// Identify returns a request's context with its caller. token is Consul's token, empty if the request has none.
+	Identify func(q *http.Request, token string) context.Context
+	// Client acts as the caller that a context carries. MayRead and MayWrite check that caller's permissions.
+	Client   *sdk.Client
+	MayRead  func(ctx context.Context, prefix string) error
+	MayWrite func(ctx context.Context, key string) error
+	// File, if set, keeps the clients' registrations across restarts.
+	File string
+	// Hosts are the names that requests may be for, besides localhost and addresses.
+	Hosts []string
+	// MaxStale is how long lookups are answered while the cluster is out of reach; a day if 0.
+	MaxStale time.Duration
+	Logger   *slog.Logger
+}
+
+// API is the HTTP handler. It must not be put behind an http.ServeMux, which redirects keys that contain "//".
+type API struct {
+	cfg     Config
+	routes  []route
+	indexes indexes
+	bodies  bodies
+	room    atomic.Int64 // for more requests
+
+	registrations registrations
+	stop          context.CancelFunc
+	reaping       sync.WaitGroup
+}
+
+// maxRequests bounds the requests under way. One Prometheus holds one open for each service.
+const maxRequests = 16384
+
+// Open hands the saved registrations to the registrar. It does not wait for the cluster, and ctx bounds nothing after it has returned.
+func Open(ctx context.Context, cfg Config) (*API, error) {
+	if cfg.Catalog == nil || cfg.Revision == nil || cfg.Registrar == nil || cfg.Identify == nil || cfg.Client == nil || cfg.MayRead == nil || cfg.MayWrite == nil {
+		return nil, errors.New("consul: set all fields of Config from Catalog to MayWrite")
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
+	a := &API{cfg: cfg, routes: routes(), registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
+	a.room.Store(maxRequests)
+	if err := a.registrations.load(); err != nil {
+		return nil, err
+	}
+	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))
+	a.reaping.Go(func() { a.registrations.reap(ctx) })
+	return a, nil
+}
+
+// Close ends the API's goroutine. The services stay registered.
+func (a *API) Close() {
+	a.stop()
+	a.reaping.Wait()
+}
+
+// Changed wakes the blocking queries whose results may have changed. It is for catalog.Config.OnChange.
+func (a *API) Changed(ch catalog.Change) { a.indexes.advance(ch) }
+
+// request is one call with its caller in its context.
+type request struct {
+	*http.Request
+	w     http.ResponseWriter
+	query url.Values
+	name  string // the rest of the path: a service, a node, an id or a key
+}
+
+func (a *API) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	if err := a.serve(w, q); err != nil {
+		code, text := describe(err)
+		a.cfg.Logger.Debug("request on the Consul port failed", "method", q.Method, "path", q.URL.Path, "status", code, "error", err)
+		http.Error(w, text, code)
+	}
+}
+
+func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
+	if err := a.refuseWebPages(q); err != nil {
+		return err
+	}
+	defer a.room.Add(1)
+	if a.room.Add(-1) < 0 {
+		w.Header().Set("Retry-After", "1")
+		return refuse(http.StatusTooManyRequests, "this agent has %d requests under way: try again, or watch fewer services", maxRequests)
+	}
+	query, err := url.ParseQuery(strings.ReplaceAll(q.URL.RawQuery, ";", "%3B"))
+	if err != nil {
+		return badRequest("the query can't be read: %v", err)
+	}
+	r := &request{Request: q, w: w, query: query}
+	serve, err := a.route(r)
+	if err != nil {
+		return err
+	}
+	r.Request = q.WithContext(a.cfg.Identify(q, cmp.Or(query.Get("token"), q.Header.Get("X-Consul-Token"))))
+	return serve(a, r)
+}
+
+// refuseWebPages turns away requests that a page made a browser send, and those for a name that a page's owner may have pointed at loopback.
+func (a *API) refuseWebPages(q *http.Request) error {
+	if site := q.Header.Get("Sec-Fetch-Site"); site != "" && site != "none" || q.Header.Get("Origin") != "" || q.Referer() != "" {
+		return errWebPage
+	}
+	host := strings.TrimSuffix((&url.URL{Host: q.Host}).Hostname(), ".")
+	local, _ := q.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	if _, err := netip.ParseAddr(host); err == nil || host == "" || strings.EqualFold(host, "localhost") || local != nil && local.Network() == "unix" ||
+		slices.ContainsFunc(a.cfg.Hosts, func(h string) bool { return h == "*" || strings.EqualFold(strings.TrimSuffix(h, "."), host) }) {
+		return nil
+	}
+	return refuse(http.StatusMisdirectedRequest, "this agent is not known as %q: use its address, or add the name to --host-whitelist", host)
+}
+
+var errWebPage = refuse(http.StatusForbidden, "web pages may not call the Consul port")
+
+// refusal is an error with its HTTP status.
+type refusal struct {
+	code int
+	text string
+}
+
+func (r refusal) Error() string { return r.text }
+
+func refuse(code int, format string, args ...any) error {
+	return refusal{code, fmt.Sprintf(format, args...)}
+}
+
+func badRequest(format string, args ...any) error {
+	return refuse(http.StatusBadRequest, format, args...)
+}
+
+// describe is the one table from errors to answers. Clients look for the words "ACL not found" and "Permission denied".
+func describe(err error) (int, string) {
+	var r refusal
+	switch {
+	case errors.As(err, &r):
+		return r.code, r.text
+	case errors.Is(err, sdk.ErrUnauthenticated):
+		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user"
+	case errors.Is(err, sdk.ErrPermissionDenied):
+		return http.StatusForbidden, "Permission denied: the user's roles don't cover these keys; services are below " + discovery.Prefix
+	case errors.Is(err, discovery.ErrInvalid), errors.Is(err, registrar.ErrConfig):
+		return http.StatusBadRequest, err.Error()
+	case errors.Is(err, sdk.ErrTooManyRequests):
+		return http.StatusTooManyRequests, err.Error()
+	}
+	return http.StatusInternalServerError, err.Error()
+}
+
+// flag reads a parameter that is true when it has no value.
+func (r *request) flag(name string) (bool, error) {
+	if r.query.Get(name) == "" {
+		return r.query.Has(name), nil
+	}
+	on, err := typed.Bool(r.query.Get(name))
+	if err != nil {
+		return false, badRequest("%s: %v", name, err)
+	}
+	return on, nil
+}
+
+func (r *request) namespace() string {
+	return strings.ToLower(cmp.Or(r.query.Get("ns"), r.Header.Get("X-Consul-Namespace"), discovery.DefaultNamespace))
+}
+
+const (
+	maxBody      = 512 << 10 // Consul's limit for a value
+	transferTime = 30 * time.Second
+)
+
+func (r *request) body() ([]byte, error) {
+	control := http.NewResponseController(r.w)
+	_ = control.SetReadDeadline(time.Now().Add(transferTime))
+	data, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, maxBody))
+	if _, tooLong := errors.AsType[*http.MaxBytesError](err); tooLong {
+		return nil, refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d KiB", maxBody>>10)
+	}
+	if err != nil {
+		return nil, badRequest("the body can't be read: %v", err)
+	}
+	_ = control.SetReadDeadline(time.Time{})
+	return data, nil
+}
+
+func (r *request) encode(v any) ([]byte, error) {
+	if !r.query.Has("pretty") {
+		return json.Marshal(v)
+	}
+	data, err := json.MarshalIndent(v, "", "    ")
+	return append(data, '\n'), err
+}
+
+func (r *request) reply(v any) error {
+	data, err := r.encode(v)
+	if err == nil {
+		r.send("application/json", data)
+	}
+	return err
+}
+
+func (r *request) send(contentType string, data []byte) {
+	r.w.Header().Set("Content-Type", contentType)
+	r.w.Header().Set("Content-Length", strconv.Itoa(len(data)))
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTime))
+	_, _ = r.w.Write(data) // a failure means that the client has gone
+}

@@ -1,0 +1,70 @@
+package consul
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/hashicorp/go-bexpr"
+)
+
+const (
+	maxFilter = 4096
+	// maxFilterSteps bounds the parser, whose time grows exponentially with nested parentheses.
+	maxFilterSteps = 2_000_000
+)
+
+// filtered returns the items that match the request's filter expression. The result is never nil.
+func filtered[T any](r *request, items []T) (out []T, err error) {
+	out = make([]T, 0, len(items))
+	expression := r.query.Get("filter")
+	if expression == "" {
+		return append(out, items...), nil
+	}
+	if len(expression) > maxFilter {
+		return nil, badRequest("filter: is longer than %d bytes", maxFilter)
+	}
+	defer func() {
+		// The library works by reflection, and panics at an operator that doesn't fit a field's type.
+		if p := recover(); p != nil {
+			err = badRequest("filter: an operator doesn't fit its field: %v", p)
+		}
+	}()
+	evaluator, err := bexpr.CreateEvaluator(overChecks(expression), bexpr.WithMaxExpressions(maxFilterSteps))
+	if err != nil {
+		return nil, badRequest("filter: %v", err)
+	}
+	for _, item := range items {
+		match, err := evaluator.Evaluate(item)
+		if err != nil {
+			return nil, badRequest("filter: %v", err)
+		}
+		if match {
+			out = append(out, item)
+		}
+	}
+	return out, nil
+}
+
+const (
+	quoted      = `"[^"]*"|` + "`[^`]*`"
+	operand     = `(?:` + quoted + `|[^\s()"]+)`
+	checksField = `\bChecks\.[A-Z]\w*`
+)
+
+// checksClause matches a comparison with a field of Checks. It also matches other strings whole, so that nothing inside them is rewritten.
+var checksClause = regexp.MustCompile(`(` + checksField + `\s*(?:==|!=|(?:not\s+)?(?:contains|matches)|is(?:\s+not)?)\s*` + operand +
+	`|` + operand + `\s+(?:not\s+)?in\s+` + checksField + `)|` + quoted)
+
+// overChecks spells out that, in Consul, a comparison such as Checks.Status == warning holds if it holds for any check.
+func overChecks(expression string) string {
+	return checksClause.ReplaceAllStringFunc(expression, func(clause string) string {
+		if checksClause.FindStringSubmatch(clause)[1] == "" {
+			return clause
+		}
+		at := 0
+		if !strings.HasPrefix(clause, "Checks.") {
+			at = strings.LastIndex(clause, "Checks.")
+		}
+		return "(any Checks as c { " + clause[:at] + "c" + clause[at+len("Checks"):] + " })"
+	})
+}

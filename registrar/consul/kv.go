@@ -1,0 +1,241 @@
+package consul
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/sdk"
+)
+
+// flagsPrefix + key holds a key's flags, so that values stay as they are for etcd's clients. The flags count only if they were written at the
+// same revision as the value. A write without flags therefore needs no permission here.
+const flagsPrefix = "/muster/consul/flags/"
+
+// keyRange is one key, or with prefix all keys that begin with it. Consul's keys never begin with a slash. The registry's and Kubernetes' do,
+// so that listing or deleting "everything" does not touch them.
+type keyRange struct {
+	key    string
+	prefix bool
+}
+
+func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
+	k := keyRange{strings.TrimLeft(r.name, "/"), prefix}
+	switch {
+	case k.key == "" && !prefix:
+		return k, badRequest("Missing key name")
+	case r.query.Has("acquire") || r.query.Has("release"):
+		return k, badRequest(noSessions)
+	case r.namespace() != discovery.DefaultNamespace:
+		return k, badRequest("keys have no namespaces: use a prefix")
+	case !a.isLocal(r):
+		return k, refuse(http.StatusInternalServerError, "No path to datacenter: this agent serves the keys of %s only", a.datacenter())
+	}
+	return k, nil
+}
+
+// ops applies sdk.OpGet or sdk.OpDelete to the range. The last operation is that on the flags.
+func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option) []sdk.Op {
+	with := func(o sdk.Option) []sdk.Option { return append([]sdk.Option{o}, opts...) }
+	switch {
+	case k.key == "": // '0' follows '/'
+		return []sdk.Op{op("\x00", with(sdk.WithRange("/"))...), op("0", with(sdk.WithFromKey())...), op(flagsPrefix, with(sdk.WithPrefix())...)}
+	case k.prefix:
+		opts = with(sdk.WithPrefix())
+	}
+	return []sdk.Op{op(k.key, opts...), op(flagsPrefix+k.key, opts...)}
+}
+
+// txn runs the result of ops. It leaves the flags out for a caller who has no permission for them.
+func (a *API) txn(ctx context.Context, conditions []sdk.Cmp, ops []sdk.Op) (sdk.TxnResult, error) {
+	res, err := a.cfg.Client.Txn(ctx, sdk.Txn{If: conditions, Then: ops})
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return a.cfg.Client.Txn(ctx, sdk.Txn{If: conditions, Then: ops[:len(ops)-1]})
+	}
+	return res, err
+}
+
+type pair struct {
+	LockIndex                int
+	Key                      string
+	Flags                    uint64
+	Value                    []byte
+	CreateIndex, ModifyIndex int64
+}
+
+// listing is a range as of revision rev.
+type listing struct {
+	pairs      []pair
+	rev, index int64
+}
+
+func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listing, error) {
+	var opts []sdk.Option
+	if keysOnly {
+		opts = append(opts, sdk.WithKeysOnly())
+	}
+	if stale {
+		opts = append(opts, sdk.WithSerializable())
+	}
+	res, err := a.txn(ctx, nil, k.ops(sdk.OpGet, opts...))
+	l := listing{rev: res.Header.Revision, index: res.Header.Revision}
+	for _, part := range res.Results {
+		for _, kv := range part.Get.KVs {
+			key, isFlags := strings.CutPrefix(kv.Key, flagsPrefix)
+			if !isFlags {
+				l.pairs = append(l.pairs, pair{Key: key, Value: kv.Value, CreateIndex: kv.CreateRevision, ModifyIndex: kv.ModRevision})
+				continue
+			}
+			i, found := slices.BinarySearchFunc(l.pairs, key, func(p pair, key string) int { return strings.Compare(p.Key, key) })
+			if found && l.pairs[i].ModifyIndex == kv.ModRevision {
+				l.pairs[i].Flags, _ = strconv.ParseUint(string(kv.Value), 10, 64)
+			}
+		}
+	}
+	if !k.prefix && len(l.pairs) == 1 {
+		l.index = l.pairs[0].ModifyIndex
+	}
+	return l, err
+}
+
+// awaitListing lists a range once it has changed after the request's index, or the wait is over.
+func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blocking) (listing, error) {
+	l, err := a.list(ctx, k, keysOnly, b.stale)
+	if err == nil && b.stale && l.rev < b.index { // the member may lag
+		l, err = a.list(ctx, k, keysOnly, false)
+	}
+	if err != nil || b.index == 0 || l.rev < b.index || slices.ContainsFunc(l.pairs, func(p pair) bool { return p.ModifyIndex > b.index }) {
+		return l, err
+	}
+	opts := []sdk.Option{sdk.WithRev(b.index + 1)} // only the history shows deletions
+	if k.prefix {
+		opts = append(opts, sdk.WithPrefix())
+	} else if len(l.pairs) == 1 {
+		opts[0] = sdk.WithRev(l.rev + 1) // the key's own revision may be compacted
+	}
+	waiting, cancel := context.WithDeadline(ctx, b.until)
+	defer cancel()
+	for batch, err := range a.cfg.Client.Watch(waiting, k.key, opts...) {
+		if waiting.Err() != nil {
+			break
+		}
+		if err != nil && !errors.Is(err, sdk.ErrCompacted) {
+			return l, err
+		}
+		if err != nil || slices.ContainsFunc(batch.Events, func(e sdk.Event) bool { return e.KV.Key[0] != '/' }) {
+			return a.list(ctx, k, keysOnly, false)
+		}
+	}
+	l.index = b.index
+	return l, ctx.Err()
+}
+
+func (a *API) getKeys(r *request) error {
+	keysOnly := r.query.Has("keys")
+	recurse, err := r.flag("recurse")
+	if err != nil {
+		return err
+	}
+	k, err := a.keyRange(r, keysOnly || recurse)
+	if err != nil {
+		return err
+	}
+	b, err := r.blocking()
+	if err != nil {
+		return err
+	}
+	l, err := a.awaitListing(r.Context(), k, keysOnly, b)
+	if err != nil {
+		return err
+	}
+	r.stamp(l.index, a.cfg.Catalog.Staleness())
+	switch {
+	case len(l.pairs) == 0 && (!keysOnly || k.key != ""):
+		r.w.WriteHeader(http.StatusNotFound)
+	case keysOnly:
+		return r.reply(names(l.pairs, k.key, r.query.Get("separator")))
+	case r.query.Has("raw") && !k.prefix:
+		r.w.Header().Set("Content-Security-Policy", "sandbox")
+		r.send("text/plain", l.pairs[0].Value)
+	default:
+		return r.reply(l.pairs)
+	}
+	return nil
+}
+
+// names lists keys up to the first separator after the prefix.
+func names(pairs []pair, prefix, separator string) []string {
+	out := []string{}
+	for _, p := range pairs {
+		if folder, _, found := strings.Cut(p.Key[len(prefix):], separator); found && separator != "" {
+			p.Key = prefix + folder + separator
+		}
+		out = append(out, p.Key)
+	}
+	return slices.Compact(out)
+}
+
+func (r *request) number(name string) (uint64, error) {
+	n, err := strconv.ParseUint(r.query.Get(name), 10, 64)
+	if err != nil && r.query.Has(name) {
+		return 0, badRequest("%s: %q is not an unsigned 64-bit number", name, r.query.Get(name))
+	}
+	return n, nil
+}
+
+// conditions translates ?cas. A missing key has revision 0.
+func (r *request) conditions(key string) ([]sdk.Cmp, error) {
+	if !r.query.Has("cas") {
+		return nil, nil
+	}
+	index, err := r.number("cas")
+	return []sdk.Cmp{sdk.CmpMod(key, "=", int64(min(index, math.MaxInt64)))}, err
+}
+
+func (a *API) putKey(r *request) error {
+	k, badKey := a.keyRange(r, false)
+	conditions, badCAS := r.conditions(k.key)
+	flags, badFlags := r.number("flags")
+	value, badBody := r.body()
+	if err := errors.Join(badKey, badCAS, badFlags, badBody); err != nil {
+		return err
+	}
+	t := sdk.Txn{If: conditions, Then: []sdk.Op{sdk.OpPut(k.key, value)}}
+	if flags != 0 {
+		t.Then = append(t.Then, sdk.OpPut(flagsPrefix+k.key, strconv.AppendUint(nil, flags, 10)))
+	}
+	res, err := a.cfg.Client.Txn(r.Context(), t)
+	if flags != 0 && errors.Is(err, sdk.ErrPermissionDenied) {
+		return refuse(http.StatusForbidden, "Permission denied: a write with flags needs permission for %q and %q", k.key, flagsPrefix+k.key)
+	}
+	if err != nil {
+		return err
+	}
+	return r.reply(res.Succeeded)
+}
+
+func (a *API) deleteKeys(r *request) error {
+	recurse, badRecurse := r.flag("recurse")
+	k, badKey := a.keyRange(r, recurse)
+	conditions, badCAS := r.conditions(k.key)
+	if err := errors.Join(badRecurse, badKey, badCAS); err != nil {
+		return err
+	}
+	if recurse && conditions != nil {
+		return badRequest("recurse and cas exclude each other")
+	}
+	res, err := a.txn(r.Context(), conditions, k.ops(sdk.OpDelete))
+	if err != nil {
+		return err
+	}
+	if !res.Succeeded { // Consul answers true if the key is gone already
+		l, err := a.list(r.Context(), k, true, false)
+		res.Succeeded = err == nil && len(l.pairs) == 0
+	}
+	return r.reply(res.Succeeded)
+}

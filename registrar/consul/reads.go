@@ -1,0 +1,185 @@
+package consul
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/registrar/internal/consulview"
+)
+
+// selection is the registry as one request sees it.
+type selection struct {
+	consulview.View
+	request *request
+	age     time.Duration
+}
+
+// narrow applies the parameters tag and node-meta.
+func (s selection) narrow(entries []consulview.Entry) []consulview.Entry {
+	return slices.DeleteFunc(entries, func(e consulview.Entry) bool {
+		return slices.ContainsFunc(s.request.query["tag"], func(tag string) bool { return !consulview.HasTag(e.Service.Tags, tag) }) ||
+			slices.ContainsFunc(s.request.query["node-meta"], func(pair string) bool {
+				key, value, _ := strings.Cut(pair, ":")
+				return e.Node.Meta[key] != value
+			})
+	})
+}
+
+func (s selection) all() []consulview.Entry { return s.narrow(s.All(s.request.namespace())) }
+
+// lookupService answers from the instances of the service that the path names.
+func (a *API) lookupService(r *request, build func([]consulview.Entry) (any, error)) error {
+	name := consulview.Name(r.namespace(), r.name)
+	return a.lookup(r, topic{service: name}, func(s selection) (any, error) {
+		entries := s.narrow(s.Service(name))
+		if near := r.query.Get("near"); near != "" {
+			zone := a.cfg.Registrar.Config().Node.Locality.Zone
+			if there := s.Snapshot.Node(strings.ToLower(near)); len(there) > 0 && !s.Redacted {
+				zone = there[0].Instance.Locality.Zone
+			}
+			entries = zoneFirst(entries, zone)
+		}
+		return build(entries)
+	})
+}
+
+// zoneFirst also shuffles, because clients that ask for near instances use only the first few.
+func zoneFirst(entries []consulview.Entry, zone string) []consulview.Entry {
+	var near, far []consulview.Entry
+	for _, i := range rand.Perm(len(entries)) {
+		if entries[i].Node.Meta["zone"] == zone {
+			near = append(near, entries[i])
+		} else {
+			far = append(far, entries[i])
+		}
+	}
+	return append(near, far...)
+}
+
+func (a *API) healthOfService(r *request) error {
+	passing, err := r.flag("passing")
+	if err != nil {
+		return err
+	}
+	return a.lookupService(r, func(entries []consulview.Entry) (any, error) {
+		return filtered(r, slices.DeleteFunc(entries, func(e consulview.Entry) bool { return passing && e.Status() != consulview.Passing }))
+	})
+}
+
+// checksOf lists the checks that match, and each node's own check once.
+func checksOf(entries []consulview.Entry, match func(consulview.Check) bool) (out []consulview.Check) {
+	nodes := map[string]bool{}
+	for _, e := range entries {
+		for _, c := range e.Checks {
+			if match(c) && (c.ServiceID != "" || !nodes[c.Node]) {
+				out = append(out, c)
+			}
+		}
+		nodes[e.Node.Node] = true
+	}
+	return out
+}
+
+func (a *API) checksOfService(r *request) error {
+	return a.lookupService(r, func(entries []consulview.Entry) (any, error) {
+		return filtered(r, checksOf(entries, func(c consulview.Check) bool { return c.ServiceID != "" }))
+	})
+}
+
+func (a *API) checksOfNode(r *request) error {
+	return a.lookup(r, topic{kind: allHealth}, func(s selection) (any, error) {
+		return filtered(r, checksOf(s.all(), func(c consulview.Check) bool { return strings.EqualFold(c.Node, r.name) }))
+	})
+}
+
+func (a *API) checksInState(r *request) error {
+	if _, known := consulview.ParseStatus(r.name); !known && r.name != "any" {
+		return badRequest("%q is not a state: use any, passing, warning or critical", r.name)
+	}
+	return a.lookup(r, topic{kind: allHealth}, func(s selection) (any, error) {
+		return filtered(r, checksOf(s.all(), func(c consulview.Check) bool { return r.name == "any" || c.Status == r.name }))
+	})
+}
+
+// catalogEntry is an instance as /v1/catalog/service shows it.
+type catalogEntry struct {
+	ID, Node, Address, Datacenter          string
+	TaggedAddresses, NodeMeta              map[string]string
+	ServiceKind                            string
+	ServiceID, ServiceName, ServiceAddress string
+	ServiceTags                            []string
+	ServiceTaggedAddresses                 map[string]consulview.Address `json:",omitempty"`
+	ServiceWeights                         consulview.Weights
+	ServiceMeta                            map[string]string
+	ServicePort                            int
+	ServicePorts                           []consulview.Port `json:",omitempty"`
+	ServiceEnableTagOverride               bool
+	ServiceProxy, ServiceConnect           struct{}
+	Namespace                              string `json:",omitempty"`
+	CreateIndex, ModifyIndex               int64
+}
+
+func flatten(entries []consulview.Entry) (out []catalogEntry) {
+	for _, e := range entries {
+		n, s := e.Node, e.Service
+		out = append(out, catalogEntry{
+			ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
+			ServiceID: s.ID, ServiceName: s.Service, ServiceAddress: s.Address, ServiceTags: s.Tags, ServiceTaggedAddresses: s.TaggedAddresses,
+			ServiceWeights: s.Weights, ServiceMeta: s.Meta, ServicePort: s.Port, ServicePorts: s.Ports, Namespace: s.Namespace,
+			CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
+		})
+	}
+	return out
+}
+
+func (a *API) service(r *request) error {
+	return a.lookupService(r, func(entries []consulview.Entry) (any, error) { return filtered(r, flatten(entries)) })
+}
+
+func (a *API) services(r *request) error {
+	return a.lookup(r, topic{kind: allRecords}, func(s selection) (any, error) {
+		entries, err := filtered(r, flatten(s.all()))
+		tags := consulview.Tags{}
+		for _, e := range entries {
+			tags.Add(e.ServiceName, e.ServiceTags)
+		}
+		return tags, err
+	})
+}
+
+func (a *API) nodes(r *request) error {
+	return a.lookup(r, topic{kind: allRecords}, func(s selection) (any, error) { return filtered(r, consulview.Nodes(s.narrow(s.All("")))) })
+}
+
+func (a *API) node(r *request) error {
+	return a.lookup(r, topic{kind: allRecords}, func(s selection) (any, error) {
+		node, services := s.Node(r.namespace(), r.name)
+		if node == nil {
+			return node, nil
+		}
+		services, err := filtered(r, services)
+		return map[string]any{"Node": node, "Services": byID(services)}, err
+	})
+}
+
+func byID(services []consulview.Service) map[string]consulview.Service {
+	out := map[string]consulview.Service{}
+	for _, s := range services {
+		out[s.ID] = s
+	}
+	return out
+}
+
+func (a *API) datacenters(r *request) error {
+	if err := a.ready(r.Context(), false); err != nil {
+		return err
+	}
+	names := consulview.Datacenters(a.cfg.Catalog.Snapshot())
+	if len(names) > 1 && a.cfg.MayRead(r.Context(), far.Prefix) != nil {
+		names = names[:1]
+	}
+	return r.reply(names)
+}

@@ -1,0 +1,171 @@
+package consul
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+// rig is the API on a real member, catalog and registrar, in a bubble. A token stands for a user who may use the keys that contain it.
+type rig struct {
+	*testing.T
+	cfg     Config
+	dir     string
+	api     atomic.Pointer[API]
+	revoked sync.Map
+}
+
+type tokenKey struct{}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func inBubble(t *testing.T, test func(*rig)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{T: t, dir: t.TempDir()}
+		client := membertest.Open(t).Client(t)
+		r.cfg = Config{
+			Client: client, MayRead: r.permit, MayWrite: r.permit, File: filepath.Join(r.dir, "services"), MaxStale: time.Minute,
+			Identify: func(q *http.Request, token string) context.Context {
+				return context.WithValue(q.Context(), tokenKey{}, token)
+			},
+			Revision: func(ctx context.Context) (int64, error) {
+				res, err := client.Get(ctx, "a")
+				return res.Header.Revision, err
+			},
+		}
+		r.start()
+		defer r.stop()
+		test(r)
+	})
+}
+
+func (r *rig) permit(ctx context.Context, key string) error {
+	token := ctx.Value(tokenKey{}).(string)
+	if _, revoked := r.revoked.Load(token); revoked || !strings.Contains(key, token) {
+		return sdk.ErrPermissionDenied
+	}
+	return nil
+}
+
+func (r *rig) start() {
+	r.cfg.Catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.cfg.Client, OnChange: func(ch catalog.Change) {
+		if a := r.api.Load(); a != nil {
+			a.Changed(ch)
+		}
+	}}))
+	r.cfg.Registrar = must(registrar.Open(r.Context(), registrar.Config{
+		Node: registrar.NodeConfig{Name: "h1", Addr: "127.0.0.1"}, Lease: registrar.LeaseConfig{File: filepath.Join(r.dir, "lease")},
+	}, registrar.Options{Store: registrar.NewStore(r.cfg.Client), Probe: func(_ context.Context, c discovery.Check) probe.Result {
+		r.Errorf("%s would have been probed", c.Target)
+		return probe.Result{}
+	}}))
+	r.api.Store(must(Open(r.Context(), r.cfg)))
+	r.pass(time.Second)
+}
+
+func (r *rig) stop() {
+	r.api.Swap(nil).Close()
+	r.cfg.Registrar.Abandon()
+	r.cfg.Catalog.Close()
+}
+
+func (r *rig) pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+type answer struct {
+	*httptest.ResponseRecorder
+	rig  *rig
+	line string
+}
+
+// do sends "METHOD path-below-v1 [body]" with headers given as name, value.
+func (r *rig) do(line string, headers ...string) answer {
+	parts := strings.SplitN(line, " ", 3)
+	q := httptest.NewRequestWithContext(r.Context(), parts[0], "http://localhost/v1/"+parts[1], strings.NewReader(strings.Join(parts[2:], "")))
+	for i := 0; i < len(headers); i += 2 {
+		if q.Header.Set(headers[i], headers[i+1]); headers[i] == "Host" {
+			q.Host = headers[i+1]
+		}
+	}
+	a := answer{httptest.NewRecorder(), r, line}
+	r.api.Load().ServeHTTP(a.ResponseRecorder, q)
+	return a
+}
+
+// is requires a status and parts of the body. A part that begins with ! must be absent, one with = is the whole body.
+func (a answer) is(code int, parts ...string) answer {
+	a.rig.Helper()
+	body, ok := a.Body.String(), a.Code == code
+	for _, part := range parts {
+		switch part[0] {
+		case '!':
+			ok = ok && !strings.Contains(body, part[1:])
+		case '=':
+			ok = ok && body == part[1:]
+		default:
+			ok = ok && strings.Contains(body, part)
+		}
+	}
+	if !ok {
+		a.rig.Errorf("%.200s: got %d %.2000s\nwant %d %q", a.line, a.Code, body, code, parts)
+	}
+	return a
+}
+
+func (a answer) index() string { return a.Header().Get("X-Consul-Index") }
+
+// watch starts a blocking query at the path's present index. The path ends in ? or &.
+func (r *rig) watch(path string) chan answer {
+	r.Helper()
+	done, index := make(chan answer, 1), r.do("GET "+path).index()
+	go func() { done <- r.do("GET " + path + "index=" + index) }()
+	r.blocked(done)
+	return done
+}
+
+func (r *rig) blocked(queries ...chan answer) {
+	r.Helper()
+	r.pass(2 * time.Second)
+	for _, q := range queries {
+		if len(q) > 0 {
+			a := <-q
+			r.Fatalf("%s returned %d at index %s: %s", a.line, a.Code, a.index(), a.Body)
+		}
+	}
+}
+
+func (r *rig) woken(q chan answer) answer {
+	r.Helper()
+	if r.pass(time.Millisecond); len(q) == 0 {
+		r.Fatal("the query still blocks")
+	}
+	return <-q
+}
+
+func (r *rig) register(name, more string) {
+	r.Helper()
+	r.do(fmt.Sprintf(`PUT agent/service/register {"Name":%q,"Port":80,"Check":{"TTL":"1h","Status":"passing"}%s}`, name, more)).is(200, "=")
+}

@@ -1,0 +1,97 @@
+package consul
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+type handler func(*API, *request) error
+
+// route is a method and a path below /v1/. A path that ends in a slash is followed by a name.
+type route struct {
+	method, path string
+	serve        handler
+	filters      bool // it takes ?filter
+	// alsoGET is for writes that clients of Consul before 1.0, such as python-consul, send as GET.
+	alsoGET bool
+}
+
+func routes() []route {
+	const get, put = http.MethodGet, http.MethodPut
+	return []route{
+		{method: get, path: "health/service/", serve: (*API).healthOfService, filters: true},
+		{method: get, path: "health/checks/", serve: (*API).checksOfService, filters: true},
+		{method: get, path: "health/node/", serve: (*API).checksOfNode, filters: true},
+		{method: get, path: "health/state/", serve: (*API).checksInState, filters: true},
+		{method: get, path: "catalog/services", serve: (*API).services, filters: true},
+		{method: get, path: "catalog/service/", serve: (*API).service, filters: true},
+		{method: get, path: "catalog/nodes", serve: (*API).nodes, filters: true},
+		{method: get, path: "catalog/node/", serve: (*API).node, filters: true},
+		{method: get, path: "catalog/datacenters", serve: (*API).datacenters},
+		{method: put, path: "catalog/register", serve: refuseCatalogWrite},
+		{method: put, path: "catalog/deregister", serve: refuseCatalogWrite},
+		{method: get, path: "status/leader", serve: (*API).leader},
+		{method: get, path: "status/peers", serve: (*API).peers},
+		{method: get, path: "kv/", serve: (*API).getKeys},
+		{method: put, path: "kv/", serve: (*API).putKey},
+		{method: http.MethodDelete, path: "kv/", serve: (*API).deleteKeys},
+		{method: get, path: "agent/self", serve: (*API).self},
+		{method: get, path: "agent/services", serve: (*API).localServices, filters: true},
+		{method: get, path: "agent/checks", serve: (*API).localChecks, filters: true},
+		{method: put, path: "agent/service/register", serve: (*API).register},
+		{method: put, path: "agent/service/deregister/", serve: (*API).deregister, alsoGET: true},
+		{method: put, path: "agent/service/maintenance/", serve: (*API).maintenance},
+		{method: put, path: "agent/check/register", serve: (*API).registerCheck},
+		{method: put, path: "agent/check/deregister/", serve: (*API).deregisterCheck, alsoGET: true},
+		{method: put, path: "agent/check/update/", serve: (*API).updateCheck},
+		{method: put, path: "agent/check/pass/", serve: reporter(discovery.StatusPassing), alsoGET: true},
+		{method: put, path: "agent/check/warn/", serve: reporter(discovery.StatusWarning), alsoGET: true},
+		{method: put, path: "agent/check/fail/", serve: reporter(discovery.StatusCritical), alsoGET: true},
+	}
+}
+
+// route finds a request's handler and sets the request's name.
+func (a *API) route(r *request) (handler, error) {
+	path := strings.TrimPrefix(r.URL.Path, "/v1/")
+	if path == "kv" {
+		path = "kv/"
+	}
+	var allowed []string
+	for _, route := range a.routes {
+		name, ok := strings.CutPrefix(path, route.path)
+		named := strings.HasSuffix(route.path, "/")
+		asGET := route.alsoGET && r.Method == http.MethodGet
+		switch {
+		case !ok || !named && name != "":
+		case r.Method != route.method && !asGET:
+			allowed = append(allowed, route.method)
+		case asGET && strings.HasPrefix(r.UserAgent(), "Mozilla/"): // an image or a link may come without any other sign of a page
+			return nil, errWebPage
+		case named && name == "" && route.path != "kv/":
+			return nil, badRequest("a name is missing after %s", r.URL.Path)
+		case !route.filters && r.query.Get("filter") != "":
+			return nil, badRequest("/v1/%s takes no filter", route.path)
+		case r.query.Get("peer")+r.query.Get("sameness-group") != "" || r.query.Get("partition") != "" && r.query.Get("partition") != "default":
+			return nil, badRequest("peers, partitions and sameness groups are not supported: use dc and ns")
+		default:
+			r.name = name
+			return route.serve, nil
+		}
+	}
+	if len(allowed) > 0 {
+		r.w.Header().Set("Allow", strings.Join(allowed, ", "))
+		return nil, refuse(http.StatusMethodNotAllowed, "method %s not allowed: use %s", r.Method, strings.Join(allowed, " or "))
+	}
+	if strings.HasPrefix(path, "session/") {
+		return nil, refuse(http.StatusNotFound, noSessions)
+	}
+	return nil, refuse(http.StatusNotFound, "Muster does not serve %q: docs/consul.md lists the supported part of Consul's API", r.URL.Path)
+}
+
+const noSessions = "Consul's sessions are not supported: use Muster's locks and elections, or the program's etcd backend"
+
+func refuseCatalogWrite(*API, *request) error {
+	return badRequest("the catalog can't be written directly, since nothing would ever expire: use /v1/agent/service/register and deregister")
+}

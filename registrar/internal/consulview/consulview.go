@@ -1,0 +1,121 @@
+// Package consulview shows the registry in Consul's terms: nodes, services and checks. Consul's HTTP API and templates both use it.
+//
+// Its functions are pure. Results share tags and metadata with the snapshot, and those must not be changed.
+package consulview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+)
+
+// View is the registry of one data centre.
+type View struct {
+	Snapshot *catalog.Snapshot
+	DC       string
+	// Redacted leaves out why an instance gets no traffic, for callers who may read only its registration.
+	Redacted bool
+}
+
+// Datacenter is the cluster's name, or Consul's default if it has none. snap may be nil.
+func Datacenter(snap *catalog.Snapshot) string {
+	if snap == nil || snap.DC() == "" {
+		return "dc1"
+	}
+	return snap.DC()
+}
+
+// Datacenters lists the own data centre, then the linked ones.
+func Datacenters(snap *catalog.Snapshot) []string {
+	names := []string{Datacenter(snap)}
+	for _, l := range snap.Links() {
+		names = append(names, l.Name)
+	}
+	return names
+}
+
+// In returns the view of a data centre, the own one if dc is empty.
+func In(snap *catalog.Snapshot, dc string) (v View, err error) {
+	v = View{Snapshot: snap, DC: cmp.Or(strings.ToLower(dc), Datacenter(snap))}
+	if v.DC != Datacenter(snap) {
+		v.Snapshot, err = snap.In(v.DC)
+	}
+	return v, err
+}
+
+// Name is the stored name of a service.
+func Name(ns, name string) catalog.ServiceName {
+	return catalog.ServiceName{NS: ns, Name: discovery.Label(name)}
+}
+
+// Instances includes those without a port, as Consul does. s may be nil.
+func Instances(s *catalog.ServiceView) []*catalog.InstanceView {
+	if s == nil {
+		return nil
+	}
+	return s.WithWorkers()
+}
+
+func (v View) append(entries []Entry, s *catalog.ServiceView) []Entry {
+	for _, i := range Instances(s) {
+		entries = append(entries, v.Entry(i))
+	}
+	return entries
+}
+
+// Service lists a service's instances.
+func (v View) Service(n catalog.ServiceName) []Entry {
+	return v.append(nil, v.Snapshot.Service(n.NS, n.Name))
+}
+
+// All lists the instances of a namespace, or of all if ns is empty.
+func (v View) All(ns string) (entries []Entry) {
+	for s := range v.Snapshot.Services(ns) {
+		entries = v.append(entries, s)
+	}
+	return entries
+}
+
+// Node finds a node by name or id, with its services in a namespace. It is nil if nothing runs there.
+func (v View) Node(ns, name string) (node *Node, services []Service) {
+	for _, e := range v.All("") {
+		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {
+			if node = cmp.Or(node, &e.Node); cmp.Or(e.Service.Namespace, discovery.DefaultNamespace) == ns {
+				services = append(services, e.Service)
+			}
+		}
+	}
+	return node, services
+}
+
+// Nodes lists each node once, sorted by name.
+func Nodes(entries []Entry) (nodes []Node) {
+	for _, e := range entries {
+		nodes = append(nodes, e.Node)
+	}
+	slices.SortStableFunc(nodes, func(a, b Node) int { return strings.Compare(a.Node, b.Node) })
+	return slices.CompactFunc(nodes, func(a, b Node) bool { return a.Node == b.Node })
+}
+
+// HasTag ignores case, as Consul does.
+func HasTag(tags []string, tag string) bool {
+	return slices.ContainsFunc(tags, func(t string) bool { return strings.EqualFold(t, tag) })
+}
+
+// Tags holds the sorted union of tags by service name.
+type Tags map[string][]string
+
+// Add adds an instance's tags.
+func (t Tags) Add(service string, tags []string) {
+	if t[service] == nil {
+		t[service] = []string{}
+	}
+	for _, tag := range tags {
+		if i, found := slices.BinarySearch(t[service], tag); !found {
+			t[service] = slices.Insert(t[service], i, tag)
+		}
+	}
+}

@@ -1,0 +1,233 @@
+package consulview
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/registrar/internal/consuljson"
+)
+
+// The statuses of checks.
+const (
+	Passing  = "passing"
+	Warning  = "warning"
+	Critical = "critical"
+)
+
+// Entry is an instance. Its types have the JSON form of Consul's API, in which lists and maps are never null.
+type Entry struct {
+	Node    Node
+	Service Service
+	Checks  []Check
+}
+
+// Node is the host of an instance. Muster has no record of nodes, so the address is the instance's.
+type Node struct {
+	ID, Node, Address, Datacenter string
+	TaggedAddresses, Meta         map[string]string
+	CreateIndex, ModifyIndex      int64
+}
+
+// Service is an instance's registration.
+type Service struct {
+	Kind                     string `json:",omitempty"` // always empty, but filters ask for it
+	ID, Service              string
+	Tags                     []string
+	Address                  string
+	TaggedAddresses          map[string]Address `json:",omitempty"`
+	Meta                     map[string]string
+	Port                     int
+	Ports                    []Port `json:",omitempty"`
+	Weights                  Weights
+	EnableTagOverride        bool
+	Proxy, Connect           struct{}
+	Namespace                string `json:",omitempty"`
+	CreateIndex, ModifyIndex int64  `json:",omitempty"`
+}
+
+// Address is a tagged address.
+type Address struct {
+	Address string
+	Port    int
+}
+
+// Port is a named endpoint.
+type Port struct {
+	Name    string
+	Port    int
+	Default bool
+}
+
+// Weights are an instance's weights by status.
+type Weights struct{ Passing, Warning int }
+
+// Check is the state of a check. That of a node has no ServiceID.
+type Check struct {
+	Node, CheckID, Name, Status, Notes, Output string
+	ServiceID, ServiceName                     string
+	ServiceTags                                []string
+	Type                                       string
+	CreateIndex, ModifyIndex                   int64
+}
+
+// Status is the worst status of the checks.
+func (e *Entry) Status() string {
+	worst := Passing
+	for _, c := range e.Checks {
+		if c.Status == Critical || worst == Passing {
+			worst = c.Status
+		}
+	}
+	return worst
+}
+
+// ParseStatus reads a check's status.
+func ParseStatus(s string) (discovery.Status, bool) {
+	status, ok := map[string]discovery.Status{Passing: discovery.StatusPassing, Warning: discovery.StatusWarning, Critical: discovery.StatusCritical}[s]
+	return status, ok
+}
+
+func statusName(s discovery.Status) string {
+	switch {
+	case s == discovery.StatusWarning:
+		return Warning
+	case s.Serving():
+		return Passing
+	}
+	return Critical
+}
+
+// NodeID is a UUID made from a node's name.
+func NodeID(name string) string {
+	h := sha256.Sum256([]byte(name))
+	return fmt.Sprintf("%x-%x-%x-%x-%x", h[:4], h[4:6], h[6:8], h[8:10], h[10:16])
+}
+
+// ServiceID is the id by which Consul's clients know an instance.
+func ServiceID(in *discovery.Instance) string { return cmp.Or(in.OriginalID, in.ID) }
+
+// Entry translates an instance.
+func (v View) Entry(i *catalog.InstanceView) Entry {
+	in, service := &i.Instance, serviceOf(i)
+	name := in.Node
+	if name == "" {
+		name = "ip-" + strings.NewReplacer(".", "-", ":", "-").Replace(cmp.Or(service.Address, "unknown"))
+	}
+	meta := map[string]string{"region": in.Locality.Region, "zone": in.Locality.Zone, "host": in.Locality.Host}
+	maps.DeleteFunc(meta, func(_, value string) bool { return value == "" })
+	maps.Copy(meta, in.Locality.Labels)
+	e := Entry{Service: service, Node: Node{
+		ID: NodeID(name), Node: name, Address: service.Address, Datacenter: v.DC, Meta: meta, CreateIndex: 1, ModifyIndex: 1,
+		TaggedAddresses: map[string]string{"lan": service.Address, "wan": cmp.Or(in.TaggedAddrs["wan"], service.Address)},
+	}}
+	e.Checks = []Check{{
+		Node: name, CheckID: "serfHealth", Name: "Serf Health Status", Status: Passing, Output: "Agent alive and reachable",
+		ServiceTags: []string{}, CreateIndex: 1, ModifyIndex: 1,
+	}}
+	if !v.Redacted {
+		e.addChecks(i)
+	}
+	// Fabio skips an instance that has no check of its own.
+	if len(e.Checks) == 1 && i.Serving {
+		e.Checks = append(e.Checks, e.Check(consuljson.DefaultCheck, discovery.StatusPassing, ""))
+	}
+	if !i.Serving && e.Status() != Critical {
+		e.Checks = append(e.Checks, e.Check("_ready", discovery.StatusCritical, "the instance takes no traffic"))
+	}
+	return e
+}
+
+func serviceOf(i *catalog.InstanceView) Service {
+	in := &i.Instance
+	s := Service{
+		ID: ServiceID(in), Service: cmp.Or(in.OriginalName, in.Svc), Tags: append([]string{}, in.Tags...), Meta: in.Meta, Address: in.Addr,
+		CreateIndex: min(1, i.Rev), ModifyIndex: i.Rev,
+	}
+	if s.Meta == nil {
+		s.Meta = map[string]string{}
+	}
+	if in.NS != discovery.DefaultNamespace {
+		s.Namespace = in.NS
+	}
+	var first *discovery.Endpoint
+	for k, e := range in.Endpoints {
+		if k == 0 {
+			first, s.Address, s.Port = &e, e.Addr, int(e.Port)
+		}
+		if e.Name != "" {
+			s.Ports = append(s.Ports, Port{e.Name, int(e.Port), k == 0})
+		}
+	}
+	s.Weights = Weights{int(in.WeightAt(first, discovery.StatusPassing)), int(in.WeightAt(first, discovery.StatusWarning))}
+	if i.Override != nil && i.Override.Weight != 0 {
+		s.Weights = Weights{int(i.Override.Weight), int(i.Override.Weight)}
+	}
+	for name, address := range in.TaggedAddrs {
+		if strings.HasSuffix(name, consuljson.PortSuffix) {
+			continue
+		}
+		port, err := strconv.Atoi(in.TaggedAddrs[name+consuljson.PortSuffix])
+		if err != nil {
+			port = s.Port
+		}
+		if s.TaggedAddresses == nil {
+			s.TaggedAddresses = map[string]Address{}
+		}
+		s.TaggedAddresses[name] = Address{address, port}
+	}
+	return s
+}
+
+// Drained tells that an instance was taken out of traffic on purpose.
+func Drained(i *catalog.InstanceView) bool {
+	return i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance
+}
+
+func (e *Entry) addChecks(i *catalog.InstanceView) {
+	if h := i.Health; h != nil {
+		checks := h.Checks
+		if len(checks) == 0 {
+			checks = map[string]discovery.Status{consuljson.DefaultCheck: h.Status}
+		}
+		for _, id := range slices.Sorted(maps.Keys(checks)) {
+			c := e.Check(id, checks[id], "")
+			if c.Status != Passing {
+				c.Output = strings.TrimPrefix(h.Reason, id+": ")
+			}
+			if c.Status == Critical && i.Serving { // clients must choose the instances that DNS does
+				c.Status, c.Notes = Passing, "critical, but kept in traffic by the service's policy or an operator"
+			}
+			e.Checks = append(e.Checks, c)
+		}
+	}
+	if Drained(i) {
+		reason := ""
+		if i.Override != nil {
+			reason = i.Override.Reason
+		}
+		e.Checks = append(e.Checks, e.Maintenance(reason))
+	}
+}
+
+// Check makes a check of the entry's service from its stored id.
+func (e *Entry) Check(id string, status discovery.Status, output string) Check {
+	s := &e.Service
+	return Check{
+		Node: e.Node.Node, CheckID: consuljson.CheckID(s.ID, id), Name: "Service '" + s.Service + "' check", Status: statusName(status), Output: output,
+		ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
+	}
+}
+
+// Maintenance makes the check by which clients recognise a drained instance.
+func (e *Entry) Maintenance(reason string) Check {
+	c := e.Check("", discovery.StatusCritical, "")
+	c.CheckID, c.Name, c.Type, c.Notes = "_service_maintenance:"+c.ServiceID, "Service Maintenance Mode", "maintenance", cmp.Or(reason, "drained")
+	return c
+}

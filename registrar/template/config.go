@@ -1,0 +1,166 @@
+package template
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"text/template"
+	"time"
+
+	"github.com/musterhq/muster/internal/rootcmd"
+)
+
+// File describes one file to keep up to date, in the shape of the agent's configuration.
+type File struct {
+	// Source is the template's path, Contents its text. Exactly one is needed.
+	Source   string `yaml:"source"`
+	Contents string `yaml:"contents"`
+	// Dest is the file to write. Its folder must exist.
+	Dest string `yaml:"dest"`
+	// Perms (octal), User and Group default to those of the existing file. A new file has 0644.
+	Perms string `yaml:"perms"`
+	User  string `yaml:"user"`
+	Group string `yaml:"group"`
+	// Check must succeed before the output is installed. {{.Path}} in it stands for the temporary file.
+	Check Command `yaml:"check"`
+	// Command runs after the file has changed.
+	Command Command `yaml:"command"`
+	// Timeout bounds each command; 30 s if 0.
+	Timeout time.Duration `yaml:"timeout"`
+	// Wait delays rendering until nothing has changed for Min (200 ms if 0), but no longer than Max (four times Min if 0).
+	Wait struct {
+		Min time.Duration `yaml:"min"`
+		Max time.Duration `yaml:"max"`
+	} `yaml:"wait"`
+	// OnEmpty says what the template sees once a service's last instances have expired or failed: "keep" (the default) those
+	// instances, "render" an empty list.
+	OnEmpty string `yaml:"on_empty"`
+}
+
+// Command is a program and its arguments. In YAML it is a list, or words separated by spaces.
+type Command []string
+
+// UnmarshalYAML reads either form, and refuses a line that only a shell could run.
+func (c *Command) UnmarshalYAML(read func(any) error) error {
+	var line string
+	if read(&line) != nil {
+		return read((*[]string)(c))
+	}
+	if i := strings.IndexAny(line, "|&;<>$`'\""); i >= 0 {
+		return fmt.Errorf("%q needs a shell, and commands run without one: write a list of arguments, or call a script", line[i])
+	}
+	*c = strings.Fields(strings.ReplaceAll(line, "{{ .Path }}", pathMark))
+	return nil
+}
+
+const pathMark = "{{.Path}}"
+
+// job is a validated File with its defaults filled in.
+type job struct {
+	File
+	parsed   *template.Template
+	mode     fs.FileMode // 0: unchanged
+	uid, gid int         // -1: unchanged
+}
+
+// Validate reads and parses the templates, and reports the problems of all files.
+func Validate(files []File) error {
+	_, err := prepareAll(files)
+	return err
+}
+
+func prepareAll(files []File) ([]job, error) {
+	jobs, errs, seen := make([]job, len(files)), []error(nil), map[string]bool{}
+	for i, f := range files {
+		j, err := prepare(f)
+		if err == nil && seen[j.Dest] {
+			err = fmt.Errorf("dest: an earlier template writes %s too: give each template its own file", j.Dest)
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("templates[%d].%w", i, err))
+		}
+		jobs[i], seen[j.Dest] = j, true
+	}
+	return jobs, errors.Join(errs...)
+}
+
+func prepare(f File) (j job, err error) {
+	j = job{File: f}
+	j.Timeout = cmp.Or(f.Timeout, 30*time.Second)
+	j.Wait.Min = cmp.Or(f.Wait.Min, min(200*time.Millisecond, cmp.Or(f.Wait.Max, time.Hour)))
+	j.Wait.Max = cmp.Or(f.Wait.Max, 4*j.Wait.Min)
+	switch {
+	case f.Dest == "":
+		return j, errors.New("dest: is missing: name the file to write")
+	case (f.Source == "") == (f.Contents == ""):
+		return j, errors.New("source: give either source, the template's path, or contents, its text")
+	case filepath.Clean(f.Source) == filepath.Clean(f.Dest):
+		return j, errors.New("dest: is the template itself: name another file")
+	case j.Timeout < 0:
+		return j, errors.New("timeout: is negative: write a duration such as 30s")
+	case j.Wait.Min < 0 || j.Wait.Max < j.Wait.Min:
+		return j, errors.New("wait: min is negative or greater than max: write, for example, {min: 2s, max: 10s}")
+	case f.OnEmpty != "" && f.OnEmpty != "keep" && f.OnEmpty != "render":
+		return j, fmt.Errorf("on_empty: %q is unknown: write keep or render", f.OnEmpty)
+	case len(f.Check) > 0 && !strings.Contains(strings.Join(f.Check, " "), pathMark):
+		return j, errors.New("check: would not see the new file: write " + pathMark + " where its path belongs")
+	}
+	if j.Dest, err = filepath.Abs(f.Dest); err != nil {
+		return j, fmt.Errorf("dest: %w", err)
+	}
+	if f.Perms != "" {
+		mode, err := strconv.ParseUint(strings.TrimPrefix(f.Perms, "0o"), 8, 9)
+		if err != nil || mode&0o400 == 0 {
+			return j, fmt.Errorf("perms: %q is not a mode that lets the owner read: write an octal number such as 0644", f.Perms)
+		}
+		j.mode = fs.FileMode(mode)
+	}
+	if j.uid, err = numericID(f.User, user.Lookup, func(u *user.User) string { return u.Uid }); err != nil {
+		return j, fmt.Errorf("user: %w", err)
+	}
+	if j.gid, err = numericID(f.Group, user.LookupGroup, func(g *user.Group) string { return g.Gid }); err != nil {
+		return j, fmt.Errorf("group: %w", err)
+	}
+	field, text := "contents", []byte(f.Contents)
+	if f.Source != "" {
+		field = "source"
+		source, err := rootcmd.ReadFile(f.Source)
+		if err != nil {
+			return j, fmt.Errorf("source: %w", err)
+		}
+		// A template decides what the commands load, and a server's configuration can run programs.
+		if source.Untrusted != nil && len(f.Check)+len(f.Command) > 0 {
+			return j, fmt.Errorf("source: %w: a template with a check or a command must be writable by root alone", source.Untrusted)
+		}
+		text = source.Data
+	}
+	if j.parsed, err = parse(filepath.Base(cmp.Or(f.Source, f.Dest)), string(text)); err != nil {
+		return j, fmt.Errorf("%s: %w", field, err)
+	}
+	return j, nil
+}
+
+// numericID is the id of a user or group that is given by name or number, and -1 for none.
+func numericID[T any](name string, lookup func(string) (T, error), id func(T) string) (int, error) {
+	if n, err := strconv.Atoi(cmp.Or(name, "-1")); err == nil {
+		return n, nil
+	}
+	found, err := lookup(name)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(id(found))
+}
+
+func parse(name, text string) (*template.Template, error) {
+	t, err := template.New(name).Option("missingkey=zero").Funcs(helpers()).Funcs(new(pass).funcs()).Parse(text)
+	if err != nil && strings.HasSuffix(err.Error(), "not defined") {
+		err = fmt.Errorf("%w: docs/templates.md lists the functions; none of them runs programs or touches other files", err)
+	}
+	return t, err
+}

@@ -1,0 +1,318 @@
+package template
+
+import (
+	"cmp"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template"
+
+	"go.yaml.in/yaml/v4"
+)
+
+// helpers are the functions that read nothing from the cluster. Names and the order of arguments are consul-template's: the piped value is last.
+func helpers() template.FuncMap {
+	return template.FuncMap{
+		"byTag": byTag, "byKey": byKey, "explode": explode, "loop": loop, "indent": indent,
+		"in":             in,
+		"contains":       func(item, list any) bool { return in(list, item) },
+		"containsAll":    func(items, list any) bool { return !some(items, func(i any) bool { return !in(list, i) }) },
+		"containsNotAll": func(items, list any) bool { return some(items, func(i any) bool { return !in(list, i) }) },
+		"containsAny":    func(items, list any) bool { return some(items, func(i any) bool { return in(list, i) }) },
+		"containsNone":   func(items, list any) bool { return !some(items, func(i any) bool { return in(list, i) }) },
+
+		"env": os.Getenv, "envOrDefault": envOrDefault, "mustEnv": mustEnv,
+
+		"toLower": strings.ToLower, "toUpper": strings.ToUpper, "trimSpace": strings.TrimSpace, "split": split,
+		"toTitle":    strings.Title, //nolint:staticcheck // its word boundaries are the ones that existing templates expect
+		"join":       func(sep string, items []string) string { return strings.Join(items, sep) },
+		"trim":       func(cutset, s string) string { return strings.Trim(s, cutset) },
+		"trimPrefix": func(prefix, s string) string { return strings.TrimPrefix(s, prefix) },
+		"trimSuffix": func(suffix, s string) string { return strings.TrimSuffix(s, suffix) },
+		"replaceAll": func(from, to, s string) string { return strings.ReplaceAll(s, from, to) },
+		"regexMatch": regexp.MatchString, "regexReplaceAll": regexReplaceAll,
+		"hostPort": func(host string, port any) string { return net.JoinHostPort(host, fmt.Sprint(port)) },
+
+		"parseBool":  func(s string) (bool, error) { return strconv.ParseBool(cmp.Or(s, "false")) },
+		"parseInt":   func(s string) (int64, error) { return strconv.ParseInt(cmp.Or(s, "0"), 10, 64) },
+		"parseUint":  func(s string) (uint64, error) { return strconv.ParseUint(cmp.Or(s, "0"), 10, 64) },
+		"parseFloat": func(s string) (float64, error) { return strconv.ParseFloat(cmp.Or(s, "0"), 64) },
+		"parseJSON":  parser(json.Unmarshal), "parseYAML": parser(yaml.Unmarshal),
+
+		"toJSON":       func(v any) (string, error) { return text(json.Marshal(v)) },
+		"toJSONPretty": func(v any) (string, error) { return text(json.MarshalIndent(v, "", "  ")) },
+		"toYAML":       toYAML,
+
+		"base64Encode":    func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) },
+		"base64URLEncode": func(s string) string { return base64.URLEncoding.EncodeToString([]byte(s)) },
+		"base64Decode":    func(s string) (string, error) { return text(base64.StdEncoding.DecodeString(s)) },
+		"base64URLDecode": func(s string) (string, error) { return text(base64.URLEncoding.DecodeString(s)) },
+		"sha256Hex":       func(s string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(s))) },
+		"md5sum":          func(s string) string { return fmt.Sprintf("%x", md5.Sum([]byte(s))) },
+
+		"add": arithmetic('+'), "subtract": arithmetic('-'), "multiply": arithmetic('*'), "divide": arithmetic('/'),
+		"modulo": arithmetic('%'), "minimum": arithmetic('<'), "maximum": arithmetic('>'),
+	}
+}
+
+func text(b []byte, err error) (string, error) { return string(b), err }
+
+func parser(unmarshal func([]byte, any) error) func(string) (any, error) {
+	return func(s string) (v any, err error) {
+		err = unmarshal([]byte(cmp.Or(s, "{}")), &v)
+		return v, err
+	}
+}
+
+func toYAML(v any) (string, error) {
+	var b strings.Builder
+	e := yaml.NewEncoder(&b)
+	e.SetIndent(2)
+	err := errors.Join(e.Encode(v), e.Close())
+	return strings.TrimSpace(b.String()), err
+}
+
+func envOrDefault(name, fallback string) string {
+	if v, ok := os.LookupEnv(name); ok {
+		return v
+	}
+	return fallback
+}
+
+func mustEnv(name string) (string, error) {
+	if v := os.Getenv(name); v != "" {
+		return v, nil
+	}
+	return "", fmt.Errorf("the variable %s is not set in the agent's environment", name)
+}
+
+func split(sep, s string) []string {
+	if s = strings.TrimSpace(s); s == "" {
+		return []string{}
+	}
+	return strings.Split(s, sep)
+}
+
+func regexReplaceAll(pattern, to, s string) (string, error) {
+	re, err := regexp.Compile(pattern)
+	if err != nil {
+		return "", err
+	}
+	return re.ReplaceAllString(s, to), nil
+}
+
+func indent(spaces int, s string) (string, error) {
+	if spaces < 0 || spaces > 1000 {
+		return "", fmt.Errorf("%d spaces: use 0 to 1000", spaces)
+	}
+	var b strings.Builder
+	for line := range strings.Lines(s) {
+		if line != "\n" {
+			b.WriteString(strings.Repeat(" ", spaces))
+		}
+		b.WriteString(line)
+	}
+	return b.String(), nil
+}
+
+// some tells whether list is a slice with an item that matches.
+func some(list any, match func(any) bool) bool {
+	if v := reflect.ValueOf(list); v.Kind() == reflect.Slice {
+		for _, item := range v.Seq2() {
+			if match(item.Interface()) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// in looks for an item in a list, or for a part in a string.
+func in(list, item any) bool {
+	if s, ok := list.(string); ok {
+		part, ok := item.(string)
+		return ok && strings.Contains(s, part)
+	}
+	return some(list, func(other any) bool {
+		a, aIsNumber := number[float64](item)
+		b, bIsNumber := number[float64](other)
+		return aIsNumber && bIsNumber && a == b || reflect.DeepEqual(item, other)
+	})
+}
+
+func byTag(list any) (map[string][]any, error) {
+	groups := map[string][]any{}
+	add := func(item any, tags []string) {
+		for _, tag := range tags {
+			groups[tag] = append(groups[tag], item)
+		}
+	}
+	switch list := list.(type) {
+	case []instance:
+		for _, i := range list {
+			add(i, i.Tags)
+		}
+	case []summary:
+		for _, s := range list {
+			add(s, s.Tags)
+		}
+	default:
+		return nil, errors.New("it takes the result of service or services")
+	}
+	return groups, nil
+}
+
+// byKey groups pairs by their first folder.
+func byKey(pairs []pair) map[string]map[string]pair {
+	groups := map[string]map[string]pair{}
+	for _, p := range pairs {
+		if folder, rest, ok := strings.Cut(p.Key, "/"); ok {
+			if groups[folder] == nil {
+				groups[folder] = map[string]pair{}
+			}
+			p.Key = rest
+			groups[folder][rest] = p
+		}
+	}
+	return groups
+}
+
+// explode turns sorted pairs into nested maps.
+func explode(pairs []pair) (map[string]any, error) {
+	root := map[string]any{}
+	for _, p := range pairs {
+		at, parts := root, strings.Split(p.Key, "/")
+		for _, part := range parts[:len(parts)-1] {
+			if at[part] == nil {
+				at[part] = map[string]any{}
+			}
+			var ok bool
+			if at, ok = at[part].(map[string]any); !ok {
+				return nil, fmt.Errorf("%q in %q is both a key and a folder", part, p.Path)
+			}
+		}
+		at[parts[len(parts)-1]] = p.Value
+	}
+	return root, nil
+}
+
+const maxLoop = 1 << 20
+
+// loop counts from 0, or from its first argument, up to but not including its last.
+func loop(args ...any) ([]int64, error) {
+	if len(args) == 1 {
+		args = []any{0, args[0]}
+	}
+	if len(args) != 2 {
+		return nil, errors.New("it takes an end, or a start and an end")
+	}
+	from, badFrom := strconv.ParseInt(fmt.Sprint(args[0]), 10, 32)
+	to, badTo := strconv.ParseInt(fmt.Sprint(args[1]), 10, 32)
+	if badFrom != nil || badTo != nil || to-from > maxLoop {
+		return nil, fmt.Errorf("it takes whole numbers at most %d apart", maxLoop)
+	}
+	var out []int64
+	for i := from; i < to; i++ {
+		out = append(out, i)
+	}
+	return out, nil
+}
+
+func number[T int64 | float64](x any) (T, bool) {
+	switch v := reflect.ValueOf(x); {
+	case v.CanInt():
+		return T(v.Int()), true
+	case v.CanUint():
+		return T(v.Uint()), true
+	case v.CanFloat():
+		return T(v.Float()), true
+	}
+	return 0, false
+}
+
+// arithmetic makes a function whose result is whole if both operands are. "a | subtract b" is a - b.
+func arithmetic(op byte) func(b, a any) (any, error) {
+	return func(b, a any) (any, error) {
+		if reflect.ValueOf(a).CanFloat() || reflect.ValueOf(b).CanFloat() {
+			return calculate[float64](a, op, b)
+		}
+		return calculate[int64](a, op, b)
+	}
+}
+
+func calculate[T int64 | float64](left any, op byte, right any) (T, error) {
+	a, aIsNumber := number[T](left)
+	b, bIsNumber := number[T](right)
+	switch {
+	case !aIsNumber || !bIsNumber:
+		return 0, errors.New("it takes two numbers: use parseInt or parseFloat on text")
+	case op == '+':
+		return a + b, nil
+	case op == '-':
+		return a - b, nil
+	case op == '*':
+		return a * b, nil
+	case op == '<':
+		return min(a, b), nil
+	case op == '>':
+		return max(a, b), nil
+	case b == 0:
+		return 0, errors.New("division by zero")
+	case op == '/':
+		return a / b, nil
+	}
+	return a - b*T(int64(a/b)), nil
+}
+
+// scratch holds a template's own values during one rendering. Methods that set return "", so that they print nothing.
+type scratch map[string]any
+
+func (s scratch) Get(key string) any { return s[key] }
+
+func (s scratch) Key(key string) bool {
+	_, ok := s[key]
+	return ok
+}
+
+func (s scratch) Set(key string, v any) string {
+	s[key] = v
+	return ""
+}
+
+func (s scratch) SetX(key string, v any) string {
+	if s.Key(key) {
+		return ""
+	}
+	return s.Set(key, v)
+}
+
+func (s scratch) inner(name string) scratch {
+	m, ok := s[name].(map[string]any)
+	if !ok {
+		m = map[string]any{}
+		s[name] = m
+	}
+	return m
+}
+
+func (s scratch) MapSet(name, key string, v any) string  { return s.inner(name).Set(key, v) }
+func (s scratch) MapSetX(name, key string, v any) string { return s.inner(name).SetX(key, v) }
+
+func (s scratch) MapValues(name string) (values []any) {
+	m, _ := s[name].(map[string]any)
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		values = append(values, m[key])
+	}
+	return values
+}

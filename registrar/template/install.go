@@ -1,0 +1,99 @@
+package template
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/rootcmd"
+)
+
+// install replaces the destination with data, unless it has that content and the configured mode and owner already. It calls
+// before once the check has passed. A crash leaves the old file or the new one.
+func (j *job) install(ctx context.Context, data []byte, before func()) (changed bool, err error) {
+	mode, uid, gid := cmp.Or(j.mode, 0o644), j.uid, j.gid
+	switch info, err := os.Lstat(j.Dest); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return false, err
+	case !info.Mode().IsRegular():
+		return false, fmt.Errorf("%s is not a regular file: if it is a link, set dest to its target", j.Dest)
+	default:
+		oldUID, oldGID := owner(info)
+		mode = cmp.Or(j.mode, info.Mode().Perm())
+		if mode == info.Mode().Perm() && (uid < 0 || uid == oldUID) && (gid < 0 || gid == oldGID) && info.Size() == int64(len(data)) {
+			if old, err := os.ReadFile(j.Dest); err == nil && bytes.Equal(old, data) {
+				return false, nil
+			}
+		}
+		if uid < 0 && os.Geteuid() == 0 { // only root may give a file away
+			uid = oldUID
+		}
+		if gid < 0 && mayUseGroup(oldGID) {
+			gid = oldGID
+		}
+	}
+	// The name is hidden and has its own extension, so that "include conf.d/*.conf" never reads unchecked output.
+	fresh := filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
+	discard := func() { _ = os.Remove(fresh) }
+	discard() // left by a crash
+	defer discard()
+	if err := create(fresh, data, mode, uid, gid); err != nil {
+		return false, fmt.Errorf("the file can't be written: %w", err)
+	}
+	if err := j.Check.run(ctx, j.Timeout, fresh); err != nil {
+		return false, fmt.Errorf("the output failed its check and was not installed: %w", err)
+	}
+	before()
+	return true, os.Rename(fresh, j.Dest)
+}
+
+func create(path string, data []byte, mode fs.FileMode, uid, gid int) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	if err == nil && (uid >= 0 || gid >= 0) {
+		err = f.Chown(uid, gid)
+	}
+	if err == nil {
+		err = errors.Join(f.Chmod(mode), f.Sync())
+	}
+	return errors.Join(err, f.Close())
+}
+
+func mayUseGroup(gid int) bool {
+	groups, _ := os.Getgroups()
+	return os.Geteuid() == 0 || slices.Contains(groups, gid)
+}
+
+// run runs the command, if there is one, for the file at path. An error has the beginning of its output.
+func (c Command) run(ctx context.Context, timeout time.Duration, path string) error {
+	if len(c) == 0 {
+		return nil
+	}
+	argv := make([]string, len(c))
+	for i, arg := range c {
+		argv[i] = strings.ReplaceAll(arg, pathMark, path)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	out, err := rootcmd.Run(ctx, argv)
+	if err == nil {
+		return nil
+	}
+	if out = strings.Join(strings.Fields(out), " "); out != "" {
+		out = ": " + probe.Clip(out, 500)
+	}
+	return fmt.Errorf("%s: %w%s", argv[0], err, out)
+}

@@ -1,0 +1,144 @@
+package template
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// span is one key, or all keys that begin with it.
+type span struct {
+	key    string
+	prefix bool
+}
+
+// keys holds what a template has read, all as of one revision, and watches it. The first change drops all of it.
+type keys struct {
+	client *sdk.Client
+	poke   func()
+
+	rev      int64
+	read     map[span][]sdk.KV
+	cancels  []context.CancelFunc
+	watching sync.WaitGroup
+	outdated atomic.Bool
+}
+
+// begin starts a rendering.
+func (k *keys) begin() {
+	if k.outdated.Load() {
+		k.forget()
+	}
+}
+
+func (k *keys) forget() {
+	for _, cancel := range k.cancels {
+		cancel()
+	}
+	k.watching.Wait()
+	k.rev, k.read, k.cancels = 0, nil, nil
+	k.outdated.Store(false)
+}
+
+// errReadAgain ends a rendering that needs a key which the last one did not. The held revision may be long past by now.
+var errReadAgain = errors.New("keys must be read again")
+
+func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
+	at := func(rev int64) []sdk.Option {
+		if s.prefix {
+			return []sdk.Option{sdk.WithRev(rev), sdk.WithPrefix()}
+		}
+		return []sdk.Option{sdk.WithRev(rev)}
+	}
+	res, err := k.client.Get(ctx, s.key, at(k.rev)...)
+	if errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated) {
+		return nil, fmt.Errorf("the agent's user may not read %q: %w", s.key, err)
+	}
+	if err != nil {
+		return nil, unknownError(fmt.Sprintf("key %q can't be read: %v", s.key, err))
+	}
+	if k.rev == 0 {
+		k.rev, k.read = res.Header.Revision, map[span][]sdk.KV{}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	k.read[s], k.cancels = res.KVs, append(k.cancels, cancel)
+	changes := k.client.Watch(ctx, s.key, append(at(k.rev+1), sdk.WithRequireLeader())...)
+	k.watching.Go(func() {
+		for batch, err := range changes {
+			if ctx.Err() == nil && (err != nil || len(batch.Events) > 0) {
+				k.outdated.Store(true)
+				k.poke()
+				return
+			}
+		}
+	})
+	return res.KVs, nil
+}
+
+func (p *pass) get(s span) ([]sdk.KV, error) {
+	if s.key == "" {
+		return nil, errors.New("the key is empty")
+	}
+	if kvs, ok := p.w.keys.read[s]; ok {
+		return kvs, nil
+	}
+	if p.heldKeys {
+		return nil, errReadAgain
+	}
+	return p.w.keys.get(p.ctx, s)
+}
+
+func (p *pass) key(key string) (string, error) {
+	kvs, err := p.get(span{key: key})
+	if err != nil {
+		return "", err
+	}
+	if len(kvs) == 0 {
+		return "", unknownError(fmt.Sprintf("key %q does not exist: create it, or use keyOrDefault", key))
+	}
+	return string(kvs[0].Value), nil
+}
+
+func (p *pass) keyExists(key string) (bool, error) {
+	kvs, err := p.get(span{key: key})
+	return len(kvs) > 0, err
+}
+
+func (p *pass) keyOrDefault(key, fallback string) (string, error) {
+	kvs, err := p.get(span{key: key})
+	if len(kvs) == 0 || len(kvs[0].Value) == 0 {
+		return fallback, err
+	}
+	return string(kvs[0].Value), nil
+}
+
+// pair is a key as ls and tree list it. Key is relative to the folder.
+type pair struct {
+	Path, Key, Value         string
+	CreateIndex, ModifyIndex int64
+}
+
+// lister makes ls (not deep) and tree, and their safe forms, which wait while the folder is empty.
+func (p *pass) lister(deep, safe bool) func(string) ([]pair, error) {
+	return func(folder string) ([]pair, error) {
+		if folder != "" {
+			folder = strings.TrimSuffix(folder, "/") + "/"
+		}
+		kvs, err := p.get(span{key: folder, prefix: true})
+		pairs := []pair{}
+		for _, kv := range kvs {
+			if name := kv.Key[len(folder):]; !strings.HasSuffix(kv.Key, "/") && (deep || !strings.Contains(name, "/")) {
+				pairs = append(pairs, pair{kv.Key, name, string(kv.Value), kv.CreateRevision, kv.ModRevision})
+			}
+		}
+		if err == nil && safe && len(pairs) == 0 {
+			err = unknownError(fmt.Sprintf("there are no keys below %q", folder))
+		}
+		return pairs, err
+	}
+}

@@ -1,0 +1,76 @@
+package template
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"text/template"
+
+	"github.com/musterhq/muster/discovery/catalog"
+)
+
+// pass is one rendering of a template. Its methods are the template's functions, which is why it holds a context.
+type pass struct {
+	ctx      context.Context
+	w        *worker
+	snap     *catalog.Snapshot
+	heldKeys bool // the keys were read by an earlier rendering
+	depth    int  // of executeTemplate
+
+	read    map[catalog.ServiceName]bool
+	readAll bool
+	asked   bool // some query was one whose result may be retained
+	lists   map[string][]instance
+	kept    []string
+}
+
+func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
+	w.keys.begin()
+	return &pass{ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{}, lists: map[string][]instance{}}
+}
+
+func (p *pass) funcs() template.FuncMap {
+	pad := scratch{}
+	return template.FuncMap{
+		"service": p.service, "services": p.services, "node": p.node, "nodes": p.nodes, "datacenters": p.datacenters,
+		"key": p.key, "keyExists": p.keyExists, "keyOrDefault": p.keyOrDefault,
+		"ls": p.lister(false, false), "safeLs": p.lister(false, true), "tree": p.lister(true, false), "safeTree": p.lister(true, true),
+		"executeTemplate": p.executeTemplate, "scratch": func() scratch { return pad },
+	}
+}
+
+func (p *pass) render() ([]byte, error) {
+	var out output
+	err := p.w.parsed.Funcs(p.funcs()).Execute(&out, nil)
+	if errors.Is(err, errReadAgain) {
+		p.w.keys.forget()
+		*p = *newPass(p.ctx, p.w, p.snap)
+		return p.render()
+	}
+	return out, err
+}
+
+const maxDepth = 32
+
+func (p *pass) executeTemplate(name string, data ...any) (string, error) {
+	if p.depth++; p.depth > maxDepth {
+		return "", fmt.Errorf("templates are nested more than %d deep", maxDepth)
+	}
+	defer func() { p.depth-- }()
+	var out output
+	err := p.w.parsed.ExecuteTemplate(&out, name, append(data, nil)[0])
+	return string(out), err
+}
+
+const maxOutput = 32 << 20
+
+// output is a bounded buffer.
+type output []byte
+
+func (o *output) Write(b []byte) (int, error) {
+	if len(*o)+len(b) > maxOutput {
+		return 0, fmt.Errorf("the output is longer than %d MiB", maxOutput>>20)
+	}
+	*o = append(*o, b...)
+	return len(b), nil
+}

@@ -1,0 +1,260 @@
+//go:build unix
+
+package template
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/registrytest"
+	"github.com/musterhq/muster/sdk"
+)
+
+// rig is a real member, a catalog and a renderer with one file, in a bubble.
+type rig struct {
+	*testing.T
+	client   *sdk.Client
+	catalog  *catalog.Catalog
+	dir      string
+	file     File
+	renderer atomic.Pointer[Renderer]
+}
+
+func inBubble(t *testing.T, contents string, test func(*rig)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{T: t, client: membertest.Open(t).Client(t), dir: t.TempDir()}
+		r.file = File{Contents: contents, Dest: filepath.Join(r.dir, "out")}
+		r.catalog = must(catalog.Open(t.Context(), catalog.Config{Client: r.client, OnChange: func(ch catalog.Change) {
+			if running := r.renderer.Load(); running != nil {
+				running.Changed(ch)
+			}
+		}}))
+		defer r.catalog.Close()
+		defer r.stop()
+		test(r)
+	})
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func (r *rig) start() {
+	r.stop()
+	synctest.Wait()
+	r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.client, Node: "h1", StateDir: r.dir})))
+	must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
+}
+
+func (r *rig) stop() {
+	if running := r.renderer.Swap(nil); running != nil {
+		running.Close()
+	}
+}
+
+func (r *rig) put(key, value string) int64 {
+	return must(r.client.Put(r.Context(), key, []byte(value))).Header.Revision
+}
+
+func refOf(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: id[:len(id)-1], ID: id} }
+
+// register stores an instance such as web1 of the service web.
+func (r *rig) register(id string, lease int64, state discovery.State, tags ...string) {
+	key, value := registrytest.Registered(discovery.Instance{
+		NS: "default", Svc: refOf(id).Svc, ID: id, Node: "h1", State: state, Tags: tags, Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: 80}},
+	})
+	must(r.client.Put(r.Context(), key, value, sdk.WithLease(lease)))
+}
+
+func (r *rig) deregister(id string) { must(r.client.Delete(r.Context(), refOf(id).InstanceKey())) }
+
+func (r *rig) lease() int64 { return must(r.client.Grant(r.Context(), 10*time.Second)).ID }
+
+// expect lets three seconds pass. status is the beginning of "state: reason".
+func (r *rig) expect(content, status string) {
+	r.Helper()
+	<-time.After(3 * time.Second)
+	synctest.Wait()
+	got, _ := os.ReadFile(r.file.Dest)
+	s := r.renderer.Load().Status()[0]
+	if string(got) != content || !strings.HasPrefix(s.State+": "+s.Reason, status) {
+		r.Fatalf("got %q (%s: %s), want %q (%s)", got, s.State, s.Reason, content, status)
+	}
+}
+
+const (
+	up      = discovery.StateUp
+	listWeb = `[{{range service "web"}}{{.ID}}{{end}}]`
+)
+
+func TestExpiredInstancesStayWhileTheRestOfTheFileMovesOn(t *testing.T) {
+	inBubble(t, `{{range services}}{{.Name}}[{{range service .Name}}{{.ID}}{{end}}]{{end}}`, func(r *rig) {
+		lease := r.lease()
+		r.register("web1", lease, up)
+		r.register("web2", lease, up)
+		r.register("db1", lease, up)
+		r.register("db2", 0, up)
+		r.start()
+		r.expect("db[db1db2]web[web1web2]", "current")
+		<-time.After(15 * time.Second)
+		r.expect("db[db2]web[web1web2]", "kept: all instances of web expired")
+		must(0, r.client.Compact(r.Context(), r.put("other", "")))
+		r.start()
+		r.deregister("db2")
+		r.expect("web[web1web2]", "kept: all instances of web expired")
+		r.register("web3", 0, discovery.StateStarting)
+		r.expect("web[web1web2]", "kept")
+		r.register("web3", 0, up)
+		r.expect("web[web3]", "current")
+	})
+}
+
+func TestOnlyWhatIsDoneOnPurposeEmptiesAList(t *testing.T) {
+	for name, c := range map[string]struct {
+		end             func(r *rig, lease int64)
+		content, status string
+	}{
+		"deregistered": {func(r *rig, _ int64) { r.deregister("web1") }, "[]", "current"},
+		"drained":      {func(r *rig, l int64) { r.register("web1", l, discovery.StateDraining, "v2") }, "[]", "current"},
+		"retagged":     {func(r *rig, l int64) { r.register("web1", l, up, "v3") }, "[]", "current"},
+		"shut down": {func(r *rig, l int64) {
+			r.register("web1", l, discovery.StateDraining, "v2")
+			must(0, r.client.Revoke(r.Context(), l))
+		}, "[]", "current"},
+		"deregistered while the agent was down, after a compaction": {func(r *rig, _ int64) {
+			r.stop()
+			r.put("other", "")
+			must(0, r.client.Compact(r.Context(), r.put("other", "")))
+			r.deregister("web1")
+			r.start()
+		}, "[]", "current"},
+		"expired while the agent was down, and a bystander deregistered": {func(r *rig, _ int64) {
+			r.stop()
+			<-time.After(15 * time.Second)
+			r.register("web2", 0, up, "v3")
+			r.deregister("web2")
+			r.start()
+		}, "[web1]", "kept"},
+		"failing": {func(r *rig, _ int64) { r.put(refOf("web1").HealthKey(), `{"status":"CRITICAL"}`) }, "[web1]", "kept: all instances of web fail"},
+		"expired with on_empty render": {func(r *rig, _ int64) {
+			<-time.After(15 * time.Second)
+			r.file.OnEmpty = "render"
+			must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
+		}, "[]", "current"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, `[{{range service "v2.web"}}{{.ID}}{{end}}]`, func(r *rig) {
+				lease := r.lease()
+				r.register("web1", lease, up, "v2")
+				r.start()
+				r.expect("[web1]", "current")
+				c.end(r, lease)
+				r.expect(c.content, c.status)
+			})
+		})
+	}
+}
+
+func TestAFileStaysWhileTheAnswerIsUnknown(t *testing.T) {
+	inBubble(t, `{{key "a"}}`+listWeb, func(r *rig) {
+		must(0, os.WriteFile(r.file.Dest, []byte("old"), 0o600))
+		r.start()
+		r.expect("old", `waiting: key "a" does not exist`)
+		r.put("a", "1")
+		r.expect("old", "kept: none of its services")
+		r.register("web1", 0, up)
+		r.expect("1[web1]", "current")
+		if mode := must(os.Stat(r.file.Dest)).Mode(); mode != 0o600 {
+			r.Errorf("the mode became %v", mode)
+		}
+		r.client.Close()
+		r.expect("1[web1]", "waiting: the cluster is out of reach")
+	})
+}
+
+func TestKeysThatNameOtherKeysAreFollowed(t *testing.T) {
+	inBubble(t, `{{range service "web"}}{{keyOrDefault .ID "-"}}{{end}}{{key (key "which")}}`, func(r *rig) {
+		r.put("which", "a")
+		r.put("a", "1")
+		r.start()
+		r.expect("1", "current")
+		must(0, r.client.Compact(r.Context(), r.put("web1", "w")))
+		r.register("web1", 0, up)
+		r.expect("w1", "current")
+		r.put("which", "b")
+		r.expect("w1", "waiting")
+		r.put("b", "2")
+		r.expect("w2", "current")
+	})
+}
+
+func TestOutputIsCheckedInstalledAndReloadedOnce(t *testing.T) {
+	inBubble(t, `{{key "a"}}`, func(r *rig) {
+		log := filepath.Join(r.dir, "missing", "log")
+		r.file.Check, r.file.Command = Command{"grep", "good", pathMark}, Command{"sh", "-c", `cat "$0" >> "$1"`, pathMark, log}
+		r.put("a", "good1")
+		r.start()
+		r.expect("good1", "failed: the file is installed, but its command failed")
+		r.stop()
+		must(0, os.Mkdir(filepath.Dir(log), 0o700))
+		r.start() // still owes the reload
+		r.expect("good1", "current")
+		r.put("a", "bad")
+		r.expect("good1", "failed: the output failed its check and was not installed: grep: exit status 1")
+		r.put("a", "good1")
+		r.expect("good1", "current")
+		r.put("a", "good2")
+		r.put("a", "good3")
+		r.expect("good3", "current")
+		r.start()
+		r.expect("good3", "current")
+		if got, left := must(os.ReadFile(log)), must(filepath.Glob(r.dir+"/.*")); string(got) != "good1good3" || len(left) > 0 {
+			r.Errorf("reloaded %q, left %v", got, left)
+		}
+	})
+}
+
+func TestFunctions(t *testing.T) {
+	inBubble(t, "", func(r *rig) {
+		r.register("web1", 0, up, "b", "a")
+		r.register("web2", 0, discovery.StateDraining)
+		r.put("app/x", "1")
+		r.put("app/sub/y", "2")
+		r.put("apple", "3")
+		for text, want := range map[string]string{
+			`{{range service "WEB@dc1" "any"}}{{.Status}} {{end}}`:                              "passing maintenance ",
+			`{{range service "web?ns=default"}}{{hostPort .Address .Ports.http}}{{end}}`:        "10.0.0.7:80",
+			`{{range service "web"}}{{.Tags | join ","}} {{.Tags | contains "a"}}{{end}}`:       "a,b true",
+			`{{range $tag, $list := service "web" | byTag}}{{$tag}}{{len $list}}{{end}}`:        "a1b1",
+			`{{with node}}{{.Node.Node}}{{len .Services}}{{end}} {{len nodes}} {{datacenters}}`: "h12 1 [dc1]",
+			`{{range ls "app"}}{{.Key}}={{.Value}}{{end}} {{tree "app/" | explode | toJSON}}`:   `x=1 {"sub":{"y":"2"},"x":"1"}`,
+			`{{7 | subtract 2}} {{7 | divide 2}} {{7 | divide 2.0}} {{7 | modulo 4}}`:           "5 3 3.5 3",
+		} {
+			os.Remove(r.file.Dest)
+			r.file.Contents = text
+			r.start()
+			r.expect(want, "current")
+		}
+		os.Remove(r.file.Dest)
+		for text, want := range map[string]string{
+			`{{safeLs "none"}}`: "waiting", `{{service "web@mars"}}`: "waiting", `{{service "web|well"}}`: "failed", `{{1 | divide 0}}`: "failed",
+			`{{loop 2000000000}}`: "failed", `{{define "a"}}{{executeTemplate "a"}}{{end}}{{template "a"}}`: "failed",
+		} {
+			r.file.Contents = "x" + text
+			r.start()
+			r.expect("", want)
+		}
+	})
+}

@@ -1,0 +1,133 @@
+package template
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/registrar/internal/consulview"
+	"github.com/musterhq/muster/sdk"
+)
+
+func (j *job) retains() bool { return j.OnEmpty != "render" }
+
+// retain remembers a query's result under key. If the result is empty, the template gets the instances of the installed file instead,
+// except those that left on purpose.
+func (p *pass) retain(key string, q query, list []instance) ([]instance, error) {
+	if !p.w.retains() || !q.wants(consulview.Passing) {
+		return list, nil
+	}
+	if p.asked = true; len(list) > 0 {
+		p.lists[key] = list
+		return list, nil
+	}
+	name, before := consulview.Name(q.ns, q.name), p.w.memory.Lists[key]
+	gone := func(i instance) bool { return q.view.Snapshot.Instance(name.NS, name.Name, i.Instance) == nil }
+	deregistered := false
+	if slices.ContainsFunc(before, gone) && q.view.Snapshot == p.snap { // a copy of another data centre doesn't say why instances left
+		var err error
+		if deregistered, err = p.lastRemovalWasDeliberate(q, discovery.Ref{NS: name.NS, Svc: name.Name}); err != nil {
+			return nil, unknownError(fmt.Sprintf("it is not known yet why the instances of %s left: %v", q.name, err))
+		}
+	}
+	why := "expired"
+	for _, old := range before {
+		switch now := q.view.Snapshot.Instance(name.NS, name.Name, old.Instance); {
+		case now == nil && !deregistered:
+			list = append(list, old)
+		case now != nil && !consulview.Drained(now) && q.tagged(&now.Instance):
+			list, why = append(list, old), "fail their checks"
+		}
+	}
+	if len(list) > 0 {
+		p.lists[key] = list
+		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the file still lists the last ones", list[0].Name, why))
+	}
+	return list, nil
+}
+
+// lastRemovalWasDeliberate looks at the removals since the installed file was rendered. A lease that ends while its instance drains is a
+// graceful shutdown.
+func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliberate bool, err error) {
+	err = deletions(p.ctx, p.w.cfg.Client, service.InstanceKey(), p.w.memory.Rev+1, p.snap.Rev(), func(e *mvccpb.Event) {
+		_, ref, _ := discovery.ParseKey(string(e.GetKv().GetKey()))
+		if in, err := discovery.DecodeInstance(ref, e.GetPrevKv().GetValue()); err != nil || q.tagged(&in) {
+			deliberate = !leaseEnded(e.GetKv()) || in.State == discovery.StateDraining
+		}
+	})
+	return deliberate, err
+}
+
+// leaseEnded reads the field that members add to etcd's KeyValue to say what caused a change (core/machine.Origin).
+func leaseEnded(kv *mvccpb.KeyValue) bool {
+	const originField, kindBits, expired = 15, 0xf, 7
+	for rest := []byte(kv.ProtoReflect().GetUnknown()); ; {
+		number, _, length := protowire.ConsumeField(rest)
+		if length < 0 {
+			return false
+		}
+		if number == originField {
+			origin, _ := protowire.ConsumeVarint(rest[protowire.SizeTag(number):])
+			return origin&kindBits == expired
+		}
+		rest = rest[length:]
+	}
+}
+
+const historyTime = 10 * time.Second
+
+// deletions passes on the deletions below a prefix between two revisions, as far as they are not compacted. It uses etcd's messages
+// because the SDK's events leave out the origin.
+func deletions(ctx context.Context, c *sdk.Client, prefix string, from, to int64, fn func(*mvccpb.Event)) error {
+	if from > to {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, historyTime)
+	defer cancel()
+	// A plain call renews an expired token, which a bare stream would not.
+	if _, err := c.Get(ctx, prefix, sdk.WithCountOnly()); err != nil {
+		return err
+	}
+	stream, err := pb.NewWatchClient(c.Conn()).Watch(ctx)
+	if err != nil {
+		return err
+	}
+	go func() { // ends with ctx. A member says how far a watch is only once it has caught up.
+		next := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
+			Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix)), StartRevision: from, PrevKv: true,
+			Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT},
+		}}}
+		for pause := time.Millisecond; stream.Send(next) == nil; pause *= 2 {
+			next = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+			select {
+			case <-time.After(pause):
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	for {
+		r, err := stream.Recv()
+		switch {
+		case err != nil:
+			return err
+		case r.GetCompactRevision() != 0:
+			return deletions(ctx, c, prefix, max(from+1, r.GetCompactRevision()), to, fn)
+		case r.GetCanceled():
+			return fmt.Errorf("%w: %s", sdk.ErrWatchCanceled, r.GetCancelReason())
+		case !r.GetCreated() && len(r.GetEvents()) == 0 && r.GetHeader().GetRevision() >= to:
+			return nil
+		}
+		for _, e := range r.GetEvents() {
+			if e.GetKv().GetModRevision() <= to {
+				fn(e)
+			}
+		}
+	}
+}

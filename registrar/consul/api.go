@@ -74,9 +74,10 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
-	a := &API{cfg: cfg, routes: routes(), registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
+	a := &API{cfg: cfg, registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
+	a.routes = routes() //nolint:contextcheck // each request has its own
 	a.room.Store(maxRequests)
-	if err := a.registrations.load(); err != nil {
+	if err := a.registrations.load(); err != nil { //nolint:contextcheck // checks end with the registrar
 		return nil, err
 	}
 	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -103,7 +104,7 @@ type request struct {
 
 func (a *API) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if err := a.serve(w, q); err != nil {
+	if err := a.serve(w, q); err != nil { //nolint:contextcheck // Identify derives it from the request's
 		code, text := describe(err)
 		a.cfg.Logger.Debug("request on the Consul port failed", "method", q.Method, "path", q.URL.Path, "status", code, "error", err)
 		http.Error(w, text, code)

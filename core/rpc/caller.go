@@ -187,12 +187,20 @@ func (c carrier) remote(ctx context.Context) string {
 func (c carrier) writer(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		if o, direct := p.Addr.(origin); direct {
-			return o.text
+			return named(o.text)
 		}
 	}
 	address := c.remote(ctx)
 	if host, _, err := net.SplitHostPort(address); err == nil && !c.ownDoing(ctx) {
 		return host
+	}
+	return named(address)
+}
+
+// named replaces the address of a client on a socket file, which has none.
+func named(address string) string {
+	if address == "@" {
+		return "unix-socket"
 	}
 	return address
 }

@@ -52,7 +52,7 @@ func (g *guard) client(ctx context.Context) (user, address string) {
 		user = s.caller.User
 		s.mu.Unlock()
 	}
-	return user, g.carrier.remote(ctx)
+	return user, g.carrier.writer(ctx)
 }
 
 func (g *guard) count(ctx context.Context, key []byte, c load.Counts) {

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,12 +19,17 @@ import (
 type inspector struct {
 	g    *globals
 	cfg  sdk.Config
+	tls  *tls.Config
 	next int // the endpoint that is tried first: the last one that answered
 }
 
 func (v *invocation) inspector(ctx context.Context) (*inspector, error) {
 	cfg, err := v.g.config(ctx, v)
-	return &inspector{g: v.g, cfg: cfg}, err
+	if err != nil {
+		return nil, err
+	}
+	security, err := v.g.tlsConfig()
+	return &inspector{g: v.g, cfg: cfg, tls: security}, err
 }
 
 // get asks one endpoint after the other, until one answers or refuses for good.
@@ -46,11 +52,11 @@ func (in *inspector) get(ctx context.Context, route string, query url.Values, an
 
 // route returns the URL that an endpoint stands for, and the transport that leads there.
 func (in *inspector) route(endpoint string) (string, *http.Transport) {
-	t := &http.Transport{TLSClientConfig: in.cfg.TLS, DisableKeepAlives: true}
+	t := &http.Transport{TLSClientConfig: in.tls, DisableKeepAlives: true}
 	dialer := &net.Dialer{Timeout: in.g.dialTimeout}
 	t.DialContext = dialer.DialContext
 	switch scheme, path, found := strings.Cut(endpoint, "://"); {
-	case !found && in.cfg.TLS != nil:
+	case !found && in.tls != nil:
 		endpoint = "https://" + endpoint
 	case !found:
 		endpoint = "http://" + endpoint

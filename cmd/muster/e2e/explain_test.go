@@ -214,3 +214,18 @@ func TestExplainKnowsOfMembersThatWereAway(t *testing.T) {
 	i.answers("overview", "trouble.no_quorum")
 	i.answers("revision?at=1h", "refused.time")
 }
+
+func TestExplainAndTopNameUsersOverTLS(t *testing.T) {
+	t.Parallel()
+	m := newMember(t, "m", "--auto-tls", "--bcrypt-cost=4")
+	m.Args = append(m.Args, "--listen-client-urls=https://"+m.Client, "--advertise-client-urls=https://"+m.Client)
+	m.Start(t)
+	i := incident{t, m, m}
+	const secure, root = "--insecure-skip-tls-verify ", "--insecure-skip-tls-verify --user=root:secret "
+	for _, command := range []string{"user add root:secret", "user grant-role root root", "auth enable", "--user=root:secret put k v"} {
+		i.ctl(strings.Fields(secure + command)...)
+	}
+	i.background(strings.Fields("ctl " + root + "watch k")...)
+	i.says(root+"explain key k", "by root@127.0.0.1:")
+	i.says(root+"top --interval=1s", " 1  root")
+}

@@ -72,7 +72,7 @@ func (a *API) answerPeer(encoded []byte) []byte {
 
 func (a *API) ask(ctx context.Context, member uint64, q question) (r reply, err error) {
 	if member == a.node.ID() {
-		return a.answer(q), nil
+		return a.answer(q), nil //nolint:contextcheck // the load reads who is behind each stream from that stream's context
 	}
 	encoded, err := json.Marshal(q)
 	if err != nil {

@@ -8,12 +8,14 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/cmd/muster/agent/sockets"
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -35,11 +37,14 @@ type agent struct {
 	control *http.ServeMux
 
 	copy      registryCopy
+	sockets   sockets.Store
+	listeners []listener
 	reporters []func() partStatus
 	serving   []func() // run once all parts have started
 	stops     []func() error
 	failed    chan error
 	reloading sync.Mutex
+	refused   atomic.Pointer[error] // why the last reload failed
 }
 
 // partStatus is a part's entry in `muster agent status`.
@@ -65,9 +70,10 @@ func open(ctx context.Context, cfg *config, log *slog.Logger) (*agent, error) {
 
 func (a *agent) start(ctx context.Context) error {
 	if a.cfg.dataDir != "" {
-		if err := os.MkdirAll(a.cfg.dataDir, 0o700); err != nil {
+		if err := a.lockDataDir(); err != nil {
 			return fmt.Errorf("--data-dir: %w", err)
 		}
+		a.sockets = sockets.Inherit(a.log)
 	}
 	store, err := a.cfg.access.Config()
 	if err != nil {
@@ -81,6 +87,7 @@ func (a *agent) start(ctx context.Context) error {
 	if a.callers, err = openCallers(ctx, a, store); err != nil {
 		return err
 	}
+	a.spawn(ctx, func(ctx context.Context) error { a.callers.permits.Run(ctx); return nil })
 	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
 	for _, p := range a.cfg.parts {
 		if p, ok := p.(preparer); ok {
@@ -94,10 +101,28 @@ func (a *agent) start(ctx context.Context) error {
 			return err
 		}
 	}
+	if a.router != nil && a.router.Err() != nil {
+		return a.router.Err()
+	}
+	a.sockets.ReleaseUnused()
 	for _, serve := range a.serving {
 		serve()
 	}
 	return nil
+}
+
+func (a *agent) lockDataDir() error {
+	if err := os.MkdirAll(a.cfg.dataDir, 0o700); err != nil {
+		return err
+	}
+	lock, err := vfs.OS().Lock(a.cfg.path("lock"))
+	if errors.Is(err, vfs.ErrLocked) {
+		return fmt.Errorf("another agent or a member is using %s: stop it, or choose another directory", a.cfg.dataDir)
+	}
+	if err == nil {
+		a.onStop(lock.Close)
+	}
+	return err
 }
 
 // onStop adds a step to the shutdown. The steps run in reverse order.
@@ -125,31 +150,6 @@ func (a *agent) fail(err error) {
 
 // report adds an entry to `muster agent status`. Any goroutine may call status.
 func (a *agent) report(status func() partStatus) { a.reporters = append(a.reporters, status) }
-
-// reload applies a validated configuration, or changes nothing. Any goroutine may call it.
-func (a *agent) reload(next *config) error {
-	a.reloading.Lock()
-	defer a.reloading.Unlock()
-	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
-		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
-	}
-	var steps []func()
-	for i, p := range a.cfg.parts {
-		if p, ok := p.(reloader); ok {
-			apply, err := p.reload(next.parts[i])
-			if err != nil {
-				return err
-			}
-			if apply != nil {
-				steps = append(steps, apply)
-			}
-		}
-	}
-	for _, apply := range steps {
-		apply()
-	}
-	return nil
-}
 
 func (a *agent) close() (err error) {
 	for _, stop := range slices.Backward(a.stops) {

@@ -1,28 +1,35 @@
 package agent
 
 import (
-	"context"
-	"errors"
-	"log/slog"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"github.com/musterhq/muster/cmd/muster/supervisor"
-	"github.com/musterhq/muster/internal/typed"
 )
 
 // Command is `muster agent`.
 func Command() *cobra.Command {
 	commandLine := assignments{}
 	cmd := &cobra.Command{
-		Use:     "agent",
-		Short:   "Register this host's services and answer its lookups, also while the cluster is down",
-		Example: `  muster agent --config /etc/muster/agent.yaml`,
-		Args:    cobra.NoArgs,
+		Use:   "agent",
+		Short: "Register this host's services and answer its lookups, also while the cluster is down",
+		Long: `Runs on every host. It keeps the host's services registered, and serves DNS, HTTP and etcd clients on the addresses that you
+give it. It keeps a copy of the registry on disk, so lookups go on without the cluster, also after a reboot.
+
+Every flag is also a variable and a key of the file: --dns-listen, MUSTER_DNS_LISTEN, dns-listen. A flag overrides a variable,
+and a variable the file. Services are listed in the file.
+
+SIGTERM leaves the services registered, and the next process takes them over. Run 'muster agent drain --wait' before the host
+shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server'.`,
+		Example: `  muster agent --endpoints 10.0.0.1:2379 --dns-listen 127.0.0.1:8600 --http-listen 127.0.0.1:8521
+  muster agent --config agent.yaml
+
+  # agent.yaml
+  endpoints: [10.0.0.1:2379, 10.0.0.2:2379, 10.0.0.3:2379]
+  dns-listen: 127.0.0.1:8600
+  services:
+    - {name: web, ports: {http: 8080}, checks: [{http: /healthz}]}`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return run(cmd, func() (*config, error) { return read(commandLine, os.Getenv) })
 		},
@@ -34,6 +41,7 @@ func Command() *cobra.Command {
 		}
 		cmd.Flags().AddFlag(f)
 	})
+	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand())
 	return cmd
 }
 
@@ -47,49 +55,4 @@ type recorded struct {
 func (r recorded) Set(v string) error {
 	r.into[r.name] = assignment{"--" + r.name, append(r.into[r.name].values, v)}
 	return r.Value.Set(v)
-}
-
-// run runs an agent until a signal stops it. It calls load at the start and for each reload.
-func run(cmd *cobra.Command, load func() (*config, error)) error {
-	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, syscall.SIGHUP)
-	defer signal.Stop(hangups)
-	cfg, err := load()
-	if err == nil {
-		err = cfg.validate()
-	}
-	if err != nil {
-		return err
-	}
-	level, _ := typed.Level(cfg.logLevel)
-	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))
-	a, err := open(ctx, cfg, log)
-	if err != nil {
-		return err
-	}
-	log.Info("agent is ready")
-	supervisor.Tell(log, supervisor.Ready)
-	for {
-		select {
-		case <-hangups:
-			next, err := load()
-			if err == nil {
-				err = next.validate()
-			}
-			if err == nil {
-				err = a.reload(next)
-			}
-			if err != nil {
-				log.Error("configuration not reloaded; the old one stays in force", "error", err)
-			}
-		case err := <-a.failed:
-			return errors.Join(err, a.close())
-		case <-ctx.Done():
-			supervisor.Tell(log, supervisor.Stopping)
-			log.Info("stopping", "cause", context.Cause(ctx))
-			return a.close()
-		}
-	}
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -13,16 +13,14 @@ import (
 	"github.com/musterhq/muster/cmd/muster/asked"
 	"github.com/musterhq/muster/cmd/muster/connect"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/rootcmd"
 	"github.com/musterhq/muster/internal/typed"
 	"github.com/musterhq/muster/internal/yamlfile"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
 
-const (
-	systemDataDir = "/var/lib/muster-agent"
-	maxFileBytes  = 4 << 20
-)
+const systemDataDir = "/var/lib/muster-agent"
 
 // config holds the settings that parts share, and the parts with their own.
 type config struct {
@@ -36,11 +34,16 @@ type config struct {
 	callers  callerConfig
 	parts    []part
 	schema   *schema
+
+	untrusted error                   // why the file may not name commands; nil if only root can change it
+	level     slog.LevelVar           // logLevel, after validate
+	log       *slog.Logger            // replaces the usual logger
+	load      func() (*config, error) // reads the configuration again
 }
 
 // newConfig returns the defaults for an agent with these parts.
 func newConfig(parts ...part) *config {
-	c := &config{parts: parts, schema: newSchema()}
+	c := &config{parts: parts, schema: newSchema(), untrusted: errors.New("there is no configuration file")}
 	f := c.schema.flags
 	f.StringVar(&c.file, "config", "", "configuration file (YAML)")
 	f.StringVar(&c.dataDir, "data-dir", "", "directory for the registry's copy, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
@@ -87,19 +90,12 @@ func read(commandLine assignments, getenv func(string) string) (*config, error) 
 }
 
 func (c *config) readFile(name string) (assignments, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, errors.Unwrap(err)
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	f, err := rootcmd.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
-	if len(data) > maxFileBytes {
-		return nil, fmt.Errorf("the file is larger than %d MiB", maxFileBytes>>20)
-	}
-	file, err := yamlfile.Parse(data)
+	c.untrusted = f.Untrusted
+	file, err := yamlfile.Parse(f.Data)
 	if err != nil {
 		return nil, err
 	}
@@ -141,8 +137,9 @@ func (c *config) validate() error {
 	if c.access.Endpoints = endpoints; len(endpoints) == 0 {
 		return errors.New("--endpoints: is empty: name the members")
 	}
-	var errs []error
-	if _, err := typed.Level(c.logLevel); err != nil {
+	errs := []error{c.callers.validate(c.access)}
+	level, err := typed.Level(c.logLevel)
+	if c.level.Set(level); err != nil {
 		errs = append(errs, fmt.Errorf("--log-level %q: %w", c.logLevel, err))
 	}
 	if c.maxStale < time.Second {

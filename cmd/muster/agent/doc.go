@@ -10,4 +10,19 @@
 //
 // The flag --dns-listen is also the variable MUSTER_DNS_LISTEN, and in the file dns-listen, dns_listen or dns: {listen: …}. A flag
 // overrides a variable, and a variable the file (schema.go). A reload builds and validates a complete second configuration first.
+//
+// # Identities
+//
+// agent.client acts as the agent's own user: it reads the copy and writes the host's services. A request from a program on the host goes
+// through callers.client, as that program's user (callers.go). Package permits decides what a caller may see of the copy.
+//
+// # Restarts
+//
+// A stopping agent leaves its services under the lease, which the next process finds in the data directory. Under systemd the listening
+// sockets stay open in between (package sockets).
+//
+// # Other commands
+//
+// `muster dns`, `muster gateway` and `muster registrar` are this program with one part on and no data directory. The subcommands of
+// `muster agent` (subcommands.go) call the running agent through its control socket (control.go).
 package agent

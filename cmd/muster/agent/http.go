@@ -3,10 +3,15 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/sdk"
 )
 
 // httpPart serves the registry's HTTP API with the handler that members use.
@@ -33,8 +38,8 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	}
 	a.router = a.newRouter(append(door.Routes(), door.Route{Path: "/v1/agent", Access: door.Mounted, Body: 1 << 20}))
 	api := httpapi.New(httpapi.Config{
-		Source: services, Client: a.callers.client, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
-		Permit: a.callers.mayRead, Await: services.Await,
+		Source: services, Client: registryClient{a.callers.client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
+		Permit: a.mayLookUp, Await: services.Await,
 	})
 	a.onChange(api.Changed)
 	for _, address := range p.listen {
@@ -44,5 +49,50 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		}
 		a.serveHTTP(ctx, l, a.router)
 	}
-	return api.Mount(a.router.Mount)
+	return api.Mount(func(pattern string, h http.Handler) error { return a.router.Mount(pattern, withAge(services, h)) })
 }
+
+// withAge gives streams the Age header that lookups have.
+func withAge(services *catalog.Catalog, h http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, q *http.Request) {
+		if age := services.Staleness(); age > 0 && q.Method == http.MethodGet && services.Snapshot() != nil {
+			w.Header().Set("Age", strconv.Itoa(int(age.Seconds())))
+		}
+		h.ServeHTTP(w, q)
+	}
+}
+
+// mayLookUp decides on each answer and each event that comes from the copy.
+func (a *agent) mayLookUp(ctx context.Context, prefix string) error {
+	if err := a.copy.usable(); errors.Is(err, errTooOld) {
+		return fmt.Errorf("%w: the cluster has been unreachable for more than --max-stale (%v)", err, a.cfg.maxStale)
+	}
+	return a.callers.mayRead(ctx, prefix)
+}
+
+// registryClient acts as the request's caller. The API also reads without a caller, for revisions that the copy lacks, and filters the
+// result as it filters the copy. Those reads use the agent's own user.
+type registryClient struct {
+	*sdk.Client
+	own      *sdk.Client
+	services *catalog.Catalog
+}
+
+func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error) {
+	switch {
+	case callerOf(ctx) != nil:
+		return c.Client.Get(ctx, key, opts...)
+	case c.services.Staleness() > 0 && c.services.Snapshot() != nil:
+		return sdk.GetResult{}, noHistoryError{}
+	}
+	return c.own.Get(ctx, key, opts...)
+}
+
+// noHistoryError counts as a compaction, so that a stream resumed during an outage begins with a new snapshot instead of failing.
+type noHistoryError struct{}
+
+func (noHistoryError) Error() string {
+	return "the agent's copy doesn't have that revision, and the cluster is unreachable"
+}
+
+func (noHistoryError) Is(target error) bool { return target == sdk.ErrCompacted }

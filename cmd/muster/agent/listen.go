@@ -1,15 +1,10 @@
 package agent
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"net"
-	"net/http"
 	"net/netip"
 	"strings"
-	"time"
 )
 
 // splitAddress reads host:port, unix:PATH, unix://PATH or an absolute path.
@@ -33,29 +28,28 @@ func checkLocal(flag, address string) error {
 	return fmt.Errorf("--%s %q is not a loopback address: write 127.0.0.1:PORT or unix:PATH", flag, address)
 }
 
-// listen binds the address that a flag names. The shutdown closes the listener.
+// listener is an address in `muster agent status`.
+type listener struct {
+	Flag    string `json:"flag"`
+	Address string `json:"address"`
+}
+
+// listen binds the address that a flag names. A socket file is open to the agent's group. The shutdown closes the listener.
 func (a *agent) listen(flag, address string) (net.Listener, error) {
-	l, err := net.Listen(splitAddress(address))
+	network, address := splitAddress(address)
+	l, err := a.sockets.Listen(flag, network, address, 0o660)
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)
 	}
-	a.log.Info("listening", "for", flag, "address", l.Addr().String())
+	if network == "tcp" {
+		address = l.Addr().String()
+	}
+	a.listening(flag, address)
 	a.onStop(func() error { l.Close(); return nil })
 	return l, nil
 }
 
-// serveHTTP serves a listener from the moment that all parts have started.
-func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
-	server := &http.Server{
-		Handler: h, ReadHeaderTimeout: 5 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx },
-		ErrorLog: slog.NewLogLogger(a.log.Handler(), slog.LevelWarn),
-	}
-	a.serving = append(a.serving, func() {
-		go func() {
-			if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-				a.fail(err)
-			}
-		}()
-		a.onStop(server.Close)
-	})
+func (a *agent) listening(flag, address string) {
+	a.log.Info("listening", "for", flag, "address", address)
+	a.listeners = append(a.listeners, listener{flag, address})
 }

@@ -32,5 +32,5 @@ type reloader interface {
 
 // allParts returns new parts in starting order. They stop in reverse order.
 func allParts() []part {
-	return slices.Concat([]part{new(registrarPart), new(httpPart)}, sourceParts(), etcdParts(), consulParts())
+	return slices.Concat([]part{new(dnsPart), new(registrarPart), new(httpPart), new(metricsPart), new(gatewayPart), new(controlPart)}, sourceParts(), etcdParts(), consulParts())
 }

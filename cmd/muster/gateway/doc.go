@@ -1,4 +1,4 @@
-// Package gateway is `muster gateway start`, and `etcd gateway start`: a TCP proxy for programs that
+// Package gateway is the TCP proxy behind `muster gateway start` and the agent's --gateway-listen, for programs that
 // can be told one address only. It passes bytes on and knows nothing of what they say; TLS ends at the
 // members.
 //

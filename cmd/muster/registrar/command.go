@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/cmd/muster/agent"
+	"github.com/musterhq/muster/internal/rootcmd"
 	"github.com/musterhq/muster/internal/typed"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -136,9 +138,12 @@ wait. SIGHUP reads the file anew: all of it is validated first, and a bad file c
 }
 
 func readConfig(file string, apply func(*lib.StoreConfig)) (lib.Config, error) {
-	data, err := os.ReadFile(file)
+	f, err := rootcmd.ReadFile(file)
 	if err != nil {
 		return lib.Config{}, err
 	}
-	return lib.Parse(data, func(c *lib.Config) { apply(&c.Store) })
+	return lib.Parse(f.Data, func(c *lib.Config) {
+		apply(&c.Store)
+		agent.TrustFile(c, f.Untrusted)
+	})
 }

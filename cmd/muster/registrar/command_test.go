@@ -273,7 +273,8 @@ func TestMistakesAreNamedBeforeAnythingStarts(t *testing.T) {
 		{[]string{"run", "--name", "web", "--port", "x"}, "--port x"},
 		{[]string{"run", "--name", "web", "--port", "80", "--port", "81"}, "name each port"},
 		{[]string{"run", "--name", "web", "--port", "80", "--meta", "x"}, "write key=value"},
-		{[]string{"run", "--name", "web", "--port", "80", "--check", "exec:rm"}, "other kinds are not supported yet"},
+		{[]string{"run", "--name", "web", "--port", "80", "--check", "exec:rm"}, "other kinds need a configuration file"},
+		{[]string{"run", "--name", "web", "--port", "80", "--worker"}, "a worker has no ports"},
 		{[]string{"run", "--name", "web", "--port", "80", "--check", "http:x"}, "write http:/path"},
 		{[]string{"run", "--name", "web", "--port", "80", "--check", "ttl:x"}, "write ttl:10s"},
 		{[]string{"run", "--name", "web", "--port", "80", "--ttl", "1ms"}, "lease.ttl"},
@@ -341,22 +342,4 @@ func TestHelpShowsExamples(t *testing.T) {
 			t.Errorf("%v:\n%s", args, out.String())
 		}
 	}
-}
-
-func TestAStaleSocketIsReplacedAndALiveOneIsNot(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "api.sock")
-	l, err := listenUnix(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := listenUnix(path); err == nil || !strings.Contains(err.Error(), "served by another process") {
-		t.Fatalf("got %v", err)
-	}
-	l.(interface{ SetUnlinkOnClose(bool) }).SetUnlinkOnClose(false) //nolint:forcetypeassert // a unix listener
-	_ = l.Close()
-	l, err = listenUnix(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = l.Close()
 }

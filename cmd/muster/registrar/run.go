@@ -24,6 +24,7 @@ type runFlags struct {
 	zero                              discovery.Zeros
 	ttl, delay, timeout               time.Duration
 	interval, checkTimeout            time.Duration
+	worker                            bool
 	rise, fall                        int
 	leaseFile, apiUnix, apiHTTP       string
 }
@@ -75,7 +76,8 @@ checks, the service gets traffic once they have all passed; until then it is lis
 	}
 	fs := cmd.Flags()
 	fs.StringVar(&f.name, "name", "", "service name (needed)")
-	fs.StringArrayVar(&f.ports, "port", nil, "port, such as http=8080 or dns=53/udp; may be repeated (needed)")
+	fs.StringArrayVar(&f.ports, "port", nil, "port, such as http=8080 or dns=53/udp; may be repeated (needed without --worker)")
+	fs.BoolVar(&f.worker, "worker", false, "register a service without a port")
 	fs.StringVar(&f.ns, "ns", "", "namespace (default \"default\")")
 	fs.StringVar(&f.id, "id", "", "instance id (default NODE-NAME)")
 	fs.StringVar(&f.node, "node", "", "node name (default the host's)")
@@ -106,8 +108,11 @@ func (f *runFlags) config() (lib.Config, error) {
 		Name: f.name, NS: f.ns, ID: f.id, Version: f.version, Addr: f.addr, Tags: f.tags, Weight: f.weight, Priority: f.priority, Zero: f.zero,
 		Ports: map[string]lib.Port{}, Meta: map[string]string{},
 	}
-	if f.name == "" || len(f.ports) == 0 {
+	if f.name == "" || len(f.ports) == 0 && !f.worker {
 		return lib.Config{}, fmt.Errorf("which service? give --name and --port, such as --name web --port http=8080")
+	}
+	if f.worker && len(f.ports) > 0 {
+		return lib.Config{}, fmt.Errorf("a worker has no ports: leave out --worker or --port")
 	}
 	for _, p := range f.ports {
 		name, num, ok := strings.Cut(p, "=")
@@ -173,7 +178,7 @@ func (f *runFlags) check(s string) (lib.CheckConfig, error) {
 		}
 		c = lib.CheckConfig{TTL: ttl, Rise: f.rise, Fall: f.fall}
 	default:
-		return c, fmt.Errorf("--check %s: write http:/path, tcp or ttl:10s; other kinds are not supported yet", s)
+		return c, fmt.Errorf("--check %s: write http:/path, tcp or ttl:10s; other kinds need a configuration file", s)
 	}
 	return c, nil
 }

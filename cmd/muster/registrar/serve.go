@@ -2,22 +2,17 @@ package registrar
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
-	"net"
-	"net/http"
 	"os"
 	"os/signal"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/cmd/muster/agent"
 	"github.com/musterhq/muster/cmd/muster/supervisor"
-	"github.com/musterhq/muster/internal/textfile"
 	lib "github.com/musterhq/muster/registrar"
-	"github.com/musterhq/muster/sdk"
 )
 
 // service is what serve does.
@@ -40,38 +35,21 @@ func serve(ctx context.Context, s service) error {
 	if s.cfg.Services == nil {
 		s.logger.Warn("the configuration names no services, so none is registered: list them under services:")
 	}
-	client, err := openClient(ctx, s.cfg.Store, s.logger)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = client.Close() }()
-	listeners, url, err := listen(s.cfg.API)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		for _, l := range listeners {
-			_ = l.Close()
-		}
-	}()
-
-	// The command first: what can't be started must not be registered.
 	var cmd *child
-	if len(s.command) > 0 {
-		if cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix)); err != nil {
-			return err
+	reg, closeAgent, err := agent.OpenRegistrar(ctx, s.cfg, s.logger, func(url string) (err error) {
+		if len(s.command) > 0 { // first: a command that can't be started must not be registered
+			cmd, err = startChild(s.command, childEnv(url, s.cfg.API.Unix))
 		}
-	}
-	reg, err := lib.Open(ctx, s.cfg, lib.Options{Store: lib.NewStore(client), Logger: s.logger})
+		return err
+	})
 	if err != nil {
 		if cmd != nil {
 			stop(cmd, syscall.SIGTERM, s.cfg.Drain.Timeout, nil)
 		}
 		return err
 	}
-	stopAPI := serveAPI(listeners, reg.API(), s.logger)
-	defer stopAPI()
-	if cmd == nil { // a command tells of itself
+	defer func() { _ = closeAgent() }() // the exit code is the command's
+	if cmd == nil {                     // a command tells of itself
 		supervisor.Tell(s.logger, supervisor.Ready)
 	}
 
@@ -218,90 +196,5 @@ func stop(c *child, sig syscall.Signal, timeout time.Duration, logger *slog.Logg
 		}
 		c.signal(syscall.SIGKILL)
 		<-c.done
-	}
-}
-
-// openClient connects to the store; it doesn't wait for it.
-func openClient(ctx context.Context, c lib.StoreConfig, logger *slog.Logger) (*sdk.Client, error) {
-	cfg := sdk.Config{Endpoints: c.Endpoints, Username: c.User, Logger: logger, AnyCluster: true}
-	if c.PasswordFile != "" {
-		var err error
-		if cfg.Password, err = textfile.FirstLine(c.PasswordFile); err != nil {
-			return nil, fmt.Errorf("store.password_file: %w", err)
-		}
-		if cfg.Password == "" {
-			return nil, fmt.Errorf("store.password_file %s: the first line is empty: write the password there", c.PasswordFile)
-		}
-	}
-	if c.TLS != (lib.TLSConfig{}) {
-		cfg.TLSFrom = func() (*tls.Config, error) {
-			t, err := sdk.LoadTLS(c.TLS.CA, c.TLS.Cert, c.TLS.Key)
-			if err != nil {
-				return nil, fmt.Errorf("store.tls: %w", err)
-			}
-			return t, nil
-		}
-	}
-	return sdk.Open(ctx, cfg)
-}
-
-// listen opens the API's listeners and returns the URL of the one on loopback.
-func listen(c lib.APIConfig) (out []net.Listener, url string, err error) {
-	if c.HTTP != "" {
-		l, err := net.Listen("tcp", c.HTTP)
-		if err != nil {
-			return nil, "", fmt.Errorf("api.http: %w", err)
-		}
-		out, url = append(out, l), "http://"+l.Addr().String()
-	}
-	if c.Unix != "" {
-		l, err := listenUnix(c.Unix)
-		if err != nil {
-			for _, o := range out {
-				_ = o.Close()
-			}
-			return nil, "", fmt.Errorf("api.unix: %w", err)
-		}
-		out = append(out, l)
-	}
-	return out, url, nil
-}
-
-// listenUnix replaces a socket that nobody serves any more.
-func listenUnix(path string) (net.Listener, error) {
-	l, err := net.Listen("unix", path)
-	if errors.Is(err, syscall.EADDRINUSE) {
-		if conn, derr := net.Dial("unix", path); derr == nil {
-			_ = conn.Close()
-			return nil, fmt.Errorf("%s is served by another process: give each registrar its own", path)
-		}
-		if rerr := os.Remove(path); rerr != nil {
-			return nil, rerr
-		}
-		l, err = net.Listen("unix", path)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return l, os.Chmod(path, 0o660)
-}
-
-// serveAPI serves until the returned function is called.
-func serveAPI(listeners []net.Listener, h http.Handler, logger *slog.Logger) (stop func()) {
-	srv := &http.Server{
-		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
-	}
-	var wg sync.WaitGroup
-	for _, l := range listeners {
-		logger.Info("api is served", "addr", l.Addr().String())
-		wg.Go(func() {
-			if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-				logger.Error("api ended", "error", err)
-			}
-		})
-	}
-	return func() {
-		_ = srv.Close()
-		wg.Wait()
 	}
 }

@@ -1,0 +1,157 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+const controlSocket = "agent.sock"
+
+// controlPart serves the subcommands of `muster agent` on a socket in the data directory. They act as the agent's own user, so only the
+// agent's account and root can open the socket.
+type controlPart struct{ agent *agent }
+
+type agentStatus struct {
+	Node      string   `json:"node"`
+	PID       int      `json:"pid"`
+	Endpoints []string `json:"endpoints"`
+	// Ready means that all services are registered and healthy, and that lookups can be answered.
+	Ready     bool         `json:"ready"`
+	Listeners []listener   `json:"listeners"`
+	Parts     []partStatus `json:"parts"`
+}
+
+type checkStatus struct {
+	Check  string    `json:"check"`
+	Status string    `json:"status"`
+	Since  time.Time `json:"since"`
+	Output string    `json:"output"`
+}
+
+type drainRequest struct {
+	Wait   bool `json:"wait"`
+	Cancel bool `json:"cancel"`
+}
+
+type maintenanceRequest struct {
+	Action string        `json:"action"` // on, off, or empty to ask
+	For    time.Duration `json:"for"`
+	By     string        `json:"by"`
+	Reason string        `json:"reason"`
+}
+
+func (*controlPart) declare(*schema) {}
+
+func (p *controlPart) start(ctx context.Context, a *agent) error {
+	p.agent = a
+	l, err := a.sockets.Listen("control", "unix", a.cfg.path(controlSocket), 0o600)
+	if err != nil {
+		return fmt.Errorf("control socket in --data-dir: %w", err)
+	}
+	a.onStop(func() error { l.Close(); return nil })
+	a.control.Handle("POST /status", procedure(func(context.Context, struct{}) (agentStatus, error) { return p.status(), nil }))
+	a.control.Handle("POST /checks", procedure(func(context.Context, struct{}) ([]checkStatus, error) { return p.checks(), nil }))
+	a.control.Handle("POST /reload", procedure(func(context.Context, struct{}) (string, error) { return "reloaded", a.reloadAndLog() }))
+	a.control.Handle("POST /drain", procedure(p.drain))
+	a.control.Handle("POST /maintenance", procedure(p.maintenance))
+	a.serveHTTP(ctx, l, a.control)
+	return nil
+}
+
+// procedure serves a function with JSON in both directions. An error travels as plain text.
+func procedure[In, Out any](do func(context.Context, In) (Out, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, q *http.Request) {
+		var in In
+		if err := json.NewDecoder(http.MaxBytesReader(w, q.Body, 64<<10)).Decode(&in); err != nil && !errors.Is(err, io.EOF) {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		out, err := do(q.Context(), in)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
+		}
+		_ = json.NewEncoder(w).Encode(out) // fails only if the client has gone
+	}
+}
+
+func (p *controlPart) status() agentStatus {
+	a := p.agent
+	s := agentStatus{
+		Node: a.registrar.Config().Node.Name, PID: os.Getpid(), Endpoints: a.cfg.access.Endpoints,
+		Ready: a.registrar.Status().Ready && a.copy.usable() == nil, Listeners: append([]listener{}, a.listeners...),
+	}
+	for _, report := range a.reporters {
+		s.Parts = append(s.Parts, report())
+	}
+	if err := a.refused.Load(); err != nil {
+		s.Parts = append(s.Parts, partStatus{Name: "reload", Summary: "refused", Problems: strings.Split((*err).Error(), "\n")})
+	}
+	return s
+}
+
+func (p *controlPart) checks() []checkStatus {
+	checks := []checkStatus{}
+	for key, s := range p.agent.registrar.Checks() {
+		checks = append(checks, checkStatus{key.String(), s.Status.String(), s.Since, s.Output})
+	}
+	slices.SortFunc(checks, func(a, b checkStatus) int { return strings.Compare(a.Check, b.Check) })
+	return checks
+}
+
+func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error) {
+	r := p.agent.registrar
+	p.agent.log.Info("drain requested", "cancel", q.Cancel)
+	if q.Cancel {
+		r.Undrain()
+		return "drain cancelled", nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if !q.Wait {
+		cancel() // the drain begins all the same
+	}
+	switch err := r.Drain(ctx); {
+	case ctx.Err() != nil:
+		return "draining", nil
+	case err != nil:
+		return "", fmt.Errorf("the services may still get traffic; the agent keeps trying: %w", err)
+	case !r.Status().Draining:
+		return "", errors.New("the drain was cancelled")
+	}
+	return "drained", nil
+}
+
+// maintenance sets the node's override in the cluster, the same that `muster ctl node drain --maintenance` sets.
+func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ string, err error) {
+	client, node := p.agent.client, p.agent.registrar.Config().Node.Name
+	switch q.Action {
+	case "on":
+		_, err = discovery.SetNodeOverride(ctx, client, node, discovery.Override{Admin: discovery.AdminMaintenance, By: q.By, Reason: q.Reason}, q.For)
+	case "off":
+		_, err = discovery.EndNodeOverride(ctx, client, node, q.By, q.Reason)
+	}
+	if err != nil {
+		return "", err
+	}
+	stored, err := client.Get(ctx, discovery.NodeOverrideKey(node))
+	if err != nil || len(stored.KVs) == 0 {
+		return node + ": not in maintenance", err
+	}
+	o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, stored.KVs[0].Value)
+	return node + ": " + describeOverride(&o), err
+}
+
+func describeOverride(o *discovery.Override) string {
+	return strings.TrimSuffix(fmt.Sprintf("%s until %s, by %s: %s", o.Admin, time.Unix(o.UntilUnix, 0).UTC().Format(time.RFC3339), o.By, o.Reason), ": ")
+}

@@ -1,0 +1,48 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+)
+
+// metricsPart serves metrics and health on the HTTP API's port, and on a port of its own that other hosts may reach.
+type metricsPart struct{ listen string }
+
+func (p *metricsPart) declare(s *schema) {
+	s.flags.StringVar(&p.listen, "metrics-listen", "", "address for HTTP /metrics, /livez and /readyz; none if empty")
+}
+
+func (p *metricsPart) start(ctx context.Context, a *agent) error {
+	a.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	if a.router != nil {
+		a.mountHealth(a.router.Handle)
+	}
+	if p.listen == "" {
+		return nil
+	}
+	l, err := a.listen("metrics-listen", p.listen)
+	if err != nil {
+		return err
+	}
+	mux := http.NewServeMux()
+	a.mountHealth(mux.Handle)
+	a.serveHTTP(ctx, l, mux)
+	return nil
+}
+
+// mountHealth adds the routes for monitoring. The agent is ready when it has a copy to answer from.
+func (a *agent) mountHealth(handle func(string, http.Handler)) {
+	handle("GET /metrics", promhttp.HandlerFor(a.metrics, promhttp.HandlerOpts{}))
+	handle("GET /livez", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") }))
+	handle("GET /readyz", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if err := a.copy.usable(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	}))
+}

@@ -1,0 +1,213 @@
+package permits
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// roles is the model: each valid token or user may read one prefix.
+type roles struct {
+	Epoch
+	reads map[string]string
+}
+
+func (r roles) verdict(who, key string) error {
+	switch prefix, valid := r.reads[who]; {
+	case !r.UsersOn:
+	case !valid:
+		return sdk.ErrUnauthenticated
+	case !strings.HasPrefix(key, prefix):
+		return sdk.ErrPermissionDenied
+	}
+	return nil
+}
+
+// world is a cluster and an agent's cache.
+type world struct {
+	*Cache
+	file string
+	stop func()
+
+	state   sync.Mutex
+	roles   roles
+	cut     bool
+	written int64
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{file: filepath.Join(t.TempDir(), "permits"), stop: func() {}}
+	w.roles = roles{Epoch{UsersOn: true}, map[string]string{"default": "/", "t0": "/a"}}
+	w.restart(t)
+	t.Cleanup(func() { w.stop() })
+	return w
+}
+
+// do runs f on the world's state once the cache is idle.
+func (w *world) do(f func()) {
+	synctest.Wait()
+	w.state.Lock()
+	defer w.state.Unlock()
+	f()
+}
+
+// reach waits for a connection, as the SDK does.
+func (w *world) reach(ctx context.Context) (roles, error) {
+	for ; ctx.Err() == nil; <-time.After(100 * time.Millisecond) {
+		w.state.Lock()
+		r, cut := w.roles, w.cut
+		w.state.Unlock()
+		if !cut {
+			return r, nil
+		}
+	}
+	return roles{}, sdk.ErrUnavailable
+}
+
+func (w *world) caller(name string) *Caller {
+	who := &Caller{Token: name, Ask: func(ctx context.Context, q Question) error {
+		r, err := w.reach(ctx)
+		if err != nil {
+			return err
+		}
+		return r.verdict(name, q.Key)
+	}}
+	if name == "default" {
+		who.Token, who.Name, who.Configured = "", name, true
+	}
+	return who
+}
+
+func (w *world) restart(t *testing.T) {
+	w.stop()
+	w.Cache = New(Config{
+		File: w.file, Logger: slog.New(slog.DiscardHandler), Default: w.caller("default"), Usual: Question{Key: "/"},
+		Epoch:   func(ctx context.Context) (Epoch, error) { r, err := w.reach(ctx); return r.Epoch, err },
+		Version: func() int64 { w.state.Lock(); defer w.state.Unlock(); return w.written },
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() { w.Run(ctx) })
+	w.stop = func() { cancel(); wg.Wait() }
+}
+
+func (w *world) expect(t *testing.T, who, key string, want error) {
+	t.Helper()
+	if got := w.Check(t.Context(), w.caller(who), Question{Key: key}); !errors.Is(got, want) {
+		t.Fatalf("%s reads %s: got %v, want %v", who, key, got, want)
+	}
+}
+
+// While connected, every answer is the cluster's as of the last write. While cut off, the cache repeats every permission that it gave under
+// the last roles, and gives none that they close.
+func TestVerdictsFollowTheModel(t *testing.T) {
+	for seed := range uint64(10) {
+		synctest.Test(t, func(t *testing.T) {
+			w, random := newWorld(t), rand.New(rand.NewPCG(seed, 0))
+			pick := func(from ...string) string { return from[random.IntN(len(from))] }
+			given := map[string]bool{}
+			for step := range 150 {
+				who, key := pick("default", "t0", "t1"), pick("/", "/a", "/a/x", "/b")
+				switch n := random.IntN(20); {
+				case n == 0:
+					w.restart(t)
+				case n < 3:
+					w.do(func() {
+						if w.cut = !w.cut; !w.cut {
+							w.written++
+						}
+					})
+				case n < 6 && !w.cut:
+					w.do(func() {
+						w.roles = roles{Epoch{UsersOn: random.IntN(6) > 0, Revision: w.roles.Revision + 1}, maps.Clone(w.roles.reads)}
+						if w.roles.reads[who] = pick("/", "/a", "/b"); n == 3 {
+							delete(w.roles.reads, who)
+						}
+						w.written++
+					})
+					clear(given)
+				case n == 6:
+					<-time.After(7 * time.Second)
+				}
+				got, want := w.Check(t.Context(), w.caller(who), Question{Key: key}), w.roles.verdict(who, key)
+				if !errors.Is(got, want) && (!w.cut || given[who+key] || !errors.Is(got, sdk.ErrUnavailable)) {
+					t.Fatalf("seed %d, step %d, cut %v: %s reads %s: got %v, want %v", seed, step, w.cut, who, key, got, want)
+				}
+				given[who+key] = got == nil
+			}
+		})
+	}
+}
+
+func TestIdleCallersKeepVerdictsAcrossAChangeOfRoles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.expect(t, "t0", "/a", nil)
+		w.do(func() { w.roles.Revision++ })
+		<-time.After(10 * time.Second)
+		w.do(func() { w.cut = true })
+		<-time.After(10 * time.Minute)
+		w.expect(t, "t0", "/a", nil)
+		w.expect(t, "default", "/never/asked", nil)
+	})
+}
+
+func TestExpiredAndUnusedTokensDoNotReturnInAnOutage(t *testing.T) {
+	for _, shown := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.expect(t, "t0", "/a", nil)
+			w.do(func() { w.roles.reads = nil })
+			if <-time.After(10 * time.Second); shown {
+				w.expect(t, "t0", "/a", sdk.ErrUnauthenticated)
+			} else {
+				<-time.After(tokenIdle)
+			}
+			w.do(func() { w.cut = true })
+			w.restart(t)
+			w.expect(t, "t0", "/a", sdk.ErrUnavailable)
+		})
+	}
+}
+
+func TestADamagedFileAllowsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.do(func() { w.cut = true })
+		w.stop()
+		data, _ := os.ReadFile(w.file)
+		os.WriteFile(w.file, bytes.Replace(data, []byte("users_on"), []byte("users_oo"), 1), 0o600)
+		w.restart(t)
+		w.expect(t, "default", "/", ErrUnknown)
+	})
+}
+
+func TestRefusalsAreBoundedAndDisplaceNoPermission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.expect(t, "t0", "/a", nil)
+		for i := range maxVerdicts + 50 {
+			w.expect(t, "t0", fmt.Sprint("/b", i), sdk.ErrPermissionDenied)
+		}
+		w.do(func() { w.cut = true })
+		w.expect(t, "t0", "/a", nil)
+		for id, verdicts := range w.stored().Callers {
+			if len(verdicts) > maxVerdicts {
+				t.Errorf("%s has %d verdicts", id, len(verdicts))
+			}
+		}
+	})
+}

@@ -1,0 +1,103 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/muster/supervisor"
+)
+
+// run runs an agent until a signal stops it. It calls load at the start and, if there is a data directory, for each reload.
+func run(cmd *cobra.Command, load func() (*config, error)) error {
+	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	cfg, err := validated(load)
+	if err != nil {
+		return err
+	}
+	hangups := make(chan os.Signal, 1)
+	if cfg.dataDir != "" {
+		signal.Notify(hangups, syscall.SIGHUP)
+		defer signal.Stop(hangups)
+	}
+	log := cmp.Or(cfg.log, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: &cfg.level})))
+	a, err := open(ctx, cfg, log)
+	if err != nil {
+		return err
+	}
+	log.Info("agent is ready")
+	supervisor.Tell(log, supervisor.Ready)
+	for {
+		select {
+		case <-hangups:
+			_ = a.reloadAndLog() // the log and the status have the error
+		case err := <-a.failed:
+			return errors.Join(err, a.close())
+		case <-ctx.Done():
+			log.Info("stopping", "cause", context.Cause(ctx))
+			stop() // a second signal ends the process at once
+			supervisor.Tell(log, supervisor.Stopping)
+			return a.close()
+		}
+	}
+}
+
+func validated(load func() (*config, error)) (*config, error) {
+	cfg, err := load()
+	if err != nil {
+		return nil, err
+	}
+	cfg.load = load
+	return cfg, cfg.validate()
+}
+
+// reloadAndLog reads the configuration again. Any goroutine may call it.
+func (a *agent) reloadAndLog() error {
+	a.reloading.Lock()
+	defer a.reloading.Unlock()
+	next, err := validated(a.cfg.load)
+	if err == nil {
+		err = a.reload(next)
+	}
+	if err != nil {
+		a.refused.Store(&err)
+		a.log.Error("configuration not reloaded; the old one stays in force", "error", err)
+		return err
+	}
+	a.refused.Store(nil)
+	a.log.Info("configuration reloaded")
+	return nil
+}
+
+// reload applies a validated configuration, or changes nothing.
+func (a *agent) reload(next *config) error {
+	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
+		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
+	}
+	var steps []func()
+	for i, p := range a.cfg.parts {
+		if p, ok := p.(reloader); ok {
+			apply, err := p.reload(next.parts[i])
+			if err != nil {
+				return err
+			}
+			if apply != nil {
+				steps = append(steps, apply)
+			}
+		}
+	}
+	for _, apply := range steps {
+		apply()
+	}
+	a.cfg.level.Set(next.level.Level())
+	return nil
+}

@@ -74,6 +74,9 @@ func Routes() []Route {
 		{Path: "/v1/queues", Access: Mounted, Body: Message},
 		{Path: "/v1/topics", Access: Mounted, Body: Message},
 
+		{Path: "/console", Access: Public}, // static files: the page logs in through the APIs
+		{Path: "/", Access: Public},        // the bare address, which leads browsers to the console
+
 		{Path: "/debug/vars", Access: Admin},
 		{Path: "/v3", Access: Mounted, Body: Message},
 		{Path: "/v3/watch", Access: Mounted, Body: Stream},
@@ -280,8 +283,10 @@ func (r *Router) known(q *http.Request) bool {
 	return r.cfg.Known != nil && r.cfg.Known(q.Context(), host)
 }
 
-// pathOf is a pattern of http.ServeMux without its method.
-func pathOf(pattern string) string { return pattern[strings.LastIndexByte(pattern, ' ')+1:] }
+// pathOf is a pattern of http.ServeMux without its method and its end mark.
+func pathOf(pattern string) string {
+	return strings.TrimSuffix(pattern[strings.LastIndexByte(pattern, ' ')+1:], "{$}")
+}
 
 // pass lets a request through to its handler, if the route's row allows it.
 func (r *Router) pass(w http.ResponseWriter, q *http.Request, row *Route, h http.Handler) {

@@ -39,10 +39,7 @@ func offeredFlag(f *pflag.Flag, path string, to released.Offer) {
 }
 
 func TestReleasedCommandsAndFlagsStay(t *testing.T) {
-	root, _, err := program([]string{"muster"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	root, _ := program([]string{"muster"})
 	now, implied := released.Offer{}, released.Offer{}
 	offered(root, "muster", now, implied)
 	offered(ctlv2.Command("", ""), "muster ctl --api 2", now, implied)

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
+	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,6 +42,9 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		Source: services, Client: registryClient{a.callers.client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
 		Permit: a.mayLookUp, Await: services.Await,
 	})
+	if err := api.Include(recipeapi.OpenAPI()); err != nil {
+		return err
+	}
 	a.onChange(api.Changed)
 	for _, address := range p.listen {
 		l, err := a.listen("http-listen", address)

@@ -256,6 +256,10 @@ func TestTheCommandFindsTheAPIInItsEnvironment(t *testing.T) {
 }
 
 func TestMistakesAreNamedBeforeAnythingStarts(t *testing.T) {
+	// A mistake that is no longer one must fail the test, not run on against the default endpoint.
+	t.Setenv("MUSTER_ENDPOINTS", "unix://"+t.TempDir()+"/absent")
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
 	bad := filepath.Join(t.TempDir(), "bad.yaml")
 	if err := os.WriteFile(bad, []byte("node: {name: h1}\nservces: []\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -269,7 +273,7 @@ func TestMistakesAreNamedBeforeAnythingStarts(t *testing.T) {
 		{[]string{"--config", bad}, "bad.yaml: line 2: unknown field \"servces\""},
 		{[]string{"run"}, "give --name and --port"},
 		{[]string{"run", "--name", "web"}, "give --name and --port"},
-		{[]string{"run", "--name", "web_app", "--port", "80"}, "is not a DNS label"},
+		{[]string{"run", "--name", "web", "--ns", "my_shop", "--port", "80"}, "is not a DNS label"},
 		{[]string{"run", "--name", "web", "--port", "x"}, "--port x"},
 		{[]string{"run", "--name", "web", "--port", "80", "--port", "81"}, "name each port"},
 		{[]string{"run", "--name", "web", "--port", "80", "--meta", "x"}, "write key=value"},
@@ -289,7 +293,7 @@ func TestMistakesAreNamedBeforeAnythingStarts(t *testing.T) {
 		cmd.SetArgs(append([]string{}, c.args...))
 		cmd.SetOut(io.Discard)
 		cmd.SetErr(io.Discard)
-		if err := cmd.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), c.want) {
+		if err := cmd.ExecuteContext(ctx); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v: got %v, want …%s…", c.args, err, c.want)
 		}
 	}

@@ -46,21 +46,10 @@ Each server runs alone on the first core, with its data on disk. All is measured
 		Example: "  muster bench compare-discovery --consul $(command -v consul) -w markdown",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := c.prepare(cmd); err != nil {
-				return err
-			}
-			if c.output != "simple" && c.output != "markdown" {
-				return usagef("-w %s: use simple or markdown", c.output)
-			}
 			if min(c.rounds, c.instances, c.registrations, c.questions, c.watchers, c.changes) < 1 {
 				return usagef("--rounds, --instances, --registrations, --questions, --watchers and --changes are 1 or more")
 			}
-			var err error
-			if consul, err = exec.LookPath(consul); err != nil {
-				return usagef("--consul: %w: give Consul's program; conda-forge has one that is built from source", err)
-			}
-			c.binaries[kindConsul], c.binaries[kindMuster] = consul, c.muster
-			return c.run(cmd)
+			return c.run(cmd, consul, fmt.Sprintf("beside %d instances", c.instances), c.measure)
 		},
 	}
 	f := cmd.Flags()
@@ -75,25 +64,37 @@ Each server runs alone on the first core, with its data on disk. All is measured
 	return cmd
 }
 
-func (c *registryComparison) run(cmd *cobra.Command) error {
+// run measures Consul and Muster in turn, and prints the medians below a heading.
+func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, measure func(ctx context.Context, kind string) error) error {
+	if err := c.prepare(cmd); err != nil {
+		return err
+	}
+	if c.output != "simple" && c.output != "markdown" {
+		return usagef("-w %s: use simple or markdown", c.output)
+	}
+	consul, err := exec.LookPath(consul)
+	if err != nil {
+		return usagef("--consul: %w: give Consul's program; conda-forge has one that is built from source", err)
+	}
+	c.binaries[kindConsul], c.binaries[kindMuster] = consul, c.muster
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	for round := 1; round <= c.rounds; round++ {
 		for _, kind := range []string{kindConsul, kindMuster} {
 			fmt.Fprintf(c.log, "round %d/%d %s\n", round, c.rounds, kind)
-			if err := c.measure(ctx, kind); err != nil {
-				return fmt.Errorf("bench compare-discovery: round %d, %s: %w", round, kind, err)
+			if err := measure(ctx, kind); err != nil {
+				return fmt.Errorf("bench %s: round %d, %s: %w", cmd.Name(), round, kind, err)
 			}
 		}
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "beside %d instances; medians of %d rounds\n\n", c.instances, c.rounds)
+	fmt.Fprintf(&b, "%s; medians of %d rounds\n\n", heading, c.rounds)
 	t := newTable(&b, c.output, "what", "figure", "Consul", "Muster", "Muster / Consul")
 	for _, r := range c.found.rows(kindConsul) {
 		t.row(r.Load, r.Figure+", "+r.Unit, figure(r.Other), figure(r.Muster), fmt.Sprintf("%.3f", r.Ratio))
 	}
 	t.end()
-	_, err := io.WriteString(cmd.OutOrStdout(), b.String())
+	_, err = io.WriteString(cmd.OutOrStdout(), b.String())
 	return err
 }
 
@@ -103,6 +104,8 @@ type directory struct {
 	client *http.Client
 	domain string // what follows a service's name in DNS
 	lease  string // Muster's, of what is there already
+	// consulAPI is set for Consul, and for the Consul port of Muster's agent.
+	consulAPI bool
 }
 
 // measure starts one server, does everything once, and takes it away.
@@ -121,7 +124,7 @@ func (c *registryComparison) measure(ctx context.Context, kind string) (err erro
 			d.args = append(d.args, "--enable-pprof")
 		}
 	} else {
-		d.domain = ".service.consul"
+		d.domain, d.consulAPI = ".service.consul", true
 		d.serverProcess, err = newConsul(c.binaries[kind], dir, c.cores.server)
 	}
 	if err != nil {
@@ -212,7 +215,7 @@ func (d *directory) do(ctx context.Context, method, path string, body any) ([]by
 // register is what a service does when it starts.
 func (d *directory) register(ctx context.Context, svc, id string, port int) error {
 	var err error
-	if d.kind == kindConsul {
+	if d.consulAPI {
 		_, err = d.do(ctx, http.MethodPut, "/v1/agent/service/register", map[string]any{
 			"Name": svc, "ID": svc + "-" + id, "Address": "10.0.0.1", "Port": port, "Tags": []string{"v2"},
 		})
@@ -230,7 +233,7 @@ func (d *directory) fill(ctx context.Context, n int) error {
 	svc, id, host, port := fmt.Sprintf("svc-%d", n/aService), fmt.Sprintf("i-%d", n), n/aHost, 1+n%65535
 	ip := fmt.Sprintf("10.1.%d.%d", host/250, 1+host%250)
 	var err error
-	if d.kind == kindConsul {
+	if d.consulAPI {
 		_, err = d.do(ctx, http.MethodPut, "/v1/catalog/register", map[string]any{
 			"Node": fmt.Sprintf("h-%d", host), "Address": ip,
 			"Service": map[string]any{"Service": svc, "ID": id, "Address": ip, "Port": port, "Tags": []string{"v2"}},
@@ -420,7 +423,7 @@ func (c *registryComparison) follow(ctx context.Context, d *directory) error {
 func (d *directory) watch(ctx context.Context, svc string, saw func([]byte)) error {
 	path := "/v1/services/" + svc
 	for index := ""; ; {
-		if d.kind == kindConsul {
+		if d.consulAPI {
 			path = "/v1/health/service/" + svc + "?wait=300s&index=" + index
 		}
 		q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.addr+path, nil)
@@ -445,7 +448,7 @@ func (d *directory) watch(ctx context.Context, svc string, saw func([]byte)) err
 		}
 		err = lines.Err()
 		r.Body.Close()
-		if err == nil && d.kind != kindConsul {
+		if err == nil && !d.consulAPI {
 			err = io.ErrUnexpectedEOF
 		}
 		if err != nil {

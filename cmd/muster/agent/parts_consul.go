@@ -1,3 +1,3 @@
 package agent
 
-func consulParts() []part { return nil }
+func consulParts() []part { return []part{new(consulPart), new(templatePart)} }

@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/registrar/consul"
+	"github.com/musterhq/muster/sdk"
+)
+
+// consulPart serves Consul's HTTP API.
+type consulPart struct{ listen []string }
+
+func (p *consulPart) declare(s *schema) {
+	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "serve Consul's HTTP API here: a loopback host:port (clients expect 127.0.0.1:8500), unix:PATH, or several")
+}
+
+func (p *consulPart) validate(*config) (err error) {
+	for _, address := range p.listen {
+		err = errors.Join(err, checkLocal("consul-listen", address))
+	}
+	return err
+}
+
+func (p *consulPart) start(ctx context.Context, a *agent) error {
+	if len(p.listen) == 0 {
+		return a.registrar.Set(consul.Source, nil) // an earlier process may have had the port
+	}
+	services, err := a.catalog(ctx)
+	if err != nil {
+		return err
+	}
+	api, err := consul.Open(ctx, consul.Config{
+		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.callers.mayWrite,
+		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
+		Identify: func(q *http.Request, token string) context.Context {
+			if token == "" {
+				return a.callers.enter(q)
+			}
+			return a.callers.withToken(q.Context(), token)
+		},
+		Revision: func(ctx context.Context) (int64, error) {
+			r, err := a.client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
+			return r.Header.Revision, err
+		},
+	})
+	if err != nil {
+		return err
+	}
+	a.onStop(func() error { api.Close(); return nil })
+	a.onChange(api.Changed)
+	for _, address := range p.listen {
+		l, err := a.listen("consul-listen", address)
+		if err != nil {
+			return err
+		}
+		a.serveHTTP(ctx, l, api)
+	}
+	return nil
+}

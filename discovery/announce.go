@@ -59,6 +59,9 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 	if in.ID == "" && len(in.Endpoints) > 0 {
 		in.ID = hostLabel() + "-" + strconv.FormatUint(uint64(in.Endpoints[0].Port), 10)
 	}
+	if in.ID == "" && in.Worker {
+		in.ID = hostLabel()
+	}
 	if err := locate(ctx, c, &in); err != nil {
 		return nil, fmt.Errorf("announce %s: endpoints: no address found: %w: give one", in.Svc, err)
 	}
@@ -193,6 +196,12 @@ func (a *Announcement) leave(ctx context.Context) error {
 	defer func() { <-a.turn }()
 	if a.session == nil {
 		return nil
+	}
+	if a.session.Err() == nil {
+		// Readers can't tell a revoked lease from an expired one, but they can tell a deregistration. If it fails, the revocation follows.
+		once, cancel := context.WithTimeout(ctx, time.Second)
+		_ = a.registry.Deregister(once, a.session.Lease(), a.ref)
+		cancel()
 	}
 	return a.session.Close(ctx)
 }

@@ -244,6 +244,7 @@ func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wis
 		for _, ref := range p.deregister {
 			delete(a.stored, ref)
 			delete(a.adopted, ref)
+			delete(a.told, ref)
 			a.logger.Info("deregistered", "instance", ref.String())
 		}
 	}
@@ -410,6 +411,10 @@ func (a *agent) setHealth(ctx context.Context, wishes map[discovery.Ref]wish, re
 func (a *agent) leave(ctx context.Context) error {
 	if a.lease == 0 {
 		return nil
+	}
+	if len(a.stored) > 0 {
+		// Readers can't tell a revoked lease from an expired one, but they can tell a deregistration. If it fails, the revocation follows.
+		_ = a.store.Deregister(ctx, a.lease, sortedRefs(a.stored)...)
 	}
 	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
 		return err

@@ -68,7 +68,8 @@ type Check struct {
 	Damp time.Duration
 	// Initial is the status before the first result. Anything but passing and warning means critical.
 	Initial Status
-	// Confined forbids commands, redirects to another address, and link-local addresses, where clouds serve credentials.
+	// Confined forbids commands, redirects to another address, and link-local addresses, where clouds serve credentials. It keeps
+	// the bodies of answers out of the output.
 	Confined bool
 	// Options may be nil.
 	Options *CheckOptions

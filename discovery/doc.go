@@ -33,6 +33,9 @@
 // strings and written as numbers, null meaning absent, enums by name. The first byte tells the form: '{' is JSON, 0x00
 // is reserved for the binary form, which this release refuses by name.
 //
+// A worker, which is an instance without a port, is the one exception: its endpoints are the string "none", so that earlier releases
+// skip it. Label and LocalID map free-text names to the labels that keys need.
+//
 // Invariant: a field this release doesn't know survives decoding and encoding again, at every level (Instance, Endpoint,
 // Locality, Service, Health, Override), so an older registrar can't strip what a newer tool wrote.
 //

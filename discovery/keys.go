@@ -67,7 +67,11 @@ func ParseService(s string) (ns, svc string, err error) {
 		ns = DefaultNamespace
 	}
 	var p problems
-	p.name("service", svc)
+	if stored := Label(svc); strings.ContainsAny(svc, "_: ") {
+		p.add("service", fmt.Sprintf("%q is not a DNS label", clip(svc)), "use only a–z, 0–9 and -; an agent registers this name as "+stored)
+	} else {
+		p.name("service", svc)
+	}
 	p.name("namespace", ns)
 	return ns, svc, p.err()
 }

@@ -1,47 +1,45 @@
-// Package registrar keeps a host's services registered: it checks their health, holds one lease, and makes the store
-// say what the configuration and the checks say, for as long as it runs and however often the cluster goes away.
+// Package registrar keeps a host's services registered. It runs their checks, holds one lease, and reconciles the store with what the
+// configuration, the sources and the checks say, however often the cluster goes away.
 //
 // # Types
 //
-//   - Config: what to register, from YAML (Parse) or made by a program. Validate names what is wrong.
-//   - Registrar: Open starts it, Reload changes what is desired, Drain takes the instances out of traffic, Close
-//     deregisters and ends the lease, Abandon ends without a word to the store.
-//   - Store: what it needs of the store; NewStore makes one of an sdk.Client.
-//   - API: the handler by which services feed ttl checks.
+//   - Config lists services. Parse reads it from YAML, and Validate names what is wrong.
+//   - Registrar does the work. Reload replaces the configuration, and Set the services of one source (see package source). Drain takes the
+//     instances out of traffic. Close deregisters them, and Abandon leaves them to the next process.
+//   - Trust limits what a service's checks may do, by where the service comes from.
+//   - Store is what the registrar needs of the cluster. NewStore makes one from an sdk.Client.
 //
 // # How it works
 //
-// What should be stored is computed, purely, from the configuration, the state of the checks and whether it is draining
-// (desired.go); what must be done is the difference to what is stored (plan.go). One goroutine (agent.go) renews the
-// lease at a third of its TTL ±10 % and carries the difference out: when a check changes, after a reload, when the
-// connection is back, and every 60 s after reading everything anew. At each renewal it also asks which keys the lease
-// still holds, so that a lease that was lost or revoked, keys that someone deleted, and a store that was emptied are
-// all made good within one renewal. It never gives up: failures are retried with jittered backoff, at most a third of
-// the lease apart.
+// sources.go merges the configuration and the sources into definitions. desired.go computes what should be stored from those and
+// the checks' states, and plan.go the difference to what is stored; both are pure. One goroutine (agent.go) applies the difference
+// after each change, after a reconnect, and every 60 s. It renews the lease at a third of its TTL ±10 % and then asks which keys the
+// lease holds, so a lost lease or a deleted key is repaired within one renewal. It retries failures for ever, with jittered backoff of
+// at most a third of the TTL. It takes no lease until there is a service.
 //
-// An instance with checks is registered as STARTING, out of traffic, with what it waits for as its health's reason, and
-// as UP once they have all passed for the first time; its health is written when a check's status changes, at most once a
-// second. After a crash, the lease named in lease.file is adopted if it still lives.
+// An instance with checks is STARTING until all have passed once, and its health says what it waits for. Health is written when a
+// status changes, at most once a second.
 //
-// Of two registrars with the same node name the later one has the instances, as in a rolling restart, but for those whose
-// checks have yet to pass there. The other says so and looks every few seconds whether they are free again.
+// A restarted registrar adopts the lease in lease.file. An adopted instance stays as it is stored until its source has called Set and
+// its checks have decided.
 //
-// Where no address is given, it is the one from which the cluster is reached, and loopback only if all of the cluster is
-// on loopback (addr.go).
+// If two registrars have the same node name, the later one takes each instance over once its checks pass there. The earlier one logs
+// that, and looks every few seconds whether the instances are free again.
+//
+// The default address is the one that reaches the cluster. It is loopback only if the whole cluster is on loopback (addr.go).
 //
 // # Invariants
 //
-// One lease a process. Nothing is written under a lease before the lease file, if there is one, names it. Only keys
-// held by this lease, or left by an earlier incarnation of the same owner, are changed. A reload either takes effect
-// wholly or changes nothing. Who leaves waits for a store that says nothing for a few seconds at most.
+// A process has one lease. Nothing is written under a lease before the lease file names it. The registrar changes only keys of its
+// lease, or of an earlier process of the same owner. Reload and Set take effect wholly or not at all. Drain and Close wait only a few
+// seconds for a silent store.
 //
 // # Concurrency
 //
-// A Registrar's methods may be called from any goroutine. The agent's state belongs to the agent's goroutine until Close
-// has ended it.
+// A Registrar's methods may be called from any goroutine. The lock defining is taken before mu, and is held while checks stop, so a
+// probe must never wait for a call of Set, Vet or Reload.
 //
 // # Refusals
 //
-// Everything of the fuller reference that this release doesn't do is refused by name when the configuration is read:
-// other sources, other kinds of checks, templates, proxies. The API listens on loopback and unix sockets only.
+// Parse refuses unknown and unsupported fields by name. The API listens only on loopback and Unix sockets.
 package registrar

@@ -8,6 +8,16 @@ import (
 	"testing"
 )
 
+func TestTheExampleOfChecksIsValid(t *testing.T) {
+	page, err := os.ReadFile("../docs/checks.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := config(t, strings.TrimPrefix(strings.Split(string(page), "```")[1], "yaml")); len(c.Services) == 0 {
+		t.Error("the example has no service")
+	}
+}
+
 // The page's example is read by the registrar itself, and names every field there is.
 func TestTheConfigurationPageIsTrueAndComplete(t *testing.T) {
 	page, err := os.ReadFile("../docs/registrar.md")

@@ -84,6 +84,9 @@ func unsupported(v yamlfile.Value, path string) (found []error) {
 		if path == "services.checks" {
 			e.Remedy += "; checks are http, tcp, udp, grpc, exec, ttl, container or alias"
 		}
+		if path == "" && f.Name != "limits" {
+			e.Remedy += ", or see muster agent --help"
+		}
 		found = append(found, e)
 	}
 	return found

@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -52,6 +53,9 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 			return fmt.Errorf("checks[%d]: tls: %w: only a local file may name certificate files", k, ErrForbidden)
 		}
 		host := namedHost(given, d.checks[id])
+		if given.HTTP+given.TCP+given.UDP+given.GRPC != "" && net.ParseIP(cmp.Or(host, s.Addr)).IsLinkLocalUnicast() {
+			return fmt.Errorf("checks[%d]: %w: only a check from a local file may reach a link-local address", k, ErrForbidden)
+		}
 		if host == "" || sameHost(host, s.Addr) || (isSpec(s.Addr) || c.thisHost(s.Addr)) && c.thisHost(host) {
 			continue
 		}
@@ -88,6 +92,6 @@ func (c *Config) thisHost(host string) bool {
 	if err != nil {
 		return false
 	}
-	own, _ := systemAddrs("") // without the list, only loopback counts
-	return ip.IsLoopback() || ip.IsUnspecified() || slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr().Unmap() == ip.Unmap() })
+	own, _ := systemAddrs("") // without the list, the check is refused
+	return ip.IsUnspecified() || slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr().Unmap() == ip.Unmap() })
 }

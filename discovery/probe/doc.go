@@ -1,28 +1,27 @@
-// Package probe finds out how instances are: it runs http, tcp and ttl checks and turns their single results into a
-// status that doesn't flap.
+// Package probe runs health checks, and turns their single results into a stable status.
 //
 // # Types
 //
-//   - Tracker: pure; counts results and says which status they amount to (rise, fall).
-//   - Probe: one http or tcp attempt.
-//   - Runner: Open starts it, Set says which checks to run, Report feeds a ttl check, States tells how all are.
+//   - Prober makes one attempt of an http, tcp, udp, grpc or exec check.
+//   - Tracker applies rise and fall to results. It is pure.
+//   - Runner schedules checks and damps those that flap. Set says which to run, Report feeds a ttl check, and States reads them.
 //
 // # Behaviour
 //
-// A check starts critical. Its first good result is believed at once, so that a service is registered as soon as it
-// answers; from then on Rise good results in a row better it and Fall bad ones worsen it. http: 2xx passes, 429 warns,
-// everything else is critical; redirects aren't followed, proxies from the environment aren't used. Output is kept to 4
-// KiB. The first probe comes within a second, at a random moment; the second within one interval, also at a random one,
-// so that checks that started together spread; from then on they come at the interval exactly. A probe that waits for
-// its turn doesn't lose of its time-out by it.
+// A check starts critical unless Check.Initial says otherwise. Its first good result counts at once, so a service gets traffic as soon
+// as it answers. After that, Rise good results or Fall bad ones in a row change the status. Output is cut at 4 KiB. Probes ignore
+// the proxies in the environment.
+//
+// The first probe comes at a random moment within a second, and the second within one interval, which spreads checks that start
+// together. Later probes keep the interval exactly. Waiting for a free slot doesn't count towards the timeout.
 //
 // # Concurrency
 //
-// A Runner's methods may be called from any goroutine. One goroutine a check, started by Set and awaited by Set or
-// Close; at most Config.Parallel of them probe at the same time. OnChange is called from these goroutines and must not
-// block nor call Set or Close.
+// A Runner's methods may be called from any goroutine. Each check has one goroutine, which Set starts and Set or Close awaits. At most
+// Config.Parallel of them probe at once. They call OnChange, which must not block or call Set, Report or Close.
 //
 // # Refusals
 //
-// Checks that execute commands aren't known here at all. A target that isn't valid is refused by Set before any change.
+// Set refuses an invalid check before it changes anything. The caller decides who may define a check, and marks untrusted ones as
+// Confined. Container and alias checks need a Config.Probe that answers them, such as the registrar's.
 package probe

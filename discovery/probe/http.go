@@ -84,7 +84,7 @@ func (a *attempt) judge(ctx context.Context, resp *http.Response) Result {
 	case len(want) > 0:
 		out += ", expected " + strings.Join(want, " or ")
 	}
-	if len(body) > 0 {
+	if len(body) > 0 && !a.Confined {
 		out += "\n" + string(body)
 	}
 	return Result{Status: status, Output: Clip(out, MaxOutput)}

@@ -67,7 +67,7 @@ func (a *attempt) udp(ctx context.Context) Result {
 	case err != nil:
 		return failed(timedOut(ctx, err))
 	case !a.matches(answer[:n]):
-		return failed(fmt.Errorf("the answer from %s doesn't match %q\n%s", a.Target, a.Options.Body, answer[:n]))
+		return failed(fmt.Errorf("the answer from %s doesn't match %q", a.Target, a.Options.Body))
 	}
 	return passed(a.Target + " answered")
 }

@@ -51,7 +51,7 @@ func Run(ctx context.Context, argv []string) (string, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay, cmd.Env = &out, &out, time.Second, []string{}
 	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "MUSTER_") && !strings.HasPrefix(v, "ETCD") && !strings.HasPrefix(v, "NOTIFY_SOCKET=") {
+		if !strings.HasPrefix(v, "MUSTER") && !strings.HasPrefix(v, "ETCD") && !strings.HasPrefix(v, "NOTIFY_SOCKET=") {
 			cmd.Env = append(cmd.Env, v)
 		}
 	}

@@ -1,0 +1,43 @@
+package discovery
+
+import (
+	"strings"
+	"testing"
+)
+
+// Stored keys and DNS names depend on these values.
+func TestForeignNamesMapTheSameInEveryRelease(t *testing.T) {
+	got := []string{Label("Web"), Label("Web_1"), Label("WEB_1"), LocalID("h1", "web"), LocalID("h1", "host:web:80")}
+	if want := "web web-1-c703c3ba web-1-c703c3ba h1-web h1-host-web-80-12da6e96"; strings.Join(got, " ") != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+}
+
+func TestAnyNameMapsToALabelOfItsOwn(t *testing.T) {
+	long, seen := strings.Repeat("a-", 100), map[string]string{}
+	for _, name := range []string{"web-1", "web_1", "web.1", "web 1", "svc", "*", "-", "-a", "日本", "\xff", long + "x", long + "y"} {
+		for _, label := range []string{Label(name), LocalID("h1", name), LocalID("h2", name)} {
+			if !isName(label) || reserved(label) || seen[label] != "" || Label(label) != label {
+				t.Errorf("%q maps to %q (also %q)", name, label, seen[label])
+			}
+			seen[label] = name
+		}
+	}
+}
+
+func TestAWorkerSurvivesEncodingAndEarlierReleasesSkipIt(t *testing.T) {
+	in := Instance{NS: "default", Svc: "job", ID: "a", Worker: true, Addr: "10.0.0.1", OriginalName: "Job", OriginalID: "A", Source: "api", DC: "eu"}
+	out, err := DecodeInstance(in.Ref(), in.Encode())
+	if err != nil || !out.Worker || out.DC != "" || string(out.EncodeKnown()) != string(in.Encode()) || out.Validate(Naming{}) != nil {
+		t.Errorf("got %+v, %v", out, err)
+	}
+	asReleased := func(key, val string) error {
+		if key != "endpoints" {
+			return nil
+		}
+		return list(val, func(string) error { return nil })
+	}
+	if object(string(in.Encode()), asReleased) == nil {
+		t.Error("earlier releases would hand the worker to programs that read Endpoints[0]")
+	}
+}

@@ -1,0 +1,129 @@
+package probe
+
+import (
+	"context"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+type options = discovery.CheckOptions
+
+// gives probes once. want is the status, and a part of the output after a space.
+func gives(t *testing.T, kind discovery.CheckKind, target string, o options, want string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	r := new(Prober).Probe(ctx, discovery.Check{Kind: kind, Target: target, Options: &o})
+	if status, output, _ := strings.Cut(want, " "); r.Status.String() != status || !strings.Contains(r.Output, output) {
+		t.Errorf("%s %s %+v: got %+v, want %s", kind, target, o, r, want)
+	}
+}
+
+func echoRequest(w http.ResponseWriter, q *http.Request) {
+	if to := q.URL.Query().Get("to"); to != "" {
+		http.Redirect(w, q, to, http.StatusFound)
+		return
+	}
+	body, _ := io.ReadAll(q.Body)
+	fmt.Fprintln(w, q.Method, q.Host, q.Header.Get("X-Key"), string(body))
+}
+
+func TestAnHTTPCheckSendsAndExpectsWhatItIsTold(t *testing.T) {
+	web, secure := httptest.NewServer(http.HandlerFunc(echoRequest)), httptest.NewTLSServer(http.HandlerFunc(echoRequest))
+	defer web.Close()
+	defer secure.Close()
+	const kind = discovery.CheckHTTP
+	gives(t, kind, web.URL, options{Method: "POST", Headers: map[string]string{"host": "shop", "X-Key": "k"}, Send: "hi", Body: "^POST shop k hi"}, "PASSING")
+	gives(t, kind, web.URL, options{Body: "^POST"}, "CRITICAL doesn't match")
+	gives(t, kind, web.URL, options{Status: []string{"204"}}, "CRITICAL expected 204")
+	gives(t, kind, web.URL+"?to=/", options{Status: []string{"3xx"}}, "PASSING 302")
+	gives(t, kind, web.URL+"?to=/", options{Redirects: true}, "PASSING 200")
+
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}), 0o600)
+	for kind, target := range map[discovery.CheckKind]string{kind: secure.URL, discovery.CheckTCP: secure.Listener.Addr().String()} {
+		gives(t, kind, target, options{TLS: &discovery.CheckTLS{}}, "CRITICAL certificate")
+		gives(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca}}, "PASSING")
+		gives(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca, ServerName: "other"}}, "CRITICAL not other")
+		gives(t, kind, target, options{TLS: &discovery.CheckTLS{SkipVerify: true}}, "PASSING")
+	}
+}
+
+func TestAConfinedCheckStaysAtItsAddress(t *testing.T) {
+	web := httptest.NewServer(http.HandlerFunc(echoRequest))
+	defer web.Close()
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the other server was reached") }))
+	defer other.Close()
+	c := discovery.Check{Kind: discovery.CheckHTTP, Confined: true, Options: &options{Redirects: true}}
+	for to, passes := range map[string]bool{"/": true, other.URL: false} {
+		c.Target = web.URL + "?to=" + to
+		if r := new(Prober).Probe(t.Context(), c); r.Status.Serving() != passes || strings.Contains(r.Output, "GET") {
+			t.Errorf("redirected to %s: %+v", to, r)
+		}
+	}
+	for _, addr := range []string{"169.254.7.7:80", "[fe80::7%eth0]:80"} { // only judged, never dialled
+		if (&attempt{Check: c}).permit("tcp", addr, nil) == nil || new(attempt).permit("tcp", addr, nil) != nil {
+			t.Errorf("%s must be refused to confined checks, and only to those", addr)
+		}
+	}
+}
+
+func TestAUDPCheckHearsAnswersAndRefusals(t *testing.T) {
+	t.Parallel()
+	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		for b := make([]byte, 16); ; {
+			if n, from, err := conn.ReadFrom(b); err != nil {
+				return
+			} else if n > 0 {
+				conn.WriteTo(b[:n], from)
+			}
+		}
+	}()
+	addr := conn.LocalAddr().String()
+	gives(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "ping"}, "PASSING answered")
+	gives(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "pong"}, "CRITICAL doesn't match")
+	gives(t, discovery.CheckUDP, addr, options{}, "PASSING didn't refuse")
+	conn.Close()
+	gives(t, discovery.CheckUDP, addr, options{}, "CRITICAL refused")
+}
+
+func TestAGRPCCheckAsksTheHealthService(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, states := grpc.NewServer(), health.NewServer()
+	grpc_health_v1.RegisterHealthServer(server, states)
+	states.SetServingStatus("shop.Cart", grpc_health_v1.HealthCheckResponse_NOT_SERVING)
+	go server.Serve(l)
+	defer server.Stop()
+	for service, want := range map[string]string{"": "PASSING", "/shop.Cart": "CRITICAL NOT_SERVING", "/other": "CRITICAL unknown service"} {
+		gives(t, discovery.CheckGRPC, l.Addr().String()+service, options{}, want)
+	}
+}
+
+func TestAnExecCheckGoesByTheExitCode(t *testing.T) {
+	for code, want := range []string{"PASSING disk", "WARNING exit status 1: disk", "CRITICAL exit status 2: disk"} {
+		gives(t, discovery.CheckExec, "", options{Command: []string{"sh", "-c", fmt.Sprint("echo disk; exit ", code)}}, want)
+	}
+	gives(t, discovery.CheckExec, "", options{Command: []string{filepath.Join(t.TempDir(), "gone")}}, "CRITICAL no such file")
+}

@@ -1,0 +1,135 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/source"
+)
+
+// A source that is switched off still says that it wants nothing, which removes what an earlier process registered for it.
+
+// reportSource adds a source to `muster agent status`.
+func (a *agent) reportSource(name, from string, problems func() []string) {
+	a.report(func() partStatus {
+		own := slices.DeleteFunc(a.registrar.Services(), func(s registrar.Service) bool { return s.Source != name })
+		return partStatus{Name: name, Summary: fmt.Sprintf("services from %s: %d", from, len(own)), Problems: problems()}
+	})
+}
+
+// flagsPart registers the services of the command line.
+type flagsPart struct {
+	given    []string
+	services []registrar.ServiceConfig
+}
+
+func (p *flagsPart) declare(s *schema) {
+	s.flags.StringArrayVar(&p.given, "service", nil,
+		"register a service: NAME:PORT (tcp check), NAME:PORT/PATH (http check), NAME (no port) or '{name: web, …}'; may be repeated")
+}
+
+func (p *flagsPart) validate(*config) error {
+	p.services = nil
+	for _, text := range p.given {
+		s, err := source.ParseFlag(text)
+		if err != nil {
+			return fmt.Errorf("--service %q: %w", text, err)
+		}
+		p.services = append(p.services, s)
+	}
+	return nil
+}
+
+func (p *flagsPart) start(_ context.Context, a *agent) error {
+	if err := a.registrar.Set("flags", p.services); err != nil {
+		return fmt.Errorf("--service: %w", err)
+	}
+	return nil
+}
+
+// dirPart registers the services of a folder.
+type dirPart struct {
+	path string
+	dir  *source.Dir
+}
+
+func (p *dirPart) declare(s *schema) {
+	s.flags.StringVar(&p.path, "services-dir", "", "register the services in this folder's *.yaml and Consul *.json files, such as /etc/muster/conf.d")
+}
+
+func (p *dirPart) validate(*config) error {
+	if _, err := os.ReadDir(p.path); err != nil && p.path != "" {
+		return fmt.Errorf("--services-dir: %w", err)
+	}
+	return nil
+}
+
+func (p *dirPart) start(ctx context.Context, a *agent) error {
+	if p.path == "" {
+		return a.registrar.Set(source.DirName, nil)
+	}
+	p.dir = source.OpenDir(p.path, a.registrar, a.log)
+	a.spawn(ctx, p.dir.Run)
+	a.reportSource(source.DirName, p.path, p.dir.Problems)
+	return nil
+}
+
+func (p *dirPart) reload(part) (func(), error) {
+	if p.dir == nil {
+		return nil, nil
+	}
+	return p.dir.Reload, p.dir.Check()
+}
+
+// podPart registers the services of the Kubernetes pod in which the agent is a sidecar.
+type podPart struct {
+	annotations string
+	services    []registrar.ServiceConfig
+}
+
+func (p *podPart) declare(s *schema) {
+	s.flags.StringVar(&p.annotations, "kubernetes-annotations", "", "as a sidecar: register this pod by the muster.* annotations in this downward API file")
+}
+
+func (p *podPart) validate(*config) error {
+	if p.annotations == "" {
+		return nil
+	}
+	data, err := os.ReadFile(p.annotations)
+	if err == nil {
+		p.services, err = source.Pod(data, os.Getenv)
+	}
+	if err != nil {
+		return fmt.Errorf("--kubernetes-annotations: %w", err)
+	}
+	return nil
+}
+
+func (p *podPart) start(_ context.Context, a *agent) error {
+	return a.registrar.Set("kubernetes", p.services)
+}
+
+// serviceAPIPart takes services over --http-listen.
+type serviceAPIPart struct{ on bool }
+
+func (p *serviceAPIPart) declare(s *schema) {
+	s.flags.BoolVar(&p.on, "services-api", true, "let programs register services with checks at /v1/agent/services on --http-listen")
+}
+
+func (p *serviceAPIPart) start(ctx context.Context, a *agent) error {
+	if !p.on || a.router == nil {
+		return a.registrar.Set(source.APIName, nil)
+	}
+	api, err := source.OpenAPI(source.APIConfig{
+		Registrar: a.registrar, Logger: a.log, File: a.cfg.path("api-services.json"), MayRead: a.callers.mayRead, MayWrite: a.callers.mayWrite,
+	})
+	if err != nil {
+		return err
+	}
+	a.spawn(ctx, api.Run)
+	a.reportSource(source.APIName, "/v1/agent/services", api.Problems)
+	return api.Mount(a.router.Mount)
+}

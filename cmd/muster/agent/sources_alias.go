@@ -1,0 +1,58 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/discovery/probe"
+)
+
+// aliasPart answers the alias checks that name a service on another host. It is idle until such a check runs.
+type aliasPart struct{ agent *agent }
+
+func (*aliasPart) declare(*schema) {}
+
+func (p *aliasPart) start(_ context.Context, a *agent) error {
+	p.agent = a
+	a.registrar.Provide(discovery.CheckAlias, p.probe)
+	return nil
+}
+
+func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
+	name, id, one := strings.Cut(strings.ToLower(c.Target), "/")
+	ns, svc, err := discovery.ParseService(name)
+	if err != nil {
+		ns, svc = discovery.DefaultNamespace, discovery.Label(name)
+	}
+	service, err := p.lookUp(ctx, ns, svc)
+	switch {
+	case err != nil: // an outage of the cluster says nothing about the service
+		return probe.Result{Undecided: true, Output: fmt.Sprintf("%s can't be looked up: %v", c.Target, err)}
+	case service == nil:
+		return probe.Result{Status: discovery.StatusCritical, Output: c.Target + " is not registered"}
+	}
+	best := discovery.StatusCritical
+	for _, v := range service.WithWorkers() {
+		if v.Status.Serving() && (!one || v.Instance.ID == id) && best != discovery.StatusPassing {
+			if best = v.Status; best == discovery.StatusSuspect {
+				best = discovery.StatusPassing
+			}
+		}
+	}
+	return probe.Result{Status: best, Output: fmt.Sprintf("%s is %s", c.Target, best)}
+}
+
+// lookUp uses the registry's copy if another part keeps one, and the cluster otherwise.
+func (p *aliasPart) lookUp(ctx context.Context, ns, svc string) (*catalog.ServiceView, error) {
+	if services := p.agent.copy.catalog.Load(); services != nil {
+		if services.Snapshot() == nil || services.Staleness() > 0 {
+			return nil, errNotSynced
+		}
+		return services.Snapshot().Service(ns, svc), nil
+	}
+	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: p.agent.client, Workers: true}).List(ctx, ns, svc)
+	return catalog.FromRecords(rev, records).Service(ns, svc), err
+}

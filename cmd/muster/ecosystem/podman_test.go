@@ -1,0 +1,97 @@
+package ecosystem
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+func (p *podman) flag() string { return "--docker-host=tcp://" + p.proxy.Listener.Addr().String() }
+
+// A hundred services come from ten containers, or from a hundred with -all. Half have registrator's labels.
+func TestTrapLostContainerEventsLeaveGhosts(t *testing.T) {
+	t.Parallel()
+	engine, h := startPodman(t), newSourceHost(t)
+	engine.faults = rand.New(rand.NewPCG(1, 2))
+	n := 10
+	if *all {
+		n = 100
+	}
+	ids, services := make([]string, n), make([][]string, n)
+	h.start(nil, engine.flag(), "--docker-resync=2s")
+	for c := range n {
+		labels, ports := map[string]string{}, map[int]int{}
+		for port := 1 + c; port <= 100; port += n {
+			if c%2 == 0 {
+				labels[fmt.Sprintf("muster.s%d.port", port)] = fmt.Sprint(port)
+			} else {
+				labels[fmt.Sprintf("SERVICE_%d_NAME", port)] = fmt.Sprint("s", port)
+			}
+			ports[port], services[c] = 20000+port, append(services[c], fmt.Sprintf("s%d:%d PASSING", port, 20000+port))
+		}
+		ids[c] = engine.create(fmt.Sprint("c", c), labels, ports)
+		engine.play(ids[c], "start", "")
+	}
+	h.has(slices.Concat(services...)...)
+
+	// Containers stop, and all but the last fifth start again.
+	for c, id := range ids {
+		engine.play(id, "kill", "15")
+		engine.play(id, "die", "")
+		if c < n*4/5 {
+			engine.play(id, "start", "")
+		}
+	}
+	h.has(slices.Concat(services[:n*4/5]...)...)
+
+	// An operator drains an instance. The agent is killed, misses changes, and comes back while the engine is away.
+	drained := discovery.Ref{NS: "default", Svc: "s1", ID: "h1-c0-s1"}
+	if _, err := discovery.SetOverride(t.Context(), h.client, drained, discovery.Override{Admin: discovery.AdminDrain}, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	services[0][0] = "s1:20001 DRAINING"
+	h.agent.Kill()
+	engine.call("DELETE", "/containers/"+ids[1], nil)
+	engine.play(ids[n-1], "start", "")
+	engine.locked(func() { engine.away = true })
+	h.start(nil, engine.flag(), "--docker-resync=2s", "--service=marker")
+	h.reports("! engine at")
+	h.has(append(slices.Concat(services[:n*4/5]...), "marker PASSING")...)
+	engine.locked(func() { engine.away = false })
+	services[1] = []string{"marker PASSING"}
+	h.has(append(slices.Concat(services[:n*4/5]...), services[n-1]...)...)
+
+	engine.proxy.CloseClientConnections()
+	for _, id := range slices.Delete(ids, 1, 2) {
+		engine.call("DELETE", "/containers/"+id, nil)
+	}
+	h.has("marker PASSING")
+}
+
+func TestEventsAloneRegisterDrainAndRemoveAContainer(t *testing.T) {
+	t.Parallel()
+	engine, h := startPodman(t), newSourceHost(t)
+	engine.play(engine.create("typo", map[string]string{"muster.prot": "80"}, nil), "start", "")
+	h.start(nil, engine.flag(), "--docker-resync=1h", "--service={name: beside, checks: [{container: web}]}")
+	h.reports(`container typo: service "typo": "prot" is unknown`)
+	becomes(t, time.Minute, "the agent follows events", func() (so bool) {
+		engine.locked(func() { so = len(engine.streams) > 0 })
+		return so
+	})
+	web := engine.create("web", map[string]string{"muster.enable": "true"}, map[int]int{80: 20080})
+	engine.play(web, "start", "")
+	h.has("beside PASSING", "web:20080 PASSING")
+	engine.play(web, "kill", "1")
+	engine.play(web, "health_status", "unhealthy")
+	h.has("beside CRITICAL", "web:20080 CRITICAL")
+	engine.play(web, "health_status", "healthy")
+	h.has("beside PASSING", "web:20080 PASSING")
+	engine.play(web, "kill", "15")
+	h.has("beside PASSING", "web:20080 DRAINING")
+	engine.call("DELETE", "/containers/"+web, nil) // this event is Podman's own
+	h.has("beside CRITICAL")
+}

@@ -1,0 +1,199 @@
+package source
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+const maxBody = 32 << 10
+
+// A handler returns the value to answer with, or nil for none.
+type handler func(q *http.Request, body []byte) (any, error)
+
+// Mount adds the routes to a router, with the patterns of http.ServeMux.
+func (a *API) Mount(mount func(pattern string, h http.Handler) error) error {
+	return errors.Join(
+		mount("GET /v1/agent/services", handler(a.list)),
+		mount("PUT /v1/agent/services/{id}", handler(a.register)),
+		mount("DELETE /v1/agent/services/{id}", handler(a.deregister)),
+		mount("PUT /v1/agent/services/{id}/checks/{check}", handler(a.report)),
+	)
+}
+
+func (h handler) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+	var answer any
+	body, err := io.ReadAll(io.LimitReader(q.Body, maxBody+1))
+	switch {
+	case len(body) > maxBody:
+		err = refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d KiB", maxBody>>10)
+	case err != nil || !utf8.Valid(body):
+		err = refuse(http.StatusBadRequest, "the body can't be read: send JSON in UTF-8")
+	case q.URL.RawQuery != "":
+		err = refuse(http.StatusBadRequest, "this route takes no parameters: put the settings in the body")
+	default:
+		answer, err = h(q, bytes.TrimSpace(body))
+	}
+	if err == nil && answer == nil {
+		w.WriteHeader(http.StatusNoContent)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if err != nil {
+		w.WriteHeader(codeOf(err))
+		answer = map[string]string{"error": err.Error()}
+	}
+	_ = json.NewEncoder(w).Encode(answer) // the caller is gone
+}
+
+type refusal struct {
+	code int
+	error
+}
+
+func refuse(code int, format string, args ...any) error {
+	return refusal{code, fmt.Errorf(format, args...)}
+}
+
+func codeOf(err error) int {
+	var r refusal
+	switch {
+	case errors.As(err, &r):
+		return r.code
+	case errors.Is(err, sdk.ErrUnauthenticated):
+		return http.StatusUnauthorized
+	case errors.Is(err, registrar.ErrForbidden), errors.Is(err, sdk.ErrPermissionDenied):
+		return http.StatusForbidden
+	case errors.Is(err, registrar.ErrDuplicate), errors.Is(err, probe.ErrNotTTL):
+		return http.StatusConflict
+	case errors.Is(err, probe.ErrNoCheck):
+		return http.StatusNotFound
+	case errors.Is(err, registrar.ErrConfig), errors.Is(err, discovery.ErrInvalid):
+		return http.StatusBadRequest
+	case errors.Is(err, sdk.ErrTooManyRequests):
+		return http.StatusTooManyRequests
+	}
+	return http.StatusServiceUnavailable
+}
+
+// described is a service in an answer. It has no output of checks, which may hold what only the host's owner should see.
+type described struct {
+	ID        string            `json:"id"`
+	Service   string            `json:"service"`
+	Namespace string            `json:"namespace"`
+	Instance  string            `json:"instance"`
+	Source    string            `json:"source"`
+	Status    string            `json:"status,omitempty"`
+	Checks    map[string]string `json:"checks,omitempty"`
+}
+
+// localID is the id by which the routes know a service.
+func localID(s registrar.Service) string { return cmp.Or(s.Instance.OriginalID, s.Instance.ID) }
+
+func (a *API) list(q *http.Request, _ []byte) (any, error) {
+	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); err != nil {
+		return nil, err
+	}
+	all := []described{}
+	for _, s := range a.cfg.Registrar.Services() {
+		d := described{localID(s), s.Instance.Svc, s.Instance.NS, s.Instance.ID, s.Source, s.Status().String(), map[string]string{}}
+		for _, c := range s.Checks {
+			d.Checks[c.Check.ID] = c.State.Status.String()
+		}
+		all = append(all, d)
+	}
+	return map[string]any{"services": all}, nil
+}
+
+// permit requires what a caller needs to register the instance itself.
+func (a *API) permit(q *http.Request, ref discovery.Ref) error {
+	if err := a.cfg.MayWrite(q.Context(), ref.InstanceKey()); err != nil {
+		return err
+	}
+	return a.cfg.MayWrite(q.Context(), ref.HealthKey())
+}
+
+func (a *API) register(q *http.Request, body []byte) (any, error) {
+	if len(body) == 0 {
+		return nil, refuse(http.StatusBadRequest, `the body is empty: send the service, such as {"ports": {"http": 8080}}`)
+	}
+	e, err := a.parse(q.PathValue("id"), string(body))
+	if err == nil {
+		err = a.permit(q, e.ref)
+	}
+	if err == nil {
+		err = a.replace(q, &e)
+	}
+	return described{ID: e.service.ID, Service: e.ref.Svc, Namespace: e.ref.NS, Instance: e.ref.ID, Source: APIName}, err
+}
+
+func (a *API) deregister(q *http.Request, _ []byte) (any, error) { return nil, a.replace(q, nil) }
+
+// replace puts e, or nothing, in place of the entry that the request names, if the caller may remove that.
+func (a *API) replace(q *http.Request, e *entry) error {
+	id := q.PathValue("id")
+	a.mu.Lock()
+	old, had := a.mu.entries[id]
+	a.mu.Unlock()
+	if had {
+		if err := a.permit(q, old.ref); err != nil {
+			return err
+		}
+	}
+	return a.change(func(entries map[string]entry) error {
+		switch now, has := entries[id]; {
+		case has && now.ref != old.ref && (e == nil || now.ref != e.ref):
+			return refuse(http.StatusConflict, "%.80q was registered by another request meanwhile: try again", id)
+		case e != nil:
+			entries[id] = *e
+		case !has:
+			return refuse(http.StatusNotFound, "no service %.80q was registered through this API", id)
+		default:
+			delete(entries, id)
+		}
+		return nil
+	})
+}
+
+// report feeds a ttl check of a service from any source.
+func (a *API) report(q *http.Request, body []byte) (any, error) {
+	var said struct{ Status, Output string }
+	dec := json.NewDecoder(bytes.NewReader(body))
+	dec.DisallowUnknownFields()
+	err := dec.Decode(&said)
+	status, known := map[string]discovery.Status{
+		"": discovery.StatusPassing, "passing": discovery.StatusPassing, "warning": discovery.StatusWarning, "critical": discovery.StatusCritical,
+	}[strings.ToLower(said.Status)]
+	if !known || err != nil && len(body) > 0 {
+		return nil, refuse(http.StatusBadRequest, `send no body to pass, or {"status": "passing|warning|critical", "output": "…"}`)
+	}
+	id := q.PathValue("id")
+	found := slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return localID(s) != id })
+	if len(found) == 0 {
+		return nil, refuse(http.StatusNotFound, "this host has no service %.80q: register it again", id)
+	}
+	// Sources may use the same id. Another user's service must not get in the way of the caller's.
+	found = slices.DeleteFunc(found, func(s registrar.Service) bool {
+		err = a.cfg.MayWrite(q.Context(), s.Instance.Ref().HealthKey())
+		return err != nil
+	})
+	switch len(found) {
+	case 0:
+		return nil, err
+	case 1:
+		return nil, a.cfg.Registrar.Report(probe.Key{Instance: found[0].Instance.Ref(), Check: q.PathValue("check")}, status, said.Output)
+	}
+	return nil, refuse(http.StatusConflict, "%d services have the id %.80q: give each its own", len(found), id)
+}

@@ -1,0 +1,138 @@
+package docker
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/source/internal/labels"
+)
+
+// stopGrace is how long, beyond its stop timeout, a container stays drained if it ignores the signal to stop.
+const stopGrace = 2 * time.Minute
+
+// running is what is kept of a container that runs.
+type running struct {
+	id, name    string
+	started     time.Time
+	stopSignal  string
+	stopTimeout time.Duration
+	draining    bool
+	health      probe.Result
+	services    []registrar.ServiceConfig
+	problem     string
+}
+
+// signal is one that a container was sent.
+type signal struct{ container, name string }
+
+// signalName gives one spelling to the signals that images stop with. The numbers are Linux's.
+func signalName(s string) string {
+	names := map[string]string{"1": "HUP", "2": "INT", "3": "QUIT", "9": "KILL", "10": "USR1", "12": "USR2", "15": "TERM", "28": "WINCH", "30": "PWR", "37": "RTMIN+3"}
+	return cmp.Or(names[s], strings.TrimPrefix(strings.ToUpper(s), "SIG"))
+}
+
+// toldToStop ignores signals that programs reload on, and those from before the container's last start.
+func (c *running) toldToStop(signalled map[signal]time.Time) bool {
+	return slices.ContainsFunc([]string{c.stopSignal, "TERM", "INT", "KILL"}, func(name string) bool {
+		return signalled[signal{c.id, name}].After(c.started)
+	})
+}
+
+// describe reads an inspection, and reports whether the container runs.
+func (cfg *Config) describe(in *container.InspectResponse, node string) (running, bool) {
+	if in.State == nil || in.Config == nil {
+		return running{}, false
+	}
+	draining := in.State.Paused || in.State.Status == "stopping"
+	if !in.State.Running && !draining || in.State.Restarting {
+		return running{}, false
+	}
+	c := running{id: in.ID, name: strings.TrimPrefix(in.Name, "/"), draining: draining, stopSignal: signalName(cmp.Or(in.Config.StopSignal, "TERM"))}
+	started, _ := time.Parse(time.RFC3339Nano, in.State.StartedAt) // without it, every signal counts
+	c.started = started.UTC()
+	if t := in.Config.StopTimeout; t != nil {
+		c.stopTimeout = time.Duration(max(0, *t)) * time.Second
+	}
+	w := labels.Workload{
+		ID: c.name, Name: cmp.Or(in.Config.Labels["com.docker.compose.service"], c.name), Labels: in.Config.Labels,
+		Host: node, Image: in.Config.Image, Env: in.Config.Env, All: cfg.All,
+	}
+	cfg.reach(in, &w)
+	var err error
+	if c.services, err = w.Services(); err != nil {
+		c.problem = probe.Clip(err.Error(), 1<<10)
+	}
+	c.health = probe.Result{Status: discovery.StatusPassing, Output: "the container is running"}
+	if h := in.State.Health; h != nil && h.Status != "" && h.Status != container.NoHealthcheck {
+		if c.health.Output = "the container is " + string(h.Status); h.Status != container.Healthy {
+			c.health.Status = discovery.StatusCritical
+		}
+		for i := range c.services {
+			c.services[i].Checks = append(c.services[i].Checks, registrar.CheckConfig{Container: c.id})
+		}
+	}
+	if draining {
+		c.health = probe.Result{Status: discovery.StatusCritical, Output: "the container is " + string(in.State.Status)}
+	}
+	return c, true
+}
+
+func portOf(p network.Port) registrar.Port {
+	return registrar.Port{Number: uint32(p.Num()), Proto: string(p.Proto())}
+}
+
+// reach fills in how clients reach the container's ports.
+func (cfg *Config) reach(in *container.InspectResponse, w *labels.Workload) {
+	settings := cmp.Or(in.NetworkSettings, new(container.NetworkSettings))
+	onHost := in.HostConfig != nil && in.HostConfig.NetworkMode == "host"
+	if !onHost && cfg.Network == "" {
+		published(settings.Ports, w)
+		return
+	}
+	for p := range in.Config.ExposedPorts {
+		w.Ports = append(w.Ports, portOf(p))
+	}
+	w.Locate = func(p registrar.Port) (string, registrar.Port, error) {
+		if onHost {
+			return "", p, nil
+		}
+		if n := settings.Networks[cfg.Network]; n != nil {
+			if ip := cmp.Or(n.IPAddress, n.GlobalIPv6Address); ip.IsValid() {
+				return ip.String(), p, nil
+			}
+		}
+		return "", p, fmt.Errorf("has no address on network %s: connect it to that network", cfg.Network)
+	}
+}
+
+func published(ports network.PortMap, w *labels.Workload) {
+	bound := map[registrar.Port]network.PortBinding{}
+	for p, bindings := range ports {
+		if len(bindings) > 0 {
+			// Other hosts can't reach loopback, so any other binding is preferred.
+			bound[portOf(p)] = bindings[max(0, slices.IndexFunc(bindings, func(b network.PortBinding) bool { return !b.HostIP.IsLoopback() }))]
+		}
+	}
+	w.Ports = slices.Collect(maps.Keys(bound))
+	w.Locate = func(p registrar.Port) (addr string, _ registrar.Port, _ error) {
+		b, ok := bound[p]
+		if !ok {
+			return "", p, fmt.Errorf("port %d/%s is not published: publish it with -p, or give the agent --docker-network", p.Number, p.Proto)
+		}
+		if b.HostIP.IsValid() && !b.HostIP.IsUnspecified() {
+			addr = b.HostIP.String()
+		}
+		p, err := registrar.ParsePort(b.HostPort + "/" + p.Proto)
+		return addr, p, err
+	}
+}

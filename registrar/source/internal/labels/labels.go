@@ -1,0 +1,200 @@
+// Package labels turns the labels of a container, or the annotations of a pod, into services. It reads Muster's own (muster.*) and
+// registrator's (SERVICE_*). It is pure.
+//
+// Labels come with images, so they are not trusted: they can't set an address, and their checks name only paths and the service's
+// own ports.
+package labels
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/registrar"
+)
+
+// maxServices bounds the services of one workload, so that it can't use up the host's limit.
+const maxServices = 64
+
+// Workload is a container or a pod.
+type Workload struct {
+	// ID is unique on the host. Name is the service's name where the labels give none.
+	ID, Name string
+	Labels   map[string]string
+	// Ports are the workload's own ports that clients can reach.
+	Ports []registrar.Port
+	// Locate returns where clients reach one of its ports. An empty address is the host's.
+	Locate func(registrar.Port) (string, registrar.Port, error)
+
+	// Host, Image and Env are for registrator's rules. All registers Ports even without labels.
+	Host, Image string
+	Env         []string
+	All         bool
+}
+
+// fields are the words that may follow "muster.". Any other word there names one of several services.
+var fields = []string{
+	"enable", "name", "id", "ns", "version", "port", "ports", "tags", "meta", "weight", "warn_weight", "priority", "deregister_after", "check",
+}
+
+// Services returns the services that are described correctly, and the mistakes in the others.
+func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
+	groups := map[string]map[string]string{}
+	for label, value := range w.Labels {
+		key, ours := strings.CutPrefix(label, "muster.")
+		if !ours {
+			continue
+		}
+		group, rest, nested := strings.Cut(key, ".")
+		if !nested || slices.Contains(fields, group) {
+			group, rest = "", key
+		}
+		if groups[group] == nil {
+			groups[group] = map[string]string{}
+		}
+		groups[group][rest] = value
+	}
+	if on, err := enabled(groups[""]); !on {
+		return nil, err
+	}
+	if len(groups) == 0 {
+		return w.build(w.registrator())
+	}
+	if _, said := groups[""]["enable"]; said && len(groups[""]) == 1 && len(groups) > 1 {
+		delete(groups, "")
+	}
+	return w.build(groups)
+}
+
+func enabled(keys map[string]string) (bool, error) {
+	on, err := typed.Bool(cmp.Or(keys["enable"], "true"))
+	if err != nil {
+		return false, fmt.Errorf("enable: %w", err)
+	}
+	return on, nil
+}
+
+func (w *Workload) build(groups map[string]map[string]string) (services []registrar.ServiceConfig, err error) {
+	if len(groups) > maxServices {
+		return nil, fmt.Errorf("it has %d services: at most %d are allowed", len(groups), maxServices)
+	}
+	for _, group := range slices.Sorted(maps.Keys(groups)) {
+		on, wrong := enabled(groups[group])
+		var s registrar.ServiceConfig
+		if on {
+			s, wrong = w.service(group, groups[group])
+		}
+		if wrong != nil {
+			err = errors.Join(err, fmt.Errorf("service %.80q: %w", cmp.Or(groups[group]["name"], group, w.Name), wrong))
+		} else if on {
+			services = append(services, s)
+		}
+	}
+	return services, err
+}
+
+func (w *Workload) service(group string, keys map[string]string) (registrar.ServiceConfig, error) {
+	s := registrar.ServiceConfig{Foreign: true, Name: cmp.Or(group, w.Name), ID: w.ID}
+	if group != "" {
+		s.ID += "-" + group
+	}
+	var service, check yamlfile.Value
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		switch field, rest, _ := strings.Cut(key, "."); {
+		case !slices.Contains(fields, field):
+			return s, fmt.Errorf("%.80q is unknown: there are %s", key, strings.Join(fields, ", "))
+		case field == "check":
+			put(&check, rest, keys[key])
+		case key != "enable" && key != "port":
+			put(&service, key, keys[key])
+		}
+	}
+	if check.Kind != yamlfile.Nothing {
+		c, err := readCheck(check)
+		if err != nil {
+			return s, fmt.Errorf("check: %w", err)
+		}
+		s.Checks = append(s.Checks, c)
+	}
+	if err := decode(service, &s); err != nil {
+		return s, err
+	}
+	err := w.locate(&s, keys["port"])
+	return s, err
+}
+
+// put sets NAME or NAME.KEY in a section. KEY may contain dots.
+func put(section *yamlfile.Value, path, text string) {
+	section.Kind = yamlfile.Section
+	name, key, nested := strings.Cut(path, ".")
+	if nested {
+		i := slices.IndexFunc(section.Fields, func(f yamlfile.Field) bool { return f.Name == name && f.Kind == yamlfile.Section })
+		if i < 0 {
+			i = len(section.Fields)
+			section.Fields = append(section.Fields, yamlfile.Field{Name: name, Value: yamlfile.Value{Kind: yamlfile.Section}})
+		}
+		section, name = &section.Fields[i].Value, key
+	}
+	section.Fields = append(section.Fields, yamlfile.Field{Name: name, Value: yamlfile.Value{Kind: yamlfile.Text, Text: text}})
+}
+
+// decode reads labels as the fields of a file, which they mirror. Labels have no line numbers.
+func decode(v yamlfile.Value, into any) error {
+	if err := v.Decode(into); err != nil {
+		return errors.New(strings.ReplaceAll(err.Error(), "line 0: ", ""))
+	}
+	return nil
+}
+
+func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
+	if err := decode(v, &c); err != nil {
+		return c, err
+	}
+	switch {
+	case c.Exec != nil || c.Container != "":
+		return c, errors.New("a label can't name a command or a container: give the container a HEALTHCHECK, which is always followed")
+	case c.HTTP != "" && c.HTTP[0] != '/', strings.Contains(c.TCP+c.UDP+c.GRPC, ":"):
+		return c, errors.New("a label's check may only reach the service's own ports: write a path such as /healthz, a port's name, or true")
+	}
+	for kind, port := range map[string]*string{"tcp": &c.TCP, "udp": &c.UDP, "grpc": &c.GRPC} {
+		if yes, _ := typed.Bool(*port); yes {
+			*port = kind // the port of that name, or the only one
+		}
+	}
+	return c, nil
+}
+
+// locate replaces the workload's own ports by those that clients use. port is the label "port".
+func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
+	switch {
+	case port != "" && s.Ports != nil:
+		return errors.New("has both port and ports.NAME: use one of them")
+	case port == "none" || s.Ports != nil:
+	case port != "":
+		p, err := registrar.ParsePort(port)
+		if err != nil {
+			return err
+		}
+		s.Ports = map[string]registrar.Port{"": p}
+	case len(w.Ports) > 1:
+		return fmt.Errorf("has %d ports: choose one with the label muster.port, or name them with muster.ports.NAME", len(w.Ports))
+	case len(w.Ports) == 1:
+		s.Ports = map[string]registrar.Port{"": w.Ports[0]}
+	}
+	for i, name := range slices.Sorted(maps.Keys(s.Ports)) {
+		addr, p, err := w.Locate(s.Ports[name])
+		if err != nil {
+			return err
+		}
+		if i > 0 && addr != s.Addr {
+			return errors.New("its ports are published on different addresses: publish them on one, or make two services")
+		}
+		s.Addr, s.Ports[name] = addr, p
+	}
+	return nil
+}

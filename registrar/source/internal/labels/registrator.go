@@ -1,0 +1,102 @@
+package labels
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/internal/typed"
+)
+
+// attributes maps registrator's attributes to our labels.
+var attributes = map[string]string{
+	"name": "name", "id": "id", "tags": "tags",
+	"check_http": "check.http", "check_https": "check.http", "check_http_method": "check.method", "check_https_method": "check.method",
+	"check_tcp": "check.tcp", "check_grpc": "check.grpc", "check_ttl": "check.ttl", "check_script": "check.exec", "check_cmd": "check.exec",
+	"check_interval": "check.interval", "check_timeout": "check.timeout", "check_initial_status": "check.initial",
+	"check_deregister_after": "deregister_after",
+	"ignore":                 "", "check_grpc_use_tls": "", "check_tls_skip_verify": "",
+}
+
+// registrator translates SERVICE_* variables and labels into ours: one service for each port, with registrator's names and ids.
+func (w *Workload) registrator() map[string]map[string]string {
+	byPort := w.attributesByPort()
+	groups := map[string]map[string]string{}
+	for _, p := range w.Ports {
+		own, said := byPort[p.Number], map[string]string{}
+		maps.Copy(said, byPort[0])
+		maps.Copy(said, own)
+		if said["ignore"] != "" || len(said) == 0 && !w.All {
+			continue
+		}
+		keys := translate(said)
+		image, _, _ := strings.Cut(strings.ReplaceAll(path.Base(w.Image), "@", ":"), ":")
+		keys["name"] = cmp.Or(keys["name"], image)
+		if len(w.Ports) > 1 && own["name"] == "" {
+			keys["name"] += fmt.Sprintf("-%d", p.Number)
+		}
+		id := fmt.Sprintf("%s:%s:%d", w.Host, w.ID, p.Number)
+		if p.Proto == "udp" {
+			id, keys["tags"] = id+":udp", strings.TrimPrefix(keys["tags"]+",udp", ",")
+		}
+		keys["id"], keys["port"] = cmp.Or(keys["id"], id), fmt.Sprintf("%d/%s", p.Number, p.Proto)
+		groups[keys["port"]] = keys
+	}
+	return groups
+}
+
+// attributesByPort collects the attributes; those for all ports are at 0. Labels win over variables. Unknown variables are ignored,
+// where registrator publishes them: SERVICE_PASSWORD must not end up in DNS.
+func (w *Workload) attributesByPort() map[uint32]map[string]string {
+	byPort := map[uint32]map[string]string{}
+	add := func(name, value string, isLabel bool) {
+		name, ok := strings.CutPrefix(name, "SERVICE_")
+		name = strings.ToLower(name)
+		var port uint32
+		first, rest, _ := strings.Cut(name, "_")
+		if n, err := strconv.ParseUint(first, 10, 16); err == nil {
+			port, name = uint32(n), rest
+		}
+		if _, known := attributes[name]; !ok || !known && !isLabel {
+			return
+		}
+		if byPort[port] == nil {
+			byPort[port] = map[string]string{}
+		}
+		byPort[port][name] = value
+	}
+	for _, v := range w.Env {
+		name, value, _ := strings.Cut(v, "=")
+		add(name, value, false)
+	}
+	for name, value := range w.Labels {
+		add(name, value, true)
+	}
+	return byPort
+}
+
+func translate(said map[string]string) map[string]string {
+	keys := map[string]string{}
+	for name, value := range said {
+		if key, known := attributes[name]; !known {
+			keys["meta."+name] = value
+		} else if key != "" && value != "" {
+			keys[key] = value
+		}
+	}
+	if secure, _ := typed.Bool(said["check_grpc_use_tls"]); secure || said["check_https"] != "" {
+		keys["check.http"] = said["check_https"]
+		keys["check.tls.skip_verify"] = cmp.Or(said["check_tls_skip_verify"], "false")
+	}
+	// Settings for all ports may meet a port that has a ttl check, or none.
+	if keys["check.http"]+keys["check.tcp"]+keys["check.grpc"]+keys["check.exec"] == "" {
+		ttl := keys["check.ttl"] != ""
+		maps.DeleteFunc(keys, func(key, _ string) bool {
+			return strings.HasPrefix(key, "check.") && !(ttl && (key == "check.ttl" || key == "check.initial"))
+		})
+	}
+	return keys
+}

@@ -19,6 +19,8 @@ import (
 //
 // It needs [Config.Client], with read permission for /muster/far/. With [Config.File] the copies are kept in that file's name plus
 // ".far". FollowLinks doesn't block, and may be called again and from OnChange.
+//
+//nolint:contextcheck,nolintlint // what it starts lasts until Close; the directive is for its callers
 func (c *Catalog) FollowLinks() {
 	c.linksOnce.Do(func() {
 		ctx, cancel := context.WithCancel(context.Background())

@@ -65,7 +65,7 @@ func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-var errLinksUnread = refuse(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again")
+var errLinksUnread = refuse(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again; an agent needs read permission for %s", far.Prefix)
 
 type dcKey struct{}
 
@@ -121,6 +121,8 @@ type site struct {
 	sees sight
 	// mark distinguishes, in an ETag, the answers that one revision of the own service can have.
 	mark string
+	// unread says that only a copy could answer, and the copies have not been read yet.
+	unread bool
 }
 
 // route finds the site of a service in s. A service fails over only to copies that the caller may read.
@@ -141,7 +143,8 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 		return permitted && f.takes(i, there)
 	}).Whole
 	there, _ := s.In(whole.DC) // a route has usable copies only
-	return site{whole, sights[whole.DC], fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)}
+	mark := fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)
+	return site{Site: whole, sees: sights[whole.DC], mark: mark, unread: !s.LinksKnown() && own.Serving == 0}
 }
 
 // failsOver reports whether a request asks where traffic should go. One that names a data centre, or asks for instances that get no
@@ -163,7 +166,7 @@ func (s *follower) mayHaveFar(ctx context.Context, snap *catalog.Snapshot, n cat
 		v := snap.Service(n.NS, n.Name)
 		return v != nil && len(v.Policy.Failover) > 0
 	}
-	r, err := s.api.cfg.Client.Get(asMember{ctx}, discovery.ServiceKey(n.NS, n.Name), sdk.WithRev(rev))
+	r, err := s.api.cfg.Client.Get(asMember(ctx), discovery.ServiceKey(n.NS, n.Name), sdk.WithRev(rev))
 	kv, _ := r.First()
 	policy, _ := discovery.DecodeService(n.NS, n.Name, kv.Value) // a missing or unreadable policy has no failover
 	return err != nil || len(policy.Failover) > 0

@@ -51,7 +51,7 @@ func (a *API) heard(w http.ResponseWriter, q *http.Request) error {
 	over := time.After(time.Duration(wait) * time.Second)
 	look := time.NewTicker(lookEvery)
 	defer look.Stop()
-	answer := func(out Heard) error {
+	answer := func(out Heard) error { //nolint:contextcheck // it uses the request's context
 		if _, err := a.sights(q.Context(), names); err != nil {
 			return err // he may have lost the right to it meanwhile
 		}

@@ -399,8 +399,10 @@ func (m *registryModel) step(t *testing.T, h *history.History, s history.Step) e
 	service, id := []string{"api", "web"}[s[1]&1], string('a'+rune(s[1]>>1&3))
 	ref := discovery.Ref{NS: discovery.DefaultNamespace, Svc: service, ID: id}
 	r, exists := m.all[service][id]
-	w := wanted{service: service, zone: []string{"", "", "z0", "z1"}[s[2]&3], tags: subsetOf(s[3] & (s[3] >> 3)),
-		status: []string{"", "", "any", "suspect", "passing", "critical", "draining", "maintenance"}[s[2]>>2&7]}
+	w := wanted{
+		service: service, zone: []string{"", "", "z0", "z1"}[s[2]&3], tags: subsetOf(s[3] & (s[3] >> 3)),
+		status: []string{"", "", "any", "suspect", "passing", "critical", "draining", "maintenance"}[s[2]>>2&7],
+	}
 	switch s[0] % 16 {
 	case 0, 1, 2:
 		r = registered{id: id, zone: fmt.Sprint("z", s[2]&1), node: fmt.Sprint("h", s[2]>>1&1), tags: subsetOf(s[3] & 7), health: r.health, decided: r.decided, lease: int64(s[2] >> 2 & 1)}

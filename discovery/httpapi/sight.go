@@ -87,9 +87,11 @@ func (s sight) mark() string {
 
 // asMember is a request's context whose calls are made for this part of the member, not for the caller. What they bring goes through
 // the caller's sight, as does what the member has in memory.
-type asMember struct{ context.Context }
+func asMember(ctx context.Context) context.Context { return valueless{ctx} }
 
-func (asMember) Value(any) any { return nil }
+type valueless struct{ context.Context }
+
+func (valueless) Value(any) any { return nil }
 
 // catchUp is how long a request waits for what was written before it. Then it goes on with what is known: the store is away.
 const catchUp = time.Second
@@ -99,7 +101,7 @@ func (a *API) fresh(ctx context.Context) bool {
 	if a.cfg.Await == nil || a.cfg.Source.Staleness() > 0 && a.cfg.Source.Snapshot() != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(asMember{ctx}, catchUp)
+	ctx, cancel := context.WithTimeout(asMember(ctx), catchUp)
 	defer cancel()
 	r, err := a.cfg.Client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
 	return err == nil && a.cfg.Await(ctx, r.Header.Revision) == nil

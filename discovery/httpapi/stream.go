@@ -220,7 +220,7 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) (sites []s
 // wentBack tells why the client is ahead of this member's catalog: the store was restored to an earlier state, or, as most
 // often, revisions were spent elsewhere and he comes from a member that has heard of them.
 func (s *follower) wentBack(ctx context.Context) bool {
-	_, err := s.api.cfg.Client.Get(asMember{ctx}, instancesOf(s.names[0]), sdk.WithRev(s.rev))
+	_, err := s.api.cfg.Client.Get(asMember(ctx), instancesOf(s.names[0]), sdk.WithRev(s.rev))
 	s.reset = errors.Is(err, sdk.ErrFutureRevision)
 	return s.reset
 }

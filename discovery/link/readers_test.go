@@ -14,6 +14,9 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/balance"
@@ -229,6 +232,40 @@ func TestTrapWrongAddress(t *testing.T) {
 	})
 }
 
+// Each data centre's member stands in for its instance, and is recognised by its name.
+func TestGRPCCallsReachANamedDataCentreAndFailOverAndBack(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, _ := pair(t)
+		eu.register("e", "10.1.0.1", func(in *discovery.Instance) { in.TaggedAddrs = map[string]string{"wan": "192.0.2.7"} })
+		us.link(eu)
+		us.failover(0, "eu")
+		b, err := balance.Open(t.Context(), balance.Config{Client: us.Client})
+		us.ok(b, err)
+		defer b.Close()
+		network := grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			return map[string]*centre{"10.1.0.1:80": us, "192.0.2.7:80": eu}[addr].dial(ctx, addr)
+		})
+		caller := func(target string) func() string {
+			conn, err := grpc.NewClient(target, append(b.GRPC(), network, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+			us.ok(conn, err)
+			t.Cleanup(func() { conn.Close() })
+			return func() string {
+				pass(time.Second)
+				r, err := pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte(far.NameKey)})
+				us.ok(r, err)
+				return string(r.Kvs[0].Value)
+			}
+		}
+		equal(t, caller("muster:///web?dc=eu")(), "eu")
+		call := caller("muster:///web")
+		equal(t, call(), "us")
+		us.fail("u")
+		equal(t, call(), "eu")
+		us.del(web("u").HealthKey())
+		equal(t, call(), "us")
+	})
+}
+
 func TestTrapCantPart(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
@@ -289,6 +326,23 @@ func TestAResumedStreamDropsFarInstancesAndACopyNeedsPermission(t *testing.T) {
 		contains(t, r.stream(resume, func() {}), `"reset":true,"instances":[{"id":"e"`)
 		us.failover(0)
 		contains(t, r.stream(resume, func() {}), `"reset":true,"instances":[]`)
+	})
+}
+
+func TestAServiceIsNotCalledEmptyBeforeTheCopiesAreRead(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, r := pair(t)
+		us.link(eu)
+		r.Close()
+		var err error
+		r.Catalog, err = catalog.Open(t.Context(), catalog.Config{Client: us.Client})
+		us.ok(nil, err)
+		us.fail("u")
+		us.failover(0, "eu")
+		equal(t, []any{r.a("web.svc"), r.get("/v1/services/web").Code}, "[SERVFAIL 503]")
+		r.FollowLinks()
+		pass(time.Second)
+		equal(t, []any{r.a("web.svc"), r.get("/v1/services/web").Code}, "[10.2.0.1 200]")
 	})
 }
 

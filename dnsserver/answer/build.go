@@ -174,7 +174,10 @@ func (b *builder) ofService(name string, p place) {
 		b.a.Rcode = dns.RcodeNameError
 		return
 	}
-	v = b.failover(v, p)
+	if v = b.failover(v, p); v == nil {
+		b.a.Rcode = dns.RcodeServerFailure
+		return
+	}
 	chosen, found := choose(v.Instances, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
 	external := v.Policy.ExternalName != "" && len(p.filters) == 0

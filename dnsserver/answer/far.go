@@ -124,10 +124,15 @@ func (b *builder) enter(dc string) error {
 	return nil
 }
 
-// failover returns the service that answers for v, and enters its data centre. The own policy still shapes the answer.
+// failover returns the service that answers for v, and enters its data centre. The own policy still shapes the answer. It returns nil
+// if only a copy could answer and the copies have not been read yet: resolvers would keep an empty answer.
 func (b *builder) failover(v *catalog.ServiceView, p place) *catalog.ServiceView {
 	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
 		return v
+	}
+	if !b.root.LinksKnown() && v.Serving == 0 && v.Policy.ExternalName == "" {
+		b.depend(func(s *catalog.Snapshot) bool { return !s.LinksKnown() })
+		return nil
 	}
 	for _, dc := range v.Policy.Failover {
 		was := standingOf(b.root, dc, v)

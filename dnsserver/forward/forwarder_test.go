@@ -311,7 +311,7 @@ func TestAnAnswerFromBeforeIsGivenBeforeUpstreamsHaveTakenTheirTime(t *testing.T
 		t.Errorf("the next who asks waits again: %+v", r)
 	}
 	close(answering)
-	for deadline := time.Now().Add(10 * time.Second); f.Known(q).Stale; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(10 * time.Second); f.Known(q).Stale; <-time.After(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("what the upstream says in the end is lost")
 		}

@@ -1,0 +1,82 @@
+package catalog
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// webOf makes a service of one instance a letter: passing, critical, draining or starting. A '!' protects the service.
+func webOf(letters string, policy discovery.Service) *Snapshot {
+	var instances []discovery.Instance
+	for i, l := range strings.Trim(letters, "!?") {
+		state := map[rune]discovery.State{'d': discovery.StateDraining, 's': discovery.StateStarting}[l]
+		instances = append(instances, discovery.Instance{NS: "default", Svc: "web", ID: fmt.Sprint(i), State: state})
+	}
+	s := NewSnapshot(1, instances...)
+	for i, in := range instances {
+		if letters[i] == 'c' {
+			s = s.WithHealth(in.Ref(), &discovery.Health{Status: discovery.StatusCritical})
+		}
+	}
+	if policy.NS, policy.Name = "default", "web"; strings.Contains(letters, "!") {
+		policy.ProtectThreshold = 0.5
+	}
+	return s.WithPolicy(policy)
+}
+
+func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
+	for _, c := range []struct {
+		below      float64
+		us, eu, ap string // a '?' makes the copy stale
+		want       string // the whole site and how many serve there, then the shares
+	}{
+		{0, "pccc", "p", "p", ":1"},
+		{0, "", "pp", "p", "eu:2 eu=1 ap=0"},
+		{0, "d", "c", "p", "ap:1 ap=1"},
+		{0, "c", "c", "", ":0"},
+		{0.5, "ppcc", "p", "p", ":2"},
+		{0.5, "psss", "p", "p", ":1"},
+		{0.5, "pccd", "p", "p", "eu:1 =0.5 eu=0.5 ap=0"},
+		{1, "pccc", "pccc", "p", "ap:1 =0.25 eu=0.25 ap=0.5"},
+		{1, "pccc", "pccc", "", ":1 =0.5 eu=0.5"},
+		{0, "c", "p?", "p", "ap:1 ap=1 eu=0"},
+		{0, "c", "p?", "p?", "eu:1 eu=1 ap=0"},
+		{0.5, "pccc", "p?", "", ":1"},
+		{0, "cc!", "pc!", "", "eu:1 eu=1"},
+		{0, "pcc!", "p", "", ":1"},
+		{0, "cc!", "c!", "c", ":2"},
+		{0, "c", "cc!", "c", "eu:2 eu=1"},
+	} {
+		links := &linkSet{}
+		for dc, letters := range map[string]string{"eu": c.eu, "ap": c.ap} {
+			links.all = append(links.all, Link{Name: dc, Heard: time.Now(), Stale: strings.Contains(letters, "?"), snap: webOf(letters, discovery.Service{})})
+		}
+		s := webOf(c.us, discovery.Service{Failover: []string{"gone", "us", "eu", "ap"}, FailoverBelow: c.below}).withLinks(links)
+		s.dc = "us"
+		r := s.Route("", "web", func(*InstanceView) bool { return true })
+		got := fmt.Sprint(r.Whole.DC, ":", r.Whole.Service.Serving)
+		for _, site := range r.Split {
+			got += fmt.Sprint(" ", site.DC, "=", site.Share)
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestOnlyAUsableWANAddressReplacesTheEndpoints(t *testing.T) {
+	const kept = "10.0.0.1:80/"
+	for wan, want := range map[string]string{
+		"2001:db8::1": "[2001:db8::1]:80/", "gw.example.org": "gw.example.org:80/", "192.0.2.1:8080": "192.0.2.1:8080/",
+		"": kept, "0.0.0.0": kept, "no host": kept, "a..b": kept, "192.0.2.300": kept, "192.0.2.1:99999": kept, ":80": kept,
+	} {
+		in := discovery.Instance{TaggedAddrs: map[string]string{"wan": wan}, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
+		if useWAN(&in); in.Endpoints[0].String() != want {
+			t.Errorf("%q: got %s, want %s", wan, &in.Endpoints[0], want)
+		}
+	}
+}

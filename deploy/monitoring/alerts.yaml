@@ -135,3 +135,19 @@ groups:
           summary: "DNS at {{ $labels.instance }} answers from what it knew {{ $value | humanizeDuration }} ago"
           description: "Instances that have come or gone since are not seen."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterdnsstale
+      - alert: MusterLinkStale
+        expr: min by (job, dc, copy) (muster_link_age_seconds) > 45
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has a stale copy of data centre {{ $labels.dc }} ({{ $labels.copy }})"
+          description: "Changes there are not seen, and failover uses that data centre last."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkstale
+      - alert: MusterLinkDeletesHeld
+        expr: min by (job, dc, copy) (muster_link_deletes_held) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} holds back the deletes of data centre {{ $labels.dc }} ({{ $labels.copy }})"
+          description: "That cluster was restored or founded anew. The copy keeps deleted keys until the source is accepted."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkdeletesheld

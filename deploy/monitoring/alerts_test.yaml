@@ -194,3 +194,21 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterDNSStale"}', value: 1}]
+  - name: MusterLinkStale
+    interval: 1m
+    input_series:
+      - {series: 'muster_link_age_seconds{job="muster",instance="m1",dc="eu",copy="registry"}', values: 0+60x40}
+      - {series: 'muster_link_age_seconds{job="muster",instance="m1",dc="ap",copy="registry"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterLinkStale"}', value: 1}]
+  - name: MusterLinkDeletesHeld
+    interval: 1m
+    input_series:
+      - {series: 'muster_link_deletes_held{job="muster",instance="m1",dc="eu",copy="registry"}', values: 1x40}
+      - {series: 'muster_link_deletes_held{job="muster",instance="m1",dc="ap",copy="registry"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterLinkDeletesHeld"}', value: 1}]

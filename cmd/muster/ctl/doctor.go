@@ -39,6 +39,7 @@ second and a half apart, and looks at their certificates. It changes nothing. Th
 				return err
 			}
 			found := diagnose(e)
+			found.Findings = append(found.Findings, v.linkFindings(ctx)...)
 			if err := p.Print(found); err != nil {
 				return err
 			}

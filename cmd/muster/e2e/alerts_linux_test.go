@@ -167,6 +167,20 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		}
 		return []string{"MusterMemberDown", "MusterNoLeader", "MusterProposalsFail", "MusterRequestsFail", "MusterDNSStale"}
 	},
+	"a link to a replaced cluster": func(t *testing.T, watch func(...*Member)) []string {
+		us := calmCluster(t, 1)
+		watch(us.Members...)
+		own := "--endpoints=" + us.Members[0].Client
+		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
+		for range 2 {
+			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+calmCluster(t, 1).Members[0].Client)
+			if err := link.AwaitLine(within(t, time.Minute), "the source was listed"); err != nil {
+				t.Fatal(err)
+			}
+			link.Kill()
+		}
+		return []string{"MusterLinkStale", "MusterLinkDeletesHeld"}
+	},
 	"a firewall": func(t *testing.T, watch func(...*Member)) []string {
 		c := newCluster(t, 3)
 		var wires []*wire

@@ -1,0 +1,40 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/core/visible"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+// linkFindings reports copies of other data centres that are stale or hold deletes back. It reports nothing if the cursors can't be
+// read: other findings cover the own cluster, and a user may lack the permission.
+func (v *invocation) linkFindings(ctx context.Context) (found []finding) {
+	ctx, cancel := context.WithTimeout(ctx, pulse)
+	defer cancel()
+	copies, _ := far.Copies(ctx, v.client, sdk.WithSerializable())
+	for _, c := range copies {
+		what := visible.Text("The copy of data centre " + c.DC)
+		if c.To != "" {
+			what += " in " + visible.Text(c.To)
+		}
+		remedy := visible.Text(fmt.Sprintf("See that 'muster link %s' runs. If that data centre is gone for good: muster ctl dc forget %[1]s", c.DC))
+		if c.Error != "" {
+			remedy = "The link says: " + visible.Text(c.Error) + ". " + remedy
+		}
+		switch {
+		case c.Heard.IsZero():
+			found = append(found, finding{what + " has never been complete.", remedy})
+		case c.Stale(time.Now()):
+			found = append(found, finding{fmt.Sprintf("%s is stale: unheard for %s.", what, time.Since(c.Heard).Truncate(time.Second)), remedy})
+		case c.Holding() != "":
+			found = append(found, finding{
+				what + " may hold too much: " + c.Holding() + ".", "Once the source has all that it should, start the link once with --accept-source.",
+			})
+		}
+	}
+	return found
+}

@@ -130,10 +130,11 @@ func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
 	var said []byte
 	for _, args := range [][]string{{"tool", "oapi-codegen", "-generate=types,client", "-package=main", "-o=client.go", "openapi.json"}, {"run", ".", member}} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
-		cmd.Dir = dir
+		var stderr strings.Builder // go reports downloads there
+		cmd.Dir, cmd.Stderr = dir, &stderr
 		var err error
-		if said, err = cmd.CombinedOutput(); err != nil {
-			t.Fatalf("go %v: %v\n%s", args, err, said)
+		if said, err = cmd.Output(); err != nil {
+			t.Fatalf("go %v: %v\n%s%s", args, err, said, &stderr)
 		}
 	}
 	if want := "one DRAINING 0 ann\nlate: []\ninstance default/web/two is not registered: register it with PUT\n"; string(said) != want {

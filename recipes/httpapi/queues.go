@@ -71,7 +71,7 @@ func (c *call) claim(ctx context.Context) error {
 			return acquired{}, err
 		}
 		item := items[0]
-		item.Detach()
+		item.Detach() //nolint:contextcheck // closing has a time limit of its own
 		if wantsEvents(c.q) { // the stream goes on verifying the item
 			if item, err = q.Resume(ctx, s, item.ID); err != nil {
 				return acquired{}, err

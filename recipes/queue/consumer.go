@@ -30,6 +30,7 @@ type Consumer struct {
 		closed bool
 		items  map[*Item]bool // claimed, and neither acked nor given back
 		seats  seats
+		kept   string // the claim that Close leaves to the lease: see Item.Detach
 	}
 }
 
@@ -85,17 +86,14 @@ const closeTime = 5 * time.Second
 
 // Close gives back what is claimed and not acked, without counting the attempt. What it can't give back within 5 s goes
 // back when the session ends. It may be called again.
-func (c *Consumer) Close() { c.close("") }
-
-// close leaves the claim with the key kept, if any, to the session's lease.
-func (c *Consumer) close(kept string) {
+func (c *Consumer) Close() {
 	c.mu.Lock()
 	if c.mu.closed {
 		c.mu.Unlock()
 		return
 	}
 	c.mu.closed = true
-	open := c.mu.items
+	open, kept := c.mu.items, c.mu.kept
 	c.mu.items = nil
 	c.mu.Unlock()
 	c.cancel(ErrClosed)

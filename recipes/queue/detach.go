@@ -10,7 +10,12 @@ import (
 
 // Detach closes the item's consumer, but leaves the item claimed for as long as the session's lease lives. Any process that has the lease
 // can then finish the item through [Queue.Resume].
-func (i *Item) Detach() { i.c.close(i.key) }
+func (i *Item) Detach() {
+	i.c.mu.Lock()
+	i.c.mu.kept = i.key
+	i.c.mu.Unlock()
+	i.c.Close()
+}
 
 // Resume returns an item that was detached under the session's lease, or ErrNotHeld.
 func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, error) {

@@ -115,7 +115,7 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		if err != nil {
 			return err
 		}
-		a.serving = append(a.serving, func() { proxy.Serve(l, port) })
+		a.serving = append(a.serving, func() { proxy.Serve(l, port) }) //nolint:contextcheck // Close ends it
 	}
 	if p.metricsAddr != "" {
 		bare := strings.TrimPrefix(p.metricsAddr, "https://")

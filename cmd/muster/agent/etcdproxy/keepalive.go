@@ -114,7 +114,7 @@ func (r *renewal) await(ctx context.Context, timeout time.Duration) (raw, error)
 		r.lane.end(context.DeadlineExceeded) // this cause makes the relay prefer another member
 		return nil, errSilent
 	case <-r.lane.ctx.Done():
-		if err := context.Cause(r.lane.ctx); !errors.Is(err, context.Canceled) {
+		if err := context.Cause(r.lane.ctx); !errors.Is(err, context.Canceled) { //nolint:contextcheck // it only reads the cause
 			return nil, err
 		}
 		return nil, errStopping
@@ -227,7 +227,7 @@ func (r *renewer) together(ctx context.Context, leases []int64) (replies []raw) 
 func (r *renewer) alone(ctx context.Context, lease int64) (reply raw, err error) {
 	timeout := renewalTimeout
 	err = r.caller.retry(ctx, unavailable, func() error {
-		l := r.openLane(r.caller) //nolint:contextcheck // a shared lane outlives this client
+		l := r.openLane(r.caller)
 		if reply, err = l.submit(ctx, lease).await(ctx, timeout); err != nil || !r.renewals.adopt(r.group, l) {
 			l.end(err)
 		}

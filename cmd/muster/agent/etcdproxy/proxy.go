@@ -84,7 +84,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	}
 	if err == nil {
 		p.registerMetrics()
-		p.web, err = openWeb(p)
+		p.web, err = openWeb(p) //nolint:contextcheck // it has ctx through p
 	}
 	if err != nil {
 		p.Close()

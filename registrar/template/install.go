@@ -30,7 +30,7 @@ func (j *job) install(ctx context.Context, data []byte, before func()) (changed 
 	default:
 		oldUID, oldGID := owner(info)
 		mode = cmp.Or(j.mode, info.Mode().Perm())
-		if mode == info.Mode().Perm() && (uid < 0 || uid == oldUID) && (gid < 0 || gid == oldGID) && info.Size() == int64(len(data)) {
+		if mode == info.Mode().Perm() && ownedBy(info, uid, gid) && info.Size() == int64(len(data)) {
 			if old, err := os.ReadFile(j.Dest); err == nil && bytes.Equal(old, data) {
 				return false, nil
 			}
@@ -63,13 +63,27 @@ func create(path string, data []byte, mode fs.FileMode, uid, gid int) error {
 		return err
 	}
 	_, err = f.Write(data)
-	if err == nil && (uid >= 0 || gid >= 0) {
-		err = f.Chown(uid, gid)
+	if err == nil {
+		err = giveTo(f, uid, gid)
 	}
 	if err == nil {
 		err = errors.Join(f.Chmod(mode), f.Sync())
 	}
 	return errors.Join(err, f.Close())
+}
+
+// giveTo changes the owner only if it differs, because a sandbox such as systemd's may forbid the call.
+func giveTo(f *os.File, uid, gid int) error {
+	info, err := f.Stat()
+	if err != nil || ownedBy(info, uid, gid) {
+		return err
+	}
+	return f.Chown(uid, gid)
+}
+
+func ownedBy(info fs.FileInfo, uid, gid int) bool {
+	hasUID, hasGID := owner(info)
+	return (uid < 0 || uid == hasUID) && (gid < 0 || gid == hasGID)
 }
 
 func mayUseGroup(gid int) bool {

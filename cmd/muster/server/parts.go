@@ -1,10 +1,12 @@
 package server
 
 import (
+	"errors"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/core/console"
 	"github.com/musterhq/muster/core/server"
 )
 
@@ -13,16 +15,19 @@ import (
 type parts struct {
 	suspectTime time.Duration
 	dns         dnsPart
+	console     consolePart
 }
 
 func defaultParts() parts {
 	return parts{
 		suspectTime: 10 * time.Minute,
 		dns:         dnsPart{listen: "127.0.0.1:8600", zone: "muster.internal."},
+		console:     consolePart{mode: console.Auto},
 	}
 }
 
 func (p *parts) addFlags(fs *pflag.FlagSet) {
+	p.console.addFlags(fs)
 	p.dns.addFlags(fs)
 	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "how long registrations are kept, as suspect, when an unusual share of them would expire at once (0: not at all)")
 }
@@ -39,5 +44,5 @@ func (p *parts) mount(cfg *server.Config) error {
 	mountRecipes(cfg)
 	index := mountRegistry(cfg, p.dns.zone)
 	mountInspect(cfg, index)
-	return p.dns.mount(cfg, index)
+	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index))
 }

@@ -119,7 +119,7 @@ environment, the environment over the file.`,
 			return usageError{err}
 		}
 		tuneRuntime()
-		return run(cmd.Context(), cfg)
+		return run(cmd.Context(), cfg, &parts)
 	}
 	return cmd
 }
@@ -160,10 +160,10 @@ func tuneRuntime() {
 // run serves until a signal or until the member can't go on. A process that
 // ended on a signal has died of it to whoever started it, as etcd has (143 and
 // 130 in a shell, success to systemd).
-func run(ctx context.Context, cfg server.Config) error {
+func run(ctx context.Context, cfg server.Config, p *parts) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
-	sig, err := serve(ctx, cfg, signals)
+	sig, err := serve(ctx, cfg, p, signals)
 	signal.Stop(signals)
 	if err == nil && sig != nil {
 		dieOf(sig)
@@ -185,7 +185,7 @@ func dieOf(sig os.Signal) {
 }
 
 // serve returns the signal that ended it, if one did.
-func serve(ctx context.Context, cfg server.Config, signals chan os.Signal) (sig os.Signal, failure error) {
+func serve(ctx context.Context, cfg server.Config, p *parts, signals chan os.Signal) (sig os.Signal, failure error) {
 	// A signal while recovering ends that, too.
 	opening, opened := context.WithCancel(ctx)
 	type result struct {
@@ -228,6 +228,7 @@ func serve(ctx context.Context, cfg server.Config, signals chan os.Signal) (sig 
 		select {
 		case <-ready:
 			supervisor.Tell(cfg.Logger, supervisor.Ready)
+			p.console.announce(cfg.Logger, r.s.HTTPURLs())
 			ready = nil
 			go supervisor.Watch(opening, cfg.Logger, r.s.Alive)
 			continue

@@ -1,0 +1,97 @@
+package console
+
+import (
+	"bytes"
+	"compress/gzip"
+	_ "embed"
+	"encoding/json"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// Path is where the console is served on the client port.
+const Path = "/console/"
+
+// policy lets the page load its own files and call its own member, and nothing else.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+
+var (
+	//go:embed dist/index.html
+	page []byte
+	//go:embed dist/console.js
+	script []byte
+	//go:embed dist/console.css
+	styles []byte
+	//go:embed dist/icon.svg
+	icon []byte
+	//go:embed dist/licenses.txt
+	licenses []byte
+)
+
+// settings is what the page asks for first.
+type settings struct {
+	Mode  Mode `json:"mode"`
+	Local bool `json:"local"`
+}
+
+// Handler serves the console's files below Path.
+func Handler(mode Mode) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET "+Path+"{$}", file(page, "text/html; charset=utf-8"))
+	mux.Handle("GET "+Path+"console.js", file(script, "text/javascript; charset=utf-8"))
+	mux.Handle("GET "+Path+"console.css", file(styles, "text/css; charset=utf-8"))
+	mux.Handle("GET "+Path+"icon.svg", file(icon, "image/svg+xml"))
+	mux.Handle("GET "+Path+"licenses.txt", file(licenses, "text/plain; charset=utf-8"))
+	mux.HandleFunc("GET "+Path+"settings.json", func(w http.ResponseWriter, q *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(settings{Mode: mode, Local: isLocal(q)}) // fails only if the browser has gone
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		h := w.Header()
+		h.Set("Content-Security-Policy", policy)
+		h.Set("X-Content-Type-Options", "nosniff")
+		h.Set("Referrer-Policy", "no-referrer")
+		h.Set("Cache-Control", "no-store")
+		h.Set("Cross-Origin-Resource-Policy", "same-origin")
+		if mode == Off {
+			http.Error(w, "this member serves no console: see --console and --enable-grpc-gateway", http.StatusNotFound)
+			return
+		}
+		mux.ServeHTTP(w, q)
+	})
+}
+
+// file serves content. It compresses at the first request, so a member whose console is never opened pays nothing.
+func file(content []byte, contentType string) http.HandlerFunc {
+	compressed := sync.OnceValue(func() []byte {
+		var b bytes.Buffer
+		z := gzip.NewWriter(&b)
+		_, _ = z.Write(content) // a bytes.Buffer doesn't fail
+		_ = z.Close()
+		return b.Bytes()
+	})
+	return func(w http.ResponseWriter, q *http.Request) {
+		h, body := w.Header(), content
+		if acceptsGzip(q) {
+			body = compressed()
+			h.Set("Content-Encoding", "gzip")
+		}
+		h.Add("Vary", "Accept-Encoding")
+		h.Set("Content-Type", contentType)
+		h.Set("Content-Length", strconv.Itoa(len(body)))
+		_, _ = w.Write(body) // fails only if the browser has gone
+	}
+}
+
+// acceptsGzip passes over a gzip with a weight, which may be 0. Browsers send none.
+func acceptsGzip(q *http.Request) bool {
+	for coding := range strings.SplitSeq(q.Header.Get("Accept-Encoding"), ",") {
+		if strings.TrimSpace(coding) == "gzip" {
+			return true
+		}
+	}
+	return false
+}

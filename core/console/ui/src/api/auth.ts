@@ -1,0 +1,27 @@
+// Users and roles, through etcd's API as JSON.
+import { call } from './http'
+import { session } from './session'
+import { write } from './write'
+
+export type Permission = { permType?: 'READ' | 'WRITE' | 'READWRITE'; key: string; range_end?: string }
+
+const ask = <T>(path: string, body: object, signal: AbortSignal) => call<Partial<T>>('POST', `/v3/auth/${path}`, body, signal)
+
+export const changeAccess = (path: string, body: object) => write('POST', `/v3/auth/${path}`, body)
+
+/** Users without the root role see only themselves and their own roles. */
+export async function listUsersAndRoles(signal: AbortSignal) {
+  const { root, user } = session.value!
+  if (!root) return { users: [user], roles: await rolesOf(user, signal) }
+  const [{ users = [] }, { roles = [] }] = await Promise.all([
+    ask<{ users: string[] }>('user/list', {}, signal),
+    ask<{ roles: string[] }>('role/list', {}, signal),
+  ])
+  return { users, roles }
+}
+
+export const rolesOf = async (name: string, signal: AbortSignal) =>
+  (await ask<{ roles: string[] }>('user/get', { name }, signal)).roles ?? []
+
+export const permissionsOf = async (role: string, signal: AbortSignal) =>
+  (await ask<{ perm: Permission[] }>('role/get', { role }, signal)).perm ?? []

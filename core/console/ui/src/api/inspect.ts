@@ -1,0 +1,111 @@
+// The member's routes below /v1/inspect. Keys, values and the names of locks and queues are base64.
+import type { Phrase } from '../lib/i18n'
+import { fromBase64 } from '../lib/text'
+import { get, type Query } from './http'
+
+export type Head = { rev: number; newest_rev: number; oldest_rev: number; stale?: boolean; missing?: Phrase[] }
+type Paged = Head & { count: number; next?: string }
+
+export type Write = { time: string; how: string; user?: string; address?: string; member?: string }
+
+export type Member = {
+  id: string
+  name: string
+  leader: boolean
+  learner: boolean
+  reachable: boolean
+  peer_urls: string[]
+  client_urls: string[]
+  version?: string
+  started?: string
+  term: number
+  applied: number
+  lag: number
+  used_bytes: number
+  watchers: number
+  sync_ms: number
+}
+
+export type Cluster = {
+  summary: Phrase
+  troubles: { problem: Phrase; remedy: Phrase }[]
+  cluster_id: string
+  member: string
+  leader: string
+  term: number
+  rev: number
+  keys: number
+  leases: number
+  used_bytes: number
+  quota_bytes: number
+  alarms: string[]
+  members: Member[]
+  missing: Phrase[]
+}
+
+type Samples = { member: string } & Record<'time' | 'requests' | 'writes' | 'sync_ms' | 'keys' | 'used_bytes' | 'watchers', number[]>
+
+export type Version = { rev: number; deleted?: boolean; version?: number; size?: number; by?: Write }
+export type Lease = { id: string; ttl: number; remaining?: number; suspect?: boolean; key_count: number; keys: string[] }
+export type Place = { key: string; lease: string; token: number; item?: string; value?: string; mode?: 'read' | 'write'; by?: Write }
+export type Lock = {
+  name: string
+  kind: 'lock' | 'election' | 'rwlock' | 'semaphore'
+  limit?: number
+  holder_count: number
+  waiter_count: number
+  holders: Place[]
+  waiters: Place[]
+}
+export type Queue = { name: string; holders: Place[]; waiters: Place[] } & Record<
+  'ready' | 'claimed' | 'delayed' | 'dead' | 'consumers' | 'waiting',
+  number
+>
+export type Registration = {
+  id: string
+  owner?: string
+  lease?: string
+  ttl?: number
+  remaining?: number
+  checks: { id: string; status: string }[]
+  output?: string
+  since?: string
+  by?: Write
+}
+type Answer = { name: string; type: string; rcode: string; truncated?: boolean; records: string[]; additional: string[] }
+export type Event = Phrase & { rev?: number; time?: string; level: 'info' | 'good' | 'warn' | 'bad'; by?: Write; notes: Phrase[] }
+type Explanation = Head & { summary: (Phrase & { cause?: Event })[]; events: Event[]; bounds: Phrase[] }
+export type Usage = { name: string; other?: boolean } & Record<
+  'requests' | 'writes' | 'bytes_in' | 'bytes_out' | 'keep_alives' | 'watches',
+  number
+>
+
+export type Subject = 'service' | 'key' | 'lock'
+
+type Answers = Record<`explain/${Subject}`, Explanation> & {
+  overview: Cluster
+  samples: Samples
+  revision: Head & { time?: string }
+  keys: Paged & { entries: { key: string; folder?: boolean; count?: number; size?: number }[] }
+  deleted: Head & { entries: { key: string; deleted_rev: number; by?: Write }[]; next?: string }
+  history: Head & { versions: Version[]; next_rev?: number }
+  leases: Paged & { leases: Lease[] }
+  locks: Paged & { locks: Lock[] }
+  queues: Paged & { queues: Queue[] }
+  service: Head & { instances: Registration[] }
+  dns: { server: string; answers: Answer[] }
+  may: { allowed: boolean; why: Phrase }
+  top: { seconds: number; total: Usage; users: Usage[]; clients: Usage[]; prefixes: Usage[]; missing: Phrase[] }
+}
+
+export const inspect = <R extends keyof Answers>(route: R, query: Query, signal: AbortSignal) =>
+  get<Answers[R]>(`/v1/inspect/${route}`, query, signal)
+
+/** The next page that has entries. The member bounds the work of one request, so empty pages may come before it. */
+export async function listKeys<R extends 'keys' | 'deleted'>(route: R, query: Query, from: string | undefined, signal: AbortSignal) {
+  for (;;) {
+    const page = await inspect(route, { ...query, from: fromBase64(from) }, signal)
+    if (page.entries.length || !page.next) return page
+    from = page.next
+  }
+}

@@ -1,0 +1,17 @@
+import { t } from '../lib/i18n'
+import { call, hasStatus, writes } from './http'
+import { readOnly } from './session'
+
+/** Every change passes through here. Afterwards the page loads its data again. */
+export async function write<T>(method: 'POST' | 'PUT' | 'DELETE', path: string, body?: object) {
+  if (readOnly.value) throw new Error(readOnly.value)
+  try {
+    return await call<T>(method, path, body)
+  } catch (error) {
+    throw hasStatus(error, 0)
+      ? new Error(t('The member did not answer. The change may have been made: check before you try again.'))
+      : error
+  } finally {
+    writes.value++
+  }
+}

@@ -1,0 +1,25 @@
+// Commands for "Copy as muster ctl", quoted for bash and zsh.
+import { session } from '../api/session'
+import { type Bytes, encode, toKey } from './text'
+
+type Word = string | Bytes
+type Flags = Record<string, string | number | boolean | undefined>
+
+function quote(word: Word) {
+  const text = toKey(typeof word === 'string' ? encode(word) : word)
+  if (/^[\w@%+:,./-]+$/.test(text)) return text
+  return /['\\]/.test(text) ? `$'${text.replaceAll("'", '\\x27')}'` : `'${text}'`
+}
+
+/** Leaves out flags without a value. Returns undefined if an argument has a NUL byte, at which a shell would cut it off. */
+export function ctl(command: string, args: Word[] = [], flags: Flags = {}) {
+  const bytes = args.map((arg) => (typeof arg === 'string' ? encode(arg) : arg))
+  if (bytes.some((arg) => arg.includes(0))) return undefined
+  const endpoints = /^http:\/\/(127\.0\.0\.1|localhost):2379$/.test(location.origin) ? undefined : location.origin
+  const options = Object.entries<Flags[string]>({ ...flags, endpoints, user: session.value?.user })
+    .filter(([, value]) => value)
+    .map(([name, value]) => (value === true ? `--${name}` : `--${name}=${quote(String(value))}`))
+  const words = bytes.map(quote)
+  const looksLikeFlag = bytes.some((arg) => arg[0] === 0x2d)
+  return ['muster ctl', command, ...(looksLikeFlag ? [...options, '--', ...words] : [...words, ...options])].join(' ')
+}

@@ -1,0 +1,41 @@
+import { listUsersAndRoles } from '../../api/auth'
+import { readOnly, session } from '../../api/session'
+import { ctl } from '../../lib/ctl'
+import { t } from '../../lib/i18n'
+import { useLoad } from '../../lib/useLoad'
+import { Loaded } from '../../parts/Loaded'
+import { Notice } from '../../parts/Notice'
+import { Page } from '../../parts/Page'
+import { May } from './May'
+import { Roles } from './Roles'
+import { Users } from './Users'
+
+export function Access() {
+  const { users_on, root, user } = session.value!
+  const lists = useLoad(listUsersAndRoles, [root])
+  const editable = root && !readOnly.value
+  return (
+    <Page
+      title={t('Users and roles')}
+      about={t('Users have roles, and roles have permissions on keys.')}
+      command={root ? ctl('user list') : ctl('user get', [user])}
+    >
+      {!users_on && (
+        <Notice tone="warn">
+          {t('Authentication is off: every client may do everything. To turn it on, add the user root and run:')}{' '}
+          <code>muster ctl auth enable</code>
+        </Notice>
+      )}
+      {!root && <Notice>{t('Without the root role you see only yourself and your own roles.')}</Notice>}
+      <Loaded from={lists}>
+        {({ users, roles }) => (
+          <>
+            {users.length > 0 && <May users={users} />}
+            <Users users={users} roles={roles} editable={editable} />
+            <Roles roles={roles} editable={editable} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}

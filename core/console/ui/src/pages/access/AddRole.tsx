@@ -1,0 +1,20 @@
+import { useSignal } from '@preact/signals'
+import { changeAccess } from '../../api/auth'
+import { ctl } from '../../lib/ctl'
+import { t } from '../../lib/i18n'
+import { Confirm } from '../../parts/Confirm'
+import { Field } from '../../parts/Field'
+
+export function AddRole() {
+  const name = useSignal('')
+  return (
+    <Confirm
+      title={t('Add role')}
+      verb={t('Save')}
+      command={ctl('role add', [name.value])}
+      action={() => changeAccess('role/add', { name: name.value })}
+    >
+      <Field label={t('Name')} value={name} />
+    </Confirm>
+  )
+}

@@ -1,0 +1,45 @@
+import type { Lock, Place } from '../../api/inspect'
+import { ctl } from '../../lib/ctl'
+import { t } from '../../lib/i18n'
+import { fromBase64, keyFromBase64, preview } from '../../lib/text'
+import { Badge } from '../../parts/Badge'
+import { Card } from '../../parts/Card'
+import { CopyCommand } from '../../parts/CopyCommand'
+import { ExplainLink } from '../../parts/ExplainLink'
+import type { Column } from '../../parts/Table'
+import { Places } from './Places'
+
+export function LockCard({ lock }: { lock: Lock }) {
+  const name = keyFromBase64(lock.name)
+  const kinds: Record<Lock['kind'], [string, Column<Place>?]> = {
+    lock: [t('Lock')],
+    election: [t('Election'), { title: t('Value'), kind: 'mono', cell: ({ value }) => preview(value) }],
+    rwlock: [t('Read-write lock'), { title: t('Access'), cell: ({ mode }) => (mode === 'read' ? t('Read') : t('Write')) }],
+    semaphore: [t('Semaphore, permits: {n}', { n: lock.limit ?? 0 })],
+  }
+  const [kind, detail] = kinds[lock.kind]
+  return (
+    <Card
+      title={
+        <>
+          <code>{name}</code>
+          <Badge>{kind}</Badge>
+        </>
+      }
+      actions={
+        <>
+          <CopyCommand command={ctl('explain lock', [fromBase64(lock.name)])} />
+          <ExplainLink kind="lock" name={name} />
+        </>
+      }
+    >
+      <Places
+        name={name}
+        of={lock}
+        total={lock.holder_count + lock.waiter_count}
+        holderIs={lock.kind === 'election' ? t('Leader') : t('Holder')}
+        detail={detail}
+      />
+    </Card>
+  )
+}

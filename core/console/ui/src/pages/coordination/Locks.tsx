@@ -1,0 +1,19 @@
+import { t } from '../../lib/i18n'
+import { Empty } from '../../parts/Empty'
+import { Page } from '../../parts/Page'
+import { LockList } from './LockList'
+
+export function Locks() {
+  return (
+    <Page title={t('Locks')} about={t('Who holds each lock or semaphore, and who waits. Locks of etcd clients are included.')}>
+      <LockList
+        elections="none"
+        empty={
+          <Empty icon="locks" example="muster ctl lock nightly">
+            {t('No lock is held.')}
+          </Empty>
+        }
+      />
+    </Page>
+  )
+}

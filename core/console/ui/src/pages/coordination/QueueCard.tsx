@@ -1,0 +1,45 @@
+import type { Queue } from '../../api/inspect'
+import { ctl } from '../../lib/ctl'
+import { number } from '../../lib/format'
+import { t } from '../../lib/i18n'
+import { link } from '../../lib/route'
+import { fromBase64, keyFromBase64, visible } from '../../lib/text'
+import { Card } from '../../parts/Card'
+import { CopyCommand } from '../../parts/CopyCommand'
+import { Facts } from '../../parts/Facts'
+import { Places } from './Places'
+
+export function QueueCard({ queue }: { queue: Queue }) {
+  const name = keyFromBase64(queue.name)
+  const actions = (
+    <>
+      <CopyCommand command={ctl('queue stats', [fromBase64(queue.name)])} />
+      <a class="button" href={link('keys', { prefix: `${name}/`, view: 'flat' })}>
+        {t('Keys')}
+      </a>
+    </>
+  )
+  return (
+    <Card title={<code>{name}</code>} actions={actions}>
+      <div class="totals">
+        <Facts
+          of={[
+            [t('Ready'), number(queue.ready)],
+            [t('Claimed'), number(queue.claimed)],
+            [t('Delayed'), number(queue.delayed)],
+            [t('Dead letters'), number(queue.dead)],
+            [t('Consumers'), number(queue.consumers)],
+            [t('Waiting'), number(queue.waiting)],
+          ]}
+        />
+      </div>
+      <Places
+        name={name}
+        of={queue}
+        total={queue.claimed + queue.waiting}
+        holderIs={t('Holder')}
+        detail={{ title: t('Item'), kind: 'mono', cell: ({ item }) => visible(item) }}
+      />
+    </Card>
+  )
+}

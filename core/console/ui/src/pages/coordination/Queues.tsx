@@ -1,0 +1,45 @@
+import { inspect } from '../../api/inspect'
+import { t } from '../../lib/i18n'
+import { route } from '../../lib/route'
+import { fromBase64, keyBytes } from '../../lib/text'
+import { useCursor } from '../../lib/useCursor'
+import { useLoad } from '../../lib/useLoad'
+import { Empty } from '../../parts/Empty'
+import { Gaps } from '../../parts/Gaps'
+import { Loaded } from '../../parts/Loaded'
+import { Page } from '../../parts/Page'
+import { Pager } from '../../parts/Pager'
+import { Search } from '../../parts/Search'
+import { QueueCard } from './QueueCard'
+
+export function Queues() {
+  const { prefix = '' } = route.value.params
+  const cursor = useCursor<string>([prefix])
+  const query = { prefix: keyBytes(prefix), from: fromBase64(cursor.at), limit: 20 }
+  const queues = useLoad((signal) => inspect('queues', query, signal), [prefix, cursor.at], { every: 2000, keep: true })
+  return (
+    <Page title={t('Queues')} about={t('The items of each work queue, and the consumers that take them.')}>
+      <div class="row">
+        <Search param="prefix" label={t('Prefix')} />
+      </div>
+      <Loaded from={queues}>
+        {(page) => (
+          <>
+            <Gaps of={page} />
+            {page.queues.length === 0 && (
+              <div class="card">
+                <Empty icon="queues" example="muster ctl queue put mail hello">
+                  {t('No queues.')}
+                </Empty>
+              </div>
+            )}
+            {page.queues.map((queue) => (
+              <QueueCard key={queue.name} queue={queue} />
+            ))}
+            <Pager {...cursor.steps(page.next)}>{t('{n} in all', { n: page.count })}</Pager>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}

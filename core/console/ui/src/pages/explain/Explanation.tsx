@@ -1,0 +1,67 @@
+import { inspect, type Subject } from '../../api/inspect'
+import { say, t } from '../../lib/i18n'
+import { adjust, here, route } from '../../lib/route'
+import { keyBytes } from '../../lib/text'
+import { useLoad } from '../../lib/useLoad'
+import { Card } from '../../parts/Card'
+import { Choice } from '../../parts/Choice'
+import { Loaded } from '../../parts/Loaded'
+import { Notice } from '../../parts/Notice'
+import { Timeline } from './Timeline'
+
+export function Explanation({ kind, name, at, rev }: { kind: Subject; name: string; at: string; rev?: string }) {
+  const { only = '' } = route.value.params
+  const past = Boolean(at || rev)
+  const explanation = useLoad((signal) => inspect(`explain/${kind}`, { name: keyBytes(name), at, rev }, signal), [kind, name, at, rev], {
+    every: past ? undefined : 3000,
+  })
+  const filter = (
+    <Choice
+      label={t('View')}
+      value={only}
+      onChange={(only) => adjust({ only })}
+      options={[
+        ['', t('All events')],
+        ['problems', t('Only problems')],
+      ]}
+    />
+  )
+  return (
+    <Loaded from={explanation}>
+      {({ summary, events, bounds, rev }) => (
+        <>
+          <Card
+            title={past ? t('As of revision {rev}', { rev: String(rev) }) : t('In short')}
+            actions={
+              past && (
+                <a class="button" href={here({ at: '', rev: '' })}>
+                  {t('Back to now')}
+                </a>
+              )
+            }
+          >
+            <ul class="padded stack">
+              {summary.map(({ cause, ...phrase }) => (
+                <li>
+                  <strong>{say(phrase)}</strong>
+                  {cause && <p class={`cause ${cause.level}`}>{[cause, ...cause.notes].map(say).join('\n')}</p>}
+                </li>
+              ))}
+            </ul>
+          </Card>
+          <Card title={t('Timeline, newest first')} actions={filter}>
+            <Timeline events={events.filter(({ level }) => !only || level === 'warn' || level === 'bad').reverse()} />
+          </Card>
+          {bounds.map((bound) => (
+            <Notice>
+              <p>
+                {say(bound)}{' '}
+                {bound.kind === 'bound.limit' && <a href={here({ at: '', rev: bound.args?.rev })}>{t('Show earlier events')}</a>}
+              </p>
+            </Notice>
+          ))}
+        </>
+      )}
+    </Loaded>
+  )
+}

@@ -1,0 +1,34 @@
+import type { Event } from '../../api/inspect'
+import { time } from '../../lib/format'
+import { say, t } from '../../lib/i18n'
+import { writer } from '../../lib/writer'
+import { Empty } from '../../parts/Empty'
+import { Icon } from '../../parts/Icon'
+
+const icons = { info: 'info', good: 'check', warn: 'alert', bad: 'close' } as const
+
+export function Timeline({ events }: { events: Event[] }) {
+  if (events.length === 0) return <Empty>{t('No events.')}</Empty>
+  return (
+    <ol class="timeline">
+      {events.map((event) => (
+        <li class={event.level}>
+          <div class="when">
+            {time(event.time)}
+            {event.rev && <small>{t('Revision {rev}', { rev: String(event.rev) })}</small>}
+          </div>
+          <span class="mark">
+            <Icon name={icons[event.level]} />
+          </span>
+          <div class="what">
+            <p>{say(event)}</p>
+            {event.notes.map((note) => (
+              <p class="muted">{say(note)}</p>
+            ))}
+          </div>
+          <small>{writer(event.by)}</small>
+        </li>
+      ))}
+    </ol>
+  )
+}

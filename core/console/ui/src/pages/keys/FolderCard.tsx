@@ -1,0 +1,42 @@
+import { inspect } from '../../api/inspect'
+import { number } from '../../lib/format'
+import { t } from '../../lib/i18n'
+import { here, link } from '../../lib/route'
+import { type Key, keyBytes } from '../../lib/text'
+import { useLoad } from '../../lib/useLoad'
+import { Action } from '../../parts/Action'
+import { Card } from '../../parts/Card'
+import { Facts } from '../../parts/Facts'
+import { Loaded } from '../../parts/Loaded'
+import { DeleteFolder } from './DeleteFolder'
+
+export function FolderCard({ folder, rev }: { folder: Key; rev: number }) {
+  const listing = useLoad((signal) => inspect('keys', { prefix: keyBytes(folder), rev, flat: true, limit: 1 }, signal), [folder, rev])
+  const actions = (
+    <>
+      <a class="button" href={here({ prefix: folder })}>
+        {t('Show only this folder')}
+      </a>
+      <a class="button" href={link('live', { prefix: folder })}>
+        {t('Live changes')}
+      </a>
+      {/* Without its slash, deleting "test" would delete "test2" as well. */}
+      {!rev && folder.endsWith('/') && (
+        <Action kind="danger" opens={<DeleteFolder folder={folder} />}>
+          {t('Delete folder')}
+        </Action>
+      )}
+    </>
+  )
+  return (
+    <Card title={<code>{folder}</code>} actions={actions}>
+      <Loaded from={listing}>
+        {({ count }) => (
+          <div class="totals">
+            <Facts of={[[t('Keys'), number(count)]]} />
+          </div>
+        )}
+      </Loaded>
+    </Card>
+  )
+}

@@ -1,0 +1,61 @@
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { type Entry, save } from '../../api/kv'
+import { ctl } from '../../lib/ctl'
+import { t } from '../../lib/i18n'
+import { announce, closeDialog } from '../../lib/overlays'
+import { go, link, route } from '../../lib/route'
+import { type Bytes, type Key, keyBytes } from '../../lib/text'
+import { useSubmit } from '../../lib/useSubmit'
+import { formatsOf } from '../../lib/value'
+import { CopyCommand } from '../../parts/CopyCommand'
+import { Failure } from '../../parts/Failure'
+import { Notice } from '../../parts/Notice'
+import { Diff } from './Diff'
+
+type Props = { name: Key; value: Bytes; seen: Entry | null; onBack: () => void }
+
+/** Shows what a save will change, and saves only if the key still is what the difference starts from. */
+export function Review({ name, value, seen, onBack }: Props) {
+  const [conflict, setConflict] = useState<{ current: Entry | null }>()
+  const base = conflict ? conflict.current : seen
+  const breaksJSON = base && formatsOf(name, base.value).includes('json') && !formatsOf(name, value).includes('json')
+
+  const { submit, busy, error } = useSubmit(async () => {
+    const conflict = await save(name, value, base)
+    if (conflict) return setConflict(conflict)
+    closeDialog()
+    announce(t('Saved {key}', { key: name }))
+    go(link('keys', { key: name, prefix: route.value.page === 'keys' ? route.value.params.prefix : '' }))
+  })
+
+  // A conflict takes the focus off the button, so that a second Enter overwrites nothing.
+  const back = useRef<HTMLButtonElement>(null)
+  useLayoutEffect(() => conflict && back.current!.focus(), [conflict])
+
+  return (
+    <form class="stack" onSubmit={submit}>
+      {conflict && (
+        <>
+          <div role="alert">
+            <Notice tone="warn">{t('Not saved: somebody else has written or deleted this key.')}</Notice>
+          </div>
+          <h3>{t('Their change')}</h3>
+          <Diff before={seen?.value} after={base?.value} />
+        </>
+      )}
+      <h3>{t('What saving will change in {key}', { key: name })}</h3>
+      <Diff before={base?.value} after={value} />
+      {breaksJSON && <Notice tone="warn">{t('The stored value is valid JSON, and the new one is not.')}</Notice>}
+      <Failure error={error} />
+      <div class="buttons">
+        <CopyCommand command={ctl('put', [keyBytes(name), value], { 'ignore-lease': Boolean(base?.lease) })} />
+        <button type="button" ref={back} onClick={onBack}>
+          {t('Back')}
+        </button>
+        <button class={conflict ? 'primary danger' : 'primary'} aria-disabled={busy}>
+          {conflict ? t('Overwrite') : t('Save')}
+        </button>
+      </div>
+    </form>
+  )
+}

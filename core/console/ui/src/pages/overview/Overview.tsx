@@ -1,0 +1,26 @@
+import { inspect } from '../../api/inspect'
+import { ctl } from '../../lib/ctl'
+import { t } from '../../lib/i18n'
+import { useLoad } from '../../lib/useLoad'
+import { Card } from '../../parts/Card'
+import { Loaded } from '../../parts/Loaded'
+import { Page } from '../../parts/Page'
+import { Charts } from './Charts'
+import { Health } from './Health'
+import { MemberTable } from './MemberTable'
+
+export function Overview() {
+  const cluster = useLoad((signal) => inspect('overview', {}, signal), [], { every: 2000 })
+  const outdated = Boolean(cluster.error)
+  return (
+    <Page title={t('Overview')} about={t('How the cluster is, and what to do if something is wrong.')} command={ctl('doctor')}>
+      <Loaded from={cluster}>{(cluster) => <Health cluster={cluster} outdated={outdated} />}</Loaded>
+      <Charts />
+      {cluster.data && (
+        <Card title={t('Members')}>
+          <MemberTable members={cluster.data.members} />
+        </Card>
+      )}
+    </Page>
+  )
+}

@@ -1,0 +1,32 @@
+import { useEffect, useState } from 'preact/hooks'
+import { expired } from '../api/http'
+import { identify, session } from '../api/session'
+import { t } from '../lib/i18n'
+import { Failure } from '../parts/Failure'
+import { Brand } from './Brand'
+import { LoginForm } from './LoginForm'
+import { Preferences } from './Preferences'
+import { Shell } from './Shell'
+
+/** Finds out who the user is, and asks for a login if the member wants one. */
+export function App() {
+  const [error, setError] = useState<Error>()
+  useEffect(() => {
+    if (expired.value) return
+    const timer = setTimeout(() => identify().catch(setError), error ? 2000 : 0)
+    return () => clearTimeout(timer)
+  }, [error])
+
+  if (session.value) return <Shell key={session.value.user} />
+  if (!error) return null
+  return (
+    <main class="login stack">
+      <Brand />
+      <div class="card stack">
+        <h1>{expired.value ? t('Log in') : t('Waiting for the member')}</h1>
+        {expired.value ? <LoginForm /> : <Failure error={error} />}
+      </div>
+      <Preferences />
+    </main>
+  )
+}

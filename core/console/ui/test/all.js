@@ -1,0 +1,13 @@
+// All tests share one browser. With CONSOLE_MATRIX=1, the tour runs in every combination of language, theme and authentication.
+import { after } from 'node:test'
+import { browser } from './support/tab.js'
+import './pages.js'
+import './keys.js'
+import './changes.js'
+import './datacenters.js'
+import './streams.js'
+import './security.js'
+import './text.js'
+import './libraries.js'
+
+after(() => browser.close())

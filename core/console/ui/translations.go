@@ -1,0 +1,68 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+)
+
+const chinese = "src/locales/zh-CN.json"
+
+var (
+	translated  = regexp.MustCompile(`\bt\(\s*'([^']+)'`)
+	placeholder = regexp.MustCompile(`\{\w+\}`)
+)
+
+// checkTranslations fails if a text has no translation, a translation has no text, or the two differ in their placeholders.
+func checkTranslations() error {
+	data, err := os.ReadFile(chinese)
+	if err != nil {
+		return err
+	}
+	var translations map[string]string
+	if err := json.Unmarshal(data, &translations); err != nil {
+		return fmt.Errorf("%s: %w", chinese, err)
+	}
+	used, err := usedTexts()
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, text := range slices.Sorted(maps.Keys(used)) {
+		if translations[text] == "" {
+			errs = append(errs, fmt.Errorf("%s: add %q", chinese, text))
+		} else if !slices.Equal(placeholders(text), placeholders(translations[text])) {
+			errs = append(errs, fmt.Errorf("%s: the translation of %q has other placeholders", chinese, text))
+		}
+		delete(translations, text)
+	}
+	for _, text := range slices.Sorted(maps.Keys(translations)) {
+		errs = append(errs, fmt.Errorf("%s: remove %q, which no page uses", chinese, text))
+	}
+	return errors.Join(errs...)
+}
+
+func usedTexts() (map[string]bool, error) {
+	used := map[string]bool{}
+	err := filepath.WalkDir("src", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		for _, call := range translated.FindAllSubmatch(source, -1) {
+			used[string(call[1])] = true
+		}
+		return err
+	})
+	return used, err
+}
+
+func placeholders(text string) []string {
+	return slices.Sorted(slices.Values(placeholder.FindAllString(text, -1)))
+}

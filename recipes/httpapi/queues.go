@@ -72,7 +72,7 @@ func (c *call) claim(ctx context.Context) error {
 		}
 		item := items[0]
 		item.Detach() //nolint:contextcheck // closing has a time limit of its own
-		if wantsEvents(c.q) { // the stream goes on verifying the item
+		if wantsEvents(c.q) {
 			if item, err = q.Resume(ctx, s, item.ID); err != nil {
 				return acquired{}, err
 			}

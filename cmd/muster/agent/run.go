@@ -8,13 +8,18 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/muster/supervisor"
 )
+
+// settleTime is how long after its start the agent gives back the memory that only the start needed.
+const settleTime = 5 * time.Second
 
 // run runs an agent until a signal stops it. It calls load at the start and, if there is a data directory, for each reload.
 func run(cmd *cobra.Command, load func() (*config, error)) error {
@@ -36,8 +41,12 @@ func run(cmd *cobra.Command, load func() (*config, error)) error {
 	}
 	log.Info("agent is ready")
 	supervisor.Tell(log, supervisor.Ready)
+	settled := time.After(settleTime)
 	for {
 		select {
+		case <-settled:
+			debug.FreeOSMemory()
+			unmapStartupCode()
 		case <-hangups:
 			_ = a.reloadAndLog() // the log and the status have the error
 		case err := <-a.failed:

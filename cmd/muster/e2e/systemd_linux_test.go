@@ -205,7 +205,7 @@ func TestTheSystemdUnitsAreSoundAndTheirSettingsAreKnown(t *testing.T) {
 		t.Skip("without systemd nobody can judge the units")
 	}
 	units, err := filepath.Glob(unitDir + "/*.service")
-	if err != nil || len(units) != 3 {
+	if err != nil || len(units) != 5 {
 		t.Fatalf("units: %v, %v", units, err)
 	}
 	for _, path := range units {

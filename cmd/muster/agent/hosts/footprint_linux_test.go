@@ -34,6 +34,7 @@ func TestFootprint(t *testing.T) {
 		h.finds(fmt.Sprint("s", i), "10.0.0.1")
 	}
 	contains(t, h.agent("status"), "instances: 1050")
+	<-time.After(10 * time.Second) // one round of checks: the start is not measured
 
 	pid, began := h.cmd.Process.Pid, time.Now()
 	before, err := process.CPU(pid)

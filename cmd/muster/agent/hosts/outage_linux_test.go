@@ -10,14 +10,20 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
 	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/sdk"
 )
 
 var outage = flag.Duration("outage", 0, "how long the cluster stays down, at least")
 
 func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 	c := startCluster(t, 3)
-	settings := withUsers(t, c)
+	settings := withUsers(t, c) + "etcd: {listen: '127.0.0.1:0', prefixes: [config/]}"
+	ctl(t, c, "role grant-permission agent read config/ --prefix", "role grant-permission reader read config/ --prefix", "put config/a 1")
 	const web = "10.0.0.0 10.0.0.1 10.0.0.2"
 	addrs := strings.Fields(web)
 	var hosts []*host
@@ -28,6 +34,9 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		h.finds("web", web)
 		h.stores("registry.copy", "h0-web", "h1-web", "h2-web")
 		h.stores("permits", "reader")
+		eventually(t, "an etcd read", "1", h.readConfig)
+		h.restart() // stores all that it knows
+		h.finds("web", web)
 		info, err := os.Stat(filepath.Join(h.dir, "data", "registry.copy"))
 		must(t, err)
 		equal(t, "mode of the copy", info.Mode().String(), "-rw-------")
@@ -46,6 +55,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		equal(t, "reload", hosts[0].agent("reload"), "reloaded")
 		for _, h := range hosts {
 			h.answersStale("web", web, down)
+			eventually(t, "an etcd read", "1, aged", h.readConfig)
 		}
 	}
 	contains(t, follow(t, hosts[1].http, "web?rev=1")(), "snapshot", `"reset":true`, "h2-web")
@@ -60,6 +70,7 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		h.finds("web", web)
 		h.finds(last, web)
 		h.finds("job0", "")
+		eventually(t, "an etcd read", "1", h.readConfig)
 	}
 	for _, server := range []string{"root:secret@" + member(c), hosts[0].http, hosts[1].http, hosts[2].http} {
 		eventually(t, "services at "+server, last+" web", func() string {
@@ -70,6 +81,20 @@ func TestHostsAnswerThroughAnOutageAndAgreeAfterIt(t *testing.T) {
 		t.Error("agreeing took more than a minute")
 	}
 	t.Logf("down for %v with %d rounds of restarts and reboots; all agreed %v after", back.Sub(down), round, time.Since(back))
+}
+
+// readConfig logs in at the etcd endpoint and makes a serializable read.
+func (h *host) readConfig() string {
+	client, err := sdk.Open(h.t.Context(), sdk.Config{Endpoints: []string{h.address("etcd-listen")}, Username: "reader", Password: "secret", Timeout: patience})
+	must(h.t, err)
+	defer client.Close()
+	var header metadata.MD
+	r, err := pb.NewKVClient(client.Conn()).Range(h.t.Context(), &pb.RangeRequest{Key: []byte("config/a"), Serializable: true}, grpc.Header(&header))
+	must(h.t, err)
+	if len(header.Get("muster-age")) > 0 {
+		return string(r.Kvs[0].Value) + ", aged"
+	}
+	return string(r.Kvs[0].Value)
 }
 
 // answersStale demands the addresses in every answer, until DNS, HTTP and the metric all give an age that goes back to down.

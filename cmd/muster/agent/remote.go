@@ -99,7 +99,9 @@ func (r *remote) call(ctx context.Context, name string, in, out any) error {
 		text, err := io.ReadAll(reply.Body)
 		return errors.Join(errors.New(strings.TrimSpace(string(text))), err)
 	}
-	return json.NewDecoder(reply.Body).Decode(out)
+	answer := json.NewDecoder(reply.Body)
+	answer.UseNumber() // a lease's id doesn't fit a float
+	return answer.Decode(out)
 }
 
 // print runs a procedure that answers with one line.

@@ -18,7 +18,8 @@
 // # Concurrency
 //
 // A Runner's methods may be called from any goroutine. Each check has one goroutine, which Set starts and Set or Close awaits. At most
-// Config.Parallel of them probe at once. They call OnChange, which must not block or call Set, Report or Close.
+// Config.Parallel of them probe at once, and as many confined ones.
+// They call OnChange, which must not block or call Set, Report or Close.
 //
 // # Refusals
 //

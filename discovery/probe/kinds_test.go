@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -81,6 +82,26 @@ func TestAConfinedCheckStaysAtItsAddress(t *testing.T) {
 			t.Errorf("%s must be refused to confined checks, and only to those", addr)
 		}
 	}
+}
+
+func TestHangingConfinedChecksDoNotStarveOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := Open(t.Context(), Config{Parallel: 1, Probe: func(ctx context.Context, c discovery.Check) Result {
+			if c.Confined {
+				<-ctx.Done()
+			}
+			return passed("")
+		}})
+		defer r.Close()
+		r.Set(map[Key]discovery.Check{
+			{Check: "hangs"}: {Kind: discovery.CheckTCP, Target: "a:1", Interval: time.Hour, Timeout: time.Hour, Confined: true},
+			{Check: "other"}: {Kind: discovery.CheckTCP, Target: "b:1", Interval: time.Second},
+		})
+		time.Sleep(time.Minute)
+		if s, _ := r.State(Key{Check: "other"}); time.Since(s.At) > time.Second {
+			t.Errorf("the other check last ran at %v", s.At)
+		}
+	})
 }
 
 func TestAUDPCheckHearsAnswersAndRefusals(t *testing.T) {

@@ -53,7 +53,7 @@ type State struct {
 // Config configures a Runner; the zero Config works.
 type Config struct {
 	Logger *slog.Logger
-	// Parallel bounds the probes running at the same time.
+	// Parallel bounds the probes running at the same time. Confined checks have as many slots of their own, so they can't starve the others.
 	Parallel int
 	// OnChange is called when a check's status changes, when it gets Decided, and until its first good result also when
 	// it has another Output: somebody is waiting to hear why.
@@ -67,8 +67,8 @@ type Config struct {
 // Runner runs checks. See the package comment.
 type Runner struct {
 	cfg   Config
-	slots chan struct{}
-	ctx   context.Context //nolint:containedctx // the owner's root, ended by Close
+	slots map[bool]chan struct{} // by Check.Confined
+	ctx   context.Context        //nolint:containedctx // the owner's root, ended by Close
 	stop  context.CancelFunc
 	setMu sync.Mutex // serializes Set and Close; taken before mu
 
@@ -110,7 +110,7 @@ func Open(ctx context.Context, cfg Config) (*Runner, error) {
 	if cfg.Random == nil {
 		cfg.Random = rand.Float64
 	}
-	r := &Runner{cfg: cfg, slots: make(chan struct{}, cfg.Parallel)}
+	r := &Runner{cfg: cfg, slots: map[bool]chan struct{}{false: make(chan struct{}, cfg.Parallel), true: make(chan struct{}, cfg.Parallel)}}
 	r.ctx, r.stop = context.WithCancel(context.WithoutCancel(ctx))
 	r.mu.checks = map[Key]*running{}
 	return r, nil
@@ -209,12 +209,12 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 		select {
 		case <-ctx.Done():
 			return
-		case r.slots <- struct{}{}:
+		case r.slots[c.Confined] <- struct{}{}:
 		}
 		pctx, cancel := context.WithTimeout(ctx, c.Timeout)
 		res := r.cfg.Probe(pctx, c)
 		cancel()
-		<-r.slots
+		<-r.slots[c.Confined]
 		if ctx.Err() != nil {
 			return // stopped meanwhile: what failed is the stop, not the service
 		}

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -158,7 +159,11 @@ func (d *Dir) readFile(path string) ([]registrar.ServiceConfig, error) {
 func parseFile(ext string, data []byte) ([]registrar.ServiceConfig, error) {
 	switch ext {
 	case ".json":
-		return consuljson.ParseFile(data)
+		services, err := consuljson.ParseFile(data)
+		if err == nil && len(services) == 0 && !bytes.Contains(bytes.ToLower(data), []byte(`"services"`)) {
+			err = errors.New(`the file names no service: write Consul's {"service": …}, or end its name in .yaml for Muster's fields`)
+		}
+		return services, err
 	case ".hcl":
 		return nil, errors.New("HCL is not supported: write the service in Consul's JSON or in YAML")
 	}

@@ -3,9 +3,16 @@ package ecosystem
 import (
 	"fmt"
 	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
 )
@@ -94,4 +101,36 @@ func TestEventsAloneRegisterDrainAndRemoveAContainer(t *testing.T) {
 	h.has("beside PASSING", "web:20080 DRAINING")
 	engine.call("DELETE", "/containers/"+web, nil) // this event is Podman's own
 	h.has("beside CRITICAL")
+}
+
+// The files, labels and Prometheus configuration are those of docs/services.md.
+func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
+	everything(t)
+	prometheus, engine, h := foreign(t, "prometheus"), startPodman(t), newSourceHost(t)
+	dir, resolver := t.TempDir(), "127.0.0.1:"+freePort(t)
+	h.start(nil, engine.flag(), "--services-dir="+dir, "--dns-listen="+resolver, "--http-listen=127.0.0.1:0")
+	var want []string
+	var requests sync.Map
+	for i := range 20 {
+		name := fmt.Sprint("s", i)
+		server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { requests.Store(name+q.URL.Path, true) }))
+		defer server.Close()
+		port := server.Listener.Addr().(*net.TCPAddr).Port
+		if want = append(want, fmt.Sprintf("%s:%d PASSING", name, port)); i < 10 {
+			write(t, dir, name+".yaml", fmt.Sprintf("{name: %s, ports: {http: %d}, checks: [{http: /health}]}", name, port))
+		} else {
+			engine.play(engine.create(name, map[string]string{"muster.name": name, "muster.check.http": "/health"}, map[int]int{80: port}), "start", "")
+		}
+	}
+	h.has(want...)
+	config := "global: {scrape_interval: 1s}\n" + strings.Replace(blockOf(t, "services.md", "yaml"), "127.0.0.1:8521", h.address("http-listen"), 1)
+	launch(t, h.dir, nil, prometheus, "--config.file="+write(t, h.dir, "prometheus.yml", config), "--web.listen-address="+freeAddr(t), "--storage.tsdb.path=tsdb")
+	for i := range 20 {
+		name := fmt.Sprint("s", i)
+		becomes(t, 2*time.Minute, name+" is checked, resolved and scraped", func() bool {
+			_, checked := requests.Load(name + "/health")
+			_, scraped := requests.Load(name + "/metrics")
+			return checked && scraped && len(lookup(t, resolver, name+".svc.muster.internal.", dns.TypeSRV).Answer) == 1
+		})
+	}
 }

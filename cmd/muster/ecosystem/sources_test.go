@@ -120,11 +120,13 @@ func TestAFolderIsFollowedAndABadFileHarmsNothing(t *testing.T) {
 	write(t, dir, "web.yaml", "")
 	write(t, dir, "copy.yaml", "name: web\nports: {http: 81}")
 	write(t, dir, "more.yml", "services: [{name: job}]")
+	write(t, dir, "bare.json", `{"name": "bare"}`)
 	os.Remove(db)
 	script := write(t, t.TempDir(), "script.yaml", "name: script\nchecks: [{exec: [touch, ran]}]")
 	os.Chmod(script, 0o666)
 	os.Symlink(script, filepath.Join(dir, "script.yaml"))
 	h.reports("exec: not allowed")
+	h.reports("bare.json: the file names no service")
 	h.reports("copy.yaml: default/web/h1-web is also defined")
 	h.has("job PASSING", "web:80 PASSING")
 	if out, err := h.run("agent", "reload"); err == nil || !strings.Contains(out, "web.yaml: the file names no service") {

@@ -175,15 +175,15 @@ func TestTheRunnerKeepsTheIntervalAfterARandomStart(t *testing.T) {
 		for _, at := range s.times {
 			got = append(got, at.Sub(start).String())
 		}
-		if fmt.Sprint(got) != "[500ms 2.5s 10.5s 18.5s]" {
+		if fmt.Sprint(got) != "[500ms 3.2s 11.2s 19.2s]" {
 			t.Fatalf("probes at %v", got)
 		}
 		s.set(discovery.StatusCritical)
-		time.Sleep(20 * time.Second) // 26.5, 34.5
+		time.Sleep(20 * time.Second) // 27.2, 35.2
 		if st, _ := r.State(web); st.Status != discovery.StatusPassing || st.Last != discovery.StatusCritical {
 			t.Fatalf("after two failures: %+v", st)
 		}
-		time.Sleep(3 * time.Second) // 42.5
+		time.Sleep(4 * time.Second) // 43.2
 		synctest.Wait()
 		if st, _ := r.State(web); st.Status != discovery.StatusCritical || st.Output != "CRITICAL" {
 			t.Fatalf("after three failures: %+v", st)

@@ -66,6 +66,7 @@ type Config struct {
 
 // Runner runs checks. See the package comment.
 type Runner struct {
+	began time.Time
 	cfg   Config
 	slots map[bool]chan struct{} // by Check.Confined
 	ctx   context.Context        //nolint:containedctx // the owner's root, ended by Close
@@ -110,7 +111,8 @@ func Open(ctx context.Context, cfg Config) (*Runner, error) {
 	if cfg.Random == nil {
 		cfg.Random = rand.Float64
 	}
-	r := &Runner{cfg: cfg, slots: map[bool]chan struct{}{false: make(chan struct{}, cfg.Parallel), true: make(chan struct{}, cfg.Parallel)}}
+	r := &Runner{began: time.Now(), cfg: cfg}
+	r.slots = map[bool]chan struct{}{false: make(chan struct{}, cfg.Parallel), true: make(chan struct{}, cfg.Parallel)}
 	r.ctx, r.stop = context.WithCancel(context.WithoutCancel(ctx))
 	r.mu.checks = map[Key]*running{}
 	return r, nil
@@ -134,6 +136,8 @@ func (r *Runner) Close() error {
 
 // Set makes the given checks the ones that run: those that are the same go on with their state, changed ones start
 // anew, others stop. Nothing changes if one is invalid. Checks are normalized first.
+//
+//nolint:contextcheck // checks end with the Runner, not with the call
 func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	want := make(map[Key]discovery.Check, len(checks))
 	for k, c := range checks {
@@ -220,7 +224,7 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 		}
 		r.observe(run, res)
 		if phase > 0 {
-			next, phase = next.Add(phase), 0
+			next, phase = r.align(next, phase, c.Interval), 0
 		} else {
 			next = next.Add(c.Interval)
 		}
@@ -326,4 +330,13 @@ func (r *Runner) States() map[Key]State {
 		out[k] = run.state
 	}
 	return out
+}
+
+// phases is how many moments of an interval the checks share. Waking an idle process costs more than a probe does.
+const phases = 5
+
+// align returns the shared moment that a random phase selects, within one interval after the first probe.
+func (r *Runner) align(first time.Time, phase, interval time.Duration) time.Time {
+	step := interval / phases
+	return r.began.Add(first.Sub(r.began).Truncate(step) + phase.Truncate(step) + step)
 }

@@ -208,6 +208,9 @@ var matrix = map[string]bool{
 	"db": true, "_tcp.db": true, "_http._tcp.db": true, "v2.tag.db": true, "deep.er.name": true, "er.name": true, "name": true,
 	"x.db": false, "x.er.name": false, "_tcp.er.name": false, "v3.tag.db": false,
 
+	// Names that an agent has mapped.
+	"web_1.svc": true, "web_1.service": true, "web_2.service": false,
+
 	// DNS-SD.
 	"_udp.web.svc": true, "_dns-sd._udp.web.svc": true, "_services._dns-sd._udp.web.svc": true, "a._http._tcp.web.svc": true,
 	"b._http._tcp.web.svc": false, "a._grpc._tcp.web.svc": false, "_x._dns-sd._udp.web.svc": false, "a._dns-sd._udp.web.svc": false,
@@ -234,6 +237,7 @@ func TestTrapNXDOMAINForAnExistingName(t *testing.T) {
 inst default/web/a 10.0.0.1:80/http tag=v2 zone=EU-1 node=h1
 inst prod/api/x 10.0.0.2:80/http
 inst default/ill/i critical 10.0.0.3:80/http tag=old
+inst default/web-1-c703c3ba/a 10.0.0.4:80/http
 inst default/ill2/i critical 10.0.0.3:80/http
 policy default/web alias=db alias=deep.er.name
 policy default/bare`)

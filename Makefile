@@ -11,31 +11,37 @@ ONLY     ?= .
 KILLS    ?= 200
 LINT    := $(GO) tool -modfile=.ci/tools.mod golangci-lint
 
+# All targets compile as a release is compiled, so each package is compiled once. The race detector alone needs cgo.
+export CGO_ENABLED = 0
+export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath)
+
 .PHONY: build deps test race models sim sim-shrink sim-mutants sim-crash sim-soak kills chaos discovery-chaos fuzz recipes-chaos overload compat differential differential-record bench bench-etcd lint proto cluster check clean
 
 build: ## one static binary in bin/
-	CGO_ENABLED=0 $(GO) build -trimpath -o $(BIN)/muster ./cmd/muster
+	$(GO) build -o $(BIN)/muster ./cmd/muster
 
-deps: ## etcdctl, dig, strace and sqlite3, which the tests use
+deps: ## etcdctl, dig, strace, sqlite3, jq and curl, which the tests use
 	@GO=$(GO) .ci/install
 
-# The simulator runs apart, to have its report printed.
-test: deps ## every test, fixed simulation seeds and the quick half of the mutation gate included
-	$(GO) test -timeout 20m $$($(GO) list $(PKGS) | grep -v /core/simtest)
-	set -o pipefail; $(GO) test -timeout 20m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
-	$(GO) test -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest $(MODELS)
+# The simulator runs apart, to have its report printed. Vetting is lint's job. Go's cache of results doesn't see the binary change.
+test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
+test: deps build ## every test, fixed simulation seeds and the quick half of the mutation gate included
+	$(GO) test -vet=off -count=1 -timeout 20m $$($(GO) list $(PKGS) | grep -v /core/simtest)
+	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 20m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
+	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest $(MODELS)
 
 # Packages that only start the real binary have nothing for the race detector.
-RACE_PKGS = $(shell $(GO) list $(PKGS) | grep -vE 'muster/cmd/muster/(e2e|chaos|differential|ecosystem|registrar)$$|musterhq/muster(/docs)?$$')
+RACE_PKGS = $(shell $(GO) list $(PKGS) | grep -vE 'muster/cmd/muster/(e2e|chaos|differential|ecosystem|registrar|agent/hosts)$$|musterhq/muster(/docs)?$$')
 
-race: ## the same under the race detector, fewer seeds
-	$(GO) test -race -short -timeout 10m $(RACE_PKGS)
+race: build ## the same under the race detector, fewer seeds
+	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off -race -short -timeout 15m $(RACE_PKGS)
 
 # Whatever plays histories against a model.
 MODELS = $(shell grep -rl --include='*_test.go' muster/internal/history core discovery dnsserver recipes | xargs -n1 dirname | sort -u | sed 's|^|./|')
 
 models: ## fresh histories of everything that has a sequential model beside it; one that fails is shrunk: make models TIME=5m
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)
+	$(GO) test ./cmd/muster/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories 200
 
 sim: ## replay one simulation: make sim SEED=42 ARGS='-members=3 -without=pause'
 	$(GO) test ./core/simtest -run TestSeed -v -count=1 -args -seed=$(SEED) $(ARGS)
@@ -96,7 +102,7 @@ proto: ## code from the .proto files
 
 .PHONY: ecosystem
 ecosystem: deps $(BIN)/bench-coredns ## programs of others, unmodified, against real members: all that cmd/muster/ecosystem has
-	.ci/install ecosystem
+	.ci/install ecosystem all
 	$(GO) test ./cmd/muster/ecosystem -run '$(ONLY)' -v -count=1 -timeout 0 -args -all
 	$(if $(filter .,$(ONLY)),$(MAKE) alerts)
 
@@ -157,34 +163,72 @@ bench-recipes: build ## Muster's queue beside etcd's own recipe, on a server tha
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/muster/bench/etcdrecipes
 	$(BIN)/muster bench queue --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 
+.PHONY: agent-outage agent-restarts agent-footprint bench-proxy link-costs link-chaos
+agent-outage: ## agents through five minutes without the cluster, and 20 rounds of lost registrations
+	$(GO) test ./cmd/muster/agent/hosts -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage 5m -cycles 20
+
+agent-restarts: ## rolling restarts of 20 agents under load
+	$(GO) test ./cmd/muster/agent/hosts -count 1 -v -run RollingRestart -agents 20
+
+agent-footprint: ## an agent's memory and processor time
+	$(GO) test ./cmd/muster/agent/hosts -count 1 -v -run Footprint -footprint 40s
+
+bench-proxy: $(ETCD) ## processor time of a put through the agent and through etcd grpc-proxy; 1,000 watching clients
+	$(GO) test ./cmd/muster/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy $(abspath $(ETCD))
+
+link-costs: ## what a link to another data centre costs, at 80 ms over TLS (needs user namespaces)
+	$(GO) test ./cmd/muster/link -run TestWhatALinkCosts -v -count=1 -args -costs
+
+link-chaos: ## three linked clusters in network namespaces are cut, frozen, restored and refounded
+	$(GO) test ./cmd/muster/link -run TestThreeLinked -v -count=1 -args -chaos
+
+.PHONY: console-test console-matrix console-pictures console-scale
+CONSOLE := npm --prefix core/console/ui --silent
+CONSOLE_TOOLS := core/console/ui/node_modules/.package-lock.json
+$(CONSOLE_TOOLS): core/console/ui/package-lock.json
+	npm --prefix core/console/ui ci --ignore-scripts --no-audit --no-fund
+
+console-test: build $(CONSOLE_TOOLS) ## the console's types, and its pages in a real browser (needs Node.js and chromium)
+	$(CONSOLE) run check
+	$(CONSOLE) test
+
+console-matrix: ## the same in both languages and themes, with users on and off
+	CONSOLE_MATRIX=1 $(MAKE) console-test
+
+console-pictures: build $(CONSOLE_TOOLS) ## a picture of each page, in bin/console-pictures
+	$(CONSOLE) run pictures
+
+console-scale: build $(CONSOLE_TOOLS) ## times each page with a million keys and 10,000 services; fails above 200 ms
+	$(CONSOLE) run scale
+
 .PHONY: dist dist-smoke dist-test
 ARCHES ?= amd64 arm64
 LAPTOPS ?= darwin-amd64 darwin-arm64 windows-amd64 windows-arm64
-DIST    = cd deploy/dist && CGO_ENABLED=0 $(GO)
+DIST    = cd deploy/dist && $(GO)
 dist: ## what a release consists of, in dist/: archives, packages, an image, checksums; the same for everybody who builds that commit
-	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=true -o $(BIN)/muster ./cmd/muster
-	for a in $(ARCHES); do CGO_ENABLED=0 GOOS=linux GOARCH=$$a $(GO) build -trimpath -buildvcs=true -ldflags='-s -w' -o $(BIN)/linux-$$a/muster ./cmd/muster || exit; done
-	for p in $(LAPTOPS); do CGO_ENABLED=0 GOOS=$${p%-*} GOARCH=$${p#*-} $(GO) build -trimpath -buildvcs=true -ldflags='-s -w' -o $(BIN)/$$p/muster ./cmd/muster || exit; done
-	$(DIST) build -trimpath -o $(CURDIR)/$(BIN)/muster-dist .
+	$(GO) build -buildvcs=true -o $(BIN)/muster ./cmd/muster
+	for a in $(ARCHES); do GOOS=linux GOARCH=$$a $(GO) build -buildvcs=true -ldflags='-s -w' -o $(BIN)/linux-$$a/muster ./cmd/muster || exit; done
+	for p in $(LAPTOPS); do GOOS=$${p%-*} GOARCH=$${p#*-} $(GO) build -buildvcs=true -ldflags='-s -w' -o $(BIN)/$$p/muster ./cmd/muster || exit; done
+	$(DIST) build -o $(CURDIR)/$(BIN)/muster-dist .
 	cd deploy/dist && $(CURDIR)/$(BIN)/muster-dist -out $(CURDIR)/dist -tool $(CURDIR)/$(BIN)/muster $(ARCHES:%=$(CURDIR)/$(BIN)/linux-%/muster) $(LAPTOPS:%=$(CURDIR)/$(BIN)/%/muster)
 
 dist-smoke: ## the same for this machine alone, and its packages and image are tried over this machine's root file system (needs root)
 	rm -rf $(BIN)/linux-*
 	$(MAKE) dist ARCHES=$$($(GO) env GOARCH) LAPTOPS=
-	$(DIST) test -trimpath -count=1 .
+	$(DIST) test -count=1 .
 
 # The smallest Debian there is, fetched once; the tests write to a layer over it.
 CLEAN := $(BIN)/clean-root
 dist-test: dist ## packages and image are installed, started, upgraded from the last release with data, and removed in a clean root file system (needs root and debootstrap)
 	mkdir -p $(BIN)/last-release/source
 	git archive $$(cat .ci/last-release) | tar -x -C $(BIN)/last-release/source
-	cd $(BIN)/last-release/source && CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -o ../muster ./cmd/muster
+	cd $(BIN)/last-release/source && $(GO) build -buildvcs=false -o ../muster ./cmd/muster
 	test -e $(CLEAN)/etc/os-release || { rm -rf $(CLEAN); debootstrap --variant=minbase stable $(CLEAN) $$(apt-get indextargets --format '$$(REPO_URI)' | head -1); }
-	$(DIST) test -trimpath -count=1 -v . -args -older=$(CURDIR)/$(BIN)/last-release/muster -root=$(CURDIR)/$(CLEAN)
+	$(DIST) test -count=1 -v . -args -older=$(CURDIR)/$(BIN)/last-release/muster -root=$(CURDIR)/$(CLEAN)
 
 .PHONY: chart-test
 chart-test: build ## the Helm chart is rendered by Helm's engine, read by Kubernetes' types, and its pods' lives are lived by real processes (needs root)
-	cd deploy/kubernetes/test && CGO_ENABLED=0 $(GO) test -count=1 -v . -args -muster=$(CURDIR)/$(BIN)/muster
+	cd deploy/kubernetes/test && $(GO) test -count=1 -v . -args -muster=$(CURDIR)/$(BIN)/muster
 
 .PHONY: record-release
 record-release: ## writes down what this commit offers, and a small data directory, for all later ones to keep, as part of its release: make record-release NAME=v1.0.0
@@ -194,11 +238,10 @@ record-release: ## writes down what this commit offers, and a small data directo
 PORTABLE = ./cmd/muster ./cmd/muster/ctl ./sdk/... ./recipes/... ./discovery/...
 .PHONY: vet-laptops
 vet-laptops: ## compile and vet, for macOS and Windows, what runs there
-	for os in darwin windows; do CGO_ENABLED=0 GOOS=$$os $(GO) vet $(PORTABLE) || exit; done
+	for os in darwin windows; do GOOS=$$os $(GO) vet $(PORTABLE) || exit; done
 
-lint: vet-laptops ## gofmt, vet and golangci-lint
+lint: vet-laptops ## gofmt, and golangci-lint with vet
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { gofmt -l $$(git ls-files '*.go'); exit 1; }
-	$(GO) vet $(PKGS)
 	$(LINT) run $(PKGS)
 
 cluster: build ## three members on this machine, until Ctrl-C

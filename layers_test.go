@@ -29,6 +29,8 @@ var layers = []struct {
 	{"core/wire", nil, "floor 0: the form of messages, not what they say"},
 	{"core/visible", nil, "floor 0: what is text is shown the same everywhere"},
 	{"core/spec", nil, "the specification must not share code with what it specifies"},
+	{"core/journal", nil, "floor 0: who wrote a revision, not what"},
+	{"core/load", nil, "floor 0: counts by name"},
 	{"core/wal", []string{"core/vfs"}, "floor 1"},
 	{"core/mvcc", []string{"core/interval"}, "floor 1: the store does no I/O"},
 	{"core/lease", nil, "floor 1: time is an argument, storage somebody else's"},
@@ -61,14 +63,15 @@ var layers = []struct {
 	{"core/node", []string{
 		"core/node/datadir", "core/node/snapshot", "core/node/joining", "core/node/founding",
 		"core/vfs", "core/interval", "core/pki", "core/wal", "core/mvcc", "core/lease", "core/auth", "core/membership",
-		"core/machine", "core/checkpoint", "core/watch", "core/replica", "core/transport",
+		"core/machine", "core/checkpoint", "core/watch", "core/replica", "core/transport", "core/journal",
 	}, "floor 4 joins floors 0 to 3 and knows no gRPC"},
 	{"core/rpc", []string{
 		"core/door", "core/wire",
 		"core/node", "core/node/snapshot", "core/machine", "core/watch", "core/checkpoint", "core/interval",
-		"core/mvcc", "core/lease", "core/auth", "core/login", "core/membership",
+		"core/mvcc", "core/lease", "core/auth", "core/login", "core/membership", "core/journal", "core/load",
 	}, "floor 5: wire formats end here"},
 	{"core/ops", nil, "floor 5 declares the interfaces it needs"},
+	{"core/console", nil, "the console is static files: it calls the HTTP APIs like any client"},
 	{"core/gateway", nil, "floor 5 declares the interfaces it needs"},
 	{"core/keysv2", []string{"core/machine", "core/interval"}, "floor 5 acts through the v3 services; of the machine it knows how a change is marked"},
 	{"core/server", []string{"core/...", "internal/textfile"}, "floor 6 assembles core and hears of nothing above it"},
@@ -84,15 +87,20 @@ var layers = []struct {
 	{"recipes/rpc", []string{"sdk", "recipes/..."}, "recipes never import core"},
 	{"sdk/mustertest", []string{"sdk"}, "it starts the real binary for tests and links none of it"},
 	{"recipes/internal/recipetest", []string{"sdk", "sdk/mustertest"}, "only tests import it"},
+	{"recipes/httpapi", []string{"sdk", "recipes/...", "internal/openapi"}, "a caller over HTTP gets no further than an SDK client"},
 	{"recipes/...", []string{"sdk", "recipes/internal/..."}, "recipes stand on the SDK alone"},
 	{"discovery", []string{"sdk"}, "discovery stands on the SDK alone"},
-	{"discovery/httpapi", []string{"discovery", "discovery/catalog", "sdk"}, "who asks over HTTP gets no further than an SDK client"},
+	{"discovery/httpapi", []string{"discovery", "discovery/catalog", "sdk", "internal/far", "internal/openapi"}, "a caller over HTTP gets no further than an SDK client"},
 	{"discovery/balance", []string{"discovery", "discovery/catalog", "sdk"}, "a client chooses from what the catalog knows"},
-	{"discovery/...", []string{"discovery", "sdk", "sdk/cache"}, "discovery never imports core"},
+	{"discovery/link", []string{"discovery", "internal/far", "recipes/lock", "sdk"}, "a link is a client of two clusters"},
+	{"discovery/...", []string{"discovery", "sdk", "sdk/cache", "internal/far", "internal/rootcmd"}, "discovery never imports core"},
 	{"dnsserver/...", []string{"discovery/...", "dnsserver/...", "sdk", "sdk/cache"}, "the DNS server never imports core"},
-	{"registrar/...", []string{"discovery/...", "registrar/...", "sdk"}, "the registrar never imports core"},
+	{"registrar/...", []string{"discovery/...", "registrar/...", "sdk", "sdk/cache", "internal/far", "internal/rootcmd", "internal/textfile"}, "the registrar never imports core"},
 	{"examples/...", []string{"sdk", "sdk/cache", "recipes/...", "discovery/..."}, "examples are what a user would write"},
 	{"internal/simbug", nil, "any package may hold a hook for a known bug"},
+	{"internal/far", []string{"discovery", "sdk"}, "copiers, readers and commands share how links are stored"},
+	{"internal/openapi", nil, "schemas are derived alike for every HTTP API"},
+	{"internal/rootcmd", nil, "checks and templates run commands by one rule"},
 	{"internal/typed", nil, "whatever is typed is read alike on all floors"},
 	{"internal/outlast", nil, "contexts stand on nothing of ours"},
 	{"internal/yamlfile", []string{"internal/textfile"}, "files with settings are read alike on all floors"},
@@ -125,7 +133,7 @@ func TestPackagesImportOnlyLowerFloors(t *testing.T) {
 			return err
 		}
 		name := d.Name()
-		if d.IsDir() && path != "." && (strings.HasPrefix(name, ".") || name == "testdata") {
+		if d.IsDir() && path != "." && (strings.HasPrefix(name, ".") || name == "testdata" || name == "node_modules" || path == "bin") {
 			return filepath.SkipDir
 		}
 		if _, err := os.Stat(filepath.Join(path, "go.mod")); d.IsDir() && path != "." && err == nil {

@@ -89,11 +89,13 @@ func packageVersion(v string) (string, error) {
 
 // services are what only Linux has a use for.
 var services = map[string]string{
-	"lib/systemd/system/muster.service":           "../systemd/muster.service",
-	"lib/systemd/system/muster-dns.service":       "../systemd/muster-dns.service",
-	"lib/systemd/system/muster-registrar.service": "../systemd/muster-registrar.service",
-	"lib/sysusers.d/muster.conf":                  "../systemd/sysusers.d/muster.conf",
-	"lib/tmpfiles.d/muster.conf":                  "../systemd/tmpfiles.d/muster.conf",
+	"lib/systemd/system/muster.service":             "../systemd/muster.service",
+	"lib/systemd/system/muster-agent.service":       "../systemd/muster-agent.service",
+	"lib/systemd/system/muster-agent-drain.service": "../systemd/muster-agent-drain.service",
+	"lib/systemd/system/muster-dns.service":         "../systemd/muster-dns.service",
+	"lib/systemd/system/muster-registrar.service":   "../systemd/muster-registrar.service",
+	"lib/sysusers.d/muster.conf":                    "../systemd/sysusers.d/muster.conf",
+	"lib/tmpfiles.d/muster.conf":                    "../systemd/tmpfiles.d/muster.conf",
 }
 
 // stage lays out a release as it lies in /usr, or in /usr/local on macOS.

@@ -28,7 +28,9 @@ func (s *serviceStory) describe(c change, after *catalog.ServiceView) (Event, bo
 	case kind == discovery.KindInstance:
 		return s.registration(c, ref), true
 	case kind == discovery.KindHealth:
-		return s.health(c, ref), after.Instance(ref.ID) != nil
+		e := s.health(c, ref)
+		// A registrar stores a check that has not run as critical. It hasn't failed, and instance.starting says the rest.
+		return e, after.Instance(ref.ID) != nil && !strings.HasSuffix(e.Args["output"], ": no result yet")
 	case kind == discovery.KindOverride:
 		return s.decision(c, "instance", ref.ID, ref.NoteKey()), true
 	case kind == discovery.KindNodeOverride:

@@ -136,7 +136,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		OnChange: func(probe.Key, probe.State) { r.poke() },
 	})
 	if err == nil {
-		err = r.redefine() //nolint:contextcheck // checks end with the Registrar
+		err = r.redefine()
 	}
 	if err != nil {
 		cancel()
@@ -162,7 +162,7 @@ func (r *Registrar) run(ctx context.Context) {
 	leaving, said := false, ""
 	for ctx.Err() == nil {
 		// The checks run whether or not the store is there.
-		rerr := r.locate() //nolint:contextcheck // checks end with the Registrar, not with this round
+		rerr := r.locate()
 		r.mu.Lock()
 		draining := r.mu.draining
 		r.mu.Unlock()

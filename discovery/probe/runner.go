@@ -137,7 +137,7 @@ func (r *Runner) Close() error {
 // Set makes the given checks the ones that run: those that are the same go on with their state, changed ones start
 // anew, others stop. Nothing changes if one is invalid. Checks are normalized first.
 //
-//nolint:contextcheck // checks end with the Runner, not with the call
+//nolint:contextcheck,nolintlint // checks end with the Runner, not with the call
 func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	want := make(map[Key]discovery.Check, len(checks))
 	for k, c := range checks {

@@ -190,7 +190,7 @@ func TestTrapOneLeaseForSeveralServices(t *testing.T) {
 	for _, name := range []string{"two", "three", "four"} {
 		a.register(t, name+"/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"lease":%q}`, g.Lease))
 	}
-	a.want(t, 204, "DELETE", "/v1/services/four/instances/a", "")
+	a.want(t, 204, "DELETE", "/v1/services/four/instances/a?lease="+g.Lease, "")
 	renewal := time.NewTicker(ttl * time.Second / 3)
 	defer renewal.Stop()
 	for began := time.Now(); time.Since(began) < 3*ttl*time.Second; <-renewal.C {

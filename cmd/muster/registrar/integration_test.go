@@ -235,7 +235,7 @@ func TestAFileIsReloadedOnHangupAndABadOneChangesNothing(t *testing.T) {
 	}
 	p.signal(t, syscall.SIGHUP)
 	p.await(t, "write services: []")
-	write("No Label")
+	write("no-label-")
 	p.signal(t, syscall.SIGHUP)
 	p.await(t, "the old one stays in force")
 	write("second")

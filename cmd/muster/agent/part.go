@@ -1,9 +1,6 @@
 package agent
 
-import (
-	"context"
-	"slices"
-)
+import "context"
 
 // A part is one feature of the agent. Its zero value is switched off. A part may also implement validator, preparer and reloader.
 type part interface {
@@ -32,5 +29,9 @@ type reloader interface {
 
 // allParts returns new parts in starting order. They stop in reverse order.
 func allParts() []part {
-	return slices.Concat([]part{new(dnsPart), new(registrarPart), new(httpPart), new(metricsPart), new(gatewayPart), new(controlPart)}, sourceParts(), etcdParts(), consulParts())
+	return []part{
+		new(dnsPart), new(registrarPart), new(httpPart), new(metricsPart), new(gatewayPart), new(controlPart),
+		new(aliasPart), new(flagsPart), new(dirPart), new(podPart), new(serviceAPIPart), new(dockerPart),
+		new(etcdPart), new(recipesPart), new(consulPart), new(templatePart),
+	}
 }

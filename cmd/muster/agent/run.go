@@ -46,7 +46,6 @@ func run(cmd *cobra.Command, load func() (*config, error)) error {
 		select {
 		case <-settled:
 			debug.FreeOSMemory()
-			unmapStartupCode()
 		case <-hangups:
 			_ = a.reloadAndLog() // the log and the status have the error
 		case err := <-a.failed:

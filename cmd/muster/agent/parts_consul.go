@@ -1,3 +1,0 @@
-package agent
-
-func consulParts() []part { return []part{new(consulPart), new(templatePart)} }

@@ -1,3 +1,0 @@
-package agent
-
-func etcdParts() []part { return []part{new(etcdPart), new(recipesPart)} }

@@ -222,7 +222,11 @@ func (m *loginModel) read(ctx context.Context, h *history.History, way byte, who
 	switch way % ways {
 	case 0:
 		name, known, how = p.name, m.is(p), "a token over gRPC"
-		_, err = pb.NewKVClient(m.plain).Range(withToken(ctx, p.token), get)
+		conn := m.plain
+		if other := people[way>>6&1]; way>>7 != 0 { // the token counts
+			conn, how = m.certs[other], how+" and the certificate of "+other
+		}
+		_, err = pb.NewKVClient(conn).Range(withToken(ctx, p.token), get)
 	case 1:
 		name, known, how = p.name, m.is(p), "a token over HTTP"
 		_, err = m.post(ctx, http.MethodPost, "/v3/kv/range", "Bearer "+p.token, asJSON)
@@ -407,6 +411,10 @@ func (m *loginModel) step(t *testing.T, h *history.History, s history.Step) erro
 		if m.opens[role][key] && s[3]&1 == 0 {
 			h.Say("%s is closed to %s", key, role)
 			_, err = c.RoleRevokePermission(m.root, &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(key)})
+			delete(m.opens[role], key)
+		} else if s[3]&7 == 7 {
+			h.Say("%s may only write %s", role, key)
+			_, err = c.RoleGrantPermission(m.root, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{Key: []byte(key), PermType: authpb.WRITE}})
 			delete(m.opens[role], key)
 		} else {
 			h.Say("%s is open to %s", key, role)

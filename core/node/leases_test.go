@@ -152,7 +152,7 @@ func TestALeaderWhoseDiskHangsStaysWhereNobodyCouldGoOn(t *testing.T) {
 	}
 	for range 20 {
 		c.tick()
-		if c.steps[1].Role() == raft.StateLeader && !c.steps[1].r.Leads() {
+		if c.steps[1].Role() != raft.StateLeader || !c.steps[1].r.Leads() {
 			t.Fatalf("at %v: hands over in term %d, where the next leader would have no quorum", c.now, term)
 		}
 	}

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -120,6 +121,7 @@ func (b *behind) follow(s *catalog.Snapshot) {
 type registryModel struct {
 	store   *registrytest.Store
 	api     *API
+	source  *lagging
 	mux     *http.ServeMux
 	other   *http.ServeMux // of another member, which is behind
 	all     map[string]map[string]registered
@@ -369,7 +371,8 @@ func playRegistry(store *registrytest.Store) history.Play {
 				m.changed[s.Name] = ch.New.Rev()
 			}
 		})
-		api = New(Config{Source: cat, Client: store.Client})
+		m.source = &lagging{Source: cat}
+		api = New(Config{Source: m.source, Client: store.Client})
 		m.api = api
 		late := &behind{}
 		for mux, a := range map[*http.ServeMux]*API{m.mux: api, m.other: New(Config{Source: late, Client: store.Client})} {
@@ -380,6 +383,7 @@ func playRegistry(store *registrytest.Store) history.Play {
 		for s, more := h.Next(); more; s, more = h.Next() {
 			m.changed = map[string]int64{}
 			late.follow(cat.Snapshot())
+			m.source.past = append(m.source.past, cat.Snapshot())
 			if err := m.step(t, h, s); err != nil {
 				return err
 			}
@@ -478,7 +482,7 @@ func (m *registryModel) step(t *testing.T, h *history.History, s history.Step) e
 	case 12:
 		tag := []string{"blue", "fast", "new"}[s[1]%3]
 		h.Say("list services, hosts and targets with tag %s", tag)
-		return m.summary(t, tag)
+		return cmp.Or(m.summary(t, tag), m.restricted(t, ref))
 	default:
 		i := int(s[1]>>3) % len(m.readers)
 		f := m.readers[i]
@@ -492,6 +496,10 @@ func (m *registryModel) step(t *testing.T, h *history.History, s history.Step) e
 		default:
 			h.Say("%d loses its connection", i)
 			f.disconnect()
+			if s[3]&7 > 5 {
+				h.Say("and resumes at a member that is %d steps behind", s[2]%32)
+				return m.connectBehind(t, f, int(s[2]%32))
+			}
 			if s[3]&7 == 0 {
 				m.readers[i] = nil
 			}

@@ -289,6 +289,20 @@ func (m *model) check() error {
 	return err
 }
 
+// leftovers looks for keys of items that were acked or dropped.
+func (m *model) leftovers() error {
+	all, err := m.client.Get(m.t.Context(), "\x00", sdk.WithRange("\x00"), sdk.WithKeysOnly())
+	if err != nil {
+		return err
+	}
+	for _, j := range m.in("gone") {
+		if i := slices.IndexFunc(all.KVs, func(kv sdk.KV) bool { return strings.HasSuffix(kv.Key, j.id) }); i >= 0 {
+			return fmt.Errorf("%.3s is gone and has left key %s", j.value, all.KVs[i].Key)
+		}
+	}
+	return nil
+}
+
 func (m *model) listed(place string, entries iter.Seq2[queue.Entry, error]) error {
 	var got, want string
 	for e, err := range entries {
@@ -333,6 +347,9 @@ func playQueue(t *testing.T, h *history.History) (err error) {
 		}
 		for s, ok := h.Next(); ok && err == nil; s, ok = h.Next() {
 			err = errors.Join(m.step(s), m.pass(), m.check())
+		}
+		if err == nil {
+			err = m.leftovers()
 		}
 	})
 	return err

@@ -45,8 +45,13 @@ type subscriber struct {
 
 func (f *feed) last() int64 { return int64(len(f.revs)) }
 
-// oldest is the first that is kept.
-func (f *feed) oldest() int64 { return max(1, f.last()-kept+1) }
+// oldest is the first that is kept. The last batch stays whole, however large.
+func (f *feed) oldest() int64 {
+	if f.last() <= kept {
+		return 1
+	}
+	return min(f.last()-kept, int64(slices.Index(f.revs, f.revs[f.last()-1]))) + 1
+}
 
 func (f *feed) subscribe(t *testing.T, from string, start topic.Start, first int64) *subscriber {
 	ctx, cancel := context.WithCancel(t.Context())
@@ -161,7 +166,7 @@ func (f *feed) step(t *testing.T, h *history.History, s history.Step) error {
 	who := f.all[s[1]%4]
 	switch op := s[0] % 8; {
 	case op < 3:
-		return f.publish(t, h, int(s[1]%3)+1)
+		return f.publish(t, h, int(s[1]%3)+1+int(s[2]/208)*kept)
 	case op == 3:
 		h.Say("the history is compacted")
 		rev, err := f.rev(t)

@@ -220,7 +220,7 @@ func (b *builder) change(ref discovery.Ref, rev int64, how func(*InstanceView)) 
 	}
 	n := *old
 	how(&n)
-	n.Rev = rev
+	n.Rev = max(old.Rev, rev) // a listing comes in key order; sameService needs the newest revision
 	b.place(ref, &n, rev)
 	return true
 }

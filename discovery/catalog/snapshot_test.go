@@ -32,6 +32,7 @@ func changeAndList(t *testing.T, rnd *rand.Rand, snapshots int, value []byte) {
 		text string
 	}
 	var kept []old
+	lister := newStore()
 	rev := int64(1)
 	for range snapshots {
 		b := newBuilder(snap)
@@ -39,7 +40,9 @@ func changeAndList(t *testing.T, rnd *rand.Rand, snapshots int, value []byte) {
 			rev++
 			ref := discovery.Ref{NS: pick(rnd, "n1", "n2"), Svc: pick(rnd, "a", "b", "c"), ID: pick(rnd, "x", "y", "z", "w")}
 			var key, val string
-			switch rnd.IntN(5) {
+			switch rnd.IntN(6) {
+			case 5:
+				key, val = discovery.SuspectMark+pick(rnd, "1", "2"), "{}"
 			case 4:
 				key, val = ref.OverrideKey(), fmt.Sprintf(`{"admin":%q,"weight":%d}`, pick(rnd, "drain", "maintenance", "", "newer"), rnd.IntN(3))
 			case 0:
@@ -49,7 +52,7 @@ func changeAndList(t *testing.T, rnd *rand.Rand, snapshots int, value []byte) {
 			default:
 				key, val = inst(ref.NS, ref.Svc, ref.ID, pick(rnd, "h1", "h2", "h3", ""))
 			}
-			ev := sdk.Event{KV: sdk.KV{Key: key, ModRevision: rev}}
+			ev := sdk.Event{KV: sdk.KV{Key: key, ModRevision: rev, Lease: 1 + rev%2}}
 			if rnd.IntN(3) == 0 {
 				ev.Type = sdk.Delete
 				delete(content, key)
@@ -65,11 +68,16 @@ func changeAndList(t *testing.T, rnd *rand.Rand, snapshots int, value []byte) {
 			}
 			f.apply(b, ev)
 		}
+		f.b = b
+		f.settle()
+		lister.kvs, lister.rev = content, rev
+		resynced := relisted(t, lister, snap)
 		snap = b.publish(rev, time.Time{})
+		if got, want := dumpAll(resynced), dumpAll(snap); got != want {
+			t.Fatalf("a resync in place of the last changes\n%s\nincremental\n%s", got, want)
+		}
 		kept = append(kept, old{snap, dumpAll(snap)})
 	}
-	lister := newStore()
-	lister.kvs, lister.rev = content, rev
 	if got, want := dumpAll(snap), dumpAll(listed(t, lister)); got != want {
 		t.Fatalf("incremental\n%s\nlisting\n%s", got, want)
 	}
@@ -81,8 +89,12 @@ func changeAndList(t *testing.T, rnd *rand.Rand, snapshots int, value []byte) {
 }
 
 // listed is the snapshot of a full listing.
-func listed(t testing.TB, s *store) *Snapshot {
+func listed(t testing.TB, s *store) *Snapshot { return relisted(t, s, nil) }
+
+// relisted is the snapshot of a full listing that replaces an old snapshot.
+func relisted(t testing.TB, s *store, old *Snapshot) *Snapshot {
 	m := newMirror(&Catalog{logger: quiet(), synced: make(chan struct{}), updates: make(chan struct{}, 1)})
+	m.c.snap.Store(old)
 	m.Begin(true)
 	rev, err := s.List(t.Context(), func(kv sdk.KV) { m.Apply(sdk.Event{Type: sdk.Put, KV: kv}) })
 	if err != nil {

@@ -367,8 +367,10 @@ func TestWhoRefreshesADirectoryLeavesNothingBehind(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, r := range [][2]string{
-			{"PUT", "/a?prevExist=false&refresh=true&ttl=9"}, {"PUT", "/b?dir=true&ttl=9"},
-			{"PUT", "/b?dir=true&prevExist=true&refresh=true&ttl=9"}, {"PUT", "/b?dir=true&prevExist=true&refresh=true&ttl=9"},
+			{"PUT", "/a?prevExist=false&refresh=true&ttl=9"},
+			{"PUT", "/b?dir=true&ttl=9"},
+			{"PUT", "/b?dir=true&prevExist=true&refresh=true&ttl=9"},
+			{"PUT", "/b?dir=true&prevExist=true&refresh=true&ttl=9"},
 		} {
 			if _, refused, err := v.ask(t.Context(), r[0], r[1]); err != nil || refused.Code != 0 {
 				t.Errorf("%s: %+v, %v", r, refused, err)

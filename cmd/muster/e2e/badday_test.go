@@ -104,7 +104,7 @@ func TestMistakesOfOtherCommandsAreNamedToo(t *testing.T) {
 		{"registrar with a missing file", []string{"registrar", "--config=/nonexistent.yaml"}, []string{"/nonexistent.yaml", "no such file"}},
 		{"registrar file that is no YAML", []string{"registrar", "--config=" + writeFile(t, "r.yaml", "services: [\n")}, []string{"r.yaml"}},
 		{"registrar file with an unknown field", []string{"registrar", "--config=" + writeFile(t, "r.yaml", "services:\n  - name: web\n    prot: 80\n")}, []string{"r.yaml", "prot"}},
-		{"service name not LDH", []string{"registrar", "run", "--name=web_1", "--port=80"}, []string{"web_1"}},
+		{"port name not LDH", []string{"registrar", "run", "--name=web", "--port=my_port=80", "--endpoints=unix://" + t.TempDir() + "/none"}, []string{"my_port"}},
 		{"service name too long", []string{"registrar", "run", "--name=" + strings.Repeat("x", 64), "--port=80"}, []string{"63"}},
 		{"service name reserved", []string{"registrar", "run", "--name=svc", "--port=80"}, []string{"svc"}},
 		{"whole name too long", []string{"registrar", "run", "--name=" + strings.Repeat("x", 63), "--ns=" + strings.Repeat("y", 63), "--id=" + strings.Repeat("z", 63), "--port=" + strings.Repeat("p", 62) + "=80"}, []string{"shorten"}},

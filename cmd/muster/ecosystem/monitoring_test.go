@@ -136,7 +136,9 @@ func TestWhatIsMonitoredMoves(t *testing.T) {
 		wanted = append(wanted, metricsOf(q)...)
 	}
 	// These have a row only while there is such a member, or a link; cmd/muster/e2e makes both.
-	wanted = slices.DeleteFunc(wanted, func(name string) bool { return name == "muster_server_diverged" || strings.HasPrefix(name, "muster_link_") })
+	wanted = slices.DeleteFunc(wanted, func(name string) bool {
+		return name == "muster_server_diverged" || strings.HasPrefix(name, "muster_link_")
+	})
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)
 	c := mustertest.Start(t, 3, "--dns-listen=127.0.0.1:0", "--metrics=extensive")

@@ -64,7 +64,7 @@ func await(t *testing.T, what string, is func() bool) {
 func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 	curl := foreign(t, "curl")
 	member := mustertest.Start(t, 1).Endpoints()[0]
-	var lease, rev string
+	var lease, rev, id string
 	const one = "/v1/services/web/instances/web-1"
 	tried := map[string]bool{}
 	for _, c := range []struct{ route, method, path, body, want string }{
@@ -86,24 +86,52 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		{"/v1/leases/{lease}/renew", "POST", "/v1/leases/LEASE/renew", "", `"ttl":60`},
 		{"", "DELETE", one, "", ""},
 		{"/v1/leases/{lease}", "DELETE", "/v1/leases/LEASE", "", ""},
+		{"", "GET", "/v1/datacenters", "", `"datacenters"`},
+		{"", "POST", "/v1/locks/{name}", "", `"token"`},
+		{"", "POST", "/v1/locks/{name}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "GET", "/v1/locks/{name}", "", `"token"`},
+		{"", "DELETE", "/v1/locks/{name}?lease=LEASE", "", ""},
+		{"", "POST", "/v1/semaphores/{name}?limit=2", "", `"token"`},
+		{"", "POST", "/v1/semaphores/{name}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "DELETE", "/v1/semaphores/{name}?lease=LEASE", "", ""},
+		{"", "POST", "/v1/elections/{name}", "ann", `"token"`},
+		{"", "POST", "/v1/elections/{name}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "PUT", "/v1/elections/{name}?lease=LEASE", "bob", ""},
+		{"", "GET", "/v1/elections/{name}", "", `"value":"bob"`},
+		{"", "DELETE", "/v1/elections/{name}?lease=LEASE", "", ""},
+		{"", "POST", "/v1/queues/{name}/items", "job", `"id"`},
+		{"", "GET", "/v1/queues/{name}", "", `"ready":1`},
+		{"", "POST", "/v1/queues/{name}/claim", "", `"attempt":1`},
+		{"", "POST", "/v1/queues/{name}/items/{id}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "POST", "/v1/queues/{name}/items/{id}/nack?lease=LEASE", "", ""},
+		{"", "POST", "/v1/queues/{name}/claim", "", `"attempt":2`},
+		{"", "POST", "/v1/queues/{name}/items/{id}/ack?lease=LEASE", "", ""},
+		{"", "POST", "/v1/topics/{name}", "42", `"seq":1`},
+		{"", "GET", "/v1/topics/{name}?from=oldest", "", `event: subscribed`},
 	} {
 		if c.route == "" {
-			c.route = strings.Replace(c.path, one, "/v1/services/{service}/instances/{id}", 1)
+			c.route, _, _ = strings.Cut(strings.Replace(c.path, one, "/v1/services/{service}/instances/{id}", 1), "?")
 		}
 		tried[c.method+" "+c.route] = true
-		args := []string{"--silent", "--show-error", "--fail-with-body", "--max-time", "20", "-X", c.method, member + strings.NewReplacer("LEASE", lease, "REV", rev).Replace(c.path)}
+		path := strings.NewReplacer("LEASE", lease, "REV", rev, "{id}", id, "{name}", "my-"+strings.Split(c.path, "/")[2]).Replace(c.path)
+		stream := strings.HasPrefix(c.want, "event:")
+		args := []string{"--silent", "--show-error", "--fail-with-body", "--max-time", "20", "-X", c.method, member + path}
 		if c.body != "" {
 			args = append(args, "-d", c.body)
 		}
-		if c.route == "/v1/watch" {
+		if stream {
 			args = append(args, "--no-buffer", "--max-time", "1") // it would go on
 		}
 		out, err := exec.CommandContext(t.Context(), curl, args...).CombinedOutput()
-		if err != nil && c.route != "/v1/watch" || !strings.Contains(string(out), c.want) {
+		if err != nil && !stream || !strings.Contains(string(out), c.want) {
 			t.Errorf("%s %s: %v, %s\n\twant …%s…", c.method, c.path, err, out, c.want)
 		}
 		if m := regexp.MustCompile(`"lease":"(\w+)".*"rev":(\d+)`).FindSubmatch(out); m != nil {
 			lease, rev = string(m[1]), string(m[2])
+		}
+		var held struct{ Token, Lease, ID string }
+		if c.method == "POST" && json.Unmarshal(out, &held) == nil && held.Token != "" {
+			lease, id = held.Lease, held.ID
 		}
 	}
 	var doc struct{ Paths map[string]map[string]any }

@@ -95,7 +95,8 @@ func (s *Server) foundUsers(password string) error {
 			if err == nil {
 				continue
 			}
-			if status.Code(err) == codes.InvalidArgument {
+			// A call without a user has that code, too, once another member has turned users on.
+			if status.Code(err) == codes.InvalidArgument && !hasFounded(s.node.View().Auth) {
 				return fmt.Errorf("--initial-root-password-file: %w", err) // it would stay so
 			}
 		}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -42,7 +43,7 @@ func (r *recovered) checkIdentity(cfg *Config) error {
 		return nil
 	}
 	namesOthers := len(cfg.InitialCluster) > 1
-	if r.alone() && !namesOthers {
+	if r.alone() && !namesOthers && cmp.Or(cfg.Token, firstToken) == firstToken {
 		return nil
 	}
 	was := "at peer URLs this directory does not know"

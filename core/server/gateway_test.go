@@ -82,7 +82,11 @@ func TestJSONIsBoundedAsGRPCIsAndComesFromNoOtherSite(t *testing.T) {
 	if code, body := post(t, url+"/v3/kv/range", `{"key":"a","range_end":"f"}`, "Muster-Bytes", "text"); code != 200 || len(body) < 5<<20 {
 		t.Errorf("a reply of 5 MiB: %d, %d bytes", code, len(body))
 	}
-	if code, body := post(t, url+"/v3/kv/put", `{"key":"a","value":"`+value+value+`"}`, "Muster-Bytes", "text"); code != 400 || !strings.Contains(body, "request is too large") {
+	if code, body := post(t, url+"/v3/kv/put", `{"key":"a","value":"`+value+value[:3<<18]+`"}`, "Muster-Bytes", "text"); code != 400 || !strings.Contains(body, "request is too large") {
+		t.Errorf("a value of 1.75 MiB: %d %.200s", code, body)
+	}
+	// As etcd does, a member doesn't read a message that is more than 512 KiB over the limit.
+	if code, body := post(t, url+"/v3/kv/put", `{"key":"a","value":"`+value+value+`"}`, "Muster-Bytes", "text"); code != 429 || !strings.Contains(body, "larger than max") {
 		t.Errorf("a value of 2 MiB: %d %.200s", code, body)
 	}
 	if code, body := post(t, url+"/v3/kv/put", `{"key":"a","value":"`+strings.Repeat(value, 4)+`"}`, "Muster-Bytes", "text"); code != 400 || !strings.Contains(body, "request body too large") {

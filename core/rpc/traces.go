@@ -133,10 +133,10 @@ func attributesOf(request any) []attribute.KeyValue {
 		}
 	case *pb.DeleteRangeRequest:
 		return []attribute.KeyValue{text("range_begin", r.Key), text("range_end", r.RangeEnd)}
-	case *pb.TxnRequest:
+	case *txnRequest:
 		all := []attribute.KeyValue{
 			attribute.Int("compare_len", len(r.Compare)), attribute.Int("success_len", len(r.Success)), attribute.Int("failure_len", len(r.Failure)),
-			attribute.Bool("read_only", machine.ReadOnly(r)),
+			attribute.Bool("read_only", machine.ReadOnly(&r.TxnRequest)),
 		}
 		if len(r.Compare) > 0 {
 			all = append(all, text("compare_first_key", r.Compare[0].GetKey()))

@@ -66,6 +66,12 @@ linters:
       # What ends a thing has a time of its own: it must not be cut short by the context that ended.
       - linters: [contextcheck]
         text: Function `(Close|stop|identify->survey)` should pass the context parameter
+      # The router adds to its request's context, and checks end with the registrar, not with the request that defined them.
+      - path: ^(core/door/router|cmd/muster/agent/consul|registrar/consul/(api|registrations))\.go$
+        linters: [contextcheck]
+      # What contextcheck follows across packages differs from run to run.
+      - linters: [nolintlint]
+        text: is unused for linter "contextcheck"
       # A stream of events lives in its request's context.
       - path: ^discovery/httpapi/stream\.go$
         linters: [contextcheck]

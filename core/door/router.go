@@ -171,7 +171,7 @@ func (r *Router) Mount(pattern string, h http.Handler) error {
 		return fmt.Errorf("HTTP route %s is mounted twice", pattern)
 	}
 	r.taken[pattern] = true
-	r.mux.Handle(pattern, http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { r.pass(w, q, row, h) })) //nolint:contextcheck // a request has its own
+	r.mux.Handle(pattern, http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) { r.pass(w, q, row, h) }))
 	return nil
 }
 

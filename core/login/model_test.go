@@ -305,7 +305,7 @@ func (m *loginModel) write(h *history.History, key string) error {
 		}
 		r, ended := w.events.Recv()
 		if got := ended == nil && !r.Canceled; got == w.over {
-			err = fmt.Errorf("%s, who watches it, is sent %v %v; he may have it: %v", w.name, r, ended, !w.over)
+			err = fmt.Errorf("%s, who watches it, is sent %v %w; permitted: %v", w.name, r, ended, !w.over)
 		} else if (ended == nil) != m.is(*w) { // a lost permission ends one watcher, a lost identity the whole stream
 			err = fmt.Errorf("the stream of %s goes on: %t, want %t", w.name, ended == nil, m.is(*w))
 		}

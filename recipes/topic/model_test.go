@@ -208,7 +208,7 @@ func playTopic(t *testing.T, h *history.History) (err error) {
 			if err = f.step(t, h, s); err != nil {
 				return
 			}
-			time.Sleep(time.Second)
+			<-time.After(time.Second)
 			synctest.Wait()
 			for i, who := range f.all {
 				if who == nil {

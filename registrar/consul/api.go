@@ -77,7 +77,7 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	a := &API{cfg: cfg, registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
 	a.routes = routes() //nolint:contextcheck // each request has its own
 	a.room.Store(maxRequests)
-	if err := a.registrations.load(); err != nil { //nolint:contextcheck // checks end with the registrar
+	if err := a.registrations.load(); err != nil {
 		return nil, err
 	}
 	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))

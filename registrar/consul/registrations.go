@@ -164,7 +164,7 @@ func (g *registrations) reap(ctx context.Context) {
 			return
 		case <-time.After(reapEvery):
 		}
-		err := g.change(func(t table) error { //nolint:contextcheck // checks end with the registrar
+		err := g.change(func(t table) error {
 			for _, s := range g.registrar.Services() {
 				if s.Source == Source && s.Lapsed {
 					delete(t, keyOf(&s))

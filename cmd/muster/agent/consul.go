@@ -27,7 +27,7 @@ func (p *consulPart) validate(*config) (err error) {
 func (p *consulPart) start(ctx context.Context, a *agent) error {
 	if len(p.listen) == 0 {
 		// An earlier process may have had the port, and registered its clients' services.
-		return a.registrar.Set(consul.Source, nil) //nolint:contextcheck // checks end with the registrar
+		return a.registrar.Set(consul.Source, nil)
 	}
 	services, err := a.catalog(ctx)
 	if err != nil {

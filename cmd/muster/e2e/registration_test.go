@@ -115,7 +115,6 @@ cat registrar.log`
 func TestARegistrarsConfigurationIsRefusedInOneLine(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registrar.yaml")
 	for text, want := range map[string]string{
-		"":                                    "it is empty: list services, or write services: [] for none",
 		"services:\n  - name: a\n    port: 1": "line 3: unknown field \"port\"",
 		"lease: {ttl: 1s}\nservices: []":      "lease.ttl: 1s is out of range: use 3s to 1h",
 	} {

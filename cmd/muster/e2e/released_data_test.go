@@ -195,7 +195,9 @@ func contents(t *testing.T, cl *clientv3.Client) string {
 		fmt.Fprintf(&b, "user %s: %v\n", u, must[*clientv3.AuthUserGetResponse](t)(cl.UserGet(ctx, u)).Roles)
 	}
 	for _, r := range must[*clientv3.AuthRoleListResponse](t)(cl.RoleList(ctx)).Roles {
-		fmt.Fprintf(&b, "role %s: %v\n", r, must[*clientv3.AuthRoleGetResponse](t)(cl.RoleGet(ctx, r)).Perm)
+		// protobuf prints one space or two between fields, by a hash of the binary.
+		permissions := fmt.Sprint(must[*clientv3.AuthRoleGetResponse](t)(cl.RoleGet(ctx, r)).Perm)
+		fmt.Fprintf(&b, "role %s: %s\n", r, strings.ReplaceAll(permissions, "  ", " "))
 	}
 	if alarms := must[*clientv3.AlarmResponse](t)(cl.AlarmList(ctx)).Alarms; len(alarms) > 0 {
 		fmt.Fprintln(&b, "alarms", alarms)

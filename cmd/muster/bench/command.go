@@ -41,7 +41,7 @@ by itself if that is on this machine. Ctrl-C prints what was measured so far.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	cmd.AddCommand(putCommand(), rangeCommand(), watchCommand(), leaseCommand(), dnsCommand(), queueCommand(), topicCommand(),
+	cmd.AddCommand(putCommand(), rangeCommand(), watchCommand(), leaseCommand(), grpcCommand(), dnsCommand(), queueCommand(), topicCommand(),
 		discoveryCommand(), compareCommand(), compareDNSCommand(), compareDiscoveryCommand(), compareBlockingCommand(), soakCommand())
 	return cmd
 }

@@ -220,6 +220,8 @@ func TestMistakesInFlagsExitWithTwo(t *testing.T) {
 		{"watch", "--val-size", "4"},
 		{"dns", "a.example", "--type", "NONESUCH"},
 		{"dns", "a.example", "--server", "127.0.0.1"},
+		{"grpc", "nonesuch"},
+		{"grpc", "idle"},
 		{"compare"},
 		{"compare", "--etcd", "/nonesuch"},
 		{"compare", "--etcd", "/bin/sh", "--rounds", "0"},
@@ -261,8 +263,8 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 	var out, log bytes.Buffer
 	c := comparison{
 		binaries: map[string]string{kindEtcd: etcd, kindMuster: program}, generator: program, rounds: 1, dir: dir, output: "markdown",
-		size:  sizes{keys: 200, puts: 2000, reads: 2000, keepAlives: 1000, watchPuts: 5, million: 1000, objects: 1000},
-		parts: []string{partPlain, partSecured, partMillion, partLists}, cores: pin(), log: &log, found: findings{},
+		size:  sizes{keys: 200, puts: 2000, reads: 2000, keepAlives: 1000, watchPuts: 5, million: 1000, objects: 1000, clients: 10, turn: 20 * time.Millisecond, idle: 20 * time.Millisecond},
+		parts: []string{partPlain, partSecured, partMillion, partLists, "light", "crowd", partThree, "idle", "footprint"}, cores: pin(), log: &log, found: findings{},
 	}
 	cmd := compareCommand()
 	cmd.SetOut(&out)
@@ -273,6 +275,7 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 	for _, want := range []string{
 		"| put | server CPU a put, µs |", "| linearizable range | server CPU a read, µs |", "| lease keep-alive |", "| watch, 1000 watchers of a key |",
 		"| put over TLS, as a user | server CPU a put, µs |",
+		"| put, one client | wake-ups", "| 500 watches", "a new stream each time | p99", "| three members: put", "| an idle member | server CPU", "after a restart, MiB",
 		"resident memory, MiB", "restart after SIGKILL, ms", "restart after SIGTERM, ms", "server CPU of a list streamed, ms", "range limit=100, median, ms", "≤ 0.55", "generator / etcd",
 	} {
 		if !strings.Contains(out.String(), want) {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/cmd/muster/bench/process"
 )
@@ -44,20 +46,28 @@ type comparison struct {
 type sizes struct {
 	keys, puts, reads, keepAlives, watchPuts int
 	million, objects                         int
-	settle                                   time.Duration
+	clients                                  int // of grpc-go, at most
+	settle, turn, idle                       time.Duration
 }
 
 func fullSize() sizes {
-	return sizes{keys: 100000, puts: 200000, reads: 300000, keepAlives: 300000, watchPuts: 1000, million: 1000000, objects: 100000, settle: 30 * time.Second}
+	return sizes{
+		keys: 100000, puts: 200000, reads: 300000, keepAlives: 300000, watchPuts: 1000, million: 1000000, objects: 100000,
+		clients: 1000, settle: 30 * time.Second, turn: 5 * time.Second, idle: time.Minute,
+	}
 }
 
 func quickSize() sizes {
-	return sizes{keys: 10000, puts: 20000, reads: 30000, keepAlives: 30000, watchPuts: 200, million: 50000, objects: 10000, settle: 2 * time.Second}
+	return sizes{
+		keys: 10000, puts: 20000, reads: 30000, keepAlives: 30000, watchPuts: 200, million: 50000, objects: 10000,
+		clients: 1000, settle: 2 * time.Second, turn: 1500 * time.Millisecond, idle: 5 * time.Second,
+	}
 }
 
 func compareCommand() *cobra.Command {
 	c := comparison{binaries: map[string]string{}, found: findings{}}
 	var etcd string
+	var turn, idle time.Duration
 	cmd := &cobra.Command{
 		Use:   "compare --etcd PATH",
 		Short: "The same loads on etcd and on Muster, in turn, with medians and ratios",
@@ -65,7 +75,20 @@ func compareCommand() *cobra.Command {
 
 Each server runs alone, with its shipped settings, in a fresh folder on the same disk, on the
 first core; the generator, this program, on the second. Rounds alternate between the servers.
-All rounds of the full size take some 25 minutes. Give the machine nothing else to do.`,
+Three rounds of the default parts take some 25 minutes. Give the machine nothing else to do.
+
+Parts with Muster's own generator:
+  plain        put, range, keep-alive and watch from 1000 clients
+  secured      put, range and keep-alive over TLS, as a user
+  million      a million keys: memory, restarts, a page
+  lists        lists of Kubernetes' objects
+Parts with ordinary grpc-go clients:
+  light        one client, ten clients with pauses, 500 watches, 500 keep-alives
+  crowd        put, range and keep-alive from 1000 clients
+  three        puts and reads on three members, which share the servers' core
+  idle         a member that nobody asks
+  idle-three   three such members
+  footprint    memory of idle connections and of 100,000 keys`,
 		Example: "  make bench-etcd\n  muster bench compare --etcd bin/bench-etcd-server -w markdown",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -79,14 +102,16 @@ All rounds of the full size take some 25 minutes. Give the machine nothing else 
 			if c.size = fullSize(); c.quick {
 				c.size = quickSize()
 			}
+			c.size.turn, c.size.idle = cmp.Or(turn, c.size.turn), cmp.Or(idle, c.size.idle)
 			return c.run(cmd)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&etcd, "etcd", "", "etcd's server, as built from cmd/muster/bench/etcdserver")
 	c.addTo(f)
-	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists},
-		"what to measure: plain (the loads), secured (put, range and keep-alive over TLS, as a user), million (many keys), lists (of Kubernetes' objects)")
+	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "what to measure: any of the parts above")
+	f.DurationVar(&turn, "turn", 0, "how long each load of grpc-go clients runs (default 5s)")
+	f.DurationVar(&idle, "idle", 0, "how long idle members are measured (default 1m)")
 	f.BoolVar(&c.quick, "quick", false, "a short run that shows that everything works; its figures mean little")
 	f.StringVar(&c.dir, "dir", "", "where the servers' folders are made; on a disk whose syncs are real (default: the temporary folder)")
 	f.StringVarP(&c.output, "write-out", "w", "simple", "simple, markdown or json")
@@ -115,7 +140,7 @@ func (c *comparison) validate() error {
 	}
 	for _, name := range c.parts {
 		if parts[name] == nil {
-			return usagef("--parts %s: use some of plain, secured, million, lists", name)
+			return usagef("--parts %s: use some of %s", name, strings.Join(slices.Sorted(maps.Keys(parts)), ", "))
 		}
 	}
 	if c.rounds < 1 {
@@ -133,9 +158,15 @@ func (c *comparison) validate() error {
 }
 
 // The parts of a comparison.
-const partPlain, partSecured, partMillion, partLists = "plain", "secured", "million", "lists"
+const (
+	partPlain, partSecured, partMillion, partLists = "plain", "secured", "million", "lists"
+	partThree, partIdleThree                       = "three", "idle-three"
+)
 
-var parts = map[string]func(context.Context, *run) error{partPlain: hotLoads, partSecured: securedLoads, partMillion: millionKeys, partLists: lists}
+var parts = map[string]func(context.Context, *run) error{
+	partPlain: hotLoads, partSecured: securedLoads, partMillion: millionKeys, partLists: lists,
+	"light": lightLoads, "crowd": crowdLoads, partThree: threeLoads, "idle": idling, partIdleThree: idling, "footprint": footprint,
+}
 
 // run measures round after round and prints what it has, also when something failed or
 // Ctrl-C ended it.
@@ -192,8 +223,9 @@ func (c *comparison) environment() []string {
 // run is one server's part of a round.
 type run struct {
 	*comparison
-	*serverProcess
-	round int
+	*serverProcess // the first of members
+	members        []*serverProcess
+	round          int
 }
 
 // alone starts a server in a fresh folder, measures, and takes all away.
@@ -203,20 +235,31 @@ func (c *comparison) alone(ctx context.Context, kind string, round int, part str
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	s, err := newServer(kind, c.binaries[kind], filepath.Join(dir, kind), c.cores.server)
+	n := 1
+	if part == partThree || part == partIdleThree {
+		n = 3
+	}
+	members, err := newCluster(kind, c.binaries[kind], filepath.Join(dir, kind), c.cores.server, n)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, s.remove()) }()
 	if part == partSecured {
-		if err := s.speakTLS(); err != nil {
+		if err := members[0].speakTLS(); err != nil {
 			return err
 		}
 	}
-	if _, err := s.start(ctx); err != nil {
+	starts, starting := errgroup.WithContext(ctx)
+	for _, s := range members {
+		defer func() { err = errors.Join(err, s.remove()) }()
+		starts.Go(func() error {
+			_, err := s.start(starting)
+			return err
+		})
+	}
+	if err := starts.Wait(); err != nil {
 		return err
 	}
-	return parts[part](ctx, &run{comparison: c, serverProcess: s, round: round})
+	return parts[part](ctx, &run{comparison: c, serverProcess: members[0], members: members, round: round})
 }
 
 // say tells what is being done.
@@ -229,7 +272,11 @@ func (r *run) note(m metric, v float64) { r.found.add(m, r.kind, v) }
 
 // load runs one of this program's loads on the server.
 func (r *run) load(ctx context.Context, args ...string) (*result, error) {
-	return r.generate(ctx, append(slices.Concat(args, r.clientFlags), "--endpoints", r.addr, "--server-pid", strconv.Itoa(r.pid()))...)
+	args = slices.Concat(args, r.clientFlags)
+	for _, s := range r.members {
+		args = append(args, "--endpoints", s.addr, "--server-pid", strconv.Itoa(s.pid()))
+	}
+	return r.generate(ctx, args...)
 }
 
 // generate runs one of this program's loads on the generator's core.

@@ -4,7 +4,7 @@
 // Each load prints throughput, latencies, errors, and, if the server runs on this machine,
 // the processor time that an operation cost it beside what it cost the generator: figures
 // of a generator that isn't clearly cheaper than the server are the generator's own, and
-// the report says so. Loads over gRPC go through h2load, over DNS through dnsload.
+// the report says so. Loads over gRPC go through h2load or grpcload, over DNS through dnsload.
 //
 // `bench compare` starts each server in turn in a fresh folder, on one core, and runs
 // this very program's loads on another, over plain text and over TLS with users; so what it prints can be repeated by hand, load by

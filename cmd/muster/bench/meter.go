@@ -19,7 +19,8 @@ type meter struct {
 	pids         []int // empty: the servers aren't here
 	server, self time.Duration
 	user, kernel uint64 // the servers' time in ticks
-	resident     int64  // when it began
+	woken        int64
+	resident     int64 // when it began
 	err          error
 }
 
@@ -94,6 +95,17 @@ func (m *meter) ticks() (user, kernel uint64) {
 	return user, kernel
 }
 
+func (m *meter) wakeUps() (total int64) {
+	for _, pid := range m.pids {
+		n, err := process.WakeUps(pid)
+		if err != nil {
+			m.err = err
+		}
+		total += n
+	}
+	return total
+}
+
 func (m *meter) begin() {
 	for _, pid := range m.pids {
 		_ = process.ResetPeak(pid) // another user's: then its peak is that of its whole life
@@ -101,6 +113,7 @@ func (m *meter) begin() {
 	m.resident = m.memory().Resident
 	m.server, m.self = m.cpu()
 	m.user, m.kernel = m.ticks()
+	m.woken = m.wakeUps()
 }
 
 func (m *meter) end() {
@@ -108,6 +121,7 @@ func (m *meter) end() {
 	m.server, m.self = server-m.server, self-m.self
 	user, kernel := m.ticks()
 	m.user, m.kernel = user-m.user, kernel-m.kernel
+	m.woken = m.wakeUps() - m.woken
 }
 
 // memory is that of all servers.
@@ -146,6 +160,7 @@ func (m *meter) costs(res *result) {
 		return
 	}
 	res.ServerMicros = perOperation(m.server, res.Operations)
+	res.ServerWakeUps = float64(m.woken) / float64(max(res.Operations, 1))
 	res.KernelShare = float64(m.kernel) / float64(max(m.user+m.kernel, 1))
 	res.ServerPIDs, res.ServerResident, res.ServerPeak, res.ServerAdded = m.pids, mem.Resident, mem.Peak, mem.Peak-m.resident
 }

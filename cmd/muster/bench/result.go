@@ -28,6 +28,7 @@ type result struct {
 	Latency     latency           `json:"latency_ms"`
 	// What an operation cost; the servers' is 0 where they aren't on this machine.
 	ServerMicros    float64 `json:"server_cpu_us_per_operation,omitempty"`
+	ServerWakeUps   float64 `json:"server_wake_ups_per_operation,omitempty"`
 	KernelShare     float64 `json:"server_cpu_share_in_kernel,omitempty"`
 	GeneratorMicros float64 `json:"generator_cpu_us_per_operation"`
 	ServerPIDs      []int   `json:"server_pids,omitempty"`
@@ -98,6 +99,7 @@ func (r *result) write(w io.Writer, format string) error {
 		line("server CPU", "unknown: no local process found behind the endpoints (see --server-pid)")
 	default:
 		line("server CPU", "%.2f µs an operation, %.0f %% of it in the kernel (pid %s)", r.ServerMicros, 100*r.KernelShare, strings.Trim(fmt.Sprint(r.ServerPIDs), "[]"))
+		line("server wake-ups", "%.2f an operation", r.ServerWakeUps)
 		line("server memory", "%.1f MiB resident, %.1f at its peak, %.1f more than before", mebi(r.ServerResident), mebi(r.ServerPeak), mebi(r.ServerAdded))
 	}
 	line("generator CPU", "%.2f µs an operation%s", r.GeneratorMicros, r.generatorShare())

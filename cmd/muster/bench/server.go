@@ -47,24 +47,43 @@ const (
 
 // newServer prepares a server; dir is made anew.
 func newServer(kind, binary, dir string, core int) (*serverProcess, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	addrs, err := freeAddrs(3)
+	members, err := newCluster(kind, binary, dir, core, 1)
 	if err != nil {
 		return nil, err
 	}
-	client, peer := "http://"+addrs[0], "http://"+addrs[1]
-	args := []string{
-		binary, "--data-dir", filepath.Join(dir, "data"),
-		"--listen-client-urls", client, "--advertise-client-urls", client,
-		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "default=" + peer,
+	return members[0], nil
+}
+
+// newCluster prepares n members of one cluster. The first has the folder dir, the others folders in it.
+func newCluster(kind, binary, dir string, core, n int) (members []*serverProcess, err error) {
+	addrs, err := freeAddrs(3 * n)
+	if err != nil {
+		return nil, err
 	}
-	if kind == kindMuster {
-		args = slices.Insert(args, 1, "server")
-		args = append(args, "--dns-listen", addrs[2])
+	var founders []string
+	for i, peer := range addrs[n : 2*n] {
+		founders = append(founders, fmt.Sprintf("m%d=http://%s", i, peer))
 	}
-	return &serverProcess{kind: kind, args: args, addr: addrs[0], dns: addrs[2], dir: dir, core: core}, nil
+	for i := range n {
+		name, client, peer := fmt.Sprint("m", i), "http://"+addrs[i], "http://"+addrs[n+i]
+		s := &serverProcess{kind: kind, addr: addrs[i], dns: addrs[2*n+i], dir: dir, core: core}
+		if i > 0 {
+			s.dir = filepath.Join(dir, name)
+		}
+		if err := os.MkdirAll(s.dir, 0o700); err != nil {
+			return nil, err
+		}
+		s.args = []string{
+			binary, "--data-dir", filepath.Join(s.dir, "data"), "--name", name,
+			"--listen-client-urls", client, "--advertise-client-urls", client,
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(founders, ","),
+		}
+		if kind == kindMuster {
+			s.args = append(slices.Insert(s.args, 1, "server"), "--dns-listen", s.dns)
+		}
+		members = append(members, s)
+	}
+	return members, nil
 }
 
 // freeAddrs are loopback addresses that nobody listens on.

@@ -45,6 +45,20 @@ func Ticks(pid int) (user, kernel uint64, err error) {
 	return user, kernel, errors.Join(err, kernelErr)
 }
 
+// WakeUps counts how often the living threads of a process have gone to sleep.
+func WakeUps(pid int) (total int64, err error) {
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	for _, thread := range threads {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name())) // it may have ended meanwhile
+		_, count, _ := strings.Cut(string(status), "\nvoluntary_ctxt_switches:")
+		var n int64
+		if _, err := fmt.Sscan(count, &n); err == nil {
+			total += n
+		}
+	}
+	return total, err
+}
+
 // Memory of a process in bytes: resident now, and the most there ever was.
 type Memory struct{ Resident, Peak int64 }
 

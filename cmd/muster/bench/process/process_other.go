@@ -44,3 +44,6 @@ func Cores() ([]int, error) { return nil, unsupported("cores of this process") }
 
 // StartOn starts cmd on one core.
 func StartOn(*exec.Cmd, int) error { return unsupported("choosing a core") }
+
+// WakeUps counts how often the living threads of a process have gone to sleep.
+func WakeUps(int) (int64, error) { return 0, unsupported("wake-ups of a process") }

@@ -23,10 +23,13 @@ build: ## one static binary in bin/
 deps: ## etcdctl, dig, strace, sqlite3, jq and curl, which the tests use
 	@GO=$(GO) .ci/install
 
+# Tests with real processes mostly wait, so one package more runs than there are cores.
+AT_ONCE ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
+
 # The simulator runs apart, to have its report printed. Vetting is lint's job. Go's cache of results doesn't see the binary change.
 test race: export MUSTER_E2E_BINARY = $(CURDIR)/$(BIN)/muster
 test: deps build ## every test, fixed simulation seeds and the quick half of the mutation gate included
-	$(GO) test -vet=off -count=1 -timeout 20m $$($(GO) list $(PKGS) | grep -v /core/simtest)
+	$(GO) test -vet=off -count=1 -timeout 20m -p $(AT_ONCE) $$($(GO) list $(PKGS) | grep -v /core/simtest)
 	set -o pipefail; $(GO) test -vet=off -count=1 -timeout 20m -v ./core/simtest | grep -vE '^ *(=== |--- PASS|PASS$$)|^time='
 	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest $(MODELS)
 
@@ -34,7 +37,7 @@ test: deps build ## every test, fixed simulation seeds and the quick half of the
 RACE_PKGS = $(shell $(GO) list $(PKGS) | grep -vE 'muster/cmd/muster/(e2e|chaos|differential|ecosystem|registrar|agent/hosts)$$|musterhq/muster(/docs)?$$')
 
 race: build ## the same under the race detector, fewer seeds
-	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off -race -short -timeout 15m $(RACE_PKGS)
+	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off -race -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
 
 # Whatever plays histories against a model.
 MODELS = $(shell grep -rl --include='*_test.go' muster/internal/history core discovery dnsserver recipes | xargs -n1 dirname | sort -u | sed 's|^|./|')
@@ -146,8 +149,9 @@ differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## snapshots go
 bench: ## micro-benchmarks beside the code
 	$(GO) test -run '^$$' -bench . -benchmem $(PKGS)
 
-bench-etcd: build $(ETCD) ## Muster and etcd v3.7 under the same load, in turn
-	$(BIN)/muster bench compare --etcd $(ETCD)
+PARTS ?= light,crowd,three,idle,idle-three,footprint,plain,secured,million,lists
+bench-etcd: build $(ETCD) ## Muster and etcd v3.7 under the same loads, in turn, for over an hour: make bench-etcd PARTS=light,idle
+	$(BIN)/muster bench compare --etcd $(ETCD) --rounds 5 --parts $(PARTS) $(ARGS)
 
 .PHONY: bench-dns
 bench-dns: build $(COREDNS) ## Muster's DNS and CoreDNS', asked the same, in turn

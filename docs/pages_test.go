@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/cmd/muster/e2e/program"
 )
 
 // tourStep is one command of a page with the output printed there.
@@ -59,10 +61,12 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		t.Skip("the pages' scripts need Linux's unshare")
 	}
 	bin := t.TempDir()
-	build := exec.Command("go", "build", "-o", filepath.Join(bin, "muster"), "../cmd/muster")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
+	built, err := program.Build(t.TempDir())
+	if err == nil {
+		err = os.Symlink(built, filepath.Join(bin, "muster"))
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 	var pages []string
 	for _, folder := range []string{"*.md", "operate/*.md"} {

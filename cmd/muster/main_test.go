@@ -186,7 +186,7 @@ func TestEachCommandHasAManualPage(t *testing.T) {
 		}
 	}
 	man, err := exec.LookPath("man")
-	if err != nil {
+	if err != nil || testing.Short() {
 		return
 	}
 	pages, err := filepath.Glob(filepath.Join(dir, "*.1"))

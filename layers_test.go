@@ -28,6 +28,8 @@ var layers = []struct {
 	{"core/door", nil, "floor 0: who comes in is found out without knowing what for"},
 	{"core/wire", nil, "floor 0: the form of messages, not what they say"},
 	{"core/visible", nil, "floor 0: what is text is shown the same everywhere"},
+	{"core/socket", nil, "floor 0: bytes, not what they say"},
+	{"core/governor", nil, "floor 0: it knows the runtime alone"},
 	{"core/spec", nil, "the specification must not share code with what it specifies"},
 	{"core/journal", nil, "floor 0: who wrote a revision, not what"},
 	{"core/load", nil, "floor 0: counts by name"},
@@ -41,7 +43,7 @@ var layers = []struct {
 	{"core/checkpoint", []string{"core/vfs", "core/mvcc", "core/lease", "core/membership", "core/machine"}, "floor 2: the state as a file"},
 	{"core/watch", []string{"core/mvcc", "core/interval"}, "floor 3: fan-out knows events and history, nothing of raft"},
 	{"core/replica", []string{"core/wal", "core/checkpoint", "core/vfs"}, "floor 3: the raft stepper"},
-	{"core/transport", []string{"core/pki", "core/checkpoint"}, "floor 3: bytes between members"},
+	{"core/transport", []string{"core/pki", "core/socket", "core/checkpoint"}, "floor 3: bytes between members"},
 	{"core/node/datadir", []string{"core/vfs", "core/wal"}, "floor 4: names and small files, nothing of what they say"},
 	{"core/node/snapshot", []string{"core/vfs", "core/lease", "core/machine", "core/checkpoint"}, "floor 4: a state as a file, and back"},
 	{"core/node/restore", []string{
@@ -66,7 +68,7 @@ var layers = []struct {
 		"core/machine", "core/checkpoint", "core/watch", "core/replica", "core/transport", "core/journal",
 	}, "floor 4 joins floors 0 to 3 and knows no gRPC"},
 	{"core/rpc", []string{
-		"core/door", "core/wire",
+		"core/door", "core/wire", "core/socket",
 		"core/node", "core/node/snapshot", "core/machine", "core/watch", "core/checkpoint", "core/interval",
 		"core/mvcc", "core/lease", "core/auth", "core/login", "core/membership", "core/journal", "core/load",
 	}, "floor 5: wire formats end here"},

@@ -117,6 +117,8 @@ type Config struct {
 // Metrics are called with what an operator measures; nil fields are skipped.
 // They must be quick and safe for concurrent use.
 type Metrics struct {
+	// Tick is called by the loop at each raft tick.
+	Tick     func()
 	LogSync  func(time.Duration)
 	LogWrite func(d time.Duration, bytes int)
 	// CheckpointSync is one of the syncs of a checkpoint being written or

@@ -138,7 +138,11 @@ func (w *Window) reset(p Position, conf *raftpb.ConfState) {
 // trim drops applied entries beyond the tail that is kept. It works in strides
 // so that a busy log does not copy its window on every call.
 func (w *Window) trim(applied uint64) {
-	if w.bytes <= w.keep+w.keep/4 {
+	keep := w.keep
+	if len(w.conf.GetVoters())+len(w.conf.GetLearners()) == 1 {
+		keep = min(keep, keepAlone)
+	}
+	if w.bytes <= keep+keep/4 {
 		return
 	}
 	limit := applied
@@ -148,7 +152,7 @@ func (w *Window) trim(applied uint64) {
 		}
 	}
 	n := 0
-	for n < len(w.ents) && w.bytes > w.keep && w.ents[n].GetIndex() <= limit {
+	for n < len(w.ents) && w.bytes > keep && w.ents[n].GetIndex() <= limit {
 		w.bytes -= len(w.ents[n].GetData())
 		n++
 	}
@@ -162,5 +166,6 @@ func (w *Window) trim(applied uint64) {
 
 const (
 	entryOverhead  = 16        // about what raft's encoding adds to an entry's data
+	keepAlone      = 256 << 10 // by a member without followers: one that joins gets a checkpoint
 	maxPinnedBytes = 256 << 20 // entries held for followers that receive a checkpoint
 )

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/socket"
 )
 
 const (
@@ -78,6 +79,7 @@ func (l clients) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	c = socket.Buffered(c)
 	from, ok := c.RemoteAddr().(door.Addr)
 	if !ok { // a part of this program
 		return c, nil

@@ -189,8 +189,6 @@ const (
 	streamWorkers = 1024
 	// writeBuffer is shared (grpc-go does so by default): a connection has one only while it is writing.
 	writeBuffer = 128 << 10
-	// readBuffer is held by every connection for life.
-	readBuffer = 32 << 10
 	// window is how much of a call may come before anybody reads it: a message that is larger takes a round trip
 	// more. Both windows are static: estimating the bandwidth costs a ping a round trip.
 	window     = 64 << 10
@@ -211,7 +209,7 @@ func options(cfg Config, g *guard) []grpc.ServerOption {
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.WriteBufferSize(writeBuffer),
-		grpc.ReadBufferSize(readBuffer),
+		grpc.ReadBufferSize(0), // grpc would keep one for each connection; see socket.Buffered
 		grpc.InitialWindowSize(window),
 		grpc.InitialConnWindowSize(connWindow),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: cfg.KeepaliveMinTime}),

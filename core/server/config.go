@@ -119,6 +119,9 @@ type Config struct {
 	// Each calls InProcess.Serving once it serves: the member says then that it is ready.
 	Background []func(ctx context.Context, local InProcess) error
 
+	// OnTick, if set, is called at each raft tick. It must be quick.
+	OnTick func()
+
 	Logger *slog.Logger // nil: no logs
 	// Registry is what /metrics shows. Default: a new one.
 	Registry *prometheus.Registry

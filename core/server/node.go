@@ -77,6 +77,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	nc.MaxPending = int(c.MaxPendingRequests)
 	nc.Logger = c.Logger
 	nc.Metrics = nodeMetrics(in)
+	nc.Metrics.Tick = c.OnTick
 	return nc, nil
 }
 

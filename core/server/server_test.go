@@ -11,9 +11,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime"
-	"runtime/debug"
-	"runtime/metrics"
 	"strings"
 	"sync"
 	"testing"
@@ -306,29 +303,6 @@ func TestUnixSocketsAreServedAndALeftOverOneTakenOver(t *testing.T) {
 	other.ListenClientURLs = []string{"unix://" + path}
 	if _, err := Open(t.Context(), other); err == nil || !strings.Contains(err.Error(), path) {
 		t.Errorf("a socket in use: %v", err)
-	}
-}
-
-func TestTheCollectorKeepsAFixedHeadroom(t *testing.T) {
-	for live, want := range map[uint64]int{0: 1600, 1 << 20: 1600, 64 << 20: 100, 640 << 20: 10, 1 << 40: 1} {
-		if got := gcPercent(live); got != want {
-			t.Errorf("gcPercent(%d) = %d, want %d", live, got, want)
-		}
-	}
-	undo := HoldGCHeadroom()
-	defer undo()
-	ballast := make([]byte, 200<<20)
-	goal := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
-	waitFor(t, func() bool {
-		runtime.GC()
-		metrics.Read(goal)
-		g := goal[0].Value.Uint64()
-		return g > 250<<20 && g < 300<<20
-	}, "the goal to be the ballast and the head-room")
-	runtime.KeepAlive(ballast)
-	undo()
-	if p := debug.SetGCPercent(100); p != 100 {
-		t.Errorf("undo left %d", p)
 	}
 }
 

@@ -3,6 +3,7 @@ package transport
 import (
 	"crypto/tls"
 	"net"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,8 +17,8 @@ func limitSilence(conn net.Conn, d time.Duration) error {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()
 	}
-	tcp, ok := conn.(*net.TCPConn)
-	if !ok {
+	tcp, ok := conn.(syscall.Conn)
+	if !ok || conn.LocalAddr().Network() != "tcp" {
 		return nil // on the same machine, or a test's
 	}
 	raw, err := tcp.SyscallConn()

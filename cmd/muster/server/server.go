@@ -23,6 +23,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/asked"
 	"github.com/musterhq/muster/cmd/muster/supervisor"
+	"github.com/musterhq/muster/core/governor"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 )
@@ -118,7 +119,6 @@ environment, the environment over the file.`,
 		if err := parts.mount(&cfg); err != nil {
 			return usageError{err}
 		}
-		tuneRuntime()
 		return run(cmd.Context(), cfg, &parts)
 	}
 	return cmd
@@ -142,19 +142,6 @@ func asOpenAsEtcd(cfg *server.Config, flags *server.Flags) (warnings []string) {
 		cfg.HostWhitelist = []string{"*"}
 	}
 	return warnings
-}
-
-// tuneRuntime sets what belongs to the process rather than to a member. What
-// the user chose in the environment stays.
-func tuneRuntime() {
-	if os.Getenv("GOGC") == "" {
-		server.HoldGCHeadroom()
-	}
-	// With one P, each sync of the log leaves nobody to serve reads while the
-	// kernel writes: 10 to 24 % of a single core's throughput.
-	if os.Getenv("GOMAXPROCS") == "" && runtime.GOMAXPROCS(0) < 2 {
-		runtime.GOMAXPROCS(2)
-	}
 }
 
 // run serves until a signal or until the member can't go on. A process that
@@ -186,6 +173,8 @@ func dieOf(sig os.Signal) {
 
 // serve returns the signal that ended it, if one did.
 func serve(ctx context.Context, cfg server.Config, p *parts, signals chan os.Signal) (sig os.Signal, failure error) {
+	load := governor.New()
+	cfg.OnTick = load.Tick
 	// A signal while recovering ends that, too.
 	opening, opened := context.WithCancel(ctx)
 	type result struct {
@@ -230,6 +219,7 @@ func serve(ctx context.Context, cfg server.Config, p *parts, signals chan os.Sig
 			supervisor.Tell(cfg.Logger, supervisor.Ready)
 			p.console.announce(cfg.Logger, r.s.HTTPURLs())
 			ready = nil
+			load.Start()
 			go supervisor.Watch(opening, cfg.Logger, r.s.Alive)
 			continue
 		case sig = <-signals:

@@ -1,0 +1,2 @@
+// Package socket makes mostly idle connections cheap: [Buffered] in memory, and [Direct] in wake-ups.
+package socket

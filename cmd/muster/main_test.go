@@ -63,6 +63,7 @@ func TestExitCodesAndMessages(t *testing.T) {
 		{"muster", []string{"get", "x"}, 2, "", "muster: unknown command \"get\" for \"muster\": what talks to a cluster is below ctl: 'muster ctl get'\n"},
 		{"muster", []string{"put", "a", "b"}, 2, "", "'muster ctl put'\n"},
 		{"muster", []string{"member", "list"}, 2, "", "'muster ctl member list'\n"},
+		{"muster", []string{"agent", "-dev"}, 2, "", "there is 'muster server'\n"},
 		{"muster", []string{"kv", "put", "a", "b"}, 2, "", "muster: unknown command \"kv\" for \"muster\": in place of Consul's there is 'muster ctl put', 'get' and 'del'\n"},
 		{"muster", []string{"--endpoints", "a:1", "get", "x"}, 2, "", "'muster ctl get'\n"},
 		{"muster", []string{"--endpoints", "a:1"}, 2, "", "it belongs to 'muster ctl'\n"},

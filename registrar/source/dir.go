@@ -139,7 +139,7 @@ func (d *Dir) readFile(path string) ([]registrar.ServiceConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	services, err := parseFile(filepath.Ext(path), file.Data)
+	services, err := parseFile(strings.ToLower(filepath.Ext(path)), file.Data)
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func listFiles(dir string) (files []string, stamp string, err error) {
 	}
 	var b strings.Builder
 	for _, e := range entries {
-		if e.Name()[0] == '.' || !slices.Contains([]string{".yaml", ".yml", ".json", ".hcl"}, filepath.Ext(e.Name())) {
+		if e.Name()[0] == '.' || !slices.Contains([]string{".yaml", ".yml", ".json", ".hcl"}, strings.ToLower(filepath.Ext(e.Name()))) {
 			continue
 		}
 		path := filepath.Join(dir, e.Name())

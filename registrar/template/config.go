@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/rootcmd"
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // File describes one file to keep up to date, in the shape of the agent's configuration.
@@ -137,7 +138,9 @@ func prepare(f File) (j job, err error) {
 		if source.Untrusted != nil && len(f.Check)+len(f.Command) > 0 {
 			return j, fmt.Errorf("source: %w: a template with a check or a command must be writable by root alone", source.Untrusted)
 		}
-		text = source.Data
+		if text, err = textfile.Unmark(source.Data); err != nil {
+			return j, fmt.Errorf("source: %w", err)
+		}
 	}
 	if j.parsed, err = parse(filepath.Base(cmp.Or(f.Source, f.Dest)), string(text)); err != nil {
 		return j, fmt.Errorf("%s: %w", field, err)

@@ -113,7 +113,7 @@ func TestAFolderIsFollowedAndABadFileHarmsNothing(t *testing.T) {
 	h, dir := newSourceHost(t), t.TempDir()
 	write(t, dir, "web.yaml", "name: web\nports: {http: 80}")
 	write(t, dir, "web.yaml.bak", "name: old")
-	db := write(t, dir, "db.json", `{"service": {"name": "db", "port": 5432}}`)
+	db := write(t, dir, "DB.JSON", "\ufeff"+`{"service": {"name": "db", "port": 5432}}`+"\r\n")
 	h.start(nil, "--services-dir="+dir)
 	h.has("db:5432 PASSING", "web:80 PASSING")
 

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/internal/typed"
 	"github.com/musterhq/muster/registrar"
 )
@@ -49,7 +50,10 @@ func ParseFile(data []byte) ([]registrar.ServiceConfig, error) {
 
 // Unmarshal is json.Unmarshal with errors for people.
 func Unmarshal(data []byte, into any) error {
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	data, badEncoding := textfile.Unmark(data)
+	if badEncoding != nil {
+		return badEncoding
+	}
 	err := json.Unmarshal(data, into)
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("line %d: %w", 1+bytes.Count(data[:e.Offset], []byte("\n")), e)

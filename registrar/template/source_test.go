@@ -1,0 +1,19 @@
+package template
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// Its actions would not be recognised, and the template itself would be installed.
+func TestATemplateInUTF16IsRefused(t *testing.T) {
+	source := filepath.Join(t.TempDir(), "in")
+	must(0, os.WriteFile(source, []byte("\xff\xfe{\x00{\x00"), 0o600))
+	if err := Validate([]File{{Source: source, Dest: "out"}}); !errors.Is(err, textfile.ErrUTF16) {
+		t.Error(err)
+	}
+}

@@ -4,12 +4,14 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"strings"
+
+	"golang.org/x/text/unicode/norm"
 )
 
 // Label maps a free-text name to the DNS label under which it is stored. Case doesn't matter. A name that is a label already stays
 // as it is. Any other gets a hash, so that Web_1, web.1 and web-1 remain three services. The mapping never changes.
 func Label(name string) string {
-	name = strings.ToLower(name)
+	name = strings.ToLower(norm.NFC.String(name))
 	if name == "" || isName(name) && !reserved(name) {
 		return name
 	}
@@ -18,6 +20,7 @@ func Label(name string) string {
 
 // LocalID maps a free-text id that is unique on one node to an instance id: NODE-ID, with a hash if that is no label. Case matters.
 func LocalID(node, id string) string {
+	id = norm.NFC.String(id)
 	joined := node + "-" + id
 	if isName(joined) {
 		return joined

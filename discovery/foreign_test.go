@@ -41,3 +41,10 @@ func TestAWorkerSurvivesEncodingAndEarlierReleasesSkipIt(t *testing.T) {
 		t.Error("earlier releases would hand the worker to programs that read Endpoints[0]")
 	}
 }
+
+func TestAnAccentMapsAlikeInBothUnicodeForms(t *testing.T) {
+	const composed, decomposed = "caf\u00e9", "cafe\u0301"
+	if Label(composed) != Label(decomposed) || LocalID("h", composed) != LocalID("h", decomposed) {
+		t.Error("two names that look the same are two services")
+	}
+}

@@ -63,13 +63,13 @@ type options struct {
 	access h2load.Access
 }
 
-// addFlags declares them. total is the default number of operations, of a kind.
-func (o *options) addFlags(f *pflag.FlagSet, total int, of string) {
+// addFlags declares them. of names the kind of operation.
+func (o *options) addFlags(f *pflag.FlagSet, of string) {
 	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "the servers; connections take turns")
 	f.IntVar(&o.conns, "conns", 100, "connections")
 	o.credentials.addFlags(f)
 	f.IntVar(&o.clients, "clients", 1000, "clients over all connections, each with one operation outstanding")
-	o.addRunFlags(f, total, of)
+	o.addRunFlags(f, 100000, of)
 }
 
 // addRunFlags declares what every load has.

@@ -35,7 +35,7 @@ func grpcCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(cmd *cobra.Command, args []string) error { return l.run(cmd, args[0]) },
 	}
-	l.options.addFlags(cmd.Flags(), 100000, "operations")
+	l.options.addFlags(cmd.Flags(), "operations")
 	l.puts.addFlags(cmd.Flags())
 	cmd.Flags().IntVar(&l.valueSize, "val-size", 256, "bytes of a value")
 	cmd.Flags().DurationVar(&l.period, "period", 0, "time from one operation of a client to its next (0: as fast as answers come)")

@@ -37,7 +37,7 @@ func leaseCommand() *cobra.Command {
 			return o.keepAlive(cmd, ttl)
 		},
 	}
-	o.addFlags(cmd.Flags(), 100000, "keep-alives")
+	o.addFlags(cmd.Flags(), "keep-alives")
 	cmd.Flags().Float64Var(&o.rate, "rate", 0, "keep-alives a second at most (0: as fast as answers come)")
 	cmd.Flags().Int64Var(&ttl, "ttl", 600, "seconds a lease lives unless kept alive")
 	return cmd

@@ -51,7 +51,7 @@ func putCommand() *cobra.Command {
 			return o.measure(cmd, "put", cfg)
 		},
 	}
-	o.addFlags(cmd.Flags(), 100000, "puts")
+	o.addFlags(cmd.Flags(), "puts")
 	cmd.Flags().Float64Var(&o.rate, "rate", 0, "puts a second at most (0: as fast as answers come)")
 	p.addFlags(cmd.Flags())
 	cmd.Flags().IntVar(&p.valueSize, "val-size", 256, "bytes of a value")

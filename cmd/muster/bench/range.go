@@ -120,7 +120,7 @@ func rangeCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	o.addFlags(f, 100000, "ranges")
+	o.addFlags(f, "ranges")
 	f.Float64Var(&o.rate, "rate", 0, "ranges a second at most (0: as fast as answers come)")
 	r.addFlags(f)
 	f.StringVar(&r.consistency, "consistency", "l", "l: linearizable, s: serializable")

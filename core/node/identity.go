@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -43,7 +42,7 @@ func (r *recovered) checkIdentity(cfg *Config) error {
 		return nil
 	}
 	namesOthers := len(cfg.InitialCluster) > 1
-	if r.alone() && !namesOthers && cmp.Or(cfg.Token, firstToken) == firstToken {
+	if r.alone() && !namesOthers {
 		return nil
 	}
 	was := "at peer URLs this directory does not know"

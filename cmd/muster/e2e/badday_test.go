@@ -150,6 +150,8 @@ func TestADataDirectoryThatIsNotOursIsLeftAlone(t *testing.T) {
 		put(t, connect(t, m.Client), "k", "v")
 		m.Stop(t)
 		other := newMember(t, "other", "--initial-cluster-token=other")
+		// A lone member may have any name and address. These flags describe one of two.
+		other.Args = append(other.Args, "--initial-cluster=other=http://"+other.Peer+",second=http://"+freePort(t))
 		other.Dir = m.Dir
 		refused(t, other, 1, "belongs to another cluster", m.Dir, "--data-dir")
 		m.Start(t)

@@ -61,6 +61,11 @@ func TestRecipesUnderFaults(t *testing.T) {
 	n.mu.stopped = map[*recipeClient]bool{}
 	n.inflict(time.Now().Add(*recipesFor))
 	c.CatchUp(t)
+	// On a slow machine one round of faults leaves too little to check. A party writes the barrier's key three times at most.
+	for round := 0; round < 10 && min(versionOf(t, admin, barrierKey), versionOf(t, admin, counterKey)/2) < 15; round++ {
+		n.inflict(time.Now())
+		c.CatchUp(t)
+	}
 
 	// Faults have stopped: every waiter ends, and while the sessions live on
 	// nothing is left in the lines.
@@ -106,6 +111,14 @@ func TestRecipesUnderFaults(t *testing.T) {
 	if len(told.turns) < 20 || writes < 50 || len(n.mu.standstills) == 0 || len(told.sums) < 20 || parties < 5 {
 		t.Error("that is too little to have proved anything")
 	}
+}
+
+func versionOf(t *testing.T, admin *clientv3.Client, key string) int64 {
+	t.Helper()
+	if kvs := get(t, admin, key).Kvs; len(kvs) > 0 {
+		return kvs[0].Version
+	}
+	return 0
 }
 
 // standingKeys counts what recipes keep beside the lines: the keys that are none's.

@@ -115,8 +115,8 @@ cat registrar.log`
 func TestARegistrarsConfigurationIsRefusedInOneLine(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registrar.yaml")
 	for text, want := range map[string]string{
-		"services:\n  - name: a\n    port: 1": "line 3: unknown field \"port\"",
-		"lease: {ttl: 1s}\nservices: []":      "lease.ttl: 1s is out of range: use 3s to 1h",
+		"services: []\nlease:\n  tll: 1": "line 3: lease: unknown field \"tll\": there are ttl, file",
+		"lease: {ttl: 1s}\nservices: []": "lease.ttl: 1s is out of range: use 3s to 1h",
 	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

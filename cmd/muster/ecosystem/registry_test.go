@@ -1,6 +1,7 @@
 package ecosystem
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -131,7 +132,7 @@ func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
 		}
 		var held struct{ Token, Lease, ID string }
 		if c.method == "POST" && json.Unmarshal(out, &held) == nil && held.Token != "" {
-			lease, id = held.Lease, held.ID
+			lease, id = held.Lease, cmp.Or(held.ID, id)
 		}
 	}
 	var doc struct{ Paths map[string]map[string]any }

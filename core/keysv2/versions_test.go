@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -42,6 +43,13 @@ type follower struct {
 	path      string
 	recursive bool
 	*httptest.ResponseRecorder
+	mu sync.Mutex // guards Body: an expiry writes to it without a request of the test's
+}
+
+func (f *follower) Write(p []byte) (int, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.ResponseRecorder.Write(p)
 }
 
 // openVersions is called in a bubble: only sleeping takes time there.
@@ -62,8 +70,8 @@ func openVersions(t *testing.T) (*versions, error) {
 	// The leader looks for leases that have run out every 100 ms since it began: all else happens halfway between.
 	time.Sleep(150*time.Millisecond - time.Since(began)%(100*time.Millisecond))
 	v.model = model{now: time.Now(), rev: n.View().KV.Rev(), keys: map[string]record{}, leases: map[int64]*lease{}, went: map[int64][]string{}}
-	for _, f := range []follower{{path: "/", recursive: true}, {path: "/a"}} {
-		v.follow(t, &f)
+	for _, f := range []*follower{{path: "/", recursive: true}, {path: "/a"}} {
+		v.follow(t, f)
 	}
 	synctest.Wait()
 	return v, nil
@@ -81,6 +89,8 @@ func (v *versions) follow(t *testing.T, f *follower) {
 
 // heard is what a follower has been told since it was asked last.
 func (f *follower) heard() (all []told, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	for {
 		line, err := f.Body.ReadString('\n')
 		if err != nil {

@@ -75,6 +75,9 @@ func Check(t *testing.T, size Size, play Play, bugs ...simbug.Bug) {
 		mustFind(t, size, play, bugs)
 		return
 	}
+	if testing.Short() { // as under the race detector, which takes ten times as long
+		size.Runs = (size.Runs + 3) / 4
+	}
 	for seed, began := uint64(1), time.Now(); ; seed++ {
 		if *longer == 0 && seed > uint64(size.Runs) || *longer > 0 && time.Since(began) > *longer {
 			return

@@ -49,6 +49,9 @@ func threeLoads(ctx context.Context, r *run) error {
 }
 
 func (r *run) ordinary(ctx context.Context, loads ...grpcLoad) error {
+	if err := pause(ctx, r.size.turn); err != nil { // a server's start is not measured
+		return err
+	}
 	for _, l := range loads {
 		r.say(l.name)
 		res, err := r.load(ctx, l.args(r.size, r.size.turn)...)

@@ -3,6 +3,7 @@ package muster_test
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -44,6 +45,16 @@ func TestTheReadmesFiguresAreThoseOfTheMeasurements(t *testing.T) {
 	}
 	if len(found) < 5 {
 		t.Errorf("found %d figures only: the search is broken", len(found))
+	}
+}
+
+func TestTheChineseReadmeHasTheSameFiguresAndLinks(t *testing.T) {
+	fact := regexp.MustCompile(`\(docs/[^)]*\)|\d+(?:[.,]\d+)*`)
+	facts := func(page string) []string {
+		return slices.Sorted(slices.Values(fact.FindAllString(read(t, page), -1)))
+	}
+	if english, chinese := facts("README.md"), facts("README.zh-CN.md"); !slices.Equal(english, chinese) {
+		t.Errorf("README.md has\n%q\nREADME.zh-CN.md has\n%q", english, chinese)
 	}
 }
 

@@ -35,6 +35,7 @@ func run(cmd *cobra.Command, load func() (*config, error)) error {
 		defer signal.Stop(hangups)
 	}
 	log := cmp.Or(cfg.log, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: &cfg.level})))
+	saveMemory(cfg)
 	a, err := open(ctx, cfg, log)
 	if err != nil {
 		return err

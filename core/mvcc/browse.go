@@ -130,15 +130,53 @@ func (m *Moment) Get(key []byte) Record {
 // Live yields the keys of a range in order.
 func (m *Moment) Live(r interval.Range) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
+		// The batches start small, because many callers want the first key only.
+		batch, size := make([]place, 0, readAhead), 1
 		for ref := range m.items(r) {
 			if m.state(ref) != keyLive {
 				continue
 			}
-			if rec, _ := m.v.version(ref, m.rev); !yield(rec) {
-				return
+			if batch = append(batch, m.placeOf(ref)); len(batch) == size {
+				if !m.read(batch, yield) {
+					return
+				}
+				batch, size = batch[:0], min(2*size, readAhead)
 			}
 		}
+		m.read(batch, yield)
 	}
+}
+
+// placeOf finds the version of a live key that m shows.
+func (m *Moment) placeOf(ref uint64) place {
+	seq := ref &^ tombItem
+	if seq >= m.cut {
+		seq, _, _ = m.v.h.at(ref, m.rev)
+	}
+	p, _ := m.v.h.locate(seq)
+	return p
+}
+
+// readAhead is the largest batch for read.
+const readAhead = 64
+
+// read yields the records at some places and reports whether the caller wants more. Neighbouring keys lie far apart in the history,
+// so each costs two cache misses. A short loop for each step lets the processor wait for many misses at once.
+func (m *Moment) read(batch []place, yield func(Record) bool) bool {
+	var entries [readAhead]entry
+	var records [readAhead]Record
+	for i, p := range batch {
+		entries[i] = m.v.h.chunkAt(p.chunk).entry(p.i)
+	}
+	for i := range batch {
+		records[i] = entries[i].record()
+	}
+	for _, rec := range records[:len(batch)] {
+		if !yield(rec) {
+			return false
+		}
+	}
+	return true
 }
 
 // Deleted yields, in key order, the tombstones of the keys in a range that had been deleted since the compaction and not written again.

@@ -14,7 +14,7 @@ import (
 
 const (
 	previewBytes = 80
-	maxSearched  = 50_000  // keys that one request compares with a search
+	maxSearched  = 500_000 // keys that one request compares with a search
 	maxBytes     = 4 << 20 // of keys and values, after which a page ends
 )
 
@@ -69,7 +69,7 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := keyList{Head: r.Head, Count: r.count(prefix(folder)), Entries: []keyEntry{}}
+	list := keyList{Head: r.Head, Entries: []keyEntry{}}
 	seen, size := 0, 0
 	for from, jump := q.Get("from"), true; jump; {
 		jump = false
@@ -91,6 +91,14 @@ func (a *API) keys(ctx context.Context, q *query) (any, error) {
 			}
 			list.Entries = append(list.Entries, keyEntry{Key: key, stored: describe(rec), ModRev: rec.ModRevision(), Preview: preview(rec)})
 		}
+	}
+	if len(search) > 0 || q.Get("from") != "" || list.Next != nil {
+		list.Count = r.count(prefix(folder))
+		return list, nil
+	}
+	// The page is the whole folder. At an old revision a second count would visit every key again.
+	for _, e := range list.Entries {
+		list.Count += max(e.Count, 1)
 	}
 	return list, nil
 }

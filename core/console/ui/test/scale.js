@@ -3,12 +3,12 @@ import { base64, Cluster } from './support/cluster.js'
 import { fillShop } from './support/shop.js'
 import { browser, Tab } from './support/tab.js'
 
-const [keys, services, batch, rounds, limit] = [1_000_000, 10_000, 1000, 5, 200]
+const [keys, services, batch, rounds, limit] = [1_000_000, 10_000, 125, 5, 200]
 
 const views = [
   ...['overview', 'members', 'access', 'leases', 'locks', 'elections', 'queues', 'live', 'top'],
   ...['services', 'services?view=nodes', 'services?service=svc-5000', 'explain?name=svc-5000', 'explain?kind=key&name=/flat/500000'],
-  ...['keys', 'keys?key=/flat/500000', 'keys?folder=/tree/', 'keys?view=flat', 'keys?view=deleted', 'keys?rev=500', 'keys?q=999999'],
+  ...['keys', 'keys?key=/flat/500000', 'keys?folder=/tree/', 'keys?view=flat', 'keys?view=deleted', 'keys?rev=4000', 'keys?q=999999'],
 ]
 
 async function inParallel(count, job) {
@@ -32,7 +32,7 @@ async function timeVisit(view) {
   return Math.round(performance.now() - start)
 }
 
-const cluster = await Cluster.start({ flags: [`--max-txn-ops=${batch}`, '--unsafe-no-fsync'] })
+const cluster = await Cluster.start({ flags: ['--unsafe-no-fsync'] })
 // Half of the keys are in one folder, and the others in 500.
 const put = (n) => ({ request_put: { key: base64(n % 2 ? `/tree/${n % 1000}/${n}` : `/flat/${n}`), value: base64('value') } })
 await inParallel(keys / batch, (i) => cluster.call('/v3/kv/txn', { success: Array.from({ length: batch }, (_, j) => put(i * batch + j)) }))

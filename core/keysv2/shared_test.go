@@ -200,3 +200,17 @@ func TestADirectoryOutlivesItsLastKeyIfV2DeletesIt(t *testing.T) {
 	ask("DELETE", "/testdir?dir=true", `"delete"`)
 	keys("")
 }
+
+func TestAWatchBeginsAtTheCompactionAndNoEarlier(t *testing.T) {
+	m := start(t)
+	m.put(t, "/a", "1")
+	at := m.put(t, "/a", "2")
+	if _, err := pb.NewKVClient(m.conn).Compact(t.Context(), &pb.CompactionRequest{Revision: at}); err != nil {
+		t.Fatal(err)
+	}
+	for index, want := range map[int64]int{at - 1: 401, at: 0} {
+		if _, refused := m.ask(t, "GET", fmt.Sprint("/a?wait=true&waitIndex=", index), ""); refused.Code != want {
+			t.Errorf("waitIndex %d after a compaction at %d: %+v, want code %d", index, at, refused, want)
+		}
+	}
+}

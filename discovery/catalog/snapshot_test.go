@@ -152,6 +152,11 @@ func TestAProtectedServiceServesWithItsIllInstances(t *testing.T) {
 		if v := s.Service("", "web"); v.Serving != want || v.Protected != protected || v.Instance("d").Serving {
 			t.Fatalf("got %s", dump(s))
 		}
+		for _, i := range s.Node("h") {
+			if i.Serving != s.Instance("", "web", i.Instance.ID).Serving {
+				t.Fatalf("the node and the service disagree: %s", dump(s))
+			}
+		}
 	}
 	serving(3, false)
 	s = s.WithHealth(in[0].Ref(), ill)

@@ -80,6 +80,7 @@ func (w wanted) takes(r registered) bool {
 type reader struct {
 	wanted wanted
 	id     string // of the last event it got
+	first  string // the id of its first return, which stays in the URL as it does in an EventSource
 	has    map[string]string
 	end    func()        // of its connection; nil: it has none
 	ended  chan struct{} // closed once the stream is over
@@ -189,6 +190,9 @@ func (m *registryModel) summary(t *testing.T, tag string) error {
 	var services Services
 	var nodes Nodes
 	var groups []TargetGroup
+	if all, own := get(t, m.mux, "/v1/services"), get(t, m.mux, "/v1/services?namespace=Default&namespace=other"); all.Body.String() != own.Body.String() {
+		return fmt.Errorf("the only namespace has %s, and all have %s", own.Body, all.Body)
+	}
 	for path, into := range map[string]any{"/v1/services": &services, "/v1/nodes": &nodes, "/v1/sd/prometheus?tag=" + tag: &groups} {
 		if r := get(t, m.mux, path); r.Code != http.StatusOK || json.Unmarshal(r.Body.Bytes(), into) != nil {
 			return fmt.Errorf("%s: %d %s", path, r.Code, r.Body)
@@ -241,7 +245,14 @@ func (m *registryModel) summary(t *testing.T, tag string) error {
 // connect opens a reader's stream, with what it was told last.
 func (m *registryModel) connect(t *testing.T, r *reader) error {
 	ctx, cancel := context.WithCancel(t.Context())
-	q := httptest.NewRequestWithContext(ctx, http.MethodGet, "/v1/services/"+r.wanted.service+"?"+r.wanted.values().Encode(), nil)
+	v := r.wanted.values()
+	if r.first == "" {
+		r.first = r.id
+	}
+	if r.id != "" {
+		v.Set("rev", r.first)
+	}
+	q := httptest.NewRequestWithContext(ctx, http.MethodGet, "/v1/services/"+r.wanted.service+"?"+v.Encode(), nil)
 	q.Header.Set("Accept", "text/event-stream")
 	q.Header.Set("Last-Event-ID", r.id)
 	r.told, r.ended, r.end = make(chan struct{}, 1), make(chan struct{}), cancel

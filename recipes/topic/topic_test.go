@@ -272,3 +272,23 @@ func ahead(t *testing.T, c *sdk.Client) {
 		}
 	}
 }
+
+func TestALostAnswerChangesNeitherTheLogNorTheNumber(t *testing.T) {
+	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
+		faulty, lose := recipetest.Lossy(cluster)
+		mine, other := topic.New(faulty, "lost answers"), topic.New(cluster.Client(), "lost answers")
+		var last int64
+		for i := range 12 {
+			lose.Store(int32(i % 2))
+			if got := publish(t, mine, "a", "b"); got != last+2 {
+				t.Fatalf("two messages after %d end at %d", last, got)
+			}
+			last += 2
+			if i%3 == 2 {
+				if last++; publish(t, other, "c") != last {
+					t.Fatalf("another publisher's message is not number %d", last)
+				}
+			}
+		}
+	})
+}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/keysv2"
 )
@@ -42,6 +44,7 @@ func FuzzRequestForms(f *testing.F) {
 		if strings.ContainsFunc(query, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 			t.Skip("no request line has that")
 		}
+		m.revokeShortLeases(t)
 		before, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("/"), CountOnly: true})
 		if err != nil {
 			t.Fatal(err)
@@ -80,4 +83,23 @@ func FuzzRequestForms(f *testing.F) {
 			t.Errorf("refused with %d, and yet the store went from revision %d to %d", answer.Code, before.Header.Revision, after.Header.Revision)
 		}
 	})
+}
+
+// revokeShortLeases ends the leases of earlier inputs that could expire during the next request, and so move the revision.
+func (m *member) revokeShortLeases(t *testing.T) {
+	t.Helper()
+	leases := pb.NewLeaseClient(m.conn)
+	all, err := leases.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, l := range all.Leases {
+		left, err := leases.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: l.ID})
+		if err == nil && left.TTL <= 60 {
+			_, err = leases.LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: l.ID})
+		}
+		if err != nil && status.Code(err) != codes.NotFound {
+			t.Fatal(err)
+		}
+	}
 }

@@ -66,11 +66,12 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, who
 	if err := m.fits(len(body)); err != nil {
 		return machine.Result{}, err
 	}
+	writer := m.carrier.writer(ctx) // now, while the context is in the processor's cache
 	res, err := m.node.Propose(ctx, kind, body, who.User, who.Revision)
 	if err == nil {
 		err = res.Err
 		if m.journal != nil {
-			m.journal.Attribute(res.Rev, m.id.memberID, res.ID, m.carrier.writer(ctx))
+			m.journal.Attribute(res.Rev, m.id.memberID, res.ID, writer)
 		}
 	}
 	return res, err

@@ -28,6 +28,16 @@ func (c *counters) count(qtype uint16, rcode int) {
 	c.replies[typeIndex(qtype)][min(rcode, maxRcode)].Add(1)
 }
 
+// Answered is the number of UDP questions that got NOERROR or NXDOMAIN so far.
+func (s *Server) Answered() (n uint64) {
+	for _, c := range s.udpCounters {
+		for t := range c.replies {
+			n += c.replies[t][dns.RcodeSuccess].Load() + c.replies[t][dns.RcodeNameError].Load()
+		}
+	}
+	return n
+}
+
 func typeIndex(qtype uint16) int {
 	for i, t := range counted {
 		if t == qtype {

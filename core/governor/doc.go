@@ -8,6 +8,9 @@
 // those wake-ups cost more than the request. With one processor the request runs on one thread. Blocking system calls, such as the
 // log's sync, still get threads of their own.
 //
+// On one processor a short request waits behind a long one, for up to Go's time slice of 10 ms. DNS answers must not, so the light
+// mode keeps a second processor for a minute after each (Governor.Urgent).
+//
 // The governor looks at the load at each raft tick, so it causes no wake-up itself. One loaded tick makes the mode busy, and two calm
 // seconds make it light again. A burst therefore has a single processor for up to two ticks. A member that falls idle returns its
 // garbage to the system.

@@ -16,6 +16,7 @@ const (
 	// busyGarbage, in bytes a second, is some ten thousand requests. They may come in bursts that no tick falls into.
 	busyGarbage = 40 << 20
 	calmTime    = 2 * time.Second
+	urgentTime  = time.Minute // how long an urgent request keeps a second processor
 )
 
 // policy decides the mode.
@@ -39,8 +40,25 @@ func (p *policy) fellIdle(elapsed, cpu time.Duration) bool {
 	return before < calmTime && p.idle >= calmTime
 }
 
+// urgency remembers the last urgent request.
+type urgency struct {
+	count uint64
+	left  time.Duration
+}
+
+// observe takes the number of urgent requests so far, and reports whether one came within urgentTime.
+func (u *urgency) observe(elapsed time.Duration, count uint64) bool {
+	if u.left -= elapsed; count != u.count {
+		u.count, u.left = count, urgentTime
+	}
+	return u.left > 0
+}
+
 // Governor switches between the modes. It begins busy.
 type Governor struct {
+	// Urgent counts the requests that must not wait behind other work. It may be nil. Set it before Start.
+	Urgent func() uint64
+
 	ownsProcs bool
 	heap      *heap // nil if GOGC is set
 	started   atomic.Bool
@@ -48,6 +66,8 @@ type Governor struct {
 	// Tick's own:
 	policy    policy
 	light     bool
+	urgency   urgency
+	urgent    bool
 	at        time.Time
 	cpu       time.Duration
 	allocated uint64 // in all, at the last tick; 0 if that was idle
@@ -84,8 +104,9 @@ func (g *Governor) Tick() {
 	}
 	before := min(cmp.Or(g.allocated, allocated), allocated)
 	g.allocated = allocated
-	if light := g.policy.observe(elapsed, used, runnable, allocated-before); light != g.light {
-		g.light = light
+	urgent := g.Urgent != nil && g.urgency.observe(elapsed, g.Urgent())
+	if light := g.policy.observe(elapsed, used, runnable, allocated-before); light != g.light || urgent != g.urgent {
+		g.light, g.urgent = light, urgent
 		g.apply()
 	}
 	if g.policy.fellIdle(elapsed, used) && g.heap != nil {
@@ -96,6 +117,8 @@ func (g *Governor) Tick() {
 func (g *Governor) apply() {
 	switch {
 	case !g.ownsProcs:
+	case g.light && g.urgent:
+		runtime.GOMAXPROCS(2)
 	case g.light:
 		runtime.GOMAXPROCS(1)
 	default:

@@ -52,6 +52,10 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 			t.Fatal("an idle process keeps its garbage")
 		}
 	}
+	g.Urgent = func() uint64 { return 1 }
+	await(false, lightHeadroom)
+	g.urgency.observe(urgentTime, 1) // a minute passes
+	await(true, lightHeadroom)
 	for range 2 * busyQueue {
 		go func() {
 			for t.Context().Err() == nil {

@@ -18,6 +18,8 @@ import (
 
 // dnsPart is the settings of the member's DNS server.
 type dnsPart struct {
+	index *lateIndex // set by mount
+
 	listen, zone      string
 	forward, networks []string
 	// required makes a taken port an error. With the default address it is a warning, so that several members start on one machine.
@@ -38,8 +40,17 @@ func (d *dnsPart) validate() error {
 	return nil
 }
 
+// answered is the number of questions that the member has answered.
+func (d *dnsPart) answered() uint64 {
+	if s := d.index.dns.Load(); s != nil {
+		return s.Answered()
+	}
+	return 0
+}
+
 // mount makes the member answer DNS from its catalog.
 func (d *dnsPart) mount(cfg *server.Config, index *lateIndex) error {
+	d.index = index
 	cfg.Logged = append(cfg.Logged, "dns-listen", d.listen, "dns-zone", d.zone, "dns-forward", d.forward, "dns-networks", d.networks)
 	if d.listen == "" {
 		return nil

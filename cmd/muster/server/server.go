@@ -174,6 +174,7 @@ func dieOf(sig os.Signal) {
 // serve returns the signal that ended it, if one did.
 func serve(ctx context.Context, cfg server.Config, p *parts, signals chan os.Signal) (sig os.Signal, failure error) {
 	load := governor.New()
+	load.Urgent = p.dns.answered
 	cfg.OnTick = load.Tick
 	// A signal while recovering ends that, too.
 	opening, opened := context.WithCancel(ctx)

@@ -38,6 +38,8 @@ func (h handler) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	body, err := io.ReadAll(io.LimitReader(q.Body, maxBody+1))
 	switch {
 	case len(body) > maxBody:
+		// Closing a connection with unread bytes resets it, and the client would miss the refusal.
+		_, _ = io.CopyN(io.Discard, q.Body, 1<<20)
 		err = refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d KiB", maxBody>>10)
 	case err != nil || !utf8.Valid(body):
 		err = refuse(http.StatusBadRequest, "the body can't be read: send JSON in UTF-8")

@@ -230,6 +230,23 @@ func TestErrLooksAtTheClockItself(t *testing.T) {
 	})
 }
 
+func TestAnAnswerAfterTheDeadlineDoesNotReviveASession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		var jump atomic.Int64
+		k := &fakeKeeper{answer: func(context.Context) error {
+			time.Sleep(time.Millisecond) // between two looks at the clock
+			jump.Store(int64(6 * time.Second))
+			return nil
+		}}
+		s := openSession(t, k, func() time.Duration { return time.Since(start) + time.Duration(jump.Load()) }, WithTTL(9*time.Second))
+		time.Sleep(3*time.Second + 2*time.Millisecond)
+		if err := s.Err(); !errors.Is(err, ErrSessionLost) {
+			t.Errorf("Err() is %v; want ErrSessionLost, whichever goroutine wakes first", err)
+		}
+	})
+}
+
 func TestContextsOfASessionLookAtTheClockThemselves(t *testing.T) {
 	for name, of := range map[string]func(*Session) context.Context{
 		"its own":    (*Session).Context,

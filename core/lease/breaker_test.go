@@ -1,6 +1,7 @@
 package lease_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -37,5 +38,29 @@ func TestTheBreakerTripsWhenAnUnusualShareWouldGo(t *testing.T) {
 		if b.Trips(2*time.Minute, of(2, 10), 180) {
 			t.Errorf("%s: what went long ago still counts", c.why)
 		}
+	}
+}
+
+func TestSuspectsGoEvenlyOverTheLastQuarterOfTheirTime(t *testing.T) {
+	for _, keep := range []time.Duration{time.Minute, 30 * 24 * time.Hour} {
+		l := lease.NewLessor(lease.Config{Kept: func(int64) time.Duration { return keep }})
+		l.Promote(0, 1, manyLeases(400), 0)
+		for id := range int64(400) {
+			l.Suspected(id+1, 1, 0)
+		}
+		for i, want := range []int{0, 100, 100, 100, 100} {
+			at := keep / 16 * time.Duration(12+i)
+			if got := len(l.Expired(at, 400)); got < want*9/10 || got > want*11/10 {
+				t.Errorf("kept for %v: %d more have gone after %v, want about %d", keep, got, at, want)
+			}
+		}
+	}
+}
+
+func TestASuspectGoesAtOnceWhereNothingIsKept(t *testing.T) {
+	l := lease.NewLessor(lease.Config{})
+	l.Promote(0, 1, tableOf(slices.Values([]lease.Lease{{ID: 1, TTL: 60, Suspect: 99}})), time.Second)
+	if len(l.Expired(0, 1)) != 1 {
+		t.Error("it is kept")
 	}
 }

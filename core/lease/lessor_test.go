@@ -261,7 +261,61 @@ func TestANewLeaderTakesItsLeasesInBitByBitAndKnowsAllAtOnce(t *testing.T) {
 	if len(expired) != n-2 || slices.Contains(expired, renewed) || slices.Contains(expired, granted) {
 		t.Errorf("%d leases have expired, want all %d but the renewed and the new one", len(expired), n-2)
 	}
-	if got := l.Expired(101*time.Second, 9); !slices.Equal(got, []int64{renewed, granted}) && !slices.Equal(got, []int64{granted}) {
+	if got := l.Expired(101*time.Second, 9); !slices.Equal(got, []int64{renewed, granted}) {
 		t.Errorf("in the end %d have expired", got)
+	}
+}
+
+func TestEachPromotionTakesInAllLeasesAndADemotionEndsThat(t *testing.T) {
+	const n = 10_001 // one more than a run
+	l, table := lease.NewLessor(lease.Config{}), manyLeases(n)
+	l.Promote(0, 1, table, 0)
+	if left, ok := l.Remaining(n, time.Hour); !ok || left != secs(60+n%600) {
+		t.Errorf("a lease whose turn has not come has %v left, %t", left, ok)
+	}
+	l.Demote()
+	if l.TakeIn(0); l.Len() != 0 {
+		t.Errorf("a follower has taken %d in", l.Len())
+	}
+	l.Promote(0, 2, table, 0)
+	if l.TakeIn(0); l.Len() != n || l.Term() != 2 {
+		t.Errorf("%d were taken in, in term %d", l.Len(), l.Term())
+	}
+	l.Revoked(n)
+	if l.TakeIn(0); l.Len() != n-1 {
+		t.Error("it goes on taking them in")
+	}
+}
+
+func TestAfterAPromotionALeaseEndsInTheFirstSecondThatHasRoom(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	for given, rate := range map[int]int{0: 750, 1: 1, 7: 7} {
+		var leases []lease.Lease
+		for id := range int64(20 * min(rate, 400)) {
+			leases = append(leases, lease.Lease{ID: id + 1, TTL: 1 + rng.Int64N(8)*2})
+		}
+		l := lease.NewLessor(lease.Config{ExpiryRate: given})
+		for term := range uint64(2) {
+			l.Promote(0, term+1, tableOf(slices.Values(leases)), time.Second/2)
+			ending := map[int64]int{}
+			for _, le := range leases {
+				second := le.TTL
+				for ending[second] == rate {
+					second++
+				}
+				ending[second]++
+				if left, _ := l.Remaining(le.ID, 0); left != secs(second)+time.Second/2 {
+					t.Fatalf("%d a second: %+v has %v left, want %d.5 s", rate, le, left, second)
+				}
+			}
+		}
+	}
+}
+
+func TestNothingIsWrittenDownWithANegativeInterval(t *testing.T) {
+	l := lease.NewLessor(lease.Config{CheckpointInterval: -1})
+	l.Promote(0, 1, manyLeases(1), 0)
+	if got := l.Checkpoints(time.Minute, 1); len(got) > 0 {
+		t.Errorf("got %+v", got)
 	}
 }

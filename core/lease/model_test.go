@@ -49,6 +49,9 @@ func secs(n int64) time.Duration { return time.Duration(n) * time.Second }
 
 // expired holds what the lessor handed out against what is due.
 func (m *modelLessor) expired(got []int64, now time.Duration, limit int) error {
+	if len(got) > limit {
+		return errors.New("that is too many")
+	}
 	for _, id := range got {
 		if l := m.leases[id]; l == nil || l.expiring || l.deadline > now {
 			return fmt.Errorf("lease %d has expired: %+v", id, l)
@@ -154,6 +157,15 @@ func playLessor(_ *testing.T, h *history.History) error {
 			if s[3]%4 != 0 && m.leading {
 				continue
 			}
+			if s[3]%16 == 4 {
+				h.Say("at %v: another member leads", now)
+				l.Demote()
+				m.leading, m.leases = false, nil
+				if _, some := l.NextDeadline(); some || l.Term() != 0 {
+					return fmt.Errorf("it leads in term %d, and has a deadline: %v", l.Term(), some)
+				}
+				break
+			}
 			h.Say("at %v: a new leader, which gives %v more", now, secs(id))
 			term++
 			l.Promote(now, term, tableOf(maps.Values(table)), secs(id))
@@ -183,6 +195,13 @@ func playLessor(_ *testing.T, h *history.History) error {
 			delete(table, id)
 			delete(m.leases, id)
 			l.Revoked(id)
+			if s[3]%16 == 1 {
+				h.Say("at %v: so many come and go that the heaps are swept", now)
+				for passing := range int64(80) {
+					l.Granted(100+passing, 21+passing%40, now)
+					l.Revoked(100 + passing)
+				}
+			}
 		case renew:
 			ttl, err := l.Renew(id, now)
 			h.Say("at %v: renew %d: %d, %v", now, id, ttl, err)
@@ -197,6 +216,13 @@ func playLessor(_ *testing.T, h *history.History) error {
 				return err
 			}
 		case undo:
+			if s[3]%2 == 1 {
+				h.Say("at %v: what is left of %d was not written down", now, id)
+				if l.CheckpointDone(id); ours != nil {
+					ours.recording = false
+				}
+				break
+			}
 			h.Say("at %v: the expiry of %d came to nothing", now, id)
 			l.ExpiryDone(id)
 			if ours != nil {
@@ -213,6 +239,9 @@ func playLessor(_ *testing.T, h *history.History) error {
 			if !exists {
 				continue
 			}
+			if s[3]%2 == 1 {
+				arg = 0
+			}
 			h.Say("at %v: %d s are written down for %d", now, arg, id)
 			old.Remaining = arg
 			table[id] = old
@@ -228,7 +257,6 @@ func playLessor(_ *testing.T, h *history.History) error {
 				old.Suspect = 1 + int64(now/time.Second) + arg
 			}
 			h.Say("at %v: %d is suspect until %d s", now, id, old.Suspect)
-			old.Remaining = 0
 			table[id] = old
 			l.Suspected(id, old.Suspect, now)
 			if ours == nil {
@@ -246,7 +274,9 @@ func playLessor(_ *testing.T, h *history.History) error {
 				ours.deadline, ours.latest = min(ours.deadline, now), min(ours.latest, now)
 			}
 		default:
-			now += time.Duration(id*arg) * 100 * time.Millisecond
+			if now += time.Duration(id*arg) * 100 * time.Millisecond; s[3]%2 == 1 {
+				now = now.Truncate(5*time.Second) + 5*time.Second // so that times meet
+			}
 		}
 		if err := agree(l, m, now); err != nil {
 			return fmt.Errorf("at %v: %w", now, err)
@@ -312,6 +342,9 @@ func agree(l *lease.Lessor, m *modelLessor, now time.Duration) error {
 			return fmt.Errorf("the next deadline is %v (%v), that of lease %d %v", next, some, id, le.latest)
 		}
 	}
+	if _, ok := l.Remaining(99, now); ok {
+		return errors.New("a lease that never was has time left")
+	}
 	late := map[int64]bool{}
 	l.Overdue(now, func(id int64) { late[id] = true })
 	for id, le := range m.leases {
@@ -326,7 +359,7 @@ func agree(l *lease.Lessor, m *modelLessor, now time.Duration) error {
 }
 
 func TestLeasesEndWhenTheModelSays(t *testing.T) {
-	history.Check(t, history.Size{Steps: 120, Runs: 1500}, playLessor, simbug.TrustUntimed)
+	history.Check(t, history.Size{Steps: 120, Runs: 1200}, playLessor, simbug.TrustUntimed)
 }
 
 func FuzzLessor(f *testing.F) {

@@ -180,3 +180,38 @@ func BenchmarkAttachToALeaseOfAMillionKeys(b *testing.B) {
 		}
 	}
 }
+
+func TestSuspicionAndRemainingTimeAreKeptApart(t *testing.T) {
+	tb, want := lease.NewTable(), lease.Lease{ID: 7, TTL: 600, Remaining: 30, Suspect: 99}
+	check := func(err error) {
+		t.Helper()
+		if got, _ := tb.Lookup(7); err != nil || got != want || tb.Len() != 1 {
+			t.Fatalf("%+v of %d leases, %v; want %+v", got, tb.Len(), err, want)
+		}
+	}
+	check(tb.Restore(want))
+	if err := tb.Restore(lease.Lease{ID: 7}); !errors.Is(err, lease.ErrExists) {
+		t.Errorf("restored twice: %v", err)
+	}
+	want.Remaining = 20
+	check(tb.Checkpoint(7, 20))
+	for _, want.Suspect = range []int64{0, 50} {
+		tb.Suspect(7, want.Suspect)
+		tb.Suspect(8, 1)
+		check(nil)
+	}
+}
+
+func TestLeasesAndTheirKeysAreListedByUnsignedID(t *testing.T) {
+	tb := lease.NewTable()
+	for _, id := range []int64{-1, 2, -2, 1} {
+		tb.Grant(id, 10)
+		tb.Attach([]byte("k"), id)
+	}
+	var leases, keys []int64
+	tb.Publish().Each(func(l lease.Lease) bool { leases = append(leases, l.ID); return len(leases) < 3 })
+	tb.Publish().Attached(func(id int64, _ string) bool { keys = append(keys, id); return len(keys) < 3 })
+	if want := []int64{1, 2, -2}; !slices.Equal(leases, want) || !slices.Equal(keys, want) || len(tb.Keys(-1)) != 1 {
+		t.Errorf("leases %d and keys of %d, want %d", leases, keys, want)
+	}
+}

@@ -2,6 +2,7 @@ package recovery_test
 
 import (
 	"errors"
+	"os"
 	"testing"
 
 	"github.com/musterhq/muster/core/node"
@@ -12,13 +13,28 @@ import (
 	"github.com/musterhq/muster/core/vfs"
 )
 
+// thrifty reserves little: a recovered log has segments of 64 MiB, and each look at it reads all their zeros.
+type thrifty struct{ vfs.FS }
+
+func (d thrifty) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	if err != nil {
+		return nil, err
+	}
+	return thriftyFile{f}, nil
+}
+
+type thriftyFile struct{ vfs.File }
+
+func (f thriftyFile) Preallocate(size int64) error { return f.File.Preallocate(min(size, 1<<14)) }
+
 // A recovery is for a member whose peers are gone: whatever moment cuts it short, its data are all there is.
 func TestARecoveryThatWasCutShortLosesNothingAndCanBeBegunAgain(t *testing.T) {
 	file := nodetest.Snapshot(t)
 	errCut := errors.New("cut short")
 	marked := 0
 	for cut := 1; ; cut++ {
-		disk, n := vfs.NewMem(), 0
+		disk, n := thrifty{vfs.NewMem()}, 0
 		nodetest.WriteFile(t, disk, "/snap.db", file)
 		three := restore.Config{FS: disk, Dir: "/data", Name: "a", SegmentBytes: 1 << 14, InitialCluster: map[string][]string{
 			"a": {"http://a:1"}, "b": {"http://b:1"}, "c": {"http://c:1"},

@@ -1,10 +1,13 @@
 package joining
 
 import (
+	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"testing"
 
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/vfs"
 )
 
@@ -49,4 +52,58 @@ func TestAClaimThatWasNotedStands(t *testing.T) {
 			break
 		}
 	}
+}
+
+func TestClaimsAreForgottenOnlyForRoomAndOnlyOfWhoHasRunOrLeft(t *testing.T) {
+	const noted, refused, later = "noted", "refused", "later"
+	disk := emptyDisk(t)
+	// Member 1 has run and 2 was removed. A voter that has just lost power doesn't know that.
+	ask := func(id uint64, by string, knows bool, want string) {
+		t.Helper()
+		members := []membership.Member{at(3, "")}
+		if knows {
+			members = append(members, at(1, "a"))
+		}
+		request, _ := json.Marshal(Application{Claim: id, Visitor: by})
+		var a admission
+		json.Unmarshal(NewClaims(disk, "data").Answer(request, members, func(id uint64) bool { return knows && id == 2 }), &a)
+		if (a.Error == "") != (want == noted) || a.Final != (want == refused) {
+			t.Fatalf("%s claims %d: %+v, want %s", by, id, a, want)
+		}
+	}
+	for id := range uint64(maxClaims) {
+		ask(id+1, "first", id >= 2, noted)
+	}
+	for _, id := range []uint64{1, 2} {
+		ask(id, "first", true, refused)
+		ask(id, "second", false, refused)
+	}
+	ask(100, "first", false, later)
+	ask(100, "first", true, noted)
+	ask(101, "first", true, noted)
+	ask(102, "first", true, later)
+	ask(3, "second", true, refused)
+	ask(3, "first", true, noted)
+	if err := datadir.ReplaceFile(disk, "data", datadir.Claims, []byte("damaged")); err != nil {
+		t.Fatal(err)
+	}
+	ask(3, "second", true, later)
+}
+
+func TestAHostKeepsItsNameOverAPowerCutUntilItHasJoined(t *testing.T) {
+	cfg, rng := joinerAmong(t, nil), rand.New(rand.NewPCG(1, 1))
+	after := func(err error) string {
+		t.Helper()
+		cfg.FS = cfg.FS.(*vfs.Mem).Crash(rng, vfs.CrashDrop)
+		name, nameErr := joinerName(cfg)
+		if err := errors.Join(err, nameErr); err != nil || name == "" {
+			t.Fatalf("named %q: %v", name, err)
+		}
+		return name
+	}
+	first := after(Joined(cfg))
+	if second, third := after(nil), after(Joined(cfg)); second != first || third == first {
+		t.Errorf("it is %s, %s and, once it has joined, %s", first, second, third)
+	}
+	after(datadir.ReplaceFile(cfg.FS, cfg.Dir, datadir.Joiner, nil))
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
@@ -88,6 +89,68 @@ func TestAJoinerTakesAnIDOnlyWhenEnoughMembersVouchForIt(t *testing.T) {
 			}
 			if err == nil && m.ID != tc.want {
 				t.Fatalf("joins as %x, want %x", m.ID, tc.want)
+			}
+		})
+	}
+}
+
+func TestOnlySettledVotersBesideTheJoinerVouch(t *testing.T) {
+	for voters, need := range map[uint64]int{1: 1, 2: 1, 3: 2, 4: 2, 5: 3} {
+		members := []membership.Member{{ID: 8, IsLearner: true}}
+		for id := range voters {
+			members = append(members, at(id+1, ""))
+		}
+		for _, settled := range []bool{true, false} {
+			var infos []Info
+			for id := range uint64(18) { // everybody twice, strangers too
+				infos = append(infos, Info{Self: 1 + id/2, Settled: settled, Members: members})
+			}
+			have := max(int(voters)-1, 1)
+			if !settled && voters != 2 {
+				have = 0
+			}
+			if h, n := vouchers(infos, 2); h != have || n != need {
+				t.Errorf("%d voters, settled: %t: %d of %d, want %d of %d", voters, settled, h, n, have, need)
+			}
+		}
+	}
+}
+
+func TestAJoinerAsksAgainOnlyWhileThatCanHelp(t *testing.T) {
+	both := func(more ...membership.Member) answers {
+		return answers{"a": listOf(1, more...), "b": listOf(2, more...)}
+	}
+	foreign, heard, noting := listOf(2), listOf(2, at(3, "", "j")), listOf(2, at(visitorID([]string{"j"}, "visitor"), "", "j"))
+	foreign.ClusterID, heard.Ran, noting.Claims = 9, []uint64{3}, true
+	claimed := answers{"a": listOf(1, noting.Members[2]), "b": noting}
+	for name, tc := range map[string]struct {
+		peers answers
+		tune  func(*Config)
+		waits int
+		want  error
+	}{
+		"nobody answers":             {nil, nil, 4, ErrNoPeer},
+		"nobody knows it":            {both(), nil, 1, ErrNotAdded},
+		"the silent one may know it": {answers{"a": listOf(1)}, nil, 4, ErrNotAdded},
+		"one has yet to join":        {answers{"a": listOf(1, at(3, "", "j")), "b": {}}, nil, 4, ErrTooFewPeers},
+		"it has run":                 {both(at(3, "j", "j")), nil, 0, ErrLostData},
+		"the second has heard it":    {answers{"a": listOf(1, at(3, "", "j")), "b": heard}, nil, 0, ErrLostData},
+		"another name":               {answers{"a": listOf(1, at(3, "k", "j")), "b": heard}, nil, 0, ErrOtherName},
+		"a later release":            {answers{"a": {Version: InfoVersion + 1}}, nil, 0, ErrTooOld},
+		"two clusters":               {answers{"a": listOf(1), "b": foreign}, nil, 0, ErrTwoClusters},
+		"it can't write":             {claimed, func(c *Config) { c.Dir = "missing" }, 0, errDataDir},
+		"one can't note its claim":   {claimed, nil, 4, ErrTooFewPeers},
+		"it needs no claim":          {claimed, func(c *Config) { c.JoinPeers, c.InitialCluster = []string{"a"}, map[string][]string{"j": {"j"}} }, 0, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg, waits := joinerAmong(t, tc.peers), 0
+			cfg.InitialCluster["a"], cfg.InitialCluster["b"], cfg.WaitsFor = []string{"a"}, []string{"b"}, func(string) { waits++ }
+			cfg.Introduce = func(context.Context, string, []byte) ([]byte, error) { return Answer(errors.New("disk full")), nil }
+			if tc.tune != nil {
+				tc.tune(cfg)
+			}
+			if _, _, err := LookUp(t.Context(), cfg); !errors.Is(err, tc.want) || waits != tc.waits {
+				t.Errorf("%s: %v after %d waits, want %v after %d", name, err, waits, tc.want, tc.waits)
 			}
 		})
 	}

@@ -43,7 +43,7 @@ func playClaims(t *testing.T, h *history.History) error {
 			if s[1]>>i&1 == 0 {
 				continue
 			}
-			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true})
+			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true, Index: 9})
 			reached[m.Name] = (s[2]|s[3])>>i&1 != 0 // or it goes away between the list and the claim
 			if reached[m.Name] && !m.IsLearner && !taken {
 				if taken = remembers[m.Name] != nil && remembers[m.Name] != host; !taken {
@@ -67,7 +67,9 @@ func playClaims(t *testing.T, h *history.History) error {
 			}
 			return claims[at].Answer(request, members, func(uint64) bool { return false }), nil
 		}}
-		err := claim(t.Context(), cfg, append(infos, infos[0]), added) // one member answers at two URLs
+		lagging := infos[0] // one member answers at two URLs, at first with an older list
+		lagging.Index, lagging.Members = 5, members[:2]
+		err := claim(t.Context(), cfg, append([]Info{lagging}, infos...), added)
 		h.Say("host %d reaches %v: %v", s[0]%2, reached, err)
 		if !errors.Is(err, want) {
 			return fmt.Errorf("want %s", fmt.Sprint(want))

@@ -5,6 +5,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/musterhq/muster/core/node/joining"
 )
@@ -12,10 +13,7 @@ import (
 // again prepares a start with the flags that m was first started with, on an empty disk.
 func again(t *testing.T, m *member) *member {
 	t.Helper()
-	l, err := net.Listen("tcp", m.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listen(m.addr)
 	t.Cleanup(func() { l.Close() })
 	w := &member{addr: m.addr, cfg: m.cfg}
 	w.cfg.Dir, w.cfg.PeerListeners = t.TempDir(), []net.Listener{l}
@@ -25,35 +23,37 @@ func again(t *testing.T, m *member) *member {
 
 func TestAFounderThatLostItsDiskFoundsNothingWhereItsPeersAre(t *testing.T) {
 	t.Parallel()
-	first := newCluster(t, 1)[0]
-	b := join(t, "b", first, first)
-	c := join(t, "c", b, first, b)
-	id := first.ID()
-	first.stop(t)
-	wiped := again(t, first)
-	wiped.open(t)
-	if wiped.ID() != id || wiped.ClusterID() == b.ClusterID() {
-		t.Errorf("founded as %x of %x, the old cluster is %x", wiped.ID(), wiped.ClusterID(), b.ClusterID())
-	}
-	if err := wiped.put(t, "k", "v"); err == nil {
-		t.Fatal("a write was acknowledged that will be lost")
-	}
-	err := wiped.Err()
-	if !errors.Is(err, joining.ErrLostData) {
-		t.Fatalf("it ended with %v, want ErrLostData", err)
-	}
-	for _, part := range []string{formatID(b.ClusterID()), "member remove " + formatID(id), "member add m0 --peer-urls=" + first.url()} {
-		if !strings.Contains(err.Error(), part) {
-			t.Errorf("it doesn't tell %q: %v", part, err)
+	synctest.Test(t, func(t *testing.T) {
+		first := newCluster(t, 1)[0]
+		b := join(t, "b", first, first)
+		c := join(t, "c", b, first, b)
+		id := first.ID()
+		first.stop(t)
+		wiped := again(t, first)
+		wiped.open(t)
+		if wiped.ID() != id || wiped.ClusterID() == b.ClusterID() {
+			t.Errorf("founded as %x of %x, the old cluster is %x", wiped.ID(), wiped.ClusterID(), b.ClusterID())
 		}
-	}
-	dir := wiped.cfg.Dir
-	wiped.stop(t)
-	b.stop(t)
-	c.stop(t)
-	next := again(t, first)
-	next.cfg.Dir = dir
-	if _, err := Open(t.Context(), next.cfg); !errors.Is(err, joining.ErrLostData) || !strings.Contains(err.Error(), "member remove") {
-		t.Fatalf("the next start, with nobody there: %v, want ErrLostData and the remedy", err)
-	}
+		if err := wiped.put(t, "k", "v"); err == nil {
+			t.Fatal("a write was acknowledged that will be lost")
+		}
+		err := wiped.Err()
+		if !errors.Is(err, joining.ErrLostData) {
+			t.Fatalf("it ended with %v, want ErrLostData", err)
+		}
+		for _, part := range []string{formatID(b.ClusterID()), "member remove " + formatID(id), "member add m0 --peer-urls=" + first.url()} {
+			if !strings.Contains(err.Error(), part) {
+				t.Errorf("it doesn't tell %q: %v", part, err)
+			}
+		}
+		dir := wiped.cfg.Dir
+		wiped.stop(t)
+		b.stop(t)
+		c.stop(t)
+		next := again(t, first)
+		next.cfg.Dir = dir
+		if _, err := Open(t.Context(), next.cfg); !errors.Is(err, joining.ErrLostData) || !strings.Contains(err.Error(), "member remove") {
+			t.Fatalf("the next start, with nobody there: %v, want ErrLostData and the remedy", err)
+		}
+	})
 }

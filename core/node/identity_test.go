@@ -4,38 +4,84 @@ import (
 	"errors"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // An older copy lacks what this member has acknowledged, and raft can't go on without.
 func TestAMemberOnAnOlderCopyOfItsDataStopsAndSaysWhy(t *testing.T) {
 	t.Parallel()
-	ms := newCluster(t, 3)
-	m := ms[0]
-	if m.Leader() == m.Member.ID {
-		m = ms[1]
-	}
-	m.stop(t)
-	older := t.TempDir()
-	if err := os.CopyFS(older, os.DirFS(m.cfg.Dir)); err != nil {
-		t.Fatal(err)
-	}
-	m.restart(t)
-	m.ready(t)
-	for range 10 {
-		if err := m.put(t, "k", "v"); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 3)
+		m := ms[0]
+		if m.Leader() == m.Member.ID {
+			m = ms[1]
+		}
+		m.stop(t)
+		older := t.TempDir()
+		if err := os.CopyFS(older, os.DirFS(m.cfg.Dir)); err != nil {
 			t.Fatal(err)
 		}
-	}
-	m.stop(t)
-	m.cfg.Dir = older
-	m.restart(t)
-	select {
-	case <-m.Done():
-		if err := m.Err(); !errors.Is(err, ErrOldData) {
-			t.Errorf("it stops with %v, want ErrOldData", err)
+		m.restart(t)
+		m.ready(t)
+		for range 10 {
+			if err := m.put(t, "k", "v"); err != nil {
+				t.Fatal(err)
+			}
 		}
-	case <-time.After(20 * time.Second):
-		t.Error("it goes on")
-	}
+		m.stop(t)
+		m.cfg.Dir = older
+		m.restart(t)
+		select {
+		case <-m.Done():
+			if err := m.Err(); !errors.Is(err, ErrOldData) {
+				t.Errorf("it stops with %v, want ErrOldData", err)
+			}
+		case <-time.After(20 * time.Second):
+			t.Error("it goes on")
+		}
+	})
+}
+
+func TestACopyOfAMemberThatRunsIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 2)
+		twin := newJoiner(t, "m0", ms[1])
+		ms[0].stop(t)
+		if err := os.CopyFS(twin.cfg.Dir, os.DirFS(ms[0].cfg.Dir)); err != nil {
+			t.Fatal(err)
+		}
+		ms[0].restart(t)
+		if _, err := Open(t.Context(), twin.cfg); !errors.Is(err, ErrTwin) {
+			t.Fatalf("got %v, want ErrTwin", err)
+		}
+		ms[0].stop(t)
+		twin.open(t) // now it has moved
+	})
+}
+
+func TestAMemberWhoseFlagsLeadToAnotherClusterSaysSoOnceThatIsUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m, other := newCluster(t, 2)[0], newCluster(t, 1)[0]
+		m.stop(t)
+		other.stop(t)
+		m.cfg.InitialCluster = map[string][]string{"m0": {m.url()}, "other": {other.url()}}
+		m.restart(t)
+		for want := range 2 {
+			<-time.After(2 * time.Second)
+			if got := m.Status().Errors; len(got) != want {
+				t.Fatalf("it says %q, want %d errors", got, want)
+			}
+			if want == 0 {
+				other.restart(t)
+			}
+		}
+		other.stop(t)
+		other.cfg.InitialCluster = map[string][]string{"m0": {other.url()}, "other": {m.url()}}
+		if _, err := Open(t.Context(), other.cfg); !errors.Is(err, ErrOtherCluster) {
+			t.Errorf("a cluster of one: %v, want ErrOtherCluster", err)
+		}
+	})
 }

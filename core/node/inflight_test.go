@@ -10,7 +10,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 )
 
@@ -35,16 +34,7 @@ func (c *trio) read(at uint64) uint64 {
 	return id
 }
 
-func (c *trio) remove(at, member uint64) uint64 {
-	c.t.Helper()
-	id := c.nextID()
-	cc, err := machine.ConfChangeContext(machine.Command{ID: id, Member: at}, membership.Change{Op: membership.Remove, Member: membership.Member{ID: member}})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.steps[at].ChangeMembers(id, c.now+patience, cc.GetContext())
-	return id
-}
+func (c *trio) remove(at, member uint64) uint64 { return c.change(at, membership.Remove, member) }
 
 // A follower that hears its leader but is not heard stays in its term: what it
 // sends and loses is not given up for a new leader's sake. It has to be for time's,

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
@@ -26,105 +27,104 @@ import (
 
 func TestJoinIsRefusedWithTheRemedy(t *testing.T) {
 	t.Parallel()
-	ms := newCluster(t, 1)
-	if _, err := Open(t.Context(), newJoiner(t, "j", ms...).cfg); !errors.Is(err, joining.ErrNotAdded) {
-		t.Errorf("joining before 'member add': %v, want ErrNotAdded", err)
-	}
-	other := newCluster(t, 1)
-	both := newJoiner(t, "j", ms[0])
-	both.cfg.InitialCluster["other"] = []string{other[0].url()}
-	if _, err := Open(t.Context(), both.cfg); !errors.Is(err, joining.ErrTwoClusters) {
-		t.Errorf("peers of two clusters: %v, want ErrTwoClusters", err)
-	}
-	alone := newJoiner(t, "j", ms...)
-	alone.cfg.RequestTimeout = 50 * time.Millisecond
-	alone.cfg.InitialCluster["m0"] = []string{"http://127.0.0.1:1"}
-	if _, err := Open(t.Context(), alone.cfg); !errors.Is(err, joining.ErrNoPeer) {
-		t.Errorf("no peer answers: %v, want ErrNoPeer", err)
-	}
-	j := join(t, "j", ms[0], ms...)
-	j.stop(t)
-	lost := *j
-	lost.cfg.Dir = t.TempDir()
-	if _, err := Open(t.Context(), lost.cfg); !errors.Is(err, joining.ErrLostData) {
-		t.Errorf("joining again without the data: %v, want ErrLostData", err)
-	}
-	j.restart(t)
-	j.ready(t)
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 1)
+		if _, err := Open(t.Context(), newJoiner(t, "j", ms...).cfg); !errors.Is(err, joining.ErrNotAdded) {
+			t.Errorf("joining before 'member add': %v, want ErrNotAdded", err)
+		}
+		other := newCluster(t, 1)
+		both := newJoiner(t, "j", ms[0])
+		both.cfg.InitialCluster["other"] = []string{other[0].url()}
+		if _, err := Open(t.Context(), both.cfg); !errors.Is(err, joining.ErrTwoClusters) {
+			t.Errorf("peers of two clusters: %v, want ErrTwoClusters", err)
+		}
+		alone := newJoiner(t, "j", ms...)
+		alone.cfg.RequestTimeout = 50 * time.Millisecond
+		alone.cfg.InitialCluster["m0"] = []string{"http://127.0.0.1:1"}
+		if _, err := Open(t.Context(), alone.cfg); !errors.Is(err, joining.ErrNoPeer) {
+			t.Errorf("no peer answers: %v, want ErrNoPeer", err)
+		}
+		j := join(t, "j", ms[0], ms...)
+		j.stop(t)
+		lost := *j
+		lost.cfg.Dir = t.TempDir()
+		if _, err := Open(t.Context(), lost.cfg); !errors.Is(err, joining.ErrLostData) {
+			t.Errorf("joining again without the data: %v, want ErrLostData", err)
+		}
+		j.restart(t)
+		j.ready(t)
+	})
 }
 
 func TestJoinerThatLosesPowerAnywhereStartsAgainAsTheSameMember(t *testing.T) {
 	t.Parallel()
-	ms := newCluster(t, 1)
-	for i := range 20 {
-		if err := ms[0].put(t, fmt.Sprint("k", i), "v"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	j := newJoiner(t, "j", ms...)
-	added, _, err := ms[0].AddMember(soon(t), []string{j.url()}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	disk, rng := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
-	j.cfg.Dir, j.cfg.SegmentBytes = "data", 64<<10
-	cuts := 0
-	for after := 1; ; after += 1 + after/6 {
-		cut := make(chan struct{})
-		left := after
-		var mu sync.Mutex
-		j.cfg.FS = vfs.NewFault(disk, func(op vfs.Op) error {
-			mu.Lock()
-			defer mu.Unlock()
-			if left <= 0 || op.Kind.Changes() {
-				if left--; left == 0 {
-					close(cut)
-				}
-				if left <= 0 {
-					return errors.New("power cut")
-				}
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 1)
+		for i := range 20 {
+			if err := ms[0].put(t, fmt.Sprint("k", i), "v"); err != nil {
+				t.Fatal(err)
 			}
-			return nil
-		})
-		l, err := net.Listen("tcp", j.addr)
-		if cuts == 0 {
-			l, err = j.cfg.PeerListeners[0], nil
 		}
+		j := newJoiner(t, "j", ms...)
+		added, _, err := ms[0].AddMember(soon(t), []string{j.url()}, true)
 		if err != nil {
 			t.Fatal(err)
 		}
-		j.cfg.PeerListeners = []net.Listener{l}
-		n, err := Open(t.Context(), j.cfg)
-		if err == nil {
-			j.Node = n
-			if n.ID() != added.ID {
-				t.Fatalf("cut %d: came up as %x, want %x", after, n.ID(), added.ID)
+		disk, rng := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
+		j.cfg.Dir, j.cfg.SegmentBytes = "data", 64<<10
+		cuts := 0
+		for after := 1; ; after += 1 + after/6 {
+			cut := make(chan struct{})
+			left := after
+			var mu sync.Mutex
+			j.cfg.FS = vfs.NewFault(disk, func(op vfs.Op) error {
+				mu.Lock()
+				defer mu.Unlock()
+				if left <= 0 || op.Kind.Changes() {
+					if left--; left == 0 {
+						close(cut)
+					}
+					if left <= 0 {
+						return errors.New("power cut")
+					}
+				}
+				return nil
+			})
+			j.cfg.PeerListeners[0].Close()
+			l := listen(j.addr)
+			j.cfg.PeerListeners = []net.Listener{l}
+			n, err := Open(t.Context(), j.cfg)
+			if err == nil {
+				j.Node = n
+				if n.ID() != added.ID {
+					t.Fatalf("cut %d: came up as %x, want %x", after, n.ID(), added.ID)
+				}
+				select {
+				case <-n.Done():
+				case <-n.ready:
+				case <-cut:
+				}
+				done := n.Err() == nil
+				_ = n.Close(soon(t)) // what it could not write is what this is about
+				j.Node = nil
+				select {
+				case <-cut:
+					done = false
+				default:
+				}
+				if done {
+					break
+				}
 			}
-			select {
-			case <-n.Done():
-			case <-n.ready:
-			case <-cut:
-			}
-			done := n.Err() == nil
-			_ = n.Close(soon(t)) // what it could not write is what this is about
-			j.Node = nil
-			select {
-			case <-cut:
-				done = false
-			default:
-			}
-			if done {
-				break
-			}
+			l.Close()
+			cuts++
+			disk = disk.Crash(rng, []vfs.CrashMode{vfs.CrashDrop, vfs.CrashRandom, vfs.CrashTorn}[cuts%3])
 		}
-		l.Close()
-		cuts++
-		disk = disk.Crash(rng, []vfs.CrashMode{vfs.CrashDrop, vfs.CrashRandom, vfs.CrashTorn}[cuts%3])
-	}
-	t.Logf("came up after %d power cuts", cuts)
-	if cuts < 10 {
-		t.Errorf("only %d power cuts: the test misses its point", cuts)
-	}
+		t.Logf("came up after %d power cuts", cuts)
+		if cuts < 10 {
+			t.Errorf("only %d power cuts: the test misses its point", cuts)
+		}
+	})
 }
 
 func TestJoinerCrashingAtEveryIOBeforeItIsBroughtUpKeepsItsIdentity(t *testing.T) {
@@ -201,34 +201,36 @@ func TestAMemberThatMovedBeforeItToldItsNameStartsWithItsOldFlags(t *testing.T) 
 // tell from the log that the first one was there.
 func TestOneHostAloneTakesTheIDOfAMemberThatWasAdded(t *testing.T) {
 	t.Parallel()
-	ms := newCluster(t, 3)
-	j := newJoiner(t, "j", ms...)
-	added, _, err := leaderOf(t, ms...).AddMember(soon(t), []string{j.url()}, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	broken := errors.New("the disk is gone")
-	first := j.cfg
-	first.FS = vfs.NewFault(vfs.OS(), func(op vfs.Op) error {
-		if op.Kind.Changes() && strings.Contains(op.Name, datadir.Log) {
-			return broken
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 3)
+		j := newJoiner(t, "j", ms...)
+		added, _, err := leaderOf(t, ms...).AddMember(soon(t), []string{j.url()}, false)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		broken := errors.New("the disk is gone")
+		first := j.cfg
+		first.FS = vfs.NewFault(vfs.OS(), func(op vfs.Op) error {
+			if op.Kind.Changes() && strings.Contains(op.Name, datadir.Log) {
+				return broken
+			}
+			return nil
+		})
+		if _, err := Open(t.Context(), first); !errors.Is(err, broken) {
+			t.Fatalf("the first host: %v", err)
+		}
+		second := j.cfg
+		second.Dir = t.TempDir()
+		if _, err := Open(t.Context(), second); !errors.Is(err, joining.ErrLostData) {
+			t.Fatalf("a second host, with an empty disk: %v, want ErrLostData", err)
+		}
+		j.open(t)
+		j.ready(t)
+		if j.ID() != added.ID {
+			t.Errorf("the first host runs as %x, want %x", j.ID(), added.ID)
+		}
+		if _, err := os.Stat(filepath.Join(j.cfg.Dir, datadir.Joiner)); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("its name is kept: %v", err)
+		}
 	})
-	if _, err := Open(t.Context(), first); !errors.Is(err, broken) {
-		t.Fatalf("the first host: %v", err)
-	}
-	second := j.cfg
-	second.Dir = t.TempDir()
-	if _, err := Open(t.Context(), second); !errors.Is(err, joining.ErrLostData) {
-		t.Fatalf("a second host, with an empty disk: %v, want ErrLostData", err)
-	}
-	j.open(t)
-	j.ready(t)
-	if j.ID() != added.ID {
-		t.Errorf("the first host runs as %x, want %x", j.ID(), added.ID)
-	}
-	if _, err := os.Stat(filepath.Join(j.cfg.Dir, datadir.Joiner)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("its name is kept: %v", err)
-	}
 }

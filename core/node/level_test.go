@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -28,61 +29,70 @@ func (m *member) awaitLevel(t *testing.T, want machine.Level) {
 // A command that a member doesn't know stops it: the first member to be upgraded
 // would have stopped all others as soon as it led and somebody used what is new.
 func TestWhatIsNewIsRefusedUntilTheLastMemberIsUpgraded(t *testing.T) {
-	ms := newClusterOn(t, 3, ofTheFirstRelease)
-	for i, m := range ms {
-		m.stop(t)
-		m.cfg.Machine.Speaks = machine.Latest
-		m.restart(t)
-		m.ready(t)
-		if i == len(ms)-1 {
-			break
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newClusterOn(t, 3, ofTheFirstRelease)
+		for i, m := range ms {
+			m.stop(t)
+			m.cfg.Machine.Speaks = machine.Latest
+			m.restart(t)
+			m.ready(t)
+			if i == len(ms)-1 {
+				break
+			}
+			err := m.Allow(t.Context(), "a new thing", machine.Latest)
+			if !errors.Is(err, machine.ErrMixedReleases) || !strings.Contains(err.Error(), "a new thing") {
+				t.Fatalf("with %d of 3 members upgraded: %v", i+1, err)
+			}
 		}
-		err := m.Allow(t.Context(), "a new thing", machine.Latest)
-		if !errors.Is(err, machine.ErrMixedReleases) || !strings.Contains(err.Error(), "a new thing") {
-			t.Fatalf("with %d of 3 members upgraded: %v", i+1, err)
+		for _, m := range ms {
+			if err := m.Allow(t.Context(), "a new thing", machine.Latest); err != nil {
+				t.Errorf("%s, with all members upgraded: %v", m.cfg.Name, err)
+			}
+			if err := m.Err(); err != nil {
+				t.Errorf("%s has stopped: %v", m.cfg.Name, err)
+			}
 		}
-	}
-	for _, m := range ms {
-		if err := m.Allow(t.Context(), "a new thing", machine.Latest); err != nil {
-			t.Errorf("%s, with all members upgraded: %v", m.cfg.Name, err)
+		// There is no way back on this data, and the member says so.
+		last := ms[2]
+		last.awaitLevel(t, machine.Latest)
+		last.stop(t)
+		ofTheFirstRelease(&last.cfg)
+		if n, err := Open(t.Context(), last.cfg); !errors.Is(err, machine.ErrNewerCheckpoint) {
+			t.Errorf("the first release starts on what a later one wrote: %v, %v", n, err)
 		}
-		if err := m.Err(); err != nil {
-			t.Errorf("%s has stopped: %v", m.cfg.Name, err)
-		}
-	}
-	// There is no way back on this data, and the member says so.
-	last := ms[2]
-	last.awaitLevel(t, machine.Latest)
-	last.stop(t)
-	ofTheFirstRelease(&last.cfg)
-	if n, err := Open(t.Context(), last.cfg); !errors.Is(err, machine.ErrNewerCheckpoint) {
-		t.Errorf("the first release starts on what a later one wrote: %v, %v", n, err)
-	}
+	})
 }
 
 func TestWithoutALeaderNobodyIsToldToUpgrade(t *testing.T) {
-	ms := newClusterOn(t, 3, func(cfg *Config) {
-		ofTheFirstRelease(cfg)
-		cfg.RequestTimeout = 500 * time.Millisecond
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newClusterOn(t, 3, func(cfg *Config) {
+			ofTheFirstRelease(cfg)
+			cfg.RequestTimeout = 500 * time.Millisecond
+		})
+		ms[1].stop(t)
+		ms[2].stop(t)
+		if err := ms[0].poll(soon(t), nil, func() bool { return ms[0].Leader() == 0 }); err != nil {
+			t.Fatal(err)
+		}
+		if err := ms[0].Allow(t.Context(), "a new thing", machine.Latest); !errors.Is(err, ErrNoLeader) {
+			t.Errorf("got %v, want %v", err, ErrNoLeader)
+		}
 	})
-	ms[1].stop(t)
-	ms[2].stop(t)
-	if err := ms[0].poll(soon(t), nil, func() bool { return ms[0].Leader() == 0 }); err != nil {
-		t.Fatal(err)
-	}
-	if err := ms[0].Allow(t.Context(), "a new thing", machine.Latest); !errors.Is(err, ErrNoLeader) {
-		t.Errorf("got %v, want %v", err, ErrNoLeader)
-	}
 }
 
 // A new cluster with users on, one host of which isn't there yet, would else serve nobody.
 func TestAFounderThatNeverCameHoldsNothingBack(t *testing.T) {
-	ms := newClusterOn(t, 2, func(cfg *Config) { cfg.InitialCluster["absent"] = []string{"http://127.0.0.1:1"} })
-	for _, m := range ms {
-		if err := m.Allow(t.Context(), "a new thing", machine.Latest); err != nil {
-			t.Error(err)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newClusterOn(t, 2, func(cfg *Config) { cfg.InitialCluster["absent"] = []string{"http://127.0.0.1:1"} })
+		for _, m := range ms {
+			if err := m.Allow(t.Context(), "a new thing", machine.Latest); err != nil {
+				t.Error(err)
+			}
 		}
-	}
+	})
 }
 
 // Member 2 is of the first release and has yet to tell its name, member 3 never comes.
@@ -132,16 +142,19 @@ func TestWhoHasAnsweredIsNotLeftBehindForWantOfAName(t *testing.T) {
 }
 
 func TestAMemberThatIsTooOldToJoinIsToldSo(t *testing.T) {
-	ms := newCluster(t, 1)
-	ms[0].awaitLevel(t, machine.Latest)
-	joiner := newJoiner(t, "late", ms...)
-	if _, _, err := ms[0].AddMember(soon(t), []string{joiner.url()}, true); err != nil {
-		t.Fatal(err)
-	}
-	ofTheFirstRelease(&joiner.cfg)
-	if n, err := Open(t.Context(), joiner.cfg); !errors.Is(err, joining.ErrTooOld) {
-		t.Fatalf("got %v, %v; want ErrTooOld", n, err)
-	}
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 1)
+		ms[0].awaitLevel(t, machine.Latest)
+		joiner := newJoiner(t, "late", ms...)
+		if _, _, err := ms[0].AddMember(soon(t), []string{joiner.url()}, true); err != nil {
+			t.Fatal(err)
+		}
+		ofTheFirstRelease(&joiner.cfg)
+		if n, err := Open(t.Context(), joiner.cfg); !errors.Is(err, joining.ErrTooOld) {
+			t.Fatalf("got %v, %v; want ErrTooOld", n, err)
+		}
+	})
 }
 
 func TestALateAnswerToAHeartbeatHarmsNobody(t *testing.T) {

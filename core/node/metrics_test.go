@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/core/transport"
@@ -43,45 +44,47 @@ func (m *meter) metrics() Metrics {
 
 func TestWhatAnOperatorMeasuresIsMeasured(t *testing.T) {
 	t.Parallel()
-	var meters []*meter
-	ms := newClusterOn(t, 3, func(c *Config) {
-		m := &meter{counts: map[string]int{}}
-		meters = append(meters, m)
-		c.Metrics, c.CheckpointBytes = m.metrics(), 64<<10
-	})
-	leader := leaderOf(t, ms...)
-	for i := range 40 {
-		if err := leader.put(t, fmt.Sprint("k", i), string(make([]byte, 4<<10))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if c := leader.Status().Counters; c.Puts < 40 || c.Deletes != 0 || c.LeasesGranted != 0 {
-		t.Errorf("counted %+v, want 40 puts and no more", c)
-	}
-	at := slices.Index(ms, leader)
-	down := others(ms, leader)[0]
-	id := formatID(down.ID())
-	connected := leader.Status().ConnectedPeers
-	if !slices.Contains(connected, down.ID()) {
-		t.Errorf("connected to %x, not to %s", connected, id)
-	}
-	down.stop(t)
-	missing := func() error {
-		_ = leader.put(t, "more", "x") // something to send; it may well find no leader for a moment
-		m := meters[at]
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		for _, what := range []string{"log syncs", "log bytes", "checkpoint syncs", "checkpoints", "sent to " + id, "received from " + id, "lost to " + id, "round trips to " + id} {
-			if m.counts[what] == 0 {
-				return fmt.Errorf("%w: %s, of %v", errUnmeasured, what, m.counts)
+	synctest.Test(t, func(t *testing.T) {
+		var meters []*meter
+		ms := newClusterOn(t, 3, func(c *Config) {
+			m := &meter{counts: map[string]int{}}
+			meters = append(meters, m)
+			c.Metrics, c.CheckpointBytes, c.Dial = m.metrics(), 64<<10, dialDistant
+		})
+		leader := leaderOf(t, ms...)
+		for i := range 40 {
+			if err := leader.put(t, fmt.Sprint("k", i), string(make([]byte, 4<<10))); err != nil {
+				t.Fatal(err)
 			}
 		}
-		if n := m.counts["log bytes"]; n < 40*4<<10 {
-			return fmt.Errorf("%w: %d bytes of log", errUnmeasured, n)
+		if c := leader.Status().Counters; c.Puts < 40 || c.Deletes != 0 || c.LeasesGranted != 0 {
+			t.Errorf("counted %+v, want 40 puts and no more", c)
 		}
-		return nil
-	}
-	eventually(t, missing, errUnmeasured)
+		at := slices.Index(ms, leader)
+		down := others(ms, leader)[0]
+		id := formatID(down.ID())
+		connected := leader.Status().ConnectedPeers
+		if !slices.Contains(connected, down.ID()) {
+			t.Errorf("connected to %x, not to %s", connected, id)
+		}
+		down.stop(t)
+		missing := func() error {
+			_ = leader.put(t, "more", "x") // something to send; it may well find no leader for a moment
+			m := meters[at]
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			for _, what := range []string{"log syncs", "log bytes", "checkpoint syncs", "checkpoints", "sent to " + id, "received from " + id, "lost to " + id, "round trips to " + id} {
+				if m.counts[what] == 0 {
+					return fmt.Errorf("%w: %s, of %v", errUnmeasured, what, m.counts)
+				}
+			}
+			if n := m.counts["log bytes"]; n < 40*4<<10 {
+				return fmt.Errorf("%w: %d bytes of log", errUnmeasured, n)
+			}
+			return nil
+		}
+		eventually(t, missing, errUnmeasured)
+	})
 }
 
 var errUnmeasured = errors.New("not measured")

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -27,7 +28,7 @@ type member struct {
 	*Node
 }
 
-// newCluster starts n founding members on loopback. They are closed with the test.
+// newCluster starts n founding members in memory. They are closed with the test.
 func newCluster(t *testing.T, n int) []*member {
 	t.Helper()
 	return newClusterOn(t, n, nil)
@@ -39,13 +40,10 @@ func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 	initial := map[string][]string{}
 	ms := make([]*member, n)
 	for i := range ms {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := listen(newAddress())
 		ms[i] = &member{addr: l.Addr().String(), cfg: Config{
 			Name: fmt.Sprintf("m%d", i), Dir: t.TempDir(), InitialCluster: initial, Token: "test",
-			PeerListeners: []net.Listener{l}, Tick: 20 * time.Millisecond, SegmentBytes: 1 << 20, Logger: testLogger(),
+			PeerListeners: []net.Listener{l}, Dial: dial, Tick: 20 * time.Millisecond, SegmentBytes: 1 << 20, Logger: testLogger(),
 			ClientURLs: []string{"http://127.0.0.1:0"}, HealthInterval: time.Millisecond,
 		}}
 		initial[ms[i].cfg.Name] = []string{"http://" + l.Addr().String()}
@@ -96,10 +94,7 @@ func (m *member) stop(t *testing.T) {
 
 func (m *member) restart(t *testing.T) {
 	t.Helper()
-	l, err := net.Listen("tcp", m.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listen(m.addr)
 	m.cfg.PeerListeners = []net.Listener{l}
 	m.open(t)
 }
@@ -113,8 +108,7 @@ func (m *member) ready(t *testing.T) {
 	}
 }
 
-// put repeats itself when a leader is lost: with these short election time-outs a
-// busy machine is enough for that.
+// put repeats itself when a leader is lost.
 func (m *member) put(t *testing.T, key, value string) error {
 	t.Helper()
 	body, err := proto.Marshal(&pb.PutRequest{Key: []byte(key), Value: []byte(value)})
@@ -147,131 +141,150 @@ func (m *member) get(t *testing.T, key string) string {
 }
 
 func TestOneMemberKeepsItsWritesAcrossACleanRestart(t *testing.T) {
-	m := newCluster(t, 1)[0]
-	for i := range 100 {
-		if err := m.put(t, fmt.Sprint("k", i), fmt.Sprint("v", i)); err != nil {
-			t.Fatal(err)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newCluster(t, 1)[0]
+		for i := range 100 {
+			if err := m.put(t, fmt.Sprint("k", i), fmt.Sprint("v", i)); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	m.stop(t)
-	m.restart(t)
-	m.ready(t)
-	for i := range 100 {
-		if got, want := m.get(t, fmt.Sprint("k", i)), fmt.Sprint("v", i); got != want {
-			t.Fatalf("k%d: got %q, want %q", i, got, want)
+		m.stop(t)
+		m.restart(t)
+		m.ready(t)
+		for i := range 100 {
+			if got, want := m.get(t, fmt.Sprint("k", i)), fmt.Sprint("v", i); got != want {
+				t.Fatalf("k%d: got %q, want %q", i, got, want)
+			}
 		}
-	}
+	})
 }
 
 func TestEveryMemberTakesWritesAndReadsThemBackAtOnce(t *testing.T) {
-	ms := newCluster(t, 3)
-	var wg sync.WaitGroup
-	for i, m := range ms {
-		wg.Go(func() {
-			for j := range 50 {
-				k := fmt.Sprintf("%d-%d", i, j)
-				if err := m.put(t, k, k); err != nil {
-					t.Errorf("put on %s: %v", m.cfg.Name, err)
-					return
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 3)
+		var wg sync.WaitGroup
+		for i, m := range ms {
+			wg.Go(func() {
+				for j := range 50 {
+					k := fmt.Sprintf("%d-%d", i, j)
+					if err := m.put(t, k, k); err != nil {
+						t.Errorf("put on %s: %v", m.cfg.Name, err)
+						return
+					}
+					if r, ok := m.View().KV.Get([]byte(k)); !ok || string(r.Value()) != k {
+						t.Errorf("%s does not see its own acknowledged write", m.cfg.Name)
+					}
 				}
-				if r, ok := m.View().KV.Get([]byte(k)); !ok || string(r.Value()) != k {
-					t.Errorf("%s does not see its own acknowledged write", m.cfg.Name)
-				}
-			}
-		})
-	}
-	wg.Wait()
-	for _, m := range ms {
-		for i := range ms {
-			for j := range 50 {
-				if k := fmt.Sprintf("%d-%d", i, j); m.get(t, k) != k {
-					t.Fatalf("%s misses %s", m.cfg.Name, k)
+			})
+		}
+		wg.Wait()
+		for _, m := range ms {
+			for i := range ms {
+				for j := range 50 {
+					if k := fmt.Sprintf("%d-%d", i, j); m.get(t, k) != k {
+						t.Fatalf("%s misses %s", m.cfg.Name, k)
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 func TestClusterGoesOnWithoutItsLeaderWhichThenCatchesUp(t *testing.T) {
-	ms := newCluster(t, 3)
-	acked := map[string]bool{}
-	for round := range 3 {
-		leader := leaderOf(t, ms...)
-		leader.stop(t)
-		for _, m := range ms {
-			if m == leader {
-				continue
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newCluster(t, 3)
+		acked := map[string]bool{}
+		for round := range 3 {
+			leader := leaderOf(t, ms...)
+			leader.stop(t)
+			for _, m := range ms {
+				if m == leader {
+					continue
+				}
+				for j := range 20 {
+					k := fmt.Sprintf("%d-%s-%d", round, m.cfg.Name, j)
+					err := m.put(t, k, k)
+					switch {
+					case err == nil:
+						acked[k] = true
+					case errors.Is(err, ErrNoLeader), errors.Is(err, ErrLeaderChanged), errors.Is(err, ErrTimeout):
+					default:
+						t.Fatalf("put: %v", err)
+					}
+				}
 			}
-			for j := range 20 {
-				k := fmt.Sprintf("%d-%s-%d", round, m.cfg.Name, j)
-				err := m.put(t, k, k)
-				switch {
-				case err == nil:
-					acked[k] = true
-				case errors.Is(err, ErrNoLeader), errors.Is(err, ErrLeaderChanged), errors.Is(err, ErrTimeout):
-				default:
-					t.Fatalf("put: %v", err)
+			leader.restart(t)
+			leader.ready(t)
+			for _, m := range ms {
+				for k := range acked {
+					if m.get(t, k) != k {
+						t.Fatalf("round %d: %s lost acknowledged %s", round, m.cfg.Name, k)
+					}
 				}
 			}
 		}
-		leader.restart(t)
-		leader.ready(t)
-		for _, m := range ms {
-			for k := range acked {
-				if m.get(t, k) != k {
-					t.Fatalf("round %d: %s lost acknowledged %s", round, m.cfg.Name, k)
-				}
-			}
+		if len(acked) < 100 {
+			t.Fatalf("only %d of 120 writes were acknowledged", len(acked))
 		}
-	}
-	if len(acked) < 100 {
-		t.Fatalf("only %d of 120 writes were acknowledged", len(acked))
-	}
+	})
 }
 
 func TestFollowerBeyondTheWindowIsBroughtUpByACheckpoint(t *testing.T) {
-	ms := newCluster(t, 3)
-	var late *member
-	for _, m := range ms {
-		if m.Leader() != m.ID() {
-			late = m
-		}
-	}
-	late.stop(t)
-	value := string(make([]byte, 512<<10))
-	for i := range 60 { // 30 MiB, more than the window keeps
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newClusterOn(t, 3, func(c *Config) { c.KeepBytes = 1 << 20 })
+		var late *member
 		for _, m := range ms {
-			if m != late {
-				eventually(t, func() error { return m.put(t, fmt.Sprint("big", i), value) }, ErrTimeout, ErrNoLeader, ErrLeaderChanged)
+			if m.Leader() != m.ID() {
+				late = m
 			}
 		}
-	}
-	late.restart(t)
-	late.ready(t)
-	if got := late.get(t, "big59"); got != value {
-		t.Fatalf("late member has %d bytes of big59, want %d", len(got), len(value))
-	}
-	late.stop(t)
-	late.restart(t)
-	late.ready(t)
-	if late.get(t, "big0") != value {
-		t.Fatal("late member lost what the checkpoint brought")
-	}
+		had := late.View().Index
+		late.stop(t)
+		value := string(make([]byte, 64<<10))
+		for i := range 60 { // several times what the window keeps
+			for _, m := range ms {
+				if m != late {
+					eventually(t, func() error { return m.put(t, fmt.Sprint("big", i), value) }, ErrTimeout, ErrNoLeader, ErrLeaderChanged)
+				}
+			}
+		}
+		late.restart(t)
+		late.ready(t)
+		if late.Checkpoints.List()[0].Index < had+60 {
+			t.Error("it was sent no checkpoint")
+		}
+		if got := late.get(t, "big59"); got != value {
+			t.Fatalf("late member has %d bytes of big59, want %d", len(got), len(value))
+		}
+		late.stop(t)
+		late.restart(t)
+		late.ready(t)
+		if late.get(t, "big0") != value {
+			t.Fatal("late member lost what the checkpoint brought")
+		}
+	})
 }
 
 func TestDirectoryOfAnotherClusterAndOneInUseAreRefused(t *testing.T) {
-	m := newCluster(t, 1)[0]
-	cfg := m.cfg
-	if _, err := Open(t.Context(), cfg); err == nil {
-		t.Fatal("opened a directory that is in use")
-	}
-	m.stop(t)
-	cfg.Name = "other"
-	cfg.Token = "another"
-	cfg.InitialCluster = map[string][]string{"other": {"http://127.0.0.1:1"}, "third": {"http://127.0.0.1:2"}}
-	if _, err := Open(t.Context(), cfg); !errors.Is(err, ErrForeignDir) {
-		t.Fatalf("got %v, want ErrForeignDir", err)
-	} else if !strings.Contains(err.Error(), m.url()) || !strings.Contains(err.Error(), "other=http://127.0.0.1:1") {
-		t.Errorf("it names neither what it was made with nor what the flags say: %v", err)
-	}
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newCluster(t, 1)[0]
+		cfg := m.cfg
+		if _, err := Open(t.Context(), cfg); err == nil {
+			t.Fatal("opened a directory that is in use")
+		}
+		m.stop(t)
+		cfg.Name = "other"
+		cfg.Token = "another"
+		cfg.InitialCluster = map[string][]string{"other": {"http://127.0.0.1:1"}, "third": {"http://127.0.0.1:2"}}
+		if _, err := Open(t.Context(), cfg); !errors.Is(err, ErrForeignDir) {
+			t.Fatalf("got %v, want ErrForeignDir", err)
+		} else if !strings.Contains(err.Error(), m.url()) || !strings.Contains(err.Error(), "other=http://127.0.0.1:1") {
+			t.Errorf("it names neither what it was made with nor what the flags say: %v", err)
+		}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -39,14 +40,11 @@ func prepare(t *testing.T, names ...string) []*member {
 	initial := map[string][]string{}
 	var ms []*member
 	for _, name := range names {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := listen(newAddress())
 		t.Cleanup(func() { l.Close() })
 		m := &member{addr: l.Addr().String(), cfg: Config{
 			Name: name, Dir: filepath.Join(t.TempDir(), "data"), InitialCluster: initial, Token: "restored",
-			PeerListeners: []net.Listener{l}, Tick: 20 * time.Millisecond, Logger: testLogger(),
+			PeerListeners: []net.Listener{l}, Dial: dial, Tick: 20 * time.Millisecond, Logger: testLogger(),
 			ClientURLs: []string{"http://127.0.0.1:0"}, SegmentBytes: 1 << 20, HealthInterval: time.Millisecond,
 		}}
 		initial[name] = []string{m.url()}
@@ -57,63 +55,65 @@ func prepare(t *testing.T, names ...string) []*member {
 
 func TestClusterRestoredFromASnapshotBeginsAtAHigherRevisionWithItsHistoryCompacted(t *testing.T) {
 	t.Parallel()
-	old := newCluster(t, 1)[0]
-	for _, v := range []string{"1", "2", "3"} {
-		if err := old.put(t, "k", v); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		old := newCluster(t, 1)[0]
+		for _, v := range []string{"1", "2", "3"} {
+			if err := old.put(t, "k", v); err != nil {
+				t.Fatal(err)
+			}
+		}
+		body, err := proto.Marshal(&pb.LeaseGrantRequest{ID: 9, TTL: 600})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	body, err := proto.Marshal(&pb.LeaseGrantRequest{ID: 9, TTL: 600})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := old.Propose(soon(t), machine.LeaseGrant, body, "", 0); err != nil {
-		t.Fatal(err)
-	}
-	file := snapshotOf(t, old)
-	before := old.View()
-	st, err := snapshot.ReadStatus(vfs.OS(), file)
-	if err != nil || st.Revision != before.KV.Rev() || st.TotalKey != 1 || st.Version != "3.6.0" {
-		t.Fatalf("status %+v, %v", st, err)
-	}
+		if _, err := old.Propose(soon(t), machine.LeaseGrant, body, "", 0); err != nil {
+			t.Fatal(err)
+		}
+		file := snapshotOf(t, old)
+		before := old.View()
+		st, err := snapshot.ReadStatus(vfs.OS(), file)
+		if err != nil || st.Revision != before.KV.Rev() || st.TotalKey != 1 || st.Version != "3.6.0" {
+			t.Fatalf("status %+v, %v", st, err)
+		}
 
-	ms := prepare(t, "a", "b", "c")
-	for _, m := range ms {
-		rev, err := restore.Snapshot(t.Context(), restoring(&m.cfg), file, restore.Options{BumpRevision: 1000, MarkCompacted: true})
-		if err != nil || rev != before.KV.Rev()+1000 {
-			t.Fatalf("restored at %d, %v", rev, err)
+		ms := prepare(t, "a", "b", "c")
+		for _, m := range ms {
+			rev, err := restore.Snapshot(t.Context(), restoring(&m.cfg), file, restore.Options{BumpRevision: 1000, MarkCompacted: true})
+			if err != nil || rev != before.KV.Rev()+1000 {
+				t.Fatalf("restored at %d, %v", rev, err)
+			}
+			if _, err := restore.Snapshot(t.Context(), restoring(&m.cfg), file, restore.Options{}); !errors.Is(err, restore.ErrDirInUse) {
+				t.Fatalf("restoring twice: %v, want ErrDirInUse", err)
+			}
 		}
-		if _, err := restore.Snapshot(t.Context(), restoring(&m.cfg), file, restore.Options{}); !errors.Is(err, restore.ErrDirInUse) {
-			t.Fatalf("restoring twice: %v, want ErrDirInUse", err)
+		for _, m := range ms {
+			m.open(t)
 		}
-	}
-	for _, m := range ms {
-		m.open(t)
-	}
-	for _, m := range ms {
-		m.ready(t)
-		if m.get(t, "k") != "3" {
-			t.Errorf("%s has k=%q", m.cfg.Name, m.get(t, "k"))
+		for _, m := range ms {
+			m.ready(t)
+			if m.get(t, "k") != "3" {
+				t.Errorf("%s has k=%q", m.cfg.Name, m.get(t, "k"))
+			}
+			if _, ok := m.View().Leases.Lookup(9); !ok {
+				t.Errorf("%s lost the lease", m.cfg.Name)
+			}
+			if m.ClusterID() == old.ClusterID() || len(m.Members()) != 3 {
+				t.Errorf("%s is of cluster %x with %d members", m.cfg.Name, m.ClusterID(), len(m.Members()))
+			}
 		}
-		if _, ok := m.View().Leases.Lookup(9); !ok {
-			t.Errorf("%s lost the lease", m.cfg.Name)
+		if _, err := ms[0].View().KV.Range(mvcc.RangeOptions{Key: []byte("k"), Rev: before.KV.Rev()}); !errors.Is(err, mvcc.ErrCompacted) {
+			t.Errorf("reading at a revision of the old cluster: %v, want ErrCompacted", err)
 		}
-		if m.ClusterID() == old.ClusterID() || len(m.Members()) != 3 {
-			t.Errorf("%s is of cluster %x with %d members", m.cfg.Name, m.ClusterID(), len(m.Members()))
+		if err := ms[1].put(t, "k", "4"); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := ms[0].View().KV.Range(mvcc.RangeOptions{Key: []byte("k"), Rev: before.KV.Rev()}); !errors.Is(err, mvcc.ErrCompacted) {
-		t.Errorf("reading at a revision of the old cluster: %v, want ErrCompacted", err)
-	}
-	if err := ms[1].put(t, "k", "4"); err != nil {
-		t.Fatal(err)
-	}
-	if r, _ := ms[1].View().KV.Get([]byte("k")); r.ModRevision() != before.KV.Rev()+1001 {
-		t.Errorf("next write has revision %d, want %d", r.ModRevision(), before.KV.Rev()+1001)
-	}
-	ms[2].stop(t)
-	ms[2].restart(t)
-	ms[2].ready(t)
+		if r, _ := ms[1].View().KV.Get([]byte("k")); r.ModRevision() != before.KV.Rev()+1001 {
+			t.Errorf("next write has revision %d, want %d", r.ModRevision(), before.KV.Rev()+1001)
+		}
+		ms[2].stop(t)
+		ms[2].restart(t)
+		ms[2].ready(t)
+	})
 }
 
 // restoring is the same member for a restore.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
@@ -44,15 +43,6 @@ type fleet struct {
 	h     *history.History
 	hosts []*host
 	lost  []lease.Loss
-}
-
-func (f *fleet) do(kind machine.Kind, r proto.Message) {
-	body, err := proto.Marshal(r)
-	if err != nil {
-		f.t.Fatal(err)
-	}
-	f.command(time.Hour, 2, kind, body)
-	f.settle()
 }
 
 func (o *host) key(prefix string, i int) []byte {

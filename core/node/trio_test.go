@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -34,6 +35,7 @@ type trio struct {
 	hung  map[uint64]bool // their disks do:
 	queue map[uint64][]*replica.AppendTask
 	now   time.Duration
+	epoch time.Duration // the wall clock when now was 0
 	ids   uint64
 
 	results map[uint64]machine.Result // by command id
@@ -60,14 +62,23 @@ func newTrio(t testing.TB) *trio {
 
 func newGroup(t testing.TB, size uint64, tune ...func(*StepperConfig)) *trio {
 	t.Helper()
+	return newGroupOf(t, numbered(size), tune...)
+}
+
+// numbered are voters from 1 on that have not told their names.
+func numbered(size uint64) (members []membership.Member) {
+	for id := range size {
+		members = append(members, membership.Member{ID: id + 1, PeerURLs: []string{"http://" + formatID(id+1)}})
+	}
+	return members
+}
+
+func newGroupOf(t testing.TB, members []membership.Member, tune ...func(*StepperConfig)) *trio {
+	t.Helper()
 	c := &trio{
-		t: t, size: size, hung: map[uint64]bool{}, queue: map[uint64][]*replica.AppendTask{}, steps: map[uint64]*Stepper{}, apps: map[uint64]*Applier{}, views: map[uint64]*machine.View{}, cut: map[[2]uint64]bool{},
+		t: t, size: uint64(len(members)), hung: map[uint64]bool{}, queue: map[uint64][]*replica.AppendTask{}, steps: map[uint64]*Stepper{}, apps: map[uint64]*Applier{}, views: map[uint64]*machine.View{}, cut: map[[2]uint64]bool{},
 		results: map[uint64]machine.Result{}, done: map[uint64]Completion{}, sent: func(uint64, Envelope) {}, down: func(uint64, uint64) bool { return false },
 		lose: func(uint64, Envelope) bool { return false },
-	}
-	var members []membership.Member
-	for id := range c.size {
-		members = append(members, membership.Member{ID: id + 1, PeerURLs: []string{"http://" + formatID(id+1)}})
 	}
 	for id := range c.size {
 		c.start(id+1, members, tune...)
@@ -113,7 +124,7 @@ func (c *trio) nextID() uint64 { c.ids++; return c.ids }
 func (c *trio) tick() {
 	c.now += 100 * time.Millisecond
 	for id := range c.size {
-		c.steps[id+1].SetTime(c.now, int64(c.now))
+		c.steps[id+1].SetTime(c.now, int64(c.epoch+c.now))
 		c.steps[id+1].Tick()
 	}
 	c.settle()
@@ -236,6 +247,74 @@ func (c *trio) renew(at uint64, lease int64) (ticket uint64) {
 	ticket = c.nextID()
 	c.steps[at].Renew(ticket, lease)
 	return ticket
+}
+
+// do takes a request through member 1.
+func (c *trio) do(kind machine.Kind, r proto.Message) {
+	body, err := proto.Marshal(r)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.propose(kind, body)
+}
+
+// isolate loses all that these members send or are sent, and nothing else.
+func (c *trio) isolate(ids ...uint64) {
+	c.lose = func(from uint64, e Envelope) bool { return slices.Contains(ids, from) || slices.Contains(ids, e.To) }
+}
+
+// drop loses all raft messages of a type, and nothing else.
+func (c *trio) drop(typ raftpb.MessageType) {
+	c.lose = func(_ uint64, e Envelope) bool { return e.Msg.Raft != nil && e.Msg.Raft.GetType() == typ }
+}
+
+// elect has the leader hand over to a member.
+func (c *trio) elect(id uint64) {
+	c.t.Helper()
+	c.steps[c.steps[id].Leader()].TransferLeader(id)
+	if c.settle(); c.steps[id].Role() != raft.StateLeader {
+		c.t.Fatalf("member %d was not elected", id)
+	}
+}
+
+// overthrow cuts member 1 off until the others have elected one of them.
+func (c *trio) overthrow() {
+	for c.isolate(1); c.steps[2].Leader() <= 1; {
+		c.tick()
+	}
+	c.isolate()
+	c.ticks(2)
+}
+
+// wake has the slow machine and all hung disks go on.
+func (c *trio) wake() {
+	for _, t := range c.late {
+		c.apply(c.slow, t)
+	}
+	c.slow, c.late = 0, nil
+	for id, tasks := range c.queue {
+		for _, t := range tasks {
+			c.steps[id].Appended(t)
+		}
+	}
+	clear(c.hung)
+	clear(c.queue)
+	c.settle()
+}
+
+// want checks what a caller has been told once all is carried out; errNotYet stands for nothing.
+func (c *trio) want(id uint64, want error) {
+	c.t.Helper()
+	c.settle()
+	got := errNotYet
+	if d, ok := c.done[id]; ok {
+		got = d.Err
+	} else if r, ok := c.results[id]; ok {
+		got = r.Err
+	}
+	if !errors.Is(got, want) {
+		c.t.Fatalf("at %v the caller was told %v, want %v", c.now, got, want)
+	}
 }
 
 // hashes are the members' running hashes; they must be equal.

@@ -1,0 +1,184 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/vfs"
+)
+
+func TestAMemberJoinsByItselfAndReplacesItselfAfterLosingItsDisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ms := newClusterOn(t, 2, func(c *Config) { c.Admits = true })
+		j := newJoiner(t, "j", ms...)
+		j.cfg.Join, j.cfg.JoinPeers = false, []string{ms[0].url()}
+		var before []uint64
+		for life := range 2 {
+			j = again(t, j)
+			j.open(t)
+			j.ready(t)
+			if j.IsLearner() || len(j.Members()) != 3 || !slices.Equal(j.View().RemovedMembers, before) {
+				t.Fatalf("life %d: ready among %+v, with %x removed", life, j.Members(), j.View().RemovedMembers)
+			}
+			before = append(before, j.ID())
+			j.stop(t)
+		}
+	})
+}
+
+func TestAnApplicantIsToldWhetherToAskAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newClusterOn(t, 1, func(c *Config) {
+			c.Admits = true
+			c.Ask = func(context.Context, string) ([]byte, error) { return joining.VisitorInfo("there", "") }
+		})[0]
+		apply := func(to *member, a joining.Application, url, want string, final bool, members int) {
+			t.Helper()
+			request, _ := json.Marshal(a)
+			var got struct {
+				Error string
+				Final bool
+			}
+			json.Unmarshal((*peerHandler)(to.Node).Admit(t.Context(), strings.Fields(url), request), &got)
+			if !strings.Contains(got.Error, want) || want == "" && got.Error != "" || got.Final != final || len(to.Members()) != members {
+				t.Fatalf("%+v is told %+v, want %q; there are %d members", a, got, want, len(to.Members()))
+			}
+		}
+		const url = "http://j.test:1"
+		j := joining.Application{Name: "j", Visitor: "there"}
+		apply(newCluster(t, 1)[0], j, url, joining.ErrNotAdmitted.Error(), true, 1)
+		apply(m, j, "", "says its name", false, 1)
+		apply(m, joining.Application{Visitor: "there"}, url, "says its name", false, 1)
+		apply(m, joining.Application{Name: "m0", Visitor: "there"}, url, joining.ErrNameTaken.Error(), true, 1)
+		apply(m, j, m.url(), joining.ErrOtherName.Error(), true, 1)
+		apply(m, j, url, "", false, 2)
+		apply(m, j, url, "", false, 2)
+		apply(m, joining.Application{Name: "j", Visitor: "elsewhere"}, url, joining.ErrNotThere.Error(), false, 2)
+		apply(m, joining.Application{Name: "m0", Visitor: "there"}, m.url(), ErrNotEnoughStarted.Error(), false, 2)
+		id := m.View().ConfState.GetLearners()[0]
+		if _, err := m.RemoveMember(soon(t), id); err != nil {
+			t.Fatal(err)
+		}
+		apply(m, j, url, joining.ErrTakenBack.Error(), true, 1)
+		apply(m, joining.Application{Claim: id}, url, "was removed", true, 1)
+		apply(m, joining.Application{Claim: m.ID()}, url, joining.ErrLostData.Error(), true, 1)
+		apply(m, joining.Application{Claim: 42}, url, "", false, 1) // its addition may not be applied here yet
+	})
+}
+
+func TestAnApplicantThatAsksAllMembersAtOnceIsAddedOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		urls, a := []string{"http://j.test:1"}, joining.Application{Name: "j"}
+		var meanwhile *member
+		ms := newClusterOn(t, 2, func(c *Config) {
+			c.Admits = true
+			c.Ask = func(ctx context.Context, _ string) ([]byte, error) {
+				if other := meanwhile; other != nil {
+					meanwhile = nil
+					if err := other.admit(ctx, urls, a); err != nil {
+						return nil, err
+					}
+				}
+				return joining.VisitorInfo(a.Visitor, "")
+			}
+		})
+		for _, a.Visitor = range []string{"first life", "second life"} {
+			meanwhile = ms[1]
+			if err := ms[0].admit(t.Context(), urls, a); err != nil || len(ms[0].Members()) != 3 {
+				t.Fatalf("%s: %v, among %+v", a.Visitor, err, ms[0].Members())
+			}
+		}
+	})
+}
+
+// openAs opens the founder a or the joiner b on a disk. The other one answers with info.
+func openAs(t *testing.T, name string, disk vfs.FS, info *joining.Info) (*Member, error) {
+	return OpenMember(t.Context(), Config{
+		Name: name, Dir: "data", FS: disk, SegmentBytes: 64 << 10, Join: name == "b", Dial: dial,
+		InitialCluster: map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}},
+		Ask:            func(context.Context, string) ([]byte, error) { return json.Marshal(info) },
+	}, deaf, counting)
+}
+
+func TestAJoinerThatWasNotBroughtUpAsksWhetherItIsStillWanted(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*joining.Info)
+		peers  int
+		want   error
+	}{
+		"it is":           {func(*joining.Info) {}, 2, nil},
+		"nobody knows":    {func(i *joining.Info) { i.Members = nil }, 0, nil},
+		"the peer lags":   {func(i *joining.Info) { i.Members = i.Members[:1] }, 0, nil},
+		"it was removed":  {func(i *joining.Info) { i.Members, i.Removed = i.Members[:1], []uint64{2} }, 0, ErrRemoved},
+		"another cluster": {func(i *joining.Info) { i.ClusterID++ }, 0, ErrForeignDir},
+		"a later release": {func(i *joining.Info) { i.Level = machine.Latest + 1 }, 0, joining.ErrTooOld},
+	} {
+		disk, info := vfs.NewMem(), &joining.Info{Version: joining.InfoVersion, ClusterID: 5, Self: 1, Members: []membership.Member{
+			{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, {ID: 2, PeerURLs: []string{"http://b:1"}},
+		}}
+		m, err := openAs(t, "b", disk, info)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Release()
+		tc.change(info)
+		if m, err = openAs(t, "b", disk, info); !errors.Is(err, tc.want) {
+			t.Fatalf("%s: %v, want %v", name, err, tc.want)
+		}
+		if err == nil {
+			if m.Release(); len(m.Peers()) != tc.peers {
+				t.Errorf("%s: its peers are %v", name, m.Peers())
+			}
+		}
+	}
+}
+
+func TestAJoinerIsToldWhatTheLogHoldsBeyondTheList(t *testing.T) {
+	m, err := openAs(t, "a", vfs.NewMem(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Release()
+	tells := func(when string, settled bool, ran ...uint64) {
+		t.Helper()
+		var info joining.Info
+		b, err := m.Info()
+		if err := errors.Join(err, json.Unmarshal(b, &info)); err != nil || info.Settled != settled || !slices.Equal(info.Ran, ran) || info.Index != m.View().Index {
+			t.Errorf("%s: %s, %v", when, b, err)
+		}
+	}
+	at, id := m.View().Index, m.View().Members[1].ID
+	removal := membership.Change{Op: membership.Remove, Member: membership.Member{ID: id}}
+	m.tail.note([]*raftpb.Entry{changeEntry(t, at, removal)})
+	tells("a change that is applied", true)
+	m.tail.note([]*raftpb.Entry{changeEntry(t, at+1, removal)})
+	tells("one that is not", false)
+	name := NewBatch(64, time.Hour)
+	name.Add(&machine.Command{Kind: machine.MemberAttributes, ID: 1, Member: id})
+	m.tail.note([]*raftpb.Entry{{Index: new(at + 2), Data: name.Data}})
+	tells("a name behind it", false, id)
+	m.tail.note([]*raftpb.Entry{{Index: new(at + 2)}})
+	tells("the name is overwritten", false)
+	m.tail.note([]*raftpb.Entry{{Index: new(at + 1)}})
+	tells("the change is overwritten", true)
+	m.Step.contacts.hear(id)
+	tells("a member was heard", true, id)
+	m.Step.restoring.Add(1)
+	if b, err := m.Info(); err == nil {
+		t.Errorf("while a checkpoint is loaded: %s", b)
+	}
+}

@@ -1,0 +1,209 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/history"
+)
+
+const (
+	oneTick   = 100 * time.Millisecond
+	noteEvery = 2 * time.Second
+	shortKeep = 6 * time.Second
+)
+
+// countdown is one lease in the model.
+type countdown struct {
+	lease.Lease
+	left, most time.Duration // it ends between them; they differ only for a suspect
+	look       time.Duration // until what is left is written down
+	registered bool          // then it becomes suspect when it runs out
+}
+
+func (l *countdown) ttl() time.Duration { return time.Duration(l.TTL) * time.Second }
+
+func (l *countdown) set(left time.Duration) { l.left, l.most = left, left }
+
+func (l *countdown) keep(wall time.Duration) {
+	l.most = max(time.Duration(l.Suspect)*time.Second-wall, 0)
+	l.left = l.most * 3 / 4
+}
+
+// countdowns is the model of the leases' time, to the tick, across pauses and changes of leader.
+type countdowns struct {
+	*trio
+	leases           map[int64]*countdown
+	renewed, expired uint64
+}
+
+// pass is one tick, which takes d off the leases. None ends while a renewal waits.
+func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
+	m.tick()
+	for id, l := range m.leases {
+		l.left, l.most, l.look = l.left-d, l.most-d, l.look-d
+		if l.look <= 0 && l.ttl() > noteEvery {
+			l.look = noteEvery
+			if left := int64((l.left + time.Second - 1) / time.Second); l.Suspect == 0 && left > 0 && left < l.TTL {
+				l.Remaining = left
+			}
+		}
+		if l.Suspect != 0 && !l.registered { // it is looked for once a second
+			l.left, l.most = min(l.left, 0), min(l.most, 2*time.Second)
+		}
+		_, there := m.views[1].Leases.Lookup(id)
+		switch {
+		case l.left > 0, l.Suspect == 0 && renewalWaits, there && (l.most > 0 || renewalWaits):
+		case l.Suspect == 0 && l.registered:
+			l.Suspect = int64((m.epoch + m.now + shortKeep) / time.Second)
+			l.keep(m.epoch + m.now)
+		default:
+			delete(m.leases, id)
+			m.expired++
+		}
+	}
+}
+
+func (m *countdowns) ask(at uint64, id int64, peek bool) error {
+	l, ticket := m.leases[id], m.nextID()
+	if peek {
+		m.steps[at].Remaining(ticket, id)
+	} else {
+		m.steps[at].Renew(ticket, id)
+	}
+	m.settle()
+	var want Completion
+	switch {
+	case l == nil:
+		want.Err = ErrLeaseNotFound
+	case peek && l.Suspect != 0:
+		want.Lease = leaseReply{ttl: l.TTL}
+	case peek:
+		want.Lease = leaseReply{ttl: l.TTL, remaining: int64(l.left / time.Second)}
+	default:
+		if l.Suspect != 0 {
+			if d, early := m.done[ticket]; early {
+				return fmt.Errorf("told %+v while it is suspect", d)
+			}
+			m.pass(oneTick, true)
+			l.left = 0
+			defer m.pass(oneTick, false)
+		}
+		l.Suspect, l.Remaining, want.Lease = 0, 0, leaseReply{ttl: l.TTL}
+		l.set(max(l.left, l.ttl()))
+		m.renewed++
+	}
+	if got, ok := m.done[ticket]; !ok || got.Lease != want.Lease || !errors.Is(got.Err, want.Err) {
+		return fmt.Errorf("told %+v (%t), want %+v", got, ok, want)
+	}
+	return nil
+}
+
+func (m *countdowns) newLeader(id uint64) {
+	m.elect(id)
+	for _, l := range m.leases {
+		switch l.look = noteEvery; {
+		case l.Suspect != 0:
+			l.keep(m.epoch + m.now)
+		case l.Remaining > 0:
+			l.set(time.Duration(l.Remaining+1) * time.Second)
+		default:
+			l.set(l.ttl() + time.Second)
+		}
+	}
+}
+
+func (m *countdowns) agree() error {
+	var renewed, expired uint64
+	for at, s := range m.steps {
+		for id, l := range m.leases {
+			if got, _ := m.views[at].Leases.Lookup(id); got != l.Lease {
+				return fmt.Errorf("%v: member %d has %+v, want %+v", m.now, at, got, *l)
+			}
+		}
+		clocks := 0
+		if s.Leader() == at {
+			clocks = len(m.leases)
+		}
+		if n := m.views[at].Leases.Len(); n != len(m.leases) || s.leases.lessor.Len() != clocks {
+			return fmt.Errorf("%v: member %d has %d leases and %d clocks, want %d and %d", m.now, at, n, s.leases.lessor.Len(), len(m.leases), clocks)
+		}
+		if n, _ := kept(s); n+len(s.leases.own) > 0 || s.leases.proposing() {
+			return fmt.Errorf("%v: member %d waits for something", m.now, at)
+		}
+		renewed, expired = renewed+s.leases.renewed, expired+s.leases.expired
+	}
+	if renewed != m.renewed || expired != m.expired {
+		return fmt.Errorf("%d renewals and %d expiries were counted, want %d and %d", renewed, expired, m.renewed, m.expired)
+	}
+	return nil
+}
+
+// keepingAll makes every lease with a registration suspect when it runs out.
+func keepingAll(c *StepperConfig) {
+	c.Leases.CheckpointInterval = noteEvery
+	c.Suspects = SuspectConfig{Below: []string{"instance/", "health/", "suspect/"}, Mark: "suspect/", Keep: shortKeep}
+}
+
+func playCountdowns(t *testing.T, h *history.History) error {
+	first, _ := h.Next()
+	m := &countdowns{trio: newGroup(t, min(1+uint64(first[0]%8), 3), keepingAll), leases: map[int64]*countdown{}}
+	m.now, m.epoch = 10*time.Minute, 1000*time.Hour
+	m.ticks(3)
+	for s, more := h.Next(); more; s, more = h.Next() {
+		id, at := 1+int64(s[1]%3), 1+uint64(s[2])%m.size
+		l, key := m.leases[id], fmt.Appendf(nil, "instance/%d", id)
+		var err error
+		switch op := s[0] % 16; {
+		case op < 3 && l == nil:
+			l = &countdown{Lease: lease.Lease{ID: id, TTL: 2 + int64(s[3]%5)}, look: noteEvery, registered: op > 0}
+			h.Say("%v: granted %+v", m.now, *l)
+			l.set(l.ttl())
+			m.leases[id] = l
+			if m.grant(id, l.TTL); l.registered {
+				m.do(machine.Put, &pb.PutRequest{Key: key, Lease: id})
+			}
+		case op < 6:
+			peek := op < 3 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered) // it may end at any moment
+			h.Say("%v: member %d asks for %d, renewing it: %t", m.now, at, id, !peek)
+			err = m.ask(at, id, peek)
+		case op == 6 && s[3] < 64:
+			h.Say("%v: %d is revoked", m.now, id)
+			m.do(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: id})
+			delete(m.leases, id)
+		case op == 6 && l != nil:
+			h.Say("%v: %d loses its registration", m.now, id)
+			m.do(machine.DeleteRange, &pb.DeleteRangeRequest{Key: key})
+			l.registered = false
+		case op == 7 && m.steps[at].Leader() != at:
+			h.Say("%v: member %d leads", m.now, at)
+			m.newLeader(at)
+		case op == 8:
+			gap := time.Duration(10+s[3]%4) * oneTick
+			h.Say("%v: all stand still for %v", m.now, gap)
+			if m.now += gap - oneTick; gap > time.Second {
+				gap = -time.Second // it doesn't count, and renewals get an election time-out to arrive
+			}
+			m.pass(gap, false)
+		default:
+			for n := s[3] % 16; n > 0 && err == nil; n-- {
+				m.pass(oneTick, false)
+				err = m.agree()
+			}
+		}
+		if err := errors.Join(err, m.agree()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func TestLeasesLastToTheTickAsTheModelSays(t *testing.T) {
+	history.Check(t, history.Size{Steps: 120, Runs: 40}, playCountdowns)
+}

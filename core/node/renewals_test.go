@@ -1,0 +1,239 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/machine"
+)
+
+// withLease is a trio that has just granted lease 7.
+func withLease(t *testing.T, ttl int64) *trio {
+	t.Helper()
+	c := newGroup(t, 3, keepingAll)
+	c.ticks(3)
+	c.grant(7, ttl)
+	return c
+}
+
+// endsAfter wants a lease to go with the last of so many ticks.
+func (c *trio) endsAfter(id int64, ticks int) {
+	c.t.Helper()
+	c.ticks(ticks - 1)
+	c.wantLease(id)
+	c.tick()
+	if _, ok := c.views[1].Leases.Lookup(id); ok {
+		c.t.Fatalf("at %v lease %d lives on", c.now, id)
+	}
+}
+
+func TestAnUnansweredRenewalIsRepeatedEverMoreSeldomForTenSeconds(t *testing.T) {
+	const undisturbed, anew = "1@0 1@5 1@15 1@35 1@75 ", "1@0 1@5 1@15 1@21 1@26 1@36 1@56 1@96 " // member@tick
+	unsent := func(to uint64) func(*trio, uint64) {
+		return func(c *trio, ticket uint64) {
+			c.steps[2].Unsent(&Envelope{to, Message{kind: msgRenew, content: &content{seq: ticket}}})
+		}
+	}
+	reply := func(from uint64, code refusal) func(*trio, uint64) {
+		return func(c *trio, ticket uint64) {
+			c.steps[2].Receive(from, &Message{kind: msgRenewReply, content: &content{seq: ticket, code: code}})
+		}
+	}
+	for name, tc := range map[string]struct {
+		atTick20 func(c *trio, ticket uint64)
+		want     string
+	}{
+		"the leader was unreachable": {func(c *trio, _ uint64) { c.steps[2].Unreachable(1) }, anew},
+		"another was unreachable":    {func(c *trio, _ uint64) { c.steps[2].Unreachable(3) }, undisturbed},
+		"not sent to the leader":     {unsent(1), anew},
+		"not sent to another":        {unsent(3), undisturbed},
+		"the leader refuses":         {reply(1, refusedNoLeader), anew},
+		"another answers":            {reply(3, accepted), undisturbed},
+		"another leads":              {func(c *trio, _ uint64) { c.elect(3) }, "1@0 1@5 1@15 3@20 3@25 3@35 3@55 3@95 "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := withLease(t, 60)
+			got, began := "", c.now
+			c.lose = func(_ uint64, e Envelope) bool {
+				if e.Msg.kind == msgRenew {
+					got += fmt.Sprintf("%d@%d ", e.To, (c.now-began)/oneTick)
+				}
+				return e.Msg.kind == msgRenew
+			}
+			ticket := c.renew(2, 7)
+			c.settle()
+			c.ticks(20)
+			tc.atTick20(c, ticket)
+			c.ticks(80)
+			c.want(ticket, errNotYet)
+			c.tick()
+			c.want(ticket, ErrTimeout)
+			if n, _ := kept(c.steps[2]); got != tc.want || n > 0 {
+				t.Errorf("asked %s, want %s; %d are remembered", got, tc.want, n)
+			}
+		})
+	}
+}
+
+func TestAMemberThatBecomesLeaderAnswersItsOwnRenewalOnce(t *testing.T) {
+	c := withLease(t, 60)
+	c.lose = func(_ uint64, e Envelope) bool { return e.Msg.kind == msgRenew }
+	ticket := c.renew(2, 7)
+	c.elect(2)
+	c.want(ticket, nil)
+	if c.ticks(10); c.steps[2].leases.renewed != 1 {
+		t.Errorf("it was renewed %d times", c.steps[2].leases.renewed)
+	}
+}
+
+func TestAFollowerRefusesAnotherMembersRenewalAtOnce(t *testing.T) {
+	s := withLease(t, 60).steps[2]
+	s.Receive(3, &Message{kind: msgRenew, content: &content{seq: 9, lease: leaseCall{id: 7}}})
+	if sent := s.Take().Send; len(sent) != 1 || sent[0].To != 3 || sent[0].Msg.code != refusedNoLeader {
+		t.Errorf("it sends %+v", sent)
+	}
+}
+
+func TestALeaderThatIsCutOffLeavesItsAnswersToTheNext(t *testing.T) {
+	c := withLease(t, 60)
+	c.ticks(110)
+	c.isolate(1)
+	renewal, peek := c.renew(1, 7), c.nextID()
+	c.steps[1].Remaining(peek, 7)
+	c.want(renewal, errNotYet)
+	c.want(peek, errNotYet)
+	c.overthrow()
+	c.want(renewal, nil)
+	c.want(peek, nil)
+	if n := c.steps[2].leases.renewed + c.steps[3].leases.renewed; n != 1 {
+		t.Errorf("the next leader renewed it %d times", n)
+	}
+}
+
+func TestARenewalThatIsNeverConfirmedTimesOut(t *testing.T) {
+	for name, trouble := range map[string]func(*trio){
+		"the machine stands still": func(c *trio) { c.slow = 1; c.propose(machine.Noop, nil) },
+		"nobody leads":             func(c *trio) { c.isolate(1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := withLease(t, 2)
+			trouble(c)
+			ticket := c.renew(1, 7)
+			c.ticks(100)
+			c.want(ticket, errNotYet)
+			c.tick()
+			c.want(ticket, ErrTimeout)
+		})
+	}
+}
+
+func TestTheLeasesClockStopsOnceARenewalHasWaitedForAnElectionTimeOut(t *testing.T) {
+	c := withLease(t, 2)
+	c.ticks(15)
+	c.grant(8, 2)
+	c.slow = 1
+	c.propose(machine.Noop, nil)
+	ticket := c.renew(2, 7)
+	c.settle()
+	c.ticks(30) // ten of them count
+	c.now += 2 * time.Second
+	c.tick() // a pause gives ten more, whoever waits
+	c.wake()
+	c.want(ticket, nil)
+	c.endsAfter(8, 20)
+}
+
+func TestARenewalWaitsForTheOutcomeOfAnExpiryInTheLog(t *testing.T) {
+	for _, committed := range []bool{true, false} {
+		c := withLease(t, 2)
+		c.grant(8, 600) // what is left of it is on its way through the log, too
+		c.ticks(19)
+		c.drop(raftpb.MessageType_MsgApp)
+		c.tick()
+		ticket := c.renew(1, 7)
+		c.want(ticket, errNotYet)
+		if committed {
+			c.isolate()
+			c.tick()
+			c.want(ticket, ErrLeaseNotFound)
+			continue
+		}
+		c.overthrow()
+		c.want(ticket, nil)
+		if l := c.steps[1].leases; l.proposing() || len(l.own)+len(l.parked) > 0 {
+			t.Error("the former leader waits for what it had proposed")
+		}
+		c.elect(1)
+		c.endsAfter(7, 30)
+	}
+}
+
+// A leader takes no proposals while it hands over. Nobody writes here, so only time can take them up again.
+func TestWhatWasDueDuringAFailedHandOverIsDoneAfterIt(t *testing.T) {
+	stall := func(c *trio, after int) *trio {
+		c.ticks(after)
+		c.drop(raftpb.MessageType_MsgTimeoutNow)
+		c.steps[1].TransferLeader(2)
+		return c
+	}
+	t.Run("an expiry", func(t *testing.T) { stall(withLease(t, 2), 15).endsAfter(7, 10) })
+	t.Run("a remaining time", func(t *testing.T) {
+		c := stall(withLease(t, 60), 15)
+		c.ticks(25)
+		if l, _ := c.views[2].Leases.Lookup(7); l.Remaining != 56 {
+			t.Errorf("got %+v, want 56 s left", l)
+		}
+	})
+	t.Run("a renewal that has to clear one", func(t *testing.T) {
+		c := newGroup(t, 3, func(c *StepperConfig) { c.Leases.CheckpointInterval = 10 * time.Second })
+		c.grant(7, 60)
+		ticket := stall(c, 135).renew(1, 7)
+		c.want(ticket, errNotYet)
+		c.ticks(11)
+		c.want(ticket, nil)
+	})
+}
+
+func TestRenewalsThatWaitForTheSameEntryProposeItOnce(t *testing.T) {
+	for name, ttl := range map[string]int64{"suspect": 2, "with a remaining time": 60} {
+		t.Run(name, func(t *testing.T) {
+			c := withLease(t, ttl)
+			c.steps[1].nextUpkeep = time.Hour
+			c.do(machine.Put, &pb.PutRequest{Key: []byte("instance/7"), Lease: 7})
+			c.ticks(20)
+			before := c.views[1].Index
+			c.drop(raftpb.MessageType_MsgApp)
+			first, second := c.renew(1, 7), c.renew(2, 7)
+			c.ticks(4)
+			c.want(first, errNotYet)
+			c.isolate()
+			c.tick()
+			c.want(first, nil)
+			c.want(second, nil)
+			if n := c.views[1].Index - before; n != 1 {
+				t.Errorf("it took %d entries", n)
+			}
+		})
+	}
+}
+
+func TestANewLeaderExpiresMoreLeasesThanItTakesInAtOnce(t *testing.T) {
+	const n = 10_001
+	c := newGroup(t, 2, func(c *StepperConfig) { c.Leases.ExpiryRate = n })
+	b := NewBatch(64, time.Hour)
+	for id := range int64(n) {
+		body, _ := proto.Marshal(&pb.LeaseGrantRequest{ID: id + 1, TTL: 2})
+		b.Add(&machine.Command{Kind: machine.LeaseGrant, ID: c.nextID(), Member: 1, Body: body})
+	}
+	c.steps[1].Submit(b)
+	c.tick()
+	c.now += time.Minute // the leases' clock falls behind
+	c.tick()
+	c.elect(2)
+	c.endsAfter(n, 30+n/maxExpiriesPerTick)
+}

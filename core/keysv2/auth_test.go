@@ -12,6 +12,7 @@ import (
 )
 
 func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
+	t.Parallel()
 	m := start(t)
 	users := pb.NewAuthClient(m.conn)
 	m.put(t, "/pub/x", "1")
@@ -82,6 +83,7 @@ func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
 const mostAtOnce = 1000 // each is a change that the members agree on
 
 func TestUsersAndRolesOfV2AreThoseOfV3(t *testing.T) {
+	t.Parallel()
 	m := start(t)
 	users := pb.NewAuthClient(m.conn)
 	ask := func(method, path, body string) string {

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/musterhq/muster/core/keysv2"
@@ -15,6 +16,7 @@ const addedID = "ba001d122a585580"
 
 // TestThreeMembersAnswerAsEtcdsDo replays what was asked of a leader and a follower, and of the leader once it was alone.
 func TestThreeMembersAnswerAsEtcdsDo(t *testing.T) {
+	t.Parallel()
 	cluster := mustertest.Start(t, 3)
 	members, leader := connect(t, cluster)
 	roles := map[string]*replay{}
@@ -48,14 +50,17 @@ func TestThreeMembersAnswerAsEtcdsDo(t *testing.T) {
 	// Without a quorum some answers take seconds, so all is asked at once.
 	alone := roles["leader"]
 	alone.await(t, exchange{Method: "GET", Path: "/v2/members/leader", Status: http.StatusServiceUnavailable, Await: true}).read()
+	var asked sync.WaitGroup // t.Parallel would run only as many as there are processors
 	for _, x := range steps {
-		t.Run(x.ID, func(t *testing.T) {
-			t.Parallel()
-			r := *alone
-			r.t = t
-			r.compare(r.do(t, x))
+		asked.Go(func() {
+			t.Run(x.ID, func(t *testing.T) {
+				r := *alone
+				r.t = t
+				r.compare(r.do(t, x))
+			})
 		})
 	}
+	asked.Wait()
 }
 
 // connect finds the cluster's members, and which of them leads.

@@ -67,6 +67,7 @@ var differences = map[string]string{
 
 // TestRequestsAreAnsweredAsEtcdAnswersThem replays what was asked of a fresh etcd.
 func TestRequestsAreAnsweredAsEtcdAnswersThem(t *testing.T) {
+	t.Parallel()
 	m := start(t)
 	r := &replay{member: m, t: t, background: map[string]*answer{}}
 	r.ours.first = index(t, m.do(t, exchange{Method: "GET", Path: "/v2/keys"}))
@@ -322,6 +323,7 @@ func (m *member) await(t *testing.T, x exchange) *answer {
 	a := m.do(t, x)
 	for end := time.Now().Add(20 * time.Second); x.Await && a.status != x.Status && time.Now().Before(end); {
 		a.read()
+		time.Sleep(10 * time.Millisecond)
 		a = m.do(t, x)
 	}
 	return a

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/musterhq/muster/core/login"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
@@ -32,7 +33,7 @@ func start(t testing.TB) *member {
 	cfg.ListenClientURLs = []string{"http://127.0.0.1:0"}
 	cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}
 	cfg.ElectionTimeout, cfg.HeartbeatInterval = 500*time.Millisecond, 50*time.Millisecond // hence leases of a second
-	cfg.UnsafeNoFsync = true
+	cfg.UnsafeNoFsync, cfg.BcryptCost = true, login.MinCost
 	var n server.Node
 	cfg.OpenNode = func(ctx context.Context, c node.Config) (_ server.Node, err error) {
 		n, err = node.Open(ctx, c)

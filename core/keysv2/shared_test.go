@@ -64,6 +64,7 @@ func sorted(all []string) []string {
 }
 
 func TestKeysOfV3AreSeenWhereV2HasAPathForThem(t *testing.T) {
+	t.Parallel()
 	m := start(t)
 	for _, key := range []string{"/a", "/a/b", "/a!", "/c", "plain", "/bad//x", "/up/../x", "/\xff", "/"} {
 		m.put(t, key, "v")
@@ -93,6 +94,7 @@ func TestKeysOfV3AreSeenWhereV2HasAPathForThem(t *testing.T) {
 }
 
 func TestWritersWhoCompeteLoseNothing(t *testing.T) {
+	t.Parallel()
 	m := start(t)
 	m.ask(t, "PUT", "/n", "value=0")
 	const writers, each = 8, 10
@@ -165,6 +167,7 @@ func allocated() uint64 {
 
 // As the old introductions to etcd show it: rm of the last key leaves its directory.
 func TestADirectoryOutlivesItsLastKeyIfV2DeletesIt(t *testing.T) {
+	t.Parallel()
 	m := start(t)
 	ask := func(method, path, want string) {
 		t.Helper()
@@ -202,6 +205,7 @@ func TestADirectoryOutlivesItsLastKeyIfV2DeletesIt(t *testing.T) {
 }
 
 func TestAWatchBeginsAtTheCompactionAndNoEarlier(t *testing.T) {
+	t.Parallel()
 	m := start(t)
 	m.put(t, "/a", "1")
 	at := m.put(t, "/a", "2")

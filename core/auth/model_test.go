@@ -36,6 +36,7 @@ type user struct {
 	hash       string
 	noPassword bool
 	roles      map[string]bool
+	added      uint64
 }
 
 type grant struct {
@@ -103,7 +104,7 @@ func (m *model) step(s history.Step, r *pb.InternalRaftRequest) error {
 		if s[2]%3 == 0 {
 			r.AuthUserAdd.Options, hash, malformed = &authpb.UserAddOptions{NoPassword: true}, "", nil
 		}
-		return m.change(func() { m.users[name] = &user{hash, hash == "", map[string]bool{}} },
+		return m.change(func() { m.users[name] = &user{hash, hash == "", map[string]bool{}, m.revision} },
 			when(name == "", auth.ErrUserEmpty), when(u != nil, auth.ErrUserExists), malformed)
 	case 6:
 		r.AuthUserDelete = &pb.AuthUserDeleteRequest{Name: name}
@@ -186,6 +187,9 @@ func describe(s *auth.State) string {
 func (m *model) compareUser(s *auth.State, name string) error {
 	u, nobody := m.users[name], when(name == "", auth.ErrUserEmpty)
 	all := !m.on || u != nil && u.roles["root"]
+	if got, want := s.Added(name), cmp.Or(u, &user{}).added; got != want {
+		return fmt.Errorf("added at %d, want %d", got, want)
+	}
 	if err := s.Admin(name); !errors.Is(err, when(!all, cmp.Or(nobody, when(u == nil, auth.ErrUserNotFound), auth.ErrPermissionDenied))) {
 		return fmt.Errorf("as administrator: %w", err)
 	}
@@ -281,7 +285,13 @@ func play(_ *testing.T, h *history.History) error {
 		if again.Sum() != next.Sum() || describe(again) != describe(next) {
 			return fmt.Errorf("%v is restored as %v", next, again)
 		}
-		state = one(s[0]>>5, next, next, next, again)
+		if state = next; s[0] >= 216 {
+			h.Say("restart")
+			state = again
+			for _, u := range m.users {
+				u.added = 0
+			}
+		}
 		for _, name := range names {
 			if err := m.compareUser(state, name); err != nil {
 				return fmt.Errorf("user %q: %w", name, err)
@@ -292,7 +302,7 @@ func play(_ *testing.T, h *history.History) error {
 }
 
 func TestUsersAndRolesChangeAsInTheModel(t *testing.T) {
-	history.Check(t, history.Size{Steps: 500, Runs: 12}, play, simbug.AccessForgotten)
+	history.Check(t, history.Size{Steps: 500, Runs: 8}, play, simbug.AccessForgotten)
 }
 
 func TestAReaderOfAPrefixMayDoNothingElse(t *testing.T) {

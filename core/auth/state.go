@@ -49,6 +49,7 @@ type State struct {
 	Revision uint64
 
 	users []*authpb.User // by name
+	added []uint64       // for each of users, see Added; neither stored nor part of sum
 	roles []*authpb.Role // by name
 	sum   uint64         // of the digests of all records
 
@@ -140,6 +141,15 @@ func (s *State) User(name string) *authpb.User {
 	return u
 }
 
+// Added is the revision at which a user was added, which tells the user from an earlier one of that name. It is 0 for an
+// unknown user and for one restored from a checkpoint. Members may differ in it, so no replicated decision may use it.
+func (s *State) Added(name string) uint64 {
+	if i, ok := find(s.users, name); ok {
+		return s.added[i]
+	}
+	return 0
+}
+
 // Role finds a role by name, nil if there is none.
 func (s *State) Role(name string) *authpb.Role {
 	r, _ := lookup(s.roles, name)
@@ -149,6 +159,7 @@ func (s *State) Role(name string) *authpb.Role {
 // Restore makes a state of what a checkpoint holds.
 func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authpb.Role) *State {
 	s := &State{Enabled: enabled, Revision: max(revision, 1), users: slices.Clone(users), roles: slices.Clone(roles)}
+	s.added = make([]uint64, len(users))
 	slices.SortFunc(s.users, func(a, b *authpb.User) int { return bytes.Compare(a.Name, b.Name) })
 	slices.SortFunc(s.roles, func(a, b *authpb.Role) int { return bytes.Compare(a.Name, b.Name) })
 	for i, u := range s.users {
@@ -175,7 +186,7 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 
 // next begins the state after s.
 func (s *State) next() *State {
-	return &State{Enabled: s.Enabled, Revision: s.Revision + 1, users: s.users, roles: s.roles, sum: s.sum}
+	return &State{Enabled: s.Enabled, Revision: s.Revision + 1, users: s.users, added: s.added, roles: s.roles, sum: s.sum}
 }
 
 func (s *State) withUser(u *authpb.User, remove bool) *State {
@@ -183,6 +194,12 @@ func (s *State) withUser(u *authpb.User, remove bool) *State {
 	var change uint64
 	n.users, change = replace(s.users, u, remove)
 	n.sum += change
+	switch i, found := find(s.users, string(u.Name)); {
+	case found && remove:
+		n.added = slices.Concat(s.added[:i], s.added[i+1:])
+	case !found && !remove:
+		n.added = slices.Concat(s.added[:i], []uint64{n.Revision}, s.added[i:])
+	}
 	return n
 }
 

@@ -10,6 +10,7 @@ import (
 )
 
 func TestAnOpenKeepAliveStreamEndsWithItsPermission(t *testing.T) {
+	t.Parallel()
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

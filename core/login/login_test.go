@@ -162,6 +162,21 @@ func TestRefusedLoginsAreLoggedWithWhereTheyCameFrom(t *testing.T) {
 	}
 }
 
+// Misses are counted by address: the member's own would let one client slow down all others.
+func TestAPasswordOverHTTPIsCheckedWithTheClientsAddress(t *testing.T) {
+	t.Parallel()
+	m := &loginModel{gate: openGate(t)}
+	if err := m.begin(t); err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range [][2]string{{"/v3/kv/range", basic("root", "wrong")}, {"/v2/keys", basic("root", "wrong")}, {"/v3/auth/authenticate", ""}} {
+		_, err := m.post(t.Context(), "POST", r[0], r[1], `{"name":"root","password":"wrong"}`)
+		if log, _ := os.ReadFile(m.log); err == nil || !bytes.Contains(log, fmt.Appendf(nil, "user=root from=127.1.0.%d:", m.dials)) {
+			t.Errorf("%s: %v, with the log\n%s", r[0], err, log)
+		}
+	}
+}
+
 // A cluster without a leader doesn't know the newest passwords and tokens: nobody is told that his are wrong.
 func TestWhoCannotBeLookedUpIsNotRefused(t *testing.T) {
 	g := login.NewGuard(login.MinCost, discard)

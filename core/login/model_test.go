@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -37,6 +38,7 @@ type gate struct {
 	plain *grpc.ClientConn
 	certs map[string]*grpc.ClientConn // by common name
 	dials int
+	log   string // the file that has its warnings
 }
 
 func openGate(t *testing.T) *gate {
@@ -65,7 +67,12 @@ func openGate(t *testing.T) *gate {
 	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost, cfg.EnableV2 = t.TempDir(), true, login.MinCost, true
 	cfg.TLS = issue("m1")
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0", "https://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
-	cfg.Logger = slog.New(slog.DiscardHandler)
+	log, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { log.Close() })
+	cfg.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	s, err := server.Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +83,7 @@ func openGate(t *testing.T) *gate {
 		}
 	})
 	<-s.Ready()
-	g := &gate{url: s.ClientURLs()[0], certs: map[string]*grpc.ClientConn{}}
+	g := &gate{url: s.ClientURLs()[0], log: log.Name(), certs: map[string]*grpc.ClientConn{}}
 	dial := func(url string, c credentials.TransportCredentials) *grpc.ClientConn {
 		_, addr, _ := strings.Cut(url, "://")
 		conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(c))
@@ -504,5 +511,6 @@ func latest[T any](all []T, by byte) T {
 }
 
 func TestWhoMayDoWhatFollowsEachChangeAsInTheModel(t *testing.T) {
+	t.Parallel()
 	history.Check(t, history.Size{Steps: 100, Runs: 8, BugRuns: 30}, playLogins(openGate(t)), simbug.OldPassword, simbug.OldToken, simbug.WatchUnrevoked, simbug.StreamUnproven)
 }

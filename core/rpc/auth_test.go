@@ -33,12 +33,16 @@ type authority struct {
 	conn *grpc.ClientConn
 	auth pb.AuthClient
 	kv   pb.KVClient
+
+	node   *fakeNode
+	server *Server
 }
 
 func newAuthority(t *testing.T) *authority {
 	t.Helper()
-	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
-	a := &authority{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn)}
+	n := newFakeNode(t, machine.Config{})
+	conn, s := serve(t, n, nil)
+	a := &authority{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}
 	leases := pb.NewLeaseClient(conn)
 	ctx := t.Context()
 	for _, name := range []string{"root", "alice", "bob"} {
@@ -199,10 +203,9 @@ func (a *authority) outcome(ctx context.Context, full string, req proto.Message)
 // A call that is served and has no row here fails the test: somebody has to decide.
 func TestEveryCallIsServedToWhomItIsFor(t *testing.T) {
 	a := newAuthority(t)
-	_, s := serve(t, newFakeNode(t, machine.Config{}), nil)
 	rows := accessRows()
 	var calls []string
-	for service, info := range s.grpc.GetServiceInfo() {
+	for service, info := range a.server.grpc.GetServiceInfo() {
 		for _, m := range info.Methods {
 			short := service[strings.LastIndex(service, ".")+1:] + "/" + m.Name
 			if _, ok := rows[short]; !ok {
@@ -348,13 +351,14 @@ func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
 func TestChangesOfUsersAndRolesAreLoggedWithWhoMadeThem(t *testing.T) {
 	log := new(transcript)
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(log, nil)) })
-	a := &authority{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn)}
+	a := &authority{T: t, auth: pb.NewAuthClient(conn)}
 	must(t, a.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "root's"})
 	must(t, a.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
 	a.enable()
 	root := a.as("root")
 	must(t, a.auth.RoleAdd, root, &pb.AuthRoleAddRequest{Name: "app"})
 	a.grant(root, "a/", "a0")
+	must(t, a.auth.RoleRevokePermission, root, &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0")})
 	if _, err := a.auth.UserGrantRole(root, &pb.AuthUserGrantRoleRequest{User: "bob", Role: "app"}); err == nil {
 		t.Error("there is no bob")
 	}
@@ -365,12 +369,17 @@ func TestChangesOfUsersAndRolesAreLoggedWithWhoMadeThem(t *testing.T) {
 	for _, want := range []string{
 		`level=INFO msg="users and roles changed" by="" from=bufconn change=auth_user_add name=root`,
 		`level=INFO msg="users and roles changed" by=root from=bufconn change=auth_role_grant_permission name=app permission=READWRITE key=a/ range-end=a0`,
+		`level=INFO msg="users and roles changed" by=root from=bufconn change=auth_role_revoke_permission role=app key=a/ range-end=a0`,
 		`level=WARN msg="a change of users and roles failed" by=root from=bufconn change=auth_user_grant_role user=bob role=app error=`,
 		`level=WARN msg="a call for administrators was refused" call=/etcdserverpb.Auth/UserGrantRole by=eve from=bufconn error=`,
 	} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("%s is missing:\n%s", want, log)
 		}
+	}
+	_, _ = a.auth.UserGet(t.Context(), &pb.AuthUserGetRequest{Name: "eve"}) // refused, but not for administrators only
+	if text := log.String(); strings.Count(text, "was refused") != 1 || strings.Count(text, "user=bob") != 1 {
+		t.Errorf("too much is logged:\n%s", text)
 	}
 }
 

@@ -94,16 +94,36 @@ func TestEveryMethodIsForWhomTheAccessTableSays(t *testing.T) {
 	}
 }
 
-// inProcess is a listener for parts of the program.
-type inProcess struct{ *bufconn.Listener }
+// listenerFor is an in-memory listener whose connections report one remote address.
+type listenerFor struct {
+	*bufconn.Listener
+	remote net.Addr
+}
 
-type partConn struct{ net.Conn }
+type connFrom struct {
+	net.Conn
+	remote net.Addr
+}
 
-func (partConn) RemoteAddr() net.Addr { return door.Part{Name: "lock"} }
+func (c connFrom) RemoteAddr() net.Addr { return c.remote }
 
-func (l inProcess) Accept() (net.Conn, error) {
+func (l listenerFor) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	return partConn{c}, err
+	return connFrom{c, l.remote}, err
+}
+
+// dialAs connects in memory as a client with that address, or as a part of the program.
+func dialAs(t *testing.T, s *Server, remote net.Addr) *grpc.ClientConn {
+	t.Helper()
+	l := listenerFor{bufconn.Listen(1 << 16), remote}
+	go s.Serve(l)
+	conn, err := grpc.NewClient("passthrough:///in-memory", grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
 }
 
 // proposer notes in whose name is written.
@@ -124,14 +144,7 @@ func (p proposer) Propose(ctx context.Context, kind machine.Kind, body []byte, u
 // client can't choose that name by a header that a gateway passes on.
 func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	node := proposer{newFakeNode(t, machine.Config{}), make(chan string, 1)}
-	inside := inProcess{bufconn.Listen(1 << 20)}
-	within, err := grpc.NewClient("passthrough:///in-process", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return inside.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { within.Close() })
-	kv := pb.NewKVClient(within)
+	var kv atomic.Value // a pb.KVClient in process
 	lock := func(s grpc.ServiceRegistrar) {
 		s.RegisterService(&grpc.ServiceDesc{ServiceName: "v3lockpb.Lock", HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{{
 			MethodName: "Lock", Handler: func(_ any, ctx context.Context, decode func(any) error, through grpc.UnaryServerInterceptor) (any, error) {
@@ -142,7 +155,7 @@ func TestAMountedServiceActsForItsCaller(t *testing.T) {
 				return through(ctx, r, &grpc.UnaryServerInfo{FullMethod: "/v3lockpb.Lock/Lock"}, func(ctx context.Context, _ any) (any, error) {
 					forged, _ := metadata.FromIncomingContext(ctx)
 					out, _ := metadata.FromOutgoingContext(ctx)
-					return kv.Put(metadata.NewOutgoingContext(ctx, metadata.Join(forged, out)), r)
+					return kv.Load().(pb.KVClient).Put(metadata.NewOutgoingContext(ctx, metadata.Join(forged, out)), r)
 				})
 			},
 		}}}, s)
@@ -150,7 +163,7 @@ func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	conn, s := serve(t, node.fakeNode, func(cfg *Config) {
 		cfg.Node, cfg.Door, cfg.Services = node, door.New(&fakeUsers{}), []func(grpc.ServiceRegistrar){lock}
 	})
-	go s.Serve(inside)
+	kv.Store(pb.NewKVClient(dialAs(t, s, door.Part{Name: "lock"})))
 
 	put := &pb.PutRequest{Key: []byte("k")}
 	ctx := metadata.AppendToOutgoingContext(byToken(t.Context(), "anne's"), "caller-bin", "0 root")
@@ -160,8 +173,44 @@ func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	if got := <-node.users; got != "anne as of 7" {
 		t.Errorf("written by %q, want anne", got)
 	}
-	err = conn.Invoke(t.Context(), "/v3lockpb.Lock/Lock", put, new(pb.PutResponse))
+	err := conn.Invoke(t.Context(), "/v3lockpb.Lock/Lock", put, new(pb.PutResponse))
 	if !strings.Contains(status.Convert(err).Message(), "user name is empty") {
 		t.Errorf("called by nobody: %v", err)
+	}
+}
+
+func TestOnlyPartsOfTheProgramSpeakForOthers(t *testing.T) {
+	a := newAuthority(t)
+	a.enable()
+	g, revision := a.server.guard, a.node.View().Auth.Revision
+	c, part, tcp := g.carrier, door.Part{Name: "dns", Reads: "/"}, &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1}
+	certified := origin{Addr: door.Addr{Addr: tcp, Conn: &door.Conn{}}, text: "client:1"}
+	certified.Conn.CommonName = "bob"
+	carried := []string{c.header, "1 root", c.header, "2 ann lee", c.from, "first:1", c.from, "last:2", c.via, "via:3"}
+	type seen struct {
+		caller         door.Caller
+		remote, writer string
+		own            bool
+	}
+	for _, tt := range []struct {
+		from   net.Addr
+		header []string
+		want   seen
+	}{
+		{part, nil, seen{door.Caller{Reads: "/"}, part.String(), part.String(), true}},
+		{part, carried, seen{door.Caller{User: "ann lee", Revision: 2}, "last:2", "last", false}},
+		{part, []string{c.header, "0 ", c.via, "via:3"}, seen{door.Caller{}, "via:3", "via:3", true}},
+		{part, []string{c.header, "0 ", c.from, "@"}, seen{door.Caller{}, "@", "unix-socket", false}},
+		{tcp, carried, seen{door.Caller{}, "192.0.2.1:1", "192.0.2.1", false}},
+		{certified, carried, seen{door.Caller{User: "bob", Revision: revision}, "client:1", "client:1", false}},
+	} {
+		ctx := metadata.NewIncomingContext(peer.NewContext(t.Context(), &peer.Peer{Addr: tt.from}), metadata.Pairs(tt.header...))
+		ctx, _ = g.enterFor(ctx, door.Keys)
+		if got := (seen{door.From(ctx), c.remote(ctx), c.writer(ctx), c.ownDoing(ctx)}); got != tt.want {
+			t.Errorf("from %v with %q: %+v, want %+v", tt.from, tt.header, got, tt.want)
+		}
+	}
+	if out, _ := metadata.FromOutgoingContext(a.server.ForCaller(t.Context())); len(out) > 0 {
+		t.Errorf("a context without a request carries %v", out)
 	}
 }

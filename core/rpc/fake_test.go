@@ -37,10 +37,18 @@ type fakeNode struct {
 	learner  atomic.Bool
 	away     atomic.Bool // it has not caught up since its start
 	barriers atomic.Int64
-	refuse   atomic.Pointer[error] // what Propose and ReadBarrier fail with
+	refuse   atomic.Pointer[error] // what fails whatever needs other members
 	hub      *watch.Hub
 	users    *login.Users
 	renewing func(id int64) // before a renewal is answered
+
+	late atomic.Pointer[func()] // runs once, before the next proposal or barrier
+}
+
+func (n *fakeNode) applyLate() {
+	if f := n.late.Swap(nil); f != nil {
+		(*f)()
+	}
 }
 
 const (
@@ -75,6 +83,7 @@ func (n *fakeNode) Propose(_ context.Context, kind machine.Kind, body []byte, us
 	if err := n.refuse.Load(); err != nil {
 		return machine.Result{}, *err
 	}
+	n.applyLate()
 	cmd := machine.Command{Kind: kind, Member: fakeID, User: user, AuthRevision: authRevision, Body: body}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -90,6 +99,7 @@ func (n *fakeNode) Propose(_ context.Context, kind machine.Kind, body []byte, us
 
 func (n *fakeNode) ReadBarrier(context.Context) error {
 	n.barriers.Add(1)
+	n.applyLate()
 	if err := n.refuse.Load(); err != nil {
 		return *err
 	}
@@ -120,6 +130,9 @@ func (n *fakeNode) RenewLease(_ context.Context, id int64) (int64, error) {
 	if n.renewing != nil {
 		n.renewing(id)
 	}
+	if err := n.refuse.Load(); err != nil {
+		return 0, *err
+	}
 	l, ok := n.View().Leases.Lookup(id)
 	if !ok {
 		return 0, lease.ErrNotFound
@@ -136,6 +149,9 @@ func (n *fakeNode) LeasesByExpiry(context.Context) (ids []int64, err error) {
 }
 
 func (n *fakeNode) LeaseRemaining(_ context.Context, id int64) (remaining, granted int64, err error) {
+	if err := n.refuse.Load(); err != nil {
+		return 0, 0, *err
+	}
 	l, ok := n.View().Leases.Lookup(id)
 	if !ok {
 		return 0, 0, lease.ErrNotFound

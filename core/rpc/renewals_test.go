@@ -7,6 +7,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/core/machine"
 )
@@ -49,5 +50,45 @@ func TestSlowRenewalsOfOneStreamAreUnderWayTogetherAndAnsweredInOrder(t *testing
 	}
 	if r, err := ka.Recv(); !errors.Is(err, io.EOF) {
 		t.Errorf("after the last one: %v, %v", r, err)
+	}
+}
+
+func TestSlowRenewalsAreBoundedAndARefusalComesInItsTurn(t *testing.T) {
+	inBubble(t, "a second each", func(a *authority) {
+		a.enable()
+		a.node.renewing = func(int64) { <-time.After(time.Second) }
+		ka, err := pb.NewLeaseClient(a.conn).LeaseKeepAlive(a.as("alice"))
+		if err != nil {
+			a.Fatal(err)
+		}
+		const renewals = 2*renewalsAtOnce + 2
+		began := time.Now()
+		for i := range int64(renewals) {
+			a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 2 + min(i, 1)}), nil)
+		}
+		a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+		for i := range time.Duration(renewals) {
+			want := (1 + (i+renewalsAtOnce-1)/renewalsAtOnce) * time.Second // the first one alone, then in batches
+			if _, err := ka.Recv(); err != nil || time.Since(began) != want {
+				a.Fatalf("renewal %d: %v after %v, want %v", i, err, time.Since(began), want)
+			}
+		}
+		a.expect("root's lease", errorOf(ka.Recv()), rpctypes.ErrGRPCPermissionDenied)
+	})
+}
+
+func TestARenewalCarriesTheRevisionFromBeforeIt(t *testing.T) {
+	a := newAuthority(t)
+	before := a.node.View().KV.Rev()
+	a.node.renewing = func(int64) { a.write("k") }
+	ka, err := pb.NewLeaseClient(a.conn).LeaseKeepAlive(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range int64(2) {
+		a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+		if r, err := ka.Recv(); r.GetHeader().GetRevision() != before+i {
+			t.Errorf("%v, %v; want revision %d", r, err, before+i)
+		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -16,14 +15,14 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/login"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
@@ -107,6 +106,18 @@ func TestErrorsTravelAsEtcds(t *testing.T) {
 	} {
 		if s := status.Convert(toStatus(ours)); s.Code().String()+" "+s.Message() != want {
 			t.Errorf("%v travels as %v %q, want %q", ours, s.Code(), s.Message(), want)
+		}
+	}
+}
+
+func TestRefusalsAboutUsersTravelWithTheirOwnText(t *testing.T) {
+	for _, ours := range []error{
+		auth.ErrRootUserNotExist, auth.ErrRootRoleNotExist, auth.ErrUserExists, auth.ErrUserEmpty, auth.ErrUserNotFound, auth.ErrRoleExists,
+		auth.ErrRoleEmpty, auth.ErrRoleNotFound, auth.ErrRoleNotGranted, auth.ErrPermissionNotGiven, auth.ErrPermissionNotGranted,
+		auth.ErrPermissionDenied, auth.ErrNotEnabled, auth.ErrInvalidManagement, auth.ErrOldRevision, auth.ErrFailed, login.ErrInvalidToken,
+	} {
+		if s := status.Convert(Status(ours)); s.Message() != "etcdserver: "+ours.Error() {
+			t.Errorf("%v travels as %v", ours, s)
 		}
 	}
 }
@@ -345,14 +356,7 @@ func TestCountersBeginAtZeroAndKnowClientsAlone(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	n := newFakeNode(t, machine.Config{})
 	_, s := serve(t, n, func(c *Config) { c.Registerer = reg })
-	lis := bufconn.Listen(1 << 20)
-	go func() { _ = s.Serve(inProcess{lis}) }()
-	inside, err := grpc.NewClient("passthrough:///own", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer inside.Close()
+	inside := dialAs(t, s, door.Part{Name: "lock"})
 	stream, err := pb.NewWatchClient(inside).Watch(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -32,6 +32,11 @@ func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
 	grant(authpb.Permission_READ, "/pub/", "/pub0")
 	grant(authpb.Permission_READWRITE, "/pub/w/", "/pub/w0")
 	grant(authpb.Permission_READWRITE, "/one", "")
+	for _, key := range []string{"/dir", "/lone/key", "/pub/x/below"} {
+		grant(authpb.Permission_READWRITE, key, "")
+	}
+	m.put(t, "/dir/secret", "1")
+	m.put(t, "/dir", "hidden by the directory")
 	must(users.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "root"}))
 	for name, role := range map[string]string{"root": "root", "alice": "r"} {
 		must(users.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "pw"}))
@@ -64,6 +69,19 @@ func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
 		{"alice:alicepw", "GET", "/one?wait=true&waitIndex=2", 200},
 		{"alice:alicepw", "GET", "/pub/x?wait=true&waitIndex=2", 200},
 		{"alice:alicepw", "GET", "/?wait=true&recursive=true", 401},
+		{"alice:alicepw", "GET", "/one?wait=true&recursive=true&waitIndex=2", 401},
+		{"alice:alicepw", "GET", "/dir/secret?wait=true&waitIndex=2", 401},
+		{"alice:alicepw", "GET", "/dir", 401},
+		{"alice:alicepw", "GET", "/dir/secret", 401},
+		{"alice:alicepw", "GET", "/dir/missing", 401},
+		{"alice:alicepw", "PUT", "/dir/secret?prevValue=2", 401},
+		{"alice:alicepw", "PUT", "/dir?value=1", 403},
+		{"alice:alicepw", "DELETE", "/dir?recursive=true", 401},
+		{"alice:alicepw", "PUT", "/pub/x/below?value=1", 400},
+		{"alice:alicepw", "GET", "/lone/key", 404},
+		{"alice:alicepw", "PUT", "/lone/key?prevExist=false&value=1&ttl=100", 201},
+		{"alice:alicepw", "PUT", "/lone/key?prevExist=false", 412},
+		{"alice:alicepw", "DELETE", "/lone/key?prevValue=1", 200},
 		{"root:rootpw", "GET", "/?recursive=true", 200},
 		{"root:rootpw", "PUT", "/anything?value=1", 201},
 	} {
@@ -79,9 +97,9 @@ func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
 	}
 }
 
-// Users and roles are the same ones in both versions, and what v3 alone can say of them is shown, and stays as it is.
 const mostAtOnce = 1000 // each is a change that the members agree on
 
+// Users and roles are the same ones in both versions, and what v3 alone can say of them is shown, and stays as it is.
 func TestUsersAndRolesOfV2AreThoseOfV3(t *testing.T) {
 	t.Parallel()
 	m := start(t)

@@ -80,6 +80,7 @@ func (h *Handler) putUser(q *http.Request, name string) (int, any, error) {
 	if len(c.Roles)+len(c.Grant)+len(c.Revoke) > mostChanges {
 		return 0, nil, errManyChanges
 	}
+	c.Roles, c.Grant, c.Revoke = distinct(c.Roles), distinct(c.Grant), distinct(c.Revoke)
 	changes := len(c.Grant)+len(c.Revoke) > 0
 	if changes && len(c.Roles) > 0 {
 		return 0, nil, &authRefusal{http.StatusBadRequest, "User JSON contains both roles and grant/revoke"}
@@ -96,6 +97,11 @@ func (h *Handler) putUser(q *http.Request, name string) (int, any, error) {
 		return 0, nil, authError(http.StatusConflict, "User %s already exists.", name)
 	}
 	return h.changeUser(q, c, has)
+}
+
+func distinct(names []string) []string {
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func (h *Handler) addUser(q *http.Request, c userChange) (int, any, error) {

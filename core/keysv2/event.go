@@ -53,11 +53,14 @@ func goneBy(o machine.Origin) string {
 // translate says in v2's words what happened. Events that belong together, since they are of one revision, come together.
 func translate(events []*mvccpb.Event, now time.Time) []*Event {
 	var out []*Event
-	replaced := map[string]*Node{} // values that a directory took the place of
+	replaced := map[string]*Node{} // values that a directory took the place of, in this revision
 	gone := map[string]int64{}     // directories, and when
-	for _, e := range events {
+	for i, e := range events {
 		p, dir, ok := pathOf(e.Kv.Key)
 		o, rev := machine.OriginOf(e.Kv), e.Kv.ModRevision
+		if i > 0 && events[i-1].Kv.ModRevision != rev {
+			clear(replaced)
+		}
 		switch {
 		case e.Type == mvccpb.PUT && (!ok || o.Kind() == machine.OriginRefresh || o.Kind() == machine.OriginRefreshingSet):
 		case e.Type == mvccpb.PUT:

@@ -2,6 +2,7 @@ package keysv2
 
 import (
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -32,7 +33,7 @@ func parse(q *http.Request, p string) (*request, error) {
 		f.fail(codeInvalidField, fmt.Sprintf("a path has at most %d parts, and this one has %d", maxDepth, strings.Count(r.path, "/")))
 	}
 	r.prevIndex = f.number("prevIndex", codeIndexNotNumber)
-	r.waitIndex = f.number("waitIndex", codeIndexNotNumber)
+	r.waitIndex = min(f.number("waitIndex", codeIndexNotNumber), math.MaxInt64) // revisions are signed
 	r.recursive = f.flag("recursive", `"recursive"`)
 	f.flag("sorted", `"sorted"`)
 	r.wait = f.flag("wait", `"wait"`)

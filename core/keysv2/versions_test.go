@@ -70,21 +70,22 @@ func openVersions(t *testing.T) (*versions, error) {
 	// The leader looks for leases that have run out every 100 ms since it began: all else happens halfway between.
 	time.Sleep(150*time.Millisecond - time.Since(began)%(100*time.Millisecond))
 	v.model = model{now: time.Now(), rev: n.View().KV.Rev(), keys: map[string]record{}, leases: map[int64]*lease{}, went: map[int64][]string{}}
-	for _, f := range []*follower{{path: "/", recursive: true}, {path: "/a"}} {
-		v.follow(t, f)
+	for _, f := range []*follower{{path: "/", recursive: true}, {path: "/a"}, {path: "/a/b", recursive: true}} {
+		t.Cleanup(v.follow(t.Context(), f, 0))
+		v.follows = append(v.follows, f)
 	}
 	synctest.Wait()
 	return v, nil
 }
 
-func (v *versions) follow(t *testing.T, f *follower) {
-	ctx, cancel := context.WithCancel(t.Context())
+// follow opens a stream from an index on, or from now if that is 0.
+func (v *versions) follow(ctx context.Context, f *follower, from int64) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
 	f.ResponseRecorder = httptest.NewRecorder()
-	q := httptest.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("/v2/keys%s?wait=true&stream=true&recursive=%v", f.path, f.recursive), nil)
+	q := httptest.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("/v2/keys%s?wait=true&stream=true&recursive=%v&waitIndex=%d", f.path, f.recursive, from), nil)
 	done := make(chan struct{})
 	go func() { v.v2.ServeHTTP(f, q); close(done) }()
-	t.Cleanup(func() { cancel(); <-done })
-	v.follows = append(v.follows, f)
+	return func() { cancel(); <-done }
 }
 
 // heard is what a follower has been told since it was asked last.
@@ -143,7 +144,20 @@ func playVersions(t *testing.T, h *history.History) error {
 			return err
 		}
 	}
-	return nil
+	return v.replay(t.Context(), "/", true, 1)
+}
+
+// replay checks a stream from the past, which gets many revisions in one response.
+func (v *versions) replay(ctx context.Context, p string, recursive bool, from int64) error {
+	f := &follower{path: p, recursive: recursive}
+	defer v.follow(ctx, f, from)()
+	synctest.Wait()
+	got, err := f.heard()
+	want := slices.DeleteFunc(slices.Clone(v.model.told), func(e told) bool { return e.rev < from || !v.model.visible(e, p, recursive) })
+	if err == nil && !slices.Equal(got, want) {
+		return fmt.Errorf("a stream of %s from %d has %v, want %v", p, from, got, want)
+	}
+	return err
 }
 
 // doV3 is what clients of v3 do, and time.
@@ -193,7 +207,9 @@ func (v *versions) doV3(ctx context.Context, h *history.History, s history.Step)
 			_, err = v.node.RenewLease(ctx, got.Kvs[0].Lease)
 		}
 		return err
-	case 24, 25, 26:
+	case 24:
+		return v.replay(ctx, p, s[2]%2 == 0, max(1, m.rev-int64(s[3]%20)))
+	case 25, 26:
 		return v.lookBack(ctx, h, p, s[2]%2 == 0, max(1, m.rev-int64(s[3]%20)))
 	default:
 		d := time.Duration(s[3]%120) * 100 * time.Millisecond
@@ -366,6 +382,7 @@ func playInBubble(t *testing.T, h *history.History) (err error) {
 }
 
 func TestBothVersionsShowWhatTheModelHas(t *testing.T) {
+	t.Parallel()
 	history.Check(t, history.Size{Steps: 100, Runs: 20}, playInBubble, simbug.EndsForeignLease)
 }
 

@@ -238,7 +238,11 @@ func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler gr
 	}
 	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, standingKey{}, who))
 	defer cancel(nil)
-	remove, err := g.streams.add(openStream{cancel: cancel, requireLeader: requireLeader})
+	open := openStream{cancel: cancel, requireLeader: requireLeader}
+	if m.full == pb.Lease_LeaseKeepAlive_FullMethodName {
+		open.transport = breakerOf(ss.Context())
+	}
+	remove, err := g.streams.add(open)
 	if err != nil {
 		return err
 	}
@@ -311,60 +315,6 @@ func (c reasonContext) Err() error {
 		return nil
 	}
 	return context.Cause(c.Context)
-}
-
-// streamSet holds the open streams, to be able to end them.
-type streamSet struct {
-	mu     sync.Mutex // guards the fields below
-	open   map[uint64]openStream
-	next   uint64
-	closed error
-}
-
-type openStream struct {
-	cancel        context.CancelCauseFunc
-	requireLeader bool
-}
-
-// add registers a stream and returns what removes it.
-func (s *streamSet) add(o openStream) (remove func(), err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed != nil {
-		return nil, s.closed
-	}
-	if s.open == nil {
-		s.open = map[uint64]openStream{}
-	}
-	id := s.next
-	s.next++
-	s.open[id] = o
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.open, id)
-	}, nil
-}
-
-// endLeaderless cancels the streams of clients that insist on a leader.
-func (s *streamSet) endLeaderless(reason error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, o := range s.open {
-		if o.requireLeader {
-			o.cancel(reason)
-		}
-	}
-}
-
-// close cancels all streams and refuses new ones.
-func (s *streamSet) close(reason error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closed = reason
-	for _, o := range s.open {
-		o.cancel(reason)
-	}
 }
 
 // leaderPatience is how many election time-outs in a row may pass without a

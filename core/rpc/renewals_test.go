@@ -1,8 +1,10 @@
 package rpc
 
 import (
+	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
 )
 
 // A renewal takes a round between the members. A client with very many leases on its one
@@ -90,5 +93,41 @@ func TestARenewalCarriesTheRevisionFromBeforeIt(t *testing.T) {
 		if r, err := ka.Recv(); r.GetHeader().GetRevision() != before+i {
 			t.Errorf("%v, %v; want revision %d", r, err, before+i)
 		}
+	}
+}
+
+// failingRenewals is a member on which renewals are slow, and that of lease 2 times out.
+type failingRenewals struct {
+	*fakeNode
+	breakable atomic.Bool
+}
+
+func (n *failingRenewals) RenewLease(ctx context.Context, id int64) (int64, error) {
+	n.breakable.Store(breakerOf(ctx) != nil)
+	if <-time.After(2 * slowRenewal); id == 2 {
+		return 0, node.ErrTimeout
+	}
+	return 5, nil
+}
+
+func TestARenewalThatFailsBesideOthersEndsASilentClientsStream(t *testing.T) {
+	n := &failingRenewals{fakeNode: newFakeNode(t, machine.Config{})}
+	conn, _ := serve(t, n.fakeNode, func(c *Config) { c.Node = n })
+	ka, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for id := range int64(3) {
+		if err := ka.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for id, want := range []error{nil, nil, rpctypes.ErrGRPCTimeout} {
+		if _, err := ka.Recv(); !errors.Is(err, want) {
+			t.Fatalf("renewal %d: %v; want %v", id, err, want)
+		}
+	}
+	if !n.breakable.Load() {
+		t.Error("this release of grpc has no WriteStatus, so each keep-alive stream costs a second goroutine")
 	}
 }

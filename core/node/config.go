@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/checkpoint"
+	"github.com/musterhq/muster/core/doze"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
@@ -64,6 +65,8 @@ type Config struct {
 
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10
+	// Ticker makes the ticks. Whoever reads clients' connections stirs it. Nil: one that never dozes.
+	Ticker *doze.Ticker
 
 	Machine machine.Config
 	Watch   watch.Config

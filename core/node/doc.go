@@ -35,6 +35,7 @@
 //     the waiters, in that order.
 //   - checkpoint starts when a checkpoint is due and writes a published view. Each checkpoint that is being sent to a
 //     follower has another goroutine.
+//   - the ticker (core/doze) sends the loop its ticks.
 //   - publishSelf tells the cluster this member's name and URLs, and ends.
 //   - core/transport has goroutines of its own.
 //

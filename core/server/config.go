@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/core/doze"
 	"github.com/musterhq/muster/core/gateway"
 	"github.com/musterhq/muster/core/login"
 	"github.com/musterhq/muster/core/node"
@@ -121,6 +122,7 @@ type Config struct {
 
 	// OnTick, if set, is called at each raft tick. It must be quick.
 	OnTick func()
+	ticker *doze.Ticker // set by Open
 
 	Logger *slog.Logger // nil: no logs
 	// Registry is what /metrics shows. Default: a new one.

@@ -78,6 +78,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	nc.Logger = c.Logger
 	nc.Metrics = nodeMetrics(in)
 	nc.Metrics.Tick = c.OnTick
+	nc.Ticker = c.ticker
 	return nc, nil
 }
 

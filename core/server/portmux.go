@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/doze"
 	"github.com/musterhq/muster/core/pki"
 )
 
@@ -38,6 +39,7 @@ type portMux struct {
 	tls        *tls.Config // nil: none
 	names      bool        // a client certificate's common name says who calls
 	turns      *door.Turnstile
+	ticker     *doze.Ticker
 	slots      chan struct{} // one a connection
 	grpc, http *connQueue
 	admits     chan struct{} // closed once gRPC clients are let in; nil: they always are
@@ -347,6 +349,7 @@ type clientConn struct {
 func (c *clientConn) Read(b []byte) (int, error) {
 	n, err := c.sniffed.Read(b)
 	if n > 0 {
+		c.mux.ticker.Stir()
 		c.mux.received.Add(float64(n))
 	}
 	return n, err

@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/doze"
 	"github.com/musterhq/muster/core/gateway"
 	"github.com/musterhq/muster/core/keysv2"
 	"github.com/musterhq/muster/core/login"
@@ -86,6 +87,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if cfg.OpenNode == nil {
 		cfg.OpenNode = openNode
 	}
+	cfg.ticker = new(doze.Ticker)
 	if err := cfg.checkFounding(); err != nil {
 		if !cfg.AllowInsecure || !errors.Is(err, errAnybody) {
 			return nil, err
@@ -296,6 +298,7 @@ func (s *Server) newRouter() *door.Router {
 
 func (s *Server) newMux(in *ops.Instruments) *portMux {
 	m := newPortMux(s.log, maxConns(), s.listeners.client[0].Addr(), in.ClientRecvBytes, in.ClientSentBytes)
+	m.ticker = s.cfg.ticker
 	if s.ids.client != nil {
 		// Who can speak HTTP/1 gets it: grpc's transport answers nothing but gRPC, whose clients offer HTTP/2 alone.
 		m.tls, m.names = s.ids.client.Server("http/1.1", "h2"), s.cfg.TLS.ClientAuth

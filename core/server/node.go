@@ -5,6 +5,7 @@ import (
 	"math"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
@@ -84,6 +85,8 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 
 // nodeMetrics shows an operator what a member measures.
 func nodeMetrics(in *ops.Instruments) node.Metrics {
+	sent, received := byPeer(in.PeerSentBytes.WithLabelValues), byPeer(in.PeerRecvBytes.WithLabelValues)
+	failed, roundTrip := byPeer(in.PeerSentFailed.WithLabelValues), byPeer(in.PeerRoundTrip.WithLabelValues)
 	return node.Metrics{
 		LogSync: func(d time.Duration) { in.WALFsync.Observe(d.Seconds()) },
 		LogWrite: func(d time.Duration, bytes int) {
@@ -94,17 +97,16 @@ func nodeMetrics(in *ops.Instruments) node.Metrics {
 		CheckpointTaken: func(d time.Duration, _ int64) { in.Checkpoint.Observe(d.Seconds()) },
 		Peers: transport.Metrics{
 			Sent: func(peer uint64, bytes int) {
-				in.PeerSentBytes.WithLabelValues(membership.FormatID(peer)).Add(float64(bytes))
+				sent(peer).Add(float64(bytes))
 			},
 			Received: func(peer uint64, bytes int) {
-				in.PeerRecvBytes.WithLabelValues(membership.FormatID(peer)).Add(float64(bytes))
+				received(peer).Add(float64(bytes))
 			},
-			Lost: func(peer uint64) { in.PeerSentFailed.WithLabelValues(membership.FormatID(peer)).Inc() },
+			Lost: func(peer uint64) { failed(peer).Inc() },
 		},
 		PeerRoundTrip: func(peer uint64, d time.Duration) {
-			id := membership.FormatID(peer)
-			in.PeerRoundTrip.WithLabelValues(id).Observe(d.Seconds())
-			in.PeerSentFailed.WithLabelValues(id) // there from the start, at 0
+			roundTrip(peer).Observe(d.Seconds())
+			failed(peer) // there from the start, at 0
 		},
 	}
 }
@@ -164,4 +166,20 @@ func (m opsMember) Stats() ops.Stats {
 		}
 	}
 	return s
+}
+
+// byPeer remembers each peer's series, which every message between members needs.
+func byPeer[T any](labelled func(...string) T) func(peer uint64) T {
+	var mu sync.Mutex
+	known := map[uint64]T{}
+	return func(peer uint64) T {
+		mu.Lock()
+		defer mu.Unlock()
+		series, ok := known[peer]
+		if !ok {
+			series = labelled(membership.FormatID(peer))
+			known[peer] = series
+		}
+		return series
+	}
 }

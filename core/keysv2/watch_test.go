@@ -45,6 +45,15 @@ func TestAWatchIgnoresNeighboursAndIsCountedWhileItWaits(t *testing.T) {
 	})
 }
 
+func TestADirectoryOfKeysWithoutAPathIsSeenToGo(t *testing.T) {
+	withScript(t, func(s *scripted) {
+		s.must(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/d//x")}))
+		s.play(`
+			DELETE keys/d?recursive=true => 200 …
+			GET keys/d?wait=true&waitIndex=1 => 200 {action:delete,node:{key:/d,dir:true,…`)
+	})
+}
+
 func TestADeletionShowsWhatWentUntilThatIsCompacted(t *testing.T) {
 	for _, c := range []struct{ first, second, deleted, before, after string }{
 		{"d/z", "d/a", "d?recursive=true", "…createdIndex:2},prevNode:{key:/d,dir:true,modifiedIndex:2,createdIndex:2}}", "{key:/d,dir:true,modifiedIndex:4}}"},
@@ -87,6 +96,9 @@ func TestAWatcherWithFewPermissionsIsServedUntilTheyEnd(t *testing.T) {
 	user.user = "u:p"
 	if _, refused := user.ask(t, "GET", "/d/a?wait=true&waitIndex=1", ""); refused.Code != 401 {
 		t.Errorf("before the compaction: %+v", refused)
+	}
+	if _, refused := user.ask(t, "GET", "/closed?wait=true&waitIndex=1", ""); refused.Code != 110 {
+		t.Errorf("a closed key before the compaction: %+v", refused)
 	}
 	watch := func(path string) *answer {
 		return user.do(t, exchange{Method: "GET", Path: "/v2/keys" + path + "?wait=true&stream=true"})

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -22,6 +23,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/login"
 	"github.com/musterhq/muster/core/machine"
 )
@@ -381,6 +383,22 @@ func TestChangesOfUsersAndRolesAreLoggedWithWhoMadeThem(t *testing.T) {
 	if text := log.String(); strings.Count(text, "was refused") != 1 || strings.Count(text, "user=bob") != 1 {
 		t.Errorf("too much is logged:\n%s", text)
 	}
+}
+
+func TestRefusedAdministrationIsLoggedUpToABudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := new(transcript)
+		conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) {
+			cfg.Door, cfg.Logger = door.New(&fakeUsers{}), slog.New(slog.NewTextHandler(log, nil))
+		})
+		for range slowLogged + 1 {
+			_, err := pb.NewMaintenanceClient(conn).Hash(t.Context(), &pb.HashRequest{})
+			sameStatus(t, err, rpctypes.ErrGRPCUserEmpty)
+		}
+		if n := strings.Count(log.String(), "was refused"); n != slowLogged {
+			t.Errorf("%d refusals are logged", n)
+		}
+	})
 }
 
 // etcd's clients may ask for one, and whoever left a variable empty does: it must not be a way in.

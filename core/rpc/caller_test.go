@@ -201,6 +201,7 @@ func TestOnlyPartsOfTheProgramSpeakForOthers(t *testing.T) {
 		{part, carried, seen{door.Caller{User: "ann lee", Revision: 2}, "last:2", "last", false}},
 		{part, []string{c.header, "0 ", c.via, "via:3"}, seen{door.Caller{}, "via:3", "via:3", true}},
 		{part, []string{c.header, "0 ", c.from, "@"}, seen{door.Caller{}, "@", "unix-socket", false}},
+		{tcp, nil, seen{door.Caller{}, "192.0.2.1:1", "192.0.2.1", false}},
 		{tcp, carried, seen{door.Caller{}, "192.0.2.1:1", "192.0.2.1", false}},
 		{certified, carried, seen{door.Caller{User: "bob", Revision: revision}, "client:1", "client:1", false}},
 	} {

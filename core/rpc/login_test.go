@@ -45,6 +45,7 @@ func TestALoginGoesByChangesThatOvertakeIt(t *testing.T) {
 	} {
 		a := newAuthority(t)
 		if c.change != usersOn {
+			a.expect("while users are off", errorOf(a.auth.Authenticate(t.Context(), &pb.AuthenticateRequest{})), rpctypes.ErrGRPCAuthNotEnabled)
 			a.enable()
 		}
 		a.meanwhile(c.at, c.change)

@@ -364,3 +364,11 @@ func TestEachChangeIsAppliedAfterItsOwnCommitIsOnDiskAndNothingOvertakesIt(t *te
 		}
 	}
 }
+
+func TestAChangeBearsTheLeadersTime(t *testing.T) {
+	c := newCast(t, "vvv")
+	c.steps[1].SetTime(c.now, int64(time.Hour))
+	if c.want(c.move(2), nil); c.views[2].MaxTime != int64(time.Hour) {
+		t.Errorf("the newest entry is of %d", c.views[2].MaxTime)
+	}
+}

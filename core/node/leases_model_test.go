@@ -170,7 +170,7 @@ func playCountdowns(t *testing.T, h *history.History) error {
 				m.do(machine.Put, &pb.PutRequest{Key: key, Lease: id})
 			}
 		case op < 6:
-			peek := op < 3 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered) // it may end at any moment
+			peek := op < 3 || s[3] < 32 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered) // it may end at any moment
 			h.Say("%v: member %d asks for %d, renewing it: %t", m.now, at, id, !peek)
 			err = m.ask(at, id, peek)
 		case op == 6 && s[3] < 64:

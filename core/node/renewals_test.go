@@ -237,3 +237,16 @@ func TestANewLeaderExpiresMoreLeasesThanItTakesInAtOnce(t *testing.T) {
 	c.elect(2)
 	c.endsAfter(n, 30+n/maxExpiriesPerTick)
 }
+
+func TestALeaseLivesWhileItsRenewalWaitsForALogEntry(t *testing.T) {
+	c := withLease(t, 3)
+	c.ticks(28) // a remaining time is written down, which the renewal has to clear
+	c.drop(raftpb.MessageType_MsgApp)
+	ticket := c.renew(2, 7)
+	c.settle()
+	c.ticks(5)
+	c.isolate()
+	c.tick()
+	c.want(ticket, nil)
+	c.endsAfter(7, 30)
+}

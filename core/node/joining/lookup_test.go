@@ -47,6 +47,7 @@ func TestAJoinerTakesAnIDOnlyWhenEnoughMembersVouchForIt(t *testing.T) {
 		"the one member there is, in whose log stands a change": {members{a}, infos{"a": {Self: 1, Index: 5, Members: members{a, added}}}, 77, nil},
 		"the one member there is":                               {members{a}, infos{"a": {Self: 1, Index: 5, Settled: true, Members: members{a, added}}}, 77, nil},
 		"two of three":                                          {members{a, b, c}, infos{"a": {Self: 1, Settled: true, Members: members{a, b, c, added}}, "b": {Self: 2, Settled: true, Members: members{a, b, c, added}}}, 77, nil},
+		"itself first in the list":                              {members{a}, infos{"a": {Self: 1, Settled: true, Members: members{added, a}}}, 77, nil},
 		"one of three":                                          {members{a, b, c}, infos{"a": {Self: 1, Settled: true, Members: members{a, b, c, added}}}, 0, ErrTooFewPeers},
 		"the same one twice":                                    {members{a, b}, infos{"a": {Self: 1, Settled: true, Members: members{a, b, added}}, "b": {Self: 1, Settled: true, Members: members{a, b, added}}}, 0, ErrTooFewPeers},
 		"one that was removed":                                  {members{a, b}, infos{"a": {Self: 1, Settled: true, Members: members{a, c, added}}, "b": {Self: 2, Settled: true, Members: members{a, c, added}}}, 0, ErrTooFewPeers},
@@ -153,5 +154,18 @@ func TestAJoinerAsksAgainOnlyWhileThatCanHelp(t *testing.T) {
 				t.Errorf("%s: %v after %d waits, want %v after %d", name, err, waits, tc.want, tc.waits)
 			}
 		})
+	}
+}
+
+func TestFlagsThatCannotLeadToAClusterAreRefusedByName(t *testing.T) {
+	cfg := joinerAmong(t, nil)
+	_, _, alone := LookUp(t.Context(), cfg)
+	cfg.Name, cfg.JoinPeers, cfg.SeekOnce = "k", []string{"a"}, true
+	_, _, looking := LookUp(t.Context(), cfg)
+	_, seeking := Seek(t.Context(), cfg)
+	for err, want := range map[error]string{alone: "names nobody", looking: "correct --name", seeking: "correct --name"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
 	}
 }

@@ -1,0 +1,262 @@
+package recipetest
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"path"
+	"regexp"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// Wire stands between a client and its member, in memory, and has faults happen to chosen calls. Calls are chosen by
+// regular expressions over lines such as "Txn del KEY put KEY get KEY", "Range KEY", "Watch KEY" or "LeaseGrant".
+type Wire struct {
+	member *grpc.ClientConn
+
+	mu struct {
+		sync.Mutex
+		script  []cue
+		calls   []string
+		watches []context.CancelFunc
+		deaf    chan struct{} // closed when watches may go on; nil if they never had to wait
+	}
+}
+
+type cue struct {
+	call  *regexp.Regexp
+	fault Fault
+}
+
+// Fault decides whether and when a call is sent, and with which error it ends.
+type Fault func(send func() error) error
+
+// Pass lets a call through.
+func Pass(send func() error) error { return send() }
+
+// LoseRequest leaves the client in doubt about a call that wasn't executed.
+func LoseRequest(func() error) error { return rpctypes.ErrGRPCTimeout }
+
+// LoseAnswer leaves the client in doubt about a call that was executed.
+func LoseAnswer(send func() error) error {
+	_ = send()
+	return rpctypes.ErrGRPCTimeout
+}
+
+// Hold leaves the client in doubt about a call, and passes on what sends it later.
+func Hold(late chan<- func() error) Fault {
+	return func(send func() error) error {
+		late <- send
+		return rpctypes.ErrGRPCTimeout
+	}
+}
+
+// Busy refuses a call for now.
+func Busy(func() error) error { return rpctypes.ErrGRPCRequestTooManyRequests }
+
+// Deny refuses a call for good.
+func Deny(func() error) error { return rpctypes.ErrGRPCPermissionDenied }
+
+// LeaseGone refuses a call as if its lease had just ended.
+func LeaseGone(func() error) error { return rpctypes.ErrGRPCLeaseNotFound }
+
+// Before does something while the request is on its way.
+func Before(do func()) Fault {
+	return func(send func() error) error {
+		do()
+		return send()
+	}
+}
+
+// After does something while the answer is on its way.
+func After(f Fault, do func()) Fault {
+	return func(send func() error) error {
+		defer do()
+		return f(send)
+	}
+}
+
+// Wired opens a client of the member that dial reaches. The test fails if it ends with a fault that hasn't happened.
+func Wired(t *testing.T, dial func(context.Context, string) (net.Conn, error)) (*sdk.Client, *Wire) {
+	t.Helper()
+	member, err := grpc.NewClient("passthrough:member", grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, l := &Wire{member: member}, bufconn.Listen(1<<16)
+	server := grpc.NewServer(grpc.UnknownServiceHandler(w.serve), grpc.WaitForHandlers(true),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}))
+	go func() { _ = server.Serve(l) }()
+	c, err := sdk.Open(t.Context(), sdk.Config{
+		Endpoints: []string{"wire:1"}, Dial: func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		c.Close()
+		_ = member.Close()
+		server.Stop()
+		if left := w.Calm(); len(left) > 0 {
+			t.Errorf("these calls were never made: %q", left)
+		}
+	})
+	return c, w
+}
+
+// At has faults happen to the next calls that match, one to each, after the faults that were asked for earlier.
+func (w *Wire) At(call string, faults ...Fault) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, f := range faults {
+		w.mu.script = append(w.mu.script, cue{regexp.MustCompile(call), f})
+	}
+}
+
+// Calm drops the faults that haven't happened, and returns the calls that they were meant for.
+func (w *Wire) Calm() (left []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, c := range w.mu.script {
+		left = append(left, c.call.String())
+	}
+	w.mu.script = nil
+	return left
+}
+
+// Count is how many calls that match were made since the last Count.
+func (w *Wire) Count(call string) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	all := w.mu.calls
+	w.mu.calls = nil
+	return len(all) - len(slices.DeleteFunc(all, regexp.MustCompile(call).MatchString))
+}
+
+// Deafen breaks the client's watches, and holds new ones back until hear is called.
+func (w *Wire) Deafen() (hear func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, end := range w.mu.watches {
+		end()
+	}
+	deaf := make(chan struct{})
+	w.mu.deaf, w.mu.watches = deaf, nil
+	return func() { close(deaf) }
+}
+
+func (w *Wire) fault(call string) Fault {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.calls = append(w.mu.calls, call)
+	s := w.mu.script
+	if len(s) == 0 || !s[0].call.MatchString(call) {
+		return Pass
+	}
+	w.mu.script = s[1:]
+	return s[0].fault
+}
+
+// serve passes a call on. An Empty carries any message, as fields that it doesn't know.
+func (w *Wire) serve(_ any, client grpc.ServerStream) error {
+	method, _ := grpc.MethodFromServerStream(client)
+	var request any = new(emptypb.Empty)
+	switch method {
+	case pb.KV_Txn_FullMethodName:
+		request = new(pb.TxnRequest)
+	case pb.KV_Range_FullMethodName:
+		request = new(pb.RangeRequest)
+	case pb.Watch_Watch_FullMethodName:
+		request = new(pb.WatchRequest)
+	}
+	if err := client.RecvMsg(request); err != nil {
+		return err
+	}
+	fault := w.fault(path.Base(method) + keys(request))
+	if method == pb.Watch_Watch_FullMethodName || method == pb.Lease_LeaseKeepAlive_FullMethodName {
+		return fault(func() error { return w.stream(client, method, request) })
+	}
+	answer := new(emptypb.Empty)
+	if err := fault(func() error { return w.member.Invoke(context.WithoutCancel(client.Context()), method, request, answer) }); err != nil {
+		return err
+	}
+	return client.SendMsg(answer)
+}
+
+func (w *Wire) stream(client grpc.ServerStream, method string, request any) error {
+	ctx, cancel := context.WithCancel(client.Context())
+	defer cancel()
+	if method == pb.Watch_Watch_FullMethodName {
+		w.admit(ctx, cancel)
+	}
+	member, err := w.member.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
+	if err != nil {
+		return err
+	}
+	go func() {
+		for member.SendMsg(request) == nil && client.RecvMsg(request) == nil {
+		}
+	}()
+	for err == nil {
+		answer := new(emptypb.Empty)
+		if err = member.RecvMsg(answer); err == nil {
+			err = client.SendMsg(answer)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// admit notes how a watch is broken, and waits until the client may hear.
+func (w *Wire) admit(ctx context.Context, end context.CancelFunc) {
+	w.mu.Lock()
+	deaf := w.mu.deaf
+	w.mu.watches = append(w.mu.watches, end)
+	w.mu.Unlock()
+	if deaf != nil {
+		select {
+		case <-deaf:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// keys says what a request is about.
+func keys(request any) (s string) {
+	switch r := request.(type) {
+	case *pb.RangeRequest:
+		return " " + string(r.GetKey())
+	case *pb.WatchRequest:
+		return " " + string(r.GetCreateRequest().GetKey())
+	case *pb.TxnRequest:
+		for _, op := range slices.Concat(r.GetSuccess(), r.GetFailure()) {
+			switch {
+			case op.GetRequestPut() != nil:
+				s += " put " + string(op.GetRequestPut().GetKey())
+			case op.GetRequestDeleteRange() != nil:
+				s += " del " + string(op.GetRequestDeleteRange().GetKey())
+			case op.GetRequestRange() != nil:
+				s += " get" + keys(op.GetRequestRange())
+			default:
+				s += keys(op.GetRequestTxn())
+			}
+		}
+	}
+	return s
+}

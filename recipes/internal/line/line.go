@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -145,7 +146,9 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	if p.fence != "" {
 		t.If = append(t.If, sdk.CmpCreate(p.fence, "=", 0))
 	}
-	r, err := settled(ctx, p.cfg.Session, t, func(err error) bool {
+	creating, cancel := p.creation(ctx)
+	defer cancel()
+	r, err := settled(creating, p.cfg.Session, t, func(err error) bool {
 		p.doubt = p.doubt || unknown(err)
 		return unknown(err)
 	})
@@ -159,7 +162,28 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	}
 	head, ok := r.Results[1].Get.First()
 	p.front = p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
+	if p.cfg.Shared {
+		return context.Cause(ctx)
+	}
 	return nil
+}
+
+// creation gives the context to create the key under. Only the answer tells whether a shared key is this caller's to delete, so
+// that is awaited for a moment although ctx ends.
+func (p *Place) creation(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !p.cfg.Shared || ctx.Err() != nil {
+		return ctx, func() {}
+	}
+	longer, cancel := outlast.Context(ctx, outlast.Grace)
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return longer, cancel
+	}
+	longer, end := context.WithDeadline(longer, deadline.Add(outlast.Grace)) // else the client's default would cut it short
+	return longer, func() {
+		end()
+		cancel()
+	}
 }
 
 // wait stands behind the immediate predecessor, and the one before it once that is gone, until there is none.

@@ -50,7 +50,7 @@ func (l tail) add(n, size, maxCount, maxBytes int64) tail {
 	}
 	if maxBytes > 0 {
 		marks := l.Marks
-		if len(marks) == 0 || l.Bytes-marks[len(marks)-1].Bytes >= maxBytes/marksPerBound {
+		if last := len(marks) - 1; last < 0 || l.Bytes-marks[last].Bytes >= maxBytes/marksPerBound || next.Bytes-marks[last].Bytes > maxBytes {
 			marks = append(marks[:len(marks):len(marks)], mark{first, l.Bytes})
 		}
 		for len(marks) > 1 && next.Bytes-marks[0].Bytes > maxBytes {
@@ -137,8 +137,7 @@ func (t *Topic) append(ctx context.Context, values [][]byte, lease []sdk.Option)
 	switch {
 	case !doubt:
 	case there && first.Key == name(0): // an earlier try was executed
-		t.mod = 0 // others may have published since
-		t.tail = next
+		t.tail, t.mod = next, first.CreateRevision // others may have published since
 		return true, nil
 	case !there && now.Seq > t.tail.Seq:
 		return false, fmt.Errorf("%w: what was published then is trimmed already", sdk.ErrUnknownOutcome)

@@ -41,7 +41,7 @@ type subscription struct {
 	*Topic
 	yield func(Message, error) bool
 	seq   int64 // -1 until a number is known
-	rev   int64 // of message seq. A lower number at a greater revision is that of a topic that was deleted and begun anew
+	rev   int64 // of message seq
 	next  int64 // 0: from now on
 }
 
@@ -103,13 +103,16 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 
 // watch yields what is published, out of the store's history as long as that reaches back.
 func (s *subscription) watch(ctx context.Context) error {
-	opts := []sdk.Option{sdk.WithPrefix(), sdk.WithFilterDelete()}
+	opts := []sdk.Option{sdk.WithPrefix(), sdk.WithFilterDelete(), sdk.WithCreatedNotify()}
 	if s.next > 0 {
 		opts = append(opts, sdk.WithRev(s.next))
 	}
 	for b, err := range s.client.Watch(ctx, s.all(), opts...) {
 		if err != nil {
 			return err
+		}
+		if s.next == 0 {
+			s.next = b.Header.Revision + 1 // this is "now"
 		}
 		for _, e := range b.Events {
 			if err := s.deliver(e.KV); err != nil {
@@ -127,7 +130,7 @@ func (s *subscription) deliver(kv sdk.KV) error {
 		return err
 	}
 	if m.Seq <= s.seq {
-		if m.Revision <= s.rev {
+		if !s.anew(m.Revision) {
 			return nil
 		}
 		s.seq = 0
@@ -143,6 +146,10 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	}
 	return nil
 }
+
+// anew tells whether the topic was deleted and begun anew, given a revision at which a number up to seq was published. The next
+// revision says nothing: a deletion takes one of its own, and a gap that ends within a batch has the revision before it.
+func (s *subscription) anew(rev int64) bool { return rev > s.rev+1 }
 
 // gap yields that messages up to seq are missed.
 func (s *subscription) gap(seq, missed, rev int64) error {
@@ -176,7 +183,7 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	if err != nil {
 		return err
 	}
-	if last.Seq < s.seq {
+	if last.Seq < s.seq || s.seq > 0 && s.anew(end.CreateRevision) {
 		s.seq = 0 // the topic was begun anew
 	}
 	from, first := s.log(s.seq+1), true

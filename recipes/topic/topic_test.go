@@ -29,7 +29,6 @@ func TestTopic(t *testing.T) {
 			{"everybody sees the same in the same order", totalOrder},
 			{"a cursor goes on where it was saved, within a batch too", cursors},
 			{"trimming leaves the last by count and by bytes", trimming},
-			{"the server forgets what is too old", ageing},
 			{"who fell behind trimming and compaction is told of the gap", gaps},
 			{"compaction alone loses nothing", compaction},
 			{"a topic that was deleted begins anew for its subscribers", anew},
@@ -37,6 +36,7 @@ func TestTopic(t *testing.T) {
 		} {
 			t.Run(tc.name, func(t *testing.T) { tc.test(t, c) })
 		}
+		t.Run("a lost answer changes neither the log nor the number", func(t *testing.T) { lostAnswers(t, cluster) })
 	})
 }
 
@@ -53,23 +53,31 @@ func publish(t *testing.T, to *topic.Topic, values ...string) int64 {
 	return seq
 }
 
-// read returns what a subscription yields first, as "SEQ:VALUE" or "SEQ:-MISSED".
+// read returns what a subscription yields first.
 func read(t *testing.T, from *topic.Topic, start topic.Start, n int) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var out []string
+	var out []topic.Message
 	for m, err := range from.Subscribe(ctx, start) {
 		if err != nil {
-			t.Fatalf("after %v: %v", out, err)
+			t.Fatalf("after %s: %v", show(out), err)
 		}
+		if out = append(out, m); len(out) == n {
+			break
+		}
+	}
+	return show(out)
+}
+
+// show writes messages as "SEQ:VALUE", and gaps as "SEQ:-MISSED".
+func show(all []topic.Message) string {
+	var out []string
+	for _, m := range all {
 		if m.Missed != 0 {
 			out = append(out, fmt.Sprintf("%d:-%d", m.Seq, m.Missed))
 		} else {
 			out = append(out, fmt.Sprintf("%d:%s", m.Seq, m.Value))
-		}
-		if len(out) == n {
-			break
 		}
 	}
 	return strings.Join(out, " ")
@@ -169,23 +177,6 @@ func trimming(t *testing.T, c *sdk.Client) {
 	}
 }
 
-func ageing(t *testing.T, c *sdk.Client) {
-	to := topic.New(c, "age", topic.WithMaxAge(time.Second))
-	begun := time.Now()
-	publish(t, to, "x")
-	for e, err := range c.Watch(t.Context(), "age/log/", sdk.WithPrefix(), sdk.WithFilterPut(), sdk.WithRev(1)) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(e.Events) > 0 {
-			break
-		}
-	}
-	if d := time.Since(begun); d < time.Second {
-		t.Errorf("deleted after %v", d)
-	}
-}
-
 func gaps(t *testing.T, c *sdk.Client) {
 	to := topic.New(c, "gaps", topic.WithMaxCount(2))
 	publish(t, to, "a", "b")
@@ -273,22 +264,20 @@ func ahead(t *testing.T, c *sdk.Client) {
 	}
 }
 
-func TestALostAnswerChangesNeitherTheLogNorTheNumber(t *testing.T) {
-	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
-		faulty, lose := recipetest.Lossy(cluster)
-		mine, other := topic.New(faulty, "lost answers"), topic.New(cluster.Client(), "lost answers")
-		var last int64
-		for i := range 12 {
-			lose.Store(int32(i % 2))
-			if got := publish(t, mine, "a", "b"); got != last+2 {
-				t.Fatalf("two messages after %d end at %d", last, got)
-			}
-			last += 2
-			if i%3 == 2 {
-				if last++; publish(t, other, "c") != last {
-					t.Fatalf("another publisher's message is not number %d", last)
-				}
+func lostAnswers(t *testing.T, cluster *mustertest.Cluster) {
+	faulty, lose := recipetest.Lossy(cluster)
+	mine, other := topic.New(faulty, "lost answers"), topic.New(cluster.Client(), "lost answers")
+	var last int64
+	for i := range 12 {
+		lose.Store(int32(i % 2))
+		if got := publish(t, mine, "a", "b"); got != last+2 {
+			t.Fatalf("two messages after %d end at %d", last, got)
+		}
+		last += 2
+		if i%3 == 2 {
+			if last++; publish(t, other, "c") != last {
+				t.Fatalf("another publisher's message is not number %d", last)
 			}
 		}
-	})
+	}
 }

@@ -1,0 +1,113 @@
+package topic_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/recipes/internal/recipetest"
+	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
+)
+
+// rig is the topic "t" of a member in a bubble, as two clients have it: one behind a wire with faults, and another.
+type rig struct {
+	*testing.T
+	*recipetest.Wire
+	store       *sdk.Client
+	mine, other *topic.Topic
+}
+
+func run(t *testing.T, name string, test func(*rig), opts ...topic.Option) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			m := membertest.Open(t)
+			store := m.Client(t)
+			c, wire := recipetest.Wired(t, m.Dial)
+			test(&rig{t, wire, store, topic.New(c, "t", opts...), topic.New(store, "t", opts...)})
+		})
+	})
+}
+
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+func (r *rig) equal(got, want any) {
+	r.Helper()
+	if got != want {
+		r.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func (r *rig) is(got, want error) {
+	r.Helper()
+	if !errors.Is(got, want) {
+		r.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// publish has the other client publish each word as a batch, a message a letter. It returns the last message.
+func (r *rig) publish(words string) (m topic.Message) {
+	for word := range strings.FieldsSeq(words) {
+		m.Seq = publish(r.T, r.other, strings.Split(word, "")...)
+	}
+	m.Revision = revision(r.T, r.store)
+	return m
+}
+
+func (r *rig) set(key, value string) {
+	_, err := r.store.Put(r.Context(), key, []byte(value))
+	r.is(err, nil)
+}
+
+func (r *rig) remove(prefix string) {
+	_, err := r.store.Delete(r.Context(), prefix, sdk.WithPrefix())
+	r.is(err, nil)
+}
+
+// compact leaves nothing of the topic's history.
+func (r *rig) compact() {
+	r.set("x", "")
+	r.set("x", "")
+	r.is(r.store.Compact(r.Context(), revision(r.T, r.store)), nil)
+}
+
+// told is all that a subscriber is told within two seconds, and the error that ends it earlier.
+func (r *rig) told(from topic.Start) (all []topic.Message, end error) {
+	ctx, cancel := context.WithCancel(r.Context())
+	defer time.AfterFunc(2*time.Second, cancel).Stop()
+	defer cancel()
+	for m, err := range r.mine.Subscribe(ctx, from) {
+		if end = err; err == nil {
+			all = append(all, m)
+		}
+		if len(all) > 1000 {
+			r.Fatal("the subscription goes round in circles")
+		}
+	}
+	return all, end
+}
+
+func (r *rig) tells(from topic.Start, want string) []topic.Message {
+	r.Helper()
+	all, err := r.told(from)
+	r.is(err, context.Canceled)
+	r.equal(show(all), want)
+	return all
+}
+
+// away does something in a second from now, while subscribers hear nothing, and compacts it out of the history.
+func (r *rig) away(do func()) {
+	time.AfterFunc(time.Second, func() {
+		defer r.Deafen()()
+		<-time.After(time.Millisecond)
+		do()
+		r.compact()
+	})
+}

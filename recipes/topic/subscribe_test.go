@@ -1,0 +1,160 @@
+package topic_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/recipes/internal/recipetest"
+	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Each case has a subscriber begin after "1:a 2:b", of which the history has nothing any more. Three messages are kept.
+func TestWhoFellBehindCompactionIsToldWhatIsKeptAndWhatIsNot(t *testing.T) {
+	for _, tc := range []struct {
+		name                  string
+		anew                  bool
+		published             string
+		aged                  bool
+		byMessage, byRevision string
+	}{
+		{name: "nothing new"},
+		{name: "nothing new, nothing kept", aged: true},
+		{name: "all kept", published: "c d", byMessage: "3:c 4:d", byRevision: "3:c 4:d"},
+		{name: "all just kept", published: "c de", byMessage: "3:c 4:d 5:e", byRevision: "2:--1 3:c 4:d 5:e"},
+		{name: "one trimmed", published: "cd e f", byMessage: "3:-1 4:d 5:e 6:f", byRevision: "3:--1 4:d 5:e 6:f"},
+		{name: "the only one aged", published: "c", aged: true, byMessage: "3:-1", byRevision: "3:--1"},
+		{name: "deleted", anew: true},
+		{name: "anew and shorter", anew: true, published: "x", byMessage: "1:x", byRevision: "1:x"},
+		{name: "anew and as long", anew: true, published: "x y", byMessage: "1:x 2:y", byRevision: "1:x 2:y"},
+		{name: "anew and trimmed", anew: true, published: "wx yz", byMessage: "1:-1 2:x 3:y 4:z", byRevision: "1:--1 2:x 3:y 4:z"},
+		{name: "anew and aged", anew: true, published: "x", aged: true, byMessage: "1:-1", byRevision: "1:--1"},
+	} {
+		run(t, tc.name, func(r *rig) {
+			seen := r.publish("a b")
+			if tc.anew {
+				r.remove("t/")
+			}
+			r.publish(tc.published)
+			if tc.aged {
+				r.remove("t/log/")
+			}
+			r.compact()
+			for from, want := range map[topic.Start]string{topic.FromMessage(seen): tc.byMessage, topic.FromRevision(seen.Revision): tc.byRevision} {
+				all := r.tells(from, want)
+				for i, m := range all {
+					r.tells(topic.FromMessage(m), show(all[i+1:]))
+					r.equal(read(r.T, r.mine, from, i+1), show(all[:i+1]))
+				}
+				if len(all) > 1 && all[0].Missed != 0 {
+					r.equal(all[0].Revision, all[1].Revision-1)
+				}
+			}
+		}, topic.WithMaxCount(3))
+	}
+}
+
+func TestASubscription(t *testing.T) {
+	run(t, "from now has nothing older after a compaction", func(r *rig) {
+		r.publish("a b")
+		r.away(func() { r.publish("c") })
+		r.tells(topic.FromNow(), "3:c")
+	})
+	run(t, "of an empty topic begins with the first message", func(r *rig) {
+		r.At("Range t/tail", recipetest.After(recipetest.Pass, func() { r.publish("a") }))
+		r.tells(topic.FromOldest(), "1:a")
+	})
+	run(t, "without a saved cursor begins with the oldest, and no gap", func(r *rig) {
+		r.is(r.mine.Save(r.Context(), "another", r.publish("a b")), nil)
+		r.tells(topic.FromCursor("c"), "2:b")
+	}, topic.WithMaxCount(1))
+	run(t, "reads as of one revision and goes on behind it", func(r *rig) {
+		r.publish("a")
+		r.At("Range t/log", recipetest.Before(func() { r.publish("b c") }))
+		r.tells(topic.FromOldest(), "1:a 2:b 3:c")
+	}, topic.WithMaxCount(1))
+	run(t, "looks for a gap as of that revision", func(r *rig) {
+		seen := r.publish("a")
+		r.publish("b")
+		r.compact()
+		r.At("Range t/log", recipetest.Before(func() { r.publish("c") }))
+		r.tells(topic.FromRevision(seen.Revision), "2:b 3:c")
+	}, topic.WithMaxCount(2))
+	run(t, "is told of a gap once", func(r *rig) {
+		seen := r.publish("a")
+		r.publish("b")
+		r.remove("t/log/")
+		r.compact()
+		r.away(func() { r.publish("c") })
+		r.tells(topic.FromMessage(seen), "2:-1 3:c")
+	})
+	for _, aged := range []bool{false, true} {
+		run(t, fmt.Sprintf("goes on within a batch after a compaction between pages, aged %t", aged), func(r *rig) {
+			r.publish(strings.Repeat("a", 34))
+			r.At("Range t/log", recipetest.Pass, recipetest.Before(func() {
+				if aged {
+					r.remove("t/log/")
+				}
+				r.compact()
+			}))
+			all, _ := r.told(topic.FromOldest())
+			r.equal(show(all[31:]), map[bool]string{false: "32:a 33:a 34:a", true: "32:a 34:-2"}[aged])
+		})
+	}
+	run(t, "goes on after a gap within a batch that the history has", func(r *rig) {
+		seen := r.publish("a")
+		r.compact()
+		r.publish("bc d")
+		all := r.tells(topic.FromMessage(seen), "2:-1 3:c 4:d")
+		r.tells(topic.FromMessage(all[0]), "3:c 4:d")
+	}, topic.WithMaxCount(2))
+	run(t, "follows a topic that is begun anew again and again", func(r *rig) {
+		seen := r.publish("a")
+		for _, batch := range []string{"b", "cd", "e"} {
+			r.remove("t/")
+			r.publish(batch)
+		}
+		r.tells(topic.FromMessage(seen), "1:b 1:c 2:d 1:e")
+	})
+	run(t, "begins again with a topic that is shorter than it was", func(r *rig) {
+		seen := r.publish("a")
+		seen.Seq++ // as after a restore
+		r.compact()
+		r.tells(topic.FromMessage(seen), "1:a")
+	})
+	run(t, "takes a cursor up to the store's revision", func(r *rig) {
+		for ahead, want := range []error{context.Canceled, topic.ErrAhead} {
+			r.At("Put", recipetest.LoseRequest)
+			r.is(r.mine.Save(r.Context(), "c", topic.Message{Seq: 1, Revision: revision(r.T, r.store) + 1 + int64(ahead)}), nil)
+			_, err := r.told(topic.FromCursor("c"))
+			r.is(err, want)
+		}
+		r.At("Put", recipetest.Deny)
+		r.is(r.mine.Save(r.Context(), "c", topic.Message{}), sdk.ErrPermissionDenied)
+	})
+	run(t, "ends with what it is denied", func(r *rig) {
+		seen := r.publish("a")
+		r.publish("b")
+		r.compact()
+		for call, from := range map[string]topic.Start{
+			"t/cursors/c": topic.FromCursor("c"), "t/tail": topic.FromOldest(), "Range t/log": topic.FromOldest(),
+			"Watch": topic.FromNow(), "t/log/0+1$": topic.FromRevision(seen.Revision),
+		} {
+			r.At(call, recipetest.Deny)
+			all, err := r.told(from)
+			r.equal(show(all), "")
+			r.is(err, sdk.ErrPermissionDenied)
+		}
+	})
+	run(t, "names the key that it can't read", func(r *rig) {
+		r.publish("a")
+		for _, key := range []string{"t/log/x", "t/tail", "t/cursors/c"} {
+			r.set(key, "?")
+			if _, err := r.told(topic.FromCursor("c")); !strings.Contains(fmt.Sprint(err), key) {
+				r.Errorf("%s: %v", key, err)
+			}
+		}
+	})
+}

@@ -199,7 +199,7 @@ func (c *Consumer) taken(p pick, r sdk.TxnResult) (some []*Item) {
 				if len(res.Results) > 2 {
 					far = res.Results[2].Get
 				}
-				some = append(some, c.claimed(lane[j], far, r.Header.Revision))
+				some = c.claimed(some, lane[j], far, r.Header.Revision)
 				untried = append(untried, lane[j+1:]...)
 				break
 			}
@@ -281,7 +281,7 @@ func (c *Consumer) found(lanes [][]sdk.KV) (some []*Item) {
 			}
 			if err == nil && r.Succeeded {
 				mine, _ := r.Results[0].Get.First()
-				some = append(some, c.claimed(kv, r.Results[1].Get, mine.ModRevision))
+				some = c.claimed(some, kv, r.Results[1].Get, mine.ModRevision)
 			}
 		}
 	}

@@ -28,7 +28,7 @@ type Consumer struct {
 	mu struct {
 		sync.Mutex
 		closed bool
-		items  map[*Item]bool // claimed, and neither acked nor given back
+		items  map[claimID]*Item // claimed, and neither acked nor given back
 		seats  seats
 		kept   string // the claim that Close leaves to the lease: see Item.Detach
 	}
@@ -52,7 +52,7 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	}
 	kv, _ := r.Results[1].Get.First()
 	c.rev = kv.CreateRevision
-	c.mu.items, c.mu.seats.taken = map[*Item]bool{}, map[int]chan handover{}
+	c.mu.items, c.mu.seats.taken = map[claimID]*Item{}, map[int]chan handover{}
 	q.saw(r.Header.Revision)
 	c.ctx, c.cancel = s.Derive()
 	c.spawn(c.keepHouse)
@@ -103,7 +103,7 @@ func (c *Consumer) Close() {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), closeTime)
 	defer cancel()
-	for item := range open {
+	for _, item := range open {
 		item.end(ErrClosed)
 	}
 	// Some may have been handed over that nobody has seen yet.

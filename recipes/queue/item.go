@@ -24,6 +24,7 @@ type Item struct {
 	state  state
 	key    string // the claim
 	rev    int64  // its revision
+	second bool   // the consumer had an item of this claim already
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	timer  *time.Timer // ends the time for work; nil if there is no end
@@ -33,16 +34,29 @@ type Item struct {
 	acked, doubt bool
 }
 
-// claimed makes an item of the place that it was claimed from, and of what is under items/ if its value is there.
-func (c *Consumer) claimed(place sdk.KV, far *sdk.GetResult, rev int64) *Item {
+// claimID tells a claim from all others.
+type claimID struct {
+	key string
+	rev int64
+}
+
+func (i *Item) claim() claimID { return claimID{i.key, i.rev} }
+
+// claimed adds an item to some, made of the place that it was claimed from, and of what is under items/ if its value is there.
+// A call whose answer is lost can't tell its claim from that of another call of the same consumer, so the first to come here has it.
+func (c *Consumer) claimed(some []*Item, place sdk.KV, far *sdk.GetResult, rev int64) []*Item {
 	s, _ := decode(place) // it was decoded before it was claimed
 	s.attempts++
 	item := c.own(s, sdk.KV{Key: c.q.at(held, c.mark, "/", base(place.Key)), ModRevision: rev})
+	if item.second {
+		item.end(ErrSettled)
+		return some
+	}
 	if s.far {
 		kv, _ := far.First()
 		item.Value = kv.Value
 	}
-	return item
+	return append(some, item)
 }
 
 // own makes an item of its claim.
@@ -54,8 +68,11 @@ func (c *Consumer) own(s state, claim sdk.KV) *Item {
 	item.ctx, item.cancel = c.session.Derive()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if _, item.second = c.mu.items[item.claim()]; item.second {
+		return item
+	}
 	if c.mu.items != nil {
-		c.mu.items[item] = true
+		c.mu.items[item.claim()] = item
 	}
 	if c.q.workTime > 0 {
 		item.timer = time.AfterFunc(c.q.workTime, item.overdue)
@@ -135,7 +152,7 @@ func (i *Item) end(cause error) bool {
 func (i *Item) settled() {
 	i.c.mu.Lock()
 	defer i.c.mu.Unlock()
-	delete(i.c.mu.items, i)
+	delete(i.c.mu.items, i.claim())
 }
 
 // Ack removes the item for good, also if ctx has ended: then it waits for a second at most, and what is left goes on in the

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/history"
 	"github.com/musterhq/muster/internal/membertest"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -33,6 +34,8 @@ type job struct {
 	id, value string
 	priority  int8
 	attempts  int
+	put       time.Time // up to a moment early
+	reason    string
 	place     string    // ready, delayed, working, dead or gone
 	until     time.Time // the end of its delay or work time
 	claim     *claimed  // the latest
@@ -64,7 +67,9 @@ type model struct {
 	t       *testing.T
 	h       *history.History
 	client  *sdk.Client
-	queue   *queue.Queue
+	wire    *recipetest.Wire
+	queue   *queue.Queue // behind the wire
+	seen    *queue.Queue // as an operator has it
 	strict  bool
 	jobs    []*job     // in the order of their puts
 	claims  []*claimed // neither acked nor nacked
@@ -101,7 +106,7 @@ func (m *model) join(i int) {
 }
 
 func (m *model) put(s history.Step) error {
-	j := &job{value: fmt.Sprint(len(m.jobs), strings.Repeat(" ", int(s[1]/200)*2000)), priority: int8(s[1]%3) - 1}
+	j := &job{put: time.Now(), value: fmt.Sprint(len(m.jobs), strings.Repeat(" ", int(s[1]/200)*2000)), priority: int8(s[1]%3) - 1}
 	msg := queue.Message{Value: []byte(j.value), Priority: j.priority, Delay: time.Duration(s[2]/192) * delayTime, DedupID: []string{"", "", "a", "b"}[s[3]%4]}
 	first := m.dedup[msg.DedupID]
 	age := time.Since(first.at)
@@ -141,7 +146,7 @@ func (m *model) took(w *worker, item *queue.Item, at time.Time, among []*job) er
 	j.attempts++
 	j.place, j.until, j.claim = "working", at.Add(workTime), &claimed{item, j, w}
 	m.claims = append(m.claims, j.claim)
-	return errors.Join(same("the attempt", item.Attempt, j.attempts), same("the value", string(item.Value), j.value))
+	return errors.Join(same("the attempt", item.Attempt, j.attempts), same("the value", string(item.Value), j.value), same("the time of the put", item.Put.Sub(j.put).Abs() < moment, true))
 }
 
 func (m *model) tryClaim(w *worker, n int) error {
@@ -164,6 +169,8 @@ func (m *model) settle(s history.Step) error {
 	j := &job{} // a claim that has ended changes nothing
 	if c.holds() {
 		j, want = c.job, nil
+	} else {
+		m.wire.Calm() // in doubt it couldn't tell its own ack from another's
 	}
 	if s[2]%5 == 0 {
 		m.h.Say("attempt %d at %.3s is extended", c.Attempt, c.Value)
@@ -178,6 +185,7 @@ func (m *model) settle(s history.Step) error {
 	}
 	delay := time.Duration(s[3]%2) * delayTime
 	m.h.Say("attempt %d at %.3s is nacked for %v", c.Attempt, c.Value, delay)
+	j.reason = "later"
 	j.schedule(delay)
 	return c.Nack(ctx, delay, "later")
 }
@@ -196,7 +204,9 @@ func (m *model) replace(i int, dies bool) (err error) {
 		if j.claim.by != w {
 			continue
 		}
-		if !dies {
+		if dies {
+			j.reason = orphaned
+		} else {
 			j.attempts--
 		}
 		j.schedule(0)
@@ -223,6 +233,10 @@ func (m *model) bury(replay, all bool) error {
 }
 
 func (m *model) step(s history.Step) error {
+	if fault := s[0] / 16; fault < 6 {
+		m.h.Say("the next write loses its %s", []string{"request", "answer"}[fault%2])
+		m.wire.At(" (put|del) ", []recipetest.Fault{recipetest.LoseRequest, recipetest.LoseAnswer}[fault%2])
+	}
 	i := int(s[1]) % len(m.workers)
 	switch w, op := m.workers[i], s[0]%16; {
 	case op < 4:
@@ -259,8 +273,12 @@ func (m *model) pass() (err error) {
 	began := time.Now()
 	<-time.After(stepTime)
 	synctest.Wait()
+	m.wire.Calm()
 	for _, j := range m.in("delayed", "working") {
 		if j.until.Before(time.Now()) {
+			if j.place == "working" {
+				j.reason = "time for work was over"
+			}
 			j.schedule(0)
 		}
 	}
@@ -276,9 +294,14 @@ func (m *model) pass() (err error) {
 func (m *model) check() error {
 	ctx := m.t.Context()
 	count := func(place string) int64 { return int64(len(m.in(place))) }
-	stats, err := m.queue.Stats(ctx)
+	stats, err := m.seen.Stats(ctx)
+	var oldest time.Duration
+	for _, j := range m.in("ready") {
+		oldest = max(oldest, time.Since(j.put))
+	}
+	err = errors.Join(err, same("the oldest has its age", (stats.Oldest-oldest).Abs() < moment, true))
 	stats.Oldest = 0
-	err = errors.Join(err, m.listed("ready", m.queue.Peek(ctx)), m.listed("dead", m.queue.Dead(ctx)), same("the counts", stats,
+	err = errors.Join(err, m.listed("ready", m.seen.Peek(ctx)), m.listed("dead", m.seen.Dead(ctx)), same("the counts", stats,
 		queue.Stats{Ready: count("ready"), Working: count("working"), Delayed: count("delayed"), Dead: count("dead"), Consumers: int64(len(m.workers))}))
 	for _, w := range m.workers {
 		err = errors.Join(err, same("a worker waits beside a ready item", w.waiting != nil && count("ready") > 0, false))
@@ -309,10 +332,15 @@ func (m *model) listed(place string, entries iter.Seq2[queue.Entry, error]) erro
 		if err != nil {
 			return err
 		}
-		got += fmt.Sprintf("[%.3s after %d attempts]", e.Value, e.Attempts)
+		got += fmt.Sprintf("[%.3s after %d attempts: %s]", e.Value, e.Attempts, e.Reason)
+		if !slices.ContainsFunc(m.jobs, func(j *job) bool {
+			return j.id == e.ID && j.value == string(e.Value) && e.Put.Sub(j.put).Abs() < moment
+		}) {
+			return fmt.Errorf("%.3s was not put as %s at %v", e.Value, e.ID, e.Put)
+		}
 	}
 	for _, j := range m.in(place) {
-		want += fmt.Sprintf("[%.3s after %d attempts]", j.value, j.attempts)
+		want += fmt.Sprintf("[%.3s after %d attempts: %s]", j.value, j.attempts, j.reason)
 	}
 	return same(place, got, want)
 }
@@ -335,13 +363,15 @@ func playQueue(t *testing.T, h *history.History) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		first, _ := h.Next()
-		m := &model{t: t, h: h, client: membertest.Open(t).Client(t), strict: first[0]%2 == 0, dedup: map[string]firstPut{}}
+		member := membertest.Open(t)
+		wired, wire := recipetest.Wired(t, member.Dial)
+		m := &model{t: t, h: h, client: member.Client(t), wire: wire, strict: first[0]%2 == 0, dedup: map[string]firstPut{}}
 		opts := []queue.Option{queue.WithMaxAttempts(maxAttempts), queue.WithMaxDepth(maxDepth), queue.WithWorkTime(workTime)}
 		if m.strict {
 			h.Say("the order is strict")
 			opts = append(opts, queue.WithStrictOrder())
 		}
-		m.queue = queue.New(m.client, "jobs", opts...)
+		m.queue, m.seen = queue.New(wired, "jobs", opts...), queue.New(m.client, "jobs")
 		for i := range m.workers {
 			m.join(i)
 		}
@@ -356,7 +386,7 @@ func playQueue(t *testing.T, h *history.History) (err error) {
 }
 
 func TestItemsGoWhereTheModelSays(t *testing.T) {
-	history.Check(t, history.Size{Steps: 70, Runs: 12}, playQueue, simbug.NeverDead, simbug.LateAck, simbug.BackAtOnce, simbug.ReplayedWorn, simbug.DedupShort)
+	history.Check(t, history.Size{Steps: 70, Runs: 8, BugRuns: 12}, playQueue, simbug.NeverDead, simbug.LateAck, simbug.BackAtOnce, simbug.ReplayedWorn, simbug.DedupShort)
 }
 
 func TestARepeatedPutNeedsNoRoom(t *testing.T) {

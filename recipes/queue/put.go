@@ -255,6 +255,7 @@ func (q *Queue) executed(ctx context.Context, b *batch) (bool, error) {
 			return false, err
 		}
 		if len(w.Events) > 0 {
+			q.saw(w.Events[0].KV.ModRevision)
 			return w.Events[0].KV.Lease == 0, nil
 		}
 	}

@@ -23,6 +23,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestQueue(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
+		var together sync.WaitGroup // each has a queue of its own, and some wait for leases
+		defer together.Wait()
 		for _, tc := range []struct {
 			name string
 			test func(*testing.T, *sdk.Client)
@@ -39,7 +41,7 @@ func TestQueue(t *testing.T) {
 			{"a consumer that closes gives back without an attempt", closing},
 			{"a waiter that gives up takes nothing with it", givingUp},
 		} {
-			t.Run(tc.name, func(t *testing.T) { tc.test(t, c) })
+			together.Go(func() { t.Run(tc.name, func(t *testing.T) { tc.test(t, c) }) })
 		}
 		t.Run("who can't know whether it acked an item isn't told that it did", func(t *testing.T) { inDoubt(t, cluster, c) })
 		t.Run("nothing is lost, doubled or done again while sessions die and answers are lost", func(t *testing.T) { randomized(t, cluster) })

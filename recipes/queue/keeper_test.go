@@ -1,0 +1,158 @@
+package queue_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/recipes/internal/recipetest"
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/sdk"
+)
+
+const orphaned = "its consumer's session ended"
+
+func TestTheKeeper(t *testing.T) {
+	// Each thing happens while the keeper's hand-over of "a" is on its way.
+	for _, tc := range []struct {
+		name      string
+		meanwhile func(*rig, *worker)
+		ready     string
+		seats     int
+	}{
+		{"that another has taken", func(r *rig, w *worker) { r.takes(w, 1, "a1") }, "", 1},
+		{"at a seat that was left", func(r *rig, _ *worker) { r.remove("q/waiting/") }, "a0", 0},
+		{"to a consumer without a key", func(r *rig, _ *worker) { r.remove("q/marks/") }, "a0", 0},
+		{"out of strict order", func(r *rig, _ *worker) { r.putUrgent() }, "a0", 0},
+	} {
+		run(t, "hands nothing over "+tc.name, func(r *rig) {
+			r.join(r.mine)
+			w := r.join(r.other)
+			r.wait(w, 1)
+			r.At(handing, recipetest.Before(func() { tc.meanwhile(r, w) }))
+			r.put("a")
+			r.ready(tc.ready)
+			r.equal(len(r.keys("q/waiting/")), tc.seats)
+		}, queue.WithStrictOrder())
+	}
+	for calls, opts := range map[int][]queue.Option{1: nil, 2: {queue.WithStrictOrder()}} {
+		run(t, fmt.Sprintf("hands two items over in %d calls, and looks only for what it lacks", calls), func(r *rig) {
+			r.join(r.mine)
+			w := r.join(r.other)
+			r.Count("")
+			r.wait(w, 1)
+			r.wait(w, 1)
+			r.put("abc")
+			r.ready("c0")
+			r.put("d")
+			r.ready("c0d0")
+			r.equal(r.Count("Txn"), 1+calls)
+		}, opts...)
+	}
+	run(t, "serves waiters in no fixed order", func(r *rig) {
+		r.join(r.other)
+		ws, served := []*worker{r.join(r.other), r.join(r.other)}, map[int]bool{}
+		calls := []*waiter{r.wait(ws[0], 1), r.wait(ws[1], 1)}
+		for n := 0; n < 50 && len(served) < 2; n++ {
+			r.put("a")
+			i := 0
+			select {
+			case <-calls[0].done:
+			case <-calls[1].done:
+				i = 1
+			case <-time.After(moment):
+				r.Fatal("nobody is served")
+			}
+			served[i], calls[i] = true, r.wait(ws[i], 1)
+		}
+		r.equal(len(served), 2)
+	})
+	for _, compacted := range []bool{false, true} {
+		run(t, fmt.Sprintf("catches up with all that it missed, compacted %t", compacted), func(r *rig) {
+			hear := r.Deafen()
+			r.join(r.mine)
+			w := r.join(r.other)
+			call := r.wait(w, 1)
+			r.put("a")
+			if r.join(r.other); compacted {
+				r.compact()
+			}
+			hear()
+			r.ends(call, "a1", nil)
+		})
+	}
+	for _, call := range []string{"Range q/held/", "get q/waiting/"} {
+		run(t, "sees a mark go that stood before its last "+call, func(r *rig) {
+			r.stopKeeper()
+			r.join(r.mine)
+			w := r.join(r.other)
+			r.put("a")
+			r.takes(w, 1, "a1")
+			r.At("get q/held/", recipetest.Pass)
+			r.At(call, recipetest.Before(func() { r.revoke(w) }))
+			r.remove("q/keepers/stopped")
+			r.ready("a1" + orphaned)
+		})
+	}
+	run(t, "goes on after failures", func(r *rig) {
+		r.join(r.mine)
+		dies, w := r.join(r.other), r.join(r.other)
+		r.put("a")
+		r.takes(dies, 1, "a1")
+		call := r.wait(w, 1)
+		r.At(freeing, recipetest.LoseRequest, recipetest.Busy)
+		r.At("Range q/held/", recipetest.Busy)
+		r.At(handing, recipetest.LoseRequest)
+		keeper := r.keys("q/keepers/")
+		r.revoke(dies)
+		r.ends(call, "a2", nil)
+		r.equal(len(r.keys("q/keepers/")), len(keeper)-1)
+	})
+	run(t, "doesn't forget a failure over what it hears at the same time", func(r *rig) {
+		hear := r.Deafen()
+		r.join(r.mine)
+		w, idle := r.join(r.other), r.join(r.other)
+		r.put("a")
+		r.takes(w, 1, "a1")
+		r.revoke(w)
+		r.revoke(idle)
+		r.At(freeing, recipetest.Busy)
+		hear()
+		r.ready("a1" + orphaned)
+	})
+	run(t, "makes way when it is denied, and lines up again", func(r *rig) {
+		r.At("Watch", recipetest.Deny)
+		r.join(r.mine)
+		r.equal(len(r.keys("q/keepers/")), 0)
+		pass(time.Second)
+		r.equal(len(r.keys("q/keepers/")), 1)
+	})
+	run(t, "doesn't return what was acked meanwhile", func(r *rig) {
+		r.join(r.mine)
+		w := r.join(r.other)
+		r.put("ab")
+		items := r.takes(w, 2, "a1b1")
+		r.At(freeing, recipetest.Before(func() { ack(r.T, items[0]) }))
+		r.revoke(w)
+		r.ready("b1" + orphaned)
+	})
+	run(t, "is stood in for by who tries to claim", func(r *rig) {
+		r.stopKeeper()
+		w, held := r.holding()
+		put(r.T, r.other, queue.Message{Delay: time.Hour})
+		dead := []*worker{r.join(r.other), r.join(r.other)}
+		r.put(strings.Repeat("b", 32))
+		for i, n := range []int{30, 1, 1} {
+			r.takes(dead[i/2], n, strings.Repeat("b1", n))
+		}
+		r.revoke(dead[0])
+		r.revoke(dead[1])
+		r.At("get q/held/", recipetest.Deny)
+		_, err := w.TryClaim(r.Context(), 1)
+		r.is(err, sdk.ErrPermissionDenied)
+		r.takes(w, 1, "b2")
+		r.ready(strings.Repeat("b1"+orphaned, 31))
+		ack(r.T, held)
+	})
+}

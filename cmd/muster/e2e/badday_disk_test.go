@@ -87,6 +87,7 @@ func TestADamagedRecordInTheMiddleOfTheLogIsRefusedByFileAndOffset(t *testing.T)
 }
 
 func TestATornTailIsRepaired(t *testing.T) {
+	t.Parallel()
 	for name, tear := range map[string]func([]byte){
 		"zeros":   func(b []byte) { clear(b[:4096]) },
 		"garbage": func(b []byte) { copy(b, strings.Repeat("garbage!", 512)) },

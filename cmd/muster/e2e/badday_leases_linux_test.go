@@ -42,6 +42,7 @@ func requireHeld(t *testing.T, cl *clientv3.Client, key string) {
 }
 
 func TestALockOutlivesTheLeadersDisk(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3)
 	old := c.Leader(t, connect(t, c.Endpoints()...))
 	var healthy []string

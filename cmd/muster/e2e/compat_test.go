@@ -53,6 +53,7 @@ func compatTests() []compatTest {
 func TestCompatEtcdClientWithOneMember(t *testing.T)    { runCompat(t, startCluster(t, 1)) }
 func TestCompatEtcdClientWithThreeMembers(t *testing.T) { runCompat(t, startCluster(t, 3)) }
 func TestCompatEtcdClientOverTLSWithUsers(t *testing.T) {
+	t.Parallel()
 	runCompat(t, startSecured(t, "m1", "m2", "m3"))
 }
 

@@ -78,6 +78,7 @@ func registered(t *testing.T, ch clientv3.WatchChan) time.Time {
 }
 
 func TestDNSAnswersAtOnceAndForgetsASidecarThatWasKilled(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3)
 	cl := connect(t, c.Endpoints()...)
 	server := c.Members[0].DNS
@@ -185,6 +186,7 @@ func TestDigGetsTheServiceWithItsAddress(t *testing.T) {
 }
 
 func TestTheSidecarRegistersAnewAfterTheClusterWasAway(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	separate := freePort(t)

@@ -187,6 +187,7 @@ func TestAMemberWhoseStateDiffersStopsAndSaysWhatToDo(t *testing.T) {
 }
 
 func TestNothingIsServedWhileNobodyCanTellWhoIsRightAndThenTheOddLeaderStops(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3)
 	put(t, connect(t, c.Endpoints()...), disputedKey, trueValue)
 	c.CatchUp(t)
@@ -242,6 +243,7 @@ func TestNothingIsServedWhileNobodyCanTellWhoIsRightAndThenTheOddLeaderStops(t *
 }
 
 func TestRemovingTheOddOneOfTwoMembersLetsTheOtherServe(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 2, "--strict-reconfig-check=false")
 	put(t, connect(t, c.Endpoints()...), disputedKey, trueValue)
 	c.CatchUp(t)

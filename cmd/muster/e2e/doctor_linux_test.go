@@ -41,6 +41,7 @@ func doctorSays(t *testing.T, args []string, wants ...string) {
 
 // Each cluster that ails is healed by the remedy that it is told.
 func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
+	t.Parallel()
 	c := newJoining(t, 3, "")
 	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
 	v := newVolume(t, "400m")

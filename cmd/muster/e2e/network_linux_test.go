@@ -12,6 +12,7 @@ import (
 // Somebody new does what docs/operate/tls.md and docs/network.md say, in their order and word for word, on three hosts and a machine
 // of his own: each has a network namespace and a folder.
 func TestThePagesAboutNetworksLeadToThreeMembersWithUsers(t *testing.T) {
+	t.Parallel()
 	if exec.Command("unshare", "-rnm", "true").Run() != nil {
 		t.Skip("needs leave to make network namespaces")
 	}

@@ -73,6 +73,7 @@ func TestOfTwoRegistrarsOfOneNodeTheOtherTakesOver(t *testing.T) {
 }
 
 func TestARegistrarLeavesSoonThoughTheClusterIsAway(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1)
 	patient, hurried := sidecar(t, c, "web", "--port=http=8080"), sidecar(t, c, "db", "--port=5432", "--drain-delay=1m")
 	awaitAnswer(t, c.Members[0].DNS, webName, 1)

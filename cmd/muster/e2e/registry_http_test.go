@@ -227,6 +227,7 @@ func TestTrapAWatchDiesWithItsHistory(t *testing.T) {
 
 // Where the agent and the store both say what an instance is, a restart of the one undoes what was decided in the other.
 func TestTrapTwoSourcesOfTruth(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	a := registryOf(m)
@@ -285,6 +286,7 @@ func TestTrapTwoSourcesOfTruth(t *testing.T) {
 }
 
 func TestADrainThatWaitsReturnsOnceEverybodyHasHeard(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3)
 	a := registryOf(c.Members[0])
 	ctl := func(args ...string) result {

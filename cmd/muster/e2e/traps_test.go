@@ -38,6 +38,7 @@ func (a api) statuses(t *testing.T, service string) map[string]int {
 
 // Registries that keep what isn't heard of keep it for ever, or call it well.
 func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
+	t.Parallel()
 	const agents, each, ttl = 12, 5, 3
 	c := startCluster(t, 1, "--suspect-time=4s")
 	m := c.Members[0]
@@ -107,6 +108,7 @@ func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
 
 // Leases that end together when the leader has stood still take every instance with them, though all renew.
 func TestTrapMassExpiryAfterAStall(t *testing.T) {
+	t.Parallel()
 	const leases, ttl = 1000, 4
 	c := startCluster(t, 3)
 	stalled := c.Leader(t, connect(t, c.Endpoints()...))
@@ -184,6 +186,7 @@ func TestTrapEmptyAnswersAfterARestart(t *testing.T) {
 
 // A second registration with the same lease, or one that is taken back, ends the first.
 func TestTrapOneLeaseForSeveralServices(t *testing.T) {
+	t.Parallel()
 	const ttl = 2
 	a := registryOf(startCluster(t, 1).Members[0])
 	g := a.register(t, "one/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":%d}`, ttl))

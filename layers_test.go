@@ -109,6 +109,7 @@ var layers = []struct {
 	{"internal/history", []string{"internal/simbug"}, "what tests of all floors play stands on nothing else of ours"},
 	{"internal/membertest", []string{"core/...", "sdk"}, "only tests import it"},
 	{"internal/registrytest", []string{"core/spec", "discovery", "discovery/catalog", "sdk"}, "only tests import it"},
+	{"internal/transcript", []string{"discovery", "internal/far", "sdk"}, "only tests import it"},
 	{"internal/wholefile", nil, "files are replaced alike on all floors"},
 	{"internal/textfile", nil, "how people save text stands on nothing of ours"},
 	{"internal/choices", nil, "what tests of all floors draw from stands on nothing of ours"},

@@ -231,7 +231,7 @@ func (b *builder) suspect(marks map[int64]mark) {
 	var found []*InstanceView
 	for _, v := range b.snap.services.all() {
 		for _, i := range v.WithWorkers() {
-			if m, ok := marks[i.Lease]; ok && m.suspect != i.Suspect {
+			if _, ok := marks[i.Lease]; ok { // a mark that came and went moves the revision, too
 				found = append(found, i)
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
-	"net/netip"
 	"slices"
 	"sort"
 	"strings"
@@ -199,22 +198,6 @@ func state(i *InstanceView) string {
 		return i.Status.String() + ",protected"
 	}
 	return i.Status.String()
-}
-
-// dumpAll has what is found by address and by kind of port too.
-func dumpAll(s *Snapshot) string {
-	var b strings.Builder
-	for _, addr := range []string{"10.0.0.1", "2001:db8::2"} {
-		fmt.Fprintf(&b, "at %s: %v\n", addr, slices.Collect(s.At(netip.MustParseAddr(addr)).All()))
-	}
-	for _, k := range s.PortKinds() {
-		fmt.Fprintf(&b, "%s:", k)
-		for v := range s.Offering(k) {
-			fmt.Fprintf(&b, " %s/%s", v.NS, v.Name)
-		}
-		b.WriteString("\n")
-	}
-	return b.String() + dump(s)
 }
 
 // open starts a catalog in a bubble.
@@ -570,6 +553,45 @@ func TestAStoreRestoredToThePastIsListedAnew(t *testing.T) {
 			t.Fatalf("%d instances after the next change", n)
 		}
 	})
+}
+
+func TestTheOwnDataCentreKeepsItsAddressesAndABadValueIsLoggedOnce(t *testing.T) {
+	var log strings.Builder
+	m := newMirror(newCatalog(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+	key, _ := inst("default", "web", "a", "")
+	m.Begin(true)
+	for _, value := range []string{"bad", "worse", `{"endpoints":[{"addr":"10.0.0.1","port":80}],"tagged_addrs":{"wan":"192.0.2.1"}}`} {
+		m.Apply(sdk.Event{KV: sdk.KV{Key: key, Value: []byte(value)}})
+	}
+	m.Commit(1)
+	if in := m.c.Snapshot().Instance("", "web", "a").Instance; in.Endpoints[0].Addr != "10.0.0.1" || strings.Count(log.String(), key) != 1 {
+		t.Errorf("got %+v after\n%s", in, &log)
+	}
+	if len(m.c.Updates()) != 1 || m.c.Stats() != (Stats{Undecodable: 2, Resyncs: 1, Publishes: 1}) {
+		t.Errorf("%d updates, %+v", len(m.c.Updates()), m.c.Stats())
+	}
+}
+
+// A stream's client may have seen the state in between at another member.
+func TestAServiceThatMayHaveChangedAndChangedBackHasANewRevision(t *testing.T) {
+	m := newMirror(newCatalog(Config{}))
+	publish := func(anew bool, rev, want int64, events ...sdk.Event) {
+		t.Helper()
+		m.Begin(anew)
+		for _, ev := range events {
+			m.Apply(ev)
+		}
+		if m.Commit(rev); m.c.Snapshot().ServiceRev("", "web") != want {
+			t.Errorf("at %d: unchanged since %d, want %d", rev, m.c.Snapshot().ServiceRev("", "web"), want)
+		}
+	}
+	key, value := inst("default", "web", "a", "h1")
+	web, mark := sdk.Event{KV: sdk.KV{Key: key, Value: []byte(value), Lease: 7, ModRevision: 2}}, discovery.SuspectMark+"7"
+	publish(true, 2, 2, web)
+	publish(false, 3, 2)
+	publish(true, 3, 2, web)
+	publish(true, 5, 5, web)
+	publish(false, 7, 7, sdk.Event{KV: sdk.KV{Key: mark, ModRevision: 6}}, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: mark, ModRevision: 7}})
 }
 
 func TestOpenNeedsAStore(t *testing.T) {

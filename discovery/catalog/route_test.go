@@ -9,12 +9,16 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// webOf makes a service of one instance a letter: passing, critical, draining or starting. A '!' protects the service.
+// webOf makes a service of one instance a letter: passing, critical, draining or starting. A '!' protects the service. An x passes
+// and isn't asked for, and "-" is no service at all.
 func webOf(letters string, policy discovery.Service) *Snapshot {
+	if letters == "-" {
+		return NewSnapshot(1)
+	}
 	var instances []discovery.Instance
 	for i, l := range strings.Trim(letters, "!?") {
 		state := map[rune]discovery.State{'d': discovery.StateDraining, 's': discovery.StateStarting}[l]
-		instances = append(instances, discovery.Instance{NS: "default", Svc: "web", ID: fmt.Sprint(i), State: state})
+		instances = append(instances, discovery.Instance{NS: "default", Svc: "web", ID: fmt.Sprint(i), State: state, Version: string(l)})
 	}
 	s := NewSnapshot(1, instances...)
 	for i, in := range instances {
@@ -50,6 +54,22 @@ func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 		{0, "pcc!", "p", "", ":1"},
 		{0, "cc!", "c!", "c", ":2"},
 		{0, "c", "cc!", "c", "eu:2 eu=1"},
+		{0, "c", "c!", "cc!", "eu:1 eu=1"},
+		{0, "c", "cc!?", "", ":0"},
+		{0, "c", "c!", "p?", "ap:1 ap=1"},
+		{0, "c", "pc!?", "p", "ap:1 ap=1 eu=0"},
+		{0, "cc!", "p?", "", "eu:1 eu=1"},
+		{0, "pcc!", "c", "p?", ":3"},
+		{0, "pcd!", "p", "", ":1"},
+		{0, "s", "p", "-", "eu:1 eu=1"},
+		{0, "c", "-", "p", "ap:1 ap=1"},
+		{0.5, "pccc!", "p", "p?", "eu:1 =0.5 eu=0.5 ap=0"},
+		{0.5, "c", "pccc", "pc", "ap:1 eu=0.5 ap=0.5"},
+		{2, "pc", "p", "", "eu:1 =0.5 eu=0.5"},
+		{0, "x", "x", "p", "ap:1 ap=1"},
+		{1, "px", "p", "", ":2"},
+		{1, "pcxx", "p", "", "eu:1 =0.5 eu=0.5"},
+		{0, "x", "x", "c!", "ap:1 ap=1"},
 	} {
 		links := &linkSet{}
 		for dc, letters := range map[string]string{"eu": c.eu, "ap": c.ap} {
@@ -57,7 +77,22 @@ func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 		}
 		s := webOf(c.us, discovery.Service{Failover: []string{"gone", "us", "eu", "ap"}, FailoverBelow: c.below}).withLinks(links)
 		s.dc = "us"
-		r := s.Route("", "web", func(*InstanceView) bool { return true })
+		before := dump(s)
+		r := s.Route("", "web", func(i *InstanceView) bool { return i.Instance.Version != "x" })
+		if dump(s) != before || r.Split == nil && r.Whole.Share != 1 {
+			t.Errorf("%+v: share %v, and the snapshot is now %s", c, r.Whole.Share, dump(s))
+		}
+		for _, site := range append(r.Split, r.Whole) {
+			v, serving, ill := site.Service, 0, false
+			for _, i := range v.Instances {
+				if i.Serving {
+					serving, ill = serving+1, ill || !i.Status.Serving()
+				}
+			}
+			if serving != v.Serving || ill != v.Protected || ill && len(r.Split) > 1 {
+				t.Errorf("%+v: %d serve in %q, of %+v", c, serving, site.DC, v)
+			}
+		}
 		got := fmt.Sprint(r.Whole.DC, ":", r.Whole.Service.Serving)
 		for _, site := range r.Split {
 			got += fmt.Sprint(" ", site.DC, "=", site.Share)
@@ -73,6 +108,7 @@ func TestOnlyAUsableWANAddressReplacesTheEndpoints(t *testing.T) {
 	for wan, want := range map[string]string{
 		"2001:db8::1": "[2001:db8::1]:80/", "gw.example.org": "gw.example.org:80/", "192.0.2.1:8080": "192.0.2.1:8080/",
 		"": kept, "0.0.0.0": kept, "no host": kept, "a..b": kept, "192.0.2.300": kept, "192.0.2.1:99999": kept, ":80": kept,
+		"fe80::1%eth0": kept, strings.Repeat("a.", 126) + "ab": kept, strings.Repeat("a.", 126) + "a": strings.Repeat("a.", 126) + "a:80/",
 	} {
 		in := discovery.Instance{TaggedAddrs: map[string]string{"wan": wan}, Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
 		if useWAN(&in); in.Endpoints[0].String() != want {

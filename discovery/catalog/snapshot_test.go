@@ -2,99 +2,16 @@ package catalog
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/choices"
 	"github.com/musterhq/muster/sdk"
 )
 
-// TestIncrementalEqualsListing applies random changes one by one, in random groups, and compares with a listing of the
-// same content; earlier snapshots must stay as they were.
-func TestIncrementalEqualsListing(t *testing.T) {
-	for seed := range uint64(20) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			changeAndList(t, rand.New(rand.NewPCG(seed, 1)), 60, nil)
-		})
-	}
-}
-
-// changeAndList makes that many snapshots. value is stored here and there, if it isn't nil.
-func changeAndList(t *testing.T, rnd *rand.Rand, snapshots int, value []byte) {
-	f := newMirror(&Catalog{logger: quiet()})
-	f.Begin(true)
-	snap := newBuilder(nil).publish(0, time.Time{})
-	content := map[string]sdk.KV{}
-	type old struct {
-		s    *Snapshot
-		text string
-	}
-	var kept []old
-	lister := newStore()
-	rev := int64(1)
-	for range snapshots {
-		b := newBuilder(snap)
-		for range 1 + rnd.IntN(8) {
-			rev++
-			ref := discovery.Ref{NS: pick(rnd, "n1", "n2"), Svc: pick(rnd, "a", "b", "c"), ID: pick(rnd, "x", "y", "z", "w")}
-			var key, val string
-			switch rnd.IntN(6) {
-			case 5:
-				key, val = discovery.SuspectMark+pick(rnd, "1", "2"), "{}"
-			case 4:
-				key, val = ref.OverrideKey(), fmt.Sprintf(`{"admin":%q,"weight":%d}`, pick(rnd, "drain", "maintenance", "", "newer"), rnd.IntN(3))
-			case 0:
-				key, val = discovery.ServiceKey(ref.NS, ref.Svc), fmt.Sprintf(`{"dns_ttl":%d,"protect_threshold":%s,"aliases":[%q]}`, rev, pick(rnd, "0", "0.5", "1"), pick(rnd, "x", "y.z"))
-			case 1:
-				key, val = ref.HealthKey(), fmt.Sprintf(`{"status":%q}`, pick(rnd, "PASSING", "WARNING", "CRITICAL", "NEWER"))
-			default:
-				key, val = inst(ref.NS, ref.Svc, ref.ID, pick(rnd, "h1", "h2", "h3", ""))
-			}
-			ev := sdk.Event{KV: sdk.KV{Key: key, ModRevision: rev, Lease: 1 + rev%2}}
-			if rnd.IntN(3) == 0 {
-				ev.Type = sdk.Delete
-				delete(content, key)
-			} else {
-				if rnd.IntN(12) == 0 {
-					val = "bad"
-				}
-				if value != nil && rnd.IntN(3) == 0 {
-					val = string(value)
-				}
-				ev.KV.Value = []byte(val)
-				content[key] = ev.KV
-			}
-			f.apply(b, ev)
-		}
-		f.b = b
-		f.settle()
-		lister.kvs, lister.rev = content, rev
-		resynced := relisted(t, lister, snap)
-		snap = b.publish(rev, time.Time{})
-		if got, want := dumpAll(resynced), dumpAll(snap); got != want {
-			t.Fatalf("a resync in place of the last changes\n%s\nincremental\n%s", got, want)
-		}
-		kept = append(kept, old{snap, dumpAll(snap)})
-	}
-	if got, want := dumpAll(snap), dumpAll(listed(t, lister)); got != want {
-		t.Fatalf("incremental\n%s\nlisting\n%s", got, want)
-	}
-	for i, o := range kept {
-		if dumpAll(o.s) != o.text {
-			t.Fatalf("snapshot %d changed afterwards", i)
-		}
-	}
-}
-
 // listed is the snapshot of a full listing.
-func listed(t testing.TB, s *store) *Snapshot { return relisted(t, s, nil) }
-
-// relisted is the snapshot of a full listing that replaces an old snapshot.
-func relisted(t testing.TB, s *store, old *Snapshot) *Snapshot {
-	m := newMirror(&Catalog{logger: quiet(), synced: make(chan struct{}), updates: make(chan struct{}, 1)})
-	m.c.snap.Store(old)
+func listed(t testing.TB, s *store) *Snapshot {
+	m := newMirror(newCatalog(Config{}))
 	m.Begin(true)
 	rev, err := s.List(t.Context(), func(kv sdk.KV) { m.Apply(sdk.Event{Type: sdk.Put, KV: kv}) })
 	if err != nil {
@@ -103,19 +20,6 @@ func relisted(t testing.TB, s *store, old *Snapshot) *Snapshot {
 	m.Commit(rev)
 	return m.c.Snapshot()
 }
-
-// FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every kind.
-func FuzzChanges(f *testing.F) {
-	f.Add([]byte{0, 1, 2, 3, 250, 100}, []byte(`{"node":"h1","state":"DRAINING"}`))
-	f.Add([]byte("some more of these choices"), []byte(`{"status":"STARTING","ns":"n1"}`))
-	f.Add([]byte{}, []byte("{"))
-	f.Fuzz(func(t *testing.T, script, value []byte) {
-		src := choices.Of(script, 1000)
-		changeAndList(t, rand.New(src), 1+len(script)/40, value)
-	})
-}
-
-func pick(r *rand.Rand, of ...string) string { return of[r.IntN(len(of))] }
 
 func TestNewSnapshotIsSortedAndServes(t *testing.T) {
 	s := NewSnapshot(7,
@@ -181,6 +85,34 @@ func TestAnAliasBelongsToTheFirstThatClaimsIt(t *testing.T) {
 	s = s.WithPolicy(discovery.Service{NS: "shop", Name: "db1"})
 	if v := s.Alias("db.prod"); v == nil || v.Name != "db2" || s.Alias("db") != nil {
 		t.Fatalf("got %v", v)
+	}
+}
+
+func TestASnapshotOfRecordsHasAllThatWasListed(t *testing.T) {
+	in := bigInstance(0, 1)
+	warned, reason := &discovery.Health{Status: discovery.StatusWarning}, &discovery.Override{Reason: "no weight"}
+	for _, c := range []struct {
+		suspect bool
+		weight  uint32
+	}{{false, 10}, {true, 100}} {
+		s := FromRecords(9, []discovery.Record{
+			{Ref: discovery.Ref{NS: in.NS, Svc: in.Svc, ID: "unreadable"}},
+			{Ref: in.Ref(), Instance: in, Rev: 3, Lease: 7, Suspect: c.suspect, Health: warned, Override: reason},
+		})
+		i := s.Instance(in.NS, in.Svc, in.ID)
+		if s.instances != 1 || s.ServiceRev(in.NS, in.Svc) != 9 || i.Rev != 3 || i.Lease != 7 || i.Override != reason || i.Weight(nil) != c.weight {
+			t.Errorf("got %+v in\n%s", i, dump(s))
+		}
+	}
+}
+
+func TestServicesAndInstancesAreSortedByNamespaceFirst(t *testing.T) {
+	s := NewSnapshot(1, discovery.Instance{NS: "b", Svc: "a", ID: "a", Node: "h"}, discovery.Instance{NS: "a", Svc: "b", ID: "b", Node: "h"})
+	for v := range s.Services("") {
+		if v.NS != "a" || s.Node("h")[0].Instance.NS != "a" {
+			t.Errorf("got %s", dump(s))
+		}
+		break
 	}
 }
 

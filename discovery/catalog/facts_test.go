@@ -1,0 +1,204 @@
+package catalog
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+// The model's names, sorted.
+var (
+	modelServices = []ServiceName{{"n1", "b"}, {"n1", "c"}, {"n2", "b"}}
+	modelIDs      = []string{"x", "y", "z"}
+	modelNodes    = []string{"", "h1", "h2"}
+	modelAliases  = []string{"p.q.r", "q.r", "r", "s.r"}
+	modelAddrs    = []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("2001:db8::2")}
+)
+
+// facts are all that a snapshot can be asked, by topic.
+type facts map[string]string
+
+func (f facts) equal(want facts) error {
+	for _, side := range []facts{f, want} {
+		for topic := range side {
+			if f[topic] != want[topic] {
+				return fmt.Errorf("%s:\n%s\nwant\n%s", topic, f[topic], want[topic])
+			}
+		}
+	}
+	return nil
+}
+
+func (f facts) service(v *ServiceView) {
+	topic := v.NS + "/" + v.Name
+	f["services"] += topic + " "
+	f[topic] = fmt.Sprintf("policy %t %s, protected %t, serving %d\n", v.HasPolicy, v.Policy.Encode(), v.Protected, v.Serving)
+	f.list(topic, v.Instances...)
+	f[topic] += "workers\n"
+	f.list(topic, v.Workers...)
+}
+
+func (f facts) list(topic string, views ...*InstanceView) {
+	for _, i := range views {
+		f[topic] += fmt.Sprintln(string(i.Instance.Encode()), i.Health, i.Override, i.Lease, i.Suspect, i.Status, i.Serving)
+	}
+}
+
+// factsOf asks a snapshot.
+func factsOf(s *Snapshot) facts {
+	f := facts{"dc": s.DC(), "len": fmt.Sprint(s.Len())}
+	for v := range s.Services("") {
+		f.service(v)
+		for _, i := range v.WithWorkers() {
+			f["all"] += v.Instance(i.Instance.ID).Instance.ID
+		}
+	}
+	for _, ns := range s.Namespaces() {
+		f["has "+ns] = fmt.Sprint(s.HasNamespace(ns))
+		for v := range s.Services(ns) {
+			f["in "+ns] += v.Name
+		}
+	}
+	for _, node := range s.Nodes() {
+		f["node "+node] = "listed"
+		f.list("on "+node, s.Node(node)...)
+	}
+	for _, node := range modelNodes {
+		f.list("workers on "+node, s.NodeWorkers(node)...)
+	}
+	for _, alias := range modelAliases {
+		if v := s.Alias(alias); v != nil {
+			f["alias "+alias] = v.NS + "/" + v.Name
+		}
+		if s.HasAliasBelow(alias) {
+			f["below "+alias] = "an alias"
+		}
+	}
+	for _, ip := range modelAddrs {
+		for ref := range s.At(ip).All() {
+			if f["at "+ip.String()] += ref.String(); s.Instance(ref.NS, ref.Svc, ref.ID) != nil {
+				f["at "+ip.String()] += " on " + s.Instance(ref.NS, ref.Svc, ref.ID).Instance.Node + "\n"
+			}
+		}
+	}
+	for _, k := range s.PortKinds() {
+		f["port "+k.key()] = "listed"
+		for v := range s.Offering(k) {
+			f["port "+k.key()+" of "+v.NS+v.Name] = "offered"
+		}
+	}
+	return f
+}
+
+// factsOfKeys works the same out from the keys alone.
+func factsOfKeys(keys map[string]sdk.KV) facts {
+	f, services, instances := facts{"dc": string(keys[far.NameKey].Value)}, 0, 0
+	for _, n := range modelServices {
+		v, all := serviceOfKeys(keys, n)
+		if !v.HasPolicy && len(all) == 0 {
+			continue
+		}
+		services, instances = services+1, instances+len(v.Instances)
+		f.service(v)
+		f["has "+n.NS] = "true"
+		f["in "+n.NS] += n.Name
+		for _, alias := range modelAliases {
+			if slices.Contains(v.Policy.Aliases, alias) {
+				f["alias "+alias] = cmp.Or(f["alias "+alias], n.String())
+			}
+			if slices.ContainsFunc(v.Policy.Aliases, func(a string) bool { return strings.HasSuffix(a, "."+alias) }) {
+				f["below "+alias] = "an alias"
+			}
+		}
+		for _, i := range all {
+			f.index(i)
+		}
+	}
+	f["len"] = fmt.Sprint(services, instances)
+	return f
+}
+
+func (f facts) index(i *InstanceView) {
+	in := &i.Instance
+	if f["all"] += in.ID; in.Worker {
+		if slices.Contains(modelNodes[1:], in.Node) {
+			f.list("workers on "+in.Node, i)
+		}
+		return
+	}
+	if in.Node != "" {
+		f["node "+in.Node] = "listed"
+		f.list("on "+in.Node, i)
+	}
+	for _, ip := range modelAddrs {
+		if slices.ContainsFunc(in.Endpoints, func(e discovery.Endpoint) bool { at, _ := e.IP(); return at.WithZone("") == ip }) {
+			f["at "+ip.String()] += in.Ref().String() + " on " + in.Node + "\n"
+		}
+	}
+	for _, e := range in.Endpoints {
+		if port := "port " + e.Name + "/" + cmp.Or(e.Proto, "tcp"); e.Name != "" {
+			f[port], f[port+" of "+in.NS+in.Svc] = "listed", "offered"
+		}
+	}
+}
+
+func serviceOfKeys(keys map[string]sdk.KV, n ServiceName) (v *ServiceView, all []*InstanceView) {
+	v = &ServiceView{NS: n.NS, Name: n.Name, Policy: discovery.Service{NS: n.NS, Name: n.Name}}
+	if p, err := discovery.DecodeService(n.NS, n.Name, keys[discovery.ServiceKey(n.NS, n.Name)].Value); err == nil {
+		v.Policy, v.HasPolicy = p, true
+	}
+	var ill []*InstanceView
+	for _, id := range modelIDs {
+		i := instanceOfKeys(keys, discovery.Ref{NS: n.NS, Svc: n.Name, ID: id})
+		if i == nil {
+			continue
+		}
+		if all = append(all, i); i.Instance.Worker {
+			v.Workers = append(v.Workers, i)
+			continue
+		}
+		if v.Instances = append(v.Instances, i); i.Serving {
+			v.Serving++
+		} else if i.Status == discovery.StatusCritical {
+			ill = append(ill, i)
+		}
+	}
+	if t := v.Policy.ProtectThreshold; t > 0 && float64(v.Serving) <= t*float64(v.Serving+len(ill)) {
+		for _, i := range ill {
+			i.Serving, v.Protected, v.Serving = true, true, v.Serving+1
+		}
+	}
+	return v, all
+}
+
+func instanceOfKeys(keys map[string]sdk.KV, ref discovery.Ref) *InstanceView {
+	record := keys[ref.InstanceKey()]
+	in, err := discovery.DecodeInstance(ref, record.Value)
+	if err != nil {
+		return nil
+	}
+	decided := func(key string) *discovery.Override {
+		if kv, ok := keys[key]; ok {
+			o, _ := discovery.DecodeOverride(ref, kv.Value)
+			return &o
+		}
+		return nil
+	}
+	i := &InstanceView{Instance: in, Lease: record.Lease, Override: decided(ref.OverrideKey()).OnNode(in.Node, decided(discovery.NodeOverrideKey(in.Node)))}
+	if kv, ok := keys[ref.HealthKey()]; ok {
+		i.Health = &discovery.Health{}
+		if h, err := discovery.DecodeHealth(ref, kv.Value); err == nil {
+			i.Health = &h
+		}
+	}
+	_, i.Suspect = keys[fmt.Sprint(discovery.SuspectMark, record.Lease)]
+	i.Status = discovery.Effective(&in, i.Health, i.Override, i.Suspect)
+	i.Serving = i.Status.Serving()
+	return i
+}

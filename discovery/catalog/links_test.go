@@ -1,0 +1,137 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/sdk"
+)
+
+// dumpLinks renders the copies that a snapshot has.
+func dumpLinks(s *Snapshot) (out string) {
+	if _, err := s.In("none"); len(s.Links()) == 0 {
+		return fmt.Sprintf("%q has no links: %.36s\n", s.DC(), err)
+	}
+	for _, l := range s.Links() {
+		out += fmt.Sprintf("%s→%s at %d stale=%t expired=%t %.20q", s.DC(), l.Name, l.SourceRev, l.Stale, l.Expired, l.Error)
+		there, err := s.In(l.Name)
+		if err != nil {
+			out += fmt.Sprintf(" %.57s\n", err)
+			continue
+		}
+		for v := range there.Services("") {
+			out += fmt.Sprintf(" %s.%s/%d", v.Name, there.DC(), v.Policy.DNSTTL)
+			for _, i := range v.Instances {
+				out += fmt.Sprintf(" %s.%s=%s", i.Instance.ID, i.Instance.DC, i.Status)
+				for _, e := range i.Instance.Endpoints {
+					out += "," + e.String()
+				}
+			}
+		}
+		out += "\n"
+	}
+	return out
+}
+
+// Each step prints what OnChange was told, and the copies if they have changed.
+func TestCopiesAreFollowedAsTheTranscriptSays(t *testing.T) {
+	transcript.Play(t, "testdata/links.txt", func(t *testing.T) func(string) string {
+		must := func(err error) {
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		var mu sync.Mutex // guards told
+		var told, shown string
+		cfg := Config{Client: membertest.Open(t).Client(t), MaxAge: time.Minute, File: filepath.Join(t.TempDir(), "registry"), OnChange: func(ch Change) {
+			mu.Lock()
+			defer mu.Unlock()
+			told += fmt.Sprintln("told of", ch.Services, "and far", slices.SortedFunc(slices.Values(ch.Far), func(a, b ServiceName) int { return strings.Compare(a.Name, b.Name) }))
+		}}
+		c, err := Open(t.Context(), cfg)
+		must(err)
+		t.Cleanup(func() { c.Close() })
+		return func(step string) string {
+			switch words := strings.Fields(step); words[0] {
+			case "follow":
+				c.FollowLinks()
+			case "read": // a service, or all, from some data centres
+				s, err := NewSnapshot(1).ReadLinks(t.Context(), cfg.Client, map[string]ServiceName{"web": {"default", "web"}}[words[1]], words[2:]...)
+				must(err)
+				return dumpLinks(s)
+			case "restart": // without the store
+				c.Close()
+				cfg.Client, err = sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }})
+				must(err)
+				t.Cleanup(func() { c.Close(); cfg.Client.Close() })
+				cfg.MaxAge = 0
+				c, err = Open(t.Context(), cfg)
+				must(err)
+			case "await":
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				if len(words) == 1 {
+					return fmt.Sprint(c.Await(ctx, 1))
+				}
+				rev := transcript.Write(t, cfg.Client, "key /other x")
+				return fmt.Sprint(c.Await(ctx, rev), ", then for the next revision: ", c.Await(ctx, rev+1))
+			default:
+				transcript.Write(t, cfg.Client, step)
+			}
+			synctest.Wait()
+			mu.Lock()
+			defer mu.Unlock()
+			out := told
+			if told = ""; dumpLinks(c.Snapshot()) != shown {
+				shown = dumpLinks(c.Snapshot())
+				out += shown
+			}
+			return out
+		}
+	})
+}
+
+func TestAListingOfTheCopiesForgetsWhatItLacks(t *testing.T) {
+	var got string
+	m := newLinksMirror(quiet(), func(links []Link, changed []ServiceName) {
+		got = fmt.Sprint(changed)
+		for _, l := range links {
+			got += fmt.Sprint(" ", l.Name, l.snap.instances)
+		}
+	})
+	key, value := inst("default", "web", "a", "h1")
+	web, cursor := sdk.KV{Key: far.Key("eu", key), Value: []byte(value)}, sdk.KV{Key: far.CursorKey("eu"), Value: far.Cursor{}.Encode()}
+	for rev, c := range []struct {
+		listed []sdk.KV
+		want   string
+	}{{[]sdk.KV{cursor, web}, "[default/web] eu1"}, {[]sdk.KV{web}, "[]"}, {[]sdk.KV{cursor}, "[default/web] eu0"}, {nil, "[]"}} {
+		m.Begin(true)
+		for _, kv := range c.listed {
+			m.Apply(sdk.Event{KV: kv})
+		}
+		if m.Commit(int64(rev)); got != c.want {
+			t.Errorf("listing %d: got %s, want %s", rev, got, c.want)
+		}
+	}
+	if len(m.copies) > 0 {
+		t.Errorf("left behind: %v", m.copies)
+	}
+}
+
+func TestACopyDoesNotExpireBeforeItIsStale(t *testing.T) {
+	now := time.Now()
+	if set, next := aged([]Link{{Heard: now.Add(-time.Second)}}, now, time.Second); set.all[0].Expired || next.Sub(now) != far.StaleAfter-time.Second {
+		t.Errorf("got %+v until %v", set.all, next.Sub(now))
+	}
+}

@@ -1,0 +1,245 @@
+package catalog
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/history"
+	"github.com/musterhq/muster/sdk"
+)
+
+// modelStore is the registry's keys at a revision, and when each service last looked different.
+type modelStore struct {
+	rev     int64
+	keys    map[string]sdk.KV
+	facts   facts
+	changed map[ServiceName]int64
+}
+
+func (s modelStore) with(ev sdk.Event) modelStore {
+	n := modelStore{rev: s.rev + 1, keys: maps.Clone(s.keys), changed: maps.Clone(s.changed)}
+	if n.keys[ev.KV.Key] = ev.KV; ev.Type == sdk.Delete {
+		delete(n.keys, ev.KV.Key)
+	}
+	n.facts = factsOfKeys(n.keys)
+	for _, name := range modelServices {
+		if n.facts[name.String()] != s.facts[name.String()] {
+			n.changed[name] = n.rev
+		}
+	}
+	return n
+}
+
+// catalogModel feeds a mirror as its feed would, and holds each snapshot against the store.
+type catalogModel struct {
+	modelStore
+	past    []modelStore
+	unsent  []sdk.Event
+	touched map[ServiceName]bool // the services that the unsent events may concern
+	mirror  *mirror
+	told    []Change
+	shown   facts // by the last snapshot
+}
+
+// playCatalog stores odd here and there, under keys of every kind.
+func playCatalog(h *history.History, odd []byte) error {
+	m := &catalogModel{touched: map[ServiceName]bool{}}
+	m.modelStore = modelStore{rev: 1, keys: map[string]sdk.KV{}, facts: factsOfKeys(nil), changed: map[ServiceName]int64{}}
+	m.restart()
+	err := m.publish(true, m.mirror.Commit)
+	for s, more := h.Next(); more && err == nil; s, more = h.Next() {
+		switch op := s[0] % 32; {
+		case op < 22:
+			m.write(h, s, odd)
+		case op < 27:
+			h.Say("the changes arrive")
+			err = m.publish(false, m.mirror.Commit)
+		case op < 30:
+			h.Say("the store is listed anew")
+			err = m.publish(true, m.mirror.Commit)
+		case op == 30 && len(m.past) > 2:
+			h.Say("the changes arrive, and the store is restored")
+			if err = m.publish(false, m.mirror.Commit); err == nil {
+				err = m.fork(h, 2)
+			}
+		case len(m.past) > 0:
+			h.Say("the catalog restarts from its file, and finds a store with another last change")
+			m.restart()
+			if err = m.publish(true, func(rev int64) { m.mirror.Remember(rev, time.Unix(7, 0)) }); err == nil {
+				err = m.fork(h, 1)
+			}
+		}
+	}
+	return err
+}
+
+func (m *catalogModel) restart() {
+	m.mirror, m.shown = newMirror(newCatalog(Config{OnChange: func(ch Change) { m.told = append(m.told, ch) }})), nil
+}
+
+// fork undoes the last changes, and gives the first of their keys another value at the same revision.
+func (m *catalogModel) fork(h *history.History, undone int) error {
+	lost, n := m.keys, len(m.past)-undone
+	m.modelStore, m.past = m.past[n], m.past[:n]
+	for _, kv := range lost {
+		if kv.ModRevision == m.rev+1 {
+			kv.Value = []byte(`{"dns_ttl":9,"status":"WARNING","weight":9}`)
+			m.apply(h, sdk.Event{KV: kv})
+			break
+		}
+	}
+	return m.publish(true, m.mirror.Commit)
+}
+
+func (m *catalogModel) write(h *history.History, s history.Step, odd []byte) {
+	choices := int(s[2])<<8 | int(s[3])
+	pick := func(of ...string) string {
+		defer func() { choices /= len(of) }()
+		return of[choices%len(of)]
+	}
+	name := modelServices[max(0, int(s[1]%5)-2)] // mostly the first
+	ref := discovery.Ref{NS: name.NS, Svc: name.Name, ID: pick(modelIDs...)}
+	concerned := []ServiceName{name}
+	var key, value string
+	switch op := s[0] % 32; {
+	case op < 8:
+		key, value = ref.InstanceKey(), fmt.Sprintf(`{"node":%q,"endpoints":%s}`, pick(modelNodes...), pick(`"none"`,
+			`[{"name":"http","addr":"10.0.0.1","port":80}]`, `[{"name":"http","addr":"2001:db8::2","port":80}]`,
+			`[{"name":"http","proto":"udp","addr":"10.0.0.1","port":80}]`, `[{"name":"dns","addr":"10.0.0.1","port":80}]`,
+			`[{"addr":"db.example","port":1},{"name":"http","proto":"tcp","addr":"2001:db8::2","port":2},{"name":"dns","addr":"::ffff:10.0.0.1","port":3}]`))
+	case op < 12:
+		key, value = ref.HealthKey(), fmt.Sprintf(`{"status":%q,"checks":{"c":%q}}`, pick("PASSING", "WARNING", "CRITICAL", "CRITICAL", "CRITICAL"), pick("PASSING", "WARNING"))
+	case op < 14:
+		key, value = ref.OverrideKey(), fmt.Sprintf(`{"admin":%q,"weight":%s}`, pick("drain", "maintenance", "", ""), pick("0", "7"))
+	case op < 17:
+		key = discovery.ServiceKey(ref.NS, ref.Svc)
+		value = fmt.Sprintf(`{"protect_threshold":%s,"aliases":[%q,%q]}`, pick("0", "0.5", "0.5", "1"), pick(modelAliases...), pick(modelAliases...))
+	case op < 19:
+		key, value, concerned = discovery.SuspectMark+pick("1", "2"), pick("{}", "{}", ""), modelServices
+	case op < 21:
+		key, value, concerned = discovery.NodeOverrideKey(pick("h1", "h2")), pick(`{"admin":"drain"}`, `{"admin":"maintenance"}`, "", ""), modelServices
+	default:
+		key, value, concerned = pick(far.NameKey, ref.NoteKey()), pick("us", "eu"), nil
+	}
+	ev := sdk.Event{KV: sdk.KV{Key: key, Value: []byte(value), ModRevision: m.rev + 1, Lease: 1 + int64(s[1]&1)}}
+	if value == "" || s[0]>>5 < 2 {
+		ev.Type, ev.KV.Value, ev.KV.Lease = sdk.Delete, nil, 0
+	} else if s[1]>>4 == 0 {
+		ev.KV.Value = odd
+	}
+	for _, name := range concerned {
+		m.touched[name] = true
+	}
+	m.apply(h, ev)
+}
+
+func (m *catalogModel) apply(h *history.History, ev sdk.Event) {
+	h.Say("%d: %s = %s, lease %d", ev.KV.ModRevision, ev.KV.Key, ev.KV.Value, ev.KV.Lease)
+	m.past, m.modelStore, m.unsent = append(m.past, m.modelStore), m.with(ev), append(m.unsent, ev)
+}
+
+// publish has the mirror make a snapshot of the unsent events or of a listing, and checks it.
+func (m *catalogModel) publish(anew bool, commit func(rev int64)) error {
+	old := m.mirror.c.Snapshot()
+	if anew {
+		m.unsent = nil
+		for _, key := range slices.Sorted(maps.Keys(m.keys)) {
+			m.unsent = append(m.unsent, sdk.Event{KV: m.keys[key]})
+		}
+	}
+	m.mirror.Begin(anew)
+	for _, ev := range m.unsent {
+		m.mirror.Apply(ev)
+	}
+	commit(m.rev)
+	defer func() { m.unsent, m.told, m.shown, m.touched = nil, nil, m.facts, map[ServiceName]bool{} }()
+	now := m.mirror.c.Snapshot()
+	if err := factsOf(now).equal(m.facts); err != nil {
+		return err
+	}
+	if now.Rev() != m.rev || now.SyncedAt().IsZero() || !anew && !now.SyncedAt().Equal(old.SyncedAt()) {
+		return fmt.Errorf("revision %d, synced at %v", now.Rev(), now.SyncedAt())
+	}
+	if old != nil {
+		if err := factsOf(old).equal(m.shown); err != nil {
+			return fmt.Errorf("the last snapshot has changed: %w", err)
+		}
+		for _, ip := range modelAddrs {
+			if at := "at " + ip.String(); old.At(ip).Same(now.At(ip)) && m.facts[at] != m.shown[at] {
+				return fmt.Errorf("nothing is said to have changed %s", at)
+			}
+		}
+	}
+	if err := m.checkRevisions(old, now, anew); err != nil {
+		return err
+	}
+	return m.checkChange(old, now, anew)
+}
+
+// checkRevisions wants each service to have looked the same ever since its ServiceRev: resumed streams rely on that.
+func (m *catalogModel) checkRevisions(old, now *Snapshot, anew bool) error {
+	for _, n := range modelServices {
+		rev, v := now.ServiceRev(n.NS, n.Name), now.Service(n.NS, n.Name)
+		if rev < m.changed[n] || rev > m.rev {
+			return fmt.Errorf("%v is said to be unchanged since %d, and changed at %d", n, rev, m.changed[n])
+		}
+		if v == nil {
+			continue
+		}
+		if !anew && !m.touched[n] && (v != old.Service(n.NS, n.Name) || rev != old.ServiceRev(n.NS, n.Name)) {
+			return fmt.Errorf("%v has a new view or revision without a change", n)
+		}
+		for _, i := range v.WithWorkers() {
+			ref := i.Instance.Ref()
+			if least := max(m.keys[ref.InstanceKey()].ModRevision, m.keys[ref.HealthKey()].ModRevision); i.Rev < least || i.Rev > v.Rev {
+				return fmt.Errorf("%v has revision %d, want %d to %d", ref, i.Rev, least, v.Rev)
+			}
+		}
+	}
+	return nil
+}
+
+// checkChange wants OnChange told of exactly the services that have new views, and of a new name.
+func (m *catalogModel) checkChange(old, now *Snapshot, anew bool) error {
+	ch := Change{Old: old, New: now}
+	if len(m.told) > 0 {
+		ch = m.told[0]
+	}
+	if due := anew || len(ch.Services) > 0 || old.DC() != now.DC(); due != (len(m.told) == 1) || ch.Old != old || ch.New != now || ch.Resync != anew {
+		return fmt.Errorf("told of %+v", m.told)
+	}
+	for _, n := range modelServices {
+		var was *ServiceView
+		if old != nil {
+			was = old.Service(n.NS, n.Name)
+		}
+		is, told := now.Service(n.NS, n.Name), strings.Count(fmt.Sprint(ch.Services), n.String())
+		if was != is && told != 1 || was == is && is != nil && told != 0 {
+			return fmt.Errorf("told of %v; %v has a new view: %t", ch.Services, n, was != is)
+		}
+	}
+	return nil
+}
+
+func TestSnapshotsShowWhatTheModelHas(t *testing.T) {
+	history.Check(t, history.Size{Steps: 200, Runs: 25}, func(_ *testing.T, h *history.History) error { return playCatalog(h, []byte("bad")) })
+}
+
+// FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every kind.
+func FuzzChanges(f *testing.F) {
+	f.Add([]byte{64, 1, 2, 3, 250, 100}, []byte(`{"node":"h1","state":"DRAINING"}`))
+	f.Add([]byte("some more of these choices"), []byte(`{"status":"STARTING","ns":"n1"}`))
+	f.Add([]byte{}, []byte("{"))
+	f.Fuzz(func(t *testing.T, script, value []byte) {
+		h := history.Of(script, 300)
+		if err := playCatalog(h, value); err != nil {
+			t.Fatalf("%v\n%s", err, h.Said())
+		}
+	})
+}

@@ -546,6 +546,6 @@ func override(admin string) []byte {
 }
 
 func TestReadersSeeTheRegistryThatTheModelHas(t *testing.T) {
-	history.Check(t, history.Size{Steps: 120, Runs: 30}, playRegistry(registrytest.Open(t)), simbug.AnyTag, simbug.LastUntold, simbug.ResumedAsNew, simbug.RemovalUnmoved, simbug.HostStaysDrained,
+	history.Check(t, history.Size{Steps: 120, Runs: 24, BugRuns: 30}, playRegistry(registrytest.Open(t)), simbug.AnyTag, simbug.LastUntold, simbug.ResumedAsNew, simbug.RemovalUnmoved, simbug.HostStaysDrained,
 		simbug.SuspectForGood)
 }

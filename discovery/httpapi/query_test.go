@@ -62,6 +62,18 @@ func TestAQuerySaysWhatItMeansOrIsRefused(t *testing.T) {
 	}
 }
 
+func TestAStreamMayFollow256Services(t *testing.T) {
+	var services []string
+	for n := range int64(257) {
+		services = append(services, "s"+number(n))
+	}
+	for n, fit := range map[int]bool{256: true, 257: false} {
+		if _, err := named(services[:n]); fit != (err == nil) {
+			t.Errorf("%d services: %v", n, err)
+		}
+	}
+}
+
 // ids are those of the instances in an answer, in order.
 func ids(body string) string {
 	var out []string

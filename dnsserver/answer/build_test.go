@@ -23,10 +23,10 @@ func testZone(t testing.TB) *Zone {
 	return z
 }
 
-// TestZoneFiles runs testdata: "snapshot" gives the registrations, "ask" the questions,
+// TestZoneFiles runs testdata/zones: "snapshot" gives the registrations, "ask" the questions,
 // answered as zone-file lines.
 func TestZoneFiles(t *testing.T) {
-	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+	datadriven.Walk(t, "testdata/zones", func(t *testing.T, path string) {
 		z := testZone(t)
 		var snap *catalog.Snapshot
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

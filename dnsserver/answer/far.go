@@ -130,8 +130,9 @@ func (b *builder) failover(v *catalog.ServiceView, p place) *catalog.ServiceView
 	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
 		return v
 	}
-	if !b.root.LinksKnown() && v.Serving == 0 && v.Policy.ExternalName == "" {
-		b.depend(func(s *catalog.Snapshot) bool { return !s.LinksKnown() })
+	known := b.root.LinksKnown()
+	b.depend(func(s *catalog.Snapshot) bool { return s.LinksKnown() == known })
+	if !known && v.Serving == 0 && v.Policy.ExternalName == "" {
 		return nil
 	}
 	for _, dc := range v.Policy.Failover {

@@ -123,3 +123,20 @@ func BenchmarkDraw16(b *testing.B) {
 		})
 	}
 }
+
+func TestWeightsCountWithinALaterTierAndZerosComeLast(t *testing.T) {
+	s := NewSampler(6, 2, []uint32{5, 0, 1, 3, 0, 9}, []int{1, 5, 6})
+	giant := NewSampler(4, 2, []uint32{0, 60000, 1, 0}, nil)
+	s.round = math.MaxUint32 - 10
+	rnd := rand.New(rand.NewPCG(6, 6))
+	var second [6]int
+	for range 2000 {
+		second[s.Draw(nil, 2, rnd)[1]]++
+		if got := giant.Draw(nil, 2, rnd); got[0]*got[1] != 2 {
+			t.Fatalf("drew %v, want the two that have a weight", got)
+		}
+	}
+	if second[2]+second[3] != 2000 || second[2] < 400 || second[2] > 600 {
+		t.Errorf("second were %v, want about 500 and 1500", second)
+	}
+}

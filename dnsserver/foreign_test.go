@@ -32,6 +32,14 @@ func resolver(t testing.TB) netip.AddrPort {
 		case name == "www.example." && q.Question[0].Qtype == dns.TypeA:
 			rr, _ := dns.NewRR("www.example. 60 A 192.0.2.1")
 			m.Answer = []dns.RR{rr}
+		case name == "many.example.":
+			for i := range byte(40) {
+				m.Answer = append(m.Answer, &dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 600}, A: net.IP{192, 0, 2, i}})
+			}
+			m.Compress = true
+		case name == "none.example.":
+			soa, _ := dns.NewRR("example. 60 SOA ns.example. admin.example. 1 1 1 1 60")
+			m.Rcode, m.Ns = dns.RcodeNameError, []dns.RR{soa}
 		case name == "9.0.0.10.in-addr.arpa.":
 			rr, _ := dns.NewRR(name + " 60 PTR printer.example.")
 			m.Answer = []dns.RR{rr}
@@ -118,9 +126,8 @@ func TestTrapGoroutinePerPacket(t *testing.T) {
 	s := open(t, Config{Source: sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...)), Forward: []netip.AddrPort{resolver(t)}})
 	before := runtime.NumGoroutine()
 	flood := dial(t, "udp", s)
-	refused := 0
 	for i := range 5000 {
-		if _, err := flood.Write(packed(t, "n"+string(rune('a'+i%26))+strings.Repeat("x", i/26%60)+strings.Repeat("y", i/1560)+".silent.", dns.TypeA)); err != nil {
+		if _, err := flood.Write(packed(t, "n"+string(rune('a'+i%26))+strings.Repeat("x", i/26%60)+strings.Repeat("y", i/1560)+".silent.", dns.TypeA, edns(1232))); err != nil {
 			t.Fatal(err)
 		}
 		if i%500 == 499 {
@@ -134,17 +141,14 @@ func TestTrapGoroutinePerPacket(t *testing.T) {
 	if n := runtime.NumGoroutine() - before; n > 2100 {
 		t.Errorf("%d goroutines more than before the flood", n)
 	}
-	_ = flood.SetReadDeadline(time.Now().Add(time.Second))
+	_ = flood.SetReadDeadline(time.Now().Add(10 * time.Second))
 	for {
 		m, err := flood.ReadMsg()
 		if err != nil {
-			break
+			t.Fatalf("nobody was told that too many questions wait: %v", err)
 		}
-		if m.Rcode == dns.RcodeServerFailure {
-			refused++
+		if m.Rcode == dns.RcodeServerFailure && edeOf(m) == dns.ExtendedErrorCodeNetworkError {
+			return
 		}
-	}
-	if refused == 0 {
-		t.Error("nobody was told that too many questions wait")
 	}
 }

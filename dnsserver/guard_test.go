@@ -70,7 +70,15 @@ func TestCookiesAreThoseOfRFC9018(t *testing.T) {
 		for _, at := range []struct {
 			age         time.Duration
 			known, same bool
-		}{{0, true, true}, {50 * time.Minute, true, false}, {61 * time.Minute, false, false}, {-10 * time.Minute, false, false}} {
+		}{
+			{0, true, true},
+			{30 * time.Minute, true, true},
+			{31 * time.Minute, true, false},
+			{59 * time.Minute, true, false},
+			{time.Hour, false, false},
+			{-4 * time.Minute, true, true},
+			{-5 * time.Minute, false, false},
+		} {
 			known := jar.renew(&q, ip, made.Add(at.age))
 			if same := [24]byte(want) == q.answer; known != at.known || same != at.same {
 				t.Errorf("%s after %v: known=%v same=%v", c.client, at.age, known, same)
@@ -102,6 +110,9 @@ func TestStrangersAreHeldToARateAndMayComeOverTCPOrWithACookie(t *testing.T) {
 	if full < 200 || full > 202 || cut == 0 || none == 0 || cut-none > 1 || none-cut > 1 {
 		t.Errorf("of 400 queries %d were answered, %d sent to TCP, %d dropped", full, cut, none)
 	}
+	if n := r.counters.limited.Load(); n != uint64(cut+none) {
+		t.Errorf("%d counted as limited, want %d", n, cut+none)
+	}
 	full = 0
 	ask(netip.MustParseAddr("203.0.113.200"))
 	if full != 0 {
@@ -124,7 +135,9 @@ func TestStrangersAreHeldToARateAndMayComeOverTCPOrWithACookie(t *testing.T) {
 	if m := r.askFrom(t, stranger, packed(t, web, dns.TypeA, cookie(given))); m == nil || len(m.Answer) != 3 {
 		t.Errorf("who shows our cookie %s isn't answered: %v", given, m)
 	}
-	if m := loop(t, src, true).askFrom(t, stranger, packed(t, web, dns.TypeA)); m == nil || len(m.Answer) != 3 {
+	tcp := loop(t, src, true)
+	tcp.guard, tcp.now = r.guard, r.now
+	if m := tcp.askFrom(t, stranger, packed(t, web, dns.TypeA)); m == nil || len(m.Answer) != 3 {
 		t.Errorf("over TCP: %v", m)
 	}
 	r.now = r.now.Add(time.Second)
@@ -156,12 +169,23 @@ func TestHostsBehindACarriersNATBelongHere(t *testing.T) {
 
 func TestNobodysNetworkIsRefused(t *testing.T) {
 	for network, ok := range map[string]bool{
-		"0.0.0.0/0": false, "::/0": false, "128.0.0.0/1": false, "2000::/3": false,
+		"0.0.0.0/0": false, "::/0": false, "128.0.0.0/1": false, "2000::/3": false, "10.0.0.0/7": false, "2002::/15": false, "44.0.0.0/8": true, "2002::/16": true,
 		"203.0.113.0/24": true, "10.0.0.0/8": true, "fc00::/7": true, "2001:db8::/32": true,
 	} {
 		cfg := Config{Source: sourceOf(nil), Networks: []netip.Prefix{netip.MustParsePrefix(network)}}
 		if err := cfg.Validate(); errors.Is(err, ErrConfig) == ok {
 			t.Errorf("%s: %v", network, err)
+		}
+	}
+}
+
+func TestAnIPv6NetworkSharesARateThatIdlenessDoesNotRaise(t *testing.T) {
+	l, off, now := newLimiter(2), newLimiter(-1), time.Now()
+	for _, at := range []time.Time{now, now.Add(time.Hour)} {
+		for i, ip := range []string{"2001:db8::1", "2001:db8:0:ff::1", "2001:db8::2", "2001:db8:0:80::1"} {
+			if over := l.over(netip.MustParseAddr(ip), at); over != (i == 3) || off.over(stranger, at) {
+				t.Errorf("query %d is over the limit: %t", i, over)
+			}
 		}
 	}
 }

@@ -315,7 +315,7 @@ func TestAboveMaxAnswersASampleIsAnsweredWithoutTC(t *testing.T) {
 	}{{snap, dns.TypeA, 16}, {limited, dns.TypeSRV, 64}} {
 		r := loop(t, sourceOf(c.snap), true)
 		seen := map[string]bool{}
-		for range 2000 {
+		for range 1500 { // a sample of 300 records is used 1456 times
 			m := r.ask(t, packed(t, web, c.qtype, edns(1232)))
 			if len(m.Answer) != c.want || m.Truncated {
 				t.Fatalf("type %d: %d answers, TC %v, want %d without", c.qtype, len(m.Answer), m.Truncated, c.want)

@@ -129,7 +129,9 @@ func TestStrangersAreHeldToARateAndMayComeOverTCPOrWithACookie(t *testing.T) {
 	var given string
 	for given == "" { // every second query over the limit is dropped
 		if m := r.askFrom(t, stranger, packed(t, web, dns.TypeA, cookie("0102030405060708"))); m != nil {
-			given = cookieOf(m)
+			if given = cookieOf(m); len(m.Answer) > 0 {
+				t.Error("any cookie lifts the limit")
+			}
 		}
 	}
 	if m := r.askFrom(t, stranger, packed(t, web, dns.TypeA, cookie(given))); m == nil || len(m.Answer) != 3 {
@@ -187,5 +189,9 @@ func TestAnIPv6NetworkSharesARateThatIdlenessDoesNotRaise(t *testing.T) {
 				t.Errorf("query %d is over the limit: %t", i, over)
 			}
 		}
+	}
+	// One other network may share its counter by chance, but not two.
+	if l.over(netip.MustParseAddr("2001:db8:0:100::1"), now) && l.over(netip.MustParseAddr("2001:db8:0:200::1"), now) {
+		t.Error("other networks share the rate")
 	}
 }

@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"bytes"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -46,12 +47,13 @@ func TestAnotherResolversAnswerIsRelayedAsTheClientAsked(t *testing.T) {
 		{"8.0.0.10.in-addr.arpa.", plain, false, "false false: NXDOMAIN rd ra 0/0/0 0"},
 		{"www.svc" + zone, secure, false, "true false: NOERROR aa rd ra 2/0/1 0"},
 		{"www.svc" + zone, func(m *dns.Msg) { m.RecursionDesired = false }, false, "known: NOERROR aa ra 1/0/0 0"},
+		{"unknown.svc" + zone, plain, false, "known: NXDOMAIN aa rd ra 0/1/0 0"},
 		{"none.svc" + zone, plain, false, "false false: NXDOMAIN aa rd ra 1/1/0 0"},
 		{"many.svc" + zone, plain, false, "false false: NOERROR aa tc rd ra 28/0/0 0"},
 	} {
 		r, query, got := loop(t, sourceOf(snap), c.tcp), packed(t, c.name, dns.TypeA, c.how, func(m *dns.Msg) { m.Id = 7 }), "known"
 		r.forward = f
-		out := make([]byte, maxTCP)
+		out := bytes.Repeat([]byte{0xff}, maxTCP)
 		reply := out[:r.serve(client, query, out)]
 		if e := r.errand; e != nil {
 			clear(query) // the loop reuses both buffers

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -563,6 +564,9 @@ func TestTheOwnDataCentreKeepsItsAddressesAndABadValueIsLoggedOnce(t *testing.T)
 	for _, value := range []string{"bad", "worse", `{"endpoints":[{"addr":"10.0.0.1","port":80}],"tagged_addrs":{"wan":"192.0.2.1"}}`} {
 		m.Apply(sdk.Event{KV: sdk.KV{Key: key, Value: []byte(value)}})
 	}
+	for _, key := range []string{key + "x", key + "/bad", discovery.ServiceKey("default", "web")} {
+		m.Apply(sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: key}})
+	}
 	m.Commit(1)
 	if in := m.c.Snapshot().Instance("", "web", "a").Instance; in.Endpoints[0].Addr != "10.0.0.1" || strings.Count(log.String(), key) != 1 {
 		t.Errorf("got %+v after\n%s", in, &log)
@@ -592,6 +596,47 @@ func TestAServiceThatMayHaveChangedAndChangedBackHasANewRevision(t *testing.T) {
 	publish(true, 3, 2, web)
 	publish(true, 5, 5, web)
 	publish(false, 7, 7, sdk.Event{KV: sdk.KV{Key: mark, ModRevision: 6}}, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: mark, ModRevision: 7}})
+}
+
+func TestAListingReplacesAServiceThatDiffersInOneThing(t *testing.T) {
+	const record, health, override = "inst/default/web/a", "health/default/web/a", "ovr/default/web/a"
+	values := map[string]string{override: `{"admin":"maintenance"}`, "ovr-node/h1": `{"admin":"drain"}`, record: `{"node":"h1"}`}
+	all := []string{health, record, "inst/default/web/b", "ovr-node/h1", override, "suspect/7", "svc/default/web"}
+	for _, gone := range append(all, "") {
+		m := newMirror(newCatalog(Config{}))
+		list := func(rev int64, without string) *ServiceView {
+			m.Begin(true)
+			for _, key := range slices.DeleteFunc(slices.Clone(all), func(key string) bool { return key == without }) {
+				m.Apply(sdk.Event{KV: sdk.KV{Key: discovery.Prefix + key, Value: []byte(cmp.Or(values[key], "{}")), Lease: 7, ModRevision: 2}})
+			}
+			m.Commit(rev)
+			return m.c.Snapshot().Service("", "web")
+		}
+		before, links := list(2, ""), &linkSet{}
+		m.c.snap.Store(m.c.Snapshot().withLinks(links))
+		if kept := list(3, gone) == before; kept != (gone == "" || gone == "ovr-node/h1") || m.c.Snapshot().links != links {
+			t.Errorf("without %q the view is kept: %t; the links are %v", gone, kept, m.c.Snapshot().links)
+		}
+	}
+}
+
+func TestAwaitReturnsAsSoonAsTheRevisionArrives(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, began := newStore(), time.Now()
+		c := open(t, s, nil)
+		time.AfterFunc(time.Minute, func() { s.txn(pairs(inst("default", "web", "a", "h1"))) })
+		if err := c.Await(t.Context(), 2); err != nil || time.Since(began) != time.Minute {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestAPortThatChangesOnlyItsProtocolIsOfAnotherKind(t *testing.T) {
+	tcp, udp := bigInstance(0, 1), bigInstance(0, 1)
+	udp.Endpoints[0].Proto = "udp"
+	if got := NewSnapshot(1, tcp, udp).PortKinds(); !slices.Equal(got, []PortKind{{"http", "udp"}}) {
+		t.Errorf("got %v", got)
+	}
 }
 
 func TestOpenNeedsAStore(t *testing.T) {

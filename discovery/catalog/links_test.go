@@ -129,6 +129,14 @@ func TestAListingOfTheCopiesForgetsWhatItLacks(t *testing.T) {
 	}
 }
 
+func TestLinksThatArriveWhileASnapshotIsBuiltAreKept(t *testing.T) {
+	c, old, links := newCatalog(Config{}), NewSnapshot(1), &linkSet{}
+	c.snap.Store(old.withLinks(links))
+	if c.publish(Change{Old: old, New: NewSnapshot(2)}); c.Snapshot().links != links {
+		t.Error("they are lost")
+	}
+}
+
 func TestACopyDoesNotExpireBeforeItIsStale(t *testing.T) {
 	now := time.Now()
 	if set, next := aged([]Link{{Heard: now.Add(-time.Second)}}, now, time.Second); set.all[0].Expired || next.Sub(now) != far.StaleAfter-time.Second {

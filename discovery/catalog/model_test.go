@@ -57,7 +57,9 @@ func playCatalog(h *history.History, odd []byte) error {
 		switch op := s[0] % 32; {
 		case op < 22:
 			m.write(h, s, odd)
-		case op < 27:
+		case op == 22 && s[2]&1 == 0:
+			m.wipe(h, []string{"/n1/", "/n1/b", "/health/", "/inst/"}[s[1]%4])
+		case op < 27 || s[3]&1 == 0: // a listing mends the mistakes before it, so there are few
 			h.Say("the changes arrive")
 			err = m.publish(false, m.mirror.Commit)
 		case op < 30:
@@ -137,6 +139,16 @@ func (m *catalogModel) write(h *history.History, s history.Step, odd []byte) {
 		m.touched[name] = true
 	}
 	m.apply(h, ev)
+}
+
+// wipe deletes the keys that contain a part.
+func (m *catalogModel) wipe(h *history.History, part string) {
+	for _, key := range slices.Sorted(maps.Keys(m.keys)) {
+		if _, ref, _ := discovery.ParseKey(key); strings.Contains(key, part) {
+			m.touched[ServiceName{ref.NS, ref.Svc}] = true
+			m.apply(h, sdk.Event{Type: sdk.Delete, KV: sdk.KV{Key: key, ModRevision: m.rev + 1}})
+		}
+	}
 }
 
 func (m *catalogModel) apply(h *history.History, ev sdk.Event) {
@@ -228,7 +240,7 @@ func (m *catalogModel) checkChange(old, now *Snapshot, anew bool) error {
 }
 
 func TestSnapshotsShowWhatTheModelHas(t *testing.T) {
-	history.Check(t, history.Size{Steps: 200, Runs: 25}, func(_ *testing.T, h *history.History) error { return playCatalog(h, []byte("bad")) })
+	history.Check(t, history.Size{Steps: 200, Runs: 35}, func(_ *testing.T, h *history.History) error { return playCatalog(h, []byte("bad")) })
 }
 
 // FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every kind.

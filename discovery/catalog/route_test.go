@@ -103,6 +103,17 @@ func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 	}
 }
 
+func TestWithoutFailoverTrafficStaysInTheOwnDataCentre(t *testing.T) {
+	s := webOf("c", discovery.Service{})
+	s.dc = "us"
+	for service, dc := range map[string]string{"web": "", "none": "us"} {
+		own, _ := s.In(dc)
+		if r := s.Route("", service, nil); own != s || r.Split != nil || r.Whole != (Site{Service: s.Service("", service), Share: 1}) {
+			t.Errorf("%s in %q: %+v", service, dc, r)
+		}
+	}
+}
+
 func TestOnlyAUsableWANAddressReplacesTheEndpoints(t *testing.T) {
 	const kept = "10.0.0.1:80/"
 	for wan, want := range map[string]string{

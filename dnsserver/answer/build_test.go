@@ -356,9 +356,14 @@ func TestHostNamesAreChosenBySeed(t *testing.T) {
 }
 
 func TestZonesThatCanNotBeServedAreRefused(t *testing.T) {
-	for _, zone := range []string{".", "a..b.", "-x.", "x_y!.", strings.Repeat("abcdefgh.", 30)} {
+	for _, zone := range []string{".", "a..b.", "-x.", "x-.", strings.Repeat("x", 64), "x_y!.", strings.Repeat("abcdefgh.", 30)} {
 		if _, err := NewZone(Config{Zone: zone}); err == nil {
 			t.Errorf("zone %q was accepted", zone)
+		}
+	}
+	for _, cfg := range []Config{{MaxAnswers: -1}, {MaxSRV: -1}} {
+		if _, err := NewZone(cfg); err == nil {
+			t.Errorf("%+v was accepted", cfg)
 		}
 	}
 	z, err := NewZone(Config{Zone: "Muster.Example"})

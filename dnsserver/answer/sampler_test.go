@@ -34,7 +34,7 @@ func TestDrawNeverRepeatsAndGivesWhatIsAskedFor(t *testing.T) {
 		for range 5 {
 			room := rnd.IntN(n + 3)
 			got := s.Draw(nil, room, rnd)
-			if len(got) != min(want, room) {
+			if len(got) != min(want, room) || s.Max() != want {
 				t.Fatalf("n=%d max=%d room=%d: drew %d", n, limit, room, len(got))
 			}
 			slices.Sort(got)
@@ -135,6 +135,9 @@ func TestWeightsCountWithinALaterTierAndZerosComeLast(t *testing.T) {
 		if got := giant.Draw(nil, 2, rnd); got[0]*got[1] != 2 {
 			t.Fatalf("drew %v, want the two that have a weight", got)
 		}
+	}
+	if got := NewSampler(3, 1, []uint32{0, 0, 1}, []int{2, 3}).Draw(nil, 1, rnd); got[0] == 2 {
+		t.Error("a tier without weights is passed over")
 	}
 	if second[2]+second[3] != 2000 || second[2] < 400 || second[2] > 600 {
 		t.Errorf("second were %v, want about 500 and 1500", second)

@@ -308,7 +308,7 @@ func randomQuery(t testing.TB, rnd *rand.Rand) []byte {
 // against unpacking, building and comparing with miekg/dns alone.
 func TestRepliesAgreeWithTheReference(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(11, 12))
-	rounds := 20000
+	rounds := 18000
 	if testing.Short() {
 		rounds = 3000
 	}

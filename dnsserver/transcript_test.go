@@ -25,6 +25,9 @@ func TestCachedAnswersAgeAsTheTranscriptSays(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { cat.Close() })
+		if _, err := cat.WaitSynced(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 		cat.FollowLinks()
 		r := loop(t, src, false)
 		r.maxStale, r.records = 2*time.Minute, records.NewFollower()
@@ -47,6 +50,7 @@ func TestCachedAnswersAgeAsTheTranscriptSays(t *testing.T) {
 					t.Fatal(err)
 				}
 				t.Cleanup(feed.Close)
+				<-r.records.Known()
 			default:
 				transcript.Write(t, store, step)
 			}

@@ -62,6 +62,7 @@ func TestCopiesAreFollowedAsTheTranscriptSays(t *testing.T) {
 		c, err := Open(t.Context(), cfg)
 		must(err)
 		t.Cleanup(func() { c.Close() })
+		must(c.Await(t.Context(), 1))
 		return func(step string) string {
 			switch words := strings.Fields(step); words[0] {
 			case "follow":

@@ -77,7 +77,7 @@ func (m *mirror) Commit(rev int64) {
 	if m.anew {
 		ch.Services = m.b.reuse(old, rev)
 		// A service that looks the same may have changed and changed back in the gap, and a client of another member has seen that.
-		if m.b.snap.first = rev; old != nil && old.rev == rev && !old.remembered {
+		if m.b.snap.first = rev; old != nil && old.rev == rev {
 			m.b.snap.first = old.first
 		}
 		ch.New = m.b.publish(rev, time.Now())

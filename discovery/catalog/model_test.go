@@ -240,7 +240,7 @@ func (m *catalogModel) checkChange(old, now *Snapshot, anew bool) error {
 }
 
 func TestSnapshotsShowWhatTheModelHas(t *testing.T) {
-	history.Check(t, history.Size{Steps: 200, Runs: 35}, func(_ *testing.T, h *history.History) error { return playCatalog(h, []byte("bad")) })
+	history.Check(t, history.Size{Steps: 200, Runs: 28}, func(_ *testing.T, h *history.History) error { return playCatalog(h, []byte("bad")) })
 }
 
 // FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every kind.

@@ -27,7 +27,7 @@ func TestNewSnapshotIsSortedAndServes(t *testing.T) {
 		discovery.Instance{NS: "default", Svc: "web", ID: "a", Node: "h1", State: discovery.StateDraining},
 	)
 	v := s.Service("default", "web")
-	if v.Instances[0].Instance.ID != "a" || v.Instances[1].Instance.ID != "b" || v.Serving != 1 || s.Rev() != 7 {
+	if v.Instances[0].Instance.ID != "a" || v.Instances[1].Instance.ID != "b" || v.Serving != 1 || s.Rev() != 7 || v.Instances[1].Weight(nil) != 100 {
 		t.Fatalf("got %+v", v)
 	}
 	p := s.WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 3})

@@ -48,7 +48,10 @@ func TestQuestionsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		synctest.Wait()
+		if _, err := cat.WaitSynced(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		<-stored.Known()
 		worlds, asked := []world{{"the start", cat.Snapshot(), stored.Table()}}, map[Question]bool{}
 		t.Cleanup(func() {
 			feed.Close()

@@ -59,7 +59,11 @@ func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 	}
 	for _, m := range ms {
 		m.get(t, "") // now it has applied that all are started
+		if err := m.poll(soon(t), nil, func() bool { return len(m.Status().ConnectedPeers) == n-1 }); err != nil {
+			t.Fatalf("%s does not connect to all others: %v", m.cfg.Name, err)
+		}
 	}
+	<-time.After(ms[0].cfg.HealthInterval) // from now on the members may change
 	return ms
 }
 

@@ -370,7 +370,6 @@ func (m *loginModel) step(t *testing.T, h *history.History, s history.Step) erro
 	c := pb.NewAuthClient(m.plain)
 	name, role, key := people[s[1]&1], groups[s[1]>>1&1], keys[s[1]>>2&1]
 	_, there := m.password[name]
-	certOnly := there && m.password[name] == ""
 	p, password := latest(m.passes, s[2]), latest(m.former, s[2])
 	m.passwords++
 	next := fmt.Sprint("pw", m.passwords)
@@ -458,10 +457,9 @@ func (m *loginModel) step(t *testing.T, h *history.History, s history.Step) erro
 		return m.read(t.Context(), h, s[3], password, key, p)
 	}
 	m.closed()
-	// Streams notice a change with their next event. That comes at once or later, but always before a deleted user
-	// without a password is added again: nothing would tell the two apart.
+	// Streams notice a change with their next event. That comes at once or later.
 	for _, k := range keys {
-		if err == nil && (certOnly || s[2]>>3&1 == 0) {
+		if err == nil && s[2]>>3&1 == 0 {
 			err = m.write(h, k)
 		}
 	}

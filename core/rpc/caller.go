@@ -71,7 +71,7 @@ type standing struct {
 	mu     sync.Mutex // guards the fields below
 	known  bool
 	caller door.Caller
-	proof  string
+	proof  proof
 	state  *auth.State // that he was last held against
 	err    error
 }
@@ -98,19 +98,29 @@ func (s *standing) now(state *auth.State) (door.Caller, error) {
 	}
 	if s.state != state {
 		s.state, s.caller.Revision, s.err = state, state.Revision, nil
-		if proofOf(state, s.caller) != s.proof {
+		if !s.proof.holds(state, s.caller) {
 			s.err = errRecognise
 		}
 	}
 	return s.caller, s.err
 }
 
-// proofOf changes when the user is deleted or has another password.
-func proofOf(state *auth.State, c door.Caller) string {
-	if u := state.User(c.User); u != nil {
-		return "has " + string(u.Password)
-	}
-	return ""
+// proof is what a user was at one revision.
+type proof struct {
+	revision uint64
+	exists   bool
+	password string
+}
+
+func proofOf(state *auth.State, c door.Caller) proof {
+	u := state.User(c.User)
+	return proof{state.Revision, u != nil, string(u.GetPassword())}
+}
+
+// holds is false once the user is deleted, added again or has another password.
+func (p proof) holds(state *auth.State, c door.Caller) bool {
+	u := state.User(c.User)
+	return (u != nil) == p.exists && string(u.GetPassword()) == p.password && state.Added(c.User) <= p.revision
 }
 
 // permit is what the caller behind ctx may do by a view. While users are off, that is

@@ -19,7 +19,7 @@ func (s *Server) Lasting(ctx context.Context) context.Context {
 	caller.Revision = math.MaxUint64 // never outdated: the proof takes the place of that check
 	return lasting{
 		Context: s.ForCaller(door.With(ctx, caller)), anonymous: s.ForCaller(door.With(ctx, door.Caller{})),
-		proven: func() bool { return proofOf(s.guard.node.View().Auth, caller) == proof },
+		proven: func() bool { return proof.holds(s.guard.node.View().Auth, caller) },
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/watch"
@@ -102,19 +103,20 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 	progress := &progressTimer{tick: st.Tick, interval: s.cfg.ProgressInterval}
 	defer progress.stop()
 
+	seen := s.cfg.View().Auth
+	checks := &watchChecks{state: seen}
 	// It ends with the stream: grpc fails its Recv once this handler returns.
 	go func() {
-		if err := s.receive(ctx, gs, st, progress); err != nil {
+		if err := s.receive(ctx, gs, st, checks, progress); err != nil {
 			cancel(err)
 		}
 	}()
-	seen := s.cfg.View().Auth
 	for {
 		r, err := st.Next(ctx)
-		if now := s.cfg.View(); err == nil && now.Auth != seen {
-			seen = now.Auth
+		if err == nil && s.cfg.View().Auth != seen {
 			var revoked []int64
-			if revoked, err = s.recheck(ctx, st, now); r.Events != nil && slices.Contains(revoked, r.WatchID) {
+			err = s.checked(ctx, st, checks, func(now *machine.View) { seen, revoked, checks.revoked = now.Auth, checks.revoked, nil })
+			if r.Events != nil && slices.Contains(revoked, r.WatchID) {
 				continue
 			}
 		}
@@ -128,6 +130,29 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 			return streamEnd(ctx, err)
 		}
 	}
+}
+
+// watchChecks is shared by a stream's two goroutines. A watcher that came or went during a recheck would escape it.
+type watchChecks struct {
+	mu      sync.Mutex  // guards the fields below, and is held while a watcher is created or canceled
+	state   *auth.State // that all watchers were checked against
+	revoked []int64     // since the sender last looked: it may hold an event of one of them
+}
+
+// checked calls f once the stream's watchers are checked against the newest view.
+func (s *WatchServer) checked(ctx context.Context, st *watch.Stream, c *watchChecks, f func(*machine.View)) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := s.cfg.View()
+	if now.Auth != c.state {
+		revoked, err := s.recheck(ctx, st, now)
+		if err != nil {
+			return err
+		}
+		c.state, c.revoked = now.Auth, append(c.revoked, revoked...)
+	}
+	f(now)
+	return nil
 }
 
 // recheck ends the watchers whose keys have been closed to the caller since, and returns
@@ -163,7 +188,7 @@ func streamEnd(ctx context.Context, err error) error {
 
 // receive passes the client's requests on. A client that says it has no more of
 // them keeps its watchers.
-func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *watch.Stream, progress *progressTimer) error {
+func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *watch.Stream, checks *watchChecks, progress *progressTimer) error {
 	for {
 		req, err := gs.Recv()
 		if errors.Is(err, io.EOF) {
@@ -177,25 +202,28 @@ func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *
 		}
 		switch {
 		case req.GetCreateRequest() != nil:
-			s.create(ctx, st, req.GetCreateRequest(), progress)
+			err = s.checked(ctx, st, checks, func(now *machine.View) { s.create(ctx, st, now, req.GetCreateRequest(), progress) })
 		case req.GetCancelRequest() != nil:
-			st.Cancel(req.GetCancelRequest().GetWatchId())
+			err = s.checked(ctx, st, checks, func(*machine.View) { st.Cancel(req.GetCancelRequest().GetWatchId()) })
 		case req.GetProgressRequest() != nil:
 			st.RequestProgress()
 		default:
 			s.cfg.Logger.Info("watch request of an unknown kind ignored", "type", fmt.Sprintf("%T", req.GetRequestUnion()))
 		}
+		if err != nil {
+			return err
+		}
 	}
 }
 
-func (s *WatchServer) create(ctx context.Context, st *watch.Stream, r *pb.WatchCreateRequest, progress *progressTimer) {
+func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine.View, r *pb.WatchCreateRequest, progress *progressTimer) {
 	key := r.GetKey()
 	if len(key) == 0 {
 		key = []byte{0} // the smallest key: what is authorised must be what is watched
 	}
 	// A negative revision is refused before the caller is looked at, as in etcd.
 	if r.GetStartRevision() >= 0 {
-		p, err := permit(ctx, s.cfg.View())
+		p, err := permit(ctx, now)
 		if err == nil {
 			err = toStatus(p.Read(key, r.GetRangeEnd()))
 		}

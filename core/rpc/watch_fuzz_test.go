@@ -249,7 +249,7 @@ func FuzzWatchRequests(f *testing.F) {
 		st := n.hub.NewStream()
 		progress := &progressTimer{tick: st.Tick, interval: time.Hour}
 		gs := &scripted{t: t, n: n, script: script[:min(len(script), 4*200)], cancels: map[int64]int{}}
-		if err := s.receive(t.Context(), gs, st, progress); err != nil {
+		if err := s.receive(t.Context(), gs, st, new(watchChecks), progress); err != nil {
 			t.Fatal(err)
 		}
 		progress.stop()

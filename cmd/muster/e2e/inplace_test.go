@@ -74,6 +74,10 @@ func TestLeasesAreListedByExpiryAndTheHashOutlivesARestart(t *testing.T) {
 	c := startCluster(t, 1)
 	m := c.Members[0]
 	cl := connect(t, m.Client)
+	// The hash covers what a new leader writes at its first tick.
+	if err := m.AwaitLine(within(t, patience), "all members speak a newer feature level"); err != nil {
+		t.Fatal(err)
+	}
 	var want []clientv3.LeaseID
 	for _, ttl := range []int64{3000, 2000, 1000} {
 		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), ttl))

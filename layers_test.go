@@ -29,6 +29,7 @@ var layers = []struct {
 	{"core/wire", nil, "floor 0: the form of messages, not what they say"},
 	{"core/visible", nil, "floor 0: what is text is shown the same everywhere"},
 	{"core/socket", nil, "floor 0: bytes, not what they say"},
+	{"core/doze", nil, "floor 0: ticks, not what they are for"},
 	{"core/governor", nil, "floor 0: it knows the runtime alone"},
 	{"core/spec", nil, "the specification must not share code with what it specifies"},
 	{"core/journal", nil, "floor 0: who wrote a revision, not what"},
@@ -63,6 +64,7 @@ var layers = []struct {
 		"core/vfs", "core/membership", "core/machine", "core/checkpoint", "core/transport", "core/node/datadir", "core/node/snapshot", "core/node/joining",
 	}, "floor 4: who founds asks whether it should join instead"},
 	{"core/node", []string{
+		"core/doze",
 		"core/node/datadir", "core/node/snapshot", "core/node/joining", "core/node/founding",
 		"core/vfs", "core/interval", "core/pki", "core/wal", "core/mvcc", "core/lease", "core/auth", "core/membership",
 		"core/machine", "core/checkpoint", "core/watch", "core/replica", "core/transport", "core/journal",

@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	busyShare = 0.9 // of one core
-	idleShare = 0.05
+	busyShare  = 0.9 // of one core
+	idleShare  = 0.05
+	stillShare = 0.01 // ticks and heartbeats alone stay below it
 	// busyQueue is a number of goroutines that wait for a processor. It tells load where other programs leave a member no whole core.
 	busyQueue = 16
 	// busyGarbage, in bytes a second, is some ten thousand requests. They may come in bursts that no tick falls into.
@@ -20,7 +21,7 @@ const (
 )
 
 // policy decides the mode.
-type policy struct{ calm, idle time.Duration }
+type policy struct{ calm time.Duration }
 
 // observe takes what happened since the last call, and reports whether the mode is light.
 func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64) bool {
@@ -31,13 +32,16 @@ func (p *policy) observe(elapsed, cpu time.Duration, runnable, allocated uint64)
 	return p.calm >= calmTime
 }
 
-// fellIdle takes the same, and reports the moment at which the process has done next to nothing for calmTime.
-func (p *policy) fellIdle(elapsed, cpu time.Duration) bool {
-	before := p.idle
-	if p.idle += elapsed; float64(cpu) > idleShare*float64(elapsed) {
-		p.idle = 0
+// lull is how long the process has stayed below a share of one core.
+type lull time.Duration
+
+// reached reports the moment at which that has lasted for calmTime.
+func (l *lull) reached(share float64, elapsed, cpu time.Duration) bool {
+	before := *l
+	if *l += lull(elapsed); float64(cpu) > share*float64(elapsed) {
+		*l = 0
 	}
-	return before < calmTime && p.idle >= calmTime
+	return before < lull(calmTime) && *l >= lull(calmTime)
 }
 
 // urgency remembers the last urgent request.
@@ -64,13 +68,14 @@ type Governor struct {
 	started   atomic.Bool
 
 	// Tick's own:
-	policy    policy
-	light     bool
-	urgency   urgency
-	urgent    bool
-	at        time.Time
-	cpu       time.Duration
-	allocated uint64 // in all, at the last tick; 0 if that was idle
+	policy      policy
+	idle, still lull
+	light       bool
+	urgency     urgency
+	urgent      bool
+	at          time.Time
+	cpu         time.Duration
+	allocated   uint64 // in all, at the last tick; 0 if that was idle
 }
 
 // New applies the busy mode.
@@ -109,7 +114,9 @@ func (g *Governor) Tick() {
 		g.light, g.urgent = light, urgent
 		g.apply()
 	}
-	if g.policy.fellIdle(elapsed, used) && g.heap != nil {
+	// Under a light load, returning the light mode's own head-room would only delay requests: they fill it again.
+	idle, still := g.idle.reached(idleShare, elapsed, used), g.still.reached(stillShare, elapsed, used)
+	if g.heap != nil && (still || idle && spare() > 2*lightHeadroom) {
 		g.heap.returnGarbage()
 	}
 }

@@ -24,6 +24,16 @@ func TestOneLoadedTickMakesBusyAndCalmMakesLight(t *testing.T) {
 	}
 }
 
+func TestALullIsReportedOnceAndALightLoadIsNotStill(t *testing.T) {
+	const tick = 100 * time.Millisecond
+	var idle, still lull
+	for passed := tick; passed < 3*calmTime; passed += tick {
+		if got := idle.reached(idleShare, tick, tick/30); got != (passed == calmTime) || still.reached(stillShare, tick, tick/30) {
+			t.Errorf("after %v: idle is %t, or the process counts as still", passed, got)
+		}
+	}
+}
+
 func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "")
 	t.Setenv("GOGC", "")
@@ -32,6 +42,7 @@ func TestTheRuntimeFollowsTheLoad(t *testing.T) {
 	const live = 100 << 20
 	ballast := make([]byte, live)
 	defer runtime.KeepAlive(ballast)
+	runtime.KeepAlive(make([]byte, 3*lightHeadroom)) // a burst's garbage
 	await := func(one bool, headroom uint64) {
 		t.Helper()
 		for began := time.Now(); ; {

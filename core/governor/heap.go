@@ -74,6 +74,11 @@ func gcPercent(live uint64, light bool) int {
 	return int(max(1, headroom*100/max(live, smallest)))
 }
 
+// spare is the heap's resident memory that a collection could free.
+func spare() int64 {
+	return int64(read("/memory/classes/heap/objects:bytes") + read("/memory/classes/heap/free:bytes") - read("/gc/heap/live:bytes"))
+}
+
 func read(metric string) uint64 {
 	sample := []metrics.Sample{{Name: metric}}
 	metrics.Read(sample)

@@ -149,7 +149,7 @@ differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## snapshots go
 bench: ## micro-benchmarks beside the code
 	$(GO) test -run '^$$' -bench . -benchmem $(PKGS)
 
-PARTS ?= light,crowd,three,idle,idle-three,footprint,plain,secured,million,lists
+PARTS ?= light,crowd,crowd-tls,three,idle,idle-three,footprint,plain,secured,million,lists
 bench-etcd: build $(ETCD) ## Muster and etcd v3.7 under the same loads, in turn, for over an hour: make bench-etcd PARTS=light,idle
 	$(BIN)/muster bench compare --etcd $(ETCD) --rounds 5 --parts $(PARTS) $(ARGS)
 

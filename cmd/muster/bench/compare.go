@@ -85,6 +85,7 @@ Parts with Muster's own generator:
 Parts with ordinary grpc-go clients:
   light        one client, ten clients with pauses, 500 watches, 500 keep-alives
   crowd        put, range and keep-alive from 1000 clients
+  crowd-tls    their puts and reads over TLS, as a user with a role
   three        puts and reads on three members, which share the servers' core
   idle         a member that nobody asks
   idle-three   three such members
@@ -161,10 +162,11 @@ func (c *comparison) validate() error {
 const (
 	partPlain, partSecured, partMillion, partLists = "plain", "secured", "million", "lists"
 	partThree, partIdleThree                       = "three", "idle-three"
+	partCrowdTLS                                   = "crowd-tls"
 )
 
 var parts = map[string]func(context.Context, *run) error{
-	partPlain: hotLoads, partSecured: securedLoads, partMillion: millionKeys, partLists: lists,
+	partPlain: hotLoads, partSecured: securedLoads, partMillion: millionKeys, partLists: lists, partCrowdTLS: securedCrowdLoads,
 	"light": lightLoads, "crowd": crowdLoads, partThree: threeLoads, "idle": idling, partIdleThree: idling, "footprint": footprint,
 }
 
@@ -243,7 +245,7 @@ func (c *comparison) alone(ctx context.Context, kind string, round int, part str
 	if err != nil {
 		return err
 	}
-	if part == partSecured {
+	if part == partSecured || part == partCrowdTLS {
 		if err := members[0].speakTLS(); err != nil {
 			return err
 		}

@@ -41,6 +41,15 @@ func crowdLoads(ctx context.Context, r *run) error {
 		grpcLoad{"keep-alive, 1000 grpc-go clients, a new stream each time", "keepalive-once", 100, 1000, 0, 0.4})
 }
 
+func securedCrowdLoads(ctx context.Context, r *run) error {
+	if err := r.turnUsersOn(ctx); err != nil {
+		return err
+	}
+	return r.ordinary(ctx,
+		grpcLoad{"over TLS as a user: put, 1000 grpc-go clients", "put", 100, 1000, 0, 0.17},
+		grpcLoad{"over TLS as a user: linearizable read, 1000 grpc-go clients", "range", 100, 1000, 0, 0.13})
+}
+
 func threeLoads(ctx context.Context, r *run) error {
 	return r.ordinary(ctx,
 		grpcLoad{"three members: put, one client", "put", 1, 1, 0, 0},

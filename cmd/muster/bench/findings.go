@@ -131,6 +131,10 @@ func (f findings) write(w io.Writer, format string, environment []string) error 
 		t.row(r.Load, r.Figure+", "+r.Unit, figure(r.Other), figure(r.Muster), fmt.Sprintf("%.3f", r.Ratio), target, r.Verdict)
 	}
 	t.end()
+	if len(shares(rows)) == 0 {
+		_, err := io.WriteString(w, b.String())
+		return err
+	}
 	fmt.Fprintln(&b)
 	t = newTable(&b, format, "load", "generator / etcd", "generator / muster", "")
 	for _, s := range shares(rows) {

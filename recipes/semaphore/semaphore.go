@@ -76,16 +76,16 @@ func (s *Semaphore) wait(ctx context.Context, p *line.Place, value []byte, n int
 		if err != nil {
 			return err
 		}
-		if first && s.limit != 0 && v.limit != s.limit {
+		if first && s.limit != 0 && v.limit != s.limit && !v.resized {
 			return fmt.Errorf("%w: it is %d and not %d; name the same everywhere, or change the key %q", ErrLimit, v.limit, s.limit, s.name)
 		}
 		switch {
 		case n > v.limit:
 			return fmt.Errorf("%w: %d permits were asked for and there are %d", ErrLimit, n, v.limit)
-		case v.served && first:
+		case v.served && first && v.last:
 			return nil
 		case v.served:
-			// Who stands behind saw a waiter here: the change of its key says that it is one no more.
+			// Who stands behind may have seen a waiter here: the change of its key says that it is one no more.
 			return p.Update(ctx, value)
 		case !patient:
 			return line.ErrTaken
@@ -109,11 +109,13 @@ func (s *Semaphore) matters(e sdk.Event) bool {
 
 // view is how a place stands at a revision.
 type view struct {
-	limit  int
-	served bool   // the permits are its own
-	next   bool   // everybody ahead is served, or may have been under an earlier limit
-	ahead  string // the key right before it
-	rev    int64
+	limit   int
+	served  bool   // the permits are its own
+	next    bool   // everybody ahead is served, or may have been under an earlier limit
+	last    bool   // nobody stands behind it
+	resized bool   // the limit was changed after it entered
+	ahead   string // the key right before it
+	rev     int64
 }
 
 // look reads limit and line at one revision.
@@ -136,7 +138,7 @@ func (s *Semaphore) look(ctx context.Context, p *line.Place) (view, error) {
 			}
 			continue
 		}
-		v := view{rev: r.Header.Revision}
+		v := view{rev: r.Header.Revision, resized: stored.Version > 1 && stored.ModRevision > p.Rev}
 		if v.limit, err = number(stored); err != nil {
 			return view{}, err
 		}
@@ -150,7 +152,9 @@ func (s *Semaphore) look(ctx context.Context, p *line.Place) (view, error) {
 		if ahead, ok := r.Results[3].Get.First(); ok {
 			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision
 		}
-		return v, v.serve(r.Results[2].Get.KVs, p.Key)
+		front := r.Results[2].Get
+		v.last = !front.More && front.KVs[len(front.KVs)-1].Key == p.Key
+		return v, v.serve(front.KVs, p.Key)
 	}
 }
 

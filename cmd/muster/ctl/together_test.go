@@ -55,6 +55,11 @@ func testBarrier(t *testing.T, endpoint string) {
 func testGroup(t *testing.T, client *sdk.Client, endpoint string) {
 	none := strings.NewReader("")
 	watch := start(t, endpoint, none, "group", "watch", "g1")
+	first := start(t, endpoint, none, "group", "join", "g1", "first")
+	first.shows("first")
+	watch.shows("+ first, g1/") // from here on it misses nobody
+	first.interrupt()
+	first.ended()
 	member := start(t, endpoint, none, "group", "join", "g1", "anne", "--", "sh", "-c", "echo here; read line; exit 0")
 	if code := member.ended(); code != 0 || member.out.String() != "here\n" {
 		t.Errorf("the member's command exits %d with %q, %q", code, member.out, member.err)

@@ -256,7 +256,7 @@ type ownKey struct{}
 // guardedStream counts messages and carries a context that also ends when the
 // server stops, or when a client that insists on a leader has been without one
 // for too long. RecvMsg knows nothing of that context: a handler that waits in
-// it must watch Context beside it.
+// it must watch Context beside it, or be interrupted by a breaker.
 type guardedStream struct {
 	grpc.ServerStream
 	ctx    context.Context

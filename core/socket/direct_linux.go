@@ -16,7 +16,8 @@ import (
 //
 // The sockets never block, but package net announces each call as if it might. In an idle process that wakes the runtime's monitor
 // thread, which then polls every 20 µs until all is idle again. The price: the monitor also preempts, so a goroutine that computes
-// for long after an idle moment may keep its processor until the next timer, which is a raft tick away at most.
+// for long after an idle moment may keep its processor until the next timer, which is a raft tick away at most if
+// the reader stirs the ticker (see core/doze).
 func Direct(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {

@@ -75,16 +75,7 @@ func (a *agent) start(ctx context.Context) error {
 		}
 		a.sockets = sockets.Inherit(a.log)
 	}
-	store, err := a.cfg.access.Config()
-	if err != nil {
-		return err
-	}
-	store.Logger, store.AnyCluster = a.log, true
-	if a.client, err = sdk.Open(ctx, store); err != nil {
-		return err
-	}
-	a.onStop(a.client.Close)
-	if a.callers, err = openCallers(ctx, a, store); err != nil {
+	if err := a.connect(ctx); err != nil {
 		return err
 	}
 	a.spawn(ctx, func(ctx context.Context) error { a.callers.permits.Run(ctx); return nil })

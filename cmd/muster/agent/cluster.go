@@ -1,0 +1,22 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// connect opens the agent's own client and the client that acts for its callers.
+func (a *agent) connect(ctx context.Context) error {
+	store, err := a.cfg.access.Config()
+	if err != nil {
+		return err
+	}
+	store.Logger, store.AnyCluster = a.log, true
+	if a.client, err = sdk.Open(ctx, store); err != nil {
+		return err
+	}
+	a.onStop(a.client.Close)
+	a.callers, err = openCallers(ctx, a, store)
+	return err
+}

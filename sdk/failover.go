@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/credentials"
+
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 const (
@@ -32,6 +34,7 @@ type failover struct {
 	auth    authenticator
 
 	cluster atomic.Uint64 // that the client belongs to; written under mu
+	history atomic.Pointer[historyid.ID]
 
 	mu struct {
 		sync.Mutex

@@ -154,6 +154,17 @@ func (m *member) status(ctx context.Context) (*pb.StatusResponse, error) {
 	return r, m.cc.Invoke(ctx, pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}, r)
 }
 
+// History returns the ID of the history that the client is bound to, or "" while it is unknown.
+// A restore, a recovery or a new bootstrap starts another history, in which earlier revisions and
+// lease IDs mean nothing. A program that stores a revision should store this ID beside it and
+// compare the two later. etcd and older members report no history.
+func (c *Client) History() string {
+	if id := c.conn.history.Load(); id != nil {
+		return id.String()
+	}
+	return ""
+}
+
 // life ends when another cluster takes the place of the one that the client belongs to.
 func (c *Client) life() context.Context {
 	c.conn.mu.Lock()

@@ -18,7 +18,7 @@ const (
 	// FirstLevel is that of a new cluster, whatever its founders speak.
 	FirstLevel Level = 1
 	// Latest is what this release speaks.
-	Latest Level = 2
+	Latest Level = 3
 )
 
 // EtcdVersion is what clients take a cluster at this level for: the version of etcd

@@ -44,17 +44,8 @@ type agent struct {
 	stops     []func() error
 	failed    chan error
 	reloading sync.Mutex
-	refused   atomic.Pointer[error] // why the last reload failed
-}
-
-// partStatus is a part's entry in `muster agent status`.
-type partStatus struct {
-	Name    string `json:"name"`
-	Summary string `json:"summary"`
-	// Problems are what an operator should look at, one line each.
-	Problems []string `json:"problems,omitempty"`
-	// Details appear in the JSON form only.
-	Details any `json:"details,omitempty"`
+	unapplied error                      // of the reload in progress; guarded by reloading
+	reloaded  atomic.Pointer[partStatus] // nil unless the last reload failed
 }
 
 // open starts the parts of a validated configuration. The agent runs until close, whatever happens to ctx.
@@ -138,9 +129,6 @@ func (a *agent) fail(err error) {
 	default:
 	}
 }
-
-// report adds an entry to `muster agent status`. Any goroutine may call status.
-func (a *agent) report(status func() partStatus) { a.reporters = append(a.reporters, status) }
 
 func (a *agent) close() (err error) {
 	for _, stop := range slices.Backward(a.stops) {

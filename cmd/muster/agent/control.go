@@ -89,14 +89,9 @@ func (p *controlPart) status() agentStatus {
 	a := p.agent
 	s := agentStatus{
 		Node: a.registrar.Config().Node.Name, PID: os.Getpid(), Endpoints: a.cfg.access.Endpoints,
-		Ready: a.registrar.Status().Ready && a.copy.usable() == nil, Listeners: append([]listener{}, a.listeners...),
+		Listeners: append([]listener{}, a.listeners...), Parts: a.partStatuses(),
 	}
-	for _, report := range a.reporters {
-		s.Parts = append(s.Parts, report())
-	}
-	if err := a.refused.Load(); err != nil {
-		s.Parts = append(s.Parts, partStatus{Name: "reload", Summary: "refused", Problems: strings.Split((*err).Error(), "\n")})
-	}
+	s.Ready = a.registrar.Status().Ready && a.checkReady(s.Parts) == nil
 	return s
 }
 

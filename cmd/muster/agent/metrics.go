@@ -18,6 +18,7 @@ func (p *metricsPart) declare(s *schema) {
 
 func (p *metricsPart) start(ctx context.Context, a *agent) error {
 	a.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	a.metrics.MustRegister(statusCollector{a})
 	if a.router != nil {
 		a.mountHealth(a.router.Handle)
 	}
@@ -34,12 +35,12 @@ func (p *metricsPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// mountHealth adds the routes for monitoring. The agent is ready when it has a copy to answer from.
+// mountHealth adds the routes for monitoring.
 func (a *agent) mountHealth(handle func(string, http.Handler)) {
 	handle("GET /metrics", promhttp.HandlerFor(a.metrics, promhttp.HandlerOpts{}))
 	handle("GET /livez", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") }))
 	handle("GET /readyz", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if err := a.copy.usable(); err != nil {
+		if err := a.checkReady(a.partStatuses()); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}

@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/debug"
-	"strings"
 	"syscall"
 	"time"
 
@@ -67,46 +65,4 @@ func validated(load func() (*config, error)) (*config, error) {
 	}
 	cfg.load = load
 	return cfg, cfg.validate()
-}
-
-// reloadAndLog reads the configuration again. Any goroutine may call it.
-func (a *agent) reloadAndLog() error {
-	a.reloading.Lock()
-	defer a.reloading.Unlock()
-	next, err := validated(a.cfg.load)
-	if err == nil {
-		err = a.reload(next)
-	}
-	if err != nil {
-		a.refused.Store(&err)
-		a.log.Error("configuration not reloaded; the old one stays in force", "error", err)
-		return err
-	}
-	a.refused.Store(nil)
-	a.log.Info("configuration reloaded")
-	return nil
-}
-
-// reload applies a validated configuration, or changes nothing.
-func (a *agent) reload(next *config) error {
-	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
-		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
-	}
-	var steps []func()
-	for i, p := range a.cfg.parts {
-		if p, ok := p.(reloader); ok {
-			apply, err := p.reload(next.parts[i])
-			if err != nil {
-				return err
-			}
-			if apply != nil {
-				steps = append(steps, apply)
-			}
-		}
-	}
-	for _, apply := range steps {
-		apply()
-	}
-	a.cfg.level.Set(next.level.Level())
-	return nil
 }

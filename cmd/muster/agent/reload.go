@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// reloadPart names the status entry of a failed reload.
+const reloadPart = "reload"
+
+// reloadAndLog reads the configuration again. Any goroutine may call it.
+func (a *agent) reloadAndLog() error {
+	a.reloading.Lock()
+	defer a.reloading.Unlock()
+	a.unapplied = nil
+	next, err := validated(a.cfg.load)
+	if err == nil {
+		err = a.reload(next)
+	}
+	summary := "refused"
+	switch {
+	case err != nil:
+		a.log.Error("configuration not reloaded; the old one stays in force", "error", err)
+	case a.unapplied != nil:
+		summary, err = "incomplete", fmt.Errorf("the configuration was reloaded only in part: %w", a.unapplied)
+		a.log.Error("configuration reloaded only in part", "error", a.unapplied)
+	default:
+		a.reloaded.Store(nil)
+		a.log.Info("configuration reloaded")
+		return nil
+	}
+	a.reloaded.Store(&partStatus{Name: reloadPart, Summary: summary, Problems: strings.Split(err.Error(), "\n")})
+	return err
+}
+
+// notApplied makes the reload in progress fail with err. Only a reloader's apply may call it.
+func (a *agent) notApplied(err error) { a.unapplied = errors.Join(a.unapplied, err) }
+
+// reload applies a validated configuration. If it returns an error, it has changed nothing.
+func (a *agent) reload(next *config) error {
+	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
+		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
+	}
+	var steps []func()
+	for i, p := range a.cfg.parts {
+		if p, ok := p.(reloader); ok {
+			apply, err := p.reload(next.parts[i])
+			if err != nil {
+				return err
+			}
+			if apply != nil {
+				steps = append(steps, apply)
+			}
+		}
+	}
+	for _, apply := range steps {
+		apply()
+	}
+	a.cfg.level.Set(next.level.Level())
+	return nil
+}

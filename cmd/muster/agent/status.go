@@ -1,0 +1,85 @@
+package agent
+
+import (
+	"fmt"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// partStatus is a part's entry in `muster agent status`.
+type partStatus struct {
+	Name    string `json:"name"`
+	Summary string `json:"summary"`
+	// Problems are what an operator should look at, one line each. muster_agent_problems counts them.
+	Problems []string `json:"problems,omitempty"`
+	// Unready, if set, is the reason why the part fails /readyz and `status --ready`.
+	Unready string `json:"unready,omitempty"`
+	// Details appear in the JSON form only.
+	Details any `json:"details,omitempty"`
+}
+
+// addProblem adds a problem. If unready is true, the problem also makes the agent unready.
+func (s *partStatus) addProblem(unready bool, format string, args ...any) {
+	problem := fmt.Sprintf(format, args...)
+	s.Problems = append(s.Problems, problem)
+	if unready && s.Unready == "" {
+		s.Unready = problem
+	}
+}
+
+// report adds an entry to `muster agent status`. Any goroutine may call status.
+func (a *agent) report(status func() partStatus) { a.reporters = append(a.reporters, status) }
+
+// partStatuses returns the current entries. Any goroutine may call it once the parts have started.
+func (a *agent) partStatuses() (parts []partStatus) {
+	for _, report := range a.reporters {
+		parts = append(parts, report())
+	}
+	if failed := a.reloaded.Load(); failed != nil {
+		parts = append(parts, *failed)
+	}
+	return parts
+}
+
+// checkReady returns the reason why the agent cannot serve its host, or nil. The error names only
+// the part, because /readyz needs no credentials.
+func (a *agent) checkReady(parts []partStatus) error {
+	if err := a.copy.usable(); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		if p.Unready != "" {
+			return fmt.Errorf("%s is not ready: see 'muster agent status' or the log", p.Name)
+		}
+	}
+	return nil
+}
+
+var (
+	problemsDesc = prometheus.NewDesc("muster_agent_problems", "Problems that 'muster agent status' lists for a part.", []string{"part"}, nil)
+	readyDesc    = prometheus.NewDesc("muster_agent_ready", "1 while /readyz succeeds, otherwise 0.", nil, nil)
+)
+
+// statusCollector exports the status as metrics, so that the two cannot disagree.
+type statusCollector struct{ agent *agent }
+
+func (statusCollector) Describe(descs chan<- *prometheus.Desc) {
+	descs <- problemsDesc
+	descs <- readyDesc
+}
+
+func (c statusCollector) Collect(metrics chan<- prometheus.Metric) {
+	parts := c.agent.partStatuses()
+	counts := map[string]int{reloadPart: 0}
+	for _, p := range parts {
+		counts[p.Name] += len(p.Problems)
+	}
+	for name, n := range counts {
+		metrics <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, float64(n), name)
+	}
+	ready := 0.0
+	if c.agent.checkReady(parts) == nil {
+		ready = 1
+	}
+	metrics <- prometheus.MustNewConstMetric(readyDesc, prometheus.GaugeValue, ready)
+}

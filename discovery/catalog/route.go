@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/discovery"
 )
@@ -24,6 +25,16 @@ type Route struct {
 	Whole Site
 	// Split has the sites in order of preference while the service fails over, and is nil otherwise. The shares add up to 1.
 	Split []Site
+	// Err matches [ErrNoCopy] if no instance can take traffic and the copy of a data centre in the
+	// failover list has not been loaded yet. Readers must report it instead of an empty result.
+	Err error
+	// StaleSince is zero unless Whole is a stale copy or has retained instances. It is the time at
+	// which Whole was last known to be current.
+	StaleSince time.Time
+	// UnheardSince is zero unless no instance can take traffic and a copy in the failover list is
+	// stale or expired. That data centre may have healthy instances by now, so readers must mark
+	// the empty result as stale. It is the time at which the oldest such copy was last current.
+	UnheardSince time.Time
 }
 
 // Route applies a service's failover policy (see discovery.Service.Failover). Only the instances that match count. It is a pure
@@ -36,6 +47,44 @@ type Route struct {
 // Stale data centres get traffic only if no current one has a healthy instance. A protect threshold applies only if no data centre
 // of the list can take traffic.
 func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route {
+	r := s.chooseSites(ns, name, match)
+	v := r.Whole.Service
+	if v == nil {
+		return r
+	}
+	r.StaleSince = v.RetainedSince
+	if link, _ := s.Link(r.Whole.DC); link.Stale {
+		r.StaleSince = link.Heard
+	}
+	if r.Whole.DC != "" || len(v.Policy.Failover) == 0 || serves(v, match) {
+		return r
+	}
+	for _, dc := range v.Policy.Failover {
+		switch link, linked := s.Link(dc); {
+		case dc == s.dc:
+		case !s.LinksKnown(), linked && link.Heard.IsZero():
+			_, r.Err = s.In(dc)
+		case link.Stale && (r.UnheardSince.IsZero() || link.Heard.Before(r.UnheardSince)):
+			r.UnheardSince = link.Heard
+		}
+	}
+	return r
+}
+
+// WithLinksOf returns a snapshot of the data centre dc that has the copies of other, so that a
+// snapshot made by [FromRecords] can be routed. If other is nil, the copies count as not loaded
+// yet. s is not changed.
+func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
+	n := *s
+	n.dc, n.links = dc, nil
+	if other != nil {
+		n.links = other.links
+	}
+	return &n
+}
+
+// chooseSites returns a route of which only Whole and Split are set.
+func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) Route {
 	own := Site{Service: s.Service(ns, name), Share: 1}
 	if own.Service == nil || len(own.Service.Policy.Failover) == 0 {
 		return Route{Whole: own}

@@ -71,6 +71,20 @@ func (v View) Service(n catalog.ServiceName) []Entry {
 	return v.append(nil, v.Snapshot.Service(n.NS, n.Name))
 }
 
+// Failover lists a service's instances in the data centre that its failover policy selects, and
+// returns the route. Only instances with all the tags count for that choice, but the list is not
+// filtered. v must be the view of the local data centre.
+func (v View) Failover(n catalog.ServiceName, tags []string) ([]Entry, catalog.Route) {
+	route := v.Snapshot.Route(n.NS, n.Name, func(i *catalog.InstanceView) bool { return HasTags(i.Instance.Tags, tags) })
+	return v.At(route.Whole), route
+}
+
+// At lists the instances of a site.
+func (v View) At(site catalog.Site) []Entry {
+	v.DC = cmp.Or(site.DC, v.DC)
+	return v.append(nil, site.Service)
+}
+
 // All lists the instances of a namespace, or of all if ns is empty.
 func (v View) All(ns string) (entries []Entry) {
 	for s := range v.Snapshot.Services(ns) {
@@ -103,6 +117,11 @@ func Nodes(entries []Entry) (nodes []Node) {
 // HasTag ignores case, as Consul does.
 func HasTag(tags []string, tag string) bool {
 	return slices.ContainsFunc(tags, func(t string) bool { return strings.EqualFold(t, tag) })
+}
+
+// HasTags reports whether tags contains all of wanted.
+func HasTags(tags, wanted []string) bool {
+	return !slices.ContainsFunc(wanted, func(tag string) bool { return !HasTag(tags, tag) })
 }
 
 // Tags holds the sorted union of tags by service name.

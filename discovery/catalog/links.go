@@ -22,14 +22,39 @@ type Link struct {
 	Name string
 	// Heard is when the copy was last known to be current, zero until the first copy is complete.
 	Heard time.Time
-	// Stale says that Heard is 45 s ago or more. Expired says that it is older than [Config.MaxAge]: the copy is no longer used.
+	// Stale says that Heard is 45 s ago or more, or that the copy has records that are known to be
+	// outdated. Expired says that Heard is older than [Config.MaxAge]: the copy is no longer used.
 	Stale, Expired bool
 	// SourceRev is the other cluster's revision that the copy shows.
 	SourceRev int64
 	// Error is why the copier makes no progress, if it has said so.
 	Error string
 
-	snap *Snapshot
+	snap   *Snapshot
+	cursor *far.Cursor
+}
+
+// State returns the first of these that applies: "new" (the first copy is not complete), "expired",
+// "stale" (unconfirmed for 45 s), "stuck" (see Error), "partial" (some records could not be copied),
+// "holding" (it retains instances that a restored source lacks), "current".
+func (l Link) State() string {
+	if l.Expired {
+		return "expired"
+	}
+	return l.reported().State(time.Now())
+}
+
+// Problems returns Error and everything else that the copier reports, with remedies.
+func (l Link) Problems() []string { return l.reported().Problems() }
+
+// reported returns the cursor, with the values of l's exported fields.
+func (l Link) reported() far.Cursor {
+	var c far.Cursor
+	if l.cursor != nil {
+		c = *l.cursor
+	}
+	c.Heard, c.Error = l.Heard, l.Error
+	return c
 }
 
 // linkSet holds the links, sorted by name. It is immutable.
@@ -96,7 +121,7 @@ func aged(links []Link, now time.Time, maxAge time.Duration) (_ *linkSet, next t
 	}
 	for i := range links {
 		l := &links[i]
-		l.Stale = passed(l.Heard.Add(far.StaleAfter))
+		l.Stale = passed(l.Heard.Add(far.StaleAfter)) || l.reported().Outdated > 0
 		l.Expired = !l.Heard.IsZero() && passed(l.Heard.Add(max(maxAge, far.StaleAfter)))
 	}
 	return &linkSet{links}, next

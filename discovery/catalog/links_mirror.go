@@ -99,7 +99,7 @@ func (m *linksMirror) finish(commit func(*farCopy)) {
 		commit(c)
 		snap := c.c.Snapshot()
 		if c.cursor != nil {
-			links = append(links, Link{Name: dc, Heard: c.heard, SourceRev: c.cursor.Source.Revision, Error: c.cursor.Error, snap: snap})
+			links = append(links, Link{Name: dc, Heard: c.heard, SourceRev: c.cursor.Source.Revision, Error: c.cursor.Error, snap: snap, cursor: c.cursor})
 		} else if services, _ := snap.Len(); services == 0 {
 			delete(m.copies, dc)
 		}

@@ -35,6 +35,9 @@ type Config struct {
 	// MaxCount and MaxBytes bound the copy's instances, or plain keys, and its size. Beyond them the copy stands still and becomes stale.
 	MaxCount int
 	MaxBytes int64
+	// Warnings, if set, is called at each heartbeat. It returns faults that only the caller can see,
+	// such as an expired certificate, for `muster ctl dc list`.
+	Warnings func() []string
 	Logger   *slog.Logger
 }
 
@@ -98,8 +101,15 @@ func (l layout) wants(kv sdk.KV) bool {
 	return kind != discovery.KindOther && err == nil
 }
 
-// healthOf returns the key of an instance's health record, given the instance's key. Both are keys of the copy.
-func (l layout) healthOf(key string) (string, bool) {
-	kind, ref, _ := discovery.ParseKey(l.from + strings.TrimPrefix(key, l.to))
-	return l.place(ref.HealthKey()), kind == discovery.KindInstance
+// original is the inverse of place.
+func (l layout) original(key string) string { return l.from + strings.TrimPrefix(key, l.to) }
+
+// parse returns the registry record that a key of the copy holds. Plain keys are of KindOther.
+func (l layout) parse(key string) (discovery.Kind, discovery.Ref) {
+	kind, ref, _ := discovery.ParseKey(l.original(key))
+	return kind, ref
+}
+
+func isOverride(kind discovery.Kind) bool {
+	return kind == discovery.KindOverride || kind == discovery.KindNodeOverride
 }

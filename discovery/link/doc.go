@@ -13,11 +13,19 @@
 // Every 15 s the copier asks the source's quorum for its revision, and waits for the watch to reach it. Only that marks the copy as
 // current: a connection that stands but delivers nothing makes the copy stale, and is replaced.
 //
+// # Rejected keys
+//
+// A key that the local cluster rejects, for its size or for lack of permission, is skipped and named
+// in the cursor. Its previous value is deleted, and the key is tried again every 15 s. While the local
+// store is full, the copier deletes the instances that left, fail or drain, and the copy becomes stale.
+//
 // # A replaced source
 //
-// A source that was restored or founded anew may be empty. The copier recognises one by its cluster id, by the random id that
-// `muster ctl dc` stores, by a revision that went back, or by a history that differs at the cursor. It then copies puts at once and
+// A source that was restored or bootstrapped again may be empty. The copier recognises one by its
+// history ID and, for members without one, by its cluster ID, the random ID that `muster ctl dc` stores,
+// a revision that went back, or a history that differs at the cursor. It then copies puts at once and
 // holds deletes back: ten minutes for the registry, and until [Config.AcceptSource] for plain keys.
+// Drains are never held. A checksum in the cursor tells local edits from differences in the source.
 //
 // # Refusals
 //

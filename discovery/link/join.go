@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/sdk"
@@ -20,8 +21,13 @@ func (c *copier) readCursor(ctx context.Context) error {
 	if !found {
 		return errNoCursor
 	}
-	if c.cursor, err = far.DecodeCursor(kv.Value); err != nil {
+	switch c.cursor, err = far.DecodeCursor(kv.Value); {
+	case errors.Is(err, far.ErrVersion):
 		return refuse("%w: run the release that wrote it, or start over with 'muster ctl dc forget %s'", err, c.cfg.DC)
+	case err != nil:
+		// Nothing says that the source is still the one that was copied, so deletes are held back.
+		c.log.Warn("the cursor is damaged; the source is listed again", "error", err)
+		c.cursor = far.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true, Replaced: time.Now()}
 	}
 	if c.cursor.From != c.cfg.From {
 		return refuse("%q is already the copy of %q: choose another destination", c.to, c.cursor.From)
@@ -101,7 +107,7 @@ func (c *copier) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 
 // inspect connects to the source once and compares it with the cursor.
 func (c *copier) inspect(ctx context.Context) (id far.Identity, replaced bool, err error) {
-	src, err := c.dial(ctx)
+	src, err := c.connect(ctx)
 	if err != nil {
 		return id, false, err
 	}

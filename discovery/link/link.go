@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,6 +35,11 @@ type copier struct {
 	cursor    far.Cursor // as stored
 	cursorRev int64
 	held      contents // what the copy holds
+	skipped   map[string]skippedKey
+	logged    map[string]bool // the skipped keys that the log has named
+	retained  map[string]bool // keys whose delete is held back
+	strangers string          // a warning about endpoints of other clusters
+	full      bool            // the last attempt failed for lack of space
 	limits    txnLimits
 	nextWrite time.Time
 	reported  time.Time // when an error was last written to the cursor
@@ -121,7 +127,7 @@ func (c *copier) work(ctx context.Context) error {
 		if err := c.readCursor(ctx); err != nil {
 			return err
 		}
-		heard := c.cursor.Heard
+		heard, began, wasFull := c.cursor.Heard, time.Now(), c.full
 		err := c.copyFromSource(ctx)
 		if ctx.Err() != nil || errors.Is(err, errFenced) {
 			return cmp.Or(context.Cause(ctx), err)
@@ -133,6 +139,9 @@ func (c *copier) work(ctx context.Context) error {
 			wait = sizeRetry
 		}
 		c.report(ctx, err)
+		if c.full = errors.Is(err, sdk.ErrNoSpace); c.full && wasFull && c.cursor.Heard.Equal(heard) {
+			sleep(ctx, min(10*time.Since(began), time.Minute)) // each attempt lists the source
+		}
 		sleep(ctx, wait)
 	}
 }
@@ -143,7 +152,8 @@ func (c *copier) report(ctx context.Context, cause error) {
 	next.Error = fmt.Sprintf("%.400s", cause)
 	// Replaying the same changes would hit the limit again even after the source has shrunk.
 	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
-	recent := next.Error == c.cursor.Error || c.cursor.Error != "" && time.Since(c.reported) < far.Heartbeat
+	next.Warnings = c.warnings()
+	recent := next.Error == c.cursor.Error || (c.cursor.Error != "" || c.full) && time.Since(c.reported) < far.Heartbeat
 	if recent && next.Relist == c.cursor.Relist && !c.reported.IsZero() {
 		return
 	}
@@ -154,9 +164,20 @@ func (c *copier) report(ctx context.Context, cause error) {
 	}
 }
 
+// warnings returns the faults that don't stop the copy.
+func (c *copier) warnings() (lines []string) {
+	if c.cfg.Warnings != nil {
+		lines = slices.Clone(c.cfg.Warnings())
+	}
+	if c.strangers != "" {
+		lines = append(lines, c.strangers)
+	}
+	return lines
+}
+
 // copyFromSource connects to the source, and lists and watches it until something fails.
 func (c *copier) copyFromSource(ctx context.Context) error {
-	src, err := c.dial(ctx)
+	src, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -173,10 +194,15 @@ func (c *copier) copyFromSource(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if compacted || release || c.cursor.Relist || c.cursor.Leased != c.leased {
+		// Only a listing finds the skipped and retained keys again.
+		c.skipped, c.retained = map[string]skippedKey{}, map[string]bool{}
+		gaps := c.cursor.Skipped > 0 || !c.cursor.Replaced.IsZero()
+		relist := compacted || gaps || c.full || c.cursor.Relist || c.cursor.Leased != c.leased
+		if !relist {
+			relist, err = c.load(ctx, func(sdk.KV) {})
+		}
+		if relist {
 			err = c.relist(ctx, src, id, release)
-		} else {
-			err = c.load(ctx, func(sdk.KV) {})
 		}
 		if err == nil {
 			err = c.follow(ctx, src)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/sdk"
 )
@@ -20,6 +21,29 @@ func (c *copier) replace(ctx context.Context, id far.Identity) error {
 	next.Source, next.Witness, next.Relist, next.Replaced = id, far.Witness{}, true, time.Now()
 	c.log.Warn(next.Holding())
 	return c.commit(ctx, nil, next)
+}
+
+// retainable returns the keys to keep while deletes are held, given the copy's records that the source
+// lacks. Overrides are never kept, because nobody could end them. An instance that is drained is not
+// kept either: it would return to traffic without its override.
+func (l layout) retainable(extra batch) map[string]bool {
+	keep := map[string]bool{}
+	for key, record := range extra {
+		switch kind, ref := l.parse(key); {
+		case !l.registry, kind == discovery.KindService:
+			keep[key] = true
+		case kind == discovery.KindInstance:
+			if in, err := discovery.DecodeInstance(ref, record.value); err != nil || l.drained(extra, &in) {
+				continue
+			}
+			keep[key] = true
+			health := l.place(ref.HealthKey())
+			if _, checked := extra[health]; checked {
+				keep[health] = true
+			}
+		}
+	}
+	return keep
 }
 
 // accept stores the operator's acceptance of the source as it is now. The active copier, which may be another process, acts on it.

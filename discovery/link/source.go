@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -20,6 +21,8 @@ const (
 	pageKeys   = 4096
 	maxMessage = 32 << 20
 	pageTime   = time.Minute
+	// maxWitnessKey keeps the cursor small.
+	maxWitnessKey = 1 << 10
 )
 
 // source is a connection to the other cluster. Its methods may be called from any goroutine.
@@ -29,8 +32,9 @@ type source struct {
 	dc, own string // the names of both data centres
 }
 
-func (c *copier) dial(ctx context.Context) (*source, error) {
+func (c *copier) dial(ctx context.Context, endpoints []string) (*source, error) {
 	cfg := c.cfg.Source
+	cfg.Endpoints = endpoints
 	cfg.MaxMsgSize = cmp.Or(cfg.MaxMsgSize, maxMessage)
 	client, err := sdk.Open(ctx, cfg)
 	return &source{c.layout, client, c.cfg.DC, c.own.Name}, err
@@ -44,7 +48,7 @@ func (s *source) identify(ctx context.Context, known far.Identity) (far.Identity
 	if errors.Is(err, sdk.ErrPermissionDenied) && !s.registry && known.ID == "" { // the user may read the copied prefix only
 		var r sdk.GetResult
 		r, err = s.client.Get(ctx, s.from, sdk.WithCountOnly())
-		id = far.Identity{Cluster: r.Header.ClusterID, Revision: r.Header.Revision}
+		id = far.IdentityOf(s.client, r.Header)
 	}
 	switch {
 	case err != nil:
@@ -62,6 +66,8 @@ func (s *source) explain(err error) error {
 	switch {
 	case !denied(err):
 		return err
+	case says(err, rpctypes.ErrGRPCAuthFailed):
+		return fmt.Errorf("%s refuses the link: %w; correct --from-user or its password file", s.dc, err)
 	case s.registry:
 		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.own)
 	}
@@ -91,7 +97,7 @@ func (s *source) compare(ctx context.Context, cursor far.Cursor) (id far.Identit
 // endsWith reports whether the witness is the last change under the prefix up to a revision.
 func (s *source) endsWith(ctx context.Context, w far.Witness, rev int64) (bool, error) {
 	later, err := s.client.Get(ctx, s.from, sdk.WithPrefix(), sdk.WithRev(rev), sdk.WithMinModRev(w.Revision+1), sdk.WithLimit(1), sdk.WithKeysOnly())
-	if err != nil || len(later.KVs) > 0 || w.Revision == 0 {
+	if err != nil || len(later.KVs) > 0 || len(w.Key) == 0 {
 		return len(later.KVs) == 0, err
 	}
 	r, err := s.client.Get(ctx, string(w.Key), sdk.WithRev(rev))
@@ -104,6 +110,9 @@ func (s *source) endsWith(ctx context.Context, w far.Witness, rev int64) (bool, 
 }
 
 func witness(ev sdk.Event) far.Witness {
+	if len(ev.KV.Key) > maxWitnessKey {
+		return far.Witness{Revision: ev.KV.ModRevision}
+	}
 	return far.Witness{Key: []byte(ev.KV.Key), Revision: ev.KV.ModRevision, Deleted: ev.Type == sdk.Delete, Sum: sum(ev.KV.Value)}
 }
 
@@ -117,7 +126,7 @@ func (s *source) refuseCopies(ctx context.Context) error {
 	copies, _, err := far.KeyCopies(ctx, s.client)
 	for _, other := range copies {
 		if overlap(other.To, s.from) {
-			return refuse("%q overlaps %q, which %s copies from %s: a copy is not copied again", s.from, other.To, s.dc, other.DC)
+			return refuse("%q overlaps %q, which %s copies from %s: a copy is not copied again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)
 		}
 	}
 	if errors.Is(err, sdk.ErrPermissionDenied) {

@@ -34,52 +34,6 @@ type change struct {
 // batch is changes by key.
 type batch map[string]change
 
-// size is about what a key takes in a request and in the store.
-func size(key string, value []byte) int { return len(key) + len(value) + 32 }
-
-// usage is what Config.MaxCount and Config.MaxBytes bound.
-type usage struct {
-	count int
-	bytes int64
-}
-
-// add counts a key in (by 1) or out (by -1).
-func (u *usage) add(counted, key string, size, by int) {
-	u.bytes += int64(by * size)
-	if strings.HasPrefix(key, counted) {
-		u.count += by
-	}
-}
-
-// contents is the keys of the copy with their sizes.
-type contents struct {
-	usage
-	sizes map[string]int
-}
-
-// load reads the copy.
-func (c *copier) load(ctx context.Context, each func(sdk.KV)) error {
-	c.held = contents{sizes: map[string]int{}}
-	return scan(ctx, c.cfg.Client, c.to, 0, func(kv sdk.KV) error {
-		c.held.sizes[kv.Key] = size(kv.Key, kv.Value)
-		c.held.add(c.counted, kv.Key, c.held.sizes[kv.Key], 1)
-		each(kv)
-		return nil
-	})
-}
-
-func (c *copier) within(u usage) error {
-	switch {
-	case u.count > c.cfg.MaxCount && c.registry:
-		return fmt.Errorf("%w: more than %d; raise --max-count if this cluster has room", errTooMany, c.cfg.MaxCount)
-	case u.count > c.cfg.MaxCount:
-		return fmt.Errorf("%w: more than %d keys; raise --max-count if this cluster has room", errTooLarge, c.cfg.MaxCount)
-	case u.bytes > c.cfg.MaxBytes:
-		return fmt.Errorf("%w: more than %d bytes; raise --max-bytes if this cluster has room", errTooLarge, c.cfg.MaxBytes)
-	}
-	return nil
-}
-
 // txnLimits bound a transaction: it nests up to width transactions of width operations each.
 type txnLimits struct{ width, bytes int }
 
@@ -88,53 +42,82 @@ var defaultLimits = txnLimits{width: 60, bytes: 1 << 20}
 
 func (l txnLimits) fit(ops, bytes int) bool { return ops <= l.width*l.width && bytes <= l.bytes }
 
-// write applies a batch to the copy and moves the cursor to next. Of several transactions only the last moves the cursor, so a
-// successor repeats the others. After an error the copy has to be loaded again.
+// write applies a batch to the copy and moves the cursor to next. Of several transactions only the
+// last moves the cursor, so a successor repeats the others. Keys that the cluster rejects are found
+// by bisection and skipped. After an error the copy has to be loaded again.
 func (c *copier) write(ctx context.Context, b batch, next far.Cursor) error {
-	c.account(b)
-	if err := c.within(c.held.usage); err != nil {
+	for key, ch := range b {
+		delete(c.skipped, key)
+		if ch.deleted && !c.held.has(key) {
+			delete(b, key)
+		}
+	}
+	keys := c.ordered(b)
+	used := c.usageAfter(b, keys)
+	for _, s := range c.skipped { // they are kept in memory
+		used.bytes += int64(len(s.value))
+	}
+	if err := c.within(used); err != nil {
 		return err
 	}
-	next.Count = c.held.count
-	keys := c.ordered(b)
-	for {
-		ops, cursor := c.limits.head(b, keys), c.cursor
+	for most := len(keys); ; {
+		ops, cursor := c.limits.head(b, keys[:min(most, len(keys))]), c.cursor
 		if len(ops) == len(keys) {
+			used = c.usageAfter(b, keys)
 			cursor = next
+			cursor.Count, cursor.Sum = used.count, new(used.sum)
+			c.describeGaps(&cursor)
 		}
 		switch err := c.commit(ctx, ops, cursor); {
-		case len(ops) > 1 && says(err, rpctypes.ErrGRPCTooManyOps):
+		case err == nil:
+			for _, key := range keys[:len(ops)] {
+				c.record(key, b[key])
+			}
+			if keys = keys[len(ops):]; len(keys) == 0 {
+				c.logSkipped()
+				return nil
+			}
+			most = min(2*most, len(keys))
+		case len(ops) > 1 && c.limits.width > 1 && says(err, rpctypes.ErrGRPCTooManyOps):
 			c.limits.width /= 2
-		case len(ops) > 1 && (says(err, rpctypes.ErrGRPCRequestTooLarge) || err != nil && strings.Contains(err.Error(), "larger than max")):
+		case len(ops) > 1 && tooLarge(err):
 			c.limits.bytes /= 2
-		case err != nil:
-			return fmt.Errorf("writing the copy: %w", err)
-		case len(ops) == len(keys):
-			return nil
+		case len(ops) == 0 || !c.rejectsKeys(ctx, err):
+			return c.explainLocal("writing", err)
+		case len(ops) > 1:
+			most = len(ops) / 2
 		default:
-			keys = keys[len(ops):]
+			if err := c.skip(b, keys[0], err); err != nil {
+				return err
+			}
+			if _, substituted := b[keys[0]]; !substituted {
+				keys = keys[1:]
+			}
 		}
 	}
+}
+
+// explainLocal adds the remedy to an error of the local cluster.
+func (c *copier) explainLocal(doing string, err error) error {
+	switch {
+	case errors.Is(err, sdk.ErrNoSpace):
+		return fmt.Errorf("this cluster is full: %s: %w", makeRoom, err)
+	case denied(err):
+		return fmt.Errorf("%s the copy: %w; run %s", doing, err, c.admitCommand())
+	}
+	return fmt.Errorf("%s the copy: %w", doing, err)
+}
+
+// admitCommand returns the quoted command that lets the link write its copy.
+func (c *copier) admitCommand() string {
+	if c.registry {
+		return fmt.Sprintf("'muster ctl dc admit %s --writer'", c.cfg.DC)
+	}
+	return fmt.Sprintf("'muster ctl dc admit %s --writer --keys %s'", c.cfg.DC, c.to)
 }
 
 func says(err, what error) bool {
 	return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(what))
-}
-
-// account notes what the copy holds after a batch, and drops the batch's deletes of keys that the copy lacks.
-func (c *copier) account(b batch) {
-	for key, ch := range b {
-		if old, had := c.held.sizes[key]; had {
-			c.held.add(c.counted, key, old, -1)
-			delete(c.held.sizes, key)
-		} else if ch.deleted {
-			delete(b, key)
-		}
-		if !ch.deleted {
-			c.held.sizes[key] = size(key, ch.value)
-			c.held.add(c.counted, key, c.held.sizes[key], 1)
-		}
-	}
 }
 
 // ordered sorts a batch's keys so that a reader between two of its transactions never sees an instance without the record that takes
@@ -171,25 +154,34 @@ func (l txnLimits) head(b batch, keys []string) (ops []sdk.Op) {
 	return ops
 }
 
+// nest groups operations into transactions, so that more of them fit the cluster's limit.
+func (c *copier) nest(ops []sdk.Op) (nested []sdk.Op) {
+	for part := range slices.Chunk(ops, c.limits.width) {
+		nested = append(nested, sdk.OpTxn(sdk.Txn{Then: part}))
+	}
+	return nested
+}
+
 // commit runs one transaction that also stores the cursor.
 func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor far.Cursor) error {
-	txn := sdk.Txn{If: append(slices.Clone(c.guard), sdk.CmpMod(c.cursorKey, "=", c.cursorRev))}
-	for part := range slices.Chunk(ops, c.limits.width) {
-		txn.Then = append(txn.Then, sdk.OpTxn(sdk.Txn{Then: part}))
-	}
-	txn.Then = append(txn.Then, sdk.OpPut(c.cursorKey, cursor.Encode()))
+	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
 	if cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard) {
-		txn.Then = append(txn.Then, sdk.OpDelete(c.acceptKey())) // an acceptance must not outlive the hold that it was for
+		ops = append(ops, sdk.OpDelete(c.acceptKey())) // an acceptance must not outlive the hold that it was for
 	}
+	rev, err := c.transact(ctx, ops)
+	if err == nil {
+		c.cursor, c.cursorRev = cursor, rev
+	}
+	return err
+}
+
+// transact runs ops if the lock is held and the cursor is unchanged, and returns the new revision.
+func (c *copier) transact(ctx context.Context, ops []sdk.Op) (int64, error) {
 	sleep(ctx, time.Until(c.nextWrite))
 	c.nextWrite = time.Now().Add(pace)
-	r, err := c.cfg.Client.Txn(ctx, txn)
-	if err != nil {
-		return err
+	r, err := c.cfg.Client.Txn(ctx, sdk.Txn{If: append(slices.Clone(c.guard), sdk.CmpMod(c.cursorKey, "=", c.cursorRev)), Then: ops})
+	if err == nil && !r.Succeeded {
+		err = errFenced
 	}
-	if !r.Succeeded {
-		return errFenced
-	}
-	c.cursor, c.cursorRev = cursor, r.Header.Revision
-	return nil
+	return r.Header.Revision, err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -45,10 +46,24 @@ type Cursor struct {
 	Replaced time.Time `json:"replaced,omitzero"`
 	// Error says why the copier makes no progress.
 	Error string `json:"error,omitempty"`
+
+	// The fields below are missing from the cursors of earlier releases, which ignore them.
+
+	// Sum is a checksum of the copy as the copier wrote it, too short to give a value away.
+	Sum *uint16 `json:"sum,omitempty"`
+	// Skipped counts the keys that this cluster rejected. SkipReasons explains the first few.
+	Skipped     int      `json:"skipped,omitempty"`
+	SkipReasons []string `json:"skip_reasons,omitempty"`
+	// Outdated counts the records that are known to differ from the source: instances or plain keys
+	// whose delete is held back, and skipped keys whose previous value could not be removed.
+	Outdated int `json:"outdated,omitempty"`
+	// Warnings are faults that don't affect the copy yet.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Witness is a change in the source's history. A source that lacks it has another history, whatever its ids say.
 type Witness struct {
+	// Key is empty if it is too long to be stored with each write.
 	Key      []byte `json:"key"`
 	Revision int64  `json:"revision"`
 	Deleted  bool   `json:"deleted,omitempty"`
@@ -63,11 +78,17 @@ func (c Cursor) Encode() []byte {
 	return b
 }
 
+// ErrVersion means that a cursor was written by a later release.
+var ErrVersion = errors.New("unknown format")
+
 // DecodeCursor reads the stored form. After an error the cursor has only Error set.
 func DecodeCursor(value []byte) (Cursor, error) {
 	var c Cursor
 	err := json.Unmarshal(value, &c)
-	if err == nil && c.Version != version {
+	switch {
+	case c.Version > version:
+		err = fmt.Errorf("%w: it has version %d, this release reads version %d", ErrVersion, c.Version, version)
+	case err == nil && c.Version != version:
 		err = fmt.Errorf("it has version %d, this release reads version %d", c.Version, version)
 	}
 	if err != nil {
@@ -75,21 +96,6 @@ func DecodeCursor(value []byte) (Cursor, error) {
 		return Cursor{Error: err.Error()}, err
 	}
 	return c, nil
-}
-
-// Stale reports whether the copy has gone unconfirmed for too long, or was never complete.
-func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }
-
-// Holding says what deletes wait for, and is empty if they don't.
-func (c Cursor) Holding() string {
-	const replaced = "the source was restored or founded anew: deletes wait "
-	switch {
-	case c.Replaced.IsZero():
-		return ""
-	case c.To == "":
-		return replaced + "until " + c.Replaced.Add(HoldDeletes).UTC().Format(time.RFC3339)
-	}
-	return replaced + "for muster link --accept-source"
 }
 
 // Copy is one copy of another data centre's registry or keys.

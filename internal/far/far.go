@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -63,17 +64,26 @@ type Identity struct {
 	Cluster  uint64 `json:"cluster,string"`
 	ID       string `json:"id,omitempty"`
 	Revision int64  `json:"revision"`
+	// History is unknown for members of earlier releases, and in their cursors.
+	History historyid.ID `json:"history,omitzero"`
 }
 
 // Continues reports whether i may be a later state of the same history as earlier.
 func (i Identity) Continues(earlier Identity) bool {
-	return i.Cluster == earlier.Cluster && (earlier.ID == "" || i.ID == earlier.ID) && i.Revision >= earlier.Revision
+	return i.Cluster == earlier.Cluster && (earlier.ID == "" || i.ID == earlier.ID) &&
+		!i.History.Conflicts(earlier.History) && i.Revision >= earlier.Revision
+}
+
+// IdentityOf returns the identity, without Name and ID, in a response that c has just received.
+func IdentityOf(c *sdk.Client, h sdk.Header) Identity {
+	history, _ := historyid.Parse(c.History()) // the client returns a valid ID or none
+	return Identity{Cluster: h.ClusterID, Revision: h.Revision, History: history}
 }
 
 // Identify reads a cluster's identity from a quorum.
 func Identify(ctx context.Context, c *sdk.Client) (Identity, error) {
 	r, err := c.Get(ctx, IdentityPrefix, sdk.WithPrefix())
-	id := Identity{Cluster: r.Header.ClusterID, Revision: r.Header.Revision}
+	id := IdentityOf(c, r.Header)
 	for _, kv := range r.KVs {
 		switch kv.Key {
 		case NameKey:

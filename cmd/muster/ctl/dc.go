@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/far"
@@ -94,15 +95,30 @@ func dcListCommand(g *globals) *cobra.Command {
 		Use:   "list",
 		Short: "List the linked data centres and the age of their copies",
 		Long: `List the copies that this cluster has of other data centres: name, state, the source's revision, contents, and any problem. A copy
-is current until it has gone unconfirmed for 45 s. Only this cluster is asked.`,
+is current unless it has gone unconfirmed for 45 s, its link reports an error (stuck), some keys could not be copied (partial), or
+it retains what a restored source lacks (holding). Only this cluster is asked.`,
 		Example: `  muster ctl dc list
   muster ctl dc list -w json`,
 		Args: noArgs(g),
 		RunE: g.onDC(linksResult{}, true, func(ctx context.Context, client *sdk.Client, _ string) (result, error) {
 			copies, err := far.Copies(ctx, client)
+			if len(copies) > 0 && storeIsFull(ctx, client) {
+				for i := range copies {
+					// The alarm is still listed for a minute after it ends, so a heartbeat must be overdue too.
+					if c := &copies[i]; time.Since(c.Heard) > far.Heartbeat+time.Second {
+						c.Error = "this cluster is full, so the link can't write: compact its history, delete keys or raise --quota-backend-bytes"
+					}
+				}
+			}
 			return newLinksResult(copies, time.Now()), err
 		}),
 	}
+}
+
+// storeIsFull reports whether the NOSPACE alarm is raised. A link can't store that error itself.
+func storeIsFull(ctx context.Context, client *sdk.Client) bool {
+	r, _ := pb.NewMaintenanceClient(client.Conn()).Alarm(ctx, &pb.AlarmRequest{}) // the copies' age shows it too
+	return slices.ContainsFunc(r.GetAlarms(), func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_NOSPACE })
 }
 
 func dcForgetCommand(g *globals) *cobra.Command {

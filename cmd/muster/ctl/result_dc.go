@@ -34,15 +34,17 @@ func (r dcResult) json(bool) any { return r }
 
 // linkLine is one copy. From and To are empty for the registry's.
 type linkLine struct {
-	Name        string `json:"name"`
-	From        string `json:"from,omitempty"`
-	To          string `json:"to,omitempty"`
-	State       string `json:"state"`
-	Age         int64  `json:"age"`
-	SourceRev   int64  `json:"source_rev"`
-	Count       int    `json:"count"`
-	DeletesHeld bool   `json:"deletes_held"`
-	Error       string `json:"error,omitempty"`
+	Name        string   `json:"name"`
+	From        string   `json:"from,omitempty"`
+	To          string   `json:"to,omitempty"`
+	State       string   `json:"state"`
+	Age         int64    `json:"age"`
+	SourceRev   int64    `json:"source_rev"`
+	Count       int      `json:"count"`
+	DeletesHeld bool     `json:"deletes_held"`
+	Error       string   `json:"error,omitempty"`
+	Skipped     int      `json:"skipped,omitempty"`
+	Problems    []string `json:"problems,omitempty"`
 
 	cells []string // as people read it
 }
@@ -56,8 +58,8 @@ func newLinksResult(copies []far.Copy, now time.Time) linksResult {
 	for _, c := range copies {
 		age := max(0, now.Sub(c.Heard).Truncate(time.Second))
 		l := linkLine{
-			Name: c.DC, From: c.From, To: c.To, State: "current", Age: int64(age.Seconds()), SourceRev: c.Source.Revision, Count: c.Count,
-			DeletesHeld: !c.Replaced.IsZero(), Error: c.Error,
+			Name: c.DC, From: c.From, To: c.To, State: c.State(now), Age: int64(age.Seconds()), SourceRev: c.Source.Revision, Count: c.Count,
+			DeletesHeld: !c.Replaced.IsZero(), Error: c.Error, Skipped: c.Skipped, Problems: c.Problems(),
 		}
 		state, plural := l.State, "s"
 		if c.Count == 1 {
@@ -67,12 +69,13 @@ func newLinksResult(copies []far.Copy, now time.Time) linksResult {
 		if c.To != "" {
 			contents = fmt.Sprintf("%d key%s from %s in %s", c.Count, plural, c.From, c.To)
 		}
-		if c.Heard.IsZero() {
-			l.State, l.Age, state = "new", 0, "not copied yet"
-		} else if c.Stale(now) {
-			l.State, state, contents = "stale", "unheard for "+age.String(), contents+" as last known"
+		switch l.State {
+		case far.StateNew:
+			l.Age, state = 0, "not copied yet"
+		case far.StateStale:
+			state, contents = "unheard for "+age.String(), contents+" as last known"
 		}
-		l.cells = []string{c.DC, state, fmt.Sprint("revision ", l.SourceRev), contents, strings.Trim(c.Error+"; "+c.Holding(), "; ")}
+		l.cells = []string{c.DC, state, fmt.Sprint("revision ", l.SourceRev), contents, strings.Join(l.Problems, "; ")}
 		r.Links = append(r.Links, l)
 	}
 	return r
@@ -87,7 +90,11 @@ func (r linksResult) simple(t *text) {
 func (r linksResult) fields(t *text) {
 	for _, l := range r.Links {
 		t.printf("\"Name\" : %q\n\"From\" : %q\n\"To\" : %q\n\"State\" : %q\n\"Age\" : %d\n", l.Name, l.From, l.To, l.State, l.Age)
-		t.printf("\"SourceRev\" : %d\n\"Count\" : %d\n\"DeletesHeld\" : %t\n\"Error\" : %q\n\n", l.SourceRev, l.Count, l.DeletesHeld, l.Error)
+		t.printf("\"SourceRev\" : %d\n\"Count\" : %d\n\"DeletesHeld\" : %t\n\"Error\" : %q\n", l.SourceRev, l.Count, l.DeletesHeld, l.Error)
+		for _, problem := range l.Problems {
+			t.printf("\"Problem\" : %q\n", problem)
+		}
+		t.printf("\n")
 	}
 }
 

@@ -1,0 +1,95 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"strings"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// size is about what a key takes in a request and in the store.
+func size(key string, value []byte) int { return len(key) + len(value) + 32 }
+
+// entry summarizes one key and its value. The zero entry stands for a missing key.
+type entry struct {
+	size int
+	sum  uint16
+}
+
+func entryOf(key string, ch change) entry {
+	if ch.deleted {
+		return entry{}
+	}
+	sum := crc32.Update(crc32.ChecksumIEEE([]byte(key)), crc32.IEEETable, ch.value)
+	return entry{size(key, ch.value), uint16(sum)}
+}
+
+// usage summarizes a set of keys. Config.MaxCount and Config.MaxBytes bound it.
+type usage struct {
+	count int
+	bytes int64
+	sum   uint16
+}
+
+// replace updates u for a key whose entry changes. Only keys under the prefix counted count.
+func (u *usage) replace(counted, key string, before, after entry) {
+	u.bytes += int64(after.size - before.size)
+	u.sum += after.sum - before.sum
+	if strings.HasPrefix(key, counted) {
+		u.count += min(after.size, 1) - min(before.size, 1)
+	}
+}
+
+// contents describes the keys in the copy.
+type contents struct {
+	usage
+	entries map[string]entry
+}
+
+func (c *contents) has(key string) bool { return c.entries[key].size > 0 }
+
+// load reads the copy, and reports whether it differs from what the link last wrote.
+func (c *copier) load(ctx context.Context, each func(sdk.KV)) (edited bool, err error) {
+	c.held = contents{entries: map[string]entry{}}
+	err = scan(ctx, c.cfg.Client, c.to, 0, func(kv sdk.KV) error {
+		c.record(kv.Key, change{value: kv.Value})
+		each(kv)
+		return nil
+	})
+	if err != nil {
+		return false, c.explainLocal("reading", err)
+	}
+	return c.held.count != c.cursor.Count || c.cursor.Sum != nil && *c.cursor.Sum != c.held.sum, nil
+}
+
+// record notes a change that the copy has.
+func (c *copier) record(key string, ch change) {
+	e := entryOf(key, ch)
+	c.held.replace(c.counted, key, c.held.entries[key], e)
+	if c.held.entries[key] = e; ch.deleted {
+		delete(c.held.entries, key)
+	}
+}
+
+// usageAfter returns the copy's usage once the changes of these keys are applied.
+func (c *copier) usageAfter(b batch, keys []string) usage {
+	u := c.held.usage
+	for _, key := range keys {
+		u.replace(c.counted, key, c.held.entries[key], entryOf(key, b[key]))
+	}
+	return u
+}
+
+func (c *copier) within(u usage) error {
+	switch {
+	case u.count > c.cfg.MaxCount && c.registry:
+		return fmt.Errorf("%w: more than %d; raise --max-count if this cluster has room", errTooMany, c.cfg.MaxCount)
+	case u.count > c.cfg.MaxCount:
+		return fmt.Errorf("%w: more than %d keys; raise --max-count if this cluster has room", errTooLarge, c.cfg.MaxCount)
+	case u.bytes > c.cfg.MaxBytes:
+		return fmt.Errorf("%w: more than %d bytes; raise --max-bytes if this cluster has room", errTooLarge, c.cfg.MaxBytes)
+	}
+	return nil
+}

@@ -1,0 +1,119 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// maxSkipped bounds the skipped keys. Beyond it the fault is not one of single keys, and the
+	// copy stops.
+	maxSkipped = 256
+	// namedSkips is the number of skipped keys that the cursor names.
+	namedSkips = 3
+)
+
+// notCopied replaces a health record or override that was rejected. Readers take an instance out
+// of traffic if they can't decode such a record; without one it would count as healthy.
+var notCopied = []byte("rejected by this cluster: see muster ctl dc list")
+
+// skippedKey is a change that the local cluster rejected. It is tried again at each heartbeat.
+type skippedKey struct {
+	change
+	reason   string
+	outdated bool // the copy's previous value could not be removed either
+}
+
+func tooLarge(err error) bool {
+	return says(err, rpctypes.ErrGRPCRequestTooLarge) || err != nil && strings.Contains(err.Error(), "larger than max")
+}
+
+// rejectsKeys reports whether err, the result of a write, is caused by some of the keys written.
+// Otherwise the cluster rejects the cursor alone too.
+func (c *copier) rejectsKeys(ctx context.Context, err error) bool {
+	if simbug.On(simbug.ValueBlocksLink) {
+		return false
+	}
+	if errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrNoSpace) {
+		return c.commit(ctx, nil, c.cursor) == nil
+	}
+	return tooLarge(err)
+}
+
+// skip notes that the change of key was rejected, and replaces it in b with one that removes the
+// copy's outdated value. It deletes key from b if there is nothing more to write.
+func (c *copier) skip(b batch, key string, cause error) error {
+	s, again := c.skipped[key]
+	if !again {
+		if len(c.skipped) >= maxSkipped {
+			return fmt.Errorf("more than %d keys are rejected, such as %s", maxSkipped, c.skipReason(key, b[key], cause))
+		}
+		s = skippedKey{change: b[key], reason: c.skipReason(key, b[key], cause)}
+	}
+	substitute := change{deleted: true}
+	if kind, _ := c.parse(key); !s.deleted && (kind == discovery.KindHealth || isOverride(kind)) {
+		substitute = change{value: notCopied}
+	}
+	switch {
+	case c.held.entries[key] == entryOf(key, substitute):
+		delete(b, key)
+	case again || s.deleted:
+		s.outdated, s.reason = true, s.reason+"; the copy is outdated there"
+		delete(b, key)
+	default:
+		b[key] = substitute
+	}
+	c.skipped[key] = s
+	return nil
+}
+
+func (c *copier) skipReason(key string, ch change, cause error) string {
+	why := fmt.Sprintf("its %d bytes exceed this cluster's limit: shrink or delete it in %s, or raise --max-request-bytes here", len(ch.value), c.cfg.DC)
+	switch {
+	case errors.Is(cause, sdk.ErrPermissionDenied):
+		why = "the link's user may not write it: run " + c.admitCommand()
+	case errors.Is(cause, sdk.ErrNoSpace):
+		why = fmt.Sprintf("this cluster has no room for its %d bytes: %s", len(ch.value), makeRoom)
+	}
+	return fmt.Sprintf("%.200q is not copied: %s", c.original(key), why)
+}
+
+// describeGaps stores in the cursor where the copy differs from its source.
+func (c *copier) describeGaps(cursor *far.Cursor) {
+	cursor.Skipped, cursor.SkipReasons, cursor.Outdated = len(c.skipped), nil, 0
+	for _, key := range slices.Sorted(maps.Keys(c.skipped)) {
+		if len(cursor.SkipReasons) < namedSkips {
+			cursor.SkipReasons = append(cursor.SkipReasons, c.skipped[key].reason)
+		}
+		if c.skipped[key].outdated {
+			cursor.Outdated++
+		}
+	}
+	for key := range c.retained {
+		if strings.HasPrefix(key, c.counted) {
+			cursor.Outdated++
+		}
+	}
+}
+
+// logSkipped logs the skipped keys that have not been logged yet.
+func (c *copier) logSkipped() {
+	logged := map[string]bool{}
+	for key, s := range c.skipped {
+		if logged[key] = true; !c.logged[key] {
+			c.log.Warn("a key is skipped; the others are copied", "reason", s.reason)
+		}
+	}
+	c.logged = logged
+}

@@ -102,6 +102,8 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 		return emptyReply(want), nil
 	case RaiseLevel:
 		return m.applyRaiseLevel(body, want)
+	case BeginHistory:
+		return m.applyBeginHistory(body, c.Time, want)
 	case AuthChange:
 		return m.applyAuth(body, want)
 	case Authenticate:

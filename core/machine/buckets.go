@@ -49,7 +49,9 @@ const (
 	musterFormat   = "format" // of this bucket; the others are etcd's to version
 	musterFull     = "full"
 	musterDisputed = "disputed"
-	musterHash     = "hash" // version, then value
+	musterHash     = "hash"    // version, then value
+	musterHistory  = "history" // lineage, then history
+	musterAdvance  = "advance" // time of the backup; present until the revision has advanced
 	musterLevel    = "level"
 	musterMaxTime  = "maxTime"
 	musterRevision = "revision"
@@ -100,6 +102,7 @@ func (v *View) Buckets() ([]Bucket, error) {
 	if v.Level > FirstLevel { // the first release knows none, and refuses what it doesn't know
 		muster = append(muster, pair{musterLevel, be64(uint64(v.Level))})
 	}
+	muster = append(muster, v.historyPairs()...)
 	if v.Disputed {
 		muster = append(muster, pair{musterDisputed, []byte{1}})
 	}

@@ -34,6 +34,7 @@ const (
 	AuthChange       Kind = 18 // body: etcdserverpb.InternalRaftRequest with one request that changes users or roles
 	Authenticate     Kind = 19 // body: digest of the token that stands for the command's user from now on
 	LeaseSuspect     Kind = 20 // body: Suspicion.Encode
+	BeginHistory     Kind = 21 // body: EncodeBeginHistory
 )
 
 // Command is one request to change the state, as it travels through the log.

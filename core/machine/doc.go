@@ -12,6 +12,8 @@
 //   - View is the state at a log entry boundary. Buckets exports it as a checkpoint in etcd's layout; Restore and
 //     Refound read a checkpoint, including one from etcd.
 //   - Level is the feature level: the set of commands that all members understand.
+//   - View.History identifies the sequence of revisions. BeginHistory sets it and, after a restore, advances the
+//     revision by the leader's clock (history.go).
 //   - Settings are the limits that affect results, such as the quota (quota.go). They are replicated, so a flag can't
 //     make one member refuse what the others accept. The leader's flags become the cluster's settings once per term.
 //   - Permit is a user's permissions in a View. It checks every range that a request touches.
@@ -48,7 +50,7 @@
 //
 //   - Apply never panics on any input. It refuses bad input the same way on all members.
 //   - A refused command changes nothing, except that ErrNoSpace raises an alarm.
-//   - Each command takes at most one revision. A published view ends at an entry boundary.
+//   - Each command but BeginHistory takes at most one revision. A published view ends at an entry boundary.
 //   - Results, state and running hash don't depend on batching, publishing, physical compaction, checkpoints or whether
 //     replies were wanted. A metamorphic test checks this.
 //   - The keys of an expired or revoked lease are deleted in the same revision, in key order. A key is attached only to

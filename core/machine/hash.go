@@ -36,6 +36,7 @@ const (
 //	effectLevel     feature level      0
 //	effectAuth      auth revision      sum over users and roles
 //	effectSuspect   lease id           until when it is kept, 0: it is an ordinary one again
+//	effectHistory   lineage            history
 //	effectRestored  revision           HashKV of a snapshot that a cluster was founded on
 //	effectRestored  compact revision   number of leases
 //
@@ -58,6 +59,7 @@ const (
 	effectLevel
 	effectAuth
 	effectSuspect
+	effectHistory
 )
 
 // fold takes in one effect. Each step is a bijection of the hash for a given

@@ -51,6 +51,7 @@ var kinds = [...]struct {
 	AuthChange:       {"AuthChange", 2, true},
 	Authenticate:     {"Authenticate", 2, true},
 	LeaseSuspect:     {"LeaseSuspect", 2, false},
+	BeginHistory:     {"BeginHistory", HistorySince, false},
 }
 
 // Client reports whether clients may cause a command of this kind, so that a

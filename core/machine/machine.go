@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 // Config is what a machine needs to know beyond its state. The zero value works.
@@ -62,6 +63,8 @@ type Machine struct {
 	speaks, level  Level // what this release and what the cluster does
 	maxTime        int64 // the latest of all commands' times
 	confState      *raftpb.ConfState
+	history        historyid.ID
+	advance        pendingAdvance
 
 	index, term uint64 // of the last entry that was applied whole
 	within      bool   // inside an entry: something was applied since

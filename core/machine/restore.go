@@ -42,7 +42,7 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 // takes over the data in src: keys and leases are those of src, members are the
 // given ones, the index is 0; settings are those of cfg and, where it leaves them open, of src. The revision is raised by bump and, if asked for,
 // all history up to there is marked compacted, so that nobody who knew the old
-// cluster mistakes a new revision for an old one.
+// cluster mistakes a new revision for an old one. The lineage is kept and the history ID cleared.
 func Refound(cfg Config, src Source, bump int64, markCompacted bool, members ...membership.Member) (*Machine, error) {
 	if bump < 0 || bump > math.MaxInt64/2 {
 		return nil, fmt.Errorf("%w: revision bump of %d", ErrBadCheckpoint, bump)
@@ -67,6 +67,7 @@ func Refound(cfg Config, src Source, bump int64, markCompacted bool, members ...
 	m.members, m.confState = fresh.members, fresh.confState
 	m.members.SetMaxLearners(int(m.settings.MaxLearners))
 	m.alarms, m.full, m.disputed, m.clusterVersion = nil, false, false, ""
+	m.history.History, m.advance = 0, pendingAdvance{}
 	m.index, m.term, m.hash, m.recent = 0, 0, 0, hashLog{} // the content is what it is
 	// A member founded from other data, or from none, is found out by the first
 	// comparison of hashes.
@@ -211,6 +212,14 @@ func (r *restoring) muster(k, v []byte) error {
 			err = fmt.Errorf("%w: feature level %d, this one speaks %d", ErrNewerCheckpoint, n, m.speaks)
 		}
 		m.level = max(FirstLevel, Level(n))
+		return err
+	case musterHistory:
+		id, err := parseHistory(k, v)
+		m.history = id
+		return err
+	case musterAdvance:
+		n, err := number(k, v)
+		m.advance = pendingAdvance{due: true, backupTime: int64(n)}
 		return err
 	case musterMaxTime:
 		n, err := number(k, v)

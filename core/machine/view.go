@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 // View is the whole state at the end of one entry. It never changes and any
@@ -16,6 +17,9 @@ type View struct {
 	KV     *mvcc.View
 	Leases *lease.TableView
 	Auth   *auth.State
+
+	// History is unknown below HistorySince. A restored cluster has only its lineage at first.
+	History historyid.ID
 
 	Index, Term    uint64
 	ConfState      *raftpb.ConfState
@@ -33,6 +37,7 @@ type View struct {
 	Hash           uint64   // over all effects and what they led to, of version stateVersion
 
 	running  runningHash
+	advance  pendingAdvance
 	full     bool
 	shortage shortage
 }
@@ -49,6 +54,7 @@ func (m *Machine) Publish() *View {
 		KV:             m.kv.Publish(),
 		Leases:         m.leases.Publish(),
 		Auth:           m.auth,
+		History:        m.history,
 		Index:          m.index,
 		Term:           m.term,
 		ConfState:      m.confState,
@@ -65,6 +71,7 @@ func (m *Machine) Publish() *View {
 		Diverged:       m.diverged,
 		Hash:           m.stateHash(),
 		running:        m.hash,
+		advance:        m.advance,
 		full:           m.full,
 		shortage:       m.shortage,
 	}

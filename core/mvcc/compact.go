@@ -49,7 +49,7 @@ func (s *Store) CompactStep(n int) (more bool) {
 			}
 			// Tombstones at the last compacted revision were kept; their time has come.
 			c.target, c.state, c.seq = s.compactRev, marking, s.h.next
-			if p := s.h.from(c.done); p.i < s.h.chunkAt(p.chunk).len() {
+			if p := s.h.from(c.done); p.chunk <= len(s.h.sealed) && p.i < s.h.chunkAt(p.chunk).len() {
 				c.seq = s.h.chunkAt(p.chunk).seq(p.i)
 			}
 		case marking:

@@ -84,6 +84,16 @@ func (s *Store) Compact(rev int64) error {
 	return nil
 }
 
+// SkipTo raises the revision to rev, which must be higher, and compacts all earlier revisions.
+func (s *Store) SkipTo(rev int64) {
+	s.mustBeIdle("SkipTo")
+	if rev <= s.rev {
+		panic(fmt.Sprintf("mvcc: SkipTo(%d) at revision %d", rev, s.rev))
+	}
+	s.rev = rev
+	_ = s.Compact(rev) // neither compacted nor in the future
+}
+
 // Publish freezes the present state as a View, in O(1). Later writes copy what the View holds.
 func (s *Store) Publish() *View {
 	s.mustBeIdle("Publish")

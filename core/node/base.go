@@ -26,6 +26,8 @@ type base struct {
 	role   raft.StateType
 	// established: this member leads and has applied its term's first entry.
 	established bool
+	// heldBack: this leader has stopped waiting for the feature level; see awaitsHistory.
+	heldBack bool
 }
 
 func (b *base) done(c Completion) { b.eff.Done = append(b.eff.Done, c) }
@@ -37,12 +39,21 @@ func (b *base) send(to uint64, m *Message) {
 // proposeOwn proposes a command of the stepper's own and returns its id, 0 if raft
 // did not take it or not all members would understand it.
 func (b *base) proposeOwn(kind machine.Kind, body []byte) uint64 {
-	if kind.Since() > b.cfg.View().Level && kind != machine.RaiseLevel {
+	if kind.Since() > b.cfg.View().Level {
 		return 0
 	}
-	batch := NewBatch(len(body)+64, 0)
-	id := b.cfg.NextID()
-	batch.Add(&machine.Command{Kind: kind, ID: id, Member: b.cfg.ID, Body: body})
+	return b.proposeCommands(machine.Command{Kind: kind, Body: body})
+}
+
+// proposeCommands proposes commands as one entry, without checking their level. It returns the id
+// of the first, or 0 if raft did not take the entry.
+func (b *base) proposeCommands(commands ...machine.Command) uint64 {
+	batch := NewBatch(len(commands[0].Body)+64, 0)
+	for i := range commands {
+		commands[i].ID, commands[i].Member = b.cfg.NextID(), b.cfg.ID
+		batch.Add(&commands[i])
+	}
+	id := commands[0].ID
 	if simbug.On(simbug.OldLeaderExpires) && b.leader != 0 && b.role != raft.StateLeader {
 		b.send(b.leader, &Message{kind: msgForward, content: &content{seq: b.cfg.NextID(), batch: batch.Data}})
 		return id

@@ -23,6 +23,7 @@
 //	contacts.go    failure detection: which members were heard recently
 //	handover.go    leader transfer: on request, before a removal, when the disk hangs
 //	dispute.go     hash checks, and which member has diverged
+//	history.go     gives a new or restored cluster its history ID before it serves
 //	level.go       raises the feature level
 //
 // # The goroutines of a Node

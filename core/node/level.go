@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -35,10 +36,23 @@ type levels struct {
 // reset forgets what members told in an earlier term.
 func (l *levels) reset() { l.told, l.raised, l.behind = map[uint64]machine.Level{}, 0, nil }
 
+// reportsIn reports whether an outgoing message carries this member's level. A new cluster waits
+// for its level, so until then replies to appends carry it too: they precede the first heartbeat.
+func (l *levels) reportsIn(m *raftpb.Message) bool {
+	switch m.GetType() {
+	case raftpb.MessageType_MsgHeartbeatResp:
+		return l.cfg.Speaks > machine.FirstLevel
+	case raftpb.MessageType_MsgAppResp:
+		return l.cfg.Speaks >= machine.HistorySince && l.cfg.View().Level == machine.FirstLevel
+	default:
+		return false
+	}
+}
+
 // note takes what a member's answer to a heartbeat says. It may come late, to one
 // that no longer leads or, after a restart, never has.
 func (l *levels) note(from uint64, m *Message) {
-	if l.role == raft.StateLeader && m.Raft.GetType() == raftpb.MessageType_MsgHeartbeatResp {
+	if l.role == raft.StateLeader && (m.level != 0 || m.Raft.GetType() == raftpb.MessageType_MsgHeartbeatResp) {
 		l.told[from] = max(m.level, machine.FirstLevel)
 	}
 }
@@ -72,8 +86,23 @@ func (l *levels) raise() {
 	}
 	if to > v.Level && (l.raised == 0 || l.now-l.raised >= l.cfg.ElectionTimeout) {
 		l.raised = l.now
-		l.proposeOwn(machine.RaiseLevel, machine.EncodeRaiseLevel(to))
+		commands := []machine.Command{{Kind: machine.RaiseLevel, Body: machine.EncodeRaiseLevel(to)}}
+		if to >= machine.HistorySince && !v.History.Known() {
+			commands = append(commands, l.beginHistoryCommand())
+		}
+		l.proposeCommands(commands...)
 	}
+}
+
+// stuck reports whether the last call of raise found a member that will hold the level back for
+// long: it runs a release without history IDs, or it has had time to answer and has not.
+func (l *levels) stuck() bool {
+	c := l.contacts
+	overdue := !c.drowsy && !c.standsStill() && l.now-max(c.ledSince, c.awake) > 2*l.cfg.ElectionTimeout
+	return slices.ContainsFunc(l.behind, func(id uint64) bool {
+		speaks, told := l.told[id]
+		return overdue || told && speaks < machine.HistorySince
+	})
 }
 
 // Behind are the members that hold the cluster's feature level back, as the leader

@@ -17,6 +17,15 @@ import (
 // The first release's members are played by ones that speak its level.
 func ofTheFirstRelease(cfg *Config) { cfg.Machine.Speaks = machine.FirstLevel }
 
+// onlyMemberSpeaks makes one member of a group play an earlier release.
+func onlyMemberSpeaks(id uint64, level machine.Level) func(*StepperConfig) {
+	return func(cfg *StepperConfig) {
+		if cfg.ID == id {
+			cfg.Speaks = level
+		}
+	}
+}
+
 func (m *member) awaitLevel(t *testing.T, want machine.Level) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -116,10 +125,9 @@ func TestWhoHasAnsweredIsNotLeftBehindForWantOfAName(t *testing.T) {
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			c := newTrio(t)
+			c := newGroup(t, 3, onlyMemberSpeaks(2, machine.FirstLevel))
 			c.down = func(from, to uint64) bool { return from == 3 || to == 3 }
 			delete(c.steps[1].contacts.heard, 3) // it voted
-			c.steps[2].cfg.Speaks = machine.FirstLevel
 			for range 3 {
 				c.tick()
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 // request is a client's command.
@@ -110,6 +111,7 @@ func (l *lone) open() {
 	}
 	l.n = n
 	n.Step.SetTime(time.Second, 1)
+	n.Step.cfg.NewHistory = func() historyid.ID { return historyid.ID{Lineage: 1, History: 2} } // it is hashed
 	n.Step.Campaign()
 	l.settle()
 }

@@ -59,6 +59,9 @@ func (g *guard) countedFor(ctx context.Context, m *method) *method {
 
 // admit decides whether the call may go on; the context it returns says for whom.
 func (g *guard) admit(ctx context.Context, m *method) (_ context.Context, requireLeader bool, err error) {
+	if err = g.checkHistory(ctx, m); err != nil {
+		return ctx, false, err
+	}
 	if requireLeader, err = g.usable(ctx, m); err == nil {
 		ctx, err = g.enter(ctx, m)
 	}

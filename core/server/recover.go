@@ -16,10 +16,6 @@ import (
 	"github.com/musterhq/muster/core/vfs"
 )
 
-// RecoveryBump is how much a recovery raises the revision, so that none that a client knows from the lost cluster means
-// something else now: more than any cluster writes in the time that was lost.
-const RecoveryBump = 1_000_000_000
-
 // forceNewCluster does what --force-new-cluster asks for, once: with the flag still there at a later start, the members that
 // joined meanwhile would be given up, too.
 func (c *Config) forceNewCluster(ctx context.Context) error {
@@ -33,7 +29,7 @@ func (c *Config) forceNewCluster(ctx context.Context) error {
 		c.Logger.Warn(done+"; it did its work at an earlier start", "to-do-it-again-delete", kept)
 		return nil
 	}
-	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, restore.Options{BumpRevision: RecoveryBump, MarkCompacted: true})
+	s, revision, err := recovery.Recover(ctx, vfs.OS(), c.DataDir, restore.Options{AdvanceRevision: true})
 	switch {
 	case errors.Is(err, node.ErrNoMember), errors.Is(err, recovery.ErrAlone):
 		c.Logger.Warn(done + "; this member has no others to give up")

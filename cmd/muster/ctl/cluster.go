@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/visible"
 )
@@ -36,7 +35,7 @@ func clusterRecoverCommand(g *globals) *cobra.Command {
 directory is, with the member stopped. It says what may be lost. --dry-run only says that: run it on all members that are left, and
 recover the one with the highest term and, among those, the highest index.
 
-Writes in the member's log count also where nobody is left to tell whether they were acknowledged. The revision is raised by 1000000000 and the history before
+Writes in the member's log count also where nobody is left to tell whether they were acknowledged. The revision is raised according to the clock and the history before
 marked compacted, so that watchers start over and fencing tokens go on rising. What was there before is kept as before-recovery.db.`,
 		Example: `  muster ctl cluster recover --data-dir /var/lib/muster --dry-run
   muster ctl cluster recover --data-dir /var/lib/muster`,
@@ -52,14 +51,14 @@ marked compacted, so that watchers start over and fencing tokens go on rising. W
 				}
 				return err
 			}
-			s, revision, err := recovery.Recover(ctx, vfs.OS(), dir, restore.Options{BumpRevision: server.RecoveryBump, MarkCompacted: true})
+			s, revision, err := recovery.Recover(ctx, vfs.OS(), dir, restore.Options{AdvanceRevision: true})
 			if err != nil {
 				return err
 			}
 			v.tellSurvivor(&s)
 			others := strings.Join(s.OthersNames(), " and ")
 			_, err = visible.Fprintf(v.out, `
-%[1]s is a new cluster of its own now, which begins at revision %[2]d. What it had before is in %[3]s.
+%[1]s is a new cluster of its own now, which begins at revision %[2]d or higher. What it had before is in %[3]s.
 Start it as ever. Delete the data directories of %[4]s before they start again: with their old data
 they would go on as the old cluster. Then they join.
 `, s.Name, revision, filepath.Join(dir, datadir.BeforeRecovery), others)

@@ -113,7 +113,7 @@ func TestSnapshotIsSavedDescribedAndRestored(t *testing.T) {
 		t.Errorf("status: exit code %d, output %q, errors %q", code, out, errOut)
 	}
 	data := filepath.Join(dir, "data")
-	if code, out, errOut := says(t, endpoint, "snapshot", "restore", file, "--data-dir", data); code != 0 || !strings.Contains(out, "begins at revision 1000000002") {
+	if code, out, errOut := says(t, endpoint, "snapshot", "restore", file, "--data-dir", data); code != 0 || !strings.Contains(out, "begins at revision 3 or higher") {
 		t.Errorf("restore: exit code %d, output %q, errors %q", code, out, errOut)
 	}
 	if code, _, errOut := says(t, endpoint, "snapshot", "restore", file, "--data-dir", data); code != 1 || !strings.Contains(errOut, "not empty") {

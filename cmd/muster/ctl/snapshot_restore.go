@@ -8,12 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/server"
 )
-
-// defaultBump is what etcd's documentation advises: more than any cluster writes between two backups.
-const defaultBump = 1_000_000_000
 
 func snapshotRestoreCommand(g *globals) *cobra.Command {
 	var (
@@ -30,8 +28,9 @@ with the same --name, --initial-cluster and --initial-advertise-peer-urls: what 
 member at that command's default peer URL. Members restored from different data refuse each other. A directory that a restore was cut short in is not started;
 restore into it once more.
 
-The revision is raised and the history before it marked compacted, so that nobody who knew the old cluster mistakes a
-new revision for an old one, and create revisions go on rising as fencing tokens must. --bump-revision 0 leaves it out.`,
+The new cluster's first leader raises the revision according to its clock and marks the earlier ones compacted. Revisions
+and fencing tokens therefore keep rising, even if the same file is restored twice. --bump-revision adds an exact amount
+instead; 0 keeps the revision and the history.`,
 		Example: `  muster ctl snapshot restore backup.db --data-dir m1
 
   # a cluster of three: the same on each machine, with its own name and peer URL
@@ -58,17 +57,21 @@ new revision for an old one, and create revisions go on rising as fencing tokens
 				return failed(exitArgs, "", err)
 			}
 			nc.Machine.Settings.Quota = cfg.QuotaBackendBytes
-			rev, err := restore.Snapshot(ctx, nc, args[0], restore.Options{BumpRevision: int64(bump), MarkCompacted: compacted, SkipHashCheck: skipHash})
+			opts, bound := restore.Options{AdvanceRevision: true, SkipHashCheck: skipHash}, " or higher"
+			if v.cmd.Flags().Changed("bump-revision") || bump != machine.FallbackBump {
+				opts, bound = restore.Options{BumpRevision: int64(bump), MarkCompacted: compacted, SkipHashCheck: skipHash}, ""
+			}
+			rev, err := restore.Snapshot(ctx, nc, args[0], opts)
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(v.out, "Restored into %s: the cluster begins at revision %d\n", nc.Dir, rev)
+			_, err = fmt.Fprintf(v.out, "Restored into %s: the cluster begins at revision %d%s\n", nc.Dir, rev, bound)
 			return err
 		}),
 	}
 	f := cmd.Flags()
 	cfg.AddFoundingFlags(f)
-	f.Uint64Var(&bump, "bump-revision", defaultBump, "how much to raise the revision")
+	f.Uint64Var(&bump, "bump-revision", machine.FallbackBump, "raise the revision by exactly this much; without the flag the clock decides, and the default applies only if the clock is unusable")
 	f.BoolVar(&compacted, "mark-compacted", true, "mark the history before the raised revision compacted")
 	f.BoolVar(&skipHash, "skip-hash-check", false, "take a file without a hash at its end, copied from a data directory, or with a wrong one")
 	f.Int64Var(&cfg.QuotaBackendBytes, "quota-backend-bytes", 0, "how much data, history included, before writes are refused (0: as in the snapshot; etcd's say nothing of it, which makes 2 GiB)")

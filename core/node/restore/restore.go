@@ -64,16 +64,22 @@ type Options struct {
 	BumpRevision int64
 	// MarkCompacted makes watches from before start over. It goes with BumpRevision.
 	MarkCompacted bool
+	// AdvanceRevision makes the cluster's first leader raise the revision according to its clock, so
+	// that no restore repeats the revisions of an earlier one. It replaces the two options above.
+	AdvanceRevision bool
 	// SkipHashCheck takes a file without a digest, or with a wrong one.
 	SkipHashCheck bool
 }
 
 // Snapshot makes cfg.Dir the directory of a founding member of a new cluster that begins with the data in a snapshot file. All
 // members must be restored from the same data with the same options: the cluster's id is derived from the result, so that others
-// find each other's cluster foreign. It returns the revision the cluster begins at.
+// find each other's cluster foreign. It returns the revision the cluster begins at; with AdvanceRevision, a lower bound.
 func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revision int64, err error) {
 	if err := cfg.setDefaults(); err != nil {
 		return 0, err
+	}
+	if opts.AdvanceRevision {
+		opts.BumpRevision, opts.MarkCompacted = 1, true
 	}
 	if (opts.BumpRevision > 0) != opts.MarkCompacted {
 		return 0, ErrBadBump
@@ -93,6 +99,9 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 	m, err := machine.Refound(cfg.Machine, src, opts.BumpRevision, opts.MarkCompacted, members...)
 	if err != nil {
 		return 0, fmt.Errorf("snapshot %s: %w", file, err)
+	}
+	if opts.AdvanceRevision {
+		m.AdvanceAtBegin()
 	}
 	m.EndEntry(datadir.FirstPosition.Index, datadir.FirstPosition.Term)
 	v := m.Publish()

@@ -1,0 +1,126 @@
+package machine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// HistorySince is the feature level from which a cluster has a history ID.
+const HistorySince Level = 3
+
+// These constants determine the result of BeginHistory, so they must never change.
+const (
+	// clockEpoch is 2026-01-01T00:00:00Z in Unix nanoseconds.
+	clockEpoch = 1_767_225_600 * int64(time.Second)
+	// revisionPeriod allots 100,000 revisions to each second since clockEpoch.
+	revisionPeriod = int64(10 * time.Microsecond)
+	// maxClockRevision is reached in 2054. It leaves room below 10^14, the first number that Lua
+	// prints inexactly.
+	maxClockRevision = 90_000_000_000_000
+	// FallbackBump is added to the revision of a restored cluster if the clock is unusable.
+	FallbackBump = 1_000_000_000
+)
+
+// pendingAdvance records that BeginHistory must advance the revision of a restored cluster.
+type pendingAdvance struct {
+	due        bool
+	backupTime int64 // MaxTime of the restored data; 0 if it came from etcd
+}
+
+// EncodeBeginHistory returns the body of a BeginHistory command. Both parts of id must be nonzero.
+func EncodeBeginHistory(id historyid.ID) []byte {
+	return wire.AppendInt(wire.AppendInt(nil, 1, int64(id.Lineage)), 2, int64(id.History))
+}
+
+// AdvanceAtBegin makes the first BeginHistory advance the revision beyond those of all earlier
+// histories of the same data. Call it on the result of Refound. The state then requires
+// HistorySince, because an earlier release would serve it without advancing.
+func (m *Machine) AdvanceAtBegin() {
+	m.level = max(m.level, HistorySince)
+	m.advance = pendingAdvance{due: true, backupTime: m.maxTime}
+}
+
+// applyBeginHistory gives the cluster its history ID, and its lineage if it has none. Only the
+// first such command has an effect.
+func (m *Machine) applyBeginHistory(body []byte, now int64, want bool) ([]byte, error) {
+	var lineage, history int64
+	if err := ints(body, &lineage, &history); err != nil {
+		return nil, err
+	}
+	if lineage == 0 || history == 0 {
+		return nil, fmt.Errorf("%w: incomplete history ID", ErrMalformed)
+	}
+	if m.history.Known() {
+		return emptyReply(want), nil
+	}
+	if m.history.Lineage == 0 {
+		m.history.Lineage = uint64(lineage)
+	}
+	m.history.History = uint64(history)
+	m.hash.fold(effectHistory, m.history.Lineage, m.history.History)
+	if m.advance.due {
+		m.advanceRevision(now)
+	}
+	m.log.Info("the cluster has its history ID", "history", m.history.String(), "revision", m.kv.Rev())
+	return emptyReply(want), nil
+}
+
+// advanceRevision moves a restored cluster to its first revision and compacts the earlier ones.
+func (m *Machine) advanceRevision(now int64) {
+	start := firstRevision(m.kv.Rev(), m.advance.backupTime, now)
+	if simbug.On(simbug.HistoryIgnored) {
+		start = 0
+	}
+	if start <= m.kv.Rev() {
+		start = m.kv.Rev() + FallbackBump
+		m.log.Warn("the leader's clock gives no revision above the backup's, so a second restore may repeat revisions; "+
+			"check the clock, or restore with --bump-revision", "clock", time.Unix(0, now).UTC(), "revision", start)
+	}
+	m.kv.SkipTo(start)
+	m.advance, m.compacting = pendingAdvance{}, start
+	m.hash.fold(effectCompact, uint64(start), 0)
+}
+
+// firstRevision returns the revision at which data that was at rev at backupTime resumes at now.
+// It grows with now faster than a cluster writes, so each restore starts above all earlier ones.
+// A result of rev or less means that the clock is unusable.
+func firstRevision(rev, backupTime, now int64) int64 {
+	start := clockRevision(now)
+	// Data can be ahead of the clock, for example after a large --bump-revision. It keeps its lead.
+	if then := clockRevision(backupTime); then > 0 && start > then {
+		start += max(rev-then, 0)
+	}
+	return min(start, maxClockRevision)
+}
+
+// clockRevision returns the revision allotted to a time in Unix nanoseconds, or 0 if the time is
+// implausible. Clamping a far future time instead would use up the range for all later restores.
+func clockRevision(t int64) int64 {
+	if t < clockEpoch || (t-clockEpoch)/revisionPeriod > maxClockRevision {
+		return 0
+	}
+	return (t - clockEpoch) / revisionPeriod
+}
+
+// historyPairs returns the checkpoint entries for the history. There are none below HistorySince.
+func (v *View) historyPairs() (p pairs) {
+	if v.History != (historyid.ID{}) {
+		p = append(p, pair{musterHistory, append(be64(v.History.Lineage), be64(v.History.History)...)})
+	}
+	if v.advance.due {
+		p = append(p, pair{musterAdvance, be64(uint64(v.advance.backupTime))})
+	}
+	return p
+}
+
+func parseHistory(k, v []byte) (historyid.ID, error) {
+	if len(v) != 16 {
+		return historyid.ID{}, fmt.Errorf("%w: %q has %d bytes instead of 16", ErrBadCheckpoint, k, len(v))
+	}
+	return historyid.ID{Lineage: binary.BigEndian.Uint64(v), History: binary.BigEndian.Uint64(v[8:])}, nil
+}

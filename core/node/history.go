@@ -1,0 +1,74 @@
+package node
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/historyid"
+)
+
+// A cluster gets its history ID in the log entry that raises it to machine.HistorySince. A restored
+// cluster may be at that level already; its leader then proposes the ID alone.
+//
+// The leader of a new or restored cluster accepts no proposal and confirms no read until the ID is
+// applied. Followers need no rule of their own, because they serve nothing before a confirmed read.
+// If other members hold the level back, the cluster serves without an ID.
+
+// awaitsHistory reports whether this member leads a cluster that must not serve clients yet.
+func (b *base) awaitsHistory() bool {
+	if b.role != raft.StateLeader || b.cfg.Speaks < machine.HistorySince {
+		return false
+	}
+	v := b.cfg.View()
+	if v.History.Known() {
+		return false
+	}
+	// A member publishes its name before it reports ready, so a cluster without names is new.
+	named := func(m membership.Member) bool { return m.Name != "" }
+	return v.Level >= machine.HistorySince || !b.heldBack && !slices.ContainsFunc(v.Members, named)
+}
+
+// beginHistoryCommand returns a BeginHistory command with a fresh ID.
+func (b *base) beginHistoryCommand() machine.Command {
+	return machine.Command{Kind: machine.BeginHistory, Body: machine.EncodeBeginHistory(b.cfg.NewHistory())}
+}
+
+// randomHistory returns an ID whose parts are random and nonzero.
+func randomHistory() historyid.ID {
+	var b [16]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return historyid.ID{Lineage: max(binary.BigEndian.Uint64(b[:]), 1), History: max(binary.BigEndian.Uint64(b[8:]), 1)}
+}
+
+// historyGate is the leader's state while awaitsHistory holds.
+type historyGate struct {
+	closed   bool          // requests may be waiting for the ID
+	proposed time.Duration // when BeginHistory was last proposed alone in this term
+}
+
+// seekHistory proposes what a waiting cluster needs to get its ID, and resumes the waiting requests
+// once it has the ID or must do without.
+func (s *Stepper) seekHistory() {
+	if s.established && s.awaitsHistory() {
+		g := &s.history
+		if s.cfg.View().Level < machine.HistorySince {
+			s.levels.raise()
+			s.heldBack = s.levels.stuck()
+		} else if g.proposed == 0 || s.now-g.proposed >= s.cfg.ElectionTimeout {
+			g.proposed = s.now
+			s.proposeCommands(s.beginHistoryCommand())
+		}
+	}
+	wasClosed := s.history.closed
+	s.history.closed = s.awaitsHistory()
+	if wasClosed && !s.history.closed {
+		s.proposals.releaseHeld()
+		s.resumeReads()
+	}
+}

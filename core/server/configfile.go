@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/typed"
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
@@ -131,9 +132,12 @@ func typedAs(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 		}
 		return strings.Join(items, ","), nil
 	}
-	if fl.Value.Type() == "duration" && nanos.MatchString(v.Text) {
-		if _, err := strconv.ParseInt(v.Text, 10, 64); err == nil {
-			return v.Text + "ns", nil // as in etcd's file
+	if digits, err := typed.Count(v.Text); err == nil {
+		switch {
+		case fl.Value.Type() == "duration" && nanos.MatchString(digits):
+			return digits + "ns", nil // as in etcd's file
+		case fl.Name == "auto-compaction-retention": // a string flag, since it may have a unit
+			return digits, nil
 		}
 	}
 	return v.Text, nil

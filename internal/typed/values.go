@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"errors"
 	"math"
+	"math/big"
 	"regexp"
 	"strconv"
 	"strings"
@@ -26,7 +27,8 @@ var (
 	days = regexp.MustCompile(`^(\d+(?:\.\d+)?)d`)
 	size = regexp.MustCompile(`^(\d+(?:\.\d+)?)([kmgt]?)(i?b?)$`)
 
-	whole = regexp.MustCompile(`^[+-]?\d+$`)
+	whole   = regexp.MustCompile(`^[+-]?\d+$`)
+	decimal = regexp.MustCompile(`^[+-]?(\d[\d_]{0,40})?(\.\d{0,40})?([eE][+-]?\d{1,2})?$`)
 )
 
 // Duration reads 1m30s as Go does, a number alone as seconds, and days.
@@ -34,6 +36,8 @@ func Duration(s string) (time.Duration, error) {
 	s = strings.ReplaceAll(strings.TrimSpace(s), " ", "")
 	if bare.MatchString(s) {
 		s += "s"
+	} else if digits, err := Count(s); err == nil {
+		s = digits + "s"
 	}
 	var full time.Duration
 	if m := days.FindStringSubmatch(s); m != nil {
@@ -63,6 +67,9 @@ func Seconds(s string) (int64, error) {
 
 // Size reads bytes: K, KB, M and so on are powers of a thousand, Ki, KiB, Mi those of 1024.
 func Size(s string) (int64, error) {
+	if digits, err := Count(s); err == nil {
+		s = digits
+	}
 	m := size.FindStringSubmatch(strings.ToLower(strings.ReplaceAll(strings.TrimSpace(s), " ", "")))
 	if m == nil || m[2] == "" && strings.HasPrefix(m[3], "i") {
 		return 0, errSize
@@ -79,12 +86,18 @@ func Size(s string) (int64, error) {
 	return int64(n), nil
 }
 
-// Count reads a whole number and returns its digits, however many there are. Zeros in front don't change it; 0x1f is read, too.
+// Count reads a whole number and returns its digits, however many there are. Leading zeros do not
+// change it. It also reads 0x1f, 1_000, 10.0 and 8.589934592e+09, the form that Helm writes.
 func Count(s string) (string, error) {
 	s = strings.TrimSpace(s)
 	if !whole.MatchString(s) {
 		if n, err := strconv.ParseInt(s, 0, 64); err == nil {
 			return strconv.FormatInt(n, 10), nil
+		}
+		if decimal.MatchString(s) {
+			if n, ok := new(big.Rat).SetString(strings.ReplaceAll(s, "_", "")); ok && n.IsInt() {
+				return n.Num().String(), nil
+			}
 		}
 		return "", errCount
 	}

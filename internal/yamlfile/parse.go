@@ -73,8 +73,18 @@ func (e *Error) Error() string {
 	return s + e.Problem + ": " + e.Remedy
 }
 
-// Parse reads a file with one document. Of an empty one it gives Nothing.
+// Parse reads a file with one document. It returns Nothing for an empty file.
 func Parse(data []byte) (Value, error) {
+	v, err := parseStrict(data)
+	if err != nil {
+		if repaired, ok := parseRepaired(data); ok {
+			return repaired, nil
+		}
+	}
+	return v, err
+}
+
+func parseStrict(data []byte) (Value, error) {
 	if !bytes.HasPrefix(data, []byte("\xff\xfe")) && !bytes.HasPrefix(data, []byte("\xfe\xff")) { // YAML may be UTF-16, if it says so
 		text, err := textfile.Text(data)
 		if err != nil {
@@ -197,6 +207,9 @@ func (r *resolver) section(n *yaml.Node, v *Value) error {
 		value, err := r.value(n.Content[i+1])
 		if err != nil {
 			return err
+		}
+		if n.Style&yaml.FlowStyle != 0 {
+			key, value = splitCompact(key, value)
 		}
 		switch {
 		case n.Content[i].Tag == "!!merge":

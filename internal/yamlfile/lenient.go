@@ -1,0 +1,75 @@
+package yamlfile
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+)
+
+// This file accepts input that the YAML library rejects but that has one clear meaning. Releases
+// up to 62f3652 read such files.
+
+// marker is a private-use character that stands for a repair until the file has been parsed.
+const marker = "\U0010FFFD"
+
+var (
+	versionDirective = regexp.MustCompile(`(?m)^%YAML 1\.2\b`)
+	// tightComment matches a comment that directly follows a quotation mark or a bracket.
+	tightComment  = regexp.MustCompile(`(?m)(['"\]}])#([^'"\n]*)$`)
+	surrogatePair = regexp.MustCompile(`\\u([dD][89abAB][[:xdigit:]]{2})\\u([dD][c-fC-F][[:xdigit:]]{2})`)
+)
+
+// parseRepaired parses data after replacing what the library rejects. Each replacement carries a
+// marker. A marker in a comment disappears; one that reaches a value shows that the replacement
+// changed the file's meaning, and the result is discarded.
+func parseRepaired(data []byte) (Value, bool) {
+	if bytes.IndexByte(data, 0) >= 0 {
+		return Value{}, false
+	}
+	var b strings.Builder
+	for _, r := range strings.TrimRight(string(data), "\x1a") { // DOS editors end a file with ^Z
+		switch {
+		case r == '\t' || r == '\n' || r == '\r':
+			b.WriteRune(r)
+		case r == unicode.ReplacementChar || unicode.IsControl(r) || r == '\u2028' || r == '\u2029':
+			b.WriteString(marker)
+		default:
+			b.WriteRune(r)
+		}
+	}
+	text := versionDirective.ReplaceAllString(b.String(), "%YAML 1.1")
+	text = surrogatePair.ReplaceAllStringFunc(text, joinSurrogates)
+	for _, candidate := range []string{text, tightComment.ReplaceAllString(text, "$1 #"+marker+"$2")} {
+		if v, err := parseStrict([]byte(candidate)); err == nil && !v.hasMarker() {
+			return v, true
+		}
+	}
+	return Value{}, false
+}
+
+// joinSurrogates converts JSON's escape for a character above U+FFFF to YAML's.
+func joinSurrogates(escape string) string {
+	high, _ := strconv.ParseUint(escape[2:6], 16, 16)
+	low, _ := strconv.ParseUint(escape[8:], 16, 16)
+	return fmt.Sprintf(`\U%08X`, utf16.DecodeRune(rune(high), rune(low)))
+}
+
+func (v Value) hasMarker() bool {
+	return strings.Contains(v.Text, marker) || slices.ContainsFunc(v.Items, Value.hasMarker) ||
+		slices.ContainsFunc(v.Fields, func(f Field) bool { return strings.Contains(f.Name, marker) || f.hasMarker() })
+}
+
+// splitCompact reads {http:80}, which YAML takes for one key without a value, as {http: 80}.
+func splitCompact(key, value Value) (Value, Value) {
+	name, text, found := strings.Cut(key.Text, ":")
+	if !found || name == "" || key.Quoted || value.Kind != Nothing {
+		return key, value
+	}
+	key.Text = name
+	return key, Value{Kind: Text, Line: key.Line, Text: text}
+}

@@ -40,7 +40,7 @@ test('a user with few rights, on another host', async (t) => {
   })
 
   await t.test('has a token that is in no cookie, storage or URL', async () => {
-    const token = tab.requests.at(-1).headers().authorization
+    const token = tab.requests.map((request) => request.headers().authorization).findLast(Boolean)
     assert(token)
     assert.deepEqual(await tab.page.context().cookies(), [])
     assert.equal(await tab.page.evaluate(() => localStorage.length + sessionStorage.length), 0)

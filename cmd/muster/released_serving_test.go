@@ -66,11 +66,15 @@ func TestReleasedAnswersStay(t *testing.T) {
 	await = s.start(t, "dns", "--endpoints", s.endpoint, "--listen=127.0.0.1:0", "--metrics-listen", metrics)
 	await("GET", "http://"+metrics+"/readyz")
 	s.ask(t, "muster dns: ", "http://"+metrics, "GET", "/metrics", "")
+	s.askAgent(t)
 
 	t.Run("HTTP", func(t *testing.T) {
-		served := released.Names(t, released.HTTP, "")
+		var served map[string]bool
+		if released.Recording() == "" { // the new release's folder is incomplete
+			served = released.Names(t, released.HTTP, "")
+		}
 		for _, r := range s.refused {
-			if served[r[0]] && released.Recording() == "" {
+			if served[r[0]] {
 				t.Errorf("%s is refused, which earlier releases served: %s.\n\t%s", r[0], released.HTTP.Breaks, r[1])
 			}
 		}
@@ -79,6 +83,26 @@ func TestReleasedAnswersStay(t *testing.T) {
 		}
 	})
 	t.Run("metrics", func(t *testing.T) { released.Hold(t, released.Metrics, s.metrics, nil) })
+}
+
+// askAgent records the routes and metrics that only an agent serves.
+func (s *serving) askAgent(t *testing.T) {
+	t.Helper()
+	const who = "muster agent: "
+	api, consul := freeAddress(t), freeAddress(t)
+	await := s.start(t, "agent", "--endpoints", s.endpoint, "--data-dir", t.TempDir(), "--node-name=h2", "--node-addr=10.0.0.2",
+		"--http-listen", api, "--consul-listen", consul, "--dns-listen=127.0.0.1:0", "--etcd-listen=127.0.0.1:0", "--etcd-prefixes=config/")
+	api, consul = "http://"+api, "http://"+consul
+	await("GET", api+"/readyz")
+	s.ask(t, who, api, "PUT", "/v1/agent/services/mailer", `{"ports": {"smtp": 25}, "tags": ["v1"], "checks": [{"ttl": "5m"}]}`)
+	s.ask(t, who, api, "PUT", "/v1/agent/services/mailer/checks/ttl", "")
+	s.ask(t, who, consul, "PUT", "/v1/kv/config/a", "1")
+	await("GET", api+"/v1/services/mailer/instances/h2-mailer")
+	s.ask(t, who, api, "GET", "/v1/agent/services", "")
+	for _, path := range []string{"agent/services", "agent/checks", "catalog/service/mailer", "health/service/mailer", "kv/config/a"} {
+		s.ask(t, who+"Consul: ", consul, "GET", "/v1/"+path, "")
+	}
+	s.ask(t, who, api, "GET", "/metrics", "")
 }
 
 func freeAddress(t *testing.T) string {

@@ -109,6 +109,9 @@ type upgrade struct {
 	clients    map[string]*process // old ones, which go on all the time
 	dns        string              // where an old DNS server answers
 	registered int64
+	agents     []*upgradeAgent // today's, then the earlier release's
+	leases     string          // of the agents' instances before the upgrade
+	round      int             // of checkAgents
 }
 
 func startUpgrade(t *testing.T, dir string, n int) *upgrade {
@@ -144,6 +147,8 @@ func startUpgrade(t *testing.T, dir string, n int) *upgrade {
 	})
 	u.registered = u.web(t)
 	u.clients["program"] = start(t, program.NewOutput(), "", nil, filepath.Join(dir, "oldprogram"), endpoints)
+	u.startAgents(t)
+	u.leases = u.agentLeases(t)
 	u.load = startLoad(t, u.Cluster)
 	u.goesOn(t)
 	return u
@@ -189,6 +194,7 @@ func (u *upgrade) steps(t *testing.T) {
 	u.change(t, u.Members[1], muster)
 	u.MakeLeader(t, u.cl, u.Members[1])
 	u.goesOn(t)
+	u.checkAgents(t)
 	for end := time.Now().Add(*upgradeTime); time.Now().Before(end); {
 		if m := u.Members[rand.IntN(2)]; m.Program == u.old {
 			u.change(t, m, muster)
@@ -252,6 +258,11 @@ func (u *upgrade) finish(t *testing.T) {
 		eventually(t, m.Name+" is at the level that it speaks", func() bool {
 			return metric(t, m, "muster_cluster_feature_level") == metric(t, m, "muster_server_feature_level")
 		})
+	}
+	u.checkAgents(t)
+	u.upgradeAgents(t)
+	if now := u.agentLeases(t); now != u.leases {
+		t.Errorf("the agents' leases were %s, and are %s", u.leases, now)
 	}
 	last := u.Members[len(u.Members)-1]
 	switch {

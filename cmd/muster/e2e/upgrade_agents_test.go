@@ -1,0 +1,102 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// upgradeAgent is an agent that runs while the members change releases. It registers one instance
+// of the service "api", with a TTL check.
+type upgradeAgent struct {
+	*agentHost
+	node, addr, binary string
+}
+
+const upgradeAgentConfig = `
+node: {name: %s, addr: %s}
+etcd-prefixes: [config/]
+services: [{name: api, ports: {http: 80}, checks: [{ttl: 1h}]}]
+templates: [{dest: out, contents: '{{range service "api"}}{{.Address}} {{end}}{{keyOrDefault "config/round" ""}}'}]
+`
+
+// startAgents starts an agent of today's release, and one of the earlier release if it has one.
+func (u *upgrade) startAgents(t *testing.T) {
+	t.Helper()
+	binaries := []string{muster}
+	if strings.Contains(runProgram(t, nil, "", u.old, "agent", "--help").stdout, "--consul-listen") {
+		binaries = append(binaries, u.old)
+	}
+	for i, binary := range binaries {
+		a := &upgradeAgent{node: fmt.Sprint("agent", i+1), addr: fmt.Sprint("10.0.1.", i+1), binary: binary}
+		a.agentHost = newAgentHost(t, t.TempDir(), fmt.Sprintf(upgradeAgentConfig, a.node, a.addr))
+		a.start(t, binary, u.Endpoints()...)
+		a.report(t, "passing")
+		u.agents = append(u.agents, a)
+	}
+	u.checkAgents(t)
+}
+
+func (a *upgradeAgent) report(t *testing.T, status string) {
+	t.Helper()
+	mustRequest(t, "", "PUT", a.http+"/v1/agent/services/api/checks/ttl", fmt.Sprintf(`{"status": %q}`, status))
+}
+
+// checkAgents fails and restores each agent's instance, and checks that all agents follow.
+func (u *upgrade) checkAgents(t *testing.T) {
+	t.Helper()
+	addrs := func(except *upgradeAgent) (addrs []string) {
+		for _, a := range u.agents {
+			if a != except {
+				addrs = append(addrs, a.addr)
+			}
+		}
+		return addrs
+	}
+	for _, failing := range u.agents {
+		failing.report(t, "critical")
+		for _, a := range u.agents {
+			awaitAddresses(t, a.dns, "api.svc.muster.internal", addrs(failing)...)
+		}
+		failing.report(t, "passing")
+	}
+	u.round++
+	round := fmt.Sprint(u.round)
+	eventually(t, "the round is written", func() bool { return second(u.cl.Put(within(t, patience), "config/round", round)) == nil })
+	for _, a := range u.agents {
+		awaitAddresses(t, a.dns, "api.svc.muster.internal", addrs(nil)...)
+		want := strings.Join(append(addrs(nil), round), " ")
+		eventually(t, a.node+" renders "+want, func() bool { return a.rendered() == want })
+		eventually(t, a.node+" has the key in its copy", func() bool {
+			return runProgram(t, nil, "", a.binary, "ctl", "--endpoints", a.etcd, "get", "config/round", "--consistency=s", "--print-value-only").stdout == round+"\n"
+		})
+		if status, got := requestAs(t, "", "GET", a.consul+"/v1/health/service/api?passing", ""); status != http.StatusOK || !strings.Contains(got, a.addr) {
+			t.Errorf("%s, Consul's API: %d %s", a.node, status, got)
+		}
+	}
+}
+
+// agentLeases returns the lease of each instance that the agents have registered.
+func (u *upgrade) agentLeases(t *testing.T) string {
+	t.Helper()
+	var leases []string
+	for _, kv := range get(t, u.cl, "/muster/v1/inst/default/api/", clientv3.WithPrefix()).Kvs {
+		leases = append(leases, fmt.Sprintf("%s=%x", kv.Key, kv.Lease))
+	}
+	return strings.Join(leases, " ")
+}
+
+// upgradeAgents restarts the earlier release's agent as today's, and then as its own again.
+func (u *upgrade) upgradeAgents(t *testing.T) {
+	t.Helper()
+	for _, a := range u.agents[1:] {
+		for _, a.binary = range []string{muster, u.old} {
+			a.stop(t)
+			a.start(t, a.binary, u.Endpoints()...)
+			u.checkAgents(t)
+		}
+	}
+}

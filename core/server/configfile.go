@@ -136,7 +136,7 @@ func typedAs(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 		switch {
 		case fl.Value.Type() == "duration" && nanos.MatchString(digits):
 			return digits + "ns", nil // as in etcd's file
-		case fl.Name == "auto-compaction-retention": // a string flag, since it may have a unit
+		case strings.Contains(fl.Value.Type(), "int"), fl.Name == "auto-compaction-retention":
 			return digits, nil
 		}
 	}

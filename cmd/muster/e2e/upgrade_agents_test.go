@@ -42,7 +42,7 @@ func (u *upgrade) startAgents(t *testing.T) {
 
 func (a *upgradeAgent) report(t *testing.T, status string) {
 	t.Helper()
-	mustRequest(t, "", "PUT", a.http+"/v1/agent/services/api/checks/ttl", fmt.Sprintf(`{"status": %q}`, status))
+	mustRequest(t, "", "PUT", a.http+"/v1/agent/services/"+a.node+"-api/checks/ttl", fmt.Sprintf(`{"status": %q}`, status))
 }
 
 // checkAgents fails and restores each agent's instance, and checks that all agents follow.

@@ -322,7 +322,11 @@ func (u *upgrade) requireNoWayBack(t *testing.T, last *Member) {
 	requireRefusal(t, result{last.Cmd.ProcessState.ExitCode(), "", last.Log()}, 1, "newer release")
 	last.Program = muster
 	last.Start(t)
-	if state := joiner.wait(t, patience); state.Success() || !strings.Contains(joiner.Log(), "it answers in format 3, this release reads 2") {
+	refusal := "this release is too old to join the cluster"
+	if u.level == 1 { // the first release knows no levels
+		refusal = "it answers in format 3, this release reads 2"
+	}
+	if state := joiner.wait(t, patience); state.Success() || !strings.Contains(joiner.Log(), refusal) {
 		t.Errorf("a joiner that is too old ended with %v and said:\n%s", state, tail(joiner.Log()))
 	}
 }

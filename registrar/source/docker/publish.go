@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -26,9 +27,12 @@ func (s *Source) Problems() []string {
 
 // publishLocked tells the registrar what is wanted now.
 func (s *Source) publishLocked() {
-	blind := !s.mu.awaySince.IsZero() && time.Since(s.mu.awaySince) > engineGrace
-	s.health.Store(s.healthLocked(blind))
-	services, problems := s.wantedLocked(blind)
+	s.health.Store(s.healthLocked())
+	services, problems := s.wantedLocked()
+	for _, id := range slices.Sorted(maps.Keys(s.mu.failed)) {
+		name := cmp.Or(s.mu.running[id].name, id[:min(12, len(id))])
+		problems = append(problems, fmt.Sprintf("container %s cannot be inspected: %v: restart or remove it", name, s.mu.failed[id].err))
+	}
 	if s.mu.err != nil {
 		problems = append(problems, fmt.Sprintf("engine at %s: %v", s.cfg.Host, s.mu.err))
 	}
@@ -45,7 +49,13 @@ func (s *Source) publishLocked() {
 	s.mu.problems = problems
 }
 
-func (s *Source) wantedLocked(blind bool) (services []registrar.ServiceConfig, problems []string) {
+// blindLocked reports whether the engine has said nothing about a container for engineGrace.
+func (s *Source) blindLocked(id string) bool {
+	expired := func(since time.Time) bool { return !since.IsZero() && time.Since(since) > engineGrace }
+	return expired(s.mu.awaySince) || expired(s.mu.failed[id].since)
+}
+
+func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []string) {
 	var serving, draining []running
 	for _, c := range s.mu.running {
 		if c.draining = c.draining || c.toldToStop(s.mu.signalled); c.draining {
@@ -70,7 +80,7 @@ func (s *Source) wantedLocked(blind bool) (services []registrar.ServiceConfig, p
 				problems = append(problems, fmt.Sprintf("container %s: %v", c.name, err))
 			case owners[ref] != "":
 				problems = append(problems, fmt.Sprintf("container %s: %s belongs to container %s: give it another id", c.name, ref, owners[ref]))
-			case !blind || slices.ContainsFunc(service.Checks, func(c registrar.CheckConfig) bool { return c.Container+c.Alias == "" }):
+			case !s.blindLocked(c.id) || slices.ContainsFunc(service.Checks, func(c registrar.CheckConfig) bool { return c.Container+c.Alias == "" }):
 				owners[ref], services = c.name, append(services, service)
 			}
 		}
@@ -84,7 +94,8 @@ type health struct {
 	absent probe.Result
 }
 
-func (s *Source) healthLocked(blind bool) *health {
+func (s *Source) healthLocked() *health {
+	blind := s.blindLocked("")
 	h := &health{known: map[string]probe.Result{}}
 	h.absent = probe.Result{Status: discovery.StatusCritical, Output: "the container is not running"}
 	if blind || !s.mu.synced {
@@ -92,7 +103,7 @@ func (s *Source) healthLocked(blind bool) *health {
 	}
 	for id, c := range s.mu.running {
 		// Labelled services ask by id. Those that remain without the engine are judged by their other check.
-		if h.known[id] = c.health; !blind {
+		if h.known[id] = c.health; !s.blindLocked(id) {
 			h.known[id[:min(12, len(id))]], h.known[c.name] = c.health, c.health
 		}
 	}

@@ -69,7 +69,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		t.Fatal(err)
 	}
 	var pages []string
-	for _, folder := range []string{"*.md", "operate/*.md"} {
+	for _, folder := range []string{"*.md", "operate/*.md", "../README*.md"} {
 		found, err := filepath.Glob(folder)
 		if err != nil {
 			t.Fatal(err)
@@ -84,6 +84,10 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		steps := tour(t, page)
 		if next := goesOn[page]; next != "" {
 			steps = append(steps, tour(t, next)...)
+		}
+		if strings.HasPrefix(page, "../README") { // its member runs in another terminal
+			const member = "muster server 2> server.log & until muster ctl endpoint health > /dev/null 2>&1; do sleep 0.1; done"
+			steps = append([]tourStep{{command: member}}, steps...)
 		}
 		if len(steps) > 0 {
 			tried++

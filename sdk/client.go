@@ -30,6 +30,9 @@ type Config struct {
 	TLSFrom func() (*tls.Config, error)
 	// Username and Password authenticate; a token is fetched when first needed and renewed when refused.
 	Username, Password string
+	// PasswordFrom, if set, is called before each login, so that a changed password is used without a restart.
+	// If it fails, the login uses its last result, or Password.
+	PasswordFrom func() (string, error)
 	// Tokens replaces Username and Password in a program that makes calls for several users.
 	Tokens TokenSource
 	// DialTimeout, if set, makes Open wait this long for a first connection and fail without one.

@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/binding"
 )
 
 var (
@@ -44,7 +46,7 @@ var (
 	// ErrWatchCanceled: the member ended a watch for good, for the reason in the text.
 	ErrWatchCanceled = errors.New("sdk: watch canceled by the member")
 	// ErrSessionLost is the cause of a session's context once its lease can no longer be relied on.
-	ErrSessionLost = errors.New("sdk: session lost; its lease may have expired")
+	ErrSessionLost = binding.ErrSessionLost
 	// ErrSessionClosed is the cause of a session's context after Close or Orphan.
 	ErrSessionClosed = errors.New("sdk: session is closed")
 	// ErrInvalid: an argument or option can't be used as given; nothing was sent.

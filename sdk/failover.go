@@ -8,12 +8,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/credentials"
 
-	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/binding"
 )
 
 const (
@@ -32,9 +31,7 @@ type failover struct {
 	log     *slog.Logger
 	root    context.Context // parent of the members' watching goroutines; never ends by itself
 	auth    authenticator
-
-	cluster atomic.Uint64 // that the client belongs to; written under mu
-	history atomic.Pointer[historyid.ID]
+	binding *binding.Binding
 
 	mu struct {
 		sync.Mutex
@@ -43,10 +40,6 @@ type failover struct {
 		current int                // preferred member
 		changed chan struct{}      // closed and replaced when any connection changes state
 		closed  bool
-
-		doubt time.Time // since when another cluster answers and the client's own doesn't; zero if that isn't so
-		life  context.Context
-		bury  context.CancelCauseFunc // ends life, for a reason
 	}
 }
 
@@ -55,11 +48,10 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 	if err != nil {
 		return nil, err
 	}
-	f := &failover{cfg: cfg, secured: secured, log: log, root: root}
+	f := &failover{cfg: cfg, secured: secured, log: log, root: root, binding: newBinding(root, &cfg)}
 	f.auth.slot = make(chan struct{}, 1)
 	f.mu.changed = make(chan struct{})
 	f.mu.side = make(map[string]*member)
-	f.mu.life, f.mu.bury = context.WithCancelCause(root)
 	if err := f.setEndpoints(cfg.Endpoints); err != nil {
 		return nil, errors.Join(err, f.close())
 	}

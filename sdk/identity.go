@@ -1,175 +1,198 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
-// ErrOtherCluster: another cluster answers than before. Of a call it is the error while the endpoints seem to mix two clusters.
-// Of a session, of what it held and of a watch it is the reason why they ended: the cluster that they were of was
-// restored or founded anew, and the client goes on with the new one.
-var ErrOtherCluster = errors.New("sdk: another cluster answers")
-
-// mourning is how long a client waits for a cluster that says nothing any more, before it takes one that answers at an endpoint
-// where it has never met the first for that one's successor.
-const mourning = 30 * time.Second
-
-// surveyTime bounds the question who else belongs to which cluster.
-const surveyTime = time.Second
-
-// otherCluster is ErrOtherCluster in one answer.
-type otherCluster struct {
-	first, now uint64
-	remedy     string
-}
-
-func (e *otherCluster) Error() string {
-	return fmt.Sprintf("it belongs to cluster %x, this client to cluster %x; %s", e.now, e.first, e.remedy)
-}
-
-func (e *otherCluster) Is(target error) bool { return target == ErrOtherCluster }
-
-func (e *otherCluster) GRPCStatus() *status.Status {
-	return status.New(codes.FailedPrecondition, e.Error())
-}
-
-// identify holds a member's answer to the cluster that answered first. Another one takes its place if the first is gone: then
-// the answer is as good as any, and what was the first cluster's ends. It is refused as long as the first one may live.
-func (f *failover) identify(m *member, answer any) error {
-	a, ok := answer.(interface{ GetHeader() *pb.ResponseHeader })
-	if !ok || a.GetHeader().GetClusterId() == 0 {
-		return nil // some answers have no header
-	}
-	now := a.GetHeader().GetClusterId()
-	if m.shown.Load() == now && f.cluster.Load() == now {
-		return nil // as nearly always
-	}
-	if first := f.cluster.Load(); first != 0 && first != now && !f.cfg.AnyCluster {
-		f.survey(m)
-	}
-	f.mu.Lock()
-	other, refused := f.compareLocked(m, now)
-	f.mu.Unlock()
-	switch {
-	case refused:
-		f.demote(m, other)
-		return other
-	case other != nil:
-		f.log.Warn("sdk: another cluster has taken the place of the one before, whose sessions, locks and watches end",
-			"endpoint", m.name, "was", fmt.Sprintf("%x", other.first), "is", fmt.Sprintf("%x", now))
-	}
-	return nil
-}
-
-// compareLocked tells of a change of the cluster, or refuses it.
-func (f *failover) compareLocked(m *member, now uint64) (other *otherCluster, refused bool) {
-	m.shown.Store(now)
-	first := f.cluster.Load()
-	if first == 0 || first == now {
-		f.cluster.Store(now)
-		m.known, f.mu.doubt = true, time.Time{}
-		return nil, false
-	}
-	other = &otherCluster{first: first, now: now}
-	if !f.cfg.AnyCluster {
-		others := false // where the first cluster was met
-		for _, o := range f.mu.members {
-			if o != m && o.shown.Load() == first {
-				other.remedy = fmt.Sprintf("%s still leads to that one: correct the endpoints", o.name)
-				return other, true
-			}
-			others = others || o != m && o.known
-		}
-		if f.mu.doubt.IsZero() {
-			f.mu.doubt = time.Now()
-		}
-		if !m.known && others && time.Since(f.mu.doubt) < mourning {
-			other.remedy = fmt.Sprintf("correct the endpoints if they mix two; if that one is lost, this one takes its place after %v", mourning)
-			return other, true
-		}
-	}
-	other.remedy = "that one was restored or founded anew, and what was its own has ended"
-	f.cluster.Store(now)
-	for _, o := range f.mu.members {
-		o.known = false
-	}
-	m.known, f.mu.doubt = true, time.Time{}
-	f.mu.bury(fmt.Errorf("%w: %w", ErrSessionLost, other))
-	f.mu.life, f.mu.bury = context.WithCancelCause(f.root)
-	return other, false
-}
-
-// introduce asks a member for its cluster before it gets a write, unless it has shown on this connection to be of the right
-// one: a write to the wrong cluster can't be taken back.
-func (f *failover) introduce(ctx context.Context, m *member, token string) error {
-	if first := f.cluster.Load(); first == 0 || m.shown.Load() == first {
-		return nil
-	}
-	asking, cancel := f.share(ctx)
-	defer cancel()
-	r, err := m.status(withToken(asking, token))
-	switch status.Code(err) {
-	case codes.OK:
-		if err := f.identify(m, r); err != nil {
-			return err
-		}
-		return lookAtClock(ctx) // the caller's session may just have ended
-	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
-		return err
-	}
-	return nil // it doesn't tell
-}
-
-// survey asks all other members for their cluster that haven't told on their connection yet, and can be reached.
-func (f *failover) survey(m *member) {
-	ctx, cancel := context.WithTimeout(f.root, surveyTime)
-	defer cancel()
-	f.mu.Lock()
-	members := slices.Clone(f.mu.members)
-	f.mu.Unlock()
-	token, _ := f.auth.kept()
-	var asking sync.WaitGroup
-	for _, o := range members {
-		if o != m && o.shown.Load() == 0 {
-			asking.Go(func() {
-				if r, err := o.status(withToken(ctx, token)); err == nil {
-					o.shown.Store(r.GetHeader().GetClusterId())
-				}
-			})
-		}
-	}
-	asking.Wait()
-}
-
-func (m *member) status(ctx context.Context) (*pb.StatusResponse, error) {
-	r := new(pb.StatusResponse)
-	return r, m.cc.Invoke(ctx, pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}, r)
-}
+// ErrOtherCluster reports that another cluster, or another history of the same cluster, answers. A
+// call fails with it while the endpoints seem to mix two clusters. Sessions and watches end with it
+// when their cluster was restored or bootstrapped again and the client continues with the new one.
+var ErrOtherCluster = binding.ErrOtherCluster
 
 // History returns the ID of the history that the client is bound to, or "" while it is unknown.
 // A restore, a recovery or a new bootstrap starts another history, in which earlier revisions and
 // lease IDs mean nothing. A program that stores a revision should store this ID beside it and
 // compare the two later. etcd and older members report no history.
-func (c *Client) History() string {
-	if id := c.conn.history.Load(); id != nil {
-		return id.String()
+func (c *Client) History() string { return c.conn.binding.Current().ID }
+
+// life returns a context that ends when the client adopts another cluster.
+func (c *Client) life() context.Context { return c.conn.binding.Current().Context() }
+
+// newBinding returns the binding that ctx carries, or one for this client alone.
+func newBinding(ctx context.Context, cfg *Config) *binding.Binding {
+	if cfg.AnyCluster {
+		return binding.New(binding.Config{Policy: binding.Any, Logger: cfg.Logger})
 	}
-	return ""
+	if shared := binding.FromContext(ctx); shared != nil {
+		return shared
+	}
+	return binding.New(binding.Config{Logger: cfg.Logger})
 }
 
-// life ends when another cluster takes the place of the one that the client belongs to.
-func (c *Client) life() context.Context {
-	c.conn.mu.Lock()
-	defer c.conn.mu.Unlock()
-	return c.conn.mu.life
+// otherCluster is a [binding.Mismatch] with a gRPC status.
+type otherCluster struct{ *binding.Mismatch }
+
+func (e *otherCluster) GRPCStatus() *status.Status {
+	return status.New(codes.FailedPrecondition, e.Error())
+}
+
+// sighting is the identity that a member last reported on its current connection.
+type sighting struct {
+	binding.Identity
+	epoch *binding.Epoch // in which the member was accepted; nil if it was rejected
+}
+
+// withHistory asks the member to execute the call only in the epoch's history.
+func withHistory(ctx context.Context, e *binding.Epoch) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, historyid.Key, cmp.Or(e.ID, historyid.Query))
+}
+
+// historyIn returns the history in a header or trailer.
+func historyIn(md metadata.MD) (id historyid.ID) {
+	if values := md[historyid.Key]; len(values) > 0 {
+		id, _ = historyid.Parse(values[0]) // an invalid ID is unknown
+	}
+	return id
+}
+
+// clusterIn returns the cluster ID in a response, or 0.
+func clusterIn(response any) uint64 {
+	if r, ok := response.(interface{ GetHeader() *pb.ResponseHeader }); ok {
+		return r.GetHeader().GetClusterId()
+	}
+	return 0
+}
+
+// identify checks the identity that a member reported for a call made in epoch e. It returns nil
+// if the member belongs to the client's cluster, which may have been adopted just now.
+func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, seen binding.Identity) error {
+	if !seen.Known() {
+		return nil
+	}
+	if s := m.shown.Load(); s != nil && s.epoch == e && !s.Conflicts(seen) && (s.History.Known() || !seen.History.Known()) {
+		return nil // the usual case
+	}
+	if replaced := e.Replaced(); replaced != nil && seen.Conflicts(f.binding.Current().Identity) {
+		return &otherCluster{replaced} // a late response must not revive the old cluster
+	}
+	accepted, err := f.binding.Check(ctx, f, m.name, seen)
+	m.shown.Store(&sighting{seen, accepted})
+	if mismatch, ok := errors.AsType[*binding.Mismatch](err); ok {
+		f.demote(m, err)
+		return &otherCluster{mismatch}
+	}
+	return err
+}
+
+// rejectedHistory returns an error if a call failed with err because the member has another
+// history than e. The member has executed nothing then.
+func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Epoch, err error, trailer metadata.MD) error {
+	if status.Code(err) != codes.FailedPrecondition {
+		return nil
+	}
+	seen := binding.Identity{History: historyIn(trailer)}
+	if !seen.Conflicts(e.Identity) {
+		return nil
+	}
+	if err := f.identify(ctx, m, e, seen); err != nil {
+		return err
+	}
+	return &otherCluster{&binding.Mismatch{Bound: e.Identity, Seen: seen, Reason: "the client has adopted the new one"}}
+}
+
+// introduce checks a member's identity once for each connection, before the member gets a call.
+// Members that report no history would execute a call meant for another cluster.
+func (f *failover) introduce(ctx context.Context, m *member, token string) error {
+	e := f.binding.Current()
+	if s := m.shown.Load(); s != nil && s.epoch == e || !e.Known() && !f.strict() {
+		return nil
+	}
+	probing, cancelBound := f.bounded(ctx)
+	defer cancelBound()
+	probing, cancelShare := f.share(probing)
+	defer cancelShare()
+	a, err := m.probe(probing, token)
+	switch code := status.Code(err); {
+	case err == nil && a.Known():
+		return f.identify(ctx, m, e, a.Identity)
+	case err == nil, code == codes.Unimplemented:
+		m.shown.Store(&sighting{epoch: e})
+	case f.strict(), code == codes.Unavailable, code == codes.DeadlineExceeded, code == codes.Canceled:
+		return err
+	}
+	return nil
+}
+
+// strict reports whether even reads and relayed calls must not reach another cluster.
+func (f *failover) strict() bool { return f.binding.Policy() == binding.Strict }
+
+// probe asks the member for its identity. It sends none of the metadata in ctx.
+func (m *member) probe(ctx context.Context, token string) (binding.Answer, error) {
+	ctx = metadata.NewOutgoingContext(ctx, metadata.Pairs(historyid.Key, historyid.Query))
+	var header metadata.MD
+	answer := func(response any, hasLeader bool) binding.Answer {
+		return binding.Answer{Identity: binding.Identity{Cluster: clusterIn(response), History: historyIn(header)}, HasLeader: hasLeader}
+	}
+	st, err := pb.NewMaintenanceClient(m.cc).Status(withToken(ctx, token), &pb.StatusRequest{}, grpc.Header(&header))
+	if code := status.Code(err); code != codes.Unauthenticated && code != codes.PermissionDenied && code != codes.InvalidArgument {
+		return answer(st, st.GetLeader() != 0), err
+	}
+	// Status requires a user of that cluster. AuthStatus does not.
+	auth := pb.NewAuthClient(m.cc)
+	r, err := auth.AuthStatus(withRequireLeader(ctx), &pb.AuthStatusRequest{}, grpc.Header(&header))
+	if !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		return answer(r, true), err
+	}
+	r, err = auth.AuthStatus(ctx, &pb.AuthStatusRequest{}, grpc.Header(&header))
+	return answer(r, false), err
+}
+
+// Binding implements [binding.Conn].
+func (f *failover) Binding() *binding.Binding { return f.binding }
+
+// Endpoints implements [binding.Conn].
+func (f *failover) Endpoints() []string { return f.endpoints() }
+
+// Probe implements [binding.Conn]. Unless the member is connected, it uses a temporary connection,
+// which is not delayed by reconnection backoff and does not stay open at the member.
+func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {
+	f.mu.Lock()
+	members := f.mu.members
+	f.mu.Unlock()
+	i := slices.IndexFunc(members, func(m *member) bool { return m.name == endpoint })
+	if i < 0 {
+		return binding.Answer{}
+	}
+	m := members[i]
+	if !m.ready() {
+		var err error
+		if m, err = newMember(ctx, m.endpoint, f.cfg, f.secured, f.log, func() {}); err != nil {
+			return binding.Answer{}
+		}
+		defer m.close() //nolint:errcheck // nothing was written
+	}
+	token, _ := f.auth.kept()
+	a, err := m.probe(ctx, token)
+	if err == nil {
+		return a
+	}
+	if s := m.shown.Load(); s != nil && status.Code(err) == codes.DeadlineExceeded {
+		return binding.Answer{Identity: s.Identity} // slow, but still connected
+	}
+	return binding.Answer{}
 }
 
 // within is a context that ends with one and has the values of another.

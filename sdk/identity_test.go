@@ -9,6 +9,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/binding"
 )
 
 // of is a member of a cluster that can be changed.
@@ -102,7 +104,7 @@ func TestEndpointsThatMixTwoClustersAreRefusedByName(t *testing.T) {
 		first.stop()
 		synctest.Wait()
 		_, _ = c.Get(t.Context(), "k")
-		time.Sleep(mourning)
+		time.Sleep(binding.SuccessorDelay)
 		if r, err := c.Put(t.Context(), "k", nil); err != nil || r.Header.ClusterID != 0xb2 {
 			t.Errorf("with the first cluster gone for good: %+v, %v", r.Header, err)
 		}

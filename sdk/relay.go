@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -8,8 +9,12 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 // Relay is a connection for proxies, which pass on the calls of other programs. Like [Client.Conn] it moves off members that fail, and
@@ -26,10 +31,18 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		ctx = withRequireLeader(ctx)
 	}
 	return r.eachMember(ctx, func(m *member) (verdict, error) {
+		call, err := r.prepare(ctx, m)
+		if err != nil {
+			return elsewhere, err
+		}
 		var p peer.Peer
-		err := m.cc.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.Peer(&p))...)
+		var trailer metadata.MD
+		err = m.cc.Invoke(call.ctx, method, args, reply, append(slices.Clip(opts), grpc.Peer(&p), grpc.Trailer(&trailer))...)
 		if err == nil {
 			return final, nil
+		}
+		if rejected := call.rejected(err, trailer); rejected != nil {
+			return elsewhere, rejected
 		}
 		return judge(err, p.Addr != nil, isRead(method, args)), err
 	})
@@ -37,14 +50,73 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 
 func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (opened grpc.ClientStream, err error) {
 	err = r.eachMember(ctx, func(m *member) (verdict, error) {
-		s, err := m.cc.NewStream(ctx, desc, method, opts...)
+		call, err := r.prepare(ctx, m)
+		if err != nil {
+			return elsewhere, err
+		}
+		s, err := m.cc.NewStream(call.ctx, desc, method, opts...)
 		if err != nil {
 			return judge(err, false, true), err
 		}
-		opened = &relayedStream{ClientStream: s, relay: r, m: m, ctx: ctx}
+		opened = &relayedStream{ClientStream: s, call: call}
 		return final, nil
 	})
 	return opened, err
+}
+
+// relayedCall is one attempt of a relayed call.
+type relayedCall struct {
+	relay
+	m     *member
+	ctx   context.Context
+	epoch *binding.Epoch // nil if any cluster may answer
+	// callersHistory is set if the caller named a history. It then gets the member's rejection.
+	callersHistory bool
+}
+
+// prepare keeps a call away from other clusters if the client has a strict binding, as the agent's
+// clients do.
+func (r relay) prepare(ctx context.Context, m *member) (*relayedCall, error) {
+	call := &relayedCall{relay: r, m: m, ctx: ctx}
+	if !r.f.strict() {
+		return call, nil
+	}
+	token, _ := r.f.auth.kept()
+	var err error
+	if call.epoch, err = r.f.prepare(ctx, m, token, true); err != nil {
+		return nil, unavailable(ctx, m, err)
+	}
+	md, _ := metadata.FromOutgoingContext(ctx)
+	if call.callersHistory = historyIn(md).Known(); !call.callersHistory {
+		delete(md, historyid.Key)
+		call.ctx = withHistory(metadata.NewOutgoingContext(ctx, md), call.epoch)
+	}
+	return call, nil
+}
+
+// rejected returns the error for the caller if the member refused the call for having another
+// history than the client, and nil otherwise.
+func (c *relayedCall) rejected(err error, trailer metadata.MD) error {
+	if c.epoch == nil {
+		return nil
+	}
+	rejected := c.f.rejectedHistory(c.ctx, c.m, c.epoch, err, trailer)
+	if rejected == nil || c.callersHistory && c.epoch.Replaced() != nil {
+		return nil
+	}
+	return unavailable(c.ctx, c.m, rejected)
+}
+
+// unavailable turns a rejection of a member's cluster into the error after which etcd's clients
+// try again.
+func unavailable(ctx context.Context, m *member, err error) error {
+	switch {
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err()
+	case errors.Is(err, ErrOtherCluster):
+		return status.Errorf(codes.Unavailable, "%s: %v", m.name, err)
+	}
+	return err
 }
 
 // eachMember calls try until a member has taken the call or each has had its turn.
@@ -81,15 +153,20 @@ func (r relay) blame(ctx context.Context, m *member, err error) {
 
 type relayedStream struct {
 	grpc.ClientStream
-	relay relay
-	m     *member
-	ctx   context.Context
+	call *relayedCall
 }
 
 func (s *relayedStream) RecvMsg(msg any) error {
+	c := s.call
 	err := s.ClientStream.RecvMsg(msg)
+	if status.Code(err) == codes.FailedPrecondition {
+		err = cmp.Or(c.rejected(err, s.Trailer()), err)
+	}
+	if err == nil && c.epoch != nil && c.epoch.Replaced() != nil {
+		return unavailable(c.ctx, c.m, c.epoch.Replaced())
+	}
 	if err != nil {
-		s.relay.blame(s.ctx, s.m, err)
+		c.blame(c.ctx, c.m, err)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,6 +16,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/binding"
 )
 
 // EventType tells a put from a delete.
@@ -62,6 +65,7 @@ type WatchBatch struct {
 // events back. The sequence may be ranged over again; each time it starts anew.
 func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq2[WatchBatch, error] {
 	r, err := newRequest(onWatch, key, nil, opts)
+	given := c.conn.binding.Current()
 	return func(yield func(WatchBatch, error) bool) {
 		if err != nil {
 			yield(WatchBatch{}, err)
@@ -69,7 +73,7 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 		}
 		w := &watcher{req: r, next: r.rev, yield: yield}
 		if r.rev != 0 {
-			w.cluster = c.conn.cluster.Load()
+			w.epoch = given
 		}
 		for attempt := 0; ; attempt++ {
 			begun := time.Now()
@@ -79,6 +83,10 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 			}
 			if ctx.Err() != nil {
 				yield(WatchBatch{}, newError(ctx, pb.Watch_Watch_FullMethodName, "", ctx.Err()))
+				return
+			}
+			if lost := w.lost(); lost != nil {
+				yield(WatchBatch{}, lost)
 				return
 			}
 			if !c.conn.passing(ctx, err) {
@@ -101,7 +109,7 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 type watcher struct {
 	req      *request
 	next     int64
-	cluster  uint64 // whose revision next is; 0 if that isn't known yet
+	epoch    *binding.Epoch // to which next belongs
 	yield    func(WatchBatch, error) bool
 	left     bool    // the consumer has left the loop
 	notified bool    // the Created batch has been yielded
@@ -127,9 +135,16 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	defer cancel(nil)
+	if w.next == 0 {
+		w.epoch = f.binding.Current()
+	}
+	defer context.AfterFunc(w.epoch.Context(), func() { cancel(nil) })()
 	s, err := pb.NewWatchClient(f).Watch(ctx)
 	if err != nil {
 		return err
+	}
+	if replaced := w.epoch.Replaced(); replaced != nil {
+		return &otherCluster{replaced}
 	}
 	w.parts = nil
 	// A send that fails shows its reason on Recv.
@@ -137,15 +152,24 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		return err
 	}
 	var sending sync.Mutex // a stream takes one message at a time
-	ask := func() {
+	send := func(r *pb.WatchRequest) {
 		sending.Lock()
 		defer sending.Unlock()
-		_ = s.Send(progressRequest())
+		_ = s.Send(r)
 	}
 	if w.req.ask != nil {
-		asking.Go(func() { onRequest(ctx, w.req.ask, ask) })
+		asking.Go(func() { onRequest(ctx, w.req.ask, func() { send(progressRequest()) }) })
 	}
-	dog := newWatchdog(ask, cancel)
+	// etcd and older members ignore progress requests until they reach the watch's start revision.
+	// Until then the watchdog adds an invalid request, whose refusal shows that the member is alive.
+	start, created := w.next, false
+	var beforeStart atomic.Bool
+	dog := newWatchdog(func() {
+		send(progressRequest())
+		if beforeStart.Load() {
+			send(invalidWatchRequest())
+		}
+	}, cancel)
 	defer dog.stop()
 	for {
 		dog.arm()
@@ -157,9 +181,13 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		if err != nil {
 			return err
 		}
-		if err := w.sameHistory(resp); err != nil {
-			return err
+		// A member that is further behind than the watch has already been is not merely quiet.
+		rev := resp.GetHeader().GetRevision()
+		beforeStart.Store(rev == start-1 || rev < start && start == w.req.rev)
+		if created && resp.GetCreated() && resp.GetCanceled() {
+			continue // the refusal of the invalid request
 		}
+		created = created || resp.GetCreated()
 		if resp.GetCanceled() {
 			err := canceled(ctx, resp)
 			if judge(err, true, true) == reauthenticate {
@@ -174,17 +202,13 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 	}
 }
 
-// sameHistory refuses to go on in another cluster: its revisions are other ones, even where the numbers are the same.
-func (w *watcher) sameHistory(resp *pb.WatchResponse) error {
-	now := resp.GetHeader().GetClusterId()
-	if w.cluster == 0 || now == 0 || w.cluster == now {
-		w.cluster = max(w.cluster, now)
-		return nil
+// lost returns an error if the watch's position belongs to a cluster that was replaced. Revisions
+// of the new cluster mean something else, even where the numbers are the same.
+func (w *watcher) lost() error {
+	if replaced := w.epoch.Replaced(); replaced != nil && w.next != 0 {
+		return &lostHistory{CompactedError{1}, otherCluster{replaced}}
 	}
-	return &lostHistory{
-		CompactedError{max(resp.GetCompactRevision(), resp.GetHeader().GetRevision(), 1)},
-		otherCluster{first: w.cluster, now: now, remedy: "that one was restored or founded anew"},
-	}
+	return nil
 }
 
 // lostHistory ends a watch whose cluster is gone. Whoever reads anew after a compaction, does the right thing.
@@ -194,7 +218,7 @@ type lostHistory struct {
 }
 
 func (e *lostHistory) Error() string {
-	return fmt.Sprintf("sdk: watch: revision lost: %v; read the state anew and watch from there, at or above revision %d", &e.other, e.compacted.CompactRevision)
+	return fmt.Sprintf("sdk: watch: revision lost: %v; read the state anew and watch from there", &e.other)
 }
 
 func (e *lostHistory) Unwrap() []error { return []error{&e.compacted, &e.other} }
@@ -259,6 +283,11 @@ func onRequest(ctx context.Context, wish <-chan struct{}, ask func()) {
 
 func progressRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+}
+
+func invalidWatchRequest() *pb.WatchRequest {
+	c := &pb.WatchCreateRequest{Key: []byte{2}, RangeEnd: []byte{1}, StartRevision: -1}
+	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}}
 }
 
 // canceled turns a member's last word on a watch into an error.

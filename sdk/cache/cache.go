@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -17,11 +18,16 @@ type View struct {
 	rev  int64
 	keys *btree.Map[string, sdk.KV]
 
+	identity   binding.Identity
 	remembered bool // from the file: see Config.File
 }
 
 // Rev is the revision.
 func (v *View) Rev() int64 { return v.rev }
+
+// History returns the ID of the history that Rev belongs to, or "" if it is unknown: see
+// [sdk.Client.History].
+func (v *View) History() string { return v.identity.History.String() }
 
 // Len is the number of keys.
 func (v *View) Len() int { return v.keys.Len() }
@@ -41,8 +47,9 @@ type Cache struct {
 	feed *Feed
 
 	// The feed's alone: the keys as far as they are applied, of which each view has a copy-on-write copy.
-	keys    *btree.Map[string, sdk.KV]
-	changed bool // since the last view
+	keys     *btree.Map[string, sdk.KV]
+	changed  bool             // since the last view
+	identity binding.Identity // of the last listing
 
 	mu struct {
 		sync.Mutex
@@ -72,7 +79,7 @@ func newCache() *Cache {
 // Close ends the copy and waits for its goroutines. The last view stays readable. It may be called again.
 func (c *Cache) Close() { c.feed.Close() }
 
-// Staleness is 0 while the store is in reach, and otherwise how long ago it was last heard: at most so old is the view.
+// Staleness returns 0 while the view is current, and otherwise its age: see [Feed.Staleness].
 func (c *Cache) Staleness() time.Duration { return c.feed.Staleness() }
 
 // View is the newest view, nil until the first listing.
@@ -99,7 +106,7 @@ func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 	defer timer.Stop()
 	for {
 		v, next := c.state()
-		if v != nil && v.rev >= rev && (rev == 0 || !v.remembered) {
+		if v != nil && v.rev >= rev && (rev == 0 || !v.remembered && !c.feed.replaced(v.identity)) {
 			return v, nil
 		}
 		select {
@@ -161,6 +168,7 @@ func (m mirror) Commit(rev int64) { m.show(&View{rev: rev}) }
 func (m mirror) Remember(rev int64, _ time.Time) { m.show(&View{rev: rev, remembered: true}) }
 
 func (m mirror) show(v *View) {
+	v.identity = m.identity
 	if m.changed {
 		v.keys, m.changed = m.keys.Copy(), false
 	}

@@ -22,7 +22,8 @@
 //
 // The prefix is listed in pages at one revision, and watched from the next one on. A watch that breaks is resumed by the client; what is
 // known stays readable meanwhile, and Staleness grows. If the history that the watch needs has been compacted, or the store
-// was restored to an earlier state, the prefix is listed anew.
+// has a new history after a restore or a new bootstrap, the prefix is listed anew. So it is when the
+// watch stops advancing although the store does.
 //
 // # Without the store
 //
@@ -33,7 +34,7 @@
 // # Invariants
 //
 // Views fall on revision boundaries: what one transaction wrote appears together. Their revision rises, except after the
-// store itself was restored to an earlier state. A file is used as it was written, or not at all.
+// store itself was restored or replaced: see [View.History]. A file is used as it was written, or not at all.
 //
 // # Concurrency
 //

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -85,6 +86,14 @@ type Rememberer interface {
 	Remember(rev int64, at time.Time)
 }
 
+// HistoryObserver is a Mirror that needs to know which history its revisions belong to.
+type HistoryObserver interface {
+	// ObserveHistory is called before the Commit of each listing and before Remember. id is the
+	// history's ID, or "" if it is unknown. replaced reports that the previous state came from
+	// another history or cluster, so that its revisions mean nothing now.
+	ObserveHistory(id string, replaced bool)
+}
+
 // Optional is a Mirror that can do without its prefix.
 type Optional interface {
 	// Refused says that the user may not read the prefix. The feed logs that once, and goes on trying.
@@ -97,16 +106,19 @@ type Feed struct {
 	mirror Mirror
 	kept   *kept // nil without a file
 
+	binding  *binding.Binding // the client's; with Config.Source, one that never changes
+	observer HistoryObserver  // nil if the mirror is none
+	keys     *Cache           // the mirror or the file's keys; nil if neither is a Cache
+	identity binding.Identity // of the mirror's state; used by the goroutine that feeds it
+
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	resync chan struct{} // the pinger's wish for a full listing
 	ask    chan struct{} // the wish to know how far the watch is
 
-	mu struct { // guards what is known of the store: the feed and the pinger write, Staleness reads
+	mu struct { // the feed and the pinger write, Staleness reads
 		sync.Mutex
-		rev            int64 // of the last commit
-		feedOK, pingOK bool
-		heard          time.Time // last time the store was heard while all was well
+		freshness
 	}
 }
 
@@ -120,6 +132,14 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 		return nil, err
 	}
 	f := &Feed{cfg: cfg, mirror: m, resync: make(chan struct{}, 1), ask: make(chan struct{}, 1)}
+	f.binding = binding.New(binding.Config{})
+	if s, ok := cfg.Source.(clientSource); ok {
+		f.binding = binding.Of(s.client.Conn())
+	}
+	f.observer, _ = m.(HistoryObserver)
+	if own, ok := m.(mirror); ok {
+		f.keys = own.Cache
+	}
 	f.mu.pingOK = true
 	f.mu.heard = time.Now()
 	if cfg.File != "" {
@@ -157,22 +177,13 @@ func (f *Feed) save(ctx context.Context) {
 	}
 }
 
-// Staleness is 0 while the store is in reach, and otherwise how long ago it was last heard: at most so old is the
-// mirror's news. A loss is noticed within the ping interval and time-out.
-func (f *Feed) Staleness() time.Duration {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.mu.feedOK && f.mu.pingOK {
-		return 0
+// FileError returns why [Config.File] cannot be written, or that it was found damaged, with a
+// remedy. It returns nil if there is no such problem.
+func (f *Feed) FileError() error {
+	if f.kept == nil {
+		return nil
 	}
-	return max(time.Since(f.mu.heard), 1)
-}
-
-// lastHeard is when the store was last heard while all was well.
-func (f *Feed) lastHeard() time.Time {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.mu.heard
+	return f.kept.problem()
 }
 
 // Ask has the mirror told how far the store is, though nothing may have changed under the prefix.
@@ -185,30 +196,25 @@ func wish(c chan struct{}) {
 	}
 }
 
-// contact notes what was learned about the store, and when.
-func (f *Feed) contact(at time.Time, change func(feedOK, pingOK *bool)) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if change != nil {
-		change(&f.mu.feedOK, &f.mu.pingOK)
-	}
-	if f.mu.feedOK && f.mu.pingOK && at.After(f.mu.heard) {
-		f.mu.heard = at
-	}
-}
-
-func (f *Feed) rev() int64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.mu.rev
-}
-
 func (f *Feed) commit(rev int64) {
 	f.mu.Lock()
-	f.mu.rev = rev
+	f.mu.advance(rev)
 	f.mu.Unlock()
 	f.mirror.Commit(rev)
 }
+
+// identify tells the mirror which history the listing in progress belongs to.
+func (f *Feed) identify(id binding.Identity) {
+	if f.observer != nil {
+		f.observer.ObserveHistory(id.History.String(), id.Conflicts(f.identity))
+	}
+	if f.identity = id; f.keys != nil {
+		f.keys.identity = id
+	}
+}
+
+// replaced reports whether the client has left the history id.
+func (f *Feed) replaced(id binding.Identity) bool { return f.binding.Current().Conflicts(id) }
 
 // run lists and watches until ctx ends.
 func (f *Feed) run(ctx context.Context, m Mirror) {
@@ -217,13 +223,11 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	log := f.cfg.Logger
 	failures := 0
 	for ctx.Err() == nil {
-		start := time.Now()
-		err := f.list(ctx)
+		epoch, err := f.list(ctx)
 		if err == nil {
-			f.contact(start, func(feedOK, _ *bool) { *feedOK = true })
 			refused = false
 			started := time.Now()
-			err = f.follow(ctx)
+			err = f.follow(ctx, epoch)
 			if time.Since(started) > f.cfg.MaxBackoff {
 				failures = 0
 			}
@@ -231,11 +235,14 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		if ctx.Err() != nil {
 			return
 		}
+		f.broke(err)
 		switch {
 		case errors.Is(err, errResync):
 			continue // asked for by the pinger, at its pace
+		case errors.Is(err, errReplaced), errors.Is(err, sdk.ErrCompacted) && errors.Is(err, sdk.ErrOtherCluster):
+			log.Info("the store has a new history; listing it again", "prefix", f.cfg.Prefix)
+			failures = 0
 		case optional != nil && errors.Is(err, sdk.ErrPermissionDenied):
-			f.contact(time.Time{}, func(feedOK, pingOK *bool) { *feedOK, *pingOK = false, false })
 			if !refused {
 				log.Info("the user may not read this prefix; going on without it", "prefix", f.cfg.Prefix)
 				optional.Refused()
@@ -244,7 +251,6 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		case errors.Is(err, sdk.ErrCompacted):
 			log.Info("history that the copy needs was compacted; listing it anew", "prefix", f.cfg.Prefix, "error", err)
 		default:
-			f.contact(time.Time{}, func(feedOK, _ *bool) { *feedOK = false })
 			log.Warn("feed of the copy broke; serving what is known", "prefix", f.cfg.Prefix, "error", err)
 		}
 		sleep(ctx, f.backoff(failures))
@@ -252,17 +258,35 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	}
 }
 
-// errResync ends follow for a new listing.
-var errResync = errors.New("resync")
+var (
+	// errResync ends follow for a new listing.
+	errResync = errors.New("listing the prefix again")
+	// errReplaced ends a listing or a watch when the client adopts another history.
+	errReplaced = errors.New("the store has a new history")
+)
 
-func (f *Feed) list(ctx context.Context) error {
+// list replaces the mirror's state and returns the epoch that the state belongs to.
+func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
+	select {
+	case <-f.resync: // this listing serves the request
+	default:
+	}
+	start, before := time.Now(), f.binding.Current()
 	f.mirror.Begin(true)
 	rev, err := f.cfg.Source.List(ctx, func(kv sdk.KV) { f.mirror.Apply(sdk.Event{Type: sdk.Put, KV: kv}) })
-	if err != nil {
-		return err
+	epoch := f.binding.Current()
+	if before.Replaced() != nil {
+		return nil, errReplaced // the pages may be of two histories
 	}
-	f.commit(rev)
-	return nil
+	if err != nil {
+		return nil, err
+	}
+	f.identify(epoch.Identity)
+	f.mirror.Commit(rev)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.listed(epoch, rev, start)
+	return epoch, nil
 }
 
 // item is what the watch yields.
@@ -272,7 +296,7 @@ type item struct {
 }
 
 // follow applies the watch from the last commit on.
-func (f *Feed) follow(ctx context.Context) error {
+func (f *Feed) follow(ctx context.Context, epoch *binding.Epoch) error {
 	ctx, cancel := context.WithCancel(ctx)
 	items := make(chan item, 64)
 	var watching sync.WaitGroup
@@ -280,6 +304,9 @@ func (f *Feed) follow(ctx context.Context) error {
 	watching.Go(func() {
 		defer close(items)
 		for b, err := range f.cfg.Source.Watch(ctx, from, f.ask) {
+			if epoch.Replaced() != nil {
+				b, err = sdk.WatchBatch{}, errReplaced // the watch may have begun in the new history
+			}
 			select {
 			case items <- item{b, err}:
 			case <-ctx.Done():
@@ -299,6 +326,8 @@ func (f *Feed) follow(ctx context.Context) error {
 			}
 		case <-f.resync:
 			return errResync
+		case <-epoch.Context().Done():
+			return errReplaced
 		}
 	}
 }
@@ -332,8 +361,8 @@ func (f *Feed) take(it item, ok bool, items <-chan item) error {
 		}
 		break
 	}
-	if ok || rev > old {
-		f.contact(time.Now(), nil)
+	if ok && it.err == nil || rev > old {
+		f.heardNow()
 	}
 	if rev > old {
 		f.commit(rev)
@@ -342,41 +371,6 @@ func (f *Feed) take(it item, ok bool, items <-chan item) error {
 		return errWatchEnded
 	}
 	return it.err
-}
-
-// ping asks the store for a sign of life now and then. A watch alone doesn't tell silence from loss.
-func (f *Feed) ping(ctx context.Context) {
-	log := f.cfg.Logger
-	tick := time.NewTicker(f.cfg.PingInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		start, before := time.Now(), f.rev()
-		pctx, cancel := context.WithTimeout(ctx, f.cfg.PingInterval)
-		rev, err := f.cfg.Source.Revision(pctx)
-		cancel()
-		if ctx.Err() != nil {
-			return
-		}
-		f.contact(start, func(_, pingOK *bool) {
-			if *pingOK && err != nil {
-				log.Warn("store is out of reach; serving what is known", "prefix", f.cfg.Prefix, "error", err)
-			} else if !*pingOK && err == nil {
-				log.Info("store is in reach again", "prefix", f.cfg.Prefix)
-			}
-			*pingOK = err == nil
-		})
-		if err == nil && rev < before {
-			// A linearizable answer older than what had been seen before it was asked for: the store was restored to an earlier state,
-			// and the watch would wait for revisions that are long in coming.
-			log.Warn("store went back in time; listing it anew", "prefix", f.cfg.Prefix, "had_revision", before, "revision", rev)
-			wish(f.resync)
-		}
-	}
 }
 
 // backoff returns the wait before attempt number n (from 0): doubled each time, with full jitter in the upper half.

@@ -26,6 +26,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/wholefile"
 	"github.com/musterhq/muster/sdk"
 )
@@ -43,6 +44,8 @@ type Head struct {
 	Revision int64     `json:"revision"`
 	Time     time.Time `json:"time"` // when the store was last known to be so
 	Keys     int       `json:"keys"`
+	// Identity is the cluster and history of Revision. Earlier releases omit and ignore it.
+	binding.Identity
 }
 
 // ErrUnusable is a file that isn't a copy of these keys which this program can read, or no longer is one.

@@ -1,0 +1,244 @@
+package binding
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// rejectionTTL is how long a rejection is repeated without another survey.
+const rejectionTTL = time.Second
+
+// Config configures a Binding. The zero value is what an SDK client uses by default.
+type Config struct {
+	Policy Policy
+	// File, if set, keeps the binding across restarts.
+	File   string
+	Logger *slog.Logger
+}
+
+// Binding ties clients to one cluster. See the package comment.
+type Binding struct {
+	cfg       Config
+	epoch     atomic.Pointer[Epoch] // written under mu
+	surveying chan struct{}         // held during a survey and its decision
+
+	mu struct {
+		sync.Mutex
+		known      map[string]bool // endpoints where the bound cluster was seen
+		configured []string        // all endpoints when it was last seen, sorted
+		strangers  map[string]rejection
+		doubt      time.Time // since when only another cluster answers
+
+		saved             []byte // the file's content
+		readErr, writeErr error
+	}
+}
+
+type rejection struct {
+	*Mismatch
+	at time.Time
+}
+
+// New returns a binding, restored from cfg.File if possible. [Binding.Status] reports a file that
+// cannot be used.
+func New(cfg Config) *Binding {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	b := &Binding{cfg: cfg, surveying: make(chan struct{}, 1)}
+	b.mu.known, b.mu.strangers = map[string]bool{}, map[string]rejection{}
+	b.epoch.Store(newEpoch(b.load()))
+	return b
+}
+
+type contextKey struct{}
+
+// NewContext returns a context that makes sdk.Open use b instead of a binding of its own.
+func NewContext(ctx context.Context, b *Binding) context.Context {
+	return context.WithValue(ctx, contextKey{}, b)
+}
+
+// FromContext returns the binding that ctx carries, or nil.
+func FromContext(ctx context.Context) *Binding {
+	b, _ := ctx.Value(contextKey{}).(*Binding)
+	return b
+}
+
+// Conn is the part of an SDK client's connection that a binding needs.
+type Conn interface {
+	Binding() *Binding
+	Endpoints() []string
+	// Probe returns the identity of the member at an endpoint, or the zero Answer on any failure.
+	Probe(ctx context.Context, endpoint string) Answer
+}
+
+// Of returns the binding of conn, which must be the result of an SDK client's Conn method.
+func Of(conn any) *Binding { return conn.(Conn).Binding() }
+
+// Policy returns the binding's policy.
+func (b *Binding) Policy() Policy { return b.cfg.Policy }
+
+// Current returns the current epoch.
+func (b *Binding) Current() *Epoch {
+	if e := b.epoch.Load(); e.ctx.Err() == nil {
+		return e
+	}
+	b.mu.Lock() // wait for the adoption in progress
+	defer b.mu.Unlock()
+	return b.epoch.Load()
+}
+
+// Check handles a member's report of its identity. It returns the epoch that the member belongs
+// to, which may be a new one, or a [Mismatch] if the member must not be used.
+func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Identity) (*Epoch, error) {
+	endpoints := c.Endpoints()
+	if e, err := b.checkWithoutSurvey(endpoints, endpoint, seen); e != nil || err != nil {
+		return e, err
+	}
+	select {
+	case b.surveying <- struct{}{}:
+		defer func() { <-b.surveying }()
+	case <-ctx.Done():
+		return nil, &Mismatch{b.Current().Identity, seen, "the other endpoints have not been checked yet"}
+	}
+	if e, err := b.checkWithoutSurvey(endpoints, endpoint, seen); e != nil || err != nil {
+		return e, err
+	}
+	// A survey that is cut short would miss members of the bound cluster.
+	first := !b.Current().Known()
+	s := takeSurvey(context.WithoutCancel(ctx), c, endpoints, func(s survey) bool { return first && s.hasMajority(s.largest()) })
+	if a := s.answers[endpoint]; a.Conflicts(seen) {
+		s.answers[endpoint] = Answer{Identity: seen}
+	} else {
+		seen = seen.completedBy(a.Identity)
+		s.answers[endpoint] = Answer{seen, a.HasLeader}
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	defer b.saveLocked()
+	bound := b.epoch.Load().Identity
+	if !bound.Known() {
+		bound = s.largest()
+		b.learnLocked(bound)
+	}
+	b.recordLocked(s)
+	if !seen.Conflicts(bound) {
+		return b.epoch.Load(), nil
+	}
+	adopt, reason := b.decideLocked(s, endpoint, seen)
+	if !adopt {
+		return nil, b.rejectLocked(endpoint, &Mismatch{bound, seen, reason})
+	}
+	b.adoptLocked(s, seen, reason)
+	return b.epoch.Load(), nil
+}
+
+// checkWithoutSurvey returns neither an epoch nor an error if the decision needs a survey.
+func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen Identity) (*Epoch, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	bound := b.epoch.Load().Identity
+	switch r, rejected := b.mu.strangers[endpoint]; {
+	case !seen.Known():
+	case !bound.Known() && b.cfg.Policy == Strict && len(endpoints) > 1:
+		return nil, nil //nolint:nilnil // see the comment above
+	case !seen.Conflicts(bound):
+		b.confirmLocked(endpoints, endpoint, seen)
+		b.saveLocked()
+	case b.cfg.Policy == Any:
+		b.adoptLocked(survey{endpoints: endpoints}, seen, replaced)
+	case rejected && !r.Seen.Conflicts(seen) && time.Since(r.at) < rejectionTTL:
+		return nil, r.Mismatch
+	default:
+		return nil, nil //nolint:nilnil // see the comment above
+	}
+	return b.epoch.Load(), nil
+}
+
+// learnLocked fills in the identifiers that the binding lacks.
+func (b *Binding) learnLocked(seen Identity) {
+	e := *b.epoch.Load()
+	if id := e.completedBy(seen); id != e.Identity {
+		e.Identity, e.ID = id, id.History.String()
+		b.epoch.Store(&e)
+	}
+}
+
+// confirmLocked records a report that does not conflict with the bound identity.
+func (b *Binding) confirmLocked(endpoints []string, endpoint string, seen Identity) {
+	if !seen.proves(b.epoch.Load().Identity) {
+		return
+	}
+	b.learnLocked(seen)
+	b.mu.known[endpoint], b.mu.configured, b.mu.doubt = true, slices.Sorted(slices.Values(endpoints)), time.Time{}
+	maps.DeleteFunc(b.mu.known, func(e string, _ bool) bool { return !slices.Contains(endpoints, e) })
+	delete(b.mu.strangers, endpoint)
+}
+
+// recordLocked updates the known endpoints from a survey.
+func (b *Binding) recordLocked(s survey) {
+	working := false
+	for endpoint, a := range s.answers {
+		if a.proves(b.epoch.Load().Identity) {
+			b.confirmLocked(s.endpoints, endpoint, a.Identity)
+			working = working || a.HasLeader
+		}
+	}
+	// A cluster that runs beside the working bound cluster is not its successor. It must not be
+	// adopted later because of the address that it took over.
+	for endpoint, a := range s.answers {
+		if working && a.Conflicts(b.epoch.Load().Identity) {
+			delete(b.mu.known, endpoint)
+		}
+	}
+}
+
+func (b *Binding) rejectLocked(endpoint string, m *Mismatch) *Mismatch {
+	if before, ok := b.mu.strangers[endpoint]; !ok || before.Seen.Conflicts(m.Seen) {
+		b.cfg.Logger.Warn("sdk: not using an endpoint that leads to another cluster", "endpoint", endpoint, "error", m)
+	}
+	b.mu.strangers[endpoint] = rejection{m, time.Now()}
+	return m
+}
+
+// adoptLocked ends the current epoch before it publishes the next, so that no call of an old
+// session can reach the new cluster.
+func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
+	old := b.epoch.Load()
+	old.end(fmt.Errorf("%w: %w", ErrSessionLost, &Mismatch{old.Identity, id, reason}))
+	b.epoch.Store(newEpoch(id))
+	clear(b.mu.known)
+	clear(b.mu.strangers)
+	b.recordLocked(s)
+	b.cfg.Logger.Warn("sdk: another cluster has taken the place of the one before, whose sessions, locks and watches end",
+		"was", old.String(), "is", id.String(), "reason", reason)
+}
+
+// Status describes a binding for an operator.
+type Status struct {
+	Bound Identity
+	// Strangers holds the reason why each endpoint that leads to another cluster is not used.
+	Strangers map[string]*Mismatch
+	// FileErrors reports a file that is damaged or cannot be written.
+	FileErrors []error
+}
+
+// Status returns the state of the binding with regard to c's endpoints.
+func (b *Binding) Status(c Conn) Status {
+	endpoints := c.Endpoints()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s := Status{Bound: b.epoch.Load().Identity, Strangers: map[string]*Mismatch{}, FileErrors: b.fileErrorsLocked()}
+	for _, endpoint := range endpoints {
+		if r, ok := b.mu.strangers[endpoint]; ok {
+			s.Strangers[endpoint] = r.Mismatch
+		}
+	}
+	return s
+}

@@ -1,0 +1,95 @@
+package binding
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/musterhq/muster/internal/wholefile"
+)
+
+const (
+	fileVersion = 1
+	// asideSuffix is appended to the name of a file that cannot be used.
+	asideSuffix = ".unusable"
+)
+
+// record is the content of Config.File.
+type record struct {
+	Version int `json:"binding"`
+	Identity
+	Known      []string `json:"known_endpoints"`
+	Configured []string `json:"endpoints"`
+}
+
+// load reads the file and returns the identity in it. It moves an unusable file aside.
+func (b *Binding) load() Identity {
+	if b.cfg.File == "" {
+		return Identity{}
+	}
+	data, err := os.ReadFile(b.cfg.File)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Identity{}
+	}
+	var r record
+	if err == nil {
+		err = json.Unmarshal(data, &r)
+	}
+	switch {
+	case err != nil:
+	case r.Version != fileVersion:
+		err = fmt.Errorf("unknown version %d", r.Version)
+	case !r.Identity.Known():
+		err = errors.New("it names no cluster")
+	default:
+		b.mu.saved, b.mu.configured = data, r.Configured
+		for _, endpoint := range r.Known {
+			b.mu.known[endpoint] = true
+		}
+		return r.Identity
+	}
+	b.mu.readErr = errors.Join(err, os.Rename(b.cfg.File, b.cfg.File+asideSuffix))
+	b.cfg.Logger.Warn("the cluster binding is unusable; binding to the cluster that most endpoints lead to", "file", b.cfg.File, "error", b.mu.readErr)
+	return Identity{}
+}
+
+// saveLocked writes the file if its content has changed.
+func (b *Binding) saveLocked() {
+	id := b.epoch.Load().Identity
+	if b.cfg.File == "" || !id.Known() {
+		return
+	}
+	data, err := json.Marshal(record{fileVersion, id, slices.Sorted(maps.Keys(b.mu.known)), b.mu.configured})
+	if data = append(data, '\n'); err == nil && !bytes.Equal(data, b.mu.saved) {
+		err = wholefile.Replace(b.cfg.File, func(w io.Writer) error {
+			_, err := w.Write(data)
+			return err
+		})
+	}
+	if err == nil {
+		b.mu.saved = data
+	} else if b.mu.writeErr == nil {
+		b.cfg.Logger.Warn("the cluster binding cannot be written", "file", b.cfg.File, "error", err)
+	}
+	b.mu.writeErr = err
+}
+
+func (b *Binding) fileErrorsLocked() (errs []error) {
+	if b.mu.readErr != nil {
+		aside := b.cfg.File + asideSuffix
+		if _, err := os.Lstat(aside); err == nil {
+			errs = append(errs, fmt.Errorf("%s was unusable (%w), so the cluster was chosen again: check that it is the right one, then delete %s",
+				b.cfg.File, b.mu.readErr, aside))
+		}
+	}
+	if b.mu.writeErr != nil {
+		errs = append(errs, fmt.Errorf("%s cannot be written (%w), so a restart may choose another cluster: check the disk", b.cfg.File, b.mu.writeErr))
+	}
+	return errs
+}

@@ -1,0 +1,100 @@
+package binding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/internal/historyid"
+)
+
+// The SDK exports these errors. They are defined here because an epoch ends with them.
+var (
+	ErrOtherCluster = errors.New("sdk: another cluster answers")
+	ErrSessionLost  = errors.New("sdk: session lost; its lease may have expired")
+)
+
+// Identity identifies one history of one cluster. A zero field is unknown.
+type Identity struct {
+	Cluster uint64       `json:"cluster,omitzero,string"`
+	History historyid.ID `json:"history,omitzero"`
+}
+
+// Known reports whether any field of id is known.
+func (id Identity) Known() bool { return id != Identity{} }
+
+// Conflicts reports whether a field that both identities know differs.
+func (id Identity) Conflicts(other Identity) bool {
+	return id.History.Conflicts(other.History) || id.Cluster != 0 && other.Cluster != 0 && id.Cluster != other.Cluster
+}
+
+// completedBy returns id with its unknown fields taken from other.
+func (id Identity) completedBy(other Identity) Identity {
+	if id.Cluster == 0 {
+		id.Cluster = other.Cluster
+	}
+	if !id.History.Known() {
+		id.History = other.History
+	}
+	return id
+}
+
+// proves reports whether a member that reports id certainly serves bound. A member that has not
+// loaded its history yet proves nothing.
+func (id Identity) proves(bound Identity) bool {
+	return id.Known() && !id.Conflicts(bound) && (id.History.Known() || !bound.History.Known())
+}
+
+func (id Identity) String() string {
+	switch {
+	case !id.History.Known():
+		return fmt.Sprintf("cluster %x", id.Cluster)
+	case id.Cluster == 0:
+		return fmt.Sprintf("history %s", id.History)
+	}
+	return fmt.Sprintf("cluster %x (history %s)", id.Cluster, id.History)
+}
+
+// Epoch is the period for which a binding keeps one cluster. It is immutable: when the binding
+// learns a missing identifier, it makes a new Epoch with the same context.
+type Epoch struct {
+	Identity
+	// ID is History as a string.
+	ID string
+
+	ctx context.Context
+	end context.CancelCauseFunc
+}
+
+func newEpoch(id Identity) *Epoch {
+	e := &Epoch{Identity: id, ID: id.History.String()}
+	e.ctx, e.end = context.WithCancelCause(context.Background())
+	return e
+}
+
+// Context ends when the binding adopts another cluster. Its cause matches [ErrSessionLost] and
+// [ErrOtherCluster].
+func (e *Epoch) Context() context.Context { return e.ctx }
+
+// Replaced returns the reason why the epoch ended, or nil if it has not.
+func (e *Epoch) Replaced() *Mismatch {
+	if e.ctx.Err() == nil {
+		return nil
+	}
+	m, _ := errors.AsType[*Mismatch](context.Cause(e.ctx))
+	return m
+}
+
+// Mismatch is the error for a response from another cluster. It matches [ErrOtherCluster].
+type Mismatch struct {
+	Bound, Seen Identity
+	// Reason says why the other cluster was rejected or adopted.
+	Reason string
+}
+
+func (m *Mismatch) Error() string {
+	return fmt.Sprintf("it belongs to %v, this client to %v; %s", m.Seen, m.Bound, m.Reason)
+}
+
+// Is reports whether target is [ErrOtherCluster].
+func (m *Mismatch) Is(target error) bool { return target == ErrOtherCluster }

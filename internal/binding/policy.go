@@ -1,0 +1,63 @@
+package binding
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Policy decides when another cluster replaces the bound one. Except under Any, a binding never
+// leaves a cluster that still answers at one of the endpoints.
+type Policy int
+
+const (
+	// Default adopts a cluster at an endpoint where the bound one was seen at once, and a cluster at
+	// any other endpoint after [SuccessorDelay].
+	Default Policy = iota
+	// Any adopts whichever cluster answers.
+	Any
+	// Strict first binds to the cluster that most endpoints lead to. It adopts only a restore of
+	// the bound cluster at a known endpoint, a cluster at a majority of the known endpoints, or,
+	// after the endpoints were changed, a cluster at a majority of all endpoints.
+	Strict
+)
+
+// SuccessorDelay is how long the Default policy waits for the bound cluster to return.
+const SuccessorDelay = 30 * time.Second
+
+const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
+
+// decideLocked reports whether to adopt the cluster that was seen at an endpoint, and why.
+func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt bool, reason string) {
+	bound := b.epoch.Load().Identity
+	known, taken := 0, 0 // known endpoints, and those of them that lead to the other cluster
+	for _, e := range s.endpoints {
+		a := s.answers[e]
+		if a.Known() && !a.Conflicts(bound) && a.Conflicts(seen) {
+			return false, fmt.Sprintf("%s still leads to that one: correct the endpoints", e)
+		}
+		if b.mu.known[e] {
+			known++
+			if a.proves(seen) {
+				taken++
+			}
+		}
+	}
+	if b.cfg.Policy == Default {
+		if b.mu.doubt.IsZero() {
+			b.mu.doubt = time.Now()
+		}
+		if known > 0 && !b.mu.known[endpoint] && time.Since(b.mu.doubt) < SuccessorDelay {
+			return false, fmt.Sprintf("correct the endpoints if they mix two; if that one is lost, this one takes its place after %v", SuccessorDelay)
+		}
+		return true, replaced
+	}
+	restored := bound.History.Known() && bound.History.Lineage == seen.History.Lineage
+	switch {
+	case restored && taken > 0, 2*taken > known:
+		return true, replaced
+	case !slices.Equal(b.mu.configured, slices.Sorted(slices.Values(s.endpoints))) && s.hasMajority(seen):
+		return true, "the endpoints were changed"
+	}
+	return false, fmt.Sprintf("that one does not answer, but this one has taken over only %d of its %d known endpoints", taken, known)
+}

@@ -1,0 +1,161 @@
+package binding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	surveyTimeout = time.Second
+
+	// Monitor probes an endpoint at these intervals.
+	unknownInterval  = 5 * time.Second
+	strangerInterval = 15 * time.Second
+	knownInterval    = 5 * time.Minute
+)
+
+// Answer is a member's response to a probe.
+type Answer struct {
+	Identity
+	HasLeader bool
+}
+
+// survey holds the answers of the endpoints that responded.
+type survey struct {
+	endpoints []string
+	answers   map[string]Answer
+}
+
+// takeSurvey probes the endpoints concurrently. It stops early if enough is set and returns true.
+func takeSurvey(ctx context.Context, c Conn, endpoints []string, enough func(survey) bool) survey {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	s := survey{endpoints, map[string]Answer{}}
+	var mu sync.Mutex
+	var probes sync.WaitGroup
+	for _, endpoint := range endpoints {
+		probes.Go(func() {
+			if a := c.Probe(ctx, endpoint); a.Known() {
+				mu.Lock()
+				defer mu.Unlock()
+				if s.answers[endpoint] = a; enough != nil && enough(s) {
+					cancel()
+				}
+			}
+		})
+	}
+	probes.Wait()
+	return s
+}
+
+// count returns the number of endpoints that lead to a cluster.
+func (s survey) count(id Identity) (n int) {
+	for _, a := range s.answers {
+		if a.proves(id) {
+			n++
+		}
+	}
+	return n
+}
+
+func (s survey) hasMajority(id Identity) bool { return 2*s.count(id) > len(s.endpoints) }
+
+// largest returns the cluster that most endpoints lead to. The first listed wins a tie.
+func (s survey) largest() (id Identity) {
+	most := 0
+	for _, endpoint := range s.endpoints {
+		if a, ok := s.answers[endpoint]; ok && s.count(a.Identity) > most {
+			id, most = a.Identity, s.count(a.Identity)
+		}
+	}
+	return id
+}
+
+// Monitor probes c's endpoints until ctx ends. A client talks to one member at a time, so without
+// it the binding would know few endpoints and notice other clusters late. It sends nothing until
+// the binding has a cluster, and it retries a failed write of the file.
+func (b *Binding) Monitor(ctx context.Context, c Conn) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	due := map[string]time.Time{}
+	epoch := b.Current()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if epoch.Replaced() != nil {
+			clear(due)
+		}
+		if epoch = b.Current(); !epoch.Known() {
+			continue
+		}
+		endpoints := slices.DeleteFunc(c.Endpoints(), func(e string) bool { return time.Now().Before(due[e]) })
+		s := takeSurvey(ctx, c, endpoints, nil)
+		for _, endpoint := range endpoints {
+			if a, ok := s.answers[endpoint]; ok && epoch.Replaced() == nil {
+				_, _ = b.Check(ctx, c, endpoint, a.Identity) // Status reports a rejection
+			}
+			interval := b.probeInterval(endpoint, s.answers[endpoint].Known())
+			due[endpoint] = time.Now().Add(interval - rand.N(interval/4))
+		}
+		b.mu.Lock()
+		if b.mu.writeErr != nil {
+			b.saveLocked()
+		}
+		b.mu.Unlock()
+	}
+}
+
+// probeInterval returns the time until an endpoint's next probe. It forgets a stranger that no
+// longer answers.
+func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !answered {
+		delete(b.mu.strangers, endpoint)
+	}
+	if _, ok := b.mu.strangers[endpoint]; ok {
+		return strangerInterval
+	}
+	if b.mu.known[endpoint] {
+		return knownInterval
+	}
+	return unknownInterval
+}
+
+// Accept binds to the cluster at an endpoint on an operator's order, whatever the policy says. It
+// returns the identities before and after, which do not conflict if nothing changed.
+func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, after Identity, err error) {
+	endpoints := c.Endpoints()
+	if !slices.Contains(endpoints, endpoint) {
+		return before, after, fmt.Errorf("%.200q is not one of the endpoints: name one of %s", endpoint, strings.Join(endpoints, ", "))
+	}
+	select {
+	case b.surveying <- struct{}{}:
+		defer func() { <-b.surveying }()
+	case <-ctx.Done():
+		return before, after, ctx.Err()
+	}
+	s := takeSurvey(ctx, c, endpoints, nil)
+	a, ok := s.answers[endpoint]
+	if !ok {
+		return before, after, errors.New(endpoint + " does not answer: start its member, or name another endpoint")
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	defer b.saveLocked()
+	if before = b.epoch.Load().Identity; a.Conflicts(before) {
+		b.adoptLocked(s, a.Identity, "an operator accepted this one")
+	} else {
+		b.confirmLocked(endpoints, endpoint, a.Identity)
+	}
+	return before, b.epoch.Load().Identity, nil
+}

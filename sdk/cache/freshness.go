@@ -1,0 +1,188 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/internal/binding"
+)
+
+const (
+	// minSilence is the shortest time without any ping result after which a feed is stale. Pings
+	// stop when the process is suspended.
+	minSilence = 15 * time.Second
+	// stuckAfter is how long a watch may stall behind the store before the prefix is listed again.
+	stuckAfter = 30 * time.Second
+	// minLag is the shortest time that a watch is given to reach a revision that a ping reported.
+	minLag = 2 * time.Second
+)
+
+var errBehind = errors.New("the watch is behind the store")
+
+// freshness is what a feed knows about the age of its mirror.
+type freshness struct {
+	rev      int64          // of the last commit
+	advanced time.Time      // when rev last changed
+	epoch    *binding.Epoch // of the last listing; nil before the first
+
+	feedOK, pingOK   bool
+	feedErr, pingErr error
+	heard            time.Time // when the mirror was last known to be current
+
+	// A ping at targetAt reported the revision target, which the watch has not reached. target is
+	// 0 if it has. behind is set once the watch is overdue.
+	target   int64
+	targetAt time.Time
+	behind   bool
+}
+
+func (s *freshness) ok() bool {
+	return s.feedOK && s.pingOK && !s.behind && s.epoch.Replaced() == nil
+}
+
+// confirm records that the mirror was current at a time, unless something is wrong.
+func (s *freshness) confirm(at time.Time) {
+	if s.ok() && at.After(s.heard) {
+		s.heard = at
+	}
+}
+
+// listed records a listing that began at start.
+func (s *freshness) listed(epoch *binding.Epoch, rev int64, start time.Time) {
+	s.epoch, s.rev, s.advanced = epoch, rev, time.Now()
+	s.feedOK, s.feedErr, s.target, s.behind = true, nil, 0, false
+	s.pingOK, s.pingErr = true, nil
+	s.confirm(start)
+}
+
+// advance records a commit of the watch.
+func (s *freshness) advance(rev int64) {
+	s.rev, s.advanced = rev, time.Now()
+	if s.target != 0 && rev >= s.target {
+		s.target, s.behind = 0, false
+		s.confirm(s.targetAt)
+	}
+}
+
+// Staleness returns 0 while the mirror is known to be current, and otherwise how long ago it last
+// was. It is not current while the store is unreachable, has a new history that has not been
+// listed yet, or is ahead of a watch that does not catch up. A feed notices these within two ping
+// intervals.
+func (f *Feed) Staleness() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	age := time.Since(f.mu.heard)
+	if f.mu.ok() && age <= max(3*f.cfg.PingInterval, minSilence) {
+		return 0
+	}
+	return max(age, 1)
+}
+
+// Err returns the error that keeps the mirror from being current, or nil if none is known.
+func (f *Feed) Err() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.mu.feedErr != nil:
+		return f.mu.feedErr
+	case f.mu.pingErr != nil:
+		return f.mu.pingErr
+	case f.mu.behind:
+		return errBehind
+	}
+	return nil
+}
+
+// lastHeard returns when the mirror was last known to be current.
+func (f *Feed) lastHeard() time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.heard
+}
+
+// heardNow records a response of the watch. While the watch is catching up, that proves nothing.
+func (f *Feed) heardNow() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.target == 0 {
+		f.mu.confirm(time.Now())
+	}
+}
+
+// broke records the end of a listing or a watch.
+func (f *Feed) broke(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.feedOK, f.mu.feedErr = false, err
+}
+
+func (f *Feed) rev() int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.rev
+}
+
+// ping asks the store for its revision at intervals. A watch alone cannot tell silence from loss.
+func (f *Feed) ping(ctx context.Context) {
+	tick := time.NewTicker(f.cfg.PingInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		f.mu.Lock()
+		before := f.mu.freshness
+		f.mu.Unlock()
+		start := time.Now()
+		pingCtx, cancel := context.WithTimeout(ctx, f.cfg.PingInterval)
+		rev, err := f.cfg.Source.Revision(pingCtx)
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		f.pinged(&before, start, rev, err)
+	}
+}
+
+// pinged records the result of a ping that began at start, when the state was before.
+func (f *Feed) pinged(before *freshness, start time.Time, rev int64, err error) {
+	log := f.cfg.Logger
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := &f.mu.freshness
+	if s.pingOK && err != nil && s.feedErr == nil {
+		log.Warn("store is out of reach; serving what is known", "prefix", f.cfg.Prefix, "error", err)
+	} else if !s.pingOK && err == nil {
+		log.Info("store is in reach again", "prefix", f.cfg.Prefix)
+	}
+	s.pingOK, s.pingErr = err == nil, err
+	if err != nil || !s.feedOK || s.epoch != before.epoch || s.epoch.Replaced() != nil {
+		return
+	}
+	_, reportsProgress := f.cfg.Source.(clientSource)
+	switch {
+	case rev < before.rev && rev < s.rev:
+		// A linearizable read is older than an earlier one: the store was rolled back without a
+		// new history, and the watch would wait for revisions that are long in coming.
+		log.Warn("store went back in time; listing it anew", "prefix", f.cfg.Prefix, "had_revision", before.rev, "revision", rev)
+		s.feedOK = false
+		wish(f.resync)
+	case rev <= s.rev || !reportsProgress:
+		s.confirm(start)
+	case s.target == 0:
+		s.target, s.targetAt = rev, start
+		f.Ask()
+	case start.Sub(s.targetAt) >= stuckAfter && start.Sub(s.advanced) >= stuckAfter:
+		log.Warn("the watch has stalled behind the store; listing it again", "prefix", f.cfg.Prefix, "had_revision", s.rev, "revision", rev)
+		wish(f.resync)
+	default:
+		s.behind = s.behind || start.Sub(s.targetAt) >= minLag
+		f.Ask()
+	}
+	if f.binding.Current().ID != s.epoch.ID {
+		wish(f.resync) // an upgrade has supplied the history ID, which the mirror needs
+	}
+}

@@ -75,6 +75,17 @@ func numbered(size uint64) (members []membership.Member) {
 
 func newGroupOf(t testing.TB, members []membership.Member, tune ...func(*StepperConfig)) *trio {
 	t.Helper()
+	c := unelectedGroup(t, members, tune...)
+	c.steps[1].Campaign()
+	c.settle()
+	if c.steps[1].Role() != raft.StateLeader {
+		t.Fatal("member 1 was not elected")
+	}
+	return c
+}
+
+func unelectedGroup(t testing.TB, members []membership.Member, tune ...func(*StepperConfig)) *trio {
+	t.Helper()
 	c := &trio{
 		t: t, size: uint64(len(members)), hung: map[uint64]bool{}, queue: map[uint64][]*replica.AppendTask{}, steps: map[uint64]*Stepper{}, apps: map[uint64]*Applier{}, views: map[uint64]*machine.View{}, cut: map[[2]uint64]bool{},
 		results: map[uint64]machine.Result{}, done: map[uint64]Completion{}, sent: func(uint64, Envelope) {}, down: func(uint64, uint64) bool { return false },
@@ -82,11 +93,6 @@ func newGroupOf(t testing.TB, members []membership.Member, tune ...func(*Stepper
 	}
 	for id := range c.size {
 		c.start(id+1, members, tune...)
-	}
-	c.steps[1].Campaign()
-	c.settle()
-	if c.steps[1].Role() != raft.StateLeader {
-		t.Fatal("member 1 was not elected")
 	}
 	return c
 }

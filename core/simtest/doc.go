@@ -23,6 +23,7 @@
 //     Revisions that are not compacted keep their contents.
 //   - One run in four is a rolling upgrade from the last release (upgrade.go). No member may meet an unknown command,
 //     and all new features must work at the end.
+//   - The history ID is that of the first committed BeginHistory, and arrives in the entry that raises the level.
 //   - Every key's history is linearizable (porcupine, with Horn and Kroening's per-key partition), including operations
 //     with unknown outcome. A read of one or many keys shows a committed state, no older than anything acknowledged or
 //     read before it began.

@@ -43,6 +43,7 @@ type truth struct {
 	users   *auth.State
 	tokens  map[string]bool // whether their logins were good
 	roster  roster
+	history committedHistory
 	entries []entry              // by index
 	asked   map[commandID]asked  // what clients want
 	answers map[commandID]answer // what the specification answers to that
@@ -206,6 +207,9 @@ func (t *truth) replay(w *World, m *member, e *raftpb.Entry) {
 				w.fail("%s: entry %d: %v", m.name, e.GetIndex(), err)
 			}
 		}
+		if c.Kind == machine.BeginHistory {
+			t.history.begin(e.GetIndex(), c.Decode().Body)
+		}
 		t.carryOut(w, e.GetTerm(), &c)
 	}
 }
@@ -300,6 +304,7 @@ func (t *truth) applied(w *World, m *member) {
 		w.fail("%s has hash %016x at index %d, another member had %016x", m.name, v.Hash, v.Index, at.hash)
 	}
 	at.hashed, at.hash = true, v.Hash
+	t.history.check(w, m)
 	if v.Index != t.applies {
 		return
 	}

@@ -27,7 +27,10 @@ type upgrade struct {
 
 type raise struct{ index, term uint64 }
 
-const lastRelease = machine.FirstLevel
+// lastRelease returns the level of the release that this run upgrades from.
+func (w *World) lastRelease() machine.Level {
+	return machine.FirstLevel + machine.Level(w.opts.Seed%uint64(machine.Latest-machine.FirstLevel))
+}
 
 func (w *World) planUpgrade() {
 	o := &w.opts
@@ -37,7 +40,7 @@ func (w *World) planUpgrade() {
 	}
 	w.upgrade.rng, w.upgrade.raises = rng, map[raise]bool{}
 	for _, m := range w.members {
-		m.cfg.Machine.Speaks = lastRelease
+		m.cfg.Machine.Speaks = w.lastRelease()
 		m.upgradeLater()
 	}
 }
@@ -50,7 +53,7 @@ func (m *member) upgradeLater() {
 		if u.rng.IntN(4) == 0 {
 			w.after(time.Duration(u.rng.Int64N(int64(10*time.Second))), func() {
 				m.late = true
-				m.runAs(lastRelease)
+				m.runAs(w.lastRelease())
 				m.upgradeLater()
 			})
 		}
@@ -60,7 +63,7 @@ func (m *member) upgradeLater() {
 // newcomer decides of which release a host is that is to join.
 func (m *member) newcomer() {
 	if rng := m.w.upgrade.rng; rng != nil && !m.w.calm && rng.IntN(3) == 0 {
-		m.cfg.Machine.Speaks, m.late = lastRelease, true
+		m.cfg.Machine.Speaks, m.late = m.w.lastRelease(), true
 		m.upgradeLater()
 	}
 }
@@ -118,7 +121,7 @@ func (w *World) leaveBehind(term uint64) {
 // tooOld reports whether a member could not start or go on because the cluster has left
 // the last release behind, and has it upgraded.
 func (m *member) tooOld(err error) bool {
-	if !m.late || m.speaks() != lastRelease ||
+	if !m.late || m.speaks() != m.w.lastRelease() ||
 		!errors.Is(err, machine.ErrNewerCheckpoint) && !errors.Is(err, machine.ErrUnknownCommand) && !errors.Is(err, joining.ErrTooOld) {
 		return false
 	}

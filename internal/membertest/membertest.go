@@ -3,8 +3,11 @@
 package membertest
 
 import (
+	"bytes"
 	"context"
 	"net"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +17,9 @@ import (
 	"github.com/musterhq/muster/core/login"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/core/node/nodetest"
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/core/node/snapshot"
 	"github.com/musterhq/muster/core/rpc"
 	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/sdk"
@@ -22,24 +28,56 @@ import (
 // Member is the only one of its cluster.
 type Member struct {
 	*node.Node
-	listener *bufconn.Listener
+	listener atomic.Pointer[bufconn.Listener]
+	stop     func()
 }
 
 // Open starts a member, which ends with the test.
 func Open(t *testing.T) *Member {
 	t.Helper()
-	n, err := node.Open(t.Context(), node.Config{
-		Name: "m", Dir: "data", FS: vfs.NewMem(), SegmentBytes: 1 << 20, InitialCluster: map[string][]string{"m": {"http://m:1"}},
-	})
+	m := new(Member)
+	m.start(t, vfs.NewMem())
+	return m
+}
+
+func config(disk vfs.FS) node.Config {
+	return node.Config{Name: "m", Dir: "data", FS: disk, SegmentBytes: 1 << 20, InitialCluster: map[string][]string{"m": {"http://m:1"}}}
+}
+
+// Replace stops the member and starts a new cluster at its address. The new cluster is restored
+// from backup, an earlier result of View, or is empty if backup is nil.
+func (m *Member) Replace(t *testing.T, backup *machine.View, opts restore.Options) {
+	t.Helper()
+	m.stop()
+	disk := vfs.NewMem()
+	if backup != nil {
+		var file bytes.Buffer
+		if err := snapshot.Write(&file, backup); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.WriteFile(t, disk, "backup.db", file.Bytes())
+		c := config(disk)
+		founder := restore.Config{FS: disk, Dir: c.Dir, Name: c.Name, InitialCluster: c.InitialCluster, SegmentBytes: c.SegmentBytes}
+		if _, err := restore.Snapshot(t.Context(), founder, "backup.db", opts); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.start(t, disk)
+}
+
+func (m *Member) start(t *testing.T, disk vfs.FS) {
+	t.Helper()
+	n, err := node.Open(t.Context(), config(disk))
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &Member{n, bufconn.Listen(1 << 20)}
-	t.Cleanup(func() {
+	m.Node = n
+	closeNode := sync.OnceFunc(func() {
 		if err := n.Close(context.WithoutCancel(t.Context())); err != nil {
 			t.Error(err)
 		}
 	})
+	t.Cleanup(closeNode)
 	users, err := login.NewUsers(login.Config{State: func() *auth.State { return n.View().Auth }, Index: func() uint64 { return n.View().Index }, CatchUp: n.ReadBarrier})
 	if err != nil {
 		t.Fatal(err)
@@ -48,17 +86,22 @@ func Open(t *testing.T) *Member {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { _ = server.Serve(m.listener) }()
-	t.Cleanup(func() { server.Shutdown(context.WithoutCancel(t.Context())) })
-	for n.View().Level < machine.Latest {
+	listener := bufconn.Listen(1 << 20)
+	m.listener.Store(listener)
+	go func() { _ = server.Serve(listener) }()
+	m.stop = sync.OnceFunc(func() {
+		server.Shutdown(context.WithoutCancel(t.Context()))
+		closeNode()
+	})
+	t.Cleanup(m.stop)
+	for !n.View().History.Known() {
 		time.Sleep(time.Second)
 	}
-	return m
 }
 
 // Dial connects to the member, whatever the address.
 func (m *Member) Dial(ctx context.Context, _ string) (net.Conn, error) {
-	return m.listener.DialContext(ctx)
+	return m.listener.Load().DialContext(ctx)
 }
 
 // Client opens a client, which ends with the test.

@@ -1,0 +1,120 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/internal/historyid"
+)
+
+func TestTwoOfThreeFoundersServeOnlyOnceTheyHaveAHistory(t *testing.T) {
+	c := unelectedGroup(t, numbered(3))
+	c.isolate(3)
+	c.steps[1].Campaign()
+	var calls []uint64
+	for _, at := range []uint64{1, 2} {
+		read := c.nextID()
+		c.steps[at].Read(read, time.Hour)
+		calls = append(calls, read, c.put(at, putBody(t, "k")))
+	}
+	for range 30 {
+		if c.settle(); c.views[1].History.Known() {
+			break
+		}
+		for _, id := range calls {
+			c.want(id, errNotYet)
+		}
+		c.tick()
+	}
+	c.ticks(2)
+	for _, id := range calls {
+		c.want(id, nil)
+	}
+	if got := c.views[2].History; !got.Known() || got != c.views[1].History {
+		t.Errorf("the members have histories %q and %q", c.views[1].History, got)
+	}
+}
+
+func TestAFounderThatFallsSilentDoesNotStopANewCluster(t *testing.T) {
+	c := unelectedGroup(t, numbered(3))
+	c.isolate(3)
+	c.steps[1].Campaign()
+	c.tick()
+	c.steps[1].Arriving(3) // it is heard once, but never reports its level
+	put := c.put(2, putBody(t, "k"))
+	c.ticks(25)
+	c.want(put, nil)
+	c.isolate()
+	if c.ticks(5); !c.views[3].History.Known() {
+		t.Error("the cluster has no history after the founder has returned")
+	}
+}
+
+func TestAnUpgradeAddsAHistoryAndKeepsAllRevisions(t *testing.T) {
+	c := newGroup(t, 3, onlyMemberSpeaks(3, machine.HistorySince-1))
+	put := c.put(2, putBody(t, "k"))
+	c.ticks(2)
+	c.want(put, nil)
+	if c.ticks(20); c.views[1].History.Known() {
+		t.Fatal("the cluster has a history although a member cannot store it")
+	}
+	c.steps[3].cfg.Speaks = machine.Latest
+	c.ticks(20)
+	if v := c.views[3]; !v.History.Known() || v.KV.Rev() != 2 || v.KV.CompactRev() != -1 {
+		t.Errorf("history %q at revision %d, compacted at %d", v.History, v.KV.Rev(), v.KV.CompactRev())
+	}
+}
+
+func TestIdenticalBootstrapsHaveDifferentHistories(t *testing.T) {
+	a, b := newTrio(t).views[1], newTrio(t).views[1]
+	if a.History.Lineage == b.History.Lineage || a.History.History == b.History.History || a.KV.Rev() != 1 {
+		t.Errorf("histories %q and %q, revision %d", a.History, b.History, a.KV.Rev())
+	}
+}
+
+func TestEveryRestoreHasANewHistoryAndHigherRevisions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		offset := time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))
+		wall := func() time.Time { return time.Now().Add(offset) }
+		last := newClusterOn(t, 1, func(cfg *Config) { cfg.Wall = wall })[0]
+		lineage, seen := last.View().History.Lineage, map[historyid.ID]bool{last.View().History: true}
+		restoreFrom := func(file string) {
+			t.Helper()
+			ms := prepare(t, "a", "b", "c")
+			ms[2].cfg.PeerListeners[0].Close()
+			ms = ms[:2] // a majority suffices
+			for _, m := range ms {
+				if _, err := restore.Snapshot(t.Context(), restoring(&m.cfg), file, restore.Options{AdvanceRevision: true}); err != nil {
+					t.Fatal(err)
+				}
+				m.cfg.Wall = wall
+				m.open(t)
+			}
+			if err := ms[0].put(t, "k", "v"); err != nil { // before any member is ready
+				t.Fatal(err)
+			}
+			ms[1].ready(t)
+			v := ms[0].View()
+			if id := v.History; !id.Known() || seen[id] || id.Lineage != lineage || id != ms[1].View().History {
+				t.Errorf("histories %q and %q after %v", id, ms[1].View().History, seen)
+			}
+			if r, _ := v.KV.Get([]byte("k")); r.ModRevision() <= last.View().KV.Rev() {
+				t.Errorf("the first write has revision %d, an earlier history reached %d", r.ModRevision(), last.View().KV.Rev())
+			}
+			last, seen[v.History] = ms[0], true
+		}
+		original := snapshotOf(t, last)
+		restoreFrom(original)
+		restoreFrom(original)
+		second := snapshotOf(t, last)
+		restoreFrom(second)
+		restoreFrom(second)
+		restoreFrom(original)
+	})
+}

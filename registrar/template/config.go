@@ -1,6 +1,7 @@
 package template
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -41,6 +42,9 @@ type File struct {
 	// OnEmpty says what the template sees once a service's last instances have expired or failed: "keep" (the default) those
 	// instances, "render" an empty list.
 	OnEmpty string `yaml:"on_empty"`
+	// Failover makes the service function follow a service's failover policy, as DNS does, unless
+	// the query names a data centre or asks for instances that get no traffic.
+	Failover bool `yaml:"failover"`
 }
 
 // Command is a program and its arguments. In YAML it is a list, or words separated by spaces.
@@ -67,12 +71,31 @@ type job struct {
 	parsed   *template.Template
 	mode     fs.FileMode // 0: unchanged
 	uid, gid int         // -1: unchanged
+	// sourceErr says why the source file could not be loaded. parsed is nil then.
+	sourceErr error
 }
 
 // Validate reads and parses the templates, and reports the problems of all files.
 func Validate(files []File) error {
+	jobs, err := prepareAll(files)
+	return errors.Join(err, sourceErrors(jobs))
+}
+
+// ValidateSettings is like [Validate], but ignores the problems of source files, which
+// [Renderer.Update] tolerates.
+func ValidateSettings(files []File) error {
 	_, err := prepareAll(files)
 	return err
+}
+
+func sourceErrors(jobs []job) error {
+	var errs []error
+	for i, j := range jobs {
+		if j.sourceErr != nil {
+			errs = append(errs, fmt.Errorf("templates[%d].%w", i, j.sourceErr))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func prepareAll(files []File) ([]job, error) {
@@ -127,25 +150,41 @@ func prepare(f File) (j job, err error) {
 	if j.gid, err = numericID(f.Group, user.LookupGroup, func(g *user.Group) string { return g.Gid }); err != nil {
 		return j, fmt.Errorf("group: %w", err)
 	}
-	field, text := "contents", []byte(f.Contents)
 	if f.Source != "" {
-		field = "source"
-		source, err := rootcmd.ReadFile(f.Source)
-		if err != nil {
-			return j, fmt.Errorf("source: %w", err)
-		}
-		// A template decides what the commands load, and a server's configuration can run programs.
-		if source.Untrusted != nil && len(f.Check)+len(f.Command) > 0 {
-			return j, fmt.Errorf("source: %w: a template with a check or a command must be writable by root alone", source.Untrusted)
-		}
-		if text, err = textfile.Unmark(source.Data); err != nil {
-			return j, fmt.Errorf("source: %w", err)
-		}
-	}
-	if j.parsed, err = parse(filepath.Base(cmp.Or(f.Source, f.Dest)), string(text)); err != nil {
-		return j, fmt.Errorf("%s: %w", field, err)
+		j.loadSource()
+	} else if j.parsed, err = parse(filepath.Base(f.Dest), f.Contents); err != nil {
+		return j, fmt.Errorf("contents: %w", err)
 	}
 	return j, nil
+}
+
+// loadSource sets either parsed or sourceErr.
+func (j *job) loadSource() {
+	j.parsed, j.sourceErr = nil, nil
+	text, err := j.readSource()
+	if err == nil {
+		j.parsed, err = parse(filepath.Base(j.Source), string(text))
+	}
+	if err != nil {
+		j.parsed, j.sourceErr = nil, fmt.Errorf("source: %w", err)
+	}
+}
+
+func (j *job) readSource() ([]byte, error) {
+	source, err := rootcmd.ReadFile(j.Source)
+	if err != nil {
+		return nil, err
+	}
+	// A template decides what the commands load, and a server's configuration can run programs.
+	if source.Untrusted != nil && len(j.Check)+len(j.Command) > 0 {
+		return nil, fmt.Errorf("%w: a template with a check or a command must be writable by root alone", source.Untrusted)
+	}
+	text, err := textfile.Unmark(source.Data)
+	// A full disk or a crash leaves such a file.
+	if err == nil && len(bytes.Trim(text, " \t\r\n\x00")) == 0 {
+		err = fmt.Errorf("%s is empty: restore it, or write {{/* empty */}} in it to render an empty file", j.Source)
+	}
+	return text, err
 }
 
 // numericID is the id of a user or group that is given by name or number, and -1 for none.

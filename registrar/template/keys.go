@@ -23,6 +23,7 @@ type keys struct {
 	poke   func()
 
 	rev      int64
+	history  string // that rev belongs to
 	read     map[span][]sdk.KV
 	cancels  []context.CancelFunc
 	watching sync.WaitGroup
@@ -31,7 +32,7 @@ type keys struct {
 
 // begin starts a rendering.
 func (k *keys) begin() {
-	if k.outdated.Load() {
+	if k.outdated.Load() || otherHistory(k.history, k.client.History()) {
 		k.forget()
 	}
 }
@@ -41,7 +42,7 @@ func (k *keys) forget() {
 		cancel()
 	}
 	k.watching.Wait()
-	k.rev, k.read, k.cancels = 0, nil, nil
+	k.rev, k.history, k.read, k.cancels = 0, "", nil, nil
 	k.outdated.Store(false)
 }
 
@@ -57,23 +58,23 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 	}
 	res, err := k.client.Get(ctx, s.key, at(k.rev)...)
 	if errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated) {
-		return nil, fmt.Errorf("the agent's user may not read %q: %w", s.key, err)
+		return nil, fmt.Errorf("the agent's user may not read %q: %w; grant that with 'muster ctl role grant-permission'", s.key, err)
 	}
 	if err != nil {
 		return nil, unknownError(fmt.Sprintf("key %q can't be read: %v", s.key, err))
 	}
 	if k.rev == 0 {
-		k.rev, k.read = res.Header.Revision, map[span][]sdk.KV{}
+		k.rev, k.history, k.read = res.Header.Revision, k.client.History(), map[span][]sdk.KV{}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	k.read[s], k.cancels = res.KVs, append(k.cancels, cancel)
 	changes := k.client.Watch(ctx, s.key, append(at(k.rev+1), sdk.WithRequireLeader())...)
 	k.watching.Go(func() {
+		// Later changes are reported too, so that the worker can wait until they pause.
 		for batch, err := range changes {
 			if ctx.Err() == nil && (err != nil || len(batch.Events) > 0) {
 				k.outdated.Store(true)
 				k.poke()
-				return
 			}
 		}
 	})
@@ -84,13 +85,26 @@ func (p *pass) get(s span) ([]sdk.KV, error) {
 	if s.key == "" {
 		return nil, errors.New("the key is empty")
 	}
-	if kvs, ok := p.w.keys.read[s]; ok {
+	if kvs, ok := p.keys[s]; ok {
 		return kvs, nil
 	}
-	if p.heldKeys {
-		return nil, errReadAgain
+	kvs, held := p.w.keys.read[s]
+	if !held {
+		if p.heldKeys {
+			return nil, errReadAgain
+		}
+		var err error
+		if kvs, err = p.w.keys.get(p.ctx, s); err != nil {
+			last, known := p.w.memory.keys[s]
+			if !known || !errors.Is(err, sdk.ErrPermissionDenied) {
+				return nil, err
+			}
+			kvs = last
+			p.noteStale("%v; the file keeps its last value", err)
+		}
 	}
-	return p.w.keys.get(p.ctx, s)
+	p.keys[s] = kvs
+	return kvs, nil
 }
 
 func (p *pass) key(key string) (string, error) {

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/internal/wholefile"
+	"github.com/musterhq/muster/sdk"
 )
 
 const memoryVersion = 1
@@ -20,9 +21,12 @@ const memoryVersion = 1
 // memory is what a worker knows about the installed file. It outlives reloads and, with a state folder, restarts.
 type memory struct {
 	record
-	path   string
-	logger *slog.Logger
-	saved  []byte
+	path  string
+	saved []byte
+	// saveErr is the result of the last save.
+	saveErr error
+	// keys are the keys that the installed file was rendered with. They may be secrets, and are not saved.
+	keys map[span][]sdk.KV
 }
 
 type record struct {
@@ -32,10 +36,14 @@ type record struct {
 	// Lists are the instances that the file was rendered with, by query, at revision Rev.
 	Lists map[string][]instance `json:"lists"`
 	Rev   int64                 `json:"rev"`
+	// History is the ID of the history that Rev belongs to, empty if unknown.
+	History string `json:"history,omitempty"`
+	// Remote has the results from other data centres that the file was rendered with, by query.
+	Remote map[string]json.RawMessage `json:"remote,omitempty"`
 }
 
 func loadMemory(dir, dest string, logger *slog.Logger) *memory {
-	m := &memory{record: record{Version: memoryVersion}, logger: logger}
+	m := &memory{record: record{Version: memoryVersion}}
 	if dir == "" {
 		return m
 	}
@@ -52,11 +60,13 @@ func loadMemory(dir, dest string, logger *slog.Logger) *memory {
 		m.record, m.saved = r, data
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		logger.Warn("a template's state is unreadable and will be replaced", "file", m.path, "error", err)
+		_, err = os.Stat(dest)
+		m.ReloadDue = err == nil // the lost state may have owed one
 	}
 	return m
 }
 
-// save only logs a failure: a full state disk must not keep a load balancer's configuration from being updated.
+// save only records a failure: a full state disk must not keep a load balancer's configuration from being updated.
 func (m *memory) save() {
 	if m.path == "" {
 		return
@@ -68,9 +78,10 @@ func (m *memory) save() {
 			return err
 		})
 	}
-	if err != nil {
-		m.logger.Warn("a template's state can't be saved, so a restart will forget it", "file", m.path, "error", err)
-		return
+	if m.saveErr = err; err == nil {
+		m.saved = data
 	}
-	m.saved = data
 }
+
+// otherHistory reports whether two history IDs are both known and differ.
+func otherHistory(a, b string) bool { return a != "" && b != "" && a != b }

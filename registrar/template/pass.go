@@ -2,11 +2,13 @@ package template
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"text/template"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/sdk"
 )
 
 // pass is one rendering of a template. Its methods are the template's functions, which is why it holds a context.
@@ -21,12 +23,23 @@ type pass struct {
 	readAll bool
 	asked   bool // some query was one whose result may be retained
 	lists   map[string][]instance
+	remote  map[string]json.RawMessage
+	keys    map[span][]sdk.KV
 	kept    []string
+	stale   []string
+
+	followed bool  // some service query was answered from a usable registry
+	missing  error // why some query has neither a current nor an earlier result
+	loading  bool  // one such query needs a copy that is not loaded yet
+	unsure   bool  // the cause of some removal could not be read
 }
 
 func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
 	w.keys.begin()
-	return &pass{ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{}, lists: map[string][]instance{}}
+	return &pass{
+		ctx: ctx, w: w, snap: snap, heldKeys: w.keys.rev != 0, read: map[catalog.ServiceName]bool{},
+		lists: map[string][]instance{}, remote: map[string]json.RawMessage{}, keys: map[span][]sdk.KV{},
+	}
 }
 
 func (p *pass) funcs() template.FuncMap {

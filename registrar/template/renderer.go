@@ -28,7 +28,8 @@ type Config struct {
 // Status tells how one file stands.
 type Status struct {
 	Dest string `json:"dest"`
-	// State is "current", "kept" (the file lists instances that expired or fail), "waiting" (an answer is unknown) or "failed".
+	// State is "current", "stale" (the file is updated, but some of its input may be outdated),
+	// "kept" (the file lists instances that expired or fail), "waiting" (an answer is unknown) or "failed".
 	State string `json:"state"`
 	// Reason explains each state but "current".
 	Reason string `json:"reason,omitempty"`
@@ -36,6 +37,7 @@ type Status struct {
 
 const (
 	stateCurrent = "current"
+	stateStale   = "stale"
 	stateKept    = "kept"
 	stateWaiting = "waiting"
 	stateFailed  = "failed"
@@ -67,22 +69,38 @@ func New(cfg Config) (*Renderer, error) {
 // cluster, and ctx bounds nothing after it has returned.
 func (r *Renderer) Set(ctx context.Context, files []File) error {
 	jobs, err := prepareAll(files)
-	if err != nil {
+	if err = errors.Join(err, sourceErrors(jobs)); err != nil {
 		return err
 	}
+	return r.start(ctx, jobs)
+}
+
+// Update is like [Renderer.Set], but a source file that is missing, empty or invalid affects only its
+// own destination. That one keeps its previous template and settings, if it has any, and has the state
+// "failed" until the source can be loaded. skipped describes these files. After err nothing has changed.
+func (r *Renderer) Update(ctx context.Context, files []File) (skipped, err error) {
+	jobs, err := prepareAll(files)
+	if err != nil {
+		return nil, err
+	}
+	return sourceErrors(jobs), r.start(ctx, jobs)
+}
+
+// start replaces the workers.
+func (r *Renderer) start(ctx context.Context, jobs []job) error {
 	r.turn.Lock()
 	defer r.turn.Unlock()
 	if r.stop == nil {
 		return errors.New("template: the renderer is closed")
 	}
 	r.stop()
-	memories := map[string]*memory{}
+	previous := map[string]*worker{}
 	for _, w := range *r.workers.Load() {
-		memories[w.Dest] = w.memory
+		previous[w.Dest] = w
 	}
 	workers := make([]*worker, len(jobs))
 	for i, j := range jobs {
-		workers[i] = newWorker(&r.cfg, j, memories[j.Dest])
+		workers[i] = newWorker(&r.cfg, j, previous[j.Dest])
 	}
 	r.workers.Store(&workers)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -113,6 +131,9 @@ const reloadGrace = 5 * time.Second
 // Changed is for catalog.Config.OnChange. It does not block.
 func (r *Renderer) Changed(ch catalog.Change) {
 	for _, w := range *r.workers.Load() {
+		if ch.Resync { // the store may have been restored or rolled back
+			w.keys.outdated.Store(true)
+		}
 		if w.dependsOn(ch) {
 			w.poke()
 		}
@@ -124,7 +145,7 @@ func (r *Renderer) Status() []Status {
 	var out []Status
 	for _, w := range *r.workers.Load() {
 		s := *w.status.Load()
-		if s.State == stateCurrent && r.cfg.Catalog.Staleness() > 0 {
+		if s.State != stateFailed && s.State != stateWaiting && r.cfg.Catalog.Staleness() > 0 {
 			s.State, s.Reason = stateWaiting, errAway.Error()
 		}
 		out = append(out, s)

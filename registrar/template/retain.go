@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
 )
@@ -19,26 +20,33 @@ func (j *job) retains() bool { return j.OnEmpty != "render" }
 
 // retain remembers a query's result under key. If the result is empty, the template gets the instances of the installed file instead,
 // except those that left on purpose.
-func (p *pass) retain(key string, q query, list []instance) ([]instance, error) {
+func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
-		return list, nil
+		return list
 	}
 	if p.asked = true; len(list) > 0 {
 		p.lists[key] = list
-		return list, nil
+		return list
 	}
 	name, before := consulview.Name(q.ns, q.name), p.w.memory.Lists[key]
-	gone := func(i instance) bool { return q.view.Snapshot.Instance(name.NS, name.Name, i.Instance) == nil }
+	find := func(i instance) *catalog.InstanceView {
+		if there, err := q.view.Snapshot.In(i.DC); err == nil {
+			return there.Instance(name.NS, name.Name, i.Instance)
+		}
+		return nil
+	}
+	gone := func(i instance) bool { return i.DC == "" && find(i) == nil }
 	deregistered := false
-	if slices.ContainsFunc(before, gone) && q.view.Snapshot == p.snap { // a copy of another data centre doesn't say why instances left
+	if slices.ContainsFunc(before, gone) && !q.remote { // a copy of another data centre doesn't say why instances left
 		var err error
 		if deregistered, err = p.lastRemovalWasDeliberate(q, discovery.Ref{NS: name.NS, Svc: name.Name}); err != nil {
-			return nil, unknownError(fmt.Sprintf("it is not known yet why the instances of %s left: %v", q.name, err))
+			deregistered, p.unsure = false, true
+			p.noteStale("it is not known yet why the instances of %s left: %v", q.name, err)
 		}
 	}
 	why := "expired"
 	for _, old := range before {
-		switch now := q.view.Snapshot.Instance(name.NS, name.Name, old.Instance); {
+		switch now := find(old); {
 		case now == nil && !deregistered:
 			list = append(list, old)
 		case now != nil && !consulview.Drained(now) && q.tagged(&now.Instance):
@@ -49,13 +57,17 @@ func (p *pass) retain(key string, q query, list []instance) ([]instance, error) 
 		p.lists[key] = list
 		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the file still lists the last ones", list[0].Name, why))
 	}
-	return list, nil
+	return list
 }
 
 // lastRemovalWasDeliberate looks at the removals since the installed file was rendered. A lease that ends while its instance drains is a
 // graceful shutdown.
 func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliberate bool, err error) {
-	err = deletions(p.ctx, p.w.cfg.Client, service.InstanceKey(), p.w.memory.Rev+1, p.snap.Rev(), func(e *mvccpb.Event) {
+	from := p.w.memory.Rev + 1
+	if otherHistory(p.w.memory.History, p.snap.History()) {
+		from = 1 // all of the new history is later than the file
+	}
+	err = deletions(p.ctx, p.w.cfg.Client, service.InstanceKey(), from, p.snap.Rev(), func(e *mvccpb.Event) {
 		_, ref, _ := discovery.ParseKey(string(e.GetKv().GetKey()))
 		if in, err := discovery.DecodeInstance(ref, e.GetPrevKv().GetValue()); err != nil || q.tagged(&in) {
 			deliberate = !leaseEnded(e.GetKv()) || in.State == discovery.StateDraining

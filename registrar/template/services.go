@@ -2,6 +2,7 @@ package template
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -28,6 +29,7 @@ type instance struct {
 
 	Instance, Version string // Instance is the stored id, which is unique in the cluster
 	Ports             map[string]int
+	DC                string `json:",omitempty" yaml:",omitempty"` // the data centre that the service has failed over to
 }
 
 // summary is an item of the services function.
@@ -58,7 +60,10 @@ func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
 type query struct {
 	tag, name, ns string
 	statuses      []string
+	dc            string // empty unless the query names one
 	view          consulview.View
+	remote        bool  // view is a copy of another data centre
+	unavailable   error // why there is no view
 }
 
 var queryForm = regexp.MustCompile(`^(?:([^?@~|]+)\.)?([^.?@~|]*)(?:\?ns=([\w-]+))?(?:@([\w-]+))?(?:\|([a-z, ]+))?$`)
@@ -76,14 +81,19 @@ func (p *pass) query(args []string) (q query, err error) {
 			return q, fmt.Errorf("%q is not a status: use any, passing, warning, critical or maintenance", s)
 		}
 	}
-	if q.view, err = consulview.In(p.snap, m[4]); err != nil {
-		return q, unknownError(err.Error())
-	}
+	q.dc = strings.ToLower(m[4])
+	q.view, q.unavailable = consulview.In(p.snap, q.dc)
+	q.remote = q.view.Snapshot != p.snap
 	return q, nil
 }
 
 func (q *query) wants(status string) bool {
 	return slices.Contains(q.statuses, status) || slices.Contains(q.statuses, "any")
+}
+
+// failsOver reports whether the query asks where traffic should go, in any data centre.
+func (q *query) failsOver() bool {
+	return q.dc == "" && !slices.ContainsFunc(q.statuses, func(s string) bool { return s != consulview.Passing && s != consulview.Warning })
 }
 
 func (q *query) tagged(in *discovery.Instance) bool {
@@ -95,19 +105,53 @@ func (p *pass) service(args ...string) ([]instance, error) {
 	if err != nil || q.name == "" {
 		return nil, err
 	}
-	key := "service " + strings.Join(args, "|")
-	if list, ok := p.lists[key]; ok {
+	key, name := "service "+strings.Join(args, "|"), consulview.Name(q.ns, q.name)
+	p.read[name] = true
+	if list, ok := p.lists[key]; ok && q.unavailable == nil {
 		return list, nil
 	}
-	name, list := consulview.Name(q.ns, q.name), []instance{}
-	p.read[name] = true
-	for _, i := range consulview.Instances(q.view.Snapshot.Service(name.NS, name.Name)) {
-		if item := instanceOf(q.view, i); q.tagged(&i.Instance) && q.wants(item.Status) {
+	list, err := answer(p, key, q, func() []instance { return p.resolve(key, q, name) })
+	if list == nil {
+		list = []instance{}
+	}
+	return list, err
+}
+
+// resolve lists the instances that match a query whose data centre is available.
+func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance {
+	p.followed = true
+	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Service(name.NS, name.Name)}}
+	if p.w.Failover && q.failsOver() {
+		route = p.snap.Route(name.NS, name.Name, func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) })
+	}
+	site, view, list := route.Whole, q.view, []instance{}
+	view.DC = cmp.Or(site.DC, view.DC)
+	p.noteLink(site.DC)
+	p.noteRetained(site.Service)
+	if !route.UnheardSince.IsZero() {
+		p.noteStale("%s can't fail over to a stale copy without healthy instances: see 'muster ctl dc list'", q.name)
+	}
+	for _, i := range consulview.Instances(site.Service) {
+		if item := instanceOf(view, i); q.tagged(&i.Instance) && q.wants(item.Status) {
+			item.DC = site.DC
 			list = append(list, item)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b instance) int { return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.ID, b.ID)) })
-	return p.retain(key, q, list)
+	switch list = p.retain(key, q, list); {
+	case route.Err != nil && len(list) == 0:
+		p.noteMissing(route.Err, true)
+	case route.Err != nil:
+		p.noteStale("%s can't fail over: %v", q.name, route.Err)
+	}
+	return list
+}
+
+// noteRetained records that a service, which may be nil, has instances of the previous history.
+func (p *pass) noteRetained(s *catalog.ServiceView) {
+	if s != nil && !s.RetainedSince.IsZero() {
+		p.noteStale("the cluster was restored or bootstrapped again, and the instances of %s have not registered since", s.Name)
+	}
 }
 
 // services lists a service whose instances have expired for as long as the service function does.
@@ -117,13 +161,21 @@ func (p *pass) services(args ...string) ([]summary, error) {
 		return nil, err
 	}
 	p.readAll, q.statuses = true, []string{"any"}
-	prefix, lists := fmt.Sprintf("services %q ", args), map[string][]instance{}
+	prefix := fmt.Sprintf("services %q ", args)
+	return answer(p, prefix, q, func() []summary { return p.summarize(prefix, q) })
+}
+
+// summarize lists the services of a namespace. It retains each one's instances under prefix.
+func (p *pass) summarize(prefix string, q query) []summary {
+	p.followed = true
+	lists := map[string][]instance{}
 	for key := range p.w.memory.Lists {
 		if name, ok := strings.CutPrefix(key, prefix); ok {
 			lists[name] = nil
 		}
 	}
 	for s := range q.view.Snapshot.Services(q.ns) {
+		p.noteRetained(s)
 		for _, i := range consulview.Instances(s) {
 			lists[s.Name] = append(lists[s.Name], instance{Instance: i.Instance.ID, Name: cmp.Or(i.Instance.OriginalName, s.Name), Tags: i.Instance.Tags})
 		}
@@ -131,9 +183,7 @@ func (p *pass) services(args ...string) ([]summary, error) {
 	union := consulview.Tags{}
 	for name, list := range lists {
 		q.name = name
-		if list, err = p.retain(prefix+name, q, list); err != nil {
-			return nil, err
-		}
+		list = p.retain(prefix+name, q, list)
 		for _, i := range list {
 			union.Add(list[0].Name, i.Tags)
 		}
@@ -142,7 +192,7 @@ func (p *pass) services(args ...string) ([]summary, error) {
 	for _, name := range slices.Sorted(maps.Keys(union)) {
 		out = append(out, summary{name, union[name]})
 	}
-	return out, nil
+	return out
 }
 
 // host is the result of the node function.
@@ -151,16 +201,18 @@ type host struct {
 	Services []consulview.Service
 }
 
-func (p *pass) node(args ...string) (h host, err error) {
+func (p *pass) node(args ...string) (host, error) {
 	q, err := p.query(args)
 	if err != nil {
-		return h, err
+		return host{}, err
 	}
 	p.readAll = true
-	if h.Node, h.Services = q.view.Node(q.ns, cmp.Or(q.name, p.w.cfg.Node)); h.Node == nil && q.name == "" {
-		h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
-	}
-	return h, nil
+	return answer(p, fmt.Sprintf("node %q", args), q, func() (h host) {
+		if h.Node, h.Services = q.view.Node(q.ns, cmp.Or(q.name, p.w.cfg.Node)); h.Node == nil && q.name == "" {
+			h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
+		}
+		return h
+	})
 }
 
 func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
@@ -169,12 +221,18 @@ func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
 		return nil, err
 	}
 	p.readAll = true
-	return consulview.Nodes(q.view.All("")), nil
+	return answer(p, fmt.Sprintf("nodes %q", args), q, func() []consulview.Node {
+		for s := range q.view.Snapshot.Services("") {
+			p.noteRetained(s)
+		}
+		return consulview.Nodes(q.view.All(""))
+	})
 }
 
 func (p *pass) datacenters() ([]string, error) {
+	q := query{remote: true}
 	if p.readAll = true; !p.snap.LinksKnown() {
-		return nil, unknownError("the linked data centres have not been read yet")
+		q.unavailable = errors.New("the linked data centres have not been read yet; the agent needs read permission for /muster/far/")
 	}
-	return slices.Sorted(slices.Values(consulview.Datacenters(p.snap))), nil
+	return answer(p, "datacenters", q, func() []string { return slices.Sorted(slices.Values(consulview.Datacenters(p.snap))) })
 }

@@ -33,7 +33,7 @@ func (p *templatePart) validate(c *config) error {
 			}
 		}
 	}
-	return template.Validate(p.files)
+	return template.ValidateSettings(p.files) // a broken source file fails only its own template
 }
 
 func (p *templatePart) start(ctx context.Context, a *agent) error {
@@ -54,11 +54,12 @@ func (p *templatePart) start(ctx context.Context, a *agent) error {
 	a.onChange(r.Changed)
 	a.report(func() partStatus { return templateStatus(r.Status()) })
 	p.replace = func(files []template.File) {
-		if err := r.Set(ctx, files); err != nil {
-			a.log.Error("templates not reloaded", "error", err)
+		if err := errors.Join(r.Update(ctx, files)); err != nil {
+			a.notApplied(err)
 		}
 	}
-	return r.Set(ctx, p.files)
+	_, err = r.Update(ctx, p.files) // the status and the log name the skipped files
+	return err
 }
 
 func (p *templatePart) reload(next part) (func(), error) {

@@ -34,6 +34,7 @@ func (m *Machine) Apply(index, term uint64, cmd []byte, want bool) Result {
 	}
 	m.within = true
 	m.maxTime = max(m.maxTime, c.Time)
+	used := m.used()
 	body, err := m.execute(&c, index, term, want)
 	if err != nil {
 		if !Fatal(err) {
@@ -43,9 +44,7 @@ func (m *Machine) Apply(index, term uint64, cmd []byte, want bool) Result {
 		}
 		body = nil
 	}
-	if m.full {
-		m.clearFull()
-	}
+	m.settleQuota(used)
 	m.tellSuspects(c.Member)
 	if err == nil && c.Kind == Txn && m.txnRun.cut {
 		body, err = nil, ErrLongAnswer
@@ -128,7 +127,7 @@ func (m *Machine) applyPut(body []byte, member uint64, want bool) ([]byte, error
 	if err := p.check(); err != nil {
 		return nil, err
 	}
-	if err := m.admit(costPut(len(p.key), len(p.value)), member); err != nil {
+	if err := m.admitPut(&p, member); err != nil {
 		return nil, err
 	}
 	w := m.begin()
@@ -173,7 +172,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 	if err := r.check(int(m.settings.MaxTxnOps)); err != nil {
 		return nil, err
 	}
-	if err := m.admit(r.cost(), member); err != nil {
+	if err := m.admitTxn(r, member); err != nil {
 		return nil, err
 	}
 	w := m.begin()
@@ -223,7 +222,7 @@ func (m *Machine) applyGrant(body []byte, member uint64, want bool) ([]byte, err
 	if err := ints(body, &ttl, &id); err != nil {
 		return nil, err
 	}
-	if err := m.admit(leaseCost, member); err != nil {
+	if err := m.admitGrant(id, member); err != nil {
 		return nil, err
 	}
 	ttl = max(ttl, m.settings.MinLeaseTTL)

@@ -54,6 +54,7 @@ const (
 	musterAdvance  = "advance" // time of the backup; present until the revision has advanced
 	musterLevel    = "level"
 	musterMaxTime  = "maxTime"
+	musterReserve  = "reserve"
 	musterRevision = "revision"
 	musterSettings = "settings"
 
@@ -105,6 +106,9 @@ func (v *View) Buckets() ([]Bucket, error) {
 	muster = append(muster, v.historyPairs()...)
 	if v.Disputed {
 		muster = append(muster, pair{musterDisputed, []byte{1}})
+	}
+	if v.reserved > 0 {
+		muster = append(muster, pair{musterReserve, be64(uint64(v.reserved))})
 	}
 	if v.full {
 		muster = append(muster, pair{musterFull, []byte{1}})

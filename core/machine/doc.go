@@ -71,7 +71,7 @@
 //     value. etcd crashes.
 //   - keys_only omits only the values, as in etcd up to 3.6. etcd 3.7 also omits the lease, unless it sorts by value.
 //   - A range with a sort target but no order is sorted before it is cut to its limit. etcd cuts first.
-//   - The NOSPACE alarm clears itself.
+//   - The NOSPACE alarm clears itself. While it is raised, the registry's health reports and overrides use a reserve.
 //
 // cmd/muster/differential finds such differences, and lists them with those of the wire protocol.
 package machine

@@ -28,6 +28,9 @@ type Config struct {
 	// LoggedIn is told of each login as it is applied, those of a log that is replayed
 	// included. It must be quick.
 	LoggedIn func(Login)
+	// Filling is called after each command that leaves more than half of the quota in use. It must
+	// be quick.
+	Filling func()
 }
 
 func (c Config) speaks() Level { return cmp.Or(c.Speaks, Latest) }
@@ -43,6 +46,7 @@ func (c Config) logger() *slog.Logger {
 type Machine struct {
 	log      *slog.Logger
 	loggedIn func(Login)
+	filling  func()
 
 	kv *mvcc.Store
 	// compacting is the revision of a compaction that left Background something to do; 0: none has.
@@ -56,6 +60,7 @@ type Machine struct {
 	// that it is to be cleared once there is room again.
 	full     bool
 	shortage shortage
+	reserve  reserveAccount
 	// disputed says that the CORRUPT alarm was raised because no majority had one
 	// hash, so that it is to be cleared once one has.
 	disputed       bool
@@ -116,6 +121,7 @@ func New(cfg Config, members ...membership.Member) (*Machine, error) {
 	m := &Machine{
 		log:       cfg.logger(),
 		loggedIn:  cfg.LoggedIn,
+		filling:   cfg.Filling,
 		kv:        mvcc.New(),
 		leases:    lease.NewTable(),
 		members:   set,

@@ -10,7 +10,7 @@ import (
 // The quota counts logical bytes: all versions that compaction hasn't given up,
 // and leases. It is equal on all members whatever each has physically freed.
 // What takes space (put, txn with a put, grant) is refused before it is applied;
-// what gives back space always passes.
+// what gives back space always passes. Some writes may go on into the reserve (reserve.go).
 
 const (
 	leaseCost = 64 // charged for a lease
@@ -57,11 +57,25 @@ func (m *Machine) admit(cost int64, member uint64) error {
 	return ErrNoSpace
 }
 
+// settleQuota runs after each command, with the bytes in use before it.
+func (m *Machine) settleQuota(before int64) {
+	m.settleReserve(before)
+	if m.full {
+		m.clearFull()
+	}
+	if m.filling != nil && m.settings.Quota >= 0 && m.used() > m.settings.Quota/2 {
+		m.filling()
+	}
+}
+
+// ClearsAt returns the bytes in use at or below which the NOSPACE alarm clears itself.
+func ClearsAt(quota int64) int64 { return quota - quota/8 }
+
 // clearFull clears the NOSPACE alarms once an eighth of the quota is free again,
 // so that the alarm doesn't flicker at the limit.
 func (m *Machine) clearFull() {
 	q := m.settings.Quota
-	if q >= 0 && m.used() > q-q/8 {
+	if q >= 0 && m.used() > ClearsAt(q) {
 		return
 	}
 	m.full = false

@@ -99,7 +99,7 @@ type restoring struct {
 func restore(cfg Config, src Source, adjust func(rev, compactRev int64) (int64, int64)) (*Machine, error) {
 	r := restoring{
 		m: &Machine{
-			log: cfg.logger(), loggedIn: cfg.LoggedIn, leases: lease.NewTable(), settings: cfg.Settings.withDefaults(), speaks: cfg.speaks(), level: FirstLevel,
+			log: cfg.logger(), loggedIn: cfg.LoggedIn, filling: cfg.Filling, leases: lease.NewTable(), settings: cfg.Settings.withDefaults(), speaks: cfg.speaks(), level: FirstLevel,
 		},
 		loader:     mvcc.NewLoader(),
 		compactRev: -1,
@@ -235,6 +235,10 @@ func (r *restoring) muster(k, v []byte) error {
 		}
 		s, err := m.settings.merge(v)
 		m.settings = s
+		return err
+	case musterReserve:
+		n, err := number(k, v)
+		m.reserve.spent = int64(min(n, math.MaxInt64/2))
 		return err
 	case musterFull:
 		m.full = true

@@ -19,7 +19,13 @@ type Settings struct {
 	MaxRequestBytes int64
 	MinLeaseTTL     int64 // seconds
 	MaxLearners     int64
+	// AutoCompaction is 1 if members without a retention of their own compact under pressure. It is
+	// set only by command, from AutoCompactionLevel on.
+	AutoCompaction int64
 }
+
+// AutoCompactionLevel is the feature level that introduced Settings.AutoCompaction.
+const AutoCompactionLevel Level = 3
 
 // DefaultSettings are those of a new cluster, and etcd's.
 func DefaultSettings() Settings {
@@ -47,7 +53,7 @@ func (s Settings) withDefaults() Settings {
 // and leaves the setting as it is.
 func (s Settings) Encode() []byte {
 	var b []byte
-	for i, v := range [...]int64{s.Quota, s.MaxTxnOps, s.MaxRequestBytes, s.MinLeaseTTL, s.MaxLearners} {
+	for i, v := range [...]int64{s.Quota, s.MaxTxnOps, s.MaxRequestBytes, s.MinLeaseTTL, s.MaxLearners, s.AutoCompaction} {
 		if v != 0 {
 			b = protowire.AppendTag(b, protowire.Number(i+1), protowire.VarintType)
 			b = protowire.AppendVarint(b, uint64(v))
@@ -60,7 +66,7 @@ func (s Settings) Encode() []byte {
 // would be enforced by others and not here, so it is refused.
 func (s Settings) merge(b []byte) (Settings, error) {
 	fields := map[protowire.Number]*int64{
-		1: &s.Quota, 2: &s.MaxTxnOps, 3: &s.MaxRequestBytes, 4: &s.MinLeaseTTL, 5: &s.MaxLearners,
+		1: &s.Quota, 2: &s.MaxTxnOps, 3: &s.MaxRequestBytes, 4: &s.MinLeaseTTL, 5: &s.MaxLearners, 6: &s.AutoCompaction,
 	}
 	for len(b) > 0 {
 		f, rest, err := wire.Next(b)

@@ -40,6 +40,7 @@ type View struct {
 	advance  pendingAdvance
 	full     bool
 	shortage shortage
+	reserved int64 // bytes of the reserve in use
 }
 
 // HasAlarm reports whether any member has raised an alarm of this type.
@@ -74,5 +75,6 @@ func (m *Machine) Publish() *View {
 		advance:        m.advance,
 		full:           m.full,
 		shortage:       m.shortage,
+		reserved:       m.reserve.spent,
 	}
 }

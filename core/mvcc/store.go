@@ -97,7 +97,7 @@ func (s *Store) SkipTo(rev int64) {
 // Publish freezes the present state as a View, in O(1). Later writes copy what the View holds.
 func (s *Store) Publish() *View {
 	s.mustBeIdle("Publish")
-	v := &View{frozen: s.h, keys: s.live}
+	v := &View{frozen: s.h, keys: s.live, released: s.released, releasable: s.releasable}
 	v.snapshot = snapshot{h: &v.frozen, root: s.index.freeze(), rev: s.rev, compactRev: s.compactRev}
 	return v
 }

@@ -14,6 +14,8 @@ type View struct {
 	snapshot         // Range is its
 	frozen   history // what snapshot.h points to
 	keys     int64
+
+	released, releasable int64 // as in Store
 }
 
 // Rev is the revision the View was taken at.

@@ -20,6 +20,7 @@ func (s *Stepper) proposeSettings(have machine.Settings) {
 			*f.want = *f.have
 		}
 	}
+	want.AutoCompaction = have.AutoCompaction // no leader changes it
 	if want != have {
 		s.proposeOwn(machine.SetSettings, s.cfg.Settings.Encode())
 	}

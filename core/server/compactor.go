@@ -74,26 +74,28 @@ func runCompactor(ctx context.Context, n Node, keep Retention, log *slog.Logger)
 				c.forget()
 				continue
 			}
-			if target := c.look(now, n.View().KV.Rev()); target != 0 {
-				compactTo(ctx, n, c, target, log)
+			if target := c.look(now, n.View().KV.Rev()); target != 0 && compactTo(ctx, n, target, log) {
+				c.until = target
 			}
 		}
 	}
 }
 
-func compactTo(ctx context.Context, n Node, c *compactor, target int64, log *slog.Logger) {
+// compactTo reports whether the store is compacted up to target.
+func compactTo(ctx context.Context, n Node, target int64, log *slog.Logger) bool {
 	body, err := proto.Marshal(&pb.CompactionRequest{Revision: target})
 	if err != nil {
 		log.Error("automatic compaction", "error", err)
-		return
+		return false
 	}
 	switch _, err := n.Propose(ctx, machine.Compact, body, auth.Root, 0); {
 	case err == nil:
-		c.until = target
 		log.Info("completed auto compaction", "revision", target)
+		return true
 	case errors.Is(err, mvcc.ErrCompacted):
-		c.until = target // someone was faster
+		return true // someone was faster
 	case ctx.Err() == nil:
 		log.Warn("automatic compaction failed; trying again later", "revision", target, "error", err)
 	}
+	return false
 }

@@ -78,6 +78,9 @@ type Config struct {
 	WatchProgressNotifyInterval                 time.Duration
 	WarningUnaryRequestDuration                 time.Duration
 	Metrics                                     string // basic or extensive
+	// InitialAutoCompactionRetention, if "auto", becomes the default retention of a cluster that
+	// this member bootstraps. An existing cluster ignores it.
+	InitialAutoCompactionRetention string
 	// AuthToken is what users get for their password: simple, or jwt with options.
 	AuthToken  string
 	BcryptCost int
@@ -100,6 +103,10 @@ type Config struct {
 	Traces                   ops.TracesConfig
 
 	ignored []error // see Flags.Resolve
+
+	ownRetention bool          // a retention was given: even 0 overrides the cluster's default
+	newDataDir   bool          // set by Open: the data directory held no member
+	filling      chan struct{} // set by Open: signalled while the store is more than half full
 
 	// Logged are further names and values for the log's first line: etcd's settings that change nothing here, and those of mounted parts.
 	Logged []any

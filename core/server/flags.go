@@ -41,7 +41,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.BoolVar(&c.StrictReconfigCheck, "strict-reconfig-check", c.StrictReconfigCheck, "refuse membership changes that could cost the quorum")
 	fs.UintVar(&c.MaxLearners, "max-learners", c.MaxLearners, clusterwide("learners the cluster may have at a time", first.MaxLearners))
 	fs.Var(word{&c.AutoCompactionMode}, "auto-compaction-mode", "what --auto-compaction-retention counts: periodic for time, or revision")
-	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "how much history is kept: a duration such as 30m, a number of hours or, with --auto-compaction-mode revision, of revisions (0: all)")
+	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "how much history is kept: auto for as much as fits into the quota, a duration such as 30m, a number of hours or, with --auto-compaction-mode revision, of revisions (0: all)")
+	fs.StringVar(&c.InitialAutoCompactionRetention, "initial-auto-compaction-retention", c.InitialAutoCompactionRetention, "auto makes that the default of --auto-compaction-retention in a new cluster; an existing cluster ignores it")
 	fs.DurationVar(&c.WatchProgressNotifyInterval, "watch-progress-notify-interval", c.WatchProgressNotifyInterval, "how often idle watchers hear up to which revision they have seen everything, if they ask for it")
 	fs.DurationVar(&c.WarningUnaryRequestDuration, "warning-unary-request-duration", c.WarningUnaryRequestDuration, "how long a request may take before it is logged")
 	fs.Var(word{&c.Metrics}, "metrics", "basic, or extensive to add latency histograms per method and all of Go's runtime")
@@ -125,6 +126,7 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 		errs = append(errs, f.readFile(given))
 		warnings = append(warnings, f.keepDirectory(given)...)
 	}
+	f.cfg.ownRetention = f.Given("auto-compaction-retention")
 	f.cfg.Logged = f.etcdsOwn()
 	return append(warnings, f.mootWarnings()...), errors.Join(errs...)
 }

@@ -11,9 +11,11 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/rpc"
 	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/watch"
 )
 
@@ -60,6 +62,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	nc.CheckpointEntries = c.SnapshotCount
 	nc.Tick = c.HeartbeatInterval
 	nc.ElectionTicks = int(c.ElectionTimeout / c.HeartbeatInterval)
+	c.newDataDir, c.filling = !datadir.HasMember(vfs.OS(), c.DataDir), make(chan struct{}, 1)
 	nc.Machine = machine.Config{
 		Settings: machine.Settings{
 			Quota:           c.QuotaBackendBytes,
@@ -70,6 +73,12 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 			MaxLearners: int64(c.MaxLearners),
 		},
 		Logger: c.Logger,
+		Filling: func() {
+			select {
+			case c.filling <- struct{}{}:
+			default:
+			}
+		},
 	}
 	nc.Watch = watch.Config{Logger: c.Logger}
 	nc.Suspects = c.Suspects

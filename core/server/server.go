@@ -212,6 +212,10 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 		return nil, err
 	}
 
+	if err := s.startCompaction(registry); err != nil {
+		return nil, err
+	}
+
 	// From here on it is served.
 	s.wg.Go(func() { s.check("gRPC", s.rpc.Serve(s.mux.grpc)) })
 	if password == "" {
@@ -221,9 +225,6 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 	s.serveMetrics(operators)
 	s.startBackground()
-	if keep, err := s.cfg.retention(); err == nil && keep != (Retention{}) {
-		s.wg.Go(func() { runCompactor(s.ctx, s.node, keep, s.log) })
-	}
 	s.wg.Go(s.watchNode)
 	s.wg.Go(s.announceReady)
 	return s, nil

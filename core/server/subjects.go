@@ -27,7 +27,7 @@ func Subjects() []Subject {
 			"peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-skip-client-san-verification", "peer-crl-file", "peer-auto-tls",
 		}},
 		{"Users", []string{"initial-root-password-file", "auth-token", "auth-token-ttl", "bcrypt-cost"}},
-		{"Room and history", []string{"quota-backend-bytes", "auto-compaction-mode", "auto-compaction-retention", "snapshot-count", "memory-mlock", "unsafe-no-fsync"}},
+		{"Room and history", []string{"quota-backend-bytes", "auto-compaction-mode", "auto-compaction-retention", "initial-auto-compaction-retention", "snapshot-count", "memory-mlock", "unsafe-no-fsync"}},
 		{"Requests", []string{
 			"max-request-bytes", "max-txn-ops", "max-pending-requests", "max-concurrent-streams",
 			"grpc-keepalive-min-time", "grpc-keepalive-interval", "grpc-keepalive-timeout", "watch-progress-notify-interval", "enable-grpc-gateway", "enable-v2",

@@ -192,16 +192,23 @@ func (c *Config) validateLimits() []error {
 type Retention struct {
 	Period    time.Duration
 	Revisions int64
+	Auto      bool // compact only when the store fills
 }
 
 func (c *Config) retention() (r Retention, err error) {
 	text := c.AutoCompactionRetention
 	text = strings.TrimSpace(text)
 	n, numErr := strconv.ParseInt(text, 10, 64)
+	if initial := strings.TrimSpace(c.InitialAutoCompactionRetention); initial != "" && initial != "0" && !isAuto(initial) {
+		return r, fmt.Errorf("--initial-auto-compaction-retention: %q is neither auto nor 0: give other values to --auto-compaction-retention", initial)
+	}
+	if isAuto(text) {
+		r.Auto, text, n, numErr = true, "0", 0, nil // in either mode
+	}
 	switch c.AutoCompactionMode {
 	case "revision":
 		if numErr != nil || n < 0 {
-			return r, fmt.Errorf("--auto-compaction-retention: %q is not a number of revisions, as mode revision needs", text)
+			return r, fmt.Errorf("--auto-compaction-retention: %q is not a number of revisions, as mode revision needs, nor auto", text)
 		}
 		r.Revisions = n
 	case "periodic", "":
@@ -211,7 +218,7 @@ func (c *Config) retention() (r Retention, err error) {
 			}
 			r.Period = time.Duration(n) * time.Hour
 		} else if r.Period, err = typed.Duration(text); err != nil || strings.Trim(text, ".0123456789") == "" {
-			return r, fmt.Errorf("--auto-compaction-retention: %q is neither whole hours nor a duration such as 30m", text)
+			return r, fmt.Errorf("--auto-compaction-retention: %q is neither whole hours nor a duration such as 30m, nor auto", text)
 		}
 		if r.Period < 0 {
 			return r, fmt.Errorf("--auto-compaction-retention: %q is negative", text)

@@ -1,0 +1,108 @@
+package machine
+
+import (
+	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// The reserve is room above the quota for the writes that package reserve names. It has its own
+// account, because the store also exceeds the quota for other reasons: deletes always pass and
+// leave tombstones, and the quota can be lowered. Neither may use up the reserve.
+
+// reserveLevel is the feature level that introduced the reserve.
+const reserveLevel Level = 3
+
+// reserveAccount tracks the use of the reserve.
+type reserveAccount struct {
+	spent   int64 // replicated; never more than the bytes above the quota
+	drawing bool  // the current command was admitted from the reserve
+}
+
+// reserveClass returns the class of a put in the current state.
+func (p *putRequest) reserveClass(m *Machine) reserve.Class {
+	class, overwriteOnly := reserve.OfKey(p.key)
+	if class == reserve.None || len(p.key)+len(p.value) > reserve.MaxPut {
+		return reserve.None
+	}
+	if overwriteOnly {
+		w := m.begin()
+		_, exists := w.Get(p.key)
+		w.commit() // nothing was written
+		if !exists {
+			return reserve.None
+		}
+	}
+	return class
+}
+
+// reserveClass returns the lowest class of the puts in either branch.
+func (t *txnRequest) reserveClass(m *Machine) reserve.Class {
+	class := reserve.Operator
+	for _, ops := range [...][]operation{t.success, t.failure} {
+		for i := 0; i < len(ops) && class != reserve.None; i++ {
+			switch o := &ops[i]; o.kind {
+			case opPut:
+				class = min(class, o.put.reserveClass(m))
+			case opTxn:
+				class = min(class, o.txn.reserveClass(m))
+			}
+		}
+	}
+	return class
+}
+
+// admitPut, admitTxn and admitGrant admit a request within the quota, or else from the reserve.
+
+func (m *Machine) admitPut(p *putRequest, member uint64) error {
+	cost := costPut(len(p.key), len(p.value))
+	if err := m.admit(cost, member); err != nil && !m.drawReserve(cost, p.reserveClass(m)) {
+		return err
+	}
+	return nil
+}
+
+func (m *Machine) admitTxn(t *txnRequest, member uint64) error {
+	cost := t.cost()
+	if err := m.admit(cost, member); err != nil && !m.drawReserve(cost, t.reserveClass(m)) {
+		return err
+	}
+	return nil
+}
+
+func (m *Machine) admitGrant(id int64, member uint64) error {
+	if err := m.admit(leaseCost, member); err != nil && !m.drawReserve(leaseCost, reserve.OfLease(id)) {
+		return err
+	}
+	return nil
+}
+
+// drawReserve reports whether the reserve admits a write that the quota has refused.
+func (m *Machine) drawReserve(cost int64, class reserve.Class) bool {
+	if simbug.On(simbug.FullStoreFreezes) {
+		return false
+	}
+	if m.level < reserveLevel || class == reserve.None {
+		return false
+	}
+	quota := m.settings.Quota
+	belowQuota := max(0, quota-m.used())
+	m.reserve.drawing = quota < 0 || cost-belowQuota <= class.Limit(quota)-m.reserve.spent
+	return m.reserve.drawing
+}
+
+// settleReserve runs after each command, with the bytes in use before it. It charges what a write
+// from the reserve has added, and refunds what any command has freed.
+func (m *Machine) settleReserve(before int64) {
+	r := &m.reserve
+	if !r.drawing && r.spent == 0 {
+		return
+	}
+	used, quota := m.used(), m.settings.Quota
+	if r.drawing || used < before {
+		r.spent += used - before
+	}
+	r.spent, r.drawing = max(0, min(r.spent, used-quota)), false
+	if quota < 0 {
+		r.spent = 0
+	}
+}

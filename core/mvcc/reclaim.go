@@ -1,0 +1,19 @@
+package mvcc
+
+import "sort"
+
+// HistoryBytes returns how many bytes a compaction at the view's revision would release.
+func (v *View) HistoryBytes() int64 { return v.releasable - v.released }
+
+// RevisionReleasing returns the lowest revision at which a compaction releases at least n bytes,
+// or the view's revision if none does.
+func (v *View) RevisionReleasing(n int64) int64 {
+	first := max(v.compactRev, 0) + 1
+	if first >= v.rev {
+		return v.rev
+	}
+	return first + int64(sort.Search(int(v.rev-first), func(i int) bool {
+		e, ok := v.h.before(v.h.from(first + int64(i) + 1))
+		return ok && e.released()-v.released >= n
+	}))
+}

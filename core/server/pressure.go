@@ -1,0 +1,185 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/reserve"
+)
+
+// retentionAuto is the retention that compacts only when the store comes under pressure.
+const retentionAuto = "auto"
+
+func isAuto(retention string) bool {
+	return strings.EqualFold(strings.TrimSpace(retention), retentionAuto)
+}
+
+// fill describes how full the store is, in bytes as the quota counts them.
+type fill struct {
+	used, history, quota int64
+	maxRequest           int64
+	noSpace              bool // the NOSPACE alarm is raised
+}
+
+func fillOf(v *machine.View) fill {
+	return fill{
+		used: v.Used, history: v.KV.HistoryBytes(), quota: v.Settings.Quota,
+		maxRequest: v.Settings.MaxRequestBytes, noSpace: v.HasAlarm(pb.AlarmType_NOSPACE),
+	}
+}
+
+// excess returns how many bytes of the oldest history to discard, or 0.
+//
+// Compaction starts at three quarters of the quota, or earlier if the largest request would not fit
+// above that. History may always fill half of the room that live data leave, so that watchers can
+// still catch up in a nearly full store.
+func (f fill) excess() int64 {
+	if f.quota < 0 {
+		return 0
+	}
+	live := f.used - f.history
+	half := f.history - f.history/2
+	if clears := machine.ClearsAt(f.quota); f.noSpace && live <= clears && f.used > clears {
+		return f.history - min(f.history, clears-live)/2
+	}
+	if f.noSpace || live >= f.quota {
+		// Compaction cannot end the alarm, but it refills the reserve that health reports use.
+		if f.used > f.quota && f.history >= reserve.Size(f.quota)/4 {
+			return half
+		}
+		return 0
+	}
+	if f.used > max(f.quota-max(f.quota/4, f.maxRequest), live+(f.quota-live)/2) {
+		return half
+	}
+	return 0
+}
+
+// startCompaction publishes the metrics about history and starts the configured compactor.
+func (s *Server) startCompaction(registry prometheus.Registerer) error {
+	keep, err := s.cfg.retention()
+	if err != nil {
+		return err
+	}
+	if err := registry.Register(historyCollector{s}); err != nil {
+		return fmt.Errorf("register the metrics of history: %w", err)
+	}
+	switch {
+	case keep.Auto:
+		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
+	case keep != Retention{}:
+		s.wg.Go(func() { runCompactor(s.ctx, s.node, keep, s.log) })
+	case !s.cfg.ownRetention:
+		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
+		// A directory that was converted from etcd's is new, but its history is not.
+		if isAuto(s.cfg.InitialAutoCompactionRetention) && s.cfg.newDataDir && s.node.View().KV.Rev() <= 1 {
+			s.wg.Go(func() { s.recordAutoCompaction(s.ctx) })
+		}
+	}
+	return nil
+}
+
+// retentionInForce returns the retention that this member applies while it leads: "auto", "0",
+// a duration or a number of revisions.
+func (s *Server) retentionInForce() string {
+	keep, _ := s.cfg.retention() // Open has validated it
+	switch {
+	case keep.Period > 0:
+		return keep.Period.String()
+	case keep.Revisions > 0:
+		return fmt.Sprintf("%d revisions", keep.Revisions)
+	case keep.Auto, !s.cfg.ownRetention && s.node.View().Settings.AutoCompaction > 0:
+		return retentionAuto
+	}
+	return "0"
+}
+
+// Retention returns the member's effective --auto-compaction-retention.
+func (in *Insight) Retention() string { return in.server.retentionInForce() }
+
+// recordAutoCompaction makes auto the default retention of a cluster that this member has just
+// bootstrapped. A member that joins an existing cluster does not lead when it first becomes ready,
+// so adding or replacing a member never changes the retention.
+func (s *Server) recordAutoCompaction(ctx context.Context) {
+	if s.node.WaitReady(ctx) != nil || s.node.Leader() != s.node.ID() {
+		return
+	}
+	err := errors.New("this member no longer leads")
+	for s.node.Leader() == s.node.ID() {
+		if err = s.node.Allow(ctx, "--initial-auto-compaction-retention", machine.AutoCompactionLevel); err == nil {
+			_, err = s.node.Propose(ctx, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode(), auth.Root, 0)
+		}
+		if err == nil {
+			s.log.Info("the new cluster compacts its history when the store fills", "auto-compaction-retention", retentionAuto)
+			return
+		}
+		if !wait(ctx, time.Second) {
+			return
+		}
+	}
+	s.log.Warn("--initial-auto-compaction-retention may not have been recorded", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
+}
+
+// wait reports whether d passed before ctx ended.
+func wait(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// compactUnderPressure applies the retention auto while this member leads. It sleeps while the
+// store is less than half full.
+func (s *Server) compactUnderPressure(ctx context.Context) {
+	const settle = 2 * time.Millisecond // lets the write that woke the loop be published
+	for woken := false; ; {
+		v := s.node.View()
+		if n := fillOf(v).excess(); n > 0 && s.node.Leader() == s.node.ID() && s.retentionInForce() == retentionAuto {
+			if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !wait(ctx, time.Second) {
+				return
+			}
+		}
+		var again <-chan time.Time // notices a change of leader in a store that nobody can write to
+		if quota := v.Settings.Quota; woken || quota >= 0 && v.Used > quota/2 {
+			again = time.After(time.Second)
+		}
+		select {
+		case <-s.cfg.filling:
+			woken = wait(ctx, settle)
+		case <-again:
+			woken = false
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+var (
+	historyBytesDesc = prometheus.NewDesc("muster_mvcc_history_bytes",
+		"Bytes of the quota that a compaction at the current revision would release.", nil, nil)
+	retentionDesc = prometheus.NewDesc("muster_server_auto_compaction",
+		"Always 1. The label is the retention that this member applies while it leads; 0 keeps all history.", []string{"retention"}, nil)
+)
+
+// historyCollector reports how much history the store holds, and how much it keeps.
+type historyCollector struct{ s *Server }
+
+func (historyCollector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- historyBytesDesc
+	ch <- retentionDesc
+}
+
+func (c historyCollector) Collect(ch chan<- prometheus.Metric) {
+	ch <- prometheus.MustNewConstMetric(historyBytesDesc, prometheus.GaugeValue, float64(c.s.node.View().KV.HistoryBytes()))
+	ch <- prometheus.MustNewConstMetric(retentionDesc, prometheus.GaugeValue, 1, c.s.retentionInForce())
+}

@@ -1,0 +1,133 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/pflag"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+func TestAutoDiscardsHistoryOnlyUnderPressure(t *testing.T) {
+	const m = 1 << 20
+	for name, c := range map[string]struct {
+		fill
+		want int64
+	}{
+		"empty":                           {fill{quota: 800 * m}, 0},
+		"no quota":                        {fill{used: 900 * m, history: 900 * m, quota: -1}, 0},
+		"at three quarters":               {fill{used: 600 * m, history: 500 * m, quota: 800 * m}, 0},
+		"above three quarters":            {fill{used: 600*m + 1, history: 500 * m, quota: 800 * m}, 250 * m},
+		"no room for the largest request": {fill{used: 5*m + 1, history: 4 * m, quota: 8 * m, maxRequest: 3 * m}, 2 * m},
+		"requests as large as the quota":  {fill{used: 4 * m, history: 4 * m, quota: 8 * m, maxRequest: 8 * m}, 0},
+		"history within half of the room": {fill{used: 750 * m, history: 50 * m, quota: 800 * m}, 0},
+		"history beyond half of the room": {fill{used: 760 * m, history: 60 * m, quota: 800 * m}, 30 * m},
+		"alarm, history only":             {fill{used: 800 * m, history: 800 * m, quota: 800 * m, noSpace: true}, 450 * m},
+		"alarm, much live data":           {fill{used: 800 * m, history: 120 * m, quota: 800 * m, noSpace: true}, 110 * m},
+		"alarm, live data at its end":     {fill{used: 800 * m, history: 100 * m, quota: 800 * m, noSpace: true}, 100 * m},
+		"alarm that history cannot end":   {fill{used: 801 * m, history: 2 * m, quota: 800 * m, noSpace: true}, 0},
+		"reserve fills with history":      {fill{used: 820 * m, history: 20 * m, quota: 800 * m, noSpace: true}, 10 * m},
+		"alarm raised by hand":            {fill{used: 100 * m, history: 90 * m, quota: 800 * m, noSpace: true}, 0},
+	} {
+		if got := c.excess(); got != c.want {
+			t.Errorf("%s: discards %d bytes, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestRetentionAutoIsAcceptedInEveryMode(t *testing.T) {
+	for _, mode := range []string{"", "periodic", "revision"} {
+		c := Config{AutoCompactionMode: mode, AutoCompactionRetention: " Auto"}
+		if got, err := c.retention(); err != nil || got != (Retention{Auto: true}) {
+			t.Errorf("mode %q: %+v, %v", mode, got, err)
+		}
+	}
+	for _, c := range []Config{
+		{AutoCompactionMode: "hourly", AutoCompactionRetention: "auto"},
+		{AutoCompactionRetention: "0", InitialAutoCompactionRetention: "1h"},
+	} {
+		if _, err := c.retention(); err == nil {
+			t.Errorf("%q, %q and %q are accepted", c.AutoCompactionMode, c.AutoCompactionRetention, c.InitialAutoCompactionRetention)
+		}
+	}
+}
+
+// smallStore opens a member with a quota of 4 MB and further settings from the environment.
+func smallStore(t *testing.T, dir string, environ ...string) (s *Server, put func() error) {
+	t.Helper()
+	cfg, _ := testConfig(t)
+	cfg.DataDir, cfg.QuotaBackendBytes = dir, 4_000_000
+	if _, err := cfg.AddFlags(pflag.NewFlagSet("", pflag.ContinueOnError)).Resolve(environ); err != nil {
+		t.Fatal(err)
+	}
+	s = open(t, cfg)
+	if err := s.node.WaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	kv := pb.NewKVClient(client(t, s))
+	return s, func() error {
+		_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 200_000)})
+		return rpctypes.Error(err)
+	}
+}
+
+func waitUntil(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	for !done() {
+		if !wait(ctx, 5*time.Millisecond) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+const initialAuto = "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto"
+
+func TestAnExistingStoreKeepsItsHistoryUntilAutoIsSetAndThenRecovers(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s, put := smallStore(t, dir)
+	waitUntil(t, "the store to fill", func() bool { return errors.Is(put(), rpctypes.ErrNoSpace) })
+	shut(t, s)
+
+	s, put = smallStore(t, dir, initialAuto)
+	waitUntil(t, "the feature level", func() bool { return s.node.Allow(t.Context(), "the test", 3) == nil })
+	if err := put(); !errors.Is(err, rpctypes.ErrNoSpace) || s.retentionInForce() != "0" || s.node.View().KV.CompactRev() > 0 {
+		t.Fatalf("after an upgrade: %v, retention %s, compacted at %d", err, s.retentionInForce(), s.node.View().KV.CompactRev())
+	}
+	shut(t, s)
+
+	s, put = smallStore(t, dir, "MUSTER_AUTO_COMPACTION_RETENTION=auto")
+	waitUntil(t, "the alarm to end without a write", func() bool { return !s.node.View().HasAlarm(pb.AlarmType_NOSPACE) })
+	if err := put(); err != nil || s.node.View().KV.HistoryBytes() < 1_000_000 {
+		t.Errorf("%v, with %d bytes of history left", err, s.node.View().KV.HistoryBytes())
+	}
+}
+
+func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s, _ := smallStore(t, dir, initialAuto)
+	waitUntil(t, "the retention to be recorded", func() bool { return s.retentionInForce() == "auto" })
+	shut(t, s)
+
+	s, put := smallStore(t, dir)
+	for range 60 { // three times the quota
+		waitUntil(t, "a put to pass", func() bool { return put() == nil })
+	}
+	_, metrics := get(t, s.ClientURLs()[0]+"/metrics")
+	if !strings.Contains(metrics, `muster_server_auto_compaction{retention="auto"} 1`) || !strings.Contains(metrics, "muster_mvcc_history_bytes ") {
+		t.Error("the metrics lack the retention or the size of the history")
+	}
+	shut(t, s)
+
+	s, _ = smallStore(t, dir, initialAuto, "MUSTER_AUTO_COMPACTION_RETENTION=0")
+	if got := s.retentionInForce(); got != "0" {
+		t.Errorf("with an explicit 0 the retention is %s", got)
+	}
+}

@@ -1,0 +1,72 @@
+// Package reserve defines which writes may use the room that members keep above the quota, so that
+// failures and drains reach the registry while the store is full.
+//
+// Members apply these rules to the replicated log from feature level 3 on. Changing a rule changes
+// the result of old log entries, and therefore needs a new feature level.
+package reserve
+
+import "bytes"
+
+// Class ranks writes by how much of the reserve they may use.
+type Class uint8
+
+const (
+	// None is the class of ordinary writes, which stop at the quota.
+	None Class = iota
+	// Status is the class of health reports and of changes to registered instances. They may use
+	// three quarters of the reserve, so that flapping checks leave room for operators.
+	Status
+	// Operator is the class of overrides, their notes and their leases. They may use all of it.
+	Operator
+)
+
+// MaxPut is the largest key and value, together, that the reserve admits.
+const MaxPut = 64 << 10
+
+// Size returns the size of the reserve above a quota.
+func Size(quota int64) int64 { return max(quota/16, 1<<20) }
+
+// Limit returns how many bytes of the reserve may be in use after a write of class c.
+func (c Class) Limit(quota int64) int64 {
+	switch c {
+	case Status:
+		return Size(quota) / 4 * 3
+	case Operator:
+		return Size(quota)
+	}
+	return 0
+}
+
+// OfKey returns the class of a put to key. If overwriteOnly is true, the class applies only while
+// the key exists: new registrations are ordinary writes.
+func OfKey(key []byte) (c Class, overwriteOnly bool) {
+	rest, inRegistry := bytes.CutPrefix(key, []byte("/muster/v1/"))
+	kind, _, found := bytes.Cut(rest, []byte("/"))
+	if !inRegistry || !found {
+		return None, false
+	}
+	switch string(kind) {
+	case "inst":
+		return Status, true
+	case "health", "held":
+		return Status, false
+	case "ovr", "ovr-node", "note", "note-node":
+		return Operator, false
+	}
+	return None, false
+}
+
+// leaseTag is the upper half of the lease IDs that are granted from the reserve. A grant names no
+// key, so its ID is the only way to tell an override's lease from any other.
+const leaseTag = 0x6d757374
+
+// LeaseID returns the nth lease ID that may be granted from the reserve.
+func LeaseID(n uint32) int64 { return leaseTag<<32 | int64(n) }
+
+// OfLease returns the class of the grant of a lease.
+func OfLease(id int64) Class {
+	if id>>32 == leaseTag {
+		return Operator
+	}
+	return None
+}

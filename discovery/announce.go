@@ -136,7 +136,7 @@ func hostLabel() string {
 func (a *Announcement) Ref() Ref { return a.ref }
 
 // Report says how the instance is: it gets traffic while it is passing or warning. If the store is out of reach it returns an
-// error, and the store is told once it is back.
+// error, and the store is told once it is back. If the store is too full to record a failure, the instance is removed until there is room.
 func (a *Announcement) Report(ctx context.Context, status Status, reason string) error {
 	return a.change(ctx, func(r *Registration) {
 		h := Health{Status: status, SinceUnixMS: time.Now().UnixMilli(), Reason: reason[:min(len(reason), MaxReason)]}
@@ -165,6 +165,9 @@ func (a *Announcement) change(ctx context.Context, how func(*Registration)) erro
 		if a.mu.redo != nil {
 			a.mu.redo()
 		}
+	}
+	if errors.Is(err, ErrRemoved) {
+		return nil // it is out of traffic, and keep registers it again once there is room
 	}
 	return err
 }

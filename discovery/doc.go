@@ -23,6 +23,7 @@
 //	/muster/v1/ovr-node/<node>          Override   likewise, of all that runs on a host
 //	/muster/v1/note/<ns>/<svc>/<id>     Note       who removed it, or its override, by hand; a month's lease
 //	/muster/v1/note-node/<node>         Note       likewise, of a host's override
+//	/muster/v1/held/<ns>/<svc>/<id>/<lease>        the registrar's lease: it has registered this, see Registry.Lost
 //	/muster/v1/suspect/<lease>                     written by the core: the lease has run out and is kept
 //
 // Health stands apart from the instance so that flapping rewrites sixty bytes and not the whole record. An instance whose
@@ -38,6 +39,11 @@
 //
 // Invariant: a field this release doesn't know survives decoding and encoding again, at every level (Instance, Endpoint,
 // Locality, Service, Health, Override), so an older registrar can't strip what a newer tool wrote.
+//
+// # A full store
+//
+// When the quota is used up, members refuse new instances but still store health, changes to registered instances, and
+// overrides. If even that is refused, a failure or a drain deletes the instance instead: see ErrRemoved.
 //
 // # Concurrency
 //

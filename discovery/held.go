@@ -2,9 +2,12 @@ package discovery
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/musterhq/muster/sdk"
 )
 
 // heldKey is where it is noted under a lease that the instance was registered with it. The instance's own key doesn't tell
@@ -50,6 +53,58 @@ func (r *Registry) Lost(ctx context.Context, keys []string) ([]Loss, error) {
 			l.Now = &rec
 		}
 		lost = append(lost, l)
+	}
+	return lost, nil
+}
+
+// evictedMark is the value of a held key whose instance was removed by Evict.
+const evictedMark = "evicted"
+
+// Evict removes an instance from the lease that holds it, on behalf of a caller who did not name
+// that lease and may or may not be its holder. TakeLosses reports the removal once.
+func (r *Registry) Evict(ctx context.Context, lease int64, ref Ref) error {
+	if lease != 0 {
+		in, held := ref.InstanceKey(), ref.heldKey(lease)
+		res, err := r.cfg.Store.Txn(ctx, sdk.Txn{
+			If:   []sdk.Cmp{sdk.CmpLease(in, "=", lease), sdk.CmpLease(held, "=", lease)},
+			Then: []sdk.Op{sdk.OpDelete(in), sdk.OpDelete(ref.HealthKey()), sdk.OpPut(held, []byte(evictedMark), sdk.WithIgnoreLease())},
+		})
+		if err == nil && res.Succeeded {
+			return nil
+		}
+		if err != nil && !errors.Is(err, sdk.ErrNoSpace) && !errors.Is(err, sdk.ErrPermissionDenied) {
+			return err
+		}
+	}
+	// Without the mark, a held key stays and the removal is reported like any other loss.
+	return NewRegistry(RegistryConfig{Store: r.cfg.Store}).Deregister(ctx, lease, ref)
+}
+
+// TakeLosses is Lost for the given lease, except that it returns a removal by Evict only once, and
+// as a removal even if the instance has been registered under another lease since.
+func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) ([]Loss, error) {
+	lost, err := r.Lost(ctx, keys)
+	if err != nil {
+		return nil, err
+	}
+	for batch := range slices.Chunk(lost, r.cfg.MaxOps) {
+		var marks sdk.Txn
+		for _, l := range batch {
+			marks.Then = append(marks.Then, sdk.OpGet(l.Ref.heldKey(lease)))
+		}
+		res, err := r.cfg.Store.Txn(ctx, marks) // read first: a lasting loss costs no write
+		for k := 0; err == nil && k < len(batch); k++ {
+			if kv, _ := res.Results[k].Get.First(); string(kv.Value) == evictedMark {
+				batch[k].Now = nil
+				_, err = r.cfg.Store.Txn(ctx, sdk.Txn{
+					If:   []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)},
+					Then: []sdk.Op{sdk.OpDelete(kv.Key)},
+				})
+			}
+		}
+		if err != nil {
+			break // the losses are known all the same; the remaining marks are reported again
+		}
 	}
 	return lost, nil
 }

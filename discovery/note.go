@@ -82,6 +82,11 @@ func remove(ctx context.Context, op Operator, noteKey string, n Note, keys ...st
 		t.Then = append(t.Then, sdk.OpDelete(key))
 	}
 	res, err := putLeased(ctx, op, noteKey, func(time.Time) []byte { return n.encode() }, KeepNote, t)
+	if errors.Is(err, sdk.ErrNoSpace) { // deletes always pass: go without the note
+		if res, err = op.Txn(ctx, t); err == nil && !res.Succeeded {
+			err = errUnmet
+		}
+	}
 	if errors.Is(err, errUnmet) {
 		return 0, sdk.KV{}, nil
 	}

@@ -157,16 +157,20 @@ type Decision struct {
 	Rev int64
 }
 
-// SetOverride overrides an instance for d, in place of an earlier override.
+// SetOverride overrides an instance for d, in place of an earlier override. For a full store, see ErrRemoved.
 func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.Duration) (Decision, error) {
 	s, err := override(ctx, op, ref.OverrideKey(), o, d, sdk.CmpVersion(ref.InstanceKey(), ">", 0))
 	if errors.Is(err, errUnmet) {
 		err = fmt.Errorf("%w: %s", ErrNotRegistered, ref)
 	}
+	if errors.Is(err, sdk.ErrNoSpace) && o.Admin != "" {
+		s.UntilUnix = 0
+		s.Rev, err = removeDrained(ctx, op, ref, err)
+	}
 	return s, err
 }
 
-// SetNodeOverride overrides all that runs on a node, now and later, for d. It has no weight.
+// SetNodeOverride overrides all that runs on a node, now and later, for d. It has no weight. For a full store, see ErrRemoved.
 func SetNodeOverride(ctx context.Context, op Operator, node string, o Override, d time.Duration) (Decision, error) {
 	var p problems
 	p.name("node", node)
@@ -176,7 +180,12 @@ func SetNodeOverride(ctx context.Context, op Operator, node string, o Override, 
 	if err := p.err(); err != nil {
 		return Decision{Override: o}, err
 	}
-	return override(ctx, op, NodeOverrideKey(node), o, d)
+	s, err := override(ctx, op, NodeOverrideKey(node), o, d)
+	if errors.Is(err, sdk.ErrNoSpace) {
+		s.UntilUnix = 0
+		s.Rev, err = removeDrainedNode(ctx, op, node, err)
+	}
+	return s, err
 }
 
 // errUnmet: an override's condition doesn't hold.
@@ -201,7 +210,7 @@ func override(ctx context.Context, op Operator, key string, o Override, d time.D
 // putLeased stores a value under a lease of its own, which nobody renews, in place of an earlier one, together with what else the
 // transaction does. The error is errUnmet if its conditions don't hold.
 func putLeased(ctx context.Context, op Operator, key string, value func(end time.Time) []byte, d time.Duration, t sdk.Txn) (sdk.TxnResult, error) {
-	lease, err := op.Grant(ctx, d)
+	lease, err := grantForOperator(ctx, op, d)
 	if err != nil {
 		return sdk.TxnResult{}, err
 	}

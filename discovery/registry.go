@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/internal/simbug"
@@ -135,6 +136,8 @@ type Registration struct {
 // A key that is already there is taken over if it is under the same lease, can't be decoded, or belongs to the same
 // owner with an epoch not greater; fields this release doesn't know are kept. Otherwise the instance is left out, the
 // others are stored all the same, and the error holds a *ConflictError for each.
+//
+// A full store refuses new instances with sdk.ErrNoSpace, but still takes changes to registered ones. See ErrRemoved.
 func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registration) error {
 	items := make([]write, 0, len(regs))
 	var invalid []error
@@ -164,16 +167,22 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		return err
 	}
 	problems := invalid
+	var full error
 	for len(items) > 0 {
 		n := r.batch(items)
-		conflicts, err := r.write(ctx, lease, items[:n])
+		conflicts, err := r.write(ctx, lease, slices.Clone(items[:n]))
+		if errors.Is(err, sdk.ErrNoSpace) {
+			conflicts, err = r.writeWhenFull(ctx, lease, items[:n], err)
+		}
 		problems = append(problems, conflicts...)
-		if err != nil {
-			return errors.Join(append(problems, err)...)
+		if errors.Is(err, sdk.ErrNoSpace) {
+			full = worseShortage(full, err) // a later batch may hold a failure or a drain
+		} else if err != nil {
+			return errors.Join(append(problems, err, full)...)
 		}
 		items = items[n:]
 	}
-	return errors.Join(problems...)
+	return errors.Join(append(problems, full)...)
 }
 
 func onlyConflicts(errs []error) bool {
@@ -311,12 +320,13 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 }
 
 // SetHealth rewrites the health of instances held by a lease, and nothing else. If one of them isn't held by it,
-// nothing of its transaction is written and the error is ErrNotHeld.
+// nothing of its transaction is written and the error is ErrNotHeld. For a full store, see ErrRemoved.
 func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]Health) error {
 	refs := make([]Ref, 0, len(health))
 	for ref := range health {
 		refs = append(refs, ref)
 	}
+	var full error
 	for len(refs) > 0 {
 		n := min(len(refs), r.cfg.MaxOps)
 		t := sdk.Txn{}
@@ -326,15 +336,17 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 			t.Then = append(t.Then, sdk.OpPut(ref.HealthKey(), h.Encode(), sdk.WithLease(lease)))
 		}
 		res, err := r.cfg.Store.Txn(ctx, t)
-		if err != nil {
+		switch {
+		case errors.Is(err, sdk.ErrNoSpace):
+			full = worseShortage(full, r.removeFailed(ctx, lease, refs[:n], health, err))
+		case err != nil:
 			return err
-		}
-		if !res.Succeeded {
+		case !res.Succeeded:
 			return fmt.Errorf("health of %d instances: %w", n, ErrNotHeld)
 		}
 		refs = refs[n:]
 	}
-	return nil
+	return full
 }
 
 // Deregister removes instances and their health, as far as they are held by the lease; what isn't there or is held

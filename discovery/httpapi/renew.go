@@ -43,7 +43,7 @@ func (a *API) stands(ctx context.Context, lease int64) error {
 		return refuse(http.StatusNotFound, "nothing is registered with lease %x any more: register again", lease)
 	}
 	registry, _ := a.registry()
-	lost, err := registry.Lost(ctx, info.Keys)
+	lost, err := registry.TakeLosses(ctx, lease, info.Keys)
 	if err != nil || len(lost) == 0 {
 		return nil //nolint:nilerr // see above
 	}

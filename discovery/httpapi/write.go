@@ -59,6 +59,9 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 		return err // before there is a lease
 	}
 	lease, err := a.lease(q.Context(), &r)
+	if errors.Is(err, sdk.ErrNoSpace) {
+		return a.failWithoutLease(q.Context(), reg, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -73,6 +76,22 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	g.Rev = store.Rev
 	reply(w, http.StatusOK, g)
 	return nil
+}
+
+// failWithoutLease handles a registration for which the full store grants no lease. If it reports a
+// failure of a registered instance, that is stored under the old lease. It returns refused, or a
+// more precise error.
+func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, refused error) error {
+	if discovery.Effective(&reg.Instance, reg.Health, nil, false).Serving() {
+		return refused
+	}
+	registry, _ := a.registry()
+	if rec, err := a.own(ctx, registry, reg.Instance.Ref(), ""); err == nil && rec.Rev != 0 {
+		if err := registry.Register(ctx, rec.Lease, reg); err != nil {
+			return err
+		}
+	}
+	return refused
 }
 
 // lease grants one, or renews the one that the registration names.
@@ -183,7 +202,9 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		if old != nil {
 			h.Transitions = old.Transitions + 1
 		}
-		if err := registry.SetHealth(q.Context(), rec.Lease, map[discovery.Ref]discovery.Health{ref: *h}); err != nil {
+		// An instance that a full store has removed instead is out of traffic, and its next renewal says so.
+		err := registry.SetHealth(q.Context(), rec.Lease, map[discovery.Ref]discovery.Health{ref: *h})
+		if err != nil && !errors.Is(err, discovery.ErrRemoved) {
 			return err
 		}
 	}
@@ -192,7 +213,7 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 }
 
 // deregister removes an instance. Who gives his lease removes his own registration and no other. Without one it is whoever has it,
-// who is told at his next renewal.
+// who is told once, at the next renewal.
 func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 	ref, err := instance(q)
 	if err != nil {
@@ -212,7 +233,7 @@ func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 	}
 	rec, err := a.own(q.Context(), registry, ref, "")
 	if err == nil && rec.Rev != 0 {
-		err = discovery.NewRegistry(discovery.RegistryConfig{Store: a.cfg.Client}).Deregister(q.Context(), rec.Lease, ref)
+		err = registry.Evict(q.Context(), rec.Lease, ref)
 	}
 	if err != nil {
 		return err

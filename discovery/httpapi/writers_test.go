@@ -22,6 +22,8 @@ type program struct {
 	lease string          // as the API has it
 	over  bool            // the lease has ended
 	has   map[string]bool // what it has registered and not taken back, by id
+	// deleted are those of has that a DELETE without a lease has removed: the next renewal alone reports them.
+	deleted map[string]bool
 }
 
 // standing is an instance as the model has it.
@@ -80,7 +82,7 @@ func (m *writersModel) ended(p *program) {
 func (m *writersModel) register(t *testing.T, h *history.History, p *program, id, health string) error {
 	r := Registration{About: About{Endpoints: []Endpoint{{Addr: "10.0.0.7", Port: 80}}}, Condition: Condition{Status: health}}
 	if p == nil {
-		p = &program{has: map[string]bool{}}
+		p = &program{has: map[string]bool{}, deleted: map[string]bool{}}
 		m.programs = append(m.programs, p)
 	}
 	h.Say("%d registers %s, %s", slices.Index(m.programs, p), id, health)
@@ -100,6 +102,7 @@ func (m *writersModel) register(t *testing.T, h *history.History, p *program, id
 	if health == "" {
 		health = "PASSING"
 	}
+	delete(p.deleted, id)
 	p.lease, p.has[id], m.all[id] = g.Lease, true, standing{p, health}
 	return nil
 }
@@ -128,7 +131,7 @@ func (m *writersModel) renew(t *testing.T, h *history.History, p *program) error
 	h.Say("%d renews", slices.Index(m.programs, p))
 	var gone, taken []string
 	for _, id := range slices.Sorted(maps.Keys(p.has)) {
-		if s, there := m.all[id]; !there {
+		if s, there := m.all[id]; !there || p.deleted[id] {
 			gone = append(gone, "web/"+id)
 		} else if s.of != p {
 			taken = append(taken, "web/"+id)
@@ -143,6 +146,8 @@ func (m *writersModel) renew(t *testing.T, h *history.History, p *program) error
 	case len(taken) > 0:
 		code, want = http.StatusConflict, taken
 	}
+	maps.DeleteFunc(p.has, func(id string, _ bool) bool { return p.deleted[id] })
+	clear(p.deleted)
 	var refused problem
 	if err := m.send(t, code, http.MethodPost, "/v1/leases/"+p.lease+"/renew", "", &refused); err != nil {
 		return err
@@ -177,6 +182,9 @@ func (m *writersModel) step(t *testing.T, h *history.History, s history.Step) er
 		return m.send(t, http.StatusNoContent, http.MethodDelete, "/v1/services/web/instances/"+id+"?lease="+p.lease, "", nil)
 	case 7:
 		h.Say("an operator removes %s", id)
+		if holder := m.all[id].of; holder != nil {
+			holder.deleted[id] = true
+		}
 		delete(m.all, id)
 		return m.send(t, http.StatusNoContent, http.MethodDelete, "/v1/services/web/instances/"+id, "", nil)
 	case 8:

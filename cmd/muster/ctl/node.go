@@ -64,7 +64,12 @@ func nodeChange(g *globals, cmd *cobra.Command, do func(context.Context, *sdk.Cl
 		if err != nil {
 			return err
 		}
-		records, _, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client}).List(doing, "", "")
+		// As of just before the change, which removes the node's instances if the store is too full.
+		registry := discovery.NewRegistry(discovery.RegistryConfig{Store: client})
+		records, _, err := registry.ListAt(doing, "", "", max(0, c.rev-1))
+		if errors.Is(err, sdk.ErrCompacted) {
+			records, _, err = registry.List(doing, "", "")
+		}
 		if err != nil {
 			return err
 		}

@@ -190,6 +190,9 @@ func decide(ctx context.Context, c *sdk.Client, ref discovery.Ref, o discovery.O
 }
 
 func stored(d discovery.Decision, err error) (change, error) {
+	if errors.Is(err, discovery.ErrRemoved) {
+		return change{"deregistered, because the store is too full to record this: it gets traffic again once there is room, so repeat the command then", d.Rev}, nil
+	}
 	return change{decided(d.Override), d.Rev}, unstored(err)
 }
 

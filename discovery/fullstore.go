@@ -1,0 +1,150 @@
+package discovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/sdk"
+)
+
+// ErrRemoved reports that a failure or a drain could not be stored, and that the instances were
+// deleted instead to take them out of traffic. Such an error also matches sdk.ErrNoSpace.
+//
+// Members keep a reserve above the quota for health, drains and overrides. This error occurs only
+// when that is used up too, or while a member runs a release without it. Whoever keeps the instances
+// registered brings them back once there is room, so an override has to be set again then.
+var ErrRemoved = errors.New("removed from the registry instead, until the store has room")
+
+// worseShortage returns the more informative of two errors from a full store; a may be nil.
+func worseShortage(a, b error) error {
+	if errors.Is(a, ErrRemoved) {
+		return a
+	}
+	return b
+}
+
+// grantForOperator grants the lease of an override or a note, from the reserve if necessary.
+func grantForOperator(ctx context.Context, op Operator, ttl time.Duration) (sdk.Lease, error) {
+	lease, err := op.Grant(ctx, ttl)
+	if !errors.Is(err, sdk.ErrNoSpace) {
+		return lease, err
+	}
+	for range maxAttempts {
+		lease, err = op.Grant(ctx, ttl, sdk.WithLeaseID(reserve.LeaseID(rand.Uint32())))
+		if !errors.Is(err, sdk.ErrLeaseExists) {
+			break
+		}
+	}
+	return lease, err
+}
+
+// writeWhenFull stores what it can of a batch that the store has refused for lack of space. The
+// reserve admits no transaction with a new instance, so the registered ones are written alone.
+func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write, refused error) (conflicts []error, err error) {
+	refs := make([]Ref, len(items))
+	for k := range items {
+		refs[k] = items[k].ref
+	}
+	records, err := r.Fetch(ctx, refs...)
+	if err != nil {
+		return nil, errors.Join(refused, err)
+	}
+	var registered []write
+	var unwell []Record
+	for _, w := range items {
+		rec := records[w.ref]
+		if rec.Rev == 0 {
+			continue
+		}
+		if err := w.takeOver(&rec, lease); err != nil {
+			conflicts = append(conflicts, err)
+			continue
+		}
+		w.encode()
+		registered = append(registered, w)
+		if !Effective(&w.in, w.health, nil, false).Serving() {
+			unwell = append(unwell, rec)
+		}
+	}
+	complete := len(registered)+len(conflicts) == len(items)
+	more, err := r.write(ctx, lease, registered)
+	conflicts = append(conflicts, more...)
+	switch {
+	case errors.Is(err, sdk.ErrNoSpace):
+		_, err = r.removeInstead(ctx, unwell, refused)
+	case err == nil && !complete:
+		err = refused
+	}
+	return conflicts, err
+}
+
+// removeFailed deletes those of refs whose health, which the store has refused, does not serve.
+func (r *Registry) removeFailed(ctx context.Context, lease int64, refs []Ref, health map[Ref]Health, refused error) error {
+	var failed []Record
+	for _, ref := range refs {
+		if !health[ref].Status.Serving() {
+			failed = append(failed, Record{Ref: ref, Lease: lease})
+		}
+	}
+	_, err := r.removeInstead(ctx, failed, refused)
+	return err
+}
+
+// removeDrained deletes an instance whose override the store has refused.
+func removeDrained(ctx context.Context, store Store, ref Ref, refused error) (int64, error) {
+	r := NewRegistry(RegistryConfig{Store: store})
+	rec, ok, err := r.Get(ctx, ref)
+	if err != nil {
+		return 0, errors.Join(refused, err)
+	}
+	if !ok {
+		return 0, fmt.Errorf("%w: %s", ErrNotRegistered, ref)
+	}
+	return r.removeInstead(ctx, []Record{rec}, refused)
+}
+
+// removeDrainedNode deletes the instances of a node whose override the store has refused.
+func removeDrainedNode(ctx context.Context, store Store, node string, refused error) (int64, error) {
+	r := NewRegistry(RegistryConfig{Store: store, Workers: true})
+	records, _, err := r.List(ctx, "", "")
+	if err != nil {
+		return 0, errors.Join(refused, err)
+	}
+	return r.removeInstead(ctx, slices.DeleteFunc(records, func(rec Record) bool { return rec.Instance.Node != node }), refused)
+}
+
+// removeInstead deletes each instance that its record's lease still holds, in transactions without
+// puts, which a full store accepts. Held keys stay, so that renewals report the loss. It returns the
+// revision of the last transaction and refused, joined with ErrRemoved if all of them succeeded.
+func (r *Registry) removeInstead(ctx context.Context, records []Record, refused error) (int64, error) {
+	if simbug.On(simbug.FullStoreFreezes) {
+		return 0, refused
+	}
+	if len(records) == 0 {
+		return 0, refused
+	}
+	byLease := map[int64][]Ref{}
+	for _, rec := range records {
+		byLease[rec.Lease] = append(byLease[rec.Lease], rec.Ref)
+	}
+	store := &Noted{Store: r.cfg.Store}
+	plain := NewRegistry(RegistryConfig{Store: store, MaxOps: r.cfg.MaxOps})
+	var failures []error
+	for lease, refs := range byLease {
+		failures = append(failures, plain.Deregister(ctx, lease, refs...))
+	}
+	if err := errors.Join(failures...); err != nil {
+		return 0, errors.Join(refused, err)
+	}
+	what := records[0].Ref.String()
+	if len(records) > 1 {
+		what = fmt.Sprintf("%s and %d more", what, len(records)-1)
+	}
+	return store.Rev, fmt.Errorf("%w: %s: %w", refused, what, ErrRemoved)
+}

@@ -1,0 +1,239 @@
+package discovery_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/sdk"
+)
+
+// fullStore is a real member with the instances a and b of service web, on nodes of the same names.
+type fullStore struct {
+	*sdk.Client
+	t        *testing.T
+	member   *membertest.Member
+	registry *discovery.Registry
+	lease    int64
+}
+
+func webRef(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: id} }
+
+func webInstance(id string) discovery.Instance {
+	return discovery.Instance{Svc: "web", ID: id, Node: id, Owner: "test", Endpoints: []discovery.Endpoint{{Addr: "10.0.0.1", Port: 80}}}
+}
+
+func openFullStore(t *testing.T) *fullStore {
+	s := &fullStore{t: t, member: membertest.Open(t)}
+	s.Client = s.member.Client(t)
+	s.registry = discovery.NewRegistry(discovery.RegistryConfig{Store: s.Client, Held: true, MaxOps: 6})
+	lease, err := s.Grant(t.Context(), time.Hour)
+	s.must(err)
+	s.lease = lease.ID
+	s.must(s.registry.Register(t.Context(), s.lease, discovery.Registration{Instance: webInstance("a")}, discovery.Registration{Instance: webInstance("b")}))
+	return s
+}
+
+func (s *fullStore) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *fullStore) setQuota(bytes int64) {
+	_, err := s.member.Propose(s.t.Context(), machine.SetSettings, machine.Settings{Quota: bytes}.Encode(), auth.Root, 0)
+	s.must(err)
+}
+
+// fill uses up the quota, and the reserve too if asked to.
+func (s *fullStore) fill(reserveToo bool) {
+	s.setQuota(1)
+	for size := 32 << 10; reserveToo && size > 0; {
+		if _, err := s.Put(s.t.Context(), discovery.Prefix+"note/x", make([]byte, size)); errors.Is(err, sdk.ErrNoSpace) {
+			size /= 4
+		} else {
+			s.must(err)
+		}
+	}
+}
+
+// expect compares the effective statuses of all instances, written as "a:PASSING b:CRITICAL".
+func (s *fullStore) expect(want string) {
+	s.t.Helper()
+	records, _, err := s.registry.List(s.t.Context(), "", "")
+	s.must(err)
+	var got []string
+	for _, r := range records {
+		got = append(got, fmt.Sprintf("%s:%v", r.Ref.ID, discovery.Effective(&r.Instance, r.Health, r.Override, false)))
+	}
+	if strings.Join(got, " ") != want {
+		s.t.Errorf("the registry has %v, want %s", got, want)
+	}
+}
+
+func (s *fullStore) setHealth(id string, status discovery.Status) error {
+	return s.registry.SetHealth(s.t.Context(), s.lease, map[discovery.Ref]discovery.Health{webRef(id): {Status: status}})
+}
+
+func TestFailuresAndDrainsTakeEffectAtAnyFillLevel(t *testing.T) {
+	drain := discovery.Override{Admin: discovery.AdminDrain}
+	for name, c := range map[string]struct {
+		status string
+		do     func(s *fullStore) error
+	}{
+		"failure": {"CRITICAL", func(s *fullStore) error { return s.setHealth("a", discovery.StatusCritical) }},
+		"drain by its owner": {"DRAINING", func(s *fullStore) error {
+			in := webInstance("a")
+			in.State = discovery.StateDraining
+			return s.registry.Register(s.t.Context(), s.lease, discovery.Registration{Instance: in}, discovery.Registration{Instance: webInstance("b")})
+		}},
+		"override": {"DRAINING", func(s *fullStore) error {
+			_, err := discovery.SetOverride(s.t.Context(), s.Client, webRef("a"), drain, time.Hour)
+			return err
+		}},
+		"node override": {"MAINTENANCE", func(s *fullStore) error {
+			_, err := discovery.SetNodeOverride(s.t.Context(), s.Client, "a", discovery.Override{Admin: discovery.AdminMaintenance}, time.Hour)
+			return err
+		}},
+	} {
+		t.Run(name+" within the reserve", func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := openFullStore(t)
+				s.fill(false)
+				s.must(c.do(s))
+				s.expect("a:" + c.status + " b:PASSING")
+			})
+		})
+		t.Run(name+" beyond the reserve", func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := openFullStore(t)
+				s.fill(true)
+				if err := c.do(s); !errors.Is(err, discovery.ErrRemoved) || !errors.Is(err, sdk.ErrNoSpace) {
+					t.Errorf("got %v", err)
+				}
+				s.expect("b:PASSING")
+			})
+		})
+	}
+}
+
+func TestAFullStoreTakesRecoveriesAndIsNotBlockedByNewInstances(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFullStore(t)
+		s.fill(false)
+		var regs []discovery.Registration
+		for _, id := range []string{"new1", "new2", "new3", "a"} { // two batches
+			regs = append(regs, discovery.Registration{Instance: webInstance(id), Health: &discovery.Health{Status: discovery.StatusCritical}})
+		}
+		if err := s.registry.Register(t.Context(), s.lease, regs...); !errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, discovery.ErrRemoved) {
+			t.Errorf("got %v", err)
+		}
+		s.expect("a:CRITICAL b:PASSING")
+		s.must(s.setHealth("a", discovery.StatusPassing))
+		s.expect("a:PASSING b:PASSING")
+	})
+}
+
+func TestAStoreWithoutReserveRemovesNothingThatShouldServe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFullStore(t)
+		s.fill(true)
+		_, weight := discovery.SetOverride(t.Context(), s.Client, webRef("a"), discovery.Override{Weight: 5}, time.Hour)
+		stranger := webInstance("a")
+		stranger.Owner, stranger.State = "another", discovery.StateDraining
+		for _, err := range []error{weight, s.setHealth("a", discovery.StatusWarning)} {
+			if !errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, discovery.ErrRemoved) {
+				t.Errorf("got %v", err)
+			}
+		}
+		if err := s.registry.Register(t.Context(), 0, discovery.Registration{Instance: stranger}); !errors.Is(err, discovery.ErrConflict) {
+			t.Errorf("another owner's drain: %v", err)
+		}
+		_, err := discovery.SetOverride(t.Context(), s.Client, webRef("c"), discovery.Override{Admin: discovery.AdminDrain}, time.Hour)
+		if !errors.Is(err, discovery.ErrNotRegistered) {
+			t.Errorf("the drain of an unknown instance: %v", err)
+		}
+		s.expect("a:PASSING b:PASSING")
+	})
+}
+
+func TestDrainsEndAndInstancesAreRemovedAtAnyFillLevel(t *testing.T) {
+	for _, reserveToo := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, ctx, drain := openFullStore(t), t.Context(), discovery.Override{Admin: discovery.AdminDrain}
+			_, err := discovery.SetOverride(ctx, s.Client, webRef("a"), drain, time.Hour)
+			s.must(err)
+			_, err = discovery.SetNodeOverride(ctx, s.Client, "b", drain, time.Hour)
+			s.must(err)
+			s.fill(reserveToo)
+			for _, wantRev := range []bool{true, false} {
+				rev, err := discovery.EndOverride(ctx, s.Client, webRef("a"), "me", "")
+				if err != nil || (rev != 0) != wantRev {
+					t.Errorf("ending the drain: revision %d, %v", rev, err)
+				}
+			}
+			_, err = discovery.EndNodeOverride(ctx, s.Client, "b", "me", "")
+			s.must(err)
+			s.expect("a:PASSING b:PASSING")
+			_, err = discovery.Remove(ctx, s.Client, webRef("b"), "me", "")
+			s.must(err)
+			s.expect("a:PASSING")
+		})
+	}
+}
+
+func TestAnAnnouncementThatAFullStoreRemovedReturnsWithRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFullStore(t)
+		a, err := discovery.Announce(t.Context(), s.Client, webInstance("c"))
+		s.must(err)
+		defer func() { s.must(a.Close(t.Context())) }()
+		s.fill(true)
+		s.must(a.Report(t.Context(), discovery.StatusCritical, "broken"))
+		<-time.After(time.Minute)
+		s.expect("a:PASSING b:PASSING")
+		s.setQuota(1 << 30)
+		<-time.After(10 * time.Second)
+		s.expect("a:PASSING b:PASSING c:CRITICAL")
+	})
+}
+
+func TestAnEvictionIsReportedOnceAndOtherLossesEveryTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := openFullStore(t), t.Context()
+		losses := func() (got string) {
+			info, err := s.TimeToLive(ctx, s.lease, true)
+			s.must(err)
+			lost, err := s.registry.TakeLosses(ctx, s.lease, info.Keys)
+			s.must(err)
+			for _, l := range lost {
+				got += fmt.Sprintf("%s taken=%t;", l.Ref.ID, l.Now != nil)
+			}
+			return got
+		}
+		s.must(s.registry.Evict(ctx, s.lease+1, webRef("a")))
+		s.expect("a:PASSING b:PASSING")
+		s.must(s.registry.Evict(ctx, s.lease, webRef("a")))
+		s.must(s.registry.Register(ctx, 0, discovery.Registration{Instance: webInstance("a")}))
+		_, err := discovery.Remove(ctx, s.Client, webRef("b"), "", "")
+		s.must(err)
+		for _, want := range []string{"a taken=false;b taken=false;", "b taken=false;", "b taken=false;"} {
+			if got := losses(); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+
+		s.must(s.registry.Register(ctx, s.lease, discovery.Registration{Instance: webInstance("b")}))
+		s.fill(true)
+		s.must(s.registry.Evict(ctx, s.lease, webRef("b")))
+		s.expect("a:PASSING")
+	})
+}

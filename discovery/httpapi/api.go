@@ -56,6 +56,9 @@ type Config struct {
 	Logger *slog.Logger
 	// Heartbeat is how often an idle stream gives a sign of life and says how far it is; 10 s if 0.
 	Heartbeat time.Duration
+	// MaxStale is the greatest age of a stale result. Beyond it, reads fail and streams end. Zero
+	// means no limit.
+	MaxStale time.Duration
 }
 
 // Debt is a client that had yet to be sent something when it was asked for.
@@ -91,7 +94,9 @@ func New(cfg Config) *API {
 	if cfg.Heartbeat <= 0 {
 		cfg.Heartbeat = 10 * time.Second
 	}
-	return &API{cfg: cfg, openapi: document(routes())}
+	a := &API{cfg: cfg, openapi: document(routes())}
+	a.hub.stale = func() bool { return cfg.Source.Staleness() > 0 }
+	return a
 }
 
 // Mount hands each route to handle, as a pattern of http.ServeMux.
@@ -167,7 +172,8 @@ func streams(q *http.Request) bool {
 
 // Changed wakes the streams of the services that have changed. It is for catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
-	a.hub.wake(slices.Concat(ch.Services, ch.Far), ch.Old == nil)
+	all := ch.Old == nil || ch.Old.History() != ch.New.History() || ch.Old.LinksKnown() != ch.New.LinksKnown()
+	a.hub.wake(slices.Concat(ch.Services, ch.Far), all)
 }
 
 // refusal is an answer other than success.

@@ -23,7 +23,7 @@
 //
 // Lookups and streams are answered from the member's catalog, from memory. What must be newer than that (min_rev), or
 // as of an earlier revision (a stream that is resumed), is read from the store. While the store is out of reach the
-// last state is served, with its age in the header Age.
+// last state is served, with its age in the header Age and in each event, up to Config.MaxStale (stale.go).
 //
 // # Other data centres
 //
@@ -32,8 +32,8 @@
 //
 // # Streams
 //
-// A stream begins with a snapshot and goes on with changes. Its event ids are revisions: who comes back with the
-// last one, to whichever member, gets what has changed since, or a new snapshot marked reset if that history is gone.
+// A stream begins with a snapshot and goes on with changes. An event ID names a revision and its history (position.go).
+// A client that resumes at any member gets the changes since, or a snapshot marked reset if they cannot be determined.
 // A service wakes only its own watchers. A slow one gets the difference to what it has, whatever happened in between:
 // nothing queues up.
 //

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -23,13 +22,14 @@ type Datacenters struct {
 
 // Datacenter describes the copy of a linked data centre's registry.
 type Datacenter struct {
-	Name      string `json:"name"`
-	State     string `json:"state" doc:"current; stale: unheard for 45 s; expired: too old to be used; new: the first copy is not complete."`
-	Age       int64  `json:"age" doc:"Seconds since the copy was last known to be current."`
-	SourceRev int64  `json:"source_rev" doc:"The other cluster's revision that the copy shows."`
-	Services  int    `json:"services"`
-	Instances int    `json:"instances"`
-	Error     string `json:"error,omitempty" doc:"Why the link makes no progress."`
+	Name      string   `json:"name"`
+	State     string   `json:"state" doc:"current; new: the first copy is not complete; expired: too old to be used; stale: unconfirmed for 45 s; stuck: see error; partial: some records could not be copied; holding: it retains instances that a restored source lacks."`
+	Age       int64    `json:"age" doc:"Seconds since the copy was last known to be current."`
+	SourceRev int64    `json:"source_rev" doc:"The other cluster's revision that the copy shows."`
+	Services  int      `json:"services"`
+	Instances int      `json:"instances"`
+	Error     string   `json:"error,omitempty" doc:"Why the link makes no progress."`
+	Problems  []string `json:"problems,omitempty" doc:"Everything that the link reports, with remedies."`
 }
 
 // datacenters lists the linked data centres whose copies the caller may read.
@@ -46,21 +46,18 @@ func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
 		if a.cfg.Permit(q.Context(), far.Root(l.Name)) != nil {
 			continue
 		}
-		d := Datacenter{Name: l.Name, State: "current", Age: int64(time.Since(l.Heard) / time.Second), SourceRev: l.SourceRev, Error: l.Error}
-		switch {
-		case l.Heard.IsZero():
-			d.State, d.Age = "new", 0
-		case l.Expired:
-			d.State = "expired"
-		case l.Stale:
-			d.State = "stale"
+		d := Datacenter{Name: l.Name, State: l.State(), Age: int64(time.Since(l.Heard) / time.Second), SourceRev: l.SourceRev, Error: l.Error, Problems: l.Problems()}
+		if l.Heard.IsZero() {
+			d.Age = 0
 		}
 		if there, err := s.In(l.Name); err == nil {
 			d.Services, d.Instances = there.Len()
 		}
 		out.Datacenters = append(out.Datacenters, d)
 	}
-	a.age(w, "")
+	if err := a.setAge(w, "", freshness{}); err != nil {
+		return err
+	}
 	reply(w, http.StatusOK, out)
 	return nil
 }
@@ -121,30 +118,63 @@ type site struct {
 	sees sight
 	// mark distinguishes, in an ETag, the answers that one revision of the own service can have.
 	mark string
-	// unread says that only a copy could answer, and the copies have not been read yet.
-	unread bool
+	// fresh describes the site's own stale inputs, without those of the source.
+	fresh freshness
+	// err is set if only a copy could answer, and that copy has not been loaded yet.
+	err error
+}
+
+// withLinks gives a snapshot that was read from the store the data centre's name and the catalog's
+// copies of other data centres, so that its services fail over like the catalog's.
+func (a *API) withLinks(ctx context.Context, s *catalog.Snapshot) (*catalog.Snapshot, error) {
+	r, err := a.cfg.Client.Get(asMember(ctx), far.NameKey, sdk.WithRev(s.Rev()))
+	if err != nil {
+		return nil, err
+	}
+	name, _ := r.First()
+	return s.WithLinksOf(string(name.Value), a.cfg.Source.Snapshot()), nil
 }
 
 // route finds the site of a service in s. A service fails over only to copies that the caller may read.
 func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees sight) site {
 	own := s.Service(n.NS, n.Name)
+	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, sees: sees, fresh: retained(own)}
+	if own != nil && !own.RetainedSince.IsZero() {
+		at.mark = "-retained" // retention ends without a new revision
+	}
 	if own == nil || len(own.Policy.Failover) == 0 || !f.failsOver() {
-		return site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, sees: sees}
+		return at
 	}
 	sights := map[string]sight{"": sees}
 	for _, dc := range own.Policy.Failover {
 		if there, err := a.sight(withDC(ctx, dc), n); err == nil {
 			sights[dc] = there
+		} else if code := statusOf(err); code != http.StatusForbidden {
+			at.err = err // the permission is unknown, not missing
 		}
 	}
 	f.statuses = []string{"ANY"}
-	whole := s.Route(n.NS, n.Name, func(i *catalog.InstanceView) bool {
+	route := s.Route(n.NS, n.Name, func(i *catalog.InstanceView) bool {
 		there, permitted := sights[i.Instance.DC]
 		return permitted && f.takes(i, there)
-	}).Whole
+	})
+	whole := route.Whole
 	there, _ := s.In(whole.DC) // a route has usable copies only
-	mark := fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)
-	return site{Site: whole, sees: sights[whole.DC], mark: mark, unread: !s.LinksKnown() && own.Serving == 0}
+	at.Site, at.sees, at.fresh.age = whole, sights[whole.DC], since(route.StaleSince)
+	at.mark += fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)
+	if len(sights) > 1 {
+		at.fresh.unheard = since(route.UnheardSince)
+	}
+	switch {
+	case whole.Service.Serving > 0 && route.Err == nil:
+		at.err = nil
+	case route.Err == nil || len(sights) == 1:
+	case s.LinksKnown():
+		at.err = route.Err
+	default:
+		at.err = errLinksUnread
+	}
+	return at
 }
 
 // failsOver reports whether a request asks where traffic should go. One that names a data centre, or asks for instances that get no
@@ -170,22 +200,4 @@ func (s *follower) mayHaveFar(ctx context.Context, snap *catalog.Snapshot, n cat
 	kv, _ := r.First()
 	policy, _ := discovery.DecodeService(n.NS, n.Name, kv.Value) // a missing or unreadable policy has no failover
 	return err != nil || len(policy.Failover) > 0
-}
-
-// age sets the header Age while the store is out of reach, or the copy of the data centre dc is stale.
-func (a *API) age(w http.ResponseWriter, dc string) {
-	if stale := max(a.cfg.Source.Staleness(), a.unheard(dc)); stale > 0 {
-		w.Header().Set("Age", strconv.FormatInt(int64(stale/time.Second), 10))
-	}
-}
-
-// unheard is the age of a data centre's copy if that is stale, otherwise 0.
-func (a *API) unheard(dc string) time.Duration {
-	if dc == "" {
-		return 0
-	}
-	if l, _ := a.cfg.Source.Snapshot().Link(dc); l.Stale && !l.Heard.IsZero() {
-		return time.Since(l.Heard)
-	}
-	return 0
 }

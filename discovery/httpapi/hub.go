@@ -3,6 +3,7 @@ package httpapi
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
 )
@@ -16,8 +17,32 @@ type listener struct {
 
 // hub wakes streams. It holds no news: who wakes looks at the newest snapshot, so a slow stream costs a flag.
 type hub struct {
-	mu       sync.Mutex // guards watchers
+	// stale, if set, reports whether the source is stale. The source announces no such change.
+	stale func() bool
+
+	mu       sync.Mutex // guards the fields below
 	watchers map[catalog.ServiceName]map[*listener]struct{}
+	polling  bool // a call of poll is scheduled
+	wasStale bool
+}
+
+// pollInterval is how soon streams report that the source has become stale or current.
+const pollInterval = time.Second
+
+// poll wakes all streams if the source has become stale or current. It repeats while there are any.
+func (h *hub) poll() {
+	stale := h.stale()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if stale != h.wasStale {
+		h.wasStale = stale
+		for _, ls := range h.watchers {
+			notify(ls)
+		}
+	}
+	if h.polling = len(h.watchers) > 0; h.polling {
+		time.AfterFunc(pollInterval, h.poll)
+	}
 }
 
 // join returns what is woken after a change of one of the services. leave must be called.
@@ -33,6 +58,10 @@ func (h *hub) join(services []catalog.ServiceName, client string) (l *listener, 
 			h.watchers[s] = map[*listener]struct{}{}
 		}
 		h.watchers[s][c] = struct{}{}
+	}
+	if !h.polling && h.stale != nil {
+		h.polling, h.wasStale = true, h.stale()
+		time.AfterFunc(pollInterval, h.poll)
 	}
 	return c, func() {
 		h.mu.Lock()

@@ -40,7 +40,9 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	}
 	f := filter{statuses: []string{"ANY"}, tags: given(v["tag"])}
 	out := []TargetGroup{}
+	var fresh freshness
 	for k, n := range names {
+		fresh = fresh.with(retained(snap.Service(n.NS, n.Name)))
 		seen := all
 		if len(sees) > 0 {
 			seen = sees[k]
@@ -51,7 +53,9 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 			}
 		}
 	}
-	a.age(w, dcOf(q.Context()))
+	if err := a.setAge(w, dcOf(q.Context()), fresh); err != nil {
+		return err
+	}
 	reply(w, http.StatusOK, out)
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -70,6 +70,12 @@ type follower struct {
 	known [][]*catalog.InstanceView
 	sees  []sight
 	reset bool // the next snapshot replaces what the client has from an earlier stream
+
+	history string // the hash of the history that rev belongs to, if it is known
+	// withheld marks the services whose snapshot is still due, because their result is not loaded.
+	withheld []bool
+	// stale marks the services that the client was last told are stale.
+	stale []bool
 }
 
 // stream sends a snapshot and then changes until the client leaves.
@@ -80,6 +86,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	}
 	ctx := withDC(a.cfg.Stand(q.Context()), dcOf(q.Context()))
 	s := &follower{api: a, w: w, q: q, names: names, filter: f, least: least, known: make([][]*catalog.InstanceView, len(names))}
+	s.withheld, s.stale = make([]bool, len(names)), make([]bool, len(names))
 	if err := s.look(ctx); err != nil {
 		return err
 	}
@@ -87,7 +94,9 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 		if _, err := a.cfg.Source.Snapshot().In(dc); err != nil {
 			return err
 		}
-		a.age(w, dc)
+	}
+	if err := a.setAge(w, dcOf(ctx), freshness{}); err != nil {
+		return err
 	}
 	l, leave := a.hub.join(names, q.RemoteAddr)
 	defer leave()
@@ -140,13 +149,16 @@ func (s *follower) resume(ctx context.Context) error {
 	if id == "" {
 		return nil
 	}
-	rev, err := strconv.ParseInt(id, 10, 64)
-	if err != nil || rev < 1 {
-		return refuse(http.StatusBadRequest, "revision %q is none: come back with the id of the last event, or without", id)
+	from, err := parsePosition(id)
+	if err != nil {
+		return err
 	}
-	snap := s.api.cfg.Source.Snapshot()
+	rev, snap := from.rev, s.api.cfg.Source.Snapshot()
+	if s.reset = from.conflicts(s.api.storeHistory()) || snap != nil && from.conflicts(hashHistory(snap.History())); s.reset {
+		return nil
+	}
 	for i, n := range s.names {
-		if s.reset = s.mayHaveFar(ctx, snap, n, rev); s.reset {
+		if s.reset = s.mayHaveFar(ctx, snap, n, rev) || snap != nil && retained(snap.Service(n.NS, n.Name)).age > 0; s.reset {
 			return nil
 		}
 		then := snap
@@ -165,7 +177,7 @@ func (s *follower) resume(ctx context.Context) error {
 			s.known[i] = s.filter.choose(snap.Service(n.NS, n.Name), s.sees[i])
 		}
 	}
-	s.rev = rev
+	s.rev, s.history = rev, cmp.Or(from.history, s.api.storeHistory())
 	return nil
 }
 
@@ -183,38 +195,92 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 	if snap == nil || s.rev == 0 && snap.Rev() < s.least {
 		return s.send([]byte(": the services are not known yet\n\n")) // a browser gives up for good on any answer but 200
 	}
-	sites, unheard := s.sites(ctx, snap)
+	sites, err := s.sites(ctx, snap)
+	if err != nil {
+		_ = s.send(comment(err)) // the stream ends either way
+		return err
+	}
+	history := hashHistory(snap.History())
+	if (position{s.rev, s.history}).conflicts(history) {
+		s.rev, s.reset = 0, true
+	}
+	s.history = cmp.Or(history, s.history)
 	var out bytes.Buffer
 	switch {
 	case s.rev == 0, snap.Rev() < s.rev && idle && s.wentBack(ctx):
-		s.snapshot(&out, snap, sites)
+		for i := range s.withheld {
+			s.withheld[i] = true
+		}
+		s.update(&out, snap, sites)
 	case snap.Rev() >= s.rev:
-		s.changes(&out, snap, sites)
+		s.update(&out, snap, sites)
 	}
-	if out.Len() == 0 && idle {
-		event(&out, "bookmark", Bookmark{Rev: s.rev, Age: int64(unheard / time.Second)})
+	if out.Len() == 0 && !slices.Contains(s.withheld, false) {
+		return s.send(comment(cmp.Or(sites[0].err, errLinksUnread))) // a bookmark would claim that the client is up to date
 	}
+	s.bookmark(&out, sites, idle)
 	if out.Len() == 0 {
 		return nil
 	}
 	out.Truncate(out.Len() - 1) // the empty line that ends the last event
-	fmt.Fprintf(&out, "id: %d\n\n", s.rev)
+	fmt.Fprintf(&out, "id: %s\n\n", s.position(snap))
 	return s.send(out.Bytes())
 }
 
-// sites finds the site of each service, and the age of the oldest stale copy among them. A data centre that was forgotten or has
-// expired has no instances.
-func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) (sites []site, unheard time.Duration) {
-	snap, err := snap.In(dcOf(ctx))
-	if err != nil {
-		snap = catalog.NewSnapshot(0)
-	}
-	sites = make([]site, len(s.names))
+// comment formats an error as a line that clients ignore.
+func comment(err error) []byte {
+	return fmt.Appendf(nil, ": %s\n\n", strings.ReplaceAll(textOf(err), "\n", " "))
+}
+
+// position returns the ID of the last event.
+func (s *follower) position(snap *catalog.Snapshot) position {
 	for i, n := range s.names {
-		sites[i] = s.api.route(ctx, snap, n, s.filter, s.sees[i])
-		unheard = max(unheard, s.api.unheard(sites[i].DC))
+		if s.withheld[i] || retained(snap.Service(n.NS, n.Name)).age > 0 {
+			return position{s.rev, noReplay}
+		}
 	}
-	return sites, unheard
+	return position{s.rev, s.history}
+}
+
+// bookmark appends a bookmark if the stream is idle, or if a service has become stale or current
+// and no other event has reported that.
+func (s *follower) bookmark(out *bytes.Buffer, sites []site, idle bool) {
+	var all freshness
+	due := idle && out.Len() == 0
+	for i, at := range sites {
+		if !s.withheld[i] {
+			stale := at.fresh.seconds() > 0
+			all, due, s.stale[i] = all.with(at.fresh), due || stale != s.stale[i], stale
+		}
+	}
+	if due {
+		event(out, "bookmark", Bookmark{Rev: s.rev, Age: all.seconds()})
+	}
+}
+
+// sites finds the site of each service. It returns an error if the stream must end because its
+// source is too old. A data centre that was forgotten has no instances.
+func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, error) {
+	snap, err := snap.In(dcOf(ctx))
+	if errors.Is(err, catalog.ErrUnknownDC) {
+		snap = catalog.NewSnapshot(0)
+	} else if err != nil {
+		return nil, err
+	}
+	source := s.api.sourceFreshness(dcOf(ctx))
+	sites := make([]site, len(s.names))
+	for i, n := range s.names {
+		at := s.api.route(ctx, snap, n, s.filter, s.sees[i])
+		if at.fresh = at.fresh.with(source); at.err != nil {
+			// The removal of the last local instance must be sent, but the result is incomplete.
+			at.fresh.unheard = max(at.fresh.unheard, 1)
+		}
+		if err := s.api.checkAge(at.fresh); err != nil {
+			return nil, err
+		}
+		sites[i] = at
+	}
+	return sites, nil
 }
 
 // wentBack tells why the client is ahead of this member's catalog: the store was restored to an earlier state, or, as most
@@ -243,29 +309,30 @@ func event(out *bytes.Buffer, name string, data any) {
 	fmt.Fprintf(out, "event: %s\ndata: %s\n\n", name, b)
 }
 
-// snapshot tells everything.
-func (s *follower) snapshot(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
+// update appends a snapshot of each service that is due for one, and the changes of the others.
+// A service whose result is not loaded yet does not delay the rest.
+func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
 	for i, n := range s.names {
-		s.known[i] = s.filter.choose(sites[i].Service, sites[i].sees)
-		event(out, "snapshot", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Instances: sites[i].sees.describe(s.known[i])})
-	}
-	s.rev, s.reset = snap.Rev(), false
-}
-
-// changes tells the difference between what the client has and what there is.
-func (s *follower) changes(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
-	for i, n := range s.names {
-		now := s.filter.choose(sites[i].Service, sites[i].sees)
-		if simbug.On(simbug.LastUntold) && len(now) == 0 {
+		at := sites[i]
+		now, age, before := s.filter.choose(at.Service, at.sees), at.fresh.seconds(), out.Len()
+		if simbug.On(simbug.LastUntold) && len(now) == 0 && !s.withheld[i] {
 			now = s.known[i]
 		}
-		c := Change{Service: n.Name, Namespace: n.NS, Rev: snap.Rev()}
-		c.Changed, c.Removed = sites[i].sees.difference(s.known[i], now)
-		if s.known[i] = now; len(c.Changed)+len(c.Removed) > 0 {
-			event(out, "change", c)
+		switch {
+		case !s.withheld[i]:
+			c := Change{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Age: age}
+			if c.Changed, c.Removed = at.sees.difference(s.known[i], now); len(c.Changed)+len(c.Removed) > 0 {
+				event(out, "change", c)
+			}
+		case at.err == nil:
+			event(out, "snapshot", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age, Instances: at.sees.describe(now)})
+			s.withheld[i] = false
+		}
+		if s.known[i] = now; out.Len() > before {
+			s.stale[i] = age > 0
 		}
 	}
-	s.rev = snap.Rev()
+	s.rev, s.reset = snap.Rev(), s.reset && slices.Contains(s.withheld, true)
 }
 
 // difference walks two lists that are sorted by id.

@@ -100,8 +100,11 @@ func (d *dialogue) step(step string) (out string) {
 		delete(d.open, "")
 		synctest.Wait()
 	}
-	return usual.Replace(strings.ReplaceAll(out, `"`, ""))
+	return usual.Replace(strings.ReplaceAll(historyHash.ReplaceAllString(out, ""), `"`, ""))
 }
+
+// historyHash matches the part of ETags and event IDs that differs from run to run.
+var historyHash = regexp.MustCompile(`@[0-9a-f]{16}`)
 
 var milliseconds = regexp.MustCompile(`(_ms":"?\d+)\d{3}`)
 
@@ -123,6 +126,9 @@ func (d *dialogue) request(name, line string) {
 		q.Header.Set("Accept", "text/event-stream")
 	}
 	if header, value, ok := strings.Cut(rest, "="); ok {
+		if rev, ok := strings.CutPrefix(value, `"`); ok && header == "If-None-Match" && d.m.History() != "" {
+			value = `"` + strings.TrimSuffix(rev, `"`) + "@" + hashHistory(d.m.History()) + `"`
+		}
 		q.Header.Set(header, value)
 	}
 	c := &call{ResponseRecorder: httptest.NewRecorder(), end: end, slow: func() bool { return d.m.fault("slow")+":" == name && ctx.Err() == nil }}

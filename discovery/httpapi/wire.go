@@ -124,6 +124,7 @@ type Service struct {
 	Namespace string     `json:"namespace"`
 	Rev       int64      `json:"rev" doc:"The revision that this shows."`
 	Reset     bool       `json:"reset,omitempty" doc:"On a stream that was resumed: what has changed since is no longer known, forget what you have."`
+	Age       int64      `json:"age,omitempty" doc:"On a stream, if the result is stale: its age in seconds. Lookups have the header Age instead."`
 	Instances []Instance `json:"instances"`
 }
 
@@ -134,12 +135,13 @@ type Change struct {
 	Rev       int64      `json:"rev"`
 	Changed   []Instance `json:"changed,omitempty" doc:"New ones, and those that have changed."`
 	Removed   []string   `json:"removed,omitempty" doc:"The ids of those that are gone, or no longer what was asked for."`
+	Age       int64      `json:"age,omitempty" doc:"If the result is stale: its age in seconds."`
 }
 
 // Bookmark is a stream's sign of life: nothing has changed up to rev.
 type Bookmark struct {
 	Rev int64 `json:"rev"`
-	Age int64 `json:"age,omitempty" doc:"If the stream shows a stale copy of another data centre: its age in seconds."`
+	Age int64 `json:"age,omitempty" doc:"If any service of the stream is stale: the greatest age in seconds."`
 }
 
 // Summary is a service in the list of all.

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"strconv"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/discovery"
@@ -40,7 +38,7 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	a.router = a.newRouter(append(door.Routes(), door.Route{Path: "/v1/agent", Access: door.Mounted, Body: 1 << 20}))
 	api := httpapi.New(httpapi.Config{
 		Source: services, Client: registryClient{a.callers.client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
-		Permit: a.mayLookUp, Await: services.Await,
+		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale,
 	})
 	if err := api.Include(recipeapi.OpenAPI()); err != nil {
 		return err
@@ -53,17 +51,7 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 		}
 		a.serveHTTP(ctx, l, a.router)
 	}
-	return api.Mount(func(pattern string, h http.Handler) error { return a.router.Mount(pattern, withAge(services, h)) })
-}
-
-// withAge gives streams the Age header that lookups have.
-func withAge(services *catalog.Catalog, h http.Handler) http.HandlerFunc {
-	return func(w http.ResponseWriter, q *http.Request) {
-		if age := services.Staleness(); age > 0 && q.Method == http.MethodGet && services.Snapshot() != nil {
-			w.Header().Set("Age", strconv.Itoa(int(age.Seconds())))
-		}
-		h.ServeHTTP(w, q)
-	}
+	return api.Mount(a.router.Mount)
 }
 
 // mayLookUp decides on each answer and each event that comes from the copy.
@@ -91,6 +79,9 @@ func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option)
 	}
 	return c.own.Get(ctx, key, opts...)
 }
+
+// History returns the history that the reads without a caller belong to.
+func (c registryClient) History() string { return c.own.History() }
 
 // noHistoryError counts as a compaction, so that a stream resumed during an outage begins with a new snapshot instead of failing.
 type noHistoryError struct{}

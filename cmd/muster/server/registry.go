@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/far"
 	recipeapi "github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
+	"github.com/musterhq/muster/sdk/cache"
 )
 
 // mountRegistry makes the member serve the registry over HTTP. It returns the catalog that it
@@ -38,7 +39,7 @@ func mountRegistry(cfg *server.Config, zone string) *lateIndex {
 		defer metrics.Unregister(links)
 		api := httpapi.New(httpapi.Config{
 			Source: index, Client: client, Naming: discovery.Naming{Zone: zone}, Logger: log,
-			Permit: permit(local), Stand: local.Stand, Await: index.await, Owed: owed(local), Deaf: deaf(local),
+			Permit: permit(local), Stand: local.Stand, Await: index.await, Owed: owed(local), Deaf: deaf(local), MaxStale: cache.DefaultMaxAge,
 		})
 		if err := api.Include(recipeapi.OpenAPI()); err != nil {
 			return err

@@ -3,6 +3,7 @@ package dnsserver
 import (
 	"encoding/binary"
 	"math/rand/v2"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -27,6 +28,8 @@ type entry struct {
 	outside string
 	// far lists the data centres whose copies the answer was made from.
 	far []string
+	// retainedSince and unheardSince are the answer's.
+	retainedSince, unheardSince time.Time
 
 	// A fixed message: all after the question, with the header's counts.
 	body       []byte
@@ -120,7 +123,7 @@ func newEntry(a *answer.Answer, q answer.Question, limit int, scratch []byte, pi
 		return nil, err
 	}
 	e := &entry{
-		basis: a.Basis, rcode: uint8(a.Rcode), outside: a.Outside, far: a.Far,
+		basis: a.Basis, rcode: uint8(a.Rcode), outside: a.Outside, far: a.Far, retainedSince: a.RetainedSince, unheardSince: a.UnheardSince,
 		body: append([]byte(nil), scratch[p.Question:p.Len]...),
 		an:   p.Answers, ns: p.Authority, ar: p.Additional,
 		truncated: p.Truncated, serial: -1, uses: -1,
@@ -161,7 +164,7 @@ func addressSet(a *answer.Answer, s *answer.Sampler) *entry {
 	}
 	return &entry{
 		basis: a.Basis, far: a.Far, records: records, stride: len(records) / len(a.Records),
-		sampler: s, serial: -1, uses: -1,
+		sampler: s, serial: -1, uses: -1, retainedSince: a.RetainedSince, unheardSince: a.UnheardSince,
 	}
 }
 

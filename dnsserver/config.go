@@ -42,6 +42,9 @@ type Config struct {
 	Advertise []netip.Addr
 	// Source is the catalog.
 	Source Source
+	// RecordsStaleness, if set, returns the age of Records while they are not current, otherwise 0.
+	// Without it they count as current whenever Source is.
+	RecordsStaleness func() time.Duration
 	// MaxStale is how long answers go on without the store; 0 means 24 h.
 	MaxStale time.Duration
 	// TTL and NegativeTTL in whole seconds and MaxAnswers, MaxSRV are the defaults of

@@ -37,6 +37,9 @@ func (r *responder) foreign(out []byte) int {
 	if !r.recursive() {
 		return r.refuse(out, dns.RcodeRefused, dns.ExtendedErrorCodeNotAuthoritative, "")
 	}
+	if r.recordsPending() {
+		return r.refuseUnreadRecords(out)
+	}
 	q := &r.q
 	question := forward.Question{
 		Name: string(r.key[:len(q.name)]), Type: q.qtype, DNSSEC: q.do, Unchecked: q.msg[3]&0x10 != 0,
@@ -53,6 +56,9 @@ func (r *responder) foreign(out []byte) int {
 func (r *responder) complete(out []byte, e *entry) int {
 	if e.an == 0 {
 		return r.foreign(out)
+	}
+	if r.recordsPending() {
+		return r.refuseUnreadRecords(out)
 	}
 	n := r.copyOut(out, e)
 	target := make([]byte, maxName)

@@ -18,10 +18,11 @@ type guard struct {
 	networks []netip.Prefix
 	cookies  cookies
 	limiter  limiter
+	started  time.Time // of the server
 }
 
 func newGuard(cfg *Config, rnd *rand.Rand) *guard {
-	return &guard{networks: cfg.Networks, cookies: cookies{rnd.Uint64(), rnd.Uint64()}, limiter: newLimiter(cfg.RateLimit)}
+	return &guard{networks: cfg.Networks, cookies: cookies{rnd.Uint64(), rnd.Uint64()}, limiter: newLimiter(cfg.RateLimit), started: time.Now()}
 }
 
 // ownNetworks are loopback, link-local and private addresses, and those that providers, Tailscale and some of Kubernetes'

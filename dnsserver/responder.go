@@ -41,6 +41,10 @@ type responder struct {
 	age     time.Duration // in whole seconds, and as the text of the extended error
 	ageText string
 	expired bool
+	// recordsStaleness is Config.RecordsStaleness, and recordsAge its last result.
+	recordsStaleness func() time.Duration
+	recordsAge       time.Duration
+	started          time.Time
 
 	now     time.Time
 	own     bool    // the client is of the own networks
@@ -60,7 +64,7 @@ func newResponder(z *answer.Zone, cfg *Config, g *guard, f *forward.Forwarder, t
 		size = maxTCP
 	}
 	return &responder{
-		zone: z, source: cfg.Source, records: cfg.Records, maxStale: cfg.MaxStale,
+		zone: z, source: cfg.Source, records: cfg.Records, maxStale: cfg.MaxStale, recordsStaleness: cfg.RecordsStaleness, started: g.started,
 		rnd: rnd, counters: new(counters), tcp: tcp, guard: g, forward: f,
 		cache: newCache(cfg.CacheBytes), key: make([]byte, 0, maxName+3), pack: make([]byte, size),
 	}
@@ -76,6 +80,9 @@ func (r *responder) sync() {
 	if r.records != nil && r.records.Table() != r.stored {
 		r.stored = r.records.Table()
 		r.gen++
+	}
+	if r.recordsStaleness != nil && r.stored != nil {
+		r.recordsAge = r.recordsStaleness()
 	}
 	age := r.source.Staleness()
 	r.stale, r.expired = age > 0, age > r.maxStale
@@ -183,8 +190,8 @@ func (r *responder) build(out []byte, class byte) int {
 	if a.Rcode == dns.RcodeServerFailure {
 		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable copy of that data centre")
 	}
-	if a.Rcode == dns.RcodeNameError && r.records != nil && r.stored == nil && a.Basis.UsesStored() {
-		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the stored records are not read yet")
+	if len(a.Records) == 0 && len(a.Chain) == 0 && r.records != nil && r.stored == nil && a.Basis.UsesStored() {
+		return r.refuseUnreadRecords(out)
 	}
 	// Cached is what suits the class's usual client; another limit gets its own.
 	usual := plainUDP
@@ -218,23 +225,13 @@ func (r *responder) room() int {
 
 // reply copies an entry, or returns 0 if it doesn't fit this client.
 func (r *responder) reply(out []byte, e *entry) int {
-	if e.far != nil && r.unheard(e) > r.maxStale {
-		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the data centre's copy is too old")
+	if why := r.tooOld(e); why != "" {
+		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, why)
 	}
 	if e.outside != "" && r.recursive() {
 		return r.complete(out, e)
 	}
 	return r.copyOut(out, e)
-}
-
-// unheard is the age of the oldest stale copy that an entry was made from, 0 if none is stale.
-func (r *responder) unheard(e *entry) (age time.Duration) {
-	for _, dc := range e.far {
-		if l, _ := r.snap.Link(dc); l.Stale {
-			age = max(age, r.now.Sub(l.Heard))
-		}
-	}
-	return age
 }
 
 func (r *responder) copyOut(out []byte, e *entry) int {
@@ -257,7 +254,7 @@ func (r *responder) copyOut(out []byte, e *entry) int {
 	ar := e.ar
 	if q.edns {
 		ede, text := uint16(0), ""
-		if unheard := r.unheard(e); r.stale || unheard > 0 {
+		if unheard := r.inputAge(e); r.stale || unheard > 0 {
 			if text = r.ageText; !r.stale || unheard > r.age {
 				text = "age " + unheard.Truncate(time.Second).String()
 			}

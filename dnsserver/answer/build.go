@@ -3,6 +3,7 @@ package answer
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -52,6 +53,12 @@ type Answer struct {
 	Seeded bool
 	// Far lists the linked data centres whose copies the answer was made from.
 	Far []string
+	// RetainedSince is zero unless the answer depends on instances of an earlier history: see
+	// catalog.ServiceView.RetainedSince.
+	RetainedSince time.Time
+	// UnheardSince is zero unless the answer is empty and a stale copy of another data centre might
+	// have instances: see catalog.Route.UnheardSince.
+	UnheardSince time.Time
 	// Basis is what the answer was made from.
 	Basis Basis
 }
@@ -107,7 +114,7 @@ func (b *builder) fromRegistry(name string) {
 	case cut:
 		if !b.any(name) && b.q.Type == dns.TypeSOA {
 			b.a.Records = []dns.RR{b.z.soaFor(name, b.snap.Rev())}
-			b.a.Basis.pinned = b.snap.Rev()
+			b.a.Basis.pin(b.snap)
 		}
 	case nsHost:
 		if !b.any(name) {
@@ -150,7 +157,7 @@ func (b *builder) apex() {
 		b.any(b.z.origin)
 	case dns.TypeSOA:
 		b.a.Records = []dns.RR{b.z.SOA(b.snap.Rev())}
-		b.a.Basis.pinned = b.snap.Rev()
+		b.a.Basis.pin(b.snap)
 	case dns.TypeNS:
 		ns := b.z.ns()
 		b.a.Records, b.a.Glue = ns.Records, ns.Glue
@@ -178,6 +185,7 @@ func (b *builder) ofService(name string, p place) {
 		b.a.Rcode = dns.RcodeServerFailure
 		return
 	}
+	b.noteRetained(v)
 	chosen, found := choose(v.Instances, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
 	external := v.Policy.ExternalName != "" && len(p.filters) == 0

@@ -47,7 +47,7 @@ func (b *builder) browsePort(name string, ttl uint32, v *catalog.ServiceView, ch
 
 // ofZone answers what is asked of the zone as a whole. That shows the registry at one revision.
 func (b *builder) ofZone(name string, p place) {
-	b.basis.pinned = b.snap.Rev()
+	b.basis.pin(b.snap)
 	switch p.kind {
 	case browse:
 		if p.id != "b" && p.id != "lb" {
@@ -76,6 +76,7 @@ func (b *builder) browseZone(name string, p place) {
 	exists := false
 	for v := range b.snap.Offering(catalog.PortKind{Name: p.port, Proto: p.proto}) {
 		exists = true
+		b.noteRetained(v)
 		if b.q.Type != dns.TypePTR || len(b.a.Records) >= b.z.cfg.MaxSRV {
 			break
 		}

@@ -45,9 +45,13 @@ func (b *builder) locate(name string) place {
 		return place{kind: cut}
 	case dc == "dc":
 		rest, dc = cutLast(rest)
-	case (rest == "" || before == "service" || before == "node") && cutOf(rel) == "" && b.isDC(dc) && !b.isAlias(name):
-	default:
+	case rest != "" && before != "service" && before != "node", cutOf(rel) != "":
 		return b.z.locate(name)
+	case !b.isDC(dc) && b.linksKnown(), b.isAlias(name):
+		return b.z.locate(name)
+	case rest == "" && !b.isDC(dc):
+		// It may turn out to be a data centre, and NXDOMAIN would deny every name below it.
+		return place{kind: branch}
 	}
 	if err := b.enter(dc); errors.Is(err, catalog.ErrUnknownDC) {
 		return place{}
@@ -96,6 +100,13 @@ func (b *builder) isDC(label string) bool {
 	return was
 }
 
+// linksKnown reports whether the linked data centres are known, and notes the dependency.
+func (b *builder) linksKnown() bool {
+	known := b.root.LinksKnown()
+	b.depend(func(s *catalog.Snapshot) bool { return s.LinksKnown() == known })
+	return known
+}
+
 // isAlias reports whether name is a service's alias. An alias keeps its meaning when a data centre of the same name is linked.
 func (b *builder) isAlias(name string) bool {
 	alias := b.z.locate(name).alias
@@ -130,19 +141,22 @@ func (b *builder) failover(v *catalog.ServiceView, p place) *catalog.ServiceView
 	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
 		return v
 	}
-	known := b.root.LinksKnown()
-	b.depend(func(s *catalog.Snapshot) bool { return s.LinksKnown() == known })
-	if !known && v.Serving == 0 && v.Policy.ExternalName == "" {
-		return nil
-	}
+	b.linksKnown()
 	for _, dc := range v.Policy.Failover {
 		was := standingOf(b.root, dc, v)
 		b.depend(func(s *catalog.Snapshot) bool { return standingOf(s, dc, v) == was })
 	}
-	site := b.root.Route(v.NS, v.Name, func(i *catalog.InstanceView) bool {
+	route := b.root.Route(v.NS, v.Name, func(i *catalog.InstanceView) bool {
 		_, found := choose([]*catalog.InstanceView{i}, p)
 		return found && len(i.Instance.Endpoints) > 0
-	}).Whole
+	})
+	if v.Policy.ExternalName == "" {
+		if route.Err != nil {
+			return nil
+		}
+		b.a.UnheardSince = route.UnheardSince
+	}
+	site := route.Whole
 	if site.DC == "" || b.enter(site.DC) != nil {
 		return site.Service
 	}
@@ -153,8 +167,9 @@ func (b *builder) failover(v *catalog.ServiceView, p place) *catalog.ServiceView
 
 // standing is all that a route depends on in one data centre.
 type standing struct {
-	service *catalog.ServiceView
-	stale   bool
+	service       *catalog.ServiceView
+	linked, stale bool
+	heard         int64 // of a stale copy, in nanoseconds since 1970; 0 before the first copy is complete
 }
 
 func standingOf(s *catalog.Snapshot, dc string, v *catalog.ServiceView) standing {
@@ -162,11 +177,14 @@ func standingOf(s *catalog.Snapshot, dc string, v *catalog.ServiceView) standing
 	if !linked {
 		return standing{}
 	}
-	there, err := s.In(dc)
-	if err != nil {
-		return standing{}
+	now := standing{linked: true, stale: link.Stale}
+	if link.Stale && !link.Heard.IsZero() {
+		now.heard = link.Heard.UnixNano()
 	}
-	return standing{there.Service(v.NS, v.Name), link.Stale}
+	if there, err := s.In(dc); err == nil {
+		now.service = there.Service(v.NS, v.Name)
+	}
+	return now
 }
 
 // target makes a host name absolute. Where a far record names a service or node of the zone, it means the one in its own data centre.

@@ -62,7 +62,8 @@ func (b *builder) elsewhere(name string) {
 			b.a.Outside, b.leftZone = name, chain > 0
 		}
 	case zone == name && b.q.Type == dns.TypeSOA:
-		b.a.Records, b.a.Basis.pinned = []dns.RR{b.authority(name)}, b.root.Rev()
+		b.a.Records = []dns.RR{b.authority(name)}
+		b.a.Basis.pin(b.root)
 	case zone == name && b.q.Type == dns.TypeNS:
 		b.collect(b.table().NameServers(zone), func(r *records.Record, hdr dns.RR_Header) dns.RR { return &dns.NS{Hdr: hdr, Ns: r.Owner()} })
 	default:

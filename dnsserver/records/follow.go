@@ -13,15 +13,16 @@ import (
 
 // Follower keeps the newest Table. Its methods may be called from any goroutine.
 type Follower struct {
-	table atomic.Pointer[Table]
-	known chan struct{}
+	table  atomic.Pointer[Table]
+	known  chan struct{}
+	denied atomic.Bool
 }
 
 // NewFollower returns one that knows nothing yet.
 func NewFollower() *Follower { return &Follower{known: make(chan struct{})} }
 
 // Follow watches the records until the feed is closed. Call it once; it sets cfg.Prefix. A user who may not read the records has an
-// empty table.
+// empty table, or keeps the last one if the permission was withdrawn.
 func (f *Follower) Follow(ctx context.Context, cfg cache.Config) (*cache.Feed, error) {
 	cfg.Prefix = Prefix
 	return cache.Follow(ctx, cfg, &mirror{to: f, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))})
@@ -32,6 +33,9 @@ func (f *Follower) Table() *Table { return f.table.Load() }
 
 // Known is closed once the store or the copy on disk has been read.
 func (f *Follower) Known() <-chan struct{} { return f.known }
+
+// Denied reports whether the user may not read the records.
+func (f *Follower) Denied() bool { return f.denied.Load() }
 
 // mirror builds the tables in the feed's goroutine.
 type mirror struct {
@@ -63,6 +67,11 @@ func (m *mirror) Apply(ev sdk.Event) {
 }
 
 func (m *mirror) Commit(int64) {
+	m.to.denied.Store(false)
+	m.publish()
+}
+
+func (m *mirror) publish() {
 	if m.changed {
 		m.changed = false
 		m.to.table.Store(&Table{m.next.byKey.Copy(), m.next.byOwner.Copy(), m.next.byZone.Copy()})
@@ -72,6 +81,9 @@ func (m *mirror) Commit(int64) {
 
 // Refused implements cache.Optional.
 func (m *mirror) Refused() {
-	m.Begin(true)
-	m.Commit(0)
+	m.to.denied.Store(true)
+	if m.to.Table() == nil {
+		m.Begin(true)
+		m.publish()
+	}
 }

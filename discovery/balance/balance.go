@@ -310,7 +310,7 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, t.unserved(cmp.Or(err, denied))
+		return nil, t.unserved(cmp.Or(denied, err))
 	}
 	return addrs, nil
 }

@@ -34,7 +34,7 @@
 //
 // # When something fails
 //
-//   - The store is out of reach: the last known instances are used.
+//   - The store is out of reach: the last known instances are used. [Balancer.Staleness] returns their age.
 //   - No connection to an instance: an HTTP request goes to another. One that may have been heard is repeated only if its method
 //     is idempotent or it has an Idempotency-Key. gRPC does as the service config of its client says.
 //   - Nobody serves: [ErrNoInstance].

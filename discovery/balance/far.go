@@ -30,13 +30,41 @@ type site struct {
 // route finds the data centres that serve a target.
 func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 	if t.DC == "" {
-		return s.Route(t.NS, t.Service, func(i *catalog.InstanceView) bool { return t.listener(i) != nil }), nil
+		route := s.Route(t.NS, t.Service, func(i *catalog.InstanceView) bool { return t.listener(i) != nil })
+		return route, route.Err
 	}
 	there, err := s.In(t.DC)
 	if err != nil {
 		return catalog.Route{}, err
 	}
-	return catalog.Route{Whole: catalog.Site{Service: there.Service(t.NS, t.Service)}}, nil
+	route := catalog.Route{Whole: catalog.Site{Service: there.Service(t.NS, t.Service)}}
+	if link, _ := s.Link(t.DC); link.Stale {
+		route.StaleSince = link.Heard
+	} else if route.Whole.Service != nil {
+		route.StaleSince = route.Whole.Service.RetainedSince
+	}
+	return route, nil
+}
+
+// Staleness returns 0 if the balancer's instances for a target are known to be current, and
+// otherwise their age. They are stale while the store is unreachable, while they come from a stale
+// copy of another data centre, and while they are retained after a restore. The balancer keeps
+// using stale instances, however old they are.
+func (b *Balancer) Staleness(of Target) time.Duration {
+	age, s := b.catalog.Staleness(), b.catalog.Snapshot()
+	if s == nil {
+		return max(age, 1)
+	}
+	route, err := of.route(s)
+	if err != nil {
+		return max(age, 1)
+	}
+	for _, since := range []time.Time{route.StaleSince, route.UnheardSince} {
+		if !since.IsZero() {
+			age = max(age, time.Since(since), 1)
+		}
+	}
+	return age
 }
 
 // others lists the other data centres that may serve a target.

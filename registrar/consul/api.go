@@ -51,11 +51,13 @@ type Config struct {
 
 // API is the HTTP handler. It must not be put behind an http.ServeMux, which redirects keys that contain "//".
 type API struct {
-	cfg     Config
-	routes  []route
-	indexes indexes
-	bodies  bodies
-	room    atomic.Int64 // for more requests
+	cfg        Config
+	routes     []route
+	indexes    indexes
+	bodies     bodies
+	retention  retention
+	keyNumbers numbering    // apart from the indexes' own, because the two clients change history at different times
+	room       atomic.Int64 // for more requests
 
 	registrations registrations
 	stop          context.CancelFunc
@@ -82,17 +84,23 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	}
 	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))
 	a.reaping.Go(func() { a.registrations.reap(ctx) })
+	a.reaping.Go(func() { a.watchStaleness(ctx) })
 	return a, nil
 }
 
-// Close ends the API's goroutine. The services stay registered.
+// Close ends the API's goroutines. The services stay registered.
 func (a *API) Close() {
 	a.stop()
 	a.reaping.Wait()
 }
 
 // Changed wakes the blocking queries whose results may have changed. It is for catalog.Config.OnChange.
-func (a *API) Changed(ch catalog.Change) { a.indexes.advance(ch) }
+func (a *API) Changed(ch catalog.Change) {
+	if ch.Old == nil { // a copy from disk shows which indexes an earlier process handed out
+		a.keyNumbers.observe(ch.New.History(), ch.New.Rev())
+	}
+	a.indexes.advance(ch)
+}
 
 // request is one call with its caller in its context.
 type request struct {

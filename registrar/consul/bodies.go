@@ -19,9 +19,9 @@ const maxBodyBytes = 8 << 20
 
 // version tells the results of one query apart.
 type version struct {
-	index    int64
-	restores int
-	dc       string
+	index   int64
+	rewinds int
+	dc      string
 }
 
 type body struct {
@@ -33,7 +33,7 @@ type body struct {
 // get returns the encoded result of build. If shared is set, it may come from an equal request.
 func (c *bodies) get(r *request, shared bool, v version, redacted bool, build func() (any, error)) (*body, error) {
 	q := r.query
-	key := fmt.Sprintf("%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), v.dc, q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), redacted)
+	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), v.dc, q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), redacted)
 	c.mu.Lock()
 	b := c.known[key]
 	if !shared || b == nil || b.version != v {

@@ -12,7 +12,7 @@ import (
 // topic is what a result depends on.
 type topic struct {
 	kind    topicKind
-	service catalog.ServiceName // of oneService
+	service catalog.ServiceName // of oneService and routed
 }
 
 type topicKind uint8
@@ -22,57 +22,93 @@ const (
 	allRecords           // all instances, but not their health
 	allHealth            // all instances and their health
 	linked               // the copies of other data centres
+	routed               // one service, here and in the data centres that it fails over to
+	keys                 // the key-value store, which has its own indexes
 )
 
-// state is a snapshot with the revisions of the last changes that the snapshot itself does not record.
+// state is the newest snapshot with the index of one topic.
 type state struct {
-	snap *catalog.Snapshot
-	// last is by kind of topic. For oneService it is the last removal of a service, which is the index of all absent ones.
-	last [linked + 1]int64
-	// restores counts how often the store went back to an earlier revision.
-	restores int
-}
-
-func (s *state) index(t topic) int64 {
-	if t.kind == oneService && s.snap.Service(t.service.NS, t.service.Name) != nil {
-		return s.snap.ServiceRev(t.service.NS, t.service.Name)
-	}
-	return s.last[t.kind]
-}
-
-func (s *state) reset(snap *catalog.Snapshot) {
-	s.snap = snap
-	for kind := range s.last {
-		s.last[kind] = max(1, snap.Rev())
-	}
-	s.relink()
-}
-
-// relink takes the index of the linked data centres from their copies, which are followed apart from the registry.
-func (s *state) relink() {
-	s.last[linked] = 1
-	for _, l := range s.snap.Links() {
-		if copied, err := s.snap.In(l.Name); err == nil {
-			s.last[linked] = max(s.last[linked], copied.Rev())
-		}
-	}
+	snap  *catalog.Snapshot
+	index int64
+	// offset is the difference between an index and its revision: see numbering.
+	offset int64
+	// rewinds counts how often the revision fell although no new history was reported.
+	rewinds int
 }
 
 // indexes follows the catalog and wakes blocked queries by topic.
+//
+// A topic's index is normally the revision of its last change. Some changes bring no higher
+// revision: a copy expires, retained instances are dropped, or the copies lag behind the registry.
+// They add one to the index, because clients ignore a result whose index they already hold.
 type indexes struct {
+	numbers numbering
+
 	mu      sync.Mutex // guards the fields below
-	state   state
+	snap    *catalog.Snapshot
+	offset  int64
+	rewinds int
+	// last holds indexes by kind of topic. For oneService it is the last removal of a service,
+	// which is the index of all absent ones.
+	last [linked + 1]int64
+	// raised holds the indexes of existing services that are higher than their revisions.
+	raised  map[topic]int64
 	waiting map[topic]map[chan struct{}]bool
 }
 
-// now returns the newest state. Its snapshot is nil until the catalog has one.
-func (x *indexes) now(c *catalog.Catalog) state {
+// now returns the newest state of all instances and their health.
+func (x *indexes) now(c *catalog.Catalog) state { return x.of(c, topic{kind: allHealth}) }
+
+// of returns the newest state of a topic. Its snapshot is nil until the catalog has one.
+func (x *indexes) of(c *catalog.Catalog, t topic) state {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if snap := c.Snapshot(); x.state.snap == nil && snap != nil {
-		x.state.reset(snap)
+	if x.snap == nil {
+		snap := c.Snapshot()
+		if snap == nil {
+			return state{}
+		}
+		x.resetLocked(snap)
 	}
-	return x.state
+	return state{x.snap, x.indexLocked(t), x.offset, x.rewinds}
+}
+
+func (x *indexes) indexLocked(t topic) int64 {
+	switch {
+	case t.kind != oneService && t.kind != routed:
+		return x.last[t.kind]
+	case x.snap.Service(t.service.NS, t.service.Name) == nil:
+		return x.last[oneService]
+	}
+	return max(x.snap.ServiceRev(t.service.NS, t.service.Name)+x.offset, x.raised[t])
+}
+
+// resetLocked starts over with a snapshot that is unrelated to the previous one.
+func (x *indexes) resetLocked(snap *catalog.Snapshot) {
+	x.snap, x.raised = snap, map[topic]int64{}
+	x.offset = x.numbers.observe(snap.History(), snap.Rev())
+	for kind := range x.last {
+		x.last[kind] = max(1, snap.Rev()+x.offset)
+	}
+	x.last[linked] = max(x.last[linked], x.copiesRevLocked())
+	for v := range snap.Services("") {
+		if len(v.Policy.Failover) > 0 {
+			x.raised[topic{routed, catalog.ServiceName{NS: v.NS, Name: v.Name}}] = x.last[linked]
+		}
+	}
+	x.numbers.reserve(x.last[linked])
+	x.wakeAllLocked()
+}
+
+// copiesRevLocked returns the index that the copies of other data centres have reached. They are
+// followed apart from the registry.
+func (x *indexes) copiesRevLocked() (index int64) {
+	for _, l := range x.snap.Links() {
+		if copied, err := x.snap.In(l.Name); err == nil {
+			index = max(index, copied.Rev()+x.offset)
+		}
+	}
+	return index
 }
 
 // join returns a channel that receives after changes of a topic. leave must be called.
@@ -99,40 +135,90 @@ func (x *indexes) join(t topic) (woken chan struct{}, leave func()) {
 func (x *indexes) advance(ch catalog.Change) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	restored := ch.Old != nil && ch.New.Rev() < ch.Old.Rev()
-	if restored {
-		x.state.restores++
+	if x.snap == nil && ch.Old != nil {
+		x.resetLocked(ch.Old)
 	}
-	if restored || ch.Old == nil || x.state.snap == nil {
-		x.state.reset(ch.New)
-		for t := range x.waiting {
-			x.wakeLocked(t)
-		}
-		return
+	switch {
+	case ch.Old == nil:
+		x.resetLocked(ch.New)
+	case ch.Old.History() != ch.New.History() && ch.Old.History() != "" && ch.New.History() != "":
+		x.numbers.observe(ch.Old.History(), ch.Old.Rev())
+		x.resetLocked(ch.New)
+	case ch.New.Rev() < ch.Old.Rev():
+		x.rewinds++
+		x.resetLocked(ch.New)
+	default:
+		x.applyLocked(ch)
 	}
-	x.state.snap = ch.New
-	if len(ch.Far) > 0 || ch.Old.LinksKnown() != ch.New.LinksKnown() {
-		x.state.relink()
-		x.wakeLocked(topic{kind: linked})
-	}
-	var moved [linked]bool
+}
+
+// applyLocked raises the indexes of the topics that a change within one history affects.
+func (x *indexes) applyLocked(ch catalog.Change) {
+	relinked := ch.Old.LinksKnown() != ch.New.LinksKnown()
+	before := map[topic]int64{}
+	note := func(t topic) { before[t] = x.indexLocked(t) }
 	for _, n := range ch.Services {
+		note(topic{oneService, n})
+		note(topic{routed, n})
+		note(topic{kind: allHealth})
 		was, is := ch.Old.Service(n.NS, n.Name), ch.New.Service(n.NS, n.Name)
-		moved[allHealth] = true
-		moved[oneService] = moved[oneService] || is == nil
-		moved[allRecords] = moved[allRecords] || !slices.EqualFunc(consulview.Instances(was), consulview.Instances(is), sameRecord)
-		x.wakeLocked(topic{service: n})
-	}
-	for kind, moved := range moved {
-		if moved {
-			x.state.last[kind] = ch.New.Rev()
-			x.wakeLocked(topic{kind: topicKind(kind)})
+		if !slices.EqualFunc(consulview.Instances(was), consulview.Instances(is), sameRecord) {
+			note(topic{kind: allRecords})
 		}
+	}
+	for _, n := range ch.Far {
+		if v := ch.New.Service(n.NS, n.Name); v != nil && len(v.Policy.Failover) > 0 {
+			note(topic{routed, n})
+		}
+	}
+	if len(ch.Far) > 0 || relinked {
+		note(topic{kind: linked})
+	}
+	x.snap = ch.New
+	x.numbers.observe(ch.New.History(), ch.New.Rev())
+	rev, copies := ch.New.Rev()+x.offset, x.copiesRevLocked()
+	for t, old := range before {
+		x.raiseLocked(t, old+1, rev, copies)
+		x.numbers.reserve(x.indexLocked(t))
+		x.wakeLocked(t)
+	}
+}
+
+// raiseLocked gives a changed topic an index of least or more. rev and copies are the indexes that
+// the registry and the copies have reached.
+func (x *indexes) raiseLocked(t topic, least, rev, copies int64) {
+	delete(x.raised, t)
+	switch {
+	case t.kind == linked:
+		x.last[linked] = max(least, copies)
+	case t.kind == allRecords, t.kind == allHealth, x.snap.Service(t.service.NS, t.service.Name) == nil:
+		kind := t.kind
+		if kind == routed {
+			kind = oneService
+		}
+		x.last[kind] = max(x.last[kind], least, rev)
+	case t.kind == routed && len(x.snap.Service(t.service.NS, t.service.Name).Policy.Failover) > 0:
+		x.raised[t] = max(least, copies)
+	case x.indexLocked(t) < least:
+		x.raised[t] = least
 	}
 }
 
 func sameRecord(a, b *catalog.InstanceView) bool {
 	return a == b || reflect.DeepEqual(&a.Instance, &b.Instance)
+}
+
+// wakeAll makes every blocked query check its result again.
+func (x *indexes) wakeAll() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.wakeAllLocked()
+}
+
+func (x *indexes) wakeAllLocked() {
+	for t := range x.waiting {
+		x.wakeLocked(t)
+	}
 }
 
 func (x *indexes) wakeLocked(t topic) {

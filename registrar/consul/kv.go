@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/sdk"
@@ -68,10 +70,13 @@ type pair struct {
 	CreateIndex, ModifyIndex int64
 }
 
-// listing is a range as of revision rev.
+// listing is a range at one moment. Its numbers and those of its pairs are indexes: revisions plus
+// offset.
 type listing struct {
 	pairs      []pair
 	rev, index int64
+	offset     int64
+	age        time.Duration // 0 if the listing is known to be current
 }
 
 func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listing, error) {
@@ -79,20 +84,30 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	if keysOnly {
 		opts = append(opts, sdk.WithKeysOnly())
 	}
-	if stale {
-		opts = append(opts, sdk.WithSerializable())
+	var age time.Duration
+	if outage := a.cfg.Catalog.Staleness(); stale && outage <= a.cfg.MaxStale {
+		opts, age = append(opts, sdk.WithSerializable()), outage // the member may lack a quorum
 	}
+	history := a.cfg.Client.History()
 	res, err := a.txn(ctx, nil, k.ops(sdk.OpGet, opts...))
-	l := listing{rev: res.Header.Revision, index: res.Header.Revision}
+	if now := a.cfg.Client.History(); now != history { // the result could be of either
+		history = now
+		res, err = a.txn(ctx, nil, k.ops(sdk.OpGet, opts...))
+	}
+	if err != nil {
+		return listing{}, err
+	}
+	offset := a.keyNumbers.observe(history, res.Header.Revision)
+	l := listing{rev: res.Header.Revision + offset, index: res.Header.Revision + offset, offset: offset, age: age}
 	for _, part := range res.Results {
 		for _, kv := range part.Get.KVs {
 			key, isFlags := strings.CutPrefix(kv.Key, flagsPrefix)
 			if !isFlags {
-				l.pairs = append(l.pairs, pair{Key: key, Value: kv.Value, CreateIndex: kv.CreateRevision, ModifyIndex: kv.ModRevision})
+				l.pairs = append(l.pairs, pair{Key: key, Value: kv.Value, CreateIndex: kv.CreateRevision + offset, ModifyIndex: kv.ModRevision + offset})
 				continue
 			}
 			i, found := slices.BinarySearchFunc(l.pairs, key, func(p pair, key string) int { return strings.Compare(p.Key, key) })
-			if found && l.pairs[i].ModifyIndex == kv.ModRevision {
+			if found && l.pairs[i].ModifyIndex == kv.ModRevision+offset {
 				l.pairs[i].Flags, _ = strconv.ParseUint(string(kv.Value), 10, 64)
 			}
 		}
@@ -100,39 +115,78 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	if !k.prefix && len(l.pairs) == 1 {
 		l.index = l.pairs[0].ModifyIndex
 	}
-	return l, err
+	return l, nil
 }
 
 // awaitListing lists a range once it has changed after the request's index, or the wait is over.
 func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blocking) (listing, error) {
+	wasStale := a.cfg.Catalog.Staleness() > 0
 	l, err := a.list(ctx, k, keysOnly, b.stale)
 	if err == nil && b.stale && l.rev < b.index { // the member may lag
 		l, err = a.list(ctx, k, keysOnly, false)
 	}
-	if err != nil || b.index == 0 || l.rev < b.index || slices.ContainsFunc(l.pairs, func(p pair) bool { return p.ModifyIndex > b.index }) {
+	otherHistory := b.index <= l.offset || b.index > l.rev
+	if err != nil || otherHistory || slices.ContainsFunc(l.pairs, func(p pair) bool { return p.ModifyIndex > b.index }) {
 		return l, err
 	}
-	opts := []sdk.Option{sdk.WithRev(b.index + 1)} // only the history shows deletions
-	if k.prefix {
-		opts = append(opts, sdk.WithPrefix())
-	} else if len(l.pairs) == 1 {
-		opts[0] = sdk.WithRev(l.rev + 1) // the key's own revision may be compacted
+	from := b.index // only the history shows deletions
+	if !k.prefix && l.index == b.index {
+		from = l.rev // the key's own revision may be compacted
 	}
 	waiting, cancel := context.WithDeadline(ctx, b.until)
+	var noticing sync.WaitGroup
+	defer noticing.Wait()
 	defer cancel()
-	for batch, err := range a.cfg.Client.Watch(waiting, k.key, opts...) {
-		if waiting.Err() != nil {
-			break
-		}
-		if err != nil && !errors.Is(err, sdk.ErrCompacted) {
-			return l, err
-		}
-		if err != nil || slices.ContainsFunc(batch.Events, func(e sdk.Event) bool { return e.KV.Key[0] != '/' }) {
-			return a.list(ctx, k, keysOnly, false)
-		}
+	noticing.Go(func() {
+		a.awaitStaleness(waiting, !wasStale)
+		cancel()
+	})
+	switch changed, err := a.awaitChange(waiting, k, from-l.offset); {
+	case err != nil:
+		return l, err
+	case ctx.Err() != nil:
+		return l, ctx.Err()
+	case changed:
+		return a.list(ctx, k, keysOnly, false)
+	case wasStale || a.cfg.Catalog.Staleness() > 0: // a silent watch proves nothing during an outage
+		return a.list(ctx, k, keysOnly, b.stale)
 	}
 	l.index = b.index
-	return l, ctx.Err()
+	return l, nil
+}
+
+// awaitChange reports whether a range may have changed after a revision. It returns false when ctx
+// ends.
+func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, error) {
+	opts := []sdk.Option{sdk.WithRev(rev + 1)}
+	if k.prefix {
+		opts = append(opts, sdk.WithPrefix())
+	}
+	for batch, err := range a.cfg.Client.Watch(ctx, k.key, opts...) {
+		switch {
+		case ctx.Err() != nil:
+			return false, nil //nolint:nilerr // the end of the wait is no failure
+		case errors.Is(err, sdk.ErrCompacted), slices.ContainsFunc(batch.Events, func(e sdk.Event) bool { return e.KV.Key[0] != '/' }):
+			return true, nil
+		case err != nil:
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// awaitStaleness returns when ctx ends, or once the catalog is stale if stale is set, and current
+// otherwise.
+func (a *API) awaitStaleness(ctx context.Context, stale bool) {
+	woken, leave := a.indexes.join(topic{kind: keys})
+	defer leave()
+	for (a.cfg.Catalog.Staleness() > 0) != stale {
+		select {
+		case <-woken:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 func (a *API) getKeys(r *request) error {
@@ -153,7 +207,7 @@ func (a *API) getKeys(r *request) error {
 	if err != nil {
 		return err
 	}
-	r.stamp(l.index, a.cfg.Catalog.Staleness())
+	r.stamp(l.index, l.age)
 	switch {
 	case len(l.pairs) == 0 && (!keysOnly || k.key != ""):
 		r.w.WriteHeader(http.StatusNotFound)
@@ -188,18 +242,34 @@ func (r *request) number(name string) (uint64, error) {
 	return n, nil
 }
 
-// conditions translates ?cas. A missing key has revision 0.
-func (r *request) conditions(key string) ([]sdk.Cmp, error) {
+// conditions translates ?cas. A missing key has index 0.
+func (a *API) conditions(r *request, key string) ([]sdk.Cmp, error) {
 	if !r.query.Has("cas") {
 		return nil, nil
 	}
-	index, err := r.number("cas")
-	return []sdk.Cmp{sdk.CmpMod(key, "=", int64(min(index, math.MaxInt64)))}, err
+	number, err := r.number("cas")
+	if err != nil || number == 0 {
+		return []sdk.Cmp{sdk.CmpMod(key, "=", 0)}, err
+	}
+	history := a.cfg.Client.History()
+	offset, valid := a.keyNumbers.current(history)
+	if !valid {
+		rev, err := a.cfg.Revision(r.Context())
+		if err != nil {
+			return nil, err
+		}
+		offset = a.keyNumbers.observe(history, rev)
+	}
+	rev := int64(min(number, math.MaxInt64)) - offset
+	if rev <= 0 {
+		rev = math.MaxInt64 // an index of an earlier history matches nothing
+	}
+	return []sdk.Cmp{sdk.CmpMod(key, "=", rev)}, nil
 }
 
 func (a *API) putKey(r *request) error {
 	k, badKey := a.keyRange(r, false)
-	conditions, badCAS := r.conditions(k.key)
+	conditions, badCAS := a.conditions(r, k.key)
 	flags, badFlags := r.number("flags")
 	value, badBody := r.body()
 	if err := errors.Join(badKey, badCAS, badFlags, badBody); err != nil {
@@ -222,7 +292,7 @@ func (a *API) putKey(r *request) error {
 func (a *API) deleteKeys(r *request) error {
 	recurse, badRecurse := r.flag("recurse")
 	k, badKey := a.keyRange(r, recurse)
-	conditions, badCAS := r.conditions(k.key)
+	conditions, badCAS := a.conditions(r, k.key)
 	if err := errors.Join(badRecurse, badKey, badCAS); err != nil {
 		return err
 	}

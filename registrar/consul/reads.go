@@ -1,21 +1,16 @@
 package consul
 
 import (
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/registrar/internal/consulview"
+	"github.com/musterhq/muster/sdk"
 )
-
-// selection is the registry as one request sees it.
-type selection struct {
-	consulview.View
-	request *request
-	age     time.Duration
-}
 
 // narrow applies the parameters tag and node-meta.
 func (s selection) narrow(entries []consulview.Entry) []consulview.Entry {
@@ -30,11 +25,12 @@ func (s selection) narrow(entries []consulview.Entry) []consulview.Entry {
 
 func (s selection) all() []consulview.Entry { return s.narrow(s.All(s.request.namespace())) }
 
-// lookupService answers from the instances of the service that the path names.
-func (a *API) lookupService(r *request, build func([]consulview.Entry) (any, error)) error {
+// lookupService answers from the instances of the service that the path names. kind is oneService
+// or routed.
+func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.Entry) (any, error)) error {
 	name := consulview.Name(r.namespace(), r.name)
-	return a.lookup(r, topic{service: name}, func(s selection) (any, error) {
-		entries := s.narrow(s.Service(name))
+	return a.lookup(r, topic{kind, name}, func(s selection) (any, error) {
+		entries := s.narrow(s.At(s.site))
 		if near := r.query.Get("near"); near != "" {
 			zone := a.cfg.Registrar.Config().Node.Locality.Zone
 			if there := s.Snapshot.Node(strings.ToLower(near)); len(there) > 0 && !s.Redacted {
@@ -64,7 +60,15 @@ func (a *API) healthOfService(r *request) error {
 	if err != nil {
 		return err
 	}
-	return a.lookupService(r, func(entries []consulview.Entry) (any, error) {
+	failover, err := r.flag("failover")
+	if err != nil {
+		return err
+	}
+	kind := oneService
+	if failover && r.query.Get("dc") == "" { // naming a data centre turns failover off, as in DNS
+		kind = routed
+	}
+	return a.lookupService(r, kind, func(entries []consulview.Entry) (any, error) {
 		return filtered(r, slices.DeleteFunc(entries, func(e consulview.Entry) bool { return passing && e.Status() != consulview.Passing }))
 	})
 }
@@ -84,7 +88,7 @@ func checksOf(entries []consulview.Entry, match func(consulview.Check) bool) (ou
 }
 
 func (a *API) checksOfService(r *request) error {
-	return a.lookupService(r, func(entries []consulview.Entry) (any, error) {
+	return a.lookupService(r, oneService, func(entries []consulview.Entry) (any, error) {
 		return filtered(r, checksOf(entries, func(c consulview.Check) bool { return c.ServiceID != "" }))
 	})
 }
@@ -136,7 +140,7 @@ func flatten(entries []consulview.Entry) (out []catalogEntry) {
 }
 
 func (a *API) service(r *request) error {
-	return a.lookupService(r, func(entries []consulview.Entry) (any, error) { return filtered(r, flatten(entries)) })
+	return a.lookupService(r, oneService, func(entries []consulview.Entry) (any, error) { return filtered(r, flatten(entries)) })
 }
 
 func (a *API) services(r *request) error {
@@ -177,9 +181,22 @@ func (a *API) datacenters(r *request) error {
 	if err := a.ready(r.Context(), false); err != nil {
 		return err
 	}
-	names := consulview.Datacenters(a.cfg.Catalog.Snapshot())
-	if len(names) > 1 && a.cfg.MayRead(r.Context(), far.Prefix) != nil {
-		names = names[:1]
+	snap := a.cfg.Catalog.Snapshot()
+	names := consulview.Datacenters(snap)
+	if len(names) > 1 || !snap.LinksKnown() {
+		switch err := a.cfg.MayRead(r.Context(), far.Prefix); {
+		case errors.Is(err, sdk.ErrPermissionDenied), errors.Is(err, sdk.ErrUnauthenticated):
+			names = names[:1]
+		case err != nil:
+			return err
+		case !snap.LinksKnown():
+			return noPath(fmt.Errorf("the linked data centres have not been read yet: try again; the agent needs read permission for %s", far.Prefix))
+		}
 	}
+	age := a.cfg.Catalog.Staleness()
+	if err := a.checkAge(age); err != nil {
+		return err
+	}
+	r.stampAge(age)
 	return r.reply(names)
 }

@@ -4,14 +4,46 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/registrar/consul"
 	"github.com/musterhq/muster/sdk"
 )
 
 // consulPart serves Consul's HTTP API.
-type consulPart struct{ listen []string }
+type consulPart struct {
+	listen  []string
+	changes changeQueue
+}
+
+// changeQueue holds the catalog's changes until their receiver exists.
+type changeQueue struct {
+	mu      sync.Mutex // guards the fields below, and orders the calls of deliver
+	queued  []catalog.Change
+	deliver func(catalog.Change)
+}
+
+func (q *changeQueue) add(change catalog.Change) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.deliver == nil {
+		q.queued = append(q.queued, change)
+		return
+	}
+	q.deliver(change)
+}
+
+// deliverTo passes the queued changes and all later ones to deliver.
+func (q *changeQueue) deliverTo(deliver func(catalog.Change)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, change := range q.queued {
+		deliver(change)
+	}
+	q.queued, q.deliver = nil, deliver
+}
 
 func (p *consulPart) declare(s *schema) {
 	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "serve Consul's HTTP API here: a loopback host:port (clients expect 127.0.0.1:8500), unix:PATH, or several")
@@ -22,6 +54,15 @@ func (p *consulPart) validate(*config) (err error) {
 		err = errors.Join(err, checkLocal("consul-listen", address))
 	}
 	return err
+}
+
+// prepare subscribes before any part opens the catalog. The API must see the copy from disk, to
+// notice a history that began while the agent was down.
+func (p *consulPart) prepare(_ context.Context, a *agent) error {
+	if len(p.listen) > 0 {
+		a.onChange(p.changes.add)
+	}
+	return nil
 }
 
 func (p *consulPart) start(ctx context.Context, a *agent) error {
@@ -51,7 +92,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	a.onStop(func() error { api.Close(); return nil })
-	a.onChange(api.Changed)
+	p.changes.deliverTo(api.Changed)
 	for _, address := range p.listen {
 		l, err := a.listen("consul-listen", address)
 		if err != nil {

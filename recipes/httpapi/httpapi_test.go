@@ -249,7 +249,7 @@ func TestBadRequestsAreRefusedAndLeaveNothing(t *testing.T) {
 		400: {
 			"POST locks/l?tll=5", "POST locks/l?ttl=0", "POST locks/l?ttl=", "POST locks/l?ttl=1&ttl=2", "POST locks/l?wait=-1", "POST locks/l?wait=1e99",
 			`POST locks/l {"ttl": 5}`, "POST locks/l%2F%2F", "POST locks/" + strings.Repeat("n", 2000), "DELETE locks/l", "DELETE locks/l?lease=0",
-			"POST locks/l?%zz", "POST queues/q/items?priority=128", "GET topics/t?from=1-x", "POST semaphores/s?permits=0",
+			"POST locks/l?%zz", "POST queues/q/items?priority=128", "GET topics/t?from=1-x", "GET topics/t?from=1-1.x", "POST semaphores/s?permits=0",
 		},
 		404: {"POST locks/a/b", "POST locks/", "POST queues/q/items/i/ack?lease=7"},
 		405: {"PUT locks/l", "GET queues/q/claim"},

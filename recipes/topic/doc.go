@@ -39,7 +39,9 @@
 //
 //   - The answer to a Publish is lost: it is found out whether it was executed, so a message is neither lost nor doubled.
 //   - A member or the connection is lost: a subscription goes on with another one, without gap or repetition.
-//   - The store was restored to an earlier state: a cursor may be ahead of the topic then, and is refused with [ErrAhead].
+//   - The store was restored or replaced: a running subscription, or one that starts with [FromMessage], yields a gap of
+//     unknown size and continues in the new history. Numbers, and possibly messages, repeat after that gap. Cursors are
+//     restored together with the messages; one that is ahead of the store is refused with [ErrAhead].
 //
 // # Concurrency
 //

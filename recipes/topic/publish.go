@@ -112,6 +112,9 @@ func (t *Topic) append(ctx context.Context, values [][]byte, lease []sdk.Option)
 		Then: []sdk.Op{sdk.OpPut(key, record)},
 		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(t.log(t.tail.Seq+1)+"-", sdk.WithPrefix(), sdk.WithKeysOnly())},
 	}
+	if t.raw != nil { // another history of the store may have another tail at the same revision
+		txn.If = append(txn.If, sdk.CmpValue(key, "=", t.raw))
+	}
 	for i, v := range values {
 		txn.Then = append(txn.Then, sdk.OpPut(name(i), v, lease...))
 	}
@@ -123,7 +126,7 @@ func (t *Topic) append(ctx context.Context, values [][]byte, lease []sdk.Option)
 		return false, err
 	}
 	if r.Succeeded {
-		t.tail, t.mod = next, r.Header.Revision
+		t.tail, t.mod, t.raw = next, r.Header.Revision, record
 		return true, nil
 	}
 	kv, found := r.Results[0].Get.First()
@@ -137,11 +140,11 @@ func (t *Topic) append(ctx context.Context, values [][]byte, lease []sdk.Option)
 	switch {
 	case !doubt:
 	case there && first.Key == name(0): // an earlier try was executed
-		t.tail, t.mod = next, first.CreateRevision // others may have published since
+		t.tail, t.mod, t.raw = next, first.CreateRevision, record // others may have published since
 		return true, nil
 	case !there && now.Seq > t.tail.Seq:
 		return false, fmt.Errorf("%w: what was published then is trimmed already", sdk.ErrUnknownOutcome)
 	}
-	t.tail, t.mod = now, kv.ModRevision
+	t.tail, t.mod, t.raw = now, kv.ModRevision, kv.Value
 	return false, nil
 }

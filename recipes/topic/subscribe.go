@@ -12,10 +12,11 @@ import (
 
 // Start is where a subscription begins.
 type Start struct {
-	oldest bool
-	rev    int64
-	seq    int64 // of the message at rev that was seen last; 0 if all were
-	cursor string
+	oldest  bool
+	rev     int64
+	seq     int64 // of the message at rev that was seen last; 0 if all were
+	cursor  string
+	history string // of rev; "" if unknown
 }
 
 // FromNow begins with the first message published after the loop began.
@@ -27,8 +28,9 @@ func FromOldest() Start { return Start{oldest: true} }
 // FromRevision begins after a revision of the store: with that of a read, what has happened since.
 func FromRevision(rev int64) Start { return Start{rev: rev} }
 
-// FromMessage begins after a message or gap that an earlier subscription yielded. Only its Seq and Revision count.
-func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq} }
+// FromMessage begins after a message or gap that an earlier subscription yielded. Only its Seq, Revision and
+// History count.
+func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq, history: m.History} }
 
 // FromCursor begins after what was last saved under this name, or with the oldest message if nothing was.
 func FromCursor(name string) Start { return Start{cursor: name} }
@@ -39,10 +41,11 @@ func FromCursor(name string) Start { return Start{cursor: name} }
 // next.
 type subscription struct {
 	*Topic
-	yield func(Message, error) bool
-	seq   int64 // -1 until a number is known
-	rev   int64 // of message seq
-	next  int64 // 0: from now on
+	yield   func(Message, error) bool
+	seq     int64  // -1 until a number is known
+	rev     int64  // of message seq
+	next    int64  // 0: from now on
+	history string // that these numbers belong to; "" if unknown
 }
 
 // errLeft: the consumer has left the loop.
@@ -52,17 +55,20 @@ var errLeft = errors.New("left")
 // is received, and the member holds the messages back.
 func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
-		s := &subscription{Topic: t, yield: yield, seq: -1}
+		s := &subscription{Topic: t, yield: yield, seq: -1, history: from.history}
 		err := s.start(ctx, from)
-		for err == nil || errors.Is(err, sdk.ErrCompacted) {
-			if err != nil {
-				err = s.read(ctx, false)
-			} else {
+		for !errors.Is(err, errLeft) {
+			switch {
+			case err == nil:
 				err = s.watch(ctx)
+			case errors.Is(err, errNewHistory):
+				err = s.rejoin(ctx)
+			case errors.Is(err, sdk.ErrCompacted):
+				err = s.read(ctx, false)
+			default:
+				yield(Message{}, t.describe(err))
+				return
 			}
-		}
-		if !errors.Is(err, errLeft) {
-			yield(Message{}, t.describe(err))
 		}
 	}
 }
@@ -73,6 +79,7 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 		if err != nil {
 			return err
 		}
+		s.history = s.client.History()
 		kv, ok := r.First()
 		if !ok {
 			return s.read(ctx, true)
@@ -111,6 +118,9 @@ func (s *subscription) watch(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if err := s.checkHistory(); err != nil {
+			return err
+		}
 		if s.next == 0 {
 			s.next = b.Header.Revision + 1 // this is "now"
 		}
@@ -141,6 +151,7 @@ func (s *subscription) deliver(kv sdk.KV) error {
 		}
 	}
 	s.seq, s.rev, s.next = m.Seq, m.Revision, m.Revision
+	m.History = s.history
 	if !s.yield(m, nil) {
 		return errLeft
 	}
@@ -157,7 +168,7 @@ func (s *subscription) gap(seq, missed, rev int64) error {
 	if simbug.On(simbug.GapUntold) {
 		return nil
 	}
-	if !s.yield(Message{Seq: seq, Revision: rev, Missed: missed}, nil) {
+	if !s.yield(Message{Seq: seq, Revision: rev, Missed: missed, History: s.history}, nil) {
 		return errLeft
 	}
 	return nil
@@ -173,6 +184,9 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	if err != nil {
 		return err
 	}
+	if err := s.checkHistory(); err != nil {
+		return err
+	}
 	rev := r.Header.Revision
 	end, ok := r.First()
 	if !ok {
@@ -186,6 +200,9 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	if last.Seq < s.seq || s.seq > 0 && s.anew(end.CreateRevision) {
 		s.seq = 0 // the topic was begun anew
 	}
+	if err := s.checkNumbering(ctx, rev); err != nil {
+		return err
+	}
 	from, first := s.log(s.seq+1), true
 	for more := true; more; first = false {
 		opts := []sdk.Option{sdk.WithRange(sdk.PrefixEnd(s.all())), sdk.WithLimit(page), sdk.WithRev(rev)}
@@ -194,6 +211,9 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 		}
 		r, err := s.client.Get(ctx, from, opts...)
 		if err != nil {
+			return err
+		}
+		if err := s.checkHistory(); err != nil {
 			return err
 		}
 		if first && !oldest && end.ModRevision >= s.next {

@@ -47,6 +47,7 @@ type Topic struct {
 	turn chan struct{} // held by who publishes; it guards what follows
 	tail tail          // as last seen
 	mod  int64         // its revision
+	raw  []byte        // its stored form, or nil if there is no tail
 }
 
 // New names a topic; nothing is sent yet. A slash at the end of name makes no difference.
@@ -73,15 +74,26 @@ type Message struct {
 	Revision int64
 	Value    []byte
 	// Missed is not 0 if this is a gap: so many messages, the last of them Seq, were trimmed before they could be
-	// delivered. It is -1 if nobody knows how many.
+	// delivered. It is -1 if the number is unknown, as after a restore of the store.
 	Missed int64
+	// History identifies the history of the store that Seq and Revision belong to; see
+	// [sdk.Client.History]. A program that stores them for [FromMessage] should store it too.
+	History string
 }
 
-// Save stores how far a subscriber is, for FromCursor.
+// Save stores how far a subscriber is, for FromCursor. It ignores a message from before a restore of
+// the store, because the restored cursor matches the restored messages.
 func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
+	if t.isForeign(m.History) {
+		return nil
+	}
 	_, _, err := settle.Do(ctx, func() (sdk.PutResult, error) {
 		return t.client.Put(ctx, t.cursor(cursor), fmt.Appendf(nil, "%d %d", m.Seq, m.Revision))
 	})
+	if err == nil && t.isForeign(m.History) {
+		// The write itself revealed the restore. Without a cursor the next start misses nothing.
+		_, _, err = settle.Do(ctx, func() (sdk.DeleteResult, error) { return t.client.Delete(ctx, t.cursor(cursor)) })
+	}
 	return t.describe(err)
 }
 

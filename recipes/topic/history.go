@@ -1,0 +1,84 @@
+package topic
+
+import (
+	"context"
+	"errors"
+
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/sdk"
+)
+
+// errNewHistory means that a subscription's position belongs to another history of the store.
+var errNewHistory = errors.New("the store was restored or replaced")
+
+// isForeign reports whether history is known to differ from the client's.
+func (t *Topic) isForeign(history string) bool {
+	current := t.client.History()
+	return history != "" && current != "" && history != current
+}
+
+// checkHistory must follow each response, before the response is used.
+func (s *subscription) checkHistory() error {
+	if s.history == "" {
+		s.history = s.client.History()
+	}
+	if s.isForeign(s.history) {
+		return errNewHistory
+	}
+	return nil
+}
+
+// checkNumbering returns errNewHistory if the last delivered number now belongs to a later message.
+// This detects a restore when the position carries no history.
+func (s *subscription) checkNumbering(ctx context.Context, rev int64) error {
+	if s.seq <= 0 {
+		return nil
+	}
+	r, err := s.client.Get(ctx, s.log(s.seq), sdk.WithRange(s.log(s.seq+1)), sdk.WithRev(rev), sdk.WithKeysOnly())
+	if kv, ok := r.First(); err == nil && ok && s.anew(kv.CreateRevision) {
+		return errNewHistory
+	}
+	return err
+}
+
+// rejoin moves the subscription into the store's current history. Message numbers of two histories
+// are not comparable, so it yields a gap of unknown size and continues with the messages of later
+// revisions. If the revisions are not comparable either, it continues with the oldest message.
+func (s *subscription) rejoin(ctx context.Context) error {
+	history := s.client.History()
+	r, err := s.client.Get(ctx, s.prefix+"tail")
+	if err != nil {
+		return err
+	}
+	rev, since := r.Header.Revision, max(s.next, s.rev+1)
+	if since > rev+1 || !sameLineage(s.history, history) {
+		since = 1
+	}
+	var last tail
+	if kv, ok := r.First(); ok {
+		if last, err = parse(kv); err != nil {
+			return err
+		}
+	}
+	r, err = s.client.Get(ctx, s.all(), sdk.WithPrefix(), sdk.WithMinCreateRev(since), sdk.WithLimit(1), sdk.WithRev(rev), sdk.WithKeysOnly())
+	if err != nil {
+		return err
+	}
+	seq := last.Seq
+	if kv, ok := r.First(); ok {
+		first, err := s.message(kv)
+		if err != nil {
+			return err
+		}
+		seq, rev = first.Seq-1, first.Revision-1
+	}
+	s.history, s.next = history, rev
+	return s.gap(seq, -1, rev)
+}
+
+// sameLineage reports whether two histories may stem from the same bootstrap.
+func sameLineage(a, b string) bool {
+	first, _ := historyid.Parse(a) // an invalid ID counts as unknown
+	second, _ := historyid.Parse(b)
+	return !first.Known() || !second.Known() || first.Lineage == second.Lineage
+}

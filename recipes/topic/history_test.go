@@ -1,0 +1,115 @@
+package topic_test
+
+import (
+	"context"
+	"iter"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/recipes/topic"
+)
+
+// follower returns a function that returns the next n messages of a subscription.
+func follower(t *testing.T, of *topic.Topic, from topic.Start) func(n int) []topic.Message {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	next, stop := iter.Pull2(of.Subscribe(ctx, from))
+	t.Cleanup(func() { cancel(); stop() })
+	return func(n int) (all []topic.Message) {
+		t.Helper()
+		for range n {
+			m, err, _ := next()
+			if err != nil {
+				t.Fatalf("after %q: %v", show(all), err)
+			}
+			all = append(all, m)
+		}
+		return all
+	}
+}
+
+func TestSubscribersGetAGapAfterTheStoreIsReplaced(t *testing.T) {
+	advance := restore.Options{AdvanceRevision: true}
+	for name, c := range map[string]struct {
+		opts                restore.Options
+		empty, forget, live bool
+		want                string
+		count               int
+	}{
+		"restore":                     {opts: advance, want: "1:--1 2:x 3:y 4:z", count: 4},
+		"running subscription":        {opts: advance, live: true, want: "1:--1 2:x 3:y 4:z", count: 4},
+		"position without a history":  {opts: advance, forget: true, want: "1:--1 2:x 3:y 4:z", count: 4},
+		"restore that keeps revision": {want: "3:--1 4:z", count: 2},
+		"new bootstrap":               {empty: true, want: "0:--1 1:x 2:y 3:z", count: 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := membertest.Open(t)
+				prices := topic.New(m.Client(t), "t")
+				publish(t, prices, "a")
+				backup := m.View()
+				publish(t, prices, "b")
+				publish(t, prices, "c")
+				next := follower(t, prices, topic.FromOldest())
+				last := next(3)[2]
+				if c.empty {
+					backup = nil
+				}
+				m.Replace(t, backup, c.opts)
+				fresh := topic.New(m.Client(t), "t")
+				for _, v := range []string{"x", "y", "z"} {
+					publish(t, fresh, v)
+				}
+				if c.forget {
+					last.History = ""
+				}
+				if !c.live {
+					next = follower(t, fresh, topic.FromMessage(last))
+				}
+				got := next(c.count)
+				if show(got) != c.want {
+					t.Fatalf("got %q, want %q", show(got), c.want)
+				}
+				if again := follower(t, fresh, topic.FromMessage(got[0]))(c.count - 1); show(again) != show(got[1:]) {
+					t.Errorf("resuming after the gap: got %q, want %q", show(again), show(got[1:]))
+				}
+			})
+		})
+	}
+}
+
+func TestAPositionFromBeforeARestoreIsNotSaved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		prices := topic.New(m.Client(t), "t")
+		backup := m.View()
+		publish(t, prices, "a")
+		old := follower(t, prices, topic.FromOldest())(1)[0]
+		m.Replace(t, backup, restore.Options{})
+		fresh := topic.New(m.Client(t), "t")
+		publish(t, fresh, "x")
+		for _, saver := range []*topic.Topic{prices, fresh} { // only fresh knows of the restore
+			if err := saver.Save(t.Context(), "c", old); err != nil {
+				t.Fatal(err)
+			}
+			if got := show(follower(t, fresh, topic.FromCursor("c"))(1)); got != "1:x" {
+				t.Errorf("got %q, want 1:x", got)
+			}
+		}
+	})
+}
+
+func TestAPublisherNoticesAnotherTailAtTheSameRevision(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		prices := topic.New(m.Client(t), "t")
+		publish(t, prices, "a")
+		m.Replace(t, nil, restore.Options{})
+		publish(t, topic.New(m.Client(t), "t"), "x", "y")
+		if seq := publish(t, prices, "z"); seq != 3 {
+			t.Errorf("published as number %d, want 3", seq)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package sdk
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
@@ -31,6 +32,7 @@ func (f *failover) renews(ctx context.Context, refused string) bool {
 // empty token until a member asks for a name.
 type authenticator struct {
 	slot chan struct{} // held by the one goroutine that fetches a token
+	last string        // the last password from Config.PasswordFrom; guarded by slot
 	mu   struct {
 		sync.Mutex
 		known bool
@@ -88,7 +90,7 @@ func (a *authenticator) fetch(ctx context.Context, cc grpc.ClientConnInterface, 
 	if t, ok := a.kept(); ok {
 		return t, nil
 	}
-	resp, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: cfg.Username, Password: cfg.Password})
+	resp, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: cfg.Username, Password: a.password(cfg)})
 	if err != nil && status.Convert(err).Message() != rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthNotEnabled) {
 		return "", err
 	}
@@ -96,4 +98,17 @@ func (a *authenticator) fetch(ctx context.Context, cc grpc.ClientConnInterface, 
 	defer a.mu.Unlock()
 	a.mu.known, a.mu.token = true, resp.GetToken()
 	return a.mu.token, nil
+}
+
+// password returns the password for a login. The caller holds a.slot.
+func (a *authenticator) password(cfg Config) string {
+	if cfg.PasswordFrom == nil {
+		return cfg.Password
+	}
+	if password, err := cfg.PasswordFrom(); err == nil {
+		a.last = password
+	} else if cfg.Logger != nil {
+		cfg.Logger.Warn("sdk: cannot read the password; using the previous one", "error", err)
+	}
+	return cmp.Or(a.last, cfg.Password)
 }

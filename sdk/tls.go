@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc/credentials"
@@ -91,9 +92,12 @@ type renewed struct {
 	from func() (*tls.Config, error)
 	last atomic.Pointer[credentials.TransportCredentials]
 	log  *slog.Logger
+
+	conns sync.Map // the latest net.Conn to each member, by authority and address
 }
 
 func (r *renewed) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	r.conns.Store(fmt.Sprint(authority, " ", conn.RemoteAddr()), conn)
 	if t, err := r.from(); err != nil { // half written, perhaps
 		r.log.Warn("sdk: changed TLS settings are not used yet; the last ones go on", "error", err)
 	} else {
@@ -105,3 +109,16 @@ func (r *renewed) ClientHandshake(ctx context.Context, authority string, conn ne
 
 // Clone gives the same: nothing here is changed from outside.
 func (r *renewed) Clone() credentials.TransportCredentials { return r }
+
+// RenewTLS closes the connections that were made with [Config.TLSFrom], so that replaced
+// certificates take effect now instead of at the next connection. Calls in progress are handled as
+// after any lost connection. Without TLSFrom it does nothing.
+func (c *Client) RenewTLS() {
+	r, ok := c.conn.secured.(*renewed)
+	if !ok {
+		return
+	}
+	for _, conn := range r.conns.Range {
+		_ = conn.(net.Conn).Close() // it may be closed already
+	}
+}

@@ -24,8 +24,9 @@ type Access struct {
 	// AnyCertificate takes members for what they say they are.
 	AnyCertificate bool
 	// User is NAME or NAME:PASSWORD. In the second form it has no use for Password and PasswordFile.
-	User         string
-	Password     string
+	User     string
+	Password string
+	// PasswordFile is read again for each login.
 	PasswordFile string
 	// Ask, if set, asks for the password of a NAME that has none here.
 	Ask func() (string, error)
@@ -51,6 +52,9 @@ func (a Access) Config() (sdk.Config, error) {
 	}
 	if t != nil {
 		cfg.TLSFrom = a.TLSConfig
+	}
+	if a.PasswordFile != "" {
+		cfg.PasswordFrom = func() (string, error) { return ReadPassword(a.PasswordFile) }
 	}
 	cfg.Username, cfg.Password, err = a.login()
 	return cfg, err

@@ -17,6 +17,8 @@ import (
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 const (
@@ -34,18 +36,20 @@ var errUnconfirmed = status.Error(codes.Unavailable,
 // access decides who may read the copies. It learns each user's permissions with that user's own token, and trusts them only for the
 // version of users and roles that they were read at.
 type access struct {
-	auth   pb.AuthClient
-	logins *logins
-	spans  []interval.Range // of the copies
-	file   string
-	log    *slog.Logger
+	auth    pb.AuthClient
+	binding *binding.Binding
+	logins  *logins
+	spans   []interval.Range // of the copies
+	file    string
+	log     *slog.Logger
 
 	state   atomic.Pointer[accessState]
-	down    atomic.Bool   // the cluster did not answer the last question
-	doubted atomic.Int64  // when a call that may have changed users last passed, in Unix nanoseconds
-	hashing chan struct{} // held while a password is hashed
-	writing sync.Mutex    // held while the state is replaced and saved
-	saved   []byte        // what the file holds, empty after a failed write; guarded by writing
+	down    atomic.Bool           // the cluster did not answer the last question
+	doubted atomic.Int64          // when a call that may have changed users last passed, in Unix nanoseconds
+	hashing chan struct{}         // held while a password is hashed
+	writing sync.Mutex            // held while the state is replaced and saved
+	saved   []byte                // what the file holds, empty after a failed write; guarded by writing
+	saveErr atomic.Pointer[error] // of the last write
 }
 
 // authVersion changes with every change of users, passwords or roles.
@@ -53,6 +57,8 @@ type authVersion struct {
 	Cluster  uint64 `json:"cluster"`
 	Enabled  bool   `json:"enabled"`
 	Revision uint64 `json:"revision"`
+	// History is unknown for a cluster that reports none, and in files of earlier releases.
+	History historyid.ID `json:"history,omitzero"`
 }
 
 // accessState never changes once it is published.
@@ -66,7 +72,7 @@ type accessState struct {
 func openAccess(p *Proxy, spans []interval.Range) *access {
 	a := &access{
 		auth: pb.NewAuthClient(p.cluster), logins: p.logins, spans: spans, file: p.cfg.path(accountsFile), log: p.cfg.Logger,
-		hashing: make(chan struct{}, 1),
+		binding: p.binding, hashing: make(chan struct{}, 1),
 	}
 	a.state.Store(a.load())
 	return a
@@ -88,8 +94,11 @@ func (a *access) update(change func(*accessState)) *accessState {
 func (a *access) refresh(ctx context.Context) (*accessState, error) {
 	asking, cancel := context.WithTimeout(caller{}.outgoing(ctx), patience)
 	defer cancel()
-	asked := time.Now()
+	asked, bound := time.Now(), a.binding.Current()
 	r, err := a.auth.AuthStatus(asking, &pb.AuthStatusRequest{})
+	if err == nil && a.binding.Current().History != bound.History {
+		return a.refresh(ctx) // the answer may be from either history
+	}
 	if err != nil {
 		if unreachable(ctx, err) {
 			a.down.Store(true)
@@ -98,10 +107,19 @@ func (a *access) refresh(ctx context.Context) (*accessState, error) {
 	}
 	defer a.down.Store(false)
 	return a.update(func(s *accessState) {
-		if asked.After(s.asked) {
-			s.version, s.header, s.asked = authVersion{r.Header.GetClusterId(), r.Enabled, r.AuthRevision}, r.Header, asked
+		if !asked.After(s.asked) {
+			return
 		}
+		if s.version.History.Conflicts(bound.History) {
+			clear(s.accounts) // a token that still works does not prove that its password does
+		}
+		s.version, s.header, s.asked = authVersion{r.Header.GetClusterId(), r.Enabled, r.AuthRevision, bound.History}, r.Header, asked
 	}), nil
+}
+
+// usable reports whether a state has been confirmed, and belongs to the agent's history.
+func (a *access) usable(s *accessState) bool {
+	return s.header != nil && !s.version.History.Conflicts(a.binding.Current().History)
 }
 
 func (a *access) recent(unixNano int64) bool {
@@ -111,7 +129,7 @@ func (a *access) recent(unixNano int64) bool {
 // confirm makes sure that what permit knows of a caller is recent, and no older than a revision of the store.
 func (a *access) confirm(ctx context.Context, c caller, rev int64) bool {
 	s := a.state.Load()
-	if s.header.GetRevision() < rev || !a.recent(s.asked.UnixNano()) {
+	if !a.usable(s) || s.header.GetRevision() < rev || !a.recent(s.asked.UnixNano()) {
 		var err error
 		if s, err = a.refresh(ctx); err != nil {
 			return false
@@ -140,7 +158,7 @@ func (a *access) confirm(ctx context.Context, c caller, rev int64) bool {
 func (a *access) permit(c caller, r *pb.RangeRequest) error {
 	s, in := a.state.Load(), a.logins.of(c)
 	switch {
-	case s.header == nil:
+	case !a.usable(s):
 		return errUnconfirmed
 	case !s.version.Enabled:
 		return nil
@@ -165,7 +183,7 @@ func (a *access) learn(ctx context.Context, user, token string, known account) b
 	defer cancel()
 	version := a.state.Load().version
 	u, err := a.auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: user})
-	if err == nil && known.version != version {
+	if err == nil && (known.version != version || known.token == "") { // the file may be from other prefixes
 		known.Reads, err = a.readable(ctx, u.Roles)
 	}
 	if err != nil {

@@ -76,7 +76,10 @@ func (a *access) enrol(ctx context.Context, token string, in *login, password st
 func (a *access) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	a.down.Store(true)
 	s := a.state.Load()
-	if s.header != nil && !s.version.Enabled {
+	if !a.usable(s) {
+		return nil, errUnconfirmed
+	}
+	if !s.version.Enabled {
 		return nil, rpctypes.ErrGRPCAuthNotEnabled
 	}
 	known := s.accounts[r.Name]
@@ -149,6 +152,7 @@ func (a *access) save(s *accessState) {
 		_, err := fmt.Fprintf(w, "%s\n%s", headOf(body), body)
 		return err
 	})
+	a.saveErr.Store(new(err))
 	if err != nil {
 		// The old file may grant what has been revoked since.
 		body, err = []byte{}, errors.Join(err, os.RemoveAll(a.file))

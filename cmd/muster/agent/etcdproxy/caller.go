@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 // noToken stands in for a missing token. A member ignores it while users are off and refuses it otherwise. Without any token, the member
@@ -39,6 +41,8 @@ type caller struct {
 	certificate string // the common name, unverified: it only appears in a refusal
 	needsLeader bool
 	metadata    []string // names and values
+	history     string   // the value of historyid.Key; empty if the client does not use that protocol
+	expects     historyid.ID
 }
 
 func callerOf(ctx context.Context) (c caller) {
@@ -52,6 +56,7 @@ func callerOf(ctx context.Context) (c caller) {
 			c.needsLeader = c.needsLeader || name == rpctypes.MetadataRequireLeaderKey && v == rpctypes.MetadataHasLeader
 		}
 	}
+	c.history = first(historyid.Key)
 	if p, ok := peer.FromContext(ctx); ok {
 		from, _ := p.Addr.(clientAddr)
 		c.certificate = from.commonName
@@ -63,6 +68,9 @@ func callerOf(ctx context.Context) (c caller) {
 func (c caller) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(c.metadata...)
 	md.Set(rpctypes.TokenFieldNameGRPC, cmp.Or(c.token, noToken))
+	if c.expects.Known() {
+		md.Set(historyid.Key, c.expects.String())
+	}
 	return metadata.NewOutgoingContext(ctx, md)
 }
 

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -31,9 +33,20 @@ type prefixCopy struct {
 	view    atomic.Pointer[view]
 	changed chan struct{} // signaled when keys have changed
 
+	binding *binding.Binding
+	// forbidden means that the cluster refused the agent's user since the last listing.
+	forbidden atomic.Bool
+
 	// Owned by the feed.
-	keys  *keyTree
-	dirty bool
+	keys   *keyTree
+	dirty  bool
+	origin origin
+}
+
+// origin is the history that a listing was read from.
+type origin struct {
+	id   historyid.ID
+	life context.Context // see Proxy.history; it also covers members without history IDs
 }
 
 // view is a prefix at one revision. It never changes.
@@ -41,6 +54,7 @@ type view struct {
 	rev      int64 // 0: nothing has been read yet
 	written  int64 // no key has changed after this revision
 	keys     *keyTree
+	origin   origin
 	outdated chan struct{} // closed when there is a newer view
 }
 
@@ -63,13 +77,28 @@ func (c *prefixCopy) Apply(ev sdk.Event) {
 
 func (c *prefixCopy) Commit(rev int64) {
 	old := c.view.Load()
-	v := &view{rev: rev, written: old.written, keys: old.keys, outdated: make(chan struct{})}
+	v := &view{rev: rev, written: old.written, keys: old.keys, origin: c.origin, outdated: make(chan struct{})}
 	if c.dirty {
 		v.keys, v.written, c.dirty = c.keys.Copy(), rev, false
 		signal(c.changed)
 	}
 	c.view.Store(v)
 	close(old.outdated)
+}
+
+// ObserveHistory implements cache.HistoryObserver.
+func (c *prefixCopy) ObserveHistory(history string, _ bool) {
+	id, _ := historyid.Parse(history) // the feed passes only valid IDs
+	c.origin = origin{id, c.binding.Current().Context()}
+	c.forbidden.Store(false)
+}
+
+// Refused implements cache.Optional.
+func (c *prefixCopy) Refused() { c.forbidden.Store(true) }
+
+// obsolete reports whether a view belongs to another history than the agent's.
+func (c *prefixCopy) obsolete(v *view) bool {
+	return v.origin.life != nil && v.origin.life.Err() != nil || v.origin.id.Conflicts(c.binding.Current().History)
 }
 
 // await returns a view at a revision or later, or nil if that takes too long.

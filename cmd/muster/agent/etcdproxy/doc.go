@@ -15,6 +15,7 @@
 //   - Two callers share a stream only if they showed the same token, or logged in here with the same name and password.
 //   - A watcher gets each event once and in order, however often it changes feeds. A slow client delays no other client.
 //   - While the cluster is reachable, the copy gives no caller a value that was written after the caller lost its permission.
+//   - Nothing of a lost history is served once the agent has adopted a new one: no copy, no account and no watch (history.go).
 //   - No password and no token is written to disk.
 //
 // # Concurrency

@@ -40,7 +40,7 @@ type watchHub struct {
 // topic is equal for watches that get the same events and may share them.
 type topic struct {
 	identity                          identity
-	cluster                           uint64
+	history                           context.Context // see Proxy.history
 	key, end                          string
 	prevKV, noPut, noDelete, fragment bool
 }
@@ -103,7 +103,6 @@ func (p *Proxy) openFeed(ctx context.Context, c caller, t topic, start int64) (*
 		stop(nil)
 		return nil, first, broken(err)
 	}
-	t.cluster = first.Header.GetClusterId()
 	f := &feed{
 		hub: &p.watches, topic: t, start: start, stream: stream, stop: stop, room: make(chan struct{}, 1), base: start, header: first.Header,
 		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{},

@@ -23,6 +23,9 @@ var bothWays = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 // handle serves every gRPC call.
 func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	c := callerOf(s.Context())
+	if c.history != "" {
+		return c.explain(p.dispatchInHistory(s, c))
+	}
 	return c.explain(p.dispatch(s.Context(), s, c))
 }
 

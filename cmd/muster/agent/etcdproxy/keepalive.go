@@ -25,7 +25,13 @@ type renewalHub struct {
 	open atomic.Int64 // lanes
 
 	mu     sync.Mutex // guards groups and their fields
-	groups map[identity]*renewalGroup
+	groups map[groupKey]*renewalGroup
+}
+
+// groupKey is equal for clients that may share a lane.
+type groupKey struct {
+	identity identity
+	history  context.Context // see Proxy.history
 }
 
 type renewalGroup struct {
@@ -133,7 +139,9 @@ type renewer struct {
 func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c caller) error {
 	ctx, cancel := p.streamContext(ctx)
 	defer cancel(nil)
-	group, leave := p.renewals.join(p.logins.identify(c))
+	history := p.history()
+	defer context.AfterFunc(history, func() { cancel(errOtherCluster) })() //nolint:contextcheck // it only ends ctx
+	group, leave := p.renewals.join(groupKey{p.logins.identify(c), history})
 	defer leave()
 	r := &renewer{Proxy: p, caller: c, group: group, accepted: c.token == ""}
 	requests := receive[pb.LeaseKeepAliveRequest](ctx, s, renewalsAtOnce, cancel)
@@ -250,7 +258,7 @@ func (h *renewalHub) adopt(g *renewalGroup, l *lane) bool {
 	return g.lane == l
 }
 
-func (h *renewalHub) join(id identity) (g *renewalGroup, leave func()) {
+func (h *renewalHub) join(id groupKey) (g *renewalGroup, leave func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if g = h.groups[id]; g == nil {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -42,11 +43,13 @@ type Config struct {
 type Proxy struct {
 	cfg      Config
 	cluster  grpc.ClientConnInterface
+	binding  *binding.Binding
 	shapes   map[string]door.Shape // by full method name
 	grpc     *grpc.Server
 	web      *web
 	logins   *logins
 	watches  watchHub
+	dropped  *droppedWatches
 	renewals renewalHub
 	local    *local // nil without prefixes
 
@@ -66,7 +69,8 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	}
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]door.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
-	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[identity]*renewalGroup{}
+	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
+	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range door.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape
 	}
@@ -112,6 +116,8 @@ type Status struct {
 	Watchers       int          `json:"watchers"`
 	ClusterWatches int          `json:"cluster_watches"`
 	Copies         []CopyStatus `json:"copies,omitempty"`
+	// SaveError is why the accounts could not be written to disk.
+	SaveError string `json:"save_error,omitempty"`
 }
 
 // CopyStatus describes the copy of one prefix. Revision is 0 until the prefix has been read.
@@ -120,6 +126,12 @@ type CopyStatus struct {
 	Keys       int     `json:"keys"`
 	Revision   int64   `json:"revision"`
 	AgeSeconds float64 `json:"age_seconds"`
+	// Forbidden means that the agent's user may not read the prefix.
+	Forbidden bool `json:"forbidden,omitempty"`
+	// Obsolete means that the copy belongs to a history that has been replaced.
+	Obsolete bool `json:"obsolete,omitempty"`
+	// SaveError is the problem with the copy's file.
+	SaveError string `json:"save_error,omitempty"`
 }
 
 // Status reports the present state.
@@ -128,10 +140,23 @@ func (p *Proxy) Status() Status {
 	if p.local != nil {
 		for _, c := range p.local.copies {
 			v := c.view.Load()
-			s.Copies = append(s.Copies, CopyStatus{c.prefix, v.keys.Len(), v.rev, p.local.age(c).Seconds()})
+			s.Copies = append(s.Copies, CopyStatus{
+				Prefix: c.prefix, Keys: v.keys.Len(), Revision: v.rev, AgeSeconds: p.local.age(c).Seconds(),
+				Forbidden: c.forbidden.Load(), Obsolete: c.obsolete(v), SaveError: errorText(c.feed.FileError()),
+			})
+		}
+		if err := p.local.access.saveErr.Load(); err != nil {
+			s.SaveError = errorText(*err)
 		}
 	}
 	return s
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
 }
 
 func (p *Proxy) registerMetrics() {

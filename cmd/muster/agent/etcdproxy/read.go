@@ -40,7 +40,7 @@ func openLocal(ctx context.Context, p *Proxy) (*local, error) {
 	l, changed := new(local), make(chan struct{}, 1)
 	var spans []interval.Range
 	for _, prefix := range slices.Compact(slices.Sorted(slices.Values(p.cfg.Prefixes))) {
-		c := &prefixCopy{prefix: prefix, span: interval.Prefix([]byte(prefix)), changed: changed}
+		c := &prefixCopy{prefix: prefix, span: interval.Prefix([]byte(prefix)), changed: changed, binding: p.binding}
 		c.view.Store(&view{keys: new(keyTree), outdated: make(chan struct{})})
 		var err error
 		c.feed, err = cache.Follow(ctx, cache.Config{
@@ -138,18 +138,21 @@ func (l *local) age(c *prefixCopy) time.Duration {
 	return age
 }
 
-// covering returns the copy that may answer a request, or nil. Invalid requests are left to a member.
-func (l *local) covering(r *pb.RangeRequest) *prefixCopy {
+// covering returns the freshest copy that may answer a request, or nil. Invalid requests are left to a member.
+func (l *local) covering(r *pb.RangeRequest) (best *prefixCopy) {
 	if l == nil || !r.Serializable || r.Revision > 0 || len(r.Key) == 0 || orders[r.SortTarget] == nil || pb.RangeRequest_SortOrder_name[int32(r.SortOrder)] == "" {
 		return nil
 	}
 	span := interval.Of(r.Key, r.RangeEnd)
 	for _, c := range l.copies {
-		if !span.Empty() && c.span.Covers(span) && c.view.Load().rev > 0 {
-			return c
+		if v := c.view.Load(); span.Empty() || !c.span.Covers(span) || v.rev == 0 || c.obsolete(v) {
+			continue
+		}
+		if best == nil || l.age(c) < l.age(best) {
+			best = c
 		}
 	}
-	return nil
+	return best
 }
 
 // read serves a Range call.
@@ -160,7 +163,7 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 		return p.forward(ctx, c, pb.KV_Range_FullMethodName, r)
 	}
 	if l.age(kept) == 0 {
-		if v := kept.await(ctx, l.floor.Load()); v != nil && l.access.confirm(ctx, c, v.written) && l.access.permit(c, r) == nil {
+		if v := kept.await(ctx, l.floor.Load()); v != nil && l.access.confirm(ctx, c, v.written) && l.access.permit(c, r) == nil && !kept.obsolete(v) {
 			p.answered.Inc()
 			return v.answer(r, l.access.state.Load().header), nil
 		}
@@ -187,6 +190,9 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 
 // refuseStale returns why a copy may not answer without the cluster, or nil.
 func (p *Proxy) refuseStale(c caller, kept *prefixCopy, r *pb.RangeRequest) error {
+	if kept.obsolete(kept.view.Load()) {
+		return errOtherCluster
+	}
 	if p.local.age(kept) > p.cfg.MaxStale {
 		return status.Errorf(codes.Unavailable, "muster: the cluster is unreachable, and the agent's copy is older than its --max-stale of %v", p.cfg.MaxStale)
 	}

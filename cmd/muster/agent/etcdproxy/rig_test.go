@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +20,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -32,6 +34,9 @@ type rig struct {
 	proxy           *Proxy
 	direct, through stubs
 	cut             atomic.Bool
+	target          atomic.Pointer[string] // the address that the proxy's connections reach
+	user            string                 // the proxy's own
+	bindingFile     string
 	link            atomic.Pointer[net.Conn]
 }
 
@@ -40,6 +45,7 @@ type stubs struct {
 	pb.WatchClient
 	pb.LeaseClient
 	pb.AuthClient
+	conn *grpc.ClientConn
 }
 
 // must is for calls that only set a test up.
@@ -54,38 +60,46 @@ func newRig(t *testing.T, prefixes ...string) *rig {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	t.Cleanup(cancel)
-	cfg := server.Default()
-	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost = t.TempDir(), true, 4
-	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
-	cfg.Logger, cfg.Registry = slog.New(slog.DiscardHandler), prometheus.NewRegistry()
-	cfg.WatchProgressNotifyInterval = 500 * time.Millisecond
-	s := must(server.Open(ctx, cfg))
-	t.Cleanup(func() { s.Close(context.WithoutCancel(ctx)) })
-	<-s.Ready()
-	r := &rig{T: t, ctx: ctx, root: ctx, member: strings.TrimPrefix(s.ClientURLs()[0], "http://"), memberMetrics: cfg.Registry}
-	r.cfg = Config{Prefixes: prefixes, Dir: t.TempDir(), MaxStale: time.Hour, MaxRequestBytes: 2 << 20, Logger: cfg.Logger}
-	r.direct = r.dial(r.member)
+	r := &rig{T: t, ctx: ctx, user: "root", bindingFile: filepath.Join(t.TempDir(), "binding")}
+	r.cfg = Config{Prefixes: prefixes, Dir: t.TempDir(), MaxStale: time.Hour, MaxRequestBytes: 2 << 20, Logger: slog.New(slog.DiscardHandler)}
+	r.bootstrap()
 	r.start()
 	t.Cleanup(r.stop)
 	return r
+}
+
+// bootstrap starts a new cluster, to which the proxy's next connection leads.
+func (r *rig) bootstrap() {
+	cfg := server.Default()
+	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost = r.TempDir(), true, 4
+	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
+	cfg.Logger, cfg.Registry = r.cfg.Logger, prometheus.NewRegistry()
+	cfg.WatchProgressNotifyInterval = 500 * time.Millisecond
+	s := must(server.Open(r.ctx, cfg))
+	r.Cleanup(func() { s.Close(context.WithoutCancel(r.ctx)) })
+	<-s.Ready()
+	r.root, r.member, r.memberMetrics = r.ctx, strings.TrimPrefix(s.ClientURLs()[0], "http://"), cfg.Registry
+	r.direct = r.dial(r.member)
+	r.target.Store(new(r.member))
 }
 
 func (r *rig) dial(addr string) stubs {
 	c := must(grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStaticStreamWindowSize(64<<10), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32))))
 	r.Cleanup(func() { c.Close() })
-	return stubs{pb.NewKVClient(c), pb.NewWatchClient(c), pb.NewLeaseClient(c), pb.NewAuthClient(c)}
+	return stubs{pb.NewKVClient(c), pb.NewWatchClient(c), pb.NewLeaseClient(c), pb.NewAuthClient(c), c}
 }
 
-// start runs a proxy whose own user is root.
+// start runs a proxy with the binding of the one before.
 func (r *rig) start() {
-	r.cfg.Client = must(sdk.Open(r.ctx, sdk.Config{
-		Endpoints: []string{r.member}, Username: "root", Password: "root's",
-		Dial: func(_ context.Context, addr string) (net.Conn, error) {
+	ctx := binding.NewContext(r.ctx, binding.New(binding.Config{Policy: binding.Strict, File: r.bindingFile}))
+	r.cfg.Client = must(sdk.Open(ctx, sdk.Config{
+		Endpoints: []string{"member:1"}, Username: r.user, Password: r.user + "'s",
+		Dial: func(context.Context, string) (net.Conn, error) {
 			if r.cut.Load() {
 				return nil, errors.New("the link is cut")
 			}
-			c, err := net.Dial("tcp", addr)
+			c, err := net.Dial("tcp", *r.target.Load())
 			if err == nil {
 				r.link.Store(&c)
 			}

@@ -8,14 +8,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 )
 
 // maxCompacted is how many ids of compacted watches a stream keeps reserved until the client cancels them, as a member does.
 const maxCompacted = 256
-
-var errOtherCluster = status.Error(codes.Unavailable, "muster: another cluster answers the agent than when this watch began")
 
 // watchStream serves one client's Watch stream. One goroutine handles the requests and sends all responses.
 type watchStream struct {
@@ -23,7 +19,8 @@ type watchStream struct {
 	client    grpc.ServerStream
 	caller    caller
 	identity  identity
-	accepted  bool // a member has accepted the caller's token before
+	history   context.Context // of all watchers; see Proxy.history
+	accepted  bool            // a member has accepted the caller's token before
 	watchers  map[int64]*watcher
 	nextID    int64
 	compacted []int64
@@ -50,8 +47,12 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 	ctx, cancel := p.streamContext(ctx)
 	defer cancel(nil)
 	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.logins.identify(c), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
+	s.history = p.history()
 	defer func() {
 		for _, w := range s.watchers {
+			if unavailable(err) && c.history == "" {
+				p.dropped.add(w)
+			}
 			s.remove(w)
 		}
 	}()
@@ -60,6 +61,8 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
+		case <-s.history.Done():
+			err = s.leaveHistory(ctx)
 		case <-s.wake:
 		case r, ok := <-requests:
 			switch {
@@ -103,6 +106,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 		return err
 	}
 	if !first.Canceled {
+		w.began = w.next
 		for free := w.id != 0; !free; s.nextID++ {
 			w.id, free = s.nextID, !s.taken(s.nextID)
 		}
@@ -110,22 +114,33 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 		s.watches.watchers.Add(1)
 		s.restartProgress()
 	}
-	return s.send(first)
+	if err := s.send(first); err != nil || first.Canceled || s.caller.history != "" || !s.dropped.resumesLostHistory(w) {
+		return err
+	}
+	return s.end(w, lostHistory(first.Header))
 }
 
-// connect gives a watcher a feed of its own, unless the member's answer is a refusal.
+// connect gives a watcher a feed of its own, unless the member's answer is a refusal. It returns no
+// answer if it has canceled the watcher because its history is lost.
 func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
 	var f *feed
+	w.topic.history = s.history
 	err = s.caller.retry(ctx, unavailable, func() error {
 		f, first, err = s.openFeed(ctx, s.caller, w.topic, start)
 		return err
 	})
 	switch {
+	case s.history.Err() != nil:
+		if f != nil {
+			f.stop(nil)
+		}
+		running := w.feed != nil
+		if err := s.leaveHistory(ctx); err != nil || running {
+			return nil, err
+		}
+		return s.connect(ctx, w, start)
 	case err != nil:
 		return nil, err
-	case f != nil && w.feed != nil && f.topic != w.topic:
-		f.stop(nil)
-		return nil, errOtherCluster
 	case f != nil:
 		s.accepted = true
 		s.run(f, w)
@@ -211,7 +226,7 @@ func (s *watchStream) deliver(ctx context.Context, w *watcher) error {
 		return s.end(w, d.canceled)
 	case d.stranded:
 		first, err := s.connect(ctx, w, w.next)
-		if err == nil && first.Canceled {
+		if err == nil && first.GetCanceled() {
 			return s.end(w, first)
 		}
 		return err

@@ -107,9 +107,7 @@ func (p *Proxy) Monitoring() http.Handler {
 		reply(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: minor, Storage: minor})
 	})
 	mux.HandleFunc("GET /health", func(w http.ResponseWriter, q *http.Request) {
-		ctx, cancel := context.WithTimeout(caller{}.outgoing(q.Context()), patience)
-		defer cancel()
-		if _, err := pb.NewAuthClient(p.cluster).AuthStatus(ctx, &pb.AuthStatusRequest{}); err != nil {
+		if _, err := p.ping(q.Context()); err != nil {
 			reply(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": status.Convert(err).Message()})
 			return
 		}

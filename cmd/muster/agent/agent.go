@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/agent/sockets"
 	"github.com/musterhq/muster/core/door"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -36,16 +34,17 @@ type agent struct {
 	// control serves the socket in the data directory, which only the agent's own account and root can open.
 	control *http.ServeMux
 
-	copy      registryCopy
-	sockets   sockets.Store
-	listeners []listener
-	reporters []func() partStatus
-	serving   []func() // run once all parts have started
-	stops     []func() error
-	failed    chan error
-	reloading sync.Mutex
-	unapplied error                      // of the reload in progress; guarded by reloading
-	reloaded  atomic.Pointer[partStatus] // nil unless the last reload failed
+	copy        registryCopy
+	credentials credentialState
+	sockets     sockets.Store
+	listeners   []listener
+	reporters   []func() partStatus
+	serving     []func() // run once all parts have started
+	stops       []func() error
+	failed      chan error
+	reloading   sync.Mutex
+	unapplied   error                      // of the reload in progress; guarded by reloading
+	reloaded    atomic.Pointer[partStatus] // nil unless the last reload failed
 }
 
 // open starts the parts of a validated configuration. The agent runs until close, whatever happens to ctx.
@@ -61,11 +60,12 @@ func open(ctx context.Context, cfg *config, log *slog.Logger) (*agent, error) {
 
 func (a *agent) start(ctx context.Context) error {
 	if a.cfg.dataDir != "" {
-		if err := a.lockDataDir(); err != nil {
+		if err := a.openDataDir(); err != nil {
 			return fmt.Errorf("--data-dir: %w", err)
 		}
 		a.sockets = sockets.Inherit(a.log)
 	}
+	a.credentials.tlsFiles = a.cfg.tlsDigest()
 	if err := a.connect(ctx); err != nil {
 		return err
 	}
@@ -86,25 +86,12 @@ func (a *agent) start(ctx context.Context) error {
 	if a.router != nil && a.router.Err() != nil {
 		return a.router.Err()
 	}
+	a.reportAccess()
 	a.sockets.ReleaseUnused()
 	for _, serve := range a.serving {
 		serve()
 	}
 	return nil
-}
-
-func (a *agent) lockDataDir() error {
-	if err := os.MkdirAll(a.cfg.dataDir, 0o700); err != nil {
-		return err
-	}
-	lock, err := vfs.OS().Lock(a.cfg.path("lock"))
-	if errors.Is(err, vfs.ErrLocked) {
-		return fmt.Errorf("another agent or a member is using %s: stop it, or choose another directory", a.cfg.dataDir)
-	}
-	if err == nil {
-		a.onStop(lock.Close)
-	}
-	return err
 }
 
 // onStop adds a step to the shutdown. The steps run in reverse order.

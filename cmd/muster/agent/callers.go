@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cmd/muster/agent/permits"
@@ -66,6 +65,9 @@ type caller struct {
 	permits.Caller
 	session   atomic.Pointer[string] // the token that the password was exchanged for
 	loggingIn chan struct{}
+	// The default user's password is read from passwordFile for each login. loggingIn guards
+	// password, the last one that could be read.
+	passwordFile, password string
 }
 
 type callerKey struct{}
@@ -81,15 +83,16 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	if c.logins, err = lru.New[[sha256.Size]byte, *caller](maxLogins); err != nil {
 		return nil, err
 	}
-	cfg := permits.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.copy.revision, Logger: a.log}
+	cfg := permits.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.copy.revision, History: a.history, Logger: a.log}
 	c.fallback = c.newCaller(permits.Caller{Name: a.cfg.callers.user, Configured: true})
 	if c.fallback.Name != "" {
-		if c.fallback.Password, err = connect.ReadPassword(a.cfg.callers.passwordFile); err != nil {
+		c.fallback.passwordFile = a.cfg.callers.passwordFile
+		if c.fallback.password, err = connect.ReadPassword(c.fallback.passwordFile); err != nil {
 			return nil, fmt.Errorf("--default-password-file: %w", err)
 		}
 		cfg.Default, cfg.Usual = &c.fallback.Caller, permits.Question{Key: discovery.Prefix}
 	}
-	store.Username, store.Password, store.Tokens = "", "", c
+	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
 	if c.client, err = sdk.Open(ctx, store); err != nil {
 		return nil, err
 	}
@@ -99,7 +102,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 }
 
 func (c *callers) newCaller(credentials permits.Caller) *caller {
-	who := &caller{Caller: credentials, loggingIn: make(chan struct{}, 1)}
+	who := &caller{Caller: credentials, password: credentials.Password, loggingIn: make(chan struct{}, 1)}
 	who.Ask = func(ctx context.Context, q permits.Question) (err error) {
 		ctx = context.WithValue(ctx, callerKey{}, who)
 		if q.Write { // the branch never runs, but the cluster checks its permission
@@ -117,18 +120,6 @@ func (c *callers) newCaller(credentials permits.Caller) *caller {
 
 func isEtcdError(err, want error) bool {
 	return err != nil && status.Convert(err).Message() == rpctypes.ErrorDesc(want)
-}
-
-// authEpoch asks on the connection that feeds the copy, so that the copy can't be back from an outage before the permissions are.
-func (a *agent) authEpoch(ctx context.Context) (permits.Epoch, error) {
-	r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-	if errors.Is(err, sdk.ErrUnauthenticated) { // the agent's own password is wrong; this call needs none
-		r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-	}
-	if status.Code(err) == codes.Unimplemented { // a release without users
-		return permits.Epoch{}, nil
-	}
-	return permits.Epoch{Cluster: r.GetHeader().GetClusterId(), UsersOn: r.GetEnabled(), Revision: r.GetAuthRevision()}, err
 }
 
 // enter returns a request's context with the caller that its Authorization header names.
@@ -176,7 +167,12 @@ func (c *callers) Token(ctx context.Context) (string, error) {
 	if token := who.session.Load(); token != nil {
 		return *token, nil
 	}
-	r, err := pb.NewAuthClient(c.client.Conn()).Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: who.Password})
+	if who.passwordFile != "" {
+		if password, err := connect.ReadPassword(who.passwordFile); err == nil { // the status reports a failure
+			who.password = password
+		}
+	}
+	r, err := pb.NewAuthClient(c.client.Conn()).Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: who.password})
 	if err != nil && !isEtcdError(err, rpctypes.ErrGRPCAuthNotEnabled) {
 		return "", err
 	}

@@ -5,10 +5,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/cmd/muster/agent/etcdproxy"
+	"github.com/musterhq/muster/cmd/muster/connect"
 	"github.com/musterhq/muster/core/pki"
 )
 
@@ -108,7 +111,11 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	a.onStop(func() error { proxy.Close(); return nil })
-	a.report(func() partStatus { return etcdStatus(proxy.Status()) })
+	a.report(func() partStatus {
+		s := etcdStatus(proxy.Status(), a.cfg.maxStale)
+		p.checkTLS(&s)
+		return s
+	})
 	flag, _ := p.flagNames()
 	for address, port := range p.ports(secure) {
 		l, err := a.listen(flag, address)
@@ -172,14 +179,53 @@ func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 	return secure, nil
 }
 
-func etcdStatus(s etcdproxy.Status) partStatus {
+// reload refuses TLS files that cannot be used. Each handshake picks up usable ones by itself.
+func (p *etcdPart) reload(part) (func(), error) { return nil, p.loadTLS() }
+
+func (p *etcdPart) loadTLS() error {
+	if p.tls.Cert == "" {
+		return nil
+	}
+	files := p.tls
+	files.Logger = slog.New(slog.DiscardHandler)
+	if _, err := pki.Open(files); err != nil {
+		return fmt.Errorf("the etcd endpoint's TLS files: %w", err)
+	}
+	return nil
+}
+
+// checkTLS adds the problems of the endpoint's TLS files to s.
+func (p *etcdPart) checkTLS(s *partStatus) {
+	if err := errors.Join(connect.CheckCertificate(p.tls.Cert, time.Now()), connect.CheckCAs(p.tls.CA, time.Now())); err != nil {
+		for line := range strings.SplitSeq(err.Error(), "\n") {
+			s.addProblem(true, "%s", line)
+		}
+	} else if err := p.loadTLS(); err != nil {
+		s.addProblem(false, "%v; the previous files stay in use until a restart", err)
+	}
+}
+
+func etcdStatus(s etcdproxy.Status, maxStale time.Duration) partStatus {
 	out := partStatus{Name: "etcd", Details: s, Summary: fmt.Sprintf("watches: %d here, %d at the cluster; prefixes kept: %d", s.Watchers, s.ClusterWatches, len(s.Copies))}
 	for _, c := range s.Copies {
-		if c.Revision == 0 {
-			out.Problems = append(out.Problems, fmt.Sprintf("prefix %q has not been read yet: the agent's user must be allowed to read it", c.Prefix))
-		} else if c.AgeSeconds > 0 {
-			out.Problems = append(out.Problems, fmt.Sprintf("the copy of prefix %q is %.0fs old", c.Prefix, c.AgeSeconds))
+		switch {
+		case c.Forbidden:
+			out.addProblem(false, "the agent's user may not read prefix %q, so its copy is not kept current: grant read permission, or remove it from --etcd-prefixes", c.Prefix)
+		case c.Revision == 0:
+			out.addProblem(false, "prefix %q has not been read yet: the cluster must be reachable, and the agent's user must be allowed to read it", c.Prefix)
+		case c.Obsolete:
+			out.addProblem(false, "the copy of prefix %q is from before the cluster was restored or replaced, and is not used until it has been read again", c.Prefix)
+		case c.AgeSeconds > maxStale.Seconds():
+			out.addProblem(true, "the copy of prefix %q is %.0fs old, more than --max-stale: reads need the cluster", c.Prefix, c.AgeSeconds)
+		case c.AgeSeconds > 0:
+			out.addProblem(false, "the copy of prefix %q is %.0fs old", c.Prefix, c.AgeSeconds)
 		}
+		if c.SaveError != "" {
+			out.addProblem(false, "the copy of prefix %q cannot be saved: %s", c.Prefix, c.SaveError)
+		}
+	}
+	if s.SaveError != "" {
+		out.addProblem(false, "the accounts cannot be saved, so reads need the cluster after a restart: %s", s.SaveError)
 	}
 	return out
 }

@@ -42,7 +42,11 @@ func (a *agent) reload(next *config) error {
 	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
 		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
 	}
-	var steps []func()
+	renew, err := a.reloadCredentials()
+	if err != nil {
+		return err
+	}
+	steps := []func(){renew}
 	for i, p := range a.cfg.parts {
 		if p, ok := p.(reloader); ok {
 			apply, err := p.reload(next.parts[i])

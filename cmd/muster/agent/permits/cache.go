@@ -9,16 +9,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
 const (
-	patience     = time.Second     // for the cluster, when a stored answer exists
-	askTimeout   = 5 * time.Second // otherwise
-	epochAge     = time.Second     // after which a check confirms the epoch
-	idleEpochAge = 5 * time.Second // after which Run confirms it
-	tokenAge     = 5 * time.Second // after which a token is shown to the cluster again: it may have expired
-	tokenIdle    = 5 * time.Minute // after which an unused token is forgotten, as members forget it by default
+	patience     = time.Second      // for the cluster, when a stored answer exists
+	askTimeout   = 5 * time.Second  // otherwise
+	epochAge     = time.Second      // after which a check confirms the epoch
+	idleEpochAge = 5 * time.Second  // after which Run confirms it
+	tokenAge     = 5 * time.Second  // after which a token is shown to the cluster again: it may have expired
+	tokenIdle    = 5 * time.Minute  // after which an unused token is forgotten, as members forget it by default
+	defaultRetry = 30 * time.Second // after which a refused default user is tried again
 	maxCallers   = 256
 	maxVerdicts  = 512 // of one caller
 	maxKeyBytes  = 512 // verdicts on longer keys are not stored
@@ -32,6 +34,8 @@ type Epoch struct {
 	Cluster  uint64 `json:"cluster"`
 	UsersOn  bool   `json:"users_on"`
 	Revision uint64 `json:"revision"`
+	// History is unknown for a cluster that reports none, and in files of earlier releases.
+	History historyid.ID `json:"history,omitzero"`
 }
 
 // A Question asks for permission to read all keys with the prefix Key, or to write the one key.
@@ -59,6 +63,9 @@ type Config struct {
 	Epoch func(context.Context) (Epoch, error)
 	// Version changes whenever the copy does.
 	Version func() int64
+	// History, if set, returns the history that the agent is bound to. Verdicts of another history
+	// never apply.
+	History func() historyid.ID
 	// Default, if set, is asked Usual ahead of its first request.
 	Default *Caller
 	Usual   Question
@@ -79,8 +86,9 @@ type Cache struct {
 	callers map[string]*record
 	round   chan struct{} // closed when the next confirmation to begin has ended
 	asked   time.Time     // when the last confirmation began,
-	version int64         // at which version of the copy,
+	version position      // at which version of the copy,
 	cluster contact       // and how it went
+	status  Status
 }
 
 type record struct {
@@ -108,9 +116,41 @@ func New(cfg Config) *Cache {
 		cfg: cfg, callers: map[string]*record{}, round: make(chan struct{}), hashing: make(chan struct{}, 1),
 		confirm: make(chan struct{}, 1), changed: make(chan struct{}, 1), voided: make(chan struct{}, 1),
 	}
+	if cfg.History == nil {
+		c.cfg.History = func() historyid.ID { return historyid.ID{} }
+	}
 	c.load()
 	return c
 }
+
+// Status describes what a Cache cannot do.
+type Status struct {
+	// Usable reports whether the cache has an epoch of the current history. Without one, every
+	// Check fails.
+	Usable bool
+	// UsersOn reports whether authentication is enabled in that epoch.
+	UsersOn bool
+	// ConfirmErr is the error of the last confirmation, if it failed.
+	ConfirmErr error
+	// SaveErr is the error of the last write of the file, if it failed.
+	SaveErr error
+	// DefaultRefused reports whether the cluster refuses the credentials of Config.Default.
+	DefaultRefused bool
+}
+
+// Status returns the current status.
+func (c *Cache) Status() Status {
+	history := c.cfg.History()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s, epoch := c.status, c.epochLocked(history)
+	s.Usable, s.UsersOn = epoch != nil, epoch != nil && epoch.UsersOn
+	s.DefaultRefused = s.DefaultRefused && s.UsersOn
+	return s
+}
+
+// RecheckDefault asks the cluster about Config.Default again, in the background.
+func (c *Cache) RecheckDefault() { wake(c.voided) }
 
 // Check returns nil if the caller has the permission. Call it after reading from the copy what the caller is to be shown.
 func (c *Cache) Check(ctx context.Context, who *Caller, q Question) error {
@@ -182,6 +222,9 @@ func (c *Cache) ask(ctx context.Context, timeout time.Duration, id string, who *
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if who.Configured && decided(err) {
+		c.status.DefaultRefused = errors.Is(err, sdk.ErrUnauthenticated)
+	}
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		c.forgetLocked(id)

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -46,6 +47,7 @@ type world struct {
 	roles   roles
 	cut     bool
 	written int64
+	bound   historyid.ID // the history that the agent has adopted
 }
 
 func newWorld(t *testing.T) *world {
@@ -96,6 +98,7 @@ func (w *world) restart(t *testing.T) {
 	w.Cache = New(Config{
 		File: w.file, Logger: slog.New(slog.DiscardHandler), Default: w.caller("default"), Usual: Question{Key: "/"},
 		Epoch:   func(ctx context.Context) (Epoch, error) { r, err := w.reach(ctx); return r.Epoch, err },
+		History: func() historyid.ID { w.state.Lock(); defer w.state.Unlock(); return w.bound },
 		Version: func() int64 { w.state.Lock(); defer w.state.Unlock(); return w.written },
 	})
 	ctx, cancel := context.WithCancel(t.Context())

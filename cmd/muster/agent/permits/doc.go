@@ -4,7 +4,8 @@
 // # Rules
 //
 // The cluster alone decides. [Cache.Check] asks it in the caller's name and stores the verdict under the current [Epoch], the version of
-// users and roles. A new epoch voids all verdicts.
+// users and roles. A new epoch voids all verdicts. The epoch includes the cluster's history, so the
+// verdicts of a lost history do not apply after a restore, even while the cluster is unreachable.
 //
 // Check confirms the epoch first if the copy has changed since the last confirmation, or if that is a second old. A caller who lost a
 // permission therefore sees nothing that was written afterwards. Concurrent checks share one confirmation.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -18,6 +19,22 @@ const (
 	slow            // stored verdicts apply, but new questions are still asked
 	lost
 )
+
+// position identifies a state of the copy. Revisions can repeat in a new history.
+type position struct {
+	history  historyid.ID
+	revision int64
+}
+
+func (c *Cache) position() position { return position{c.cfg.History(), c.cfg.Version()} }
+
+// epochLocked returns the epoch, or nil if there is none or it belongs to another history.
+func (c *Cache) epochLocked(history historyid.ID) *Epoch {
+	if c.epoch == nil || c.epoch.History.Conflicts(history) {
+		return nil
+	}
+	return c.epoch
+}
 
 // Run keeps the epoch, the verdicts and the file up to date until ctx ends.
 func (c *Cache) Run(ctx context.Context) {
@@ -33,9 +50,9 @@ func (c *Cache) Run(ctx context.Context) {
 
 // confirmed returns the epoch, after a confirmation if one is due.
 func (c *Cache) confirmed(ctx context.Context) (epoch *Epoch, cluster contact) {
-	version := c.cfg.Version()
+	version := c.position()
 	c.mu.Lock()
-	epoch, cluster = c.epoch, c.cluster
+	epoch, cluster = c.epochLocked(version.history), c.cluster
 	round, due := c.round, version != c.version || cluster == reached && time.Since(c.asked) >= epochAge
 	c.mu.Unlock()
 	if !due {
@@ -53,12 +70,13 @@ func (c *Cache) confirmed(ctx context.Context) (epoch *Epoch, cluster contact) {
 	case <-time.After(limit):
 		late = true
 	}
+	history := c.cfg.History()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if late {
 		c.cluster, c.version = max(c.cluster, slow), version // the next checks don't wait again
 	}
-	return c.epoch, c.cluster
+	return c.epochLocked(history), c.cluster
 }
 
 func (c *Cache) confirmLoop(ctx context.Context) {
@@ -79,7 +97,7 @@ func (c *Cache) confirmLoop(ctx context.Context) {
 		case <-c.confirm:
 			due = true
 		case <-tick.C:
-			version := c.cfg.Version()
+			version := c.position()
 			c.mu.Lock()
 			due = c.cluster != reached || version != c.version || time.Since(c.asked) >= idleEpochAge
 			c.mu.Unlock()
@@ -94,14 +112,14 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	version, began := c.cfg.Version(), time.Now()
+	version, began := c.position(), time.Now()
 	epoch, err := c.cfg.Epoch(ctx)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	back := c.cluster != reached || c.asked.IsZero()
 	c.asked, c.version, c.cluster = began, version, reached
-	if err != nil {
+	if c.status.ConfirmErr = err; err != nil {
 		c.cluster = lost
 		return
 	}
@@ -122,14 +140,16 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 // refreshLoop repeats the questions that a new epoch has voided. Otherwise any change of a role would leave every idle caller without
 // verdicts in the next outage.
 func (c *Cache) refreshLoop(ctx context.Context) {
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-c.voided:
+		case <-retry:
 		}
-		if who := c.cfg.Default; who != nil && errors.Is(c.Check(ctx, who, c.cfg.Usual), sdk.ErrUnauthenticated) {
-			c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", who.Name)
+		if retry = nil; !c.askDefault(ctx) {
+			retry = time.After(defaultRetry)
 		}
 		for {
 			id, who, q := c.nextVoid()
@@ -138,6 +158,25 @@ func (c *Cache) refreshLoop(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// askDefault puts the default user's usual question to the cluster, and reports whether the cluster
+// answered it. It ignores a stored verdict, which may have been given to another password.
+func (c *Cache) askDefault(ctx context.Context) bool {
+	who := c.cfg.Default
+	if who == nil || !c.Status().UsersOn {
+		return true
+	}
+	id, err := c.identify(ctx, who)
+	if err == nil {
+		err = c.ask(ctx, askTimeout, id, who, c.cfg.Usual)
+	}
+	if errors.Is(err, sdk.ErrUnauthenticated) {
+		c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", who.Name)
+		return false
+	}
+	c.recall(id, who, c.cfg.Usual) // attaches the caller to its verdicts from the file
+	return decided(err)
 }
 
 // nextVoid returns a question that needs a new verdict, or no caller.

@@ -1,0 +1,90 @@
+package agent
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+)
+
+// A flag that a reload neither refuses nor applies would be ignored silently.
+func TestEveryFlagIsEitherReloadedOrNeedsARestart(t *testing.T) {
+	reloaded := []string{"log-level", "node-addr"} // see TestAReloadAppliesAllOrNothing
+	old := newConfig(allParts()...)
+	old.schema.flags.VisitAll(func(f *pflag.Flag) {
+		next := newConfig(allParts()...)
+		changed := next.schema.flags.Lookup(f.Name).Value
+		if !slices.ContainsFunc([]string{"7777", "true", "false"}, func(v string) bool { return changed.Set(v) == nil && changed.String() != f.Value.String() }) {
+			t.Fatalf("no other value for --%s", f.Name)
+		}
+		if got := old.schema.needRestart(next.schema); slices.Contains(got, f.Name) == slices.Contains(reloaded, f.Name) {
+			t.Errorf("after a change of --%s, a restart is needed for %q", f.Name, got)
+		}
+	})
+}
+
+func TestAReloadAppliesAllOrNothing(t *testing.T) {
+	f := newFixture(t)
+	f.start(withHTTP + withService)
+	f.awaitReady()
+	const changes = "log-level: debug\nnode-addr: 10.0.0.2\nservices: [{name: api, ports: {http: 80}}]\n"
+	for settings, want := range map[string]string{
+		changes:                              "cannot change http-listen: restart",
+		changes + withHTTP + "max-stale: 1h": "cannot change max-stale",
+		changes + withHTTP + "store: {user: 'a:b'}":  "store",
+		changes + withHTTP + "dns-lisen: x":          "unknown setting",
+		changes + withHTTP + "etcd-prefixes: [a]":    "has settings but no address",
+		"log-level: debug\n" + withHTTP:              "names no services",
+		"log-level: loud\n" + withHTTP + withService: "--log-level",
+	} {
+		f.configure(settings)
+		f.wantFailure(want, "reload")
+		f.awaitProblem(reloadPart, want)
+		if cfg := f.agent.registrar.Config(); f.agent.cfg.level.Level() != slog.LevelInfo || len(cfg.Services) != 1 || cfg.Services[0].Name != "web" {
+			t.Fatalf("the refused reload of %q changed something", settings)
+		}
+	}
+	f.configure(changes + withHTTP)
+	if out, err := f.command("reload"); out != "reloaded\n" || f.agent.cfg.level.Level() != slog.LevelDebug {
+		t.Fatalf("reload: %q, %v; log level %v", out, err, f.agent.cfg.level.Level())
+	}
+	f.awaitNoProblem(reloadPart)
+	f.await("the new service replaces the old one", func() bool {
+		all := f.registry()
+		return strings.Contains(all, "/api/") && strings.Contains(all, "10.0.0.2") && !strings.Contains(all, "/web/")
+	})
+}
+
+// failingPart is a part whose reload fails while it is applied.
+type failingPart struct {
+	recipesPart
+	agent *agent
+	err   error
+}
+
+func (p *failingPart) reload(part) (func(), error) {
+	return func() {
+		if p.err != nil {
+			p.agent.notApplied(p.err)
+		}
+	}, nil
+}
+
+func TestAReloadThatFailsHalfwaySaysSo(t *testing.T) {
+	f := newFixture(t)
+	f.start("")
+	p := &failingPart{agent: f.agent, err: errors.New("no room")}
+	f.agent.reloading.Lock()
+	f.agent.cfg.parts[0] = p
+	f.agent.reloading.Unlock()
+	f.wantFailure("only in part: no room", "reload")
+	f.awaitProblem(reloadPart, "no room")
+	f.agent.reloading.Lock()
+	p.err = nil
+	f.agent.reloading.Unlock()
+	f.done(f.command("reload"))
+	f.awaitNoProblem(reloadPart)
+}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,6 +23,16 @@ type agent struct {
 	ttl    time.Duration
 	owner  string
 	epoch  uint64
+	awaits func(source string) bool // reports whether a source may still call Set for the first time
+
+	history      historyid.ID // in which the lease was granted
+	inherited    bool         // the lease comes from the lease file
+	leaseChecked bool         // the lease was renewed in this pass after a denial
+	former       formerLease
+	shared       int64 // a lease that was left to a clone, for as long as it lives
+	draining     bool  // as in the lease file
+	saveErr      error // the last attempt to write the lease file
+	rejected     map[discovery.Ref]*rejection
 
 	lease   int64
 	granted time.Duration // what the store made of ttl
@@ -37,19 +49,11 @@ type agent struct {
 	failures int
 	retryAt  time.Time
 	lastErr  error
-	heard    atomic.Int64 // when the store last did as it was asked, in nanoseconds since 1970
+	heard    atomic.Int64 // when the store last answered, in nanoseconds since 1970
 }
 
 // resyncEvery is how often everything is read anew although nothing seems wrong.
 const resyncEvery = 60 * time.Second
-
-// remember takes over what the lease file says. The lease is tried before another is granted.
-func (a *agent) remember(m memory) {
-	if id := m.id(); id != 0 {
-		a.lease, a.granted = id, a.ttl
-		a.save(id) // with the new epoch
-	}
-}
 
 // timeout bounds one call, so that several fit between two renewals.
 func (a *agent) timeout() time.Duration {
@@ -64,11 +68,22 @@ func (a *agent) call(ctx context.Context, fn func(context.Context) error) error 
 func (a *agent) bulk(ctx context.Context, n int, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout()+time.Duration(n/50)*100*time.Millisecond)
 	defer cancel()
+	if a.historyChanged() {
+		return errNewHistory
+	}
 	err := fn(ctx)
-	if err == nil {
+	if err == nil || isRejection(err) {
 		a.heard.Store(time.Now().UnixNano())
 	}
+	if a.historyChanged() {
+		return errNewHistory
+	}
 	return err
+}
+
+// backoff returns the time to wait after a number of consecutive failures.
+func (a *agent) backoff(failures int) time.Duration {
+	return backoff(failures, min(maxBackoff, a.ttl/3), a.random())
 }
 
 // step does what is due and returns when it wants to be called again; wishes is asked for what should be stored, after
@@ -77,6 +92,10 @@ func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 	if a.lease == 0 && len(wishes()) == 0 { // a host that only resolves needs no lease
 		a.failures, a.lastErr = 0, nil
 		clear(a.stored)
+		clear(a.rejected)
+		if a.saveErr != nil {
+			a.save()
+		}
 		return now().Add(resyncEvery), true
 	}
 	if t := now(); a.retryAt.After(t) {
@@ -93,8 +112,7 @@ func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 		}
 		a.lastErr = err
 		a.known = false // at the reconnect everything is read anew
-		limit := min(maxBackoff, a.ttl/3)
-		a.retryAt = now().Add(backoff(a.failures, limit, a.random()))
+		a.retryAt = now().Add(a.backoff(a.failures))
 		return a.retryAt, false
 	}
 	if a.failures > 0 {
@@ -108,7 +126,12 @@ func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 	if !a.later.IsZero() && a.later.Before(next) {
 		next = a.later
 	}
-	return next, true
+	for _, r := range a.rejected {
+		if at := now().Add(max(r.retryAt.Sub(now()), minBackoff)); at.Before(next) {
+			next = at
+		}
+	}
+	return next, len(a.rejected) == 0 || len(a.misleading(wishes())) == 0
 }
 
 func errorText(err error) string {
@@ -118,118 +141,53 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// work renews, reads and writes as is due. Losing the lease on the way starts it over once: a new one is granted and
-// everything put under it.
-func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, now func() time.Time) error {
-	for attempt := 0; ; attempt++ {
-		err := a.hold(ctx, now)
-		if err == nil {
+// maxRestarts bounds how often one call of work starts over.
+const maxRestarts = 3
+
+// work renews, reads and writes as is due. It starts over if the lease is lost or has to be replaced.
+func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, now func() time.Time) (err error) {
+	for range 1 + maxRestarts {
+		a.leaseChecked = false
+		if err = a.hold(ctx, now); err == nil {
+			err = a.reconcile(ctx, wishes, now)
+		}
+		if err == nil && a.hasOldTTL() && a.replaceLease(ctx, wishes(), now) == nil {
 			err = a.reconcile(ctx, wishes, now)
 		}
 		switch {
 		case err == nil:
 			return nil
+		case errors.Is(err, errNewHistory):
+			a.logger.Warn("registering under a new lease", "reason", err)
+			a.former = formerLease{id: a.lease, refs: sortedRefs(a.stored)}
+			a.dropLease()
+		case errors.Is(err, errLeaseShared):
+			a.logger.Error("registering under a new lease", "reason", sharedProblem(a.owner))
+			a.shared = a.lease
+			a.dropLease()
+		case errors.Is(err, errLeaseDenied):
+			a.logger.Warn("registering under a new lease", "reason", err)
+			if err := a.replaceLease(ctx, wishes(), now); err != nil {
+				return err
+			}
 		case errors.Is(err, sdk.ErrLeaseNotFound):
 			a.logger.Warn("lease is gone; registering anew", "lease", a.lease)
-			a.lease = 0
+			a.dropLease()
 		case errors.Is(err, discovery.ErrNotHeld):
 			a.known = false
 		default:
 			return err
 		}
-		if attempt == 2 {
-			return err
-		}
 	}
+	return err
 }
 
-// hold makes sure of a live lease: grants one if there is none, renews one that is due.
-func (a *agent) hold(ctx context.Context, now func() time.Time) error {
-	if a.lease == 0 {
-		a.stored, a.known = map[discovery.Ref]held{}, false
-		var l sdk.Lease
-		sent := now()
-		if err := a.call(ctx, func(ctx context.Context) (err error) {
-			l, err = a.store.Grant(ctx, a.ttl)
-			return err
-		}); err != nil {
-			return err
-		}
-		// The file first: a lease that nothing remembers must hold nothing.
-		a.save(l.ID)
-		a.lease, a.granted = l.ID, l.TTL
-		a.renewAt = sent.Add(renewAfter(l.TTL, a.random()))
-		a.logger.Info("lease granted", "lease", l.ID, "ttl", l.TTL)
-		return nil
-	}
-	if now().Before(a.renewAt) {
-		return nil
-	}
-	sent := now()
-	if err := a.call(ctx, func(ctx context.Context) error {
-		l, err := a.store.KeepAlive(ctx, a.lease)
-		if err == nil && l.TTL > 0 {
-			a.granted = l.TTL
-		}
-		return err
-	}); err != nil {
-		return err
-	}
-	a.renewAt = sent.Add(renewAfter(a.granted, a.random()))
-	if !a.known {
-		return nil // everything is about to be read
-	}
-	return a.verify(ctx)
-}
-
-// verify asks which keys the lease holds. One RPC tells of keys that someone deleted or took over.
-func (a *agent) verify(ctx context.Context) error {
-	var keys []string
-	if err := a.call(ctx, func(ctx context.Context) (err error) {
-		keys, err = a.store.Keys(ctx, a.lease)
-		return err
-	}); err != nil {
-		return err
-	}
-	have := make(map[string]bool, len(keys))
-	for _, k := range keys {
-		have[k] = true
-	}
-	want := 0
-	for ref, h := range a.stored {
-		want++
-		missing := !have[ref.InstanceKey()]
-		if h.health != nil {
-			want++
-			missing = missing || !have[ref.HealthKey()]
-		}
-		if missing {
-			a.logger.Warn("a registration is missing from the store; reading everything anew", "instance", ref.String())
-			a.known = false
-			return nil
-		}
-	}
-	if registryKeys(keys) != want {
-		a.known = false
-	}
-	return nil
-}
-
-func registryKeys(keys []string) (n int) {
-	for _, k := range keys {
-		if kind, _, err := discovery.ParseKey(k); err == nil && (kind == discovery.KindInstance || kind == discovery.KindHealth) {
-			n++
-		}
-	}
-	return n
-}
-
-// reconcile carries out the difference between what is wished and what is stored.
+// reconcile makes the store match the wishes. An instance that the store rejects delays no other.
 func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wish, now func() time.Time) error {
 	wishes, records := wish(), map[discovery.Ref]discovery.Record{}
 	if !a.known || !now().Before(a.resync) {
 		var err error
-		if records, err = a.read(ctx, wishes); err != nil {
+		if records, err = a.read(ctx, wishes, now); err != nil {
 			return err
 		}
 		wishes = wish() // what is found registered isn't only starting
@@ -237,50 +195,84 @@ func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wis
 	}
 	p := diff(wishes, a.stored, a.refused, now())
 	a.later = p.later
-	if len(p.deregister) > 0 {
-		if err := a.bulk(ctx, len(p.deregister), func(ctx context.Context) error { return a.store.Deregister(ctx, a.lease, p.deregister...) }); err != nil {
-			return err
-		}
-		for _, ref := range p.deregister {
-			delete(a.stored, ref)
-			delete(a.adopted, ref)
-			delete(a.told, ref)
-			a.logger.Info("deregistered", "instance", ref.String())
-		}
+	a.forgetRejections(p)
+	if err := a.write(ctx, wishes, p.deregister, now, func(refs []discovery.Ref) error { return a.deregister(ctx, refs) }); err != nil {
+		return err
 	}
-	if err := a.register(ctx, wishes, p.register, records); err != nil {
+	if err := a.write(ctx, wishes, p.health, now, func(refs []discovery.Ref) error { return a.setHealth(ctx, wishes, refs, now) }); err != nil {
+		return err
+	}
+	if err := a.write(ctx, wishes, p.register, now, func(refs []discovery.Ref) error { return a.register(ctx, wishes, refs, records) }); err != nil {
 		return err
 	}
 	if again := now().Add(a.granted / 10); len(a.refused) > 0 && again.Before(a.resync) {
-		a.resync = again // whoever has them may leave at any time, and then nobody else brings them back
+		a.resync = again // the other registrar may leave at any time
 	}
-	return a.setHealth(ctx, wishes, p.health, now)
+	if err := a.withdraw(ctx, wishes, now); err != nil {
+		return err
+	}
+	a.retireFormer(ctx, wishes)
+	return nil
 }
 
-// read finds out what is stored: the records of everything wished, and whatever else the lease holds.
-func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish) (map[discovery.Ref]discovery.Record, error) {
-	var keys []string
-	if err := a.call(ctx, func(ctx context.Context) (err error) {
-		keys, err = a.store.Keys(ctx, a.lease)
+func (a *agent) deregister(ctx context.Context, refs []discovery.Ref) error {
+	if err := a.remove(ctx, refs); err != nil {
 		return err
-	}); err != nil {
+	}
+	for _, ref := range refs {
+		delete(a.adopted, ref)
+		delete(a.told, ref)
+		delete(a.rejected, ref)
+		a.logger.Info("deregistered", "instance", ref.String())
+	}
+	return nil
+}
+
+// remove deletes the keys of instances. The transaction has no put, so a full store accepts it.
+func (a *agent) remove(ctx context.Context, refs []discovery.Ref) error {
+	if err := a.bulk(ctx, len(refs), func(ctx context.Context) error { return a.store.Deregister(ctx, a.lease, refs...) }); err != nil {
+		return err
+	}
+	for _, ref := range refs {
+		delete(a.stored, ref)
+	}
+	return nil
+}
+
+// read fetches the records of all wished instances and of whatever else the lease holds.
+func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish, now func() time.Time) (map[discovery.Ref]discovery.Record, error) {
+	keys, err := a.leaseKeys(ctx)
+	if err != nil {
 		return nil, err
+	}
+	if a.shared != 0 {
+		if _, err := a.keysOf(ctx, a.shared); errors.Is(err, sdk.ErrLeaseNotFound) {
+			a.shared = 0
+		}
 	}
 	refs := make(map[discovery.Ref]bool, len(wishes))
 	for ref := range wishes {
-		refs[ref] = true
-	}
-	for _, k := range keys {
-		if kind, ref, err := discovery.ParseKey(k); err == nil && (kind == discovery.KindInstance || kind == discovery.KindHealth) {
+		if a.rejected[ref] == nil {
 			refs[ref] = true
 		}
 	}
-	var records map[discovery.Ref]discovery.Record
-	if err := a.bulk(ctx, len(refs), func(ctx context.Context) (err error) {
-		records, err = a.store.Fetch(ctx, sortedRefs(refs)...)
-		return err
-	}); err != nil {
+	for _, ref := range refsOf(keys) {
+		refs[ref] = true
+	}
+	records := map[discovery.Ref]discovery.Record{}
+	if err := a.isolate(ctx, sortedRefs(refs), now, func(refs []discovery.Ref) error {
+		return a.bulk(ctx, len(refs), func(ctx context.Context) error {
+			some, err := a.store.Fetch(ctx, refs...)
+			maps.Copy(records, some)
+			return err
+		})
+	}, func(discovery.Ref, error) {}); err != nil { // the write of an unreadable instance reports the cause
 		return nil, err
+	}
+	for _, rec := range records {
+		if rec.Lease == a.lease && rec.Instance.Owner == a.owner && rec.Instance.Epoch > a.epoch {
+			return nil, errLeaseShared
+		}
 	}
 	stored := make(map[discovery.Ref]held, len(records))
 	for ref, rec := range records {
@@ -305,9 +297,6 @@ func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish) (map[di
 func (a *agent) register(
 	ctx context.Context, wishes map[discovery.Ref]wish, refs []discovery.Ref, records map[discovery.Ref]discovery.Record,
 ) error {
-	if len(refs) == 0 {
-		return nil
-	}
 	regs := make([]discovery.Registration, 0, len(refs))
 	theirs := map[discovery.Ref]bool{} // in the hands of an earlier registrar of this node
 	for _, ref := range refs {
@@ -328,6 +317,7 @@ func (a *agent) register(
 	}
 	taken := 0
 	for _, ref := range refs {
+		delete(a.rejected, ref)
 		if _, ok := a.refused[ref]; ok {
 			continue
 		}
@@ -386,9 +376,6 @@ func (a *agent) refuse(conflicts []*discovery.ConflictError, wishes map[discover
 }
 
 func (a *agent) setHealth(ctx context.Context, wishes map[discovery.Ref]wish, refs []discovery.Ref, now func() time.Time) error {
-	if len(refs) == 0 {
-		return nil
-	}
 	health := make(map[discovery.Ref]discovery.Health, len(refs))
 	for _, ref := range refs {
 		health[ref] = *wishes[ref].health
@@ -400,37 +387,10 @@ func (a *agent) setHealth(ctx context.Context, wishes map[discovery.Ref]wish, re
 		h := a.stored[ref]
 		h.health, h.wrote = wishes[ref].health, now()
 		a.stored[ref] = h
+		delete(a.rejected, ref)
 		if h.state == discovery.StateStarting {
 			a.logger.Warn("not in traffic yet", "instance", ref.String(), "reason", h.health.Reason)
 		}
 	}
 	return nil
-}
-
-// leave ends the lease, and with it all registrations. What can't be done in time happens by itself when it runs out.
-func (a *agent) leave(ctx context.Context) error {
-	if a.lease == 0 {
-		return nil
-	}
-	if len(a.stored) > 0 {
-		// Readers can't tell a revoked lease from an expired one, but they can tell a deregistration. If it fails, the revocation follows.
-		_ = a.store.Deregister(ctx, a.lease, sortedRefs(a.stored)...)
-	}
-	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
-		return err
-	}
-	a.save(0)
-	a.lease, a.stored = 0, map[discovery.Ref]held{}
-	return nil
-}
-
-// save notes the lease in the file. A file that can't be written doesn't keep the services from being registered.
-func (a *agent) save(lease int64) {
-	m := memory{Epoch: a.epoch, Owner: a.owner}
-	if lease != 0 {
-		m.Lease = hex(lease)
-	}
-	if err := a.file.save(m); err != nil {
-		a.logger.Error("lease file can't be written; after a crash the lease won't be adopted", "error", err)
-	}
 }

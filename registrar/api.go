@@ -54,10 +54,14 @@ func (s Status) why() string {
 		return "draining"
 	case s.Error != "":
 		return s.Error
+	case len(s.Rejected) > 0:
+		return strings.Join(s.Problems, "; ")
 	case len(s.Blocked) > 0:
 		return "in another registrar's hands: " + strings.Join(s.Blocked, ", ")
 	case len(s.Pending) > 0:
 		return "waiting for an address or a first pass: " + strings.Join(s.Pending, ", ")
+	case len(s.Problems) > 0:
+		return strings.Join(s.Problems, "; ")
 	}
 	return "a check is critical"
 }

@@ -185,8 +185,7 @@ func (c *Config) Normalize() error {
 		if err != nil {
 			return invalid("node.name: the host's name is unknown (%w): set it", err)
 		}
-		first, _, _ := strings.Cut(host, ".")
-		c.Node.Name = first
+		c.Node.Name = defaultNodeName(host, os.Getenv, os.ReadFile)
 	}
 	c.Node.Name = strings.ToLower(c.Node.Name)
 	c.Node.Addr = unbracketed(c.Node.Addr)

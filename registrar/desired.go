@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"bytes"
 	"cmp"
 	"strings"
 	"time"
@@ -16,6 +17,11 @@ type wish struct {
 	// pending: nothing can be said of it yet, for its address isn't known, or it was registered before a crash and its
 	// checks have not decided. A record that is already there stays as it is.
 	pending bool
+}
+
+// same reports whether two wishes have the same record and the same statuses.
+func (w wish) same(other wish) bool {
+	return bytes.Equal(w.instance.Encode(), other.instance.Encode()) && w.health.SameStatus(other.health)
 }
 
 // tally remembers of an instance what its checks alone don't tell.

@@ -1,13 +1,12 @@
 package registrar
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 )
 
-// FuzzLeaseFile starts a registrar over any lease file. Either it is refused, or
+// FuzzLeaseFile starts a registrar over any lease file. Either it is set aside, or
 // what it remembers is this owner's and whole: a lease, if it names one, that can
 // be taken over; and it is read again as it was saved.
 func FuzzLeaseFile(f *testing.F) {
@@ -24,20 +23,9 @@ func FuzzLeaseFile(f *testing.F) {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		file, m, err := openLeaseFile(path, "h1")
+		file, m, err := openLeaseFile(path, "h1", discard)
 		if err != nil {
-			if !errors.Is(err, ErrLeaseFile) {
-				t.Fatalf("got %v, want ErrLeaseFile", err)
-			}
-			if err := os.Remove(path); err != nil {
-				t.Fatal(err)
-			}
-			again, _, err := openLeaseFile(path, "h1") // nobody holds its lock any more
-			if err != nil {
-				t.Fatal(err)
-			}
-			again.close()
-			return
+			t.Fatal(err)
 		}
 		defer file.close()
 		if m != (memory{}) && m.Owner != "h1" {
@@ -50,7 +38,7 @@ func FuzzLeaseFile(f *testing.F) {
 			t.Fatal(err)
 		}
 		file.close()
-		file, again, err := openLeaseFile(path, m.Owner)
+		file, again, err := openLeaseFile(path, m.Owner, discard)
 		if err != nil || again != m {
 			t.Fatalf("saved %+v, read %+v, %v", m, again, err)
 		}

@@ -185,12 +185,12 @@ func TestALeaseFileOfAnotherOwnerOrOfGarbage(t *testing.T) {
 	if err := os.WriteFile(path, []byte(`{"lease":"7b","epoch":5,"owner":"h2"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f, m, err := openLeaseFile(path, "h1")
+	f, m, err := openLeaseFile(path, "h1", discard)
 	if err != nil || m != (memory{}) {
 		t.Fatalf("%+v, %v", m, err)
 	}
 	f.close()
-	f, m, err = openLeaseFile(path, "h2")
+	f, m, err = openLeaseFile(path, "h2", discard)
 	if err != nil || m.id() != 0x7b || m.Epoch != 5 {
 		t.Fatalf("%+v, %v", m, err)
 	}
@@ -199,11 +199,13 @@ func TestALeaseFileOfAnotherOwnerOrOfGarbage(t *testing.T) {
 		if err := os.WriteFile(path, []byte(garbage), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := openLeaseFile(path, "h1"); !errors.Is(err, ErrLeaseFile) || !strings.Contains(err.Error(), "repair or remove it") {
-			t.Fatalf("%s: got %v", garbage, err)
+		f, m, err := openLeaseFile(path, "h1", discard)
+		if kept, _ := os.ReadFile(path + ".damaged"); err != nil || m != (memory{}) || string(kept) != garbage {
+			t.Fatalf("%s: got %+v, %v; set aside: %q", garbage, m, err, kept)
 		}
+		f.close()
 	}
-	if _, _, err := openLeaseFile(filepath.Join(dir, "no", "such"), "h1"); !errors.Is(err, ErrLeaseFile) {
+	if _, _, err := openLeaseFile(filepath.Join(dir, "no", "such"), "h1", discard); !errors.Is(err, ErrLeaseFile) {
 		t.Fatalf("got %v", err)
 	}
 }

@@ -18,6 +18,19 @@ type held struct {
 	wrote   time.Time // when its health alone was last written by this process
 }
 
+// misleads reports whether leaving the stored record in place of w could misdirect traffic.
+func (h held) misleads(w wish) bool {
+	if h.state == discovery.StateStarting || h.state == discovery.StateDraining {
+		return false
+	}
+	in, err := discovery.DecodeInstance(w.instance.Ref(), []byte(h.encoded))
+	if err != nil || endpoints(&in) != endpoints(&w.instance) {
+		return true
+	}
+	status := discovery.Effective(&w.instance, w.health, nil, false)
+	return !status.Serving() && status != discovery.Effective(&in, h.health, nil, false)
+}
+
 // plan is what must be done so that the store says what is wished.
 type plan struct {
 	register   []discovery.Ref

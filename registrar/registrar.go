@@ -3,7 +3,6 @@ package registrar
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -27,6 +26,9 @@ type Options struct {
 	Random func() float64
 	// Parallel bounds the probes running at once; 64 if 0.
 	Parallel int
+	// ResumeDrain continues a drain that the previous process did not finish with Close or Undrain,
+	// unless the host has rebooted since. It needs a lease file.
+	ResumeDrain bool
 }
 
 // ErrClosed is returned by methods of a Registrar that was closed.
@@ -37,15 +39,16 @@ var ErrRestart = errors.New("can't be changed by a reload: restart the registrar
 
 // Registrar keeps instances registered. See the package comment.
 type Registrar struct {
-	store  Store
-	logger *slog.Logger
-	runner *probe.Runner
-	file   *leaseFile
-	agent  *agent
-	opened time.Time
-	wake   chan struct{}
-	cancel context.CancelFunc
-	ended  chan struct{} // closed when the agent's goroutine has ended
+	store   Store
+	logger  *slog.Logger
+	runner  *probe.Runner
+	file    *leaseFile
+	agent   *agent
+	reports *reportFile
+	opened  time.Time
+	wake    chan struct{}
+	cancel  context.CancelFunc
+	ended   chan struct{} // closed when the agent's goroutine has ended
 
 	// These belong to the agent's goroutine: where addresses come from, and which were found out when.
 	resolver   *resolver
@@ -73,23 +76,7 @@ type Registrar struct {
 	}
 }
 
-// Status tells how a registrar stands.
-type Status struct {
-	// Lease is 0 if none is held.
-	Lease int64 `json:"lease"`
-	// Registered are the instances that were given traffic, Pending those waiting for their first pass or an address,
-	// Blocked those in another registrar's hands; each as ns/svc/id, sorted.
-	Registered []string `json:"registered"`
-	Pending    []string `json:"pending"`
-	Blocked    []string `json:"blocked"`
-	Draining   bool     `json:"draining"`
-	// Ready tells that all instances are registered and pass or warn.
-	Ready bool `json:"ready"`
-	// Error is what the store said last, empty if all is well.
-	Error string `json:"error,omitempty"`
-}
-
-// Open starts registering. It fails only for what trying again can't help: a bad configuration, an unusable lease file.
+// Open starts registering. It fails only for what trying again can't help: a bad configuration, a lease file that cannot be locked.
 // ctx bounds nothing after Open has returned.
 func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	if opts.Store == nil {
@@ -107,7 +94,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	if opts.Random == nil {
 		opts.Random = rand.Float64
 	}
-	file, mem, err := openLeaseFile(cfg.Lease.File, cfg.Node.Name)
+	file, mem, err := openLeaseFile(cfg.Lease.File, cfg.Node.Name, opts.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -121,8 +108,16 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		// Later incarnations have greater epochs, also if the file was lost.
 		epoch:  max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
 		stored: map[discovery.Ref]held{}, refused: map[discovery.Ref]discovery.State{}, told: map[discovery.Ref]string{},
-		adopted: map[discovery.Ref]bool{}, tallies: map[discovery.Ref]*tally{},
+		adopted: map[discovery.Ref]bool{}, tallies: map[discovery.Ref]*tally{}, rejected: map[discovery.Ref]*rejection{},
+		draining: opts.ResumeDrain && mem.Draining,
+		awaits: func(source string) bool {
+			r.defining.Lock()
+			defer r.defining.Unlock()
+			return r.awaits(source)
+		},
 	}
+	r.mu.draining, r.mu.status.Draining = r.agent.draining, r.agent.draining
+	r.reports = openReportFile(cfg.Lease.File, opts.Logger, r.Checks, r.poke)
 	r.agent.remember(mem)
 	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {
 		err = r.agent.call(actx, func(ctx context.Context) (err error) {
@@ -133,7 +128,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	})
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.probes(opts.Probe), Random: opts.Random,
-		OnChange: func(probe.Key, probe.State) { r.poke() },
+		OnChange: func(probe.Key, probe.State) { r.poke() }, Resume: r.reports.resume,
 	})
 	if err == nil {
 		err = r.redefine()
@@ -144,6 +139,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r.warnOfTags(cfg)
+	r.reports.save(true)
 	go r.run(actx)
 	return r, nil
 }
@@ -159,17 +155,17 @@ func (r *Registrar) poke() {
 // run is the agent's goroutine.
 func (r *Registrar) run(ctx context.Context) {
 	defer close(r.ended)
-	leaving, said := false, ""
+	said := ""
 	for ctx.Err() == nil {
 		// The checks run whether or not the store is there.
 		rerr := r.locate()
 		r.mu.Lock()
 		draining := r.mu.draining
 		r.mu.Unlock()
-		if draining && !leaving {
-			r.agent.retryAt = time.Time{} // a drain has no time to wait a failure out
+		if draining != r.agent.draining {
+			r.agent.retryAt, r.agent.draining = time.Time{}, draining // a drain cannot wait for a backoff
+			r.agent.save()
 		}
-		leaving = draining
 		if text := errorText(rerr); text != said {
 			if said = text; rerr != nil && !draining {
 				r.logger.Warn("services wait for an address to be registered at", "error", rerr)
@@ -180,13 +176,42 @@ func (r *Registrar) run(ctx context.Context) {
 			next = minTime(next, time.Now().Add(time.Second))
 		}
 		r.publish(draining && done, rerr)
-		timer := time.NewTimer(time.Until(next))
+		r.wait(ctx, next)
+	}
+}
+
+const (
+	// historyPoll is how often an idle registrar looks whether its client has adopted a new history.
+	historyPoll = time.Second
+	// historyJitter spreads the registrations of all hosts after that.
+	historyJitter = time.Second
+)
+
+// wait returns at next, when the agent is woken, or shortly after the history has changed.
+func (r *Registrar) wait(ctx context.Context, next time.Time) {
+	a := r.agent
+	timer := time.NewTimer(time.Until(next))
+	defer timer.Stop()
+	var poll <-chan time.Time
+	if a.lease != 0 && a.history.Known() || a.failures > 0 {
+		ticker := time.NewTicker(historyPoll)
+		defer ticker.Stop()
+		poll = ticker.C
+	}
+	for before := a.storeHistory(); ; {
 		select {
 		case <-ctx.Done():
+			return
 		case <-r.wake:
+			return
 		case <-timer.C:
+			return
+		case <-poll:
+			if a.historyChanged() || before.Conflicts(a.storeHistory()) {
+				poll, a.retryAt, a.renewAt = nil, time.Time{}, time.Time{}
+				timer.Reset(time.Duration(a.random() * float64(historyJitter)))
+			}
 		}
-		timer.Stop()
 	}
 }
 
@@ -209,56 +234,18 @@ func checksOf(defs map[discovery.Ref]definition) map[probe.Key]discovery.Check {
 	return out
 }
 
-// publish makes the agent's state visible, and tells Drain.
-func (r *Registrar) publish(drained bool, rerr error) {
-	a := r.agent
-	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(rerr, a.lastErr))}
-	for ref, h := range a.stored {
-		if h.state != discovery.StateStarting {
-			s.Registered = append(s.Registered, ref.String())
-		}
-	}
-	for ref, offered := range a.refused {
-		if offered != discovery.StateStarting {
-			s.Blocked = append(s.Blocked, ref.String())
-		}
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	ready := len(s.Blocked) == 0 && s.Error == "" && r.mu.defs != nil
-	for ref, d := range r.mu.defs {
-		h, ok := a.stored[ref]
-		offered, refused := a.refused[ref]
-		if !ok && !refused || h.state == discovery.StateStarting || offered == discovery.StateStarting {
-			s.Pending = append(s.Pending, ref.String())
-		}
-		ready = ready && ok && (len(d.checks) == 0 || h.health != nil && h.health.Status.Serving())
-	}
-	for _, names := range [][]string{s.Registered, s.Pending, s.Blocked} {
-		slices.Sort(names)
-	}
-	s.Draining = r.mu.draining
-	s.Ready = ready && !s.Draining
-	r.mu.status = s
-	if drained && r.mu.drained != nil {
-		close(r.mu.drained)
-		r.mu.drained = nil
-	}
-}
-
-// Status returns how the registrar stands.
-func (r *Registrar) Status() Status {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.status
-}
-
 // Checks returns how the checks stand.
 func (r *Registrar) Checks() map[probe.Key]probe.State { return r.runner.States() }
 
-// Report tells a ttl check its status.
+// Report sets the status of a ttl check. With a lease file, the report and its deadline survive a
+// restart.
 func (r *Registrar) Report(k probe.Key, s discovery.Status, output string) error {
-	return r.runner.Report(k, s, output)
+	before, _ := r.runner.State(k)
+	if err := r.runner.Report(k, s, output); err != nil {
+		return err
+	}
+	r.reports.save(before.Last != s)
+	return nil
 }
 
 // Config returns the configuration in force.
@@ -277,6 +264,7 @@ func (r *Registrar) Reload(cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
+	defer r.reports.save(true)
 	r.defining.Lock()
 	defer r.defining.Unlock()
 	for _, services := range r.defining.sources {
@@ -333,93 +321,10 @@ func (r *Registrar) warnOfTags(cfg Config) {
 	}
 }
 
-// ErrStoreAway: nothing was heard of the store for so long that leaving went on without it.
-var ErrStoreAway = errors.New("the store doesn't answer")
-
-const (
-	// storeSilence is how long somebody who leaves waits for a store that says nothing, awaySilence once it has been
-	// silent for that long.
-	storeSilence = 3 * time.Second
-	awaySilence  = 500 * time.Millisecond
-)
-
-// Drain takes the instances out of traffic: they are stored as DRAINING, so that DNS and watchers leave them out, and
-// Drain returns after the configured delay from then. It waits no longer than drain.timeout for the store, and a few
-// seconds if nothing is heard of it (ErrStoreAway). If ctx ends it returns at once; the instances stay draining.
-func (r *Registrar) Drain(ctx context.Context) error {
-	r.mu.Lock()
-	if r.mu.closed {
-		r.mu.Unlock()
-		return ErrClosed
-	}
-	delay, timeout := *r.mu.cfg.Drain.Delay, r.mu.cfg.Drain.Timeout
-	if r.mu.drained == nil {
-		r.mu.drained = make(chan struct{})
-	}
-	r.mu.draining = true
-	drained := r.mu.drained
-	r.mu.Unlock()
-	r.poke()
-	if err := r.awaitDrained(ctx, drained, timeout); err != nil {
-		return err
-	}
-	if len(r.Status().Registered) == 0 {
-		return nil // nobody was sent here
-	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// Undrain ends a Drain: the instances get traffic again as their checks allow.
-func (r *Registrar) Undrain() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.mu.draining, r.mu.away = false, false
-	r.poke()
-}
-
-// awaitDrained waits until draining is stored, as long as there is hope.
-func (r *Registrar) awaitDrained(ctx context.Context, drained <-chan struct{}, timeout time.Duration) error {
-	began := time.Now()
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("draining was not stored within %v: %w", timeout, context.DeadlineExceeded))
-	defer cancel()
-	for {
-		hope := time.Until(began.Add(storeSilence))
-		if heard := time.Unix(0, r.agent.heard.Load()); heard.After(began) {
-			hope = time.Until(heard.Add(storeSilence))
-		}
-		if hope <= 0 {
-			r.mu.Lock()
-			r.mu.away = true
-			r.mu.Unlock()
-			return ErrStoreAway
-		}
-		timer := time.NewTimer(hope)
-		select {
-		case <-drained:
-			timer.Stop()
-			return nil
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			return context.Cause(ctx)
-		case <-r.ended:
-			timer.Stop()
-			return ErrClosed
-		}
-	}
-}
-
 // Close ends the lease, and the registrations with it, and stops. It waits a few seconds for the store, or as long as
 // ctx lasts if that is less, though a second at least; if it fails, the error says so and the lease runs out by itself. It may be called again.
 func (r *Registrar) Close(ctx context.Context) error {
-	if !r.halt() {
+	if !r.halt(false) {
 		return nil
 	}
 	patience := storeSilence
@@ -440,13 +345,14 @@ func (r *Registrar) Close(ctx context.Context) error {
 // Abandon stops without a word to the store: the registrations stay until the lease ends, or a registrar with the same
 // lease file adopts it.
 func (r *Registrar) Abandon() {
-	if r.halt() {
+	if r.halt(true) {
 		r.file.close()
 	}
 }
 
-// halt stops the goroutines and reports whether this call did.
-func (r *Registrar) halt() bool {
+// halt stops the goroutines and reports whether this call did. keepReports leaves the state of ttl
+// checks to the next process.
+func (r *Registrar) halt(keepReports bool) bool {
 	r.closing.Lock()
 	defer r.closing.Unlock()
 	r.mu.Lock()
@@ -458,6 +364,7 @@ func (r *Registrar) halt() bool {
 	}
 	r.cancel()
 	<-r.ended
+	r.reports.close(keepReports)
 	_ = r.runner.Close()
 	return true
 }

@@ -30,6 +30,7 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	if len(services) > maxServices {
 		return invalid("%d services come from %s: at most %d are allowed", len(services), source, maxServices)
 	}
+	defer r.reports.save(true)
 	r.defining.Lock()
 	defer r.defining.Unlock()
 	next := make(map[discovery.Ref]ServiceConfig, len(services))

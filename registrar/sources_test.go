@@ -73,7 +73,7 @@ func TestEachSourceChangesOnlyItsOwnInstances(t *testing.T) {
 
 func TestARestartChangesNothingUntilSourcesAndChecksHaveSpoken(t *testing.T) {
 	const late = `{name: ill, checks: [{tcp: "10.0.0.1:81", initial: passing, interval: 1s}]},
-		{name: job, checks: [{ttl: 30s, initial: passing}]}, {name: proxy, checks: [{alias: web}]}, {name: web, checks: [{tcp: "10.0.0.1:80"}]}`
+		{name: job, checks: [{ttl: 1m, initial: passing}]}, {name: proxy, checks: [{alias: web}]}, {name: web, checks: [{tcp: "10.0.0.1:80"}]}`
 	synctest.Test(t, func(t *testing.T) {
 		f, c, cfg := newFake(), &checks{}, config(t, bareConfig)
 		cfg.Lease.File = filepath.Join(t.TempDir(), "lease")

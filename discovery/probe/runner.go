@@ -48,6 +48,8 @@ type State struct {
 	At   time.Time
 	// Since is when Status was entered.
 	Since time.Time
+	// Deadline is when a ttl check fails unless it gets a report. It is zero for other kinds.
+	Deadline time.Time
 }
 
 // Config configures a Runner; the zero Config works.
@@ -62,6 +64,9 @@ type Config struct {
 	Probe func(context.Context, discovery.Check) Result
 	// Random gives numbers in [0,1) for the jitter; math/rand if nil. It must be safe for concurrent use.
 	Random func() float64
+	// Resume, if set, is called when a ttl check starts, and may return its state from an earlier
+	// process. It must not call the Runner.
+	Resume func(Key) (State, bool)
 }
 
 // Runner runs checks. See the package comment.
@@ -183,6 +188,9 @@ func (r *Runner) start(k Key, c discovery.Check) *running {
 		run.tracker.status = c.Initial
 	}
 	run.state = State{Status: run.tracker.Status(), Since: time.Now()}
+	if c.Kind == discovery.CheckTTL {
+		r.initTTL(run)
+	}
 	go func() {
 		defer close(run.done)
 		defer cancel()
@@ -235,25 +243,6 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 	}
 }
 
-// listen waits to be told, and turns critical when it isn't.
-func (r *Runner) listen(ctx context.Context, run *running) {
-	timer := time.NewTimer(run.check.TTL)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case res := <-run.reports:
-			r.observe(run, res)
-			run.taken <- struct{}{}
-			timer.Reset(run.check.TTL)
-		case <-timer.C:
-			r.observe(run, Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("nothing reported for %v", run.check.TTL)})
-			timer.Reset(run.check.TTL)
-		}
-	}
-}
-
 func (r *Runner) observe(run *running, res Result) {
 	res.Output = Clip(res.Output, MaxOutput)
 	now := time.Now()
@@ -266,6 +255,9 @@ func (r *Runner) observe(run *running, res Result) {
 			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: held until it has been healthy for %v", run.check.Damp)
 		}
 		s.Last, s.At = res.Status, now
+	}
+	if run.check.Kind == discovery.CheckTTL {
+		s.Deadline = now.Add(run.check.TTL)
 	}
 	changed := status != s.Status
 	news := !run.tracker.Served() && s.Output != res.Output

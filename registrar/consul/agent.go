@@ -129,6 +129,11 @@ func (a *API) edit(r *request, ns, id string, change func(old *registration) (*r
 			return cmp.Or(a.mayChange(r, s.Instance.Ref()), badRequest("service ID %q comes from the agent's source %q: change it there, or use muster ctl service drain", id, s.Source))
 		}
 	}
+	if left, ok := a.registrations.leftOut()[key]; ok {
+		if err := a.mayChange(r, left.ref); err != nil {
+			return err
+		}
+	}
 	for {
 		old := (*a.registrations.table.Load())[key]
 		next, err := change(old)
@@ -219,6 +224,13 @@ func (a *API) editKnown(r *request, id string, change func(registration) *regist
 }
 
 func (a *API) deregister(r *request) error {
+	key := tableKey(r.namespace(), r.name)
+	if left, ok := a.registrations.leftOut()[key]; ok {
+		if err := a.mayChange(r, left.ref); err != nil {
+			return err
+		}
+		return a.registrations.forget(key)
+	}
 	return a.editKnown(r, r.name, func(registration) *registration { return nil })
 }
 

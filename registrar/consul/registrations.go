@@ -3,23 +3,21 @@ package consul
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/wholefile"
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
+	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 // Source is this API's name at the registrar.
@@ -47,11 +45,6 @@ func keyOf(s *registrar.Service) string {
 	return tableKey(s.Instance.NS, consulview.ServiceID(&s.Instance))
 }
 
-type savedTable struct {
-	Version  int   `json:"version"`
-	Services table `json:"services"`
-}
-
 const tableVersion = 1
 
 // registrations keeps the table, its file and the registrar in step. Consul's clients register once and expect the agent to remember.
@@ -60,36 +53,86 @@ type registrations struct {
 	file      string
 	logger    *slog.Logger
 
-	turn  sync.Mutex            // serializes changes
-	table atomic.Pointer[table] // replaced, never changed
+	turn       sync.Mutex            // serializes changes and guards unrestored
+	table      atomic.Pointer[table] // replaced, never changed
+	unrestored map[string]unrestored
 }
 
+// unrestored is a saved registration that is not valid at present.
+type unrestored struct {
+	registration *registration
+	ref          discovery.Ref
+	err          error
+}
+
+func (g *registrations) stateFile() statefile.Table[*registration] {
+	return statefile.Table[*registration]{Path: g.file, Field: "services", Version: tableVersion}
+}
+
+// load registers the saved services. It sets a damaged file aside.
 func (g *registrations) load() error {
-	saved := savedTable{Version: tableVersion}
-	data, err := os.ReadFile(g.file)
-	if err == nil {
-		err = json.Unmarshal(data, &saved)
+	g.table.Store(&table{})
+	g.unrestored = map[string]unrestored{}
+	for key, r := range g.stateFile().Load(g.logger) {
+		g.unrestored[key] = unrestored{registration: cmp.Or(r, new(registration))}
 	}
-	if saved.Version != tableVersion {
-		err = fmt.Errorf("format version %d is unknown", saved.Version)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s: %w: restore the file, or remove it and have the services register again", g.file, err)
-	}
-	t := table{}
-	for key, r := range saved.Services {
-		cfg, err := cmp.Or(r, new(registration)).config()
-		if err == nil {
-			_, err = g.registrar.Vet(Source, cfg)
-		}
-		if err != nil {
-			g.logger.Error("a service that was registered on the Consul port is left out", "id", key, "error", err)
+	return g.restore()
+}
+
+// restore registers the saved services that are valid now. One may fail for a while, for example
+// until the address that its check names is assigned to this host.
+func (g *registrations) restore() error {
+	g.turn.Lock()
+	defer g.turn.Unlock()
+	next, left := maps.Clone(*g.table.Load()), map[string]unrestored{}
+	for key, old := range g.unrestored {
+		cfg, err := old.registration.config()
+		ref, invalid := g.registrar.Vet(Source, cfg)
+		if err = cmp.Or(err, invalid); err == nil {
+			next[key] = old.registration
 			continue
 		}
-		t[key] = r
+		if old.err == nil {
+			g.logger.Error("a service that was registered on the Consul port is left out", "id", key, "error", err)
+		}
+		left[key] = unrestored{old.registration, ref, err}
 	}
-	g.table.Store(&t)
-	return g.set(t)
+	if err := g.set(next); err != nil {
+		return err
+	}
+	g.table.Store(&next)
+	g.unrestored = left
+	return nil
+}
+
+// leftOut returns the saved registrations that are not restored.
+func (g *registrations) leftOut() map[string]unrestored {
+	g.turn.Lock()
+	defer g.turn.Unlock()
+	return maps.Clone(g.unrestored)
+}
+
+// forget removes a registration that was not restored.
+func (g *registrations) forget(key string) error {
+	g.turn.Lock()
+	defer g.turn.Unlock()
+	before := maps.Clone(g.unrestored)
+	delete(g.unrestored, key)
+	if err := g.save(*g.table.Load()); err != nil {
+		g.unrestored = before
+		return fmt.Errorf("the agent can't save its registrations: %w", err)
+	}
+	return nil
+}
+
+// Problems lists the saved registrations that are not valid, and reports a damaged file.
+func (a *API) Problems() []string {
+	problems := statefile.Problems(a.cfg.File, "some services may have to register again")
+	left := a.registrations.leftOut()
+	for _, key := range slices.Sorted(maps.Keys(left)) {
+		problems = append(problems, fmt.Sprintf("%q was not restored: %v: register it again or deregister it", key, left[key].err))
+	}
+	return problems
 }
 
 func (g *registrations) set(t table) error {
@@ -105,10 +148,11 @@ func (g *registrations) set(t table) error {
 }
 
 func (g *registrations) save(t table) error {
-	if g.file == "" {
-		return nil
+	all := maps.Clone(t)
+	for key, left := range g.unrestored {
+		all[key] = cmp.Or(t[key], left.registration)
 	}
-	return wholefile.Replace(g.file, func(w io.Writer) error { return json.NewEncoder(w).Encode(savedTable{tableVersion, t}) })
+	return g.stateFile().Save(all)
 }
 
 // change lets edit change a copy of the table, and puts that into effect. After an error nothing has changed.
@@ -126,6 +170,7 @@ func (g *registrations) change(edit func(table) error) error {
 	if err := g.set(next); err != nil {
 		return errors.Join(err, g.save(old))
 	}
+	maps.DeleteFunc(g.unrestored, func(key string, _ unrestored) bool { return next[key] != nil })
 	g.table.Store(&next)
 	return nil
 }
@@ -174,6 +219,9 @@ func (g *registrations) reap(ctx context.Context) {
 		})
 		if err != nil {
 			g.logger.Warn("services that stayed critical can't be forgotten yet", "error", err)
+		}
+		if len(g.leftOut()) > 0 {
+			_ = g.restore() // Problems keeps the causes
 		}
 	}
 }

@@ -3,22 +3,18 @@ package source
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/wholefile"
 	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 // APIName is the name of the source API.
@@ -42,12 +38,13 @@ type APIConfig struct {
 
 // API takes services over HTTP, below /v1/agent/services. The router that mounts it must keep web pages out.
 type API struct {
-	cfg APIConfig
+	cfg  APIConfig
+	file statefile.Table[string] // the requests' bodies by id
 
 	mu struct { // held while a change is saved and applied
 		sync.Mutex
-		entries  map[string]entry // by the caller's id
-		problems map[string]string
+		entries    map[string]entry // by the caller's id
+		unrestored map[string]unrestored
 	}
 }
 
@@ -58,43 +55,71 @@ type entry struct {
 	ref     discovery.Ref
 }
 
-// saved is the form of APIConfig.File.
-type saved struct {
-	Version  int               `json:"version"`
-	Services map[string]string `json:"services"` // the requests' bodies by id
+// unrestored is a saved registration that is not valid at present.
+type unrestored struct {
+	entry
+	err error
 }
 
-// OpenAPI registers the services that the file has kept.
+// OpenAPI registers the services that the file has kept. It sets a damaged file aside.
 func OpenAPI(cfg APIConfig) (*API, error) {
-	file := saved{Version: savedVersion}
-	data, err := os.ReadFile(cfg.File)
-	if err == nil {
-		if err = json.Unmarshal(data, &file); err == nil && file.Version != savedVersion {
-			err = fmt.Errorf("version %d is unknown", file.Version)
-		}
+	a := &API{cfg: cfg, file: statefile.Table[string]{Path: cfg.File, Field: "services", Version: savedVersion}}
+	a.mu.entries, a.mu.unrestored = map[string]entry{}, map[string]unrestored{}
+	for id, body := range a.file.Load(cfg.Logger) {
+		a.mu.unrestored[id] = unrestored{entry: entry{body: body}}
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s: %w: repair it, or remove it and register its services again", cfg.File, err)
-	}
-	a := &API{cfg: cfg}
-	a.mu.entries, a.mu.problems = map[string]entry{}, map[string]string{}
-	for id, body := range file.Services {
-		e, err := a.parse(id, body)
-		if err != nil {
-			cfg.Logger.Error("a service from the API was not restored", "id", id, "error", err)
-			a.mu.problems[id] = fmt.Sprintf("%q was not restored: %v", id, err)
-			continue
-		}
-		a.mu.entries[id] = e
-	}
-	return a, a.set(a.mu.entries)
+	return a, a.restore()
 }
 
-// Problems lists the kept services that are no longer valid.
-func (a *API) Problems() []string {
+// restore registers the saved services that are valid now. One may fail for a while, for example
+// until the address that its check names is assigned to this host.
+func (a *API) restore() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Sorted(maps.Values(a.mu.problems))
+	next, left := maps.Clone(a.mu.entries), map[string]unrestored{}
+	for id, old := range a.mu.unrestored {
+		e, err := a.parse(id, old.body)
+		if err == nil {
+			next[id] = e
+			continue
+		}
+		if old.err == nil {
+			a.cfg.Logger.Error("a service from the API was not restored", "id", id, "error", err)
+		}
+		left[id] = unrestored{entry{body: old.body, ref: e.ref}, err}
+	}
+	if err := a.set(next); err != nil {
+		return err
+	}
+	a.mu.entries, a.mu.unrestored = next, left
+	return nil
+}
+
+// Problems lists the saved services that are not valid, and reports a damaged file.
+func (a *API) Problems() []string {
+	problems := statefile.Problems(a.cfg.File, "some services may have to register again")
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(a.mu.unrestored)) {
+		problems = append(problems, fmt.Sprintf("%q was not restored: %v: register it again or delete it", id, a.mu.unrestored[id].err))
+	}
+	return problems
+}
+
+// forget removes a registration that was not restored.
+func (a *API) forget(id string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	old, ok := a.mu.unrestored[id]
+	if !ok {
+		return nil
+	}
+	delete(a.mu.unrestored, id)
+	if err := a.saveLocked(a.mu.entries); err != nil {
+		a.mu.unrestored[id] = old
+		return refuse(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
+	}
+	return nil
 }
 
 // Run forgets the services whose deregister_after has passed, until ctx ends. Programs that crash would otherwise fill the file.
@@ -110,7 +135,16 @@ func (a *API) Run(ctx context.Context) error {
 		if err := a.change(a.dropLapsed); err != nil {
 			a.cfg.Logger.Warn("failed services were not forgotten", "error", err)
 		}
+		if a.incomplete() {
+			_ = a.restore() // Problems keeps the causes
+		}
 	}
+}
+
+func (a *API) incomplete() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.mu.unrestored) > 0
 }
 
 func (a *API) dropLapsed(entries map[string]entry) error {
@@ -146,15 +180,15 @@ func (a *API) change(edit func(map[string]entry) error) error {
 	if err := edit(next); err != nil || maps.EqualFunc(next, a.mu.entries, func(a, b entry) bool { return a.body == b.body }) {
 		return err
 	}
-	if err := a.save(next); err != nil {
+	if err := a.saveLocked(next); err != nil {
 		return refuse(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
 	}
 	if err := a.set(next); err != nil {
-		return errors.Join(err, a.save(a.mu.entries))
+		return errors.Join(err, a.saveLocked(a.mu.entries))
 	}
 	a.mu.entries = next
 	for id := range next {
-		delete(a.mu.problems, id)
+		delete(a.mu.unrestored, id)
 	}
 	return nil
 }
@@ -167,10 +201,13 @@ func (a *API) set(entries map[string]entry) error {
 	return a.cfg.Registrar.Set(APIName, services)
 }
 
-func (a *API) save(entries map[string]entry) error {
-	file := saved{Version: savedVersion, Services: map[string]string{}}
-	for id, e := range entries {
-		file.Services[id] = e.body
+func (a *API) saveLocked(entries map[string]entry) error {
+	bodies := map[string]string{}
+	for id, e := range a.mu.unrestored {
+		bodies[id] = e.body
 	}
-	return wholefile.Replace(a.cfg.File, func(w io.Writer) error { return json.NewEncoder(w).Encode(file) })
+	for id, e := range entries {
+		bodies[id] = e.body
+	}
+	return a.file.Save(bodies)
 }

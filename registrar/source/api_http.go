@@ -148,7 +148,16 @@ func (a *API) replace(q *http.Request, e *entry) error {
 	id := q.PathValue("id")
 	a.mu.Lock()
 	old, had := a.mu.entries[id]
+	left, isLeft := a.mu.unrestored[id]
 	a.mu.Unlock()
+	if isLeft {
+		if err := a.permit(q, left.ref); err != nil {
+			return err
+		}
+		if e == nil {
+			return a.forget(id)
+		}
+	}
 	if had {
 		if err := a.permit(q, old.ref); err != nil {
 			return err

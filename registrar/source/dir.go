@@ -1,24 +1,21 @@
 package source
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
-	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/rootcmd"
-	"github.com/musterhq/muster/internal/yamlfile"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
+	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
 // DirName is the name of the source Dir.
@@ -31,20 +28,38 @@ const (
 
 // Dir registers the services of the files in a folder. A file with a mistake keeps the services of its last good version.
 type Dir struct {
-	path string
-	reg  *registrar.Registrar
-	log  *slog.Logger
+	path  string
+	reg   *registrar.Registrar
+	log   *slog.Logger
+	state statefile.Table[serviceFile]
 
 	mu struct { // held while the folder is read
 		sync.Mutex
-		good     map[string][]registrar.ServiceConfig // by file
+		good     map[string]serviceFile // by path
+		unsaved  bool                   // good differs from the state file
+		resuming bool                   // the other sources may not have claimed their instances yet
 		problems []string
 	}
 }
 
 // OpenDir reads a folder once. Run follows its changes.
 func OpenDir(path string, reg *registrar.Registrar, log *slog.Logger) *Dir {
-	d := &Dir{path: path, reg: reg, log: log}
+	return ResumeDir(path, "", reg, log)
+}
+
+// ResumeDir is like OpenDir, but keeps in stateFile the last good version of each file, and which
+// file owns each instance, so that a restart changes neither.
+func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logger) *Dir {
+	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{Path: stateFile, Field: "files", Version: 1}}
+	d.mu.good, d.mu.resuming = d.state.Load(log), true
+	state, err := rootcmd.ReadFile(stateFile)
+	trusted := err == nil && state.Untrusted == nil
+	for name, file := range d.mu.good {
+		if file.Trusted = file.Trusted && trusted; file.parse(name) != nil {
+			file.services, file.checks = nil, nil
+		}
+		d.mu.good[name] = file
+	}
 	d.Reload()
 	return d
 }
@@ -74,7 +89,11 @@ func (d *Dir) Run(ctx context.Context) error {
 func (d *Dir) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	_, errs := d.readLocked()
+	files, errs := d.readLocked()
+	if files != nil {
+		_, more := d.merge(files)
+		errs = append(errs, more...)
+	}
 	// A service may be moving here from the configuration file in the same reload.
 	return errors.Join(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, registrar.ErrDuplicate) })...)
 }
@@ -83,12 +102,23 @@ func (d *Dir) Check() error {
 func (d *Dir) Reload() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	good, errs := d.readLocked()
-	if good != nil {
-		if err := d.reg.Set(DirName, slices.Concat(slices.Collect(maps.Values(good))...)); err != nil {
+	files, errs := d.readLocked()
+	if files != nil {
+		services, more := d.merge(files)
+		if errs = append(errs, more...); !d.mu.unsaved {
+			d.mu.unsaved = !maps.EqualFunc(files.good, d.mu.good, func(a, b serviceFile) bool { return reflect.DeepEqual(a, b) })
+		}
+		if err := d.reg.Set(DirName, services); err != nil {
 			errs = append(errs, err)
 		} else {
-			d.mu.good = good
+			d.mu.good = files.good
+		}
+	}
+	d.mu.resuming = false
+	if d.mu.unsaved {
+		err := d.state.Save(d.mu.good)
+		if d.mu.unsaved = err != nil; err != nil {
+			errs = append(errs, fmt.Errorf("a restart will forget the last good version of each file: %w: make room on the disk", err))
 		}
 	}
 	var problems []string
@@ -105,107 +135,70 @@ func (d *Dir) Reload() {
 func (d *Dir) Problems() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.mu.problems
+	return slices.Concat(d.mu.problems, statefile.Problems(d.state.Path, "the last good versions of service files may be lost"))
 }
 
-// readLocked returns the services by file, or nil if the folder can't be read.
-func (d *Dir) readLocked() (good map[string][]registrar.ServiceConfig, errs []error) {
-	files, _, err := listFiles(d.path)
+// folder is the result of reading all files.
+type folder struct {
+	good map[string]serviceFile // by path
+	// unloaded maps a service ID to a file that has a check for it and could not be loaded.
+	unloaded map[string]string
+}
+
+// readLocked returns the last good version of each file, or nil if the folder can't be read.
+func (d *Dir) readLocked() (files *folder, errs []error) {
+	paths, _, err := listFiles(d.path)
 	if err != nil {
 		return nil, []error{err}
 	}
-	// Files that have services come first, so that a copy of one doesn't take its instances.
-	slices.SortStableFunc(files, func(a, b string) int { return min(1, len(d.mu.good[b])) - min(1, len(d.mu.good[a])) })
-	good, owners := map[string][]registrar.ServiceConfig{}, map[discovery.Ref]string{}
-	for _, file := range files {
-		services, err := d.readFile(file)
-		if err != nil {
-			errs, services = append(errs, fmt.Errorf("%s: %w", file, err)), d.mu.good[file]
-		}
-		for _, s := range services {
-			ref, _ := d.reg.Vet(DirName, s) // it has passed before
-			if owner, taken := owners[ref]; taken {
-				errs = append(errs, fmt.Errorf("%s: %s is also defined in %s: give it another id", file, ref, owner))
-				continue
+	files = &folder{good: map[string]serviceFile{}, unloaded: map[string]string{}}
+	keepPrevious := func(path string, data []byte, err error) {
+		previous := d.mu.good[path]
+		previous.Yielded = errors.Is(err, registrar.ErrDuplicate)
+		files.good[path], errs = previous, append(errs, fmt.Errorf("%s: %w", path, err))
+		for _, id := range consuljson.CheckedServices(data) {
+			if !previous.defines(id) && !slices.ContainsFunc(previous.checks, func(c consuljson.ExternalCheck) bool { return c.ServiceID == id }) {
+				files.unloaded[id] = path
 			}
-			owners[ref], good[file] = file, append(good[file], s)
 		}
 	}
-	return good, errs
+	for _, path := range paths {
+		file, err := d.readFile(path)
+		if err == nil && d.mu.resuming && d.mu.good[path].Yielded {
+			err = fmt.Errorf("an instance was %w by another source before the restart", registrar.ErrDuplicate)
+		}
+		if file.Owns = d.mu.good[path].Owns; err != nil {
+			keepPrevious(path, file.Data, err)
+		} else {
+			files.good[path] = file
+		}
+	}
+	for _, path := range paths {
+		file := files.good[path]
+		if i := slices.IndexFunc(file.checks, func(c consuljson.ExternalCheck) bool { return !files.defines(c.ServiceID) }); i >= 0 {
+			keepPrevious(path, file.Data, fmt.Errorf("check %q: no file of this folder defines the service ID %q: correct service_id",
+				file.checks[i].Check.ID, file.checks[i].ServiceID))
+		}
+	}
+	return files, errs
 }
 
-func (d *Dir) readFile(path string) ([]registrar.ServiceConfig, error) {
-	file, err := rootcmd.ReadFile(path)
+// readFile returns a file's data even if it is invalid.
+func (d *Dir) readFile(path string) (serviceFile, error) {
+	read, err := rootcmd.ReadFile(path)
 	if err != nil {
-		return nil, err
+		return serviceFile{}, err
 	}
-	services, err := parseFile(strings.ToLower(filepath.Ext(path)), file.Data)
-	if err != nil {
-		return nil, err
+	file := serviceFile{Data: read.Data, Trusted: read.Untrusted == nil}
+	if err := file.parse(path); err != nil {
+		return file, err
 	}
-	for i := range services {
-		if services[i].Trust = registrar.TrustLocal; file.Untrusted == nil {
-			services[i].Trust = registrar.TrustRoot
-		}
-		if _, err := d.reg.Vet(DirName, services[i]); errors.Is(err, registrar.ErrForbidden) {
-			return nil, fmt.Errorf("%w (%w)", err, file.Untrusted)
+	for _, s := range file.services {
+		if _, err := d.reg.Vet(DirName, s); errors.Is(err, registrar.ErrForbidden) {
+			return file, fmt.Errorf("%w (%w)", err, read.Untrusted)
 		} else if err != nil {
-			return nil, err
+			return file, err
 		}
 	}
-	return services, nil
-}
-
-func parseFile(ext string, data []byte) ([]registrar.ServiceConfig, error) {
-	switch ext {
-	case ".json":
-		services, err := consuljson.ParseFile(data)
-		if err == nil && len(services) == 0 && !bytes.Contains(bytes.ToLower(data), []byte(`"services"`)) {
-			err = errors.New(`the file names no service: write Consul's {"service": …}, or end its name in .yaml for Muster's fields`)
-		}
-		return services, err
-	case ".hcl":
-		return nil, errors.New("HCL is not supported: write the service in Consul's JSON or in YAML")
-	}
-	v, err := yamlfile.Parse(data)
-	if err != nil {
-		return nil, err
-	}
-	var file struct {
-		Services []registrar.ServiceConfig `yaml:"services"`
-	}
-	if _, list := v.Field("services"); list {
-		err = v.Decode(&file)
-	} else if v.Kind != yamlfile.Nothing {
-		file.Services = make([]registrar.ServiceConfig, 1)
-		err = v.Decode(&file.Services[0])
-	}
-	if err == nil && file.Services == nil {
-		err = errors.New("the file names no service: delete it, or write services: []")
-	}
-	return file.Services, err
-}
-
-// listFiles returns the service files of a folder, and a stamp that changes when they do.
-func listFiles(dir string) (files []string, stamp string, err error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return nil, err.Error(), err
-	}
-	var b strings.Builder
-	for _, e := range entries {
-		if e.Name()[0] == '.' || !slices.Contains([]string{".yaml", ".yml", ".json", ".hcl"}, strings.ToLower(filepath.Ext(e.Name()))) {
-			continue
-		}
-		path := filepath.Join(dir, e.Name())
-		if info, err := os.Stat(path); err == nil {
-			if !info.Mode().IsRegular() {
-				continue
-			}
-			fmt.Fprintln(&b, info.Size(), info.ModTime().UnixNano(), info.Mode())
-		}
-		b.WriteString(path)
-		files = append(files, path)
-	}
-	return files, b.String(), nil
+	return file, nil
 }

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -21,31 +22,59 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// ParseFile reads the keys service, services, check and checks of a configuration file. Its other keys configure Consul's agent and are skipped.
-func ParseFile(data []byte) ([]registrar.ServiceConfig, error) {
+// ExternalCheck is a check for a service that its own file does not define.
+type ExternalCheck struct {
+	ServiceID       string
+	Check           registrar.CheckConfig
+	DeregisterAfter time.Duration
+}
+
+// ParseFile reads the keys service, services, check and checks of a configuration file. Its other
+// keys configure Consul's agent and are skipped.
+func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) {
 	var file struct {
 		Service, Services many[Service]
 		Check, Checks     many[Check]
 	}
 	if err := Unmarshal(data, &file); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	services := append(file.Service, file.Services...)
+	var external []ExternalCheck
 	for _, c := range append(file.Check, file.Checks...) {
-		i := slices.IndexFunc(services, func(s Service) bool { return s.ID == c.ServiceID })
-		if i < 0 {
-			return nil, fmt.Errorf("check %q: service_id must name a service of the same file; checks of a whole node are not supported", c.OwnID())
+		if c.ServiceID == "" {
+			return nil, nil, fmt.Errorf("check %q: service_id must name a service; checks of a whole node are not supported", c.OwnID())
 		}
-		services[i] = services[i].With(c)
+		if i := slices.IndexFunc(services, func(s Service) bool { return s.ID == c.ServiceID }); i >= 0 {
+			services[i] = services[i].With(c)
+			continue
+		}
+		s, err := Service{ID: c.ServiceID, Name: c.ServiceID}.With(c).Config()
+		if err != nil {
+			return nil, nil, err
+		}
+		external = append(external, ExternalCheck{c.ServiceID, s.Checks[0], s.DeregisterAfter})
 	}
 	out := make([]registrar.ServiceConfig, len(services))
 	for i, s := range services {
 		var err error
 		if out[i], err = s.Config(); err != nil {
-			return nil, fmt.Errorf("service %q: %w", s.Name, err)
+			return nil, nil, fmt.Errorf("service %q: %w", s.Name, err)
 		}
 	}
-	return out, nil
+	return out, external, nil
+}
+
+// CheckedServices returns the service IDs that the checks of a file name. It also works on HCL and
+// on invalid JSON.
+func CheckedServices(data []byte) (ids []string) {
+	if text, err := textfile.Unmark(data); err == nil {
+		data = text
+	}
+	for _, match := range regexp.MustCompile(`(?i)\bservice_?id"?\s*[:=]\s*"([^"]+)"`).FindAllSubmatch(data, -1) {
+		ids = append(ids, string(match[1]))
+	}
+	return ids
 }
 
 // Unmarshal is json.Unmarshal with errors for people.

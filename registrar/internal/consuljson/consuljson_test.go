@@ -18,7 +18,7 @@ const web = `{"name": "Web_1", "ID": "h:web:80", "port": 80, "tags": ["v2", ""],
 		{"TTL": 15000000000, "Timeout": "1s", "Status": "passing", "DeregisterCriticalServiceAfter": "5s"}]}`
 
 func TestAFileKeepsConsulsMeaning(t *testing.T) {
-	got, err := ParseFile([]byte(`{"datacenter": "eu", "service": ` + web + `, "check": {"name": "disk", "service_id": "h:web:80", "args": ["df", "-h"]}}`))
+	got, _, err := ParseFile([]byte(`{"datacenter": "eu", "service": ` + web + `, "check": {"name": "disk", "service_id": "h:web:80", "args": ["df", "-h"]}}`))
 	want := []registrar.ServiceConfig{{
 		Foreign: true, Name: "Web_1", ID: "h:web:80", Ports: map[string]registrar.Port{"": {Number: 80, Proto: "tcp"}}, Tags: []string{"v2"},
 		Meta: map[string]string{"Snake_Key": "x"}, TaggedAddrs: map[string]string{"wan": "192.0.2.1", "wan:port": "81"},
@@ -52,7 +52,7 @@ func TestMistakesAreNamed(t *testing.T) {
 		`{"service": {"name": "a", "check": {"script": "true"}}}`: "without a shell",
 		`{"check": {"name": "mem", "ttl": "5s"}}`:                 "whole node",
 	} {
-		if _, err := ParseFile([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := ParseFile([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", file, err, want)
 		}
 	}

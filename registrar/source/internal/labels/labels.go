@@ -68,7 +68,29 @@ func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 	if _, said := groups[""]["enable"]; said && len(groups[""]) == 1 && len(groups) > 1 {
 		delete(groups, "")
 	}
+	for _, group := range slices.Sorted(maps.Keys(groups)) {
+		if group != "" && groups[""] != nil && looksLikeCheck(groups[group]) {
+			delete(groups, "")
+			services, err := w.build(groups)
+			return services, errors.Join(err, fmt.Errorf("the main service is held back, because muster.%.80s.* may be its check: write muster.check.*", group))
+		}
+	}
 	return w.build(groups)
+}
+
+// looksLikeCheck reports whether a group of labels names a kind of check where a service's field
+// belongs, as the misspelled muster.checks.http does.
+func looksLikeCheck(keys map[string]string) bool {
+	kinds := []string{"http", "https", "tcp", "udp", "grpc", "ttl", "exec", "alias", "container"}
+	found := false
+	for key := range keys {
+		parts := strings.Split(key, ".")
+		if slices.Contains(fields, parts[0]) {
+			return false
+		}
+		found = found || slices.Contains(kinds, parts[len(parts)-1])
+	}
+	return found
 }
 
 func enabled(keys map[string]string) (bool, error) {

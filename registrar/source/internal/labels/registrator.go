@@ -21,6 +21,9 @@ var attributes = map[string]string{
 	"ignore":                 "", "check_grpc_use_tls": "", "check_tls_skip_verify": "",
 }
 
+// unknownCheck is the attribute that holds the name of an unknown SERVICE_CHECK_* variable.
+const unknownCheck = "check_?"
+
 // registrator translates SERVICE_* variables and labels into ours: one service for each port, with registrator's names and ids.
 func (w *Workload) registrator() map[string]map[string]string {
 	byPort := w.attributesByPort()
@@ -60,11 +63,14 @@ func (w *Workload) attributesByPort() map[uint32]map[string]string {
 		if n, err := strconv.ParseUint(first, 10, 16); err == nil {
 			port, name = uint32(n), rest
 		}
-		if _, known := attributes[name]; !ok || !known && !isLabel {
+		if _, known := attributes[name]; !ok || !known && !isLabel && !strings.HasPrefix(name, "check_") {
 			return
 		}
 		if byPort[port] == nil {
 			byPort[port] = map[string]string{}
+		}
+		if _, known := attributes[name]; !known && !isLabel {
+			name, value = unknownCheck, "SERVICE_"+strings.ToUpper(name)
 		}
 		byPort[port][name] = value
 	}
@@ -81,7 +87,7 @@ func (w *Workload) attributesByPort() map[uint32]map[string]string {
 func translate(said map[string]string) map[string]string {
 	keys := map[string]string{}
 	for name, value := range said {
-		if key, known := attributes[name]; !known {
+		if key, known := attributes[name]; !known && name != unknownCheck {
 			keys["meta."+name] = value
 		} else if key != "" && value != "" {
 			keys[key] = value
@@ -97,6 +103,12 @@ func translate(said map[string]string) map[string]string {
 		maps.DeleteFunc(keys, func(key, _ string) bool {
 			return strings.HasPrefix(key, "check.") && !(ttl && (key == "check.ttl" || key == "check.initial"))
 		})
+		// An unknown kind of check becomes an unknown key, so that the service is not served unchecked.
+		for name := range said {
+			if _, known := attributes[name]; !ttl && !known && strings.HasPrefix(name, "check_") {
+				keys[cmp.Or(said[unknownCheck], "SERVICE_"+strings.ToUpper(name))] = ""
+			}
+		}
 	}
 	return keys
 }

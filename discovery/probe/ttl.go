@@ -1,0 +1,59 @@
+package probe
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// initTTL sets the first deadline of a ttl check that is not running yet. A resumed check keeps its
+// deadline, and fails at once if that has passed.
+func (r *Runner) initTTL(run *running) {
+	now, ttl := time.Now(), run.check.TTL
+	run.state.Deadline = now.Add(ttl)
+	if r.cfg.Resume == nil {
+		return
+	}
+	s, ok := r.cfg.Resume(run.key)
+	if !ok {
+		return
+	}
+	run.tracker.status, run.tracker.served = s.Status, s.Served
+	s.Deadline = now.Add(min(s.Deadline.Sub(now), ttl)) // the clock or the TTL may have changed
+	for missed := 0; !s.Deadline.After(now); missed++ {
+		if missed == run.tracker.fall {
+			s.Deadline = now.Add(ttl)
+			break
+		}
+		if run.tracker.Observe(discovery.StatusCritical) {
+			s.Status, s.Since = run.tracker.Status(), now
+		}
+		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, expired(ttl).Output
+		s.Decided, s.Deadline = s.Decided || run.tracker.Failing(), s.Deadline.Add(ttl)
+	}
+	run.state = s
+}
+
+func expired(ttl time.Duration) Result {
+	return Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("nothing reported for %v", ttl)}
+}
+
+// listen applies the reports of a ttl check, and a critical result whenever its deadline passes.
+func (r *Runner) listen(ctx context.Context, run *running) {
+	timer := time.NewTimer(time.Until(run.state.Deadline)) // only this goroutine writes the state
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case res := <-run.reports:
+			r.observe(run, res)
+			run.taken <- struct{}{}
+		case <-timer.C:
+			r.observe(run, expired(run.check.TTL))
+		}
+		timer.Reset(run.check.TTL)
+	}
+}

@@ -1,0 +1,140 @@
+// Package statefile reads and writes the JSON files in which a registrar and its sources keep state
+// across restarts. A damaged file is renamed and reported; it never prevents a start.
+package statefile
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+
+	"github.com/musterhq/muster/internal/wholefile"
+)
+
+const damagedSuffix = ".damaged"
+
+// SetAside renames a damaged file and logs the cause.
+func SetAside(path string, cause error, log *slog.Logger) {
+	if err := os.Rename(path, path+damagedSuffix); err != nil {
+		log.Error("damaged state file is ignored and cannot be renamed", "file", path, "cause", cause, "error", err)
+		return
+	}
+	log.Error("damaged state file was set aside", "file", path, "kept_as", path+damagedSuffix, "cause", cause)
+}
+
+// Problems returns one line while a damaged version of path exists. consequence describes what was
+// lost.
+func Problems(path, consequence string) []string {
+	if path == "" {
+		return nil
+	}
+	if _, err := os.Lstat(path + damagedSuffix); err != nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s was damaged and set aside, so %s: delete %s to clear this message", path, consequence, path+damagedSuffix)}
+}
+
+// Table is a file of the form {"version": Version, Field: {KEY: VALUE, ...}}. With an empty Path it
+// stores nothing.
+type Table[V any] struct {
+	Path    string
+	Field   string
+	Version int
+}
+
+// Load returns the entries of the file, or an empty map if there is none. It sets a damaged file
+// aside and replaces it with the entries that were still readable.
+func (t Table[V]) Load(log *slog.Logger) map[string]V {
+	entries := map[string]V{}
+	if t.Path == "" {
+		return entries
+	}
+	data, err := os.ReadFile(t.Path)
+	if err == nil {
+		err = t.decode(data, entries)
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		return entries
+	}
+	SetAside(t.Path, err, log)
+	if len(entries) > 0 {
+		if err := t.Save(entries); err != nil {
+			log.Error("entries salvaged from a damaged state file were not saved", "file", t.Path, "error", err)
+		}
+	}
+	return entries
+}
+
+// decode reads entry by entry, so that the entries before a truncation survive.
+func (t Table[V]) decode(data []byte, entries map[string]V) error {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	version := t.Version
+	var invalid error
+	err := decodeObject(dec, func(field string) error {
+		switch field {
+		case "version":
+			return dec.Decode(&version)
+		case t.Field:
+			return decodeObject(dec, func(key string) error {
+				var raw json.RawMessage
+				if err := dec.Decode(&raw); err != nil {
+					return err
+				}
+				var value V
+				if err := json.Unmarshal(raw, &value); err != nil {
+					invalid = errors.Join(invalid, fmt.Errorf("entry %.80q: %w", key, err))
+				} else {
+					entries[key] = value
+				}
+				return nil
+			})
+		}
+		return dec.Decode(new(json.RawMessage))
+	})
+	if version != t.Version {
+		clear(entries)
+		return fmt.Errorf("format version %d is unknown", version)
+	}
+	return errors.Join(invalid, err)
+}
+
+// decodeObject calls decodeValue for each key of the next object. It treats null as an empty object.
+func decodeObject(dec *json.Decoder, decodeValue func(key string) error) error {
+	token, err := dec.Token()
+	if err != nil || token == nil {
+		return err
+	}
+	if token != json.Delim('{') {
+		return errors.New("expected a JSON object")
+	}
+	for dec.More() {
+		if token, err = dec.Token(); err != nil {
+			return err
+		}
+		key, _ := token.(string)
+		if err := decodeValue(key); err != nil {
+			return err
+		}
+	}
+	_, err = dec.Token()
+	return err
+}
+
+// Save replaces the file atomically.
+func (t Table[V]) Save(entries map[string]V) error {
+	if t.Path == "" {
+		return nil
+	}
+	data, err := json.Marshal(entries)
+	if err != nil {
+		return err
+	}
+	return wholefile.Replace(t.Path, func(w io.Writer) error {
+		_, err := fmt.Fprintf(w, "{\"version\":%d,%q:%s}\n", t.Version, t.Field, data)
+		return err
+	})
+}

@@ -1,0 +1,264 @@
+package registrar
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Reasons to give up a lease that may still exist.
+var (
+	errNewHistory  = errors.New("the cluster was restored or replaced")
+	errLeaseShared = errors.New("another registrar writes under this lease")
+	// A member refuses to renew a lease, or to attach a key to it, unless the caller may write all of
+	// its keys.
+	errLeaseDenied = errors.New("the lease holds a key for which this user has lost permission")
+)
+
+// formerLease is a lease that the agent has replaced and has yet to clean up.
+type formerLease struct {
+	id   int64
+	refs []discovery.Ref // the instances that it was known to hold
+	// revoke is false for a lease of another history, where the ID may belong to another client.
+	revoke bool
+}
+
+// remember takes over the lease file's lease, which is tried before another is granted.
+func (a *agent) remember(m memory) {
+	if id := m.id(); id != 0 {
+		a.lease, a.granted, a.history, a.inherited = id, a.ttl, m.History, true
+		a.save() // with the new epoch
+	}
+}
+
+// storeHistory returns the history that the store's client is bound to, if it is known.
+func (a *agent) storeHistory() historyid.ID {
+	s, ok := a.store.(interface{ History() string })
+	if !ok {
+		return historyid.ID{}
+	}
+	id, _ := historyid.Parse(s.History()) // an invalid ID is unknown
+	return id
+}
+
+// historyChanged reports whether the lease belongs to another history than the store's.
+func (a *agent) historyChanged() bool { return a.lease != 0 && a.history.Conflicts(a.storeHistory()) }
+
+// hold grants a lease if there is none, and renews one that is due.
+func (a *agent) hold(ctx context.Context, now func() time.Time) error {
+	if a.lease == 0 {
+		return a.grant(ctx, now)
+	}
+	if now().Before(a.renewAt) {
+		return nil
+	}
+	if err := a.renew(ctx, now); err != nil {
+		return err
+	}
+	if current := a.storeHistory(); !a.history.Known() && current.Known() {
+		a.history = current
+		a.save()
+	} else if a.saveErr != nil {
+		a.save()
+	}
+	if !a.known {
+		return nil // everything is about to be read
+	}
+	return a.verify(ctx)
+}
+
+// grant takes a new lease, under which nothing is stored yet.
+func (a *agent) grant(ctx context.Context, now func() time.Time) error {
+	var l sdk.Lease
+	sent := now()
+	err := a.call(ctx, func(ctx context.Context) (err error) {
+		l, err = a.store.Grant(ctx, a.ttl)
+		return err
+	})
+	if errors.Is(err, sdk.ErrNoSpace) {
+		return fmt.Errorf("no lease: %w: %s", err, noSpaceRemedy)
+	}
+	if err != nil {
+		return err
+	}
+	a.lease, a.granted, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
+	a.stored, a.known = map[discovery.Ref]held{}, false
+	a.renewAt = sent.Add(renewAfter(l.TTL, a.random()))
+	for _, r := range a.rejected {
+		r.retryAt = time.Time{}
+	}
+	a.save() // before the first write, so that a restart finds every key
+	a.logger.Info("lease granted", "lease", l.ID, "ttl", l.TTL)
+	return nil
+}
+
+func (a *agent) renew(ctx context.Context, now func() time.Time) error {
+	sent := now()
+	err := a.call(ctx, func(ctx context.Context) error {
+		l, err := a.store.KeepAlive(ctx, a.lease)
+		if err == nil && l.TTL > 0 {
+			a.granted = l.TTL
+		}
+		return err
+	})
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return errLeaseDenied
+	}
+	if err == nil {
+		a.renewAt = sent.Add(renewAfter(a.granted, a.random()))
+	}
+	return err
+}
+
+// leaseKeys returns the keys that the lease holds.
+func (a *agent) leaseKeys(ctx context.Context) ([]string, error) {
+	keys, err := a.keysOf(ctx, a.lease)
+	if errors.Is(err, sdk.ErrPermissionDenied) {
+		return nil, errLeaseDenied
+	}
+	return keys, err
+}
+
+func (a *agent) keysOf(ctx context.Context, lease int64) (keys []string, err error) {
+	err = a.call(ctx, func(ctx context.Context) (err error) {
+		keys, err = a.store.Keys(ctx, lease)
+		return err
+	})
+	return keys, err
+}
+
+// refsOf returns the instance of each instance key and health key.
+func refsOf(keys []string) (refs []discovery.Ref) {
+	for _, k := range keys {
+		if kind, ref, err := discovery.ParseKey(k); err == nil && (kind == discovery.KindInstance || kind == discovery.KindHealth) {
+			refs = append(refs, ref)
+		}
+	}
+	return refs
+}
+
+// verify detects, with one call, keys that were deleted or taken over.
+func (a *agent) verify(ctx context.Context) error {
+	keys, err := a.leaseKeys(ctx)
+	if err != nil {
+		return err
+	}
+	have := make(map[string]bool, len(keys))
+	for _, k := range keys {
+		have[k] = true
+	}
+	want := 0
+	for ref, h := range a.stored {
+		want++
+		missing := !have[ref.InstanceKey()]
+		if h.health != nil {
+			want++
+			missing = missing || !have[ref.HealthKey()]
+		}
+		if missing {
+			a.logger.Warn("a registration is missing from the store; reading everything anew", "instance", ref.String())
+			a.known = false
+			return nil
+		}
+	}
+	if len(refsOf(keys)) != want {
+		a.known = false
+	}
+	return nil
+}
+
+// dropLease forgets the lease, so that hold grants another.
+func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]held{} }
+
+// hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
+func (a *agent) hasOldTTL() bool { return a.inherited && (a.granted-a.ttl).Abs() >= time.Second }
+
+// replaceLease takes a new lease. It copies the instances whose state is not known yet, and leaves
+// the others to reconcile. If the grant fails, the old lease stays.
+func (a *agent) replaceLease(ctx context.Context, wishes map[discovery.Ref]wish, now func() time.Time) error {
+	old, stored := a.lease, a.stored
+	if err := a.grant(ctx, now); err != nil {
+		return err
+	}
+	a.former = formerLease{id: old, refs: sortedRefs(stored), revoke: true}
+	for _, ref := range a.former.refs {
+		in, err := discovery.DecodeInstance(ref, []byte(stored[ref].encoded))
+		if err != nil || !wishes[ref].pending {
+			continue
+		}
+		err = a.call(ctx, func(ctx context.Context) error {
+			return a.store.Register(ctx, a.lease, discovery.Registration{Instance: in, Health: stored[ref].health})
+		})
+		if _, err = discovery.Conflicts(err); err != nil && !isRejection(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// retireFormer removes the unwanted instances of the former lease. It ignores errors, because that
+// lease expires by itself.
+func (a *agent) retireFormer(ctx context.Context, wishes map[discovery.Ref]wish) {
+	former := a.former
+	if a.former = (formerLease{}); former.id == 0 || former.id == a.lease {
+		return
+	}
+	if former.revoke && a.call(ctx, func(ctx context.Context) error { return a.store.Revoke(ctx, former.id) }) == nil {
+		return
+	}
+	keys, _ := a.keysOf(ctx, former.id)
+	unwanted := map[discovery.Ref]bool{}
+	for _, ref := range slices.Concat(former.refs, refsOf(keys)) {
+		if _, wanted := wishes[ref]; !wanted {
+			unwanted[ref] = true
+		}
+	}
+	_ = a.bulk(ctx, 50*min(len(unwanted), 10), func(ctx context.Context) error {
+		for ref := range unwanted {
+			records, _ := a.store.Fetch(ctx, ref)
+			if in := records[ref].Instance; in.Owner == a.owner && in.Epoch <= a.epoch && !a.awaits(in.Source) {
+				_ = a.store.Deregister(ctx, former.id, ref)
+			}
+		}
+		return nil
+	})
+}
+
+// leave deregisters all instances and revokes the lease. If it fails, the lease expires by itself.
+func (a *agent) leave(ctx context.Context) error {
+	a.draining = false
+	if a.lease == 0 || a.historyChanged() {
+		a.dropLease()
+		a.save()
+		return nil
+	}
+	defer a.save()
+	if len(a.stored) > 0 {
+		// Readers can distinguish a deregistration from an expiry, but not a revocation.
+		_ = a.store.Deregister(ctx, a.lease, sortedRefs(a.stored)...)
+	}
+	if err := a.store.Revoke(ctx, a.lease); err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
+		return err
+	}
+	a.dropLease()
+	return nil
+}
+
+// save writes the lease file. A failure is reported and retried, and delays nothing.
+func (a *agent) save() {
+	m := memory{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Draining: a.draining}
+	if a.lease != 0 {
+		m.Lease, m.History = hex(a.lease), a.history
+	}
+	err := a.file.save(m)
+	if err != nil && a.saveErr == nil {
+		a.logger.Error("lease file can't be written; after a crash the lease won't be adopted", "error", err)
+	}
+	a.saveErr = err
+}

@@ -1,0 +1,28 @@
+package registrar
+
+import (
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// defaultNodeName returns the first label of the host name, unless that is a Kubernetes pod's name.
+// A pod's name may contain dots, and its host name is cut to 63 characters, so only the whole name
+// is unique. readFile is called only inside Kubernetes.
+func defaultNodeName(host string, getenv func(string) string, readFile func(string) ([]byte, error)) string {
+	first, _, _ := strings.Cut(host, ".")
+	if getenv("KUBERNETES_SERVICE_HOST") == "" && getenv("POD_NAMESPACE") == "" {
+		return first
+	}
+	pod := getenv("POD_NAME")
+	if pod != "" && host == strings.TrimRight(pod[:min(len(pod), discovery.MaxLabel)], "-.") && pod != first {
+		return discovery.Label(pod)
+	}
+	if pod == "" && host != first && !strings.Contains(host, ".svc.") {
+		// The kubelet writes another first line for a pod that has its node's host name.
+		if hosts, _ := readFile("/etc/hosts"); strings.HasPrefix(string(hosts), "# Kubernetes-managed hosts file.\n") {
+			return discovery.Label(host)
+		}
+	}
+	return first
+}

@@ -1,0 +1,199 @@
+package registrar
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/registrar/internal/statefile"
+)
+
+const (
+	reportsSuffix = ".checks" // appended to the lease file's name
+	// reportGap is the least time between two writes that only move deadlines.
+	reportGap = time.Second
+	// reportRetry is the time between attempts to write the file after a failure.
+	reportRetry = 5 * time.Second
+)
+
+// savedCheck is the stored state of one ttl check. Times are Unix milliseconds.
+type savedCheck struct {
+	Status   string `json:"status"`
+	Served   bool   `json:"served,omitempty"`
+	Decided  bool   `json:"decided,omitempty"`
+	Output   string `json:"output,omitempty"`
+	At       int64  `json:"at,omitempty"`
+	Since    int64  `json:"since"`
+	Deadline int64  `json:"deadline"`
+}
+
+func toSaved(s probe.State) savedCheck {
+	c := savedCheck{
+		Status: s.Status.String(), Served: s.Served, Decided: s.Decided, Output: probe.Clip(s.Output, discovery.MaxReason),
+		Since: s.Since.UnixMilli(), Deadline: s.Deadline.UnixMilli(),
+	}
+	if !s.At.IsZero() {
+		c.At = s.At.UnixMilli()
+	}
+	return c
+}
+
+func (c savedCheck) state() probe.State {
+	s := probe.State{
+		Status: discovery.StatusCritical, Served: c.Served, Decided: c.Decided, Output: c.Output,
+		Since: time.UnixMilli(c.Since), Deadline: time.UnixMilli(c.Deadline),
+	}
+	for _, status := range []discovery.Status{discovery.StatusPassing, discovery.StatusWarning} {
+		if c.Status == status.String() {
+			s.Status = status
+		}
+	}
+	if c.At != 0 {
+		s.Last, s.At = s.Status, time.UnixMilli(c.At)
+	}
+	return s
+}
+
+// reportFile keeps the status and deadline of ttl checks across restarts.
+type reportFile struct {
+	table  statefile.Table[savedCheck]
+	logger *slog.Logger
+	opened time.Time
+	states func() map[probe.Key]probe.State
+	// changed is called when a write begins or ceases to fail.
+	changed func()
+	problem atomic.Pointer[string]
+
+	// unclaimed holds the loaded checks that no source has defined yet. The runner takes this lock
+	// while it holds its own.
+	unclaimed struct {
+		sync.Mutex
+		checks map[string]savedCheck
+	}
+
+	mu struct { // held during a write
+		sync.Mutex
+		saved   map[string]savedCheck
+		savedAt time.Time
+		timer   *time.Timer // set while a write is scheduled
+		closed  bool
+	}
+}
+
+func openReportFile(leaseFile string, log *slog.Logger, states func() map[probe.Key]probe.State, changed func()) *reportFile {
+	f := &reportFile{logger: log, opened: time.Now(), states: states, changed: changed}
+	if leaseFile != "" {
+		f.table = statefile.Table[savedCheck]{Path: leaseFile + reportsSuffix, Field: "checks", Version: 1}
+	}
+	f.mu.saved = f.table.Load(log)
+	f.unclaimed.checks = maps.Clone(f.mu.saved)
+	return f
+}
+
+// resume returns the state that a check had in the previous process, at most once.
+func (f *reportFile) resume(key probe.Key) (probe.State, bool) {
+	f.unclaimed.Lock()
+	defer f.unclaimed.Unlock()
+	c, ok := f.unclaimed.checks[key.String()]
+	delete(f.unclaimed.checks, key.String())
+	return c.state(), ok && time.Since(f.opened) < sourceGrace
+}
+
+// snapshot returns what the file should hold.
+func (f *reportFile) snapshot() map[string]savedCheck {
+	checks := map[string]savedCheck{}
+	if time.Since(f.opened) < sourceGrace {
+		f.unclaimed.Lock()
+		maps.Copy(checks, f.unclaimed.checks)
+		f.unclaimed.Unlock()
+	}
+	for key, s := range f.states() {
+		if !s.Deadline.IsZero() {
+			checks[key.String()] = toSaved(s)
+		}
+	}
+	return checks
+}
+
+// save writes the file if it is out of date. Unless urgent is set, it postpones a write that would
+// follow the last one within reportGap.
+func (f *reportFile) save(urgent bool) {
+	if f.table.Path == "" {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if wait := reportGap - time.Since(f.mu.savedAt); !urgent && wait > 0 {
+		f.scheduleLocked(wait)
+		return
+	}
+	if !f.mu.closed {
+		f.writeLocked(f.snapshot())
+	}
+}
+
+func (f *reportFile) scheduleLocked(wait time.Duration) {
+	if f.mu.timer != nil || f.mu.closed {
+		return
+	}
+	f.mu.timer = time.AfterFunc(wait, func() {
+		f.mu.Lock()
+		f.mu.timer = nil
+		f.mu.Unlock()
+		f.save(true)
+	})
+}
+
+func (f *reportFile) writeLocked(checks map[string]savedCheck) {
+	if f.problem.Load() == nil && maps.Equal(checks, f.mu.saved) {
+		return
+	}
+	var err error
+	if len(checks) > 0 {
+		err = f.table.Save(checks)
+	}
+	if len(checks) == 0 || err != nil { // an outdated file could revive a check that has failed since
+		if removeErr := os.Remove(f.table.Path); err == nil && !errors.Is(removeErr, fs.ErrNotExist) {
+			err = removeErr
+		}
+	}
+	f.mu.saved, f.mu.savedAt = checks, time.Now()
+	if err == nil {
+		if f.problem.Swap(nil) != nil {
+			f.changed()
+		}
+		return
+	}
+	problem := fmt.Sprintf("reports to ttl checks will not survive a restart: %v: make room on the disk, or correct the directory's permissions", err)
+	if f.problem.Swap(&problem) == nil {
+		f.logger.Error("ttl checks cannot be saved", "error", err)
+		f.changed()
+	}
+	f.scheduleLocked(reportRetry)
+}
+
+// close writes the file for the last time, or removes it if keep is false.
+func (f *reportFile) close(keep bool) {
+	if f.table.Path == "" {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.closed = true
+	if f.mu.timer != nil {
+		f.mu.timer.Stop()
+	}
+	var checks map[string]savedCheck
+	if keep {
+		checks = f.snapshot()
+	}
+	f.writeLocked(checks)
+}

@@ -1,0 +1,99 @@
+package source
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/internal/consuljson"
+)
+
+// serviceFile is the last good version of a file. Its exported fields are saved across restarts.
+type serviceFile struct {
+	Data []byte `json:"data,omitempty"`
+	// Trusted records that only root could change the file.
+	Trusted bool `json:"trusted,omitempty"`
+	// Owns lists the instances that the file keeps if another file defines them too.
+	Owns []string `json:"owns,omitempty"`
+	// Yielded records that the current version was refused because another source has its instance.
+	Yielded bool `json:"yielded,omitempty"`
+
+	services []registrar.ServiceConfig
+	checks   []consuljson.ExternalCheck
+}
+
+// parse fills in the services and checks from Data.
+func (f *serviceFile) parse(path string) (err error) {
+	switch strings.ToLower(filepath.Ext(path)) {
+	case ".json":
+		f.services, f.checks, err = consuljson.ParseFile(f.Data)
+		if err == nil && len(f.services)+len(f.checks) == 0 && !bytes.Contains(bytes.ToLower(f.Data), []byte(`"services"`)) {
+			err = errors.New(`the file names no service: write Consul's {"service": …}, or end its name in .yaml for Muster's fields`)
+		}
+	case ".hcl":
+		err = errors.New("HCL is not supported: write the service in Consul's JSON or in YAML")
+	default:
+		f.services, err = parseYAML(f.Data)
+	}
+	for i := range f.services {
+		f.services[i].Trust = f.trust()
+	}
+	return err
+}
+
+func (f *serviceFile) trust() registrar.Trust {
+	if f.Trusted {
+		return registrar.TrustRoot
+	}
+	return registrar.TrustLocal
+}
+
+func parseYAML(data []byte) ([]registrar.ServiceConfig, error) {
+	v, err := yamlfile.Parse(data)
+	if err != nil {
+		return nil, err
+	}
+	var file struct {
+		Services []registrar.ServiceConfig `yaml:"services"`
+	}
+	if _, list := v.Field("services"); list {
+		err = v.Decode(&file)
+	} else if v.Kind != yamlfile.Nothing {
+		file.Services = make([]registrar.ServiceConfig, 1)
+		err = v.Decode(&file.Services[0])
+	}
+	if err == nil && file.Services == nil {
+		err = errors.New("the file names no service: delete it, or write services: []")
+	}
+	return file.Services, err
+}
+
+// listFiles returns the service files of a folder, and a stamp that changes when they do.
+func listFiles(dir string) (files []string, stamp string, err error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err.Error(), err
+	}
+	var b strings.Builder
+	for _, e := range entries {
+		if e.Name()[0] == '.' || !slices.Contains([]string{".yaml", ".yml", ".json", ".hcl"}, strings.ToLower(filepath.Ext(e.Name()))) {
+			continue
+		}
+		path := filepath.Join(dir, e.Name())
+		if info, err := os.Stat(path); err == nil {
+			if !info.Mode().IsRegular() {
+				continue
+			}
+			fmt.Fprintln(&b, info.Size(), info.ModTime().UnixNano(), info.Mode())
+		}
+		b.WriteString(path)
+		files = append(files, path)
+	}
+	return files, b.String(), nil
+}

@@ -1,0 +1,94 @@
+package source
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/musterhq/muster/registrar"
+)
+
+// maxServices is the most that Registrar.Set accepts from one source.
+const maxServices = 1000
+
+// consulID returns the ID by which a Consul check names a service.
+func consulID(s registrar.ServiceConfig) string { return cmp.Or(s.ID, s.Name) }
+
+func (f *serviceFile) defines(id string) bool {
+	return slices.ContainsFunc(f.services, func(s registrar.ServiceConfig) bool { return consulID(s) == id })
+}
+
+func (f *folder) defines(id string) bool {
+	for _, file := range f.good {
+		if file.defines(id) {
+			return true
+		}
+	}
+	return false
+}
+
+// addChecks adds the checks that the files in paths define for s. The result is trusted only as far
+// as all of its files are.
+func (f *folder) addChecks(s registrar.ServiceConfig, paths []string) (registrar.ServiceConfig, error) {
+	if path, ok := f.unloaded[consulID(s)]; ok {
+		return s, fmt.Errorf("service %q is held back, because its check in %s could not be loaded: correct or remove that file", s.Name, path)
+	}
+	for _, path := range paths {
+		file := f.good[path]
+		for _, c := range file.checks {
+			if c.ServiceID != consulID(s) {
+				continue
+			}
+			s.Checks, s.Trust = slices.Concat(s.Checks, []registrar.CheckConfig{c.Check}), min(s.Trust, file.trust())
+			if c.DeregisterAfter > 0 {
+				s.DeregisterAfter = min(c.DeregisterAfter, cmp.Or(s.DeregisterAfter, c.DeregisterAfter))
+			}
+		}
+	}
+	return s, nil
+}
+
+// merge returns the services of all files, and updates which instances each file owns. An instance
+// stays with the file that has it, so that a copy of a file takes nothing over.
+func (d *Dir) merge(files *folder) (services []registrar.ServiceConfig, errs []error) {
+	type claim struct {
+		path, ref string
+		service   registrar.ServiceConfig
+	}
+	var owned, others []claim
+	paths := slices.Sorted(maps.Keys(files.good))
+	withChecks := slices.DeleteFunc(slices.Clone(paths), func(path string) bool { return len(files.good[path].checks) == 0 })
+	for _, path := range paths {
+		file := files.good[path]
+		for _, s := range file.services {
+			s, err := files.addChecks(s, withChecks)
+			ref, invalid := d.reg.Vet(DirName, s)
+			switch err = cmp.Or(err, invalid); {
+			case err != nil:
+				errs = append(errs, fmt.Errorf("%s: %w", path, err))
+			case slices.Contains(file.Owns, ref.String()):
+				owned = append(owned, claim{path, ref.String(), s})
+			default:
+				others = append(others, claim{path, ref.String(), s})
+			}
+		}
+		file.Owns = nil
+		files.good[path] = file
+	}
+	owners, excess := map[string]string{}, map[string]bool{}
+	for _, c := range slices.Concat(owned, others) {
+		switch owner, taken := owners[c.ref]; {
+		case taken:
+			errs = append(errs, fmt.Errorf("%s: %s is also defined in %s: give it another id", c.path, c.ref, owner))
+		case len(services) < maxServices:
+			file := files.good[c.path]
+			file.Owns = append(file.Owns, c.ref)
+			files.good[c.path], owners[c.ref], services = file, c.path, append(services, c.service)
+		case !excess[c.path]:
+			excess[c.path] = true
+			errs = append(errs, fmt.Errorf("%s: %s and later services are left out: at most %d are allowed in a folder", c.path, c.ref, maxServices))
+		}
+	}
+	return services, errs
+}

@@ -1,0 +1,96 @@
+package registrar
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/registrar/internal/statefile"
+)
+
+// Status describes the state of a registrar. Instances are listed as ns/svc/id, sorted.
+type Status struct {
+	// Lease is 0 if none is held.
+	Lease int64 `json:"lease"`
+	// Registered are the instances that were given traffic, Pending those waiting for their first pass
+	// or an address, and Blocked those that another registrar holds.
+	Registered []string `json:"registered"`
+	Pending    []string `json:"pending"`
+	Blocked    []string `json:"blocked"`
+	// Rejected are the instances whose last write the store refused. Problems has the causes.
+	Rejected []string `json:"rejected,omitempty"`
+	Draining bool     `json:"draining"`
+	// Ready reports that all instances are registered and pass or warn, and that all state is saved.
+	Ready bool `json:"ready"`
+	// Error is the last error that stopped all writes, empty if there is none.
+	Error string `json:"error,omitempty"`
+	// Problems describes each rejected instance, state file that is damaged or cannot be written, and
+	// cloned host, with the remedy.
+	Problems []string `json:"problems,omitempty"`
+}
+
+// Status returns the registrar's state.
+func (r *Registrar) Status() Status {
+	r.mu.Lock()
+	s := r.mu.status
+	r.mu.Unlock()
+	s.Problems = slices.Concat(s.Problems,
+		statefile.Problems(r.file.path, "the previous lease was left to expire"),
+		statefile.Problems(r.reports.table.Path, "ttl checks may wait for their next report"))
+	return s
+}
+
+// publish updates the status from the agent's state, and wakes Drain if drained is set.
+func (r *Registrar) publish(drained bool, rerr error) {
+	a := r.agent
+	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(rerr, a.lastErr))}
+	for ref, h := range a.stored {
+		if h.state != discovery.StateStarting {
+			s.Registered = append(s.Registered, ref.String())
+		}
+	}
+	for ref, offered := range a.refused {
+		if offered != discovery.StateStarting {
+			s.Blocked = append(s.Blocked, ref.String())
+		}
+	}
+	for _, ref := range sortedRefs(a.rejected) {
+		s.Rejected, s.Problems = append(s.Rejected, ref.String()), append(s.Problems, a.rejected[ref].problem)
+	}
+	if a.shared != 0 {
+		s.Problems = append(s.Problems, sharedProblem(a.owner))
+	}
+	if a.saveErr != nil {
+		s.Problems = append(s.Problems, fmt.Sprintf(
+			"a restart will not adopt the lease: %v: make room on the disk, or correct the directory's permissions", a.saveErr))
+	}
+	if problem := r.reports.problem.Load(); problem != nil {
+		s.Problems = append(s.Problems, *problem)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ready := len(s.Blocked) == 0 && len(s.Problems) == 0 && s.Error == "" && r.mu.defs != nil
+	for ref, d := range r.mu.defs {
+		h, ok := a.stored[ref]
+		offered, refused := a.refused[ref]
+		if !ok && !refused && a.rejected[ref] == nil || h.state == discovery.StateStarting || offered == discovery.StateStarting {
+			s.Pending = append(s.Pending, ref.String())
+		}
+		ready = ready && ok && (len(d.checks) == 0 || h.health != nil && h.health.Status.Serving())
+	}
+	for _, names := range [][]string{s.Registered, s.Pending, s.Blocked} {
+		slices.Sort(names)
+	}
+	s.Draining = r.mu.draining
+	s.Ready = ready && !s.Draining
+	r.mu.status = s
+	if drained && r.mu.drained != nil {
+		close(r.mu.drained)
+		r.mu.drained = nil
+	}
+}
+
+func sharedProblem(node string) string {
+	return fmt.Sprintf("another host uses the node name %q and a copy of this lease file: give the clone its own node name and an empty data directory", node)
+}

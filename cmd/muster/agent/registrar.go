@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ const deregisterTimeout = 5 * time.Second
 type registrarPart struct {
 	cfg   registrar.Config
 	agent *agent
+	clash clashDetector
 	// before, if set, runs once the API listens and before anything is registered.
 	before func(apiURL string) error
 }
@@ -31,7 +33,7 @@ func (p *registrarPart) declare(s *schema) {
 	s.section("drain", &p.cfg.Drain)
 	s.section("services", &p.cfg.Services)
 	f := s.flags
-	f.StringVar(&p.cfg.Node.Name, "node-name", "", "this host's name in the registry (default the first label of its host name)")
+	f.StringVar(&p.cfg.Node.Name, "node-name", "", "this host's name in the registry (default the first label of its host name, or the pod's name)")
 	f.StringVar(&p.cfg.Node.Addr, "node-addr", "", "address of this host's services: IP, host name, iface:NAME or cidr:PREFIX (default the one that reaches the cluster)")
 	f.DurationVar(&p.cfg.Lease.TTL, "lease-ttl", registrar.DefaultTTL, "how long services stay registered after the agent stops")
 	f.StringVar(&p.cfg.Lease.File, "lease-file", "", "file that passes the lease to the next process (default lease.json in --data-dir)")
@@ -46,6 +48,9 @@ func (p *registrarPart) validate(c *config) error {
 	}
 	p.cfg.Store.Endpoints = c.access.Endpoints
 	p.cfg.Lease.File = cmp.Or(p.cfg.Lease.File, c.path("lease.json"))
+	if isSidecar(c) { // the host name may be cut short, or be that of the Kubernetes node
+		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("POD_NAME")))
+	}
 	if err := p.cfg.Normalize(); err != nil {
 		return err
 	}
@@ -76,14 +81,21 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	if err != nil {
 		return err
 	}
-	if a.registrar, err = registrar.Open(ctx, p.cfg, a.registrarOptions); err != nil {
+	options := a.registrarOptions
+	options.ResumeDrain = a.cfg.dataDir != "" // without a control socket, nothing could cancel it
+	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
 		return err
 	}
 	a.onStop(func() error { p.leave(ctx); return nil })
 	for _, l := range listeners {
 		a.serveHTTP(ctx, l, a.registrar.API())
 	}
+	if a.cfg.dataDir != "" {
+		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.copy.catalog, log: a.log, mayScan: !isSidecar(a.cfg)}
+		a.spawn(ctx, p.clash.run)
+	}
 	a.report(p.status)
+	a.gauge("rejected_instances", "Instances that the cluster refuses to store.", func() float64 { return float64(len(a.registrar.Status().Rejected)) })
 	a.gauge("registered_instances", "Instances that this agent has registered.", func() float64 { return float64(len(a.registrar.Status().Registered)) })
 	return nil
 }
@@ -132,7 +144,7 @@ func (p *registrarPart) status() partStatus {
 		out.Problems = append(out.Problems, name+" waits for the cluster, an address or its first passing check")
 	}
 	for _, name := range s.Blocked {
-		out.Problems = append(out.Problems, name+" is registered by another program")
+		out.Problems = append(out.Problems, name+" is registered by another program or host: stop one of the two, or give each its own node name or id")
 	}
 	for key, check := range r.Checks() {
 		if check.Decided && !check.Status.Serving() {
@@ -146,6 +158,10 @@ func (p *registrarPart) status() partStatus {
 			}
 		}
 	}
+	if clash := p.clash.problem.Load(); clash != nil && *clash != "" {
+		out.Problems = append(out.Problems, *clash)
+	}
+	out.Problems = append(out.Problems, s.Problems...)
 	if slices.Sort(out.Problems); s.Error != "" {
 		out.Problems = append(out.Problems, s.Error)
 	}
@@ -157,9 +173,10 @@ func (p *registrarPart) reload(next part) (func(), error) {
 	if cfg.Services == nil && len(running.Config().Services) > 0 { // the file may be half written
 		return nil, errors.New("the file names no services: write services: [] to deregister all")
 	}
+	cfg.Store = running.Config().Store // the agent's client decides which of these changes it accepts
 	return func() {
 		if err := running.Reload(cfg); err != nil {
-			p.agent.log.Error("services not reloaded", "error", err)
+			p.agent.notApplied(fmt.Errorf("services: %w", err))
 		}
 	}, nil
 }
@@ -171,12 +188,13 @@ func OpenRegistrar(ctx context.Context, cfg registrar.Config, log *slog.Logger, 
 	c := newConfig(p)
 	p.cfg = cfg
 	c.useStore(cfg.Store)
-	c.access.Said, c.access.PasswordFile = "store.tls", ""
+	c.access.Said = "store.tls"
 	if file := cfg.Store.PasswordFile; file != "" {
-		if c.access.Password, err = textfile.FirstLine(file); err != nil {
+		password, err := textfile.FirstLine(file)
+		if err != nil {
 			return nil, nil, fmt.Errorf("store.password_file: %w", err)
 		}
-		if c.access.Password == "" {
+		if password == "" {
 			return nil, nil, fmt.Errorf("store.password_file %s: the first line is empty: write the password there", file)
 		}
 	}

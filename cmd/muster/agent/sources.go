@@ -2,10 +2,14 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
+	"strings"
+	"sync/atomic"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
 )
@@ -71,7 +75,7 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	if p.path == "" {
 		return a.registrar.Set(source.DirName, nil)
 	}
-	p.dir = source.OpenDir(p.path, a.registrar, a.log)
+	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)
 	return nil
@@ -88,6 +92,28 @@ func (p *dirPart) reload(part) (func(), error) {
 type podPart struct {
 	annotations string
 	services    []registrar.ServiceConfig
+	invalid     error // describes the services that are left out
+
+	agent    *agent
+	problems atomic.Pointer[[]string]
+}
+
+const podSource = "kubernetes"
+
+// isSidecar reports whether the agent registers the pod that it runs in.
+func isSidecar(c *config) bool {
+	return slices.ContainsFunc(c.parts, func(p part) bool {
+		pod, ok := p.(*podPart)
+		return ok && pod.annotations != ""
+	})
+}
+
+// podNodeName returns a pod's name, mapped to a unique DNS label if it has dots or is too long.
+func podNodeName(pod string) string {
+	if len(pod) <= discovery.MaxLabel && !strings.Contains(pod, ".") {
+		return pod
+	}
+	return discovery.Label(pod)
 }
 
 func (p *podPart) declare(s *schema) {
@@ -102,14 +128,56 @@ func (p *podPart) validate(*config) error {
 	if err == nil {
 		p.services, err = source.Pod(data, os.Getenv)
 	}
-	if err != nil {
+	if p.invalid = err; err != nil && len(p.services) == 0 {
 		return fmt.Errorf("--kubernetes-annotations: %w", err)
 	}
 	return nil
 }
 
 func (p *podPart) start(_ context.Context, a *agent) error {
-	return a.registrar.Set("kubernetes", p.services)
+	p.agent = a
+	if p.annotations == "" {
+		return a.registrar.Set(podSource, nil)
+	}
+	if accepted, err := p.register(p); accepted == 0 && err != nil {
+		return fmt.Errorf("--kubernetes-annotations: %w", err)
+	}
+	a.reportSource(podSource, p.annotations, func() []string { return *p.problems.Load() })
+	return nil
+}
+
+// register registers the valid services of from. It returns their number, and the errors of the others.
+func (p *podPart) register(from *podPart) (accepted int, err error) {
+	var services []registrar.ServiceConfig
+	seen, err := map[discovery.Ref]bool{}, from.invalid
+	for _, s := range from.services {
+		switch ref, invalid := p.agent.registrar.Vet(podSource, s); {
+		case invalid != nil:
+			err = errors.Join(err, invalid)
+		case seen[ref]:
+			err = errors.Join(err, fmt.Errorf("%s is defined twice: give each service its own muster.NAME.id", ref))
+		default:
+			seen[ref], services = true, append(services, s)
+		}
+	}
+	var problems []string
+	if err = errors.Join(err, p.agent.registrar.Set(podSource, services)); err != nil {
+		problems = strings.Split(err.Error(), "\n")
+		p.agent.log.Error("some of the pod's services are not registered", "error", err)
+	}
+	p.problems.Store(&problems)
+	return len(services), err
+}
+
+func (p *podPart) reload(next part) (func(), error) {
+	if p.annotations == "" {
+		return nil, nil
+	}
+	return func() {
+		if _, err := p.register(next.(*podPart)); err != nil {
+			p.agent.notApplied(fmt.Errorf("--kubernetes-annotations: %w", err))
+		}
+	}, nil
 }
 
 // serviceAPIPart takes services over --http-listen.

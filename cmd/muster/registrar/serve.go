@@ -62,6 +62,7 @@ func serve(ctx context.Context, s service) error {
 				return l.leave(ctx, sig.(syscall.Signal)) //nolint:forcetypeassert // signals on unix are
 			case sig == syscall.SIGHUP && s.reload != nil:
 				reload(reg, s)
+				l.timeout = reg.Config().Drain.Timeout
 			case cmd != nil:
 				cmd.signal(sig.(syscall.Signal)) //nolint:forcetypeassert // as above
 			case sig == syscall.SIGHUP || sig == syscall.SIGQUIT:
@@ -71,7 +72,7 @@ func serve(ctx context.Context, s service) error {
 			return l.leave(context.WithoutCancel(ctx), syscall.SIGTERM)
 		case <-ended(cmd):
 			s.logger.Info("command ended; deregistering")
-			return l.finish(context.WithoutCancel(ctx), s.cfg.Drain.Timeout)
+			return l.finish(context.WithoutCancel(ctx), l.timeout)
 		}
 	}
 }

@@ -1,0 +1,156 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	clashPoll    = 2 * time.Second
+	clashTimeout = 30 * time.Second
+	rescanAfter  = time.Minute // a failed scan
+)
+
+// clashDetector finds another host that registers services under this agent's node name. It looks
+// for a lease that is being renewed and whose instances are all at addresses of other hosts, because
+// several registrars on one host may share the name.
+type clashDetector struct {
+	registrar *registrar.Registrar
+	client    *sdk.Client
+	catalog   *atomic.Pointer[catalog.Catalog]
+	log       *slog.Logger
+	// mayScan lets an agent without a catalog read the registry once.
+	mayScan bool
+
+	scanAt   time.Time
+	scanned  []discovery.Ref
+	suspects map[int64]suspectLease
+	problem  atomic.Pointer[string]
+}
+
+type suspectLease struct {
+	remaining time.Duration
+	renewed   bool
+}
+
+func (d *clashDetector) run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(clashPoll):
+			d.check(ctx)
+		}
+	}
+}
+
+// check updates the problem. It changes nothing while the cluster cannot be read.
+func (d *clashDetector) check(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, clashTimeout)
+	defer cancel()
+	node, own := d.registrar.Config().Node.Name, d.registrar.Status().Lease
+	if own == 0 {
+		return
+	}
+	records, err := d.nodeRecords(ctx, node)
+	if err != nil {
+		return
+	}
+	records = slices.DeleteFunc(records, func(r discovery.Record) bool { return r.Lease == 0 || r.Lease == own || r.Instance.Owner != node })
+	suspects, problem := map[int64]suspectLease{}, ""
+	remote := d.remoteLeases(records)
+	for _, lease := range slices.Sorted(maps.Keys(remote)) {
+		s := d.suspects[lease]
+		if !s.renewed { // the lease of this host's previous process is not renewed
+			info, err := d.client.TimeToLive(ctx, lease, false)
+			if errors.Is(err, sdk.ErrLeaseNotFound) {
+				continue
+			}
+			s = suspectLease{info.Remaining, err == nil && s.remaining > 0 && info.Remaining >= s.remaining}
+		}
+		if suspects[lease] = s; s.renewed && problem == "" {
+			problem = fmt.Sprintf("another host, at %s, also uses the node name %q: give each host its own --node-name", remote[lease], node)
+		}
+	}
+	d.suspects = suspects
+	if old := d.problem.Swap(&problem); problem != "" && (old == nil || *old != problem) {
+		d.log.Error("two hosts have the same node name", "problem", problem)
+	}
+}
+
+// nodeRecords returns the node's instances. Without a catalog it follows only those that its one scan
+// found, so only the later of two hosts reports the clash.
+func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records []discovery.Record, err error) {
+	if c := d.catalog.Load(); c != nil {
+		snapshot := c.Snapshot()
+		if snapshot == nil || c.Staleness() > 0 {
+			return nil, errNotSynced
+		}
+		for _, v := range snapshot.Node(node) {
+			records = append(records, discovery.Record{Instance: v.Instance, Lease: v.Lease})
+		}
+		return records, nil
+	}
+	registry := discovery.NewRegistry(discovery.RegistryConfig{Store: d.client, Workers: true})
+	if d.mayScan && !time.Now().Before(d.scanAt) {
+		all, _, err := registry.List(ctx, "", "")
+		d.mayScan, d.scanAt = err != nil && !errors.Is(err, sdk.ErrPermissionDenied), time.Now().Add(rescanAfter)
+		own := d.registrar.Status().Lease
+		records = slices.DeleteFunc(all, func(r discovery.Record) bool { return r.Instance.Node != node || r.Lease == own })
+		for _, r := range records {
+			d.scanned = append(d.scanned, r.Ref)
+		}
+		return records, err
+	}
+	if len(d.suspects) == 0 {
+		return nil, nil
+	}
+	found, err := registry.Fetch(ctx, d.scanned...)
+	return slices.Collect(maps.Values(found)), err
+}
+
+// remoteLeases returns an address for each lease that has no instance at an address of this host.
+func (d *clashDetector) remoteLeases(records []discovery.Record) map[int64]string {
+	if len(records) == 0 {
+		return nil
+	}
+	local := map[string]bool{d.registrar.Config().Node.Addr: true, "localhost": true}
+	for _, s := range d.registrar.Services() {
+		local[addressOf(&s.Instance)] = true
+	}
+	interfaces, _ := net.InterfaceAddrs() // without them, the services' addresses remain
+	for _, addr := range interfaces {
+		if network, ok := addr.(*net.IPNet); ok {
+			local[network.IP.String()] = true
+		}
+	}
+	remote := map[int64]string{}
+	for _, r := range records {
+		remote[r.Lease] = max(remote[r.Lease], addressOf(&r.Instance))
+	}
+	for _, r := range records {
+		if local[addressOf(&r.Instance)] {
+			delete(remote, r.Lease)
+		}
+	}
+	return remote
+}
+
+func addressOf(in *discovery.Instance) string {
+	if len(in.Endpoints) > 0 {
+		return in.Endpoints[0].Addr
+	}
+	return in.Addr
+}

@@ -16,7 +16,7 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 	defer timer.Stop()
 	for {
 		next := *c.next.Load() // before the look: what is published in between wakes
-		if s := c.Snapshot(); s != nil && s.Rev() >= rev && !s.remembered {
+		if s := c.Snapshot(); s != nil && s.Rev() >= rev && !s.remembered && !c.outdated(s) {
 			return nil
 		}
 		select {
@@ -29,4 +29,13 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// outdated reports whether s belongs to a history that the client has left.
+func (c *Catalog) outdated(s *Snapshot) bool {
+	if c.cfg.Client == nil || s.history == "" {
+		return false
+	}
+	current := c.cfg.Client.History()
+	return current != "" && current != s.history
 }

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -45,12 +46,12 @@ func (b *builder) names() []ServiceName {
 // reuse compares a builder that holds a full listing at revision rev with the snapshot before it: services that are the
 // same are taken over from old, so that their pointers stay; the names of the others, and of those gone, are returned.
 // A listing older than old comes from a store that was restored: its revisions prove nothing, and nothing is reused. What a file had
-// may be of such a store whatever its revision.
-func (b *builder) reuse(old *Snapshot, rev int64) []ServiceName {
+// may be of such a store whatever its revision, and so is a listing that has replaced old's history.
+func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 	if old == nil {
 		return b.names()
 	}
-	comparable := rev >= old.rev && !old.remembered
+	comparable := rev >= old.rev && !old.remembered && !replaced
 	var changed []ServiceName
 	for key, v := range b.snap.services.all() {
 		o, ok := old.services.get(key)
@@ -69,16 +70,18 @@ func (b *builder) reuse(old *Snapshot, rev int64) []ServiceName {
 	return changed
 }
 
-// sameService relies on a revision standing for one content. What was deleted beside an instance has left no revision.
+// sameService compares contents as well as revisions: a deletion leaves no revision, and a store
+// that reports no history may have been replaced by one with the same revisions.
 func sameService(a, b *ServiceView) bool {
 	as, bs := a.WithWorkers(), b.WithWorkers()
-	if a.HasPolicy != b.HasPolicy || a.policyRev != b.policyRev || len(as) != len(bs) {
+	if a.HasPolicy != b.HasPolicy || a.policyRev != b.policyRev || len(as) != len(bs) || !a.RetainedSince.Equal(b.RetainedSince) ||
+		!reflect.DeepEqual(&a.Policy, &b.Policy) {
 		return false
 	}
 	for i, x := range as {
 		y := bs[i]
-		if x.Rev != y.Rev || x.Instance.ID != y.Instance.ID || (x.Health == nil) != (y.Health == nil) || !sameOverride(x.Override, y.Override) ||
-			x.Suspect != y.Suspect {
+		if x.Rev != y.Rev || x.Lease != y.Lease || x.Suspect != y.Suspect || !sameOverride(x.Override, y.Override) ||
+			!reflect.DeepEqual(x.Health, y.Health) || !reflect.DeepEqual(&x.Instance, &y.Instance) {
 			return false
 		}
 	}

@@ -73,7 +73,12 @@ type Catalog struct {
 	publishing sync.Mutex    // orders the snapshots of the registry's feed and of the links' feed
 	named      chan struct{} // signalled when the cluster has a data centre's name
 	linksOnce  sync.Once
-	stopLinks  func() // set under linksOnce
+	stopLinks  func()                     // set under linksOnce
+	linksFeed  atomic.Pointer[cache.Feed] // nil until the links are followed
+
+	retaining     chan struct{} // signalled when the retained instances may have changed
+	stopRetention func()
+	retainErr     atomic.Pointer[error] // why their file is not up to date
 
 	undecodable, resyncs, events, publishes atomic.Uint64
 }
@@ -101,11 +106,16 @@ func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var retention sync.WaitGroup
+	retention.Go(func() { c.runRetention(ctx) })
+	c.stopRetention = func() { cancel(); retention.Wait() }
 	return c, nil
 }
 
 func newCatalog(cfg Config) *Catalog {
 	c := &Catalog{cfg: cfg, logger: cfg.Logger, updates: make(chan struct{}, 1), synced: make(chan struct{}), named: make(chan struct{}, 1)}
+	c.retaining = make(chan struct{}, 1)
 	if c.logger == nil {
 		c.logger = slog.New(slog.DiscardHandler)
 	}
@@ -115,6 +125,7 @@ func newCatalog(cfg Config) *Catalog {
 // Close stops the catalog and waits for its goroutines. The last snapshot stays readable. It may be called again.
 func (c *Catalog) Close() error {
 	c.feed.Close()
+	c.stopRetention()
 	c.linksOnce.Do(func() { c.stopLinks = func() {} })
 	c.stopLinks()
 	return nil
@@ -137,9 +148,25 @@ func (c *Catalog) WaitSynced(ctx context.Context) (*Snapshot, error) {
 	}
 }
 
-// Staleness is 0 while the store is in reach, and otherwise how long ago it was last heard: at most so old is the
-// snapshot's news. A loss is noticed within the ping interval and time-out.
+// Staleness returns 0 while the snapshot is known to be current, and otherwise how long ago it last
+// was: see [cache.Feed.Staleness]. It does not cover retained services: see [ServiceView].
 func (c *Catalog) Staleness() time.Duration { return c.feed.Staleness() }
+
+// Err returns the error that keeps the snapshot from being current, or nil if none is known.
+func (c *Catalog) Err() error { return c.feed.Err() }
+
+// FileError reports the catalog's files that were found damaged or cannot be written, one on each
+// line and with a remedy. It returns nil if there are none.
+func (c *Catalog) FileError() error {
+	errs := []error{c.feed.FileError()}
+	if links := c.linksFeed.Load(); links != nil {
+		errs = append(errs, links.FileError())
+	}
+	if err := c.retainErr.Load(); err != nil {
+		errs = append(errs, *err)
+	}
+	return errors.Join(errs...)
+}
 
 // Stats returns the counters.
 func (c *Catalog) Stats() Stats {
@@ -152,6 +179,7 @@ func (c *Catalog) Stats() Stats {
 // decodeError counts and, once for each key, logs a value left out.
 func (m *mirror) decodeError(key string, err error) {
 	m.c.undecodable.Add(1)
+	m.b.snap.undecodable.set(m.b.e, key, struct{}{})
 	if len(m.logged) >= maxLogged || m.logged[key] {
 		return
 	}

@@ -13,6 +13,13 @@
 // What happens under /muster/v1/ comes from a feed of package sdk/cache: while the store is out of reach the last snapshot
 // stays, and Staleness grows; with Config.File it outlives the program, too. A value that can't be decoded is left out, counted, and logged once per key.
 //
+// # A new history
+//
+// After a restore or a new bootstrap the registry is listed again. A service that would lose all of
+// its instances keeps them until one is registered again, for ten minutes at most, and has
+// ServiceView.RetainedSince set. Drained instances, overrides and policies are not retained. The
+// end of the retention publishes a new Snapshot with the same Rev.
+//
 // # Other data centres
 //
 // After Catalog.FollowLinks a second feed reads /muster/far/, where `muster link` keeps copies of other clusters' registries. Each
@@ -29,7 +36,7 @@
 //
 // A Snapshot never changes. Instances of a service are sorted by id; iteration is sorted by name. Snapshots fall on
 // revision boundaries: an instance and the health written in the same transaction appear together. Rev never falls,
-// except after the store itself was restored to an earlier state, which arrives as a full resync.
+// except after the store itself was restored or replaced, which arrives as a full resync.
 //
 // # Concurrency
 //

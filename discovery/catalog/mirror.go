@@ -16,7 +16,9 @@ type mirror struct {
 	c    *Catalog
 	b    *builder
 	anew bool
-	dc   string // the linked data centre whose copy this is; empty for the own registry
+	// replaced is set if the listing in progress is of another history than the last snapshot.
+	replaced bool
+	dc       string // the linked data centre whose copy this is; empty for the own registry
 	// orphans are health records whose instance isn't there: in a listing health sorts before instances, and a watch
 	// may show them in either order.
 	orphans map[discovery.Ref]orphan
@@ -52,7 +54,7 @@ func newMirror(c *Catalog) *mirror { return &mirror{c: c, logged: map[string]boo
 
 // Begin starts a snapshot, from the last one or from nothing.
 func (m *mirror) Begin(anew bool) {
-	m.anew = anew
+	m.anew, m.replaced = anew, false
 	if anew {
 		m.b, m.orphans, m.overrides = newBuilder(nil), map[discovery.Ref]orphan{}, map[discovery.Ref]override{}
 		m.suspects, m.nodes = map[int64]bool{}, map[string]override{}
@@ -75,9 +77,10 @@ func (m *mirror) Commit(rev int64) {
 	old := m.c.snap.Load()
 	ch := Change{Old: old, Resync: m.anew}
 	if m.anew {
-		ch.Services = m.b.reuse(old, rev)
+		m.retainFrom(old, rev)
+		ch.Services = m.b.reuse(old, rev, m.replaced)
 		// A service that looks the same may have changed and changed back in the gap, and a client of another member has seen that.
-		if m.b.snap.first = rev; old != nil && old.rev == rev {
+		if m.b.snap.first = rev; old != nil && old.rev == rev && !m.replaced {
 			m.b.snap.first = old.first
 		}
 		ch.New = m.b.publish(rev, time.Now())
@@ -92,6 +95,7 @@ func (m *mirror) Commit(rev int64) {
 // Remember publishes what Config.File had.
 func (m *mirror) Remember(rev int64, at time.Time) {
 	m.settle()
+	m.recallRetained(rev)
 	m.b.snap.first, m.b.snap.remembered = rev, true
 	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.names(), Resync: true})
 }
@@ -112,7 +116,11 @@ func (c *Catalog) publish(ch Change) {
 		ch.Old = c.snap.Load()
 		ch.New.links = ch.Old.links
 	}
+	c.expireRetained(&ch)
 	c.publishLocked(ch)
+	if !ch.New.firstRetained.IsZero() || ch.Resync {
+		signal(c.retaining)
+	}
 	if ch.New.dc != "" {
 		signal(c.named)
 	}
@@ -159,6 +167,7 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	if kind == discovery.KindOther {
 		return false
 	}
+	b.snap.undecodable.remove(b.e, ev.KV.Key)
 	if err != nil {
 		if ev.Type != sdk.Delete {
 			m.decodeError(ev.KV.Key, err)
@@ -216,6 +225,9 @@ func (m *mirror) instance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64
 				in.DC = m.dc
 				useWAN(&in)
 			}
+			if b.snap.retains(ref, !in.Worker) {
+				b.release(ref.NS, ref.Svc, rev)
+			}
 			b.putInstance(ref, &InstanceView{Instance: in, Rev: rev, Lease: ev.KV.Lease, Suspect: m.suspects[ev.KV.Lease]})
 			if o, ok := m.orphans[ref]; ok {
 				delete(m.orphans, ref)
@@ -226,6 +238,9 @@ func (m *mirror) instance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64
 		}
 		m.decodeError(ev.KV.Key, err)
 	}
+	if b.snap.retains(ref, false) {
+		return // the key held no usable instance of this history
+	}
 	if h := b.deleteInstance(ref, rev); h != nil {
 		m.orphans[ref] = orphan{*h, rev}
 	}
@@ -234,7 +249,9 @@ func (m *mirror) instance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64
 func (m *mirror) health(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
 	if ev.Type == sdk.Delete {
 		delete(m.orphans, ref)
-		b.putHealth(ref, nil, rev)
+		if !b.snap.retains(ref, false) {
+			b.putHealth(ref, nil, rev)
+		}
 		return
 	}
 	h, err := discovery.DecodeHealth(ref, ev.KV.Value)
@@ -244,7 +261,7 @@ func (m *mirror) health(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) 
 		h = discovery.Health{Status: discovery.StatusUnknown}
 	}
 	h.Checks = m.shared(h.Checks)
-	if !b.putHealth(ref, &h, rev) {
+	if b.snap.retains(ref, false) || !b.putHealth(ref, &h, rev) {
 		m.orphans[ref] = orphan{h, rev}
 	}
 }

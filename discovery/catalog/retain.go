@@ -1,0 +1,162 @@
+package catalog
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// A new history lacks the services that were registered since its backup until their owners
+// register them again. In between, the catalog keeps serving the instances that it knew.
+
+const (
+	// maxRetention is how long instances of an earlier history are served at most.
+	maxRetention = 10 * time.Minute
+	// retentionTick is how often the file of retained instances is updated.
+	retentionTick = 2 * time.Second
+)
+
+// retention returns how long instances are retained.
+func (c *Catalog) retention() time.Duration {
+	if c.cfg.MaxAge > 0 {
+		return min(maxRetention, c.cfg.MaxAge)
+	}
+	return maxRetention
+}
+
+// ObserveHistory implements cache.HistoryObserver.
+func (m *mirror) ObserveHistory(id string, replaced bool) {
+	m.b.snap.history, m.replaced = id, replaced
+}
+
+// retainFrom adds to a listing the services of old that it would leave without instances: all of
+// them after a new history, and otherwise those that old already retains.
+func (m *mirror) retainFrom(old *Snapshot, rev int64) {
+	if old == nil || !m.replaced && old.firstRetained.IsZero() {
+		return
+	}
+	now := time.Now()
+	for _, v := range old.services.all() {
+		if !v.RetainedSince.IsZero() {
+			m.retain(v, v.RetainedSince, rev)
+		} else if m.replaced {
+			m.retain(v, now, rev)
+		}
+	}
+}
+
+// retain adds the instances of old to the listing, unless that has instances of the service.
+// Drained instances are left out. Policies, overrides and leases of the old history are dropped.
+func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
+	b := m.b
+	if v := b.snap.Service(old.NS, old.Name); v != nil && len(v.Instances) > 0 {
+		return
+	}
+	for _, i := range old.Instances {
+		ref := discovery.Ref{NS: old.NS, Svc: old.Name, ID: i.Instance.ID}
+		if i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance || b.snap.Instance(ref.NS, ref.Svc, ref.ID) != nil {
+			continue
+		}
+		b.place(ref, &InstanceView{Instance: i.Instance, Health: i.Health, Suspect: i.Suspect, Rev: rev}, rev)
+		m.decide(b, ref, i.Instance.Node, rev)
+		b.service(old.NS, old.Name).RetainedSince = since
+		b.snap.noteRetained(since)
+	}
+}
+
+func (s *Snapshot) noteRetained(since time.Time) {
+	if s.firstRetained.IsZero() || since.Before(s.firstRetained) {
+		s.firstRetained = since
+	}
+}
+
+// retains reports whether the snapshot has retained instances of ref's service and, unless anyID
+// is set, whether ref is one of them.
+func (s *Snapshot) retains(ref discovery.Ref, anyID bool) bool {
+	if s.firstRetained.IsZero() {
+		return false
+	}
+	v := s.Service(ref.NS, ref.Svc)
+	if v == nil || v.RetainedSince.IsZero() {
+		return false
+	}
+	_, found := v.find(ref.ID)
+	return found || anyID
+}
+
+// release removes the retained instances of a service.
+func (b *builder) release(ns, name string, rev int64) {
+	v := b.service(ns, name)
+	for _, i := range slices.Backward(slices.Clone(v.Instances)) {
+		b.remove(v, i.Instance.ID)
+	}
+	v.RetainedSince = time.Time{}
+	b.settle(v, rev)
+}
+
+// expireRetained removes from ch.New the instances whose retention has ended.
+func (c *Catalog) expireRetained(ch *Change) {
+	s, limit := ch.New, time.Now().Add(-c.retention())
+	if s.firstRetained.IsZero() || s.firstRetained.After(limit) {
+		return
+	}
+	b := newBuilder(s)
+	b.snap.firstRetained = time.Time{}
+	for _, v := range s.services.all() {
+		switch {
+		case v.RetainedSince.IsZero():
+		case v.RetainedSince.After(limit):
+			b.snap.noteRetained(v.RetainedSince)
+		default:
+			b.release(v.NS, v.Name, s.rev)
+		}
+	}
+	if len(b.changed) > 0 {
+		c.logger.Warn("services of the earlier history were not registered again; no longer serving their instances", "services", len(b.changed))
+	}
+	for _, name := range ch.Services {
+		b.changed[name] = true
+	}
+	ch.Services, ch.New = b.names(), b.publish(s.rev, s.syncedAt)
+}
+
+// runRetention expires retained instances and keeps their file up to date until ctx ends.
+func (c *Catalog) runRetention(ctx context.Context) {
+	file := retainedFile{catalog: c}
+	defer file.save()
+	for {
+		var due <-chan time.Time
+		wake := c.retaining
+		if until := c.publishExpiry(); !until.IsZero() {
+			due, wake = time.After(min(retentionTick, time.Until(until))), nil
+		}
+		file.save()
+		select {
+		case <-ctx.Done():
+			return
+		case <-due:
+		case <-wake:
+		}
+	}
+}
+
+// publishExpiry publishes a snapshot without the instances whose retention has ended, if there are
+// any. It returns the time of the next expiry, or zero.
+func (c *Catalog) publishExpiry() time.Time {
+	c.publishing.Lock()
+	defer c.publishing.Unlock()
+	s := c.snap.Load()
+	if s == nil {
+		return time.Time{}
+	}
+	ch := Change{Old: s, New: s}
+	if c.expireRetained(&ch); ch.New != s {
+		c.publishLocked(ch)
+	}
+	if ch.New.firstRetained.IsZero() {
+		return time.Time{}
+	}
+	return ch.New.firstRetained.Add(c.retention())
+}

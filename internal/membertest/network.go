@@ -1,0 +1,45 @@
+package membertest
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+)
+
+// Network lets a test change which member answers at an address. All members have the same cluster
+// ID and histories of their own, like clusters that were bootstrapped with the same flags. The zero
+// value has no members.
+type Network struct {
+	mu      sync.Mutex
+	members map[string]*Member
+	conns   map[string][]net.Conn
+}
+
+// Set closes the connections to addr and puts m there, or nothing if m is nil.
+func (n *Network) Set(addr string, m *Member) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.members == nil {
+		n.members, n.conns = map[string]*Member{}, map[string][]net.Conn{}
+	}
+	for _, c := range n.conns[addr] {
+		_ = c.Close()
+	}
+	n.members[addr], n.conns[addr] = m, nil
+}
+
+// Dial connects to the member at addr. It fits sdk.Config.Dial.
+func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.members[addr]
+	if m == nil {
+		return nil, errors.New("connection refused")
+	}
+	c, err := m.Dial(ctx, addr)
+	if err == nil {
+		n.conns[addr] = append(n.conns[addr], c)
+	}
+	return c, err
+}

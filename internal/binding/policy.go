@@ -34,7 +34,7 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 	for _, e := range s.endpoints {
 		a := s.answers[e]
 		if a.Known() && !a.Conflicts(bound) && a.Conflicts(seen) {
-			return false, fmt.Sprintf("%s still leads to that one: correct the endpoints", e)
+			return false, fmt.Sprintf("%s still leads to the client's cluster, so the endpoints mix two", e)
 		}
 		if b.mu.known[e] {
 			known++
@@ -59,5 +59,5 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 	case !slices.Equal(b.mu.configured, slices.Sorted(slices.Values(s.endpoints))) && s.hasMajority(seen):
 		return true, "the endpoints were changed"
 	}
-	return false, fmt.Sprintf("that one does not answer, but this one has taken over only %d of its %d known endpoints", taken, known)
+	return false, fmt.Sprintf("the client's cluster does not answer, but the other has taken over only %d of its %d known endpoints", taken, known)
 }

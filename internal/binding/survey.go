@@ -81,6 +81,9 @@ func (s survey) largest() (id Identity) {
 // it the binding would know few endpoints and notice other clusters late. It sends nothing until
 // the binding has a cluster, and it retries a failed write of the file.
 func (b *Binding) Monitor(ctx context.Context, c Conn) {
+	if b.cfg.Policy == Any {
+		return // probes would move it from one cluster to the other
+	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	due := map[string]time.Time{}

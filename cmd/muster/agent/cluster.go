@@ -3,6 +3,8 @@ package agent
 import (
 	"context"
 
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -12,11 +14,16 @@ func (a *agent) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	store.Logger, store.AnyCluster = a.log, true
+	store.Logger = a.log
+	if simbug.On(simbug.AgentWanders) {
+		store.AnyCluster = true
+	}
+	ctx = binding.NewContext(ctx, a.newBinding())
 	if a.client, err = sdk.Open(ctx, store); err != nil {
 		return err
 	}
 	a.onStop(a.client.Close)
+	a.monitorBinding(ctx)
 	a.callers, err = openCallers(ctx, a, store)
 	return err
 }

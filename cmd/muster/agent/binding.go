@@ -1,0 +1,96 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/sdk"
+)
+
+// bindingFile holds the identity of the agent's cluster, in the data directory.
+const bindingFile = "cluster"
+
+// newBinding returns the binding that all of the agent's clients share.
+func (a *agent) newBinding() *binding.Binding {
+	return binding.New(binding.Config{Policy: binding.Strict, File: a.cfg.path(bindingFile), Logger: a.log})
+}
+
+// monitorBinding probes the endpoints, reports those of other clusters, and serves
+// `muster agent accept-cluster`.
+func (a *agent) monitorBinding(ctx context.Context) {
+	conn := a.client.Conn().(binding.Conn)
+	a.spawn(ctx, func(ctx context.Context) error { conn.Binding().Monitor(ctx, conn); return nil })
+	a.report(func() partStatus { return bindingStatus(conn.Binding().Status(conn)) })
+	a.control.Handle("POST /accept-cluster", procedure(func(ctx context.Context, q acceptRequest) (string, error) {
+		return acceptCluster(ctx, conn, q)
+	}))
+}
+
+type bindingDetails struct {
+	ClusterID string `json:"cluster_id,omitempty"`
+	History   string `json:"history,omitempty"`
+}
+
+func bindingStatus(b binding.Status) partStatus {
+	s := partStatus{Name: "cluster", Summary: "not reached yet"}
+	if b.Bound.Known() {
+		s.Summary = strings.TrimPrefix(b.Bound.String(), "cluster ")
+		s.Details = bindingDetails{ClusterID: fmt.Sprintf("%x", b.Bound.Cluster), History: b.Bound.History.String()}
+	}
+	for _, endpoint := range slices.Sorted(maps.Keys(b.Strangers)) {
+		m := b.Strangers[endpoint]
+		s.addProblem(false, "%s leads to another cluster, %s, and is not used (%s): correct --endpoints, or run 'muster agent accept-cluster %[1]s' to move to that cluster",
+			endpoint, strings.TrimPrefix(m.Seen.String(), "cluster "), m.Reason)
+	}
+	for _, err := range b.FileErrors {
+		s.addProblem(false, "%v", err)
+	}
+	return s
+}
+
+type acceptRequest struct {
+	Endpoint string `json:"endpoint"`
+}
+
+func acceptCluster(ctx context.Context, conn binding.Conn, q acceptRequest) (string, error) {
+	endpoints, err := sdk.ParseEndpoints(q.Endpoint)
+	if err != nil {
+		return "", err
+	}
+	if len(endpoints) != 1 {
+		return "", errors.New("name exactly one of the agent's endpoints: 'muster agent status' lists them")
+	}
+	before, after, err := conn.Binding().Accept(ctx, conn, endpoints[0])
+	switch {
+	case err != nil:
+		return "", err
+	case !before.Conflicts(after):
+		return fmt.Sprintf("nothing changed: the agent belongs to %v", after), nil
+	}
+	return fmt.Sprintf("moved from %v to %v", before, after), nil
+}
+
+func acceptClusterCommand() *cobra.Command {
+	var r remote
+	cmd := &cobra.Command{
+		Use:   "accept-cluster ENDPOINT",
+		Short: "Move the running agent to the cluster at one of its endpoints",
+		Long: `The agent stays with its cluster when another one answers at an endpoint, unless that is clearly its successor.
+'muster agent status' names such endpoints. This command moves the agent to the other cluster: it registers its services
+there, and all locks, leases and watches that were held through it end.`,
+		Example: "  muster agent accept-cluster 10.0.0.2:2379",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return r.print(cmd, "accept-cluster", acceptRequest{args[0]})
+		},
+	}
+	r.addFlags(cmd, controlTimeout)
+	return cmd
+}

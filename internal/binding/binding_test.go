@@ -1,0 +1,274 @@
+package binding
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/internal/historyid"
+)
+
+// clusters are named by a letter in the tests. All but x and y have the same cluster ID.
+var clusters = map[rune]Identity{
+	'o': {1, historyid.ID{Lineage: 1, History: 1}}, // the original
+	'r': {1, historyid.ID{Lineage: 1, History: 2}}, // a restore of it
+	'n': {1, historyid.ID{Lineage: 2, History: 3}}, // a new bootstrap
+	'u': {Cluster: 1},                              // a member that reports no history
+	'x': {Cluster: 2},                              // clusters of an older release
+	'y': {Cluster: 3},
+}
+
+// network is a Conn whose endpoints are a, b, c and so on.
+type network struct {
+	b *Binding
+
+	mu     sync.Mutex
+	layout string
+	probes int
+}
+
+// set says what answers at each endpoint: a cluster's letter, in upper case if its member has no
+// leader, '-' for nothing, '~' for a frozen member, or ' ' if the endpoint is not configured.
+func (n *network) set(layout string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.layout = layout
+}
+
+func (n *network) Binding() *Binding { return n.b }
+
+func (n *network) Endpoints() (endpoints []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for i, c := range n.layout {
+		if c != ' ' {
+			endpoints = append(endpoints, string(rune('a'+i)))
+		}
+	}
+	return endpoints
+}
+
+func (n *network) Probe(ctx context.Context, endpoint string) Answer {
+	n.mu.Lock()
+	c := rune(n.layout[endpoint[0]-'a'])
+	n.probes++
+	n.mu.Unlock()
+	if c == '~' {
+		<-ctx.Done()
+	}
+	return Answer{clusters[c|0x20], c >= 'a'}
+}
+
+// call reports the identity at an endpoint, as a client does for a response.
+func (n *network) call(t *testing.T, endpoint string) error {
+	t.Helper()
+	_, err := n.b.Check(t.Context(), n, endpoint, n.Probe(t.Context(), endpoint).Identity)
+	return err
+}
+
+// callAll calls every endpoint that answers, in reverse order.
+func (n *network) callAll(t *testing.T) {
+	t.Helper()
+	for i := len(n.layout) - 1; i >= 0; i-- {
+		if clusters[rune(n.layout[i])|0x20].Known() {
+			_ = n.call(t, string(rune('a'+i)))
+		}
+	}
+}
+
+func TestStrictDecisions(t *testing.T) {
+	for name, c := range map[string]struct {
+		layouts []string
+		want    rune
+	}{
+		"first start prefers the majority":          {[]string{"oon"}, 'o'},
+		"first start with the stranger first":       {[]string{"noo"}, 'o'},
+		"first start with a tie":                    {[]string{"on"}, 'o'},
+		"first start with one member up":            {[]string{"-~o"}, 'o'},
+		"first start with older members":            {[]string{"xxy"}, 'x'},
+		"stranger while the member restarts":        {[]string{"o-", "-n"}, 'o'},
+		"stranger while the member is frozen":       {[]string{"o-", "~n"}, 'o'},
+		"strangers at most endpoints":               {[]string{"o--", "-nn"}, 'o'},
+		"restore drill at an unknown endpoint":      {[]string{"o-", "-r"}, 'o'},
+		"restore drill at a known endpoint":         {[]string{"ooo", "oor", "--r"}, 'o'},
+		"restore while an old member is left":       {[]string{"ooo", "Orr"}, 'o'},
+		"restore after the last old member stopped": {[]string{"ooo", "O-r", "--r"}, 'r'},
+		"restore of one member":                     {[]string{"ooo", "--r"}, 'r'},
+		"restore of a lone member":                  {[]string{"o", "r"}, 'r'},
+		"bootstrap of a lone member":                {[]string{"o", "n"}, 'n'},
+		"bootstrap of a majority":                   {[]string{"ooo", "-nn"}, 'n'},
+		"bootstrap one member at a time":            {[]string{"ooo", "oon", "Onn", "nnn"}, 'n'},
+		"bootstrap beside a member still starting":  {[]string{"ooo", "unn"}, 'n'},
+		"bootstrap of a minority":                   {[]string{"ooo", "--n"}, 'o'},
+		"bootstrap of half":                         {[]string{"oo", "-n"}, 'o'},
+		"a starting stranger does not become known": {[]string{"o--", "ouu", "-nn"}, 'o'},
+		"older members, stranger":                   {[]string{"x-", "-y"}, 'x'},
+		"older members, minority":                   {[]string{"xxx", "--y"}, 'x'},
+		"older members, majority":                   {[]string{"xxx", "-yy"}, 'y'},
+		"older members, the old one is left":        {[]string{"xxx", "Xyy"}, 'x'},
+		"endpoints replaced":                        {[]string{"o", " n"}, 'n'},
+		"wrong endpoint added":                      {[]string{"o", "-n"}, 'o'},
+		"wrong endpoints added, cluster seen since": {[]string{"o", "o--", "-nn"}, 'o'},
+		"endpoints replaced, one is wrong":          {[]string{"o", " --n"}, 'o'},
+	} {
+		for _, restart := range []bool{false, true} {
+			t.Run(name, func(t *testing.T) {
+				cfg := Config{Policy: Strict}
+				if restart {
+					cfg.File = filepath.Join(t.TempDir(), "cluster")
+				}
+				synctest.Test(t, func(t *testing.T) {
+					n := &network{b: New(cfg)}
+					var before *Epoch
+					for _, layout := range c.layouts {
+						if restart {
+							n.b = New(cfg)
+						}
+						n.set(layout)
+						before = n.b.Current()
+						n.callAll(t)
+						time.Sleep(2 * SuccessorDelay) // waiting changes nothing
+						n.callAll(t)
+					}
+					got := n.b.Current().Identity
+					if got != clusters[c.want] {
+						t.Errorf("restart %v: bound to %v, want %v", restart, got, clusters[c.want])
+					}
+					if ended := before.Replaced() != nil; ended != before.Conflicts(got) {
+						t.Errorf("restart %v: from %v to %v, the epoch ended: %v", restart, before, got, ended)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestLearningTheHistoryEndsNothing(t *testing.T) {
+	n := &network{b: New(Config{Policy: Strict}), layout: "u"}
+	n.callAll(t)
+	first := n.b.Current()
+	for _, layout := range []string{"o", "u"} {
+		n.set(layout)
+		if err := n.call(t, "a"); err != nil || first.Replaced() != nil || n.b.Current().ID != clusters['o'].History.String() {
+			t.Fatalf("%s: got %v, epoch %+v", layout, err, n.b.Current())
+		}
+	}
+	n.set("n")
+	n.callAll(t)
+	if err := context.Cause(first.Context()); !errors.Is(err, ErrSessionLost) || !errors.Is(err, ErrOtherCluster) {
+		t.Errorf("the first epoch ended with %v", err)
+	}
+}
+
+func TestRejectionsShareASurvey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{b: New(Config{Policy: Strict}), layout: "o-"}
+		n.callAll(t)
+		n.set("~n")
+		start := time.Now()
+		var calls sync.WaitGroup
+		for range 100 {
+			calls.Go(func() {
+				if err := n.call(t, "b"); !errors.Is(err, ErrOtherCluster) {
+					t.Errorf("got %v", err)
+				}
+			})
+		}
+		calls.Wait()
+		if took := time.Since(start); took != surveyTimeout {
+			t.Errorf("the calls took %v, want one survey", took)
+		}
+	})
+}
+
+func TestMonitorFindsMembersAndStrangers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{b: New(Config{Policy: Strict}), layout: "o---"}
+		go n.b.Monitor(t.Context(), n)
+		pass := func(layout string, d time.Duration) Status {
+			n.set(layout)
+			time.Sleep(d + time.Second)
+			synctest.Wait()
+			return n.b.Status(n)
+		}
+		if pass("o---", time.Minute); n.probes != 0 {
+			t.Fatalf("%d probes before any call", n.probes)
+		}
+		n.callAll(t)
+		if s := pass("ooon", unknownInterval); len(s.Strangers) != 1 || s.Strangers["d"].Seen != clusters['n'] {
+			t.Errorf("strangers: %v", s.Strangers)
+		}
+		if s := pass("ooo-", strangerInterval); len(s.Strangers) != 0 {
+			t.Errorf("a stranger that has gone is reported: %v", s.Strangers)
+		}
+		if s := pass("n---", knownInterval); s.Bound != clusters['o'] || s.Strangers["a"] == nil {
+			t.Errorf("one of three members was replaced: %+v", s)
+		}
+		if s := pass("nnn-", strangerInterval); s.Bound != clusters['n'] || len(s.Strangers) != 0 {
+			t.Errorf("all members were replaced: %+v", s)
+		}
+	})
+}
+
+func TestAccept(t *testing.T) {
+	cfg := Config{Policy: Strict, File: filepath.Join(t.TempDir(), "cluster")}
+	n := &network{b: New(cfg), layout: "on-"}
+	n.callAll(t)
+	first := n.b.Current()
+	for endpoint, want := range map[string]string{"c": "does not answer", "z": "not one of the endpoints"} {
+		if _, _, err := n.b.Accept(t.Context(), n, endpoint); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", endpoint, err, want)
+		}
+	}
+	if before, after, err := n.b.Accept(t.Context(), n, "a"); err != nil || before != after || first.Replaced() != nil {
+		t.Errorf("accepting the bound cluster: %v, %v, %v", before, after, err)
+	}
+	if _, after, err := n.b.Accept(t.Context(), n, "b"); err != nil || after != clusters['n'] || first.Replaced() == nil {
+		t.Errorf("accepting the other cluster: %v, %v", after, err)
+	}
+	n.b = New(cfg)
+	if err := n.call(t, "a"); !errors.Is(err, ErrOtherCluster) {
+		t.Errorf("after a restart, the former cluster gives %v", err)
+	}
+}
+
+func TestUnusableFileIsReportedAndReplaced(t *testing.T) {
+	for _, content := range []string{"", "\x00\x00", `{"binding":1}`, `{"binding":2,"cluster":"7"}`, `{"binding":1,"cluster":"7","history":"?"}`} {
+		cfg := Config{Policy: Strict, File: filepath.Join(t.TempDir(), "cluster")}
+		if err := os.WriteFile(cfg.File, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n := &network{b: New(cfg), layout: "o"}
+		if err := n.call(t, "a"); err != nil || len(n.b.Status(n).FileErrors) != 1 || New(cfg).Current().Identity != clusters['o'] {
+			t.Errorf("%q: got %v, %+v", content, err, n.b.Status(n))
+		}
+		if err := os.Remove(cfg.File + asideSuffix); err != nil || len(n.b.Status(n).FileErrors) != 0 {
+			t.Errorf("%q: after deleting it: %v, %+v", content, err, n.b.Status(n))
+		}
+	}
+}
+
+func TestUnwritableFileIsReportedAndRetried(t *testing.T) {
+	cfg := Config{Policy: Strict, File: filepath.Join(t.TempDir(), "missing", "cluster")}
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{b: New(cfg), layout: "o"}
+		go n.b.Monitor(t.Context(), n)
+		err := n.call(t, "a")
+		if time.Sleep(time.Minute); err != nil || len(n.b.Status(n).FileErrors) != 1 {
+			t.Fatalf("got %v, %+v", err, n.b.Status(n))
+		}
+		if err := os.Mkdir(filepath.Dir(cfg.File), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		if s := n.b.Status(n); len(s.FileErrors) != 0 || New(cfg).Current().Identity != clusters['o'] {
+			t.Errorf("with a directory: %+v", s)
+		}
+	})
+}

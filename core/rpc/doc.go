@@ -31,6 +31,7 @@
 //
 //   - What was checked is what is executed: a request that isn't canonically encoded is re-encoded before it is
 //     proposed.
+//   - A call that names a history ID is executed in no other history (history.go).
 //   - A reply aliases immutable stored bytes or its own memory, never a request's buffer.
 //   - A request's content is never logged, except for the users, roles and keys named in a change of permissions
 //     (audit.go). Traces contain keys too. Neither contains values.

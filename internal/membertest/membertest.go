@@ -5,6 +5,7 @@ package membertest
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -67,7 +68,10 @@ func (m *Member) Replace(t *testing.T, backup *machine.View, opts restore.Option
 
 func (m *Member) start(t *testing.T, disk vfs.FS) {
 	t.Helper()
-	n, err := node.Open(t.Context(), config(disk))
+	var users *login.Users // set before the first client can log in
+	cfg := config(disk)
+	cfg.Machine.LoggedIn = func(l machine.Login) { users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
+	n, err := node.Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,11 +82,14 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 		}
 	})
 	t.Cleanup(closeNode)
-	users, err := login.NewUsers(login.Config{State: func() *auth.State { return n.View().Auth }, Index: func() uint64 { return n.View().Index }, CatchUp: n.ReadBarrier})
+	users, err = login.NewUsers(login.Config{State: func() *auth.State { return n.View().Auth }, Index: func() uint64 { return n.View().Index }, CatchUp: n.ReadBarrier})
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := rpc.NewServer(rpc.Config{Node: n, Users: users, Watch: rpc.NewWatchServer(rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View})})
+	server, err := rpc.NewServer(rpc.Config{
+		Node: n, Users: users, Passwords: login.NewGuard(login.MinCost, slog.New(slog.DiscardHandler)),
+		Watch: rpc.NewWatchServer(rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View}),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

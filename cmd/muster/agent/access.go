@@ -21,10 +21,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+const (
+	// loginTimeout leaves part of a confirmation's time for a call without a login.
+	loginTimeout = 3 * time.Second
+	// refusedAfter is how many consecutive logins must time out to count as a refusal.
+	refusedAfter = 3
+)
+
 // credentialState is what the agent knows about its own credentials.
 type credentialState struct {
-	refused  atomic.Bool // the cluster refused the last login
-	tlsFiles string      // tlsDigest at the start or the last reload; guarded by agent.reloading
+	failures atomic.Int64 // consecutive logins that failed although the cluster was reachable
+	tlsFiles string       // tlsDigest at the start or the last reload; guarded by agent.reloading
 }
 
 // tlsDigest returns a value that changes with the contents of the client's TLS files.
@@ -76,19 +83,12 @@ func (a *agent) history() historyid.ID {
 	return id
 }
 
-// authEpoch returns the cluster's version of users and roles. It asks on the connection that feeds
-// the copy, so that the copy cannot be back from an outage before the permissions are.
+// authEpoch returns the cluster's version of users and roles. It first asks on the connection that
+// feeds the copy, so that the copy cannot be back from an outage before the permissions are.
 func (a *agent) authEpoch(ctx context.Context) (permits.Epoch, error) {
 	for {
 		history := a.history()
-		r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-		if refused := errors.Is(err, sdk.ErrUnauthenticated); refused || err == nil {
-			a.credentials.refused.Store(refused)
-		}
-		if errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
-			// The agent cannot log in, but this call needs no login.
-			r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
-		}
+		r, err := a.authStatus(ctx)
 		if status.Code(err) == codes.Unimplemented { // a release without users
 			return permits.Epoch{}, nil
 		}
@@ -96,6 +96,28 @@ func (a *agent) authEpoch(ctx context.Context) (permits.Epoch, error) {
 			return permits.Epoch{Cluster: r.GetHeader().GetClusterId(), UsersOn: r.GetEnabled(), Revision: r.GetAuthRevision(), History: history}, err
 		}
 	}
+}
+
+// authStatus calls AuthStatus, and notes whether the agent can log in.
+func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) {
+	own, cancel := context.WithTimeout(ctx, loginTimeout)
+	defer cancel()
+	r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(own, &pb.AuthStatusRequest{})
+	if err == nil {
+		a.credentials.failures.Store(0)
+		return r, nil
+	}
+	refused := errors.Is(err, sdk.ErrUnauthenticated)
+	if refused {
+		a.credentials.failures.Store(refusedAfter)
+	}
+	// The call needs no login. If it succeeds without one, the login was at fault: members delay
+	// the logins of a user whose password has been wrong, until they time out.
+	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
+	if err == nil && !refused && r.Enabled && a.cfg.access.User != "" {
+		a.credentials.failures.Add(1)
+	}
+	return r, err
 }
 
 // reportAccess adds the status of the agent's credentials and of its callers' permissions. It runs
@@ -119,7 +141,7 @@ func (a *agent) accessStatus() partStatus {
 	case cluster.UsersOn && (a.copy.catalog.Load() != nil || a.registrar != nil && len(a.registrar.Services()) > 0):
 		s.addProblem(true, "the cluster has authentication enabled, and the agent has no user: set --user and --password-file, or --cert and --key")
 	}
-	if a.credentials.refused.Load() {
+	if a.credentials.failures.Load() >= refusedAfter {
 		remedy := "correct --user and restart the agent"
 		if own.PasswordFile != "" {
 			remedy = "write the current password to " + own.PasswordFile

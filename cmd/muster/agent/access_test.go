@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"os"
@@ -49,6 +50,30 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 	f.awaitProblem("access", "the first line is empty")
 	f.wantCode("/readyz", "", http.StatusOK)
 	f.wantFailure("the first line is empty", "reload")
+}
+
+// stalledLogin is a token source whose logins time out, as those that a member delays do.
+type stalledLogin struct{}
+
+func (stalledLogin) Token(context.Context) (string, error) { return "", context.DeadlineExceeded }
+func (stalledLogin) Refused(context.Context, string) bool  { return false }
+
+func TestLoginsThatKeepTimingOutCountAsRefused(t *testing.T) {
+	f := newFixture(t)
+	f.enableAuth()
+	f.start(asHostUser)
+	stalled, err := sdk.Open(f.ctx, sdk.Config{Endpoints: []string{f.endpoint}, Tokens: stalledLogin{}})
+	f.ok(err)
+	defer stalled.Close()
+	a := &agent{cfg: f.agent.cfg, client: stalled, callers: f.agent.callers}
+	for n := 1; n <= refusedAfter; n++ {
+		if epoch, err := a.authEpoch(f.ctx); err != nil || !epoch.UsersOn {
+			t.Fatalf("got the epoch %+v, %v", epoch, err)
+		}
+		if s := a.accessStatus(); (s.Unready != "") != (n == refusedAfter) {
+			t.Errorf("after %d timeouts: %+v", n, s)
+		}
+	}
 }
 
 func TestTheDefaultUsersPasswordIsReadAgain(t *testing.T) {

@@ -136,6 +136,9 @@ func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ 
 	case "off":
 		_, err = discovery.EndNodeOverride(ctx, client, node, q.By, q.Reason)
 	}
+	if errors.Is(err, discovery.ErrRemoved) {
+		return node + ": deregistered, because the store is too full to record maintenance: it gets traffic again once there is room, so repeat the command then", nil
+	}
 	if err != nil {
 		return "", err
 	}

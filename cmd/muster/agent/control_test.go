@@ -92,7 +92,7 @@ func TestEachStateOfAPrefixCopyHasItsProblem(t *testing.T) {
 		{etcdproxy.CopyStatus{Revision: 1, AgeSeconds: 9999, Forbidden: true}, "grant read permission", false},
 		{etcdproxy.CopyStatus{Revision: 1, Obsolete: true}, "restored or replaced", false},
 		{etcdproxy.CopyStatus{Revision: 1, AgeSeconds: 0.1}, "0s old", false},
-		{etcdproxy.CopyStatus{Revision: 1, AgeSeconds: 60}, "60s old", false},
+		{etcdproxy.CopyStatus{Revision: 1, AgeSeconds: 60, Error: "no leader"}, "60s old: no leader", false},
 		{etcdproxy.CopyStatus{Revision: 1, AgeSeconds: 61}, "more than --max-stale", true},
 		{etcdproxy.CopyStatus{Revision: 1, SaveError: "disk full"}, "disk full", false},
 	} {

@@ -208,20 +208,21 @@ func (p *etcdPart) checkTLS(s *partStatus) {
 func etcdStatus(s etcdproxy.Status, maxStale time.Duration) partStatus {
 	out := partStatus{Name: "etcd", Details: s, Summary: fmt.Sprintf("watches: %d here, %d at the cluster; prefixes kept: %d", s.Watchers, s.ClusterWatches, len(s.Copies))}
 	for _, c := range s.Copies {
+		cause := strings.TrimSuffix(": "+c.Error, ": ")
 		switch {
 		case c.Forbidden:
 			out.addProblem(false, "the agent's user may not read prefix %q, so its copy is not kept current: grant read permission, or remove it from --etcd-prefixes", c.Prefix)
 		case c.Revision == 0:
-			out.addProblem(false, "prefix %q has not been read yet: the cluster must be reachable, and the agent's user must be allowed to read it", c.Prefix)
+			out.addProblem(false, "prefix %q has not been read yet%s", c.Prefix, cause)
 		case c.Obsolete:
 			out.addProblem(false, "the copy of prefix %q is from before the cluster was restored or replaced, and is not used until it has been read again", c.Prefix)
 		case c.AgeSeconds > maxStale.Seconds():
 			out.addProblem(true, "the copy of prefix %q is %.0fs old, more than --max-stale: reads need the cluster", c.Prefix, c.AgeSeconds)
 		case c.AgeSeconds > 0:
-			out.addProblem(false, "the copy of prefix %q is %.0fs old", c.Prefix, c.AgeSeconds)
+			out.addProblem(false, "the copy of prefix %q is %.0fs old%s", c.Prefix, c.AgeSeconds, cause)
 		}
 		if c.SaveError != "" {
-			out.addProblem(false, "the copy of prefix %q cannot be saved: %s", c.Prefix, c.SaveError)
+			out.addProblem(false, "the file with the copy of prefix %q: %s", c.Prefix, c.SaveError)
 		}
 	}
 	if s.SaveError != "" {

@@ -130,6 +130,8 @@ type CopyStatus struct {
 	Forbidden bool `json:"forbidden,omitempty"`
 	// Obsolete means that the copy belongs to a history that has been replaced.
 	Obsolete bool `json:"obsolete,omitempty"`
+	// Error is why the copy cannot follow the cluster.
+	Error string `json:"error,omitempty"`
 	// SaveError is the problem with the copy's file.
 	SaveError string `json:"save_error,omitempty"`
 }
@@ -142,7 +144,7 @@ func (p *Proxy) Status() Status {
 			v := c.view.Load()
 			s.Copies = append(s.Copies, CopyStatus{
 				Prefix: c.prefix, Keys: v.keys.Len(), Revision: v.rev, AgeSeconds: p.local.age(c).Seconds(),
-				Forbidden: c.forbidden.Load(), Obsolete: c.obsolete(v), SaveError: errorText(c.feed.FileError()),
+				Forbidden: c.forbidden.Load(), Obsolete: c.obsolete(v), Error: errorText(c.feed.Err()), SaveError: errorText(c.feed.FileError()),
 			})
 		}
 		if err := p.local.access.saveErr.Load(); err != nil {

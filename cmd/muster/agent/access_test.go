@@ -28,7 +28,7 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 	if _, err := f.agent.client.Get(f.ctx, "/muster/x"); !errors.Is(err, sdk.ErrUnauthenticated) {
 		t.Fatalf("a read with the old password returned %v", err)
 	}
-	if epoch, err := f.agent.authEpoch(f.ctx); err != nil || !epoch.UsersOn {
+	if epoch, err := f.agent.authEpoch(f.ctx); err != nil || !epoch.UsersOn || !epoch.History.Known() {
 		t.Errorf("without its own login the agent got the epoch %+v, %v", epoch, err)
 	}
 	f.awaitProblem("access", "write the current password to "+f.path("host.pw"))

@@ -41,7 +41,7 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
 		}
 		cmd.Flags().AddFlag(f)
 	})
-	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand())
+	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand(), acceptClusterCommand())
 	return cmd
 }
 

@@ -37,7 +37,7 @@ func TestOnlyADrainedAgentDeregistersWhenItStops(t *testing.T) {
 	f.start(settings)
 	f.awaitReady()
 	f.write("agent.yaml", "data-dir: "+f.path("data")+"\nmisspelled: x") // must not prevent a drain
-	f.wantOutput("drained", "drain", "--wait")
+	f.wantOutput("draining", "drain")
 	if f.stop(); strings.Contains(f.registry(), "/web/") {
 		t.Errorf("a drained agent left its service registered:\n%s", f.registry())
 	}

@@ -11,6 +11,10 @@
 // The flag --dns-listen is also the variable MUSTER_DNS_LISTEN, and in the file dns-listen, dns_listen or dns: {listen: …}. A flag
 // overrides a variable, and a variable the file (schema.go). A reload builds and validates a complete second configuration first.
 //
+// # Status
+//
+// Each part reports its problems (status.go). `muster agent status`, /readyz and the metric muster_agent_problems all use those reports.
+//
 // # Identities
 //
 // agent.client acts as the agent's own user: it reads the copy and writes the host's services. A request from a program on the host goes

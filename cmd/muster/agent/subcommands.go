@@ -125,7 +125,7 @@ func drainCommand() *cobra.Command {
 		Use:   "drain",
 		Short: "Take this host's services out of traffic before a shutdown",
 		Long: `Marks all services of this agent as DRAINING. The agent goes on answering lookups, and deregisters the services when it stops.
-The drain ends with the agent's process. To keep a host out of traffic across reboots, use 'muster agent maintenance on'.`,
+The drain ends when the agent stops cleanly. To keep a host out of traffic across reboots, use 'muster agent maintenance on'.`,
 		Example: "  muster agent drain --wait && poweroff\n  muster agent drain --cancel",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return r.print(cmd, "drain", q) },
@@ -142,7 +142,7 @@ func reloadCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "reload",
 		Short:   "Make the running agent read its configuration again",
-		Long:    "Does what SIGHUP does, and reports the result. A configuration with a mistake changes nothing.",
+		Long:    "Does what SIGHUP does, and reports the result. An invalid configuration or credential file, or a setting that needs a restart,\nchanges nothing.",
 		Example: "  muster agent reload",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return r.print(cmd, "reload", nil) },

@@ -162,7 +162,7 @@ func (v *invocation) read(ctx context.Context, web *http.Client, endpoint string
 	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(resp.Body)
-	if err != nil {
+	if err != nil || resp.StatusCode != http.StatusOK {
 		return nil, ahead
 	}
 	return families, ahead
@@ -198,6 +198,18 @@ func (m metrics) value(name string) float64 {
 	return 0
 }
 
+// label returns the value of a label of a metric with one series, or "".
+func (m metrics) label(name, label string) string {
+	for _, metric := range m[name].GetMetric() {
+		for _, l := range metric.GetLabel() {
+			if l.GetName() == label {
+				return l.GetValue()
+			}
+		}
+	}
+	return ""
+}
+
 // labelled are the member ids in a label of a metric.
 func (m metrics) labelled(name, label string) (ids []uint64) {
 	for _, metric := range m[name].GetMetric() {
@@ -225,6 +237,9 @@ func vitals(before, then metrics) *doctor.Vitals {
 	}
 	n0, took0 := before.syncs()
 	n, took := then.syncs()
+	if n < n0 { // the member has restarted in between
+		n0, took0 = 0, 0
+	}
 	return &doctor.Vitals{
 		Connected: then.labelled("etcd_network_active_peers", "Remote"),
 		Diverged:  then.labelled("muster_server_diverged", "Member"),
@@ -233,5 +248,7 @@ func vitals(before, then metrics) *doctor.Vitals {
 		DiskSize:  int64(then.value("muster_disk_size_bytes")),
 		Level:     int(then.value("muster_server_feature_level")),
 		Suspects:  int(then.value("muster_leases_suspect")),
+		History:   int64(then.value("muster_mvcc_history_bytes")),
+		Retention: then.label("muster_server_auto_compaction", "retention"),
 	}
 }

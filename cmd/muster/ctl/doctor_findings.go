@@ -15,12 +15,14 @@ type finding struct {
 // diagnosis has the worst first.
 type diagnosis struct {
 	Findings []finding `json:"findings"`
-	summary  string
+	// Retention has each --auto-compaction-retention that is in force on some member.
+	Retention []string `json:"auto_compaction_retention,omitempty"`
+	summary   string
 }
 
 func diagnose(e *doctor.Exam) diagnosis {
 	summary, troubles := e.Diagnose()
-	d := diagnosis{Findings: []finding{}, summary: summary.Text}
+	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text}
 	for _, t := range troubles {
 		d.Findings = append(d.Findings, finding{t.Problem.Text, t.Remedy.Text})
 	}
@@ -33,6 +35,13 @@ func (d diagnosis) simple(t *text) {
 	}
 	if len(d.Findings) == 0 {
 		t.printf("%s\n", d.summary)
+		switch retention := strings.Join(d.Retention, ", "); retention {
+		case "":
+		case "0":
+			t.printf("All history is kept; --auto-compaction-retention auto would keep it from filling the quota.\n")
+		default:
+			t.printf("History is compacted with --auto-compaction-retention %s.\n", retention)
+		}
 	}
 }
 

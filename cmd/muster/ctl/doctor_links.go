@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/core/visible"
@@ -12,10 +13,15 @@ import (
 
 // linkFindings reports copies of other data centres that are stale or hold deletes back. It reports nothing if the cursors can't be
 // read: other findings cover the own cluster, and a user may lack the permission.
-func (v *invocation) linkFindings(ctx context.Context) (found []finding) {
+func (v *invocation) linkFindings(ctx context.Context) []finding {
 	ctx, cancel := context.WithTimeout(ctx, pulse)
 	defer cancel()
 	copies, _ := far.Copies(ctx, v.client, sdk.WithSerializable())
+	return copyFindings(copies, time.Now())
+}
+
+// copyFindings returns the most serious problem of each copy that has one.
+func copyFindings(copies []far.Copy, now time.Time) (found []finding) {
 	for _, c := range copies {
 		what := visible.Text("The copy of data centre " + c.DC)
 		if c.To != "" {
@@ -28,8 +34,10 @@ func (v *invocation) linkFindings(ctx context.Context) (found []finding) {
 		switch {
 		case c.Heard.IsZero():
 			found = append(found, finding{what + " has never been complete.", remedy})
-		case c.Stale(time.Now()):
-			found = append(found, finding{fmt.Sprintf("%s is stale: unheard for %s.", what, time.Since(c.Heard).Truncate(time.Second)), remedy})
+		case c.Stale(now):
+			found = append(found, finding{fmt.Sprintf("%s is stale: unheard for %s.", what, now.Sub(c.Heard).Truncate(time.Second)), remedy})
+		case c.Error != "" || c.Skipped > 0 || len(c.Warnings) > 0:
+			found = append(found, finding{what + " has problems.", visible.Text("The link says: " + strings.Join(c.Problems(), "; "))})
 		case c.Holding() != "":
 			found = append(found, finding{
 				what + " may hold too much: " + c.Holding() + ".", "Once the source has all that it should, start the link once with --accept-source.",

@@ -83,6 +83,7 @@ func (a *API) ownHealth() *health {
 		Now: time.Now(), Leader: st.Leader, Quota: st.Quota, Errors: slices.Concat(st.Errors, alarms(v)),
 		Vitals: doctor.Vitals{Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: sync, Level: int(machine.Latest), Suspects: v.Suspects},
 	}
+	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
 	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
 	for url, c := range a.member.Certificates() {
 		h.Certificates = append(h.Certificates, doctor.Certificate{URL: url, NotBefore: c.NotBefore, NotAfter: c.NotAfter})

@@ -48,6 +48,10 @@ type Vitals struct {
 	DiskSize  int64         `json:"disk_size"`
 	Level     int           `json:"level"` // the feature level that it speaks
 	Suspects  int           `json:"suspects"`
+	// History is how many bytes a compaction would release. Retention is the effective
+	// --auto-compaction-retention; it is empty if the member's release reports neither.
+	History   int64  `json:"history,omitempty"`
+	Retention string `json:"retention,omitempty"`
 }
 
 // Certificate is the validity of the certificate at a URL.
@@ -73,7 +77,7 @@ type Trouble struct {
 // Diagnose returns a summary and the troubles, the worst first.
 func (e *Exam) Diagnose() (phrase.Phrase, []Trouble) {
 	troubles := []Trouble{}
-	for _, rule := range []func(report){e.quorum, e.absent, e.urls, e.alarms, e.disks, e.clocks, e.expiring, e.versions} {
+	for _, rule := range []func(report){e.quorum, e.absent, e.urls, e.corrupt, e.space, e.suspects, e.disks, e.clocks, e.expiring, e.versions} {
 		rule(func(kind string, args ...any) {
 			troubles = append(troubles, Trouble{phrase.New("trouble."+kind, args...), phrase.New("remedy."+kind, args...)})
 		})

@@ -48,12 +48,18 @@ groups:
           description: "Each write waits for the disks of a majority."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterdiskslow
       - alert: MusterSpaceLow
-        expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*muster.*"} / (etcd_server_quota_backend_bytes{job=~".*muster.*"} > 0) > 0.75
+        # History does not count on a member that compacts it under pressure.
+        expr: >
+          (
+            etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*muster.*"}
+              - (muster_mvcc_history_bytes and ignoring (retention) muster_server_auto_compaction{retention="auto"})
+            or etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*muster.*"}
+          ) / (etcd_server_quota_backend_bytes{job=~".*muster.*"} > 0) > 0.75
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
-          description: "At 100 % the cluster refuses writes until something is deleted."
+          description: "At 100 % the cluster refuses writes and new registrations. muster ctl doctor says whether history or live data fill it."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterspacelow
       - alert: MusterSpaceGone
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*muster.*"} / (etcd_server_quota_backend_bytes{job=~".*muster.*"} > 0) > 0.95
@@ -151,3 +157,20 @@ groups:
           summary: "{{ $labels.job }} holds back the deletes of data centre {{ $labels.dc }} ({{ $labels.copy }})"
           description: "That cluster was restored or founded anew. The copy keeps deleted keys until the source is accepted."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkdeletesheld
+      - alert: MusterLinkKeysSkipped
+        expr: min by (job, dc, copy) (muster_link_skipped_keys) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} lacks {{ $value }} keys of data centre {{ $labels.dc }} ({{ $labels.copy }})"
+          description: "The link cannot store them, and copies the others."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkkeysskipped
+      - alert: MusterAgentProblem
+        # The part "services" also counts failing health checks, which are not the agent's problem.
+        expr: muster_agent_problems{part!="services"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The agent at {{ $labels.instance }} has a problem in its part {{ $labels.part }}"
+          description: "muster agent status on that host names the problem and the remedy."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musteragentproblem

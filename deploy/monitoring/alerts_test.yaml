@@ -212,3 +212,45 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="MusterLinkDeletesHeld"}', value: 1}]
+  - name: MusterSpaceLow ignores the history of m1, which auto compacts
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="m1"}', values: 85x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="m1"}', values: 100x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="m1"}', values: 30x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="m1",retention="auto"}', values: 1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="m2"}', values: 85x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="m2"}', values: 100x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="m2"}', values: 5x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="m2",retention="auto"}', values: 1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="m3"}', values: 85x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="m3"}', values: 100x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="m3"}', values: 30x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="m3",retention="0"}', values: 1x40}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="muster",instance="m4"}', values: 85x40}
+      - {series: 'etcd_server_quota_backend_bytes{job="muster",instance="m4"}', values: 100x40}
+      - {series: 'muster_mvcc_history_bytes{job="muster",instance="m4"}', values: 30x40}
+      - {series: 'muster_server_auto_compaction{job="muster",instance="m4",retention="1h0m0s"}', values: 1x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterSpaceLow"}', value: 3}]
+  - name: MusterLinkKeysSkipped
+    interval: 1m
+    input_series:
+      - {series: 'muster_link_skipped_keys{job="muster",instance="m1",dc="eu",copy="registry"}', values: 2x40}
+      - {series: 'muster_link_skipped_keys{job="muster",instance="m1",dc="ap",copy="registry"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterLinkKeysSkipped"}', value: 1}]
+  - name: MusterAgentProblem
+    interval: 1m
+    input_series:
+      - {series: 'muster_agent_problems{job="agents",instance="h1",part="cluster"}', values: 1x40}
+      - {series: 'muster_agent_problems{job="agents",instance="h1",part="services"}', values: 1x40}
+      - {series: 'muster_agent_problems{job="agents",instance="h1",part="dns"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterAgentProblem"}', value: 1}]

@@ -181,6 +181,23 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		}
 		return []string{"MusterLinkStale", "MusterLinkDeletesHeld"}
 	},
+	"a value too large for a link": func(t *testing.T, watch func(...*Member)) []string {
+		us, eu := calmCluster(t, 1, "--max-request-bytes=100000"), calmCluster(t, 1)
+		watch(us.Members...)
+		own := "--endpoints=" + us.Members[0].Client
+		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
+		put(t, connect(t, eu.Endpoints()...), "from/large", strings.Repeat("x", 500_000))
+		start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+eu.Members[0].Client, "--keys=from/=to/")
+		return []string{"MusterLinkKeysSkipped"}
+	},
+	"an agent without its cluster": func(t *testing.T, watch func(...*Member)) []string {
+		c, addr := calmCluster(t, 1), freePort(t)
+		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--endpoints="+c.Members[0].Client,
+			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
+		watch(&Member{Client: addr})
+		c.Members[0].Kill()
+		return []string{"MusterAgentProblem"}
+	},
 	"a firewall": func(t *testing.T, watch func(...*Member)) []string {
 		c := newCluster(t, 3)
 		var wires []*wire

@@ -28,7 +28,8 @@ resources: {}
 # Further settings: any flag of `muster server --help`, in capitals, with MUSTER_ before it. They also stand instead of those that
 # the chart makes.
 env: {}
-#  MUSTER_AUTO_COMPACTION_RETENTION: 1h
+# A new cluster compacts its history when the store fills. One that an earlier release created keeps all history without this:
+#  MUSTER_AUTO_COMPACTION_RETENTION: auto
 
 # What the cluster's DNS calls itself: clients may use full names.
 clusterDomain: cluster.local

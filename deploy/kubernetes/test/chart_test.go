@@ -117,7 +117,7 @@ func TestEnvReplacesTheChartsSettingsAndLeavesTheOthers(t *testing.T) {
 	dir := t.TempDir()
 	pods(t, dir, `env: {MUSTER_DNS_LISTEN: "0.0.0.0:5353", MUSTER_QUOTA_BACKEND_BYTES: 4294967296}`)
 	env, err := os.ReadFile(filepath.Join(dir, "muster-0.env"))
-	for _, once := range []string{"MUSTER_DNS_LISTEN=", "=0.0.0.0:5353", "=4294967296", "MUSTER_DATA_DIR="} {
+	for _, once := range []string{"MUSTER_DNS_LISTEN=", "=0.0.0.0:5353", "=4294967296", "MUSTER_DATA_DIR=", "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto"} {
 		if strings.Count(string(env), once) != 1 {
 			t.Errorf("want %s once: %v\n%s", once, err, env)
 		}

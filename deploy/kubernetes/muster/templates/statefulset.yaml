@@ -21,6 +21,7 @@
   (list "MUSTER_INITIAL_ADVERTISE_PEER_URLS" (printf "%s://$(MUSTER_NAME).%s:2380" $scheme $domain))
   (list "MUSTER_LISTEN_METRICS_URLS" "http://0.0.0.0:2381")
   (list "MUSTER_DNS_LISTEN" "0.0.0.0:8600")
+  (list "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION" "auto")
   (list "MUSTER_JOIN" (join "," $peers))
   (list "MUSTER_JOIN_TOKEN_FILE" "/etc/muster/join/token")
 }}

@@ -64,7 +64,8 @@ type TLSConfig struct {
 
 // NodeConfig says where the services run.
 type NodeConfig struct {
-	// Name is the node's name, the host name's first label if empty. It is also the owner of the registrations.
+	// Name is the node's name, and the owner of the registrations. The default is the host name's
+	// first label, or in Kubernetes the pod's whole name.
 	Name string `yaml:"name"`
 	// Addr is the address of services that don't give their own: an IP address, a host name, iface:NAME,
 	// cidr:PREFIX, or empty for the address from which the store is reached.

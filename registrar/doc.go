@@ -20,8 +20,12 @@
 // An instance with checks is STARTING until all have passed once, and its health says what it waits for. Health is written when a
 // status changes, at most once a second.
 //
-// A restarted registrar adopts the lease in lease.file. An adopted instance stays as it is stored until its source has called Set and
-// its checks have decided.
+// An instance that the store rejects is retried alone and listed in Status.Problems (reject.go). If
+// the rejected write was a failure, a drain or a new address, the instance is deregistered instead.
+//
+// A restarted registrar adopts the lease in lease.file, unless the file was copied or belongs to
+// another history (lease.go). An adopted instance stays as it is stored until its source has called
+// Set and its checks have decided. Ttl checks keep their reports and deadlines (reports.go).
 //
 // If two registrars have the same node name, the later one takes each instance over once its checks pass there. The earlier one logs
 // that, and looks every few seconds whether the instances are free again.
@@ -30,9 +34,10 @@
 //
 // # Invariants
 //
-// A process has one lease. Nothing is written under a lease before the lease file names it. The registrar changes only keys of its
-// lease, or of an earlier process of the same owner. Reload and Set take effect wholly or not at all. Drain and Close wait only a few
-// seconds for a silent store.
+// A process renews one lease. It writes the lease file before the first key, and goes on if that
+// fails. The registrar changes only keys of its lease, or of an earlier process of the same owner.
+// Reload and Set take effect wholly or not at all. Drain and Close wait only a few seconds for a
+// silent store.
 //
 // # Concurrency
 //

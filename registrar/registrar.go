@@ -116,7 +116,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 			return r.awaits(source)
 		},
 	}
-	r.mu.draining, r.mu.status.Draining = r.agent.draining, r.agent.draining
+	r.mu.draining = r.agent.draining
 	r.reports = openReportFile(cfg.Lease.File, opts.Logger, r.Checks, r.poke)
 	r.agent.remember(mem)
 	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {

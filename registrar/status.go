@@ -34,6 +34,7 @@ type Status struct {
 func (r *Registrar) Status() Status {
 	r.mu.Lock()
 	s := r.mu.status
+	s.Draining, s.Ready = r.mu.draining, s.Ready && !r.mu.draining
 	r.mu.Unlock()
 	s.Problems = slices.Concat(s.Problems,
 		statefile.Problems(r.file.path, "the previous lease was left to expire"),
@@ -82,8 +83,7 @@ func (r *Registrar) publish(drained bool, rerr error) {
 	for _, names := range [][]string{s.Registered, s.Pending, s.Blocked} {
 		slices.Sort(names)
 	}
-	s.Draining = r.mu.draining
-	s.Ready = ready && !s.Draining
+	s.Ready = ready && !r.mu.draining
 	r.mu.status = s
 	if drained && r.mu.drained != nil {
 		close(r.mu.drained)

@@ -1,0 +1,257 @@
+package registrar
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+func leasePath(t *testing.T) string { return filepath.Join(t.TempDir(), "lease.json") }
+
+func noError(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// crash stops r and leaves its files as they were before it could shut down.
+func crash(t *testing.T, r *Registrar) {
+	t.Helper()
+	path := r.file.path + reportsSuffix
+	data, err := os.ReadFile(path)
+	r.Abandon()
+	noError(t, err, os.WriteFile(path, data, 0o600))
+}
+
+func TestTTLDeadlineSurvivesRestarts(t *testing.T) {
+	const job = "{name: job, checks: [{ttl: 10m}]}"
+	for _, downtime := range []time.Duration{time.Second, 5 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			s, file := newStrictStore(), leasePath(t)
+			r := s.open(t, file, "")
+			set(t, r, "a", job)
+			reportTo(t, r, "job", discovery.StatusWarning)
+			pass(reportGap / 2)
+			reportTo(t, r, "job", discovery.StatusWarning) // saved with a delay
+			deadline := time.Now().Add(10 * time.Minute)
+			pass(reportGap)
+			crash(t, r)
+			pass(downtime)
+			s.open(t, file, "").Abandon() // its source never spoke
+			set(t, s.open(t, file, ""), "a", job)
+			throughout(t, s.fake, shown("job WARNING"), time.Second)
+			pass(time.Until(deadline) - 100*time.Millisecond)
+			eventually(t, s.fake, shown("job WARNING"), 0)
+			eventually(t, s.fake, shown("job CRITICAL"), 100*time.Millisecond)
+		})
+	}
+}
+
+func TestRestartRevivesNoTTLCheck(t *testing.T) {
+	const job = "{name: job, checks: [{ttl: 10s, initial: passing}]}"
+	for name, before := range map[string]func(*testing.T, *Registrar){
+		"expired while down": func(t *testing.T, r *Registrar) {
+			reportTo(t, r, "job", discovery.StatusPassing)
+			crash(t, r)
+			pass(11 * time.Second)
+		},
+		"never reported": func(t *testing.T, r *Registrar) { crash(t, r); pass(11 * time.Second) },
+		"failed": func(t *testing.T, r *Registrar) {
+			reportTo(t, r, "job", discovery.StatusPassing)
+			reportTo(t, r, "job", discovery.StatusCritical)
+			crash(t, r)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, file := newStrictStore(), leasePath(t)
+				r := s.open(t, file, job)
+				eventually(t, s.fake, shown("job PASSING"), 0)
+				before(t, r)
+				s.open(t, file, job)
+				eventually(t, s.fake, shown("job CRITICAL"), 0)
+			})
+		})
+	}
+}
+
+func TestDeregistrationForgetsReports(t *testing.T) {
+	const job = "{name: job, checks: [{ttl: 1h}]}"
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, job)
+		reportTo(t, r, "job", discovery.StatusPassing)
+		noError(t, r.Close(t.Context()))
+		s.open(t, file, job)
+		eventually(t, s.fake, shown("job STARTING"), 0)
+	})
+}
+
+func TestDrainSurvivesACrashButNotAClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, "{name: web}")
+		noError(t, r.Drain(t.Context()))
+		r.Abandon()
+		r = s.open(t, file, "{name: web}")
+		throughout(t, s.fake, shown("web DRAINING"), time.Second)
+		s.set(func(f *fake) { f.down = true })
+		if err := r.Close(t.Context()); !errors.Is(err, errDown) {
+			t.Fatal(err)
+		}
+		s.set(func(f *fake) { f.down = false })
+		s.open(t, file, "{name: web}")
+		eventually(t, s.fake, shown("web PASSING"), 0)
+	})
+}
+
+func TestRestartAppliesANewLeaseTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, reportingWeb)
+		set(t, r, "late", "{name: db}")
+		both := shown("db PASSING", "web PASSING")
+		eventually(t, s.fake, both, 0)
+		r.Abandon()
+		r = s.open(t, file, reportingWeb, func(c *Config) { c.Lease.TTL = time.Minute })
+		throughout(t, s.fake, both, 45*time.Second)
+		if got := s.ttl[r.Status().Lease]; got != time.Minute || len(s.leases) != 1 || s.grants != 2 {
+			t.Fatalf("TTL %v, %d leases of %d", got, len(s.leases), s.grants)
+		}
+	})
+}
+
+func TestNewHistoryGetsANewLeasePromptly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		hour := func(c *Config) { c.Lease.TTL = time.Hour }
+		r := s.open(t, file, "{name: web}", hour)
+		set(t, r, "a", "{name: gone}")
+		pass(time.Second)
+		s.change(func() { s.history = "1-1" }) // an upgrade
+		pass(time.Hour)
+		if s.grants != 1 {
+			t.Fatal("learning the history ended the lease")
+		}
+
+		backup := s.snapshot()
+		set(t, r, "a", "{name: db}")
+		pass(time.Second)
+		s.set(func(f *fake) { f.recs = backup })
+		s.change(func() { s.history = "1-2" })
+		eventually(t, s.fake, shown("db PASSING", "web PASSING"), historyPoll+historyJitter)
+
+		// In a new cluster, another client has the lease ID that the file names.
+		lease := r.Status().Lease
+		r.Abandon()
+		other := discovery.Ref{NS: "default", Svc: "other", ID: "h1-other"}
+		s.set(func(f *fake) {
+			f.recs = map[discovery.Ref]discovery.Record{other: {Ref: other, Rev: 1, Lease: lease, Instance: discovery.Instance{Owner: "h2"}}}
+		})
+		s.change(func() { s.history = "2-3" })
+		r = s.open(t, file, "{name: web}", hour)
+		throughout(t, s.fake, shown("other PASSING", "web PASSING"), time.Second)
+		if r.Status().Lease == lease {
+			t.Fatal("adopted a lease of another history")
+		}
+	})
+}
+
+func TestCloneLeavesTheOriginalsServicesAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file, copied := newStrictStore(), leasePath(t), leasePath(t)
+		s.open(t, file, "{name: web}")
+		pass(time.Second)
+		data, err := os.ReadFile(file)
+		noError(t, err, os.WriteFile(copied, data, 0o600))
+		s.open(t, copied, "{name: api}")
+		throughout(t, s.fake, shown("api PASSING", "web PASSING"), 2*DefaultTTL)
+		if s.logged("copied from elsewhere") != 1 {
+			t.Error("the copy was not logged")
+		}
+	})
+}
+
+func TestCloneWithAnOldLeaseFileIsDetected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, copied := newStrictStore(), leasePath(t)
+		original := s.open(t, leasePath(t), "{name: web}")
+		pass(time.Second)
+		noError(t, os.WriteFile(copied, fmt.Appendf(nil, `{"lease":"%x","epoch":1,"owner":"h1"}`, original.Status().Lease), 0o600))
+		clone := s.open(t, copied, "{name: api}")
+		pass(DefaultTTL / 2)
+		throughout(t, s.fake, shown("api PASSING", "web PASSING"), 3*DefaultTTL)
+		wantProblem(t, original, "another host")
+		noError(t, clone.Close(t.Context()))
+		pass(2 * resyncEvery)
+		wantReady(t, original)
+	})
+}
+
+func TestDamagedStateFileIsSetAside(t *testing.T) {
+	for _, suffix := range []string{"", reportsSuffix} {
+		for _, content := range []string{"", `{"version": 2}`} {
+			synctest.Test(t, func(t *testing.T) {
+				s, file := newStrictStore(), leasePath(t)
+				noError(t, os.WriteFile(file+suffix, []byte(content), 0o600))
+				r := s.open(t, file, reportingWeb)
+				eventually(t, s.fake, shown("web PASSING"), 0)
+				wantProblem(t, r, file+suffix+".damaged")
+				noError(t, os.Remove(file+suffix+".damaged"))
+				wantReady(t, r)
+			})
+		}
+	}
+}
+
+func TestUnwritableStateFileDelaysNothing(t *testing.T) {
+	for _, suffix := range []string{"", reportsSuffix} {
+		synctest.Test(t, func(t *testing.T) {
+			s, file := newStrictStore(), leasePath(t)
+			obstacle := file + suffix + ".tmp"
+			noError(t, os.MkdirAll(filepath.Join(obstacle, "x"), 0o700))
+			r := s.open(t, file, reportingWeb)
+			reportTo(t, r, "web", discovery.StatusWarning)
+			eventually(t, s.fake, shown("web WARNING"), time.Second)
+			pass(time.Minute)
+			if wantProblem(t, r, "make room"); r.Status().Ready || s.logged("level=ERROR") != 1 {
+				t.Fatalf("%+v, %d errors logged", r.Status(), s.logged("level=ERROR"))
+			}
+			noError(t, os.RemoveAll(obstacle))
+			pass(DefaultTTL / 2)
+			wantReady(t, r)
+			_, err := os.Stat(file + suffix)
+			noError(t, err)
+		})
+	}
+}
+
+func TestDefaultNodeName(t *testing.T) {
+	const podHosts, nodeHosts = "# Kubernetes-managed hosts file.\n", "# Kubernetes-managed hosts file (host network).\n"
+	long := strings.Repeat("a", 62) + "-pod1"
+	for _, c := range []struct{ host, api, pod, hosts, want string }{
+		{"h1.example.com", "", "", podHosts, "h1"},
+		{"h1.example.com", "", "h1.example.com", "", "h1"},
+		{"web-0", "set", "web-0", podHosts, "web-0"},
+		{"web-1.4-x", "set", "web-1.4-x", "", discovery.Label("web-1.4-x")},
+		{"web-1.4-x", "set", "", podHosts, discovery.Label("web-1.4-x")},
+		{long[:62], "set", long, podHosts, discovery.Label(long)},
+		{"ip-1.ec2.internal", "set", "", nodeHosts, "ip-1"},
+		{"ip-1.ec2.internal", "set", "agent-x", nodeHosts, "ip-1"},
+		{"web-0.web.shop.svc.cluster.local", "set", "", podHosts, "web-0"},
+	} {
+		env := map[string]string{"KUBERNETES_SERVICE_HOST": c.api, "POD_NAME": c.pod}
+		got := defaultNodeName(c.host, func(name string) string { return env[name] }, func(string) ([]byte, error) { return []byte(c.hosts), nil })
+		if got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}

@@ -1,0 +1,208 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+// host has a folder and an API as the sources of one registrar, in a bubble.
+type host struct {
+	*testing.T
+	client       *sdk.Client
+	files, state string
+	addr         string
+	denied       bool
+
+	reg  *registrar.Registrar
+	dir  *Dir
+	api  *API
+	mux  *http.ServeMux
+	stop func()
+}
+
+func onHost(t *testing.T, test func(*host)) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &host{T: t, client: membertest.Open(t).Client(t), files: t.TempDir(), state: t.TempDir(), addr: "192.0.2.7", stop: func() {}}
+		h.restart()
+		defer func() { h.stop() }()
+		test(h)
+	})
+}
+
+func (h *host) must(err error) {
+	h.Helper()
+	if err != nil {
+		h.Fatal(err)
+	}
+}
+
+func (h *host) restart() {
+	h.stop()
+	var err error
+	h.reg, err = registrar.Open(h.Context(), registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: h.addr}}, registrar.Options{
+		Store: registrar.NewStore(h.client),
+		Probe: func(context.Context, discovery.Check) probe.Result {
+			return probe.Result{Status: discovery.StatusCritical}
+		},
+	})
+	h.must(err)
+	log, permit := slog.New(slog.DiscardHandler), func(context.Context, string) error {
+		if h.denied {
+			return sdk.ErrPermissionDenied
+		}
+		return nil
+	}
+	h.dir = ResumeDir(h.files, filepath.Join(h.state, "dir"), h.reg, log)
+	h.api, err = OpenAPI(APIConfig{Registrar: h.reg, Logger: log, File: filepath.Join(h.state, "api"), MayRead: permit, MayWrite: permit})
+	h.must(err)
+	h.mux = http.NewServeMux()
+	h.must(h.api.Mount(func(pattern string, handler http.Handler) error { h.mux.Handle(pattern, handler); return nil }))
+	ctx, cancel := context.WithCancel(h.Context())
+	go h.api.Run(ctx)
+	h.stop = func() { cancel(); synctest.Wait(); h.reg.Abandon() }
+}
+
+// write replaces a file, or removes it if text is empty, and reloads the folder.
+func (h *host) write(name, text string) {
+	if path := filepath.Join(h.files, name); text == "" {
+		h.must(os.Remove(path))
+	} else {
+		h.must(os.WriteFile(path, []byte(text), 0o600))
+	}
+	h.dir.Reload()
+}
+
+func (h *host) request(code int, method, id, body string) {
+	h.Helper()
+	w := httptest.NewRecorder()
+	if h.mux.ServeHTTP(w, httptest.NewRequest(method, "/v1/agent/services/"+id, strings.NewReader(body))); w.Code != code {
+		h.Fatalf("%s %s: got %d %s, want %d", method, id, w.Code, w.Body, code)
+	}
+}
+
+// has requires the services, each as NAME:PORT/CHECKS, and a part of the problems ("" for none).
+func (h *host) has(want, problem string) {
+	h.Helper()
+	var got []string
+	for _, s := range h.reg.Services() {
+		got = append(got, fmt.Sprintf("%s:%d/%d", s.Instance.Svc, s.Instance.Endpoints[0].Port, len(s.Checks)))
+	}
+	problems := strings.Join(append(h.dir.Problems(), h.api.Problems()...), "\n")
+	if strings.Join(got, " ") != want || !strings.Contains(problems, problem) || problem == "" && problems != "" {
+		h.Fatalf("got %v with problems %q\nwant %s with %q", got, problems, want, problem)
+	}
+}
+
+// keeps is has, before and after a restart.
+func (h *host) keeps(want, problem string) {
+	h.Helper()
+	h.has(want, problem)
+	h.restart()
+	h.has(want, problem)
+	h.dir.Reload()
+	h.has(want, problem)
+}
+
+func TestRestartKeepsWhichFileWins(t *testing.T) {
+	onHost(t, func(h *host) {
+		h.write("a.yaml", "{name: db, ports: {http: 1}}")
+		h.write("web.yaml", "{name: web, ports: {http: 2}}")
+		h.write("web.old.yaml", "{name: web, ports: {http: 3}}")
+		h.write("a.yaml", "services: [{name: db, ports: {http: 1}}, {name: web, ports: {http: 4}}]")
+		h.keeps("db:1/0 web:2/0", "also defined in")
+		h.write("web.yaml", "{name: web, prots: {}}")
+		h.keeps("db:1/0 web:2/0", "prots")
+		h.write("web.yaml", "")
+		h.keeps("db:1/0 web:4/0", "web.old.yaml")
+	})
+}
+
+func TestRestartKeepsWhichSourceWins(t *testing.T) {
+	onHost(t, func(h *host) {
+		h.request(200, "PUT", "web", `{"ports": {"http": 1}}`)
+		h.write("web.yaml", "{name: web, ports: {http: 2}}")
+		h.keeps("web:1/0", "already defined")
+		h.request(204, "DELETE", "web", "")
+		h.dir.Reload()
+		h.keeps("web:2/0", "")
+	})
+}
+
+func TestCheckInAnotherFileRunsOrHoldsItsServiceBack(t *testing.T) {
+	onHost(t, func(h *host) {
+		h.write("services.json", `{"services": [{"name": "web", "port": 1}, {"name": "db", "port": 2}]}`)
+		h.write("job.yaml", "{name: job, ports: {http: 3}}")
+		const all = "db:2/0 job:3/0 web:1/0"
+		for _, c := range []struct{ name, text, want, problem string }{
+			{"c.json", `{"check": {"name": "up", "service_id": "web", "tcp": "localhost:1"}}`, "db:2/0 job:3/0 web:1/1", ""},
+			{"c.json", `{"check": {"name": "up", "service_id": "job", "ttl": "5s"}}`, "db:2/0 job:3/1 web:1/0", ""},
+			{"c.json", `{"check": {"name": "up", "service_id": "web", "h2ping": "x"}}`, "db:2/0 job:3/0", "held back"},
+			{"c.json", `{"check": {"name": "up", "service_id": "web", "http": "no url"}}`, "db:2/0 job:3/0", "checks[0]"},
+			{"c.json", `{"check": {"name": "up", "ServiceID": "web", `, "db:2/0 job:3/0", "held back"},
+			{"c.hcl", `check { service_id = "web" }`, "db:2/0 job:3/0", "held back"},
+			{"c.json", `{"check": {"name": "up", "service_id": "nosuch", "ttl": "5s"}}`, all, "nosuch"},
+			{"c.json", `{"service": {"name": "new", "port": 4}, "check": {"name": "up", "service_id": "nwe", "ttl": "5s"}}`, all, "nwe"},
+		} {
+			h.write(c.name, c.text)
+			h.keeps(c.want, c.problem)
+			if err := h.dir.Check(); (err == nil) != (c.problem == "") {
+				h.Errorf("%s: Check returned %v", c.text, err)
+			}
+			h.write(c.name, "")
+			h.has(all, "")
+		}
+
+		h.write("c.json", `{"check": {"name": "up", "service_id": "web", "ttl": "5s"}}`)
+		h.write("c.json", `{"check": {"name": "up", "service_id": "web", "ttl": 5`)
+		h.keeps("db:2/0 job:3/0 web:1/1", "c.json")
+
+		h.write("c.json", "")
+		path := filepath.Join(h.files, "c.json")
+		h.must(os.WriteFile(path, []byte(`{"check": {"name": "up", "service_id": "web", "args": ["true"]}}`), 0o600))
+		h.must(os.Chmod(path, 0o666))
+		h.dir.Reload()
+		h.keeps("db:2/0 job:3/0", "commands may only come")
+	})
+}
+
+func TestDamagedAPIFileKeepsItsGoodEntries(t *testing.T) {
+	onHost(t, func(h *host) {
+		h.must(os.WriteFile(filepath.Join(h.state, "api"), []byte(`{"version":1,"services":{"db":7,"web":"{ports: {http: 1}}","z":"{po`), 0o600))
+		h.restart()
+		h.keeps("web:1/0", "api.damaged")
+	})
+}
+
+func TestInvalidSavedServiceIsKeptUntilItIsValidOrDeleted(t *testing.T) {
+	onHost(t, func(h *host) {
+		for _, id := range []string{"db", "web"} {
+			h.request(200, "PUT", id, `{"ports": {"http": 1}, "checks": [{"tcp": "192.0.2.7:1"}]}`)
+		}
+		h.addr = "192.0.2.8"
+		h.restart()
+		h.request(200, "PUT", "job", `{"ports": {"http": 2}}`)
+		h.denied = true
+		h.request(403, "DELETE", "db", "")
+		h.denied = false
+		h.request(204, "DELETE", "db", "")
+		h.keeps("job:2/0", `"web" was not restored`)
+		h.must(h.reg.Reload(registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "192.0.2.7"}}))
+		<-time.After(sweepEvery + time.Second)
+		h.has("job:2/0 web:1/1", "")
+	})
+}

@@ -193,7 +193,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	timer := time.NewTimer(time.Until(next))
 	defer timer.Stop()
 	var poll <-chan time.Time
-	if a.lease != 0 && a.history.Known() || a.failures > 0 {
+	if a.lease != 0 && a.history.Known() || a.failures > 0 && a.storeHistory().Known() {
 		ticker := time.NewTicker(historyPoll)
 		defer ticker.Stop()
 		poll = ticker.C

@@ -98,7 +98,7 @@ func (d *clashDetector) nodeRecords(ctx context.Context, node string) (records [
 		if snapshot == nil || c.Staleness() > 0 {
 			return nil, errNotSynced
 		}
-		for _, v := range snapshot.Node(node) {
+		for _, v := range slices.Concat(snapshot.Node(node), snapshot.NodeWorkers(node)) {
 			records = append(records, discovery.Record{Instance: v.Instance, Lease: v.Lease})
 		}
 		return records, nil

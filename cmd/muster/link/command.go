@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -140,6 +141,7 @@ func (o *options) copies() (copies []link.Config, err error) {
 	if cfg.Source, err = reach("--from", from); err != nil {
 		return nil, err
 	}
+	cfg.Warnings = func() []string { return append(o.own.Problems(time.Now()), from.Problems(time.Now())...) }
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}

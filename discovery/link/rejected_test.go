@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -43,30 +44,14 @@ func (c *centre) serving() []string {
 	return ids
 }
 
-// restrict enables authentication, and returns a client of a user without permissions.
+// restrict enables authentication, and returns a client of the user "link", without permissions.
 func (c *centre) restrict() *sdk.Client {
-	ctx, auth := c.t.Context(), pb.NewAuthClient(c.Conn())
-	for _, name := range []string{"root", "link"} {
-		c.ok(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name}))
-		c.ok(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Password: "secret"}))
-		c.ok(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name}))
-	}
-	c.ok(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-	login := func(name string) *sdk.Client {
-		client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{"member:1"}, Dial: c.member.Dial, Username: name, Password: "secret"})
-		c.ok(client, err)
-		c.t.Cleanup(func() { client.Close() })
-		return client
-	}
-	c.Client = login("root")
-	return login("link")
+	c.Client = c.member.EnableAuth(c.t, "link")
+	return c.member.Login(c.t, "link")
 }
 
 func (c *centre) grant(kind authpb.Permission_Type, prefixes ...string) {
-	for _, prefix := range prefixes {
-		perm := &authpb.Permission{PermType: kind, Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix))}
-		c.ok(pb.NewAuthClient(c.Conn()).RoleGrantPermission(c.t.Context(), &pb.AuthRoleGrantPermissionRequest{Name: "link", Perm: perm}))
-	}
+	membertest.Grant(c.t, c.Client, "link", kind, prefixes...)
 }
 
 func (c *centre) alarm(action pb.AlarmRequest_AlarmAction) {
@@ -193,7 +178,7 @@ func TestASourceThatRefusesTheLinkIsReportedAndRetried(t *testing.T) {
 		stop := us.link(eu, config, as("wrong"))
 		contains(t, us.cursor().Error, "password file")
 		stop()
-		us.link(eu, config, as("secret"))
+		us.link(eu, config, as(membertest.Password))
 		contains(t, us.cursor().Error, "dc admit us --keys /config/")
 		eu.grant(authpb.Permission_READ, "/config/") // the narrowest role that works
 		pass(maxRetry + time.Second)

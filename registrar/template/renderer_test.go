@@ -21,7 +21,9 @@ import (
 // rig is a real member, a catalog and a renderer with one file, in a bubble.
 type rig struct {
 	*testing.T
+	member   *membertest.Member
 	client   *sdk.Client
+	reader   *sdk.Client // the renderer's
 	catalog  *catalog.Catalog
 	dir      string
 	file     File
@@ -31,17 +33,28 @@ type rig struct {
 func inBubble(t *testing.T, contents string, test func(*rig)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{T: t, client: membertest.Open(t).Client(t), dir: t.TempDir()}
+		r := &rig{T: t, member: membertest.Open(t), dir: t.TempDir()}
+		r.client = r.member.Client(t)
+		r.reader = r.client
 		r.file = File{Contents: contents, Dest: filepath.Join(r.dir, "out")}
-		r.catalog = must(catalog.Open(t.Context(), catalog.Config{Client: r.client, OnChange: func(ch catalog.Change) {
-			if running := r.renderer.Load(); running != nil {
-				running.Changed(ch)
-			}
-		}}))
-		defer r.catalog.Close()
+		r.openCatalog()
+		defer func() { r.catalog.Close() }()
 		defer r.stop()
 		test(r)
 	})
+}
+
+// openCatalog replaces the catalog with one that does not follow links yet.
+func (r *rig) openCatalog() {
+	if r.catalog != nil {
+		r.stop()
+		r.catalog.Close()
+	}
+	r.catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.reader, MaxAge: time.Hour, OnChange: func(ch catalog.Change) {
+		if running := r.renderer.Load(); running != nil {
+			running.Changed(ch)
+		}
+	}}))
 }
 
 func must[T any](v T, err error) T {
@@ -54,7 +67,7 @@ func must[T any](v T, err error) T {
 func (r *rig) start() {
 	r.stop()
 	synctest.Wait()
-	r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.client, Node: "h1", StateDir: r.dir})))
+	r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.reader, Node: "h1", StateDir: r.dir})))
 	must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
 }
 

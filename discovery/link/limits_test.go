@@ -1,0 +1,66 @@
+package link
+
+import (
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestTransactionsShrinkToTheClustersLimits(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := found(t, "us"), found(t, "eu")
+		cfg := us.config(eu, config, func(cfg *Config) { cfg.MaxCount, cfg.MaxBytes = DefaultMaxCount, DefaultMaxBytes })
+		c := &copier{cfg: cfg, layout: cfg.layout(), log: slog.New(slog.DiscardHandler), limits: txnLimits{width: 400, bytes: 4 << 20}}
+		us.ok(c.load(t.Context(), func(sdk.KV) {}))
+		b := batch{}
+		for i := range 500 {
+			b[fmt.Sprint("/eu/config/", i)] = change{value: []byte(oversized[:4<<10])}
+		}
+		us.ok(nil, c.write(t.Context(), b, far.Cursor{}))
+		equal(t, []any{len(us.under("/eu/config/")), c.cursor.Count, c.cursor.Skipped}, "[500 500 0]")
+	})
+}
+
+func TestACopyOfTooManyKeysGoesOnOnceTheSourceHasShrunk(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := found(t, "us"), found(t, "eu")
+		us.link(eu, config, func(cfg *Config) { cfg.MaxCount = 1 })
+		for _, key := range []string{"a", "b"} {
+			eu.put("/config/"+key, "1")
+			pass(time.Second)
+		}
+		contains(t, us.cursor().Error, "--max-count")
+		equal(t, []any{us.state(), us.cursor().Relist}, "[stuck true]")
+		eu.del("/config/a")
+		pass(sizeRetry)
+		equal(t, []any{us.state(), us.under("/eu/config/")}, "[current map[b:1]]")
+	})
+}
+
+func TestASourceOutOfReachCannotBeAccepted(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := found(t, "us"), found(t, "eu")
+		us.link(eu, config)()
+		eu.cut()
+		stop := us.link(eu, config, accepting)
+		pass(2 * maxRetry)
+		contains(t, stop(), "accepted unseen")
+	})
+}
+
+func TestACopierWhoseLockIsDeletedTakesItAgain(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := found(t, "us"), found(t, "eu")
+		us.link(eu)
+		us.del(far.StateRoot("eu"))
+		pass(time.Second)
+		equal(t, len(us.under(far.StateRoot("eu"))), 1)
+		eu.register(1, "10.2.0.1")
+		pass(time.Second)
+		us.mirrors(eu)
+	})
+}

@@ -1,0 +1,140 @@
+//go:build unix
+
+package template
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/registrytest"
+)
+
+const listBoth = listWeb + `[{{range service "web@eu"}}{{.ID}}{{end}}]`
+
+// link names the cluster, and gives it a copy of eu with the instance web9.
+func (r *rig) link() {
+	r.put(far.NameKey, "us")
+	r.registerFar("web9")
+	r.heard(0)
+	r.catalog.FollowLinks()
+}
+
+func (r *rig) heard(ago time.Duration) {
+	r.put(far.CursorKey("eu"), string(far.Cursor{Heard: time.Now().Add(-ago)}.Encode()))
+}
+
+func (r *rig) registerFar(id string) {
+	key, value := registrytest.Registered(discovery.Instance{
+		NS: "default", Svc: "web", ID: id, Node: "e1", Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.2.0.7", Port: 80}},
+	})
+	r.put(far.Key("eu", key), string(value))
+}
+
+func TestLocalBackendsAreFollowedWhateverHappensToACopy(t *testing.T) {
+	inBubble(t, listBoth, func(r *rig) {
+		r.link()
+		r.register("web1", 0, up)
+		r.start()
+		r.expect("[web1][web9]", "current")
+		r.registerFar("web8")
+		r.expect("[web1][web8web9]", "current")
+		r.heard(time.Minute)
+		r.expect("[web1][web8web9]", "stale: the copy of data centre eu is stale")
+
+		r.heard(2 * time.Hour)
+		r.register("web2", 0, up)
+		r.expect("[web1web2][web8web9]", `stale: no usable copy of the data centre "eu": it was last heard`)
+		r.openCatalog() // restarted, and the copies can't be read
+		r.deregister("web1")
+		r.start()
+		r.expect("[web2][web8web9]", `stale: no usable copy of the data centre "eu": /muster/far/ has not been read`)
+		r.catalog.FollowLinks()
+		r.heard(0)
+		r.expect("[web2][web8web9]", "current")
+
+		must(far.Forget(r.Context(), r.client, "eu"))
+		r.register("web3", 0, up)
+		r.expect("[web2web3][web8web9]", "stale: unknown data centre")
+		r.file.OnEmpty = "render"
+		r.start()
+		r.expect("[web2web3][]", "stale: unknown data centre")
+	})
+}
+
+func TestEveryFunctionKeepsItsLastResultFromALostCopy(t *testing.T) {
+	const text = `{{range services "@eu"}}{{.Name}}{{end}} {{len (nodes "@eu")}} {{(node "e1@eu").Node.Node}} {{len (service "web@eu|any")}} {{datacenters}}`
+	inBubble(t, text+listWeb, func(r *rig) {
+		r.link()
+		r.start()
+		r.expect("web 1 e1 1 [eu us][]", "current")
+		r.openCatalog()
+		r.file.OnEmpty = "render" // not loaded is not the same as empty
+		r.start()
+		r.register("web1", 0, up)
+		r.expect("web 1 e1 1 [eu us][web1]", "stale")
+	})
+}
+
+func TestACopyThatIsNotLoadedYetIsAwaited(t *testing.T) {
+	for text, later := range map[string][2]string{
+		`[{{range service "web@eu"}}{{.ID}}{{end}}]`: {"", "waiting"},
+		`{{datacenters}}`: {"", "waiting"},
+		listBoth:          {"[web1][]", "stale"},
+	} {
+		t.Run(text, func(t *testing.T) {
+			inBubble(t, text, func(r *rig) {
+				r.put(far.NameKey, "us")
+				r.register("web1", 0, up)
+				r.start()
+				r.expect("", "waiting")
+				<-time.After(loadGrace)
+				r.expect(later[0], later[1])
+			})
+		})
+	}
+}
+
+func TestAnExpiredCopyDoesNotDelayTheFirstRendering(t *testing.T) {
+	inBubble(t, listBoth, func(r *rig) {
+		r.link()
+		r.heard(2 * time.Hour)
+		r.register("web1", 0, up)
+		r.start()
+		r.expect("[web1][]", "stale")
+	})
+}
+
+func TestFailoverIsFollowedOnRequest(t *testing.T) {
+	const text = `[{{range service "web"}}{{.ID}}{{.DC}}{{end}}][{{range service "web|any"}}{{.ID}}{{end}}][{{range service "web@us"}}{{.ID}}{{end}}]`
+	inBubble(t, text, func(r *rig) {
+		r.link()
+		policy := discovery.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
+		r.put(discovery.ServiceKey("default", "web"), string(policy.Encode()))
+		r.register("web1", 0, discovery.StateDraining)
+		r.start()
+		r.expect("[][web1][]", "current")
+		r.file.Failover = true
+		must(0, r.renderer.Load().Set(r.Context(), []File{r.file}))
+		r.expect("[web9eu][web1][]", "current")
+		r.register("web1", 0, up)
+		r.expect("[web1][web1][web1]", "current")
+		r.register("web1", 0, discovery.StateDraining)
+		r.heard(time.Minute)
+		r.expect("[web9eu][web1][]", "stale: the copy of data centre eu is stale")
+
+		r.openCatalog()
+		r.start()
+		r.expect("[web9eu][web1][]", "kept")
+		r.catalog.FollowLinks()
+		r.put(far.Key("eu", refOf("web9").OverrideKey()), `{"admin":"drain"}`)
+		r.expect("[][web1][]", "stale: web can't fail over")
+
+		r.openCatalog()
+		must(0, os.Remove(r.file.Dest))
+		r.start()
+		r.expect("", "waiting: no usable copy")
+	})
+}

@@ -61,6 +61,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 		return err
 	}
 	defer feed.Close()
+	c.linksFeed.Store(feed)
 	for {
 		select {
 		case <-ageing.C:

@@ -130,11 +130,12 @@ const reloadGrace = 5 * time.Second
 
 // Changed is for catalog.Config.OnChange. It does not block.
 func (r *Renderer) Changed(ch catalog.Change) {
+	relinked := ch.Old != nil && (ch.Old.DC() != ch.New.DC() || ch.Old.LinksKnown() != ch.New.LinksKnown())
 	for _, w := range *r.workers.Load() {
 		if ch.Resync { // the store may have been restored or rolled back
 			w.keys.outdated.Store(true)
 		}
-		if w.dependsOn(ch) {
+		if relinked || w.dependsOn(ch) {
 			w.poke()
 		}
 	}

@@ -1,0 +1,90 @@
+package permits
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestVerdictsFromTheFileAreRenewedOnlyForCallersThatReturned(t *testing.T) {
+	for returned, want := range map[bool]error{true: nil, false: ErrUnknown} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.expect(t, "t0", "/a", nil)
+			if w.restart(t); returned {
+				w.expect(t, "t0", "/a", nil)
+			}
+			w.do(func() { w.roles.Revision++ })
+			<-time.After(2 * idleEpochAge)
+			w.do(func() { w.cut = true })
+			w.restart(t)
+			w.expect(t, "t0", "/a", want)
+		})
+	}
+}
+
+func TestAnInterruptedRenewalContinuesAfterTheOutage(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		who, asked := w.caller("t0"), 0
+		ask := who.Ask
+		who.Ask = func(ctx context.Context, q Question) error {
+			w.state.Lock()
+			if asked++; asked == 2 {
+				w.cut = true
+			}
+			w.state.Unlock()
+			return ask(ctx, q)
+		}
+		if err := w.Check(t.Context(), who, Question{Key: "/a"}); err != nil {
+			t.Fatal(err)
+		}
+		w.do(func() { w.roles.Revision++ })
+		<-time.After(time.Minute)
+		w.do(func() { w.cut = false })
+		<-time.After(2 * time.Second)
+		w.do(func() { w.cut = true })
+		<-time.After(time.Minute)
+		w.expect(t, "t0", "/a", nil)
+	})
+}
+
+func TestTheFirstCheckWaitsForASlowCluster(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.do(func() { w.cut = true })
+		w.stop()
+		os.Remove(w.file)
+		w.restart(t)
+		time.AfterFunc(3*patience, func() { w.state.Lock(); defer w.state.Unlock(); w.cut = false })
+		w.expect(t, "t0", "/a", nil)
+	})
+}
+
+func TestAFailedConfirmationIsRepeatedEverySecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		c := New(Config{Logger: slog.New(slog.DiscardHandler), Version: func() int64 { return 0 }, Epoch: func(context.Context) (Epoch, error) {
+			calls.Add(1)
+			return Epoch{}, sdk.ErrNoLeader
+		}})
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { c.Run(ctx) })
+		defer wg.Wait()
+		defer cancel()
+		if <-time.After(time.Minute); calls.Load() != 0 {
+			t.Fatal("a cache without a file asked before its first check")
+		}
+		if c.Check(ctx, &Caller{}, Question{}) == nil {
+			t.Error("a check without an epoch succeeded")
+		}
+		if <-time.After(10*epochAge + epochAge/2); calls.Load() != 11 {
+			t.Errorf("%d confirmations in 10 s; want 11", calls.Load())
+		}
+	})
+}

@@ -66,7 +66,8 @@ func (a *access) enrol(ctx context.Context, token string, in *login, password st
 		}
 		hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
 		if err == nil {
-			a.learn(ctx, in.user, token, account{Hash: hash, identity: in.identity})
+			// Keep the hash even if the client has given up, or each of its retries would pay for one.
+			a.learn(context.WithoutCancel(ctx), in.user, token, account{Hash: hash, identity: in.identity})
 		}
 		return err
 	})

@@ -193,6 +193,24 @@ func TestAChangeOfRolesThroughTheProxyAppliesAtOnce(t *testing.T) {
 	r.wantError("a wrong password", err, rpctypes.ErrGRPCAuthFailed)
 }
 
+func TestALoginThatIsGivenUpWhileHashingStillEnrolsItsUser(t *testing.T) {
+	r := newRig(t, "app/")
+	r.enableUsers()
+	a := r.proxy.local.access
+	token := must(r.direct.Authenticate(r.ctx, &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})).Token
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+	go func() {
+		for len(a.hashing) == 0 && pause(ctx, time.Millisecond) {
+		}
+		cancel()
+	}()
+	a.enrol(ctx, token, a.logins.add(token, "alice", "alice's"), "alice's")
+	if len(a.state.Load().accounts["alice"].Hash) == 0 {
+		t.Error("the hash was discarded")
+	}
+}
+
 func TestAForbiddenPrefixDoesNotHideALongerOne(t *testing.T) {
 	r := newRig(t, "app/", "app/eve/")
 	r.enableUsers()

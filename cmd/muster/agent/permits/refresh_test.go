@@ -14,7 +14,7 @@ import (
 )
 
 func TestVerdictsFromTheFileAreRenewedOnlyForCallersThatReturned(t *testing.T) {
-	for returned, want := range map[bool]error{true: nil, false: ErrUnknown} {
+	for returned, want := range map[bool]error{true: nil, false: sdk.ErrUnavailable} {
 		inWorld(t, func(t *testing.T, w *world) {
 			w.expect(t, "t0", "/a", nil)
 			if w.restart(t); returned {

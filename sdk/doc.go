@@ -20,15 +20,18 @@
 //
 // # When another cluster answers
 //
-// A client belongs to the cluster that answers it first, and asks who is there before it writes over a new connection.
+// A client binds to the cluster that answers it first: to its cluster ID and, with members that
+// report one, to its history ([Client.History]). Such members refuse a call that is meant for another
+// history. The client also asks who is there before it writes or opens a stream on a new connection.
 // Two cases look alike at first:
 //
-//   - The cluster was restored from a backup or founded anew, at the same addresses. The client goes on with the new one. What was of
-//     the old one ends for that reason, [ErrOtherCluster]: sessions and what they hold, and watches, whose error is
-//     [ErrCompacted] as well, since the remedy is the same. A [github.com/musterhq/muster/sdk/cache] reads anew by itself.
-//   - The endpoints name two clusters by mistake. As long as a member of the first one answers, the others get nothing. While none
-//     does, calls fail with ErrOtherCluster, which names both clusters, for 30 s: that long a client waits before it takes a
-//     cluster for the successor of one that it never met at the same address.
+//   - The cluster was restored from a backup or bootstrapped again, at the same addresses. The client
+//     continues with the new one. Sessions, what they hold, and watches end with [ErrOtherCluster]. A
+//     watch's error is also [ErrCompacted], because the remedy is the same. A
+//     [github.com/musterhq/muster/sdk/cache] lists its prefix again by itself.
+//   - The endpoints name two clusters by mistake. As long as a member of the first one answers, the
+//     others get no writes. While none does, calls fail with ErrOtherCluster, which names both
+//     clusters. After 30 s the client takes the other cluster for the successor of the first.
 //
 // Between the loss of a cluster and the first answer of the next one a holder can't know that its lock is gone: it believes in it
 // until the session's deadline at most.

@@ -155,8 +155,9 @@ func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool
 			s.addProblem(false, "the copy of data centre %s is %v old, more than --max-stale, and is not used: %s", l.Name, age, remedy)
 		case l.Stale:
 			s.addProblem(false, "the copy of data centre %s is stale, last confirmed %v ago: %s", l.Name, age, remedy)
-		case l.Error != "":
-			s.addProblem(false, "the link to data centre %s is stuck (%s): %s", l.Name, l.Error, remedy)
+		}
+		for _, problem := range l.Problems() {
+			s.addProblem(false, "the link to data centre %s reports: %s", l.Name, problem)
 		}
 		if remote, err := snapshot.In(l.Name); err == nil && remote != snapshot {
 			if keys := remote.Undecodable(); len(keys) > 0 {

@@ -10,7 +10,8 @@
 //
 //   - A request needs its caller's permissions. They are checked after the answer's state was taken, so that a blocked query tells nothing
 //     that happened after a permission was revoked.
-//   - A result's index is the revision of its last change. It is never 0, and falls only after a restore.
+//   - A result's index is never 0 and rises with every change. It is normally the revision of that
+//     change: see indexes and numbering.
 //   - An answer that is not known is an error, never an empty list.
 //   - A registration is on disk before it is acknowledged.
 //   - Requests from web pages are refused.

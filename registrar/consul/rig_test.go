@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,7 +17,9 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/transcript"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -28,6 +31,12 @@ type rig struct {
 	dir     string
 	api     atomic.Pointer[API]
 	revoked sync.Map
+
+	member  *membertest.Member
+	network membertest.Network
+	direct  *sdk.Client // reaches the member even while the network is cut
+	// noLinks keeps the next catalog from reading the copies of other data centres.
+	noLinks bool
 }
 
 type tokenKey struct{}
@@ -43,7 +52,9 @@ func inBubble(t *testing.T, test func(*rig)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, dir: t.TempDir()}
-		client := membertest.Open(t).Client(t)
+		r.connect(membertest.Open(t))
+		client := must(sdk.Open(t.Context(), sdk.Config{Endpoints: []string{memberAddress}, Dial: r.network.Dial}))
+		defer client.Close()
 		r.cfg = Config{
 			Client: client, MayRead: r.permit, MayWrite: r.permit, File: filepath.Join(r.dir, "services"), MaxStale: time.Minute,
 			Identify: func(q *http.Request, token string) context.Context {
@@ -60,8 +71,29 @@ func inBubble(t *testing.T, test func(*rig)) {
 	})
 }
 
+const memberAddress = "member:1"
+
+// connect puts a member at the cluster's address.
+func (r *rig) connect(m *membertest.Member) {
+	r.member, r.direct = m, m.Client(r.T)
+	r.network.Set(memberAddress, m)
+}
+
+// write applies steps in the notation of package transcript.
+func (r *rig) write(steps ...string) {
+	r.Helper()
+	for _, step := range steps {
+		transcript.Write(r.T, r.direct, step)
+	}
+}
+
 func (r *rig) permit(ctx context.Context, key string) error {
 	token := ctx.Value(tokenKey{}).(string)
+	if token == "unverifiable" && strings.HasPrefix(key, far.Prefix) {
+		return sdk.ErrUnavailable
+	} else if token == "unverifiable" {
+		return nil
+	}
 	if _, revoked := r.revoked.Load(token); revoked || !strings.Contains(key, token) {
 		return sdk.ErrPermissionDenied
 	}
@@ -69,11 +101,14 @@ func (r *rig) permit(ctx context.Context, key string) error {
 }
 
 func (r *rig) start() {
-	r.cfg.Catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.cfg.Client, OnChange: func(ch catalog.Change) {
+	r.cfg.Catalog = must(catalog.Open(r.Context(), catalog.Config{Client: r.cfg.Client, MaxAge: r.cfg.MaxStale, OnChange: func(ch catalog.Change) {
 		if a := r.api.Load(); a != nil {
 			a.Changed(ch)
 		}
 	}}))
+	if !r.noLinks {
+		r.cfg.Catalog.FollowLinks()
+	}
 	r.cfg.Registrar = must(registrar.Open(r.Context(), registrar.Config{
 		Node: registrar.NodeConfig{Name: "h1", Addr: "127.0.0.1"}, Lease: registrar.LeaseConfig{File: filepath.Join(r.dir, "lease")},
 	}, registrar.Options{Store: registrar.NewStore(r.cfg.Client), Probe: func(_ context.Context, c discovery.Check) probe.Result {
@@ -136,6 +171,32 @@ func (a answer) is(code int, parts ...string) answer {
 }
 
 func (a answer) index() string { return a.Header().Get("X-Consul-Index") }
+
+// aged requires the headers of a result that is between least and most old. Both are 0 for a
+// current result.
+func (a answer) aged(least, most time.Duration) answer {
+	a.rig.Helper()
+	ms, err := strconv.Atoi(a.Header().Get("X-Consul-LastContact"))
+	age := time.Duration(ms) * time.Millisecond
+	if err != nil || age < least || age > most || a.Header().Get("X-Consul-KnownLeader") != strconv.FormatBool(most == 0) {
+		a.rig.Errorf("%s: got %v, want an age from %v to %v", a.line, a.Header(), least, most)
+	}
+	return a
+}
+
+func (a answer) current() answer {
+	a.rig.Helper()
+	return a.aged(0, 0)
+}
+
+// after requires an index that is higher than an earlier answer's.
+func (a answer) after(earlier answer) answer {
+	a.rig.Helper()
+	if now, _ := strconv.Atoi(a.index()); now <= must(strconv.Atoi(earlier.index())) {
+		a.rig.Errorf("%s: index %q does not follow %s", a.line, a.index(), earlier.index())
+	}
+	return a
+}
 
 // watch starts a blocking query at the path's present index. The path ends in ? or &.
 func (r *rig) watch(path string) chan answer {

@@ -93,6 +93,7 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 	}
 	a.onStop(func() error { api.Close(); return nil })
 	p.changes.deliverTo(api.Changed)
+	a.reportSource(consul.Source, "Consul's API", api.Problems)
 	for _, address := range p.listen {
 		l, err := a.listen("consul-listen", address)
 		if err != nil {

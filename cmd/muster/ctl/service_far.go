@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/sdk"
 )
 
 const dcUsage = "read this cluster's copy of a linked data centre"
@@ -38,7 +40,7 @@ func farInstances(s *catalog.ServiceView, workers bool) []instanceLine {
 	lines := []instanceLine{}
 	for _, i := range s.WithWorkers() {
 		if workers || !i.Instance.Worker {
-			lines = append(lines, newInstanceLine(discovery.Record{Ref: i.Instance.Ref(), Instance: i.Instance, Health: i.Health, Override: i.Override, Rev: i.Rev}))
+			lines = append(lines, newInstanceLine(discovery.Record{Ref: i.Instance.Ref(), Instance: i.Instance, Health: i.Health, Override: i.Override, Suspect: i.Suspect, Rev: i.Rev}))
 		}
 	}
 	return lines
@@ -73,7 +75,11 @@ func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name stri
 		return serviceResult{}, err
 	}
 	if there == nil {
-		return showService(ctx, v.client, namespace, name, workers)
+		r, err := showService(ctx, v.client, namespace, name, workers)
+		if err == nil && dc == "" && r.Policy != nil && len(r.Policy.Failover) > 0 {
+			v.noteFailover(ctx, *r.Policy)
+		}
+		return r, err
 	}
 	s := there.Service(namespace, name)
 	if s == nil {
@@ -87,6 +93,39 @@ func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name stri
 		r.Policy = &s.Policy
 	}
 	return r, nil
+}
+
+// noteFailover says where lookups send a service's traffic, if not to the local instances.
+func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service) {
+	route, err := v.readRoute(ctx, policy)
+	switch dc := route.Whole.DC; {
+	case err != nil:
+		fmt.Fprintf(v.err, "Warning: cannot tell where the service fails over to: %v\n", err)
+	case dc != "":
+		stale := ""
+		if !route.StaleSince.IsZero() {
+			stale = ", whose copy is stale"
+		}
+		fmt.Fprintf(v.err, "Note: lookups fail over to %s%s; --dc %[1]s shows its instances\n", dc, stale)
+	}
+}
+
+// readRoute reads a service and its copies from the store, and applies its failover policy.
+func (v *invocation) readRoute(ctx context.Context, policy discovery.Service) (catalog.Route, error) {
+	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: v.client}).List(ctx, policy.NS, policy.Name)
+	if err != nil {
+		return catalog.Route{}, err
+	}
+	s := catalog.FromRecords(rev, records).WithPolicy(policy)
+	all := func(*catalog.InstanceView) bool { return true }
+	linked, err := s.ReadLinks(ctx, v.client, catalog.ServiceName{NS: policy.NS, Name: policy.Name}, policy.Failover...)
+	if errors.Is(err, sdk.ErrPermissionDenied) && s.Service(policy.NS, policy.Name).Serving > 0 {
+		return s.Route(policy.NS, policy.Name, all), nil
+	} else if err != nil {
+		return catalog.Route{}, err
+	}
+	route := linked.Route(policy.NS, policy.Name, all)
+	return route, route.Err
 }
 
 // warnUnlinked warns of data centres in a failover list that have no copy here: a typing mistake would otherwise show in an outage.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -22,14 +23,14 @@ type Datacenters struct {
 
 // Datacenter describes the copy of a linked data centre's registry.
 type Datacenter struct {
-	Name      string   `json:"name"`
-	State     string   `json:"state" doc:"current; new: the first copy is not complete; expired: too old to be used; stale: unconfirmed for 45 s; stuck: see error; partial: some records could not be copied; holding: it retains instances that a restored source lacks."`
-	Age       int64    `json:"age" doc:"Seconds since the copy was last known to be current."`
-	SourceRev int64    `json:"source_rev" doc:"The other cluster's revision that the copy shows."`
-	Services  int      `json:"services"`
-	Instances int      `json:"instances"`
-	Error     string   `json:"error,omitempty" doc:"Why the link makes no progress."`
-	Problems  []string `json:"problems,omitempty" doc:"Everything that the link reports, with remedies."`
+	Name      string `json:"name"`
+	State     string `json:"state" doc:"current; new: the first copy is not complete; expired: too old to be used; stale: unconfirmed for 45 s; stuck: see error; partial: some records could not be copied; holding: it retains instances that a restored source lacks."`
+	Age       int64  `json:"age" doc:"Seconds since the copy was last known to be current."`
+	SourceRev int64  `json:"source_rev" doc:"The other cluster's revision that the copy shows."`
+	Services  int    `json:"services"`
+	Instances int    `json:"instances"`
+	Error     string `json:"error,omitempty" doc:"Why the link makes no progress."`
+	Problems  string `json:"problems,omitempty" doc:"Everything that the link reports, with remedies, one problem on each line."`
 }
 
 // datacenters lists the linked data centres whose copies the caller may read.
@@ -46,7 +47,7 @@ func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
 		if a.cfg.Permit(q.Context(), far.Root(l.Name)) != nil {
 			continue
 		}
-		d := Datacenter{Name: l.Name, State: l.State(), Age: int64(time.Since(l.Heard) / time.Second), SourceRev: l.SourceRev, Error: l.Error, Problems: l.Problems()}
+		d := Datacenter{Name: l.Name, State: l.State(), Age: int64(time.Since(l.Heard) / time.Second), SourceRev: l.SourceRev, Error: l.Error, Problems: strings.Join(l.Problems(), "\n")}
 		if l.Heard.IsZero() {
 			d.Age = 0
 		}

@@ -34,7 +34,7 @@ test: deps build ## every test, fixed simulation seeds and the quick half of the
 	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest $(MODELS)
 
 # Packages that only start the real binary have nothing for the race detector.
-RACE_PKGS = $(shell $(GO) list $(PKGS) | grep -vE 'muster/cmd/muster/(e2e|chaos|differential|ecosystem|registrar|agent/hosts)$$|musterhq/muster(/docs)?$$')
+RACE_PKGS = $(shell $(GO) list $(PKGS) | grep -vE 'muster/cmd/muster/(e2e|chaos|chaos/platform|differential|ecosystem|registrar|agent/hosts)$$|musterhq/muster(/docs)?$$')
 
 race: build ## the same under the race detector, fewer seeds
 	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off -race -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
@@ -76,6 +76,22 @@ chaos: ## three members in network namespaces, every kind of fault (needs root, 
 
 discovery-chaos: ## three members, twenty agents with 2,000 instances, everything maltreated: make discovery-chaos TIME=10m
 	$(GO) test ./cmd/muster/chaos -run TestRegistryUnder -v -count=1 -timeout 0 -args -registry=$(if $(filter-out file,$(origin TIME)),$(TIME),10m) $(CHAOS_SEED)
+
+.PHONY: platform platform-mutants
+# The last release's binary, for the event "upgrade".
+PREVIOUS := $(BIN)/muster-$(shell cut -c1-7 .ci/last-release)
+$(PREVIOUS):
+	set -o pipefail; dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && git archive $$(cat .ci/last-release) | tar -x -C $$dir && \
+	  cd $$dir && $(GO) build -buildvcs=false -o $(CURDIR)/$@ ./cmd/muster
+
+platform: build $(PREVIOUS) ## members, agents and a link under random events, with every reader checked: make platform TIME=20m SEED=n EVENTS=restore,clone
+	$(GO) test -c -o $(BIN)/platform ./cmd/muster/chaos/platform
+	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -previous=$(PREVIOUS) $(CHAOS_SEED) $(ARGS)
+
+platform-mutants: ## each known bug of the registry, the agent and links is switched on in turn and must be found
+	$(GO) build -tags simbugs -o $(BIN)/muster-simbugs ./cmd/muster
+	$(GO) test -c -o $(BIN)/platform ./cmd/muster/chaos/platform
+	@MUSTER_E2E_BINARY=$(BIN)/muster-simbugs $(BIN)/platform -test.run '^TestKnownBugs' -test.v -test.timeout 0 -mutants $(CHAOS_SEED) $(ARGS)
 
 fuzz: ## each fuzz target for ten seconds; make fuzz FUZZTIME=2m ONLY=FuzzConfig
 	@GO=$(GO) .ci/fuzz $(FUZZTIME) $(ONLY)

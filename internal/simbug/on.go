@@ -2,7 +2,10 @@
 
 package simbug
 
-import "sync/atomic"
+import (
+	"os"
+	"sync/atomic"
+)
 
 // Enabled says whether this build can have bugs switched on.
 const Enabled = true
@@ -10,6 +13,8 @@ const Enabled = true
 // active is a global because the bugs are spread over the whole program, and
 // only one simulation runs at a time.
 var active atomic.Pointer[Bug]
+
+func init() { Switch(Bug(os.Getenv(Env))) }
 
 // On reports whether a bug is switched on.
 func On(b Bug) bool {

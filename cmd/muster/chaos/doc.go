@@ -15,6 +15,7 @@
 //
 // A third is about the registry: TestRegistryUnderFaults (make discovery-chaos TIME=10m) has agents with 2,000 instances, maltreats them and
 // the members, and asks DNS all the time; in the end half of the agents are killed at once.
+// The package platform below this one extends it to all readers, links, access control and restores.
 //
 // make test runs a short version of each. Flags: -faults=REGEXP chooses kinds
 // of fault (a soak is -faults='cut|hear|slow|loss|stopped|hand over', which end no

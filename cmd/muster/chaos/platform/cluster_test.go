@@ -1,0 +1,293 @@
+//go:build linux
+
+package platform
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+)
+
+const quota = 8 << 20
+
+type member struct {
+	*process
+	url, peerURL, dns string
+	// admin is etcd's client as root. Unlike the SDK, it ignores which history it talks to.
+	admin *clientv3.Client
+}
+
+// address returns the host and port of the client URL.
+func (m *member) address() string { return strings.TrimPrefix(m.url, "https://") }
+
+type cluster struct {
+	w       *world
+	name    string
+	members []*member
+	next    int // the member that gets the next administrative request
+}
+
+func (w *world) newCluster(name string, size int) *cluster {
+	c := &cluster{w: w, name: name}
+	for i := range size {
+		m := &member{process: w.newProcess(name + strconv.Itoa(i+1))}
+		m.url, m.peerURL, m.dns = "https://"+w.listenAddress(), "https://"+w.listenAddress(), w.listenAddress()
+		m.admin = w.etcdClient(clientv3.Config{Endpoints: []string{m.url}, TLS: w.tlsOf("root")})
+		c.members = append(c.members, m)
+	}
+	for _, m := range c.members {
+		m.args = slices.Concat([]string{
+			"server", "--listen-client-urls=" + m.url, "--listen-peer-urls=" + m.peerURL, "--dns-listen=" + m.dns,
+			"--cert-file=tls/member.crt", "--key-file=tls/member.key", "--trusted-ca-file=tls/ca.crt", "--client-cert-auth",
+			"--peer-cert-file=tls/member.crt", "--peer-key-file=tls/member.key", "--peer-trusted-ca-file=tls/ca.crt", "--peer-client-cert-auth",
+			"--initial-root-password-file=password", "--bcrypt-cost=4", "--quota-backend-bytes=" + strconv.Itoa(quota),
+			"--suspect-time=3s", "--unsafe-no-fsync",
+		}, c.identity(m))
+	}
+	return c
+}
+
+func (w *world) etcdClient(config clientv3.Config) *clientv3.Client {
+	config.Logger = zap.NewNop()
+	config.DialOptions = []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
+		Backoff: backoff.Config{BaseDelay: pollInterval, Multiplier: 1, MaxDelay: pollInterval}, MinConnectTimeout: requestTime,
+	})}
+	client, err := clientv3.New(config)
+	w.must(err)
+	w.onClose(func() { _ = client.Close() })
+	return client
+}
+
+// identity returns the flags that a member and its restore share.
+func (c *cluster) identity(m *member) []string {
+	var peers []string
+	for _, peer := range c.members {
+		peers = append(peers, peer.name+"="+peer.peerURL)
+	}
+	return []string{"--name=" + m.name, "--data-dir=" + m.name, "--initial-advertise-peer-urls=" + m.peerURL, "--initial-cluster=" + strings.Join(peers, ",")}
+}
+
+func (c *cluster) endpoints() []string {
+	var urls []string
+	for _, m := range c.members {
+		urls = append(urls, m.url)
+	}
+	return urls
+}
+
+// start starts the members that are stopped, and waits until all are healthy.
+func (c *cluster) start() {
+	for _, m := range c.members {
+		if m.proc == nil {
+			m.start()
+		}
+	}
+	for _, m := range c.members {
+		c.w.retry(m.name+" becomes healthy", func() error {
+			_, err := call(c.w.ctx, c.w.root, http.MethodGet, m.url+"/health", "")
+			return err
+		})
+	}
+}
+
+func (c *cluster) kill() {
+	for _, m := range c.members {
+		m.kill()
+	}
+}
+
+// destroy kills the members and deletes their data.
+func (c *cluster) destroy() {
+	c.kill()
+	for _, m := range c.members {
+		c.w.must(os.RemoveAll(c.w.path(m.name)))
+	}
+}
+
+// anyMember returns the members that are up in turn.
+func (c *cluster) anyMember() *member {
+	for range c.members {
+		c.next++
+		if m := c.members[c.next%len(c.members)]; m.up.Load() {
+			return m
+		}
+	}
+	c.w.must(fmt.Errorf("no member of %s is up", c.name))
+	return nil
+}
+
+// do repeats an idempotent request as root until it succeeds.
+func (c *cluster) do(what string, request func(context.Context, *clientv3.Client) error) {
+	c.w.retry(what+" in "+c.name, func() error {
+		ctx, cancel := context.WithTimeout(c.w.ctx, requestTime)
+		defer cancel()
+		return request(ctx, c.anyMember().admin)
+	})
+}
+
+// call is like do for the HTTP API.
+func (c *cluster) call(method, path, body string) (r response) {
+	c.w.retry(method+" "+path+" in "+c.name, func() (err error) {
+		r, err = call(c.w.ctx, c.w.root, method, c.anyMember().url+path, body)
+		if method == http.MethodDelete && r.code == http.StatusNotFound {
+			return nil // an earlier attempt succeeded
+		}
+		return err
+	})
+	return r
+}
+
+func (c *cluster) tryCtl(args ...string) (string, error) {
+	return c.w.command(slices.Concat([]string{"ctl", "--endpoints=" + c.anyMember().url}, tlsFlags("", "root"), args)...)
+}
+
+// ctl is like do for muster ctl.
+func (c *cluster) ctl(args ...string) {
+	c.w.retry("ctl in "+c.name, func() error {
+		_, err := c.tryCtl(args...)
+		return err
+	})
+}
+
+// put returns the revision of the write.
+func (c *cluster) put(key, value string) (revision int64) {
+	c.do("put "+key, func(ctx context.Context, admin *clientv3.Client) error {
+		r, err := admin.Put(ctx, key, value)
+		if err == nil {
+			revision = r.Header.Revision
+		}
+		return err
+	})
+	return revision
+}
+
+// delete returns the revision after the deletion.
+func (c *cluster) delete(key string) (revision int64) {
+	c.do("delete "+key, func(ctx context.Context, admin *clientv3.Client) error {
+		r, err := admin.Delete(ctx, key)
+		if err == nil {
+			revision = r.Header.Revision
+		}
+		return err
+	})
+	return revision
+}
+
+func (c *cluster) revision() int64 { return c.delete("absent") }
+
+// compact discards all history.
+func (c *cluster) compact() {
+	c.w.logf("compact %s", c.name)
+	revision := c.revision()
+	c.do("compact", func(ctx context.Context, admin *clientv3.Client) error {
+		_, err := admin.Compact(ctx, revision, clientv3.WithCompactPhysical())
+		return except(err, rpctypes.ErrCompacted)
+	})
+}
+
+// except returns err unless it is the harmless one.
+func except(err, harmless error) error {
+	if errors.Is(err, harmless) {
+		return nil
+	}
+	return err
+}
+
+// addUser creates a user with a role of the same name that may read the prefixes.
+func (c *cluster) addUser(name, password string, prefixes ...string) {
+	c.do("add the user "+name, func(ctx context.Context, admin *clientv3.Client) error {
+		_, roleErr := admin.RoleAdd(ctx, name)
+		_, userErr := admin.UserAdd(ctx, name, password)
+		_, grantErr := admin.UserGrantRole(ctx, name, name)
+		return errors.Join(except(roleErr, rpctypes.ErrRoleAlreadyExist), except(userErr, rpctypes.ErrUserAlreadyExist), grantErr)
+	})
+	c.grant(name, clientv3.PermissionType(clientv3.PermRead), prefixes...)
+}
+
+const readWrite = clientv3.PermissionType(clientv3.PermReadWrite)
+
+func (c *cluster) grant(role string, permission clientv3.PermissionType, prefixes ...string) {
+	for _, prefix := range prefixes {
+		c.do("grant "+prefix, func(ctx context.Context, admin *clientv3.Client) error {
+			_, err := admin.RoleGrantPermission(ctx, role, prefix, clientv3.GetPrefixRangeEnd(prefix), permission)
+			return err
+		})
+	}
+}
+
+// servicePrefixes returns what an agent must be allowed to write to register a service.
+func servicePrefixes(service string) []string {
+	return []string{"/muster/v1/inst/default/" + service + "/", "/muster/v1/health/default/" + service + "/"}
+}
+
+// addUsers creates the users of the readers and the agents, with the narrowest documented roles.
+func (c *cluster) addUsers() {
+	c.addUser("reader", password, "/muster/v1/", "/muster/far/", "config/")
+	c.grant("reader", readWrite, "job-")
+	for _, h := range c.w.hosts {
+		c.addUser(h.name, h.password, "/muster/", "/skydns/", "config/")
+		for _, service := range h.services {
+			c.grant(h.name, readWrite, servicePrefixes(service)...)
+		}
+	}
+}
+
+// provisionLocal does what an operator does with a new cluster.
+func (w *world) provisionLocal() {
+	w.local.addUsers()
+	w.local.put(localKey, w.keys[localKey])
+	w.register(w.anchor)
+	w.local.ctl("dc", "name", "us")
+	w.local.ctl("dc", "admit", "eu", "--writer", "--keys=/eu/config/")
+	w.local.ctl("service", "set", "api", "--failover=eu")
+}
+
+func (w *world) provisionRemote() {
+	w.remote.ctl("dc", "name", "eu")
+	w.remote.ctl("dc", "admit", "us", "--keys=/config/")
+	w.remote.put(remoteKey, w.keys[remoteKey])
+	for _, i := range w.instancesIn(w.remote) {
+		w.register(i)
+	}
+}
+
+// backUp saves a snapshot. The result replaces the cluster with that snapshot, and sets the truth
+// back accordingly. It may be called more than once.
+func (c *cluster) backUp() (restore func()) {
+	w := c.w
+	file := fmt.Sprintf("%s-%d.db", c.name, time.Now().UnixNano())
+	w.logf("back up %s", c.name)
+	revision := c.revision()
+	for _, m := range c.members { // a snapshot is one member's state, which may lag
+		w.retry(m.name+" catches up", func() error {
+			ctx, cancel := context.WithTimeout(w.ctx, requestTime)
+			defer cancel()
+			_, err := m.admin.Get(ctx, "absent", clientv3.WithRev(revision))
+			return err
+		})
+	}
+	c.ctl("snapshot", "save", file)
+	revert := w.saveTruth(c)
+	return func() {
+		w.logf("restore %s", c.name)
+		c.destroy()
+		for _, m := range c.members {
+			_, err := w.command(append([]string{"ctl", "snapshot", "restore", file}, c.identity(m)...)...)
+			w.must(err)
+		}
+		c.start()
+		revert()
+	}
+}

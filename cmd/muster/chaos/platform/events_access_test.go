@@ -1,0 +1,92 @@
+//go:build linux
+
+package platform
+
+import (
+	"context"
+	"os"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func accessEvents() []event {
+	return []event{
+		{name: "missing-grant", run: missingGrant},
+		{name: "changed-password", run: changedPassword},
+		{name: "revoked-role", run: revokedRole},
+		{name: "expired-certificate", run: expiredCertificate, long: true},
+	}
+}
+
+// missingGrant adds a service that the agent's role does not cover.
+func missingGrant(w *world) {
+	h := pick(w, w.hosts)
+	w.logf("%s gets the forbidden service cache", h.name)
+	w.write(h.serviceFile("cache"), "{name: cache, ports: {tcp: 6379}}")
+	_, _ = w.command("agent", "reload", "--data-dir="+h.name+"/data") // it may report the refusal
+	w.during(nobody, func() {
+		w.flip(w.webOn(h))
+		w.check()
+		h.expectProblem("cache")
+		w.meanwhile()
+		w.flip(w.webOn(h))
+		w.check()
+	})
+	w.must(os.Remove(w.path(h.serviceFile("cache"))))
+}
+
+func changedPassword(w *world) {
+	h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h.usesPassword })]
+	h.password += "!"
+	w.logf("%s gets a new password", h.name)
+	w.local.do("change a password", func(ctx context.Context, admin *clientv3.Client) error {
+		_, err := admin.UserChangePassword(ctx, h.name, h.password)
+		return err
+	})
+	h.reload()
+	w.flip(w.webOn(h))
+}
+
+// lockedOut fails an instance after lock has taken away its agent's access. The instance must
+// leave all answers although the agent cannot write.
+func lockedOut(w *world, h *host, lock func()) {
+	w.serve(w.webOn(h))
+	w.check()
+	lock()
+	h.lockedOut = true
+	w.during(readersOn(h), func() {
+		w.setHealthy(w.webOn(h), false)
+		w.changeKey(w.local)
+		w.check()
+		h.expectProblem("")
+	})
+	h.lockedOut = false
+}
+
+func revokedRole(w *world) {
+	h := pick(w, w.hosts)
+	lockedOut(w, h, func() {
+		w.logf("revoke the role of %s", h.name)
+		w.local.do("revoke a role", func(ctx context.Context, admin *clientv3.Client) error {
+			_, err := admin.UserRevokeRole(ctx, h.name, h.name)
+			return except(err, rpctypes.ErrRoleNotGranted)
+		})
+	})
+	w.logf("grant the role of %s", h.name)
+	w.local.addUser(h.name, h.password)
+}
+
+// expiredCertificate requires that a renewed certificate takes effect without a restart.
+func expiredCertificate(w *world) {
+	h := pick(w, slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool { return h.usesPassword }))
+	lockedOut(w, h, func() {
+		w.logf("the certificate of %s expires", h.name)
+		w.issue(h.name, -time.Minute)
+		h.restart() // open connections outlive a certificate
+	})
+	w.logf("renew the certificate of %s", h.name)
+	w.issue(h.name, certificateTime)
+}

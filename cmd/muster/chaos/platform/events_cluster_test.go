@@ -1,0 +1,177 @@
+//go:build linux
+
+package platform
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func clusterEvents() []event {
+	return []event{
+		{name: "rolling-restart", run: rollingRestart, nests: true},
+		{name: "frozen-member", run: frozenMember, nests: true},
+		{name: "quorum-loss", run: func(w *world) { quorumLoss(w, 0) }},
+		{name: "long-quorum-loss", run: func(w *world) { quorumLoss(w, 40*time.Second) }, long: true},
+		{name: "compaction", run: compactionWhileAway},
+		{name: "full-quota", run: fullQuota},
+		{name: "restore", run: func(w *world) { restores(w, 1) }, long: true},
+		{name: "second-restore", run: func(w *world) { restores(w, 2) }},
+		{name: "new-bootstrap", run: newBootstrap},
+		{name: "upgrade", run: upgrade, long: true, upgrade: true},
+	}
+}
+
+func rollingRestart(w *world) {
+	for _, m := range w.local.members {
+		m.stop()
+		w.changeIn(w.local)
+		w.local.start()
+	}
+}
+
+// frozenMember excuses nobody: the other two members are a quorum.
+func frozenMember(w *world) {
+	m := pick(w, w.local.members)
+	m.freeze()
+	w.during(nobody, func() {
+		w.changeIn(w.local)
+		w.check()
+	})
+	m.thaw()
+}
+
+// quorumLoss kills two members. An instance changes its health, which nobody can store.
+func quorumLoss(w *world, atLeast time.Duration) {
+	i := w.webOn(pick(w, w.hosts))
+	w.setDrained(i, false)
+	survivor := pick(w, w.local.members)
+	for _, m := range w.local.members {
+		if m != survivor {
+			m.kill()
+		}
+	}
+	w.during(everybody, func() {
+		w.flip(i)
+		w.pause(atLeast)
+		w.check()
+		for _, h := range w.hosts {
+			h.expectProblem("")
+		}
+	})
+	w.local.start()
+}
+
+// compactionWhileAway discards the changes that an agent and the link have missed.
+func compactionWhileAway(w *world) {
+	h := pick(w, w.hosts)
+	h.freeze()
+	w.link.cut()
+	w.local.kill() // or the changes would wait in the agent's sockets
+	w.local.start()
+	w.change()
+	for _, c := range []*cluster{w.local, w.remote} {
+		c.put("other", "")
+		c.compact()
+	}
+	w.link.connect()
+	h.thaw()
+}
+
+// fullQuota requires that a failure and a drain take effect in a full store.
+func fullQuota(w *world) {
+	first := w.rng.IntN(len(w.hosts))
+	failed, drained := w.webOn(w.hosts[first]), w.webOn(w.hosts[(first+1)%len(w.hosts)])
+	w.serve(failed, drained)
+	w.check()
+	w.logf("fill the store")
+	filler := strings.Repeat("x", quota/32)
+	w.local.do("fill the store", func(ctx context.Context, admin *clientv3.Client) (err error) {
+		for err == nil {
+			_, err = admin.Put(ctx, "filler", filler)
+		}
+		return except(err, rpctypes.ErrNoSpace)
+	})
+	w.during(remoteData, func() {
+		w.setHealthy(failed, false)
+		w.check()
+		w.setDrained(drained, true)
+		w.check()
+	})
+	w.local.delete("filler")
+	w.local.compact()
+	w.local.do("end the alarm", func(ctx context.Context, admin *clientv3.Client) error {
+		_, disarmErr := admin.AlarmDisarm(ctx, &clientv3.AlarmMember{})
+		_, putErr := admin.Put(ctx, "other", "")
+		return errors.Join(disarmErr, putErr)
+	})
+}
+
+// restores restores one backup several times. One agent may miss each restore.
+func restores(w *world, times int) {
+	restore := w.local.backUp()
+	for range times {
+		w.changeIn(w.local)
+		w.check()
+		w.checkFencing()
+		h, away := pick(w, w.hosts), w.rng.IntN(2) == 0
+		if away {
+			h.freeze()
+		}
+		restore()
+		w.checkFencing()
+		if away {
+			h.thaw()
+		}
+	}
+}
+
+// newBootstrap replaces the cluster with an empty one that has the same flags, and so the same
+// cluster ID. An agent is away until the new revisions have passed the old ones.
+func newBootstrap(w *world) {
+	const reachable = 5000 // a restore raises the revision beyond what writes can catch up with
+	w.anchored.Store(false)
+	old := w.local.revision()
+	h := pick(w, w.hosts)
+	h.freeze()
+	w.local.destroy()
+	w.local.start()
+	w.token = 0
+	for _, i := range w.instancesIn(w.local) {
+		i.drained = false
+	}
+	w.changeKey(w.local)
+	w.provisionLocal()
+	for revision := int64(0); old < reachable && revision < old+10; {
+		revision = w.local.put("other", "")
+	}
+	h.thaw()
+	w.check()
+	w.anchored.Store(true)
+}
+
+// upgrade starts with the members, the link and one agent on the previous release. New agents
+// meet old members first, and then the old agent meets new members.
+func upgrade(w *world) {
+	for _, m := range w.local.members {
+		w.change()
+		w.check()
+		m.stop()
+		m.binary = muster
+		w.local.start()
+	}
+	w.change()
+	w.check()
+	w.link.stop()
+	w.link.binary = muster
+	w.link.start()
+	h := w.hosts[0]
+	h.stop()
+	h.binary = muster
+	h.start()
+}

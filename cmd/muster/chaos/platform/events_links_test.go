@@ -1,0 +1,90 @@
+//go:build linux
+
+package platform
+
+import (
+	"fmt"
+	"slices"
+)
+
+func linkEvents() []event {
+	return []event{
+		{name: "link-cut", run: linkCut},
+		{name: "link-stale", run: linkStale, long: true},
+		{name: "link-kill", run: linkKill, long: true},
+		{name: "source-restored", run: sourceRestored},
+		{name: "failover", run: failover},
+	}
+}
+
+// linkCut requires that local changes continue, and that the copy catches up afterwards.
+func linkCut(w *world) {
+	w.link.cut()
+	w.during(remoteData, func() {
+		w.changeIn(w.local)
+		w.check()
+		w.meanwhile()
+		w.changeIn(w.remote)
+	})
+	w.link.connect()
+}
+
+// linkStale cuts the link until every reader of the outdated copy has to say so.
+func linkStale(w *world) {
+	w.link.cut()
+	w.during(remoteData, func() {
+		for _, i := range w.instancesIn(w.remote) {
+			w.flip(i)
+		}
+		w.changeKey(w.remote)
+		w.pause(linkStaleTime)
+		w.changeIn(w.local)
+		w.check()
+		w.expect("dc list shows the problem", func() error {
+			copies, out, err := w.link.status()
+			if slices.ContainsFunc(copies, func(s linkStatus) bool { return s.State == "current" }) {
+				return fmt.Errorf("got %s", out)
+			}
+			return err
+		})
+		for _, h := range w.hosts {
+			h.expectProblem("eu")
+		}
+	})
+	w.link.connect()
+}
+
+func linkKill(w *world) {
+	w.link.kill()
+	w.changeIn(w.remote)
+	w.link.start()
+}
+
+// sourceRestored takes back a change of health, a drain and a key in the other data centre.
+func sourceRestored(w *world) {
+	remote := w.instancesIn(w.remote)
+	w.serve(remote...)
+	restore := w.remote.backUp()
+	w.setDrained(remote[0], true)
+	w.setHealthy(remote[1], false)
+	w.changeKey(w.remote)
+	w.check()
+	restore()
+}
+
+// failover takes all local instances of api out of traffic, and then returns one.
+func failover(w *world) {
+	api := w.instancesWhere(func(i *instance) bool { return i.service == "api" })
+	w.serve(api...)
+	local := slices.DeleteFunc(api, func(i *instance) bool { return i.in != w.local })
+	for _, i := range local {
+		if w.rng.IntN(2) == 0 {
+			w.setHealthy(i, false)
+		} else {
+			w.setDrained(i, true)
+		}
+	}
+	w.check()
+	w.meanwhile()
+	w.serve(pick(w, local))
+}

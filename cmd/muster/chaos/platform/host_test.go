@@ -1,0 +1,200 @@
+//go:build linux
+
+package platform
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+const leaseTTL = 15 * time.Second
+
+// A host runs an agent, which registers one instance of each of the host's services.
+type host struct {
+	*process
+	services  []string
+	addr      string
+	endpoints []string
+	password  string
+	// usesPassword means that the agent logs in with its password instead of its certificate.
+	usesPassword bool
+
+	dns, http, consul, etcd string
+	control                 *http.Client
+
+	// dead means that the host's instances have stopped with it.
+	dead bool
+	// lockedOut means that the agent cannot write, so its healthy instances may expire.
+	lockedOut bool
+}
+
+func (w *world) newHost(name string, services ...string) *host {
+	h := &host{
+		process:  w.newProcess(name, "agent", "--config="+name+"/agent.yaml"),
+		services: services, addr: w.instanceAddress(), endpoints: w.local.endpoints(),
+		password: password, usesPassword: name == "h2",
+		dns: w.listenAddress(), http: w.listenAddress(), consul: w.listenAddress(), etcd: w.listenAddress(),
+	}
+	h.control = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", w.path(name+"/data/agent.sock"))
+	}}}
+	w.onClose(h.control.CloseIdleConnections)
+	w.issue(name, certificateTime)
+	return h
+}
+
+// previous reports whether the host runs the previous release.
+func (h *host) previous() bool { return h.binary == *previousFlag }
+
+// configure writes the agent's files. as is the host whose name and user the agent takes.
+func (h *host) configure(as *host) {
+	w := h.w
+	config := map[string]any{
+		"endpoints": h.endpoints, "data-dir": w.path(h.name + "/data"), "services-dir": w.path(h.name + "/services"),
+		"node-name": as.name, "node-addr": h.addr, "lease-ttl": leaseTTL.String(),
+		"dns-listen": h.dns, "http-listen": h.http, "consul-listen": h.consul, "etcd-listen": h.etcd, "etcd-prefixes": "config/",
+		"cacert": w.path("tls/ca.crt"),
+	}
+	certificate := as.name
+	if as.usesPassword {
+		certificate = "nobody"
+		config["user"], config["password-file"] = as.name, w.path(h.name+"/password")
+		w.write(h.name+"/password", as.password)
+	}
+	config["cert"], config["key"] = w.path("tls/"+certificate+".crt"), w.path("tls/"+certificate+".key")
+	var templates []map[string]any
+	for _, q := range queries {
+		t := map[string]any{"contents": q.template(), "dest": h.rendered(q), "on_empty": "render"}
+		if q.failover && !h.previous() {
+			t["failover"] = true
+		}
+		templates = append(templates, t)
+	}
+	config["templates"] = templates
+	text, err := json.MarshalIndent(config, "", "  ")
+	w.must(err)
+	w.write(h.name+"/agent.yaml", string(text))
+	for _, service := range h.services {
+		id := as.name + "-" + service
+		w.write(h.serviceFile(service), fmt.Sprintf(
+			"{name: %s, id: %s, ports: {http: 80}, checks: [{http: 'http://%s/%[2]s', interval: 500ms, rise: 1, fall: 3}]}",
+			service, id, w.healthAddress()))
+	}
+}
+
+func (h *host) serviceFile(name string) string { return h.name + "/services/" + name + ".yaml" }
+
+func (h *host) rendered(q query) string { return h.w.path(h.name + "/" + q.name + ".out") }
+
+// start starts the agent, and looks up the anchor until the agent has finished starting.
+func (h *host) start() {
+	h.configure(h)
+	h.process.start()
+	h.dead = false
+	h.w.expect(h.name+" starts", func() error {
+		for range 10 {
+			for _, p := range h.w.probes {
+				if p.at == h.process {
+					h.w.checkAnchor(p)
+				}
+			}
+			h.w.pause(5 * time.Millisecond)
+		}
+		_, err := h.status()
+		return err
+	})
+}
+
+func (h *host) restart() {
+	h.stop()
+	h.start()
+}
+
+// reload applies the host's settings as an operator would: with a restart if a reload is refused.
+func (h *host) reload() {
+	h.w.logf("reload %s", h.name)
+	h.configure(h)
+	_, err := h.w.command("agent", "reload", "--data-dir="+h.name+"/data")
+	if err != nil && strings.Contains(err.Error(), "restart") {
+		h.restart()
+		return
+	}
+	h.w.must(err)
+}
+
+type agentStatus struct {
+	Parts []struct {
+		Name     string
+		Problems []string
+		Details  json.RawMessage
+	}
+}
+
+// status returns what muster agent status shows, without the cost of a process.
+func (h *host) status() (s agentStatus, err error) {
+	r, err := call(h.w.ctx, h.control, http.MethodPost, "http://localhost/status", "")
+	if err != nil {
+		return s, err
+	}
+	return s, json.Unmarshal(r.body, &s)
+}
+
+// problems leaves out failing health checks and drains, which are no fault of the platform.
+func (s agentStatus) problems() []string {
+	var all []string
+	for _, part := range s.Parts {
+		all = append(all, part.Problems...)
+	}
+	return slices.DeleteFunc(all, func(p string) bool {
+		return strings.Contains(p, "/http fails") || strings.Contains(p, ": drain until ")
+	})
+}
+
+// templateState returns the state of the template that writes dest.
+func (s agentStatus) templateState(dest string) (string, error) {
+	for _, part := range s.Parts {
+		var files []struct{ Dest, State string }
+		if part.Name != "templates" || json.Unmarshal(part.Details, &files) != nil {
+			continue
+		}
+		for _, f := range files {
+			if f.Dest == dest {
+				return f.State, nil
+			}
+		}
+	}
+	return "", errors.New("the status does not list the template")
+}
+
+// reports returns an error unless the agent's status has a problem that contains text.
+func (h *host) reports(text string) error {
+	s, err := h.status()
+	if err == nil && !slices.ContainsFunc(s.problems(), func(p string) bool { return strings.Contains(p, text) }) {
+		return fmt.Errorf("got the problems %q, want one that contains %q", s.problems(), text)
+	}
+	return err
+}
+
+var problemMetric = regexp.MustCompile(`(?m)^muster_agent_problems\{.*\} [1-9]`)
+
+// expectProblem requires a problem that contains text in the status, and a count in the metrics.
+func (h *host) expectProblem(text string) {
+	h.w.expect("the status of "+h.name+" shows the problem", func() error {
+		if err := h.reports(text); err != nil || h.previous() {
+			return err
+		}
+		r, err := call(h.w.ctx, h.w.plain, http.MethodGet, "http://"+h.http+"/metrics", "")
+		if err == nil && !problemMetric.Match(r.body) {
+			return errors.New("muster_agent_problems is 0")
+		}
+		return err
+	})
+}

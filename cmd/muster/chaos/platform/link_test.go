@@ -1,0 +1,98 @@
+//go:build linux
+
+package platform
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// A link copies eu's registry and its keys below /config/ to us, through a proxy that can be cut.
+type link struct {
+	*process
+
+	mu         sync.Mutex
+	connected  context.Context // done while the proxy is cut
+	disconnect context.CancelFunc
+}
+
+func (w *world) newLink() *link {
+	proxy, err := net.Listen("tcp", w.listenAddress())
+	w.must(err)
+	w.onClose(func() { _ = proxy.Close() })
+	l := &link{process: w.newProcess("link", slices.Concat([]string{
+		"link", "eu", "--endpoints=" + strings.Join(w.local.endpoints(), ","),
+		"--from=https://" + proxy.Addr().String(), "--keys=/config/=/eu/config/",
+	}, tlsFlags("", "copy-eu"), tlsFlags("from-", "link-us"))...)}
+	l.connect()
+	w.background.Go(func() {
+		for {
+			conn, err := proxy.Accept()
+			if err != nil {
+				return
+			}
+			w.background.Go(func() { l.forward(conn) })
+		}
+	})
+	return l
+}
+
+func (l *link) connect() {
+	l.w.logf("connect the link")
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.connected, l.disconnect = context.WithCancel(l.w.ctx)
+}
+
+func (l *link) cut() {
+	l.w.logf("cut the link")
+	l.disconnect()
+}
+
+func (l *link) forward(client net.Conn) {
+	defer client.Close()
+	l.mu.Lock()
+	ctx := l.connected
+	l.mu.Unlock()
+	source, err := new(net.Dialer).DialContext(ctx, "tcp", l.w.remote.members[0].address())
+	if err != nil {
+		return
+	}
+	hangUp := func() {
+		_ = client.Close()
+		_ = source.Close()
+	}
+	defer context.AfterFunc(ctx, hangUp)()
+	relay := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from) // any error ends the connection
+		hangUp()
+	}
+	l.w.background.Go(func() { relay(source, client) })
+	relay(client, source)
+}
+
+// linkStatus is one copy in the output of muster ctl dc list.
+type linkStatus struct{ To, State, Error string }
+
+func (s linkStatus) healthy() bool { return s.State == "current" && s.Error == "" }
+
+// status returns the state of both copies, and the output that it was read from.
+func (l *link) status() (copies []linkStatus, out string, err error) {
+	if out, err = l.w.local.tryCtl("dc", "list", "-w", "json"); err != nil {
+		return nil, "", err
+	}
+	var list struct{ Links []linkStatus }
+	if err := json.Unmarshal([]byte(out), &list); err != nil {
+		return nil, out, err
+	}
+	if len(list.Links) != 2 {
+		return nil, out, fmt.Errorf("dc list shows %d copies, want 2: %s", len(list.Links), out)
+	}
+	return list.Links, out, nil
+}

@@ -1,0 +1,218 @@
+//go:build linux
+
+package platform
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	requestTime = 3 * time.Second
+	firstPort   = 15000 // below the ports of other tests and of outgoing connections
+	password    = "secret"
+)
+
+// A world is two linked data centres, us and eu, with the agents and readers of us. Only the
+// scenario's goroutine changes it.
+type world struct {
+	scenario
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	dir     string
+	rng     *rand.Rand
+	journal []string
+
+	subnet    string // the first three bytes of the world's loopback addresses
+	ports     int
+	addresses int
+	ca        *pki.Authority
+	// Clients with the certificates of root and of reader, and for plain HTTP.
+	root, reader, plain *http.Client
+
+	local, remote *cluster
+	foreign       *cluster // unrelated to both; runs only during an event
+	hosts         []*host
+	link          *link
+	processes     []*process
+
+	truth
+	probes  []*probe
+	excuses []excuse // of the faults in effect
+	// anchored is true while the anchor service is known to be registered.
+	anchored atomic.Bool
+
+	background sync.WaitGroup
+	cleanups   []func()
+}
+
+// start builds the world and waits until all readers return the truth.
+func (w *world) start() {
+	w.serveHealth()
+	w.createCertificates()
+	w.write("password", password)
+	w.local, w.remote, w.foreign = w.newCluster("us", 3), w.newCluster("eu", 1), w.newCluster("foreign", 1)
+	w.hosts = []*host{w.newHost("h1", "web", "api"), w.newHost("h2", "web", "api"), w.newHost("h3", "web")}
+	w.link = w.newLink()
+	w.initTruth()
+	if w.plan[0].upgrade {
+		for _, m := range w.local.members {
+			m.binary = *previousFlag
+		}
+		w.hosts[0].binary, w.link.binary = *previousFlag, *previousFlag
+	}
+	w.local.start()
+	w.remote.start()
+	w.provisionRemote()
+	w.provisionLocal()
+	w.link.start()
+	w.addProbes()
+	for _, h := range w.hosts {
+		h.start()
+	}
+	w.check()
+	w.anchored.Store(true)
+	w.background.Go(w.watchAnchor)
+}
+
+func (w *world) close() {
+	w.cancel(nil)
+	for _, p := range w.processes {
+		p.close()
+	}
+	for _, cleanup := range slices.Backward(w.cleanups) {
+		cleanup()
+	}
+	w.background.Wait()
+}
+
+func (w *world) onClose(cleanup func()) { w.cleanups = append(w.cleanups, cleanup) }
+
+// serveHealth serves the instances' health checks. Its listener also reserves a loopback subnet
+// for this world, so that no other test takes a port while a process is down.
+func (w *world) serveHealth() {
+	var l net.Listener
+	w.retry("reserve a loopback address", func() (err error) {
+		w.subnet = fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))
+		l, err = net.Listen("tcp", w.healthAddress())
+		return err
+	})
+	server := &http.Server{ReadHeaderTimeout: settleTime, Handler: http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		if _, failing := w.failing.Load(strings.TrimPrefix(r.URL.Path, "/")); failing {
+			out.WriteHeader(http.StatusInternalServerError)
+		}
+	})}
+	w.background.Go(func() { _ = server.Serve(l) }) // returns when the server is closed
+	w.onClose(func() { _ = server.Close() })
+}
+
+func (w *world) ip() string { return w.subnet + "1" }
+
+func (w *world) healthAddress() string { return net.JoinHostPort(w.ip(), strconv.Itoa(firstPort)) }
+
+// listenAddress returns an unused host:port.
+func (w *world) listenAddress() string {
+	w.ports++
+	return net.JoinHostPort(w.ip(), strconv.Itoa(firstPort+w.ports))
+}
+
+// instanceAddress returns an unused IP address. Nothing connects to it.
+func (w *world) instanceAddress() string {
+	w.addresses++
+	return w.subnet + strconv.Itoa(10+w.addresses)
+}
+
+func (w *world) path(name string) string { return filepath.Join(w.dir, name) }
+
+// write replaces a file atomically, because agents watch some of them.
+func (w *world) write(name, content string) {
+	w.must(os.MkdirAll(filepath.Dir(w.path(name)), 0o700))
+	w.must(os.WriteFile(w.path("next"), []byte(content), 0o600))
+	w.must(os.Rename(w.path("next"), w.path(name)))
+}
+
+func (w *world) createCertificates() {
+	var err error
+	w.ca, err = pki.NewAuthority("platform test", certificateTime)
+	w.must(err)
+	w.must(os.Mkdir(w.path("tls"), 0o700))
+	w.must(w.ca.Save(w.path("tls/ca.crt"), w.path("tls/ca.key")))
+	// Connections to a loopback address come from 127.0.0.1.
+	w.issue("member", certificateTime, w.ip(), "127.0.0.1")
+	for _, user := range []string{"root", "reader", "nobody", "link-us", "copy-eu"} {
+		w.issue(user, certificateTime)
+	}
+	w.root, w.reader, w.plain = w.httpClient(w.tlsOf("root")), w.httpClient(w.tlsOf("reader")), w.httpClient(nil)
+}
+
+const certificateTime = 365 * 24 * time.Hour
+
+// issue writes tls/NAME.crt and tls/NAME.key.
+func (w *world) issue(name string, valid time.Duration, hosts ...string) {
+	issued, err := w.ca.Issue(pki.Request{CommonName: name, Hosts: hosts, Valid: valid})
+	w.must(err)
+	w.must(issued.Save(w.path("tls/"+name+".crt"), w.path("tls/"+name+".key")))
+}
+
+func (w *world) tlsOf(user string) *tls.Config {
+	config, err := sdk.LoadTLS(w.path("tls/ca.crt"), w.path("tls/"+user+".crt"), w.path("tls/"+user+".key"))
+	w.must(err)
+	return config
+}
+
+// tlsFlags returns the flags that present a user's certificate, with a prefix such as "from-".
+func tlsFlags(prefix, user string) []string {
+	return []string{"--" + prefix + "cacert=tls/ca.crt", "--" + prefix + "cert=tls/" + user + ".crt", "--" + prefix + "key=tls/" + user + ".key"}
+}
+
+func (w *world) httpClient(config *tls.Config) *http.Client {
+	client := &http.Client{Transport: &http.Transport{
+		TLSClientConfig: config, MaxIdleConnsPerHost: 8, TLSHandshakeTimeout: requestTime,
+		DialContext: (&net.Dialer{Timeout: requestTime}).DialContext,
+	}}
+	w.onClose(client.CloseIdleConnections)
+	return client
+}
+
+type response struct {
+	code   int
+	header http.Header
+	body   []byte
+}
+
+// call sends one request. The error is also set for any status but 2xx. A URL may contain a user
+// and a password.
+func call(ctx context.Context, client *http.Client, method, url, body string) (response, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+	if err != nil {
+		return response{}, err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return response{}, err
+	}
+	defer resp.Body.Close()
+	r := response{code: resp.StatusCode, header: resp.Header}
+	if r.body, err = io.ReadAll(resp.Body); err == nil && r.code/100 != 2 {
+		err = fmt.Errorf("status %d: %.300s", r.code, strings.TrimSpace(string(r.body)))
+	}
+	return r, err
+}

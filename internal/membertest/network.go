@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"testing/synctest"
 )
 
 // Network lets a test change which member answers at an address. All members have the same cluster
@@ -16,8 +17,10 @@ type Network struct {
 	conns   map[string][]net.Conn
 }
 
-// Set closes the connections to addr and puts m there, or nothing if m is nil.
+// Set closes the connections to addr and puts m there, or nothing if m is nil. It returns
+// once the clients have noticed, so that their next write does not go to a closed connection.
 func (n *Network) Set(addr string, m *Member) {
+	defer synctest.Wait()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.members == nil {

@@ -220,7 +220,6 @@ func (a *agent) deregister(ctx context.Context, refs []discovery.Ref) error {
 		return err
 	}
 	for _, ref := range refs {
-		delete(a.adopted, ref)
 		delete(a.told, ref)
 		delete(a.rejected, ref)
 		a.logger.Info("deregistered", "instance", ref.String())
@@ -235,6 +234,7 @@ func (a *agent) remove(ctx context.Context, refs []discovery.Ref) error {
 	}
 	for _, ref := range refs {
 		delete(a.stored, ref)
+		delete(a.adopted, ref)
 	}
 	return nil
 }
@@ -290,6 +290,8 @@ func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish, now fun
 		}
 		stored[ref] = h
 	}
+	// An adopted instance waits for its checks only while its record exists.
+	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
 	a.stored, a.known, a.refused = stored, true, map[discovery.Ref]discovery.State{}
 	return records, nil
 }

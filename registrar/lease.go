@@ -37,9 +37,12 @@ func (a *agent) remember(m memory) {
 	}
 }
 
+// historyReporter is implemented by the Store that NewStore returns.
+type historyReporter interface{ History() string }
+
 // storeHistory returns the history that the store's client is bound to, if it is known.
 func (a *agent) storeHistory() historyid.ID {
-	s, ok := a.store.(interface{ History() string })
+	s, ok := a.store.(historyReporter)
 	if !ok {
 		return historyid.ID{}
 	}

@@ -193,7 +193,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 	timer := time.NewTimer(time.Until(next))
 	defer timer.Stop()
 	var poll <-chan time.Time
-	if a.lease != 0 && a.history.Known() || a.failures > 0 && a.storeHistory().Known() {
+	if _, ok := a.store.(historyReporter); ok && (a.lease != 0 || a.failures > 0) {
 		ticker := time.NewTicker(historyPoll)
 		defer ticker.Stop()
 		poll = ticker.C
@@ -207,7 +207,7 @@ func (r *Registrar) wait(ctx context.Context, next time.Time) {
 		case <-timer.C:
 			return
 		case <-poll:
-			if a.historyChanged() || before.Conflicts(a.storeHistory()) {
+			if a.historyChanged() || a.storeHistory() != before {
 				poll, a.retryAt, a.renewAt = nil, time.Time{}, time.Time{}
 				timer.Reset(time.Duration(a.random() * float64(historyJitter)))
 			}

@@ -83,6 +83,33 @@ func TestRestartRevivesNoTTLCheck(t *testing.T) {
 	}
 }
 
+func TestAdoptedInstanceWithoutAResultReturnsAfterItsLeaseIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, reportingWeb)
+		eventually(t, s.fake, shown("web PASSING"), 0)
+		r.Abandon()
+		noError(t, os.Remove(file+reportsSuffix)) // earlier releases wrote none
+		r = s.open(t, file, reportingWeb)
+		pass(time.Second)
+		noError(t, s.Revoke(t.Context(), r.Status().Lease))
+		eventually(t, s.fake, shown("web PASSING"), DefaultTTL/2)
+	})
+}
+
+func TestInitialStatusDelaysNoChangeAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, reportingWeb)
+		noError(t, r.Drain(t.Context()))
+		r.Abandon()
+		r = s.open(t, file, reportingWeb)
+		throughout(t, s.fake, shown("web DRAINING"), time.Second)
+		r.Undrain()
+		eventually(t, s.fake, shown("web PASSING"), 0)
+	})
+}
+
 func TestDeregistrationForgetsReports(t *testing.T) {
 	const job = "{name: job, checks: [{ttl: 1h}]}"
 	synctest.Test(t, func(t *testing.T) {
@@ -137,7 +164,7 @@ func TestNewHistoryGetsANewLeasePromptly(t *testing.T) {
 		set(t, r, "a", "{name: gone}")
 		pass(time.Second)
 		s.change(func() { s.history = "1-1" }) // an upgrade
-		pass(time.Hour)
+		pass(historyPoll + historyJitter)
 		if s.grants != 1 {
 			t.Fatal("learning the history ended the lease")
 		}

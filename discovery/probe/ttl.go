@@ -33,6 +33,7 @@ func (r *Runner) initTTL(run *running) {
 		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, expired(ttl).Output
 		s.Decided, s.Deadline = s.Decided || run.tracker.Failing(), s.Deadline.Add(ttl)
 	}
+	s.Decided = s.Decided || s.Status.Serving() // an initial status holds until its deadline, like a report
 	run.state = s
 }
 

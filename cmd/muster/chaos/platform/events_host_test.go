@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -108,7 +107,7 @@ func damagedState(w *world) {
 	})
 	// The agent reports the files that it has set aside until the operator deletes them.
 	for _, file := range h.stateFiles() {
-		if strings.HasSuffix(file, ".unusable") {
+		if ext := filepath.Ext(file); ext == ".unusable" || ext == ".damaged" {
 			w.must(os.Remove(file))
 		}
 	}

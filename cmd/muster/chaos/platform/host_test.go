@@ -147,7 +147,10 @@ func (h *host) status() (s agentStatus, err error) {
 	return s, json.Unmarshal(r.body, &s)
 }
 
-// problems leaves out failing health checks and drains, which are no fault of the platform.
+// instanceState matches the status lines about failing, starting and drained instances.
+var instanceState = regexp.MustCompile(`/http fails|its first passing check|: drain until `)
+
+// problems leaves out the states of instances, which are no fault of the platform.
 func (s agentStatus) problems() []string {
 	var all []string
 	for _, part := range s.Parts {

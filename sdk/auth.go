@@ -85,7 +85,7 @@ func (a *authenticator) fetch(ctx context.Context, cc grpc.ClientConnInterface, 
 	case a.slot <- struct{}{}:
 		defer func() { <-a.slot }()
 	case <-ctx.Done():
-		return "", newError(ctx, pb.Auth_Authenticate_FullMethodName, "", ctx.Err())
+		return "", newError(ctx, pb.Auth_Authenticate_FullMethodName, "", ctx.Err(), ErrUnavailable)
 	}
 	if t, ok := a.kept(); ok {
 		return t, nil

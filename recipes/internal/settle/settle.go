@@ -41,15 +41,8 @@ func Txn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt 
 	return Do(ctx, func() (sdk.TxnResult, error) { return c.Txn(ctx, t) })
 }
 
-// Passing tells whether an error is one of a bad hour: the same call may work later.
-func Passing(err error) bool {
-	for _, e := range []error{sdk.ErrUnavailable, sdk.ErrNoLeader, sdk.ErrUnknownOutcome, sdk.ErrTooManyRequests} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
-}
+// Passing reports whether err is transient. It is [sdk.IsTransient].
+func Passing(err error) bool { return sdk.IsTransient(err) }
 
 // Pause waits; false if ctx ended first.
 func Pause(ctx context.Context, d time.Duration) bool {

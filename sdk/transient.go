@@ -1,0 +1,23 @@
+package sdk
+
+import (
+	"errors"
+
+	"google.golang.org/grpc/codes"
+)
+
+// IsTransient reports whether err was caused by an outage, an election or overload, so that the
+// same call may succeed later. A wrong password, a missing grant, an invalid argument, a full quota
+// and a closed client are permanent. [ErrUnknownOutcome] is transient, but the write may have been
+// executed: see [Client.Txn] before repeating it.
+func IsTransient(err error) bool {
+	is := func(target error) bool { return errors.Is(err, target) }
+	switch {
+	case is(ErrClosed), is(ErrUnauthenticated), is(ErrPermissionDenied), is(ErrInvalid), is(ErrNoSpace):
+		return false
+	case is(ErrUnavailable), is(ErrNoLeader), is(ErrUnknownOutcome), is(ErrTooManyRequests):
+		return true
+	}
+	e, ok := errors.AsType[*Error](err) // a broken stream has no sentinel
+	return ok && e.Status.Code() == codes.Unavailable
+}

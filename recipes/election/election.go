@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/sdk"
@@ -27,6 +28,7 @@ type Option struct{ apply func(*config) }
 type config struct {
 	epoch  int64
 	shared bool
+	ttl    time.Duration
 }
 
 // WithEpoch sets the epoch of tokens, for clusters that were restored without raising the revision: one more after

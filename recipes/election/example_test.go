@@ -51,3 +51,21 @@ func ExampleObserver_Observe() {
 		fmt.Printf("%s leads\n", ev.Leader.Value)
 	}
 }
+
+func ExampleRun() {
+	ctx := context.Background()
+	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{"127.0.0.1:2379"}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	err = election.Run(ctx, c, "service/primary", []byte("10.0.0.7:8080"), func(ctx context.Context, l *election.Leadership) error {
+		log.Printf("leading with token %v", l.Token())
+		<-ctx.Done() // do the leader's work until ctx ends
+		return nil
+	})
+	if err != nil {
+		log.Print(err)
+	}
+}

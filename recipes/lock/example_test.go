@@ -35,3 +35,21 @@ func Example() {
 		log.Print("the lock has passed on")
 	}
 }
+
+func ExampleDo() {
+	ctx := context.Background()
+	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{"127.0.0.1:2379"}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	err = lock.Do(ctx, c, "jobs/nightly", func(ctx context.Context, l *lock.Lock) error {
+		// ctx ends if the lock is lost, and the guard then rejects the write.
+		_, err := c.Txn(ctx, sdk.Txn{If: l.Guard(), Then: []sdk.Op{sdk.OpPut("jobs/nightly-state", []byte("done"))}})
+		return err
+	})
+	if err != nil {
+		log.Print(err)
+	}
+}

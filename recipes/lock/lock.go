@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/sdk"
@@ -42,6 +43,7 @@ type Mutex struct {
 	prefix  string
 	epoch   int64
 	shared  bool
+	ttl     time.Duration
 }
 
 // NewMutex names a lock; nothing is sent yet. A slash at the end of name makes no difference.

@@ -1,0 +1,47 @@
+package election
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/sdk"
+)
+
+// WithTTL sets how long a leadership won by [Run] outlives a process that dies. The default is
+// 10 s. [New] ignores it and uses the TTL of its session.
+func WithTTL(ttl time.Duration) Option { return Option{func(c *config) { c.ttl = ttl }} }
+
+// Run campaigns in the named election with value, and calls lead each time it is elected. The
+// context passed to lead ends when ctx does or when the leadership is lost, and lead should then
+// return. Calls of lead never overlap.
+//
+// Run campaigns again, on a new session, if the leadership was lost or if lead returns a transient
+// error (see [sdk.IsTransient]), [ErrNotLeader] or [sdk.ErrSessionLost]. Otherwise it resigns and
+// returns lead's result. It also resigns if lead panics.
+//
+// While campaigning, Run waits through outages. It returns the context's error when ctx ends, and
+// a permanent error, such as a wrong password or a missing permission, at once.
+func Run(ctx context.Context, c *sdk.Client, name string, value []byte, lead func(context.Context, *Leadership) error, opts ...Option) error {
+	task := line.Task{
+		Client: c, Words: words, Name: prefix(name), TTL: configure(opts).ttl,
+		Acquire: func(ctx context.Context, s *sdk.Session) (*line.Held, error) {
+			l, err := New(s, name, opts...).Campaign(ctx, value)
+			if err != nil {
+				return nil, err
+			}
+			return l.held, nil
+		},
+		Work: func(ctx context.Context, h *line.Held) error { return lead(ctx, &Leadership{h}) },
+	}
+	for {
+		lost, err := task.Run(ctx)
+		if lost == nil && !sdk.IsTransient(err) && !errors.Is(err, ErrNotLeader) && !errors.Is(err, sdk.ErrSessionLost) {
+			return err
+		}
+		if err := task.Backoff(ctx); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,41 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/sdk"
+)
+
+// WithTTL sets how long a lock taken by [Do] outlives a process that dies. The default is 10 s.
+// [NewMutex] ignores it and uses the TTL of its session.
+func WithTTL(ttl time.Duration) Option { return Option{func(m *Mutex) { m.ttl = ttl }} }
+
+// Do waits for the named lock, calls fn once and releases the lock, even if fn panics. It returns
+// fn's error. Any number of goroutines may call Do; each call has a session of its own.
+//
+// Do waits through outages until ctx ends. It returns a permanent error, such as a wrong password
+// or a missing permission, at once.
+//
+// The context passed to fn ends when ctx does or when the lock is lost, and fn should then return.
+// If the lock was lost before fn returned, Do's error wraps [ErrNotHeld] as well as fn's error.
+func Do(ctx context.Context, c *sdk.Client, name string, fn func(context.Context, *Lock) error, opts ...Option) error {
+	m := NewMutex(nil, name, opts...)
+	lost, err := line.Task{
+		Client: c, Words: words, Name: m.prefix, TTL: m.ttl,
+		Acquire: func(ctx context.Context, s *sdk.Session) (*line.Held, error) {
+			l, err := NewMutex(s, name, opts...).Lock(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return l.held, nil
+		},
+		Work: func(ctx context.Context, h *line.Held) error { return fn(ctx, &Lock{h}) },
+	}.Run(ctx)
+	if lost == nil || errors.Is(err, ErrNotHeld) {
+		return err
+	}
+	return errors.Join(lost, err)
+}

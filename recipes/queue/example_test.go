@@ -3,6 +3,8 @@ package queue_test
 import (
 	"context"
 	"log"
+	"os"
+	"os/signal"
 	"time"
 
 	"github.com/musterhq/muster/recipes/queue"
@@ -42,6 +44,22 @@ func Example() {
 	}
 	if err != nil {
 		log.Print(err)
+	}
+}
+
+func ExampleWork() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{"127.0.0.1:2379"}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	err = queue.Work(ctx, queue.New(c, "mail"), 8, func(ctx context.Context, item *queue.Item) error {
+		return send(ctx, item.Value) // nil acks the item; an error or a panic retries it later
+	})
+	if err != nil {
+		log.Print(err) // a permanent error, such as a missing permission
 	}
 }
 

@@ -79,6 +79,8 @@ type Client struct {
 	cfg  Config
 	conn *failover
 	log  *slog.Logger
+
+	revoker *revoker
 }
 
 // Open makes a client. Unless Config.DialTimeout asks for it, it doesn't wait for a connection: members are dialed when
@@ -99,6 +101,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{cfg: cfg, conn: f, log: log}
+	c.revoker = newRevoker(context.WithoutCancel(ctx), c.Revoke, log)
 	if cfg.DialTimeout > 0 {
 		ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
 		defer cancel()
@@ -112,7 +115,10 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 
 // Close ends all connections, calls and watches, and waits for the client's goroutines. Sessions should be closed
 // first: without a connection they can only expire.
-func (c *Client) Close() error { return c.conn.close() }
+func (c *Client) Close() error {
+	c.revoker.close()
+	return c.conn.close()
+}
 
 // Endpoints lists the configured endpoints.
 func (c *Client) Endpoints() []string { return c.conn.endpoints() }

@@ -19,7 +19,7 @@ var (
 	// ErrNoEndpoints: the configuration names no endpoint.
 	ErrNoEndpoints = errors.New("sdk: no endpoints; set Config.Endpoints, such as [\"127.0.0.1:2379\"]")
 	// ErrUnknownOutcome: a write was sent and its answer is missing, so it may or may not have been executed, now or
-	// later. Read before repeating it.
+	// later. See [Client.Txn] before repeating it.
 	ErrUnknownOutcome = errors.New("sdk: outcome of the write is unknown")
 	// ErrUnavailable: no member took the call before its deadline. It was not executed.
 	ErrUnavailable = errors.New("sdk: no member could serve the call")
@@ -94,6 +94,7 @@ type Error struct {
 	Endpoint string // where it went; empty if nowhere
 	Status   *status.Status
 	kinds    []error
+	subject  string // the user and keys of a denied call
 }
 
 // Error gives the member's message, preceded by what is known about the outcome.
@@ -109,6 +110,9 @@ func (e *Error) Error() string {
 		b.WriteString(" on " + e.Endpoint)
 	}
 	b.WriteString(": " + e.Status.Message())
+	if e.subject != "" {
+		b.WriteString(" (" + e.subject + ")")
+	}
 	return b.String()
 }
 

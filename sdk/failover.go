@@ -181,6 +181,22 @@ func (f *failover) demote(m *member, why error) {
 	}
 }
 
+// prefer makes m the preferred member, unless it has been removed.
+func (f *failover) prefer(m *member) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if i := slices.Index(f.mu.members, m); i >= 0 {
+		f.mu.current, m.avoid = i, time.Time{}
+	}
+}
+
+// membersExcept returns the configured members other than m.
+func (f *failover) membersExcept(m *member) []*member {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(f.mu.members), func(other *member) bool { return other == m })
+}
+
 // pick waits for a member to send to: the preferred one if it is connected, else the first to be. If all connections
 // fail it gives one of them, so that the call fails with the connection's own error.
 func (f *failover) pick(ctx context.Context) (*member, error) {

@@ -2,6 +2,8 @@ package sdk
 
 import (
 	"context"
+	"errors"
+	"math/rand/v2"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,17 +26,30 @@ type LeaseInfo struct {
 }
 
 // Grant makes a lease that ends after ttl, rounded up to whole seconds, unless kept alive.
+// After [ErrUnknownOutcome] the client revokes the lease in the background, unless the caller chose
+// its ID with [WithLeaseID].
 func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (Lease, error) {
 	r, err := newRequest(onGrant, "", nil, opts)
 	if err != nil {
 		return Lease{}, err
 	}
-	resp, err := pb.NewLeaseClient(c.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds(ttl), ID: r.lease})
+	id := r.lease
+	if id == 0 {
+		id = newLeaseID()
+	}
+	resp, err := pb.NewLeaseClient(c.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: seconds(ttl), ID: id})
+	if r.lease == 0 && errors.Is(err, ErrUnknownOutcome) {
+		c.revoker.add(revocation{id: id, unconfirmed: true})
+	}
 	if err != nil {
 		return Lease{}, err
 	}
 	return Lease{ID: resp.GetID(), TTL: time.Duration(resp.GetTTL()) * time.Second}, nil
 }
+
+// newLeaseID returns a random ID. A client that chooses the ID can repeat or revoke a grant whose
+// reply was lost.
+func newLeaseID() int64 { return rand.Int64N(1<<62) + 1 }
 
 // Revoke ends a lease and deletes its keys.
 func (c *Client) Revoke(ctx context.Context, id int64) error {

@@ -19,7 +19,9 @@ import (
 
 // Relay is a connection for proxies, which pass on the calls of other programs. Like [Client.Conn] it moves off members that fail, and
 // never repeats a write that may have been executed. Unlike Conn it tries each member once at most, adds no deadline and no token, accepts
-// any cluster, and returns gRPC's errors unchanged.
+// any cluster, and returns gRPC's codes and messages unchanged. If a write reached no member,
+// its status has a detail that says so. A proxy should pass the status on: this package's clients
+// then repeat the write instead of returning [ErrUnknownOutcome].
 //
 // It shares the client's TLS connections: a member takes a call without a token for one by the user of the client's certificate.
 func (c *Client) Relay() grpc.ClientConnInterface { return relay{c.conn} }
@@ -30,8 +32,15 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 	if needsLeader(method, args) {
 		ctx = withRequireLeader(ctx)
 	}
-	return r.eachMember(ctx, func(m *member) (verdict, error) {
-		call, err := r.prepare(ctx, m)
+	read, connecting := isRead(method, args), ctx
+	if !read {
+		var cancel context.CancelFunc
+		connecting, cancel = beforeDeadline(ctx)
+		defer cancel()
+	}
+	last := elsewhere // the verdict on the last attempt that was sent
+	err := r.eachMember(connecting, func(m *member) (verdict, error) {
+		call, err := r.prepare(ctx, connecting, m)
 		if err != nil {
 			return elsewhere, err
 		}
@@ -44,17 +53,25 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		if rejected := call.rejected(err, trailer); rejected != nil {
 			return elsewhere, rejected
 		}
-		return judge(err, p.Addr != nil, isRead(method, args)), err
+		last = judge(err, p.Addr != nil, read)
+		return last, err
 	})
+	if err == nil || read || last != elsewhere {
+		return err
+	}
+	if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil {
+		err = status.Error(codes.Unavailable, "no member was connected in time")
+	}
+	return markUnsent(err)
 }
 
 func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (opened grpc.ClientStream, err error) {
 	err = r.eachMember(ctx, func(m *member) (verdict, error) {
-		call, err := r.prepare(ctx, m)
+		call, err := r.prepare(ctx, ctx, m)
 		if err != nil {
 			return elsewhere, err
 		}
-		s, err := m.cc.NewStream(call.ctx, desc, method, opts...)
+		s, err := r.f.openStream(call.ctx, m, desc, method, opts)
 		if err != nil {
 			return judge(err, false, true), err
 		}
@@ -75,16 +92,16 @@ type relayedCall struct {
 }
 
 // prepare keeps a call away from other clusters if the client has a strict binding, as the agent's
-// clients do.
-func (r relay) prepare(ctx context.Context, m *member) (*relayedCall, error) {
+// clients do. connecting bounds the check.
+func (r relay) prepare(ctx, connecting context.Context, m *member) (*relayedCall, error) {
 	call := &relayedCall{relay: r, m: m, ctx: ctx}
 	if !r.f.strict() {
 		return call, nil
 	}
 	token, _ := r.f.auth.kept()
 	var err error
-	if call.epoch, err = r.f.prepare(ctx, m, token, true); err != nil {
-		return nil, unavailable(ctx, m, err)
+	if call.epoch, err = r.f.prepare(connecting, m, token, true); err != nil {
+		return nil, unavailable(connecting, m, err)
 	}
 	md, _ := metadata.FromOutgoingContext(ctx)
 	if call.callersHistory = historyIn(md).Known(); !call.callersHistory {

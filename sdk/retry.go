@@ -56,7 +56,7 @@ func judge(err error, sent, read bool) verdict {
 		}
 		return unknown
 	}
-	if !sent {
+	if !sent || isUnsent(s) {
 		return elsewhere
 	}
 	if !read {

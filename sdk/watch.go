@@ -193,7 +193,7 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 			if judge(err, true, true) == reauthenticate {
 				f.auth.forget()
 			}
-			return err
+			return f.explainDenial(err, w.req.watch(0).GetCreateRequest())
 		}
 		if b, ok := w.accept(resp); ok && !w.yield(b, nil) {
 			w.left = true
@@ -317,6 +317,6 @@ const (
 	// to resume from, so that a quiet watch isn't overtaken by compaction.
 	quiet = 30 * time.Second
 	// patience is how long the answer may take before another member is tried. Members that are catching up don't
-	// answer, so it is generous: dead connections are found sooner by gRPC's pings.
+	// answer, so it is generous: frozen members are found sooner by health checks.
 	patience = 20 * time.Second
 )

@@ -23,10 +23,15 @@ var bothWays = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 // handle serves every gRPC call.
 func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	c := callerOf(s.Context())
-	if c.history != "" {
-		return c.explain(p.dispatchInHistory(s, c))
+	if c.history == "" {
+		return c.explain(p.dispatch(s.Context(), s, c))
 	}
-	return c.explain(p.dispatch(s.Context(), s, c))
+	err := p.dispatchInHistory(s, c)
+	if method, _ := grpc.Method(s.Context()); p.shapes[method] == door.Unary && method != pb.KV_Range_FullMethodName &&
+		c.needsLeader && errors.Is(err, errSilent) {
+		return rpctypes.ErrGRPCNoLeader // the history check failed, so nothing was executed
+	}
+	return c.explain(err)
 }
 
 func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) error {

@@ -1,0 +1,151 @@
+package sdk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+const (
+	// revokeInterval is the delay between failed background revocations.
+	revokeInterval = 250 * time.Millisecond
+	// lateGrant is how long a grant without a reply is given to commit after a revocation missed it.
+	lateGrant = 7 * time.Second
+)
+
+// revocation is a lease that its owner has given up.
+type revocation struct {
+	id  int64
+	due time.Time // not revoked before this
+	// history, if set, ends when the ID may have come to mean another lease.
+	history context.Context
+	// unconfirmed is set if the lease's grant may still be in flight.
+	unconfirmed bool
+}
+
+// revoker revokes abandoned leases in the background until the client is closed. A cluster renews
+// all leases when it recovers, so such a lease would otherwise block others for another TTL. One
+// goroutine runs while revocations are pending.
+type revoker struct {
+	revoke func(context.Context, int64) error
+	log    *slog.Logger
+	ctx    context.Context
+	cancel context.CancelFunc
+	wake   chan struct{}
+	worker sync.WaitGroup
+
+	mu struct {
+		sync.Mutex
+		pending map[int64]*revocation
+		running bool
+	}
+}
+
+func newRevoker(ctx context.Context, revoke func(context.Context, int64) error, log *slog.Logger) *revoker {
+	r := &revoker{revoke: revoke, log: log, wake: make(chan struct{}, 1)}
+	r.ctx, r.cancel = context.WithCancel(ctx)
+	r.mu.pending = make(map[int64]*revocation)
+	return r
+}
+
+// add schedules a revocation, replacing an earlier one of the same lease.
+func (r *revoker) add(v revocation) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ctx.Err() != nil {
+		return
+	}
+	r.mu.pending[v.id] = &v
+	if !r.mu.running {
+		r.mu.running = true
+		r.worker.Go(r.run)
+	}
+	r.signal()
+}
+
+// remove withdraws a revocation that has not been sent yet.
+func (r *revoker) remove(id int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.mu.pending, id)
+	r.signal()
+}
+
+func (r *revoker) signal() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// close drops the pending revocations and waits for the goroutine.
+func (r *revoker) close() {
+	r.mu.Lock()
+	r.cancel()
+	r.mu.Unlock()
+	r.worker.Wait()
+}
+
+// maxRevocations is the number of revocations that are sent concurrently.
+const maxRevocations = 32
+
+// next returns revocations that are due, or else the time until one is. ok is false if none is
+// pending, in which case the goroutine must end.
+func (r *revoker) next() (due []*revocation, delay time.Duration, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.running = len(r.mu.pending) > 0 && r.ctx.Err() == nil
+	delay = time.Hour
+	for _, v := range r.mu.pending {
+		if d := time.Until(v.due); d > 0 {
+			delay = min(delay, d)
+		} else if due = append(due, v); len(due) == maxRevocations {
+			break
+		}
+	}
+	return due, delay, r.mu.running
+}
+
+func (r *revoker) run() {
+	for {
+		due, delay, ok := r.next()
+		if !ok {
+			return
+		}
+		if len(due) == 0 {
+			_ = wait(r.ctx, delay, r.wake)
+			continue
+		}
+		var batch sync.WaitGroup
+		for _, v := range due {
+			batch.Go(func() { r.try(v) })
+		}
+		batch.Wait()
+	}
+}
+
+// try sends one revocation and reschedules or forgets it.
+func (r *revoker) try(v *revocation) {
+	var err error
+	if v.history == nil || v.history.Err() == nil {
+		err = r.revoke(r.ctx, v.id)
+	}
+	gone := errors.Is(err, ErrLeaseNotFound)
+	if err != nil && !gone && !IsTransient(err) && r.ctx.Err() == nil {
+		r.log.Warn("sdk: cannot revoke an abandoned lease; it will expire", "lease", fmt.Sprintf("%x", v.id), "error", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.mu.pending[v.id] != v: // withdrawn or replaced meanwhile
+	case IsTransient(err):
+		v.due = time.Now().Add(revokeInterval)
+	case gone && v.unconfirmed:
+		v.due, v.unconfirmed = time.Now().Add(lateGrant), false
+	default:
+		delete(r.mu.pending, v.id)
+	}
+}

@@ -1,0 +1,146 @@
+package sdk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+)
+
+// open returns the lease and the time from which its TTL may be counted.
+func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Duration, l Lease, err error) {
+	sent = s.now()
+	if cfg.lease != 0 {
+		l, err = s.keeper.KeepAliveOnce(ctx, cfg.lease)
+	} else {
+		l, err = s.grant(ctx, cfg.ttl)
+	}
+	if err != nil || s.now()-sent <= l.TTL/3 {
+		return sent, l, err
+	}
+	// The call waited, so an unknown part of the TTL is left.
+	id := l.ID
+	sent = s.now()
+	if l, err = s.keeper.KeepAliveOnce(ctx, id); err != nil && cfg.lease == 0 {
+		s.revokeLater(revocation{id: id})
+	}
+	return sent, l, err
+}
+
+// grant grants a lease, repeating a request of unknown outcome under the same ID. If it fails, it
+// leaves no lease behind.
+func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
+	id, doubt := newLeaseID(), false
+	for {
+		// An attempt is bounded so that a frozen member cannot use up a long deadline.
+		attempt, cancel := context.WithTimeout(ctx, max(defaultTimeout, ttl/2))
+		l, err := s.keeper.Grant(attempt, ttl, WithLeaseID(id))
+		if doubt && errors.Is(err, ErrLeaseExists) {
+			l, err = s.keeper.KeepAliveOnce(attempt, id) // an earlier attempt was executed
+		}
+		cancel()
+		doubt = doubt || errors.Is(err, ErrUnknownOutcome)
+		retry := IsTransient(err) || doubt && (errors.Is(err, ErrLeaseNotFound) || errors.Is(err, context.DeadlineExceeded))
+		if retry && ctx.Err() == nil && wait(ctx, 20*time.Millisecond+rand.N(80*time.Millisecond), nil) == nil {
+			continue
+		}
+		if err != nil && doubt {
+			s.revokeLater(revocation{id: id, unconfirmed: true})
+		}
+		return l, err
+	}
+}
+
+// revokeLater hands a lease to the client's revoker.
+func (s *Session) revokeLater(v revocation) {
+	if s.client != nil {
+		s.client.revoker.add(v)
+	}
+}
+
+// abandon schedules the revocation of a lost session's lease. The holder keeps the safety margin
+// to stop its work. A lease that was taken over may have other holders and is left alone.
+func (s *Session) abandon() {
+	if s.adoptedIn != nil || errors.Is(context.Cause(s.ctx), ErrSessionClosed) {
+		return
+	}
+	s.mu.Lock()
+	delay := margin(s.mu.term.ttl)
+	s.mu.Unlock()
+	s.revokeLater(revocation{id: s.id, due: time.Now().Add(delay)})
+}
+
+// grace is how long Close waits for the lease's end although its context has ended: it is deferred, mostly, and the process
+// ends right after it.
+const grace = time.Second
+
+// Close ends the session and revokes its lease, so that what is bound to it is deleted at once, also if ctx has ended: then it
+// waits for a second at most. If the cluster is unreachable, Close returns an error, and the client
+// revokes the lease when the cluster is back, unless it has been closed by then. Close may be
+// called again.
+func (s *Session) Close(ctx context.Context) error {
+	s.end()
+	s.mu.Lock()
+	done := s.mu.orphaned || s.mu.revoked
+	s.mu.Unlock()
+	if done {
+		return nil
+	}
+	outcome := make(chan error, 1)
+	go func() { outcome <- s.revoke(context.WithoutCancel(ctx)) }()
+	least := time.NewTimer(grace)
+	defer least.Stop()
+	select {
+	case err := <-outcome:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-outcome:
+		return err
+	case <-least.C:
+		return fmt.Errorf("sdk: revoke lease %x: %w; it is still being tried", s.id, context.Cause(ctx))
+	}
+}
+
+// revoke repeats until the outcome is known or the TTL has passed. The client's revoker takes over
+// then.
+func (s *Session) revoke(ctx context.Context) error {
+	for {
+		err := s.keeper.Revoke(ctx, s.id)
+		if err == nil || errors.Is(err, ErrLeaseNotFound) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.mu.revoked = true
+			return nil
+		}
+		s.mu.Lock()
+		over := s.now() >= s.mu.term.deadline+margin(s.mu.term.ttl)
+		s.mu.Unlock()
+		if !IsTransient(err) {
+			return fmt.Errorf("sdk: revoke lease %x: %w", s.id, err)
+		}
+		if over || wait(ctx, 20*time.Millisecond, nil) != nil {
+			s.revokeLater(revocation{id: s.id, history: s.adoptedIn})
+			return fmt.Errorf("sdk: revoke lease %x: %w", s.id, err)
+		}
+	}
+}
+
+// Orphan ends the session but leaves the lease to whoever else keeps it alive, or to its TTL.
+func (s *Session) Orphan() {
+	s.mu.Lock()
+	s.mu.orphaned = true
+	s.mu.Unlock()
+	s.end()
+	if s.client != nil && s.adoptedIn == nil {
+		s.client.revoker.remove(s.id)
+	}
+}
+
+// end waits for the session's goroutines.
+func (s *Session) end() {
+	s.cancel(fmt.Errorf("%w: lease %x", ErrSessionClosed, s.id))
+	s.owners.Wait()
+}

@@ -1,0 +1,56 @@
+package sdk
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// unsentDetail is the status detail by which a proxy reports that it sent a write to no member.
+const unsentDetail = "muster: not sent"
+
+// markUnsent adds unsentDetail to an Unavailable status. Refusals of members stay unchanged:
+// clients compare them exactly, and know that they precede execution.
+func markUnsent(err error) error {
+	s := status.Convert(err)
+	if s.Code() != codes.Unavailable || strings.HasPrefix(s.Message(), "etcdserver: ") || isUnsent(s) {
+		return err
+	}
+	marked, detailErr := s.WithDetails(wrapperspb.String(unsentDetail))
+	if detailErr != nil {
+		return err
+	}
+	return marked.Err()
+}
+
+func isUnsent(s *status.Status) bool {
+	return slices.ContainsFunc(s.Details(), func(detail any) bool {
+		v, ok := detail.(*wrapperspb.StringValue)
+		return ok && v.GetValue() == unsentDetail
+	})
+}
+
+// replyTime is the time that a refusal needs to reach a caller before its deadline. A write that
+// is refused later looks to the caller like one with an unknown outcome.
+const replyTime = 200 * time.Millisecond
+
+// beforeDeadline returns a context that ends early enough to report a failure to a remote caller.
+func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return ctx, func() {}
+	}
+	return context.WithDeadline(ctx, deadline.Add(-min(replyTime, time.Until(deadline)/4)))
+}
+
+// tooLateToResend reports whether a write that every endpoint has refused should not be sent
+// again, because another refusal might not arrive before the deadline.
+func (f *failover) tooLateToResend(ctx context.Context, attempts int) bool {
+	deadline, _ := ctx.Deadline()
+	return time.Until(deadline) < replyTime && attempts >= len(f.endpoints())
+}

@@ -16,7 +16,11 @@
 //
 // Reads are repeated freely. A write is repeated only if it certainly wasn't executed: it never left this process, or a
 // member refused it before proposing it. In every other case the error is [ErrUnknownOutcome]: the write may have
-// happened, may happen later, or not at all; read to find out, and make writes conditional so that repeating is safe.
+// happened, may happen later, or not at all. Reading again and retrying can apply a change twice,
+// even with compares; [Update] does not. [IsTransient] tells outages from permanent errors.
+//
+// Watches and keep-alives leave a frozen member within about 3 s. To notice one, a client with
+// several endpoints sends a health check when the connection of such a stream is silent for 2 s.
 //
 // # When another cluster answers
 //
@@ -45,6 +49,7 @@
 //
 // A Client and a Session may be used by any number of goroutines. A Client owns one goroutine an endpoint, a
 // Session one; Close stops and awaits them. A watch runs in the goroutine that ranges over it and leaves nothing behind.
+// A Client runs further goroutines while it monitors streams or has abandoned leases to revoke.
 //
 // # Refused
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/sdk"
@@ -35,32 +36,56 @@ func Example() {
 	}
 }
 
-// A change that depends on what was read is made conditional on it; then repeating after an unknown outcome is safe.
+// A transaction writes only if its compares hold. Use Update for a read-modify-write loop.
 func ExampleClient_Txn() {
 	ctx := context.Background()
 	c := open(ctx)
 	defer c.Close()
 
-	for {
-		r, err := c.Get(ctx, "stock/apples")
-		if err != nil {
-			log.Fatal(err)
-		}
-		kv, _ := r.First()
-		t, err := c.Txn(ctx, sdk.Txn{
-			If:   []sdk.Cmp{sdk.CmpMod("stock/apples", "=", kv.ModRevision)},
-			Then: []sdk.Op{sdk.OpPut("stock/apples", append(kv.Value, '!'))},
-		})
-		if errors.Is(err, sdk.ErrUnknownOutcome) {
-			continue // read again: it shows whether the change was made
-		}
-		if err != nil {
-			log.Fatal(err)
-		}
-		if t.Succeeded {
-			return
-		}
+	t, err := c.Txn(ctx, sdk.Txn{
+		If:   []sdk.Cmp{sdk.CmpVersion("stock/apples", "=", 0)},
+		Then: []sdk.Op{sdk.OpPut("stock/apples", []byte("100"))},
+	})
+	switch {
+	case errors.Is(err, sdk.ErrUnknownOutcome):
+		fmt.Println("the key may have been created, or may still be")
+	case err != nil:
+		log.Fatal(err)
+	case !t.Succeeded:
+		fmt.Println("the key existed")
 	}
+}
+
+// A transfer between two accounts is applied at most once, even if a reply is lost.
+func ExampleUpdate() {
+	ctx := context.Background()
+	c := open(ctx)
+	defer c.Close()
+
+	_, err := sdk.Update(ctx, c, []string{"account/ann", "account/bob"}, func(values map[string][]byte) error {
+		ann, _ := strconv.Atoi(string(values["account/ann"]))
+		bob, _ := strconv.Atoi(string(values["account/bob"]))
+		if ann < 10 {
+			return errors.New("insufficient funds")
+		}
+		values["account/ann"], values["account/bob"] = fmt.Append(nil, ann-10), fmt.Append(nil, bob+10)
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func ExampleConfigFromEnv() {
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	c, err := sdk.Open(context.Background(), cfg)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
 }
 
 // Read the state at one revision, then watch from the next: nothing is missed.

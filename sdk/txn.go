@@ -165,7 +165,11 @@ func requests(ops []Op) ([]*pb.RequestOp, error) {
 	return out, nil
 }
 
-// Txn runs a transaction. After ErrUnknownOutcome a guarded transaction may be repeated as it is: its compares decide.
+// Txn runs a transaction. After [ErrUnknownOutcome] it may have been executed, or may still be.
+//
+// Compares alone do not make a retry safe. If a repetition's compares fail, the cause may be the
+// first attempt, so a loop that reads again and retries applies its change twice. Use [Update] for
+// read-modify-write, or write a unique ID in the transaction and look for it.
 func (c *Client) Txn(ctx context.Context, t Txn) (TxnResult, error) {
 	r, err := t.request()
 	if err != nil {

@@ -2,6 +2,8 @@ package cache
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"iter"
 	"strings"
 	"sync"
@@ -82,6 +84,9 @@ func (c *Cache) Close() { c.feed.Close() }
 // Staleness returns 0 while the view is current, and otherwise its age: see [Feed.Staleness].
 func (c *Cache) Staleness() time.Duration { return c.feed.Staleness() }
 
+// Err returns the error that keeps the view from being current, or nil if none is known.
+func (c *Cache) Err() error { return c.feed.Err() }
+
 // View is the newest view, nil until the first listing.
 func (c *Cache) View() *View {
 	v, _ := c.state()
@@ -100,29 +105,53 @@ const askAfter = 20 * time.Millisecond
 
 // Wait returns a view at revision rev or later, or ctx's error. With the revision that a write returned the view has the
 // write in it; with 0 it is the first there is, be it from [Config.File].
+//
+// Wait waits through an outage, but fails at once with [sdk.ErrUnauthenticated],
+// [sdk.ErrPermissionDenied] or [sdk.ErrClosed]. The cache keeps trying, so a later call may succeed.
 func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
+	var v *View
+	err := c.feed.await(ctx, func() (done bool, next <-chan struct{}) {
+		v, next = c.state()
+		return v != nil && v.rev >= rev && (rev == 0 || !v.remembered && !c.feed.replaced(v.identity)), next
+	})
+	if err != nil {
+		return nil, err
+	}
+	return v, nil
+}
+
+// await waits until check reports done, the feed fails permanently, or ctx ends. check also returns
+// a channel that is closed when its result may have changed.
+func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan struct{})) error {
 	pause := askAfter
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
 	for {
-		v, next := c.state()
-		if v != nil && v.rev >= rev && (rev == 0 || !v.remembered && !c.feed.replaced(v.identity)) {
-			return v, nil
+		done, next := check()
+		if done {
+			return nil
 		}
 		select {
 		case <-next:
 		case <-timer.C:
-			c.feed.Ask()
+			if err := f.Err(); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrClosed) {
+				return fmt.Errorf("cache: read %q: %w", f.cfg.Prefix, err)
+			}
+			f.Ask()
 			pause = min(2*pause, time.Second)
 			timer.Reset(pause)
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			if err := f.Err(); err != nil {
+				return fmt.Errorf("%w; cache: read %q: %w", ctx.Err(), f.cfg.Prefix, err)
+			}
+			return ctx.Err()
 		}
 	}
 }
 
 // Views yields the view as it is, as soon as there is one, and from then on the newest each time keys have changed; those
-// that came and went while the loop's body ran are passed over. It ends with ctx.
+// that came and went while the loop's body ran are passed over. It ends with ctx. It reports no
+// errors: call [Cache.Wait] first to learn of a wrong password or a missing grant.
 func (c *Cache) Views(ctx context.Context) iter.Seq[*View] {
 	return func(yield func(*View) bool) {
 		var last *View

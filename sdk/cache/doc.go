@@ -5,6 +5,9 @@
 //		return err
 //	}
 //	defer c.Close()
+//	if _, err := c.Wait(ctx, 0); err != nil { // a wrong password, for example
+//		return err
+//	}
 //	for view := range c.Views(ctx) { // as it is, then each time it has changed
 //		limit, _ := view.Get("app/config/limit")
 //		…
@@ -15,6 +18,8 @@
 //   - [Cache] holds the copy. [Cache.View] is it as it is now, [Cache.Wait] as of a revision at least: pass that of your own
 //     write to read it back. [Cache.Staleness] tells how old its news may be.
 //   - [View] is the prefix at one revision. It never changes, so what is read from it fits together.
+//   - [Value] is one key decoded into a type, for configuration that is reloaded while the program
+//     runs. It keeps the last valid value.
 //   - [Feed] and [Mirror] are what a Cache is made of, for those who keep the same keys in another shape: the service
 //     catalog stands on them.
 //

@@ -49,7 +49,7 @@ func (cfg Config) withDefaults() (Config, error) {
 		if cfg.Client == nil {
 			return cfg, ErrNoSource
 		}
-		cfg.Source = clientSource{cfg.Client, cfg.Prefix}
+		cfg.Source = clientSource{client: cfg.Client, prefix: cfg.Prefix}
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)

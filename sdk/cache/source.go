@@ -23,6 +23,15 @@ type Source interface {
 type clientSource struct {
 	client *sdk.Client
 	prefix string
+	single bool // only the key that equals prefix
+}
+
+// options returns opts and the option that selects the source's keys.
+func (s clientSource) options(opts ...sdk.Option) []sdk.Option {
+	if s.single {
+		return opts
+	}
+	return append(opts, sdk.WithPrefix())
 }
 
 // page is how many keys are asked for at once: small enough for any message limit, large enough that a hundred
@@ -30,7 +39,7 @@ type clientSource struct {
 const page = 2000
 
 func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) {
-	r, err := s.client.Get(ctx, s.prefix, sdk.WithPrefix(), sdk.WithLimit(page))
+	r, err := s.client.Get(ctx, s.prefix, s.options(sdk.WithLimit(page))...)
 	if err != nil {
 		return 0, err
 	}
@@ -50,11 +59,11 @@ func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) 
 }
 
 func (s clientSource) Watch(ctx context.Context, rev int64, ask <-chan struct{}) iter.Seq2[sdk.WatchBatch, error] {
-	return s.client.Watch(ctx, s.prefix, sdk.WithPrefix(), sdk.WithRev(rev), sdk.WithProgressNotify(), sdk.WithProgressOn(ask),
-		sdk.WithRequireLeader())
+	return s.client.Watch(ctx, s.prefix,
+		s.options(sdk.WithRev(rev), sdk.WithProgressNotify(), sdk.WithProgressOn(ask), sdk.WithRequireLeader())...)
 }
 
 func (s clientSource) Revision(ctx context.Context) (int64, error) {
-	r, err := s.client.Get(ctx, s.prefix, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
+	r, err := s.client.Get(ctx, s.prefix, s.options(sdk.WithLimit(1), sdk.WithKeysOnly())...)
 	return r.Header.Revision, err
 }

@@ -6,50 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/musterhq/muster/sdk"
 )
-
-// members are those of a list, each written in one way and in one order, so that two lists can be compared. scheme is meant where
-// none is written.
-func members(list, scheme string) []string {
-	endpoints, err := sdk.ParseEndpoints(list)
-	if err != nil {
-		return []string{list} // told when it is used
-	}
-	for i, e := range endpoints {
-		s, addr, found := strings.Cut(e, "://")
-		if !found {
-			s, addr = scheme, e
-		}
-		if !strings.HasPrefix(s, "unix") {
-			addr = canonical(strings.TrimSuffix(addr, "/"))
-		}
-		endpoints[i] = s + "://" + addr
-	}
-	slices.Sort(endpoints)
-	return slices.Compact(endpoints)
-}
-
-// canonical is host:port in small letters, with an address in its shortest form. localhost is the address that it is everywhere.
-func canonical(hostport string) string {
-	host, port, err := net.SplitHostPort(hostport)
-	if err != nil {
-		return hostport
-	}
-	host = strings.TrimSuffix(strings.ToLower(host), ".")
-	if host == "localhost" {
-		host = "127.0.0.1"
-	}
-	if ip, err := netip.ParseAddr(host); err == nil {
-		host = ip.Unmap().String()
-	}
-	return net.JoinHostPort(host, port)
-}
 
 // ErrNoRecords is a domain without records of members.
 var ErrNoRecords = errors.New("no usable SRV record")

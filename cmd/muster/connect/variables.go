@@ -7,23 +7,23 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/clientenv"
+	"github.com/musterhq/muster/sdk"
 )
 
-// Prefixes are those of the variables that stand for flags of `muster ctl`, the one that counts first.
-var Prefixes = [...]string{"MUSTERCTL_", "ETCDCTL_"}
+// Prefixes are the prefixes of the variables that stand for flags of `muster ctl`.
+var Prefixes = clientenv.Prefixes
 
-// Variables that name members without being a flag's of one program.
-const (
-	musterEndpoints = "MUSTER_ENDPOINTS"
-	etcdEndpoints   = "ETCDCTL_ENDPOINTS"
-)
+// A Conflict reports two variables that name different members.
+type Conflict = clientenv.Conflict
 
 // Endpoints is the list that the registrar takes where neither its flag nor its file names members. "" is none.
 func Endpoints(getenv func(string) string) string {
-	if list := getenv(musterEndpoints); strings.TrimSpace(list) != "" {
+	if list := getenv(clientenv.MusterEndpoints); strings.TrimSpace(list) != "" {
 		return list
 	}
-	return getenv(etcdEndpoints)
+	return getenv(clientenv.EtcdEndpoints)
 }
 
 // settled names for a flag those that leave its variable without a meaning once they are given.
@@ -47,67 +47,49 @@ func SetFlags(flags *pflag.FlagSet, environ []string, warnings io.Writer, others
 	if user := flags.Lookup("user"); typed("user") && strings.Contains(user.Value.String(), ":") {
 		moot["password"] = true // it has its own
 	}
-	chosen := given["endpoints"]
+	getenv := func(name string) string { return valueOf(environ, name) }
+	warnOfUnknown(flags, environ, warnings, others)
+	var err error
+	flags.VisitAll(func(f *pflag.Flag) {
+		name, value := clientenv.Lookup(getenv, f.Name)
+		if err != nil || value == "" || given[f.Name] || moot[f.Name] {
+			return
+		}
+		if err = flags.Set(f.Name, value); err != nil {
+			err = fmt.Errorf("environment variable %s=%q: %w", name, value, err)
+		}
+	})
+	isSet := func(flag string) bool { f := flags.Lookup(flag); return f != nil && f.Value.String() != "" }
+	if err != nil || given["endpoints"] || given["discovery-srv"] || isSet("discovery-srv") {
+		return err
+	}
+	return clientenv.CheckEndpoints(getenv, slices.ContainsFunc([]string{"cacert", "cert", "key"}, isSet), sdk.ParseEndpoints)
+}
+
+// warnOfUnknown warns of variables that have one of the prefixes and name no flag.
+func warnOfUnknown(flags *pflag.FlagSet, environ []string, warnings io.Writer, others []string) {
 	for _, prefix := range Prefixes {
-		if list := valueOf(environ, musterEndpoints); prefix == "ETCDCTL_" && strings.TrimSpace(list) != "" && !given["endpoints"] {
-			given["endpoints"] = true
-			if err := flags.Set("endpoints", list); err != nil {
-				return fmt.Errorf("environment variable %s=%q: %w", musterEndpoints, list, err)
-			}
-		}
 		for _, kv := range environ {
-			name, value, _ := strings.Cut(kv, "=")
+			name, _, _ := strings.Cut(kv, "=")
 			rest, ok := strings.CutPrefix(name, prefix)
-			if !ok || slices.Contains(others, rest) {
-				continue
-			}
-			flag := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
-			switch {
-			case flags.Lookup(flag) == nil:
+			if ok && !slices.Contains(others, rest) && flags.Lookup(strings.ToLower(strings.ReplaceAll(rest, "_", "-"))) == nil {
 				fmt.Fprintf(warnings, "Warning: environment variable %s names no flag; 'options' lists those there are\n", name)
-			case value != "" && !given[flag] && !moot[flag]:
-				given[flag] = true
-				if err := flags.Set(flag, value); err != nil {
-					return fmt.Errorf("environment variable %s=%q: %w", name, value, err)
-				}
 			}
 		}
 	}
-	if chosen || valueOf(environ, "MUSTERCTL_ENDPOINTS") != "" || given["discovery-srv"] {
-		return nil
-	}
-	return agree(environ, flags)
 }
 
-// agree refuses two variables that name different members.
-func agree(environ []string, flags *pflag.FlagSet) error {
-	ours, etcds := valueOf(environ, musterEndpoints), valueOf(environ, etcdEndpoints)
-	if strings.TrimSpace(ours) == "" || strings.TrimSpace(etcds) == "" {
-		return nil
-	}
-	scheme := "http"
-	for _, name := range []string{"cacert", "cert", "key"} {
-		if f := flags.Lookup(name); f != nil && f.Value.String() != "" {
-			scheme = "https"
-		}
-	}
-	if slices.Equal(members(ours, scheme), members(etcds, scheme)) {
-		return nil
-	}
-	return &Conflict{ours, etcds}
-}
-
-// A Conflict is two variables that name different members, so that nobody knows which cluster is meant.
-type Conflict struct{ Ours, Etcds string }
-
-func (c *Conflict) Error() string {
-	return fmt.Sprintf("%s=%q and %s=%q name different members: which cluster is meant?", musterEndpoints, c.Ours, etcdEndpoints, c.Etcds)
-}
-
-// valueOf is the last that environ says of a variable, as the shell has it.
+// valueOf returns the last value of a variable. Case is ignored after the prefix of a flag's
+// variable, and so is the difference between - and _.
 func valueOf(environ []string, name string) (value string) {
 	for _, kv := range environ {
-		if v, ok := strings.CutPrefix(kv, name+"="); ok {
+		have, v, _ := strings.Cut(kv, "=")
+		for _, prefix := range Prefixes {
+			if rest, ok := strings.CutPrefix(have, prefix); ok && v != "" {
+				have = prefix + strings.ToUpper(strings.ReplaceAll(rest, "-", "_"))
+			}
+		}
+		if have == name {
 			value = v
 		}
 	}

@@ -36,7 +36,8 @@ func uncertain(doubt bool, err error) error {
 	return fmt.Errorf("%w: then %w", sdk.ErrUnknownOutcome, err)
 }
 
-// Txn is Do for a transaction.
+// Txn is Do for a transaction. If doubt is true, failed compares may be the effect of an earlier
+// attempt: the caller must not conclude that nothing was written.
 func Txn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
 	return Do(ctx, func() (sdk.TxnResult, error) { return c.Txn(ctx, t) })
 }

@@ -1,0 +1,92 @@
+// Package clientenv defines the environment variables that say how to reach a cluster, and their
+// precedence. The commands and [github.com/musterhq/muster/sdk.ConfigFromEnv] both use it.
+package clientenv
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Prefixes are the prefixes of the variables that stand for flags of `muster ctl`, in order of
+// precedence.
+var Prefixes = [...]string{"MUSTERCTL_", "ETCDCTL_"}
+
+// Variables that name members for all commands.
+const (
+	MusterEndpoints = "MUSTER_ENDPOINTS"
+	EtcdEndpoints   = "ETCDCTL_ENDPOINTS"
+)
+
+// Lookup returns the variable that sets a flag, and its value. Empty variables count as unset.
+func Lookup(getenv func(string) string, flag string) (name, value string) {
+	for i, prefix := range Prefixes {
+		if list := getenv(MusterEndpoints); i > 0 && flag == "endpoints" && strings.TrimSpace(list) != "" {
+			return MusterEndpoints, list
+		}
+		name = prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+		if value = getenv(name); value != "" {
+			return name, value
+		}
+	}
+	return "", ""
+}
+
+// A Conflict reports two variables that name different members.
+type Conflict struct{ Ours, Etcds string }
+
+func (c *Conflict) Error() string {
+	return fmt.Sprintf("%s=%q and %s=%q name different members: which cluster is meant?", MusterEndpoints, c.Ours, EtcdEndpoints, c.Etcds)
+}
+
+// CheckEndpoints returns a [Conflict] if MUSTER_ENDPOINTS takes effect and ETCDCTL_ENDPOINTS names
+// other members. secure reports whether endpoints without a scheme use TLS. parse splits a list.
+func CheckEndpoints(getenv func(string) string, secure bool, parse func(...string) ([]string, error)) error {
+	name, ours := Lookup(getenv, "endpoints")
+	etcds := getenv(EtcdEndpoints)
+	if name != MusterEndpoints || strings.TrimSpace(etcds) == "" {
+		return nil
+	}
+	normalize := func(list string) []string {
+		endpoints, err := parse(list)
+		if err != nil {
+			return []string{list} // reported when it is used
+		}
+		for i, e := range endpoints {
+			endpoints[i] = canonical(e, secure)
+		}
+		slices.Sort(endpoints)
+		return slices.Compact(endpoints)
+	}
+	if slices.Equal(normalize(ours), normalize(etcds)) {
+		return nil
+	}
+	return &Conflict{ours, etcds}
+}
+
+// canonical returns an endpoint with a scheme, a lower-case host and the shortest form of its
+// address. localhost becomes 127.0.0.1.
+func canonical(endpoint string, secure bool) string {
+	scheme, addr, found := strings.Cut(endpoint, "://")
+	if !found {
+		if scheme, addr = "http", endpoint; secure {
+			scheme = "https"
+		}
+	}
+	if strings.HasPrefix(scheme, "unix") {
+		return endpoint
+	}
+	addr = strings.TrimSuffix(addr, "/")
+	if host, port, err := net.SplitHostPort(addr); err == nil {
+		if host = strings.TrimSuffix(strings.ToLower(host), "."); host == "localhost" {
+			host = "127.0.0.1"
+		}
+		if ip, err := netip.ParseAddr(host); err == nil {
+			host = ip.Unmap().String()
+		}
+		addr = net.JoinHostPort(host, port)
+	}
+	return scheme + "://" + addr
+}

@@ -1,0 +1,185 @@
+package cache
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+var (
+	// ErrNoValue reports that the key of a [Value] without a default does not exist.
+	ErrNoValue = errors.New("cache: key does not exist")
+	// ErrInvalidValue reports that the key of a [Value] failed to decode or to validate.
+	ErrInvalidValue = errors.New("cache: invalid value")
+)
+
+// ValueConfig configures a [Value]. Client and Key are required.
+type ValueConfig[T any] struct {
+	// Client reads the store. It needs read access to Key only, and is not closed by the Value.
+	Client *sdk.Client
+	Key    string
+	// Decode converts the key's content. The default is [json.Unmarshal] into a zero T.
+	Decode func([]byte) (T, error)
+	// Validate, if set, rejects a decoded value by returning an error.
+	Validate func(T) error
+	// Default, if set, is the value while the key does not exist.
+	Default *T
+	// Logger receives invalid values and outages; none if nil.
+	Logger *slog.Logger
+}
+
+// Value is one key, decoded and kept up to date. An invalid or missing value is reported and never
+// replaces the last valid one. All methods may be called concurrently.
+type Value[T any] struct {
+	feed   *Feed
+	closed context.Context
+	cancel context.CancelFunc
+
+	mu struct {
+		sync.Mutex
+		state *valueState[T]
+	}
+}
+
+// valueState is an immutable state of a Value.
+type valueState[T any] struct {
+	value         T
+	valid, listed bool          // whether there has been a valid value, and a listing
+	err           error         // why the stored value is not in use
+	next          chan struct{} // closed when the state is replaced
+}
+
+// OpenValue reads the key and follows it until Close. It waits through an outage until ctx ends,
+// and fails at once with [ErrNoValue], [ErrInvalidValue], [sdk.ErrUnauthenticated] or
+// [sdk.ErrPermissionDenied]. ctx bounds nothing after OpenValue has returned.
+func OpenValue[T any](ctx context.Context, cfg ValueConfig[T]) (*Value[T], error) {
+	switch {
+	case cfg.Client == nil:
+		return nil, ErrNoSource
+	case cfg.Key == "":
+		return nil, fmt.Errorf("%w: ValueConfig.Key is empty", sdk.ErrInvalid)
+	case cfg.Logger == nil:
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	v := new(Value[T])
+	v.mu.state = &valueState[T]{next: make(chan struct{})}
+	source := clientSource{client: cfg.Client, prefix: cfg.Key, single: true}
+	var err error
+	if v.feed, err = Follow(ctx, Config{Source: source, Prefix: cfg.Key, Logger: cfg.Logger}, &valueMirror[T]{Value: v, cfg: cfg}); err != nil {
+		return nil, err
+	}
+	v.closed, v.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	err = v.feed.await(ctx, func() (bool, <-chan struct{}) {
+		s := v.state()
+		return s.listed, s.next
+	})
+	if s := v.state(); err == nil && !s.valid {
+		err = s.err
+	}
+	if err != nil {
+		v.Close()
+		return nil, err
+	}
+	return v, nil
+}
+
+func (v *Value[T]) state() *valueState[T] {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.mu.state
+}
+
+// Get returns the last valid value without a request. Callers share it and must not modify it.
+func (v *Value[T]) Get() T { return v.state().value }
+
+// Err returns why Get may differ from the stored value: [ErrInvalidValue], [ErrNoValue], or the
+// error that keeps the store from being read. It returns nil otherwise.
+func (v *Value[T]) Err() error { return errors.Join(v.state().err, v.feed.Err()) }
+
+// Staleness returns 0 while the store is followed, and otherwise the age of the last news from it.
+func (v *Value[T]) Staleness() time.Duration { return v.feed.Staleness() }
+
+// Changes yields the current value, and then the newest one after each change of the key. If the
+// stored value is invalid or missing, it yields the last valid value with the error, and continues.
+// It ends with ctx or Close.
+func (v *Value[T]) Changes(ctx context.Context) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for s := v.state(); ctx.Err() == nil && yield(s.value, s.err); s = v.state() {
+			select {
+			case <-s.next:
+			case <-ctx.Done():
+				return
+			case <-v.closed.Done():
+				return
+			}
+		}
+	}
+}
+
+// Close stops following the key. Get keeps returning the last value. Close may be called again.
+func (v *Value[T]) Close() {
+	v.cancel()
+	v.feed.Close()
+}
+
+// valueMirror feeds a Value. It sees every version of the key, so that a valid one is not lost when
+// an invalid one follows at once.
+type valueMirror[T any] struct {
+	*Value[T]
+	cfg     ValueConfig[T]
+	listing bool
+	pending []sdk.Event
+	last    sdk.Event // the last one that was committed
+}
+
+func (m *valueMirror[T]) Begin(anew bool)    { m.listing, m.pending = anew, nil }
+func (m *valueMirror[T]) Apply(ev sdk.Event) { m.pending = append(m.pending, ev) }
+
+func (m *valueMirror[T]) Commit(int64) {
+	if m.listing && len(m.pending) == 0 {
+		m.Apply(sdk.Event{Type: sdk.Delete})
+	}
+	for _, ev := range m.pending {
+		old := m.state()
+		if old.listed && ev.Type == m.last.Type && string(ev.KV.Value) == string(m.last.KV.Value) {
+			continue
+		}
+		m.last = ev
+		s := &valueState[T]{listed: true, valid: true, next: make(chan struct{})}
+		if s.value, s.err = m.decode(ev); s.err != nil {
+			s.value, s.valid = old.value, old.valid
+			m.cfg.Logger.Warn("ignoring the stored value", "key", m.cfg.Key, "error", s.err)
+		}
+		m.mu.Lock()
+		m.mu.state = s
+		m.mu.Unlock()
+		close(old.next)
+	}
+}
+
+func (m *valueMirror[T]) decode(ev sdk.Event) (value T, err error) {
+	switch {
+	case ev.Type == sdk.Delete && m.cfg.Default != nil:
+		return *m.cfg.Default, nil
+	case ev.Type == sdk.Delete:
+		return value, fmt.Errorf("%w: %q; write it, or set ValueConfig.Default", ErrNoValue, m.cfg.Key)
+	case m.cfg.Decode != nil:
+		value, err = m.cfg.Decode(ev.KV.Value)
+	default:
+		err = json.Unmarshal(ev.KV.Value, &value)
+	}
+	if err == nil && m.cfg.Validate != nil {
+		err = m.cfg.Validate(value)
+	}
+	if err != nil {
+		err = fmt.Errorf("%w of %q at revision %d: %w", ErrInvalidValue, m.cfg.Key, ev.KV.ModRevision, err)
+	}
+	return value, err
+}

@@ -1,0 +1,244 @@
+package sdk
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// Update reads keys at one revision, lets change edit their values, and writes the result in one
+// transaction if none of the keys has changed meanwhile. Otherwise it starts over, so change may
+// run several times and must have no side effects. Update waits through an outage until ctx ends.
+// It returns the revision of the write, or of the read if nothing was changed.
+//
+// values holds the keys that exist. change may set or delete any of keys, and no others. Keys keep
+// their leases. If change returns an error, Update returns it and has applied nothing.
+//
+// A change is never applied twice. If the reply to the write is lost, Update looks up the outcome
+// in the keys' history. It returns [ErrUnknownOutcome] if ctx ends first, if the history was
+// compacted or replaced by a restore, or if the change only creates or only deletes keys, which
+// another client may have done as well. After any other error the change was not applied.
+//
+// To tell its write from an identical one of a concurrent Update, Update first claims the keys by
+// rewriting them with their old values. Watchers see that as a put, and versions advance by two. A
+// client that does not use Update is mistaken for the caller only if the caller's request is lost
+// and, directly after the claim, that client makes exactly the same changes in one transaction.
+//
+// Update stores nothing else. It needs read access to keys and write access to those it changes.
+func Update(ctx context.Context, c *Client, keys []string, change func(values map[string][]byte) error) (revision int64, err error) {
+	if len(keys) == 0 || slices.Contains(keys, "") || change == nil {
+		return 0, fmt.Errorf("%w: Update needs a function and at least one key, and no key may be empty", ErrInvalid)
+	}
+	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
+	for backoff := 2 * time.Millisecond; ; backoff = min(2*backoff, 500*time.Millisecond) {
+		began := time.Now()
+		u := &update{client: c, keys: keys, caller: ctx}
+		revision, err = u.attempt(change)
+		again, ok := errors.AsType[*notApplied](err)
+		if !ok {
+			return revision, err
+		}
+		// Contenders must spread over several round trips, or their claims keep displacing each other.
+		backoff = max(backoff, min(time.Since(began), 100*time.Millisecond))
+		if ctx.Err() != nil || wait(ctx, rand.N(2*backoff), nil) != nil {
+			return 0, again.giveUp(ctx)
+		}
+	}
+}
+
+var errConflict = errors.New("the keys were changed concurrently")
+
+// notApplied ends an attempt whose change was not applied and never will be. Update starts over.
+type notApplied struct{ reason error }
+
+func (e *notApplied) Error() string { return e.reason.Error() }
+
+// giveUp returns the error of an Update whose context has ended. It does not wrap the reason, which
+// may be the unknown outcome of a mere claim.
+func (e *notApplied) giveUp(ctx context.Context) error {
+	err := ctx.Err()
+	if cause := context.Cause(ctx); !errors.Is(cause, err) {
+		err = fmt.Errorf("%w: %w", err, cause)
+	}
+	if IsTransient(e.reason) {
+		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
+	}
+	reason := e.reason.Error()
+	if failed, ok := errors.AsType[*Error](e.reason); ok {
+		reason = failed.Status.Message()
+	}
+	return fmt.Errorf("sdk: update not applied: %w; last attempt: %s", err, reason)
+}
+
+// update is one attempt of Update.
+type update struct {
+	client *Client
+	keys   []string // sorted
+	caller context.Context
+
+	before  map[string]KV // the existing keys as of rev
+	rev     int64         // of the read, then of the claim
+	puts    map[string][]byte
+	deletes []string
+	// witness is an existing key that the commit changes, or "" if it only creates keys. The commit
+	// can only be the first change of the witness after rev.
+	witness string
+}
+
+func (u *update) attempt(change func(map[string][]byte) error) (int64, error) {
+	if u.caller.Err() != nil {
+		return 0, &notApplied{u.caller.Err()}
+	}
+	// Revisions mean nothing in another history, so no request may follow the client there. The
+	// context has no deadline, which bounds each request by Config.Timeout.
+	ctx, cancel := context.WithCancelCause(within{u.client.life(), context.WithoutCancel(u.caller)})
+	defer cancel(nil)
+	defer context.AfterFunc(u.caller, func() { cancel(context.Cause(u.caller)) })()
+
+	var err error
+	if u.before, u.rev, err = u.read(ctx, 0); err != nil {
+		return 0, startOver(ctx, err)
+	}
+	if err := u.plan(change); err != nil {
+		return 0, err
+	}
+	if len(u.puts)+len(u.deletes) == 0 {
+		return u.rev, nil
+	}
+	if err := u.claim(ctx); err != nil {
+		return 0, startOver(ctx, err)
+	}
+	rev, err := u.commit(ctx)
+	switch {
+	case err == nil:
+		return rev, nil
+	case errors.Is(err, ErrUnknownOutcome), errors.Is(err, ErrOtherCluster) && !errors.Is(err, ErrUnavailable):
+		return u.resolve(ctx, err)
+	}
+	return 0, startOver(ctx, err)
+}
+
+// startOver wraps the error of a step that applied nothing, unless the error is permanent.
+func startOver(ctx context.Context, err error) error {
+	if errors.Is(err, errConflict) || IsTransient(err) || ctx.Err() != nil {
+		return &notApplied{err}
+	}
+	return err
+}
+
+// read returns the keys that exist at rev, or now if rev is 0, and the store's revision.
+func (u *update) read(ctx context.Context, rev int64) (map[string]KV, int64, error) {
+	var t Txn
+	for _, key := range u.keys {
+		if rev == 0 {
+			t.Then = append(t.Then, OpGet(key))
+		} else {
+			t.Then = append(t.Then, OpGet(key, WithRev(rev)))
+		}
+	}
+	r, err := u.client.Txn(ctx, t)
+	kvs := make(map[string]KV, len(u.keys))
+	for _, result := range r.Results {
+		if kv, ok := result.Get.First(); ok {
+			kvs[kv.Key] = kv
+		}
+	}
+	return kvs, r.Header.Revision, err
+}
+
+// plan calls change and records the differences.
+func (u *update) plan(change func(map[string][]byte) error) error {
+	values := make(map[string][]byte, len(u.keys))
+	for key, kv := range u.before {
+		values[key] = append([]byte{}, kv.Value...)
+	}
+	if err := change(values); err != nil {
+		return err
+	}
+	for key := range values {
+		if _, listed := slices.BinarySearch(u.keys, key); !listed {
+			return fmt.Errorf("%w: Update's function set key %q; add it to the keys", ErrInvalid, key)
+		}
+	}
+	u.puts = make(map[string][]byte)
+	for _, key := range u.keys {
+		old, existed := u.before[key]
+		switch value, exists := values[key]; {
+		case exists && (!existed || !bytes.Equal(value, old.Value)):
+			u.puts[key] = value
+		case existed && !exists:
+			u.deletes = append(u.deletes, key)
+		default:
+			continue
+		}
+		if existed {
+			u.witness = key
+		}
+	}
+	return nil
+}
+
+// guarded runs ops if no key has changed, and returns errConflict otherwise.
+func (u *update) guarded(ctx context.Context, ops []Op) (int64, error) {
+	if u.caller.Err() != nil { // ctx ends a moment later
+		return 0, errConflict
+	}
+	t := Txn{Then: ops}
+	for _, key := range u.keys {
+		t.If = append(t.If, CmpMod(key, "=", u.before[key].ModRevision))
+	}
+	r, err := u.client.Txn(ctx, t)
+	if err == nil && !r.Succeeded {
+		err = errConflict
+	}
+	return r.Header.Revision, err
+}
+
+// opTouch advances a key's revision and changes nothing else.
+func opTouch(key string) Op { return OpPut(key, nil, WithIgnoreValue(), WithIgnoreLease()) }
+
+// claim touches the existing keys that the commit will change. Every other Update must claim them
+// too before it puts a value, so a new value directly after this claim cannot be another Update's.
+func (u *update) claim(ctx context.Context) error {
+	if u.witness == "" || len(u.puts) == 0 {
+		return nil
+	}
+	var claimed []KV
+	var ops []Op
+	for _, key := range slices.AppendSeq(slices.Clone(u.deletes), maps.Keys(u.puts)) {
+		if kv, ok := u.before[key]; ok {
+			claimed, ops = append(claimed, kv), append(ops, opTouch(key))
+		}
+	}
+	rev, err := u.guarded(ctx, ops)
+	if err != nil {
+		return err
+	}
+	u.rev = rev
+	for _, kv := range claimed {
+		kv.ModRevision, kv.Version = rev, kv.Version+1
+		u.before[kv.Key] = kv
+	}
+	return nil
+}
+
+func (u *update) commit(ctx context.Context) (int64, error) {
+	var ops []Op
+	for _, key := range u.keys {
+		value, put := u.puts[key]
+		switch {
+		case put && u.before[key].Lease != 0:
+			ops = append(ops, OpPut(key, value, WithIgnoreLease()))
+		case put:
+			ops = append(ops, OpPut(key, value))
+		case slices.Contains(u.deletes, key):
+			ops = append(ops, OpDelete(key))
+		}
+	}
+	return u.guarded(ctx, ops)
+}

@@ -1,0 +1,134 @@
+package sdk
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// resolve determines the outcome of a commit that failed with lost and may still be in flight. It
+// returns the commit's revision, a [notApplied], or an [ErrUnknownOutcome].
+func (u *update) resolve(ctx context.Context, lost error) (int64, error) {
+	if u.witness == "" {
+		// The guards hold again once the keys are deleted, so a repetition could apply twice.
+		return 0, fmt.Errorf("sdk: update that only creates keys: %w", unknownOutcome(lost))
+	}
+	for backoff := 20 * time.Millisecond; ; backoff = min(2*backoff, time.Second) {
+		rev, err := u.decide(ctx)
+		switch {
+		case err == nil:
+			return rev, nil
+		case errors.Is(err, errConflict):
+			return 0, &notApplied{err}
+		case !IsTransient(err) || wait(ctx, backoff, nil) != nil:
+			return 0, fmt.Errorf("sdk: update: %w", unknownOutcome(err))
+		}
+	}
+}
+
+func unknownOutcome(err error) error {
+	if errors.Is(err, ErrUnknownOutcome) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+}
+
+// decide returns the revision at which the commit was applied, or errConflict if it never will be.
+func (u *update) decide(ctx context.Context) (int64, error) {
+	// At most one copy of the commit succeeds, because it changes the witness.
+	rev, err := u.commit(ctx)
+	if !errors.Is(err, errConflict) {
+		return rev, err
+	}
+	// If only another key has changed, its guard may hold again later: a key can be created and
+	// deleted. Touching the witness stops delayed copies for good.
+	fence, err := u.client.Txn(ctx, Txn{
+		If:   []Cmp{CmpMod(u.witness, "=", u.before[u.witness].ModRevision)},
+		Then: []Op{opTouch(u.witness)},
+	})
+	if err != nil {
+		return 0, err
+	}
+	if fence.Succeeded {
+		return 0, errConflict
+	}
+	if rev, err = u.findCommit(ctx); err == nil && len(u.puts) == 0 {
+		return 0, errors.New("the keys were deleted, but perhaps by another client or by their lease")
+	}
+	return rev, err
+}
+
+// findCommit returns the revision of the witness's next change if that is the commit, and
+// errConflict if it is not.
+func (u *update) findCommit(ctx context.Context) (int64, error) {
+	// While nobody has written since, the present state decides, even after a compaction.
+	kvs, _, err := u.read(ctx, 0)
+	if err != nil {
+		return 0, err
+	}
+	now, was := kvs[u.witness], u.before[u.witness]
+	if len(u.deletes) == 0 && now.CreateRevision == was.CreateRevision && now.Version == was.Version+1 && u.isCommit(kvs, now.ModRevision) {
+		return now.ModRevision, nil
+	}
+	rev, err := u.nextChange(ctx)
+	if err != nil {
+		return 0, err
+	}
+	prior, _, err := u.read(ctx, rev-1)
+	if err != nil {
+		return 0, err
+	}
+	if prior[u.witness].ModRevision != was.ModRevision {
+		return 0, ErrCompacted // the watch missed a deletion at the compacted revision
+	}
+	for _, key := range u.keys {
+		if prior[key].ModRevision != u.before[key].ModRevision {
+			return 0, errConflict // a guard did not hold
+		}
+	}
+	if kvs, _, err = u.read(ctx, rev); err != nil {
+		return 0, err
+	}
+	if !u.isCommit(kvs, rev) {
+		return 0, errConflict
+	}
+	return rev, nil
+}
+
+// nextChange returns the revision of the witness's first change after u.rev. There must be one.
+func (u *update) nextChange(ctx context.Context) (int64, error) {
+	if _, err := u.client.Get(ctx, u.witness, WithRev(u.rev), WithCountOnly()); err != nil {
+		return 0, err // compacted, for example
+	}
+	ctx, cancel := u.client.conn.bounded(ctx)
+	defer cancel()
+	for batch, err := range u.client.Watch(ctx, u.witness, WithRev(u.rev+1)) {
+		if errors.Is(err, context.DeadlineExceeded) {
+			break
+		}
+		if err != nil {
+			return 0, err
+		}
+		if len(batch.Events) > 0 {
+			return batch.Events[0].KV.ModRevision, nil
+		}
+	}
+	return 0, fmt.Errorf("%w: the history of %q did not arrive in time", ErrUnavailable, u.witness)
+}
+
+// isCommit reports whether kvs shows all of the commit's changes, with the puts made at rev.
+func (u *update) isCommit(kvs map[string]KV, rev int64) bool {
+	for key, value := range u.puts {
+		if kv := kvs[key]; kv.ModRevision != rev || !bytes.Equal(kv.Value, value) || kv.Lease != u.before[key].Lease {
+			return false
+		}
+	}
+	for _, key := range u.deletes {
+		if _, exists := kvs[key]; exists {
+			return false
+		}
+	}
+	return true
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -85,9 +86,9 @@ func (b *Barrier) Hold(ctx context.Context, s *sdk.Session) (*Hold, error) {
 // Wait returns nil once the barrier is open: neither raised nor held, at one revision. Else it tells why it can't wait.
 func (b *Barrier) Wait(ctx context.Context) error {
 	for {
-		r, err := b.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
+		r, _, err := settle.WaitTxn(ctx, b.client, sdk.Txn{Then: []sdk.Op{
 			sdk.OpGet(b.name),
-			sdk.OpGet(b.prefix, sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1)),
+			sdk.OpGet(b.prefix, sdk.WithPrefix(), sdk.WithLimit(1)),
 		}})
 		if err != nil {
 			return words.Describe(b.name, err)
@@ -98,7 +99,9 @@ func (b *Barrier) Wait(ctx context.Context) error {
 		case string(state.Value) == raised:
 			err = line.Until(ctx, b.client, b.name, r.Header.Revision, nil)
 		case held:
-			err = line.Until(ctx, b.client, holder.Key, r.Header.Revision, nil, sdk.WithFilterPut())
+			if err = line.CheckLeased(holder); err == nil {
+				err = line.AwaitRelease(ctx, b.client, holder, r.Header.Revision)
+			}
 		default:
 			return nil
 		}
@@ -113,6 +116,8 @@ type Hold struct{ held *line.Held }
 
 // Context ends when the barrier may no longer be up: at the session's local deadline (cause sdk.ErrSessionLost), or with
 // Release (cause ErrReleased).
+//
+// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
 func (h *Hold) Context() context.Context { return h.held.Context() }
 
 // Token is greater than that of everybody who began to hold the barrier earlier.

@@ -220,7 +220,7 @@ func overtaken(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(e.err, l.err)
 	}
 	leaving := make(chan error, 1)
-	cut.AtRequest("overtaken\x12\x0aovertaken0") // the range that it watches once it has said that it is done
+	cut.AtRequest("overtaken/\x12\x0aovertaken0\x18") // the watch that it starts once it has said that it is done
 	go func() { leaving <- l.in.Leave(t.Context()) }()
 	cut.Await()
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {

@@ -26,6 +26,8 @@
 // admitted create revision into the key NAME, and later that all are ready to leave. No step depends on one participant staying
 // alive. A latecomer waits for the next round, which begins when this one is empty.
 //
+// A user needs permission for the prefix NAME/ and for the key NAME, which holds the state.
+//
 // # What it promises
 //
 // Wait and Enter return nil only for what was seen in the store: never because a watch broke, a member was lost or time ran out.

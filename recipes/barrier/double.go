@@ -1,6 +1,7 @@
 package barrier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +57,7 @@ type party struct {
 }
 
 func (d *Double) look(ctx context.Context) (party, error) {
-	r, err := d.session.Client().Txn(ctx, sdk.Txn{Then: []sdk.Op{
+	r, _, err := settle.WaitTxn(ctx, d.session.Client(), sdk.Txn{Then: []sdk.Op{
 		sdk.OpGet(d.name),
 		sdk.OpGet(d.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)),
 	}})
@@ -64,6 +65,11 @@ func (d *Double) look(ctx context.Context) (party, error) {
 		return party{}, err
 	}
 	p := party{rev: r.Header.Revision, all: r.Results[1].Get.KVs}
+	for _, kv := range p.all {
+		if err := line.CheckLeased(kv); err != nil {
+			return party{}, err
+		}
+	}
 	if kv, ok := r.Results[0].Get.First(); ok {
 		p.mod = kv.ModRevision
 		if _, err := fmt.Sscanf(string(kv.Value), "%s %d", &p.state, &p.last); err != nil {
@@ -75,7 +81,7 @@ func (d *Double) look(ctx context.Context) (party, error) {
 
 // become writes the party's next state, unless somebody else has written one.
 func (d *Double) become(ctx context.Context, p party, state string, last int64) error {
-	_, _, err := settle.Txn(ctx, d.session.Client(), sdk.Txn{
+	_, _, err := settle.WaitTxn(ctx, d.session.Client(), sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(d.name, "=", p.mod)},
 		Then: []sdk.Op{sdk.OpPut(d.name, fmt.Appendf(nil, "%s %d", state, last))},
 	})
@@ -124,7 +130,7 @@ func (d *Double) wait(ctx context.Context, own *line.Place) (last int64, err err
 		if len(arrived) == len(p.all) && len(arrived) >= d.n {
 			err = d.become(ctx, p, open, arrived[d.n-1].CreateRevision)
 		} else {
-			err = line.Until(ctx, d.session.Client(), d.name, p.rev, d.opener(p, own), sdk.WithRange(d.name+"0")) // '0' follows '/'
+			err = line.UntilNamed(ctx, d.session.Client(), d.name, p.rev, d.opener(p, own))
 		}
 		if err != nil {
 			return 0, err
@@ -174,6 +180,8 @@ type Inside struct {
 
 // Context ends when the others may take this participant for lost: at the session's local deadline (cause
 // sdk.ErrSessionLost); or when it has left (cause ErrReleased).
+//
+// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
 func (i *Inside) Context() context.Context { return i.held.Context() }
 
 // Token is greater than that of everybody in earlier parties.
@@ -202,10 +210,12 @@ func (i *Inside) leave(ctx context.Context) error {
 	if err := i.held.Update(ctx, fmt.Appendf(nil, "%d %s", d.n, done)); err != nil {
 		return err
 	}
+	waiting, cancel := line.Join(ctx, d.session)
+	defer cancel()
 	for {
-		p, err := d.look(ctx)
+		p, err := d.look(waiting)
 		if err != nil {
-			return words.Describe(d.name, err)
+			return cmp.Or(i.held.Over(), words.Describe(d.name, err))
 		}
 		inside := slices.DeleteFunc(p.all, func(kv sdk.KV) bool { return kv.CreateRevision > p.last })
 		switch {
@@ -217,15 +227,15 @@ func (i *Inside) leave(ctx context.Context) error {
 		case p.state == broken:
 			return errors.Join(fmt.Errorf("%w: %s", ErrBroken, d.name), i.held.Leave(ctx))
 		case len(inside) < d.n:
-			err = d.become(ctx, p, broken, p.last)
+			err = d.become(waiting, p, broken, p.last)
 		case !slices.ContainsFunc(inside, func(kv sdk.KV) bool { return !strings.HasSuffix(string(kv.Value), done) }):
-			err = d.become(ctx, p, done, p.last)
+			err = d.become(waiting, p, done, p.last)
 		default:
 			// Who comes last to leave finds that all have, and says so in NAME.
-			err = line.Until(ctx, d.session.Client(), d.name, p.rev, d.ends, sdk.WithRange(d.name+"0"))
+			err = line.UntilNamed(waiting, d.session.Client(), d.name, p.rev, d.ends)
 		}
 		if err != nil {
-			return words.Describe(d.name, err)
+			return cmp.Or(i.held.Over(), words.Describe(d.name, err))
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/internal/settle"
@@ -30,7 +31,21 @@ type Counter struct {
 // New names a counter, which is 0 until something is added; nothing is sent yet. A slash at the end of name makes no difference.
 func New(s *sdk.Session, name string) *Counter {
 	name = strings.TrimSuffix(name, "/")
-	return &Counter{session: s, name: name, note: name + "/" + line.Nonce(s), turn: make(chan struct{}, 1)}
+	id := identity{s, name}
+	c, exists := counters.LoadOrStore(id, &Counter{session: s, name: name, note: name + "/" + line.Nonce(s), turn: make(chan struct{}, 1)})
+	if !exists {
+		context.AfterFunc(s.Context(), func() { counters.Delete(id) })
+	}
+	return c.(*Counter)
+}
+
+// counters maps an identity to its *Counter until the session ends. Each Counter keeps a key in the
+// store, so a program that calls New for every addition must get the same one.
+var counters sync.Map
+
+type identity struct {
+	session *sdk.Session
+	name    string
 }
 
 // Get asks the quorum for the sum.
@@ -68,7 +83,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			sum = c.value // changes nothing, and the next round knows
 			c.mod = -1
 		}
-		r, doubt, err := settle.Txn(ctx, c.session.Client(), sdk.Txn{
+		r, doubt, err := settle.WaitTxn(ctx, c.session.Client(), sdk.Txn{
 			If: []sdk.Cmp{sdk.CmpMod(c.name, "=", c.mod)},
 			Then: []sdk.Op{
 				sdk.OpPut(c.name, strconv.AppendInt(nil, sum, 10)),

@@ -10,6 +10,8 @@
 // this was and what came out. If the answer is lost, the note tells whether it was executed, and the condition keeps a late copy
 // from being so a second time.
 //
+// A user needs permission for the prefix NAME/ and for the key NAME, which holds the sum.
+//
 // # What it promises
 //
 // The counter is the sum of all additions that were acknowledged, and of some of those that ended with an error. Each sum that

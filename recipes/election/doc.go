@@ -1,5 +1,13 @@
 // Package election chooses one leader among candidates, each with a value that everybody can read.
 //
+// [Run] campaigns, calls a function while leading, and campaigns again after a loss:
+//
+//	err := election.Run(ctx, client, "service/primary", addr, func(ctx context.Context, l *election.Leadership) error {
+//		return serve(ctx, l.Token())
+//	})
+//
+// An [Election] is a single campaign on the caller's session:
+//
 //	e := election.New(session, "service/primary")
 //	l, err := e.Campaign(ctx, []byte("10.0.0.7:8080")) // waits until elected
 //	if err != nil {
@@ -30,5 +38,5 @@
 //
 // # Refused
 //
-// A lost session is never replaced: Campaign returns sdk.ErrSessionLost, never a leadership.
+// An Election never replaces a lost session: Campaign returns sdk.ErrSessionLost, never a leadership.
 package election

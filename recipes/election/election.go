@@ -67,7 +67,7 @@ func prefix(name string) string { return strings.TrimSuffix(name, "/") + "/" }
 // withdraws and returns the reason; if no member takes that for 5 s, withdrawing goes on in the background until the
 // session ends.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	p, err := line.Enter(ctx, line.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared})
+	p, err := line.Enter(ctx, line.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared, Strict: true})
 	h, err := words.Hold(p, err, e.prefix, e.epoch)
 	if err != nil {
 		return nil, err
@@ -80,6 +80,8 @@ type Leadership struct{ held *line.Held }
 
 // Context ends when the leadership can no longer be relied on: at the session's local deadline, before the lease can
 // end (cause sdk.ErrSessionLost), or with Resign (cause ErrResigned). Lead under it.
+//
+// It also ends, with cause ErrNotLeader, when the key is deleted or may no longer be read.
 func (l *Leadership) Context() context.Context { return l.held.Context() }
 
 // Token is greater than that of every earlier leader.

@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -70,7 +71,7 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		var last Event
 		for first := true; ; first = false {
-			ev, err := o.state(ctx)
+			ev, err := settle.Retry(ctx, func() (Event, error) { return o.state(ctx) })
 			if err != nil {
 				yield(Event{}, err)
 				return
@@ -113,8 +114,10 @@ func (o *Observer) follow(ctx context.Context, l *Leader, yield func(Event, erro
 			if e.Type == sdk.Delete || e.KV.CreateRevision != l.Token.Revision {
 				return l, false, nil
 			}
+			// A server moves a remote candidate's key to another lease when it is elected.
+			moved := e.KV.Lease != l.Lease && string(e.KV.Value) == string(l.Value)
 			l = o.leader(e.KV, e.KV.ModRevision)
-			if !yield(Event{Leader: l, Revision: l.Revision}, nil) {
+			if !moved && !yield(Event{Leader: l, Revision: l.Revision}, nil) {
 				return l, true, nil
 			}
 		}

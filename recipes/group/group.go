@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -91,7 +92,7 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[View, error] {
 	return func(yield func(View, error) bool) {
 		var last View
 		for first := true; ; first = false {
-			v, err := g.Members(ctx)
+			v, err := settle.Retry(ctx, func() (View, error) { return g.Members(ctx) })
 			if err != nil {
 				yield(View{}, err)
 				return
@@ -159,6 +160,8 @@ type Membership struct{ held *line.Held }
 
 // Context ends when others may see the member leave: at the session's local deadline (cause sdk.ErrSessionLost), or with
 // Leave (cause ErrLeft).
+//
+// It also ends, with cause ErrNotMember, when the key is deleted or may no longer be read.
 func (m *Membership) Context() context.Context { return m.held.Context() }
 
 // Token is greater than that of everybody who joined earlier. Its revision is the member's Joined.

@@ -130,7 +130,7 @@ func (a *API) serve(r *route, w http.ResponseWriter, q *http.Request) {
 	if a.cfg.Lasting != nil {
 		ctx = a.cfg.Lasting(ctx)
 	}
-	c := &call{API: a, w: w, q: q}
+	c := &call{API: a, w: w, q: q, begun: time.Now()}
 	if err := c.parse(r); err != nil {
 		fail(w, q, err)
 		return
@@ -181,6 +181,8 @@ type failure struct {
 // explain is the one table from errors to HTTP statuses.
 func explain(err error) (r refusal) {
 	switch {
+	case errors.Is(err, errBusy):
+		return refusal{errBusy.code, err.Error()}
 	case errors.As(err, &r):
 		return r
 	case errors.Is(err, sdk.ErrUnauthenticated), errors.Is(err, rpctypes.ErrGRPCAuthOldRevision):
@@ -189,6 +191,8 @@ func explain(err error) (r refusal) {
 		return refusal{http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE readwrite NAME --prefix"}
 	case errors.Is(err, sdk.ErrLeaseNotFound), errors.Is(err, queue.ErrNotHeld), errors.Is(err, semaphore.ErrNotHeld), errors.Is(err, line.ErrGone):
 		return errNotHeld
+	case errors.Is(err, line.ErrUnrelated):
+		r.code = http.StatusConflict
 	case errors.Is(err, semaphore.ErrLimit):
 		r.code = http.StatusBadRequest
 	case errors.Is(err, queue.ErrFull), errors.Is(err, sdk.ErrTooManyRequests):

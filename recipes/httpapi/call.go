@@ -69,6 +69,7 @@ type call struct {
 	*API
 	w         http.ResponseWriter
 	q         *http.Request
+	begun     time.Time
 	name      string
 	query     url.Values
 	numbers   map[*param]int64

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -8,8 +9,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
+
+// retryDelay separates the attempts of a waiting request during an outage.
+const retryDelay = 200 * time.Millisecond
 
 // hold is the answer to a client that has acquired or renewed something.
 type hold struct {
@@ -32,13 +37,34 @@ type acquired struct {
 	verify func(context.Context) error
 }
 
-// grant runs acquire under a new lease, and leaves the result with the client: to its renewals, or to its connection.
+// grant runs acquire under a new lease, and leaves the result with the client: to its renewals, or
+// to its connection. During an outage it starts over until the request's wait has passed.
 func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
+	for {
+		err := c.grantOnce(ctx, acquire)
+		outage := sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost) || errors.Is(err, line.ErrParkingExpired)
+		deadline, limited := c.waitDeadline()
+		if !outage || c.streaming || limited && time.Until(deadline) <= 0 || !settle.Pause(ctx, retryDelay) {
+			return err
+		}
+	}
+}
+
+// waitDeadline returns the time at which the request stops waiting, if it has a limit.
+func (c *call) waitDeadline() (deadline time.Time, limited bool) {
+	return c.begun.Add(c.duration(wait)), c.duration(wait) >= 0
+}
+
+func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
 	s, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(c.duration(ttl)))
 	if err != nil {
 		return err
 	}
-	defer s.Close(ctx) //nolint:errcheck // a lease that can't be revoked runs out
+	defer func() {
+		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+		defer cancel()
+		_ = s.Close(ctx) // continues in the background
+	}()
 	got, err := acquire(s)
 	if err != nil {
 		return err
@@ -52,21 +78,27 @@ func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, 
 		return c.answer(got.answer, nil)
 	}
 	err = c.keep(ctx, s, got)
-	if c.q.Context().Err() == nil || c.stopping() {
+	if (c.q.Context().Err() == nil || c.stopping()) && !errors.Is(explain(err), errNotHeld) {
 		s.Orphan() // the client has not let go, and may need the rest of the lease to notice
 	}
 	return err
 }
 
-// keep holds for as long as the connection and the session last.
+// keep holds for as long as the connection, the session and the key last.
 func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 	ctx, cancel := line.Join(ctx, s)
 	defer cancel()
+	deleted := make(chan error, 1)
+	if h, ok := got.answer.(hold); ok {
+		go func() { deleted <- line.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
+	}
 	err := c.event("acquired", "", got.answer)
 	for err == nil {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
+		case err := <-deleted:
+			return cmp.Or(context.Cause(ctx), err)
 		case <-time.After(min(s.TTL()/3, heartbeat)):
 		}
 		if err = got.verify(ctx); err == nil {
@@ -80,22 +112,23 @@ func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 
 // await calls try as the request's wait parameter says. try returns errBusy if it would have to wait and may not.
 func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wait bool) (T, error)) (T, error) {
-	limit := c.duration(wait)
-	if limit < 0 {
+	ctx = line.WithParking(ctx)
+	deadline, limited := c.waitDeadline()
+	if !limited {
 		return try(ctx, true)
 	}
-	waiting, stop := context.WithTimeout(ctx, limit)
+	waiting, stop := context.WithDeadline(ctx, deadline)
 	defer stop()
 	// However short the wait, the client gets what is free.
 	first, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	got, err := try(first, false)
-	if !errors.Is(err, errBusy) || waiting.Err() != nil {
-		return got, err
+	got, busy := try(first, false)
+	if !errors.Is(busy, errBusy) || waiting.Err() != nil {
+		return got, busy
 	}
-	got, err = try(waiting, true)
-	if deadline, _ := waiting.Deadline(); err != nil && time.Until(deadline) <= 0 {
-		err = errBusy
+	got, err := try(waiting, true)
+	if err != nil && time.Until(deadline) <= 0 {
+		err = busy
 	}
 	return got, err
 }

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
+	"strings"
 
+	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/internal/settle"
@@ -21,8 +24,8 @@ func (c *call) lock(ctx context.Context) error {
 			if wait {
 				enter = line.Enter
 			}
-			place, err := enter(ctx, line.Config{Session: s, Prefix: c.name + "/", Value: c.body})
-			return place, busyIf(err, line.ErrTaken)
+			place, err := enter(ctx, line.Config{Session: s, Prefix: c.name + "/", Value: c.body, Strict: true})
+			return place, c.busyIf(err, line.ErrTaken)
 		})
 		if err != nil {
 			return acquired{}, err
@@ -31,11 +34,18 @@ func (c *call) lock(ctx context.Context) error {
 	})
 }
 
-func busyIf(err, busy error) error {
-	if errors.Is(err, busy) {
-		return errBusy
+// waiterName matches what follows the prefix in the key of a holder or waiter.
+var waiterName = regexp.MustCompile(`^[0-9a-f]{1,16}(-[0-9a-f]{16})?$`)
+
+// busyIf returns errBusy if err is busy. It names a blocking key that no client of the recipe made.
+func (c *call) busyIf(err, busy error) error {
+	if !errors.Is(err, busy) || errors.Is(err, line.ErrUnrelated) {
+		return err
 	}
-	return err
+	if b, ok := errors.AsType[*line.Blocked](err); ok && !waiterName.MatchString(strings.TrimPrefix(b.Key, c.name+"/")) {
+		return &line.Blocked{Key: b.Key, Err: errBusy}
+	}
+	return errBusy
 }
 
 func (c *call) acquirePermits(ctx context.Context) error {
@@ -46,7 +56,7 @@ func (c *call) acquirePermits(ctx context.Context) error {
 				return sem.Acquire(ctx, n)
 			}
 			permit, err := sem.TryAcquire(ctx, n)
-			return permit, busyIf(err, semaphore.ErrBusy)
+			return permit, c.busyIf(err, semaphore.ErrBusy)
 		})
 		if err != nil {
 			return acquired{}, err
@@ -77,9 +87,23 @@ func (c *call) renew(ctx context.Context) error {
 func (c *call) release(ctx context.Context) error {
 	kv, err := c.held(ctx)
 	if err == nil {
-		_, _, err = settle.Txn(ctx, c.cfg.Client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}})
+		err = c.remove(ctx, kv)
 	}
 	return c.answer(nil, err)
+}
+
+// remove deletes a holder's key, and revokes its lease unless other keys are attached to it.
+func (c *call) remove(ctx context.Context, kv sdk.KV) error {
+	ctx, cancel := outlast.Context(ctx, closeTimeout) // the client may not wait for the answer
+	defer cancel()
+	client := c.cfg.Client
+	if _, _, err := settle.Txn(ctx, client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}}); err != nil {
+		return err
+	}
+	if info, err := client.TimeToLive(ctx, kv.Lease, true); err == nil && len(info.Keys) == 0 {
+		_ = client.Revoke(ctx, kv.Lease) // an empty lease blocks nothing and expires
+	}
+	return nil
 }
 
 func (c *call) proclaim(ctx context.Context) error {

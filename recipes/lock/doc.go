@@ -1,5 +1,13 @@
 // Package lock is a fair distributed mutex.
 //
+// [Do] runs a function under a lock and manages the session:
+//
+//	err := lock.Do(ctx, client, "jobs/nightly", func(ctx context.Context, l *lock.Lock) error {
+//		return backup(ctx, l.Token())
+//	})
+//
+// A [Mutex] uses the caller's session, and takes one write to lock and one to unlock:
+//
 //	m := lock.NewMutex(session, "jobs/nightly")
 //	l, err := m.Lock(ctx)
 //	if err != nil {
@@ -14,6 +22,9 @@
 // lock; each of the others watches the one before it, so a release wakes one waiter. Before Lock returns, the quorum has
 // confirmed that the own key stands. etcd's own clients (etcdctl lock, the concurrency package, the v3lock service)
 // order themselves the same way under NAME/, so they and this package exclude each other.
+//
+// A user needs permission to read and write the prefix NAME/, and nothing else. Keep other keys out
+// of that prefix: they block the lock. If such a key has no lease, Lock fails at once and names it.
 //
 // # What it promises
 //
@@ -30,5 +41,5 @@
 //
 // # Refused
 //
-// A lost session is never replaced: Lock and TryLock return sdk.ErrSessionLost, never success.
+// A Mutex never replaces a lost session: Lock and TryLock return sdk.ErrSessionLost, never success.
 package lock

@@ -3,7 +3,6 @@ package lock
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -66,13 +65,13 @@ func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
 	p, err := line.EnterIfEmpty(ctx, m.line())
 	if errors.Is(err, line.ErrTaken) {
-		return nil, fmt.Errorf("%w: %s", ErrLocked, m.prefix)
+		return nil, line.Busy(ErrLocked, m.prefix, err)
 	}
 	return m.held(p, err)
 }
 
 func (m *Mutex) line() line.Config {
-	return line.Config{Session: m.session, Prefix: m.prefix, Shared: m.shared}
+	return line.Config{Session: m.session, Prefix: m.prefix, Shared: m.shared, Strict: true}
 }
 
 func (m *Mutex) held(p *line.Place, err error) (*Lock, error) {
@@ -88,6 +87,8 @@ type Lock struct{ held *line.Held }
 
 // Context ends when the lock can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Unlock (cause ErrUnlocked). Do the protected work under it.
+//
+// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 
 // Token is greater than that of every earlier holder.

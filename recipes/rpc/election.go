@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"bytes"
 	"context"
 	"errors"
 
@@ -11,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/recipes/election"
+	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/sdk"
 )
@@ -32,27 +32,15 @@ func (s *electionServer) Campaign(ctx context.Context, r *v3electionpb.CampaignR
 	if err != nil {
 		return nil, answer(err)
 	}
-	own, err := session(ctx, c, r.GetLease())
+	p, lease, err := enter(ctx, c, r.GetName(), r.GetLease(), r.GetValue(), true)
+	if errors.Is(err, line.ErrGone) {
+		return nil, status.Error(codes.Unknown, "election: session expired")
+	}
 	if err != nil {
 		return nil, answer(err)
 	}
-	defer own.Orphan()
-	l, err := election.New(own, string(r.GetName()), election.WithSessionKey()).Campaign(ctx, r.GetValue())
-	if err != nil {
-		return nil, answer(err)
-	}
-	won, err := c.Get(ctx, l.Key())
-	if err != nil {
-		return nil, answer(err)
-	}
-	// A lease that stood already has the value that it came with then.
-	if kv, ok := won.First(); ok && !bytes.Equal(kv.Value, r.GetValue()) {
-		if err := l.Proclaim(ctx, r.GetValue()); err != nil {
-			return nil, answer(err)
-		}
-	}
-	return &v3electionpb.CampaignResponse{Header: header(won.Header), Leader: &v3electionpb.LeaderKey{
-		Name: r.GetName(), Key: []byte(l.Key()), Rev: l.Token().Revision, Lease: own.Lease(),
+	return &v3electionpb.CampaignResponse{Header: header(p.Header), Leader: &v3electionpb.LeaderKey{
+		Name: r.GetName(), Key: []byte(p.Key), Rev: p.Rev, Lease: lease,
 	}}, nil
 }
 

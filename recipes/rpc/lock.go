@@ -2,11 +2,14 @@ package rpc
 
 import (
 	"context"
+	"errors"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/outlast"
-	"github.com/musterhq/muster/recipes/lock"
+	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 	"github.com/musterhq/muster/sdk"
 )
@@ -21,20 +24,14 @@ func (s *lockServer) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lock
 	if err != nil {
 		return nil, answer(err)
 	}
-	own, err := session(ctx, c, r.GetLease())
+	p, _, err := enter(ctx, c, r.GetName(), r.GetLease(), nil, false)
+	if errors.Is(err, line.ErrGone) {
+		return nil, status.Error(codes.Unknown, "mutex: session is expired")
+	}
 	if err != nil {
 		return nil, answer(err)
 	}
-	defer own.Orphan()
-	l, err := lock.NewMutex(own, string(r.GetName()), lock.WithSessionKey()).Lock(ctx)
-	if err != nil {
-		return nil, answer(err)
-	}
-	held, err := c.Get(ctx, l.Key())
-	if err != nil {
-		return nil, answer(err)
-	}
-	return &v3lockpb.LockResponse{Header: header(held.Header), Key: []byte(l.Key())}, nil
+	return &v3lockpb.LockResponse{Header: header(p.Header), Key: []byte(p.Key)}, nil
 }
 
 func (s *lockServer) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (*v3lockpb.UnlockResponse, error) {

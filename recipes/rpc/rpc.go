@@ -1,8 +1,10 @@
 package rpc
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,8 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/recipes/election"
-	"github.com/musterhq/muster/recipes/lock"
+	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 	"github.com/musterhq/muster/sdk"
@@ -31,12 +33,36 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 	v3electionpb.RegisterElectionServer(r, &electionServer{client: client})
 }
 
-// session keeps a lease alive while its owner waits here. Orphan it afterwards.
-func session(ctx context.Context, c *sdk.Client, lease int64) (*sdk.Session, error) {
-	if lease == 0 {
-		return sdk.NewSession(ctx, c, sdk.WithTTL(defaultTTL))
+// enter waits for the front of the line for a remote caller. It keeps the caller's lease alive
+// meanwhile, or grants one if lease is zero. A failed call leaves neither a key nor a new lease.
+func enter(ctx context.Context, c *sdk.Client, name []byte, lease int64, value []byte, campaign bool) (*line.Place, int64, error) {
+	for {
+		opt := sdk.WithSessionLease(lease)
+		if lease == 0 {
+			opt = sdk.WithTTL(defaultTTL)
+		}
+		s, err := settle.NewSession(ctx, c, opt)
+		if err != nil {
+			return nil, 0, err
+		}
+		p, err := line.Enter(line.WithParking(ctx), line.Config{
+			Session: s, Prefix: strings.TrimSuffix(string(name), "/") + "/", Value: value,
+			Shared: true, Borrowed: lease != 0, Strict: true,
+		})
+		if err == nil && campaign && !bytes.Equal(p.Value, value) { // an earlier call created the key
+			err = p.Update(ctx, value)
+		}
+		if err != nil && lease == 0 {
+			closing, cancel := context.WithTimeout(ctx, releaseTime)
+			_ = s.Close(closing) // continues in the background
+			cancel()
+		} else {
+			s.Orphan()
+		}
+		if !errors.Is(err, line.ErrParkingExpired) && (lease != 0 || !errors.Is(err, sdk.ErrSessionLost)) {
+			return p, s.Lease(), err
+		}
 	}
-	return sdk.NewSession(ctx, c, sdk.WithSessionLease(lease))
 }
 
 // answer is what etcd says where a recipe failed.
@@ -49,10 +75,8 @@ func answer(err error) error {
 		return rpctypes.ErrGRPCStopped
 	case errors.Is(err, sdk.ErrSessionLost), errors.Is(err, sdk.ErrLeaseNotFound):
 		return rpctypes.ErrGRPCLeaseNotFound
-	case errors.Is(err, lock.ErrNotHeld):
-		return status.Error(codes.Unknown, "mutex: session is expired")
-	case errors.Is(err, election.ErrNotLeader):
-		return status.Error(codes.Unknown, "election: session expired")
+	case errors.Is(err, line.ErrUnrelated):
+		return status.Error(codes.FailedPrecondition, err.Error())
 	case errors.As(err, &known):
 		return known.GRPCStatus().Err()
 	}

@@ -3,7 +3,6 @@ package rwlock
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"github.com/musterhq/muster/recipes/internal/line"
@@ -74,9 +73,9 @@ func (m *Mutex) TryRLock(ctx context.Context) (*Lock, error) {
 func (m *Mutex) enter(
 	ctx context.Context, how func(context.Context, line.Config) (*line.Place, error), lane, behind string,
 ) (*Lock, error) {
-	p, err := how(ctx, line.Config{Session: m.session, Prefix: m.prefix, Lane: lane, Behind: behind})
+	p, err := how(ctx, line.Config{Session: m.session, Prefix: m.prefix, Lane: lane, Behind: behind, Strict: true})
 	if errors.Is(err, line.ErrTaken) {
-		return nil, fmt.Errorf("%w: %s", ErrLocked, m.prefix)
+		return nil, line.Busy(ErrLocked, m.prefix, err)
 	}
 	h, err := words.Hold(p, err, m.prefix, m.epoch)
 	if err != nil {
@@ -90,6 +89,8 @@ type Lock struct{ held *line.Held }
 
 // Context ends when the lock can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Unlock (cause ErrUnlocked). Do the protected work under it.
+//
+// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 
 // Token of a writer is greater than those of all who held the lock before it, a reader's than those of earlier writers.

@@ -15,6 +15,8 @@
 // decide the holders. The first client stores the limit in the key NAME, as a plain number. Only the first waiter watches for
 // releases; each other waiter watches its predecessor.
 //
+// A user needs permission for the prefix NAME/ and for the key NAME, which holds the limit.
+//
 // # What it promises
 //
 // Never more permits than the limit are out in the store, in order of arrival: a request for many is not overtaken by small

@@ -1,6 +1,7 @@
 package semaphore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +57,7 @@ func (s *Semaphore) enter(ctx context.Context, n int, patient bool) (*Permit, er
 	}
 	value := []byte(strconv.Itoa(n))
 	p, err := line.Enter(ctx, line.Config{
-		Session: s.session, Prefix: s.prefix, Value: value,
+		Session: s.session, Prefix: s.prefix, Value: value, NoWait: !patient,
 		Wait: func(ctx context.Context, p *line.Place) error { return s.wait(ctx, p, value, n, patient) },
 	})
 	if errors.Is(err, line.ErrTaken) {
@@ -90,14 +91,17 @@ func (s *Semaphore) wait(ctx context.Context, p *line.Place, value []byte, n int
 		case !patient:
 			return line.ErrTaken
 		}
+		if err := p.Park(ctx); err != nil {
+			return err
+		}
 		c := s.session.Client()
 		if v.next {
-			err = line.Until(ctx, c, s.name, v.rev, s.matters, sdk.WithRange(s.name+"0")) // '0' follows '/'
+			err = line.UntilNamed(ctx, c, s.name, v.rev, s.matters)
 		} else {
 			err = line.Until(ctx, c, v.ahead, v.rev, nil)
 		}
 		if err != nil {
-			return err
+			return &line.Blocked{Key: v.ahead, Err: err}
 		}
 	}
 }
@@ -121,7 +125,7 @@ type view struct {
 // look reads limit and line at one revision.
 func (s *Semaphore) look(ctx context.Context, p *line.Place) (view, error) {
 	for window := max(s.limit, 8); ; {
-		r, err := s.session.Client().Txn(ctx, sdk.Txn{Then: []sdk.Op{
+		r, err := p.Read(ctx, sdk.Txn{Then: []sdk.Op{
 			sdk.OpGet(s.name),
 			sdk.OpGet(p.Key, sdk.WithKeysOnly()),
 			sdk.OpGet(s.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(int64(window))),
@@ -159,11 +163,11 @@ func (s *Semaphore) look(ctx context.Context, p *line.Place) (view, error) {
 }
 
 // serve gives the permits out, in order of arrival, and sees who gets some.
-func (v *view) serve(line []sdk.KV, own string) error {
+func (v *view) serve(front []sdk.KV, own string) error {
 	left := v.limit
-	for _, kv := range line {
+	for _, kv := range front {
 		n, err := number(kv)
-		if err != nil {
+		if err = cmp.Or(err, line.CheckLeased(kv)); err != nil {
 			return err
 		}
 		if left -= n; left < 0 {
@@ -192,7 +196,7 @@ func (s *Semaphore) establish(ctx context.Context) error {
 		If:   []sdk.Cmp{sdk.CmpCreate(s.name, "=", 0)},
 		Then: []sdk.Op{sdk.OpPut(s.name, []byte(strconv.Itoa(s.limit)))},
 	})
-	if errors.Is(err, sdk.ErrUnknownOutcome) {
+	if sdk.IsTransient(err) {
 		return nil // the next look tells
 	}
 	return err
@@ -203,6 +207,8 @@ type Permit struct{ held *line.Held }
 
 // Context ends when the permits can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Release (cause ErrReleased). Work under it.
+//
+// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
 func (p *Permit) Context() context.Context { return p.held.Context() }
 
 // Token rises in the order in which permits were asked for. Its epoch is 0.

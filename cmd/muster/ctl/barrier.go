@@ -41,6 +41,9 @@ func barrierCommand(g *globals) *cobra.Command {
 				}
 				ctx, stop := v.interruptible(ctx)
 				defer stop()
+				if c.use == "wait" {
+					v.warnIfUnreachable(ctx, client, args[0])
+				}
 				if err := c.do(barrier.New(client, args[0]), ctx); err != nil {
 					return waitError(ctx, err)
 				}

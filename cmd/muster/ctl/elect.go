@@ -33,9 +33,9 @@ leader as it comes.`,
 			if listen {
 				return v.observe(ctx, p, args[0])
 			}
-			return v.withSession(ctx, ttl, func(s *sdk.Session) error {
-				return v.campaign(ctx, s, p, args[0], args[1])
-			})
+			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
+				return election.New(s, args[0], election.WithSessionKey()).Campaign(ctx, []byte(args[1]))
+			}, func(s *sdk.Session, h held) error { return v.lead(ctx, s, p, h) })
 		}),
 	}
 	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "follow the election")
@@ -43,11 +43,8 @@ leader as it comes.`,
 	return cmd
 }
 
-func (v *invocation) campaign(ctx context.Context, s *sdk.Session, p Printer, name, value string) error {
-	l, err := election.New(s, name, election.WithSessionKey()).Campaign(ctx, []byte(value))
-	if err != nil {
-		return waitError(ctx, err)
-	}
+// lead prints the leader's key and keeps the leadership until an interrupt.
+func (v *invocation) lead(ctx context.Context, s *sdk.Session, p Printer, l held) error {
 	if err := v.printKey(ctx, p, l.Key(), 0, "elect: leadership lost on init"); err != nil {
 		return err
 	}
@@ -55,7 +52,7 @@ func (v *invocation) campaign(ctx context.Context, s *sdk.Session, p Printer, na
 	case <-ctx.Done():
 		return nil
 	case <-l.Context().Done():
-		return lost(s, "elect: session expired")
+		return holdEnded(l.Context(), s, "elect: session expired")
 	}
 }
 
@@ -64,6 +61,7 @@ func (v *invocation) observe(ctx context.Context, p Printer, name string) error 
 	if err != nil {
 		return err
 	}
+	v.warnIfUnreachable(ctx, client, name)
 	for e, err := range election.NewObserver(client, name).Observe(ctx) {
 		switch {
 		case ctx.Err() != nil:

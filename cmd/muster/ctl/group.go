@@ -49,13 +49,9 @@ COMMAND gets what it would get from 'muster ctl lock'.`,
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			return v.withSession(ctx, ttl, func(s *sdk.Session) error {
-				m, err := group.New(s.Client(), args[0]).Join(ctx, s, []byte(args[1]))
-				if err != nil {
-					return waitError(ctx, err)
-				}
-				return v.hold(ctx, s, p, m, command)
-			})
+			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
+				return group.New(s.Client(), args[0]).Join(ctx, s, []byte(args[1]))
+			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, command) })
 		}),
 	}
 	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the others see it leave if this program dies")
@@ -103,6 +99,7 @@ line is the whole group after a change.`,
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
+			v.warnIfUnreachable(ctx, client, args[0])
 			var last group.View
 			for view, err := range group.New(client, args[0]).Watch(ctx) {
 				if ctx.Err() != nil {

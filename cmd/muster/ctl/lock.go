@@ -29,6 +29,7 @@ as long as that runs. The exit code is COMMAND's.
 COMMAND finds in its environment ETCD_LOCK_KEY, the key of the lock; ETCD_LOCK_REV, which rises from holder to holder:
 pass it to whatever the lock protects, so that it can refuse an earlier holder; and MUSTER_LOCK_TOKEN, the same with its
 epoch. If the lease can't be kept alive, COMMAND gets SIGTERM and then SIGKILL, before anybody else can get the lock.
+It gets the same signals if the lock's key is deleted.
 
 COMMAND gets this program's input. Its flags need '--' before it.`,
 		Example: `  muster ctl lock nightly
@@ -40,9 +41,9 @@ COMMAND gets this program's input. Its flags need '--' before it.`,
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			return v.withSession(ctx, ttl, func(s *sdk.Session) error {
-				return v.lock(ctx, s, p, args[0], args[1:])
-			})
+			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
+				return lock.NewMutex(s, args[0], lock.WithSessionKey()).Lock(ctx)
+			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, args[1:]) })
 		}),
 	}
 	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the lock is free again if this program dies")
@@ -61,8 +62,7 @@ func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Sess
 	}
 	defer func() {
 		if s.Err() != nil {
-			s.Orphan() // lost: the lease ends by itself, and no member could be asked to revoke it
-			return
+			return // a lost session revokes its lease in the background
 		}
 		// Past the deadline there is nothing left to revoke.
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(closeTime, time.Until(s.Deadline())))
@@ -74,12 +74,46 @@ func (v *invocation) withSession(ctx context.Context, ttl int, fn func(*sdk.Sess
 	return fn(s)
 }
 
-func (v *invocation) lock(ctx context.Context, s *sdk.Session, p Printer, name string, command []string) error {
-	l, err := lock.NewMutex(s, name, lock.WithSessionKey()).Lock(ctx)
-	if err != nil {
-		return waitError(ctx, err)
+// withTurn calls wait on a new session, and then use with the result. During an outage it prints a
+// warning and keeps waiting, on another session if necessary.
+func (v *invocation) withTurn(ctx context.Context, ttl int, wait func(*sdk.Session) (held, error), use func(*sdk.Session, held) error) error {
+	for warned := false; ; {
+		acquired := false
+		err := v.withSession(ctx, ttl, func(s *sdk.Session) error {
+			warned = false
+			h, err := wait(s)
+			if err != nil {
+				return err
+			}
+			acquired = true
+			return use(s, h)
+		})
+		if acquired {
+			return err
+		}
+		if ctx.Err() != nil || !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrSessionLost) {
+			return waitError(ctx, err)
+		}
+		if !warned {
+			v.warnWaiting(err)
+			warned = true
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Second / 4):
+		}
 	}
-	return v.hold(ctx, s, p, l, command)
+}
+
+func (v *invocation) warnWaiting(err error) {
+	fmt.Fprintf(v.err, "Warning: %s; waiting for the cluster (check --endpoints if this lasts)\n", message(err))
+}
+
+// warnIfUnreachable keeps a command that waits through outages from hiding a wrong endpoint.
+func (v *invocation) warnIfUnreachable(ctx context.Context, client *sdk.Client, name string) {
+	if _, err := client.Get(ctx, name+"/", sdk.WithCountOnly()); sdk.IsTransient(err) && ctx.Err() == nil {
+		v.warnWaiting(err)
+	}
 }
 
 // held is what a lock and its like have in common.
@@ -99,7 +133,7 @@ func (v *invocation) hold(ctx context.Context, s *sdk.Session, p Printer, h held
 		case <-ctx.Done():
 			return nil
 		case <-h.Context().Done():
-			return lost(s, "session expired")
+			return holdEnded(h.Context(), s, "session expired")
 		}
 	}
 	cmd := exec.Command(command[0], command[1:]...)
@@ -107,7 +141,7 @@ func (v *invocation) hold(ctx context.Context, s *sdk.Session, p Printer, h held
 		"ETCD_LOCK_KEY": h.Key(), "ETCD_LOCK_REV": strconv.FormatInt(h.Token().Revision, 10), "MUSTER_LOCK_TOKEN": h.Token().String(),
 	})
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = v.in, v.out, v.err
-	return v.runHeld(ctx, s, cmd)
+	return v.runWhile(ctx, s, h.Context(), cmd)
 }
 
 // waitError is the error of waiting for a turn, which an interrupt may have ended.
@@ -125,6 +159,15 @@ func lost(s *sdk.Session, text string) error {
 		why = sdk.ErrSessionLost // it is about to be
 	}
 	return &failure{code: exitError, text: text, cause: why}
+}
+
+// holdEnded returns the error for a hold whose context has ended. text describes a lost session.
+func holdEnded(held context.Context, s *sdk.Session, text string) error {
+	if s.Err() != nil {
+		return lost(s, text)
+	}
+	cause := context.Cause(held)
+	return &failure{code: exitError, text: cause.Error(), hint: "another client may hold it now", cause: cause}
 }
 
 // printKey reads and prints a key, as it was at a revision if that isn't 0. gone is the error if it isn't there.

@@ -25,6 +25,11 @@ const (
 // runHeld runs a command for as long as the session lasts; if that ends, so does the command, before the lease can.
 // SIGINT and SIGTERM are passed on, and the exit code is the command's.
 func (v *invocation) runHeld(ctx context.Context, s *sdk.Session, cmd *exec.Cmd) error {
+	return v.runWhile(ctx, s, s.Context(), cmd)
+}
+
+// runWhile is like runHeld, but also stops the command when held ends.
+func (v *invocation) runWhile(ctx context.Context, s *sdk.Session, held context.Context, cmd *exec.Cmd) error {
 	child := newChild(cmd, isTerminal(v.in))
 	defer child.leaveHeir()()
 	exited := make(chan error, 1)
@@ -47,12 +52,16 @@ func (v *invocation) runHeld(ctx context.Context, s *sdk.Session, cmd *exec.Cmd)
 	defer tick.Stop()
 	interrupts := ctx.Done()
 	late := false
+	ended := held.Done()
+	var kill <-chan time.Time
 	for {
 		select {
 		case err := <-exited:
 			switch {
 			case s.Err() != nil:
 				return lost(s, "session expired while the command ran")
+			case held.Err() != nil:
+				return holdEnded(held, s, "session expired while the command ran")
 			case late: // many programs end with 0 when they are told to: that doesn't mean that they were done
 				return lost(s, "session about to expire; the command was told to stop")
 			}
@@ -60,6 +69,14 @@ func (v *invocation) runHeld(ctx context.Context, s *sdk.Session, cmd *exec.Cmd)
 		case <-interrupts:
 			interrupts = nil
 			child.interrupt(context.Cause(ctx))
+		case <-ended:
+			ended = nil
+			if s.Err() == nil {
+				child.signal(syscall.SIGTERM)
+				kill = time.After(min(s.TTL()/killPartOfTTL, time.Second))
+			}
+		case <-kill:
+			child.signal(syscall.SIGKILL)
 		case <-tick.C:
 		case <-s.Done():
 		}

@@ -30,13 +30,9 @@ SIGTERM, then SIGKILL, if the lease can't be kept alive. Its flags need '--' bef
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
-			return v.withSession(ctx, ttl, func(s *sdk.Session) error {
-				permit, err := semaphore.New(s, args[0], permits).Acquire(ctx, take)
-				if err != nil {
-					return waitError(ctx, err)
-				}
-				return v.hold(ctx, s, p, permit, args[1:])
-			})
+			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
+				return semaphore.New(s, args[0], permits).Acquire(ctx, take)
+			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, args[1:]) })
 		}),
 	}
 	cmd.Flags().IntVar(&permits, "permits", 0, "how many there are; 0: as many as are stored")

@@ -15,12 +15,16 @@
 //
 // # Concurrency
 //
-// A Place is used by one goroutine at a time, Guard and Verify by any number, and so is a Held. A goroutine is left behind only by
-// who can't give up a place in time: it goes on trying until the session ends.
+// A Place is used by one goroutine at a time, but Guard and Verify by any number. A
+// Held is safe for concurrent use. Background goroutines watch a held key and finish a cleanup that
+// an outage delayed. They end with the session, unless Config.Borrowed is set.
 //
-// # Refused, and what can't be undone
+// # Failures
 //
-// A lost session is an error, never a place. After a creation whose outcome was unknown, leaving puts a key PREFIX\x00LEASE-NONCE
-// beside the line, bound to the lease, which keeps a late copy of it from being executed; a Shared place, whose name is used
-// again, has no such fence: there the key may appear after it was deleted, and then stands until the session ends.
+// A lost session is an error, never a place. No key outside the prefix is read or written.
+//
+// After a creation with an unknown outcome, a delayed copy of the request may create the key again.
+// The key is therefore watched for ten minutes after its deletion, and deleted if it reappears. That
+// is unsafe for a Shared key, whose name is reused: it stays until the lease ends or its owner
+// locks and unlocks again.
 package line

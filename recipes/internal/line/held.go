@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
@@ -32,6 +33,7 @@ type Held struct {
 	token  sdk.Token
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	watch  *time.Timer   // starts watchKey
 	turn   chan struct{} // held by Update: one change at a time
 	leave  settle.Duty
 }
@@ -43,10 +45,36 @@ func (w Words) Hold(p *Place, err error, name string, epoch int64) (*Held, error
 	}
 	h := &Held{words: w, name: name, place: p, token: sdk.Token{Epoch: epoch, Revision: p.Rev}, turn: make(chan struct{}, 1)}
 	h.ctx, h.cancel = p.cfg.Session.Derive()
+	h.watch = time.AfterFunc(watchDelay, h.watchKey)
 	return h, nil
 }
 
-// Context ends with the session, at its local deadline, or with Leave.
+// watchDelay is how long a place is held before its key is watched. Short holds need no watch.
+const watchDelay = 100 * time.Millisecond
+
+// watchKey ends the context when the key is deleted, or when it can no longer be watched.
+func (h *Held) watchKey() {
+	if err := AwaitDeletion(h.ctx, h.place.cfg.Session.Client(), h.place.Key, h.place.Rev); h.ctx.Err() == nil {
+		h.lose(h.ctx, err)
+	}
+}
+
+// lose ends the context because of err. If the key was deleted with its lease, the cause is the
+// loss of the session.
+func (h *Held) lose(ctx context.Context, err error) {
+	if !errors.Is(err, ErrGone) {
+		h.cancel(fmt.Errorf("%w: %s: cannot watch the key: %w", h.words.Lost, h.name, err))
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	s := h.place.cfg.Session
+	_, leaseErr := s.Client().KeepAliveOnce(ctx, s.Lease())
+	s.Heed(leaseErr)
+	h.cancel(h.words.Describe(h.name, err))
+}
+
+// Context ends with the session, at its local deadline, when the key is deleted, or with Leave.
 func (h *Held) Context() context.Context { return h.ctx }
 
 // Token is made of the key's create revision.
@@ -60,10 +88,14 @@ func (h *Held) Guard() []sdk.Cmp { return h.place.Guard() }
 
 // Over is nil while the place can be relied on, as far as is known here.
 func (h *Held) Over() error {
-	if h.ctx.Err() != nil {
-		return fmt.Errorf("%w: %s: %w", h.words.Lost, h.name, context.Cause(h.ctx))
+	if h.ctx.Err() == nil {
+		return nil
 	}
-	return nil
+	cause := context.Cause(h.ctx)
+	if errors.Is(cause, h.words.Lost) {
+		return cause
+	}
+	return fmt.Errorf("%w: %s: %w", h.words.Lost, h.name, cause)
 }
 
 // Verify asks the quorum whether the key stands.
@@ -71,10 +103,18 @@ func (h *Held) Verify(ctx context.Context) error {
 	if err := h.Over(); err != nil {
 		return err
 	}
-	if err := h.place.Verify(ctx); err != nil {
-		return h.words.Describe(h.name, err)
+	return h.heed(ctx, h.place.Verify(ctx))
+}
+
+// heed describes the error of a call, and ends the context if the call found the key deleted.
+func (h *Held) heed(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	if errors.Is(err, ErrGone) {
+		h.lose(ctx, err)
+	}
+	return h.words.Describe(h.name, err)
 }
 
 // Update sets the key's value if the place is still held. One that returned before another began can't overwrite it, not
@@ -89,10 +129,7 @@ func (h *Held) Update(ctx context.Context, value []byte) error {
 	if err := h.Over(); err != nil {
 		return err
 	}
-	if err := h.place.Update(ctx, value); err != nil {
-		return h.words.Describe(h.name, err)
-	}
-	return nil
+	return h.heed(ctx, h.place.Update(ctx, value))
 }
 
 // Leave ends Context and gives the place up, also if ctx has ended: whoever waits behind it would wait for as long as the session
@@ -108,4 +145,7 @@ func (h *Held) Leave(ctx context.Context) error {
 }
 
 // End ends Context alone.
-func (h *Held) End() { h.cancel(fmt.Errorf("%w: %s", h.words.Left, h.name)) }
+func (h *Held) End() {
+	h.watch.Stop()
+	h.cancel(fmt.Errorf("%w: %s", h.words.Left, h.name))
+}

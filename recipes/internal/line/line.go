@@ -1,23 +1,18 @@
 package line
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
-
-// ErrGone: the own key doesn't stand any more.
-var ErrGone = errors.New("the key was deleted")
-
-// cleanupTime bounds how long a caller whose context has ended is kept, and one attempt later.
-const cleanupTime = 5 * time.Second
 
 // Config names a place.
 type Config struct {
@@ -31,6 +26,13 @@ type Config struct {
 	Wait func(context.Context, *Place) error
 	// Shared gives all acquisitions of one session one key, as etcd's clients do: whoever stands there, stands for all.
 	Shared bool
+	// Borrowed means that the lease belongs to a remote caller and outlives the session. A failed
+	// call then removes its key even after the session has ended.
+	Borrowed bool
+	// Strict makes Enter fail behind a key without a lease instead of waiting for its deletion.
+	Strict bool
+	// NoWait makes Enter fail during an outage instead of waiting for its end.
+	NoWait bool
 }
 
 // Place is one key in the line.
@@ -40,23 +42,25 @@ type Place struct {
 	Rev int64 // create revision; the order in the line
 	Mod int64 // revision of the key's last change as known here
 
-	front bool // the answer to the creation showed this key first
-	found bool // the key stood before, so for a shared key it is somebody else's to delete
+	// Value is the key's value when the line was joined. For a shared key it may be another call's.
+	Value []byte
+	// Header is from the response that showed the key at the front.
+	Header sdk.Header
 
-	// doubt: the outcome of a creation was unknown when it was repeated, so a copy of it may still be on its way, in the
-	// hands of a member that was stopped, say. Executed after the key was deleted, it would put a place into the line that
-	// nobody knows of, for as long as the session lives. So whoever leaves with a doubt leaves the fence behind, a key
-	// that no creation is executed beside. It goes with the lease. A shared key has none: its name is used again.
-	doubt bool
-	fence string
+	lease   int64    // the lease that the key is attached to
+	head    sdk.KV   // the first key in the line when this one was created
+	front   bool     // no key was ahead when this one was created
+	found   bool     // the shared key belongs to an earlier call, which is responsible for deleting it
+	doubt   bool     // a creation had an unknown outcome, so a copy of it may still be executed
+	parking *parking // non-nil if the key may move to a short lease while it waits
 }
 
 func newPlace(c Config) *Place {
-	if c.Shared {
-		return &Place{cfg: c, Key: fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, c.Session.Lease())}
-	}
 	name := Nonce(c.Session)
-	return &Place{cfg: c, Key: c.Prefix + c.Lane + name, fence: strings.TrimSuffix(c.Prefix, "/") + "\x00" + name}
+	if c.Shared {
+		name = fmt.Sprintf("%x", c.Session.Lease())
+	}
+	return &Place{cfg: c, Key: c.Prefix + c.Lane + name, lease: c.Session.Lease()}
 }
 
 // Nonce is a name that is used once: the session's lease, and a random number.
@@ -65,11 +69,12 @@ func Nonce(s *sdk.Session) string { return fmt.Sprintf("%x-%016x", s.Lease(), ra
 // Anywhere is what Config.Wait is for those who are served wherever they stand.
 func Anywhere(context.Context, *Place) error { return nil }
 
-// Enter joins the line at its end and waits for the front. If it fails, the place is given up.
+// Enter joins the line at its end and waits for the front, also through an outage. If it fails, the
+// place is given up.
 func Enter(ctx context.Context, c Config) (*Place, error) {
 	p := newPlace(c)
 	return p.acquire(ctx, func(ctx context.Context) error {
-		if err := p.create(ctx, sdk.CmpCreate(p.Key, "=", 0)); err != nil {
+		if err := p.join(ctx); err != nil {
 			return err
 		}
 		switch {
@@ -82,20 +87,21 @@ func Enter(ctx context.Context, c Config) (*Place, error) {
 	})
 }
 
-// ErrTaken: somebody is ahead.
-var ErrTaken = errors.New("the line is not empty")
-
 // EnterIfEmpty takes the place only if nobody stands ahead of it, else it returns ErrTaken and has changed nothing.
 func EnterIfEmpty(ctx context.Context, c Config) (*Place, error) {
+	c.NoWait = true
 	p := newPlace(c)
 	return p.acquire(ctx, func(ctx context.Context) error {
 		if err := p.create(ctx, sdk.CmpCreate(c.Prefix+c.Behind, "=", 0).WithPrefix()); err != nil {
 			return err
 		}
-		if !p.front {
-			return ErrTaken
+		switch {
+		case p.front:
+			return nil
+		case p.head.Lease == 0:
+			return fmt.Errorf("%w: %w", ErrTaken, CheckLeased(p.head))
 		}
-		return nil
+		return &Blocked{Key: p.head.Key, Err: ErrTaken}
 	})
 }
 
@@ -104,18 +110,28 @@ func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*
 	s := p.cfg.Session
 	ctx, cancel := Join(ctx, s)
 	defer cancel()
-	err := s.Err()
-	if err == nil {
+	err := cmp.Or(s.Err(), context.Cause(ctx))
+	switch {
+	case err != nil:
+	case ctx.Value(parkingKey{}) != nil:
+		err = p.runParked(ctx, get)
+	default:
 		err = get(ctx)
-		s.Heed(err)
+	}
+	if err == nil && p.lease != s.Lease() { // the key was parked, by this call or another
+		err = p.attach(ctx, s.Lease())
+	}
+	s.Heed(err)
+	if ctx.Err() != nil {
+		err = withContextError(ctx, cmp.Or(err, ctx.Err()))
 	}
 	// A session that ended meanwhile makes a success worthless and an error beside the point.
-	if lost := s.Err(); lost != nil {
-		return nil, lost
-	}
-	if err != nil {
+	if err = cmp.Or(s.Err(), err); err != nil {
 		p.cleanUp(ctx)
 		return nil, err
+	}
+	if p.parking != nil && p.parking.lease != 0 {
+		go p.revokeParking(context.WithoutCancel(ctx))
 	}
 	return p, nil
 }
@@ -130,96 +146,104 @@ func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelF
 	}
 }
 
+// join creates the key, or finds the shared key of another call.
+//
+// A remote caller that gives up and calls again with the same lease may find the key of its earlier
+// call, which is about to delete it. The later call then rewrites the key, which makes that
+// deletion fail.
+func (p *Place) join(ctx context.Context) error {
+	absent := sdk.CmpCreate(p.Key, "=", 0)
+	if !p.cfg.Borrowed {
+		return p.create(ctx, absent)
+	}
+	s := p.cfg.Session
+	before, err := settle.Get(ctx, s.Client(), p.Key, sdk.WithSerializable(), sdk.WithCountOnly())
+	if err != nil {
+		return err
+	}
+	for {
+		if err := p.create(ctx, absent); err != nil {
+			return err
+		}
+		if !p.found || p.lease == s.Lease() && p.Rev <= before.Header.Revision {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := p.attach(ctx, s.Lease()); !errors.Is(err, ErrGone) {
+			p.found = p.front // a key at the front may be held by another call
+			return err
+		}
+	}
+}
+
 // create puts the key if the condition holds, and learns from the same answer who is first. Repeating it gives the
 // same key and the same answer, whichever try was executed.
 func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
-	ahead := p.cfg.Prefix + p.cfg.Behind
-	first := sdk.OpGet(ahead, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
+	s := p.cfg.Session
+	first := sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
 	t := sdk.Txn{
 		If:   []sdk.Cmp{when},
-		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(p.cfg.Session.Lease())), first},
+		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(s.Lease())), first},
 		Else: []sdk.Op{sdk.OpGet(p.Key), first},
 	}
 	if p.cfg.Behind != "" {
 		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0)) // the own key isn't in what the condition may be about
 	}
-	if p.fence != "" {
-		t.If = append(t.If, sdk.CmpCreate(p.fence, "=", 0))
-	}
-	creating, cancel := p.creation(ctx)
-	defer cancel()
-	r, err := settled(creating, p.cfg.Session, t, func(err error) bool {
-		p.doubt = p.doubt || unknown(err)
-		return unknown(err)
+	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) {
+		r, err := p.write(ctx, t)
+		p.doubt = p.doubt || errors.Is(err, sdk.ErrUnknownOutcome)
+		return r, err
 	})
 	if err != nil {
 		return err
 	}
+	p.Header, p.Value = r.Header, p.cfg.Value
 	if r.Succeeded {
-		p.Rev, p.Mod = r.Header.Revision, r.Header.Revision
+		p.Rev, p.Mod, p.lease, p.found = r.Header.Revision, r.Header.Revision, s.Lease(), false
 	} else if kv, ok := r.Results[0].Get.First(); ok {
-		p.Rev, p.Mod, p.found = kv.CreateRevision, kv.ModRevision, true
+		p.Rev, p.Mod, p.lease, p.found = kv.CreateRevision, kv.ModRevision, kv.Lease, p.cfg.Shared
+		p.Value = kv.Value
 	}
 	head, ok := r.Results[1].Get.First()
-	p.front = p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
-	if p.cfg.Shared {
-		return context.Cause(ctx)
-	}
+	p.head, p.front = head, p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
 	return nil
 }
 
-// creation gives the context to create the key under. Only the answer tells whether a shared key is this caller's to delete, so
-// that is awaited for a moment although ctx ends.
-func (p *Place) creation(ctx context.Context) (context.Context, context.CancelFunc) {
-	if !p.cfg.Shared || ctx.Err() != nil {
-		return ctx, func() {}
+// repeat repeats an idempotent call after transient errors. With Config.NoWait, it gives up as soon
+// as no member can be reached.
+func (p *Place) repeat(ctx context.Context, call func() (sdk.TxnResult, error)) (sdk.TxnResult, error) {
+	if !p.cfg.NoWait {
+		return settle.Retry(ctx, call)
 	}
-	longer, cancel := outlast.Context(ctx, outlast.Grace)
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return longer, cancel
-	}
-	longer, end := context.WithDeadline(longer, deadline.Add(outlast.Grace)) // else the client's default would cut it short
-	return longer, func() {
-		end()
-		cancel()
-	}
+	r, _, err := settle.Do(ctx, call)
+	return r, err
 }
 
-// wait stands behind the immediate predecessor, and the one before it once that is gone, until there is none.
-func (p *Place) wait(ctx context.Context) error {
-	c := p.cfg.Session.Client()
-	for {
-		r, err := c.Get(ctx, p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1), sdk.WithKeysOnly(),
-			sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1))
-		if err != nil {
-			return err
-		}
-		ahead, ok := r.First()
-		if !ok {
-			return p.Verify(ctx)
-		}
-		if err := Until(ctx, c, ahead.Key, r.Header.Revision, nil, sdk.WithFilterPut()); err != nil {
-			return err
-		}
-	}
+// Read runs a read-only transaction. It waits through an outage unless Config.NoWait is set.
+func (p *Place) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+	return p.repeat(ctx, func() (sdk.TxnResult, error) { return p.cfg.Session.Client().Txn(ctx, t) })
 }
 
-// Until returns once something has happened after a revision that is worth a new look: an event that counts (any, if that
-// is nil), or the compaction of events that might have. It is never nil because a watch broke or ctx ended.
-func Until(ctx context.Context, c *sdk.Client, key string, after int64, counts func(sdk.Event) bool, opts ...sdk.Option) error {
-	for b, err := range c.Watch(ctx, key, append(opts, sdk.WithRev(after+1))...) {
-		if errors.Is(err, sdk.ErrCompacted) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if counts == nil && len(b.Events) > 0 || counts != nil && slices.ContainsFunc(b.Events, counts) {
-			return nil
-		}
+// write sends t once. It waits a little for the response even if ctx ends, because cleaning up
+// after a known outcome is cheaper and, for a shared key, the only safe way.
+func (p *Place) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+	grace := 250 * time.Millisecond
+	deadline, bounded := ctx.Deadline()
+	switch {
+	case p.cfg.Borrowed: // the caller has gone and is not kept waiting
+		grace, deadline, bounded = 30*time.Second, time.Now(), true
+	case p.cfg.Shared:
+		grace = outlast.Grace
 	}
-	return context.Cause(ctx)
+	ctx, cancel := outlast.Context(ctx, grace)
+	defer cancel()
+	if bounded { // otherwise the client's default timeout applies
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(grace))
+		defer cancel()
+	}
+	return p.cfg.Session.Client().Txn(ctx, t)
 }
 
 // Guard is the condition that the place is still held, for transactions.
@@ -244,114 +268,41 @@ func (p *Place) Verify(ctx context.Context) error {
 // Update sets the key's value if the place is still held. Repeats can't bring an older value back: each is tied to the
 // last change.
 func (p *Place) Update(ctx context.Context, value []byte) error {
+	return p.change(ctx, sdk.OpPut(p.Key, value, sdk.WithIgnoreLease()), func(kv sdk.KV) bool { return bytes.Equal(kv.Value, value) })
+}
+
+// attach moves the key to a lease. It keeps the key's value and its position in the line.
+func (p *Place) attach(ctx context.Context, lease int64) error {
+	err := p.change(ctx, sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease)), func(kv sdk.KV) bool { return kv.Lease == lease })
+	if err == nil {
+		p.lease = lease
+	}
+	return err
+}
+
+// change applies put to the key until it succeeds or done reports that it has taken effect.
+func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) error {
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := Join(ctx, p.cfg.Session)
+	defer cancel()
 	for {
-		r, err := settled(ctx, p.cfg.Session, sdk.Txn{
-			If:   append(p.Guard(), sdk.CmpMod(p.Key, "=", p.Mod)),
-			Then: []sdk.Op{sdk.OpPut(p.Key, value, sdk.WithLease(p.cfg.Session.Lease()))},
-			Else: []sdk.Op{sdk.OpGet(p.Key)},
-		}, passing)
+		t := sdk.Txn{If: append(p.Guard(), sdk.CmpMod(p.Key, "=", p.Mod)), Then: []sdk.Op{put}, Else: []sdk.Op{sdk.OpGet(p.Key)}}
+		r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
 		if err != nil {
 			return err
 		}
 		if r.Succeeded {
-			p.Mod = r.Header.Revision
+			p.Mod, p.Header = r.Header.Revision, r.Header
 			return nil
 		}
 		kv, ok := r.Results[0].Get.First()
 		if !ok || kv.CreateRevision != p.Rev {
 			return ErrGone
 		}
-		p.Mod = kv.ModRevision
-		if string(kv.Value) == string(value) {
-			return nil // this or an earlier try had been executed
-		}
-	}
-}
-
-// Leave deletes the key if it is still the own one; it is no error if it isn't. It repeats until the outcome is known,
-// and while members are too busy: a place that stays blocks everybody behind it.
-func (p *Place) Leave(ctx context.Context) error {
-	return p.gone(ctx, p.doubt && p.fence != "", sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpDelete(p.Key)}})
-}
-
-// gone deletes the key, as t does, and leaves the fence behind in any case. Where there is no space for that, there is none
-// for a late copy either, as long as that lasts; and a place that stays is worse.
-func (p *Place) gone(ctx context.Context, fenced bool, t sdk.Txn) error {
-	err := sdk.ErrNoSpace
-	if fenced {
-		with, fence := t, sdk.OpPut(p.fence, nil, sdk.WithLease(p.cfg.Session.Lease()))
-		with.Then = append(slices.Clone(t.Then), fence)
-		with.Else = []sdk.Op{fence}
-		_, err = settled(ctx, p.cfg.Session, with, passing)
-	}
-	if errors.Is(err, sdk.ErrNoSpace) {
-		_, err = settled(ctx, p.cfg.Session, t, passing)
-	}
-	if errors.Is(err, sdk.ErrLeaseNotFound) {
-		return nil // the key has gone with the lease, and none can come any more
-	}
-	return err
-}
-
-// cleanUp gives the place up after ctx has ended. What can't be deleted in time is deleted later: the session may live on,
-// and with it a place that nobody knows of and everybody waits for. (Not a shared one: it may have been entered again.)
-func (p *Place) cleanUp(ctx context.Context) {
-	s := p.cfg.Session
-	if p.Rev == 0 && !p.doubt || p.cfg.Shared && (p.found || p.Rev == 0) {
-		return
-	}
-	try := func() (over bool) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
-		defer cancel()
-		ctx, end := Join(ctx, s)
-		defer end()
-		return p.abandon(ctx) == nil || s.Err() != nil
-	}
-	if try() || p.cfg.Shared {
-		return
-	}
-	go func() {
-		const pause = time.Second
-		for over := false; !over; over = try() {
-			select {
-			case <-time.After(pause):
-			case <-s.Done():
-				return
-			}
-		}
-	}()
-}
-
-func (p *Place) abandon(ctx context.Context) error {
-	if p.Rev != 0 {
-		return p.Leave(ctx)
-	}
-	// Whether the key was created isn't known, so it is deleted by name; the name is used once only.
-	return p.gone(ctx, true, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(p.Key)}})
-}
-
-func unknown(err error) bool { return errors.Is(err, sdk.ErrUnknownOutcome) }
-
-// passing errors are no reason for who holds a place to give in.
-func passing(err error) bool { return unknown(err) || errors.Is(err, sdk.ErrTooManyRequests) }
-
-// settled repeats an idempotent transaction while its error is one to repeat it for, until ctx or the session ends.
-func settled(ctx context.Context, s *sdk.Session, t sdk.Txn, again func(error) bool) (sdk.TxnResult, error) {
-	const pause = 20 * time.Millisecond
-	for {
-		r, err := s.Client().Txn(ctx, t)
-		if err == nil || !again(err) {
-			return r, err
-		}
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			return r, err
-		case <-s.Done():
-			timer.Stop()
-			return r, fmt.Errorf("%w: %w", context.Cause(s.Context()), err)
+		if p.Mod = kv.ModRevision; done(kv) {
+			return nil
 		}
 	}
 }

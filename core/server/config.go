@@ -126,6 +126,9 @@ type Config struct {
 	// before that ends the server. HTTP is mounted from here, too.
 	// Each calls InProcess.Serving once it serves: the member says then that it is ready.
 	Background []func(ctx context.Context, local InProcess) error
+	// BeforeClose runs at the start of Close, while the member still serves. Each function must
+	// return within a few seconds.
+	BeforeClose []func()
 
 	// OnTick, if set, is called at each raft tick. It must be quick.
 	OnTick func()

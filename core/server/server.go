@@ -480,6 +480,9 @@ const drainTime = 400 * time.Millisecond
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() {
 		s.log.Info("closing the member", "name", s.cfg.Name)
+		for _, stop := range s.cfg.BeforeClose {
+			stop()
+		}
 		// No new callers; what runs beside the services goes before them.
 		s.cancel()
 		s.mux.close()

@@ -158,6 +158,15 @@ func TestWithAServer(t *testing.T) {
 		nothingLeft(t, "l2/")
 	})
 
+	t.Run("lock stops its command when the key is deleted", func(t *testing.T) {
+		r := start(t, endpoint, empty, "lock", "l6", "--ttl", "600", "--", "sh", "-c", "trap '' TERM; echo ready; while :; do sleep 0.1; done")
+		r.shows("ready")
+		start(t, endpoint, empty, "del", "l6/", "--prefix").ended()
+		if code := r.ended(); code != 1 || !strings.Contains(r.err.String(), "the key was deleted") {
+			t.Errorf("exit code %d with %q; want 1 and the reason", code, r.err)
+		}
+	})
+
 	t.Run("an interrupt is passed on to lock's command", func(t *testing.T) {
 		r := start(t, endpoint, empty, "lock", "l3", "--", "sh", "-c", "trap 'exit 9' TERM; echo ready; while :; do sleep 0.01; done")
 		r.shows("ready")

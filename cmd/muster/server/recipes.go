@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 
@@ -21,8 +23,19 @@ import (
 func mountRecipes(cfg *server.Config) {
 	ready := make(chan struct{})
 	var client *sdk.Client // set before ready is closed
+	waiters := newWaiters()
+	var api atomic.Pointer[httpapi.API]
+	// Waiting calls can give up their places only while the member still accepts writes.
+	cfg.BeforeClose = append(cfg.BeforeClose, func() {
+		var stopping sync.WaitGroup
+		if api := api.Load(); api != nil {
+			stopping.Go(api.Close)
+		}
+		waiters.stop()
+		stopping.Wait()
+	})
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) {
-		rpc.Register(r, func(ctx context.Context) (*sdk.Client, error) {
+		rpc.Register(waiters.registrar(r), func(ctx context.Context) (*sdk.Client, error) {
 			select {
 			case <-ready:
 				return client, nil
@@ -37,7 +50,8 @@ func mountRecipes(cfg *server.Config) {
 			return err
 		}
 		close(ready)
-		if err := serveRecipes(ctx, local, client); err != nil {
+		api.Store(httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting}))
+		if err := serveRecipes(ctx, local, api.Load()); err != nil {
 			return errors.Join(err, client.Close())
 		}
 		return client.Close()
@@ -45,8 +59,7 @@ func mountRecipes(cfg *server.Config) {
 }
 
 // serveRecipes serves the recipes over HTTP until ctx ends.
-func serveRecipes(ctx context.Context, local server.InProcess, client *sdk.Client) error {
-	api := httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting})
+func serveRecipes(ctx context.Context, local server.InProcess, api *httpapi.API) error {
 	defer api.Close()
 	if err := api.Mount(local.Handle); err != nil {
 		return err

@@ -1,0 +1,87 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+)
+
+// withdrawTimeout bounds how long a stopping member waits for its waiters to delete their keys.
+const withdrawTimeout = 2 * time.Second
+
+// waiters tracks the Lock and Campaign calls of a member, so that it can end them before it stops.
+type waiters struct {
+	life  context.Context
+	end   context.CancelFunc
+	mu    sync.Mutex // orders calls.Add before calls.Wait
+	calls sync.WaitGroup
+}
+
+func newWaiters() *waiters {
+	w := new(waiters)
+	w.life, w.end = context.WithCancel(context.Background())
+	return w
+}
+
+// stop cancels the calls, rejects new ones, and waits until they have returned.
+func (w *waiters) stop() {
+	w.mu.Lock()
+	w.end()
+	w.mu.Unlock()
+	done := make(chan struct{})
+	go func() {
+		w.calls.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(withdrawTimeout):
+	}
+}
+
+// track wraps the handler of a waiting method.
+func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
+	return func(srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+		w.mu.Lock()
+		if w.life.Err() != nil {
+			w.mu.Unlock()
+			return nil, rpctypes.ErrGRPCStopped
+		}
+		w.calls.Add(1)
+		w.mu.Unlock()
+		defer w.calls.Done()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(w.life, cancel)() //nolint:contextcheck // the member's life, not the call's
+		reply, err := handler(srv, ctx, decode, interceptor)
+		if err != nil && w.life.Err() != nil {
+			err = rpctypes.ErrGRPCStopped
+		}
+		return reply, err
+	}
+}
+
+// registrar returns a registrar that adds services to r and tracks their waiting methods.
+func (w *waiters) registrar(r grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return trackingRegistrar{r, w}
+}
+
+type trackingRegistrar struct {
+	next    grpc.ServiceRegistrar
+	waiters *waiters
+}
+
+func (r trackingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	tracked := *desc
+	tracked.Methods = slices.Clone(desc.Methods)
+	for i, m := range tracked.Methods {
+		if m.MethodName == "Lock" || m.MethodName == "Campaign" {
+			tracked.Methods[i].Handler = r.waiters.track(m.Handler)
+		}
+	}
+	r.next.RegisterService(&tracked, impl)
+}

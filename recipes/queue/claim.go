@@ -248,7 +248,7 @@ func (c *Consumer) clarify(ctx context.Context, lanes [][]sdk.KV) ([]*Item, erro
 		case <-ctx.Done():
 			for _, item := range some {
 				item.end(ErrSettled)
-				_ = item.release(c.ctx) // else Close does
+				_ = item.insistOnRelease(c.ctx) // else Close does
 			}
 		}
 	}) {

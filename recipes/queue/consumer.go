@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
@@ -19,7 +19,11 @@ type Consumer struct {
 	session *sdk.Session
 	mark    string // stands while the session lives, or until Close
 	rev     int64  // its create revision
+	limit   int    // of attempts
 	window  window
+
+	presence atomic.Pointer[presence]
+	pouncing atomic.Int32 // goroutines that are claiming directly
 
 	ctx    context.Context // the session's, until Close
 	cancel context.CancelCauseFunc
@@ -36,7 +40,8 @@ type Consumer struct {
 
 // Join makes a consumer. It should be closed before its session.
 func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
-	c := &Consumer{q: q, session: s, mark: fmt.Sprintf("%s%x-%016x", working, s.Lease(), rand.Uint64())}
+	c := &Consumer{q: q, session: s, limit: q.maxAttempts}
+	c.mark = fmt.Sprintf("%s%x-%016x%s%d", working, s.Lease(), rand.Uint64(), limitTag, c.limit)
 	key := q.at(marks, c.mark)
 	r, _, err := settle.Txn(ctx, q.client, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(key, "=", 0)},
@@ -44,6 +49,9 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key)},
 	})
 	s.Heed(err)
+	if errors.Is(err, sdk.ErrUnknownOutcome) {
+		go q.discard(s, key) //nolint:contextcheck // it lasts as long as the session
+	}
 	if err == nil {
 		err = s.Err()
 	}
@@ -52,11 +60,17 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	}
 	kv, _ := r.Results[1].Get.First()
 	c.rev = kv.CreateRevision
-	c.mu.items, c.mu.seats.taken = map[claimID]*Item{}, map[int]chan handover{}
+	c.mu.items, c.mu.seats.taken = map[claimID]*Item{}, map[string]chan handover{}
 	q.saw(r.Header.Revision)
 	c.ctx, c.cancel = s.Derive()
-	c.spawn(c.keepHouse)
+	c.presence.Store(&presence{opened: make(chan struct{})})
+	c.spawn(c.stayPresent)
 	return c, nil
+}
+
+// discard deletes the mark of a Join that failed with an unknown outcome.
+func (q *Queue) discard(s *sdk.Session, key string) {
+	_, _, _ = settle.WaitTxn(s.Context(), q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(key)}}) // else it ends with the session
 }
 
 // spawn runs what Close waits for; false if it is too late.
@@ -81,11 +95,11 @@ func (c *Consumer) awaited() (over func()) {
 	return c.wg.Done
 }
 
-// closeTime bounds what Close does with the store. What is left then ends with the session.
+// closeTime bounds how long Close waits for the store.
 const closeTime = 5 * time.Second
 
-// Close gives back what is claimed and not acked, without counting the attempt. What it can't give back within 5 s goes
-// back when the session ends. It may be called again.
+// Close gives back what is claimed and not acked, without counting the attempt. It waits for 5 s at most; during
+// an outage the rest continues in the background until the session ends. It may be called again.
 func (c *Consumer) Close() {
 	c.mu.Lock()
 	if c.mu.closed {
@@ -101,25 +115,38 @@ func (c *Consumer) Close() {
 	if c.session.Err() != nil {
 		return // whoever keeps house gives all of it back
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), closeTime)
-	defer cancel()
 	for _, item := range open {
 		item.end(ErrClosed)
 	}
+	left := make(chan struct{})
+	go func() {
+		defer close(left)
+		c.leave(c.session.Context(), kept)
+	}()
+	select {
+	case <-left:
+	case <-time.After(closeTime):
+	}
+}
+
+// leave gives back all claims but kept, and deletes the consumer's keys. It waits through an outage.
+func (c *Consumer) leave(ctx context.Context, kept string) {
 	// Some may have been handed over that nobody has seen yet.
 	seats := sdk.OpDelete(c.q.at(waiting, c.mark, "/"), sdk.WithPrefix())
-	r, _, err := settle.Txn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(c.q.at(held, c.mark, "/"), sdk.WithPrefix())}})
+	r, _, err := settle.WaitTxn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(c.q.at(held, c.mark, "/"), sdk.WithPrefix())}})
 	if err == nil {
+		var releasing sync.WaitGroup
 		for _, claim := range r.Results[1].Get.KVs {
 			if s, err := decode(claim); err == nil && claim.Key != kept {
 				item := c.own(s, claim)
 				item.end(ErrClosed)
-				_ = item.release(ctx)
+				releasing.Go(func() { _ = item.insistOnRelease(ctx) }) // else the keeper returns it
 			}
 		}
+		releasing.Wait()
 	}
 	if kept == "" {
-		_, _, _ = settle.Txn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}})
+		_, _, _ = settle.WaitTxn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}})
 	}
 }
 
@@ -137,8 +164,8 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 	ctx, cancel := c.join(ctx)
 	defer cancel()
 	n = max(1, min(n, batchLen))
-	for {
-		some, err := c.claim(ctx, n)
+	for first := true; ; first = false {
+		some, err := c.claim(ctx, n, first)
 		if len(some) > 0 {
 			return some, nil
 		}
@@ -151,15 +178,22 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 	}
 }
 
+// maxPouncing is how many goroutines of a consumer claim directly at once. More would mostly
+// compete with each other.
+const maxPouncing = 4
+
 // claim takes what is there if that is likely to succeed: to compete for a few items would cost all who do. Otherwise it
 // waits for its turn.
-func (c *Consumer) claim(ctx context.Context, n int) ([]*Item, error) {
+func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, err error) {
 	if c.window.plenty() {
-		if some, _, err := c.pounce(ctx, n); err != nil || len(some) > 0 {
+		if c.pouncing.Add(1) <= maxPouncing {
+			some, _, err = c.pounce(ctx, n)
+		}
+		if c.pouncing.Add(-1); err != nil || len(some) > 0 {
 			return some, err
 		}
 	}
-	return c.await(ctx, n)
+	return c.await(ctx, n, first)
 }
 
 // TryClaim claims up to n items, 30 at most, and returns none if there are none.
@@ -204,27 +238,8 @@ func (c *Consumer) over(ctx context.Context, err error) error {
 		return c.q.describe(context.Cause(c.ctx))
 	case ctx.Err() != nil:
 		return c.q.describe(context.Cause(ctx))
-	case err == nil, settle.Passing(err), errors.Is(err, sdk.ErrCompacted), errors.Is(err, line.ErrGone):
+	case err == nil, settle.Passing(err), errors.Is(err, sdk.ErrCompacted), errors.Is(err, errRetry):
 		return nil
 	}
 	return c.q.describe(err)
-}
-
-// keepHouse does what one of the consumers does for all, if no other does so already.
-func (c *Consumer) keepHouse() {
-	for c.ctx.Err() == nil {
-		place, err := line.Enter(c.ctx, line.Config{Session: c.session, Prefix: c.q.at(keepers)})
-		for err == nil && c.ctx.Err() == nil {
-			if err = c.q.keep(c.ctx); c.over(c.ctx, err) == nil {
-				err = nil
-				settle.Pause(c.ctx, 50*time.Millisecond)
-			}
-		}
-		if place != nil {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), closeTime)
-			_ = place.Leave(ctx) // else it ends with the session
-			cancel()
-		}
-		settle.Pause(c.ctx, time.Second)
-	}
 }

@@ -3,7 +3,6 @@ package queue
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/musterhq/muster/sdk"
 )
@@ -17,7 +16,8 @@ func (i *Item) Detach() {
 	i.c.Close()
 }
 
-// Resume returns an item that was detached under the session's lease, or ErrNotHeld.
+// Resume returns an item that was detached under the session's lease, or ErrNotHeld. The item
+// keeps the limit of attempts that it was claimed with, unless q has [WithMaxAttempts].
 func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, error) {
 	claims := q.at(held, working, fmt.Sprintf("%x-", s.Lease()))
 	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet(claims, sdk.WithPrefix()), sdk.OpGet(q.at(items, id))}})
@@ -32,7 +32,10 @@ func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, e
 		if err != nil {
 			return nil, err
 		}
-		c := &Consumer{q: q, session: s, ctx: s.Context(), mark: strings.TrimSuffix(strings.TrimPrefix(dir(claim.Key), q.at(held)), "/")}
+		c := &Consumer{q: q, session: s, ctx: s.Context(), mark: q.markOf(claim.Key), limit: q.maxAttempts}
+		if !q.hasMaxAttempts {
+			c.limit = q.limitOf(c.mark)
+		}
 		item := c.own(state, claim)
 		if far, _ := r.Results[1].Get.First(); state.far {
 			item.Value = far.Value

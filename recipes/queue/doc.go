@@ -3,22 +3,12 @@
 //	q := queue.New(client, "mail")
 //	ids, err := q.Put(ctx, queue.Message{Value: letter})
 //
-//	c, err := q.Join(ctx, session)
-//	if err != nil {
-//		return err
-//	}
-//	defer c.Close()
-//	for {
-//		item, err := c.Claim(ctx) // waits for one
-//		if err != nil {
-//			return err
-//		}
-//		if err := send(item.Context(), item.Value); err != nil {
-//			item.Nack(ctx, time.Minute, err.Error()) // again in a minute
-//		} else {
-//			item.Ack(ctx) // done
-//		}
-//	}
+//	err = queue.Work(ctx, q, 8, func(ctx context.Context, item *queue.Item) error {
+//		return send(ctx, item.Value) // nil acks the item; an error retries it later
+//	})
+//
+// [Work] is a complete worker pool. For more control, [Queue.Join] the queue with a session, and
+// call [Consumer.Claim], [Item.Ack] and [Item.Nack].
 //
 // # What it promises
 //
@@ -36,15 +26,17 @@
 //
 // # When something fails
 //
-//   - A consumer dies or is stopped: its items, with one that was handed to it while it waited, are claimable again once its
-//     lease has ended, at most its TTL later.
-//   - The keeper (see below) is stopped: new items wait until its session ends, or a busy one comes by.
+//   - A consumer dies or is stopped: its items are claimable again once its lease has ended, at most its TTL later.
+//   - A consumer dies, is stopped or loses its permission while it waits or is the keeper (see below): it delays items
+//     for 5 s at most, whatever its TTL, and uses up no attempt. The exception is a consumer that dies within about two
+//     seconds of its last item: items that reach it in the next 5 s count as claimed.
 //   - The answer to a Put is lost: the history of the store tells whether it was executed, so it is neither lost nor
 //     doubled. If that history is compacted already, the error is sdk.ErrUnknownOutcome; a [Message] with a DedupID can be put again
 //     without harm.
 //   - The answer to a claim or an ack is lost: it is asked for until it is known.
 //   - A consumer's session is lost: [Item.Context] ends before another can claim the item, and Ack returns [ErrNotHeld] if one did.
-//   - Members can't be reached: Claim goes on trying until its ctx or the session ends; everything else returns the error.
+//   - Members can't be reached: Work goes on trying until its ctx ends, and Claim until its ctx or the session ends;
+//     everything else returns the error.
 //
 // # How it works
 //
@@ -54,6 +46,7 @@
 //	ready/ID       it may be claimed; IDs sort in the order of service
 //	held/MARK/ID   it may not until marks/MARK is gone: a consumer's claim, or a delay
 //	marks/MARK     bound to the consumer's lease, or to one that ends when the delay is over
+//	present/MARK   bound to a second lease of the consumer, of 5 s, as are its keys under waiting/ and keepers/
 //	waiting/MARK/N a consumer waits for an item
 //	dead/ID        a dead letter
 //	dedup/ID       a de-duplication ID, for five minutes
@@ -61,6 +54,7 @@
 // While items are ready, consumers claim them directly, a few places apart when they compete. A consumer that finds nothing waits
 // until an item is claimed in its name. One consumer, the keeper, hands ready items to waiting consumers in batches, and returns
 // the items whose marks are gone. Each transaction has conditions, so several keepers at once do no harm.
+// An item for an idle consumer is only an offer until the consumer accepts it, and is withdrawn when present/MARK is gone.
 //
 // # Concurrency
 //

@@ -1,5 +1,27 @@
 package queue
 
+import (
+	"context"
+	"iter"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// Stored is like Peek, but leaves out the items that a keeper has yet to move to ready/.
+func (q *Queue) Stored(ctx context.Context) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		r, err := q.client.Get(ctx, q.at(ready), sdk.WithPrefix())
+		if err != nil {
+			yield(Entry{}, err)
+		}
+		for _, kv := range r.KVs {
+			if e, _, err := q.entry(ctx, kv); !yield(e, err) {
+				return
+			}
+		}
+	}
+}
+
 // Remembered is how many items the consumer keeps in memory.
 func (c *Consumer) Remembered() int {
 	c.mu.Lock()

@@ -86,7 +86,13 @@ func (c *Consumer) own(s state, claim sdk.KV) *Item {
 func (i *Item) Context() context.Context { return i.ctx }
 
 // Token is greater than that of every earlier claim of this item.
-func (i *Item) Token() sdk.Token { return sdk.Token{Revision: i.rev} }
+func (i *Item) Token() sdk.Token {
+	var offered int64
+	if _, err := fmt.Sscanf(i.key[len(dir(i.key)):], acceptedAt+"%d"+handed, &offered); err == nil {
+		return sdk.Token{Revision: offered}
+	}
+	return sdk.Token{Revision: i.rev}
+}
 
 // Guard gives the compares to put into a transaction's If, so that it does nothing once the item was given back.
 func (i *Item) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpMod(i.key, "=", i.rev)} }
@@ -182,7 +188,7 @@ func (i *Item) settle(ctx context.Context, d *settle.Duty, how func(context.Cont
 
 func (i *Item) ack(ctx context.Context) error {
 	item := i.c.q.at(items, i.ID)
-	r, doubt, err := settle.Txn(ctx, i.c.q.client, sdk.Txn{
+	r, doubt, err := i.c.q.settleMerged(ctx, sdk.Txn{
 		If:   i.Guard(),
 		Then: []sdk.Op{sdk.OpDelete(i.key), sdk.OpDelete(item)},
 		Else: []sdk.Op{sdk.OpGet(item, sdk.WithKeysOnly()), sdk.OpGet(i.c.q.at(marks, i.c.mark), sdk.WithKeysOnly())},
@@ -218,18 +224,25 @@ func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) err
 // release gives the item back as if it had not been claimed.
 func (i *Item) release(ctx context.Context) error { return i.giveBack(ctx, 0, i.state.reason, false) }
 
+// insistOnRelease is like release, but waits through an outage.
+func (i *Item) insistOnRelease(ctx context.Context) error {
+	_, err := settle.Retry(ctx, func() (struct{}, error) { return struct{}{}, i.release(ctx) })
+	return err
+}
+
 func (i *Item) giveBack(ctx context.Context, delay time.Duration, reason string, counts bool) error {
 	q, s := i.c.q, i.state
 	s.reason = reason
 	if simbug.On(simbug.BackAtOnce) {
 		delay = 0
 	}
+	limit := i.c.limit
 	if !counts {
-		s.attempts--
+		s.attempts, limit = s.attempts-1, 0
 	}
 	for {
 		t := sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpDelete(i.key)}}
-		switch place := q.after(s); {
+		switch place := after(s, limit); {
 		case delay > 0 && place == ready:
 			mark, op, err := q.delay(ctx, delay)
 			if err != nil {
@@ -251,8 +264,8 @@ func (i *Item) giveBack(ctx context.Context, delay time.Duration, reason string,
 }
 
 // after is where an item goes after an attempt.
-func (q *Queue) after(s state) string {
-	if q.maxAttempts > 0 && s.attempts >= q.maxAttempts {
+func after(s state, limit int) string {
+	if limit > 0 && s.attempts >= limit {
 		return dead
 	}
 	return ready

@@ -107,6 +107,7 @@ func TestTheKeeper(t *testing.T) {
 		keeper := r.keys("q/keepers/")
 		r.revoke(dies)
 		r.ends(call, "a2", nil)
+		dies.Close()
 		r.equal(len(r.keys("q/keepers/")), len(keeper)-1)
 	})
 	run(t, "doesn't forget a failure over what it hears at the same time", func(r *rig) {

@@ -16,6 +16,7 @@ const (
 	ready   = "ready/"
 	held    = "held/"
 	marks   = "marks/"
+	present = "present/" // the consumers that have renewed their short lease
 	dead    = "dead/"
 	dedup   = "dedup/"
 	waiting = "waiting/" // the seats of those who found nothing
@@ -35,6 +36,37 @@ func (q *Queue) at(parts ...string) string { return q.prefix + strings.Join(part
 // handed stands before and after the seat in the last part of a key: held/MARK/+SEAT+ID was handed to who waited there, and
 // held/MARK/ID claimed. Only the former is news to the consumer.
 const handed = "+"
+
+// standby begins the name of a seat whose consumer may have died. An item that is handed over there
+// is only an offer, held/MARK/+?SEAT+ID, which the consumer accepts by renaming it to
+// held/MARK/=SEAT+ID. In strict order the name is held/MARK/@REVISION+ID, with the revision of the
+// offer, which remains the item's token.
+const (
+	standby    = "?"
+	accepted   = "="
+	acceptedAt = "@"
+)
+
+// offers returns the prefix of the items that are offered to a consumer.
+func (q *Queue) offers(mark string) string { return q.at(held, mark, "/", handed, standby) }
+
+// markOf returns the mark of a key under held/.
+func (q *Queue) markOf(key string) string {
+	return strings.TrimSuffix(strings.TrimPrefix(dir(key), q.at(held)), "/")
+}
+
+// limitTag precedes the consumer's limit of attempts at the end of its mark. The limit thus applies
+// to its claims whoever returns them. The marks of earlier releases have none.
+const limitTag = "-max"
+
+// limitOf returns the limit of attempts for the claims under a mark.
+func (q *Queue) limitOf(mark string) int {
+	_, tag, _ := strings.Cut(mark, limitTag)
+	if n, err := strconv.Atoi(tag); err == nil {
+		return n
+	}
+	return q.maxAttempts
+}
 
 // base is the ID that a key ends with.
 func base(key string) string { return key[strings.LastIndexAny(key, "/"+handed)+1:] }

@@ -3,6 +3,8 @@ package queue
 import (
 	"context"
 	"iter"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/simbug"
@@ -25,16 +27,28 @@ func (q *Queue) Peek(ctx context.Context) iter.Seq2[Entry, error] { return q.lis
 // Dead yields the dead letters.
 func (q *Queue) Dead(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, dead) }
 
-func (q *Queue) list(ctx context.Context, dir string) iter.Seq2[Entry, error] {
+// list yields the items of a place, including those that a keeper has yet to move there.
+func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		for from := q.at(dir); ; {
-			r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.at(dir))), sdk.WithLimit(batchLen))
+		var orphans []sdk.KV
+		for from, first := q.at(place), true; ; first = false {
+			r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.at(place))), sdk.WithLimit(batchLen))
+			if err == nil && first {
+				orphans, err = q.boundFor(ctx, place, r.Header.Revision)
+			}
 			if err != nil {
 				yield(Entry{}, q.describe(err))
 				return
 			}
-			for _, kv := range r.KVs {
-				from = kv.Key + "\x00"
+			n := len(orphans)
+			if r.More {
+				from = r.KVs[len(r.KVs)-1].Key + "\x00"
+				n, _ = slices.BinarySearchFunc(orphans, sdk.KV{Key: from}, byKey)
+			}
+			page := slices.Concat(r.KVs, orphans[:n])
+			orphans = orphans[n:]
+			slices.SortFunc(page, byKey)
+			for _, kv := range slices.CompactFunc(page, func(a, b sdk.KV) bool { return a.Key == b.Key }) {
 				e, ok, err := q.entry(ctx, kv)
 				if !ok && err == nil {
 					continue // done meanwhile
@@ -48,6 +62,19 @@ func (q *Queue) list(ctx context.Context, dir string) iter.Seq2[Entry, error] {
 			}
 		}
 	}
+}
+
+func byKey(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) }
+
+// boundFor returns the keys that a keeper would add to a place at revision rev, in order.
+func (q *Queue) boundFor(ctx context.Context, place string, rev int64) (kvs []sdk.KV, err error) {
+	err = q.eachOrphan(ctx, rev, func(kv sdk.KV, next string, s state) {
+		if next == place {
+			kvs = append(kvs, sdk.KV{Key: q.at(place, base(kv.Key)), Value: s.encode()})
+		}
+	})
+	slices.SortFunc(kvs, byKey)
+	return kvs, err
 }
 
 func (q *Queue) entry(ctx context.Context, place sdk.KV) (Entry, bool, error) {
@@ -87,6 +114,9 @@ func (q *Queue) Drop(ctx context.Context, ids ...string) (int, error) {
 
 // bury does away with dead letters, and does with each what then says.
 func (q *Queue) bury(ctx context.Context, ids []string, then func(string, state) sdk.Op) (n int, err error) {
+	if _, err := q.tidy(ctx); err != nil { // dead letters may still be under held/
+		return 0, q.describe(err)
+	}
 	if len(ids) == 0 {
 		for e, err := range q.Dead(ctx) {
 			if err != nil {
@@ -119,45 +149,4 @@ func (q *Queue) bury(ctx context.Context, ids []string, then func(string, state)
 		}
 	}
 	return n, nil
-}
-
-// Stats is a queue at one moment.
-type Stats struct {
-	Ready   int64 // can be claimed
-	Working int64 // claimed
-	Delayed int64
-	Dead    int64
-	// Consumers that have joined and live.
-	Consumers int64
-	// Oldest is how long ago the oldest ready item was put, as far as the producers' clocks and this one agree.
-	Oldest time.Duration
-}
-
-// Stats counts.
-func (q *Queue) Stats(ctx context.Context) (Stats, error) {
-	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
-		count(q.at(ready)), count(q.at(held, working)), count(q.at(held, delayed)), count(q.at(dead)), count(q.at(marks, working)),
-	}})
-	if err != nil {
-		return Stats{}, q.describe(err)
-	}
-	n := func(i int) int64 { return r.Results[i].Get.Count }
-	s := Stats{Ready: n(0), Working: n(1), Delayed: n(2), Dead: n(3), Consumers: n(4)}
-	// The first of each priority is its oldest.
-	for from := q.at(ready); ; {
-		r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.at(ready))), sdk.WithLimit(1))
-		if err != nil {
-			return s, q.describe(err)
-		}
-		kv, ok := r.First()
-		if !ok {
-			return s, nil
-		}
-		first, err := decode(kv)
-		if err != nil {
-			return s, err
-		}
-		s.Oldest = max(s.Oldest, time.Since(first.put))
-		from = sdk.PrefixEnd(kv.Key[:len(q.at(ready))+priorityLen])
-	}
 }

@@ -78,7 +78,11 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		r, err := q.client.Txn(ctx, b.txn)
+		send := q.client.Txn
+		if len(ms) == 1 && len(b.txn.Then) == 2 && len(ms[0].Value) <= nearLen { // it writes only its own keys
+			send = q.merger.txn
+		}
+		r, err := send(ctx, b.txn)
 		switch {
 		case errors.Is(err, sdk.ErrUnknownOutcome):
 			executed, unclear := q.executed(ctx, b)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/expiry"
@@ -31,7 +32,10 @@ const DefaultMaxAttempts = 10
 type Option struct{ apply func(*Queue) }
 
 // WithMaxAttempts sets how often an item is claimed before it is a dead letter; 0 is without end.
-func WithMaxAttempts(n int) Option { return Option{func(q *Queue) { q.maxAttempts = n }} }
+// The limit of the consumer that made the last claim decides.
+func WithMaxAttempts(n int) Option {
+	return Option{func(q *Queue) { q.maxAttempts, q.hasMaxAttempts = n, true }}
+}
 
 // WithMaxDepth has Put refuse what would make more than n items, dead letters not counted.
 func WithMaxDepth(n int) Option { return Option{func(q *Queue) { q.maxDepth = n }} }
@@ -44,12 +48,17 @@ func WithStrictOrder() Option { return Option{func(q *Queue) { q.strict = true }
 func WithWorkTime(d time.Duration) Option { return Option{func(q *Queue) { q.workTime = d }} }
 
 // Queue is a queue by name, for producers and operators; consumers [Queue.Join] it.
+// Goroutines that share a Queue share transactions, which is faster than one Queue each.
 type Queue struct {
 	client *sdk.Client
 	prefix string // NAME/
 	leases *expiry.Leases
+	merger merger
+
+	substituting atomic.Bool // a waiter is dealing in place of the keeper
 
 	maxAttempts, maxDepth int
+	hasMaxAttempts        bool // WithMaxAttempts was given
 	strict                bool
 	workTime              time.Duration
 
@@ -63,6 +72,7 @@ type Queue struct {
 // New names a queue; nothing is sent yet. A slash at the end of name makes no difference.
 func New(c *sdk.Client, name string, opts ...Option) *Queue {
 	q := &Queue{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c), maxAttempts: DefaultMaxAttempts}
+	q.merger.client = c
 	for _, o := range opts {
 		o.apply(q)
 	}

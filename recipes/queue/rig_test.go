@@ -96,7 +96,11 @@ func (r *rig) compact() {
 }
 
 // stopKeeper puts one who does nothing first in the line of keepers.
-func (r *rig) stopKeeper() { r.set("q/keepers/stopped", "") }
+func (r *rig) stopKeeper() {
+	s := recipetest.Session(r.T, r.store, sdk.WithTTL(time.Hour))
+	_, err := r.store.Put(r.Context(), "q/keepers/stopped", nil, sdk.WithLease(s.Lease()))
+	r.is(err, nil)
+}
 
 // join makes a consumer; the first is the keeper.
 func (r *rig) join(q *queue.Queue) *worker {
@@ -163,7 +167,7 @@ func (r *rig) lists(entries iter.Seq2[queue.Entry, error], want string) {
 func (r *rig) ready(want string) {
 	r.Helper()
 	pass(moment)
-	r.lists(r.other.Peek(r.Context()), want)
+	r.lists(r.other.Stored(r.Context()), want)
 }
 
 // waiter is a call of ClaimUpTo.

@@ -1,0 +1,147 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// Stats is a queue at one moment. An item whose delay is over or whose consumer has died counts as
+// ready or dead, even if no consumer has moved it yet.
+type Stats struct {
+	Ready   int64 // can be claimed
+	Working int64 // claimed
+	Delayed int64
+	Dead    int64
+	// Consumers that have joined and live.
+	Consumers int64
+	// Oldest is how long ago the oldest ready item was put, as far as the producers' clocks and this one agree.
+	Oldest time.Duration
+}
+
+// Stats counts the items and consumers. It needs only the permission to read.
+func (q *Queue) Stats(ctx context.Context) (Stats, error) {
+	for {
+		s, err := q.stats(ctx)
+		if !errors.Is(err, sdk.ErrCompacted) {
+			return s, q.describe(err)
+		}
+	}
+}
+
+func (q *Queue) stats(ctx context.Context) (Stats, error) {
+	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
+		count(q.at(ready)), count(q.at(held, working)), count(q.at(held, delayed)), count(q.at(dead)), count(q.at(marks, working)),
+	}})
+	if err != nil {
+		return Stats{}, err
+	}
+	n := func(i int) int64 { return r.Results[i].Get.Count }
+	s := Stats{Ready: n(0), Working: n(1), Delayed: n(2), Dead: n(3), Consumers: n(4)}
+	if s.Working+s.Delayed > 0 {
+		err = q.eachOrphan(ctx, r.Header.Revision, func(kv sdk.KV, place string, st state) {
+			if strings.HasPrefix(kv.Key, q.at(held, working)) {
+				s.Working--
+			} else {
+				s.Delayed--
+			}
+			if place == dead {
+				s.Dead++
+				return
+			}
+			s.Ready++
+			s.Oldest = max(s.Oldest, time.Since(st.put))
+		})
+		if err != nil {
+			return Stats{}, err
+		}
+	}
+	// The first of each priority is its oldest.
+	for from := q.at(ready); ; {
+		r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.at(ready))), sdk.WithLimit(1))
+		kv, ok := r.First()
+		if err != nil || !ok {
+			return s, err
+		}
+		first, err := decode(kv)
+		if err != nil {
+			return s, err
+		}
+		s.Oldest = max(s.Oldest, time.Since(first.put))
+		from = sdk.PrefixEnd(kv.Key[:len(q.at(ready))+priorityLen])
+	}
+}
+
+// span is the keys from start up to, but not including, end.
+type span struct{ start, end string }
+
+// eachOrphan visits the items that a keeper would take out of held/ at revision rev, with the place
+// and the state that it would give them.
+func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV, place string, s state)) error {
+	spans, err := q.orphanSpans(ctx, rev)
+	if err != nil {
+		return err
+	}
+	for some := range slices.Chunk(spans, 100) {
+		var t sdk.Txn
+		for _, sp := range some {
+			t.Then = append(t.Then, sdk.OpGet(sp.start, sdk.WithRange(sp.end), sdk.WithRev(rev), sdk.WithCountOnly()))
+		}
+		counts, err := q.client.Txn(ctx, t)
+		if err != nil {
+			return err
+		}
+		for i, sp := range some {
+			for more := counts.Results[i].Get.Count > 0; more; {
+				r, err := q.client.Get(ctx, sp.start, sdk.WithRange(sp.end), sdk.WithRev(rev), sdk.WithLimit(1000))
+				if err != nil {
+					return err
+				}
+				for _, kv := range r.KVs {
+					place, s, err := q.orphaned(kv)
+					if err != nil {
+						return err
+					}
+					visit(kv, place, s)
+					sp.start = kv.Key + "\x00"
+				}
+				more = r.More
+			}
+		}
+	}
+	return nil
+}
+
+// orphanSpans returns the parts of held/ that belong to no mark, or are offers to absent consumers.
+func (q *Queue) orphanSpans(ctx context.Context, rev int64) ([]span, error) {
+	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
+		sdk.OpGet(q.at(marks), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),
+		sdk.OpGet(q.at(present), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),
+	}})
+	if err != nil {
+		return nil, err
+	}
+	isPresent := map[string]bool{}
+	for _, kv := range r.Results[1].Get.KVs {
+		isPresent[strings.TrimPrefix(kv.Key, q.at(present))] = true
+	}
+	var spans []span
+	var folders []string
+	for _, kv := range r.Results[0].Get.KVs {
+		mark := strings.TrimPrefix(kv.Key, q.at(marks))
+		folders = append(folders, q.at(held, mark, "/"))
+		if offers := q.offers(mark); strings.HasPrefix(mark, working) && !isPresent[mark] {
+			spans = append(spans, span{offers, sdk.PrefixEnd(offers)})
+		}
+	}
+	slices.Sort(folders)
+	start := q.at(held)
+	for _, folder := range folders {
+		spans, start = append(spans, span{start, folder}), sdk.PrefixEnd(folder)
+	}
+	return append(spans, span{start, sdk.PrefixEnd(q.at(held))}), nil
+}

@@ -27,11 +27,11 @@ type queueStats struct {
 }
 
 func (c *call) queue() *queue.Queue {
-	attempts, ok := c.numbers[maxAttempts]
-	if !ok {
-		attempts = maxAttempts.otherwise
+	opts := []queue.Option{queue.WithMaxDepth(int(c.numbers[maxDepth]))}
+	if c.query.Has(maxAttempts.name) { // otherwise a nack keeps the limit of its claim
+		opts = append(opts, queue.WithMaxAttempts(int(c.numbers[maxAttempts])))
 	}
-	return queue.New(c.cfg.Client, c.name, queue.WithMaxAttempts(int(attempts)), queue.WithMaxDepth(int(c.numbers[maxDepth])))
+	return queue.New(c.cfg.Client, c.name, opts...)
 }
 
 func (c *call) stats(ctx context.Context) error {

@@ -277,7 +277,7 @@ func (c *Consumer) found(lanes [][]sdk.KV) (some []*Item) {
 				})},
 			}
 			r, _, err := settle.Txn(c.ctx, c.q.client, ask)
-			for ; settle.Passing(err) && settle.Pause(c.ctx, 50*time.Millisecond); r, _, err = settle.Txn(c.ctx, c.q.client, ask) {
+			for ; unresolved(err) && settle.Pause(c.ctx, 50*time.Millisecond); r, _, err = settle.Txn(c.ctx, c.q.client, ask) {
 			}
 			if err == nil && r.Succeeded {
 				mine, _ := r.Results[0].Get.First()

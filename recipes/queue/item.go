@@ -135,7 +135,7 @@ func (i *Item) overdue() {
 		}
 		for {
 			err := i.giveBack(i.c.ctx, 0, "time for work was over", true)
-			if !settle.Passing(err) || !settle.Pause(i.c.ctx, 50*time.Millisecond) {
+			if !unresolved(err) || !settle.Pause(i.c.ctx, 50*time.Millisecond) {
 				return
 			}
 		}
@@ -178,7 +178,11 @@ func (i *Item) settle(ctx context.Context, d *settle.Duty, how func(context.Cont
 		defer i.c.awaited()()
 		ctx, cancel := context.WithTimeout(ctx, closeTime)
 		defer cancel()
-		return how(ctx)
+		err := how(ctx)
+		if unresolved(err) && !sdk.IsTransient(err) && ctx.Err() == nil { // the duty would end in doubt
+			err = how(ctx)
+		}
+		return err
 	})
 	if errors.Is(err, ErrNotHeld) {
 		return err
@@ -226,8 +230,11 @@ func (i *Item) release(ctx context.Context) error { return i.giveBack(ctx, 0, i.
 
 // insistOnRelease is like release, but waits through an outage.
 func (i *Item) insistOnRelease(ctx context.Context) error {
-	_, err := settle.Retry(ctx, func() (struct{}, error) { return struct{}{}, i.release(ctx) })
-	return err
+	for {
+		if err := i.release(ctx); !unresolved(err) || !settle.Pause(ctx, 50*time.Millisecond) {
+			return err
+		}
+	}
 }
 
 func (i *Item) giveBack(ctx context.Context, delay time.Duration, reason string, counts bool) error {

@@ -86,6 +86,12 @@ func (q *Queue) describe(err error) error {
 	return fmt.Errorf("queue %s: %w", strings.TrimSuffix(q.prefix, "/"), err)
 }
 
+// unresolved reports whether a write should be repeated: the error is transient, or it followed an
+// attempt with an unknown outcome, which only a repetition can clarify.
+func unresolved(err error) bool {
+	return sdk.IsTransient(err) || errors.Is(err, sdk.ErrUnknownOutcome)
+}
+
 // saw notes a revision the store has reached.
 func (q *Queue) saw(rev int64) {
 	q.mu.Lock()

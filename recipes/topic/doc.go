@@ -32,8 +32,9 @@
 // # What it costs
 //
 // A subscriber is one watch, and reads nothing; only one that fell behind the compaction of the store's history reads the
-// messages it missed. Publishers take turns: a topic takes as many publications a second as there are round trips to the
-// store in it, but each may have up to 100 messages.
+// messages it missed. A publication has up to 100 messages and takes one transaction. When publishers compete, one of
+// them appends the publications of all, which takes little more than one transaction each. Publications of more than 30
+// messages or 16 KiB retry until they win. Calls on one Topic take turns.
 //
 // # When something fails
 //

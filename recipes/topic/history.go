@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -34,7 +35,7 @@ func (s *subscription) checkNumbering(ctx context.Context, rev int64) error {
 	if s.seq <= 0 {
 		return nil
 	}
-	r, err := s.client.Get(ctx, s.log(s.seq), sdk.WithRange(s.log(s.seq+1)), sdk.WithRev(rev), sdk.WithKeysOnly())
+	r, err := settle.Get(ctx, s.client, s.log(s.seq), sdk.WithRange(s.log(s.seq+1)), sdk.WithRev(rev), sdk.WithKeysOnly())
 	if kv, ok := r.First(); err == nil && ok && s.anew(kv.CreateRevision) {
 		return errNewHistory
 	}
@@ -46,7 +47,7 @@ func (s *subscription) checkNumbering(ctx context.Context, rev int64) error {
 // revisions. If the revisions are not comparable either, it continues with the oldest message.
 func (s *subscription) rejoin(ctx context.Context) error {
 	history := s.client.History()
-	r, err := s.client.Get(ctx, s.prefix+"tail")
+	r, err := settle.Get(ctx, s.client, s.prefix+"tail")
 	if err != nil {
 		return err
 	}
@@ -60,7 +61,7 @@ func (s *subscription) rejoin(ctx context.Context) error {
 			return err
 		}
 	}
-	r, err = s.client.Get(ctx, s.all(), sdk.WithPrefix(), sdk.WithMinCreateRev(since), sdk.WithLimit(1), sdk.WithRev(rev), sdk.WithKeysOnly())
+	r, err = settle.Get(ctx, s.client, s.all(), sdk.WithPrefix(), sdk.WithMinCreateRev(since), sdk.WithLimit(1), sdk.WithRev(rev), sdk.WithKeysOnly())
 	if err != nil {
 		return err
 	}

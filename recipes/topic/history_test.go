@@ -113,3 +113,30 @@ func TestAPublisherNoticesAnotherTailAtTheSameRevision(t *testing.T) {
 		}
 	})
 }
+
+func TestAStoredCursorMissesNothingAfterARestore(t *testing.T) {
+	for _, opts := range []restore.Options{{}, {AdvanceRevision: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			m := membertest.Open(t)
+			prices := topic.New(m.Client(t), "t")
+			next := follower(t, prices, topic.FromOldest())
+			save := func() {
+				if err := prices.Save(t.Context(), "c", next(1)[0]); err != nil {
+					t.Fatal(err)
+				}
+			}
+			publish(t, prices, "a", "b")
+			save()
+			backup := m.View()
+			publish(t, prices, "c")
+			save()
+			save()
+			m.Replace(t, backup, opts)
+			fresh := topic.New(m.Client(t), "t")
+			publish(t, fresh, "x", "y")
+			if got := show(follower(t, fresh, topic.FromCursor("c"))(3)); got != "2:b 3:x 4:y" {
+				t.Errorf("%+v: got %q", opts, got)
+			}
+		})
+	}
+}

@@ -73,78 +73,111 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 	case <-ctx.Done():
 		return 0, t.describe(context.Cause(ctx))
 	}
-	for len(values) > 0 {
-		var lease []sdk.Option
+	e := entry{Version: entryVersion, Values: values, MaxCount: t.maxCount, MaxBytes: t.maxBytes}
+	for conflicts := 0; len(values) > 0; {
+		var seq int64
+		var err error
 		if t.maxAge > 0 {
-			id, err := t.leases.Lease(ctx, t.maxAge, max(t.maxAge/10, time.Second))
-			if err != nil {
+			if e.Lease, err = t.leases.Lease(ctx, t.maxAge, max(t.maxAge/10, time.Second)); err != nil {
 				return 0, t.describe(err)
 			}
-			lease = []sdk.Option{sdk.WithLease(id)}
 		}
-		done, err := t.append(ctx, values, lease)
-		if done {
-			break
+		if e.fitsInbox() && time.Since(t.crowded) < crowdedTime {
+			seq, err = t.submit(ctx, e)
+			conflicts = 0
+		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
+			// The first conflict only shows that somebody has published since the last call.
+			if conflicts++; conflicts > 1 {
+				t.crowded = time.Now()
+			}
 		}
-		if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) { // it ended meanwhile: take another
+		if seq > 0 {
+			return seq, nil
+		}
+		// If only the lease has ended meanwhile, take another.
+		if err != nil && (!errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, sdk.ErrUnknownOutcome)) {
 			return 0, t.describe(err)
 		}
 	}
 	return t.tail.Seq, nil
 }
 
-// append tries to publish behind the tail as it is known; false if that has moved, and is known anew.
-func (t *Topic) append(ctx context.Context, values [][]byte, lease []sdk.Option) (bool, error) {
-	size := int64(0)
-	for _, v := range values {
-		size += int64(len(v))
+// tailUnchanged returns the conditions that the tail is as last seen.
+func (t *Topic) tailUnchanged() []sdk.Cmp {
+	same := []sdk.Cmp{sdk.CmpMod(t.prefix+"tail", "=", t.mod)}
+	if t.raw != nil { // another history of the store may have another tail at the same revision
+		same = append(same, sdk.CmpValue(t.prefix+"tail", "=", t.raw))
 	}
-	next := t.tail.add(int64(len(values)), size, t.maxCount, t.maxBytes)
+	return same
+}
+
+// advance returns the operations that store the next tail and trim the log to it.
+func (t *Topic) advance(next tail, record []byte) []sdk.Op {
+	ops := []sdk.Op{sdk.OpPut(t.prefix+"tail", record)}
+	if next.Cut > max(t.tail.Cut, 1) {
+		ops = append(ops, sdk.OpDelete(t.all(), sdk.WithRange(t.log(next.Cut))))
+	}
+	return ops
+}
+
+// learn records the tail as it was read at a revision. kv is empty if there is none.
+func (t *Topic) learn(kv sdk.KV, rev int64) (err error) {
+	var now tail
+	if kv.Key != "" {
+		if now, err = parse(kv); err != nil {
+			return err
+		}
+	}
+	t.tail, t.mod, t.raw, t.seen = now, kv.ModRevision, kv.Value, rev
+	return nil
+}
+
+// append tries to publish behind the tail as it is known, and returns the number of the last
+// message. It returns 0 if the tail has moved or other publishers are waiting in the inbox.
+func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
+	before, nonce := t.tail.Seq, rand.Uint32()
+	next := t.tail.add(int64(len(e.Values)), e.size(), e.MaxCount, e.MaxBytes)
 	record, err := json.Marshal(next)
 	if err != nil {
-		return false, err
+		return 0, err
 	}
-	// The nonce tells one's own message from another's in the same place.
-	nonce, key := rand.Uint32(), t.prefix+"tail"
-	name := func(i int) string { return fmt.Sprintf("%s-%08x", t.log(t.tail.Seq+1+int64(i)), nonce) }
 	txn := sdk.Txn{
-		If:   []sdk.Cmp{sdk.CmpMod(key, "=", t.mod)},
-		Then: []sdk.Op{sdk.OpPut(key, record)},
-		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(t.log(t.tail.Seq+1)+"-", sdk.WithPrefix(), sdk.WithKeysOnly())},
+		If:   t.tailUnchanged(),
+		Then: t.advance(next, record),
+		Else: []sdk.Op{
+			sdk.OpGet(t.prefix + "tail"),
+			sdk.OpGet(t.log(before+1)+"-", sdk.WithPrefix(), sdk.WithKeysOnly()),
+			sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithCountOnly()),
+		},
 	}
-	if t.raw != nil { // another history of the store may have another tail at the same revision
-		txn.If = append(txn.If, sdk.CmpValue(key, "=", t.raw))
+	if e.fitsInbox() { // a publisher that keeps overtaking the inbox would starve it
+		txn.If = append(txn.If, sdk.CmpCreate(t.inbox(), "=", 0).WithPrefix())
 	}
-	for i, v := range values {
-		txn.Then = append(txn.Then, sdk.OpPut(name(i), v, lease...))
-	}
-	if next.Cut > max(t.tail.Cut, 1) {
-		txn.Then = append(txn.Then, sdk.OpDelete(t.all(), sdk.WithRange(t.log(next.Cut))))
+	for i, v := range e.Values {
+		txn.Then = append(txn.Then, sdk.OpPut(t.key(before+1+int64(i), nonce), v, sdk.WithLease(e.Lease)))
 	}
 	r, doubt, err := settle.Txn(ctx, t.client, txn)
 	if err != nil {
-		return false, err
+		return 0, err
 	}
 	if r.Succeeded {
-		t.tail, t.mod, t.raw = next, r.Header.Revision, record
-		return true, nil
+		t.tail, t.mod, t.raw, t.seen = next, r.Header.Revision, record, r.Header.Revision
+		return next.Seq, nil
 	}
-	kv, found := r.Results[0].Get.First()
-	var now tail
-	if found {
-		if now, err = parse(kv); err != nil {
-			return false, err
-		}
+	kv, _ := r.Results[0].Get.First()
+	if err := t.learn(kv, r.Header.Revision); err != nil {
+		return 0, err
 	}
 	first, there := r.Results[1].Get.First()
 	switch {
 	case !doubt:
-	case there && first.Key == name(0): // an earlier try was executed
-		t.tail, t.mod, t.raw = next, first.CreateRevision, record // others may have published since
-		return true, nil
-	case !there && now.Seq > t.tail.Seq:
-		return false, fmt.Errorf("%w: what was published then is trimmed already", sdk.ErrUnknownOutcome)
+	case there && first.Key == t.key(before+1, nonce): // an earlier try was executed
+		return next.Seq, nil
+	case !there && t.tail.Seq > before:
+		return 0, fmt.Errorf("%w: what was published then is trimmed already", sdk.ErrUnknownOutcome)
 	}
-	t.tail, t.mod, t.raw = now, kv.ModRevision, kv.Value
-	return false, nil
+	if r.Results[2].Get.Count > 0 {
+		t.crowded = time.Now()
+	}
+	return 0, nil
 }

@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -51,7 +52,7 @@ type subscription struct {
 // errLeft: the consumer has left the loop.
 var errLeft = errors.New("left")
 
-// Subscribe yields messages as they are published, and ends with ctx or another error. While the loop's body runs nothing
+// Subscribe yields messages as they are published, and ends with ctx or a permanent error. It waits through outages. While the loop's body runs nothing
 // is received, and the member holds the messages back.
 func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
@@ -75,7 +76,7 @@ func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, er
 
 func (s *subscription) start(ctx context.Context, from Start) error {
 	if from.cursor != "" {
-		r, err := s.client.Get(ctx, s.cursor(from.cursor))
+		r, err := settle.Get(ctx, s.client, s.cursor(from.cursor))
 		if err != nil {
 			return err
 		}
@@ -180,7 +181,7 @@ const page = 32
 // read yields what is kept of the messages that the history doesn't have any more, as of one revision, and goes on
 // behind that.
 func (s *subscription) read(ctx context.Context, oldest bool) error {
-	r, err := s.client.Get(ctx, s.prefix+"tail")
+	r, err := settle.Get(ctx, s.client, s.prefix+"tail")
 	if err != nil {
 		return err
 	}
@@ -209,7 +210,7 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 		if s.seq < 0 && !oldest {
 			opts = append(opts, sdk.WithMinCreateRev(s.next))
 		}
-		r, err := s.client.Get(ctx, from, opts...)
+		r, err := settle.Get(ctx, s.client, from, opts...)
 		if err != nil {
 			return err
 		}
@@ -248,7 +249,7 @@ func (s *subscription) behind(ctx context.Context, kept []sdk.KV, last, rev int6
 	if err != nil || m.Seq == 1 {
 		return err
 	}
-	before, err := s.client.Get(ctx, s.log(m.Seq-1), sdk.WithRange(s.log(m.Seq)), sdk.WithRev(rev), sdk.WithCountOnly())
+	before, err := settle.Get(ctx, s.client, s.log(m.Seq-1), sdk.WithRange(s.log(m.Seq)), sdk.WithRev(rev), sdk.WithCountOnly())
 	if err != nil || before.Count > 0 {
 		return err
 	}

@@ -36,6 +36,8 @@ func WithMaxAge(d time.Duration) Option { return Option{func(t *Topic) { t.maxAg
 //	NAME/log/SEQ-NONCE   a message; its value is the key's
 //	NAME/tail            the last number, and what trimming needs to know
 //	NAME/cursors/CURSOR  how far a subscriber is: SEQ REVISION
+//	NAME/inbox/ID        messages of a competing publisher that have no numbers yet
+//	NAME/receipts/ID     for a moment, the number that they were given
 type Topic struct {
 	client *sdk.Client
 	prefix string // NAME/
@@ -48,6 +50,11 @@ type Topic struct {
 	tail tail          // as last seen
 	mod  int64         // its revision
 	raw  []byte        // its stored form, or nil if there is no tail
+	seen int64         // the store's revision in the last response
+
+	crowded time.Time // when another publisher was last met
+	lease   int64     // for the inbox; 0 if there is none
+	granted time.Time
 }
 
 // New names a topic; nothing is sent yet. A slash at the end of name makes no difference.
@@ -101,6 +108,9 @@ func (t *Topic) cursor(name string) string { return t.prefix + "cursors/" + name
 
 // log is the key of a message without its nonce, and where those from seq on begin.
 func (t *Topic) log(seq int64) string { return fmt.Sprintf("%slog/%016x", t.prefix, seq) }
+
+// key is the key of a message. The nonce tells one's own message from another's in the same place.
+func (t *Topic) key(seq int64, nonce uint32) string { return fmt.Sprintf("%s-%08x", t.log(seq), nonce) }
 
 // all is what the keys of messages begin with.
 func (t *Topic) all() string { return t.prefix + "log/" }

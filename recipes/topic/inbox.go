@@ -1,0 +1,215 @@
+package topic
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Publishers that compete do not retry against each other. Each puts an entry under inbox/, and the
+// one that finds the inbox empty appends all entries to the log in one transaction (sequence.go).
+// The others watch for their receipt. Any publisher may do that work, since the transaction is
+// conditional, so one that dies delays the others only for their patience.
+
+const (
+	// Larger publications do not go through the inbox.
+	maxEntryValues = 30
+	maxEntryBytes  = 16 << 10
+
+	// crowdedTime is how long a publisher uses the inbox after it last met another one.
+	crowdedTime = time.Second
+	// entryTTL bounds how long the entry of a publisher that has died stays in the store.
+	entryTTL = 10 * time.Second
+	// patience is how long a publisher leaves its entry to others. It waits patienceEach longer
+	// for each entry in the inbox, so that they do not all step in at once.
+	patience     = 250 * time.Millisecond
+	patienceEach = 20 * time.Millisecond
+	// withdrawTime bounds the time spent on finding out what became of an entry.
+	withdrawTime = 10 * time.Second
+)
+
+// The value of a receipt is the number of the entry's last message, or one of these.
+const (
+	yourTurn  = "turn"
+	withdrawn = "withdrawn"
+)
+
+// entryVersion is the format of an entry.
+const entryVersion = 1
+
+// entry is a publication that waits for its numbers.
+type entry struct {
+	Version  int      `json:"version"`
+	Values   [][]byte `json:"values"`
+	Lease    int64    `json:"lease,omitempty"` // of the messages
+	MaxCount int64    `json:"max_count,omitempty"`
+	MaxBytes int64    `json:"max_bytes,omitempty"`
+}
+
+func (e entry) size() (n int64) {
+	for _, v := range e.Values {
+		n += int64(len(v))
+	}
+	return n
+}
+
+func (e entry) fitsInbox() bool { return len(e.Values) <= maxEntryValues && e.size() <= maxEntryBytes }
+
+func (t *Topic) inbox() string            { return t.prefix + "inbox/" }
+func (t *Topic) receipt(id string) string { return t.prefix + "receipts/" + id }
+
+// entryLease returns the lease for entries and their receipts. Nobody renews it.
+func (t *Topic) entryLease(ctx context.Context) (int64, error) {
+	if t.lease == 0 || time.Since(t.granted) > entryTTL/2 {
+		began := time.Now()
+		l, _, err := settle.Do(ctx, func() (sdk.Lease, error) { return t.client.Grant(ctx, entryTTL) })
+		if err != nil {
+			return 0, err
+		}
+		t.lease, t.granted = l.ID, began
+	}
+	return t.lease, nil
+}
+
+// submit publishes e through the inbox and returns the number of its last message. It returns 0
+// and no error if e was not published and should be tried again.
+func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
+	value, err := json.Marshal(e)
+	if err != nil {
+		return 0, err
+	}
+	lease, err := t.entryLease(ctx)
+	if err != nil {
+		return 0, err
+	}
+	id, since := fmt.Sprintf("%013x-%016x", t.seen, rand.Uint64()), t.seen
+	r, err := t.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
+		sdk.OpPut(t.inbox()+id, value, sdk.WithLease(lease)),
+		sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithCountOnly()),
+	}})
+	switch {
+	case err == nil:
+		var seq int64
+		since, t.seen = r.Header.Revision, r.Header.Revision
+		if seq, err = t.awaitReceipt(ctx, id, r.Results[1].Get.Count); seq > 0 {
+			return seq, nil
+		}
+	case errors.Is(err, sdk.ErrLeaseNotFound):
+		t.lease = 0
+		return 0, nil
+	case errors.Is(err, sdk.ErrTooManyRequests) && settle.Pause(ctx, 50*time.Millisecond):
+		return 0, nil
+	case !errors.Is(err, sdk.ErrUnknownOutcome):
+		return 0, err
+	}
+	seq, unclear := t.withdraw(ctx, id, since)
+	switch {
+	case unclear != nil:
+		return 0, fmt.Errorf("%w: %w", sdk.ErrUnknownOutcome, errors.Join(context.Cause(ctx), unclear))
+	case seq > 0:
+		return seq, nil
+	case ctx.Err() != nil:
+		return 0, context.Cause(ctx)
+	}
+	if err == nil || sdk.IsTransient(err) || errors.Is(err, context.DeadlineExceeded) {
+		return 0, nil
+	}
+	return 0, err
+}
+
+// awaitReceipt returns the number in the receipt of the entry id, which has just been put into an
+// inbox of so many entries. It returns 0 if it cannot tell what became of the entry.
+func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq int64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, entryTTL/2)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	since, gone := t.seen, false
+	if entries == 1 {
+		if seq, gone, err = t.sequence(ctx, id); seq > 0 || err != nil {
+			return seq, err
+		}
+	}
+	t.crowded = time.Now()
+	receipts := make(chan sdk.KV)
+	watching.Go(func() {
+		defer close(receipts)
+		for b, err := range t.client.Watch(ctx, t.receipt(id), sdk.WithRev(since+1), sdk.WithFilterDelete()) {
+			if err != nil {
+				return
+			}
+			select {
+			case receipts <- b.Events[len(b.Events)-1].KV:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	for {
+		select {
+		case kv, ok := <-receipts:
+			if !ok {
+				return 0, nil
+			}
+			if seq, err := strconv.ParseInt(string(kv.Value), 10, 64); err == nil {
+				t.seen, t.crowded = kv.ModRevision, time.Now()
+				return seq, nil
+			}
+		case <-time.After(patience + time.Duration(entries)*patienceEach):
+			if gone {
+				return 0, nil
+			}
+		}
+		if seq, gone, err = t.sequence(ctx, id); seq > 0 || err != nil {
+			return seq, err
+		}
+	}
+}
+
+// withdraw makes sure that the entry id is not published from now on, and returns its number if it
+// has been published after the revision since.
+func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, error) {
+	ctx, cancel := outlast.Context(ctx, outlast.Grace)
+	defer cancel()
+	ctx, cancel = context.WithTimeout(ctx, withdrawTime)
+	defer cancel()
+	// Without its lease the entry is deleted, and a request that is still under way fails.
+	lease := t.lease
+	t.lease = 0
+	_, err := settle.Retry(ctx, func() (struct{}, error) { return struct{}{}, t.client.Revoke(ctx, lease) })
+	if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
+		return 0, err
+	}
+	// A last value of the receipt marks how far its history must be read.
+	if lease, err = t.entryLease(ctx); err != nil {
+		return 0, err
+	}
+	defer func() {
+		t.lease = 0
+		_ = t.client.Revoke(ctx, lease) // else it runs out
+	}()
+	end := sdk.OpPut(t.receipt(id), []byte(withdrawn), sdk.WithLease(lease))
+	if _, _, err := settle.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{end}}); err != nil {
+		return 0, err
+	}
+	for b, err := range t.client.Watch(ctx, t.receipt(id), sdk.WithRev(since+1), sdk.WithFilterDelete()) {
+		if err != nil {
+			return 0, err
+		}
+		for _, e := range b.Events {
+			if seq, err := strconv.ParseInt(string(e.KV.Value), 10, 64); err == nil || string(e.KV.Value) == withdrawn {
+				return seq, nil
+			}
+		}
+	}
+	return 0, context.Cause(ctx)
+}

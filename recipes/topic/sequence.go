@@ -1,0 +1,134 @@
+package topic
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// maxOps is how many operations for entries fit in a transaction, beside those for the tail.
+	maxOps = 120
+	// maxEntries is how many entries that is at most: each needs a message, a receipt and a deletion.
+	maxEntries = maxOps / 3
+)
+
+// round is one transaction that moves entries from the inbox to the log.
+type round struct {
+	txn      sdk.Txn
+	tail     tail
+	record   []byte   // the stored form of tail
+	receipts []string // their keys
+	own      int64    // the number of the caller's last message; 0 if its entry is not included
+}
+
+// sequence appends the entries at the front of the inbox until that includes the entry id, and
+// returns the number of its last message. gone means that the entry has left the inbox otherwise.
+func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, err error) {
+	look := []sdk.Op{
+		sdk.OpGet(t.prefix + "tail"),
+		sdk.OpGet(t.inbox() + id),
+		sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithLimit(maxEntries)),
+	}
+	r, err := t.client.Txn(ctx, sdk.Txn{Then: look})
+	for alone := false; err == nil; {
+		end, _ := r.Results[0].Get.First()
+		if err := t.learn(end, r.Header.Revision); err != nil {
+			return 0, false, err
+		}
+		own, waiting := r.Results[1].Get.KVs, r.Results[2].Get.KVs
+		if len(own) == 0 {
+			return 0, true, nil
+		}
+		var next round
+		if next, err = t.plan(waiting, own[0].Key); alone || err == nil && next.tail.Seq == t.tail.Seq {
+			next, err = t.plan(own, own[0].Key)
+		}
+		if err != nil {
+			return 0, false, err
+		}
+		next.txn.Else = look
+		last := r
+		if r, err = t.client.Txn(ctx, next.txn); errors.Is(err, sdk.ErrLeaseNotFound) && !alone {
+			r, err, alone = last, nil, true // the lease of another publisher's messages has ended
+			continue
+		}
+		if err != nil || !r.Succeeded {
+			continue
+		}
+		t.tail, t.mod, t.raw, t.seen = next.tail, r.Header.Revision, next.record, r.Header.Revision
+		var successor []sdk.KV
+		if next.own > 0 {
+			successor = r.Results[len(r.Results)-1].Get.KVs
+		}
+		if t.finish(ctx, next.receipts, successor); next.own > 0 {
+			return next.own, false, nil
+		}
+		r, err = t.client.Txn(ctx, sdk.Txn{Then: look})
+	}
+	return 0, false, err
+}
+
+// plan returns the round for as many of the waiting entries as fit. It skips those that it cannot
+// read, which their publishers append themselves.
+func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
+	r.tail, r.txn.If = t.tail, t.tailUnchanged()
+	nonce := rand.Uint32()
+	for _, kv := range waiting {
+		var e entry
+		if json.Unmarshal(kv.Value, &e) != nil || e.Version != entryVersion || !e.fitsInbox() {
+			continue
+		}
+		next := r.tail.add(int64(len(e.Values)), e.size(), e.MaxCount, e.MaxBytes)
+		// A transaction cannot both put a message and trim it.
+		if len(r.txn.Then)+len(e.Values)+2 > maxOps || next.Cut > t.tail.Seq+1 {
+			break
+		}
+		for i, v := range e.Values {
+			r.txn.Then = append(r.txn.Then, sdk.OpPut(t.key(r.tail.Seq+1+int64(i), nonce), v, sdk.WithLease(e.Lease)))
+		}
+		// The caller's receipt is written too, in case the response is lost.
+		receipt := t.receipt(kv.Key[len(t.inbox()):])
+		r.txn.If = append(r.txn.If, sdk.CmpMod(kv.Key, "=", kv.ModRevision))
+		r.txn.Then = append(r.txn.Then, sdk.OpDelete(kv.Key), sdk.OpPut(receipt, strconv.AppendInt(nil, next.Seq, 10), sdk.WithLease(kv.Lease)))
+		r.tail, r.receipts = next, append(r.receipts, receipt)
+		if kv.Key == own {
+			r.own = next.Seq
+		}
+	}
+	if r.record, err = json.Marshal(r.tail); err != nil {
+		return r, fmt.Errorf("encode the tail: %w", err)
+	}
+	r.txn.Then = slices.Concat(r.txn.Then, t.advance(r.tail, r.record),
+		[]sdk.Op{sdk.OpGet(t.inbox(), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1))})
+	return r, nil
+}
+
+// finish deletes the receipts of a round, which their publishers read from the store's history,
+// and tells the publisher of the first remaining entry to take over.
+func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.KV) {
+	if len(receipts)+len(successor) > 1 {
+		t.crowded = time.Now()
+	}
+	var txn sdk.Txn
+	for _, key := range receipts {
+		txn.Then = append(txn.Then, sdk.OpDelete(key))
+	}
+	for _, kv := range successor {
+		txn.Then = append(txn.Then, sdk.OpTxn(sdk.Txn{
+			If:   []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)},
+			Then: []sdk.Op{sdk.OpPut(t.receipt(kv.Key[len(t.inbox()):]), []byte(yourTurn), sdk.WithLease(kv.Lease))},
+		}))
+	}
+	ctx, cancel := outlast.Context(ctx, outlast.Grace)
+	defer cancel()
+	_, _ = t.client.Txn(ctx, txn) // else the receipts end with their leases, and the successor's patience ends
+}

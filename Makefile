@@ -99,6 +99,10 @@ fuzz: ## each fuzz target for ten seconds; make fuzz FUZZTIME=2m ONLY=FuzzConfig
 recipes-chaos: ## the users of all recipes while members, clients and wires are maltreated: make recipes-chaos TIME=5m
 	$(GO) test ./cmd/muster/e2e -run TestRecipesUnderFaults -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
+.PHONY: examples-outage
+examples-outage: ## every example, built in a module of its own, through a 40 s outage, a rolling restart and a restore: two minutes
+	$(GO) test ./cmd/muster/e2e -run TestExamplesSurvive -v -count=1 -timeout 0 -args -examples $(ARGS)
+
 .PHONY: upgrades
 upgrades: ## one member and three are upgraded from every release, under load, beside old clients: make upgrades TIME=1m
 	$(GO) test ./cmd/muster/e2e -run TestClustersAreUpgraded -v -count=1 -timeout 0 -args -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
@@ -179,9 +183,9 @@ bench-discovery: build ## Muster's registry and Consul's, in turn: make bench-di
 	$(BIN)/muster bench compare-discovery --consul $(CONSUL) $(ARGS)
 
 .PHONY: bench-recipes
-bench-recipes: build ## Muster's queue beside etcd's own recipe, on a server that runs here: make bench-recipes ARGS='--endpoints 127.0.0.1:2379'
+bench-recipes: build ## queues, topics and locks against their goals, on a member of its own: about a minute
 	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/muster/bench/etcdrecipes
-	$(BIN)/muster bench queue --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
+	$(BIN)/muster bench recipes --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 
 .PHONY: agent-outage agent-restarts agent-footprint bench-proxy link-costs link-chaos
 agent-outage: ## agents through five minutes without the cluster, and 20 rounds of lost registrations

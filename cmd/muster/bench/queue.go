@@ -31,7 +31,7 @@ func queueCommand() *cobra.Command {
 		Long: `Put items into a queue and have them done by consumers that have a session each.
 
 An operation is one item that was put, claimed and acked; its latency counts from before the put. With --etcd-recipes the same is
-done afterwards by etcd's client with etcd's own recipe, on the same servers; 'make bench-recipes' builds that program and runs this.`,
+done afterwards by etcd's client with etcd's own recipe, on the same servers; 'make bench-recipes' builds that program.`,
 		Example: "  muster bench queue --consumers 50\n  muster bench queue --etcd-recipes bin/bench-etcd-recipes --total 2000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

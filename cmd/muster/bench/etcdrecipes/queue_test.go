@@ -1,6 +1,7 @@
 package etcdrecipes
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/json"
 	"flag"
@@ -37,11 +38,18 @@ func TestMain(m *testing.M) {
 	flag.Int64Var(&l.total, "total", 2000, "items; 0: as long as -duration says")
 	flag.DurationVar(&l.duration, "duration", 0, "how long to run; 0: until all is done")
 	flag.IntVar(&l.size, "val-size", 256, "bytes of an item")
+	locks := flag.Bool("locks", false, "compare locks instead of running the queue")
 	flag.Parse()
 	if l.endpoints == "" {
 		os.Exit(m.Run())
 	}
-	r, err := l.run()
+	var r any
+	var err error
+	if *locks {
+		r, err = compareLocks(context.Background(), l.endpoints, l.duration)
+	} else {
+		r, err = l.run()
+	}
 	if err == nil {
 		err = json.NewEncoder(os.Stdout).Encode(r)
 	}

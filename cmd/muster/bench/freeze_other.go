@@ -1,0 +1,14 @@
+//go:build !unix
+
+package bench
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+)
+
+func freeze(*os.Process, time.Duration) error {
+	return fmt.Errorf("stall the member: %w on this system", errors.ErrUnsupported)
+}

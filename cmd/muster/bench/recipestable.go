@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/cmd/muster/bench/process"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -25,7 +26,7 @@ const (
 	tablePublishers = 50
 	tableClients    = tableProducers + tableWorkers
 	tableStall      = 2 * time.Second
-	tableRow        = "%-58s %10s %10s %10s  %-28s %s\n"
+	tableRow        = "%-58s %10s %10s %12s %12s  %-28s %s\n"
 )
 
 // recipesTable measures the recipes against their goals on a member of its own.
@@ -101,7 +102,7 @@ func (t *recipesTable) run(ctx context.Context) error {
 	defer closeAll()
 	t.clients, t.metrics, t.value = load.clients, newScraper(t.member.addr), randomValue(256, 1)
 	defer t.metrics.close()
-	fmt.Fprintf(t.out, tableRow, "load", "per second", "txns each", "events each", "result", "goal")
+	fmt.Fprintf(t.out, tableRow, "load", "per second", "txns each", "events each", "CPU µs each", "result", "goal")
 	for _, name := range t.parts {
 		if err := parts[name](ctx); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -150,13 +151,14 @@ func (c *crowd) run(d time.Duration) error {
 	}
 }
 
-// rates is what a load achieved: operations a second, and requests and watch events for each.
-type rates struct{ perSecond, txns, events float64 }
+// rates is what a load achieved: operations a second, and for each the transactions, the watch
+// events, and the microseconds of processor time of the member and the clients together.
+type rates struct{ perSecond, txns, events, cpu float64 }
 
 // sample measures a running load after a warm-up.
 func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
 	const txns, events = `grpc_server_started_total{grpc_method="Txn"`, "etcd_debugging_mvcc_events_total"
-	var total [2]struct{ done, txns, events float64 }
+	var total [2]struct{ done, txns, events, cpu float64 }
 	var at [2]time.Time
 	for i, d := range []time.Duration{t.duration / 3, t.duration} {
 		if err := c.run(d); err != nil {
@@ -167,17 +169,27 @@ func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
 			return rates{}, err
 		}
 		at[i], total[i].done, total[i].events = time.Now(), float64(c.done.Load()), m[events]
+		for _, pid := range []int{t.member.pid(), os.Getpid()} {
+			used, _ := process.CPU(pid) // 0 where it is unknown
+			total[i].cpu += float64(used.Microseconds())
+		}
 		delete(m, events)
 		for _, n := range m {
 			total[i].txns += n
 		}
 	}
 	done := total[1].done - total[0].done
-	return rates{done / at[1].Sub(at[0]).Seconds(), (total[1].txns - total[0].txns) / done, (total[1].events - total[0].events) / done}, nil
+	return rates{
+		perSecond: done / at[1].Sub(at[0]).Seconds(),
+		txns:      (total[1].txns - total[0].txns) / done,
+		events:    (total[1].events - total[0].events) / done,
+		cpu:       (total[1].cpu - total[0].cpu) / done,
+	}, nil
 }
 
 func (t *recipesTable) print(load string, r rates, result, goal string) {
-	fmt.Fprintf(t.out, tableRow, load, fmt.Sprintf("%.0f", r.perSecond), fmt.Sprintf("%.2f", r.txns), fmt.Sprintf("%.2f", r.events), result, goal)
+	fmt.Fprintf(t.out, tableRow, load, fmt.Sprintf("%.0f", r.perSecond), fmt.Sprintf("%.2f", r.txns), fmt.Sprintf("%.2f", r.events),
+		fmt.Sprintf("%.0f", r.cpu), result, goal)
 }
 
 func (t *recipesTable) puts(ctx context.Context, clients []*sdk.Client) (rates, error) {
@@ -284,7 +296,7 @@ func (t *recipesTable) lock(ctx context.Context) error {
 	if err := json.Unmarshal(out, &median); err != nil {
 		return fmt.Errorf("%s printed %q: %w", t.theirs, out, err)
 	}
-	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "",
+	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "", "",
 		fmt.Sprintf("%.2f × the time of etcd's", float64(median.Ours)/float64(median.Theirs)), "≤ 1.1")
 	return err
 }

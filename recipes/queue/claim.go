@@ -19,6 +19,7 @@ const (
 	// used longer: then looks are what costs most, and the order is theirs as much as one's own.
 	windowTime     = 10 * time.Millisecond
 	windowTimeBusy = 100 * time.Millisecond
+	crowdedTime    = 250 * time.Millisecond
 	// choices is how many items are tried for each that is wanted: others may have taken the first.
 	choices = 3
 )
@@ -28,15 +29,26 @@ type window struct {
 	mu     sync.Mutex
 	kvs    []sdk.KV
 	read   time.Time
-	spread int  // how many places behind the front to choose from: the more, the more others compete
-	scarce bool // items are, so it is better to wait than to compete
+	spread int       // how many places behind the front to choose from: the more, the more others compete
+	scarce bool      // items are, so it is better to wait than to compete
+	met    time.Time // when other waiters were last seen
 }
 
-// expect notes whether there seem to be more items than consumers, as there do at first.
-func (w *window) expect(plenty bool) {
+// expect notes whether a new waiter found ready items, and other waiters. At first there seem to be
+// more items than consumers.
+func (w *window) expect(items, others bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.scarce = !plenty
+	if w.scarce = !items || others; others {
+		w.met = time.Now()
+	}
+}
+
+// crowded reports whether other waiters were seen so recently that another look is not worth it.
+func (w *window) crowded() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.scarce && time.Since(w.met) < crowdedTime
 }
 
 func (w *window) plenty() bool {

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// mergeLen is how many transactions are sent as one.
-	mergeLen = 64
+	// mergeLen is how many transactions are sent as one. Each has up to three operations.
+	mergeLen = 40
 	// mergeGrace is how long a caller whose context has ended waits before it cancels a
 	// transaction that others share.
 	mergeGrace = 100 * time.Millisecond
@@ -21,7 +21,8 @@ const (
 
 // merger sends the small transactions that a Queue's goroutines make at the same moment as one
 // request. It never waits for more, so a single caller loses no time. The transactions must be
-// independent of each other: all their conditions are evaluated before any of them is executed.
+// independent of each other: all their conditions are evaluated before any of them is executed,
+// and if one fails, each is sent again on its own.
 type merger struct {
 	client *sdk.Client
 
@@ -51,13 +52,22 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 		if m.seal(b) == 1 {
 			return m.client.Txn(ctx, t)
 		}
-		go m.send(b)
 	}
-	b.wait(ctx)
+	if ctx.Done() != nil {
+		// Cancelling the request makes its error tell every caller whether it was sent.
+		defer context.AfterFunc(ctx, b.cancelSoon)()
+	}
+	if i == 0 {
+		m.send(b)
+	}
+	<-b.done
 	switch {
-	case b.err == nil:
-		r := *b.result.Results[i].Txn
-		r.Header = b.result.Header
+	case b.err == nil && b.result.Succeeded:
+		r := b.result
+		for _, earlier := range b.txns[:i] {
+			r.Results = r.Results[len(earlier.Then):]
+		}
+		r.Results = r.Results[:len(t.Then)]
 		return r, nil
 	case errors.Is(b.err, sdk.ErrUnknownOutcome):
 		return sdk.TxnResult{}, b.err
@@ -100,20 +110,15 @@ func (m *merger) seal(b *merged) int {
 func (m *merger) send(b *merged) {
 	defer close(b.done)
 	defer b.cancel()
-	ops := make([]sdk.Op, len(b.txns))
-	for i, t := range b.txns {
-		ops[i] = sdk.OpTxn(t)
+	var all sdk.Txn
+	for _, t := range b.txns {
+		all.If, all.Then = append(all.If, t.If...), append(all.Then, t.Then...)
 	}
-	b.result, b.err = m.client.Txn(b.ctx, sdk.Txn{Then: ops})
+	b.result, b.err = m.client.Txn(b.ctx, all)
 }
 
-// wait returns when the request has ended. If ctx ends first, it cancels the request, whose error
-// then tells every caller whether it was sent.
-func (b *merged) wait(ctx context.Context) {
-	select {
-	case <-b.done:
-	case <-ctx.Done():
-		defer time.AfterFunc(mergeGrace, b.cancel).Stop()
-		<-b.done
-	}
+// cancelSoon cancels the request unless it ends within mergeGrace.
+func (b *merged) cancelSoon() {
+	defer time.AfterFunc(mergeGrace, b.cancel).Stop()
+	<-b.done
 }

@@ -82,15 +82,15 @@ func (c *Consumer) sitDown(ctx context.Context, first bool) (w wait, err error) 
 	if w.seat, w.over, err = c.sit(first); err != nil {
 		return w, err
 	}
-	mark := c.q.at(marks, c.mark)
-	r, _, err := c.q.settleMerged(ctx, sdk.Txn{
-		If: []sdk.Cmp{sdk.CmpCreate(mark, "=", c.rev)},
-		Then: []sdk.Op{
-			sdk.OpPut(c.q.at(waiting, c.mark, "/", w.seat), nil, sdk.WithLease(w.presence.Lease())),
-			sdk.OpGet(c.q.at(ready), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1)),
-			count(c.q.at(waiting)),
-		},
-	})
+	t := sdk.Txn{
+		If:   []sdk.Cmp{sdk.CmpCreate(c.q.at(marks, c.mark), "=", c.rev)},
+		Then: []sdk.Op{sdk.OpPut(c.q.at(waiting, c.mark, "/", w.seat), nil, sdk.WithLease(w.presence.Lease()))},
+	}
+	look := strings.HasPrefix(w.seat, standby) || !c.window.crowded()
+	if look {
+		t.Then = append(t.Then, sdk.OpGet(c.q.at(ready), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1)), count(c.q.at(waiting)))
+	}
+	r, _, err := c.q.settleMerged(ctx, t)
 	switch {
 	case errors.Is(err, sdk.ErrLeaseNotFound):
 		w.presence.Heed(err)
@@ -103,9 +103,11 @@ func (c *Consumer) sitDown(ctx context.Context, first bool) (w wait, err error) 
 		return w, err
 	}
 	c.q.saw(r.Header.Revision)
-	w.front, _ = r.Results[1].Get.First()
-	w.seats = r.Results[2].Get.Count
-	c.window.expect(w.front.Key != "" && w.seats == 1)
+	if look {
+		w.front, _ = r.Results[1].Get.First()
+		w.seats = r.Results[2].Get.Count
+		c.window.expect(w.front.Key != "", w.seats > 1)
+	}
 	return w, nil
 }
 

@@ -78,7 +78,10 @@ func TestAnAbsentConsumerDelaysOthersOnlyBriefly(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				t.Cleanup(func() { dying.Close() })
+				t.Cleanup(func() {
+					dying.Close()
+					pass(time.Minute) // its attempts to revoke leases end after their backoff
+				})
 				waitingWorker(t, dying)
 				dead.Store(true)
 				conn.Load().(net.Conn).Close()

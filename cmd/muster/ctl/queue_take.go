@@ -25,6 +25,7 @@ type taker struct {
 
 	name    string
 	command []string
+	taken   bool // an item was claimed
 }
 
 func queueTakeCommand(g *globals) *cobra.Command {
@@ -66,20 +67,27 @@ it. Start as many as you like. An item that was given back --max-attempts times 
 	return cmd
 }
 
-// run takes items on one session, or on one after another if it is a worker.
+// run takes items on one session after another, until it has taken one or, as a worker, is told
+// to stop. It waits through an outage unless --no-wait is given.
 func (t *taker) run(ctx context.Context, v *invocation, p Printer) error {
-	for begun := false; ; begun = true {
+	for warned := false; ; warned = true {
 		err := v.withSession(ctx, t.ttl, func(s *sdk.Session) error {
-			begun = true
+			warned = false
 			return t.work(ctx, v, p, s)
 		})
 		if t.forever && ctx.Err() != nil {
 			return nil // told to stop
 		}
-		if !t.forever || !begun || !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, sdk.ErrUnavailable) {
+		switch lost := errors.Is(err, sdk.ErrSessionLost); {
+		case t.noWait, t.taken && !t.forever, !lost && !sdk.IsTransient(err):
 			return err
+		case ctx.Err() != nil:
+			return waitError(ctx, err)
+		case lost:
+			fmt.Fprintf(v.err, "Warning: %s; going on with a new session\n", message(err))
+		case !warned:
+			v.warnWaiting(err)
 		}
-		fmt.Fprintf(v.err, "Warning: %s; going on with a new session\n", message(err))
 		select {
 		case <-ctx.Done():
 		case <-time.After(time.Second):
@@ -98,6 +106,7 @@ func (t *taker) work(ctx context.Context, v *invocation, p Printer, s *sdk.Sessi
 		if err != nil {
 			return err
 		}
+		t.taken = true
 		if err = t.do(ctx, v, p, s, item); err != nil && (!t.forever || s.Err() != nil) {
 			return err
 		}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
 )
 
 func topicCommand(g *globals) *cobra.Command {
@@ -91,6 +93,7 @@ name was, the first time with the oldest message; what was printed is not printe
 			}
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
+			v.warnIfUnreachable(ctx, client, strings.TrimSuffix(args[0], "/"))
 			t, n := topic.New(client, args[0]), 0
 			for m, err := range t.Subscribe(ctx, start) {
 				if ctx.Err() != nil {
@@ -99,14 +102,17 @@ name was, the first time with the oldest message; what was printed is not printe
 				if err != nil {
 					return err
 				}
-				if m.Missed == 0 {
+				switch {
+				case m.Missed == 0:
 					err = p.Print(messageResult{m.Seq, m.Revision, m.Value})
 					n++
-				} else {
-					fmt.Fprintf(v.err, "Warning: %s, up to number %d, trimmed before they could be printed\n", missed(m.Missed), m.Seq)
+				case m.Missed < 0:
+					fmt.Fprintf(v.err, "Warning: some messages, up to number %d, trimmed before they could be printed, or the store was restored\n", m.Seq)
+				default:
+					fmt.Fprintf(v.err, "Warning: %d messages, up to number %d, trimmed before they could be printed\n", m.Missed, m.Seq)
 				}
 				if err == nil && cursor != "" {
-					err = t.Save(context.WithoutCancel(ctx), cursor, m)
+					err = saveCursor(ctx, t, cursor, m)
 				}
 				if err != nil || n == count && count > 0 {
 					return err
@@ -122,11 +128,21 @@ name was, the first time with the oldest message; what was printed is not printe
 	return cmd
 }
 
-func missed(n int64) string {
-	if n < 0 {
-		return "some messages"
+// saveCursor waits through an outage until ctx ends, but makes one attempt in any case.
+func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Message) error {
+	for {
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTime)
+		err := t.Save(saving, cursor, m)
+		cancel()
+		if !sdk.IsTransient(err) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(time.Second / 4):
+		}
 	}
-	return fmt.Sprintf("%d messages", n)
 }
 
 func startOf(from, cursor string, given bool) (topic.Start, error) {

@@ -172,6 +172,7 @@ type standstill struct {
 type nemesis struct {
 	t       *testing.T
 	c       *Cluster
+	agent   *clientAgent
 	admin   *clientv3.Client
 	clients []*recipeClient
 	rng     *rand.Rand
@@ -204,6 +205,7 @@ func recipeFaults() []fault {
 		{"answers stall, then connections break", func(n *nemesis) { n.stall(false, true); n.anyClient().wire.cut() }},
 		{"requests stall", func(n *nemesis) { n.stall(true, false) }},
 		{"connections half closed", func(n *nemesis) { n.anyClient().wire.halfClose(); pause(n.between(20, 200)) }},
+		{"agent killed", func(n *nemesis) { n.agent.Kill(); pause(n.between(10, 500)); n.agent.start(n.t) }},
 		{"member killed", func(n *nemesis) { n.kill(n.c.Members[n.rng.IntN(len(n.c.Members))]) }},
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"strings"
 	"syscall"
@@ -13,8 +12,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/musterhq/muster/cmd/muster/e2e/program"
 )
 
 var (
@@ -25,13 +22,6 @@ var (
 // recipeTTL is the lease of the recipes' users.
 const recipeTTL = 2 * time.Second
 
-// recipeClient is a worker process with its wire to the members.
-type recipeClient struct {
-	spec recipeSpec
-	wire *wire
-	*process
-}
-
 // The promises are those of the recipes' docs, and of correctness.md §3 and §4:
 // tokens rise; who writes under a guard is served in the store, and beside no more
 // than may be; a handle is over before its lease can end, and to a client that was
@@ -39,26 +29,30 @@ type recipeClient struct {
 // counter is the sum of what was acknowledged; what is put into a queue is done, not
 // early and not again; messages have one order for all; every waiter ends; nothing is left in a
 // line, nor after the sessions' end.
+//
+// Clients use handles, the calls that run a function, or HTTP, directly and through an agent. The
+// long run adds clients of the last release.
 func TestRecipesUnderFaults(t *testing.T) {
 	seed := *recipesSeed
 	if seed == 0 {
 		seed = rand.Uint64()
 	}
 	t.Logf("-recipes-seed=%d", seed)
+	released := ""
+	if *recipesFor > 0 {
+		released = buildReleasedWorker(t)
+	}
 	c := startCluster(t, 3)
 	admin := connect(t, c.Endpoints()...)
-	var clients []*recipeClient
-	for i := range 2 * len(lineRules) {
-		w := newWire(t, c.Endpoints()...)
-		recipe := lineRules[i/2].recipe
-		spec := recipeSpec{Name: fmt.Sprint("c", i), Line: "line/" + recipe, Recipe: recipe, Endpoints: w.Endpoints, TTL: recipeTTL}
-		clients = append(clients, startRecipeClient(t, spec, w))
-	}
+	openBank(t, admin)
+	agent := startClientAgent(t, c)
+	clients := startRecipeClients(t, c, agent, released)
 	for _, rc := range clients {
 		eventually(t, rc.spec.Name+" is at work", func() bool { return strings.Contains(rc.Log(), `"event":"wrote"`) })
 	}
-	n := &nemesis{t: t, c: c, admin: admin, clients: clients, rng: rand.New(rand.NewPCG(seed, 1)), done: map[string]int{}, revoked: map[int64]bool{}}
+	n := &nemesis{t: t, c: c, agent: agent, admin: admin, clients: clients, rng: rand.New(rand.NewPCG(seed, 1)), done: map[string]int{}, revoked: map[int64]bool{}}
 	n.mu.stopped = map[*recipeClient]bool{}
+	began := clock()
 	n.inflict(time.Now().Add(*recipesFor))
 	c.CatchUp(t)
 	// On a slow machine one round of faults leaves too little to check. A party writes the barrier's key three times at most.
@@ -66,6 +60,8 @@ func TestRecipesUnderFaults(t *testing.T) {
 		n.inflict(time.Now())
 		c.CatchUp(t)
 	}
+
+	ended := clock()
 
 	// Faults have stopped: every waiter ends, and while the sessions live on
 	// nothing is left in the lines.
@@ -97,14 +93,13 @@ func TestRecipesUnderFaults(t *testing.T) {
 	for _, id := range drain(t, c, admin) {
 		told.work.add(t, recipeEvent{Event: "done", Who: "the test", Item: id})
 	}
-	eventually(t, "nothing is left after the sessions' end, no key and no lease", func() bool {
-		leases, err := admin.Leases(within(t, time.Second))
-		return err == nil && len(leases.Leases) == 0 && count("line/") == standingKeys(t, admin)
-	})
+	requireNoLeftovers(t, admin)
 
 	told.check(t, n)
+	told.progress.check(t, began, ended)
 	told.work.check(t, admin)
 	told.checkSums(t, admin)
+	told.transfers.check(t, admin)
 	writes, parties := checkHistory(t, c, admin)
 	t.Logf("%d turns, %d guarded writes, %d refused, %d waits failed, %d of %d stopped clients found their handle over; %d additions, %d parties; faults:\n%v",
 		len(told.turns), writes, told.refused, told.failed, told.overAfterStop, told.stoppedHolding, len(told.sums), parties, n)
@@ -121,43 +116,16 @@ func versionOf(t *testing.T, admin *clientv3.Client, key string) int64 {
 	return 0
 }
 
-// standingKeys counts what recipes keep beside the lines: the keys that are none's.
-func standingKeys(t *testing.T, admin *clientv3.Client) (n int64) {
-	t.Helper()
-	for _, key := range []string{"line/semaphore", counterKey, barrierKey} {
-		n += get(t, admin, key, clientv3.WithCountOnly()).Count
-	}
-	return n
-}
-
-func startRecipeClient(t *testing.T, spec recipeSpec, w *wire) *recipeClient {
-	t.Helper()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := json.Marshal(spec)
-	if err != nil {
-		t.Fatal(err)
-	}
-	out := program.NewOutput()
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("%s said last:\n%s", spec.Name, tail(out.String()))
-		}
-	})
-	return &recipeClient{spec, w, start(t, out, "", []string{recipeWorkerEnv + "=" + string(b)}, self)}
-}
-
 // requireSettled waits until all of a client's goroutines have had one more turn.
 func requireSettled(t *testing.T, rc *recipeClient) {
 	t.Helper()
 	deadline := time.After(3 * settleTime)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
+	turns, _ := (&worker{recipeSpec: rc.spec}).activities()
 	for {
 		text := rc.Log()
-		if strings.Count(text, `"event":"settled"`) == workersPerProcess+len((*worker)(nil).together()) {
+		if strings.Count(text, `"event":"settled"`) == len(turns) {
 			return
 		}
 		if i := strings.Index(text, `"event":"stuck"`); i >= 0 {
@@ -194,11 +162,13 @@ type recipeReports struct {
 	sums                          []int64  // that additions came to
 	doubtful                      int      // additions of which nobody knows
 	work                          *workReports
+	progress                      progress
+	transfers                     transfers
 }
 
 func readReports(t *testing.T, clients []*recipeClient) *recipeReports {
 	t.Helper()
-	r := &recipeReports{work: newWorkReports()}
+	r := &recipeReports{work: newWorkReports(), progress: progress{}, transfers: transfers{}}
 	for _, rc := range clients {
 		open := map[string]*recipeTurn{}
 		for _, line := range strings.Split(rc.Log(), "\n") {
@@ -210,6 +180,8 @@ func readReports(t *testing.T, clients []*recipeClient) *recipeReports {
 				t.Fatalf("%s reports %q: %v", rc.spec.Name, line, err)
 			}
 			r.work.add(t, e)
+			r.progress.add(e)
+			r.transfers.add(e)
 			turn := open[e.Who]
 			switch e.Event {
 			case "held":
@@ -230,6 +202,8 @@ func readReports(t *testing.T, clients []*recipeClient) *recipeReports {
 				r.sums = append(r.sums, e.Token)
 			case "perhaps added":
 				r.doubtful++
+			case "violation":
+				t.Errorf("%s: %s", e.Who, e.Err)
 			case "went back":
 				t.Errorf("an observer was told of something earlier again: %s", line)
 			}

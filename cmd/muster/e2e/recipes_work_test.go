@@ -199,7 +199,7 @@ func drain(t *testing.T, c *Cluster, admin *clientv3.Client) (done []string) {
 	}
 	for _, l := range leases.Leases {
 		info, err := admin.TimeToLive(t.Context(), l.ID, clientv3.WithAttachedKeys())
-		if err == nil && info.GrantedTTL > 60 { // it keeps late copies of puts away, for an hour
+		if err == nil && info.GrantedTTL > int64(calmTTL.Seconds()) { // it keeps late copies of puts away, for an hour
 			_, _ = admin.Revoke(t.Context(), l.ID) // unless it has ended meanwhile
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -23,12 +24,21 @@ import (
 // docs teach it. Being a process of its own it can be stopped and go on.
 const recipeWorkerEnv = "MUSTER_E2E_RECIPE_WORKER"
 
-// recipeSpec is what the variable holds.
+// The styles in which a worker uses the recipes.
+const (
+	styleHandles = ""      // sessions and handles
+	styleCalls   = "calls" // lock.Do, election.Run, queue.Work, sdk.Update and a typed value
+	styleHTTP    = "http"  // the HTTP routes
+)
+
+// recipeSpec is what the variable holds. The last release's worker reads it too.
 type recipeSpec struct {
 	Name, Line string
-	Recipe     string // lock, election, semaphore or rwlock
-	Endpoints  []string
+	Recipe     string   // lock, election, semaphore or rwlock
+	Endpoints  []string // for the last release; this one reads MUSTER_ENDPOINTS
 	TTL        time.Duration
+	Style      string
+	HTTP       []string // addresses of the HTTP routes
 }
 
 // recipeEvent is one line of what a worker reports on stdout.
@@ -55,6 +65,8 @@ const (
 	recipePermits = 2
 	// settleTime bounds every wait once faults have stopped.
 	settleTime = 60 * time.Second
+	// calmTTL outlasts the test, so expiry cannot hide a key or lease that a call leaves behind.
+	calmTTL = 10 * time.Minute
 )
 
 // worker is the process: SIGUSR1 tells it that faults have stopped, whereupon
@@ -82,23 +94,22 @@ func recipeWorker(spec string) int {
 	end := make(chan os.Signal, 1)
 	signal.Notify(end, syscall.SIGTERM)
 	w.calm = calm
-	client, err := sdk.Open(context.Background(), sdk.Config{Endpoints: w.Endpoints})
+	client, err := openFromEnv()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	w.client = client
 	var wg sync.WaitGroup
-	for i := range workersPerProcess {
-		wg.Go(func() { w.work(fmt.Sprintf("%s.%d", w.Name, i), w.turn) })
-	}
-	for i, together := range w.together() {
-		wg.Go(func() { w.work(fmt.Sprintf("%s.%d", w.Name, workersPerProcess+i), together) })
+	turns, observers := w.activities()
+	for i, take := range turns {
+		wg.Go(func() { w.work(fmt.Sprintf("%s.%d", w.Name, i), take) })
 	}
 	observing, stopObserving := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
-	watching.Go(func() { w.observe(observing) })
-	watching.Go(func() { w.listen(observing) })
+	for _, observe := range observers {
+		watching.Go(func() { observe(observing) })
+	}
 	wg.Wait()
 	<-end
 	stopObserving()
@@ -118,6 +129,34 @@ func recipeWorker(spec string) int {
 		return 1
 	}
 	return 0
+}
+
+func openFromEnv() (*sdk.Client, error) {
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		return nil, err
+	}
+	return sdk.Open(context.Background(), cfg)
+}
+
+// activities returns the worker's turns and observers. Each runs in a goroutine of its own.
+func (w *worker) activities() (turns []turn, observers []func(context.Context)) {
+	holders := func(take turn) []turn { return slices.Repeat([]turn{take}, workersPerProcess) }
+	switch w.Style {
+	case styleCalls:
+		return append(holders(w.call), w.pool(), w.transfer), append(observers, w.followLedger)
+	case styleHTTP:
+		return append(holders(w.holdHTTP), w.jobHTTP(), w.publishHTTP()), append(observers, w.listenHTTP)
+	}
+	return append(holders(w.turn), w.together()...), append(observers, w.observe, w.listen)
+}
+
+// callTTL returns the TTL for a call that has a lease of its own.
+func (w *worker) callTTL() time.Duration { return either(w.calm.Err() == nil, w.TTL, calmTTL) }
+
+// violation reports a broken promise, which fails the test.
+func (w *worker) violation(who, format string, args ...any) {
+	w.report(recipeEvent{Event: "violation", Who: who, At: clock(), Err: fmt.Sprintf(format, args...)})
 }
 
 func (w *worker) report(e recipeEvent) {
@@ -157,13 +196,25 @@ func (w *worker) work(who string, take turn) {
 			cancel()
 			ctx, cancel = context.WithTimeout(context.Background(), settleTime)
 		}
+		began := time.Now()
 		if err := take(ctx, who, rand.IntN(5) == 0); err != nil {
+			if errors.Is(err, context.DeadlineExceeded) && time.Since(began) >= settleTime {
+				w.violation(who, "no turn for %v: %v", settleTime, err)
+			}
 			w.report(recipeEvent{Event: "failed", Who: who, At: clock(), Err: err.Error()})
 			pause(5 * time.Millisecond)
 		}
 		cancel()
 	}
 	w.report(recipeEvent{Event: "calm", Who: who, At: clock()})
+	if w.Style != styleHandles {
+		// Abandon calls at various stages. A key that one of them leaves would block the others.
+		for _, limit := range []time.Duration{2, 8, 32} {
+			ctx, cancel := context.WithTimeout(context.Background(), rand.N(limit*time.Millisecond))
+			_ = take(ctx, who, false)
+			cancel()
+		}
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
 	defer cancel()
 	for {
@@ -172,7 +223,8 @@ func (w *worker) work(who string, take turn) {
 			w.report(recipeEvent{Event: "settled", Who: who, At: clock()})
 			return
 		}
-		if !errors.Is(err, sdk.ErrSessionLost) || ctx.Err() != nil { // its session may be lost by what happened before
+		// An earlier fault may have ended its session or its connection.
+		if !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, errTryAgain) || ctx.Err() != nil {
 			w.report(recipeEvent{Event: "stuck", Who: who, At: clock(), Err: err.Error()})
 			return
 		}
@@ -234,8 +286,7 @@ func busy(err error) bool {
 	return errors.Is(err, lock.ErrLocked) || errors.Is(err, rwlock.ErrLocked) || errors.Is(err, semaphore.ErrBusy)
 }
 
-// turn is one time at the front of the line. Each write is preceded by a look at
-// the handle, made under its context and guarded by its token.
+// turn is one time at the front of the line.
 func (w *worker) turn(ctx context.Context, who string, try bool) error {
 	s, err := w.current(ctx)
 	if err != nil {
@@ -248,8 +299,20 @@ func (w *worker) turn(ctx context.Context, who string, try bool) error {
 	if err != nil {
 		return err
 	}
+	w.use(h, who, s.Lease(), alone)
+	leaving, cancel := context.WithTimeout(context.Background(), settleTime)
+	defer cancel()
+	if err := leave(leaving); err != nil && !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, sdk.ErrSessionClosed) {
+		return err
+	}
+	return nil
+}
+
+// use makes some writes while h is held. Each is preceded by a check of the handle, made under
+// its context and guarded by its token.
+func (w *worker) use(h held, who string, lease int64, alone bool) {
 	token := h.Token().Revision
-	w.report(recipeEvent{Event: "held", Who: who, At: clock(), Token: token, Lease: s.Lease(), Alone: alone})
+	w.report(recipeEvent{Event: "held", Who: who, At: clock(), Token: token, Lease: lease, Alone: alone})
 	for range 1 + rand.IntN(5)*rand.IntN(5) {
 		now := clock()
 		if h.Context().Err() != nil {
@@ -260,12 +323,6 @@ func (w *worker) turn(ctx context.Context, who string, try bool) error {
 		w.write(h, who, token)
 		pause(time.Duration(rand.IntN(8)) * time.Millisecond)
 	}
-	leaving, cancel := context.WithTimeout(context.Background(), settleTime)
-	defer cancel()
-	if err := leave(leaving); err != nil && !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, sdk.ErrSessionClosed) {
-		return err
-	}
-	return nil
 }
 
 func (w *worker) write(h held, who string, token int64) {

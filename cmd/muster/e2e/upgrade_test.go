@@ -24,14 +24,21 @@ var upgradeTime = flag.Duration("upgrades", 0, "upgrade one member and three fro
 // releasesEnv names the folder of the earlier releases' programs, for the copy of the test that has a network of its own.
 const releasesEnv = "MUSTER_E2E_RELEASES"
 
-// buildRelease compiles the program as of a commit, and testdata/oldprogram on that one's packages, into dir.
-func buildRelease(t *testing.T, commit, dir string) {
+// releaseSource extracts a commit into a temporary directory and returns that directory.
+func releaseSource(t *testing.T, commit string) string {
 	t.Helper()
 	root, source := filepath.Join("..", "..", ".."), t.TempDir()
 	out, err := exec.CommandContext(t.Context(), "bash", "-c", `set -o pipefail; git -C "$1" archive "$2" | tar -x -C "$3"`, "-", root, commit, source).CombinedOutput()
 	if err != nil {
 		t.Fatalf("the release %s can't be read: fetch the whole history (git fetch --unshallow): %v\n%s", commit, err, out)
 	}
+	return source
+}
+
+// buildRelease compiles the program as of a commit, and testdata/oldprogram on that one's packages, into dir.
+func buildRelease(t *testing.T, commit, dir string) {
+	t.Helper()
+	source := releaseSource(t, commit)
 	if err := os.CopyFS(filepath.Join(source, "cmd", "oldprogram"), os.DirFS(filepath.Join("testdata", "oldprogram"))); err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,270 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+var (
+	// errTryAgain marks a failure that a fault explains and that the next attempt may not meet.
+	errTryAgain = errors.New("try again")
+	// errHoldGone is the status 404: the lease no longer holds the lock or item.
+	errHoldGone = fmt.Errorf("%w: no longer held", errTryAgain)
+	// errWaitOver means that a request's wait parameter ran out.
+	errWaitOver = fmt.Errorf("the wait is over: %w", context.DeadlineExceeded)
+)
+
+// httpAnswer has the fields of all responses and events.
+type httpAnswer struct {
+	ID, Key, Lease     string
+	Revision, TTL, Seq int64
+}
+
+func httpPath(kind, name string) string { return "/v1/" + kind + "s/" + url.PathEscape(name) }
+
+// request sends a request to a random server. It returns the body of a successful response, and
+// reports a status that no fault explains as a violation.
+func (w *worker) request(ctx context.Context, method, path, body string, stream bool) (io.ReadCloser, error) {
+	r, err := http.NewRequestWithContext(ctx, method, "http://"+w.HTTP[rand.IntN(len(w.HTTP))]+path, strings.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	if stream {
+		r.Header.Set("Accept", "text/event-stream")
+	}
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		return nil, errors.Join(errTryAgain, err)
+	}
+	waited := strings.Contains(path, "wait=")
+	if resp.StatusCode < 300 && (resp.StatusCode != http.StatusNoContent || !waited) {
+		return resp.Body, nil
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body) // only for the message
+	err = fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, text)
+	switch code := resp.StatusCode; {
+	case waited && (code == http.StatusConflict || code == http.StatusNoContent):
+		return nil, errWaitOver
+	case code == http.StatusNotFound:
+		return nil, errors.Join(errHoldGone, err)
+	case code != http.StatusServiceUnavailable && code != http.StatusGatewayTimeout && code != http.StatusTooManyRequests:
+		w.violation(w.Name, "%v", err)
+	}
+	return nil, errors.Join(errTryAgain, err)
+}
+
+func (w *worker) post(ctx context.Context, path, body string) (a httpAnswer, err error) {
+	r, err := w.request(ctx, http.MethodPost, path, body, false)
+	if err != nil {
+		return a, err
+	}
+	defer r.Close()
+	if err := json.NewDecoder(r).Decode(&a); err != nil {
+		return a, errors.Join(errTryAgain, err)
+	}
+	return a, nil
+}
+
+// finish repeats a request that ends a hold until it succeeds or the hold is gone.
+func (w *worker) finish(method, path string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
+	defer cancel()
+	for {
+		r, err := w.request(ctx, method, path, "", false)
+		if err == nil {
+			return r.Close()
+		}
+		if errors.Is(err, errHoldGone) || ctx.Err() != nil {
+			return err
+		}
+		pause(20 * time.Millisecond)
+	}
+}
+
+// nextEvent reads one server-sent event.
+func nextEvent(lines *bufio.Scanner) (name, id string, a httpAnswer, err error) {
+	for lines.Scan() {
+		switch field, value, _ := strings.Cut(lines.Text(), ": "); field {
+		case "event":
+			name = value
+		case "id":
+			id = value
+		case "data":
+			if err := json.Unmarshal([]byte(value), &a); err != nil { // cut off
+				return name, id, a, errors.Join(errTryAgain, err)
+			}
+			return name, id, a, nil
+		}
+	}
+	return name, id, a, errors.Join(errTryAgain, io.ErrUnexpectedEOF, lines.Err())
+}
+
+// acquireHTTP acquires a lock, permit or item. Closing stream ends a hold by connection.
+func (w *worker) acquireHTTP(ctx context.Context, path string, byConnection bool) (a httpAnswer, stream io.Closer, err error) {
+	path += fmt.Sprintf("ttl=%d", int(w.callTTL().Seconds()))
+	if !byConnection {
+		if w.calm.Err() != nil {
+			// A client that hangs up may miss a lease that was granted, and only expiry ends that.
+			deadline, _ := ctx.Deadline()
+			path += fmt.Sprintf("&wait=%dms", max(time.Until(deadline).Milliseconds(), 0))
+			ctx = context.WithoutCancel(ctx)
+		}
+		a, err = w.post(ctx, path, "")
+		return a, nil, err
+	}
+	body, err := w.request(ctx, http.MethodPost, path, "", true)
+	if err != nil {
+		return a, nil, err
+	}
+	name, _, a, err := nextEvent(bufio.NewScanner(body))
+	if err == nil && name != "acquired" {
+		err = fmt.Errorf("%w: event %q", errTryAgain, name)
+	}
+	if err != nil {
+		return a, nil, errors.Join(err, body.Close())
+	}
+	return a, body, nil
+}
+
+// httpHold is a hold by lease. It ends one TTL after its last successful renewal was sent.
+type httpHold struct {
+	httpAnswer
+	ctx context.Context
+}
+
+func (h httpHold) Context() context.Context { return punctual{h.ctx} }
+func (h httpHold) Token() sdk.Token         { return sdk.Token{Revision: h.Revision} }
+func (h httpHold) Guard() []sdk.Cmp         { return []sdk.Cmp{sdk.CmpCreate(h.Key, "=", h.Revision)} }
+
+// punctual is a context whose Err reads the clock, because timers are late in a stopped process.
+type punctual struct{ context.Context }
+
+func (p punctual) Err() error {
+	if isOver(p.Context) {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// holdHTTP takes one turn at the worker's lock, election or semaphore.
+func (w *worker) holdHTTP(ctx context.Context, who string, _ bool) error {
+	path, query := httpPath(w.Recipe, w.Line), "?"
+	if w.Recipe == "semaphore" {
+		query = fmt.Sprintf("?limit=%d&", recipePermits)
+	}
+	a, stream, err := w.acquireHTTP(ctx, path+query, rand.IntN(2) == 0)
+	if err != nil {
+		return err
+	}
+	if stream != nil {
+		// A broken connection ends the hold before the client can know, so only the guard protects
+		// this write. checkHistory verifies it.
+		r, err := w.client.Txn(ctx, sdk.Txn{
+			If:   httpHold{httpAnswer: a}.Guard(),
+			Then: []sdk.Op{sdk.OpPut(guardedKey(w.Line), fmt.Appendf(nil, "%d %s", a.Revision, who))},
+		})
+		if err == nil && r.Succeeded {
+			w.report(recipeEvent{Event: "wrote", Who: who, At: clock(), Token: a.Revision})
+		}
+		return errors.Join(err, stream.Close())
+	}
+	holding, cancel := context.WithTimeout(context.Background(), time.Duration(a.TTL)*time.Second)
+	defer cancel()
+	_, err = w.post(holding, path+"/renew?lease="+a.Lease, "")
+	if err == nil && !isOver(holding) {
+		lease, err := strconv.ParseInt(a.Lease, 16, 64)
+		if err != nil {
+			w.violation(who, "lease of %+v: %v", a, err)
+		}
+		w.use(httpHold{a, holding}, who, lease, w.Recipe != "semaphore")
+	}
+	return errors.Join(err, w.finish(http.MethodDelete, path+"?lease="+a.Lease))
+}
+
+// jobHTTP puts an item and completes one, which may be another client's.
+func (w *worker) jobHTTP() turn {
+	path, n := httpPath("queue", queueKey), 0
+	return func(ctx context.Context, who string, _ bool) error {
+		n++
+		called := clock()
+		putting := either(w.calm.Err() == nil, ctx, context.WithoutCancel(ctx)) // abandon the claim instead
+		a, err := w.post(putting, path+"/items", fmt.Sprintf("%s-%d", who, n))
+		if err != nil {
+			return err
+		}
+		w.report(recipeEvent{Event: "put", Who: who, At: called, Item: a.ID})
+		a, stream, err := w.acquireHTTP(ctx, path+"/claim?max_attempts=0&", rand.IntN(2) == 0)
+		if err != nil {
+			return err
+		}
+		if stream != nil {
+			defer stream.Close()
+		}
+		w.report(recipeEvent{Event: "claimed", Who: who, At: clock(), Item: a.ID})
+		item := path + "/items/" + url.PathEscape(a.ID)
+		if rand.IntN(10) == 0 {
+			return w.finish(http.MethodPost, item+"/nack?max_attempts=0&lease="+a.Lease)
+		}
+		err = w.finish(http.MethodPost, item+"/ack?lease="+a.Lease)
+		w.report(recipeEvent{Event: either(err == nil, "done", "perhaps done"), Who: who, At: clock(), Item: a.ID})
+		return err
+	}
+}
+
+func (w *worker) publishHTTP() turn {
+	n := 0
+	return func(ctx context.Context, who string, _ bool) error {
+		n++
+		value := fmt.Sprintf("%s-%d", who, n)
+		a, err := w.post(ctx, httpPath("topic", topicKey), value)
+		if err == nil {
+			w.report(recipeEvent{Event: "published", Who: who, At: clock(), Token: a.Seq, Item: value})
+			pause(rand.N(20 * time.Millisecond))
+		}
+		return err
+	}
+}
+
+// listenHTTP checks that a subscriber that keeps resuming gets every message once and in order.
+func (w *worker) listenHTTP(ctx context.Context) {
+	from, last := "oldest", int64(0)
+	subscribe := func() {
+		ctx, cancel := context.WithTimeout(ctx, rand.N(3*time.Second))
+		defer cancel()
+		body, err := w.request(ctx, http.MethodGet, httpPath("topic", topicKey)+"?from="+url.QueryEscape(from), "", true)
+		if err != nil {
+			return
+		}
+		defer body.Close()
+		for lines := bufio.NewScanner(body); ; {
+			name, id, m, err := nextEvent(lines)
+			if err != nil {
+				return
+			}
+			if name != "message" && name != "gap" {
+				continue
+			}
+			if name == "gap" || m.Seq != last+1 {
+				w.violation(w.Name, "%s %d follows message %d", name, m.Seq, last)
+			}
+			from, last = id, m.Seq
+		}
+	}
+	for ctx.Err() == nil {
+		subscribe()
+		pause(5 * time.Millisecond)
+	}
+}

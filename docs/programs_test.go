@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -8,29 +9,76 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/musterhq/muster/cmd/muster/e2e/program"
+	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// Programs are copied from the page by people who can't know what is missing.
-func TestTheGoProgramsCompile(t *testing.T) {
+// programOutput has a text that each program of go.md prints when it works, in the page's order.
+var programOutput = []string{
+	"config/limit = 100", "deployed at revision", "holding the lock", "leading with token",
+	"sending to: ann", "the rate is 10", "registered as",
+}
+
+// Readers copy the programs and the test into a module of their own.
+func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
 	text, err := os.ReadFile("go.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	programs := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(text, -1)
-	if len(programs) < 3 {
-		t.Fatalf("found %d programs", len(programs))
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllSubmatch(text, -1)
+	if len(blocks) != len(programOutput)+1 {
+		t.Fatalf("found %d Go blocks; want %d programs and a test", len(blocks), len(programOutput))
 	}
-	for i, p := range programs {
-		name := fmt.Sprintf("program%d.go", i)
-		if strings.HasPrefix(string(p[1]), "package hello_test") {
-			name = fmt.Sprintf("program%d_test.go", i)
-		}
-		file := filepath.Join(t.TempDir(), name)
-		if err := os.WriteFile(file, p[1], 0o600); err != nil {
+	module, bin := t.TempDir(), t.TempDir()
+	files := map[string][]byte{"hello_test.go": blocks[len(programOutput)][1]}
+	for i := range programOutput {
+		files[fmt.Sprintf("program%d/main.go", i)] = blocks[i][1]
+	}
+	// With these sums the module cache is enough, and tidy removes those that a reader would lack.
+	if files["go.sum"], err = os.ReadFile("../go.sum"); err != nil {
+		t.Fatal(err)
+	}
+	for name, content := range files {
+		path := filepath.Join(module, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if out, err := exec.Command("go", "vet", file).CombinedOutput(); err != nil {
-			t.Errorf("program %d: %v\n%s", i+1, err, out)
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			t.Fatal(err)
 		}
+	}
+	root, err := filepath.Abs("..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{
+		{"mod", "init", "example.com/hello"},
+		{"mod", "edit", "-replace", "github.com/musterhq/muster=" + root},
+		{"mod", "tidy", "-e"},
+		{"build", "-ldflags=-s -w", "-o", bin + string(filepath.Separator), "./..."},
+		{"test", "-vet=off", "-count=1", "."},
+	} {
+		cmd := exec.CommandContext(t.Context(), "go", args...)
+		cmd.Dir = module
+		cmd.Env = append(cmd.Environ(), "GOPROXY=off", "GOWORK=off")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("go %v: %v\n%s", args, err, out)
+		}
+	}
+
+	env := []string{"MUSTER_ENDPOINTS=" + strings.Join(mustertest.Start(t, 1).Endpoints(), ","), "LISTEN=127.0.0.1:0"}
+	for i, want := range programOutput {
+		p, err := program.Start(program.NewOutput(), module, env, filepath.Join(bin, fmt.Sprint("program", i)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		if err := p.AwaitLine(ctx, want); err != nil {
+			t.Errorf("program %d %v", i+1, err)
+		}
+		cancel()
+		p.Kill()
 	}
 }

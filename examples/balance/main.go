@@ -1,5 +1,5 @@
-// Command balance is a service on several hosts and a program that uses it: start as many servers as you like, put load on
-// them, and kill one. No request fails.
+// Command balance is a replicated service and its client. Start some servers, start the client, and
+// kill a server. No request fails.
 //
 //	go run ./examples/balance --serve 127.0.0.1:8001
 //	go run ./examples/balance --serve 127.0.0.1:8002
@@ -15,6 +15,7 @@ import (
 	"net"
 	"net/http"
 	"os/signal"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -25,12 +26,17 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "members' client addresses, separated by commas")
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
 	addr := flag.String("serve", "", "be a server at this address, which others reach, instead of a client")
 	flag.Parse()
+	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{*endpoints}})
+	c, err := sdk.Open(ctx, cfg)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -45,7 +51,7 @@ func main() {
 	}
 }
 
-// serve answers requests at an address until ctx ends, and is registered for as long.
+// serve registers addr and answers requests there until ctx ends.
 func serve(ctx context.Context, c *sdk.Client, addr string) error {
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -57,9 +63,14 @@ func serve(ctx context.Context, c *sdk.Client, addr string) error {
 	})}
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve(l) }()
-	a, err := discovery.Announce(ctx, c, discovery.Instance{
+	self := discovery.Instance{
 		Svc: "hello", Endpoints: []discovery.Endpoint{{Name: "http", Addr: at.IP.String(), Port: uint32(at.Port)}},
-	})
+	}
+	a, err := discovery.Announce(ctx, c, self)
+	for sdk.IsTransient(err) && ctx.Err() == nil { // started during an outage
+		time.Sleep(time.Second)
+		a, err = discovery.Announce(ctx, c, self)
+	}
 	if err != nil {
 		return err
 	}
@@ -68,7 +79,7 @@ func serve(ctx context.Context, c *sdk.Client, addr string) error {
 	case err = <-ended:
 	case <-ctx.Done():
 	}
-	// First nobody comes any more, then those who are there are served.
+	// Deregister first, then finish the requests in flight.
 	bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	if gone := a.Close(bye); gone != nil {
@@ -81,7 +92,7 @@ func serve(ctx context.Context, c *sdk.Client, addr string) error {
 	return s.Shutdown(bye)
 }
 
-// load sends requests from many goroutines until ctx ends, and reports now and then who has answered how often.
+// load sends requests until ctx ends, and periodically reports how many each server has answered.
 func load(ctx context.Context, c *sdk.Client, every time.Duration, report func(answers map[string]int, failed int)) error {
 	b, err := balance.Open(ctx, balance.Config{Client: c})
 	if err != nil {

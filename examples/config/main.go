@@ -1,6 +1,5 @@
-// Command config is a program whose settings are keys under a prefix, and are in force as soon as somebody writes them. It
-// reads them from memory, so each request may, and keeps the last good ones while the cluster can't be reached or a value
-// makes no sense.
+// Command config reloads its settings from the keys under a prefix. It reads them from memory, and
+// keeps the last valid settings while the cluster is unreachable or a value is invalid.
 //
 //	go run ./examples/config
 //	muster ctl put examples/config/limit 20
@@ -15,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 
@@ -22,13 +22,13 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// settings are what this program can be told.
+// settings is the configuration. For settings in a single key, cache.OpenValue is shorter.
 type settings struct {
 	Greeting string
 	Limit    int
 }
 
-// parse reads the settings from one consistent view; keys that aren't there keep their defaults.
+// parse reads the settings from one consistent view. Missing keys have default values.
 func parse(v *cache.View, prefix string) (settings, error) {
 	s := settings{Greeting: "hello", Limit: 10}
 	if kv, ok := v.Get(prefix + "greeting"); ok {
@@ -45,32 +45,40 @@ func parse(v *cache.View, prefix string) (settings, error) {
 }
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "members' client addresses, separated by commas")
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
 	prefix := flag.String("prefix", "examples/config/", "where the settings are")
 	flag.Parse()
+	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{*endpoints}})
+	c, err := sdk.Open(ctx, cfg)
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	var current atomic.Pointer[settings] // what requests look at
+	var current atomic.Pointer[settings] // read by request handlers
 	if err := follow(ctx, c, *prefix, func(s settings) {
 		current.Store(&s)
 		log.Printf("settings: %+v", s)
-	}); err != nil {
+	}); err != nil && ctx.Err() == nil {
 		log.Fatal(err)
 	}
 }
 
-// follow calls apply with the settings as they are, and each time they have changed, until ctx ends.
+// follow calls apply with the current settings and after each valid change, until ctx ends.
 func follow(ctx context.Context, c *sdk.Client, prefix string, apply func(settings)) error {
 	keys, err := cache.Open(ctx, cache.Config{Client: c, Prefix: prefix})
 	if err != nil {
 		return err
 	}
 	defer keys.Close()
+	if _, err := keys.Wait(ctx, 0); err != nil { // such as a wrong password
+		return err
+	}
 	for v := range keys.Views(ctx) {
 		s, err := parse(v, prefix)
 		if err != nil {

@@ -1,4 +1,5 @@
-// Command election keeps one worker of many active: start it several times, then stop or kill the one that leads.
+// Command election keeps one of many workers active. Start it several times, then stop or kill
+// the leader.
 //
 //	go run ./examples/election --endpoints 127.0.0.1:2379 --id a
 //	go run ./examples/election --endpoints 127.0.0.1:2379 --id b
@@ -6,12 +7,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -20,77 +21,53 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "members' client addresses, separated by commas")
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
 	name := flag.String("name", "examples/election", "the election to stand in")
 	host, _ := os.Hostname()
 	id := flag.String("id", fmt.Sprintf("%s-%d", host, os.Getpid()), "what others see when this one leads")
 	ttl := flag.Duration("ttl", 10*time.Second, "how long others wait for a leader that vanished")
 	flag.Parse()
+	cfg.Endpoints = strings.Split(*endpoints, ",")
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, []string{*endpoints}, *name, *id, *ttl); err != nil {
+	c, err := sdk.Open(ctx, cfg)
+	if err != nil {
 		log.Fatal(err)
 	}
-}
-
-func run(ctx context.Context, endpoints []string, name, id string, ttl time.Duration) error {
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: endpoints})
-	if err != nil {
-		return err
-	}
 	defer c.Close()
-	// A lost session stays lost, so standing again takes a new one.
-	for {
-		err := stand(ctx, c, name, id, ttl)
-		if ctx.Err() != nil {
-			log.Print("stopped")
-			return nil
-		}
-		if !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, election.ErrNotLeader) {
-			return err
-		}
-		log.Printf("standing again after: %v", err)
+
+	if leader, ok, err := election.NewObserver(c, *name).Leader(ctx); err == nil && ok {
+		log.Printf("%s leads, %s waits", leader.Value, *id)
 	}
+	err = election.Run(ctx, c, *name, []byte(*id), func(leading context.Context, l *election.Leadership) error {
+		log.Printf("%s leads, with token %v", *id, l.Token())
+		err := work(leading)
+		if ctx.Err() == nil {
+			log.Printf("standing again after: %v", err)
+		}
+		return err
+	}, election.WithTTL(*ttl))
+	if ctx.Err() == nil {
+		log.Fatal(err)
+	}
+	log.Print("stopped")
 }
 
-// stand takes part with one session until ctx ends or the session is lost.
-func stand(ctx context.Context, c *sdk.Client, name, id string, ttl time.Duration) (err error) {
-	s, err := sdk.NewSession(ctx, c, sdk.WithTTL(ttl))
-	if err != nil {
-		return err
-	}
-	// Leaving politely lets the next one lead at once. ctx may have ended by then.
-	defer func() {
-		bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
-		defer cancel()
-		err = errors.Join(err, s.Close(bye))
-	}()
-
-	e := election.New(s, name)
-	if leader, ok, err := e.Leader(ctx); err == nil && ok {
-		log.Printf("%s leads, %s waits", leader.Value, id)
-	}
-	l, err := e.Campaign(ctx, []byte(id))
-	if err != nil {
-		return err
-	}
-	log.Printf("%s leads, with token %v", id, l.Token())
-	return work(ctx, l)
-}
-
-// work does what only the leader may do, for as long as it leads.
-func work(ctx context.Context, l *election.Leadership) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
+// work does the leader's job until ctx ends, which it does when the leadership is lost.
+func work(ctx context.Context) error {
+	for tick := time.Tick(time.Second); ; {
 		select {
-		case <-tick.C:
-			log.Print("working")
-		case <-l.Context().Done():
-			return context.Cause(l.Context())
+		case <-tick:
 		case <-ctx.Done():
-			return ctx.Err()
 		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		log.Print("working")
 	}
 }

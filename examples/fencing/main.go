@@ -1,10 +1,12 @@
-// Command fencing shows what makes a lock safe: the resource that it protects refuses whoever has lost it, however late a request
-// of theirs arrives. The resource is a web server that keeps one text; clients write to it under a lock.
+// Command fencing shows what makes a lock safe: the protected resource rejects a former holder,
+// however late its request arrives. The resource is a web server that stores one text, and clients
+// write to it under a lock.
 //
 //	go run ./examples/fencing --serve 127.0.0.1:8080
 //	go run ./examples/fencing --write http://127.0.0.1:8080 --text hello
 //
-// Stop a client with Ctrl-Z while it holds the lock, let another write, and bring the first back with fg: it gets 409.
+// Suspend a client with Ctrl-Z while it holds the lock, let another one write, and resume the first
+// with fg: it gets 409.
 package main
 
 import (
@@ -27,24 +29,34 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "members' client addresses, separated by commas")
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
 	serve := flag.String("serve", "", "be the resource, on this address")
 	write := flag.String("write", "http://127.0.0.1:8080", "be a client of the resource with this URL")
 	text := flag.String("text", "hello", "what to write")
 	think := flag.Duration("think", 5*time.Second, "how long to hold the lock before writing")
 	flag.Parse()
+	cfg.Endpoints = strings.Split(*endpoints, ",")
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
 	if *serve != "" {
 		log.Fatal(http.ListenAndServe(*serve, resource()))
 	}
-	if err := client(ctx, []string{*endpoints}, *write, *text, *think); err != nil {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	c, err := sdk.Open(ctx, cfg)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	if err := client(ctx, c, *write, *text, *think); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// resource keeps a text that everybody may read, and the holder of the lock may write.
+// resource stores a text that anyone may read and only the lock's holder may write.
 func resource() http.Handler {
 	var fence sdk.Fence
 	var mu sync.Mutex
@@ -68,34 +80,25 @@ func resource() http.Handler {
 	return mux
 }
 
-// client writes under the lock and sends its token along.
-func client(ctx context.Context, endpoints []string, url, text string, think time.Duration) (err error) {
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: endpoints})
-	if err != nil {
-		return err
+// client writes the text under the lock and sends the lock's token with it.
+func client(ctx context.Context, c *sdk.Client, url, text string, think time.Duration) error {
+	var result error
+	// A careful client works under the context that Do passes. This one ignores it, to show that
+	// the resource is safe anyway.
+	err := lock.Do(ctx, c, "examples/fencing", func(_ context.Context, l *lock.Lock) error {
+		log.Printf("holding the lock with token %v", l.Token())
+		select {
+		case <-time.After(think):
+			result = put(ctx, url, text, l.Token())
+		case <-ctx.Done():
+			result = ctx.Err()
+		}
+		return result
+	})
+	if errors.Is(err, lock.ErrNotHeld) {
+		return result // the resource has decided whether the write counts
 	}
-	defer c.Close()
-	s, err := sdk.NewSession(ctx, c)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
-		defer cancel()
-		err = errors.Join(err, s.Close(bye))
-	}()
-	l, err := lock.NewMutex(s, "examples/fencing").Lock(ctx)
-	if err != nil {
-		return err
-	}
-	log.Printf("holding the lock with token %v", l.Token())
-	select {
-	case <-time.After(think):
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	// A careful client would ask l.Context() first. The resource is safe from those that don't.
-	return put(ctx, url, text, l.Token())
+	return err
 }
 
 func put(ctx context.Context, url, text string, t sdk.Token) error {

@@ -16,7 +16,7 @@ func TestTheResourceRefusesWhoHasLostTheLock(t *testing.T) {
 	if err := put(t.Context(), server.URL, "early", early); err != nil {
 		t.Fatal(err)
 	}
-	if err := client(t.Context(), mustertest.Start(t, 1).Endpoints(), server.URL, "late", 0); err != nil {
+	if err := client(t.Context(), mustertest.Start(t, 1).Client(), server.URL, "late", 0); err != nil {
 		t.Fatal(err)
 	}
 	if err := put(t.Context(), server.URL, "early", early); err == nil || !strings.Contains(err.Error(), "409") {

@@ -1,11 +1,12 @@
-// Command lock adds to a counter under a lock, from as many processes as you start, and shows why a lock needs fencing:
-// each change is conditional on still holding the lock, so even a holder that was stopped for too long can't do harm.
+// Command lock increments a counter under a lock, from any number of processes. Each write is
+// guarded by the lock, so a holder that was suspended for too long cannot corrupt the counter.
 //
 //	go run ./examples/lock --endpoints 127.0.0.1:2379 --rounds 20
 package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"flag"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"os/signal"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -23,78 +25,86 @@ import (
 const counter = "examples/counter"
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "members' client addresses, separated by commas")
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
 	name := flag.String("name", "examples/lock", "the lock to take")
 	rounds := flag.Int("rounds", 10, "how often to add to the counter")
 	flag.Parse()
+	cfg.Endpoints = strings.Split(*endpoints, ",")
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, []string{*endpoints}, *name, *rounds); err != nil && ctx.Err() == nil {
+	c, err := sdk.Open(ctx, cfg)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	if err := run(ctx, c, *name, *rounds); err != nil && ctx.Err() == nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, endpoints []string, name string, rounds int) (err error) {
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: endpoints})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	s, err := sdk.NewSession(ctx, c)
-	if err != nil {
-		return err
-	}
-	// Closing frees the lock at once, also when Ctrl-C came in the middle.
+// run increments the counter exactly rounds times. If a reply is lost, the write may have happened,
+// so each write also records this process's progress in a key of its own.
+func run(ctx context.Context, c *sdk.Client, name string, rounds int) error {
+	progress := counter + "-progress/" + rand.Text()
 	defer func() {
-		bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
 		defer cancel()
-		err = errors.Join(err, s.Close(bye))
+		_, _ = c.Delete(ctx, progress) // harmless if it stays
 	}()
-
-	m := lock.NewMutex(s, name)
-	for range rounds {
-		if err := once(ctx, c, m); err != nil {
+	for done := 0; done < rounds; {
+		err := lock.Do(ctx, c, name, func(ctx context.Context, l *lock.Lock) (err error) {
+			if done, err = number(ctx, c, progress); err != nil || done == rounds {
+				return err
+			}
+			if err := add(ctx, c, l, sdk.OpPut(progress, []byte(strconv.Itoa(done+1)))); err != nil {
+				return err
+			}
+			done++
+			return nil
+		})
+		if ctx.Err() != nil || err != nil && !sdk.IsTransient(err) && !errors.Is(err, lock.ErrNotHeld) {
 			return err
 		}
 	}
 	return nil
 }
 
-// once adds one under the lock.
-func once(ctx context.Context, c *sdk.Client, m *lock.Mutex) error {
-	l, err := m.Lock(ctx)
+// add increments the counter and applies record in the same transaction. The lock makes it safe to
+// read and write in two steps, and the guard keeps it safe if the lock is lost in between.
+func add(ctx context.Context, c *sdk.Client, l *lock.Lock, record sdk.Op) error {
+	n, err := number(ctx, c, counter)
 	if err != nil {
 		return err
 	}
-	n, err := add(l.Context(), c, l)
-	if err == nil {
-		log.Printf("counter is %d, token %v", n, l.Token())
-	}
-	return errors.Join(err, l.Unlock(ctx))
-}
-
-// add reads and writes in two steps, which only the lock makes safe; the guard makes it safe without trusting clocks.
-func add(ctx context.Context, c *sdk.Client, l *lock.Lock) (int, error) {
-	r, err := c.Get(ctx, counter)
-	if err != nil {
-		return 0, err
-	}
-	n := 0
-	if kv, ok := r.First(); ok {
-		if n, err = strconv.Atoi(string(kv.Value)); err != nil {
-			return 0, fmt.Errorf("key %s is not a number; delete it: %w", counter, err)
-		}
-	}
 	t, err := c.Txn(ctx, sdk.Txn{
 		If:   l.Guard(),
-		Then: []sdk.Op{sdk.OpPut(counter, []byte(strconv.Itoa(n+1)))},
+		Then: []sdk.Op{sdk.OpPut(counter, []byte(strconv.Itoa(n+1))), record},
 	})
 	if err != nil {
-		return 0, err // sdk.ErrUnknownOutcome: read the counter to find out
+		return err
 	}
 	if !t.Succeeded {
-		return 0, lock.ErrNotHeld
+		return lock.ErrNotHeld
 	}
-	return n + 1, nil
+	log.Printf("counter is %d, token %v", n+1, l.Token())
+	return nil
+}
+
+// number returns the value of a key, or 0 if it does not exist.
+func number(ctx context.Context, c *sdk.Client, key string) (int, error) {
+	r, err := c.Get(ctx, key)
+	kv, ok := r.First()
+	if err != nil || !ok {
+		return 0, err
+	}
+	n, err := strconv.Atoi(string(kv.Value))
+	if err != nil {
+		return 0, fmt.Errorf("key %s is not a number; delete it: %w", key, err)
+	}
+	return n, nil
 }

@@ -1,17 +1,20 @@
-// Command monitor tells who joins a group and who leaves it, by dying or by saying so. With --join it is a member itself: start it
-// several times, then stop or kill some.
+// Command monitor reports the members that join and leave a group. With --join it is also a member:
+// start it several times, then stop or kill some.
 //
 //	go run ./examples/monitor
 //	go run ./examples/monitor --join "$(hostname)"
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"log"
 	"os"
 	"os/signal"
+	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -20,42 +23,41 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "members' client addresses, separated by commas")
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
 	name := flag.String("name", "examples/monitor", "the group")
 	join := flag.String("join", "", "join it under this name")
 	flag.Parse()
+	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, []string{*endpoints}, *name, *join, log.Printf); err != nil && ctx.Err() == nil {
+	c, err := sdk.Open(ctx, cfg)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	if err := run(ctx, c, *name, *join, log.Printf); err != nil && ctx.Err() == nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, endpoints []string, name, join string, say func(format string, args ...any)) (err error) {
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: endpoints})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+// run reports changes of the group until ctx ends. Unless join is empty, it is a member meanwhile.
+func run(ctx context.Context, c *sdk.Client, name, join string, say func(format string, args ...any)) error {
 	g := group.New(c, name)
+	ctx, stop := context.WithCancelCause(ctx)
+	var member sync.WaitGroup
+	defer member.Wait()
+	defer stop(nil)
 	if join != "" {
-		s, err := sdk.NewSession(ctx, c)
-		if err != nil {
-			return err
-		}
-		defer func() {
-			bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
-			defer cancel()
-			err = errors.Join(err, s.Close(bye)) // the others see it at once
-		}()
-		if _, err := g.Join(ctx, s, []byte(join)); err != nil {
-			return err
-		}
+		member.Go(func() { stop(stay(ctx, c, g, join)) })
 	}
 	var last group.View
 	for view, err := range g.Watch(ctx) {
 		if err != nil {
-			return err
+			return cmp.Or(context.Cause(ctx), err)
 		}
 		joined, left := view.Since(last)
 		for _, m := range left {
@@ -67,4 +69,39 @@ func run(ctx context.Context, endpoints []string, name, join string, say func(fo
 		last = view
 	}
 	return nil
+}
+
+// stay keeps this process in the group until ctx ends. A long outage or a restore ends the
+// membership, so it joins again.
+func stay(ctx context.Context, c *sdk.Client, g *group.Group, value string) error {
+	for {
+		err := joinOnce(ctx, c, g, value)
+		if !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, group.ErrNotMember) {
+			return err
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// joinOnce joins the group on a new session, and returns the reason why the membership ended.
+func joinOnce(ctx context.Context, c *sdk.Client, g *group.Group, value string) error {
+	s, err := sdk.NewSession(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer s.Close(ctx) //nolint:errcheck // a lease that cannot be revoked expires
+	m, err := g.Join(ctx, s, []byte(value))
+	if err != nil {
+		return err
+	}
+	select {
+	case <-m.Context().Done():
+		return context.Cause(m.Context())
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }

@@ -1,10 +1,11 @@
-// Command rolling restarts a service on a host while at most two hosts of the cluster do so: run it on all of them at once. The
-// place is given back only when the service answers again, so a restart that goes wrong stops at two hosts.
+// Command rolling restarts a service on at most two hosts at a time. Run it on all hosts at once. A
+// host releases its permit only when the service is healthy again, so a bad restart stops at two.
 //
 //	go run ./examples/rolling --healthy http://127.0.0.1:8080/health -- systemctl restart web
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -14,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -22,17 +24,22 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "127.0.0.1:2379", "members' client addresses, separated by commas")
+	cfg, err := sdk.ConfigFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
 	name := flag.String("name", "examples/rolling", "what is restarted, the same on all hosts")
 	most := flag.Int("at-most", 2, "how many hosts at once")
 	healthy := flag.String("healthy", "", "URL that answers 200 once the service is up; none: the command's end is enough")
 	flag.Parse()
+	cfg.Endpoints = strings.Split(*endpoints, ",")
 	if flag.NArg() == 0 {
 		log.Fatal("give the command that restarts the service")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{*endpoints}})
+	c, err := sdk.Open(ctx, cfg)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -49,30 +56,52 @@ func main() {
 	}
 }
 
-// inTurn runs restart on at most so many hosts at once. If it fails, the place is kept until somebody has looked: until ctx ends.
-func inTurn(ctx context.Context, c *sdk.Client, name string, most int, restart func(context.Context) error) (err error) {
+// inTurn calls restart while it holds one of the semaphore's permits. If restart fails, it keeps
+// the permit until ctx ends. A long outage or a restore takes the permit away; inTurn then waits
+// for another one and repeats an interrupted restart.
+func inTurn(ctx context.Context, c *sdk.Client, name string, most int, restart func(context.Context) error) error {
+	var failure error
+	for {
+		err := withPermit(ctx, c, name, most, func(held context.Context) error {
+			if failure == nil {
+				err := restart(held)
+				if err == nil {
+					return nil
+				}
+				if held.Err() == nil || ctx.Err() != nil {
+					failure = err
+					log.Printf("failed, and keeps its place until it is stopped: %v", err)
+				}
+			}
+			<-held.Done()
+			return context.Cause(held)
+		})
+		if !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, semaphore.ErrNotHeld) {
+			return cmp.Or(failure, err)
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return cmp.Or(failure, err)
+		}
+	}
+}
+
+// withPermit calls fn with a context that ends when ctx does or the permit is lost.
+func withPermit(ctx context.Context, c *sdk.Client, name string, most int, fn func(context.Context) error) error {
 	s, err := sdk.NewSession(ctx, c)
 	if err != nil {
 		return err
 	}
-	defer func() {
-		bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second)
-		defer cancel()
-		err = errors.Join(err, s.Close(bye)) // gives the place back
-	}()
-	place, err := semaphore.New(s, name, most).Acquire(ctx, 1)
+	defer s.Close(ctx) //nolint:errcheck // releases the permit; a lease that cannot be revoked expires
+	permit, err := semaphore.New(s, name, most).Acquire(ctx, 1)
 	if err != nil {
 		return err
 	}
-	work, cancel := context.WithCancel(place.Context())
+	held, cancel := context.WithCancel(permit.Context())
 	defer cancel()
-	defer context.AfterFunc(ctx, cancel)() // Ctrl-C ends it, too
-	if err := restart(work); err != nil {
-		log.Printf("failed, and keeps its place until it is stopped: %v", err)
-		<-ctx.Done()
-		return err
-	}
-	return nil
+	defer context.AfterFunc(ctx, cancel)()
+	return fn(held)
 }
 
 // answers waits until the URL answers 200.

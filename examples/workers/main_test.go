@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
 
@@ -22,7 +21,7 @@ func TestThePoolDoesEverythingThatWasPut(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	did, ended := make(chan string, jobs), make(chan error)
 	go func() {
-		ended <- pool(ctx, c, q, 3, func(_ context.Context, item *queue.Item) error {
+		ended <- pool(ctx, q, 3, func(_ context.Context, item *queue.Item) error {
 			did <- string(item.Value)
 			return nil
 		})
@@ -32,7 +31,7 @@ func TestThePoolDoesEverythingThatWasPut(t *testing.T) {
 		seen[<-did] = true
 	}
 	stop()
-	if err := <-ended; !errors.Is(err, context.Canceled) || len(seen) != jobs {
+	if err := <-ended; err != nil || len(seen) != jobs {
 		t.Errorf("%d of %d jobs are done, %v", len(seen), jobs, err)
 	}
 	if s, err := q.Stats(t.Context()); err != nil || s.Ready+s.Working != 0 {

@@ -1,0 +1,137 @@
+package e2e
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+var examplesOutage = flag.Bool("examples", false, "run the examples through an outage, a rolling restart and a restore")
+
+// outageTime is four times the TTL of the examples' sessions.
+const outageTime = 40 * time.Second
+
+// Every example runs through all three events, and is started once more during the outage. See
+// make examples-outage.
+func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
+	if !*examplesOutage {
+		t.Skip("takes two minutes: make examples-outage")
+	}
+	bin := buildExamples(t)
+	for _, route := range []string{"directly", "through an agent"} {
+		t.Run(route, func(t *testing.T) {
+			t.Parallel()
+			c := startCluster(t, 3)
+			r := &exampleRig{t: t, bin: bin, endpoints: strings.Join(c.Endpoints(), ","), admin: connect(t, c.Endpoints()...)}
+			if route != "directly" {
+				r.endpoints = startClientAgent(t, c).etcd
+			}
+			checks := r.launch(exampleServices)
+			r.verify("the start", checks)
+			for _, event := range []struct {
+				name string
+				run  func() (commands []exampleCheck)
+			}{
+				{"the outage", func() []exampleCheck {
+					// First there is no quorum, then no member at all.
+					c.Members[0].Kill()
+					c.Members[1].Kill()
+					r.down = true
+					checks = append(checks, r.launch(exampleServices)...)
+					commands := r.launch(exampleCommands)
+					pause(outageTime / 2)
+					c.Members[2].Kill()
+					pause(outageTime / 2)
+					r.down = false
+					relaunch(t, c)
+					return commands
+				}},
+				{"the rolling restart", func() []exampleCheck {
+					for _, m := range c.Members {
+						m.Stop(t)
+						m.Start(t)
+						c.CatchUp(t)
+					}
+					return nil
+				}},
+				{"the restore", func() []exampleCheck { restoreCluster(t, c); return nil }},
+			} {
+				commands := r.launch(exampleCommands)
+				commands = append(commands, event.run()...)
+				c.CatchUp(t)
+				r.verify(event.name, append(commands, checks...))
+			}
+			for _, p := range r.services {
+				p.signal(t, syscall.SIGTERM)
+			}
+			for _, p := range r.services {
+				r.requireSuccess(p)
+			}
+		})
+	}
+}
+
+// buildExamples copies the examples into a new module, which it sets up as docs/go.md says, and
+// returns the directory of their binaries.
+func buildExamples(t *testing.T) string {
+	t.Helper()
+	root, module, bin := must[string](t)(filepath.Abs("../../..")), t.TempDir(), t.TempDir()
+	for _, file := range must[[]string](t)(filepath.Glob(filepath.Join(root, "examples", "*", "main.go"))) {
+		name := filepath.Base(filepath.Dir(file))
+		if exampleServices[name] == nil && exampleCommands[name] == nil {
+			t.Errorf("examples/%s has no check: add it to exampleServices or exampleCommands", name)
+		}
+		if err := os.CopyFS(filepath.Join(module, name), os.DirFS(filepath.Dir(file))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, args := range [][]string{
+		{"mod", "init", "example.com/hello"},
+		{"mod", "edit", "-replace", "github.com/musterhq/muster=" + root},
+		{"mod", "tidy"},
+		{"build", "-o", bin + string(filepath.Separator), "./..."},
+	} {
+		cmd := exec.CommandContext(t.Context(), "go", args...)
+		cmd.Dir = module
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("go %v: %v\n%s", args, err, out)
+		}
+	}
+	return bin
+}
+
+func relaunch(t *testing.T, c *Cluster) {
+	t.Helper()
+	for _, m := range c.Members {
+		m.Launch(t)
+	}
+	for _, m := range c.Members {
+		m.AwaitReady(t)
+	}
+}
+
+// restoreCluster takes a backup and, a little later, replaces all members by restores of it.
+func restoreCluster(t *testing.T, c *Cluster) {
+	t.Helper()
+	snapshot := func(args ...string) {
+		t.Helper()
+		if r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", c.Members[0].Client, "snapshot"}, args...)...); r.code != 0 {
+			t.Fatalf("muster ctl snapshot %v: %s", args, r.stderr)
+		}
+	}
+	file := filepath.Join(t.TempDir(), "backup.db")
+	snapshot("save", file)
+	for _, m := range c.Members {
+		m.Dir += "-restored"
+		snapshot("restore", file, "--data-dir", m.Dir, "--name", m.Name, m.Args[0], "--initial-advertise-peer-urls", m.URL(m.Peer))
+	}
+	for _, m := range c.Members {
+		m.Kill()
+	}
+	relaunch(t, c)
+}

@@ -60,15 +60,16 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 		if (ok && string(kv.Value) == raised) == (to == raised) {
 			return nil
 		}
-		t, err := b.client.Txn(ctx, sdk.Txn{
+		t, doubt, err := settle.Txn(ctx, b.client, sdk.Txn{
 			If:   []sdk.Cmp{sdk.CmpMod(b.name, "=", kv.ModRevision)},
 			Then: []sdk.Op{sdk.OpPut(b.name, []byte(to))},
 		})
-		if err == nil && t.Succeeded {
-			return nil
-		}
-		if err != nil && (!errors.Is(err, sdk.ErrUnknownOutcome) || ctx.Err() != nil) {
+		if err != nil {
 			return words.Describe(b.name, err)
+		}
+		// After a lost response, the change may be this call's. Writing again could undo a later one.
+		if t.Succeeded || doubt {
+			return nil
 		}
 	}
 }

@@ -54,7 +54,7 @@ var (
 	maxDepth    = &param{name: "max_depth", doc: "Answers 429 if the queue has this many items already.", kind: number, most: math.MaxInt32}
 	reason      = &param{name: "reason", doc: "Why the work failed; a dead letter keeps it."}
 	maxAttempts = &param{
-		name: "max_attempts", doc: "Claims until an item is a dead letter; 10 if left out, 0 for no limit.",
+		name: "max_attempts", doc: "Claims until an item is a dead letter; 0 for no limit. If left out: 10 for a claim, and the claim's limit for a nack.",
 		kind: number, most: math.MaxInt32, otherwise: queue.DefaultMaxAttempts,
 	}
 

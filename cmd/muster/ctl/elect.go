@@ -52,7 +52,7 @@ func (v *invocation) lead(ctx context.Context, s *sdk.Session, p Printer, l held
 	case <-ctx.Done():
 		return nil
 	case <-l.Context().Done():
-		return holdEnded(l.Context(), s, "elect: session expired")
+		return holdEnded(l.Context(), s, "elect: session expired") //nolint:contextcheck // only its cause is read
 	}
 }
 

@@ -133,7 +133,7 @@ func (v *invocation) hold(ctx context.Context, s *sdk.Session, p Printer, h held
 		case <-ctx.Done():
 			return nil
 		case <-h.Context().Done():
-			return holdEnded(h.Context(), s, "session expired")
+			return holdEnded(h.Context(), s, "session expired") //nolint:contextcheck // only its cause is read
 		}
 	}
 	cmd := exec.Command(command[0], command[1:]...)

@@ -155,6 +155,19 @@ func TestWatchLeavesAFrozenMemberQuickly(t *testing.T) {
 	}
 }
 
+func TestRenewalAtAFrozenMemberIsTransient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &link{member: membertest.Open(t)}
+		c := connect(t, l.dial, "m:1")
+		lease := must(c.Grant(t.Context(), time.Minute))
+		must(c.KeepAliveOnce(t.Context(), lease.ID))
+		l.frozen.Store(true)
+		if _, err := c.KeepAliveOnce(t.Context(), lease.ID); !sdk.IsTransient(err) {
+			t.Errorf("got %v; want a transient error", err)
+		}
+	})
+}
+
 func TestDenialsNameTheUserAndTheKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, ctx := membertest.Open(t), t.Context()

@@ -168,6 +168,16 @@ func TestSessionContextEndsAtTheLocalDeadlineBeforeTheLease(t *testing.T) {
 	})
 }
 
+func TestSessionLostToADenialSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openSession(t, &fakeKeeper{answer: func(context.Context) error { return ErrUnauthenticated }}, since(time.Now()))
+		<-s.Done()
+		if err := s.Err(); !errors.Is(err, ErrSessionLost) || !errors.Is(err, ErrUnauthenticated) {
+			t.Errorf("got %v; want ErrSessionLost and ErrUnauthenticated", err)
+		}
+	})
+}
+
 func TestSlowAnswerCountsFromItsSending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()

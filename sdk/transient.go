@@ -3,6 +3,7 @@ package sdk
 import (
 	"errors"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 )
 
@@ -19,5 +20,9 @@ func IsTransient(err error) bool {
 		return true
 	}
 	e, ok := errors.AsType[*Error](err) // a broken stream has no sentinel
-	return ok && e.Status.Code() == codes.Unavailable
+	if !ok {
+		return false
+	}
+	unanswered := e.Method == pb.Lease_LeaseKeepAlive_FullMethodName && e.Status.Code() == codes.DeadlineExceeded
+	return unanswered || e.Status.Code() == codes.Unavailable
 }

@@ -46,7 +46,7 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		}
 		var p peer.Peer
 		var trailer metadata.MD
-		err = m.cc.Invoke(call.ctx, method, args, reply, append(slices.Clip(opts), grpc.Peer(&p), grpc.Trailer(&trailer))...)
+		err = m.cc.Invoke(call.ctx, method, args, reply, append(slices.Clip(opts), grpc.Peer(&p), grpc.Trailer(&trailer))...) //nolint:contextcheck // call.ctx derives from ctx
 		if err == nil {
 			return final, nil
 		}
@@ -71,7 +71,7 @@ func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 		if err != nil {
 			return elsewhere, err
 		}
-		s, err := r.f.openStream(call.ctx, m, desc, method, opts)
+		s, err := r.f.openStream(call.ctx, m, desc, method, opts) //nolint:contextcheck // call.ctx derives from ctx
 		if err != nil {
 			return judge(err, false, true), err
 		}

@@ -38,7 +38,7 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 	for backoff := 2 * time.Millisecond; ; backoff = min(2*backoff, 500*time.Millisecond) {
 		began := time.Now()
 		u := &update{client: c, keys: keys, caller: ctx}
-		revision, err = u.attempt(change)
+		revision, err = u.attempt(change) //nolint:contextcheck // it derives one from u.caller
 		again, ok := errors.AsType[*notApplied](err)
 		if !ok {
 			return revision, err

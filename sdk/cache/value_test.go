@@ -57,7 +57,7 @@ func TestValueKeepsTheLastValidValue(t *testing.T) {
 		defer stop()
 		expect := func(want int, wantErr error) {
 			t.Helper()
-			time.Sleep(20 * time.Second)
+			pass(20 * time.Second)
 			if got, err, _ := next(); got != want || !errors.Is(err, wantErr) || v.Get() != want || !errors.Is(v.Err(), wantErr) {
 				t.Errorf("got %d, %v; Get %d, Err %v; want %d, %v", got, err, v.Get(), v.Err(), want, wantErr)
 			}
@@ -115,7 +115,8 @@ func TestDenialIsReportedAtOnce(t *testing.T) {
 		}
 		defer v.Close()
 		put(t, root, "limit", "2")
-		if time.Sleep(time.Minute); v.Get() != 2 || v.Err() != nil || v.Staleness() != 0 {
+		pass(time.Minute)
+		if v.Get() != 2 || v.Err() != nil || v.Staleness() != 0 {
 			t.Errorf("got %d, %v, staleness %v; want a current 2", v.Get(), v.Err(), v.Staleness())
 		}
 	})

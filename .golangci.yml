@@ -65,7 +65,7 @@ linters:
         text: Non-inherited new context
       # What ends a thing has a time of its own: it must not be cut short by the context that ended.
       - linters: [contextcheck]
-        text: Function `(Close|stop|identify->survey)` should pass the context parameter
+        text: Function `(Close|stop)` should pass the context parameter
       # The router adds to its request's context, and checks end with the registrar, not with the request that defined them.
       - path: ^(core/door/router|cmd/muster/agent/consul|registrar/consul/(api|registrations))\.go$
         linters: [contextcheck]
@@ -79,7 +79,7 @@ linters:
       # synctest bubble sleeping is how time passes.
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
-      - path: ^(core/keysv2|core/transport|sdk|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+      - path: ^(core/keysv2|core/transport|sdk|sdk/cache|internal/binding|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
       # Other processes tell nobody when they are ready: one has to look again.
       - path: ^cmd/muster/(chaos|e2e|ecosystem)/.*_test\.go$

@@ -156,9 +156,7 @@ func (s agentStatus) problems() []string {
 	for _, part := range s.Parts {
 		all = append(all, part.Problems...)
 	}
-	return slices.DeleteFunc(all, func(p string) bool {
-		return strings.Contains(p, "/http fails") || strings.Contains(p, ": drain until ")
-	})
+	return slices.DeleteFunc(all, instanceState.MatchString)
 }
 
 // templateState returns the state of the template that writes dest.

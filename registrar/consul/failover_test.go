@@ -126,3 +126,39 @@ func TestRemoteInstancesNeedPermissionForTheCopies(t *testing.T) {
 		r.do("GET catalog/datacenters?token=unverifiable").is(500)
 	})
 }
+
+func TestABlockingQueryFollowsANamedDataCentre(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.link()
+		before, q := r.do("GET health/service/web?dc=eu"), r.watch("health/service/web?dc=eu&")
+		r.write("inst web/a -")
+		r.blocked(q)
+		r.write("inst eu:web/e 10.2.0.2:80")
+		r.woken(q).is(200, "10.2.0.2").after(before)
+
+		r.api.Load().cfg.MaxStale = 50 * time.Second // less than the catalog's limit
+		r.write("heard eu 55s")
+		r.do("GET health/service/web?dc=eu").is(500, "--max-stale")
+		r.do("GET "+failingOver).is(500, "--max-stale")
+	})
+}
+
+// The catalog announces no change for a copy without services.
+func TestAnEmptyResultBecomesStaleWithAnEmptyCopy(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.write("key dc/name us", `svc web {"failover_dcs":["eu"]}`, "heard eu 40s")
+		q := r.watch(failingOver)
+		r.pass(5 * time.Second)
+		r.woken(q).is(200, "=[]").aged(45*time.Second, 47*time.Second)
+	})
+}
+
+// A protect threshold applies only if no other data centre can take the traffic.
+func TestCallersWithAndWithoutFailoverShareNoResult(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.link()
+		r.write("inst web/b 10.0.0.2:80", "health web/b CRITICAL", `svc web {"failover_dcs":["eu"],"protect_threshold":0.9}`)
+		r.do("GET "+failingOver).is(200, localAddr, "!10.0.0.2")
+		r.do("GET "+failingOver+"token=/v1/").is(200, localAddr, "10.0.0.2")
+	})
+}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/internal/membertest"
 	"github.com/musterhq/muster/internal/transcript"
@@ -118,5 +120,17 @@ func TestNumberingOffsetsOnlyRevisionsThatMayRepeat(t *testing.T) {
 	}
 	if got := fmt.Sprint(n.current(id(2, 5))); got != "210 false" {
 		t.Errorf("current for another history = %s", got)
+	}
+}
+
+func TestAChangeWithoutARevisionRaisesTheIndex(t *testing.T) {
+	var x indexes
+	web := topic{oneService, catalog.ServiceName{NS: "default", Name: "web"}}
+	snap := catalog.NewSnapshot(5, discovery.Instance{NS: "default", Svc: "web", ID: "a"})
+	for want := int64(6); want <= 7; want++ {
+		x.advance(catalog.Change{Old: snap, New: snap, Services: []catalog.ServiceName{web.service}})
+		if got := x.of(nil, web).index; got != want || x.numbers.highest != want {
+			t.Errorf("the index is %d and the highest %d, want %d", got, x.numbers.highest, want)
+		}
 	}
 }

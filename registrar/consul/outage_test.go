@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
 // noticed is how long the catalog and the API take to notice an outage or its end.
@@ -76,6 +78,8 @@ func TestAStaleReadOfKeysHasTheAgeOfTheOutage(t *testing.T) {
 
 func TestStatusNamesTheLeaderAndThePeers(t *testing.T) {
 	inBubble(t, func(r *rig) {
+		learner := &pb.MemberAddRequest{PeerURLs: []string{"http://learner:1"}, IsLearner: true}
+		must(pb.NewClusterClient(r.direct.Conn()).MemberAdd(r.Context(), learner))
 		r.do("GET status/leader").is(200, `="m:1"`)
 		r.do("GET status/peers").is(200, `=["m:1"]`)
 		r.member.EnableAuth(r.T)

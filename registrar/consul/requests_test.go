@@ -160,3 +160,14 @@ func TestNoLookupIsAnsweredBeforeTheFirstSnapshot(t *testing.T) {
 		}
 	})
 }
+
+func TestSharedEncodingsAreBounded(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		for i := range maxBodyBytes/(64<<10) + 2 {
+			r.do(fmt.Sprintf("GET health/service/web?tag=%d%s", i, strings.Repeat("x", 64<<10))).is(200)
+		}
+		if n := len(r.api.Load().bodies.known); n > 4 {
+			r.Errorf("%d encodings are kept after the limit was reached", n)
+		}
+	})
+}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"github.com/musterhq/muster/sdk"
 )
 
 // noticed is how long the catalog and the API take to notice an outage or its end.
@@ -78,8 +78,6 @@ func TestAStaleReadOfKeysHasTheAgeOfTheOutage(t *testing.T) {
 
 func TestStatusNamesTheLeaderAndThePeers(t *testing.T) {
 	inBubble(t, func(r *rig) {
-		learner := &pb.MemberAddRequest{PeerURLs: []string{"http://learner:1"}, IsLearner: true}
-		must(pb.NewClusterClient(r.direct.Conn()).MemberAdd(r.Context(), learner))
 		r.do("GET status/leader").is(200, `="m:1"`)
 		r.do("GET status/peers").is(200, `=["m:1"]`)
 		r.member.EnableAuth(r.T)
@@ -120,4 +118,11 @@ func TestAWaitIsBounded(t *testing.T) {
 		}
 		r.do("GET health/service/web?filter="+strings.Repeat("x", maxFilter+1)).is(400, "longer than")
 	})
+}
+
+func TestLearnersAreNotPeers(t *testing.T) {
+	members := []sdk.Member{{PeerURLs: []string{"http://a:1"}, Learner: true}, {PeerURLs: []string{"%", "https://b:2"}}}
+	if got := strings.Join(voterAddresses(members), " "); got != "b:2" {
+		t.Errorf("got %q, want b:2", got)
+	}
 }

@@ -24,13 +24,17 @@ func (a *API) peers(r *request) error {
 	if err != nil {
 		return err
 	}
+	return r.reply(voterAddresses(members))
+}
+
+func voterAddresses(members []sdk.Member) []string {
 	addresses := []string{}
 	for _, m := range members {
 		if !m.Learner {
 			addresses = append(addresses, peerAddress(m))
 		}
 	}
-	return r.reply(addresses)
+	return addresses
 }
 
 // leader is what clients use as a ping, often without a token, as Consul needs none here. A caller who may not ask the cluster gets the

@@ -69,6 +69,13 @@ linters:
       # The router adds to its request's context, and checks end with the registrar, not with the request that defined them.
       - path: ^(core/door/router|cmd/muster/agent/consul|registrar/consul/(api|registrations))\.go$
         linters: [contextcheck]
+      # A history's epoch has a context of its own, and a relayed call's is derived in prepare.
+      - path: ^sdk/(relay|watch)\.go$
+        linters: [contextcheck]
+      # The agent's parts implement these interface methods.
+      - path: ^cmd/muster/agent/
+        linters: [unparam]
+        text: \)\.(prepare|reload) - result
       # What contextcheck follows across packages differs from run to run.
       - linters: [nolintlint]
         text: is unused for linter "contextcheck"

@@ -21,7 +21,7 @@
 //   - While an agent or the link is stuck, its status says so.
 //   - No reader ever denies the anchor, not even while it starts.
 //   - Fencing tokens grow across restores, and a lock that is held is not granted again.
-//   - No process exits unless the test stops it.
+//   - No process prints a stack trace, or exits unless the test stops it.
 //
 // A template counts as marked stale if the agent's status does not call it current. The etcd
 // endpoint and balance.Lookup have no stale mark; during a fault they must return something that
@@ -45,5 +45,5 @@
 // Write a function in the events_*_test.go file of its area, and add it to the table at the top of
 // that file. The function causes the fault, changes the truth and calls check inside world.during,
 // and ends the fault. The scenario then checks recovery. Take random choices only from world.rng.
-// Mark the event long unless it takes a few seconds. To add a reader, add a probe in addProbes.
+// Mark it slow or long unless it takes a few seconds. To add a reader, add a probe in addProbes.
 package platform

@@ -16,7 +16,7 @@ func accessEvents() []event {
 	return []event{
 		{name: "missing-grant", run: missingGrant},
 		{name: "changed-password", run: changedPassword},
-		{name: "revoked-role", run: revokedRole},
+		{name: "revoked-role", run: revokedRole, slow: true},
 		{name: "expired-certificate", run: expiredCertificate, long: true},
 	}
 }
@@ -24,16 +24,18 @@ func accessEvents() []event {
 // missingGrant adds a service that the agent's role does not cover.
 func missingGrant(w *world) {
 	h := pick(w, w.hosts)
+	w.serve(w.webOn(h))
 	w.logf("%s gets the forbidden service cache", h.name)
 	w.write(h.serviceFile("cache"), "{name: cache, ports: {tcp: 6379}}")
 	_, _ = w.command("agent", "reload", "--data-dir="+h.name+"/data") // it may report the refusal
 	w.during(nobody, func() {
-		w.flip(w.webOn(h))
-		w.check()
+		h.expectProblem("")
+		for range 2 {
+			w.flip(w.webOn(h))
+			w.check()
+		}
 		h.expectProblem("cache")
 		w.meanwhile()
-		w.flip(w.webOn(h))
-		w.check()
 	})
 	w.must(os.Remove(w.path(h.serviceFile("cache"))))
 }
@@ -54,7 +56,6 @@ func changedPassword(w *world) {
 // leave all answers although the agent cannot write.
 func lockedOut(w *world, h *host, lock func()) {
 	w.serve(w.webOn(h))
-	w.check()
 	lock()
 	h.lockedOut = true
 	w.during(readersOn(h), func() {

@@ -16,12 +16,12 @@ func clusterEvents() []event {
 	return []event{
 		{name: "rolling-restart", run: rollingRestart, nests: true},
 		{name: "frozen-member", run: frozenMember, nests: true},
-		{name: "quorum-loss", run: func(w *world) { quorumLoss(w, 0) }},
+		{name: "quorum-loss", run: func(w *world) { quorumLoss(w, 0) }, slow: true},
 		{name: "long-quorum-loss", run: func(w *world) { quorumLoss(w, 40*time.Second) }, long: true},
 		{name: "compaction", run: compactionWhileAway},
 		{name: "full-quota", run: fullQuota},
 		{name: "restore", run: func(w *world) { restores(w, 1) }, long: true},
-		{name: "second-restore", run: func(w *world) { restores(w, 2) }},
+		{name: "second-restore", run: func(w *world) { restores(w, 2) }, slow: true},
 		{name: "new-bootstrap", run: newBootstrap},
 		{name: "upgrade", run: upgrade, long: true, upgrade: true},
 	}
@@ -88,7 +88,6 @@ func fullQuota(w *world) {
 	first := w.rng.IntN(len(w.hosts))
 	failed, drained := w.webOn(w.hosts[first]), w.webOn(w.hosts[(first+1)%len(w.hosts)])
 	w.serve(failed, drained)
-	w.check()
 	w.logf("fill the store")
 	filler := strings.Repeat("x", quota/32)
 	w.local.do("fill the store", func(ctx context.Context, admin *clientv3.Client) (err error) {

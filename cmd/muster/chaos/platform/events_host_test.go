@@ -17,13 +17,14 @@ func hostEvents() []event {
 	return []event{
 		{name: "agent-restart", run: agentRestart, nests: true},
 		{name: "agent-kill", run: agentKill, nests: true},
+		{name: "agent-reload", run: agentReload, nests: true},
 		{name: "host-death", run: hostDeath, long: true},
 		{name: "start-in-outage", run: startInOutage},
 		{name: "new-address", run: newAddress},
 		{name: "damaged-state", run: damagedState},
 		{name: "full-disk", run: fullDisk},
-		{name: "clone", run: clone},
-		{name: "foreign-endpoint", run: foreignEndpoint},
+		{name: "clone", run: clone, slow: true},
+		{name: "foreign-endpoint", run: foreignEndpoint, slow: true},
 	}
 }
 
@@ -40,6 +41,12 @@ func agentKill(w *world) {
 	w.flip(w.webOn(h))
 	w.changeIn(w.local)
 	h.start()
+}
+
+func agentReload(w *world) {
+	h := pick(w, w.hosts)
+	w.flip(w.webOn(h))
+	h.reload()
 }
 
 // hostDeath keeps a host down until its instances have expired.

@@ -13,6 +13,7 @@ func linkEvents() []event {
 		{name: "link-stale", run: linkStale, long: true},
 		{name: "link-kill", run: linkKill, long: true},
 		{name: "source-restored", run: sourceRestored},
+		{name: "source-replaced", run: sourceReplaced, long: true},
 		{name: "failover", run: failover},
 	}
 }
@@ -70,6 +71,18 @@ func sourceRestored(w *world) {
 	w.changeKey(w.remote)
 	w.check()
 	restore()
+}
+
+// sourceReplaced bootstraps the other data centre again, with the same flags and instances.
+func sourceReplaced(w *world) {
+	w.remote.destroy()
+	w.remote.start()
+	w.changeKey(w.remote)
+	w.provisionRemote()
+	for _, i := range w.instancesIn(w.remote) {
+		i.drained = false
+		w.setHealthy(i, true)
+	}
 }
 
 // failover takes all local instances of api out of traffic, and then returns one.

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/cmd/muster/e2e/program"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -22,6 +23,8 @@ type event struct {
 	run  func(*world)
 	// long events take too much time or CPU for the short run.
 	long bool
+	// slow events wait 15 s or more for a timer. The short run spreads them over its scenarios.
+	slow bool
 	// nests means that the event may also happen during another one. See world.meanwhile.
 	nests bool
 	// upgrade means that the event needs a world that started on the previous release.
@@ -66,10 +69,15 @@ func shuffled(seed uint64, events []event) []event {
 
 // shortRun distributes all events that are not long over a few scenarios with fixed seeds.
 func shortRun() []scenario {
-	scenarios := []scenario{{seed: 1}, {seed: 2}, {seed: 3}, {seed: 4}}
-	for i, e := range shuffled(1, eventsWhere(func(e event) bool { return !e.long })) {
+	scenarios := []scenario{{seed: 1}, {seed: 2}, {seed: 3}, {seed: 4}, {seed: 5}}
+	slow := eventsWhere(func(e event) bool { return e.slow })
+	quick := eventsWhere(func(e event) bool { return !e.slow && !e.long })
+	for i, e := range append(slow, shuffled(1, quick)...) {
 		s := &scenarios[i%len(scenarios)]
 		s.plan = append(s.plan, e)
+	}
+	for _, s := range scenarios {
+		shuffled(s.seed, s.plan)
 	}
 	return scenarios
 }
@@ -152,6 +160,11 @@ func (s scenario) run(ctx context.Context) (f *failure) {
 			fmt.Printf("seed %d, event %d of %d: %s, %v\n", s.seed, i+1, len(s.plan), e.name, time.Since(began).Round(time.Second))
 		}
 	}
+	for _, p := range w.processes {
+		if trace := program.Trace(p.out.String()); trace != "" {
+			w.violated("%s printed a stack trace:\n%s", p.name, trace)
+		}
+	}
 	return nil
 }
 
@@ -212,9 +225,9 @@ func (w *world) pause(d time.Duration) {
 	}
 }
 
-// poll calls try until it succeeds, and returns its last error once the limit has passed.
-func (w *world) poll(limit time.Duration, try func() error) error {
-	for end := time.Now().Add(limit); ; w.pause(pollInterval) {
+// poll calls try until it succeeds, and returns its last error once settleTime has passed.
+func (w *world) poll(try func() error) error {
+	for end := time.Now().Add(settleTime); ; w.pause(pollInterval) {
 		late := time.Now().After(end)
 		if err := try(); err == nil || late {
 			return err
@@ -224,14 +237,14 @@ func (w *world) poll(limit time.Duration, try func() error) error {
 
 // retry repeats a step that may fail while a cluster elects a leader.
 func (w *world) retry(what string, try func() error) {
-	if err := w.poll(settleTime, try); err != nil {
+	if err := w.poll(try); err != nil {
 		w.must(fmt.Errorf("%s: %w", what, err))
 	}
 }
 
 // expect requires that a promise holds within settleTime.
 func (w *world) expect(promise string, holds func() error) {
-	if err := w.poll(settleTime, holds); err != nil {
+	if err := w.poll(holds); err != nil {
 		w.violated("not within %v: %s: %v", settleTime, promise, err)
 	}
 }

@@ -166,12 +166,14 @@ func (w *world) setDrained(i *instance, drained bool) {
 	}
 }
 
-// serve makes instances healthy and ends their drains.
+// serve makes instances healthy, ends their drains, and waits until the readers list them.
+// Otherwise a later check could mistake an old absence for the expected one.
 func (w *world) serve(instances ...*instance) {
 	for _, i := range instances {
 		w.setHealthy(i, true)
 		w.setDrained(i, false)
 	}
+	w.check()
 }
 
 // webOn returns a host's instance of web.

@@ -5,6 +5,7 @@ package platform
 import (
 	"fmt"
 	"slices"
+	"strconv"
 )
 
 func linkEvents() []event {
@@ -71,6 +72,18 @@ func sourceRestored(w *world) {
 	w.changeKey(w.remote)
 	w.check()
 	restore()
+	acceptSource(w)
+}
+
+// acceptSource requires correct answers while the link holds deletes back after a new history, and
+// then ends that state as documented.
+func acceptSource(w *world) {
+	w.during(nobody, w.check)
+	name := "accept" + strconv.Itoa(len(w.processes))
+	p := w.newProcess(name, slices.Concat(w.link.args, []string{"--accept-source"})...)
+	p.start()
+	w.check()
+	p.kill()
 }
 
 // sourceReplaced bootstraps the other data centre again, with the same flags and instances.
@@ -83,6 +96,7 @@ func sourceReplaced(w *world) {
 		i.drained = false
 		w.setHealthy(i, true)
 	}
+	acceptSource(w)
 }
 
 // failover takes all local instances of api out of traffic, and then returns one.

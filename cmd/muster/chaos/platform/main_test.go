@@ -52,7 +52,7 @@ func TestLookupsStayCorrect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		scenario{seed: max(1, *seedFlag), plan: plan, progress: true}.mustPass(t)
+		scenario{seed: max(1, *seedFlag), plan: plan}.mustPass(t)
 	case *timeFlag > 0:
 		first, end := *seedFlag, time.Now().Add(*timeFlag)
 		if first == 0 {
@@ -61,7 +61,7 @@ func TestLookupsStayCorrect(t *testing.T) {
 		for i := range *parallelFlag {
 			running.Go(func() {
 				for seed := first + uint64(i); time.Now().Before(end) && !t.Failed(); seed += uint64(*parallelFlag) {
-					scenario{seed: seed, plan: randomPlan(seed), progress: true, end: end}.mustPass(t)
+					scenario{seed: seed, plan: randomPlan(seed), end: end}.mustPass(t)
 				}
 			})
 		}

@@ -93,11 +93,10 @@ func randomPlan(seed uint64) []event {
 
 // A scenario is a sequence of events in a world of its own.
 type scenario struct {
-	seed     uint64
-	plan     []event
-	bug      simbug.Bug
-	progress bool      // print each event
-	end      time.Time // if set, no event starts after it
+	seed uint64
+	plan []event
+	bug  simbug.Bug
+	end  time.Time // if set, no event starts after it
 }
 
 // A failure ends a scenario.
@@ -156,7 +155,7 @@ func (s scenario) run(ctx context.Context) (f *failure) {
 		current, applied = e.name, i+1
 		began := time.Now()
 		w.apply(e)
-		if s.progress {
+		if testing.Verbose() {
 			fmt.Printf("seed %d, event %d of %d: %s, %v\n", s.seed, i+1, len(s.plan), e.name, time.Since(began).Round(time.Second))
 		}
 	}

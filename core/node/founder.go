@@ -11,6 +11,11 @@ import (
 // it: it may do so after the founding.Time, unless Sought gave an error.
 func (m *Member) Founding() bool { return m.founder != nil && m.founder.New }
 
+// Bootstrapping reports whether this member was opened as an initial member that had never received
+// a log entry, however often it had been started. It is false for a member that joins, and for one
+// with restored or converted data.
+func (m *Member) Bootstrapping() bool { return m.bootstrapping }
+
 // Sought is told that a member of another cluster, which is at urls, looks for this one. An error says why this member has to stop.
 func (m *Member) Sought(ctx context.Context, urls []string) error {
 	return m.founder.Sought(ctx, m.ID, m.ClusterID, urls)

@@ -105,7 +105,6 @@ type Config struct {
 	ignored []error // see Flags.Resolve
 
 	ownRetention bool          // a retention was given: even 0 overrides the cluster's default
-	newDataDir   bool          // set by Open: the data directory held no member
 	filling      chan struct{} // set by Open: signalled while the store is more than half full
 
 	// Logged are further names and values for the log's first line: etcd's settings that change nothing here, and those of mounted parts.

@@ -11,11 +11,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/rpc"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/watch"
 )
 
@@ -24,6 +22,8 @@ type Node interface {
 	rpc.Node
 	ID() uint64
 	ClusterID() uint64
+	// Bootstrapping reports whether the member was opened as an initial member with an empty log.
+	Bootstrapping() bool
 	Hub() *watch.Hub
 	// Room is how many more writes the member takes on, out of how many.
 	Room() (free, of int)
@@ -62,7 +62,7 @@ func nodeConfig(c *Config, peers []net.Listener, in *ops.Instruments) (node.Conf
 	nc.CheckpointEntries = c.SnapshotCount
 	nc.Tick = c.HeartbeatInterval
 	nc.ElectionTicks = int(c.ElectionTimeout / c.HeartbeatInterval)
-	c.newDataDir, c.filling = !datadir.HasMember(vfs.OS(), c.DataDir), make(chan struct{}, 1)
+	c.filling = make(chan struct{}, 1)
 	nc.Machine = machine.Config{
 		Settings: machine.Settings{
 			Quota:           c.QuotaBackendBytes,

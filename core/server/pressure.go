@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -79,8 +78,7 @@ func (s *Server) startCompaction(registry prometheus.Registerer) error {
 		s.wg.Go(func() { runCompactor(s.ctx, s.node, keep, s.log) })
 	case !s.cfg.ownRetention:
 		s.wg.Go(func() { s.compactUnderPressure(s.ctx) })
-		// A directory that was converted from etcd's is new, but its history is not.
-		if isAuto(s.cfg.InitialAutoCompactionRetention) && s.cfg.newDataDir && s.node.View().KV.Rev() <= 1 {
+		if isAuto(s.cfg.InitialAutoCompactionRetention) && s.node.Bootstrapping() {
 			s.wg.Go(func() { s.recordAutoCompaction(s.ctx) })
 		}
 	}
@@ -105,15 +103,21 @@ func (s *Server) retentionInForce() string {
 // Retention returns the member's effective --auto-compaction-retention.
 func (in *Insight) Retention() string { return in.server.retentionInForce() }
 
-// recordAutoCompaction makes auto the default retention of a cluster that this member has just
-// bootstrapped. A member that joins an existing cluster does not lead when it first becomes ready,
-// so adding or replacing a member never changes the retention.
+// recordAutoCompaction makes auto the default retention of a cluster that this member helps to
+// bootstrap. An initial member may also start long after the others, so it takes the cluster for
+// new only if it is the first leader or finds the store unwritten. Followers propose the setting
+// too, in case the first leader stops before it has.
 func (s *Server) recordAutoCompaction(ctx context.Context) {
-	if s.node.WaitReady(ctx) != nil || s.node.Leader() != s.node.ID() {
+	leads := func() bool { return s.node.Leader() == s.node.ID() }
+	if s.node.WaitReady(ctx) != nil || !leads() && s.node.View().KV.Rev() > 1 {
 		return
 	}
-	err := errors.New("this member no longer leads")
-	for s.node.Leader() == s.node.ID() {
+	const followerAttempts = 10
+	var err error
+	for attempt := 0; attempt < followerAttempts || leads(); attempt++ {
+		if s.node.View().Settings.AutoCompaction > 0 {
+			return
+		}
 		if err = s.node.Allow(ctx, "--initial-auto-compaction-retention", machine.AutoCompactionLevel); err == nil {
 			_, err = s.node.Propose(ctx, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode(), auth.Root, 0)
 		}

@@ -3,6 +3,8 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -129,5 +131,62 @@ func TestANewClusterRemembersItsInitialRetention(t *testing.T) {
 	s, _ = smallStore(t, dir, initialAuto, "MUSTER_AUTO_COMPACTION_RETENTION=0")
 	if got := s.retentionInForce(); got != "0" {
 		t.Errorf("with an explicit 0 the retention is %s", got)
+	}
+}
+
+// initialMembers returns a function that opens one of n initial members of a cluster.
+func initialMembers(t *testing.T, n int) func(i int, environ ...string) *Server {
+	t.Helper()
+	var dirs, urls, cluster []string
+	for i := range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		dirs, urls = append(dirs, t.TempDir()), append(urls, "http://"+l.Addr().String())
+		cluster = append(cluster, fmt.Sprintf("m%d=%s", i, urls[i]))
+	}
+	return func(i int, environ ...string) *Server {
+		cfg, _ := testConfig(t)
+		cfg.Name, cfg.DataDir, cfg.ListenPeerURLs = fmt.Sprint("m", i), dirs[i], urls[i:i+1]
+		environ = append(environ, "MUSTER_INITIAL_CLUSTER="+strings.Join(cluster, ","), "MUSTER_INITIAL_ADVERTISE_PEER_URLS="+urls[i])
+		if _, err := cfg.AddFlags(pflag.NewFlagSet("", pflag.ContinueOnError)).Resolve(environ); err != nil {
+			t.Fatal(err)
+		}
+		return open(t, cfg)
+	}
+}
+
+func TestTheInitialRetentionSurvivesRestartsBeforeTheFirstQuorum(t *testing.T) {
+	start := initialMembers(t, 2)
+	shut(t, start(0, initialAuto))
+	shut(t, start(1, initialAuto))
+	a, b := start(0, initialAuto), start(1, initialAuto)
+	waitUntil(t, "the retention to be recorded", func() bool { return a.retentionInForce() == "auto" && b.retentionInForce() == "auto" })
+}
+
+func TestAnInitialMemberThatStartsLateLeavesTheRetentionAlone(t *testing.T) {
+	start := initialMembers(t, 3)
+	first, _ := start(0), start(1)
+	kv := pb.NewKVClient(client(t, first))
+	waitUntil(t, "a write", func() bool {
+		_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		return err == nil
+	})
+	late := start(2, initialAuto)
+	late.recordAutoCompaction(t.Context()) // unlike the call at startup, this one can be waited for
+	if got := late.retentionInForce(); got != "0" {
+		t.Errorf("the retention is %s", got)
+	}
+}
+
+func TestAnExistingEmptyClusterIsNotBootstrapping(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s, _ := smallStore(t, dir)
+	shut(t, s)
+	if s, _ = smallStore(t, dir, initialAuto); s.node.Bootstrapping() {
+		t.Error("a member that has served counts as bootstrapping")
 	}
 }

@@ -71,28 +71,28 @@ type job struct {
 	parsed   *template.Template
 	mode     fs.FileMode // 0: unchanged
 	uid, gid int         // -1: unchanged
-	// sourceErr says why the source file could not be loaded. parsed is nil then.
-	sourceErr error
+	// loadErr says why the template or its owner could not be loaded. parsed is nil then.
+	loadErr error
 }
 
 // Validate reads and parses the templates, and reports the problems of all files.
 func Validate(files []File) error {
 	jobs, err := prepareAll(files)
-	return errors.Join(err, sourceErrors(jobs))
+	return errors.Join(err, loadErrors(jobs))
 }
 
-// ValidateSettings is like [Validate], but ignores the problems of source files, which
-// [Renderer.Update] tolerates.
+// ValidateSettings is like [Validate], but ignores the problems that [Renderer.Update] tolerates:
+// those of a template's text, user and group.
 func ValidateSettings(files []File) error {
 	_, err := prepareAll(files)
 	return err
 }
 
-func sourceErrors(jobs []job) error {
+func loadErrors(jobs []job) error {
 	var errs []error
 	for i, j := range jobs {
-		if j.sourceErr != nil {
-			errs = append(errs, fmt.Errorf("templates[%d].%w", i, j.sourceErr))
+		if j.loadErr != nil {
+			errs = append(errs, fmt.Errorf("templates[%d].%w", i, j.loadErr))
 		}
 	}
 	return errors.Join(errs...)
@@ -144,30 +144,42 @@ func prepare(f File) (j job, err error) {
 		}
 		j.mode = fs.FileMode(mode)
 	}
-	if j.uid, err = numericID(f.User, user.Lookup, func(u *user.User) string { return u.Uid }); err != nil {
-		return j, fmt.Errorf("user: %w", err)
-	}
-	if j.gid, err = numericID(f.Group, user.LookupGroup, func(g *user.Group) string { return g.Gid }); err != nil {
-		return j, fmt.Errorf("group: %w", err)
-	}
-	if f.Source != "" {
-		j.loadSource()
-	} else if j.parsed, err = parse(filepath.Base(f.Dest), f.Contents); err != nil {
-		return j, fmt.Errorf("contents: %w", err)
-	}
+	j.load()
 	return j, nil
 }
 
-// loadSource sets either parsed or sourceErr.
-func (j *job) loadSource() {
-	j.parsed, j.sourceErr = nil, nil
+// load sets either parsed or loadErr.
+func (j *job) load() {
+	if j.loadErr = cmp.Or(j.lookUpOwner(), j.parseTemplate()); j.loadErr != nil {
+		j.parsed = nil
+	}
+}
+
+func (j *job) lookUpOwner() (err error) {
+	if j.uid, err = numericID(j.User, user.Lookup, func(u *user.User) string { return u.Uid }); err != nil {
+		return fmt.Errorf("user: %w: create the user, or write its numeric ID", err)
+	}
+	if j.gid, err = numericID(j.Group, user.LookupGroup, func(g *user.Group) string { return g.Gid }); err != nil {
+		return fmt.Errorf("group: %w: create the group, or write its numeric ID", err)
+	}
+	return nil
+}
+
+func (j *job) parseTemplate() (err error) {
+	if j.Source == "" {
+		if j.parsed, err = parse(filepath.Base(j.Dest), j.Contents); err != nil {
+			return fmt.Errorf("contents: %w", err)
+		}
+		return nil
+	}
 	text, err := j.readSource()
 	if err == nil {
 		j.parsed, err = parse(filepath.Base(j.Source), string(text))
 	}
 	if err != nil {
-		j.parsed, j.sourceErr = nil, fmt.Errorf("source: %w", err)
+		return fmt.Errorf("source: %w", err)
 	}
+	return nil
 }
 
 func (j *job) readSource() ([]byte, error) {

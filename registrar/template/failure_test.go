@@ -287,3 +287,35 @@ func TestAClosedRendererTakesNoFiles(t *testing.T) {
 		}
 	})
 }
+
+func TestAnUnknownOwnerOrInvalidContentsAffectOnlyTheirOwnFile(t *testing.T) {
+	for field, broken := range map[string]File{
+		"user":     {Contents: "new", User: "no-such-user"},
+		"group":    {Contents: "new", Group: "no-such-group"},
+		"contents": {Contents: "{{"},
+	} {
+		t.Run(field, func(t *testing.T) {
+			inBubble(t, listWeb, func(r *rig) {
+				r.start()
+				r.expect("[]", "current")
+				broken.Dest = r.file.Dest
+				files := []File{broken, {Contents: "other", Dest: r.file.Dest + "2"}}
+				if Validate(files) == nil || ValidateSettings(files) != nil {
+					r.Fatal("Validate must report the problem, and ValidateSettings must not")
+				}
+				r.register("web1", 0, up)
+				for range 2 { // a reload, then a restart
+					if skipped, err := r.renderer.Load().Update(r.Context(), files); skipped == nil || err != nil {
+						r.Fatal(skipped, err)
+					}
+					r.expect("[web1]", "failed: "+field+": ")
+					if s := r.renderer.Load().Status()[1]; s.State != stateCurrent {
+						r.Error(s)
+					}
+					r.stop()
+					r.renderer.Store(must(New(Config{Catalog: r.catalog, Client: r.client, StateDir: r.dir})))
+				}
+			})
+		})
+	}
+}

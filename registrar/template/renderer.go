@@ -69,21 +69,22 @@ func New(cfg Config) (*Renderer, error) {
 // cluster, and ctx bounds nothing after it has returned.
 func (r *Renderer) Set(ctx context.Context, files []File) error {
 	jobs, err := prepareAll(files)
-	if err = errors.Join(err, sourceErrors(jobs)); err != nil {
+	if err = errors.Join(err, loadErrors(jobs)); err != nil {
 		return err
 	}
 	return r.start(ctx, jobs)
 }
 
-// Update is like [Renderer.Set], but a source file that is missing, empty or invalid affects only its
-// own destination. That one keeps its previous template and settings, if it has any, and has the state
-// "failed" until the source can be loaded. skipped describes these files. After err nothing has changed.
+// Update is like [Renderer.Set], but a template that is missing, empty or invalid, or whose user or
+// group is unknown, affects only its own destination. That one keeps its previous template and
+// settings, if it has any, and has the state "failed" until it can be loaded. skipped describes
+// these files. After err nothing has changed.
 func (r *Renderer) Update(ctx context.Context, files []File) (skipped, err error) {
 	jobs, err := prepareAll(files)
 	if err != nil {
 		return nil, err
 	}
-	return sourceErrors(jobs), r.start(ctx, jobs)
+	return loadErrors(jobs), r.start(ctx, jobs)
 }
 
 // start replaces the workers.

@@ -33,7 +33,7 @@ func (p *templatePart) validate(c *config) error {
 			}
 		}
 	}
-	return template.ValidateSettings(p.files) // a broken source file fails only its own template
+	return template.ValidateSettings(p.files) // a broken template or an unknown owner fails only its own file
 }
 
 func (p *templatePart) start(ctx context.Context, a *agent) error {

@@ -42,3 +42,13 @@ func TestAReloadThatAddsTemplatesAsksForARestart(t *testing.T) {
 	f.configure(withHTTP + "templates: [{contents: x, dest: out}]\n")
 	f.wantFailure("restart", "reload")
 }
+
+func TestTheAgentStartsDespiteATemplateWithAnUnknownUser(t *testing.T) {
+	f := newFixture(t)
+	f.start("templates: [{contents: a, dest: first, user: no-such-user}, {contents: b, dest: second}]\n")
+	f.awaitProblem("templates", "no-such-user")
+	f.await("the other file", func() bool {
+		got, _ := os.ReadFile(f.path("second"))
+		return string(got) == "b"
+	})
+}

@@ -162,3 +162,21 @@ func TestCallersWithAndWithoutFailoverShareNoResult(t *testing.T) {
 		r.do("GET "+failingOver+"token=/v1/").is(200, localAddr, "10.0.0.2")
 	})
 }
+
+func TestPassingFailsOverFromInstancesThatOnlyWarn(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.link()
+		q := r.watch(failingOver)
+		r.write("health web/a WARNING")
+		r.woken(q).is(200, remoteAddr, "!"+localAddr).current()
+		r.do("GET health/service/web?failover").is(200, localAddr, "!"+remoteAddr)
+		r.do("GET "+failingOver+"token=/v1/").is(403, "/muster/far/")
+		r.write("health eu:web/e WARNING")
+		r.do("GET "+failingOver).is(200, "=[]").current()
+
+		// The threshold selects eu, but the only passing instance is local.
+		r.write(`svc web {"failover_dcs":["eu"],"failover_below":1}`, "health web/a -", "inst web/b 10.0.0.2:80", "health web/b CRITICAL")
+		r.do("GET health/service/web?failover").is(200, remoteAddr)
+		r.do("GET "+failingOver).is(200, localAddr, "!"+remoteAddr)
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/registrytest"
+	"github.com/musterhq/muster/internal/transcript"
 )
 
 const listBoth = listWeb + `[{{range service "web@eu"}}{{.ID}}{{end}}]`
@@ -136,5 +137,22 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		must(0, os.Remove(r.file.Dest))
 		r.start()
 		r.expect("", "waiting: no usable copy")
+	})
+}
+
+func TestFailoverSkipsASiteWithoutTheRequestedStatus(t *testing.T) {
+	const text = listWeb + `[{{range service "web|passing,warning"}}{{.ID}}{{end}}]`
+	inBubble(t, text, func(r *rig) {
+		r.link()
+		policy := discovery.Service{NS: "default", Name: "web", Failover: []string{"eu"}}
+		r.put(discovery.ServiceKey("default", "web"), string(policy.Encode()))
+		r.register("web1", 0, up)
+		r.file.Failover = true
+		r.start()
+		r.expect("[web1][web1]", "current")
+		transcript.Write(r.T, r.client, "health web/web1 WARNING")
+		r.expect("[web9][web1]", "current")
+		transcript.Write(r.T, r.client, "health web/web1 -")
+		r.expect("[web1][web1]", "current")
 	})
 }

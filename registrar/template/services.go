@@ -122,7 +122,9 @@ func (p *pass) resolve(key string, q query, name catalog.ServiceName) []instance
 	p.followed = true
 	route := catalog.Route{Whole: catalog.Site{Service: q.view.Snapshot.Service(name.NS, name.Name)}}
 	if p.w.Failover && q.failsOver() {
-		route = p.snap.Route(name.NS, name.Name, func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) })
+		route = q.view.Route(name,
+			func(i *catalog.InstanceView) bool { return q.tagged(&i.Instance) },
+			func(i *catalog.InstanceView) bool { return q.wants(instanceOf(q.view, i).Status) })
 	}
 	site, view, list := route.Whole, q.view, []instance{}
 	view.DC = cmp.Or(site.DC, view.DC)

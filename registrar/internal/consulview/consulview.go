@@ -71,12 +71,17 @@ func (v View) Service(n catalog.ServiceName) []Entry {
 	return v.append(nil, v.Snapshot.Service(n.NS, n.Name))
 }
 
-// Failover lists a service's instances in the data centre that its failover policy selects, and
-// returns the route. Only instances with all the tags count for that choice, but the list is not
-// filtered. v must be the view of the local data centre.
-func (v View) Failover(n catalog.ServiceName, tags []string) ([]Entry, catalog.Route) {
-	route := v.Snapshot.Route(n.NS, n.Name, func(i *catalog.InstanceView) bool { return HasTags(i.Instance.Tags, tags) })
-	return v.At(route.Whole), route
+// Route applies a service's failover policy for a reader that lists only the instances that match
+// and whose status it accepts. It selects the same site as DNS, unless the reader would find
+// nothing there: the policy is then applied to the acceptable instances alone. v must be the view
+// of the local data centre.
+func (v View) Route(n catalog.ServiceName, match, accept func(*catalog.InstanceView) bool) catalog.Route {
+	listed := func(i *catalog.InstanceView) bool { return match(i) && accept(i) }
+	route := v.Snapshot.Route(n.NS, n.Name, match)
+	if slices.ContainsFunc(Instances(route.Whole.Service), listed) {
+		return route
+	}
+	return v.Snapshot.Route(n.NS, n.Name, listed)
 }
 
 // At lists the instances of a site.

@@ -235,6 +235,8 @@ func TestSpaceTellsHistoryFromLiveData(t *testing.T) {
 		"unknown quota":                {all(filled("abc", 5000, 0), quota("abc", 0)), ""},
 		"alarm with room":              {reports("b", "memberID:10 alarm:NOSPACE"), "no_space()"},
 		"alarm without a quota":        {all(reports("a", "NOSPACE"), quota("abc", -1)), "no_space()"},
+		"alarm despite auto":           {all(reports("a", "NOSPACE"), retains("abc", "auto")), "no_space_auto()"},
+		"alarm with auto on some":      {all(reports("a", "NOSPACE"), retains("ab", "auto")), "no_space()"},
 		"alarm and its cause":          {all(reports("abc", "NOSPACE"), filled("abc", 990, 900)), "no_space() quota_history(900 B|90 B|99|1.0 kB|0)"},
 	}.check(t)
 }

@@ -52,7 +52,12 @@ func (e *Exam) fullest() (fullest *Member, share float64) {
 
 // space reports a store that is full or filling up, and whether live data or history fill it.
 func (e *Exam) space(add report) {
-	if e.alarmed(pb.AlarmType_NOSPACE) {
+	retentions := e.Retentions()
+	auto := slices.Equal(retentions, []string{"auto"})
+	switch full := e.alarmed(pb.AlarmType_NOSPACE); {
+	case full && auto:
+		add("no_space_auto")
+	case full:
 		add("no_space")
 	}
 	m, share := e.fullest()
@@ -67,13 +72,13 @@ func (e *Exam) space(add report) {
 		}
 		return
 	}
-	history, retentions := min(m.Vitals.History, used), e.Retentions()
+	history := min(m.Vitals.History, used)
 	live := used - history
 	args = append(args, "live", phrase.Bytes(live), "history", phrase.Bytes(history), "retention", strings.Join(retentions, ", "))
 	switch {
 	case float64(live)/float64(quota) >= nearQuota:
 		add("quota_live", args...)
-	case slices.Equal(retentions, []string{"auto"}): // the leader makes room in time
+	case auto: // the leader makes room in time
 	case share >= nearQuota, share >= halfQuota && history > live && slices.Contains(retentions, "0"):
 		add("quota_history", args...)
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -38,4 +39,16 @@ func TestStatusOfStoredRecordsByAge(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestStatusReportsADamagedCopyOfTheRecords(t *testing.T) {
+	const settings = "dns-listen: 127.0.0.1:0\n"
+	f := newFixture(t)
+	f.start(settings)
+	f.stop()
+	f.write("data/dns-records.copy", "garbage")
+	f.start(settings)
+	f.awaitProblem("dns", "dns-records.copy.unusable")
+	f.ok(os.Remove(f.path("data/dns-records.copy.unusable")))
+	f.awaitNoProblem("dns")
 }

@@ -1,0 +1,165 @@
+package simtest
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/vfs"
+)
+
+// fullStore is a script that fills a small quota, and then the reserve. The specification has no
+// quota, so it is told only the writes that must pass: any other write that passes, on any member,
+// makes that member differ from it.
+type fullStore struct {
+	*World
+	mode   crashMode
+	writes int
+}
+
+const (
+	smallQuota = 16 << 10
+	// Twelve values of this size fit in the part of the reserve for health, and sixteen in all of it.
+	largeValue  = 62 << 10
+	healthKey   = "/muster/v1/health/default/web/a"
+	overrideKey = "/muster/v1/ovr/default/web/a"
+)
+
+// await runs the world until done returns true.
+func (s *fullStore) await(what string, done func() bool) bool {
+	for deadline := s.now + 20*time.Second; s.failure == nil && !done(); s.until(s.now + 10*time.Millisecond) {
+		if s.now > deadline {
+			s.fail("timed out waiting for %s", what)
+		}
+	}
+	return s.failure == nil
+}
+
+// command has the leader propose something, and requires its result.
+func (s *fullStore) command(what string, want error, send func(l *member, id uint64)) {
+	if !s.await("a leader", func() bool { return s.leader() != nil }) {
+		return
+	}
+	l, answered := s.leader(), false
+	id := l.drawID()
+	l.waiting[id] = func(o outcome) {
+		if answered = true; !errors.Is(o.err, want) {
+			s.fail("%s: got %v, want %v", what, o.err, want)
+		}
+	}
+	send(l, id)
+	s.await(what, func() bool { return answered })
+}
+
+func (s *fullStore) put(key string, size int, want error) {
+	s.writes++
+	req := &pb.PutRequest{Key: []byte(key), Value: fmt.Appendf(nil, "%*d", size, s.writes)}
+	s.command(fmt.Sprintf("write %d, to %s", s.writes, key), want, func(l *member, id uint64) {
+		if want == nil {
+			l.propose(id, machine.Put, req)
+		} else if body, err := proto.Marshal(req); err != nil {
+			s.fail("encode a put: %v", err)
+		} else {
+			l.hand(id, machine.Put, body)
+		}
+	})
+}
+
+// converge waits until all members have applied everything at the given level.
+func (s *fullStore) converge(level machine.Level) {
+	s.until(s.now + time.Second)
+	s.await("the members to agree", func() bool {
+		for _, m := range s.members {
+			if !m.up() || m.n.View().Index < s.truth.applies || m.n.View().Level != level {
+				return false
+			}
+		}
+		return s.leader() != nil
+	})
+}
+
+func (s *fullStore) restart(members ...*member) {
+	for _, m := range members {
+		m.crash(s.mode)
+		m.startIn(20 * time.Millisecond)
+	}
+	s.converge(machine.Latest)
+}
+
+func (s *fullStore) play(w *World) {
+	s.World = w
+	campaign(w)
+	s.converge(machine.AutoCompactionLevel - 1)
+	s.put("fill", smallQuota-1<<10, nil)
+	s.put("more", 4<<10, machine.ErrNoSpace)
+	s.put(healthKey, 8, machine.ErrNoSpace) // a replay after the upgrade must refuse it too
+	for _, m := range w.members {
+		m.runAs(machine.Latest)
+	}
+	s.converge(machine.Latest)
+	s.command("the retention", nil, func(l *member, id uint64) {
+		l.hand(id, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode())
+	})
+	for i := range 12 {
+		s.put(healthKey, largeValue, nil)
+		switch i {
+		case 1: // from the log
+			s.restart(w.members...)
+		case 4: // from a checkpoint
+			checkpoints(w)
+			s.restart(w.members...)
+		case 6: // from the leader's checkpoint
+			if l := w.leader(); l != nil {
+				w.cutOff((l.slot + 1) % len(w.members))
+			}
+		case 8, 9, 10:
+			checkpoints(w)
+		}
+	}
+	w.net.repair()
+	s.converge(machine.Latest)
+	s.put(healthKey, largeValue, machine.ErrNoSpace)
+	s.put("more", 8, machine.ErrNoSpace)
+	for range 4 {
+		s.put(overrideKey, largeValue, nil)
+	}
+	s.put(overrideKey, largeValue, machine.ErrNoSpace)
+
+	s.command("a compaction", nil, func(l *member, id uint64) {
+		l.propose(id, machine.Compact, &pb.CompactionRequest{Revision: l.n.View().KV.Rev()})
+	})
+	s.restart(w.members[0])
+	s.put(healthKey, largeValue, nil)
+	s.put("more", 8, machine.ErrNoSpace)
+	s.converge(machine.Latest)
+	for _, m := range w.members {
+		if m.up() && m.n.View().Settings.AutoCompaction != 1 {
+			w.fail("%s has lost the cluster's retention", m.name)
+		}
+	}
+}
+
+func TestMembersAgreeOnTheReserveAcrossCrashesAndAnUpgrade(t *testing.T) {
+	for mode := killed; mode <= crashMode(vfs.CrashTorn); mode++ {
+		t.Run(mode.String(), func(t *testing.T) {
+			s, shape := fullStore{mode: mode}, small()
+			shape.checkpoints, shape.segmentBytes = 0, 256<<10
+			w := prepare(t, Options{Seed: 7, Members: 3, Clients: -1, Watchers: -1, Duration: time.Second, shape: shape, script: s.play})
+			w.transfer, w.noBreaks = 50*time.Millisecond, true
+			w.onMember = func(m *member) {
+				m.cfg.Machine.Settings.Quota, m.cfg.Machine.Speaks = smallQuota, machine.AutoCompactionLevel-1
+			}
+			if err := w.run(); err != nil {
+				t.Fatal(err)
+			}
+			if w.stats.Seen["checkpoint installed"] == 0 {
+				t.Errorf("no member was sent a checkpoint: %v", w.stats.Seen)
+			}
+		})
+	}
+}

@@ -24,6 +24,13 @@ type agent struct {
 	owner  string
 	epoch  uint64
 	awaits func(source string) bool // reports whether a source may still call Set for the first time
+	// nodeAddr returns this host's address.
+	nodeAddr func() (string, error)
+
+	// stranded lists the replaced leases that could not be revoked. Their instances may still get
+	// traffic, so a drain waits for them to end.
+	stranded       []int64
+	removedEarlier atomic.Bool // a drain has removed a record of another lease
 
 	history      historyid.ID // in which the lease was granted
 	inherited    bool         // the lease comes from the lease file
@@ -89,6 +96,9 @@ func (a *agent) backoff(failures int) time.Duration {
 // step does what is due and returns when it wants to be called again; wishes is asked for what should be stored, after
 // the lease is certain. A failure is remembered, and nothing is tried before the backoff has passed.
 func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, now func() time.Time) (next time.Time, done bool) {
+	if a.file.doubtful != nil && len(wishes()) == 0 {
+		_ = a.reclaim(ctx, nil) // the next step tries again
+	}
 	if a.lease == 0 && len(wishes()) == 0 { // a host that only resolves needs no lease
 		a.failures, a.lastErr = 0, nil
 		clear(a.stored)
@@ -131,6 +141,9 @@ func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 			next = at
 		}
 	}
+	if a.draining && len(a.stranded) > 0 {
+		return minTime(next, now().Add(strandedPoll)), false
+	}
 	return next, len(a.rejected) == 0 || len(a.misleading(wishes())) == 0
 }
 
@@ -146,6 +159,11 @@ const maxRestarts = 3
 
 // work renews, reads and writes as is due. It starts over if the lease is lost or has to be replaced.
 func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, now func() time.Time) (err error) {
+	if a.file.doubtful != nil {
+		if err := a.reclaim(ctx, wishes()); err != nil {
+			return err
+		}
+	}
 	for range 1 + maxRestarts {
 		a.leaseChecked = false
 		if err = a.hold(ctx, now); err == nil {
@@ -159,7 +177,7 @@ func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 			return nil
 		case errors.Is(err, errNewHistory):
 			a.logger.Warn("registering under a new lease", "reason", err)
-			a.former = formerLease{id: a.lease, refs: sortedRefs(a.stored)}
+			a.former, a.stranded = formerLease{id: a.lease, refs: sortedRefs(a.stored)}, nil
 			a.dropLease()
 		case errors.Is(err, errLeaseShared):
 			a.logger.Error("registering under a new lease", "reason", sharedProblem(a.owner))
@@ -185,7 +203,8 @@ func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 // reconcile makes the store match the wishes. An instance that the store rejects delays no other.
 func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wish, now func() time.Time) error {
 	wishes, records := wish(), map[discovery.Ref]discovery.Record{}
-	if !a.known || !now().Before(a.resync) {
+	reread := !a.known || !now().Before(a.resync)
+	if reread {
 		var err error
 		if records, err = a.read(ctx, wishes, now); err != nil {
 			return err
@@ -205,6 +224,13 @@ func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wis
 	if err := a.write(ctx, wishes, p.register, now, func(refs []discovery.Ref) error { return a.register(ctx, wishes, refs, records) }); err != nil {
 		return err
 	}
+	removed, err := a.removeEarlier(ctx, wishes)
+	if err == nil {
+		err = a.write(ctx, wishes, removed, now, func(refs []discovery.Ref) error { return a.register(ctx, wishes, refs, nil) })
+	}
+	if err != nil {
+		return err
+	}
 	if again := now().Add(a.granted / 10); len(a.refused) > 0 && again.Before(a.resync) {
 		a.resync = again // the other registrar may leave at any time
 	}
@@ -212,6 +238,9 @@ func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wis
 		return err
 	}
 	a.retireFormer(ctx, wishes)
+	if reread || a.draining {
+		a.revokeStranded(ctx)
+	}
 	return nil
 }
 

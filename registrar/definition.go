@@ -21,6 +21,7 @@ type definition struct {
 	spec            string   // its address as it was given
 	order           []string // the ids of its checks as they were given
 	deregisterAfter time.Duration
+	heldBack        string // why it is not registered; see Registrar.HoldBack
 }
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }

@@ -17,6 +17,7 @@ type wish struct {
 	// pending: nothing can be said of it yet, for its address isn't known, or it was registered before a crash and its
 	// checks have not decided. A record that is already there stays as it is.
 	pending bool
+	failed  bool // its checks have decided that it fails
 }
 
 // same reports whether two wishes have the same record and the same statuses.
@@ -47,6 +48,9 @@ func desire(
 	}
 	out := make(map[discovery.Ref]wish, len(defs))
 	for ref, d := range defs {
+		if d.heldBack != "" {
+			continue
+		}
 		t := tallies[ref]
 		if t == nil {
 			t = &tally{since: now}
@@ -109,6 +113,7 @@ func (t *tally) apply(w *wish, v verdict, adopted bool, now time.Time) {
 	t.opened = t.opened || v.decided && (t.assumed || adopted)
 	open := t.opened || t.assumed || adopted
 	w.pending = !t.opened && adopted && w.instance.State != discovery.StateDraining
+	w.failed = v.decided && !h.Status.Serving()
 	if !open {
 		w.instance.State = discovery.StateStarting // also while draining: it never got traffic
 		reason = waitsFor(v.failing, v.output, len(h.Checks) > 1)

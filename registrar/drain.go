@@ -37,7 +37,7 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	if err := r.awaitDrained(ctx, drained, timeout); err != nil {
 		return err
 	}
-	if !served && len(r.Status().Registered) == 0 {
+	if !served && len(r.Status().Registered) == 0 && !r.agent.removedEarlier.Swap(false) {
 		return nil // nobody was sent here
 	}
 	timer := time.NewTimer(delay)

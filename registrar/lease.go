@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -33,6 +34,11 @@ type formerLease struct {
 func (a *agent) remember(m memory) {
 	if id := m.id(); id != 0 {
 		a.lease, a.granted, a.history, a.inherited = id, a.ttl, m.History, true
+		for lease := range strings.FieldsSeq(m.Stranded) {
+			if id := (memory{Lease: lease}).id(); id != 0 {
+				a.stranded = append(a.stranded, id)
+			}
+		}
 		a.save() // with the new epoch
 	}
 }
@@ -91,7 +97,7 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 		return err
 	}
 	a.lease, a.granted, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
-	a.stored, a.known = map[discovery.Ref]held{}, false
+	a.stored, a.known, a.file.doubtful = map[discovery.Ref]held{}, false, nil
 	a.renewAt = sent.Add(renewAfter(l.TTL, a.random()))
 	for _, r := range a.rejected {
 		r.retryAt = time.Time{}
@@ -190,6 +196,8 @@ func (a *agent) replaceLease(ctx context.Context, wishes map[discovery.Ref]wish,
 		return err
 	}
 	a.former = formerLease{id: old, refs: sortedRefs(stored), revoke: true}
+	a.stranded = append(a.stranded, old)
+	a.save()
 	for _, ref := range a.former.refs {
 		in, err := discovery.DecodeInstance(ref, []byte(stored[ref].encoded))
 		if err != nil || !wishes[ref].pending {
@@ -255,9 +263,12 @@ func (a *agent) leave(ctx context.Context) error {
 
 // save writes the lease file. A failure is reported and retried, and delays nothing.
 func (a *agent) save() {
-	m := memory{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Draining: a.draining}
+	m := memory{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
 	if a.lease != 0 {
 		m.Lease, m.History = hex(a.lease), a.history
+		for _, id := range a.stranded {
+			m.Stranded = strings.TrimSpace(m.Stranded + " " + hex(id))
+		}
 	}
 	err := a.file.save(m)
 	if err != nil && a.saveErr == nil {

@@ -31,6 +31,10 @@ type memory struct {
 	History historyid.ID `json:"history,omitzero"`
 	// Host is the leaseFile.host of the writer.
 	Host string `json:"host,omitempty"`
+	// Inode is that of the writer's lock file. Unlike Host, it survives a reboot.
+	Inode uint64 `json:"inode,omitempty"`
+	// Stranded lists agent.stranded in hexadecimal, separated by spaces.
+	Stranded string `json:"stranded,omitempty"`
 	// Draining is set from Drain until Undrain or Close.
 	Draining bool `json:"draining,omitempty"`
 }
@@ -51,7 +55,11 @@ type leaseFile struct {
 	path string
 	lock *os.File
 	// host changes when the file is copied to another directory or machine, and at each boot.
-	host string
+	host  string
+	inode uint64
+	// doubtful is set if the file was damaged (a zero memory) or written before a reboot. The previous
+	// process's lease may then be reclaimed.
+	doubtful *memory
 }
 
 // openLeaseFile locks the file against a second registrar and reads it. It returns a zero memory for
@@ -72,17 +80,20 @@ func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, memory, er
 		_ = lock.Close()
 		return nil, memory{}, fmt.Errorf("%w %s is in use by another registrar (%w): give each its own", ErrLeaseFile, path, err)
 	}
-	f.lock, f.host = lock, hostFingerprint(lock)
+	f.lock, f.host, f.inode = lock, hostFingerprint(lock), inodeOf(lock)
 	m, err := f.read()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		statefile.SetAside(path, err, log)
+		f.doubtful = &memory{}
 	}
 	if err != nil || m.Owner != owner {
 		return f, memory{}, nil
 	}
 	if m.Host != "" && f.host != "" && m.Host != f.host {
-		if m.Lease != "" {
-			log.Warn("lease file was written before a reboot or copied from elsewhere; taking a new lease", "file", path, "node", owner)
+		if m.Lease != "" && m.Inode == f.inode {
+			f.doubtful = &m
+		} else if m.Lease != "" {
+			log.Warn("lease file was copied from elsewhere; taking a new lease", "file", path, "node", owner)
 		}
 		return f, memory{Epoch: m.Epoch, Owner: owner}, nil
 	}

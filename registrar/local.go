@@ -20,6 +20,8 @@ type Service struct {
 	Checks []ServiceCheck
 	// Lapsed reports that the instance is deregistered because it has failed for ServiceConfig.DeregisterAfter.
 	Lapsed bool
+
+	heldBack bool
 }
 
 // ServiceCheck is a check and its state.
@@ -28,10 +30,13 @@ type ServiceCheck struct {
 	State probe.State
 }
 
-// Status is the worst status of the service's checks, or StatusDraining.
+// Status is the worst status of the service's checks, or StatusDraining. A service that is held back is critical.
 func (s *Service) Status() discovery.Status {
 	if s.Instance.State == discovery.StateDraining {
 		return discovery.StatusDraining
+	}
+	if s.heldBack {
+		return discovery.StatusCritical
 	}
 	worst := discovery.StatusPassing
 	for _, c := range s.Checks {
@@ -51,7 +56,7 @@ func (r *Registrar) Services() []Service {
 }
 
 func (r *Registrar) service(d definition) Service {
-	s := Service{Source: d.source(), Instance: d.instance}
+	s := Service{Source: d.source(), Instance: d.instance, heldBack: d.heldBack != ""}
 	if d.unresolved {
 		s.Instance.Addr, s.Instance.Endpoints = "", nil
 		for _, e := range d.instance.Endpoints {

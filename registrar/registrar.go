@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -61,6 +62,8 @@ type Registrar struct {
 		sync.Mutex
 		sources map[string]map[discovery.Ref]ServiceConfig
 		addrs   map[string]string // by specification, the last address found
+		// holds has the arguments of HoldBack, by source.
+		holds map[string]map[string]string
 	}
 
 	mu struct { // guards what the agent's goroutine and the methods share
@@ -101,6 +104,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
+	r.defining.holds = map[string]map[string]string{}
 	actx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.cancel = cancel
 	r.agent = &agent{
@@ -109,7 +113,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		epoch:  max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
 		stored: map[discovery.Ref]held{}, refused: map[discovery.Ref]discovery.State{}, told: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, tallies: map[discovery.Ref]*tally{}, rejected: map[discovery.Ref]*rejection{},
-		draining: opts.ResumeDrain && mem.Draining,
+		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr,
 		awaits: func(source string) bool {
 			r.defining.Lock()
 			defer r.defining.Unlock()
@@ -117,7 +121,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		},
 	}
 	r.mu.draining = r.agent.draining
-	r.reports = openReportFile(cfg.Lease.File, opts.Logger, r.Checks, r.poke)
+	r.reports = openReportFile(cfg.Lease.File, opts.Logger, r.checksToSave, r.poke)
 	r.agent.remember(mem)
 	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {
 		err = r.agent.call(actx, func(ctx context.Context) (err error) {
@@ -128,7 +132,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	})
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.probes(opts.Probe), Random: opts.Random,
-		OnChange: func(probe.Key, probe.State) { r.poke() }, Resume: r.reports.resume,
+		OnChange: r.checkChanged, Resume: r.reports.resume,
 	})
 	if err == nil {
 		err = r.redefine()
@@ -236,6 +240,27 @@ func checksOf(defs map[discovery.Ref]definition) map[probe.Key]discovery.Check {
 
 // Checks returns how the checks stand.
 func (r *Registrar) Checks() map[probe.Key]probe.State { return r.runner.States() }
+
+// startsHealthy reports whether a check's initial status gives its instance traffic.
+func (r *Registrar) startsHealthy(k probe.Key) bool {
+	return r.definitions()[k.Instance].checks[k.Check].Initial.Serving()
+}
+
+// checksToSave returns the ttl checks, and the failed checks that a restart would take for healthy.
+func (r *Registrar) checksToSave() map[probe.Key]probe.State {
+	states := r.Checks()
+	maps.DeleteFunc(states, func(k probe.Key, s probe.State) bool {
+		return s.Deadline.IsZero() && (s.Status.Serving() || !r.startsHealthy(k))
+	})
+	return states
+}
+
+func (r *Registrar) checkChanged(k probe.Key, s probe.State) {
+	r.poke()
+	if s.Deadline.IsZero() && s.Decided && r.startsHealthy(k) {
+		r.reports.save(true)
+	}
+}
 
 // Report sets the status of a ttl check. With a lease file, the report and its deadline survive a
 // restart.

@@ -24,7 +24,8 @@ const (
 	reportRetry = 5 * time.Second
 )
 
-// savedCheck is the stored state of one ttl check. Times are Unix milliseconds.
+// savedCheck is the stored state of one check. Times are Unix milliseconds. A probed check has only
+// a Status.
 type savedCheck struct {
 	Status   string `json:"status"`
 	Served   bool   `json:"served,omitempty"`
@@ -36,6 +37,9 @@ type savedCheck struct {
 }
 
 func toSaved(s probe.State) savedCheck {
+	if s.Deadline.IsZero() {
+		return savedCheck{Status: s.Status.String()}
+	}
 	c := savedCheck{
 		Status: s.Status.String(), Served: s.Served, Decided: s.Decided, Output: probe.Clip(s.Output, discovery.MaxReason),
 		Since: s.Since.UnixMilli(), Deadline: s.Deadline.UnixMilli(),
@@ -49,7 +53,10 @@ func toSaved(s probe.State) savedCheck {
 func (c savedCheck) state() probe.State {
 	s := probe.State{
 		Status: discovery.StatusCritical, Served: c.Served, Decided: c.Decided, Output: c.Output,
-		Since: time.UnixMilli(c.Since), Deadline: time.UnixMilli(c.Deadline),
+		Since: time.UnixMilli(c.Since),
+	}
+	if c.Deadline != 0 {
+		s.Deadline = time.UnixMilli(c.Deadline)
 	}
 	for _, status := range []discovery.Status{discovery.StatusPassing, discovery.StatusWarning} {
 		if c.Status == status.String() {
@@ -62,7 +69,8 @@ func (c savedCheck) state() probe.State {
 	return s
 }
 
-// reportFile keeps the status and deadline of ttl checks across restarts.
+// reportFile keeps the status and deadline of ttl checks, and the failures of probed checks that
+// start as healthy, across restarts.
 type reportFile struct {
 	table  statefile.Table[savedCheck]
 	logger *slog.Logger
@@ -116,9 +124,7 @@ func (f *reportFile) snapshot() map[string]savedCheck {
 		f.unclaimed.Unlock()
 	}
 	for key, s := range f.states() {
-		if !s.Deadline.IsZero() {
-			checks[key.String()] = toSaved(s)
-		}
+		checks[key.String()] = toSaved(s)
 	}
 	return checks
 }
@@ -180,7 +186,7 @@ func (f *reportFile) writeLocked(checks map[string]savedCheck) {
 	f.scheduleLocked(reportRetry)
 }
 
-// close writes the file for the last time, or removes it if keep is false.
+// close writes the file for the last time. It leaves out the ttl checks if keep is false.
 func (f *reportFile) close(keep bool) {
 	if f.table.Path == "" {
 		return
@@ -191,9 +197,9 @@ func (f *reportFile) close(keep bool) {
 	if f.mu.timer != nil {
 		f.mu.timer.Stop()
 	}
-	var checks map[string]savedCheck
-	if keep {
-		checks = f.snapshot()
+	checks := f.snapshot()
+	if !keep {
+		maps.DeleteFunc(checks, func(_ string, c savedCheck) bool { return c.Deadline != 0 })
 	}
 	f.writeLocked(checks)
 }

@@ -52,6 +52,32 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	return r.redefine()
 }
 
+// HoldBack keeps services of the configuration and of other sources unregistered, because source has
+// a check for them that cannot run. reasons maps a service's ID, as Consul's service_id gives it, to
+// the cause and the remedy. It replaces the source's earlier reasons.
+func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
+	r.defining.Lock()
+	defer r.defining.Unlock()
+	if maps.Equal(r.defining.holds[source], reasons) {
+		return nil
+	}
+	r.defining.holds[source] = maps.Clone(reasons)
+	defer r.poke()
+	return r.redefine()
+}
+
+// holdReason returns why an instance is held back, or "". The caller holds r.defining.
+func (r *Registrar) holdReason(in *discovery.Instance) (reason string) {
+	for source, reasons := range r.defining.holds {
+		for id, text := range reasons {
+			if source != in.Source && (id == in.OriginalID || id == in.ID || discovery.LocalID(in.Node, id) == in.ID) {
+				reason = max(reason, text) // the same one at each call
+			}
+		}
+	}
+	return reason
+}
+
 // Vet returns the name under which Set would register a service, or why Set would refuse it. A source uses it to leave one bad
 // service out and keep the others.
 func (r *Registrar) Vet(source string, s ServiceConfig) (discovery.Ref, error) {
@@ -98,6 +124,7 @@ func (r *Registrar) redefine() error {
 	add := func(source string, s ServiceConfig) {
 		d, err := r.located(&cfg, source, s)
 		if errs = append(errs, err); err == nil {
+			d.heldBack = r.holdReason(&d.instance)
 			defs[d.instance.Ref()] = d
 		}
 	}
@@ -174,6 +201,15 @@ func (r *Registrar) locate() error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// nodeAddr returns this host's address. It belongs to the agent's goroutine.
+func (r *Registrar) nodeAddr() (string, error) {
+	spec := r.Config().Node.Addr
+	if !isSpec(spec) {
+		return spec, nil
+	}
+	return r.resolver.resolve(spec)
 }
 
 // wishes returns what should be stored now. It belongs to the agent's goroutine.

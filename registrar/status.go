@@ -37,7 +37,7 @@ func (r *Registrar) Status() Status {
 	s.Draining, s.Ready = r.mu.draining, s.Ready && !r.mu.draining
 	r.mu.Unlock()
 	s.Problems = slices.Concat(s.Problems,
-		statefile.Problems(r.file.path, "the previous lease was left to expire"),
+		statefile.Problems(r.file.path, "the previous lease may have been left to expire"),
 		statefile.Problems(r.reports.table.Path, "ttl checks may wait for their next report"))
 	return s
 }
@@ -73,6 +73,9 @@ func (r *Registrar) publish(drained bool, rerr error) {
 	defer r.mu.Unlock()
 	ready := len(s.Blocked) == 0 && len(s.Problems) == 0 && s.Error == "" && r.mu.defs != nil
 	for ref, d := range r.mu.defs {
+		if d.heldBack != "" {
+			s.Problems = append(s.Problems, fmt.Sprintf("%s is held back: %s", ref, d.heldBack))
+		}
 		h, ok := a.stored[ref]
 		offered, refused := a.refused[ref]
 		if !ok && !refused && a.rejected[ref] == nil || h.state == discovery.StateStarting || offered == discovery.StateStarting {
@@ -80,7 +83,7 @@ func (r *Registrar) publish(drained bool, rerr error) {
 		}
 		ready = ready && ok && (len(d.checks) == 0 || h.health != nil && h.health.Status.Serving())
 	}
-	for _, names := range [][]string{s.Registered, s.Pending, s.Blocked} {
+	for _, names := range [][]string{s.Registered, s.Pending, s.Blocked, s.Problems} {
 		slices.Sort(names)
 	}
 	s.Ready = ready && !r.mu.draining

@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,8 +65,9 @@ type Config struct {
 	Probe func(context.Context, discovery.Check) Result
 	// Random gives numbers in [0,1) for the jitter; math/rand if nil. It must be safe for concurrent use.
 	Random func() float64
-	// Resume, if set, is called when a ttl check starts, and may return its state from an earlier
-	// process. It must not call the Runner.
+	// Resume, if set, is called when a check starts, and may return its state from an earlier process.
+	// A ttl check continues from that state; any check that was failing ignores its initial status.
+	// Resume must not call the Runner.
 	Resume func(Key) (State, bool)
 }
 
@@ -140,7 +142,8 @@ func (r *Runner) Close() error {
 }
 
 // Set makes the given checks the ones that run: those that are the same go on with their state, changed ones start
-// anew, others stop. Nothing changes if one is invalid. Checks are normalized first.
+// anew, others stop. A changed ttl check keeps its last report, and a changed check that was failing
+// ignores its initial status. Nothing changes if one is invalid. Checks are normalized first.
 //
 //nolint:contextcheck,nolintlint // checks end with the Runner, not with the call
 func (r *Runner) Set(checks map[Key]discovery.Check) error {
@@ -163,33 +166,63 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	}
 	for k, c := range r.mu.checks {
 		if !reflect.DeepEqual(want[k], c.check) {
-			delete(r.mu.checks, k)
 			stopped = append(stopped, c)
 			c.cancel()
 		}
 	}
-	for k, c := range want {
-		if r.mu.checks[k] == nil {
-			r.mu.checks[k] = r.start(k, c)
-		}
-	}
 	r.mu.Unlock()
 	for _, c := range stopped {
-		<-c.done
+		<-c.done // its state is final now
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, old := range stopped {
+		delete(r.mu.checks, old.key)
+		if c, ok := want[old.key]; ok {
+			r.mu.checks[old.key] = r.start(old.key, c, old.handOver(c))
+		}
+	}
+	for k, c := range want {
+		if r.mu.checks[k] == nil {
+			r.mu.checks[k] = r.start(k, c, r.resume(k))
+		}
 	}
 	return nil
 }
 
-func (r *Runner) start(k Key, c discovery.Check) *running {
+// resume returns a check's state in an earlier process, or the zero State.
+func (r *Runner) resume(k Key) State {
+	if r.cfg.Resume != nil {
+		if s, ok := r.cfg.Resume(k); ok {
+			return s
+		}
+	}
+	return State{}
+}
+
+// handOver returns the state that a stopped check leaves to its next version, or the zero State.
+func (run *running) handOver(next discovery.Check) State {
+	s := run.state
+	if s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
+		return State{} // nothing is known beyond the old initial status
+	}
+	if !s.Deadline.IsZero() {
+		s.Deadline = s.Deadline.Add(max(0, next.TTL-run.check.TTL))
+	}
+	return s
+}
+
+// start runs a check. earlier is the state of its predecessor, or the zero State.
+func (r *Runner) start(k Key, c discovery.Check, earlier State) *running {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &running{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
 	run.taken, run.damper.hold = make(chan struct{}), c.Damp
-	if c.Initial.Serving() {
+	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
 		run.tracker.status = c.Initial
 	}
 	run.state = State{Status: run.tracker.Status(), Since: time.Now()}
 	if c.Kind == discovery.CheckTTL {
-		r.initTTL(run)
+		run.initTTL(earlier)
 	}
 	go func() {
 		defer close(run.done)
@@ -298,8 +331,15 @@ func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 		<-run.taken
 		return nil
 	case <-run.done:
-		return fmt.Errorf("check %s: %w", k, ErrNoCheck)
+		r.awaitSet() // it may be starting the check's next version
+		return r.Report(k, s, output)
 	}
+}
+
+// awaitSet waits for a running Set or Close to return.
+func (r *Runner) awaitSet() {
+	r.setMu.Lock()
+	defer r.setMu.Unlock()
 }
 
 // State returns how a check stands, and false if it isn't run.

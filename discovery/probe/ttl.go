@@ -8,16 +8,12 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// initTTL sets the first deadline of a ttl check that is not running yet. A resumed check keeps its
-// deadline, and fails at once if that has passed.
-func (r *Runner) initTTL(run *running) {
+// initTTL sets the first deadline of a ttl check that is not running yet. If s is the earlier state of
+// a ttl check, the check keeps that deadline, and fails at once if it has passed.
+func (run *running) initTTL(s State) {
 	now, ttl := time.Now(), run.check.TTL
 	run.state.Deadline = now.Add(ttl)
-	if r.cfg.Resume == nil {
-		return
-	}
-	s, ok := r.cfg.Resume(run.key)
-	if !ok {
+	if s.Deadline.IsZero() {
 		return
 	}
 	run.tracker.status, run.tracker.served = s.Status, s.Served

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -108,7 +109,7 @@ func (d *Dir) Reload() {
 		if errs = append(errs, more...); !d.mu.unsaved {
 			d.mu.unsaved = !maps.EqualFunc(files.good, d.mu.good, func(a, b serviceFile) bool { return reflect.DeepEqual(a, b) })
 		}
-		if err := d.reg.Set(DirName, services); err != nil {
+		if err := errors.Join(d.reg.HoldBack(DirName, files.strayChecks()), d.reg.Set(DirName, services)); err != nil {
 			errs = append(errs, err)
 		} else {
 			d.mu.good = files.good
@@ -143,6 +144,8 @@ type folder struct {
 	good map[string]serviceFile // by path
 	// unloaded maps a service ID to a file that has a check for it and could not be loaded.
 	unloaded map[string]string
+	// refused has the service IDs of the versions that are not applied.
+	refused map[string]bool
 }
 
 // readLocked returns the last good version of each file, or nil if the folder can't be read.
@@ -151,12 +154,15 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 	if err != nil {
 		return nil, []error{err}
 	}
-	files = &folder{good: map[string]serviceFile{}, unloaded: map[string]string{}}
-	keepPrevious := func(path string, data []byte, err error) {
+	files = &folder{good: map[string]serviceFile{}, unloaded: map[string]string{}, refused: map[string]bool{}}
+	keepPrevious := func(path string, file serviceFile, err error) {
+		for _, s := range file.services {
+			files.refused[consulID(s)] = true
+		}
 		previous := d.mu.good[path]
 		previous.Yielded = errors.Is(err, registrar.ErrDuplicate)
 		files.good[path], errs = previous, append(errs, fmt.Errorf("%s: %w", path, err))
-		for _, id := range consuljson.CheckedServices(data) {
+		for _, id := range consuljson.CheckedServices(file.Data) {
 			if !previous.defines(id) && !slices.ContainsFunc(previous.checks, func(c consuljson.ExternalCheck) bool { return c.ServiceID == id }) {
 				files.unloaded[id] = path
 			}
@@ -168,7 +174,7 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 			err = fmt.Errorf("an instance was %w by another source before the restart", registrar.ErrDuplicate)
 		}
 		if file.Owns = d.mu.good[path].Owns; err != nil {
-			keepPrevious(path, file.Data, err)
+			keepPrevious(path, file, err)
 		} else {
 			files.good[path] = file
 		}
@@ -176,11 +182,46 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 	for _, path := range paths {
 		file := files.good[path]
 		if i := slices.IndexFunc(file.checks, func(c consuljson.ExternalCheck) bool { return !files.defines(c.ServiceID) }); i >= 0 {
-			keepPrevious(path, file.Data, fmt.Errorf("check %q: no file of this folder defines the service ID %q: correct service_id",
+			keepPrevious(path, file, fmt.Errorf("check %q: no file of this folder defines the service ID %q: correct service_id",
 				file.checks[i].Check.ID, file.checks[i].ServiceID))
 		}
 	}
+	withChecks := slices.DeleteFunc(slices.Clone(paths), func(path string) bool { return len(files.good[path].checks) == 0 })
+	for _, path := range paths {
+		for _, s := range files.good[path].services {
+			if culprit, err := d.vetChecksLocked(files, s, path, withChecks); err != nil {
+				keepPrevious(culprit, files.good[culprit], err)
+			}
+		}
+	}
 	return files, errs
+}
+
+// vetChecksLocked adds the checks of the files in paths to s, which the file home defines. If that
+// makes s invalid, it returns the changed file that is the cause.
+func (d *Dir) vetChecksLocked(files *folder, s registrar.ServiceConfig, home string, paths []string) (culprit string, err error) {
+	changed := func(path string) bool {
+		now, before := files.good[path], d.mu.good[path]
+		return now.Trusted != before.Trusted || !bytes.Equal(now.Data, before.Data)
+	}
+	for _, changedFiles := range []bool{false, true} {
+		for _, path := range paths {
+			file := files.good[path]
+			next := file.addChecks(s)
+			if len(next.Checks) == len(s.Checks) || changed(path) != changedFiles {
+				continue
+			}
+			switch _, err := d.reg.Vet(DirName, next); {
+			case err == nil || errors.Is(err, registrar.ErrDuplicate):
+				s = next
+			case changedFiles:
+				return path, err
+			case changed(home):
+				return home, err
+			}
+		}
+	}
+	return "", nil
 }
 
 // readFile returns a file's data even if it is invalid.

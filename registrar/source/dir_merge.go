@@ -36,17 +36,39 @@ func (f *folder) addChecks(s registrar.ServiceConfig, paths []string) (registrar
 	}
 	for _, path := range paths {
 		file := f.good[path]
-		for _, c := range file.checks {
-			if c.ServiceID != consulID(s) {
-				continue
-			}
-			s.Checks, s.Trust = slices.Concat(s.Checks, []registrar.CheckConfig{c.Check}), min(s.Trust, file.trust())
-			if c.DeregisterAfter > 0 {
-				s.DeregisterAfter = min(c.DeregisterAfter, cmp.Or(s.DeregisterAfter, c.DeregisterAfter))
-			}
-		}
+		s = file.addChecks(s)
 	}
 	return s, nil
+}
+
+// addChecks adds the checks that the file defines for s.
+func (f *serviceFile) addChecks(s registrar.ServiceConfig) registrar.ServiceConfig {
+	for _, c := range f.checks {
+		if c.ServiceID != consulID(s) {
+			continue
+		}
+		s.Checks, s.Trust = slices.Concat(s.Checks, []registrar.CheckConfig{c.Check}), min(s.Trust, f.trust())
+		if c.DeregisterAfter > 0 {
+			s.DeregisterAfter = min(c.DeregisterAfter, cmp.Or(s.DeregisterAfter, c.DeregisterAfter))
+		}
+	}
+	return s
+}
+
+// strayChecks returns, for Registrar.HoldBack, the service IDs that a check names and no file defines.
+func (f *folder) strayChecks() map[string]string {
+	paths, reasons := maps.Clone(f.unloaded), map[string]string{}
+	for path, file := range f.good {
+		for _, c := range file.checks {
+			paths[c.ServiceID] = max(paths[c.ServiceID], path)
+		}
+	}
+	for id, path := range paths {
+		if !f.defines(id) && !f.refused[id] {
+			reasons[id] = fmt.Sprintf("its check in %s runs only for a service of that folder: define both in one place, or remove that file", path)
+		}
+	}
+	return reasons
 }
 
 // merge returns the services of all files, and updates which instances each file owns. An instance

@@ -206,3 +206,36 @@ func TestInvalidSavedServiceIsKeptUntilItIsValidOrDeleted(t *testing.T) {
 		h.has("job:2/0 web:1/1", "")
 	})
 }
+
+func TestInvalidCheckKeepsTheLastGoodVersion(t *testing.T) {
+	onHost(t, func(h *host) {
+		const good = `{"check": {"id": "up", "name": "up", "service_id": "web", "tcp": "localhost:1"}}`
+		h.write("web.json", `{"service": {"name": "web", "port": 1}}`)
+		h.write("c.json", good)
+		h.write("c.json", strings.Replace(good, ":1", ":200000", 1))
+		h.keeps("web:1/1", "c.json")
+		h.write("c.json", good)
+		h.write("a.json", good)
+		if problems := h.dir.Problems(); len(problems) == 0 || !strings.Contains(problems[0], "a.json") {
+			h.Fatalf("a second check with the same ID: %q", problems)
+		}
+	})
+}
+
+func TestCheckHoldsBackAServiceOfAnotherSource(t *testing.T) {
+	onHost(t, func(h *host) {
+		want := func(registered string, status discovery.Status) {
+			h.Helper()
+			<-time.After(time.Second)
+			if s := h.reg.Status(); fmt.Sprint(s.Registered) != registered || h.reg.Services()[1].Status() != status || s.Ready != status.Serving() {
+				h.Fatalf("got %+v, want %s", s, registered)
+			}
+		}
+		h.write("c.json", `{"check": {"name": "up", "service_id": "web", "ttl": "5s"}}`)
+		h.request(200, "PUT", "db", `{"ports": {"http": 1}}`)
+		h.request(200, "PUT", "web", `{"ports": {"http": 2}}`)
+		want("[default/db/h1-db]", discovery.StatusCritical)
+		h.write("c.json", "")
+		want("[default/db/h1-db default/web/h1-web]", discovery.StatusPassing)
+	})
+}

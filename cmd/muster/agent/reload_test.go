@@ -88,3 +88,20 @@ func TestAReloadThatFailsHalfwaySaysSo(t *testing.T) {
 	f.done(f.command("reload"))
 	f.awaitNoProblem(reloadPart)
 }
+
+func TestConfigurationOverridesAServiceFlagAlsoAtAStart(t *testing.T) {
+	const flag = "service: ['{name: web, ports: {http: 81}}']\n"
+	f := newFixture(t)
+	wantSource := func(want string) {
+		t.Helper()
+		if s := f.agent.registrar.Services(); len(s) != 1 || s[0].Source != want {
+			t.Fatalf("got %+v, want one service from %s", s, want)
+		}
+	}
+	f.start(flag + withService)
+	f.awaitReady()
+	wantSource("config")
+	f.configure(flag + "services: []\n")
+	f.done(f.command("reload"))
+	wantSource(flagsSource)
+}

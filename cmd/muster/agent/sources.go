@@ -28,6 +28,7 @@ func (a *agent) reportSource(name, from string, problems func() []string) {
 type flagsPart struct {
 	given    []string
 	services []registrar.ServiceConfig
+	agent    *agent
 }
 
 func (p *flagsPart) declare(s *schema) {
@@ -48,10 +49,35 @@ func (p *flagsPart) validate(*config) error {
 }
 
 func (p *flagsPart) start(_ context.Context, a *agent) error {
-	if err := a.registrar.Set("flags", p.services); err != nil {
+	p.agent = a
+	return p.register()
+}
+
+const flagsSource = "flags"
+
+// register registers the services that no other source defines.
+func (p *flagsPart) register() error {
+	services := slices.DeleteFunc(slices.Clone(p.services), func(s registrar.ServiceConfig) bool {
+		_, err := p.agent.registrar.Vet(flagsSource, s)
+		duplicate := errors.Is(err, registrar.ErrDuplicate)
+		if duplicate {
+			p.agent.log.Warn("--service is ignored", "reason", err)
+		}
+		return duplicate
+	})
+	if err := p.agent.registrar.Set(flagsSource, services); err != nil {
 		return fmt.Errorf("--service: %w", err)
 	}
 	return nil
+}
+
+// reload registers the services that the configuration file no longer overrides.
+func (p *flagsPart) reload(part) (func(), error) {
+	return func() {
+		if err := p.register(); err != nil {
+			p.agent.notApplied(err)
+		}
+	}, nil
 }
 
 // dirPart registers the services of a folder.
@@ -139,7 +165,7 @@ func (p *podPart) start(_ context.Context, a *agent) error {
 	if p.annotations == "" {
 		return a.registrar.Set(podSource, nil)
 	}
-	if accepted, err := p.register(p); accepted == 0 && err != nil {
+	if accepted, err := p.register(p); accepted == 0 && err != nil && !errors.Is(err, registrar.ErrDuplicate) {
 		return fmt.Errorf("--kubernetes-annotations: %w", err)
 	}
 	a.reportSource(podSource, p.annotations, func() []string { return *p.problems.Load() })

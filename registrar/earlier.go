@@ -1,0 +1,120 @@
+package registrar
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/sdk"
+)
+
+// This file deals with the records that this host has left under earlier leases.
+
+// strandedPoll is how often a drain checks whether the stranded leases have ended.
+const strandedPoll = time.Second
+
+// reclaim adopts the previous process's lease after a reboot or a damaged lease file. A cloned machine
+// looks like a rebooted one, so the lease must hold an instance at this host's address.
+func (a *agent) reclaim(ctx context.Context, wishes map[discovery.Ref]wish) error {
+	m := a.file.doubtful
+	if m == nil || a.lease != 0 {
+		return nil
+	}
+	addr, err := a.nodeAddr()
+	if err != nil {
+		for _, w := range wishes {
+			if !w.pending {
+				return nil // an instance with its own address does not wait for the host's
+			}
+		}
+		return err
+	}
+	refs := sortedRefs(wishes)
+	if m.id() != 0 {
+		keys, err := a.keysOf(ctx, m.id())
+		if err != nil && !isRejection(err) && !errors.Is(err, sdk.ErrLeaseNotFound) {
+			return err
+		}
+		refs = refsOf(keys)
+	}
+	for _, ref := range refs {
+		rec, ok, err := a.earlierRecord(ctx, ref)
+		if err != nil {
+			return err
+		}
+		local := rec.Instance.Addr == addr || slices.ContainsFunc(rec.Instance.Endpoints, func(e discovery.Endpoint) bool { return e.Addr == addr })
+		if w := wishes[ref]; ok && local && (rec.Lease == m.id() || m.id() == 0 && samePlace(&rec.Instance, &w.instance)) {
+			a.logger.Info("reclaimed the previous process's lease", "lease", rec.Lease)
+			a.file.doubtful = nil
+			a.remember(memory{Lease: hex(rec.Lease), History: m.History, Stranded: m.Stranded})
+			return nil
+		}
+	}
+	return nil
+}
+
+// earlierRecord returns the record of ref, if it may be read and an earlier registrar of this node
+// holds it under another lease.
+func (a *agent) earlierRecord(ctx context.Context, ref discovery.Ref) (rec discovery.Record, ok bool, err error) {
+	err = a.call(ctx, func(ctx context.Context) error {
+		records, err := a.store.Fetch(ctx, ref)
+		rec = records[ref]
+		return err
+	})
+	if err != nil && !isRejection(err) {
+		return rec, false, err
+	}
+	return rec, rec.Lease != 0 && rec.Lease != a.lease && rec.Instance.Owner == a.owner && rec.Instance.Epoch <= a.epoch, nil
+}
+
+func samePlace(x, y *discovery.Instance) bool {
+	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
+}
+
+// removeEarlier removes the records that other leases hold of failed or drained instances, and returns
+// those instances. A record with other endpoints belongs to a clone or a predecessor, and stays.
+func (a *agent) removeEarlier(ctx context.Context, wishes map[discovery.Ref]wish) (removed []discovery.Ref, err error) {
+	if a.file.path == "" {
+		return nil, nil // no lock shows that the earlier registrar has ended
+	}
+	for ref, w := range wishes {
+		_, stored := a.stored[ref]
+		blocked := a.refused[ref] == discovery.StateStarting || a.rejected[ref] != nil
+		if stored || !blocked || !w.failed && !a.draining {
+			continue
+		}
+		rec, ok, err := a.earlierRecord(ctx, ref)
+		if err != nil {
+			return nil, err
+		}
+		if !ok || !samePlace(&rec.Instance, &w.instance) {
+			continue
+		}
+		err = a.call(ctx, func(ctx context.Context) error { return a.store.Deregister(ctx, rec.Lease, ref) })
+		if isRejection(err) {
+			continue // the instance's own write reports the cause
+		}
+		if err != nil {
+			return nil, err
+		}
+		a.logger.Warn("removed the earlier record of a failed or drained instance", "instance", ref.String())
+		a.removedEarlier.Store(a.draining)
+		delete(a.refused, ref)
+		removed = append(removed, ref)
+	}
+	return removed, nil
+}
+
+// revokeStranded tries to revoke the stranded leases, and forgets those that have ended.
+func (a *agent) revokeStranded(ctx context.Context) {
+	before := len(a.stranded)
+	a.stranded = slices.DeleteFunc(a.stranded, func(lease int64) bool {
+		err := a.call(ctx, func(ctx context.Context) error { return a.store.Revoke(ctx, lease) })
+		return err == nil || errors.Is(err, sdk.ErrLeaseNotFound)
+	})
+	if len(a.stranded) < before {
+		a.save()
+	}
+}

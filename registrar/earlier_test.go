@@ -1,0 +1,159 @@
+package registrar
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+)
+
+const silentWeb = "{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}"
+
+// reboot makes a lease file look as if it had been written before a reboot.
+func reboot(t *testing.T, file string) {
+	t.Helper()
+	m, err := (&leaseFile{path: file}).read()
+	noError(t, err)
+	m.Host = "earlier boot"
+	data, err := json.Marshal(m)
+	noError(t, err, os.WriteFile(file, data, 0o600))
+}
+
+func TestFailureOrDrainEndsTheEarlierRecord(t *testing.T) {
+	for name, c := range map[string]struct {
+		event                    func(t *testing.T, file string)
+		started, failed, drained string
+	}{
+		"reboot": {reboot, shown("web PASSING"), shown("web CRITICAL"), shown("web DRAINING")},
+		"damaged file": {
+			func(t *testing.T, file string) { noError(t, os.WriteFile(file, nil, 0o600)) },
+			shown("web PASSING"), shown("web CRITICAL"), shown("web DRAINING"),
+		},
+		"deleted file": {
+			func(t *testing.T, file string) { noError(t, os.Remove(file)) },
+			shown("old PASSING", "web PASSING"), shown("old PASSING", "web STARTING"), shown("old PASSING", "web STARTING"),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, drain := range []bool{false, true} {
+				synctest.Test(t, func(t *testing.T) {
+					s, file := newStrictStore(), leasePath(t)
+					r := s.open(t, file, "{name: old}, "+silentWeb)
+					reportTo(t, r, "web", discovery.StatusPassing)
+					eventually(t, s.fake, shown("old PASSING", "web PASSING"), time.Second)
+					r.Abandon()
+					noError(t, os.Remove(file+reportsSuffix))
+					c.event(t, file)
+					r = s.open(t, file, silentWeb)
+					throughout(t, s.fake, c.started, time.Second)
+					if !drain {
+						reportTo(t, r, "web", discovery.StatusCritical)
+						eventually(t, s.fake, c.failed, 0)
+						return
+					}
+					began := time.Now()
+					if err := r.Drain(t.Context()); err != nil || time.Since(began) != DefaultDrainDelay || s.view() != c.drained {
+						t.Fatalf("drain: %v after %v, %s", err, time.Since(began), s.view())
+					}
+				})
+			}
+		})
+	}
+}
+
+func TestRebootWithoutServicesRemovesTheOldOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, "{name: old}")
+		eventually(t, s.fake, shown("old PASSING"), 0)
+		r.Abandon()
+		reboot(t, file)
+		s.open(t, file, "")
+		eventually(t, s.fake, shown(), 0)
+	})
+}
+
+func TestFailingClonedMachineLeavesTheOriginalAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, "{name: db}, "+silentWeb)
+		reportTo(t, r, "web", discovery.StatusPassing)
+		eventually(t, s.fake, shown("db PASSING", "web PASSING"), time.Second)
+		r.Abandon() // frees the lock; its lease lives on
+		noError(t, os.Remove(file+reportsSuffix))
+		reboot(t, file)
+		clone := s.open(t, file, silentWeb, func(c *Config) { c.Node.Addr = "192.0.2.99" })
+		reportTo(t, clone, "web", discovery.StatusCritical)
+		noError(t, clone.Drain(t.Context()))
+		throughout(t, s.fake, shown("db PASSING", "web PASSING"), time.Second)
+	})
+}
+
+func TestDrainWaitsForALeaseThatCannotBeRevoked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		hour := func(c *Config) { c.Lease.TTL = time.Hour }
+		r := s.open(t, file, "{name: bad}, {name: web}", hour)
+		eventually(t, s.fake, shown("bad PASSING", "web PASSING"), 0)
+		s.change(func() { s.denied = []string{"bad"} })
+		for range 2 { // before and after a restart
+			if err := r.Drain(t.Context()); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("drain: %v, %s", err, s.view())
+			}
+			r.Abandon()
+			r = s.open(t, file, "{name: bad}, {name: web}", hour)
+		}
+		pass(time.Hour)
+		if err := r.Drain(t.Context()); err != nil || s.view() != shown("web DRAINING") {
+			t.Fatalf("drain: %v, %s", err, s.view())
+		}
+	})
+}
+
+func TestChangedTTLCheckKeepsItsReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStrictStore()
+		r := s.open(t, "", "")
+		set(t, r, "a", "{name: job, checks: [{ttl: 1m}]}")
+		reportTo(t, r, "job", discovery.StatusWarning)
+		pass(30 * time.Second)
+		set(t, r, "a", "{name: job, checks: [{ttl: 2m}]}")
+		throughout(t, s.fake, shown("job WARNING"), 85*time.Second)
+		eventually(t, s.fake, shown("job CRITICAL"), 6*time.Second)
+		set(t, r, "a", "{name: job, checks: [{ttl: 3m, initial: passing}]}")
+		throughout(t, s.fake, shown("job CRITICAL"), 5*time.Second)
+	})
+}
+
+func TestFailedCheckDoesNotReturnToItsInitialStatus(t *testing.T) {
+	const web = "{name: web, ports: {http: 80}, checks: [{tcp: http, initial: passing, interval: "
+	synctest.Test(t, func(t *testing.T) {
+		s, cfg := newStrictStore(), config(t, bareConfig)
+		cfg.Lease.File = leasePath(t)
+		open := func() *Registrar {
+			r, err := Open(t.Context(), cfg, Options{Store: s, Probe: func(context.Context, discovery.Check) probe.Result {
+				return probe.Result{Status: discovery.StatusCritical}
+			}})
+			noError(t, err)
+			t.Cleanup(r.Abandon)
+			set(t, r, "a", web+"5s}]}")
+			return r
+		}
+		r := open()
+		eventually(t, s.fake, shown("web CRITICAL"), 20*time.Second)
+		set(t, r, "a", web+"6s}]}")
+		throughout(t, s.fake, shown("web CRITICAL"), 20*time.Second)
+		for range 2 {
+			crash(t, r)
+			pass(2 * DefaultTTL)
+			r = open()
+			throughout(t, s.fake, shown("web STARTING"), 2*time.Second)
+		}
+	})
+}

@@ -21,7 +21,8 @@ func accessEvents() []event {
 	}
 }
 
-// missingGrant adds a service that the agent's role does not cover.
+// missingGrant adds a service that the agent's role does not cover. The host's health changes
+// and its other registrations must still be stored.
 func missingGrant(w *world) {
 	h := pick(w, w.hosts)
 	w.serve(w.webOn(h))
@@ -30,10 +31,12 @@ func missingGrant(w *world) {
 	_, _ = w.command("agent", "reload", "--data-dir="+h.name+"/data") // it may report the refusal
 	w.during(nobody, func() {
 		h.expectProblem("")
-		for range 2 {
-			w.flip(w.webOn(h))
-			w.check()
-		}
+		w.flip(w.webOn(h))
+		w.check()
+		w.flip(w.webOn(h))
+		w.move(h) // rewrites the registrations together with the forbidden one
+		h.restart()
+		w.check()
 		h.expectProblem("cache")
 		w.meanwhile()
 	})

@@ -77,9 +77,14 @@ func startInOutage(w *world) {
 func newAddress(w *world) {
 	h := pick(w, w.hosts)
 	w.serve(w.webOn(h))
+	w.move(h)
+	h.reload()
+}
+
+// move gives a host a new address. The agent learns it at its next reload or start.
+func (w *world) move(h *host) {
 	h.addr = w.instanceAddress()
 	w.logf("%s moves to %s", h.name, h.addr)
-	h.reload()
 }
 
 // stateFiles returns the regular files in an agent's data directory.

@@ -4,53 +4,111 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/sdk"
 )
 
-// connect connects to the source. If the member that answers is not of the cluster copied so far,
-// it leaves out the endpoints that lead to other clusters, so that one wrong endpoint neither stops
-// the copy nor replaces its contents.
-func (c *copier) connect(ctx context.Context) (*source, error) {
-	endpoints := c.cfg.Source.Endpoints
-	c.strangers = ""
-	src, err := c.dial(ctx, endpoints)
-	if err != nil || len(endpoints) == 1 {
-		return src, err
+// surveyGrace is how long a survey waits for the other endpoints once the source has answered.
+const surveyGrace = time.Second
+
+var (
+	errUnnamed      = errors.New("only an unnamed cluster answers, at a minority of the endpoints: correct --from, or run 'muster ctl dc name' there")
+	errNotSuccessor = errors.New("the source does not answer, and the cluster that does has not taken over its endpoints: " +
+		"correct --from, or run 'muster link --accept-source' once to copy that cluster")
+)
+
+// connect connects to the source. It leaves out the endpoints that lead to other clusters, so that
+// one wrong endpoint neither stops the copy nor replaces its contents. If anySuccessor is true, an
+// operator accepts whichever cluster a new link would choose, should the source not answer.
+func (c *copier) connect(ctx context.Context, anySuccessor bool) (*source, error) {
+	c.strangers, c.conn = nil, nil
+	endpoints, err := sdk.ParseEndpoints(c.cfg.Source.Endpoints...)
+	if err != nil {
+		return nil, err
+	}
+	if len(endpoints) <= 1 {
+		return c.dialBound(ctx, endpoints, binding.Origin{})
 	}
 	known := c.cursor.Source
-	id, err := src.identify(ctx, known)
-	if err == nil && (known == far.Identity{} || id.Continues(known)) {
-		return src, nil
-	}
-	src.close()
-	if err != nil && !denied(err) && !errors.As(err, new(refusal)) {
-		return nil, err
-	}
 	answers := c.survey(ctx, endpoints)
-	chosen, found := chooseSource(answers, known)
-	if !found && err == nil {
-		err = errors.New("only an unnamed cluster answers, at a minority of the endpoints: correct --from, or run 'muster ctl dc name' there")
-	}
-	if !found {
-		return nil, err
-	}
-	var usable, strangers []string
-	for i, a := range answers {
-		if a.err == nil && !sameCluster(a.Identity, chosen) || denied(a.err) || errors.As(a.err, new(refusal)) {
-			strangers = append(strangers, endpoints[i])
-		} else {
-			usable = append(usable, endpoints[i])
+	candidates := answers
+	if known != (far.Identity{}) && !anySuccessor {
+		if candidates, err = c.successors(ctx, endpoints, answers); err != nil {
+			return nil, err
 		}
 	}
-	if len(strangers) > 0 {
-		c.strangers = fmt.Sprintf("another cluster answers at %s and is ignored: correct --from", strings.Join(strangers, ", "))
-		c.log.Warn(c.strangers)
+	chosen, found := chooseSource(candidates, known)
+	if !found {
+		return nil, whyNoSource(candidates)
 	}
-	return c.dial(ctx, usable)
+	origin := binding.Origin{Identity: bindingIdentity(chosen)}
+	var usable []string
+	for i, a := range answers {
+		if a.err == nil && !sameCluster(a.Identity, chosen) || a.refused() {
+			c.strangers = append(c.strangers, endpoints[i])
+			continue
+		}
+		usable = append(usable, endpoints[i])
+		if a.err == nil || chosen.Continues(known) && slices.Contains(c.cursor.Endpoints.Known, endpoints[i]) {
+			origin.Endpoints.Known = append(origin.Endpoints.Known, endpoints[i])
+		}
+	}
+	origin.Endpoints.Configured = slices.Sorted(slices.Values(usable))
+	if len(c.strangers) > 0 {
+		c.log.Warn(c.strangerWarning())
+	}
+	return c.dialBound(ctx, usable, origin)
+}
+
+// dialBound connects with a binding that keeps the client with one cluster, and that learns at
+// which endpoints the cluster answers.
+func (c *copier) dialBound(ctx context.Context, endpoints []string, origin binding.Origin) (*source, error) {
+	b := binding.New(binding.Config{Policy: binding.Strict, Origin: func() binding.Origin { return origin }})
+	src, err := c.dial(binding.NewContext(ctx, b), endpoints)
+	if err != nil {
+		return nil, err
+	}
+	conn := src.client.Conn().(binding.Conn)
+	if c.conn = conn; len(endpoints) > 1 {
+		ctx, cancel := context.WithCancel(ctx)
+		var monitor sync.WaitGroup
+		monitor.Go(func() { conn.Binding().Monitor(ctx, conn) })
+		src.stopMonitor = func() { cancel(); monitor.Wait() }
+	}
+	return src, nil
+}
+
+// noteEndpoints records in a cursor where its source answers.
+func (c *copier) noteEndpoints(cursor *far.Cursor) {
+	if c.conn == nil {
+		return
+	}
+	b := c.conn.Binding()
+	if bound := b.Current(); bound.Known() && !bound.Conflicts(bindingIdentity(cursor.Source)) {
+		cursor.Endpoints = b.Endpoints()
+		cursor.Endpoints.Configured = slices.Sorted(slices.Values(slices.Concat(c.conn.Endpoints(), c.strangers)))
+	}
+}
+
+// strangerWarning names the endpoints that lead to other clusters. It is empty if there are none.
+func (c *copier) strangerWarning() string {
+	strangers := slices.Clone(c.strangers)
+	if c.conn != nil {
+		strangers = slices.AppendSeq(strangers, maps.Keys(c.conn.Binding().Status(c.conn).Strangers))
+	}
+	if len(strangers) == 0 {
+		return ""
+	}
+	slices.Sort(strangers)
+	return fmt.Sprintf("another cluster answers at %s and is ignored: correct --from", strings.Join(strangers, ", "))
 }
 
 // endpointIdentity is the identity of the cluster at one endpoint.
@@ -59,21 +117,84 @@ type endpointIdentity struct {
 	err error
 }
 
+// refused reports whether the cluster answered, but cannot be the source.
+func (a endpointIdentity) refused() bool { return denied(a.err) || errors.As(a.err, new(refusal)) }
+
 func (c *copier) survey(ctx context.Context, endpoints []string) []endpointIdentity {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	known := c.cursor.Source
 	answers := make([]endpointIdentity, len(endpoints))
 	var wg sync.WaitGroup
 	for i := range endpoints {
 		wg.Go(func() {
+			a := &answers[i]
 			src, err := c.dial(ctx, endpoints[i:i+1])
 			if err == nil {
 				defer src.close()
-				answers[i].Identity, err = src.identify(ctx, c.cursor.Source)
+				a.Identity, err = src.identify(ctx, known)
 			}
-			answers[i].err = err
+			isSource := a.Continues(known)
+			if known == (far.Identity{}) {
+				isSource = a.Name != ""
+			}
+			if a.err = err; err == nil && isSource {
+				time.AfterFunc(surveyGrace, cancel)
+			}
 		})
 	}
 	wg.Wait()
 	return answers
+}
+
+// successors returns the answers with an error in place of each cluster that may not replace the
+// source, by the rules of [binding.Strict], and that no operator has accepted.
+func (c *copier) successors(ctx context.Context, endpoints []string, answers []endpointIdentity) ([]endpointIdentity, error) {
+	known := c.cursor.Source
+	bound := bindingIdentity(known)
+	ids := map[string]binding.Identity{}
+	for i, a := range answers {
+		var id binding.Identity
+		if a.err == nil {
+			id = bindingIdentity(a.Identity)
+			if known.ID != "" && a.ID != known.ID && !id.Conflicts(bound) {
+				id.Cluster = ^id.Cluster // without histories, only the ID key tells the clusters apart
+			}
+		}
+		ids[endpoints[i]] = id
+	}
+	answers = slices.Clone(answers)
+	for i, endpoint := range endpoints {
+		if !ids[endpoint].Conflicts(bound) || binding.Succeeds(bound, c.cursor.Endpoints, ids, endpoint) {
+			continue
+		}
+		accepted, err := c.accepted(ctx, answers[i].Identity)
+		if err != nil {
+			return nil, err
+		}
+		if !accepted {
+			answers[i].err = errNotSuccessor
+		}
+	}
+	return answers, nil
+}
+
+// whyNoSource returns the most useful error of a survey that found no source.
+func whyNoSource(answers []endpointIdentity) error {
+	err := answers[0].err
+	for _, a := range answers {
+		switch {
+		case a.err == nil:
+			return errUnnamed
+		case a.refused(), errors.Is(a.err, errNotSuccessor):
+			err = a.err
+		}
+	}
+	return err
+}
+
+func bindingIdentity(id far.Identity) binding.Identity {
+	return binding.Identity{Cluster: id.Cluster, History: id.History}
 }
 
 func sameCluster(a, b far.Identity) bool {
@@ -94,7 +215,7 @@ func chooseSource(answers []endpointIdentity, known far.Identity) (chosen far.Id
 		score := 0
 		switch {
 		case a.err != nil:
-		case a.Continues(known):
+		case known != far.Identity{} && a.Continues(known):
 			return a.Identity, true
 		case a.Name != "" || sameLineage(a.History, known.History):
 			score = len(answers) + votes

@@ -2,17 +2,37 @@ package link
 
 import (
 	"context"
+	"errors"
 	"maps"
+	"math/rand/v2"
 	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/sdk"
 )
 
 const makeRoom = "compact its history, delete keys or raise --quota-backend-bytes"
 
+// newSession returns the session for the lock. In a full store its lease comes from the reserve.
+func (c *copier) newSession(ctx context.Context) (*sdk.Session, error) {
+	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
+	if !errors.Is(err, sdk.ErrNoSpace) {
+		return session, err
+	}
+	grant := &pb.LeaseGrantRequest{ID: reserve.LeaseID(rand.Uint32()), TTL: int64(lockTTL / time.Second)}
+	if _, err := pb.NewLeaseClient(c.cfg.Client.Conn()).LeaseGrant(ctx, grant); err != nil {
+		return nil, c.explainLocal("locking", err)
+	}
+	return sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL), sdk.WithSessionLease(grant.GetID()))
+}
+
 // shed deletes the copy's instances that get no traffic in the source, given the source's listing.
-// A full store accepts only deletes, so this is how failures and drains reach it. The cursor can't
-// be written, so the copy becomes stale, and its checksum makes the next copier list again.
+// A full store accepts no new records, so this is how failures and drains reach it. The cursor's
+// checksum is left as it is, which makes the next copier list again.
 func (c *copier) shed(ctx context.Context, listed batch) error {
 	unusable := batch{}
 	for key := range c.held.entries {
@@ -26,6 +46,9 @@ func (c *copier) shed(ctx context.Context, listed batch) error {
 		ops := c.limits.head(unusable, keys)
 		if _, err := c.transact(ctx, c.nest(ops)); err != nil {
 			return err
+		}
+		for _, key := range keys[:len(ops)] {
+			c.record(key, unusable[key])
 		}
 		keys = keys[len(ops):]
 	}

@@ -63,7 +63,7 @@ func (c *copier) join(ctx context.Context) error {
 // claim creates the cursor, which reserves the destination. A source that is out of reach doesn't prevent that; the wrong one does.
 func (c *copier) claim(ctx context.Context) error {
 	c.cursor = far.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true}
-	if _, _, err := c.inspect(ctx); errors.As(err, new(refusal)) {
+	if _, _, err := c.inspect(ctx, false); errors.As(err, new(refusal)) {
 		return err
 	}
 	for {
@@ -106,8 +106,8 @@ func (c *copier) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 }
 
 // inspect connects to the source once and compares it with the cursor.
-func (c *copier) inspect(ctx context.Context) (id far.Identity, replaced bool, err error) {
-	src, err := c.connect(ctx)
+func (c *copier) inspect(ctx context.Context, anySuccessor bool) (id far.Identity, replaced bool, err error) {
+	src, err := c.connect(ctx, anySuccessor)
 	if err != nil {
 		return id, false, err
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/recipes/lock"
@@ -38,7 +39,8 @@ type copier struct {
 	skipped   map[string]skippedKey
 	logged    map[string]bool // the skipped keys that the log has named
 	retained  map[string]bool // keys whose delete is held back
-	strangers string          // a warning about endpoints of other clusters
+	conn      binding.Conn    // the latest connection to the source
+	strangers []string        // the endpoints of other clusters, which conn leaves out
 	full      bool            // the last attempt failed for lack of space
 	limits    txnLimits
 	nextWrite time.Time
@@ -89,7 +91,7 @@ func denied(err error) bool {
 
 // takeTurn waits for the lock, and copies until the lock is lost.
 func (c *copier) takeTurn(ctx context.Context) error {
-	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
+	session, err := c.newSession(ctx)
 	if err != nil {
 		return err
 	}
@@ -153,8 +155,14 @@ func (c *copier) report(ctx context.Context, cause error) {
 	// Replaying the same changes would hit the limit again even after the source has shrunk.
 	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
 	next.Warnings = c.warnings()
+	if errors.Is(cause, sdk.ErrNoSpace) { // a change is missing, so readers must treat the copy as stale
+		next.Relist, next.Outdated = true, max(next.Outdated, 1)
+		if c.held.entries != nil {
+			next.Count = c.held.count
+		}
+	}
 	recent := next.Error == c.cursor.Error || (c.cursor.Error != "" || c.full) && time.Since(c.reported) < far.Heartbeat
-	if recent && next.Relist == c.cursor.Relist && !c.reported.IsZero() {
+	if recent && next.Relist == c.cursor.Relist && next.Count == c.cursor.Count && !c.reported.IsZero() {
 		return
 	}
 	c.reported = time.Now()
@@ -169,15 +177,15 @@ func (c *copier) warnings() (lines []string) {
 	if c.cfg.Warnings != nil {
 		lines = slices.Clone(c.cfg.Warnings())
 	}
-	if c.strangers != "" {
-		lines = append(lines, c.strangers)
+	if warning := c.strangerWarning(); warning != "" {
+		lines = append(lines, warning)
 	}
 	return lines
 }
 
 // copyFromSource connects to the source, and lists and watches it until something fails.
 func (c *copier) copyFromSource(ctx context.Context) error {
-	src, err := c.connect(ctx)
+	src, err := c.connect(ctx, false)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func (l layout) retainable(extra batch) map[string]bool {
 
 // accept stores the operator's acceptance of the source as it is now. The active copier, which may be another process, acts on it.
 func (c *copier) accept(ctx context.Context) error {
-	id, replaced, err := c.inspect(ctx)
+	id, replaced, err := c.inspect(ctx, true)
 	if err != nil {
 		return refuse("the source can't be accepted unseen: %w", err)
 	}
@@ -73,6 +73,11 @@ func (c *copier) released(ctx context.Context, id far.Identity) (bool, error) {
 	if c.registry && time.Since(c.cursor.Replaced) >= far.HoldDeletes {
 		return true, nil
 	}
+	return c.accepted(ctx, id)
+}
+
+// accepted reports whether an operator has accepted the source id.
+func (c *copier) accepted(ctx context.Context, id far.Identity) (bool, error) {
 	r, err := c.cfg.Client.Get(ctx, c.acceptKey())
 	kv, found := r.First()
 	var accepted far.Identity

@@ -45,7 +45,12 @@ func (c *copier) rejectsKeys(ctx context.Context, err error) bool {
 	if simbug.On(simbug.ValueBlocksLink) {
 		return false
 	}
-	if errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrNoSpace) {
+	if errors.Is(err, sdk.ErrNoSpace) {
+		// The cursor alone would fit the reserve. A put that never runs makes this an ordinary write.
+		ordinary := sdk.OpTxn(sdk.Txn{Else: []sdk.Op{sdk.OpPut(c.acceptKey(), nil)}})
+		return c.commit(ctx, []sdk.Op{ordinary}, c.cursor) == nil
+	}
+	if errors.Is(err, sdk.ErrPermissionDenied) {
 		return c.commit(ctx, nil, c.cursor) == nil
 	}
 	return tooLarge(err)

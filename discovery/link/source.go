@@ -30,6 +30,8 @@ type source struct {
 	layout
 	client  *sdk.Client
 	dc, own string // the names of both data centres
+
+	stopMonitor func()
 }
 
 func (c *copier) dial(ctx context.Context, endpoints []string) (*source, error) {
@@ -37,10 +39,13 @@ func (c *copier) dial(ctx context.Context, endpoints []string) (*source, error) 
 	cfg.Endpoints = endpoints
 	cfg.MaxMsgSize = cmp.Or(cfg.MaxMsgSize, maxMessage)
 	client, err := sdk.Open(ctx, cfg)
-	return &source{c.layout, client, c.cfg.DC, c.own.Name}, err
+	return &source{c.layout, client, c.cfg.DC, c.own.Name, func() {}}, err
 }
 
-func (s *source) close() { _ = s.client.Close() }
+func (s *source) close() {
+	s.stopMonitor()
+	_ = s.client.Close()
+}
 
 // identify asks the source's quorum for its identity and revision, and refuses the wrong cluster. known is its identity so far.
 func (s *source) identify(ctx context.Context, known far.Identity) (far.Identity, error) {

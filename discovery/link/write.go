@@ -164,6 +164,7 @@ func (c *copier) nest(ops []sdk.Op) (nested []sdk.Op) {
 
 // commit runs one transaction that also stores the cursor.
 func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor far.Cursor) error {
+	c.noteEndpoints(&cursor)
 	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
 	if cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard) {
 		ops = append(ops, sdk.OpDelete(c.acceptKey())) // an acceptance must not outlive the hold that it was for

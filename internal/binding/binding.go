@@ -21,13 +21,16 @@ type Config struct {
 	// File, if set, keeps the binding across restarts.
 	File   string
 	Logger *slog.Logger
+	// Origin, if set, is called once if File names no cluster.
+	Origin func() Origin
 }
 
 // Binding ties clients to one cluster. See the package comment.
 type Binding struct {
 	cfg       Config
-	epoch     atomic.Pointer[Epoch] // written under mu
-	surveying chan struct{}         // held during a survey and its decision
+	epoch     atomic.Pointer[Epoch]              // written under mu
+	recognize func(context.Context, string) bool // see Origin
+	surveying chan struct{}                      // held during a survey and its decision
 
 	mu struct {
 		sync.Mutex
@@ -52,7 +55,13 @@ func New(cfg Config) *Binding {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	b := &Binding{cfg: cfg, surveying: make(chan struct{}, 1)}
 	b.mu.known, b.mu.strangers = map[string]bool{}, map[string]rejection{}
-	b.epoch.Store(newEpoch(b.load()))
+	id := b.load()
+	if !id.Known() && cfg.Origin != nil {
+		o := cfg.Origin()
+		id, b.recognize = o.Identity, o.Recognize
+		b.restore(o.Endpoints)
+	}
+	b.epoch.Store(newEpoch(id))
 	return b
 }
 
@@ -111,12 +120,16 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 	}
 	// A survey that is cut short would miss members of the bound cluster.
 	first := !b.Current().Known()
-	s := takeSurvey(context.WithoutCancel(ctx), c, endpoints, func(s survey) bool { return first && s.hasMajority(s.largest()) })
+	s := takeSurvey(context.WithoutCancel(ctx), c, endpoints, func(s survey) bool { return first && b.recognize == nil && s.hasMajority(s.largest()) })
 	if a := s.answers[endpoint]; a.Conflicts(seen) {
 		s.answers[endpoint] = Answer{Identity: seen}
 	} else {
 		seen = seen.completedBy(a.Identity)
 		s.answers[endpoint] = Answer{seen, a.HasLeader}
+	}
+	var initial Identity
+	if first {
+		initial = b.chooseFirst(context.WithoutCancel(ctx), s)
 	}
 
 	b.mu.Lock()
@@ -124,7 +137,9 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 	defer b.saveLocked()
 	bound := b.epoch.Load().Identity
 	if !bound.Known() {
-		bound = s.largest()
+		if bound = initial; !bound.Known() {
+			return nil, b.rejectLocked(endpoint, &Mismatch{bound, seen, unrecognized})
+		}
 		b.learnLocked(bound)
 	}
 	b.recordLocked(s)
@@ -147,6 +162,9 @@ func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen I
 	switch r, rejected := b.mu.strangers[endpoint]; {
 	case !seen.Known():
 	case !bound.Known() && b.cfg.Policy == Strict && len(endpoints) > 1:
+		if rejected && time.Since(r.at) < rejectionTTL {
+			return nil, r.Mismatch
+		}
 		return nil, nil //nolint:nilnil // see the comment above
 	case !seen.Conflicts(bound):
 		b.confirmLocked(endpoints, endpoint, seen)

@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
-	"slices"
 
 	"github.com/musterhq/muster/internal/wholefile"
 )
@@ -24,8 +22,7 @@ const (
 type record struct {
 	Version int `json:"binding"`
 	Identity
-	Known      []string `json:"known_endpoints"`
-	Configured []string `json:"endpoints"`
+	Endpoints
 }
 
 // load reads the file and returns the identity in it. It moves an unusable file aside.
@@ -48,14 +45,12 @@ func (b *Binding) load() Identity {
 	case !r.Identity.Known():
 		err = errors.New("it names no cluster")
 	default:
-		b.mu.saved, b.mu.configured = data, r.Configured
-		for _, endpoint := range r.Known {
-			b.mu.known[endpoint] = true
-		}
+		b.mu.saved = data
+		b.restore(r.Endpoints)
 		return r.Identity
 	}
 	b.mu.readErr = errors.Join(err, os.Rename(b.cfg.File, b.cfg.File+asideSuffix))
-	b.cfg.Logger.Warn("the cluster binding is unusable; binding to the cluster that most endpoints lead to", "file", b.cfg.File, "error", b.mu.readErr)
+	b.cfg.Logger.Warn("the cluster binding is unusable; choosing the cluster again", "file", b.cfg.File, "error", b.mu.readErr)
 	return Identity{}
 }
 
@@ -65,7 +60,7 @@ func (b *Binding) saveLocked() {
 	if b.cfg.File == "" || !id.Known() {
 		return
 	}
-	data, err := json.Marshal(record{fileVersion, id, slices.Sorted(maps.Keys(b.mu.known)), b.mu.configured})
+	data, err := json.Marshal(record{fileVersion, id, b.endpointsLocked()})
 	if data = append(data, '\n'); err == nil && !bytes.Equal(data, b.mu.saved) {
 		err = wholefile.Replace(b.cfg.File, func(w io.Writer) error {
 			_, err := w.Write(data)

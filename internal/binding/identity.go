@@ -93,6 +93,9 @@ type Mismatch struct {
 }
 
 func (m *Mismatch) Error() string {
+	if !m.Bound.Known() {
+		return fmt.Sprintf("it belongs to %v; %s", m.Seen, m.Reason)
+	}
 	return fmt.Sprintf("it belongs to %v, this client to %v; %s", m.Seen, m.Bound, m.Reason)
 }
 

@@ -27,6 +27,21 @@ const SuccessorDelay = 30 * time.Second
 
 const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
 
+// Succeeds reports whether a Strict binding to bound, last seen at the endpoints in last, would
+// adopt the cluster at an endpoint. answers has an entry for each endpoint, which is zero if the
+// endpoint did not answer.
+func Succeeds(bound Identity, last Endpoints, answers map[string]Identity, endpoint string) bool {
+	b := New(Config{Policy: Strict, Origin: func() Origin { return Origin{Identity: bound, Endpoints: last} }})
+	s := survey{answers: map[string]Answer{}}
+	for e, id := range answers {
+		s.endpoints, s.answers[e] = append(s.endpoints, e), Answer{Identity: id}
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	adopt, _ := b.decideLocked(s, endpoint, answers[endpoint])
+	return adopt
+}
+
 // decideLocked reports whether to adopt the cluster that was seen at an endpoint, and why.
 func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt bool, reason string) {
 	bound := b.epoch.Load().Identity
@@ -58,6 +73,8 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 		return true, replaced
 	case !slices.Equal(b.mu.configured, slices.Sorted(slices.Values(s.endpoints))) && s.hasMajority(seen):
 		return true, "the endpoints were changed"
+	case known == 0:
+		return false, "the client's cluster does not answer, and the other is not at a majority of changed endpoints"
 	}
 	return false, fmt.Sprintf("the client's cluster does not answer, but the other has taken over only %d of its %d known endpoints", taken, known)
 }

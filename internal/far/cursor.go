@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -57,6 +58,8 @@ type Cursor struct {
 	// Outdated counts the records that are known to differ from the source: instances or plain keys
 	// whose delete is held back, and skipped keys whose previous value could not be removed.
 	Outdated int `json:"outdated,omitempty"`
+	// Endpoints says where the copier last saw Source. It decides which cluster may replace Source.
+	Endpoints binding.Endpoints `json:"endpoints,omitzero"`
 	// Warnings are faults that don't affect the copy yet.
 	Warnings []string `json:"warnings,omitempty"`
 }

@@ -13,8 +13,9 @@ type Class uint8
 const (
 	// None is the class of ordinary writes, which stop at the quota.
 	None Class = iota
-	// Status is the class of health reports and of changes to registered instances. They may use
-	// three quarters of the reserve, so that flapping checks leave room for operators.
+	// Status is the class of health reports, of changes to registered instances, and of the cursors
+	// and locks of links. They may use three quarters of the reserve, so that flapping checks leave
+	// room for operators.
 	Status
 	// Operator is the class of overrides, their notes and their leases. They may use all of it.
 	Operator
@@ -40,6 +41,15 @@ func (c Class) Limit(quota int64) int64 {
 // OfKey returns the class of a put to key. If overwriteOnly is true, the class applies only while
 // the key exists: new registrations are ordinary writes.
 func OfKey(key []byte) (c Class, overwriteOnly bool) {
+	if path, ok := bytes.CutPrefix(key, []byte("/muster/far/")); ok {
+		return ofCursor(path, 1)
+	}
+	if path, ok := bytes.CutPrefix(key, []byte("/muster/link/")); ok {
+		if parts := bytes.Split(path, []byte("/")); len(parts) > 3 && string(parts[len(parts)-2]) == "lock" {
+			return Status, false
+		}
+		return ofCursor(path, 3)
+	}
 	rest, inRegistry := bytes.CutPrefix(key, []byte("/muster/v1/"))
 	kind, _, found := bytes.Cut(rest, []byte("/"))
 	if !inRegistry || !found {
@@ -52,6 +62,14 @@ func OfKey(key []byte) (c Class, overwriteOnly bool) {
 		return Status, false
 	case "ovr", "ovr-node", "note", "note-node":
 		return Operator, false
+	}
+	return None, false
+}
+
+// ofCursor is OfKey for a path that is a link's cursor if it is DIR/cursor, DIR having depth parts.
+func ofCursor(path []byte, depth int) (c Class, overwriteOnly bool) {
+	if bytes.Count(path, []byte("/")) == depth && bytes.HasSuffix(path, []byte("/cursor")) {
+		return Status, true
 	}
 	return None, false
 }

@@ -18,8 +18,11 @@ import (
 const bindingFile = "cluster"
 
 // newBinding returns the binding that all of the agent's clients share.
-func (a *agent) newBinding() *binding.Binding {
-	return binding.New(binding.Config{Policy: binding.Strict, File: a.cfg.path(bindingFile), Logger: a.log})
+func (a *agent) newBinding(store sdk.Config) *binding.Binding {
+	return binding.New(binding.Config{
+		Policy: binding.Strict, File: a.cfg.path(bindingFile), Logger: a.log,
+		Origin: func() binding.Origin { return readStoredData(a.cfg.dataDir).origin(store) },
+	})
 }
 
 // monitorBinding probes the endpoints, reports those of other clusters, and serves

@@ -18,7 +18,7 @@ func (a *agent) connect(ctx context.Context) error {
 	if simbug.On(simbug.AgentWanders) {
 		store.AnyCluster = true
 	}
-	ctx = binding.NewContext(ctx, a.newBinding())
+	ctx = binding.NewContext(ctx, a.newBinding(store))
 	if a.client, err = sdk.Open(ctx, store); err != nil {
 		return err
 	}

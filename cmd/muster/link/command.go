@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -20,6 +22,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/connect"
 	"github.com/musterhq/muster/cmd/muster/supervisor"
 	"github.com/musterhq/muster/discovery/link"
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/typed"
 	"github.com/musterhq/muster/sdk"
 )
@@ -92,7 +95,8 @@ func (o *options) run(ctx context.Context) error {
 	if err != nil {
 		return mistake{err}
 	}
-	client, err := sdk.Open(ctx, own)
+	own.Logger = o.each.Logger
+	client, err := openOwn(ctx, own)
 	if err != nil {
 		return err
 	}
@@ -104,9 +108,12 @@ func (o *options) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
+	conn := client.Conn().(binding.Conn)
+	wg.Go(func() { conn.Binding().Monitor(ctx, conn) })
 	errs := make([]error, len(copies))
 	for i, cfg := range copies {
-		cfg.Client = client
+		faults := cfg.Warnings
+		cfg.Client, cfg.Warnings = client, func() []string { return append(faults(), strangers(conn)...) }
 		wg.Go(func() {
 			defer cancel()
 			errs[i] = link.Run(ctx, cfg)
@@ -118,6 +125,20 @@ func (o *options) run(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// openOwn opens a client that stays with its cluster through an outage of any length.
+func openOwn(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
+	b := binding.New(binding.Config{Policy: binding.Strict, Logger: cfg.Logger})
+	return sdk.Open(binding.NewContext(ctx, b), cfg)
+}
+
+// strangers returns a warning for each of --endpoints that leads to another cluster.
+func strangers(conn binding.Conn) (lines []string) {
+	for _, endpoint := range slices.Sorted(maps.Keys(conn.Binding().Status(conn).Strangers)) {
+		lines = append(lines, fmt.Sprintf("another cluster answers at %s and is ignored: correct --endpoints", endpoint))
+	}
+	return lines
 }
 
 // copies checks the flags and returns the copies that they ask for.

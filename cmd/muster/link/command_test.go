@@ -2,8 +2,12 @@ package link
 
 import (
 	"errors"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/sdk"
 )
 
 func TestMistakesInTheFlagsAreNamedBeforeAnythingIsDialed(t *testing.T) {
@@ -25,5 +29,16 @@ func TestMistakesInTheFlagsAreNamedBeforeAnythingIsDialed(t *testing.T) {
 		if err := cmd.Execute(); !errors.As(err, new(mistake)) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", args, err, want)
 		}
+	}
+}
+
+func TestTheOwnClientIsBoundStrictly(t *testing.T) {
+	client, err := openOwn(t.Context(), sdk.Config{Endpoints: []string{"unix://" + filepath.Join(t.TempDir(), "none")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if got := binding.Of(client.Conn()).Policy(); got != binding.Strict {
+		t.Errorf("got policy %v, want Strict", got)
 	}
 }

@@ -8,7 +8,7 @@
 // The keys are as the store has them, so a field that a later release puts into a value needs no new version. A file that isn't
 // exactly what [Write] made is refused as a whole.
 //
-// Both functions may be called from any goroutine.
+// All functions may be called from any goroutine.
 package copyfile
 
 import (
@@ -94,6 +94,15 @@ func Write(path string, head Head, keys iter.Seq[sdk.KV]) (size int64, err error
 
 // Read returns the copy at path, which has to be one of the keys that begin with prefix.
 func Read(path, prefix string) (Head, []sdk.KV, error) {
+	head, keys, err := ReadAny(path)
+	if err == nil && head.Prefix != prefix {
+		return head, nil, unusable("it has the keys that begin with %q", head.Prefix)
+	}
+	return head, keys, err
+}
+
+// ReadAny returns the copy at path, whatever its prefix.
+func ReadAny(path string) (Head, []sdk.KV, error) {
 	var head Head
 	info, err := os.Stat(path)
 	if err != nil {
@@ -116,9 +125,6 @@ func Read(path, prefix string) (Head, []sdk.KV, error) {
 	end := len(data) - sha256.Size
 	if end <= len(first) || sha256.Sum256(data[:end]) != [sha256.Size]byte(data[end:]) {
 		return head, nil, unusable("it is damaged: its checksum is wrong")
-	}
-	if head.Prefix != prefix {
-		return head, nil, unusable("it has the keys that begin with %q", head.Prefix)
 	}
 	keys, err := records(data[len(first)+1:end], head.Keys)
 	return head, keys, err

@@ -1,0 +1,101 @@
+package link
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/far"
+)
+
+// through gives a link the endpoints a:1 and b:1.
+func through(a, b *centre) func(*Config) {
+	return func(cfg *Config) {
+		cfg.Source.Endpoints = []string{"a:1", "b:1"}
+		cfg.Source.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			return map[string]*centre{"a:1": a, "b:1": b}[addr].dial(ctx, addr)
+		}
+	}
+}
+
+func TestANewLinkPrefersTheNamedCluster(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, other := found(t, "us"), found(t, "eu"), found(t, "other")
+		other.del(far.NameKey)
+		other.register("stranger", "10.9.0.1")
+		eu.register(1, "10.2.0.1")
+		eu.cut()
+		us.link(eu, through(other, eu))
+		pass(time.Minute)
+		equal(t, us.state(), "new")
+		eu.heal()
+		pass(time.Minute)
+		us.mirrors(eu)
+		contains(t, us.cursor().Warnings, "another cluster answers at a:1")
+	})
+}
+
+func TestALinkLeavesItsSourceForANamesakeOnlyIfAccepted(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, namesake := found(t, "us"), found(t, "eu"), found(t, "eu")
+		namesake.register("stranger", "10.9.0.1")
+		namesake.cut()
+		eu.register(1, "10.2.0.1")
+		stop := us.link(eu, through(eu, namesake))
+		pass(far.Heartbeat)
+		namesake.heal()
+		pass(2 * far.Heartbeat)
+		contains(t, us.cursor().Warnings, "another cluster answers at b:1")
+		eu.cut()
+		pass(time.Minute)
+		stop()
+		us.link(eu, through(eu, namesake))
+		pass(time.Minute)
+		us.mirrors(eu)
+		contains(t, us.cursor().Error, "--accept-source")
+
+		us.link(eu, through(eu, namesake), accepting) // a standby
+		pass(2 * time.Minute)
+		us.mirrors(namesake)
+	})
+}
+
+func TestALinkFollowsANewClusterAtItsKnownEndpoint(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		down.cut()
+		us.link(eu, through(down, eu))
+		pass(far.Heartbeat)
+		eu.refound()
+		eu.ok(far.SetName(t.Context(), eu.Client, "eu", false))
+		eu.register(1, "10.2.0.1")
+		eu.heal()
+		pass(time.Minute)
+		us.mirrors(eu)
+	})
+}
+
+func TestALinkThatStartsInAFullStoreRemovesFailuresAndSaysStuck(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := found(t, "us"), found(t, "eu")
+		eu.register(1, "10.2.0.1")
+		eu.register(2, "10.2.0.2")
+		us.link(eu)()
+		us.alarm(pb.AlarmRequest_ACTIVATE)
+		eu.fail(1)
+		us.link(eu)
+		pass(time.Second)
+		l, serving := us.seen()
+		equal(t, []any{serving, l.State(), l.Stale, us.cursor().Count}, "[[2] stuck true 1]")
+		contains(t, l.Error, "this cluster is full")
+
+		us.alarm(pb.AlarmRequest_DEACTIVATE)
+		pass(far.Heartbeat)
+		us.mirrors(eu)
+		l, _ = us.seen()
+		equal(t, []any{l.State(), l.Stale}, "[current false]")
+	})
+}

@@ -1,61 +1,83 @@
 package httpapi
 
 import (
-	"fmt"
 	"hash/fnv"
 	"net/http"
 	"strconv"
-	"strings"
 )
 
 // position is a revision in one history of the store. Event IDs and ETags are made of it.
+//
+// Clients rely on event IDs being integers, so the history is packed into a range that revisions
+// never reach and that stays below 10^14:
+//
+//	95 01234 00000042 = taggedBase + 1234*tagUnit + 42: revision 42 of the history with tag 1234
+//
+// Revisions from tagUnit on are their own IDs. A new bootstrap does not reach them while a client
+// reconnects, and a restore does not repeat them.
 type position struct {
 	rev int64
-	// history is a hash of the history's ID. It is empty if the store reports none, and in the
-	// event IDs of earlier releases.
-	history string
+	// history is 0 if the store reports none, and in IDs that are plain revisions.
+	history historyTag
 }
 
-// noReplay replaces the history in the ID of an event after which the client holds something other
-// than the store's state at that revision. A stream that resumes there begins with a snapshot.
-const noReplay = "0"
+// historyTag is a short hash of a history's ID.
+type historyTag int64
 
-// hashHistory shortens a history's ID for use in a position.
-func hashHistory(id string) string {
+const (
+	taggedBase = 95_000_000_000_000
+	tagUnit    = 100_000_000
+
+	// noReplay replaces the history in the ID of an event after which the client holds something
+	// other than the store's state at that revision. A stream that resumes there gets a snapshot.
+	noReplay historyTag = 49_999
+)
+
+// hashHistory returns the tag of a history's ID, or 0 if id is empty.
+func hashHistory(id string) historyTag {
 	if id == "" {
-		return ""
+		return 0
 	}
-	h := fnv.New64a()
+	h := fnv.New32a()
 	_, _ = h.Write([]byte(id)) // cannot fail
-	return fmt.Sprintf("%016x", h.Sum64())
+	return 1 + historyTag(h.Sum32())%(noReplay-1)
 }
 
-// conflicts reports whether p is known to belong to a history other than the one with this hash.
-func (p position) conflicts(history string) bool {
-	return p.history == noReplay || p.history != "" && history != "" && p.history != history
+// conflicts reports whether p is known to belong to a history other than the one with this tag.
+func (p position) conflicts(history historyTag) bool {
+	return p.history == noReplay || p.history != 0 && history != 0 && p.history != history
 }
 
+// String returns the event ID.
 func (p position) String() string {
-	if p.history == "" {
-		return strconv.FormatInt(p.rev, 10)
+	id := p.rev
+	if p.history == noReplay || p.history != 0 && p.rev < tagUnit {
+		id = taggedBase + int64(p.history)*tagUnit + p.rev%tagUnit
 	}
-	return fmt.Sprintf("%d@%s", p.rev, p.history)
+	return strconv.FormatInt(id, 10)
+}
+
+// positionOf returns the position of an event ID or a plain revision.
+func positionOf(id int64) position {
+	if tag := historyTag((id - taggedBase) / tagUnit); id > taggedBase && tag >= 1 && tag <= noReplay {
+		return position{id % tagUnit, tag}
+	}
+	return position{rev: id}
 }
 
 // parsePosition parses an event ID or a plain revision.
 func parsePosition(id string) (position, error) {
-	number, history, _ := strings.Cut(id, "@")
-	rev, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || rev < 1 {
-		return position{}, refuse(http.StatusBadRequest, "revision %q is none: come back with the id of the last event, or without", id)
+	n, err := strconv.ParseInt(id, 10, 64)
+	if p := positionOf(n); err == nil && (p.rev >= 1 || p.history == noReplay) {
+		return p, nil
 	}
-	return position{rev, history}, nil
+	return position{}, refuse(http.StatusBadRequest, "revision %q is none: come back with the id of the last event, or without", id)
 }
 
-// storeHistory returns the hash of the history that Config.Client reads.
-func (a *API) storeHistory() string {
+// storeHistory returns the tag of the history that Config.Client reads.
+func (a *API) storeHistory() historyTag {
 	if c, ok := a.cfg.Client.(interface{ History() string }); ok {
 		return hashHistory(c.History())
 	}
-	return ""
+	return 0
 }

@@ -41,7 +41,7 @@ func routes() []route {
 		{name: "zone", doc: "Only instances in this zone; if repeated, in one of them.", many: true},
 		{name: "status", doc: "Left out: those that get traffic. any: all. Or one of the statuses; if repeated, any of them.", many: true},
 	}
-	resumed := param{name: "rev", doc: "For a stream: the id of the last event seen, where the header Last-Event-ID can't be set."}
+	resumed := param{name: "rev", doc: "For a stream: the id of the last event seen, where the header Last-Event-ID can't be set.", kind: revision}
 	several := param{name: "service", doc: "A service's name; repeated for several.", many: true, required: true}
 	whoAndWhy := []param{{name: "by", doc: "Who decides; the address that asks if left out."}, {name: "reason", doc: "Why."}}
 	return []route{

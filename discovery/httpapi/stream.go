@@ -71,7 +71,7 @@ type follower struct {
 	sees  []sight
 	reset bool // the next snapshot replaces what the client has from an earlier stream
 
-	history string // the hash of the history that rev belongs to, if it is known
+	history historyTag // the hash of the history that rev belongs to, if it is known
 	// withheld marks the services whose snapshot is still due, because their result is not loaded.
 	withheld []bool
 	// stale marks the services that the client was last told are stale.

@@ -100,11 +100,15 @@ func (d *dialogue) step(step string) (out string) {
 		delete(d.open, "")
 		synctest.Wait()
 	}
-	return usual.Replace(strings.ReplaceAll(historyHash.ReplaceAllString(out, ""), `"`, ""))
+	out = taggedID.ReplaceAllStringFunc(out, func(id string) string {
+		p, _ := parsePosition(id)
+		return position{rev: p.rev}.String()
+	})
+	return usual.Replace(strings.ReplaceAll(out, `"`, ""))
 }
 
-// historyHash matches the part of ETags and event IDs that differs from run to run.
-var historyHash = regexp.MustCompile(`@[0-9a-f]{16}`)
+// taggedID matches ETags and event IDs that name the history, which differs from run to run.
+var taggedID = regexp.MustCompile(`\b9\d{13}`)
 
 var milliseconds = regexp.MustCompile(`(_ms":"?\d+)\d{3}`)
 
@@ -127,7 +131,8 @@ func (d *dialogue) request(name, line string) {
 	}
 	if header, value, ok := strings.Cut(rest, "="); ok {
 		if rev, ok := strings.CutPrefix(value, `"`); ok && header == "If-None-Match" && d.m.History() != "" {
-			value = `"` + strings.TrimSuffix(rev, `"`) + "@" + hashHistory(d.m.History()) + `"`
+			p, _ := parsePosition(strings.TrimSuffix(rev, `"`))
+			value = `"` + position{p.rev, hashHistory(d.m.History())}.String() + `"`
 		}
 		q.Header.Set(header, value)
 	}

@@ -225,11 +225,17 @@ func TestAnEvictionIsReportedOnceAndOtherLossesEveryTime(t *testing.T) {
 		s.must(s.registry.Register(ctx, 0, discovery.Registration{Instance: webInstance("a")}))
 		_, err := discovery.Remove(ctx, s.Client, webRef("b"), "", "")
 		s.must(err)
+		if got, want := losses(), "a taken=true;b taken=false;"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		_, err = discovery.Remove(ctx, s.Client, webRef("a"), "", "")
+		s.must(err)
 		for _, want := range []string{"a taken=false;b taken=false;", "b taken=false;", "b taken=false;"} {
 			if got := losses(); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		}
+		s.must(s.registry.Register(ctx, 0, discovery.Registration{Instance: webInstance("a")}))
 
 		s.must(s.registry.Register(ctx, s.lease, discovery.Registration{Instance: webInstance("b")}))
 		s.fill(true)

@@ -80,8 +80,8 @@ func (r *Registry) Evict(ctx context.Context, lease int64, ref Ref) error {
 	return NewRegistry(RegistryConfig{Store: r.cfg.Store}).Deregister(ctx, lease, ref)
 }
 
-// TakeLosses is Lost for the given lease, except that it returns a removal by Evict only once, and
-// as a removal even if the instance has been registered under another lease since.
+// TakeLosses is Lost for the given lease, except that it returns a removal by Evict only once.
+// While another lease holds the instance, that is reported instead, every time.
 func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) ([]Loss, error) {
 	lost, err := r.Lost(ctx, keys)
 	if err != nil {
@@ -94,8 +94,7 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 		}
 		res, err := r.cfg.Store.Txn(ctx, marks) // read first: a lasting loss costs no write
 		for k := 0; err == nil && k < len(batch); k++ {
-			if kv, _ := res.Results[k].Get.First(); string(kv.Value) == evictedMark {
-				batch[k].Now = nil
+			if kv, _ := res.Results[k].Get.First(); string(kv.Value) == evictedMark && batch[k].Now == nil {
 				_, err = r.cfg.Store.Txn(ctx, sdk.Txn{
 					If:   []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)},
 					Then: []sdk.Op{sdk.OpDelete(kv.Key)},

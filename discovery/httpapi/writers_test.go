@@ -22,7 +22,7 @@ type program struct {
 	lease string          // as the API has it
 	over  bool            // the lease has ended
 	has   map[string]bool // what it has registered and not taken back, by id
-	// deleted are those of has that a DELETE without a lease has removed: the next renewal alone reports them.
+	// deleted are those of has that a DELETE without a lease has removed: one renewal reports them as gone.
 	deleted map[string]bool
 }
 
@@ -131,7 +131,7 @@ func (m *writersModel) renew(t *testing.T, h *history.History, p *program) error
 	h.Say("%d renews", slices.Index(m.programs, p))
 	var gone, taken []string
 	for _, id := range slices.Sorted(maps.Keys(p.has)) {
-		if s, there := m.all[id]; !there || p.deleted[id] {
+		if s, there := m.all[id]; !there {
 			gone = append(gone, "web/"+id)
 		} else if s.of != p {
 			taken = append(taken, "web/"+id)
@@ -146,8 +146,12 @@ func (m *writersModel) renew(t *testing.T, h *history.History, p *program) error
 	case len(taken) > 0:
 		code, want = http.StatusConflict, taken
 	}
-	maps.DeleteFunc(p.has, func(id string, _ bool) bool { return p.deleted[id] })
-	clear(p.deleted)
+	for id := range p.deleted {
+		if _, there := m.all[id]; !there {
+			delete(p.has, id)
+			delete(p.deleted, id)
+		}
+	}
 	var refused problem
 	if err := m.send(t, code, http.MethodPost, "/v1/leases/"+p.lease+"/renew", "", &refused); err != nil {
 		return err

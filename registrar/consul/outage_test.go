@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/sdk"
 )
 
 // noticed is how long the catalog and the API take to notice an outage or its end.
@@ -116,4 +118,11 @@ func TestAWaitIsBounded(t *testing.T) {
 		}
 		r.do("GET health/service/web?filter="+strings.Repeat("x", maxFilter+1)).is(400, "longer than")
 	})
+}
+
+func TestLearnersAreNotPeers(t *testing.T) {
+	members := []sdk.Member{{PeerURLs: []string{"http://a:1"}, Learner: true}, {PeerURLs: []string{"%", "https://b:2"}}}
+	if got := strings.Join(voterAddresses(members), " "); got != "b:2" {
+		t.Errorf("got %q, want b:2", got)
+	}
 }

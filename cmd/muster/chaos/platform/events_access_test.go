@@ -16,24 +16,29 @@ func accessEvents() []event {
 	return []event{
 		{name: "missing-grant", run: missingGrant},
 		{name: "changed-password", run: changedPassword},
-		{name: "revoked-role", run: revokedRole},
+		{name: "revoked-role", run: revokedRole, slow: true},
 		{name: "expired-certificate", run: expiredCertificate, long: true},
 	}
 }
 
-// missingGrant adds a service that the agent's role does not cover.
+// missingGrant adds a service that the agent's role does not cover. The host's health changes
+// and its other registrations must still be stored.
 func missingGrant(w *world) {
 	h := pick(w, w.hosts)
+	w.serve(w.webOn(h))
 	w.logf("%s gets the forbidden service cache", h.name)
 	w.write(h.serviceFile("cache"), "{name: cache, ports: {tcp: 6379}}")
 	_, _ = w.command("agent", "reload", "--data-dir="+h.name+"/data") // it may report the refusal
 	w.during(nobody, func() {
+		h.expectProblem("")
 		w.flip(w.webOn(h))
+		w.check()
+		w.flip(w.webOn(h))
+		w.move(h) // rewrites the registrations together with the forbidden one
+		h.restart()
 		w.check()
 		h.expectProblem("cache")
 		w.meanwhile()
-		w.flip(w.webOn(h))
-		w.check()
 	})
 	w.must(os.Remove(w.path(h.serviceFile("cache"))))
 }
@@ -54,7 +59,6 @@ func changedPassword(w *world) {
 // leave all answers although the agent cannot write.
 func lockedOut(w *world, h *host, lock func()) {
 	w.serve(w.webOn(h))
-	w.check()
 	lock()
 	h.lockedOut = true
 	w.during(readersOn(h), func() {

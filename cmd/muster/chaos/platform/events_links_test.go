@@ -5,6 +5,7 @@ package platform
 import (
 	"fmt"
 	"slices"
+	"strconv"
 )
 
 func linkEvents() []event {
@@ -13,6 +14,7 @@ func linkEvents() []event {
 		{name: "link-stale", run: linkStale, long: true},
 		{name: "link-kill", run: linkKill, long: true},
 		{name: "source-restored", run: sourceRestored},
+		{name: "source-replaced", run: sourceReplaced, long: true},
 		{name: "failover", run: failover},
 	}
 }
@@ -70,6 +72,31 @@ func sourceRestored(w *world) {
 	w.changeKey(w.remote)
 	w.check()
 	restore()
+	acceptSource(w)
+}
+
+// acceptSource requires correct answers while the link holds deletes back after a new history, and
+// then ends that state as documented.
+func acceptSource(w *world) {
+	w.during(nobody, w.check)
+	name := "accept" + strconv.Itoa(len(w.processes))
+	p := w.newProcess(name, slices.Concat(w.link.args, []string{"--accept-source"})...)
+	p.start()
+	w.check()
+	p.kill()
+}
+
+// sourceReplaced bootstraps the other data centre again, with the same flags and instances.
+func sourceReplaced(w *world) {
+	w.remote.destroy()
+	w.remote.start()
+	w.changeKey(w.remote)
+	w.provisionRemote()
+	for _, i := range w.instancesIn(w.remote) {
+		i.drained = false
+		w.setHealthy(i, true)
+	}
+	acceptSource(w)
 }
 
 // failover takes all local instances of api out of traffic, and then returns one.

@@ -213,7 +213,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	root, ann := m.enableUsers("/a/")
 	expect(t, "[/a/lock lock 1+1 true]", locks(ann, ""))
 	leases := get[leaseList](ann, "leases")
-	expect(t, "1 true 4", leases.Count, *leases.Leases[0].Remaining > 0, get[leaseList](root, "leases").Count)
+	expect(t, "1 true 6", leases.Count, *leases.Leases[0].Remaining > 0, get[leaseList](root, "leases").Count)
 	expect(t, "1", get[queueList](ann, "queues").Count)
 	must(root.Delete(ctx, "/a/idle/", clientv3.WithPrefix()))
 	expect(t, "0", get[queueList](ann, "queues").Count)

@@ -36,6 +36,7 @@ func TestTheClientGoesOnAfterARestoreAndWhatWasHeldEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xa1)
 		for _, members := range [][]*fakeMember{{of(&a)}, {of(&a), of(&b)}} {
+			synctest.Wait() // the handlers of the last round read a and b
 			a, b = 0xa1, 0xa1
 			c := openFake(t, Config{}, members...)
 			if _, err := c.Get(t.Context(), "k"); err != nil {

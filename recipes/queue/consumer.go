@@ -100,6 +100,8 @@ const closeTime = 5 * time.Second
 
 // Close gives back what is claimed and not acked, without counting the attempt. It waits for 5 s at most; during
 // an outage the rest continues in the background until the session ends. It may be called again.
+//
+//nolint:contextcheck // the cleanup lasts as long as the session
 func (c *Consumer) Close() {
 	c.mu.Lock()
 	if c.mu.closed {

@@ -86,7 +86,7 @@ func (t *recipesTable) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
+	defer os.RemoveAll(dir) //nolint:errcheck // a temporary folder
 	if t.member, err = newServer(kindMuster, self, dir, -1); err != nil {
 		return err
 	}

@@ -45,8 +45,8 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	key := q.at(marks, c.mark)
 	r, _, err := settle.Txn(ctx, q.client, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(key, "=", 0)},
-		Then: []sdk.Op{sdk.OpPut(key, nil, sdk.WithLease(s.Lease())), sdk.OpGet(key)},
-		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key)},
+		Then: []sdk.Op{sdk.OpPut(key, nil, sdk.WithLease(s.Lease())), sdk.OpGet(key), count(q.at(present))},
+		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key), count(q.at(present))},
 	})
 	s.Heed(err)
 	if errors.Is(err, sdk.ErrUnknownOutcome) {
@@ -64,7 +64,7 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	q.saw(r.Header.Revision)
 	c.ctx, c.cancel = s.Derive()
 	c.presence.Store(&presence{opened: make(chan struct{})})
-	c.spawn(c.stayPresent)
+	c.spawn(func() { c.stayPresent(presenceTTL(r.Results[2].Get.Count)) }) //nolint:contextcheck // it lasts as long as the consumer
 	return c, nil
 }
 

@@ -29,7 +29,8 @@
 //   - A consumer dies or is stopped: its items are claimable again once its lease has ended, at most its TTL later.
 //   - A consumer dies, is stopped or loses its permission while it waits or is the keeper (see below): it delays items
 //     for 5 s at most, whatever its TTL, and uses up no attempt. The exception is a consumer that dies within about two
-//     seconds of its last item: items that reach it in the next 5 s count as claimed.
+//     seconds of its last item: items that reach it in the next 5 s count as claimed. Beyond 200 Consumers the 5 s
+//     grow to at most 15 s.
 //   - The answer to a Put is lost: the history of the store tells whether it was executed, so it is neither lost nor
 //     doubled. If that history is compacted already, the error is sdk.ErrUnknownOutcome; a [Message] with a DedupID can be put again
 //     without harm.

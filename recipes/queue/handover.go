@@ -108,6 +108,8 @@ func (c *Consumer) deliver(seat string, h handover) {
 }
 
 // accept turns an offer into a claim, unless the keeper has withdrawn it.
+//
+//nolint:contextcheck // it lasts as long as the consumer
 func (c *Consumer) accept(seat string, offer sdk.KV) handover {
 	name := accepted + seat[len(standby):]
 	if c.q.strict {

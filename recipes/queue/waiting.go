@@ -193,6 +193,8 @@ func (c *Consumer) rise(w wait) {
 }
 
 // clear deletes the key of a seat without keeping anybody. What is handed over meanwhile is given back.
+//
+//nolint:contextcheck // it lasts as long as the consumer
 func (c *Consumer) clear(w wait) {
 	c.spawn(func() { // else Close does it
 		ctx, cancel := line.Join(c.ctx, w.presence)

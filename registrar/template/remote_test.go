@@ -156,3 +156,25 @@ func TestFailoverSkipsASiteWithoutTheRequestedStatus(t *testing.T) {
 		r.expect("[web1][web1]", "current")
 	})
 }
+
+func TestInstancesOfAnEndedFailoverAreNotKept(t *testing.T) {
+	inBubble(t, listWeb, func(r *rig) {
+		r.link()
+		failOver := func(dcs ...string) {
+			policy := discovery.Service{NS: "default", Name: "web", Failover: dcs}
+			r.put(discovery.ServiceKey("default", "web"), string(policy.Encode()))
+		}
+		failOver("eu")
+		r.register("web1", 0, discovery.StateDraining)
+		r.file.Failover = true
+		r.start()
+		r.expect("[web9]", "current")
+		failOver()
+		r.expect("[]", "current")
+		failOver("eu")
+		r.expect("[web9]", "current")
+		r.file.Failover = false
+		r.start()
+		r.expect("[]", "current")
+	})
+}

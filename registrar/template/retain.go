@@ -47,6 +47,7 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 	why := "expired"
 	for _, old := range before {
 		switch now := find(old); {
+		case old.DC != "" && !p.mayFailOver(q, name, old.DC):
 		case now == nil && !deregistered:
 			list = append(list, old)
 		case now != nil && !consulview.Drained(now) && q.tagged(&now.Instance):
@@ -58,6 +59,12 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the file still lists the last ones", list[0].Name, why))
 	}
 	return list
+}
+
+// mayFailOver reports whether the query follows a failover policy that lists dc.
+func (p *pass) mayFailOver(q query, name catalog.ServiceName, dc string) bool {
+	s := q.view.Snapshot.Service(name.NS, name.Name)
+	return p.w.Failover && s != nil && slices.Contains(s.Policy.Failover, dc)
 }
 
 // lastRemovalWasDeliberate looks at the removals since the installed file was rendered. A lease that ends while its instance drains is a

@@ -157,3 +157,53 @@ func TestFailedCheckDoesNotReturnToItsInitialStatus(t *testing.T) {
 		}
 	})
 }
+
+func TestPassingReportOfAnotherBootOrHostIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file, copied := newStrictStore(), leasePath(t), leasePath(t)
+		r := s.open(t, file, silentWeb)
+		if r.file.host == "" {
+			t.Skip("this system has no host fingerprint")
+		}
+		reportTo(t, r, "web", discovery.StatusPassing)
+		r.Abandon()
+		pass(2 * DefaultTTL)
+		data, err := os.ReadFile(file + reportsSuffix)
+		noError(t, err, os.WriteFile(copied+reportsSuffix, data, 0o600))
+		for range 2 {
+			r = s.open(t, copied, silentWeb)
+			throughout(t, s.fake, shown("web STARTING"), time.Second)
+			r.Abandon()
+		}
+	})
+}
+
+func TestMovedInstanceDoesNotWaitForAReportAtItsOldAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, "{name: web, ports: {http: 81}}")
+		eventually(t, s.fake, shown("web PASSING"), 0)
+		r.Abandon()
+		r = s.open(t, file, silentWeb)
+		eventually(t, s.fake, shown("web STARTING"), 0)
+		reportTo(t, r, "web", discovery.StatusPassing)
+		eventually(t, s.fake, shown("web PASSING"), time.Second)
+	})
+}
+
+func TestBatchMovesAnInstanceBetweenSources(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStrictStore()
+		r := s.open(t, "", "")
+		set(t, r, "a", silentWeb)
+		set(t, r, "c", "{name: old}")
+		reportTo(t, r, "web", discovery.StatusPassing)
+		eventually(t, s.fake, shown("old PASSING", "web PASSING"), time.Second)
+		done := r.Batch()
+		noError(t, r.Set("a", nil), r.Set("c", nil))
+		throughout(t, s.fake, shown("old PASSING", "web PASSING"), time.Second)
+		set(t, r, "b", silentWeb)
+		done()
+		throughout(t, s.fake, shown("web PASSING"), time.Second)
+	})
+}

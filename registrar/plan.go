@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
 )
 
 // held is what the agent knows to be stored under its lease for one instance.
@@ -29,6 +30,21 @@ func (h held) misleads(w wish) bool {
 	}
 	status := discovery.Effective(&w.instance, w.health, nil, false)
 	return !status.Serving() && status != discovery.Effective(&in, h.health, nil, false)
+}
+
+// outdated reports whether an adopted record must not wait for the checks of d to decide: d has
+// other endpoints, and a check needs more than its first probe.
+func (h held) outdated(d definition, states map[probe.Key]probe.State) bool {
+	ref, slow := d.instance.Ref(), false
+	for id, c := range d.checks {
+		s := states[probe.Key{Instance: ref, Check: id}]
+		slow = slow || !s.Decided && (c.Kind == discovery.CheckTTL || !s.At.IsZero())
+	}
+	if !slow || d.unresolved {
+		return false
+	}
+	in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
+	return err == nil && !samePlace(&in, &d.instance)
 }
 
 // plan is what must be done so that the store says what is wished.

@@ -64,6 +64,9 @@ type Registrar struct {
 		addrs   map[string]string // by specification, the last address found
 		// holds has the arguments of HoldBack, by source.
 		holds map[string]map[string]string
+		// batches counts the open calls of Batch; leaving has the definitions removed during them.
+		batches int
+		leaving map[discovery.Ref]definition
 	}
 
 	mu struct { // guards what the agent's goroutine and the methods share
@@ -104,7 +107,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
-	r.defining.holds = map[string]map[string]string{}
+	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
 	actx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r.cancel = cancel
 	r.agent = &agent{
@@ -114,14 +117,10 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		stored: map[discovery.Ref]held{}, refused: map[discovery.Ref]discovery.State{}, told: map[discovery.Ref]string{},
 		adopted: map[discovery.Ref]bool{}, tallies: map[discovery.Ref]*tally{}, rejected: map[discovery.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr,
-		awaits: func(source string) bool {
-			r.defining.Lock()
-			defer r.defining.Unlock()
-			return r.awaits(source)
-		},
+		awaits: r.Awaits,
 	}
 	r.mu.draining = r.agent.draining
-	r.reports = openReportFile(cfg.Lease.File, opts.Logger, r.checksToSave, r.poke)
+	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.poke)
 	r.agent.remember(mem)
 	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {
 		err = r.agent.call(actx, func(ctx context.Context) (err error) {
@@ -263,7 +262,7 @@ func (r *Registrar) checkChanged(k probe.Key, s probe.State) {
 }
 
 // Report sets the status of a ttl check. With a lease file, the report and its deadline survive a
-// restart.
+// restart, but not a reboot.
 func (r *Registrar) Report(k probe.Key, s discovery.Status, output string) error {
 	before, _ := r.runner.State(k)
 	if err := r.runner.Report(k, s, output); err != nil {

@@ -34,15 +34,17 @@ type savedCheck struct {
 	At       int64  `json:"at,omitempty"`
 	Since    int64  `json:"since"`
 	Deadline int64  `json:"deadline"`
+	// Host is the leaseFile.host of the process that had the ttl check.
+	Host string `json:"host,omitempty"`
 }
 
-func toSaved(s probe.State) savedCheck {
+func toSaved(s probe.State, host string) savedCheck {
 	if s.Deadline.IsZero() {
 		return savedCheck{Status: s.Status.String()}
 	}
 	c := savedCheck{
 		Status: s.Status.String(), Served: s.Served, Decided: s.Decided, Output: probe.Clip(s.Output, discovery.MaxReason),
-		Since: s.Since.UnixMilli(), Deadline: s.Deadline.UnixMilli(),
+		Since: s.Since.UnixMilli(), Deadline: s.Deadline.UnixMilli(), Host: host,
 	}
 	if !s.At.IsZero() {
 		c.At = s.At.UnixMilli()
@@ -74,6 +76,7 @@ func (c savedCheck) state() probe.State {
 type reportFile struct {
 	table  statefile.Table[savedCheck]
 	logger *slog.Logger
+	host   string
 	opened time.Time
 	states func() map[probe.Key]probe.State
 	// changed is called when a write begins or ceases to fail.
@@ -96,13 +99,16 @@ type reportFile struct {
 	}
 }
 
-func openReportFile(leaseFile string, log *slog.Logger, states func() map[probe.Key]probe.State, changed func()) *reportFile {
-	f := &reportFile{logger: log, opened: time.Now(), states: states, changed: changed}
-	if leaseFile != "" {
-		f.table = statefile.Table[savedCheck]{Path: leaseFile + reportsSuffix, Field: "checks", Version: 1}
+// openReportFile loads the saved checks. It drops the healthy reports of another boot or host: the
+// service that sent them is not the one that runs here now.
+func openReportFile(lease *leaseFile, log *slog.Logger, states func() map[probe.Key]probe.State, changed func()) *reportFile {
+	f := &reportFile{logger: log, host: lease.host, opened: time.Now(), states: states, changed: changed}
+	if lease.path != "" {
+		f.table = statefile.Table[savedCheck]{Path: lease.path + reportsSuffix, Field: "checks", Version: 1}
 	}
 	f.mu.saved = f.table.Load(log)
 	f.unclaimed.checks = maps.Clone(f.mu.saved)
+	maps.DeleteFunc(f.unclaimed.checks, func(_ string, c savedCheck) bool { return c.Host != f.host && c.state().Status.Serving() })
 	return f
 }
 
@@ -124,7 +130,7 @@ func (f *reportFile) snapshot() map[string]savedCheck {
 		f.unclaimed.Unlock()
 	}
 	for key, s := range f.states() {
-		checks[key.String()] = toSaved(s)
+		checks[key.String()] = toSaved(s, f.host)
 	}
 	return checks
 }

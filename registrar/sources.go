@@ -6,6 +6,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -50,6 +51,34 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	r.defining.sources[source] = next
 	defer r.poke()
 	return r.redefine()
+}
+
+// Batch postpones the removal of instances until done is called. An instance that moves from one
+// source to another in the meantime stays registered, and its checks keep their state.
+func (r *Registrar) Batch() (done func()) {
+	r.defining.Lock()
+	defer r.defining.Unlock()
+	r.defining.batches++
+	return sync.OnceFunc(func() {
+		defer r.reports.save(true)
+		r.defining.Lock()
+		defer r.defining.Unlock()
+		if r.defining.batches--; r.defining.batches == 0 {
+			clear(r.defining.leaving)
+			_ = r.redefine() // the calls that changed the definitions have returned its errors
+			r.poke()
+		}
+	})
+}
+
+// withLeaving returns defs and the definitions that a batch keeps. The caller holds r.defining.
+func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery.Ref]definition {
+	if len(r.defining.leaving) == 0 {
+		return defs
+	}
+	all := maps.Clone(r.defining.leaving)
+	maps.Copy(all, defs)
+	return all
 }
 
 // HoldBack keeps services of the configuration and of other sources unregistered, because source has
@@ -136,7 +165,10 @@ func (r *Registrar) redefine() error {
 	for _, s := range cfg.Services {
 		add("", s)
 	}
-	if err := r.runner.Set(checksOf(defs)); errors.Is(err, probe.ErrClosed) {
+	if r.defining.batches > 0 {
+		maps.Copy(r.defining.leaving, r.definitions())
+	}
+	if err := r.runner.Set(checksOf(r.withLeaving(defs))); errors.Is(err, probe.ErrClosed) {
 		return ErrClosed
 	} else if err != nil {
 		return err
@@ -216,10 +248,11 @@ func (r *Registrar) nodeAddr() (string, error) {
 func (r *Registrar) wishes(draining bool) map[discovery.Ref]wish {
 	r.defining.Lock() // definitions and the checks' states must belong together
 	defer r.defining.Unlock()
-	a, defs := r.agent, r.definitions()
-	out := desire(defs, r.runner.States(), a.adopted, a.tallies, draining, a.epoch, time.Now())
+	a, defs, states := r.agent, r.withLeaving(r.definitions()), r.runner.States()
+	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
+	out := desire(defs, states, a.adopted, a.tallies, draining, a.epoch, time.Now())
 	for ref, h := range a.stored {
-		if _, defined := defs[ref]; defined || !r.awaits(h.source) {
+		if _, defined := defs[ref]; defined || !r.awaits(h.source) && r.defining.batches == 0 {
 			continue
 		}
 		in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
@@ -229,7 +262,15 @@ func (r *Registrar) wishes(draining bool) map[discovery.Ref]wish {
 	return out
 }
 
-// awaits reports whether a source may still call Set for the first time. The caller holds r.defining.
+// Awaits reports whether a source may still call Set for the first time, and claim the instances
+// that it had before a restart.
+func (r *Registrar) Awaits(source string) bool {
+	r.defining.Lock()
+	defer r.defining.Unlock()
+	return r.awaits(source)
+}
+
+// awaits is Awaits for a caller that holds r.defining.
 func (r *Registrar) awaits(source string) bool {
 	_, spoken := r.defining.sources[source]
 	return source != "" && !spoken && time.Since(r.opened) < sourceGrace

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/rootcmd"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
@@ -38,7 +39,6 @@ type Dir struct {
 		sync.Mutex
 		good     map[string]serviceFile // by path
 		unsaved  bool                   // good differs from the state file
-		resuming bool                   // the other sources may not have claimed their instances yet
 		problems []string
 	}
 }
@@ -52,7 +52,7 @@ func OpenDir(path string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 // file owns each instance, so that a restart changes neither.
 func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{Path: stateFile, Field: "files", Version: 1}}
-	d.mu.good, d.mu.resuming = d.state.Load(log), true
+	d.mu.good = d.state.Load(log)
 	state, err := rootcmd.ReadFile(stateFile)
 	trusted := err == nil && state.Untrusted == nil
 	for name, file := range d.mu.good {
@@ -115,7 +115,6 @@ func (d *Dir) Reload() {
 			d.mu.good = files.good
 		}
 	}
-	d.mu.resuming = false
 	if d.mu.unsaved {
 		err := d.state.Save(d.mu.good)
 		if d.mu.unsaved = err != nil; err != nil {
@@ -160,7 +159,7 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 			files.refused[consulID(s)] = true
 		}
 		previous := d.mu.good[path]
-		previous.Yielded = errors.Is(err, registrar.ErrDuplicate)
+		previous.YieldedTo = file.YieldedTo
 		files.good[path], errs = previous, append(errs, fmt.Errorf("%s: %w", path, err))
 		for _, id := range consuljson.CheckedServices(file.Data) {
 			if !previous.defines(id) && !slices.ContainsFunc(previous.checks, func(c consuljson.ExternalCheck) bool { return c.ServiceID == id }) {
@@ -170,8 +169,9 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 	}
 	for _, path := range paths {
 		file, err := d.readFile(path)
-		if err == nil && d.mu.resuming && d.mu.good[path].Yielded {
-			err = fmt.Errorf("an instance was %w by another source before the restart", registrar.ErrDuplicate)
+		if other := d.mu.good[path].YieldedTo; err == nil && d.reg.Awaits(other) {
+			file.YieldedTo = other
+			err = fmt.Errorf("an instance was %w by the source %q before the restart", registrar.ErrDuplicate, other)
 		}
 		if file.Owns = d.mu.good[path].Owns; err != nil {
 			keepPrevious(path, file, err)
@@ -235,11 +235,26 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 		return file, err
 	}
 	for _, s := range file.services {
-		if _, err := d.reg.Vet(DirName, s); errors.Is(err, registrar.ErrForbidden) {
+		switch ref, err := d.reg.Vet(DirName, s); {
+		case errors.Is(err, registrar.ErrForbidden):
 			return file, fmt.Errorf("%w (%w)", err, read.Untrusted)
-		} else if err != nil {
+		case errors.Is(err, registrar.ErrDuplicate):
+			file.YieldedTo = d.sourceOf(ref)
+			return file, err
+		case err != nil:
 			return file, err
 		}
 	}
 	return file, nil
+}
+
+// sourceOf returns the source that defines an instance, or "" for the configuration, which is known
+// from the start.
+func (d *Dir) sourceOf(ref discovery.Ref) string {
+	for _, s := range d.reg.Services() {
+		if s.Instance.Ref() == ref {
+			return s.Instance.Source
+		}
+	}
+	return ""
 }

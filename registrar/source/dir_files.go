@@ -21,8 +21,8 @@ type serviceFile struct {
 	Trusted bool `json:"trusted,omitempty"`
 	// Owns lists the instances that the file keeps if another file defines them too.
 	Owns []string `json:"owns,omitempty"`
-	// Yielded records that the current version was refused because another source has its instance.
-	Yielded bool `json:"yielded,omitempty"`
+	// YieldedTo names the source that has an instance for which the current version was refused.
+	YieldedTo string `json:"yielded_to,omitempty"`
 
 	services []registrar.ServiceConfig
 	checks   []consuljson.ExternalCheck

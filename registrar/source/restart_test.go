@@ -239,3 +239,15 @@ func TestCheckHoldsBackAServiceOfAnotherSource(t *testing.T) {
 		want("[default/db/h1-db default/web/h1-web]", discovery.StatusPassing)
 	})
 }
+
+func TestRestartGivesAFileTheInstanceThatLeftTheConfiguration(t *testing.T) {
+	onHost(t, func(h *host) {
+		services, err := parseYAML([]byte("{name: web, ports: {http: 1}}"))
+		h.must(err)
+		h.must(h.reg.Reload(registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: h.addr}, Services: services}))
+		h.write("web.yaml", "{name: web, ports: {http: 2}}")
+		h.has("web:1/0", "already defined")
+		h.restart()
+		h.has("web:2/0", "")
+	})
+}

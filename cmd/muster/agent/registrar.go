@@ -86,6 +86,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
 		return err
 	}
+	a.serving = append(a.serving, a.registrar.Batch()) // a service may have moved between sources
 	a.onStop(func() error { p.leave(ctx); return nil })
 	for _, l := range listeners {
 		a.serveHTTP(ctx, l, a.registrar.API())

@@ -58,6 +58,9 @@ func (a *agent) reload(next *config) error {
 			}
 		}
 	}
+	if a.registrar != nil {
+		defer a.registrar.Batch()() // a service may move between sources
+	}
 	for _, apply := range steps {
 		apply()
 	}

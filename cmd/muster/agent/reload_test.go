@@ -3,11 +3,16 @@ package agent
 import (
 	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/registrar/source"
 )
 
 // A flag that a reload neither refuses nor applies would be ignored silently.
@@ -104,4 +109,28 @@ func TestConfigurationOverridesAServiceFlagAlsoAtAStart(t *testing.T) {
 	f.configure(flag + "services: []\n")
 	f.done(f.command("reload"))
 	wantSource(flagsSource)
+}
+
+func TestAReloadMovesAServiceToTheFolderDespiteABadFile(t *testing.T) {
+	const web = "services: [{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}]\n"
+	f, dir := newFixture(t), t.TempDir()
+	setting := "services-dir: '" + dir + "'\n"
+	f.start(setting + web)
+	r := f.agent.registrar
+	for key := range r.Checks() {
+		if err := r.Report(key, discovery.StatusPassing, ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, text := range map[string]string{"web.yaml": web, "bad.yaml": "prots: 1"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.configure(setting + "services: []\n")
+	f.wantFailure("only in part", "reload")
+	f.awaitProblem(reloadPart, "bad.yaml")
+	if s := r.Services(); len(s) != 1 || s[0].Source != source.DirName || s[0].Status() != discovery.StatusPassing {
+		t.Fatalf("got %+v, want a passing service from the folder", s)
+	}
 }

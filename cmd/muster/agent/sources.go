@@ -82,8 +82,9 @@ func (p *flagsPart) reload(part) (func(), error) {
 
 // dirPart registers the services of a folder.
 type dirPart struct {
-	path string
-	dir  *source.Dir
+	path  string
+	dir   *source.Dir
+	agent *agent
 }
 
 func (p *dirPart) declare(s *schema) {
@@ -101,7 +102,10 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	if p.path == "" {
 		return a.registrar.Set(source.DirName, nil)
 	}
+	p.agent = a
 	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
+	// The second reading takes over the instances that the later sources no longer claim.
+	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
 	a.reportSource(source.DirName, p.path, p.dir.Problems)
 	return nil
@@ -111,7 +115,12 @@ func (p *dirPart) reload(part) (func(), error) {
 	if p.dir == nil {
 		return nil, nil
 	}
-	return p.dir.Reload, p.dir.Check()
+	return func() {
+		p.dir.Reload()
+		if err := p.dir.Check(); err != nil {
+			p.agent.notApplied(fmt.Errorf("--services-dir: %w", err))
+		}
+	}, nil
 }
 
 // podPart registers the services of the Kubernetes pod in which the agent is a sidecar.

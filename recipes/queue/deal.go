@@ -13,64 +13,71 @@ const (
 	// dealLen is how many items are handed out in one transaction. Each needs three operations,
 	// and members take 128 unless set otherwise.
 	dealLen = 40
-	// maxKnownSeats bounds the seats that a dealer remembers.
-	maxKnownSeats = 128
+	// maxKnown bounds the seats and the items that a dealer remembers.
+	maxKnown = 128
 )
 
-// dealer hands ready items to waiting consumers. While there are more seats than items, it learns
-// both from the keeper's watch and needs no reads.
+// dealer hands ready items to waiting consumers. It learns both from the keeper's watch, and reads
+// only after a conflict or when it has used up those that it knows.
 type dealer struct {
 	*Queue
 	// isSubstitute makes it stop when it loses an item to another dealer.
 	isSubstitute bool
 
-	rev     int64    // of the last look at the queue
-	lacking string   // what that look found none of: ready or waiting
-	items   []sdk.KV // that have become ready since
-	seats   []sdk.KV // some of those that exist
-	stale   bool     // another look is needed
+	rev       int64    // of the last look at the queue
+	items     []sdk.KV // all that are ready, up to lastItem
+	lastItem  string   // the key behind which items are unknown; "" if all are known
+	seats     []sdk.KV
+	moreSeats bool // there may be seats that are unknown
 }
 
 // note records a change under ready/ or waiting/.
 func (d *dealer) note(e sdk.Event) {
-	if e.KV.ModRevision <= d.rev || d.stale {
+	if e.KV.ModRevision <= d.rev {
 		return
 	}
-	isSeat := strings.HasPrefix(e.KV.Key[len(d.prefix):], waiting)
-	if d.lacking == waiting {
-		d.stale = isSeat && e.Type == sdk.Put
-		return
-	}
-	known := &d.items
+	isSeat, known := strings.HasPrefix(e.KV.Key[len(d.prefix):], waiting), &d.items
 	if isSeat {
 		known = &d.seats
+	} else if d.lastItem != "" && e.KV.Key > d.lastItem {
+		return
 	}
 	if e.Type == sdk.Delete || e.KV.Version > 1 {
 		*known = slices.DeleteFunc(*known, func(kv sdk.KV) bool { return kv.Key == e.KV.Key })
 	}
-	if e.Type == sdk.Put && (!isSeat || len(d.seats) < maxKnownSeats) {
+	switch {
+	case e.Type == sdk.Delete:
+	case isSeat && len(d.seats) >= maxKnown:
+		d.moreSeats = true
+	default:
 		*known = append(*known, e.KV)
 	}
-	d.stale = len(d.items) > dealLen
+	if len(d.items) > maxKnown {
+		slices.SortFunc(d.items, byKey)
+		d.items = d.items[:maxKnown/2]
+		d.lastItem = d.items[len(d.items)-1].Key
+	}
 }
 
-// dealNoted hands out the items that note has recorded.
+// dealNoted hands out what note has recorded, until it lacks items or seats.
 func (d *dealer) dealNoted(ctx context.Context) error {
-	switch {
-	case !d.stale && len(d.items) == 0:
-		return nil
-	case d.stale || d.strict || len(d.items) > len(d.seats):
-		return d.deal(ctx)
+	for (len(d.items) > 0 || d.lastItem != "") && (len(d.seats) > 0 || d.moreSeats) {
+		if d.strict || len(d.items) == 0 || len(d.seats) == 0 {
+			return d.deal(ctx)
+		}
+		t, err := d.plan(true)
+		if err != nil {
+			return err
+		}
+		r, err := d.client.Txn(ctx, t)
+		if err != nil {
+			return err
+		}
+		if !r.Succeeded {
+			return d.deal(ctx)
+		}
 	}
-	t, err := d.plan(true)
-	if err != nil {
-		return err
-	}
-	r, err := d.client.Txn(ctx, t)
-	if err == nil && (!r.Succeeded || len(d.items) > 0) {
-		return d.deal(ctx)
-	}
-	return err
+	return nil
 }
 
 // deal looks at the queue and hands what is ready to those who wait, until it lacks one or the other.
@@ -92,13 +99,12 @@ func (d *dealer) deal(ctx context.Context) error {
 			return err
 		}
 		hands, looked := r.Results[:len(r.Results)-len(look)], r.Results[len(r.Results)-len(look):]
-		d.rev, d.items, d.seats, d.stale = r.Header.Revision, looked[0].Get.KVs, looked[1].Get.KVs, false
-		switch {
-		case len(d.items) == 0:
-			d.lacking = ready
-			return nil
-		case len(d.seats) == 0, d.isSubstitute && slices.ContainsFunc(hands, func(h sdk.OpResult) bool { return !h.Txn.Succeeded }):
-			d.lacking, d.items = waiting, nil
+		d.rev, d.items, d.seats = r.Header.Revision, looked[0].Get.KVs, looked[1].Get.KVs
+		if d.lastItem, d.moreSeats = "", looked[1].Get.More; looked[0].Get.More {
+			d.lastItem = d.items[len(d.items)-1].Key
+		}
+		lost := d.isSubstitute && slices.ContainsFunc(hands, func(h sdk.OpResult) bool { return !h.Txn.Succeeded })
+		if lost || len(d.items) == 0 || len(d.seats) == 0 {
 			return nil
 		}
 		together = together && r.Succeeded
@@ -112,7 +118,7 @@ func (d *dealer) deal(ctx context.Context) error {
 // Together, all hand-overs succeed or none, which costs the member less than a condition for each.
 func (d *dealer) plan(together bool) (t sdk.Txn, err error) {
 	slices.SortFunc(d.items, byKey)
-	for size := 0; len(d.items) > 0 && len(d.seats) > 0; d.items = d.items[1:] {
+	for n, size := 0, 0; n < dealLen && len(d.items) > 0 && len(d.seats) > 0; n, d.items = n+1, d.items[1:] {
 		if size += len(d.items[0].Value); size > batchBytes && len(t.Then) > 0 {
 			break
 		}

@@ -36,7 +36,7 @@ func TestTheKeeper(t *testing.T) {
 			r.equal(len(r.keys("q/waiting/")), tc.seats)
 		}, queue.WithStrictOrder())
 	}
-	for calls, opts := range map[int][]queue.Option{1: nil, 2: {queue.WithStrictOrder()}} {
+	for calls, opts := range map[int][]queue.Option{1: nil, 3: {queue.WithStrictOrder()}} {
 		run(t, fmt.Sprintf("hands two items over in %d calls, and looks only for what it lacks", calls), func(r *rig) {
 			r.join(r.mine)
 			w := r.join(r.other)
@@ -47,7 +47,7 @@ func TestTheKeeper(t *testing.T) {
 			r.ready("c0")
 			r.put("d")
 			r.ready("c0d0")
-			r.equal(r.Count("Txn"), 1+calls)
+			r.equal(r.Count("Txn"), calls)
 		}, opts...)
 	}
 	run(t, "serves waiters in no fixed order", func(r *rig) {
@@ -155,5 +155,31 @@ func TestTheKeeper(t *testing.T) {
 		r.takes(w, 1, "b2")
 		r.ready(strings.Repeat("b1"+orphaned, 31))
 		ack(r.T, held)
+	})
+}
+
+func TestTheKeeperServesInOrderBeyondWhatItRemembers(t *testing.T) {
+	run(t, "more items than seats, then more seats than items", func(r *rig) {
+		w := r.join(r.other)
+		first := r.wait(w, 1)
+		r.put(strings.Repeat("a", 200) + "b")
+		r.ends(first, "a1", nil)
+		r.putUrgent()
+		pass(moment)
+		r.ends(r.wait(w, 1), "u1", nil)
+		var calls []*waiter
+		for range 400 {
+			calls = append(calls, r.wait(w, 1))
+		}
+		r.put(strings.Repeat("c", 200))
+		pass(moment)
+		for _, call := range calls {
+			select {
+			case <-call.done:
+			default:
+				r.Fatal("a waiter has no item")
+			}
+		}
+		r.ready("")
 	})
 }

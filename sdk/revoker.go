@@ -24,6 +24,8 @@ type revocation struct {
 	history context.Context
 	// unconfirmed is set if the lease's grant may still be in flight.
 	unconfirmed bool
+	// missed is set once a revocation has found no lease, possibly because it overtook the grant.
+	missed bool
 }
 
 // revoker revokes abandoned leases in the background until the client is closed. A cluster renews
@@ -81,12 +83,27 @@ func (r *revoker) signal() {
 	}
 }
 
-// close drops the pending revocations and waits for the goroutine.
+// close waits for the goroutine and drops the pending revocations. It first makes a last attempt,
+// for a second at most, at those of unconfirmed grants, whose owners never had a lease to revoke.
 func (r *revoker) close() {
 	r.mu.Lock()
 	r.cancel()
 	r.mu.Unlock()
 	r.worker.Wait()
+
+	r.mu.Lock()
+	pending := r.mu.pending
+	r.mu.pending = nil
+	r.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), grace)
+	defer cancel()
+	var last sync.WaitGroup
+	for _, v := range pending {
+		if v.unconfirmed {
+			last.Go(func() { _ = r.revoke(ctx, v.id) }) // the lease expires otherwise
+		}
+	}
+	last.Wait()
 }
 
 // maxRevocations is the number of revocations that are sent concurrently.
@@ -141,10 +158,10 @@ func (r *revoker) try(v *revocation) {
 	defer r.mu.Unlock()
 	switch {
 	case r.mu.pending[v.id] != v: // withdrawn or replaced meanwhile
-	case IsTransient(err):
+	case IsTransient(err), r.ctx.Err() != nil:
 		v.due = time.Now().Add(revokeInterval)
-	case gone && v.unconfirmed:
-		v.due, v.unconfirmed = time.Now().Add(lateGrant), false
+	case gone && v.unconfirmed && !v.missed:
+		v.due, v.missed = time.Now().Add(lateGrant), true
 	default:
 		delete(r.mu.pending, v.id)
 	}

@@ -38,6 +38,10 @@ type Consumer struct {
 	}
 }
 
+// fewConsumers is the number of consumers below which Join returns due and abandoned items itself.
+// Consumers that take one item and leave may never get to be the keeper.
+const fewConsumers = 16
+
 // Join makes a consumer. It should be closed before its session.
 func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	c := &Consumer{q: q, session: s, limit: q.maxAttempts}
@@ -45,8 +49,8 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	key := q.at(marks, c.mark)
 	r, _, err := settle.Txn(ctx, q.client, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(key, "=", 0)},
-		Then: []sdk.Op{sdk.OpPut(key, nil, sdk.WithLease(s.Lease())), sdk.OpGet(key), count(q.at(present))},
-		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key), count(q.at(present))},
+		Then: []sdk.Op{sdk.OpPut(key, nil, sdk.WithLease(s.Lease())), sdk.OpGet(key), count(q.at(present)), count(q.at(held))},
+		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key), count(q.at(present)), count(q.at(held))},
 	})
 	s.Heed(err)
 	if errors.Is(err, sdk.ErrUnknownOutcome) {
@@ -62,6 +66,9 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	c.rev = kv.CreateRevision
 	c.mu.items, c.mu.seats.taken = map[claimID]*Item{}, map[string]chan handover{}
 	q.saw(r.Header.Revision)
+	if r.Results[2].Get.Count < fewConsumers && r.Results[3].Get.Count > 0 {
+		q.returnOrphans(ctx, r.Header.Revision)
+	}
 	c.ctx, c.cancel = s.Derive()
 	c.presence.Store(&presence{opened: make(chan struct{})})
 	c.spawn(func() { c.stayPresent(presenceTTL(r.Results[2].Get.Count)) }) //nolint:contextcheck // it lasts as long as the consumer

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -69,7 +70,7 @@ func (d *dealer) dealNoted(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r, err := d.client.Txn(ctx, t)
+		r, err := d.send(ctx, t)
 		if err != nil {
 			return err
 		}
@@ -94,7 +95,7 @@ func (d *dealer) deal(ctx context.Context) error {
 	for t := (sdk.Txn{}); ; {
 		// What became of it if the answer is lost shows in the next look.
 		t.Then, t.Else = append(t.Then, look...), look
-		r, err := d.client.Txn(ctx, t)
+		r, err := d.send(ctx, t)
 		if err != nil {
 			return err
 		}
@@ -114,11 +115,24 @@ func (d *dealer) deal(ctx context.Context) error {
 	}
 }
 
+// batchLimit returns how many items the members have been found to take in one hand-over.
+func (d *dealer) batchLimit() int { return max(dealLen>>d.dealHalvings.Load(), 1) }
+
+// send runs t. If that is too large for the member, it lowers the limit and returns errRetry.
+func (d *dealer) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+	r, err := d.client.Txn(ctx, t)
+	if settle.TooLarge(err) && d.batchLimit() > 1 {
+		d.dealHalvings.Add(1)
+		return r, errRetry
+	}
+	return r, err
+}
+
 // plan pairs items with seats, forgets those, and returns the transaction that hands them over.
 // Together, all hand-overs succeed or none, which costs the member less than a condition for each.
 func (d *dealer) plan(together bool) (t sdk.Txn, err error) {
 	slices.SortFunc(d.items, byKey)
-	for n, size := 0, 0; n < dealLen && len(d.items) > 0 && len(d.seats) > 0; n, d.items = n+1, d.items[1:] {
+	for n, size := 0, 0; n < d.batchLimit() && len(d.items) > 0 && len(d.seats) > 0; n, d.items = n+1, d.items[1:] {
 		if size += len(d.items[0].Value); size > batchBytes && len(t.Then) > 0 {
 			break
 		}

@@ -31,6 +31,8 @@
 //     for 5 s at most, whatever its TTL, and uses up no attempt. The exception is a consumer that dies within about two
 //     seconds of its last item: items that reach it in the next 5 s count as claimed. Beyond 200 Consumers the 5 s
 //     grow to at most 15 s.
+//   - The keeper is of a release without [Work]: it returns an item that was offered to a dead waiter only after that
+//     waiter's TTL, and applies its own [WithMaxAttempts] to expired claims. Upgrade all consumers to avoid both.
 //   - The answer to a Put is lost: the history of the store tells whether it was executed, so it is neither lost nor
 //     doubled. If that history is compacted already, the error is sdk.ErrUnknownOutcome; a [Message] with a DedupID can be put again
 //     without harm.

@@ -229,6 +229,10 @@ func (q *Queue) place(ctx context.Context, b *batch, missing int) error {
 		return nil
 	}
 	if depth := r.Results[1].Get.Count + r.Results[2].Get.Count; depth+int64(missing) > int64(q.maxDepth) {
+		// Items whose last attempt has expired are dead letters, and take no room.
+		if r.Results[2].Get.Count > 0 && q.returnOrphans(ctx, b.rev) {
+			return q.place(ctx, b, missing)
+		}
 		return fmt.Errorf("%w: it has %d items of at most %d; put more when some are done", ErrFull, depth, q.maxDepth)
 	}
 	kv, _ := r.Results[0].Get.First()
@@ -251,8 +255,12 @@ func (q *Queue) executed(ctx context.Context, b *batch) (bool, error) {
 		return false, err
 	}
 	void := sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(b.first, "=", 0)}, Then: []sdk.Op{sdk.OpPut(b.first, nil, sdk.WithLease(lease))}}
-	if _, _, err := settle.Txn(ctx, q.client, void); err != nil {
+	r, _, err := settle.Txn(ctx, q.client, void)
+	if err != nil {
 		return false, err
+	}
+	if r.Header.Revision <= b.rev {
+		return false, errors.New("the store was restored or replaced")
 	}
 	for w, err := range q.client.Watch(ctx, b.first, sdk.WithRev(b.rev+1), sdk.WithFilterDelete()) {
 		if err != nil {

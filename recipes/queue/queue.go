@@ -55,7 +55,8 @@ type Queue struct {
 	leases *expiry.Leases
 	merger merger
 
-	substituting atomic.Bool // a waiter is dealing in place of the keeper
+	dealHalvings atomic.Int32 // how often a member has refused a hand-over as too large
+	substituting atomic.Bool  // a waiter is dealing in place of the keeper
 
 	maxAttempts, maxDepth int
 	hasMaxAttempts        bool // WithMaxAttempts was given
@@ -64,8 +65,9 @@ type Queue struct {
 
 	mu struct {
 		sync.Mutex
-		rev  int64 // the newest revision of the store that was seen
-		seen time.Time
+		rev     int64 // the newest revision of the store that was seen
+		seen    time.Time
+		history string // that rev belongs to
 	}
 }
 
@@ -96,6 +98,9 @@ func unresolved(err error) bool {
 func (q *Queue) saw(rev int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if history := q.client.History(); history != q.mu.history { // a new history may have lower revisions
+		q.mu.rev, q.mu.history = 0, history
+	}
 	q.mu.rev, q.mu.seen = max(q.mu.rev, rev), time.Now()
 }
 
@@ -103,5 +108,5 @@ func (q *Queue) saw(rev int64) {
 func (q *Queue) known() (rev int64, recent bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.mu.rev, time.Since(q.mu.seen) < time.Second
+	return q.mu.rev, time.Since(q.mu.seen) < time.Second && q.mu.history == q.client.History()
 }

@@ -158,7 +158,7 @@ func (c *Consumer) sit(first bool) (seat string, over <-chan handover, err error
 	if !s.listening {
 		s.listening = true
 		if s.heard == 0 {
-			s.heard, _ = c.q.known() // nothing was handed over before
+			s.heard = c.rev // nothing was handed over before
 		}
 		heard := s.heard
 		c.wg.Go(func() { c.listen(heard) })

@@ -29,17 +29,32 @@ func (s *subscription) checkHistory() error {
 	return nil
 }
 
-// checkNumbering returns errNewHistory if the last delivered number now belongs to a later message.
-// This detects a restore when the position carries no history.
-func (s *subscription) checkNumbering(ctx context.Context, rev int64) error {
-	if s.seq <= 0 {
+// checkNumbering detects a restore when the position carries no history. It returns errNewHistory
+// if the last delivered number is beyond the topic's last one or belongs to a later message, or if
+// trimming has removed the evidence and no other gap will be reported. The tail was written at
+// revision tailRev and read at rev.
+func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev int64) error {
+	switch {
+	case s.seq <= 0:
 		return nil
-	}
-	r, err := settle.Get(ctx, s.client, s.log(s.seq), sdk.WithRange(s.log(s.seq+1)), sdk.WithRev(rev), sdk.WithKeysOnly())
-	if kv, ok := r.First(); err == nil && ok && s.anew(kv.CreateRevision) {
+	case last < s.seq:
 		return errNewHistory
 	}
-	return err
+	r, err := settle.Get(ctx, s.client, s.log(s.seq), sdk.WithRange(s.log(s.seq+2)), sdk.WithRev(rev), sdk.WithKeysOnly())
+	if err != nil {
+		return err
+	}
+	kv, ok := r.First()
+	if ok && kv.Key < s.log(s.seq+1) { // the message is still there
+		if s.anew(kv.CreateRevision) {
+			return errNewHistory
+		}
+		return nil
+	}
+	if s.unproven && (ok && s.anew(kv.CreateRevision) || last == s.seq && s.anew(tailRev)) {
+		return errNewHistory
+	}
+	return nil
 }
 
 // rejoin moves the subscription into the store's current history. Message numbers of two histories

@@ -140,3 +140,25 @@ func TestAStoredCursorMissesNothingAfterARestore(t *testing.T) {
 		})
 	}
 }
+
+func TestAPositionWithoutAHistoryGetsAGapAfterARestore(t *testing.T) {
+	for _, since := range []string{"", "xyz"} { // the topic is shorter, or trimmed up to the position
+		synctest.Test(t, func(t *testing.T) {
+			m := membertest.Open(t)
+			prices := topic.New(m.Client(t), "t")
+			publish(t, prices, "a")
+			backup := m.View()
+			publish(t, prices, "b", "c")
+			last := follower(t, prices, topic.FromOldest())(3)[2]
+			last.History = ""
+			m.Replace(t, backup, restore.Options{AdvanceRevision: true})
+			fresh := topic.New(m.Client(t), "t", topic.WithMaxCount(1))
+			for _, v := range since {
+				publish(t, fresh, string(v))
+			}
+			if got := follower(t, fresh, topic.FromMessage(last))(1); got[0].Missed != -1 {
+				t.Errorf("after %q: got %q, want a gap", since, show(got))
+			}
+		})
+	}
+}

@@ -53,6 +53,8 @@ type entry struct {
 	Lease    int64    `json:"lease,omitempty"` // of the messages
 	MaxCount int64    `json:"max_count,omitempty"`
 	MaxBytes int64    `json:"max_bytes,omitempty"`
+
+	direct bool // a member has refused it as too large for the inbox
 }
 
 func (e entry) size() (n int64) {
@@ -62,7 +64,9 @@ func (e entry) size() (n int64) {
 	return n
 }
 
-func (e entry) fitsInbox() bool { return len(e.Values) <= maxEntryValues && e.size() <= maxEntryBytes }
+func (e entry) fitsInbox() bool {
+	return !e.direct && len(e.Values) <= maxEntryValues && e.size() <= maxEntryBytes
+}
 
 func (t *Topic) inbox() string            { return t.prefix + "inbox/" }
 func (t *Topic) receipt(id string) string { return t.prefix + "receipts/" + id }

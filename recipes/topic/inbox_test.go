@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -110,4 +112,15 @@ func TestSubscribeWaitsUntilItCanReadItsCursor(t *testing.T) {
 		r.At("Range t/tail", recipetest.Busy)
 		r.tells(topic.FromCursor("c"), "1:a")
 	})
+}
+
+func TestPublishAdaptsToAMembersLimits(t *testing.T) {
+	refuse := func(func() error) error { return rpctypes.ErrGRPCTooManyOps }
+	for call, want := range map[string]int64{sequencing: 2, submitting: 1} {
+		run(t, call, func(r *rig) {
+			r.abandon(`{"version":1,"values":["eA=="]}`)
+			r.At(call, refuse)
+			r.equal(publish(r.T, r.mine, "a"), want)
+		})
+	}
 }

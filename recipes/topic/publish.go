@@ -84,7 +84,9 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 		}
 		if e.fitsInbox() && time.Since(t.crowded) < crowdedTime {
 			seq, err = t.submit(ctx, e)
-			conflicts = 0
+			if conflicts = 0; settle.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
+				e.direct, err = true, nil
+			}
 		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
 			// The first conflict only shows that somebody has published since the last call.
 			if conflicts++; conflicts > 1 {

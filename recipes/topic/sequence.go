@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -61,6 +62,10 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 			r, err, alone = last, nil, true // the lease of another publisher's messages has ended
 			continue
 		}
+		if settle.TooLarge(err) && len(next.receipts) > 1 {
+			r, err, t.halvings = last, nil, t.halvings+1
+			continue
+		}
 		if err != nil || !r.Succeeded {
 			continue
 		}
@@ -89,7 +94,7 @@ func (t *Topic) plan(waiting []sdk.KV, own string) (r round, err error) {
 		}
 		next := r.tail.add(int64(len(e.Values)), e.size(), e.MaxCount, e.MaxBytes)
 		// A transaction cannot both put a message and trim it.
-		if len(r.txn.Then)+len(e.Values)+2 > maxOps || next.Cut > t.tail.Seq+1 {
+		if len(r.receipts) > 0 && len(r.txn.Then)+len(e.Values)+2 > maxOps>>t.halvings || next.Cut > t.tail.Seq+1 {
 			break
 		}
 		for i, v := range e.Values {

@@ -47,6 +47,8 @@ type subscription struct {
 	rev     int64  // of message seq
 	next    int64  // 0: from now on
 	history string // that these numbers belong to; "" if unknown
+	// unproven is set while the position is one that was given without a history.
+	unproven bool
 }
 
 // errLeft: the consumer has left the loop.
@@ -103,6 +105,7 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 	}
 	if from.seq > 0 {
 		s.seq, s.rev, s.next = from.seq, from.rev, from.rev
+		s.unproven = from.history == ""
 	} else if from.rev > 0 {
 		s.next = from.rev + 1
 	}
@@ -152,7 +155,7 @@ func (s *subscription) deliver(kv sdk.KV) error {
 		}
 	}
 	s.seq, s.rev, s.next = m.Seq, m.Revision, m.Revision
-	m.History = s.history
+	m.History, s.unproven = s.history, false
 	if !s.yield(m, nil) {
 		return errLeft
 	}
@@ -165,7 +168,7 @@ func (s *subscription) anew(rev int64) bool { return rev > s.rev+1 }
 
 // gap yields that messages up to seq are missed.
 func (s *subscription) gap(seq, missed, rev int64) error {
-	s.seq, s.rev = seq, rev
+	s.seq, s.rev, s.unproven = seq, rev, false
 	if simbug.On(simbug.GapUntold) {
 		return nil
 	}
@@ -198,10 +201,10 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	if err != nil {
 		return err
 	}
-	if last.Seq < s.seq || s.seq > 0 && s.anew(end.CreateRevision) {
+	if s.seq > 0 && s.anew(end.CreateRevision) {
 		s.seq = 0 // the topic was begun anew
 	}
-	if err := s.checkNumbering(ctx, rev); err != nil {
+	if err := s.checkNumbering(ctx, last.Seq, end.ModRevision, rev); err != nil {
 		return err
 	}
 	from, first := s.log(s.seq+1), true

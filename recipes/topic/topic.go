@@ -52,9 +52,10 @@ type Topic struct {
 	raw  []byte        // its stored form, or nil if there is no tail
 	seen int64         // the store's revision in the last response
 
-	crowded time.Time // when another publisher was last met
-	lease   int64     // for the inbox; 0 if there is none
-	granted time.Time
+	halvings int       // how often a member has refused a round as too large
+	crowded  time.Time // when another publisher was last met
+	lease    int64     // for the inbox; 0 if there is none
+	granted  time.Time
 }
 
 // New names a topic; nothing is sent yet. A slash at the end of name makes no difference.

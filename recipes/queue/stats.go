@@ -86,7 +86,7 @@ func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV,
 	if err != nil {
 		return err
 	}
-	for some := range slices.Chunk(spans, 100) {
+	for some := range slices.Chunk(spans, batchLen) {
 		var t sdk.Txn
 		for _, sp := range some {
 			t.Then = append(t.Then, sdk.OpGet(sp.start, sdk.WithRange(sp.end), sdk.WithRev(rev), sdk.WithCountOnly()))

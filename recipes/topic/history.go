@@ -30,15 +30,12 @@ func (s *subscription) checkHistory() error {
 }
 
 // checkNumbering detects a restore when the position carries no history. It returns errNewHistory
-// if the last delivered number is beyond the topic's last one or belongs to a later message, or if
-// trimming has removed the evidence and no other gap will be reported. The tail was written at
-// revision tailRev and read at rev.
+// if the last delivered number belongs to a later message, or if trimming has removed the evidence
+// and no other gap will be reported. The tail has the number last, was written at revision tailRev
+// and was read at rev.
 func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev int64) error {
-	switch {
-	case s.seq <= 0:
+	if s.seq <= 0 {
 		return nil
-	case last < s.seq:
-		return errNewHistory
 	}
 	r, err := settle.Get(ctx, s.client, s.log(s.seq), sdk.WithRange(s.log(s.seq+2)), sdk.WithRev(rev), sdk.WithKeysOnly())
 	if err != nil {

@@ -204,6 +204,11 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	if s.seq > 0 && s.anew(end.CreateRevision) {
 		s.seq = 0 // the topic was begun anew
 	}
+	if last.Seq < s.seq { // the store was restored: report that, and repeat all that is kept
+		if err := s.gap(0, -1, end.CreateRevision-1); err != nil {
+			return err
+		}
+	}
 	if err := s.checkNumbering(ctx, last.Seq, end.ModRevision, rev); err != nil {
 		return err
 	}

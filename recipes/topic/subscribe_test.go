@@ -122,7 +122,7 @@ func TestASubscription(t *testing.T) {
 		seen := r.publish("a")
 		seen.Seq++ // as after a restore
 		r.compact()
-		r.tells(topic.FromMessage(seen), "1:a")
+		r.tells(topic.FromMessage(seen), "0:--1 1:a")
 	})
 	run(t, "takes a cursor up to the store's revision", func(r *rig) {
 		for ahead, want := range []error{context.Canceled, topic.ErrAhead} {

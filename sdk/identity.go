@@ -85,10 +85,19 @@ func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, se
 	if s := m.shown.Load(); s != nil && s.epoch == e && !s.Conflicts(seen) && (s.History.Known() || !seen.History.Known()) {
 		return nil // the usual case
 	}
-	if replaced := e.Replaced(); replaced != nil && seen.Conflicts(f.binding.Current().Identity) {
-		return &otherCluster{replaced} // a late response must not revive the old cluster
+	if replaced := e.Replaced(); replaced != nil {
+		current := f.binding.Current()
+		if seen.Conflicts(current.Identity) || seen.History.Known() && seen.History == e.History && !current.History.Known() {
+			return &otherCluster{replaced} // a late response must not revive the old cluster
+		}
+	}
+	if s := m.shown.Load(); s != nil && s.epoch != nil && s.epoch.Replaced() == nil && !s.Conflicts(seen) && !seen.History.Known() {
+		seen.History = s.History // only the first message of a stream has a header
 	}
 	accepted, err := f.binding.Check(ctx, f, m.name, seen)
+	if err == nil && f.binding.MissesHistory(m.name, seen) {
+		return nil // the member has not caught up, so the next call checks it again
+	}
 	m.shown.Store(&sighting{seen, accepted})
 	if mismatch, ok := errors.AsType[*binding.Mismatch](err); ok {
 		f.demote(m, err)
@@ -160,6 +169,21 @@ func (m *member) probe(ctx context.Context, token string) (binding.Answer, error
 	return answer(r, false), err
 }
 
+// awaitHistory completes an answer that has no history. Unlike Status, AuthStatus makes a member
+// catch up before it reports its history.
+func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answer) binding.Answer {
+	ctx = withRequireLeader(metadata.NewOutgoingContext(ctx, metadata.Pairs(historyid.Key, historyid.Query)))
+	auth := pb.NewAuthClient(m.cc)
+	var header metadata.MD
+	_, err := auth.AuthStatus(ctx, &pb.AuthStatusRequest{}, grpc.Header(&header))
+	if err != nil && token != "" {
+		_, err = auth.AuthStatus(withToken(ctx, token), &pb.AuthStatusRequest{}, grpc.Header(&header))
+	}
+	a.History = historyIn(header)
+	a.NoHistory = err == nil && !a.History.Known()
+	return a
+}
+
 // Binding implements [binding.Conn].
 func (f *failover) Binding() *binding.Binding { return f.binding }
 
@@ -187,6 +211,9 @@ func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {
 	token, _ := f.auth.kept()
 	a, err := m.probe(ctx, token)
 	if err == nil {
+		if a.HasLeader && f.binding.MissesHistory(endpoint, a.Identity) {
+			return m.awaitHistory(ctx, token, a)
+		}
 		return a
 	}
 	if s := m.shown.Load(); s != nil && status.Code(err) == codes.DeadlineExceeded {

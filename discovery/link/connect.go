@@ -165,7 +165,9 @@ func (c *copier) successors(ctx context.Context, endpoints []string, answers []e
 	}
 	answers = slices.Clone(answers)
 	for i, endpoint := range endpoints {
-		if !ids[endpoint].Conflicts(bound) || binding.Succeeds(bound, c.cursor.Endpoints, ids, endpoint) {
+		// The cursors of earlier releases list no endpoints. The ID key then identifies a restore.
+		restored := len(c.cursor.Endpoints.Known) == 0 && known.ID != "" && answers[i].ID == known.ID
+		if restored || !ids[endpoint].Conflicts(bound) || binding.Succeeds(bound, c.cursor.Endpoints, ids, endpoint) {
 			continue
 		}
 		accepted, err := c.accepted(ctx, answers[i].Identity)

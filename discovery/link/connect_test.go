@@ -8,7 +8,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
 // through gives a link the endpoints a:1 and b:1.
@@ -97,5 +99,37 @@ func TestALinkThatStartsInAFullStoreRemovesFailuresAndSaysStuck(t *testing.T) {
 		us.mirrors(eu)
 		l, _ = us.seen()
 		equal(t, []any{l.State(), l.Stale}, "[current false]")
+	})
+}
+
+func TestAcceptingASourceInAFullStore(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := found(t, "us"), found(t, "eu")
+		eu.register(1, "10.2.0.1")
+		eu.register(2, "10.2.0.2")
+		us.link(eu)()
+		us.alarm(pb.AlarmRequest_ACTIVATE)
+		eu.refound()
+		eu.register(1, "10.2.0.1")
+		eu.heal()
+		us.link(eu, accepting)
+		pass(time.Minute)
+		equal(t, us.serving(), "[1]")
+	})
+}
+
+func TestACursorWithoutEndpointsFollowsARestore(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		down.cut()
+		us.link(eu)()
+		cursor := us.cursor()
+		cursor.Endpoints, cursor.Source.History = binding.Endpoints{}, historyid.ID{}
+		cursor.Source.Cluster++ // a restore has another cluster ID, and the same ID key
+		us.put(far.CursorKey("eu"), string(cursor.Encode()))
+		eu.register(1, "10.2.0.1")
+		us.link(eu, through(down, eu))
+		pass(time.Minute)
+		us.mirrors(eu)
 	})
 }

@@ -32,6 +32,8 @@ type copier struct {
 	log *slog.Logger
 	own far.Identity // the own cluster, when the cursor was last found in it
 
+	unstored *far.Identity // an accepted source that the full store had no room to record
+
 	guard     []sdk.Cmp  // holds while the lock is held
 	cursor    far.Cursor // as stored
 	cursorRev int64

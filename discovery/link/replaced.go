@@ -62,6 +62,11 @@ func (c *copier) accept(ctx context.Context) error {
 	}
 	c.log.Warn("the source is accepted: remove --accept-source before the next start")
 	_, err = c.cfg.Client.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(c.cursorKey, ">", 0)}, Then: []sdk.Op{sdk.OpPut(c.acceptKey(), value)}})
+	if errors.Is(err, sdk.ErrNoSpace) {
+		c.log.Warn("the store is full, so only this copier knows that the source is accepted: stop the others, or " + makeRoom)
+		c.unstored = &id
+		return nil
+	}
 	return err
 }
 
@@ -78,6 +83,9 @@ func (c *copier) released(ctx context.Context, id far.Identity) (bool, error) {
 
 // accepted reports whether an operator has accepted the source id.
 func (c *copier) accepted(ctx context.Context, id far.Identity) (bool, error) {
+	if c.unstored != nil && id.Continues(*c.unstored) {
+		return true, nil
+	}
 	r, err := c.cfg.Client.Get(ctx, c.acceptKey())
 	kv, found := r.First()
 	var accepted far.Identity

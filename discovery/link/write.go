@@ -166,12 +166,16 @@ func (c *copier) nest(ops []sdk.Op) (nested []sdk.Op) {
 func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor far.Cursor) error {
 	c.noteEndpoints(&cursor)
 	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
-	if cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard) {
+	settled := cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard)
+	if settled {
 		ops = append(ops, sdk.OpDelete(c.acceptKey())) // an acceptance must not outlive the hold that it was for
 	}
 	rev, err := c.transact(ctx, ops)
 	if err == nil {
 		c.cursor, c.cursorRev = cursor, rev
+		if settled {
+			c.unstored = nil
+		}
 	}
 	return err
 }

@@ -28,9 +28,9 @@ type Config struct {
 // Binding ties clients to one cluster. See the package comment.
 type Binding struct {
 	cfg       Config
-	epoch     atomic.Pointer[Epoch]              // written under mu
-	recognize func(context.Context, string) bool // see Origin
-	surveying chan struct{}                      // held during a survey and its decision
+	epoch     atomic.Pointer[Epoch]                  // written under mu
+	recognize func(context.Context, string) Evidence // see Origin
+	surveying chan struct{}                          // held during a survey and its decision
 
 	mu struct {
 		sync.Mutex
@@ -38,6 +38,8 @@ type Binding struct {
 		configured []string        // all endpoints when it was last seen, sorted
 		strangers  map[string]rejection
 		doubt      time.Time // since when only another cluster answers
+		// provisional is set while the first choice rests on a minority of the endpoints.
+		provisional bool
 
 		saved             []byte // the file's content
 		readErr, writeErr error
@@ -106,6 +108,9 @@ func (b *Binding) Current() *Epoch {
 // to, which may be a new one, or a [Mismatch] if the member must not be used.
 func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Identity) (*Epoch, error) {
 	endpoints := c.Endpoints()
+	if b.MissesHistory(endpoint, seen) {
+		return b.checkMissingHistory(ctx, c, endpoint, seen)
+	}
 	if e, err := b.checkWithoutSurvey(endpoints, endpoint, seen); e != nil || err != nil {
 		return e, err
 	}
@@ -125,11 +130,12 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 		s.answers[endpoint] = Answer{Identity: seen}
 	} else {
 		seen = seen.completedBy(a.Identity)
-		s.answers[endpoint] = Answer{seen, a.HasLeader}
+		s.answers[endpoint] = Answer{Identity: seen, HasLeader: a.HasLeader}
 	}
 	var initial Identity
+	var recognized bool
 	if first {
-		initial = b.chooseFirst(context.WithoutCancel(ctx), s)
+		initial, recognized = b.chooseFirst(context.WithoutCancel(ctx), s)
 	}
 
 	b.mu.Lock()
@@ -141,6 +147,9 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 			return nil, b.rejectLocked(endpoint, &Mismatch{bound, seen, unrecognized})
 		}
 		b.learnLocked(bound)
+		if b.mu.provisional = b.cfg.Policy == Strict && !recognized && 2*s.count(bound) < len(endpoints); b.mu.provisional {
+			b.cfg.Logger.Warn("sdk: "+Provisional, "cluster", bound.String())
+		}
 	}
 	b.recordLocked(s)
 	if !seen.Conflicts(bound) {
@@ -183,6 +192,9 @@ func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen I
 func (b *Binding) learnLocked(seen Identity) {
 	e := *b.epoch.Load()
 	if id := e.completedBy(seen); id != e.Identity {
+		if id.History != e.History {
+			clear(b.mu.known) // from now on, only an endpoint that reports the history is known
+		}
 		e.Identity, e.ID = id, id.History.String()
 		b.epoch.Store(&e)
 	}
@@ -197,6 +209,7 @@ func (b *Binding) confirmLocked(endpoints []string, endpoint string, seen Identi
 	b.mu.known[endpoint], b.mu.configured, b.mu.doubt = true, slices.Sorted(slices.Values(endpoints)), time.Time{}
 	maps.DeleteFunc(b.mu.known, func(e string, _ bool) bool { return !slices.Contains(endpoints, e) })
 	delete(b.mu.strangers, endpoint)
+	b.mu.provisional = b.mu.provisional && 2*len(b.mu.known) < len(endpoints)
 }
 
 // recordLocked updates the known endpoints from a survey.
@@ -241,6 +254,8 @@ func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
 // Status describes a binding for an operator.
 type Status struct {
 	Bound Identity
+	// Provisional is set while a cluster at a majority of the endpoints would replace Bound.
+	Provisional bool
 	// Strangers holds the reason why each endpoint that leads to another cluster is not used.
 	Strangers map[string]*Mismatch
 	// FileErrors reports a file that is damaged or cannot be written.
@@ -252,7 +267,7 @@ func (b *Binding) Status(c Conn) Status {
 	endpoints := c.Endpoints()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := Status{Bound: b.epoch.Load().Identity, Strangers: map[string]*Mismatch{}, FileErrors: b.fileErrorsLocked()}
+	s := Status{Bound: b.epoch.Load().Identity, Provisional: b.mu.provisional, Strangers: map[string]*Mismatch{}, FileErrors: b.fileErrorsLocked()}
 	for _, endpoint := range endpoints {
 		if r, ok := b.mu.strangers[endpoint]; ok {
 			s.Strangers[endpoint] = r.Mismatch

@@ -20,6 +20,7 @@ var clusters = map[rune]Identity{
 	'r': {1, historyid.ID{Lineage: 1, History: 2}}, // a restore of it
 	'n': {1, historyid.ID{Lineage: 2, History: 3}}, // a new bootstrap
 	'u': {Cluster: 1},                              // a member that reports no history
+	'e': {Cluster: 1},                              // a member that has caught up and has no history
 	'x': {Cluster: 2},                              // clusters of an older release
 	'y': {Cluster: 3},
 }
@@ -62,7 +63,7 @@ func (n *network) Probe(ctx context.Context, endpoint string) Answer {
 	if c == '~' {
 		<-ctx.Done()
 	}
-	return Answer{clusters[c|0x20], c >= 'a'}
+	return Answer{clusters[c|0x20], c >= 'a', c == 'e'}
 }
 
 // call reports the identity at an endpoint, as a client does for a response.
@@ -94,7 +95,15 @@ func TestStrictDecisions(t *testing.T) {
 		"first start with older members":            {[]string{"xxy"}, 'x'},
 		"stranger while the member restarts":        {[]string{"o-", "-n"}, 'o'},
 		"stranger while the member is frozen":       {[]string{"o-", "~n"}, 'o'},
-		"strangers at most endpoints":               {[]string{"o--", "-nn"}, 'o'},
+		"strangers at most endpoints":               {[]string{"o", "o--", "onn"}, 'o'},
+		"first start with a minority":               {[]string{"--n", "oon"}, 'o'},
+		"provisional choice and another minority":   {[]string{"--o", "n--", "n-o"}, 'o'},
+		"provisional choice that was confirmed":     {[]string{"o----", "ooo--", "o-nnn"}, 'o'},
+		"rollback":                                  {[]string{"ooo", "-ee"}, 'e'},
+		"rollback of a minority":                    {[]string{"ooo", "--e"}, 'o'},
+		"rollback while an old member is left":      {[]string{"ooo", "Oee"}, 'o'},
+		"members that are starting":                 {[]string{"ooo", "uuu"}, 'o'},
+		"agents of an earlier release":              {[]string{"eee", "oee", "-ee"}, 'o'},
 		"restore drill at an unknown endpoint":      {[]string{"o-", "-r"}, 'o'},
 		"restore drill at a known endpoint":         {[]string{"ooo", "oor", "--r"}, 'o'},
 		"restore while an old member is left":       {[]string{"ooo", "Orr"}, 'o'},
@@ -107,7 +116,7 @@ func TestStrictDecisions(t *testing.T) {
 		"bootstrap beside a member still starting":  {[]string{"ooo", "unn"}, 'n'},
 		"bootstrap of a minority":                   {[]string{"ooo", "--n"}, 'o'},
 		"bootstrap of half":                         {[]string{"oo", "-n"}, 'o'},
-		"a starting stranger does not become known": {[]string{"o--", "ouu", "-nn"}, 'o'},
+		"a starting stranger does not become known": {[]string{"o", "ouu", "-nn"}, 'o'},
 		"older members, stranger":                   {[]string{"x-", "-y"}, 'x'},
 		"older members, minority":                   {[]string{"xxx", "--y"}, 'x'},
 		"older members, majority":                   {[]string{"xxx", "-yy"}, 'y'},
@@ -140,7 +149,7 @@ func TestStrictDecisions(t *testing.T) {
 					if got != clusters[c.want] {
 						t.Errorf("restart %v: bound to %v, want %v", restart, got, clusters[c.want])
 					}
-					if ended := before.Replaced() != nil; ended != before.Conflicts(got) {
+					if ended := before.Replaced() != nil; ended == got.Extends(before.Identity) {
 						t.Errorf("restart %v: from %v to %v, the epoch ended: %v", restart, before, got, ended)
 					}
 				})

@@ -23,6 +23,7 @@ type record struct {
 	Version int `json:"binding"`
 	Identity
 	Endpoints
+	Provisional bool `json:"provisional,omitzero"`
 }
 
 // load reads the file and returns the identity in it. It moves an unusable file aside.
@@ -45,7 +46,7 @@ func (b *Binding) load() Identity {
 	case !r.Identity.Known():
 		err = errors.New("it names no cluster")
 	default:
-		b.mu.saved = data
+		b.mu.saved, b.mu.provisional = data, r.Provisional
 		b.restore(r.Endpoints)
 		return r.Identity
 	}
@@ -60,7 +61,7 @@ func (b *Binding) saveLocked() {
 	if b.cfg.File == "" || !id.Known() {
 		return
 	}
-	data, err := json.Marshal(record{fileVersion, id, b.endpointsLocked()})
+	data, err := json.Marshal(record{fileVersion, id, b.endpointsLocked(), b.mu.provisional})
 	if data = append(data, '\n'); err == nil && !bytes.Equal(data, b.mu.saved) {
 		err = wholefile.Replace(b.cfg.File, func(w io.Writer) error {
 			_, err := w.Write(data)

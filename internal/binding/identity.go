@@ -28,6 +28,9 @@ func (id Identity) Conflicts(other Identity) bool {
 	return id.History.Conflicts(other.History) || id.Cluster != 0 && other.Cluster != 0 && id.Cluster != other.Cluster
 }
 
+// Extends reports whether id has every identifier that earlier has.
+func (id Identity) Extends(earlier Identity) bool { return earlier.completedBy(id) == id }
+
 // completedBy returns id with its unknown fields taken from other.
 func (id Identity) completedBy(other Identity) Identity {
 	if id.Cluster == 0 {

@@ -26,11 +26,23 @@ type Endpoints struct {
 type Origin struct {
 	Identity  Identity
 	Endpoints Endpoints
-	// Recognize is for data that names no cluster. It reports whether the data came from the
-	// cluster at an endpoint. A Strict binding then first binds only to a cluster that is
-	// recognized or, failing that, to one at a majority of all endpoints.
-	Recognize func(ctx context.Context, endpoint string) bool
+	// Recognize is for data that names no cluster. It compares the data with the cluster at an
+	// endpoint. A Strict binding then first binds to a cluster that matches, otherwise to one at a
+	// majority of all endpoints, otherwise to one that is plausible.
+	Recognize func(ctx context.Context, endpoint string) Evidence
 }
+
+// Evidence is the result of comparing stored data with a cluster.
+type Evidence int
+
+const (
+	// NoMatch means that the data is of another cluster, or that the comparison failed.
+	NoMatch Evidence = iota
+	// Plausible means that the data neither identifies the cluster nor rules it out.
+	Plausible
+	// Match means that the data came from the cluster.
+	Match
+)
 
 // Endpoints returns where the bound cluster was last seen.
 func (b *Binding) Endpoints() Endpoints {
@@ -52,28 +64,34 @@ func (b *Binding) restore(e Endpoints) {
 }
 
 // chooseFirst returns the cluster for a binding that has none, or the zero Identity if it must wait.
-func (b *Binding) chooseFirst(ctx context.Context, s survey) Identity {
+// It also reports whether the stored data matches that cluster.
+func (b *Binding) chooseFirst(ctx context.Context, s survey) (id Identity, recognized bool) {
 	largest := s.largest()
 	if b.recognize == nil || s.count(largest) == len(s.endpoints) {
-		return largest
+		return largest, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, recognizeTimeout)
 	defer cancel()
-	recognized := survey{s.endpoints, map[string]Answer{}}
+	var by [Match + 1]survey
+	for i := range by {
+		by[i] = survey{s.endpoints, map[string]Answer{}}
+	}
 	var mu sync.Mutex
 	var checks sync.WaitGroup
 	for endpoint, a := range s.answers {
 		checks.Go(func() {
-			if b.recognize(ctx, endpoint) {
-				mu.Lock()
-				defer mu.Unlock()
-				recognized.answers[endpoint] = a
-			}
+			evidence := b.recognize(ctx, endpoint)
+			mu.Lock()
+			defer mu.Unlock()
+			by[evidence].answers[endpoint] = a
 		})
 	}
 	checks.Wait()
-	if len(recognized.answers) == 0 && s.hasMajority(largest) {
-		return largest
+	switch {
+	case len(by[Match].answers) > 0:
+		return by[Match].largest(), true
+	case s.hasMajority(largest):
+		return largest, false
 	}
-	return recognized.largest()
+	return by[Plausible].largest(), false
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Policy decides when another cluster replaces the bound one. Except under Any, a binding never
-// leaves a cluster that still answers at one of the endpoints.
+// Policy decides when another cluster replaces the bound one. Except under Any, or after a
+// provisional choice, a binding never leaves a cluster that still answers at one of the endpoints.
 type Policy int
 
 const (
@@ -18,12 +18,16 @@ const (
 	Any
 	// Strict first binds to the cluster that most endpoints lead to. It adopts only a restore of
 	// the bound cluster at a known endpoint, a cluster at a majority of the known endpoints, or,
-	// after the endpoints were changed, a cluster at a majority of all endpoints.
+	// after the endpoints were changed, a cluster at a majority of all endpoints. A first choice by
+	// a minority of the endpoints is provisional: a cluster at a majority replaces it.
 	Strict
 )
 
 // SuccessorDelay is how long the Default policy waits for the bound cluster to return.
 const SuccessorDelay = 30 * time.Second
+
+// Provisional explains [Status.Provisional] to an operator.
+const Provisional = "the choice of cluster is provisional: it has answered only at a minority of the endpoints, and a cluster at a majority would replace it"
 
 const replaced = "the earlier cluster was restored or bootstrapped again, and its sessions and watches have ended"
 
@@ -45,6 +49,9 @@ func Succeeds(bound Identity, last Endpoints, answers map[string]Identity, endpo
 // decideLocked reports whether to adopt the cluster that was seen at an endpoint, and why.
 func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt bool, reason string) {
 	bound := b.epoch.Load().Identity
+	if b.mu.provisional && s.hasMajority(seen) {
+		return true, "the earlier choice was provisional, and this cluster answers at a majority of the endpoints"
+	}
 	known, taken := 0, 0 // known endpoints, and those of them that lead to the other cluster
 	for _, e := range s.endpoints {
 		a := s.answers[e]

@@ -24,6 +24,8 @@ const (
 type Answer struct {
 	Identity
 	HasLeader bool
+	// NoHistory is set if the member reports no history although it has caught up with its leader.
+	NoHistory bool
 }
 
 // survey holds the answers of the endpoints that responded.
@@ -94,7 +96,7 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 			return
 		case <-tick.C:
 		}
-		if epoch.Replaced() != nil {
+		if epoch != b.Current() {
 			clear(due)
 		}
 		if epoch = b.Current(); !epoch.Known() {
@@ -135,7 +137,7 @@ func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
 }
 
 // Accept binds to the cluster at an endpoint on an operator's order, whatever the policy says. It
-// returns the identities before and after, which do not conflict if nothing changed.
+// returns the identities before and after: see [Identity.Extends].
 func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, after Identity, err error) {
 	endpoints := c.Endpoints()
 	if !slices.Contains(endpoints, endpoint) {
@@ -155,7 +157,8 @@ func (b *Binding) Accept(ctx context.Context, c Conn, endpoint string) (before, 
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer b.saveLocked()
-	if before = b.epoch.Load().Identity; a.Conflicts(before) {
+	b.mu.provisional = false
+	if before = b.epoch.Load().Identity; a.Conflicts(before) || a.NoHistory && b.missesHistoryLocked(endpoint, a.Identity) {
 		b.adoptLocked(s, a.Identity, "an operator accepted this one")
 	} else {
 		b.confirmLocked(endpoints, endpoint, a.Identity)

@@ -37,15 +37,19 @@ func (a *agent) monitorBinding(ctx context.Context) {
 }
 
 type bindingDetails struct {
-	ClusterID string `json:"cluster_id,omitempty"`
-	History   string `json:"history,omitempty"`
+	ClusterID   string `json:"cluster_id,omitempty"`
+	History     string `json:"history,omitempty"`
+	Provisional bool   `json:"provisional,omitempty"`
 }
 
 func bindingStatus(b binding.Status) partStatus {
 	s := partStatus{Name: "cluster", Summary: "not reached yet"}
 	if b.Bound.Known() {
 		s.Summary = strings.TrimPrefix(b.Bound.String(), "cluster ")
-		s.Details = bindingDetails{ClusterID: fmt.Sprintf("%x", b.Bound.Cluster), History: b.Bound.History.String()}
+		s.Details = bindingDetails{ClusterID: fmt.Sprintf("%x", b.Bound.Cluster), History: b.Bound.History.String(), Provisional: b.Provisional}
+	}
+	if b.Provisional {
+		s.Summary += "; " + binding.Provisional
 	}
 	for _, endpoint := range slices.Sorted(maps.Keys(b.Strangers)) {
 		m := b.Strangers[endpoint]
@@ -74,7 +78,7 @@ func acceptCluster(ctx context.Context, conn binding.Conn, q acceptRequest) (str
 	switch {
 	case err != nil:
 		return "", err
-	case !before.Conflicts(after):
+	case after.Extends(before):
 		return fmt.Sprintf("nothing changed: the agent belongs to %v", after), nil
 	}
 	return fmt.Sprintf("moved from %v to %v", before, after), nil

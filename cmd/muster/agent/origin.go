@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -71,38 +72,59 @@ func (d storedData) origin(store sdk.Config) binding.Origin {
 	if d.identity.Known() || d.lease == 0 && d.revision == 0 {
 		return binding.Origin{Identity: d.identity}
 	}
-	return binding.Origin{Recognize: func(ctx context.Context, endpoint string) bool {
+	return binding.Origin{Recognize: func(ctx context.Context, endpoint string) binding.Evidence {
 		cfg := store
 		cfg.Endpoints, cfg.AnyCluster, cfg.Logger = []string{endpoint}, true, nil
 		client, err := sdk.Open(ctx, cfg)
 		if err != nil {
-			return false
+			return binding.NoMatch
 		}
 		defer client.Close()
-		return d.cameFrom(ctx, client)
+		doubtful := binding.Plausible
+		if len(store.Endpoints) == 2 {
+			doubtful = binding.NoMatch // no majority could correct the choice
+		}
+		return d.compare(ctx, client, doubtful)
 	}}
 }
 
-// cameFrom reports whether the client's cluster has the stored lease or a key of the stored copy.
-// An empty copy matches any cluster that has reached its revision.
-func (d storedData) cameFrom(ctx context.Context, client *sdk.Client) bool {
+// compare looks for the stored lease and the keys of the stored copy in the client's cluster. It
+// returns doubtful if the keys were compacted away, or if only some of them match.
+func (d storedData) compare(ctx context.Context, client *sdk.Client, doubtful binding.Evidence) binding.Evidence {
 	if d.lease != 0 {
 		if _, err := client.TimeToLive(ctx, d.lease, false); err == nil {
-			return true
+			return binding.Match
 		}
 	}
+	if len(d.sample) == 0 {
+		// An empty copy identifies no cluster. It only rules out one that is behind it.
+		r, err := client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
+		if err != nil || r.Header.Revision < d.revision {
+			return binding.NoMatch
+		}
+		return binding.Plausible
+	}
+	same, different := 0, 0
 	for _, stored := range d.sample {
 		r, err := client.Get(ctx, stored.Key, sdk.WithRev(d.revision))
-		if errors.Is(err, sdk.ErrCompacted) {
+		compacted := errors.Is(err, sdk.ErrCompacted)
+		if compacted {
 			r, err = client.Get(ctx, stored.Key)
 		}
-		if kv, found := r.First(); err == nil && found && kv.CreateRevision == stored.CreateRevision && kv.Lease == stored.Lease {
-			return true
+		switch kv, found := r.First(); {
+		case err != nil:
+			return binding.NoMatch
+		case found && kv.CreateRevision == stored.CreateRevision && kv.Lease == stored.Lease && bytes.Equal(kv.Value, stored.Value):
+			same++
+		case !compacted, found && kv.ModRevision <= d.revision:
+			different++
 		}
 	}
-	if len(d.sample) > 0 || d.revision == 0 {
-		return false
+	switch {
+	case same > 0 && different == 0:
+		return binding.Match
+	case same == 0 && different > 0:
+		return binding.NoMatch
 	}
-	r, err := client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
-	return err == nil && r.Header.Revision >= d.revision
+	return doubtful
 }

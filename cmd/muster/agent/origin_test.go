@@ -8,9 +8,12 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/copyfile"
+	"github.com/musterhq/muster/sdk"
 )
 
 func TestAgentWithoutABindingFindsItsClusterInStoredData(t *testing.T) {
@@ -47,4 +50,29 @@ func TestAgentWithoutABindingFindsItsClusterInStoredData(t *testing.T) {
 		}
 		f.stop()
 	}
+}
+
+func TestCompareStoredDataWithACluster(t *testing.T) {
+	f := newFixture(t)
+	f.done(f.root.Put(f.ctx, "k", []byte("production")))
+	r, err := f.root.Get(f.ctx, "k")
+	f.ok(err)
+	kv, rev := r.KVs[0], r.Header.Revision
+	other := kv
+	other.Value = []byte("staging")
+	check := func(name string, want binding.Evidence, revision int64, sample ...sdk.KV) {
+		t.Helper()
+		if got := (storedData{revision: revision, sample: sample}).compare(f.ctx, f.root, binding.Plausible); got != want {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+	check("same key", binding.Match, rev, kv)
+	check("other value", binding.NoMatch, rev, other)
+	check("some keys", binding.Plausible, rev, kv, other)
+	check("empty copy", binding.Plausible, rev)
+	check("empty copy ahead of the cluster", binding.NoMatch, rev+100)
+	f.done(f.root.Put(f.ctx, "k", []byte("changed")))
+	check("changed key", binding.Match, rev, kv)
+	f.done(pb.NewKVClient(f.root.Conn()).Compact(f.ctx, &pb.CompactionRequest{Revision: rev + 1}))
+	check("changed and compacted key", binding.Plausible, rev, kv)
 }

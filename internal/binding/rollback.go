@@ -1,0 +1,68 @@
+package binding
+
+import (
+	"context"
+	"time"
+)
+
+const historyLost = "it no longer reports a history, so an earlier release has restored or bootstrapped it"
+
+// MissesHistory reports whether seen lacks the history that the endpoint has reported before. A
+// cluster cannot lose its history, so the member is either still starting or in another cluster.
+// Endpoints that never reported one, such as agents of earlier releases, are not affected.
+func (b *Binding) MissesHistory(endpoint string, seen Identity) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.missesHistoryLocked(endpoint, seen)
+}
+
+func (b *Binding) missesHistoryLocked(endpoint string, seen Identity) bool {
+	bound := b.epoch.Load().Identity
+	return b.mu.known[endpoint] && bound.History.Known() && seen.Known() && !seen.History.Known() && !seen.Conflicts(bound)
+}
+
+// checkMissingHistory is Check for a report that misses the history. A member that has caught up
+// and still has none is treated like a member of a new bootstrap.
+func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint string, seen Identity) (*Epoch, error) {
+	probing, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	a := c.Probe(probing, endpoint)
+	if a.History.Known() {
+		return b.Check(ctx, c, endpoint, a.Identity)
+	}
+	if !a.NoHistory {
+		return b.Current(), nil // a member that is starting checks the history of each call itself
+	}
+	select {
+	case b.surveying <- struct{}{}:
+		defer func() { <-b.surveying }()
+	case <-ctx.Done():
+		return nil, &Mismatch{b.Current().Identity, seen, historyLost}
+	}
+	b.mu.Lock()
+	r, missing := b.mu.strangers[endpoint], b.missesHistoryLocked(endpoint, seen)
+	b.mu.Unlock()
+	if !missing {
+		return b.Current(), nil
+	}
+	if time.Since(r.at) < rejectionTTL {
+		return nil, r.Mismatch
+	}
+	s := takeSurvey(context.WithoutCancel(ctx), c, c.Endpoints(), nil)
+	s.answers[endpoint] = a
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	defer b.saveLocked()
+	bound, lost := b.epoch.Load().Identity, 0
+	for e, a := range s.answers {
+		if a.NoHistory && b.missesHistoryLocked(e, a.Identity) {
+			lost++
+		}
+	}
+	if b.cfg.Policy != Any && s.count(bound) > 0 || b.cfg.Policy == Strict && 2*lost <= len(b.mu.known) {
+		return nil, b.rejectLocked(endpoint, &Mismatch{bound, seen, historyLost})
+	}
+	b.adoptLocked(s, seen, historyLost)
+	return b.epoch.Load(), nil
+}

@@ -1,0 +1,74 @@
+package sdk_test
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/sdk"
+)
+
+// reportingMember reports one history in Status, and another in calls for which a member catches up.
+type reportingMember struct {
+	pb.UnimplementedMaintenanceServer
+	pb.UnimplementedAuthServer
+	pb.UnimplementedKVServer
+	applied, caughtUp string
+}
+
+func reportHistory(ctx context.Context, history string) (*pb.ResponseHeader, error) {
+	return &pb.ResponseHeader{ClusterId: 1}, grpc.SetHeader(ctx, metadata.Pairs(historyid.Key, history))
+}
+
+func (m *reportingMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
+	header, err := reportHistory(ctx, m.applied)
+	return &pb.StatusResponse{Header: header, Leader: 1}, err
+}
+
+func (m *reportingMember) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
+	header, err := reportHistory(ctx, m.caughtUp)
+	return &pb.AuthStatusResponse{Header: header}, err
+}
+
+func (m *reportingMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutResponse, error) {
+	header, err := reportHistory(ctx, m.caughtUp)
+	return &pb.PutResponse{Header: header}, err
+}
+
+func TestOnlyAMemberThatHasCaughtUpHasLostItsHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var listener atomic.Pointer[bufconn.Listener]
+		listener.Store(bufconn.Listen(1 << 16))
+		c, err := sdk.Open(t.Context(), sdk.Config{
+			Endpoints: []string{"a:1"},
+			Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return listener.Load().DialContext(ctx) },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		id := historyid.ID{Lineage: 1, History: 1}.String()
+		for _, m := range []*reportingMember{{applied: id, caughtUp: id}, {caughtUp: id}, {}} {
+			s := grpc.NewServer()
+			pb.RegisterMaintenanceServer(s, m)
+			pb.RegisterAuthServer(s, m)
+			pb.RegisterKVServer(s, m)
+			l := listener.Load()
+			go func() { _ = s.Serve(l) }()
+			if _, err := c.Put(t.Context(), "k", nil); err != nil || c.History() != m.caughtUp {
+				t.Errorf("%+v: got %v and history %q", m, err, c.History())
+			}
+			listener.Store(bufconn.Listen(1 << 16))
+			s.Stop()
+			synctest.Wait()
+		}
+	})
+}

@@ -35,6 +35,7 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		return 0, fmt.Errorf("%w: Update needs a function and at least one key, and no key may be empty", ErrInvalid)
 	}
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
+	var last *notApplied
 	for backoff := 2 * time.Millisecond; ; backoff = min(2*backoff, 500*time.Millisecond) {
 		began := time.Now()
 		u := &update{client: c, keys: keys, caller: ctx}
@@ -43,10 +44,17 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		if !ok {
 			return revision, err
 		}
+		// A request that ctx interrupts fails like one in an outage, even if the cluster is healthy.
+		switch {
+		case ctx.Err() != nil && u.rev != 0 && !errors.Is(again.reason, errConflict):
+			last = &notApplied{ctx.Err()} // the cluster has just answered the read
+		case ctx.Err() == nil || u.rev != 0 || last == nil:
+			last = again
+		}
 		// Contenders must spread over several round trips, or their claims keep displacing each other.
 		backoff = max(backoff, min(time.Since(began), 100*time.Millisecond))
 		if ctx.Err() != nil || wait(ctx, rand.N(2*backoff), nil) != nil {
-			return 0, again.giveUp(ctx)
+			return 0, last.giveUp(ctx)
 		}
 	}
 }
@@ -67,6 +75,9 @@ func (e *notApplied) giveUp(ctx context.Context) error {
 	}
 	if IsTransient(e.reason) {
 		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
+	}
+	if errors.Is(err, e.reason) {
+		return fmt.Errorf("sdk: update not applied: %w", err)
 	}
 	reason := e.reason.Error()
 	if failed, ok := errors.AsType[*Error](e.reason); ok {

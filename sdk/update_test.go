@@ -232,3 +232,21 @@ func TestUpdateKeepsLeasesAndNeedsOnlyItsKeys(t *testing.T) {
 		}
 	})
 }
+
+func TestUpdateDoesNotBlameAHealthyClusterForItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := intercepted(t, membertest.Open(t), func(_ any, execute func()) error {
+			execute()
+			time.Sleep(time.Second)
+			return nil
+		})
+		must(c.Put(t.Context(), "n", []byte("0")))
+		for _, limit := range []time.Duration{time.Second / 2, 3 * time.Second / 2} { // in the read, in the claim
+			_, err := sdk.Update(timeout(t, limit), c, []string{"n"}, increment)
+			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrUnknownOutcome) {
+				t.Errorf("after %v: got %v; want only the deadline", limit, err)
+			}
+		}
+		time.Sleep(time.Second) // for the delayed reply
+	})
+}

@@ -61,7 +61,8 @@ func (o *Observer) state(ctx context.Context) (Event, error) {
 
 func (o *Observer) leader(kv sdk.KV, rev int64) *Leader {
 	return &Leader{
-		Key: kv.Key, Value: kv.Value, Lease: kv.Lease, Token: Token{Epoch: o.epoch, Revision: kv.CreateRevision}, Revision: rev,
+		Key: kv.Key, Value: kv.Value, Lease: line.SessionLease(kv),
+		Token: Token{Epoch: o.epoch, Revision: kv.CreateRevision}, Revision: rev,
 	}
 }
 
@@ -106,7 +107,7 @@ func same(a, b Event) bool {
 
 // follow yields the leader's proclamations until its key is deleted, and returns the last.
 func (o *Observer) follow(ctx context.Context, l *Leader, yield func(Event, error) bool) (last *Leader, left bool, err error) {
-	for b, err := range o.client.Watch(ctx, l.Key, sdk.WithRev(l.Revision+1)) {
+	for b, err := range o.client.Watch(ctx, l.Key, sdk.WithRev(l.Revision+1), sdk.WithPrevKV()) {
 		if err != nil {
 			return l, false, err
 		}
@@ -114,8 +115,8 @@ func (o *Observer) follow(ctx context.Context, l *Leader, yield func(Event, erro
 			if e.Type == sdk.Delete || e.KV.CreateRevision != l.Token.Revision {
 				return l, false, nil
 			}
-			// A server moves a remote candidate's key to another lease when it is elected.
-			moved := e.KV.Lease != l.Lease && string(e.KV.Value) == string(l.Value)
+			// A server moves an HTTP candidate's key back to its own lease when it is elected.
+			moved := e.Prev != nil && e.KV.Lease != e.Prev.Lease && string(e.KV.Value) == string(l.Value)
 			l = o.leader(e.KV, e.KV.ModRevision)
 			if !moved && !yield(Event{Leader: l, Revision: l.Revision}, nil) {
 				return l, true, nil

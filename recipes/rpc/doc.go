@@ -16,8 +16,8 @@
 // goes away while it waits leaves the line. A call returns a lock only after the quorum has confirmed its key, which etcd's Campaign
 // doesn't ask for.
 //
-// The key of a waiting call is attached to a lease of 5 s, and moves to the caller's lease when its
-// turn comes. A member that is killed therefore blocks the line for 5 s at most.
+// The key of a waiting call is attached to the caller's lease. A member that stops withdraws its
+// waiters. If it is killed, their keys stay until their leases end or the callers lock and unlock.
 //
 // Errors have etcd's texts. Where a lease is gone the code is NotFound, as for keys; etcd's services answer Unknown there.
 //

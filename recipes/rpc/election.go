@@ -136,5 +136,6 @@ func describe(ctx context.Context, c *sdk.Client, l election.Leader) (*v3electio
 	if !ok {
 		return nil, errNoLeader
 	}
+	kv.Lease = line.SessionLease(kv)
 	return &v3electionpb.LeaderResponse{Header: header(r.Header), Kv: keyValue(kv)}, nil
 }

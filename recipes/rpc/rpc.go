@@ -45,7 +45,7 @@ func enter(ctx context.Context, c *sdk.Client, name []byte, lease int64, value [
 		if err != nil {
 			return nil, 0, err
 		}
-		p, err := line.Enter(line.WithParking(ctx), line.Config{
+		p, err := line.Enter(ctx, line.Config{
 			Session: s, Prefix: strings.TrimSuffix(string(name), "/") + "/", Value: value,
 			Shared: true, Borrowed: lease != 0, Strict: true,
 		})
@@ -59,7 +59,7 @@ func enter(ctx context.Context, c *sdk.Client, name []byte, lease int64, value [
 		} else {
 			s.Orphan()
 		}
-		if !errors.Is(err, line.ErrParkingExpired) && (lease != 0 || !errors.Is(err, sdk.ErrSessionLost)) {
+		if lease != 0 || !errors.Is(err, sdk.ErrSessionLost) {
 			return p, s.Lease(), err
 		}
 	}

@@ -24,7 +24,7 @@
 // A lost session is an error, never a place. No key outside the prefix is read or written.
 //
 // After a creation with an unknown outcome, a delayed copy of the request may create the key again.
-// The key is therefore watched for ten minutes after its deletion, and deleted if it reappears. That
-// is unsafe for a Shared key, whose name is reused: it stays until the lease ends or its owner
-// locks and unlocks again.
+// The key is therefore watched for ten minutes after its deletion, and deleted if it reappears. If
+// the client has exited by then, the key stays until its lease ends. A Shared key is not watched,
+// because its name is reused: it stays until the lease ends or its owner locks and unlocks again.
 package line

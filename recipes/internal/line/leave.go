@@ -89,9 +89,18 @@ func (p *Place) cleanUp(ctx context.Context) {
 		defer cancel()
 		defer finish()
 		p.revokeParking(ctx)
-		for {
+		for begun := time.Now(); ; {
+			guard := []sdk.Cmp{sdk.CmpMod(p.Key, "=", p.Mod)}
+			if p.cfg.Shared && time.Since(begun) >= cleanupTime {
+				// The caller may have tried again on an older member, which adopts the key without
+				// rewriting it. The key is certainly not held only while an earlier one exists.
+				if p.front {
+					return
+				}
+				guard = append(guard, sdk.CmpCreate(p.head.Key, "=", p.head.CreateRevision))
+			}
 			attempt, stop := context.WithTimeout(ctx, cleanupTime)
-			err := p.remove(attempt, []sdk.Cmp{sdk.CmpMod(p.Key, "=", p.Mod)})
+			err := p.remove(attempt, guard)
 			stop()
 			if err == nil || errors.Is(err, sdk.ErrClosed) {
 				return

@@ -74,17 +74,41 @@ func Anywhere(context.Context, *Place) error { return nil }
 func Enter(ctx context.Context, c Config) (*Place, error) {
 	p := newPlace(c)
 	return p.acquire(ctx, func(ctx context.Context) error {
-		if err := p.join(ctx); err != nil {
+		for {
+			err := p.enter(ctx)
+			// The call that created a shared key deletes it when it gives up. This call starts over.
+			if !c.Borrowed || !p.found || !errors.Is(err, ErrGone) || ctx.Err() != nil {
+				return err
+			}
+		}
+	})
+}
+
+// enter creates the key, or finds the shared key of another call, and waits for its turn.
+func (p *Place) enter(ctx context.Context) error {
+	s := p.cfg.Session
+	var began int64 // the revision at which this call began
+	if p.cfg.Borrowed {
+		r, err := settle.Get(ctx, s.Client(), p.Key, sdk.WithSerializable(), sdk.WithCountOnly())
+		if err != nil {
 			return err
 		}
-		switch {
-		case c.Wait != nil:
-			return c.Wait(ctx, p)
-		case p.front:
-			return nil
-		}
-		return p.wait(ctx)
-	})
+		began = r.Header.Revision
+	}
+	err := p.create(ctx, sdk.CmpCreate(p.Key, "=", 0))
+	switch {
+	case err != nil:
+	case p.cfg.Wait != nil:
+		err = p.cfg.Wait(ctx, p)
+	case !p.front:
+		err = p.wait(ctx)
+	}
+	// The call that created the key may be about to delete it, and rewriting the key makes that fail.
+	// As in etcd, locking a key that was already at the front writes nothing.
+	if err == nil && p.cfg.Borrowed && p.found && (!p.front || p.Rev > began) {
+		return p.attach(ctx, s.Lease())
+	}
+	return err
 }
 
 // EnterIfEmpty takes the place only if nobody stands ahead of it, else it returns ErrTaken and has changed nothing.
@@ -113,12 +137,12 @@ func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*
 	err := cmp.Or(s.Err(), context.Cause(ctx))
 	switch {
 	case err != nil:
-	case ctx.Value(parkingKey{}) != nil:
+	case ctx.Value(parkingKey{}) != nil && !p.cfg.Shared:
 		err = p.runParked(ctx, get)
 	default:
 		err = get(ctx)
 	}
-	if err == nil && p.lease != s.Lease() { // the key was parked, by this call or another
+	if err == nil && p.parking != nil && p.lease != s.Lease() {
 		err = p.attach(ctx, s.Lease())
 	}
 	s.Heed(err)
@@ -143,38 +167,6 @@ func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelF
 	return ctx, func() {
 		stop()
 		cancel(nil)
-	}
-}
-
-// join creates the key, or finds the shared key of another call.
-//
-// A remote caller that gives up and calls again with the same lease may find the key of its earlier
-// call, which is about to delete it. The later call then rewrites the key, which makes that
-// deletion fail.
-func (p *Place) join(ctx context.Context) error {
-	absent := sdk.CmpCreate(p.Key, "=", 0)
-	if !p.cfg.Borrowed {
-		return p.create(ctx, absent)
-	}
-	s := p.cfg.Session
-	before, err := settle.Get(ctx, s.Client(), p.Key, sdk.WithSerializable(), sdk.WithCountOnly())
-	if err != nil {
-		return err
-	}
-	for {
-		if err := p.create(ctx, absent); err != nil {
-			return err
-		}
-		if !p.found || p.lease == s.Lease() && p.Rev <= before.Header.Revision {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err := p.attach(ctx, s.Lease()); !errors.Is(err, ErrGone) {
-			p.found = p.front // a key at the front may be held by another call
-			return err
-		}
 	}
 }
 

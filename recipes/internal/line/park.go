@@ -3,6 +3,8 @@ package line
 import (
 	"context"
 	"errors"
+	"regexp"
+	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/settle"
@@ -21,6 +23,9 @@ type parkingKey struct{}
 // WithParking returns a context under which [Enter] parks its key while it waits: the key moves to
 // a short lease, and back to the session's lease before Enter returns. A server that waits for a
 // remote caller uses it, so that its death does not block the line for the caller's whole TTL.
+//
+// The server must have granted the session's lease for this one request. A Shared key is never
+// parked: another call could adopt it, and would lose it when the short lease expires.
 func WithParking(ctx context.Context) context.Context {
 	return context.WithValue(ctx, parkingKey{}, true)
 }
@@ -51,11 +56,11 @@ func (p *Place) runParked(ctx context.Context, get func(context.Context) error) 
 	return err
 }
 
-// Park moves the key to a short lease if Enter was called under [WithParking] and all conditions
-// hold. Config.Wait calls it before it blocks. Only the first call has an effect.
-func (p *Place) Park(ctx context.Context, conditions ...sdk.Cmp) error {
+// Park moves the key to a short lease if Enter was called under [WithParking]. Config.Wait
+// calls it before it blocks. Only the first call has an effect.
+func (p *Place) Park(ctx context.Context) error {
 	s := p.cfg.Session
-	if p.parking == nil || p.parking.lease != 0 || p.found || s.TTL() <= ParkTTL {
+	if p.parking == nil || p.parking.lease != 0 || s.TTL() <= ParkTTL {
 		return nil
 	}
 	lease, err := settle.Retry(ctx, func() (sdk.Lease, error) { return s.Client().Grant(ctx, ParkTTL) })
@@ -65,7 +70,7 @@ func (p *Place) Park(ctx context.Context, conditions ...sdk.Cmp) error {
 	p.parking.lease = lease.ID
 	go p.renewParking(ctx)
 	t := sdk.Txn{
-		If:   append(conditions, sdk.CmpMod(p.Key, "=", p.Mod)),
+		If:   []sdk.Cmp{sdk.CmpMod(p.Key, "=", p.Mod)},
 		Then: []sdk.Op{sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease.ID))},
 		Else: []sdk.Op{sdk.OpGet(p.Key)},
 	}
@@ -116,4 +121,17 @@ func (p *Place) revokeParking(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, ParkTTL)
 	defer cancel()
 	_ = p.cfg.Session.Client().Revoke(ctx, p.parking.lease)
+}
+
+// nonceKey matches a key that ends in a [Nonce], and captures its lease.
+var nonceKey = regexp.MustCompile(`/([0-9a-f]{1,16})-[0-9a-f]{16}$`)
+
+// SessionLease returns the lease of the session that owns kv, even while the key is parked.
+func SessionLease(kv sdk.KV) int64 {
+	if m := nonceKey.FindStringSubmatch(kv.Key); m != nil && kv.Lease != 0 {
+		if lease, err := strconv.ParseInt(m[1], 16, 64); err == nil {
+			return lease
+		}
+	}
+	return kv.Lease
 }

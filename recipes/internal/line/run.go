@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
@@ -78,7 +79,26 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 	if errors.Is(context.Cause(h.ctx), t.Words.Left) {
 		return true, nil, err // Work released the place itself
 	}
-	return true, h.Over(), err
+	if lost := h.Over(); lost != nil {
+		return true, lost, err
+	}
+	cancel(nil)
+	return true, h.release(ctx), err
+}
+
+// release deletes the key, and returns an error if it was already gone: the watch of a held key
+// starts late and may lag. It makes one attempt, because a retry could not tell who deleted the
+// key. If that attempt fails, the key goes with the session.
+func (h *Held) release(ctx context.Context) error {
+	h.End()
+	ctx, cancel := outlast.Context(ctx, outlast.Grace)
+	defer cancel()
+	ctx, stop := context.WithTimeout(ctx, cleanupTime)
+	defer stop()
+	if r, err := h.place.cfg.Session.Client().Delete(ctx, h.place.Key); err == nil && r.Deleted == 0 {
+		return h.words.Describe(h.name, ErrGone)
+	}
+	return nil
 }
 
 // workContext ends when a place is lost. Like a session's context, it checks the clock in Err, so

@@ -124,3 +124,27 @@ func TestDoAndRunReleaseOnPanicAndReportPermanentErrors(t *testing.T) {
 		})
 	}
 }
+
+func TestDoAndRunNoticeALossInAShortHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		err := lock.Do(t.Context(), c, "job", func(ctx context.Context, l *lock.Lock) error {
+			_, err := c.Delete(ctx, l.Key())
+			return err
+		})
+		if !errors.Is(err, lock.ErrNotHeld) {
+			t.Errorf("Do returned %v; want ErrNotHeld", err)
+		}
+		terms := 0
+		err = election.Run(t.Context(), c, "job", nil, func(ctx context.Context, l *election.Leadership) error {
+			if terms++; terms == 1 {
+				must(c.Delete(ctx, l.Key()))(t)
+			}
+			return nil
+		})
+		if err != nil || terms != 2 {
+			t.Errorf("Run returned %v after %d terms; want nil after 2", err, terms)
+		}
+		requireNothingLeft(t, c)
+	})
+}

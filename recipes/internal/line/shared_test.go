@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/sdk"
@@ -32,6 +33,85 @@ func TestWhoLeavesWhileItsSharedKeyIsCreatedTakesItAlong(t *testing.T) {
 			if _, err := line.Enter(t.Context(), cfg); err != nil {
 				t.Fatal(err)
 			}
+		}
+	})
+}
+
+// enterLater starts Enter, lets it wait for a second, and returns a channel for its error.
+func enterLater(ctx context.Context, cfg line.Config) <-chan error {
+	done := make(chan error, 1)
+	go func() { _, err := line.Enter(ctx, cfg); done <- err }()
+	<-time.After(time.Second)
+	return done
+}
+
+func TestACallGetsASharedKeyAfterAnotherGaveUp(t *testing.T) {
+	for quitter := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			c := membertest.Open(t).Client(t)
+			holder := must(line.Enter(t.Context(), line.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
+			s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
+			cfg := line.Config{Session: s, Prefix: "job/", Shared: true, Borrowed: true}
+			contexts := []context.Context{t.Context(), t.Context()}
+			ctx, cancel := context.WithCancel(t.Context())
+			contexts[quitter] = ctx
+			calls := []<-chan error{enterLater(line.WithParking(contexts[0]), cfg), enterLater(line.WithParking(contexts[1]), cfg)}
+			for _, kv := range must(c.Get(t.Context(), "job/", sdk.WithPrefix()))(t).KVs {
+				if kv.Key != holder.Key && kv.Lease != s.Lease() {
+					t.Errorf("the waiting key has lease %x; want the caller's", kv.Lease)
+				}
+			}
+			cancel()
+			<-calls[quitter]
+			if err := errors.Join(holder.Leave(t.Context()), <-calls[1-quitter]); err != nil || countKeys(t, c, "job") != 1 {
+				t.Errorf("call %d gave up: the other got %v, or holds no key", quitter, err)
+			}
+		})
+	}
+}
+
+func TestALateWithdrawalSparesAnAdoptedKey(t *testing.T) {
+	// Without Borrowed, a call adopts the key as older members and etcd's clients do.
+	for _, borrowed := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			m := membertest.Open(t)
+			c := m.Client(t)
+			isolated, outage := openWithOutages(t, m)
+			holder := must(line.Enter(t.Context(), line.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
+			s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
+			remote := must(sdk.NewSession(t.Context(), isolated, sdk.WithSessionLease(s.Lease())))(t)
+			defer remote.Orphan()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			enterLater(ctx, line.Config{Session: remote, Prefix: "job/", Shared: true, Borrowed: true})
+			go outage()
+			retry := enterLater(t.Context(), line.Config{Session: s, Prefix: "job/", Shared: true, Borrowed: borrowed})
+			if err := errors.Join(holder.Leave(t.Context()), <-retry); err != nil {
+				t.Fatal(err)
+			}
+			<-time.After(2 * time.Minute)
+			if countKeys(t, c, "job") != 1 {
+				t.Errorf("borrowed=%v: the holder's key was deleted", borrowed)
+			}
+		})
+	}
+}
+
+func TestObserversReportTheSessionLeaseOfAParkedKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		c, dying := m.Client(t), m.Client(t)
+		holder := must(line.Enter(t.Context(), line.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
+		s := must(sdk.NewSession(t.Context(), dying, sdk.WithTTL(time.Hour)))(t)
+		defer s.Orphan()
+		waiter := enterLater(line.WithParking(t.Context()), line.Config{Session: s, Prefix: "job/"})
+		dying.Close() // the key stays parked
+		<-waiter
+		if err := holder.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if l, _, err := election.NewObserver(c, "job").Leader(t.Context()); err != nil || l.Lease != s.Lease() {
+			t.Errorf("got %+v, %v; want lease %d", l, err, s.Lease())
 		}
 	})
 }

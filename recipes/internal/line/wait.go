@@ -34,8 +34,7 @@ func (p *Place) wait(ctx context.Context) error {
 		if err := CheckLeased(ahead); err != nil && p.cfg.Strict {
 			return err
 		}
-		// Once ahead is gone, another call may hold a shared key, which must then stay on its lease.
-		if err := p.Park(ctx, sdk.CmpCreate(ahead.Key, "=", ahead.CreateRevision)); err != nil {
+		if err := p.Park(ctx); err != nil {
 			return err
 		}
 		if err := AwaitRelease(ctx, p.cfg.Session.Client(), ahead, r.Header.Revision); err != nil {

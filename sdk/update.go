@@ -9,6 +9,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"google.golang.org/grpc/codes"
 )
 
 // Update reads keys at one revision, lets change edit their values, and writes the result in one
@@ -48,6 +50,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		switch {
 		case ctx.Err() != nil && u.rev != 0 && !errors.Is(again.reason, errConflict):
 			last = &notApplied{ctx.Err()} // the cluster has just answered the read
+		case ctx.Err() != nil && last == nil && canceledInFlight(again.reason):
+			last = &notApplied{ctx.Err()}
 		case ctx.Err() == nil || u.rev != 0 || last == nil:
 			last = again
 		}
@@ -57,6 +61,12 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 			return 0, last.giveUp(ctx)
 		}
 	}
+}
+
+// canceledInFlight reports whether a call was canceled while it waited for a member's response.
+func canceledInFlight(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && (e.Endpoint != "" && e.Status.Code() == codes.Canceled || slices.ContainsFunc(e.kinds, canceledInFlight))
 }
 
 var errConflict = errors.New("the keys were changed concurrently")

@@ -34,6 +34,7 @@ type agent struct {
 
 	history      historyid.ID // in which the lease was granted
 	inherited    bool         // the lease comes from the lease file
+	rebooted     bool         // the lease was reclaimed after a reboot
 	leaseChecked bool         // the lease was renewed in this pass after a denial
 	former       formerLease
 	shared       int64 // a lease that was left to a clone, for as long as it lives

@@ -18,6 +18,10 @@ type wish struct {
 	// checks have not decided. A record that is already there stays as it is.
 	pending bool
 	failed  bool // its checks have decided that it fails
+	// undecided is set for an adopted instance whose checks have not decided.
+	undecided bool
+	// unreported and probing are set while a ttl check or a probed check has no result.
+	unreported, probing bool
 }
 
 // same reports whether two wishes have the same record and the same statuses.
@@ -67,6 +71,7 @@ func desire(
 			t.opened = true
 		default:
 			v := judge(&d, states, t, now)
+			w.unreported, w.probing = v.unreported, v.probing
 			if t.apply(&w, v, adopted[ref], now); v.lapsed {
 				continue
 			}
@@ -82,6 +87,8 @@ type verdict struct {
 	failing, output string // the first check that doesn't pass, and the first line of its output
 	decided         bool   // the status rests on results: all checks have decided, or one has failed
 	lapsed          bool
+	unreported      bool // a ttl check has not decided
+	probing         bool // a probed check has not decided
 }
 
 func judge(d *definition, states map[probe.Key]probe.State, t *tally, now time.Time) verdict {
@@ -95,6 +102,11 @@ func judge(d *definition, states map[probe.Key]probe.State, t *tally, now time.T
 		st.Status = cmp.Or(st.Status, discovery.StatusCritical)
 		v.health.Checks[id], v.health.Status = st.Status, discovery.Worst(v.health.Status, st.Status)
 		all, failed = all && st.Decided, failed || st.Decided && !st.Status.Serving()
+		if d.checks[id].Kind == discovery.CheckTTL {
+			v.unreported = v.unreported || !st.Decided
+		} else {
+			v.probing = v.probing || !st.Decided
+		}
 		v.lapsed = v.lapsed || d.lapsed(st, now)
 		if st.Status != discovery.StatusPassing && v.failing == "" {
 			v.failing = id
@@ -112,7 +124,8 @@ func (t *tally) apply(w *wish, v verdict, adopted bool, now time.Time) {
 	t.assumed = t.assumed || h.Status.Serving()
 	t.opened = t.opened || v.decided && (t.assumed || adopted)
 	open := t.opened || t.assumed || adopted
-	w.pending = !t.opened && adopted && w.instance.State != discovery.StateDraining
+	w.undecided = !t.opened && adopted
+	w.pending = w.undecided && w.instance.State != discovery.StateDraining
 	w.failed = v.decided && !h.Status.Serving()
 	if !open {
 		w.instance.State = discovery.StateStarting // also while draining: it never got traffic
@@ -128,6 +141,18 @@ func (t *tally) apply(w *wish, v verdict, adopted bool, now time.Time) {
 	}
 	h.Reason, h.SinceUnixMS, h.Transitions = probe.Clip(reason, discovery.MaxReason), t.since.UnixMilli(), t.transitions
 	w.health = &h
+}
+
+// overAdopted returns what to store in place of the adopted record h while the checks of w have not
+// decided. A ttl check may take hours to do so, and neither a reboot nor a drain waits for that.
+func (w wish) overAdopted(h held, rebooted bool) wish {
+	switch {
+	case rebooted && w.unreported:
+		w.pending = false // the stored health rests on a report from before the reboot
+	case w.instance.State == discovery.StateDraining, h.state == discovery.StateDraining && !w.probing:
+		w.pending, w.health = false, cmp.Or(h.health, w.health)
+	}
+	return w
 }
 
 // waitsFor tells everybody why an instance is not in traffic yet.

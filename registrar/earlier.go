@@ -47,7 +47,7 @@ func (a *agent) reclaim(ctx context.Context, wishes map[discovery.Ref]wish) erro
 		local := rec.Instance.Addr == addr || slices.ContainsFunc(rec.Instance.Endpoints, func(e discovery.Endpoint) bool { return e.Addr == addr })
 		if w := wishes[ref]; ok && local && (rec.Lease == m.id() || m.id() == 0 && samePlace(&rec.Instance, &w.instance)) {
 			a.logger.Info("reclaimed the previous process's lease", "lease", rec.Lease)
-			a.file.doubtful = nil
+			a.file.doubtful, a.rebooted = nil, m.Host != ""
 			a.remember(memory{Lease: hex(rec.Lease), History: m.History, Stranded: m.Stranded})
 			return nil
 		}

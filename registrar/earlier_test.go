@@ -30,7 +30,7 @@ func TestFailureOrDrainEndsTheEarlierRecord(t *testing.T) {
 		event                    func(t *testing.T, file string)
 		started, failed, drained string
 	}{
-		"reboot": {reboot, shown("web PASSING"), shown("web CRITICAL"), shown("web DRAINING")},
+		"reboot": {reboot, shown("web CRITICAL"), shown("web CRITICAL"), shown("web DRAINING")},
 		"damaged file": {
 			func(t *testing.T, file string) { noError(t, os.WriteFile(file, nil, 0o600)) },
 			shown("web PASSING"), shown("web CRITICAL"), shown("web DRAINING"),
@@ -205,5 +205,41 @@ func TestBatchMovesAnInstanceBetweenSources(t *testing.T) {
 		set(t, r, "b", silentWeb)
 		done()
 		throughout(t, s.fake, shown("web PASSING"), time.Second)
+	})
+}
+
+func TestReclaimedInstanceWaitsForAReportAfterAReboot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, silentWeb)
+		reportTo(t, r, "web", discovery.StatusPassing)
+		eventually(t, s.fake, shown("web PASSING"), time.Second)
+		r.Abandon()
+		noError(t, os.Remove(file+reportsSuffix))
+		reboot(t, file)
+		r = s.open(t, file, silentWeb)
+		throughout(t, s.fake, shown("web CRITICAL"), time.Second)
+		if status := r.Status(); status.Ready || len(status.Pending) != 1 {
+			t.Errorf("got %+v, want one pending instance", status)
+		}
+		reportTo(t, r, "web", discovery.StatusPassing)
+		eventually(t, s.fake, shown("web PASSING"), time.Second)
+	})
+}
+
+func TestUndrainRestoresAnAdoptedInstanceWithoutAReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, file := newStrictStore(), leasePath(t)
+		r := s.open(t, file, silentWeb)
+		reportTo(t, r, "web", discovery.StatusPassing)
+		eventually(t, s.fake, shown("web PASSING"), time.Second)
+		r.Abandon()
+		noError(t, os.Remove(file+reportsSuffix)) // earlier releases wrote none
+		r = s.open(t, file, silentWeb)
+		noError(t, r.Drain(t.Context()))
+		eventually(t, s.fake, shown("web DRAINING"), 0)
+		r.Undrain()
+		throughout(t, s.fake, shown("web PASSING"), time.Second)
+		eventually(t, s.fake, shown("web CRITICAL"), time.Hour)
 	})
 }

@@ -252,6 +252,9 @@ func (r *Registrar) wishes(draining bool) map[discovery.Ref]wish {
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
 	out := desire(defs, states, a.adopted, a.tallies, draining, a.epoch, time.Now())
 	for ref, h := range a.stored {
+		if w := out[ref]; w.undecided {
+			out[ref] = w.overAdopted(h, a.rebooted)
+		}
 		if _, defined := defs[ref]; defined || !r.awaits(h.source) && r.defining.batches == 0 {
 			continue
 		}

@@ -78,7 +78,9 @@ func (r *Registrar) publish(drained bool, rerr error) {
 		}
 		h, ok := a.stored[ref]
 		offered, refused := a.refused[ref]
-		if !ok && !refused && a.rejected[ref] == nil || h.state == discovery.StateStarting || offered == discovery.StateStarting {
+		t := a.tallies[ref]
+		unreported := a.rebooted && t != nil && !t.opened && h.health != nil && !h.health.Status.Serving()
+		if !ok && !refused && a.rejected[ref] == nil || unreported || h.state == discovery.StateStarting || offered == discovery.StateStarting {
 			s.Pending = append(s.Pending, ref.String())
 		}
 		ready = ready && ok && (len(d.checks) == 0 || h.health != nil && h.health.Status.Serving())

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -33,7 +35,7 @@ type Dir struct {
 	path  string
 	reg   *registrar.Registrar
 	log   *slog.Logger
-	state statefile.Table[serviceFile]
+	state statefile.Table[serviceFile] // by file name: the folder's path may be spelled differently
 
 	mu struct { // held while the folder is read
 		sync.Mutex
@@ -52,14 +54,15 @@ func OpenDir(path string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 // file owns each instance, so that a restart changes neither.
 func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{Path: stateFile, Field: "files", Version: 1}}
-	d.mu.good = d.state.Load(log)
+	saved := d.state.Load(log)
+	d.mu.good = make(map[string]serviceFile, len(saved))
 	state, err := rootcmd.ReadFile(stateFile)
 	trusted := err == nil && state.Untrusted == nil
-	for name, file := range d.mu.good {
+	for name, file := range saved {
 		if file.Trusted = file.Trusted && trusted; file.parse(name) != nil {
 			file.services, file.checks = nil, nil
 		}
-		d.mu.good[name] = file
+		d.mu.good[filepath.Join(path, filepath.Base(name))] = file
 	}
 	d.Reload()
 	return d
@@ -69,7 +72,7 @@ func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logge
 func (d *Dir) Run(ctx context.Context) error {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
-	var last, read string
+	var last, read, readRivals string
 	var readAt time.Time
 	for {
 		select {
@@ -78,20 +81,47 @@ func (d *Dir) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 		_, stamp, _ := listFiles(d.path) // Reload reports the error
-		if stamp == last && (stamp != read || time.Since(readAt) > rereadEvery) {
+		rivals := d.rivals()
+		if stamp == last && (stamp != read || rivals != readRivals || time.Since(readAt) > rereadEvery) {
 			d.Reload()
-			read, readAt = stamp, time.Now()
+			read, readRivals, readAt = stamp, rivals, time.Now()
 		}
 		last = stamp
 	}
 }
 
-// Check reports the mistakes in the folder's files, and changes nothing.
+// rivals returns a stamp of the instances of the sources that files have yielded to.
+func (d *Dir) rivals() string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	awaited := map[string]bool{}
+	for _, file := range d.mu.good {
+		if file.YieldedTo != "" {
+			awaited[file.YieldedTo] = d.reg.Awaits(file.YieldedTo)
+		}
+	}
+	if len(awaited) == 0 {
+		return ""
+	}
+	var refs []discovery.Ref
+	for _, s := range d.reg.Services() {
+		if _, ok := awaited[s.Instance.Source]; ok {
+			refs = append(refs, s.Instance.Ref())
+		}
+	}
+	return fmt.Sprint(awaited, refs)
+}
+
+// Check reports the mistakes in the folder's files, and changes nothing. It joins the errors. That
+// of a file without a last good version is an [fs.PathError] whose Op is "load".
 func (d *Dir) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	files, errs := d.readLocked()
 	if files != nil {
+		for i, path := range files.neverGood {
+			errs[i] = &fs.PathError{Op: "load", Path: path, Err: errors.Unwrap(errs[i])}
+		}
 		_, more := d.merge(files)
 		errs = append(errs, more...)
 	}
@@ -116,7 +146,11 @@ func (d *Dir) Reload() {
 		}
 	}
 	if d.mu.unsaved {
-		err := d.state.Save(d.mu.good)
+		byName := make(map[string]serviceFile, len(d.mu.good))
+		for path, file := range d.mu.good {
+			byName[filepath.Base(path)] = file
+		}
+		err := d.state.Save(byName)
 		if d.mu.unsaved = err != nil; err != nil {
 			errs = append(errs, fmt.Errorf("a restart will forget the last good version of each file: %w: make room on the disk", err))
 		}
@@ -145,6 +179,8 @@ type folder struct {
 	unloaded map[string]string
 	// refused has the service IDs of the versions that are not applied.
 	refused map[string]bool
+	// neverGood has the refused files without a last good version, by the index of their error.
+	neverGood map[int]string
 }
 
 // readLocked returns the last good version of each file, or nil if the folder can't be read.
@@ -153,18 +189,20 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 	if err != nil {
 		return nil, []error{err}
 	}
-	files = &folder{good: map[string]serviceFile{}, unloaded: map[string]string{}, refused: map[string]bool{}}
+	files = &folder{good: map[string]serviceFile{}, unloaded: map[string]string{}, refused: map[string]bool{}, neverGood: map[int]string{}}
+	unapplied := map[string]serviceFile{}
 	keepPrevious := func(path string, file serviceFile, err error) {
 		for _, s := range file.services {
 			files.refused[consulID(s)] = true
 		}
 		previous := d.mu.good[path]
 		previous.YieldedTo = file.YieldedTo
+		if len(previous.Data) == 0 {
+			files.neverGood[len(errs)] = path
+		}
 		files.good[path], errs = previous, append(errs, fmt.Errorf("%s: %w", path, err))
-		for _, id := range consuljson.CheckedServices(file.Data) {
-			if !previous.defines(id) && !slices.ContainsFunc(previous.checks, func(c consuljson.ExternalCheck) bool { return c.ServiceID == id }) {
-				files.unloaded[id] = path
-			}
+		if _, again := unapplied[path]; !again {
+			unapplied[path] = file
 		}
 	}
 	for _, path := range paths {
@@ -189,9 +227,20 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 	withChecks := slices.DeleteFunc(slices.Clone(paths), func(path string) bool { return len(files.good[path].checks) == 0 })
 	for _, path := range paths {
 		for _, s := range files.good[path].services {
-			if culprit, err := d.vetChecksLocked(files, s, path, withChecks); err != nil {
-				keepPrevious(culprit, files.good[culprit], err)
+			for { // each round reverts one changed file
+				culprit, err := d.vetChecksLocked(files, s, path, withChecks)
+				if err != nil {
+					keepPrevious(culprit, files.good[culprit], err)
+				}
+				if err == nil || culprit == path {
+					break
+				}
 			}
+		}
+	}
+	for _, path := range paths {
+		if file, ok := unapplied[path]; ok {
+			files.noteUnloaded(path, file)
 		}
 	}
 	return files, errs
@@ -234,18 +283,20 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	if err := file.parse(path); err != nil {
 		return file, err
 	}
+	var duplicate error // any other mistake comes first, because a reload may end a duplicate
 	for _, s := range file.services {
 		switch ref, err := d.reg.Vet(DirName, s); {
 		case errors.Is(err, registrar.ErrForbidden):
 			return file, fmt.Errorf("%w (%w)", err, read.Untrusted)
 		case errors.Is(err, registrar.ErrDuplicate):
-			file.YieldedTo = d.sourceOf(ref)
-			return file, err
+			if duplicate == nil {
+				file.YieldedTo, duplicate = d.sourceOf(ref), err
+			}
 		case err != nil:
 			return file, err
 		}
 	}
-	return file, nil
+	return file, duplicate
 }
 
 // sourceOf returns the source that defines an instance, or "" for the configuration, which is known

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/internal/consuljson"
 )
 
 // maxServices is the most that Registrar.Set accepts from one source.
@@ -22,6 +25,38 @@ func (f *serviceFile) defines(id string) bool {
 func (f *folder) defines(id string) bool {
 	for _, file := range f.good {
 		if file.defines(id) {
+			return true
+		}
+	}
+	return false
+}
+
+// noteUnloaded records the services that lack a check because a version of a file was refused.
+func (f *folder) noteUnloaded(path string, refused serviceFile) {
+	if ext := strings.ToLower(filepath.Ext(path)); ext != ".json" && ext != ".hcl" {
+		return // only Consul's formats have service_id
+	}
+	previous := f.good[path]
+	for _, id := range consuljson.CheckedServices(refused.Data) {
+		forService := func(c consuljson.ExternalCheck) bool { return c.ServiceID == id }
+		if previous.defines(id) || slices.ContainsFunc(previous.checks, forService) {
+			continue
+		}
+		missing := func(c consuljson.ExternalCheck) bool { return forService(c) && !f.supplies(c) }
+		if !slices.ContainsFunc(refused.checks, forService) || slices.ContainsFunc(refused.checks, missing) {
+			f.unloaded[id] = path
+		}
+	}
+}
+
+// supplies reports whether a good file has a check with the ID and the service of c.
+func (f *folder) supplies(c consuljson.ExternalCheck) bool {
+	sameID := func(other registrar.CheckConfig) bool { return other.ID != "" && other.ID == c.Check.ID }
+	for _, file := range f.good {
+		if slices.ContainsFunc(file.checks, func(o consuljson.ExternalCheck) bool { return o.ServiceID == c.ServiceID && sameID(o.Check) }) ||
+			slices.ContainsFunc(file.services, func(s registrar.ServiceConfig) bool {
+				return consulID(s) == c.ServiceID && slices.ContainsFunc(s.Checks, sameID)
+			}) {
 			return true
 		}
 	}

@@ -251,3 +251,62 @@ func TestRestartGivesAFileTheInstanceThatLeftTheConfiguration(t *testing.T) {
 		h.has("web:2/0", "")
 	})
 }
+
+func TestCopiesOfACheckFileHoldNothingBack(t *testing.T) {
+	onHost(t, func(h *host) {
+		const check = `{"check": {"id": "up", "service_id": "web", "tcp": "localhost:1"}}`
+		h.write("web.json", `{"service": {"name": "web", "port": 1}}`)
+		h.write("c.json", check)
+		h.write("a.json", check)
+		h.keeps("web:1/1", "a.json")
+		h.write("d.json", check)
+		h.keeps("web:1/1", "d.json")
+		h.write("e.json", `{"check": {"id": "other", "service_id": "web", "http": "no url"}}`)
+		h.keeps("", "held back")
+	})
+}
+
+func TestServiceIDOutsideACheckHoldsNothingBack(t *testing.T) {
+	onHost(t, func(h *host) {
+		h.write("web.json", `{"service": {"name": "web", "port": 1}}`)
+		for _, c := range []struct{ name, text, want string }{
+			{"x.yaml", `{name: x, prots: 1, service_id: "web"}`, "web:1/0"},
+			{"x.json", `{"service": {"name": "x", "port": "", "Meta": {"a": "}", "service_id": "web"}}}`, "web:1/0"},
+			{"x.hcl", `service { meta = { service_id = "web" } }`, "web:1/0"},
+			{"x.hcl", "# service_id = \"web\"\na = 1 // service_id = \"web\"\n/*\nservice_id = \"web\" */", "web:1/0"},
+			{"x.hcl", `check { http = "http://a/ #b" header { a = ["b"] } service_id = "web" }`, ""},
+			{"x.json", `{"check": {"name": "up, "http": "http://a", "service_id": "web"}}`, ""},
+		} {
+			h.write(c.name, c.text)
+			h.has(c.want, c.name)
+			h.write(c.name, "")
+		}
+	})
+}
+
+func TestRestartWithAnotherPathToTheFolderKeepsItsState(t *testing.T) {
+	onHost(t, func(h *host) {
+		h.write("db.yaml", "{name: db, ports: {http: 1}}")
+		h.write("web.yaml", "{name: web, ports: {http: 2}}")
+		h.write("a.yaml", "{name: web, ports: {http: 3}}")
+		h.write("db.yaml", "nme: db")
+		moved := filepath.Join(h.TempDir(), "moved")
+		h.must(os.Rename(h.files, moved))
+		h.files = moved
+		h.keeps("db:1/0 web:2/0", "nme")
+	})
+}
+
+func TestFileTakesOverSoonAfterTheAPIRegistrationIsDeleted(t *testing.T) {
+	onHost(t, func(h *host) {
+		ctx, cancel := context.WithCancel(h.Context())
+		defer cancel()
+		go h.dir.Run(ctx)
+		h.request(200, "PUT", "web", `{"ports": {"http": 1}}`)
+		h.write("web.yaml", "{name: web, ports: {http: 2}}")
+		<-time.After(5 * pollEvery)
+		h.request(204, "DELETE", "web", "")
+		<-time.After(2 * pollEvery)
+		h.has("web:2/0", "")
+	})
+}

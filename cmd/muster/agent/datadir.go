@@ -81,5 +81,13 @@ func (p *diskProbe) status() partStatus {
 	if err != nil {
 		s.addProblem(false, "state cannot be saved, so a restart would use old files or none: %v: free some space or correct the permissions", err)
 	}
+	entries, _ := os.ReadDir(p.dir) // the probe reports an unusable directory
+	for _, e := range entries {
+		// A regular file was set aside for its contents, and its owner reports it.
+		if name, _, ok := strings.Cut(e.Name(), ".unusable"); ok && (!e.Type().IsRegular() || name == controlSocket) {
+			s.addProblem(false, "%s had the wrong file type and was set aside, so any state in it is lost: delete %s to clear this message",
+				name, filepath.Join(p.dir, e.Name()))
+		}
+	}
 	return s
 }

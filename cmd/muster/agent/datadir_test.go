@@ -105,3 +105,12 @@ func TestAForbiddenPrefixIsNamedAndBlocksNoOther(t *testing.T) {
 	f.grant("host", authpb.Permission_READ, "secret/")
 	f.awaitNoProblem("etcd")
 }
+
+func TestStatusReportsAStateFileOfTheWrongType(t *testing.T) {
+	f := newFixture(t)
+	f.ok(os.MkdirAll(f.path("data/api-services.json"), 0o700))
+	f.start("")
+	f.awaitProblem("data-dir", "api-services.json.unusable")
+	f.ok(os.Remove(f.path("data/api-services.json.unusable")))
+	f.awaitNoProblem("data-dir")
+}

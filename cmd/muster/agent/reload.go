@@ -3,7 +3,11 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/discovery"
 )
 
 // reloadPart names the status entry of a failed reload.
@@ -42,6 +46,9 @@ func (a *agent) reload(next *config) error {
 	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
 		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
 	}
+	if err := a.checkRemovals(next); err != nil {
+		return err
+	}
 	renew, err := a.reloadCredentials()
 	if err != nil {
 		return err
@@ -65,5 +72,41 @@ func (a *agent) reload(next *config) error {
 		apply()
 	}
 	a.cfg.level.Set(next.level.Level())
+	return nil
+}
+
+// checkRemovals refuses to remove a service from the configuration while it may be moving to a file
+// of the services folder that cannot be loaded.
+func (a *agent) checkRemovals(next *config) error {
+	var dir *dirPart
+	var services *registrarPart
+	for i, p := range a.cfg.parts {
+		switch p := p.(type) {
+		case *dirPart:
+			dir = p
+		case *registrarPart:
+			services = next.parts[i].(*registrarPart)
+		}
+	}
+	if dir == nil || dir.dir == nil || services == nil {
+		return nil
+	}
+	kept := map[discovery.Ref]bool{}
+	for _, s := range services.cfg.Services {
+		ref, _ := a.registrar.Vet("", s) // only the name is needed
+		kept[ref] = true
+	}
+	for _, s := range a.registrar.Config().Services {
+		ref, _ := a.registrar.Vet("", s)
+		if kept[ref] {
+			continue
+		}
+		for _, bad := range neverLoaded(dir.dir.Check()) {
+			if !slices.ContainsFunc(dir.knownBad, func(known *fs.PathError) bool { return known.Path == bad.Path }) {
+				return fmt.Errorf("%s would be removed while a new file of --services-dir has a mistake: correct or remove that file: %w", ref, bad)
+			}
+		}
+		break
+	}
 	return nil
 }

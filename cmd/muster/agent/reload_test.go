@@ -115,6 +115,7 @@ func TestAReloadMovesAServiceToTheFolderDespiteABadFile(t *testing.T) {
 	const web = "services: [{name: web, ports: {http: 80}, checks: [{ttl: 1h}]}]\n"
 	f, dir := newFixture(t), t.TempDir()
 	setting := "services-dir: '" + dir + "'\n"
+	f.ok(os.WriteFile(filepath.Join(dir, "bad.yaml"), []byte("prots: 1"), 0o600))
 	f.start(setting + web)
 	r := f.agent.registrar
 	for key := range r.Checks() {
@@ -122,15 +123,29 @@ func TestAReloadMovesAServiceToTheFolderDespiteABadFile(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for name, text := range map[string]string{"web.yaml": web, "bad.yaml": "prots: 1"} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	f.ok(os.WriteFile(filepath.Join(dir, "web.yaml"), []byte(web), 0o600))
 	f.configure(setting + "services: []\n")
 	f.wantFailure("only in part", "reload")
 	f.awaitProblem(reloadPart, "bad.yaml")
 	if s := r.Services(); len(s) != 1 || s[0].Source != source.DirName || s[0].Status() != discovery.StatusPassing {
 		t.Fatalf("got %+v, want a passing service from the folder", s)
 	}
+}
+
+func TestAReloadDoesNotMoveAServiceToAFileWithAMistake(t *testing.T) {
+	const web = "services: [{name: web, ports: {http: 80}}]\n"
+	f, dir := newFixture(t), t.TempDir()
+	setting, file := "services-dir: '"+dir+"'\n", filepath.Join(dir, "web.yaml")
+	f.start(setting + web)
+	f.configure(setting + "services: []\n")
+	for _, text := range []string{"{name: web, prots: {http: 80}}", "services: [{name: web}, {name: db, checks: [{tcp: nosuch}]}]"} {
+		f.ok(os.WriteFile(file, []byte(text), 0o600))
+		f.awaitProblem(source.DirName, "web.yaml")
+		f.wantFailure("would be removed", "reload")
+		if s := f.agent.registrar.Services(); len(s) != 1 {
+			t.Fatalf("%s: got %+v, want the service to stay", text, s)
+		}
+	}
+	f.ok(os.WriteFile(file, []byte(web), 0o600))
+	f.done(f.command("reload"))
 }

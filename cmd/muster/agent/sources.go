@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 	"strings"
@@ -85,6 +86,22 @@ type dirPart struct {
 	path  string
 	dir   *source.Dir
 	agent *agent
+	// knownBad has the files that had never loaded at the start or at the last applied reload.
+	knownBad []*fs.PathError
+}
+
+// neverLoaded returns, from an error of Dir.Check, the files without a last good version.
+func neverLoaded(err error) (files []*fs.PathError) {
+	var joined interface{ Unwrap() []error }
+	if !errors.As(err, &joined) {
+		return nil
+	}
+	for _, err := range joined.Unwrap() {
+		if file, ok := errors.AsType[*fs.PathError](err); ok && file.Op == "load" {
+			files = append(files, file)
+		}
+	}
+	return files
 }
 
 func (p *dirPart) declare(s *schema) {
@@ -104,6 +121,7 @@ func (p *dirPart) start(ctx context.Context, a *agent) error {
 	}
 	p.agent = a
 	p.dir = source.ResumeDir(p.path, a.cfg.path("services-dir.json"), a.registrar, a.log)
+	p.knownBad = neverLoaded(p.dir.Check())
 	// The second reading takes over the instances that the later sources no longer claim.
 	a.serving = append(a.serving, p.dir.Reload, a.registrar.Batch())
 	a.spawn(ctx, p.dir.Run)
@@ -117,7 +135,8 @@ func (p *dirPart) reload(part) (func(), error) {
 	}
 	return func() {
 		p.dir.Reload()
-		if err := p.dir.Check(); err != nil {
+		err := p.dir.Check()
+		if p.knownBad = neverLoaded(err); err != nil {
 			p.agent.notApplied(fmt.Errorf("--services-dir: %w", err))
 		}
 	}, nil

@@ -65,12 +65,20 @@ func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) 
 	return out, external, nil
 }
 
+const quoted = `"(?:[^"\\\n]|\\.)*"`
+
+// freeText matches a block of metadata or headers, or a comment. It also matches any other string,
+// as its first group, so that nothing inside one is taken for a comment.
+var freeText = regexp.MustCompile(`(?im)"?\b(?:meta|node_meta|header)"?\s*[:=]?\s*\{(?:` + quoted + `|[^{}"])*\}` +
+	`|(?:^|\s)(?:#|//).*|(?s:/\*.*?\*/)|(` + quoted + `)`)
+
 // CheckedServices returns the service IDs that the checks of a file name. It also works on HCL and
-// on invalid JSON.
+// on invalid JSON. It skips comments and metadata.
 func CheckedServices(data []byte) (ids []string) {
 	if text, err := textfile.Unmark(data); err == nil {
 		data = text
 	}
+	data = freeText.ReplaceAll(data, []byte("$1"))
 	for _, match := range regexp.MustCompile(`(?i)\bservice_?id"?\s*[:=]\s*"([^"]+)"`).FindAllSubmatch(data, -1) {
 		ids = append(ids, string(match[1]))
 	}

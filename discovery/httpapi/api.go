@@ -72,6 +72,7 @@ type API struct {
 	cfg     Config
 	hub     hub
 	openapi []byte
+	issued  issuedIDs
 }
 
 // New makes an API.

@@ -32,7 +32,7 @@
 //
 // # Streams
 //
-// A stream begins with a snapshot and goes on with changes. An event ID names a revision and its history (position.go).
+// A stream begins with a snapshot and goes on with changes. An event ID is a revision, with its history on request (position.go).
 // A client that resumes at any member gets the changes since, or a snapshot marked reset if they cannot be determined.
 // A service wakes only its own watchers. A slow one gets the difference to what it has, whatever happened in between:
 // nothing queues up.

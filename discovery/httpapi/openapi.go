@@ -32,7 +32,7 @@ func document(rs []route) []byte {
 		}
 		if r.streams {
 			params = append(params, object{
-				"name": "Last-Event-ID", "in": "header", "description": "The id of the last event seen: the stream goes on after it.", "schema": param{kind: text}.schema(),
+				"name": "Last-Event-ID", "in": "header", "description": "The id of the last event seen: the stream goes on after it.", "schema": param{kind: revision}.schema(),
 			})
 		}
 		if params != nil {
@@ -51,7 +51,7 @@ func document(rs []route) []byte {
 				schemas.Of(reflect.TypeOf(event))
 			}
 			content["text/event-stream"] = object{"schema": object{
-				"type": "string", "description": "Events named snapshot, change and bookmark with a Service, a Change and a Bookmark as data; their ids are opaque.",
+				"type": "string", "description": "Events named snapshot, change and bookmark with a Service, a Change and a Bookmark as data; their ids are revisions.",
 			}}
 		}
 		if len(content) == 0 {

@@ -4,12 +4,13 @@ import (
 	"hash/fnv"
 	"net/http"
 	"strconv"
+	"sync"
 )
 
 // position is a revision in one history of the store. Event IDs and ETags are made of it.
 //
-// Clients rely on event IDs being integers, so the history is packed into a range that revisions
-// never reach and that stays below 10^14:
+// Event IDs are plain revisions unless the client asks for history_ids. They are integers either
+// way: the history is packed into a range that revisions never reach and that stays below 10^14:
 //
 //	95 01234 00000042 = taggedBase + 1234*tagUnit + 42: revision 42 of the history with tag 1234
 //
@@ -80,4 +81,29 @@ func (a *API) storeHistory() historyTag {
 		return hashHistory(c.History())
 	}
 	return 0
+}
+
+// issuedIDs remembers how far plain event IDs went in earlier histories. An agent outlives a new
+// bootstrap, so it can tell which IDs may belong to the lost history.
+type issuedIDs struct {
+	mu      sync.Mutex
+	latest  position // the highest ID in the newest history
+	earlier int64    // the highest ID in all histories before it
+}
+
+// add records that p was sent as a plain revision.
+func (i *issuedIDs) add(p position) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.latest.conflicts(p.history) {
+		i.earlier, i.latest.rev = max(i.earlier, i.latest.rev), 0
+	}
+	i.latest = position{max(i.latest.rev, p.rev), p.history}
+}
+
+// ambiguous reports whether the revision of p may have been sent in a history other than p's.
+func (i *issuedIDs) ambiguous(p position) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return p.rev <= i.earlier || i.latest.conflicts(p.history) && p.rev <= i.latest.rev
 }

@@ -42,6 +42,7 @@ func routes() []route {
 		{name: "status", doc: "Left out: those that get traffic. any: all. Or one of the statuses; if repeated, any of them.", many: true},
 	}
 	resumed := param{name: "rev", doc: "For a stream: the id of the last event seen, where the header Last-Event-ID can't be set.", kind: revision}
+	historyIDs := param{name: "history_ids", doc: "For a stream, true: event ids also name the cluster's history, so that a resumed stream notices a new bootstrap."}
 	several := param{name: "service", doc: "A service's name; repeated for several.", many: true, required: true}
 	whoAndWhy := []param{{name: "by", doc: "Who decides; the address that asks if left out."}, {name: "reason", doc: "Why."}}
 	return []route{
@@ -51,11 +52,11 @@ func routes() []route {
 		},
 		{
 			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look a service up, or follow it with Accept: text/event-stream",
-			query: append(chosen[:len(chosen):len(chosen)], minRev, resumed, workers, dc), answer: Service{}, streams: true, serve: (*API).lookup,
+			query: append(chosen[:len(chosen):len(chosen)], minRev, resumed, workers, dc, historyIDs), answer: Service{}, streams: true, serve: (*API).lookup,
 		},
 		{
 			method: http.MethodGet, path: "/v1/watch", id: "followServices", summary: "Follow several services on one stream",
-			query: append([]param{several, minRev, resumed, workers, dc}, chosen...), streams: true, serve: (*API).watch,
+			query: append([]param{several, minRev, resumed, workers, dc, historyIDs}, chosen...), streams: true, serve: (*API).watch,
 		},
 		{method: http.MethodGet, path: one, id: "findInstance", summary: "Look an instance up", query: []param{minRev, dc}, answer: Instance{}, serve: (*API).get},
 		{method: http.MethodPut, path: one, id: "register", summary: "Register an instance, or replace it", body: Registration{}, answer: Grant{}, serve: (*API).register},

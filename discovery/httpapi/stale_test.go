@@ -206,15 +206,20 @@ func TestIDsOfAnotherHistoryAreNotTakenForThisOnes(t *testing.T) {
 			withRemote(t, []string{"key /x 1", "inst web/old 10.0.0.1:80"}, func(r *remote) {
 				lookup, s := r.open("services/web"), r.open("watch?service=web")
 				id := lastID(r.expect(s, "id:old"))
+				tagged := lastID(r.expect(r.open("watch?service=web&history_ids=true"), "id:old"))
+				if p, err := parsePosition(tagged); id != "3" || err != nil || p.rev != 3 || p.history == 0 {
+					r.Fatalf("the event IDs are %s and %s; want revision 3, alone and with the history", id, tagged)
+				}
 				tag := lookup.Header().Get("ETag")
 				r.expect(r.open("services/web", "If-None-Match", tag), "304 ")
 				r.expect(r.open("watch?service=web", "Last-Event-ID", id), "event: bookmark", "!snapshot")
-				r.expect(r.open("watch?service=web", "Last-Event-ID", "3"), "event: bookmark", "!snapshot")
+				r.expect(r.open("watch?service=web", "Last-Event-ID", tagged), "event: bookmark", "!snapshot")
 
 				r.bootstrap(append(others, "inst web/new 10.0.0.2:80")...)
 				r.expect(s, "reset:true", "id:new")
 				r.expect(r.open("services/web", "If-None-Match", tag), "200 ", "id:new")
 				r.expect(r.open("watch?service=web", "Last-Event-ID", id), "reset:true", "id:new")
+				r.expect(r.open("watch?service=web", "Last-Event-ID", tagged), "reset:true", "id:new")
 				r.blank.Store(true)
 				r.expect(r.open("services/web", "If-None-Match", tag), "200 ", "id:new")
 			})

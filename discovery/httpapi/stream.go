@@ -72,6 +72,8 @@ type follower struct {
 	reset bool // the next snapshot replaces what the client has from an earlier stream
 
 	history historyTag // the hash of the history that rev belongs to, if it is known
+	// tagged is set if the client asked for event IDs that name the history.
+	tagged bool
 	// withheld marks the services whose snapshot is still due, because their result is not loaded.
 	withheld []bool
 	// stale marks the services that the client was last told are stale.
@@ -87,6 +89,9 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	ctx := withDC(a.cfg.Stand(q.Context()), dcOf(q.Context()))
 	s := &follower{api: a, w: w, q: q, names: names, filter: f, least: least, known: make([][]*catalog.InstanceView, len(names))}
 	s.withheld, s.stale = make([]bool, len(names)), make([]bool, len(names))
+	if s.tagged, err = boolParam(q, "history_ids"); err != nil {
+		return err
+	}
 	if err := s.look(ctx); err != nil {
 		return err
 	}
@@ -154,6 +159,9 @@ func (s *follower) resume(ctx context.Context) error {
 		return err
 	}
 	rev, snap := from.rev, s.api.cfg.Source.Snapshot()
+	if s.reset = from.history == 0 && s.api.issued.ambiguous(position{rev, s.api.storeHistory()}); s.reset {
+		return nil
+	}
 	if s.reset = from.conflicts(s.api.storeHistory()) || snap != nil && from.conflicts(hashHistory(snap.History())); s.reset {
 		return nil
 	}
@@ -239,7 +247,11 @@ func (s *follower) position(snap *catalog.Snapshot) position {
 			return position{s.rev, noReplay}
 		}
 	}
-	return position{s.rev, s.history}
+	if s.tagged {
+		return position{s.rev, s.history}
+	}
+	s.api.issued.add(position{s.rev, s.history})
+	return position{rev: s.rev}
 }
 
 // bookmark appends a bookmark if the stream is idle, or if a service has become stale or current

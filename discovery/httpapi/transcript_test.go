@@ -107,7 +107,7 @@ func (d *dialogue) step(step string) (out string) {
 	return usual.Replace(strings.ReplaceAll(out, `"`, ""))
 }
 
-// taggedID matches ETags and event IDs that name the history, which differs from run to run.
+// taggedID matches ETags, and the IDs of incomplete events. They name the history, which varies.
 var taggedID = regexp.MustCompile(`\b9\d{13}`)
 
 var milliseconds = regexp.MustCompile(`(_ms":"?\d+)\d{3}`)

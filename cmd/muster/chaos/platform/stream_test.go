@@ -53,7 +53,15 @@ func openStream(ctx context.Context, client *http.Client, url, lastID string) (*
 	if lastID != "" {
 		req.Header.Set("Last-Event-ID", lastID)
 	}
-	resp, err := client.Do(req)
+	withHistory := req.Clone(ctx)
+	query := req.URL.Query()
+	query.Set("history_ids", "true")
+	withHistory.URL.RawQuery = query.Encode()
+	resp, err := client.Do(withHistory)
+	if err == nil && resp.StatusCode == http.StatusBadRequest { // the last release lacks the parameter
+		_ = resp.Body.Close()
+		resp, err = client.Do(req)
+	}
 	if err == nil && resp.StatusCode != http.StatusOK {
 		_ = resp.Body.Close()
 		return nil, fmt.Errorf("status %d", resp.StatusCode)

@@ -67,7 +67,7 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	c.mu.items, c.mu.seats.taken = map[claimID]*Item{}, map[string]chan handover{}
 	q.saw(r.Header.Revision)
 	if r.Results[2].Get.Count < fewConsumers && r.Results[3].Get.Count > 0 {
-		q.returnOrphans(ctx, r.Header.Revision)
+		q.returnOrphans(ctx, r.Header.Revision, anyMark)
 	}
 	c.ctx, c.cancel = s.Derive()
 	c.presence.Store(&presence{opened: make(chan struct{})})
@@ -213,7 +213,7 @@ func (c *Consumer) TryClaim(ctx context.Context, n int) ([]*Item, error) {
 	some, err := c.grab(ctx, n)
 	if err == nil && len(some) == 0 {
 		// Nobody may have kept house for a while.
-		if _, err = c.q.tidy(ctx); err == nil {
+		if _, err = c.q.tidy(ctx, anyMark); err == nil {
 			some, err = c.grab(ctx, n)
 		}
 	}

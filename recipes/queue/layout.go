@@ -68,6 +68,15 @@ func (q *Queue) limitOf(mark string) int {
 	return q.maxAttempts
 }
 
+// knowsLimit reports whether a client that is not a consumer can tell where the items under a mark
+// go next. If it cannot, it leaves them to a consumer and counts them as ready.
+func (q *Queue) knowsLimit(mark string) bool {
+	return q.hasMaxAttempts || !strings.HasPrefix(mark, working) || strings.Contains(mark, limitTag)
+}
+
+// anyMark selects all marks. Consumers use it: their own limit applies where a mark has none.
+func anyMark(string) bool { return true }
+
 // base is the ID that a key ends with.
 func base(key string) string { return key[strings.LastIndexAny(key, "/"+handed)+1:] }
 

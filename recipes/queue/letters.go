@@ -114,7 +114,7 @@ func (q *Queue) Drop(ctx context.Context, ids ...string) (int, error) {
 
 // bury does away with dead letters, and does with each what then says.
 func (q *Queue) bury(ctx context.Context, ids []string, then func(string, state) sdk.Op) (n int, err error) {
-	if _, err := q.tidy(ctx); err != nil { // dead letters may still be under held/
+	if _, err := q.tidy(ctx, q.knowsLimit); err != nil { // dead letters may still be under held/
 		return 0, q.describe(err)
 	}
 	if len(ids) == 0 {

@@ -230,7 +230,7 @@ func (q *Queue) place(ctx context.Context, b *batch, missing int) error {
 	}
 	if depth := r.Results[1].Get.Count + r.Results[2].Get.Count; depth+int64(missing) > int64(q.maxDepth) {
 		// Items whose last attempt has expired are dead letters, and take no room.
-		if r.Results[2].Get.Count > 0 && q.returnOrphans(ctx, b.rev) {
+		if r.Results[2].Get.Count > 0 && q.returnOrphans(ctx, b.rev, q.knowsLimit) {
 			return q.place(ctx, b, missing)
 		}
 		return fmt.Errorf("%w: it has %d items of at most %d; put more when some are done", ErrFull, depth, q.maxDepth)

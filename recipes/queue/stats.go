@@ -106,6 +106,9 @@ func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV,
 					if err != nil {
 						return err
 					}
+					if !q.knowsLimit(q.markOf(kv.Key)) {
+						place = ready
+					}
 					visit(kv, place, s)
 					sp.start = kv.Key + "\x00"
 				}

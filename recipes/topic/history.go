@@ -29,10 +29,14 @@ func (s *subscription) checkHistory() error {
 	return nil
 }
 
+// minRestoredRevision is a lower bound for the revisions after a default restore. They start above
+// 10^12, or 10^9 above the backup's if the leader's clock is unusable.
+const minRestoredRevision = 1_000_000_000
+
 // checkNumbering detects a restore when the position carries no history. It returns errNewHistory
-// if the last delivered number belongs to a later message, or if trimming has removed the evidence
-// and no other gap will be reported. The tail has the number last, was written at revision tailRev
-// and was read at rev.
+// if the last delivered number belongs to a later message, or if trimming has removed the evidence,
+// the revisions suggest a restore and no other gap will be reported. The tail has the number last,
+// was written at revision tailRev and was read at rev.
 func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev int64) error {
 	if s.seq <= 0 {
 		return nil
@@ -48,7 +52,9 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 		}
 		return nil
 	}
-	if s.unproven && (ok && s.anew(kv.CreateRevision) || last == s.seq && s.anew(tailRev)) {
+	// The next message normally has a later revision, so that alone is no sign of a restore.
+	maybeRestored := ok && s.anew(kv.CreateRevision) && kv.CreateRevision >= minRestoredRevision
+	if s.unproven && (maybeRestored || last == s.seq && s.anew(tailRev)) {
 		return errNewHistory
 	}
 	return nil

@@ -162,3 +162,29 @@ func TestAPositionWithoutAHistoryGetsAGapAfterARestore(t *testing.T) {
 		})
 	}
 }
+
+func TestAPositionWithoutAHistoryGetsNoGapIfOnlyItsMessageIsTrimmed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		prices := topic.New(c, "t", topic.WithMaxCount(2))
+		publish(t, prices, "a")
+		last := follower(t, prices, topic.FromOldest())(1)[0]
+		last.History = ""
+		write := func() int64 {
+			r, err := c.Put(t.Context(), "x", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return r.Header.Revision
+		}
+		write()
+		publish(t, prices, "b")
+		publish(t, prices, "c")
+		if err := c.Compact(t.Context(), write()); err != nil {
+			t.Fatal(err)
+		}
+		if got := show(follower(t, prices, topic.FromMessage(last))(2)); got != "2:b 3:c" {
+			t.Errorf("got %q, want 2:b 3:c", got)
+		}
+	})
+}

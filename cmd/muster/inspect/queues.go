@@ -47,11 +47,13 @@ func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
 	joined := map[*place]int64{}
 	for _, name := range names {
 		n := func(folder string) int64 { return r.count(prefix(name + folder)) }
-		list.Queues = append(list.Queues, queueEntry{
+		e := queueEntry{
 			Name: []byte(name), Ready: n("/ready/"), Claimed: n("/held/work/"), Delayed: n("/held/time/"), Dead: n("/dead/"),
 			Consumers: n("/marks/work/"), Waiting: n("/waiting/"),
 			Holders: r.consumers(name, "/held/work/", joined), Waiters: r.consumers(name, "/waiting/work/", joined),
-		})
+		}
+		r.countOrphans(&e)
+		list.Queues = append(list.Queues, e)
 	}
 	var revs []int64
 	for p, rev := range joined {
@@ -74,6 +76,9 @@ func (r *reader) consumers(queue, folder string, joined map[*place]int64) []*pla
 	for rec := range r.at.Live(prefix(queue + folder)) {
 		consumer, item, _ := strings.Cut(string(rec.Key()[len(queue)+len(folder):]), "/")
 		mark := r.at.Get([]byte(queue + "/marks/work/" + consumer))
+		if mark == nil || strings.HasPrefix(item, offerPrefix) && r.at.Count(point(queue+"/present/work/"+consumer)) == 0 {
+			continue // its owner is gone
+		}
 		p := &place{Key: rec.Key(), Lease: explain.LeaseID(mark.Lease()), Token: rec.ModRevision()}
 		if strings.HasPrefix(folder, "/held/") {
 			p.Item = item[strings.LastIndexByte(item, '+')+1:]

@@ -121,7 +121,7 @@ func aged(links []Link, now time.Time, maxAge time.Duration) (_ *linkSet, next t
 	}
 	for i := range links {
 		l := &links[i]
-		l.Stale = passed(l.Heard.Add(far.StaleAfter)) || l.reported().Outdated > 0
+		l.Stale = passed(l.Heard.Add(far.StaleAfter)) || l.reported().Diverges()
 		l.Expired = !l.Heard.IsZero() && passed(l.Heard.Add(max(maxAge, far.StaleAfter)))
 	}
 	return &linkSet{links}, next

@@ -27,11 +27,15 @@ func (c Cursor) State(now time.Time) string {
 		return StateStuck
 	case c.Skipped > 0:
 		return StatePartial
-	case c.Outdated > 0:
+	case c.Diverges():
 		return StateHolding
 	}
 	return StateCurrent
 }
+
+// Diverges reports whether the copy may hold records that differ from the source. Earlier releases
+// write neither Sum nor Outdated, and record only that deletes are held back.
+func (c Cursor) Diverges() bool { return c.Outdated > 0 || c.Sum == nil && !c.Replaced.IsZero() }
 
 // Stale reports whether the copy has gone unconfirmed for too long, or was never complete.
 func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -152,8 +153,9 @@ func (f *failover) strict() bool { return f.binding.Policy() == binding.Strict }
 func (m *member) probe(ctx context.Context, token string) (binding.Answer, error) {
 	ctx = metadata.NewOutgoingContext(ctx, metadata.Pairs(historyid.Key, historyid.Query))
 	var header metadata.MD
-	answer := func(response any, hasLeader bool) binding.Answer {
-		return binding.Answer{Identity: binding.Identity{Cluster: clusterIn(response), History: historyIn(header)}, HasLeader: hasLeader}
+	answer := func(response interface{ GetHeader() *pb.ResponseHeader }, hasLeader bool) binding.Answer {
+		id := binding.Identity{Cluster: clusterIn(response), History: historyIn(header)}
+		return binding.Answer{Identity: id, HasLeader: hasLeader, Revision: response.GetHeader().GetRevision()}
 	}
 	st, err := pb.NewMaintenanceClient(m.cc).Status(withToken(ctx, token), &pb.StatusRequest{}, grpc.Header(&header))
 	if code := status.Code(err); code != codes.Unauthenticated && code != codes.PermissionDenied && code != codes.InvalidArgument {
@@ -169,6 +171,11 @@ func (m *member) probe(ctx context.Context, token string) (binding.Answer, error
 	return answer(r, false), err
 }
 
+const (
+	unknownMethod  = "/etcdserverpb.Maintenance/Unknown"
+	agentRejection = "muster: the agent does not serve "
+)
+
 // awaitHistory completes an answer that has no history. Unlike Status, AuthStatus makes a member
 // catch up before it reports its history.
 func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answer) binding.Answer {
@@ -180,7 +187,16 @@ func (m *member) awaitHistory(ctx context.Context, token string, a binding.Answe
 		_, err = auth.AuthStatus(withToken(ctx, token), &pb.AuthStatusRequest{}, grpc.Header(&header))
 	}
 	a.History = historyIn(header)
-	a.NoHistory = err == nil && !a.History.Known()
+	if err != nil || a.History.Known() {
+		return a
+	}
+	// Agents of earlier releases relay responses unchanged but drop the history. They differ from
+	// members only in how they reject an unknown method.
+	err = m.cc.Invoke(ctx, unknownMethod, &pb.StatusRequest{}, &pb.StatusResponse{})
+	if s := status.Convert(err); s.Code() == codes.Unimplemented {
+		a.Proxy = strings.HasPrefix(s.Message(), agentRejection)
+		a.NoHistory = !a.Proxy
+	}
 	return a
 }
 

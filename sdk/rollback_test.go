@@ -1,6 +1,7 @@
 package sdk_test
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"sync/atomic"
@@ -9,9 +10,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
@@ -22,6 +26,7 @@ type reportingMember struct {
 	pb.UnimplementedAuthServer
 	pb.UnimplementedKVServer
 	applied, caughtUp string
+	agent             bool // it rejects unknown methods as an agent does
 }
 
 func reportHistory(ctx context.Context, history string) (*pb.ResponseHeader, error) {
@@ -44,10 +49,18 @@ func (m *reportingMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutRes
 }
 
 func TestOnlyAMemberThatHasCaughtUpHasLostItsHistory(t *testing.T) {
+	id := historyid.ID{Lineage: 1, History: 1}.String()
+	t.Run("member", func(t *testing.T) { testLostHistory(t, binding.Strict, &reportingMember{}, id, "") })
+	t.Run("earlier agent", func(t *testing.T) { testLostHistory(t, binding.Strict, &reportingMember{agent: true}, id, id) })
+	t.Run("plain client", func(t *testing.T) { testLostHistory(t, binding.Default, &reportingMember{}, id, id) })
+}
+
+// testLostHistory replaces a member that has history id with last, and checks the client's history.
+func testLostHistory(t *testing.T, policy binding.Policy, last *reportingMember, id, want string) {
 	synctest.Test(t, func(t *testing.T) {
 		var listener atomic.Pointer[bufconn.Listener]
 		listener.Store(bufconn.Listen(1 << 16))
-		c, err := sdk.Open(t.Context(), sdk.Config{
+		c, err := sdk.Open(binding.NewContext(t.Context(), binding.New(binding.Config{Policy: policy})), sdk.Config{
 			Endpoints: []string{"a:1"},
 			Dial:      func(ctx context.Context, _ string) (net.Conn, error) { return listener.Load().DialContext(ctx) },
 		})
@@ -55,15 +68,20 @@ func TestOnlyAMemberThatHasCaughtUpHasLostItsHistory(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		id := historyid.ID{Lineage: 1, History: 1}.String()
-		for _, m := range []*reportingMember{{applied: id, caughtUp: id}, {caughtUp: id}, {}} {
-			s := grpc.NewServer()
+		for _, m := range []*reportingMember{{applied: id, caughtUp: id}, {caughtUp: id}, last} {
+			var opts []grpc.ServerOption
+			if m.agent {
+				opts = append(opts, grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
+					return status.Error(codes.Unimplemented, "muster: the agent does not serve this method")
+				}))
+			}
+			s := grpc.NewServer(opts...)
 			pb.RegisterMaintenanceServer(s, m)
 			pb.RegisterAuthServer(s, m)
 			pb.RegisterKVServer(s, m)
 			l := listener.Load()
 			go func() { _ = s.Serve(l) }()
-			if _, err := c.Put(t.Context(), "k", nil); err != nil || c.History() != m.caughtUp {
+			if _, err := c.Put(t.Context(), "k", nil); err != nil || c.History() != cmp.Or(m.caughtUp, want) {
 				t.Errorf("%+v: got %v and history %q", m, err, c.History())
 			}
 			listener.Store(bufconn.Listen(1 << 16))

@@ -115,6 +115,8 @@ func (c *copier) strangerWarning() string {
 type endpointIdentity struct {
 	far.Identity
 	err error
+	// successor is set if the cluster may replace the source.
+	successor bool
 }
 
 // refused reports whether the cluster answered, but cannot be the source.
@@ -152,7 +154,7 @@ func (c *copier) survey(ctx context.Context, endpoints []string) []endpointIdent
 func (c *copier) successors(ctx context.Context, endpoints []string, answers []endpointIdentity) ([]endpointIdentity, error) {
 	known := c.cursor.Source
 	bound := bindingIdentity(known)
-	ids := map[string]binding.Identity{}
+	ids := map[string]binding.Answer{}
 	for i, a := range answers {
 		var id binding.Identity
 		if a.err == nil {
@@ -161,20 +163,24 @@ func (c *copier) successors(ctx context.Context, endpoints []string, answers []e
 				id.Cluster = ^id.Cluster // without histories, only the ID key tells the clusters apart
 			}
 		}
-		ids[endpoints[i]] = id
+		if known.ID != "" && a.ID == known.ID && id.History.Known() && bound.History.Known() {
+			id.History.Lineage = bound.History.Lineage // backups of earlier releases keep only the ID key
+		}
+		ids[endpoints[i]] = binding.Answer{Identity: id, Revision: a.Revision}
 	}
 	answers = slices.Clone(answers)
 	for i, endpoint := range endpoints {
 		// The cursors of earlier releases list no endpoints. The ID key then identifies a restore.
 		restored := len(c.cursor.Endpoints.Known) == 0 && known.ID != "" && answers[i].ID == known.ID
-		if restored || !ids[endpoint].Conflicts(bound) || binding.Succeeds(bound, c.cursor.Endpoints, ids, endpoint) {
+		answers[i].successor = restored || binding.Succeeds(bound, c.cursor.Endpoints, ids, endpoint)
+		if answers[i].successor || !ids[endpoint].Conflicts(bound) {
 			continue
 		}
 		accepted, err := c.accepted(ctx, answers[i].Identity)
 		if err != nil {
 			return nil, err
 		}
-		if !accepted {
+		if answers[i].successor = accepted; !accepted {
 			answers[i].err = errNotSuccessor
 		}
 	}
@@ -204,7 +210,8 @@ func sameCluster(a, b far.Identity) bool {
 }
 
 // chooseSource returns the cluster to copy: the known one if it answers, otherwise one that has its
-// name or was restored from its backup, otherwise one that a majority of the endpoints leads to.
+// name or was restored from its backup, otherwise a successor or one that a majority of the
+// endpoints leads to.
 func chooseSource(answers []endpointIdentity, known far.Identity) (chosen far.Identity, found bool) {
 	best := 0
 	for _, a := range answers {
@@ -221,7 +228,7 @@ func chooseSource(answers []endpointIdentity, known far.Identity) (chosen far.Id
 			return a.Identity, true
 		case a.Name != "" || sameLineage(a.History, known.History):
 			score = len(answers) + votes
-		case 2*votes > len(answers):
+		case a.successor || 2*votes > len(answers):
 			score = votes
 		}
 		if score > best {

@@ -80,6 +80,52 @@ func TestALinkFollowsANewClusterAtItsKnownEndpoint(t *testing.T) {
 	})
 }
 
+func TestALinkFollowsAnUnnamedClusterAtItsKnownEndpoint(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		down.cut()
+		us.link(eu, through(down, eu))
+		pass(far.Heartbeat)
+		eu.refound()
+		eu.register(1, "10.2.0.1")
+		eu.heal()
+		pass(time.Minute)
+		us.mirrors(eu)
+	})
+}
+
+func TestALinkFollowsTheRestoreOfABackupWithoutALineage(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		down.cut()
+		us.link(eu)()
+		cursor := us.cursor()
+		both := []string{"a:1", "b:1"}
+		cursor.Endpoints = binding.Endpoints{Known: both, Configured: both}
+		cursor.Source.History = historyid.ID{Lineage: 1, History: 1}
+		us.put(far.CursorKey("eu"), string(cursor.Encode()))
+		eu.register(1, "10.2.0.1")
+		us.link(eu, through(down, eu))
+		pass(time.Minute)
+		us.mirrors(eu)
+	})
+}
+
+func TestACopyThatAnEarlierReleaseHoldsIsNotCurrent(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		us, eu := found(t, "us"), found(t, "eu")
+		us.link(eu)()
+		cursor := us.cursor()
+		cursor.Replaced = time.Now()
+		equal(t, cursor.State(time.Now()), far.StateCurrent) // this release counts what it retains
+		cursor.Sum = nil
+		us.put(far.CursorKey("eu"), string(cursor.Encode()))
+		pass(time.Second)
+		l, _ := us.seen()
+		equal(t, []any{l.State(), l.Stale}, "[holding true]")
+	})
+}
+
 func TestALinkThatStartsInAFullStoreRemovesFailuresAndSaysStuck(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := found(t, "us"), found(t, "eu")

@@ -130,7 +130,7 @@ func (b *Binding) Check(ctx context.Context, c Conn, endpoint string, seen Ident
 		s.answers[endpoint] = Answer{Identity: seen}
 	} else {
 		seen = seen.completedBy(a.Identity)
-		s.answers[endpoint] = Answer{Identity: seen, HasLeader: a.HasLeader}
+		s.answers[endpoint] = Answer{Identity: seen, HasLeader: a.HasLeader, Revision: a.Revision}
 	}
 	var initial Identity
 	var recognized bool

@@ -19,8 +19,10 @@ var clusters = map[rune]Identity{
 	'o': {1, historyid.ID{Lineage: 1, History: 1}}, // the original
 	'r': {1, historyid.ID{Lineage: 1, History: 2}}, // a restore of it
 	'n': {1, historyid.ID{Lineage: 2, History: 3}}, // a new bootstrap
+	'p': {1, historyid.ID{Lineage: 3, History: 4}}, // a restore of a backup without a lineage
 	'u': {Cluster: 1},                              // a member that reports no history
 	'e': {Cluster: 1},                              // a member that has caught up and has no history
+	'g': {Cluster: 1},                              // an agent of an earlier release
 	'x': {Cluster: 2},                              // clusters of an older release
 	'y': {Cluster: 3},
 }
@@ -63,7 +65,11 @@ func (n *network) Probe(ctx context.Context, endpoint string) Answer {
 	if c == '~' {
 		<-ctx.Done()
 	}
-	return Answer{clusters[c|0x20], c >= 'a', c == 'e'}
+	a := Answer{Identity: clusters[c|0x20], HasLeader: c >= 'a', NoHistory: c == 'e', Proxy: c == 'g'}
+	if c == 'p' {
+		a.Revision = 3e12
+	}
+	return a
 }
 
 // call reports the identity at an endpoint, as a client does for a response.
@@ -102,12 +108,17 @@ func TestStrictDecisions(t *testing.T) {
 		"rollback":                                  {[]string{"ooo", "-ee"}, 'e'},
 		"rollback of a minority":                    {[]string{"ooo", "--e"}, 'o'},
 		"rollback while an old member is left":      {[]string{"ooo", "Oee"}, 'o'},
+		"members replaced by earlier agents":        {[]string{"ooo", "ggg"}, 'o'},
 		"members that are starting":                 {[]string{"ooo", "uuu"}, 'o'},
 		"agents of an earlier release":              {[]string{"eee", "oee", "-ee"}, 'o'},
 		"restore drill at an unknown endpoint":      {[]string{"o-", "-r"}, 'o'},
 		"restore drill at a known endpoint":         {[]string{"ooo", "oor", "--r"}, 'o'},
 		"restore while an old member is left":       {[]string{"ooo", "Orr"}, 'o'},
 		"restore after the last old member stopped": {[]string{"ooo", "O-r", "--r"}, 'r'},
+		"old backup at a known endpoint":            {[]string{"ooo", "--p"}, 'p'},
+		"old backup at an unknown endpoint":         {[]string{"oo-", "--p"}, 'o'},
+		"old backup while an old member is left":    {[]string{"ooo", "O-p"}, 'o'},
+		"old backup in a drill":                     {[]string{"ooo", "oop", "--p"}, 'o'},
 		"restore of one member":                     {[]string{"ooo", "--r"}, 'r'},
 		"restore of a lone member":                  {[]string{"o", "r"}, 'r'},
 		"bootstrap of a lone member":                {[]string{"o", "n"}, 'n'},

@@ -2,6 +2,7 @@ package binding
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 )
@@ -26,6 +27,10 @@ const (
 // SuccessorDelay is how long the Default policy waits for the bound cluster to return.
 const SuccessorDelay = 30 * time.Second
 
+// restoredRevision separates restores from new bootstraps. A restore takes its revision from the
+// clock, which has exceeded this value since April 2026, and a bootstrap starts at 1.
+const restoredRevision = 1e12
+
 // Provisional explains [Status.Provisional] to an operator.
 const Provisional = "the choice of cluster is provisional: it has answered only at a minority of the endpoints, and a cluster at a majority would replace it"
 
@@ -34,15 +39,12 @@ const replaced = "the earlier cluster was restored or bootstrapped again, and it
 // Succeeds reports whether a Strict binding to bound, last seen at the endpoints in last, would
 // adopt the cluster at an endpoint. answers has an entry for each endpoint, which is zero if the
 // endpoint did not answer.
-func Succeeds(bound Identity, last Endpoints, answers map[string]Identity, endpoint string) bool {
+func Succeeds(bound Identity, last Endpoints, answers map[string]Answer, endpoint string) bool {
 	b := New(Config{Policy: Strict, Origin: func() Origin { return Origin{Identity: bound, Endpoints: last} }})
-	s := survey{answers: map[string]Answer{}}
-	for e, id := range answers {
-		s.endpoints, s.answers[e] = append(s.endpoints, e), Answer{Identity: id}
-	}
+	s := survey{slices.Collect(maps.Keys(answers)), answers}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	adopt, _ := b.decideLocked(s, endpoint, answers[endpoint])
+	adopt, _ := b.decideLocked(s, endpoint, answers[endpoint].Identity)
 	return adopt
 }
 
@@ -74,7 +76,9 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 		}
 		return true, replaced
 	}
-	restored := bound.History.Known() && bound.History.Lineage == seen.History.Lineage
+	// A backup that an earlier release took has no lineage, so only the revision shows its restore.
+	restored := bound.History.Known() && bound.History.Lineage == seen.History.Lineage ||
+		seen.History.Known() && s.answers[endpoint].Revision > restoredRevision
 	switch {
 	case restored && taken > 0, 2*taken > known:
 		return true, replaced

@@ -8,8 +8,9 @@ import (
 const historyLost = "it no longer reports a history, so an earlier release has restored or bootstrapped it"
 
 // MissesHistory reports whether seen lacks the history that the endpoint has reported before. A
-// cluster cannot lose its history, so the member is either still starting or in another cluster.
-// Endpoints that never reported one, such as agents of earlier releases, are not affected.
+// cluster cannot lose its history, so the member is still starting, in another cluster, or behind a
+// proxy that drops the history. Only a [Strict] binding, whose endpoints are normally members,
+// tries to tell these apart. Endpoints that never reported a history are not affected.
 func (b *Binding) MissesHistory(endpoint string, seen Identity) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -18,7 +19,8 @@ func (b *Binding) MissesHistory(endpoint string, seen Identity) bool {
 
 func (b *Binding) missesHistoryLocked(endpoint string, seen Identity) bool {
 	bound := b.epoch.Load().Identity
-	return b.mu.known[endpoint] && bound.History.Known() && seen.Known() && !seen.History.Known() && !seen.Conflicts(bound)
+	return b.cfg.Policy == Strict && b.mu.known[endpoint] && bound.History.Known() &&
+		seen.Known() && !seen.History.Known() && !seen.Conflicts(bound)
 }
 
 // checkMissingHistory is Check for a report that misses the history. A member that has caught up
@@ -29,6 +31,14 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 	a := c.Probe(probing, endpoint)
 	if a.History.Known() {
 		return b.Check(ctx, c, endpoint, a.Identity)
+	}
+	if a.Proxy { // it says nothing about the history of the cluster behind it
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.mu.known, endpoint)
+		delete(b.mu.strangers, endpoint)
+		b.saveLocked()
+		return b.epoch.Load(), nil
 	}
 	if !a.NoHistory {
 		return b.Current(), nil // a member that is starting checks the history of each call itself
@@ -60,7 +70,7 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 			lost++
 		}
 	}
-	if b.cfg.Policy != Any && s.count(bound) > 0 || b.cfg.Policy == Strict && 2*lost <= len(b.mu.known) {
+	if s.count(bound) > 0 || 2*lost <= len(b.mu.known) {
 		return nil, b.rejectLocked(endpoint, &Mismatch{bound, seen, historyLost})
 	}
 	b.adoptLocked(s, seen, historyLost)

@@ -26,6 +26,10 @@ type Answer struct {
 	HasLeader bool
 	// NoHistory is set if the member reports no history although it has caught up with its leader.
 	NoHistory bool
+	// Proxy is set instead of NoHistory if an agent or its gRPC proxy answers.
+	Proxy bool
+	// Revision is the member's revision, or 0 if it is unknown.
+	Revision int64
 }
 
 // survey holds the answers of the endpoints that responded.

@@ -65,11 +65,6 @@ func (d *Double) look(ctx context.Context) (party, error) {
 		return party{}, err
 	}
 	p := party{rev: r.Header.Revision, all: r.Results[1].Get.KVs}
-	for _, kv := range p.all {
-		if err := line.CheckLeased(kv); err != nil {
-			return party{}, err
-		}
-	}
 	if kv, ok := r.Results[0].Get.First(); ok {
 		p.mod = kv.ModRevision
 		if _, err := fmt.Sscanf(string(kv.Value), "%s %d", &p.state, &p.last); err != nil {
@@ -124,6 +119,12 @@ func (d *Double) wait(ctx context.Context, own *line.Place) (last int64, err err
 			return 0, ErrBroken // it was opened and is over, without this one
 		}
 		arrived := p.all[slices.IndexFunc(p.all, func(kv sdk.KV) bool { return kv.CreateRevision > p.last }):]
+		// Only the previous party and the next one can keep the barrier closed.
+		for _, kv := range p.all[:len(p.all)-max(len(arrived)-d.n, 0)] {
+			if err := line.CheckLeased(kv); err != nil {
+				return 0, err
+			}
+		}
 		if size := string(arrived[0].Value); size != strconv.Itoa(d.n) {
 			return 0, fmt.Errorf("%w: it is %s and not %d", ErrSize, size, d.n)
 		}

@@ -1,7 +1,6 @@
 package semaphore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -73,7 +72,7 @@ func (s *Semaphore) enter(ctx context.Context, n int, patient bool) (*Permit, er
 // wait returns once the place is served.
 func (s *Semaphore) wait(ctx context.Context, p *line.Place, value []byte, n int, patient bool) error {
 	for first := true; ; first = false {
-		v, err := s.look(ctx, p)
+		v, err := s.look(ctx, p, n)
 		if err != nil {
 			return err
 		}
@@ -123,7 +122,7 @@ type view struct {
 }
 
 // look reads limit and line at one revision.
-func (s *Semaphore) look(ctx context.Context, p *line.Place) (view, error) {
+func (s *Semaphore) look(ctx context.Context, p *line.Place, n int) (view, error) {
 	for window := max(s.limit, 8); ; {
 		r, err := p.Read(ctx, sdk.Txn{Then: []sdk.Op{
 			sdk.OpGet(s.name),
@@ -154,27 +153,36 @@ func (s *Semaphore) look(ctx context.Context, p *line.Place) (view, error) {
 			return view{}, line.ErrGone
 		}
 		if ahead, ok := r.Results[3].Get.First(); ok {
-			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision
+			// A key without a lease has no owner who would rewrite it when it is served.
+			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision || ahead.Lease == 0
 		}
 		front := r.Results[2].Get
 		v.last = !front.More && front.KVs[len(front.KVs)-1].Key == p.Key
-		return v, v.serve(front.KVs, p.Key)
+		return v, v.serve(front.KVs, p.Key, n)
 	}
 }
 
 // serve gives the permits out, in order of arrival, and sees who gets some.
-func (v *view) serve(front []sdk.KV, own string) error {
-	left := v.limit
+// A key without a lease, such as the limit of a nested semaphore, counts as a holder that never
+// leaves. It is an error only if such keys leave too few permits for this request.
+func (v *view) serve(front []sdk.KV, own string, want int) error {
+	left, attainable := v.limit, v.limit
 	for _, kv := range front {
 		n, err := number(kv)
-		if err = cmp.Or(err, line.CheckLeased(kv)); err != nil {
+		if err != nil && left >= 0 {
 			return err
 		}
-		if left -= n; left < 0 {
+		left -= n
+		if kv.Key == own {
+			v.served = left >= 0
 			return nil
 		}
-		v.served = v.served || kv.Key == own
-		v.next = v.next || kv.Key == v.ahead
+		v.next = v.next || left >= 0 && kv.Key == v.ahead
+		if kv.Lease == 0 {
+			if attainable -= n; attainable < want && want <= v.limit {
+				return line.CheckLeased(kv)
+			}
+		}
 	}
 	return nil
 }

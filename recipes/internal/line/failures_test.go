@@ -223,3 +223,30 @@ func TestAnUncontendedLockTakesTwoCalls(t *testing.T) {
 		}
 	})
 }
+
+func TestANestedSemaphoreRefusesOnlyWhatItBlocksForever(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		db := semaphore.New(recipetest.Session(t, c), "db", 3)
+		held := must(db.Acquire(t.Context(), 2))(t)
+		must(c.Put(t.Context(), "db/eu", []byte("2")))(t)
+		if _, err := db.Acquire(t.Context(), 2); !errors.Is(err, line.ErrUnrelated) {
+			t.Errorf("got %v; want ErrUnrelated", err)
+		}
+		time.AfterFunc(time.Second, func() { _ = held.Release(t.Context()) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		must(db.Acquire(ctx, 1))(t)
+	})
+}
+
+func TestAnUnrelatedKeyDoesNotKeepAPartyInside(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		inside := must(barrier.NewDouble(recipetest.Session(t, c), "job", 1).Enter(t.Context()))(t)
+		must(c.Put(t.Context(), "job/last-run", []byte("1")))(t)
+		if err := inside.Leave(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -19,6 +19,11 @@
 // The key of a waiting call is attached to the caller's lease. A member that stops withdraws its
 // waiters. If it is killed, their keys stay until their leases end or the callers lock and unlock.
 //
+// Calls with the same lease share one key. If the call that created it gives up, the key is deleted,
+// and the others rejoin the line at its end when the key they were waiting for is released. A
+// repeated call rewrites the key once, so that a delayed cleanup of the original call cannot delete
+// it, unless this server remembers granting it. The key's create revision does not change.
+//
 // Errors have etcd's texts. Where a lease is gone the code is NotFound, as for keys; etcd's services answer Unknown there.
 //
 // The .proto files have etcd's package, names and numbers; `make proto` makes the code from them.

@@ -25,6 +25,7 @@ var (
 type electionServer struct {
 	v3electionpb.UnimplementedElectionServer
 	client func(context.Context) (*sdk.Client, error)
+	grants line.Grants
 }
 
 func (s *electionServer) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
@@ -32,7 +33,7 @@ func (s *electionServer) Campaign(ctx context.Context, r *v3electionpb.CampaignR
 	if err != nil {
 		return nil, answer(err)
 	}
-	p, lease, err := enter(ctx, c, r.GetName(), r.GetLease(), r.GetValue(), true)
+	p, lease, err := enter(ctx, c, &s.grants, r.GetName(), r.GetLease(), r.GetValue(), true)
 	if errors.Is(err, line.ErrGone) {
 		return nil, status.Error(codes.Unknown, "election: session expired")
 	}

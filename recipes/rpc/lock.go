@@ -17,6 +17,7 @@ import (
 type lockServer struct {
 	v3lockpb.UnimplementedLockServer
 	client func(context.Context) (*sdk.Client, error)
+	grants line.Grants
 }
 
 func (s *lockServer) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
@@ -24,7 +25,7 @@ func (s *lockServer) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lock
 	if err != nil {
 		return nil, answer(err)
 	}
-	p, _, err := enter(ctx, c, r.GetName(), r.GetLease(), nil, false)
+	p, _, err := enter(ctx, c, &s.grants, r.GetName(), r.GetLease(), nil, false)
 	if errors.Is(err, line.ErrGone) {
 		return nil, status.Error(codes.Unknown, "mutex: session is expired")
 	}

@@ -35,7 +35,9 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 
 // enter waits for the front of the line for a remote caller. It keeps the caller's lease alive
 // meanwhile, or grants one if lease is zero. A failed call leaves neither a key nor a new lease.
-func enter(ctx context.Context, c *sdk.Client, name []byte, lease int64, value []byte, campaign bool) (*line.Place, int64, error) {
+func enter(
+	ctx context.Context, c *sdk.Client, grants *line.Grants, name []byte, lease int64, value []byte, campaign bool,
+) (*line.Place, int64, error) {
 	for {
 		opt := sdk.WithSessionLease(lease)
 		if lease == 0 {
@@ -47,7 +49,7 @@ func enter(ctx context.Context, c *sdk.Client, name []byte, lease int64, value [
 		}
 		p, err := line.Enter(ctx, line.Config{
 			Session: s, Prefix: strings.TrimSuffix(string(name), "/") + "/", Value: value,
-			Shared: true, Borrowed: lease != 0, Strict: true,
+			Shared: true, Borrowed: lease != 0, Strict: true, Grants: grants,
 		})
 		if err == nil && campaign && !bytes.Equal(p.Value, value) { // an earlier call created the key
 			err = p.Update(ctx, value)

@@ -31,11 +31,18 @@ func (p *Place) Leave(ctx context.Context) error {
 // other key has a name that is used once, so a plain deletion is enough.
 func (p *Place) remove(ctx context.Context, guard []sdk.Cmp) error {
 	c := p.cfg.Session.Client()
+	first := p.removals.Add(1) == 1 // a later attempt cannot tell who deleted the key
 	if p.cfg.Shared {
-		_, err := c.Txn(ctx, sdk.Txn{If: guard, Then: []sdk.Op{sdk.OpDelete(p.Key)}})
+		r, err := c.Txn(ctx, sdk.Txn{If: guard, Then: []sdk.Op{sdk.OpDelete(p.Key)}})
+		if first && err == nil && !r.Succeeded {
+			p.missing.Store(true)
+		}
 		return err
 	}
 	r, err := c.Delete(ctx, p.Key)
+	if first && err == nil && r.Deleted == 0 {
+		p.missing.Store(true)
+	}
 	if err == nil && p.doubt {
 		go p.removeLateCopies(context.WithoutCancel(ctx), r.Header.Revision)
 	}

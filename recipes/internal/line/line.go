@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/outlast"
@@ -29,6 +30,8 @@ type Config struct {
 	// Borrowed means that the lease belongs to a remote caller and outlives the session. A failed
 	// call then removes its key even after the session has ended.
 	Borrowed bool
+	// Grants, if set, avoids rewriting a shared key that is acquired again.
+	Grants *Grants
 	// Strict makes Enter fail behind a key without a lease instead of waiting for its deletion.
 	Strict bool
 	// NoWait makes Enter fail during an outage instead of waiting for its end.
@@ -53,6 +56,9 @@ type Place struct {
 	found   bool     // the shared key belongs to an earlier call, which is responsible for deleting it
 	doubt   bool     // a creation had an unknown outcome, so a copy of it may still be executed
 	parking *parking // non-nil if the key may move to a short lease while it waits
+
+	removals atomic.Int32 // attempts to delete the key
+	missing  atomic.Bool  // the first attempt found the key already deleted
 }
 
 func newPlace(c Config) *Place {
@@ -86,15 +92,6 @@ func Enter(ctx context.Context, c Config) (*Place, error) {
 
 // enter creates the key, or finds the shared key of another call, and waits for its turn.
 func (p *Place) enter(ctx context.Context) error {
-	s := p.cfg.Session
-	var began int64 // the revision at which this call began
-	if p.cfg.Borrowed {
-		r, err := settle.Get(ctx, s.Client(), p.Key, sdk.WithSerializable(), sdk.WithCountOnly())
-		if err != nil {
-			return err
-		}
-		began = r.Header.Revision
-	}
 	err := p.create(ctx, sdk.CmpCreate(p.Key, "=", 0))
 	switch {
 	case err != nil:
@@ -103,12 +100,23 @@ func (p *Place) enter(ctx context.Context) error {
 	case !p.front:
 		err = p.wait(ctx)
 	}
-	// The call that created the key may be about to delete it, and rewriting the key makes that fail.
-	// As in etcd, locking a key that was already at the front writes nothing.
-	if err == nil && p.cfg.Borrowed && p.found && (!p.front || p.Rev > began) {
-		return p.attach(ctx, s.Lease())
+	if err != nil {
+		return err
 	}
-	return err
+	return p.adopt(ctx)
+}
+
+// adopt makes a shared key that another call created safe to hold. That call may have failed, and
+// its cleanup may arrive at any time. The cleanup deletes only a key that was never rewritten.
+func (p *Place) adopt(ctx context.Context) error {
+	if !p.found || p.Mod != p.Rev || p.cfg.Grants.contains(p) {
+		return nil
+	}
+	if len(p.cfg.Value) == 0 {
+		return p.attach(ctx, p.cfg.Session.Lease())
+	}
+	p.Value = p.cfg.Value // saves a campaign a second write
+	return p.Update(ctx, p.Value)
 }
 
 // EnterIfEmpty takes the place only if nobody stands ahead of it, else it returns ErrTaken and has changed nothing.
@@ -121,7 +129,7 @@ func EnterIfEmpty(ctx context.Context, c Config) (*Place, error) {
 		}
 		switch {
 		case p.front:
-			return nil
+			return p.adopt(ctx)
 		case p.head.Lease == 0:
 			return fmt.Errorf("%w: %w", ErrTaken, CheckLeased(p.head))
 		}
@@ -157,6 +165,7 @@ func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*
 	if p.parking != nil && p.parking.lease != 0 {
 		go p.revokeParking(context.WithoutCancel(ctx))
 	}
+	p.cfg.Grants.add(p)
 	return p, nil
 }
 

@@ -76,8 +76,11 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 	work := workContext{inner, cancel, h}
 	defer context.AfterFunc(h.ctx, work.check)()
 	err = t.Work(work, h)
-	if errors.Is(context.Cause(h.ctx), t.Words.Left) {
-		return true, nil, err // Work released the place itself
+	if errors.Is(context.Cause(h.ctx), t.Words.Left) { // Work released the place itself
+		if h.place.missing.Load() {
+			lost = t.Words.Describe(t.Name, ErrGone)
+		}
+		return true, lost, err
 	}
 	if lost := h.Over(); lost != nil {
 		return true, lost, err

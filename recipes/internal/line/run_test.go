@@ -148,3 +148,20 @@ func TestDoAndRunNoticeALossInAShortHold(t *testing.T) {
 		requireNothingLeft(t, c)
 	})
 }
+
+func TestDoNoticesALossBeforeItsFunctionUnlocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		for _, want := range []error{nil, lock.ErrNotHeld} {
+			err := lock.Do(t.Context(), c, "job", func(ctx context.Context, l *lock.Lock) error {
+				if want != nil {
+					must(c.Delete(ctx, l.Key()))(t)
+				}
+				return errors.Join(l.Unlock(t.Context()), l.Unlock(t.Context()))
+			})
+			if !errors.Is(err, want) {
+				t.Errorf("Do returned %v; want %v", err, want)
+			}
+		}
+	})
+}

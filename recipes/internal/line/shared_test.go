@@ -71,8 +71,8 @@ func TestACallGetsASharedKeyAfterAnotherGaveUp(t *testing.T) {
 }
 
 func TestALateWithdrawalSparesAnAdoptedKey(t *testing.T) {
-	// Without Borrowed, a call adopts the key as older members and etcd's clients do.
-	for _, borrowed := range []bool{true, false} {
+	// Older members and etcd's clients adopt the key without writing anything.
+	for _, rewrites := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			m := membertest.Open(t)
 			c := m.Client(t)
@@ -85,13 +85,17 @@ func TestALateWithdrawalSparesAnAdoptedKey(t *testing.T) {
 			defer cancel()
 			enterLater(ctx, line.Config{Session: remote, Prefix: "job/", Shared: true, Borrowed: true})
 			go outage()
-			retry := enterLater(t.Context(), line.Config{Session: s, Prefix: "job/", Shared: true, Borrowed: borrowed})
+			cfg := line.Config{Session: s, Prefix: "job/", Shared: true, Borrowed: true}
+			if !rewrites {
+				cfg = line.Config{Session: s, Prefix: "elsewhere/"}
+			}
+			retry := enterLater(t.Context(), cfg)
 			if err := errors.Join(holder.Leave(t.Context()), <-retry); err != nil {
 				t.Fatal(err)
 			}
 			<-time.After(2 * time.Minute)
 			if countKeys(t, c, "job") != 1 {
-				t.Errorf("borrowed=%v: the holder's key was deleted", borrowed)
+				t.Errorf("rewrites=%v: the holder's key was deleted", rewrites)
 			}
 		})
 	}
@@ -114,4 +118,31 @@ func TestObserversReportTheSessionLeaseOfAParkedKey(t *testing.T) {
 			t.Errorf("got %+v, %v; want lease %d", l, err, s.Lease())
 		}
 	})
+}
+
+func TestADelayedCleanupSparesAKeyAdoptedAtTheFront(t *testing.T) {
+	for _, value := range []string{"", "candidate"} {
+		for _, borrowed := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
+				holder := must(line.Enter(t.Context(), line.Config{Session: recipetest.Session(t, c), Prefix: "job/"}))(t)
+				cfg := line.Config{Session: recipetest.Session(t, c), Prefix: "job/", Value: []byte(value), Shared: true, Borrowed: borrowed}
+				ctx, cancel := context.WithCancel(t.Context())
+				first := enterLater(ctx, cfg)
+				thaw := make(chan struct{})
+				wire.At("del job/", recipetest.Before(func() { <-thaw }))
+				cancel()
+				synctest.Wait()
+				if err := holder.Leave(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				retry := must(line.Enter(t.Context(), cfg))(t)
+				close(thaw)
+				<-first
+				if err := retry.Verify(t.Context()); err != nil {
+					t.Errorf("value %q, borrowed=%v: %v", value, borrowed, err)
+				}
+			})
+		}
+	}
 }

@@ -102,7 +102,10 @@ func (c *Cluster) Kill(i int) {
 
 // Pause stops member i where it stands: its connections stay open and nothing is answered. Windows can't do that, which fails
 // the test.
-func (c *Cluster) Pause(i int) { c.signal(i, sigStop) }
+func (c *Cluster) Pause(i int) {
+	c.signal(i, sigStop)
+	awaitStop(c.members[i].cmd.Process.Pid)
+}
 
 // Resume lets a paused member go on.
 func (c *Cluster) Resume(i int) { c.signal(i, sigContinue) }

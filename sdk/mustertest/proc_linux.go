@@ -5,9 +5,19 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+
+// awaitStop waits until a child has stopped or ended. Its threads may serve for a moment after
+// SIGSTOP has been sent.
+func awaitStop(pid int) {
+	var info unix.Siginfo
+	for errors.Is(unix.Waitid(unix.P_PID, pid, &info, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil), unix.EINTR) {
+	}
+}
 
 // lock keeps other test processes out of the folder, which it makes if need be.
 func lock(dir string) (unlock func(), err error) {

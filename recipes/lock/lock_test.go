@@ -1,21 +1,21 @@
 package lock_test
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/internal/membertest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
@@ -36,7 +36,6 @@ func all(t *testing.T, cluster *mustertest.Cluster) {
 		{"ServesInOrderOfArrival", fifo},
 		{"TryLockDoesNotWait", tryLock},
 		{"CanceledWaiterLeavesTheQueue", canceledWaiter},
-		{"WaiterBehindOneThatLeavesGoesOnWaiting", leftInTheMiddle},
 		{"LostSessionNeverYieldsALock", lostSession},
 		{"HolderIsToldOfALostSession", holderTold},
 		{"DeletedKeyFailsVerifyAndGuard", deletedKey},
@@ -180,61 +179,38 @@ func canceledWaiter(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	recipetest.Standing(t, c, "cancel", 1)
 }
 
-// leftInTheMiddle has the one give up whom the last in line watches.
-func leftInTheMiddle(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
-	held, err := lock.NewMutex(recipetest.Session(t, c), "middle").Lock(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	before := watchers(t, cluster)
-	second, giveUp := context.WithCancel(t.Context())
-	left := make(chan struct{})
-	one, other := recipetest.Session(t, c), recipetest.Session(t, c)
-	go func() {
-		defer close(left)
-		_, _ = lock.NewMutex(one, "middle").Lock(second)
-	}()
-	recipetest.Standing(t, c, "middle", 2)
-	third := make(chan error, 1)
-	go func() {
-		_, err := lock.NewMutex(other, "middle").Lock(t.Context())
-		third <- err
-	}()
-	recipetest.Standing(t, c, "middle", 3)
-	for watchers(t, cluster) < before+2 { // each watches the one before it
-	}
-	giveUp()
-	<-left
-	for watchers(t, cluster) != before+1 { // the third watches the holder now, or nobody
+func TestAWaiterBehindOneThatLeavesGoesOnWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := membertest.Open(t).Client(t)
+		held, err := lock.NewMutex(recipetest.Session(t, c), "middle").Lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		wait := func(ctx context.Context) <-chan error {
+			s, done := recipetest.Session(t, c), make(chan error, 1)
+			go func() {
+				_, err := lock.NewMutex(s, "middle").Lock(ctx)
+				done <- err
+			}()
+			<-time.After(time.Second) // on the bubble's clock: it now watches the key before its own
+			return done
+		}
+		ctx, giveUp := context.WithCancel(t.Context())
+		second, third := wait(ctx), wait(t.Context())
+		giveUp()
+		<-second
 		select {
 		case err := <-third:
 			t.Fatalf("the third was let in beside the holder (%v)", err)
-		default:
+		case <-time.After(time.Minute):
 		}
-	}
-	if err := held.Unlock(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-third; err != nil {
-		t.Error(err)
-	}
-}
-
-// watchers is how many the only member of a cluster serves.
-func watchers(t *testing.T, cluster *mustertest.Cluster) (n int) {
-	t.Helper()
-	r, err := http.Get(cluster.Endpoints()[0] + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Body.Close()
-	for lines := bufio.NewScanner(r.Body); lines.Scan(); {
-		if _, err := fmt.Sscanf(lines.Text(), "etcd_debugging_mvcc_watcher_total %d", &n); err == nil {
-			return n
+		if err := held.Unlock(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-	}
-	t.Fatal("the member doesn't say how many watchers there are")
-	return 0
+		if err := <-third; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func lostSession(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -316,6 +317,9 @@ func (u *upgrade) requireNoWayBack(t *testing.T, last *Member) {
 	t.Helper()
 	joiner := newMember(t, "m4", last.Args[0]+",m4=http://", "--initial-cluster-state=existing")
 	joiner.Args[0] += joiner.Peer
+	if slices.Contains(last.Args, "--allow-insecure") {
+		joiner.Args = append(joiner.Args, "--allow-insecure")
+	}
 	joiner.Program = u.old
 	eventually(t, "a learner is added", func() bool {
 		_, err := u.cl.MemberAddAsLearner(within(t, patience), []string{"http://" + joiner.Peer})

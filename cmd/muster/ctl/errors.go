@@ -32,6 +32,8 @@ type failure struct {
 	text  string
 	hint  string
 	cause error
+	// started is set if the command had begun its work, so that code must not say "no connection".
+	started bool
 }
 
 func (f *failure) Error() string { return f.text }
@@ -82,11 +84,11 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	if done := (reported{}); errors.As(err, &done) {
 		return done
 	}
-	code, hint := exitError, ""
+	code, hint, started := exitError, "", false
 	if f := (*failure)(nil); errors.As(err, &f) {
-		code, hint = f.code, f.hint
+		code, hint, started = f.code, f.hint, f.started
 	}
-	if strings.Contains(err.Error(), auth.ErrFailed.Error()) {
+	if !started && strings.Contains(err.Error(), auth.ErrFailed.Error()) {
 		code = exitConnection // etcdctl logs in before anything else
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {

@@ -158,7 +158,7 @@ func lost(s *sdk.Session, text string) error {
 	if !errors.Is(why, sdk.ErrSessionLost) {
 		why = sdk.ErrSessionLost // it is about to be
 	}
-	return &failure{code: exitError, text: text, cause: why}
+	return &failure{code: exitError, text: text, cause: why, started: true}
 }
 
 // holdEnded returns the error for a hold whose context has ended. text describes a lost session.
@@ -167,7 +167,7 @@ func holdEnded(held context.Context, s *sdk.Session, text string) error {
 		return lost(s, text)
 	}
 	cause := context.Cause(held)
-	return &failure{code: exitError, text: cause.Error(), hint: "another client may hold it now", cause: cause}
+	return &failure{code: exitError, text: cause.Error(), hint: "another client may hold it now", cause: cause, started: true}
 }
 
 // printKey reads and prints a key, as it was at a revision if that isn't 0. gone is the error if it isn't there.

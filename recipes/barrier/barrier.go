@@ -118,7 +118,8 @@ type Hold struct{ held *line.Held }
 // Context ends when the barrier may no longer be up: at the session's local deadline (cause sdk.ErrSessionLost), or with
 // Release (cause ErrReleased).
 //
-// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
+// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
+// ends it too, but may go unnoticed until the key changes.
 func (h *Hold) Context() context.Context { return h.held.Context() }
 
 // Token is greater than that of everybody who began to hold the barrier earlier.

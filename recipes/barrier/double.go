@@ -182,7 +182,8 @@ type Inside struct {
 // Context ends when the others may take this participant for lost: at the session's local deadline (cause
 // sdk.ErrSessionLost); or when it has left (cause ErrReleased).
 //
-// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
+// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
+// ends it too, but may go unnoticed until the key changes.
 func (i *Inside) Context() context.Context { return i.held.Context() }
 
 // Token is greater than that of everybody in earlier parties.

@@ -81,7 +81,8 @@ type Leadership struct{ held *line.Held }
 // Context ends when the leadership can no longer be relied on: at the session's local deadline, before the lease can
 // end (cause sdk.ErrSessionLost), or with Resign (cause ErrResigned). Lead under it.
 //
-// It also ends, with cause ErrNotLeader, when the key is deleted or may no longer be read.
+// It also ends, with cause ErrNotLeader, when the key is deleted. A lost permission to read the key
+// ends it too, but may go unnoticed until the key changes.
 func (l *Leadership) Context() context.Context { return l.held.Context() }
 
 // Token is greater than that of every earlier leader.

@@ -161,7 +161,8 @@ type Membership struct{ held *line.Held }
 // Context ends when others may see the member leave: at the session's local deadline (cause sdk.ErrSessionLost), or with
 // Leave (cause ErrLeft).
 //
-// It also ends, with cause ErrNotMember, when the key is deleted or may no longer be read.
+// It also ends, with cause ErrNotMember, when the key is deleted. A lost permission to read the key
+// ends it too, but may go unnoticed until the key changes.
 func (m *Membership) Context() context.Context { return m.held.Context() }
 
 // Token is greater than that of everybody who joined earlier. Its revision is the member's Joined.

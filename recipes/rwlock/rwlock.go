@@ -90,7 +90,8 @@ type Lock struct{ held *line.Held }
 // Context ends when the lock can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Unlock (cause ErrUnlocked). Do the protected work under it.
 //
-// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
+// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
+// ends it too, but may go unnoticed until the key changes.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 
 // Token of a writer is greater than those of all who held the lock before it, a reader's than those of earlier writers.

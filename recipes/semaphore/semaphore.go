@@ -216,7 +216,8 @@ type Permit struct{ held *line.Held }
 // Context ends when the permits can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Release (cause ErrReleased). Work under it.
 //
-// It also ends, with cause ErrNotHeld, when the key is deleted or may no longer be read.
+// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
+// ends it too, but may go unnoticed until the key changes.
 func (p *Permit) Context() context.Context { return p.held.Context() }
 
 // Token rises in the order in which permits were asked for. Its epoch is 0.

@@ -65,7 +65,7 @@ linters:
         text: Non-inherited new context
       # What ends a thing has a time of its own: it must not be cut short by the context that ended.
       - linters: [contextcheck]
-        text: Function `(Close|stop)` should pass the context parameter
+        text: Function `(Close|stop|[^`]*Close->close)` should pass the context parameter
       # The router adds to its request's context, and checks end with the registrar, not with the request that defined them.
       - path: ^(core/door/router|cmd/muster/agent/consul|registrar/consul/(api|registrations))\.go$
         linters: [contextcheck]

@@ -21,7 +21,7 @@ func TestAHoldThatEndsWithARefusedLoginExitsWith1(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer s.Close()
+		defer s.Close(t.Context())
 		held, end := context.WithCancelCause(t.Context())
 		end(auth.ErrFailed)
 		cmd := &cobra.Command{}

@@ -49,6 +49,9 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 	s := &watchStream{Proxy: p, client: client, caller: c, identity: p.logins.identify(c), watchers: map[int64]*watcher{}, wake: make(chan struct{}, 1)}
 	s.history = p.history()
 	defer func() {
+		if p.ctx.Err() != nil { // a shared watch may have broken before ctx ended
+			err = errStopping
+		}
 		for _, w := range s.watchers {
 			if unavailable(err) && c.history == "" {
 				p.dropped.add(w)

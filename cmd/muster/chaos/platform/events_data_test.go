@@ -31,6 +31,7 @@ func badServiceFiles(w *world) {
 	for name, content := range files {
 		w.write(h.serviceFile(name), content)
 	}
+	h.badFiles = true
 	w.during(nobody, func() {
 		h.expectProblem("huge")
 		h.expectProblem("invalid")
@@ -40,6 +41,9 @@ func badServiceFiles(w *world) {
 	})
 	for name := range files {
 		w.must(os.Remove(w.path(h.serviceFile(name))))
+	}
+	if h.badFiles = false; h.reloadIncomplete {
+		h.reload()
 	}
 }
 

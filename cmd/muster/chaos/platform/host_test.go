@@ -34,6 +34,10 @@ type host struct {
 	dead bool
 	// lockedOut means that the agent cannot write, so its healthy instances may expire.
 	lockedOut bool
+	// badFiles means that the folder of services has files that cannot be loaded.
+	badFiles bool
+	// reloadIncomplete means that the last reload met those files. Status reports that until the next.
+	reloadIncomplete bool
 }
 
 func (w *world) newHost(name string, services ...string) *host {
@@ -123,6 +127,12 @@ func (h *host) reload() {
 	h.w.logf("reload %s", h.name)
 	h.configure(h)
 	_, err := h.w.command("agent", "reload", "--data-dir="+h.name+"/data")
+	if h.reloadIncomplete = h.badFiles; h.badFiles {
+		if err == nil || !strings.Contains(err.Error(), "reloaded only in part") {
+			h.w.must(fmt.Errorf("a reload beside bad files must be reported as incomplete; got %w", err))
+		}
+		return
+	}
 	if err != nil && strings.Contains(err.Error(), "restart") {
 		h.restart()
 		return

@@ -56,7 +56,7 @@ func (q *Queue) markOf(key string) string {
 }
 
 // limitTag precedes the consumer's limit of attempts at the end of its mark. The limit thus applies
-// to its claims whoever returns them. The marks of earlier releases have none.
+// to its claims no matter which client returns them. The marks of earlier releases have none.
 const limitTag = "-max"
 
 // limitOf returns the limit of attempts for the claims under a mark.

@@ -24,6 +24,10 @@
 // repeated call rewrites the key once, so that a delayed cleanup of the original call cannot delete
 // it, unless this server remembers granting it. The key's create revision does not change.
 //
+// Members of earlier releases and etcd's client-side mutex adopt the key without rewriting it. If a
+// caller retries through one of them while the first member is frozen, that member's late cleanup
+// can delete a key that is held, and a second caller then gets the lock. Retry with a new lease.
+//
 // Errors have etcd's texts. Where a lease is gone the code is NotFound, as for keys; etcd's services answer Unknown there.
 //
 // The .proto files have etcd's package, names and numbers; `make proto` makes the code from them.

@@ -12,7 +12,7 @@
 //
 // # Invariants
 //
-// No error speaks of Go's types. A small file can't become a big tree: what its aliases add up to is bounded.
+// No error speaks of Go's types. Aliases and merges may add at most 200,000 values and 8 MiB of text to a document.
 //
 // # Concurrency
 //

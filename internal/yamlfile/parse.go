@@ -15,9 +15,6 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// maxAliased bounds how many values a file's aliases add up to.
-const maxAliased = 200_000
-
 // Kind is what a Value is.
 type Kind uint8
 
@@ -102,6 +99,9 @@ func parseStrict(data []byte) (Value, error) {
 		if err != nil {
 			return Value{}, syntaxError(err)
 		}
+		if err := checkExpansion(&doc); err != nil {
+			return Value{}, err
+		}
 		r := resolver{open: map[*yaml.Node]bool{}}
 		v, err := r.value(&doc)
 		if err != nil {
@@ -146,17 +146,10 @@ func syntaxError(err error) error {
 
 // resolver turns the library's nodes into Values.
 type resolver struct {
-	open    map[*yaml.Node]bool // those that are being resolved
-	within  int                 // how many aliases
-	aliased int
+	open map[*yaml.Node]bool // those that are being resolved
 }
 
 func (r *resolver) value(n *yaml.Node) (Value, error) {
-	if r.within > 0 {
-		if r.aliased++; r.aliased > maxAliased {
-			return Value{}, &Error{Line: n.Line, Problem: "the aliases (*) make too much of it", Remedy: "use fewer"}
-		}
-	}
 	if r.open[n] {
 		return Value{}, &Error{Line: n.Line, Problem: "an anchor (&) contains itself", Remedy: "write it out"}
 	}
@@ -167,8 +160,6 @@ func (r *resolver) value(n *yaml.Node) (Value, error) {
 	case yaml.DocumentNode:
 		return r.value(n.Content[0])
 	case yaml.AliasNode:
-		r.within++
-		defer func() { r.within-- }()
 		return r.value(n.Alias)
 	case yaml.SequenceNode:
 		v.Kind = List

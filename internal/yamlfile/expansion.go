@@ -1,0 +1,78 @@
+package yamlfile
+
+import (
+	"fmt"
+
+	"go.yaml.in/yaml/v4"
+)
+
+// Limits on what the aliases and merge keys of one document may add to it.
+const (
+	maxAddedValues = 200_000
+	maxAddedBytes  = 8 << 20
+)
+
+// Unmarshal decodes the first document of data with YAML's own types, as the library does. It
+// applies the same limits to aliases and merge keys as Parse.
+func Unmarshal(data []byte, out any) error {
+	var doc yaml.Node
+	if err := yaml.Unmarshal(data, &doc); err != nil {
+		return err
+	}
+	if err := checkExpansion(&doc); err != nil || doc.IsZero() {
+		return err
+	}
+	return doc.Decode(out)
+}
+
+// checkExpansion returns an error if aliases and merge keys add too much to a document. It expands
+// nothing, so its time is linear in the size of the text.
+func checkExpansion(doc *yaml.Node) error {
+	_, err := (&expansion{anchors: map[*yaml.Node]extent{}}).measure(doc)
+	return err
+}
+
+// extent is the size of a node with its aliases expanded.
+type extent struct{ values, bytes int }
+
+type expansion struct {
+	anchors map[*yaml.Node]extent // an anchor precedes its aliases
+	added   extent
+}
+
+func (e *expansion) measure(n *yaml.Node) (extent, error) {
+	if n.Kind == yaml.AliasNode {
+		size := e.anchors[n.Alias] // zero within the anchor itself, which decoding refuses
+		return size, e.add(n, size)
+	}
+	size := extent{1, len(n.Value)}
+	for i, child := range n.Content {
+		part, err := e.measure(child)
+		if err != nil {
+			return size, err
+		}
+		// A merge copies its fields even if they are written in place.
+		if n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Tag == "!!merge" && child.Kind != yaml.AliasNode {
+			if err := e.add(child, extent{values: part.values}); err != nil {
+				return size, err
+			}
+		}
+		size.values, size.bytes = size.values+part.values, size.bytes+part.bytes
+	}
+	if n.Anchor != "" {
+		e.anchors[n] = size
+	}
+	return size, nil
+}
+
+func (e *expansion) add(at *yaml.Node, size extent) error {
+	e.added.values += size.values
+	e.added.bytes += size.bytes
+	if e.added.values <= maxAddedValues && e.added.bytes <= maxAddedBytes {
+		return nil
+	}
+	return &Error{
+		Line: at.Line, Problem: "the aliases (*) make too much of it",
+		Remedy: fmt.Sprintf("use fewer; aliases and merges (<<) may add %d values and %d MiB", maxAddedValues, maxAddedBytes>>20),
+	}
+}

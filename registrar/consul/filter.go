@@ -23,13 +23,21 @@ func filtered[T any](r *request, items []T) (out []T, err error) {
 	if len(expression) > maxFilter {
 		return nil, badRequest("filter: is longer than %d bytes", maxFilter)
 	}
+	expression = overChecks(expression)
+	meter := &filterMeter{ctx: r.Context(), left: baseSteps + stepsPerItem*len(items)}
+	if meter.patternSize, err = patternSize(expression); err != nil {
+		return nil, err
+	}
 	defer func() {
-		// The library works by reflection, and panics at an operator that doesn't fit a field's type.
-		if p := recover(); p != nil {
+		switch p := recover().(type) {
+		case nil:
+		case filterStopped:
+			err = p.err
+		default: // the library works by reflection, and panics at an operator that doesn't fit a field's type
 			err = badRequest("filter: an operator doesn't fit its field: %v", p)
 		}
 	}()
-	evaluator, err := bexpr.CreateEvaluator(overChecks(expression), bexpr.WithMaxExpressions(maxFilterSteps))
+	evaluator, err := bexpr.CreateEvaluator(expression, bexpr.WithMaxExpressions(maxFilterSteps), bexpr.WithHookFn(meter.visit))
 	if err != nil {
 		return nil, badRequest("filter: %v", err)
 	}

@@ -1,0 +1,98 @@
+package consul
+
+import (
+	"context"
+	"reflect"
+	"regexp/syntax"
+	"strings"
+
+	"github.com/hashicorp/go-bexpr/grammar"
+)
+
+const (
+	// A filter may take baseSteps, and stepsPerItem more for each item of the list. A step is about
+	// the work of reading one field.
+	baseSteps    = 200_000
+	stepsPerItem = 1000
+	// maxPatternSize bounds the instructions of all regular expressions in a filter.
+	maxPatternSize = 10_000
+	// matchesPerStep is how many pairs of a byte and an instruction count as a step.
+	matchesPerStep = 1024
+)
+
+// filterMeter counts the steps of a filter's evaluation. The library cannot be interrupted, so the
+// meter ends an evaluation by panicking with a filterStopped.
+type filterMeter struct {
+	ctx         context.Context
+	left        int
+	patternSize int
+}
+
+type filterStopped struct{ err error }
+
+// visit is called for each value that the filter reads.
+func (m *filterMeter) visit(v reflect.Value) reflect.Value {
+	m.left--
+	switch v.Kind() {
+	case reflect.Map: // a loop over a map's keys makes no further calls
+		m.left -= v.Len() * (1 + m.patternSize/64)
+	case reflect.String:
+		m.left -= v.Len() * (1 + m.patternSize) / matchesPerStep
+	}
+	if err := m.ctx.Err(); err != nil {
+		panic(filterStopped{err})
+	}
+	if m.left < 0 {
+		panic(filterStopped{badRequest("filter: takes more than %d steps for each item: nest fewer any and all, or use simpler patterns", stepsPerItem)})
+	}
+	return v
+}
+
+// patternSize estimates the instructions of an expression's regular expressions without compiling
+// them.
+func patternSize(expression string) (int, error) {
+	if !strings.Contains(expression, "matches") {
+		return 0, nil
+	}
+	tree, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
+	if err != nil {
+		return 0, badRequest("filter: %v", err)
+	}
+	size := patternsIn(tree)
+	if size > maxPatternSize {
+		return 0, badRequest("filter: its regular expressions expand to more than %d elements: use smaller repeat counts", maxPatternSize)
+	}
+	return size, nil
+}
+
+func patternsIn(node any) int {
+	switch n := node.(type) {
+	case *grammar.UnaryExpression:
+		return patternsIn(n.Operand)
+	case *grammar.BinaryExpression:
+		return patternsIn(n.Left) + patternsIn(n.Right)
+	case *grammar.CollectionExpression:
+		return patternsIn(n.Inner)
+	case *grammar.MatchExpression:
+		if n.Operator == grammar.MatchMatches || n.Operator == grammar.MatchNotMatches {
+			if re, err := syntax.Parse(n.Value.Raw, syntax.Perl); err == nil { // the evaluation reports an error
+				return expandedSize(re)
+			}
+		}
+	}
+	return 0
+}
+
+func expandedSize(re *syntax.Regexp) int {
+	size := 1
+	if re.Op == syntax.OpLiteral {
+		size = len(re.Rune)
+	}
+	for _, sub := range re.Sub {
+		size += expandedSize(sub)
+	}
+	if re.Op == syntax.OpRepeat {
+		size *= max(re.Min, re.Max, 1)
+	}
+	return size
+}

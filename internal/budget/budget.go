@@ -1,0 +1,116 @@
+package budget
+
+import (
+	"errors"
+	"net"
+	"sync"
+	"time"
+)
+
+const (
+	// Small is the size up to which a message need not be counted.
+	Small = 32 << 10
+	// MaxWait is how long a caller waits for room or for a turn.
+	MaxWait = 10 * time.Second
+)
+
+// ErrExhausted means that the caller's share stayed in use for MaxWait. Report it as 429 or
+// ResourceExhausted.
+var ErrExhausted = errors.New("too many requests: large requests and unread answers have used up this client's share of the server; retry later")
+
+// Account returns the account of a user, or that of the remote host if user is empty.
+func Account(user, remoteAddr string) string {
+	if user != "" {
+		return user
+	}
+	if host, _, err := net.SplitHostPort(remoteAddr); err == nil {
+		remoteAddr = host
+	}
+	return "\x00" + remoteAddr
+}
+
+// Budget is a number of bytes that accounts share. It is safe for concurrent use.
+type Budget struct {
+	limit   int64
+	inbound *Budget
+
+	mu        sync.Mutex // guards the fields below, and all accounts, holds and gates
+	used      int64
+	accounts  map[string]*account // those that hold bytes, have a turn or wait
+	waiting   map[*queue]struct{} // the queues that are not empty
+	grants    uint64
+	sweeping  bool // a sweep is scheduled
+	refused   uint64
+	reclaimed uint64
+}
+
+type account struct {
+	name   string
+	used   int64
+	holds  map[*Hold]struct{} // those with bytes
+	queues map[*Gate]*queue   // the nil gate is for Acquire
+}
+
+// New returns a budget of size bytes: two thirds for answers and one third for requests.
+func New(size int64) *Budget {
+	b := newPart(size - size/3)
+	b.inbound = newPart(size / 3)
+	return b
+}
+
+func newPart(limit int64) *Budget {
+	return &Budget{limit: limit, accounts: map[string]*account{}, waiting: map[*queue]struct{}{}}
+}
+
+// Inbound returns the part of the budget for requests that are being read or processed.
+func (b *Budget) Inbound() *Budget {
+	if b == nil || b.inbound == nil {
+		return b
+	}
+	return b.inbound
+}
+
+// Stats describes one part of a budget.
+type Stats struct {
+	Limit, Used        int64
+	Waiting            int
+	Refused, Reclaimed uint64
+}
+
+// Stats returns the state of b, without its inbound part.
+func (b *Budget) Stats() Stats {
+	if b == nil {
+		return Stats{}
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s := Stats{Limit: b.limit, Used: b.used, Refused: b.refused, Reclaimed: b.reclaimed}
+	for q := range b.waiting {
+		s.Waiting += q.waiters.Len()
+	}
+	return s
+}
+
+func (b *Budget) account(name string) *account {
+	a := b.accounts[name]
+	if a == nil {
+		a = &account{name: name, holds: map[*Hold]struct{}{}, queues: map[*Gate]*queue{}}
+		b.accounts[name] = a
+	}
+	return a
+}
+
+func (b *Budget) forgetIfIdle(a *account) {
+	if len(a.holds) == 0 && len(a.queues) == 0 {
+		delete(b.accounts, a.name)
+	}
+}
+
+func (b *Budget) share() int64 { return b.limit / int64(max(1, len(b.accounts))) }
+
+// ceiling is the use at which accounts below their share have to wait too.
+func (b *Budget) ceiling() int64 { return b.limit + b.limit/4 }
+
+func (b *Budget) hasRoom(a *account) bool {
+	return b.used < b.limit || a.used < b.share() && b.used < b.ceiling()
+}

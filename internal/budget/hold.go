@@ -1,0 +1,192 @@
+package budget
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// How long a client may make no progress while the budget is full.
+const (
+	grace          = 2 * time.Second
+	graceOverShare = 500 * time.Millisecond // its account has more than an equal share
+	sweepInterval  = 50 * time.Millisecond
+)
+
+// Hold counts the bytes of one request, stream or connection. It is safe for concurrent use.
+type Hold struct {
+	budget *Budget
+	name   string
+	abort  func()
+	since  atomic.Pointer[time.Time] // the client's last progress; nil while the server is busy
+
+	bytes           int64 // guarded by budget.mu, as are the flags
+	aborted, closed bool
+}
+
+// Open returns an empty hold. It takes no lock.
+//
+// The budget calls abort at most once, to reclaim the bytes of a stalled client. Abort must not
+// block and must lead to Close; it may run concurrently with Close. With a nil abort the bytes are
+// never reclaimed.
+func (b *Budget) Open(account string, abort func()) *Hold {
+	if b == nil {
+		return nil
+	}
+	return &Hold{budget: b, name: account, abort: abort}
+}
+
+// Acquire waits for room and then counts n more bytes. It returns ErrExhausted or the error of ctx.
+// A caller that waits must not hold other large buffers.
+func (h *Hold) Acquire(ctx context.Context, n int) error {
+	if h == nil {
+		return nil
+	}
+	_, err := h.budget.wait(ctx, h.name, nil, func() { h.add(int64(n)) })
+	return err
+}
+
+// Charge counts n more bytes without waiting. Use it for bytes that exist already.
+func (h *Hold) Charge(n int) {
+	if h == nil {
+		return
+	}
+	h.budget.mu.Lock()
+	defer h.budget.mu.Unlock()
+	h.add(int64(n))
+}
+
+// Release returns n bytes, which counts as progress.
+func (h *Hold) Release(n int) {
+	if h == nil {
+		return
+	}
+	h.Progress()
+	h.budget.mu.Lock()
+	defer h.budget.mu.Unlock()
+	h.add(-int64(n))
+	h.budget.dispatch()
+}
+
+// Close returns all bytes. Later calls on h count nothing.
+func (h *Hold) Close() {
+	if h == nil {
+		return
+	}
+	h.budget.mu.Lock()
+	defer h.budget.mu.Unlock()
+	h.add(-h.bytes)
+	h.closed = true
+	h.budget.dispatch()
+}
+
+// Progress records that the holder waits for its client from now on. The first bytes of an empty
+// hold imply it. It takes no lock.
+func (h *Hold) Progress() {
+	if h != nil {
+		h.since.Store(new(time.Now()))
+	}
+}
+
+// Busy records that the holder waits for the server. It is not aborted until the next Progress.
+func (h *Hold) Busy() {
+	if h != nil {
+		h.since.Store(nil)
+	}
+}
+
+// weight returns the bytes that count. One answer that is larger than the budget must not keep
+// out all others, or be aborted for its size alone.
+func (h *Hold) weight() int64 { return min(h.bytes, h.budget.limit/2) }
+
+func (h *Hold) add(n int64) {
+	if n = max(n, -h.bytes); h.closed || n == 0 {
+		return
+	}
+	b := h.budget
+	a, before := b.account(h.name), h.weight()
+	if h.bytes == 0 {
+		a.holds[h] = struct{}{}
+		h.Progress()
+	}
+	h.bytes += n
+	a.used += h.weight() - before
+	b.used += h.weight() - before
+	if h.bytes == 0 {
+		delete(a.holds, h)
+		b.forgetIfIdle(a)
+	}
+	b.scheduleSweep()
+}
+
+func (b *Budget) scheduleSweep() {
+	if b.used >= b.limit && !b.sweeping {
+		b.sweeping = true
+		time.AfterFunc(sweepInterval, b.sweep)
+	}
+}
+
+// sweep aborts stalled holders until the budget is no longer full.
+func (b *Budget) sweep() {
+	b.mu.Lock()
+	victims := b.chooseVictims()
+	b.reclaimed += uint64(len(victims))
+	b.sweeping = false
+	b.scheduleSweep()
+	b.mu.Unlock()
+	for _, h := range victims {
+		h.abort()
+	}
+}
+
+func (b *Budget) chooseVictims() (victims []*Hold) {
+	type candidate struct {
+		hold    *Hold
+		account *account
+		idle    time.Duration
+	}
+	var candidates []candidate
+	now, used, starved := time.Now(), b.used, b.starved()
+	for _, a := range b.accounts {
+		for h := range a.holds {
+			if since := h.since.Load(); h.aborted {
+				used -= h.weight()
+			} else if since != nil && h.abort != nil {
+				candidates = append(candidates, candidate{h, a, now.Sub(*since)})
+			}
+		}
+	}
+	slices.SortFunc(candidates, func(x, y candidate) int {
+		return cmp.Or(cmp.Compare(y.account.used, x.account.used), cmp.Compare(y.idle, x.idle))
+	})
+	for _, c := range candidates {
+		if used < b.limit {
+			break
+		}
+		allowed := grace
+		switch over := c.account.used > b.share(); {
+		case over && starved && used >= b.ceiling():
+			allowed = 0 // clients that read slowly must not keep another account waiting
+		case over && (len(b.accounts) > 1 || used >= 2*b.limit):
+			allowed = graceOverShare
+		}
+		if c.idle >= allowed {
+			c.hold.aborted = true
+			used -= c.hold.weight()
+			victims = append(victims, c.hold)
+		}
+	}
+	return victims
+}
+
+// starved reports whether an account below its share has waited for some time.
+func (b *Budget) starved() bool {
+	for q := range b.waiting {
+		if q.account.used < b.share() && time.Since(q.first().since) >= graceOverShare {
+			return true
+		}
+	}
+	return false
+}

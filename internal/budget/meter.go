@@ -1,0 +1,76 @@
+package budget
+
+import (
+	"context"
+	"io"
+	"sync"
+)
+
+const (
+	// firstReserve is reserved for a message of unknown length once it is no longer small.
+	firstReserve = 1 << 20
+	// maxReserve bounds what a declared length reserves. Later bytes are charged as they arrive.
+	maxReserve = 4 << 20
+)
+
+// Meter charges the messages that a handler reads from its client to the inbound budget.
+type Meter struct {
+	ctx context.Context // of the one request that the meter belongs to
+	x   *exchange
+	r   io.Reader
+
+	mu             sync.Mutex // guards the fields below
+	hold           *Hold
+	read, reserved int
+}
+
+// NewMeter returns a reader of r. The caller calls Release after each message.
+func NewMeter(ctx context.Context, r io.Reader) *Meter {
+	return &Meter{ctx: ctx, x: exchangeOf(ctx), r: r}
+}
+
+// Read waits for room once the message is no longer small.
+func (m *Meter) Read(p []byte) (int, error) {
+	if m.x == nil {
+		return m.r.Read(p)
+	}
+	m.mu.Lock()
+	hold, large := m.hold, m.read > Small
+	m.mu.Unlock()
+	if hold == nil && large {
+		if err := m.reserve(firstReserve); err != nil {
+			return 0, err
+		}
+		return m.Read(p)
+	}
+	hold.Progress()
+	n, err := m.r.Read(p)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.read += n; m.hold != nil && m.read > m.reserved {
+		m.hold.Charge(copies * (m.read - m.reserved))
+		m.reserved = m.read
+	}
+	m.hold.Busy()
+	return n, err
+}
+
+func (m *Meter) reserve(n int) error {
+	hold := m.x.budget.Inbound().Open(m.x.account, m.x.abort)
+	if err := hold.Acquire(m.ctx, copies*n); err != nil {
+		return m.x.note(err)
+	}
+	hold.Busy()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.hold, m.reserved = hold, n
+	return nil
+}
+
+// Release returns the bytes of the message that has been read.
+func (m *Meter) Release() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.hold.Close()
+	m.hold, m.read, m.reserved = nil, 0, 0
+}

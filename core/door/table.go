@@ -72,6 +72,7 @@ func Methods() []Method {
 		health      = "grpc.health.v1.Health"
 		lock        = "v3lockpb.Lock"
 		election    = "v3electionpb.Election"
+		quota       = "musterpb.Quota"
 	)
 	return []Method{
 		{kv, "Range", Keys, Unary, true},
@@ -121,6 +122,10 @@ func Methods() []Method {
 		{auth, "RoleDelete", Admin, Unary, false},
 		{auth, "RoleGrantPermission", Admin, Unary, false},
 		{auth, "RoleRevokePermission", Admin, Unary, false},
+
+		{quota, "QuotaSet", Admin, Unary, false},
+		{quota, "QuotaRemove", Admin, Unary, false},
+		{quota, "QuotaList", User, Unary, false},
 
 		{health, "Check", Public, Unary, true},
 		{health, "List", Public, Unary, true},

@@ -1,0 +1,70 @@
+// Package redact removes the parts of URLs that may hold credentials from text that is logged,
+// stored or shown.
+package redact
+
+import (
+	"cmp"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+const mark = "…"
+
+var (
+	userInfo = regexp.MustCompile(`://[^\s"]*@`)
+	query    = regexp.MustCompile(`([^\s"?#][?#])[^\s"]+`)
+)
+
+// URL returns one URL, path or address without its user information, query and fragment. The
+// argument need not be valid.
+func URL(s string) string {
+	if scheme, rest, ok := strings.Cut(s, "://"); ok && !strings.ContainsAny(scheme, "?#") {
+		if u, err := url.Parse(s); err != nil || u.User != nil { // a password may have any character
+			if at := strings.LastIndexByte(rest, '@'); at >= 0 {
+				if strings.ContainsAny(rest[:at], "?#") {
+					return scheme + "://" + mark
+				}
+				s = scheme + "://" + mark + rest[at:]
+			}
+		}
+	} else if at := strings.IndexByte(s, '@'); at >= 0 && !strings.ContainsAny(s[:at], "/?#") {
+		s = mark + s[at:]
+	}
+	if i := strings.IndexAny(s, "?#"); i >= 0 && i < len(s)-1 {
+		s = s[:i+1] + mark
+	}
+	return s
+}
+
+// Text removes the user information, queries and fragments of all URLs and paths in a message.
+func Text(s string) string {
+	return userInfo.ReplaceAllString(query.ReplaceAllString(s, "${1}"+mark), "://"+mark+"@")
+}
+
+// minSecret is the length below which a value is too common to be removed from text.
+const minSecret = 6
+
+// Values replaces each occurrence of the values in s. It leaves very short values alone.
+func Values(s string, values []string) string {
+	values = slices.Clone(values)
+	slices.SortFunc(values, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
+	for _, v := range values {
+		if len(v) >= minSecret {
+			s = strings.ReplaceAll(s, v, mark)
+		}
+	}
+	return s
+}
+
+// Secrets returns the query of u and its values, encoded and decoded, for [Values].
+func Secrets(u *url.URL) []string {
+	secrets := []string{u.RawQuery, u.Fragment}
+	for pair := range strings.SplitSeq(u.RawQuery, "&") {
+		value := pair[strings.IndexByte(pair, '=')+1:]
+		decoded, _ := url.QueryUnescape(value) // empty if invalid
+		secrets = append(secrets, value, decoded)
+	}
+	return secrets
+}

@@ -1,0 +1,143 @@
+// Package signin logs a client in so that a wrong password is never mistaken for an outage.
+//
+// Members delay the logins of a user whose password has been wrong, and those of earlier releases
+// delay them past the caller's deadline. An [Account] therefore does not send a refused password
+// again until users or roles have changed, and tells a delayed login from an unreachable cluster.
+package signin
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// refusalAge bounds the use of a refusal, because a restored cluster may repeat a revision.
+	refusalAge = 10 * time.Second
+	// minDelay is the shortest wait that counts as a member's delay. Hashing alone may take longer
+	// than a short deadline.
+	minDelay = 500 * time.Millisecond
+)
+
+// ErrDelayed is the result of a login that timed out while the cluster answered another call.
+var ErrDelayed = status.Error(codes.ResourceExhausted,
+	"etcdserver: too many requests: the cluster is reachable but delays this user's logins, as it does after wrong passwords: check the password")
+
+// IsRefusal reports whether a login failed because of its name or password.
+func IsRefusal(err error) bool {
+	if err == nil {
+		return false
+	}
+	text := status.Convert(err).Message()
+	return text == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed) || strings.Contains(text, "password was given for no password user")
+}
+
+// Login has the steps of a login. Only Status may be called concurrently.
+type Login struct {
+	// Done reports whether another goroutine has logged in meanwhile.
+	Done func() bool
+	// Password returns the current password.
+	Password func() string
+	// Authenticate sends the password, and keeps the token.
+	Authenticate func(ctx context.Context, password string) error
+	// Status calls AuthStatus without credentials.
+	Status func(context.Context) (*pb.AuthStatusResponse, error)
+}
+
+// Account serializes the logins of one user. It is safe for concurrent use.
+type Account struct {
+	slot    chan struct{}
+	refused atomic.Pointer[refusal] // of the last answered login; written while slot is held
+}
+
+type refusal struct {
+	err       error
+	password  string
+	version   version   // before the login; zero if it was not asked for
+	at        time.Time // of the login
+	confirmed time.Time // when the version was last known to be current
+}
+
+type version struct{ cluster, revision uint64 }
+
+// NewAccount returns an account without a history.
+func NewAccount() *Account { return &Account{slot: make(chan struct{}, 1)} }
+
+// LogIn runs a login unless its result is known. It returns the error of Authenticate, possibly of
+// an earlier call, or [ErrDelayed], or the error of ctx.
+func (a *Account) LogIn(ctx context.Context, l Login) error {
+	began := time.Now()
+	var reachable atomic.Bool
+	if deadline, ok := ctx.Deadline(); ok {
+		probe, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer time.AfterFunc(deadline.Sub(began)*3/4, func() {
+			_, err := l.Status(probe)
+			reachable.Store(err == nil)
+		}).Stop()
+	}
+	err := a.attempt(ctx, l, began)
+	if !reachable.Load() || !errors.Is(err, context.DeadlineExceeded) && status.Code(err) != codes.DeadlineExceeded {
+		return err
+	}
+	if r := a.refused.Load(); r != nil {
+		return r.err
+	}
+	if time.Since(began) >= minDelay {
+		return ErrDelayed
+	}
+	return err
+}
+
+func (a *Account) attempt(ctx context.Context, l Login, began time.Time) error {
+	select {
+	case a.slot <- struct{}{}:
+		defer func() { <-a.slot }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if l.Done() {
+		return nil
+	}
+	next := refusal{password: l.Password(), at: time.Now()}
+	next.confirmed = next.at
+	switch r := a.refused.Load(); {
+	case r == nil:
+	case r.password != next.password:
+		a.refused.Store(nil)
+	case r.confirmed.After(began):
+		return r.err
+	default:
+		next.version = currentVersion(ctx, l)
+		if next.version == r.version && r.version != (version{}) && next.at.Sub(r.at) < refusalAge {
+			next.err, next.at = r.err, r.at
+			a.refused.Store(&next)
+			return r.err
+		}
+	}
+	switch next.err = l.Authenticate(ctx, next.password); {
+	case next.err == nil:
+		a.refused.Store(nil)
+	case IsRefusal(next.err):
+		a.refused.Store(&next)
+	}
+	return next.err
+}
+
+// currentVersion returns the version of users and roles, or zero if the cluster does not report it soon.
+func currentVersion(ctx context.Context, l Login) version {
+	ctx, cancel := context.WithTimeout(ctx, minDelay)
+	defer cancel()
+	r, err := l.Status(ctx)
+	if err != nil {
+		return version{}
+	}
+	return version{r.GetHeader().GetClusterId(), r.GetAuthRevision()}
+}

@@ -3,12 +3,15 @@ package sdk
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/signin"
 )
 
 // A TokenSource supplies the token of each call from the call's context. It must be safe for concurrent use.
@@ -31,9 +34,9 @@ func (f *failover) renews(ctx context.Context, refused string) bool {
 // authenticator keeps the token of Config.Username. A cluster with authentication off gives none, which is kept as the
 // empty token until a member asks for a name.
 type authenticator struct {
-	slot chan struct{} // held by the one goroutine that fetches a token
-	last string        // the last password from Config.PasswordFrom; guarded by slot
-	mu   struct {
+	account *signin.Account // lets one goroutine at a time fetch a token
+	last    string          // the last password from Config.PasswordFrom; guarded by account
+	mu      struct {
 		sync.Mutex
 		known bool
 		token string
@@ -63,15 +66,16 @@ func (a *authenticator) forget() {
 
 // token fetches one through the fail-over connection if there is none.
 func (a *authenticator) token(ctx context.Context, f *failover) (string, error) {
-	return a.fetch(ctx, f, f.cfg)
+	return a.fetch(ctx, f, nil, f.cfg)
 }
 
 // tokenFrom fetches one from the member itself, for calls that must not touch another.
 func (a *authenticator) tokenFrom(ctx context.Context, m *member, cfg Config) (string, error) {
-	return a.fetch(ctx, m.cc, cfg)
+	return a.fetch(ctx, nil, m, cfg)
 }
 
-func (a *authenticator) fetch(ctx context.Context, cc grpc.ClientConnInterface, cfg Config) (string, error) {
+// fetch logs in at m, or through f if m is nil.
+func (a *authenticator) fetch(ctx context.Context, f *failover, m *member, cfg Config) (string, error) {
 	if cfg.Tokens != nil {
 		return cfg.Tokens.Token(ctx)
 	}
@@ -81,26 +85,60 @@ func (a *authenticator) fetch(ctx context.Context, cc grpc.ClientConnInterface, 
 	if t, ok := a.kept(); ok {
 		return t, nil
 	}
-	select {
-	case a.slot <- struct{}{}:
-		defer func() { <-a.slot }()
-	case <-ctx.Done():
-		return "", newError(ctx, pb.Auth_Authenticate_FullMethodName, "", ctx.Err(), ErrUnavailable)
-	}
-	if t, ok := a.kept(); ok {
-		return t, nil
-	}
-	resp, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: cfg.Username, Password: a.password(cfg)})
-	if err != nil && status.Convert(err).Message() != rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthNotEnabled) {
-		return "", err
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.mu.known, a.mu.token = true, resp.GetToken()
-	return a.mu.token, nil
+	return a.logIn(ctx, f, m, cfg.Username, func() string { return a.password(cfg) })
 }
 
-// password returns the password for a login. The caller holds a.slot.
+func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name string, password func() string) (token string, _ error) {
+	cc, endpoint := grpc.ClientConnInterface(f), ""
+	if m != nil {
+		cc, endpoint = m.cc, m.name
+	}
+	err := a.account.LogIn(ctx, signin.Login{
+		Password: password,
+		Done:     func() (ok bool) { token, ok = a.kept(); return ok },
+		Authenticate: func(ctx context.Context, password string) error {
+			resp, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+			if err != nil && status.Convert(err).Message() != rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthNotEnabled) {
+				return err
+			}
+			token = resp.GetToken()
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			a.mu.known, a.mu.token = true, token
+			return nil
+		},
+		Status: func(ctx context.Context) (_ *pb.AuthStatusResponse, err error) {
+			asked := m
+			if asked == nil {
+				if asked, err = f.pick(ctx); err != nil {
+					return nil, err
+				}
+			}
+			return pb.NewAuthClient(asked.cc).AuthStatus(withRequireLeader(ctx), &pb.AuthStatusRequest{})
+		},
+	})
+	const method = pb.Auth_Authenticate_FullMethodName
+	e, described := errors.AsType[*Error](err)
+	switch {
+	case err == nil:
+		return token, nil
+	case signin.IsRefusal(err): // callers share it, so each gets a copy
+		refusal := &Error{Method: method, Endpoint: endpoint, Status: status.Convert(err), kinds: []error{ErrUnauthenticated}}
+		if described {
+			refusal.Endpoint, refusal.subject = e.Endpoint, e.subject
+		}
+		return "", refusal
+	case errors.Is(err, signin.ErrDelayed):
+		return "", newError(ctx, method, endpoint, err, ErrTooManyRequests)
+	case described:
+		return "", err
+	case judge(err, false, true) == elsewhere:
+		return "", newError(ctx, method, endpoint, err, ErrUnavailable)
+	}
+	return "", newError(ctx, method, endpoint, err)
+}
+
+// password returns the password for a login. The caller holds a.account.
 func (a *authenticator) password(cfg Config) string {
 	if cfg.PasswordFrom == nil {
 		return cfg.Password

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/signin"
 )
 
 const (
@@ -49,7 +50,7 @@ func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover,
 		return nil, err
 	}
 	f := &failover{cfg: cfg, secured: secured, log: log, root: root, binding: newBinding(root, &cfg)}
-	f.auth.slot = make(chan struct{}, 1)
+	f.auth.account = signin.NewAccount()
 	f.mu.changed = make(chan struct{})
 	f.mu.side = make(map[string]*member)
 	if err := f.setEndpoints(cfg.Endpoints); err != nil {

@@ -47,7 +47,7 @@ func (b *builder) locate(name string) place {
 		rest, dc = cutLast(rest)
 	case rest != "" && before != "service" && before != "node", cutOf(rel) != "":
 		return b.z.locate(name)
-	case !b.isDC(dc) && b.linksKnown(), b.isAlias(name):
+	case !b.isDC(dc) && b.linksKnown(), rest == "" && b.isAlias(name):
 		return b.z.locate(name)
 	case rest == "" && !b.isDC(dc):
 		// It may turn out to be a data centre, and NXDOMAIN would deny every name below it.

@@ -93,12 +93,41 @@ func is(r *records.Record, rrtype string) bool {
 	return r.Host != "" && (r.Type == "" || r.Type == rrtype)
 }
 
-// target is the name under which a record's host is found.
-func target(r *records.Record) string {
-	if hasAddr(r) {
-		return r.Owner()
+// recordTarget returns the name under which a record's host is found. TargetStrip shortens it only
+// to a name that already stands for the record, so the glue says nothing new about that name.
+func (b *builder) recordTarget(r *records.Record) string {
+	if !hasAddr(r) {
+		return r.Host
 	}
-	return r.Host
+	name := r.Owner()
+	if r.TargetStrip < 2 || r.Type != "" {
+		return name
+	}
+	zone := b.z.origin
+	if !b.z.Contains(name) {
+		zone = storedZone(b.table(), name)
+	}
+	for range r.TargetStrip - 1 {
+		_, parent, _ := strings.Cut(name, ".")
+		if zone == "" || len(parent) <= len(zone) {
+			break
+		}
+		name = parent
+	}
+	return name
+}
+
+// storedOverAlias reports whether stored records keep a name that an alias has claimed since the
+// revision rev. Records of [records.Set] always do, and those of other programs if they are older.
+func (b *builder) storedOverAlias(alias string, rev int64) bool {
+	t := b.table()
+	if t == nil || b.dc != "" {
+		return false
+	}
+	found, _ := t.Lookup(alias + b.z.suffix)
+	return slices.ContainsFunc(found, func(r *records.Record) bool {
+		return r.Host != "" && (r.Type != "" || r.CreateRevision < rev)
+	})
 }
 
 // fromStored answers a name that exists.
@@ -124,13 +153,13 @@ func (b *builder) fromStored(name string, found []*records.Record) {
 	b.collect(found, func(r *records.Record, hdr dns.RR_Header) dns.RR {
 		switch {
 		case hdr.Rrtype == dns.TypeSRV && is(r, "SRV") && r.Port >= 0:
-			rr := &dns.SRV{Hdr: hdr, Priority: priority(r), Weight: r.Weight, Port: uint16(r.Port), Target: target(r)}
+			rr := &dns.SRV{Hdr: hdr, Priority: priority(r), Weight: r.Weight, Port: uint16(r.Port), Target: b.recordTarget(r)}
 			if r.Type == "" {
 				rr.Weight = uint16(max(1, 100*cmp.Or(int(r.Weight), 100)/weights[rr.Priority]))
 			}
 			return rr
 		case hdr.Rrtype == dns.TypeMX && is(r, "MX") && r.Mail:
-			return &dns.MX{Hdr: hdr, Preference: priority(r), Mx: target(r)}
+			return &dns.MX{Hdr: hdr, Preference: priority(r), Mx: b.recordTarget(r)}
 		case hdr.Rrtype == dns.TypePTR && is(r, "PTR") && !hasAddr(r) && r.Owner() == name:
 			return &dns.PTR{Hdr: hdr, Ptr: r.Host}
 		case hdr.Rrtype == dns.TypeTXT && r.Text != "":
@@ -156,7 +185,7 @@ func (b *builder) collect(found []*records.Record, convert func(*records.Record,
 		if rr == nil {
 			continue
 		}
-		own, host := cmp.Or(r.TTL, b.z.cfg.TTL), target(r)
+		own, host := cmp.Or(r.TTL, b.z.cfg.TTL), b.recordTarget(r)
 		ttl = min(ttl, own)
 		if addr := cmp.Or(address(host, dns.TypeA, own, r.Addr()), address(host, dns.TypeAAAA, own, r.Addr())); addr != nil && !seen[host+r.Host] {
 			glue[host], seen[host+r.Host] = append(glue[host], addr), true

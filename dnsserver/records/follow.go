@@ -63,6 +63,7 @@ func (m *mirror) Apply(ev sdk.Event) {
 		m.log.Warn("a DNS record is not answered", "key", ev.KV.Key, "error", err)
 		return
 	}
+	r.CreateRevision = ev.KV.CreateRevision
 	m.next.add(r)
 }
 

@@ -34,10 +34,13 @@ type Record struct {
 	// Mail makes the host a mail exchanger.
 	Mail bool   `json:"mail,omitempty"`
 	TTL  uint32 `json:"ttl,omitempty"`
-	// TargetStrip counts the last parts of the key that aren't part of the owner's name.
+	// TargetStrip counts the last parts of the key that aren't part of the name of an SRV or MX
+	// target. At most one is left out of the owner's name.
 	TargetStrip uint8 `json:"targetstrip,omitempty"`
 	// Group hides deeper records of other groups.
 	Group string `json:"group,omitempty"`
+	// CreateRevision is the revision at which the key was created. Only a [Follower] sets it.
+	CreateRevision int64 `json:"-"`
 }
 
 // IsRecord reports whether a key below Prefix is meant as a record. SkyDNS's settings and the directories of etcd's v2 API aren't.
@@ -77,10 +80,11 @@ func (r *Record) Addr() netip.Addr {
 	return addr.Unmap()
 }
 
-// Owner is the absolute name that the record belongs to.
+// Owner is the absolute name that the record belongs to: that of its key or, with TargetStrip, of
+// the key's directory. A value can't move a record out of the prefix that its writer was granted.
 func (r *Record) Owner() string {
 	labels := strings.Split(strings.TrimPrefix(r.Key, Prefix), "/")
-	labels = labels[:max(1, len(labels)-int(r.TargetStrip))]
+	labels = labels[:max(1, len(labels)-min(1, int(r.TargetStrip)))]
 	slices.Reverse(labels)
 	return strings.Join(labels, ".") + "."
 }

@@ -288,8 +288,10 @@ func play(_ *testing.T, h *history.History) error {
 		if state = next; s[0] >= 216 {
 			h.Say("restart")
 			state = again
-			for _, u := range m.users {
-				u.added = 0
+			for name, u := range m.users {
+				if u.added = 0; len(state.User(name).Password) == 0 {
+					u.added = m.revision
+				}
 			}
 		}
 		for _, name := range names {

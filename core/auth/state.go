@@ -142,7 +142,10 @@ func (s *State) User(name string) *authpb.User {
 }
 
 // Added is the revision at which a user was added, which tells the user from an earlier one of that name. It is 0 for an
-// unknown user and for one restored from a checkpoint. Members may differ in it, so no replicated decision may use it.
+// unknown user. Members may differ in it, so no replicated decision may use it.
+//
+// Checkpoints don't record it. A restored user with a password has 0, because the salted hash tells
+// users of one name apart. One without a password has the checkpoint's revision, the latest possible.
 func (s *State) Added(name string) uint64 {
 	if i, ok := find(s.users, name); ok {
 		return s.added[i]
@@ -168,6 +171,9 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 			u.Options = cmp.Or(u.Options, &authpb.UserAddOptions{})
 			slices.Sort(u.Roles)
 			s.users[i] = u
+		}
+		if len(u.Password) == 0 {
+			s.added[i] = s.Revision
 		}
 		s.sum += digest(s.users[i])
 	}

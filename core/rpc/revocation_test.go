@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/machine"
 )
@@ -59,5 +60,20 @@ func TestAUserWithoutAPasswordWhoIsAddedAgainIsAnotherUser(t *testing.T) {
 		a.expect("added again", a.server.MayRead(stands, "a/"), door.ErrNobody)
 		a.expect("a lasting request", errorOf(permit(lasts, a.node.View())), rpctypes.ErrGRPCUserEmpty)
 		a.apply(grantApp)
+	}
+}
+
+func TestAUserWhoIsAddedAgainWithinASnapshotIsAnotherUser(t *testing.T) {
+	users := []*authpb.User{{Name: []byte("certificate")}, {Name: []byte("password"), Password: []byte("hash")}}
+	before := auth.Restore(true, 5, users, nil)
+	for _, c := range []struct {
+		user     string
+		revision uint64
+		holds    bool
+	}{{"certificate", 5, true}, {"certificate", 7, false}, {"password", 7, true}} {
+		caller := door.Caller{User: c.user}
+		if got := proofOf(before, caller).holds(auth.Restore(true, c.revision, users, nil), caller); got != c.holds {
+			t.Errorf("%s after a snapshot at revision %d: the proof holds = %t, want %t", c.user, c.revision, got, c.holds)
+		}
 	}
 }

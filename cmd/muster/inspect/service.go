@@ -2,14 +2,9 @@ package inspect
 
 import (
 	"context"
-	"fmt"
 	"maps"
-	"net/http"
-	"net/netip"
 	"slices"
 	"time"
-
-	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/cmd/muster/inspect/explain"
 	"github.com/musterhq/muster/cmd/muster/inspect/phrase"
@@ -84,57 +79,4 @@ func (r *reader) addHealth(in *instance, ref discovery.Ref) {
 	for _, id := range slices.Sorted(maps.Keys(h.Checks)) {
 		in.Checks = append(in.Checks, check{id, h.Checks[id].String()})
 	}
-}
-
-type dnsAnswers struct {
-	Server  string      `json:"server"`
-	Answers []dnsAnswer `json:"answers"`
-}
-
-type dnsAnswer struct {
-	Name       string   `json:"name"`
-	Type       string   `json:"type"`
-	Rcode      string   `json:"rcode"`
-	Truncated  bool     `json:"truncated,omitempty"`
-	Records    []string `json:"records"`
-	Additional []string `json:"additional"`
-}
-
-// resolve asks the member's own DNS port, so that the answer has passed everything that a resolver's would. The caller chooses a
-// service, and never a name or a server.
-func (a *API) resolve(ctx context.Context, q *query) (any, error) {
-	ref := q.service("service")
-	if _, err := a.readAll(ctx, q, prefix(ref.InstanceKey())); err != nil {
-		return nil, err
-	}
-	server := a.dns()
-	if server == nil {
-		return nil, refuse(http.StatusNotFound, "no_dns")
-	}
-	addr := server.Addr()
-	if addr.Addr().IsUnspecified() {
-		addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), addr.Port())
-	}
-	all, name := dnsAnswers{Server: server.Addr().String()}, ref.Svc+"."+ref.NS+".svc."+server.Zone()
-	for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeSRV} {
-		const usualPayload = 1232
-		ask := new(dns.Msg).SetQuestion(name, kind).SetEdns0(usualPayload, false)
-		ask.RecursionDesired = false
-		m, err := dns.ExchangeContext(ctx, ask, addr.String())
-		if err != nil {
-			return nil, fmt.Errorf("DNS at %s: %w", addr, err)
-		}
-		all.Answers = append(all.Answers, dnsAnswer{name, dns.TypeToString[kind], dns.RcodeToString[m.Rcode], m.Truncated, zoneLines(m.Answer), zoneLines(m.Extra)})
-	}
-	return all, nil
-}
-
-func zoneLines(records []dns.RR) []string {
-	lines := []string{}
-	for _, rr := range records {
-		if rr.Header().Rrtype != dns.TypeOPT {
-			lines = append(lines, rr.String())
-		}
-	}
-	return lines
 }

@@ -1,0 +1,62 @@
+package inspect
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/dnsserver"
+)
+
+type fixedCatalog struct{ snap *catalog.Snapshot }
+
+func (f fixedCatalog) Snapshot() *catalog.Snapshot { return f.snap }
+func (fixedCatalog) Staleness() time.Duration      { return 0 }
+
+func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
+	instance := func(svc, addr string) discovery.Instance {
+		return discovery.Instance{NS: "default", Svc: svc, ID: "a", Endpoints: []discovery.Endpoint{{Addr: addr, Port: 80}}}
+	}
+	instances := []discovery.Instance{instance("web", "10.0.0.1"), instance("vault", "10.0.0.99"), instance("spy", "vault.svc.muster.internal")}
+	policy := discovery.Service{NS: "default", Name: "outside", ExternalName: "hidden.example"}
+	names := must(dnsserver.Open(t.Context(), dnsserver.Config{
+		Listen: "127.0.0.1:0", Source: fixedCatalog{catalog.NewSnapshot(7, instances...).WithPolicy(policy)},
+	}))
+	defer names.Close()
+	m := startMember(t, func(cfg *server.Config) {
+		cfg.Background[len(cfg.Background)-1] = func(ctx context.Context, local server.InProcess) error {
+			return Serve(ctx, local, func() *dnsserver.Server { return names })
+		}
+	})
+	for _, in := range instances {
+		m.put(in.Ref().InstanceKey(), string(in.Encode()))
+	}
+	m.put(discovery.ServiceKey(policy.NS, policy.Name), string(policy.Encode()))
+	grant := func(svc string) string { return discovery.Ref{NS: "default", Svc: svc}.InstanceKey() }
+	root, ann := m.enableUsers(grant("web"), grant("spy"), grant("outside"))
+	for _, c := range []struct {
+		service, text string
+		forAnn        bool
+	}{
+		{"web", "web.default.svc.muster.internal.\t5\tIN\tA\t10.0.0.1", true},
+		{"web", "80 a.web.default.svc.muster.internal.", true},
+		{"web", "a.web.default.svc.muster.internal.\t5\tIN\tA\t10.0.0.1", true},
+		{"spy", "CNAME\tvault.svc.muster.internal.", true},
+		{"spy", "10.0.0.99", false},
+		{"outside", "hidden.example", false},
+	} {
+		for caller, want := range map[*member]bool{root: true, ann: c.forAnn} {
+			var lines []string
+			for _, a := range get[dnsAnswers](caller, "dns?service="+c.service).Answers {
+				lines = append(append(lines, a.Records...), a.Additional...)
+			}
+			if strings.Contains(strings.Join(lines, "\n"), c.text) != want {
+				t.Errorf("%s asks for %s: got %q; want %q shown: %t", caller.user, c.service, lines, c.text, want)
+			}
+		}
+	}
+}

@@ -36,3 +36,12 @@ func hashed(text, identity string) string {
 	words = strings.TrimSuffix(words[:min(len(words), MaxLabel-len(suffix))], "-")
 	return strings.TrimPrefix(words+suffix, "-")
 }
+
+// GivenName returns the service's name as it was given: OriginalName if Svc was derived from it,
+// and Svc otherwise. Whoever may register one service can't make it appear under another's name.
+func (i *Instance) GivenName() string {
+	if i.OriginalName != "" && Label(i.OriginalName) == i.Svc {
+		return i.OriginalName
+	}
+	return i.Svc
+}

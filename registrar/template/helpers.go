@@ -41,14 +41,14 @@ func helpers() template.FuncMap {
 		"trimPrefix": func(prefix, s string) string { return strings.TrimPrefix(s, prefix) },
 		"trimSuffix": func(suffix, s string) string { return strings.TrimSuffix(s, suffix) },
 		"replaceAll": func(from, to, s string) string { return strings.ReplaceAll(s, from, to) },
-		"regexMatch": regexp.MatchString, "regexReplaceAll": regexReplaceAll,
+		"regexMatch": regexMatch, "regexReplaceAll": regexReplaceAll,
 		"hostPort": func(host string, port any) string { return net.JoinHostPort(host, fmt.Sprint(port)) },
 
-		"parseBool":  func(s string) (bool, error) { return strconv.ParseBool(cmp.Or(s, "false")) },
-		"parseInt":   func(s string) (int64, error) { return strconv.ParseInt(cmp.Or(s, "0"), 10, 64) },
-		"parseUint":  func(s string) (uint64, error) { return strconv.ParseUint(cmp.Or(s, "0"), 10, 64) },
-		"parseFloat": func(s string) (float64, error) { return strconv.ParseFloat(cmp.Or(s, "0"), 64) },
-		"parseJSON":  parser(json.Unmarshal), "parseYAML": parser(yaml.Unmarshal),
+		"parseBool":  private("true or false", func(s string) (bool, error) { return strconv.ParseBool(cmp.Or(s, "false")) }),
+		"parseInt":   private("a 64-bit integer", func(s string) (int64, error) { return strconv.ParseInt(cmp.Or(s, "0"), 10, 64) }),
+		"parseUint":  private("an unsigned 64-bit integer", func(s string) (uint64, error) { return strconv.ParseUint(cmp.Or(s, "0"), 10, 64) }),
+		"parseFloat": private("a number", func(s string) (float64, error) { return strconv.ParseFloat(cmp.Or(s, "0"), 64) }),
+		"parseJSON":  private("valid JSON", parser(json.Unmarshal)), "parseYAML": private("valid YAML", parser(yaml.Unmarshal)),
 
 		"toJSON":       func(v any) (string, error) { return text(json.Marshal(v)) },
 		"toJSONPretty": func(v any) (string, error) { return text(json.MarshalIndent(v, "", "  ")) },
@@ -104,8 +104,15 @@ func split(sep, s string) []string {
 	return strings.Split(s, sep)
 }
 
+var compile = private("a valid regular expression", regexp.Compile)
+
+func regexMatch(pattern, s string) (bool, error) {
+	re, err := compile(pattern)
+	return err == nil && re.MatchString(s), err
+}
+
 func regexReplaceAll(pattern, to, s string) (string, error) {
-	re, err := regexp.Compile(pattern)
+	re, err := compile(pattern)
 	if err != nil {
 		return "", err
 	}
@@ -114,7 +121,7 @@ func regexReplaceAll(pattern, to, s string) (string, error) {
 
 func indent(spaces int, s string) (string, error) {
 	if spaces < 0 || spaces > 1000 {
-		return "", fmt.Errorf("%d spaces: use 0 to 1000", spaces)
+		return "", errors.New("it takes 0 to 1000 spaces")
 	}
 	var b strings.Builder
 	for line := range strings.Lines(s) {

@@ -15,11 +15,12 @@ import (
 
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/rootcmd"
+	"github.com/musterhq/muster/sdk"
 )
 
 // install replaces the destination with data, unless it has that content and the configured mode and owner already. It calls
 // before once the check has passed. A crash leaves the old file or the new one.
-func (j *job) install(ctx context.Context, data []byte, before func()) (changed bool, err error) {
+func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, before func()) (changed bool, err error) {
 	mode, uid, gid := cmp.Or(j.mode, 0o644), j.uid, j.gid
 	switch info, err := os.Lstat(j.Dest); {
 	case errors.Is(err, fs.ErrNotExist):
@@ -50,7 +51,7 @@ func (j *job) install(ctx context.Context, data []byte, before func()) (changed 
 	if err := create(fresh, data, mode, uid, gid); err != nil {
 		return false, fmt.Errorf("the file can't be written: %w", err)
 	}
-	if err := j.Check.run(ctx, j.Timeout, fresh); err != nil {
+	if err := j.Check.run(ctx, j.Timeout, fresh, read); err != nil {
 		return false, fmt.Errorf("the output failed its check and was not installed: %w", err)
 	}
 	before()
@@ -91,8 +92,9 @@ func mayUseGroup(gid int) bool {
 	return os.Geteuid() == 0 || slices.Contains(groups, gid)
 }
 
-// run runs the command, if there is one, for the file at path. An error has the beginning of its output.
-func (c Command) run(ctx context.Context, timeout time.Duration, path string) error {
+// run runs the command, if there is one, for the file at path. An error has the beginning of its output,
+// without the values that the template has read.
+func (c Command) run(ctx context.Context, timeout time.Duration, path string, read map[span][]sdk.KV) error {
 	if len(c) == 0 {
 		return nil
 	}
@@ -106,7 +108,7 @@ func (c Command) run(ctx context.Context, timeout time.Duration, path string) er
 	if err == nil {
 		return nil
 	}
-	if out = strings.Join(strings.Fields(out), " "); out != "" {
+	if out = strings.Join(strings.Fields(hideWords(out, read)), " "); out != "" {
 		out = ": " + probe.Clip(out, 500)
 	}
 	return fmt.Errorf("%s: %w%s", argv[0], err, out)

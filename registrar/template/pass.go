@@ -60,7 +60,7 @@ func (p *pass) render() ([]byte, error) {
 		*p = *newPass(p.ctx, p.w, p.snap)
 		return p.render()
 	}
-	return out, err
+	return out, withoutValues(err, p.keys)
 }
 
 const maxDepth = 32

@@ -39,6 +39,7 @@ type summary struct {
 }
 
 func instanceOf(v consulview.View, i *catalog.InstanceView) instance {
+	i = consulview.SingleLine(i)
 	e := v.Entry(i)
 	n, s := e.Node, e.Service
 	out := instance{
@@ -179,7 +180,8 @@ func (p *pass) summarize(prefix string, q query) []summary {
 	for s := range q.view.Snapshot.Services(q.ns) {
 		p.noteRetained(s)
 		for _, i := range consulview.Instances(s) {
-			lists[s.Name] = append(lists[s.Name], instance{Instance: i.Instance.ID, Name: cmp.Or(i.Instance.OriginalName, s.Name), Tags: i.Instance.Tags})
+			in := &consulview.SingleLine(i).Instance
+			lists[s.Name] = append(lists[s.Name], instance{Instance: in.ID, Name: in.GivenName(), Tags: in.Tags})
 		}
 	}
 	union := consulview.Tags{}

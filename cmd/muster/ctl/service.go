@@ -58,8 +58,8 @@ what the first of them waits for.`,
 // count adds an instance to its service's line.
 func (s *serviceLine) count(l instanceLine) {
 	s.Instances++
-	if l.Record != nil {
-		s.Original = cmp.Or(s.Original, l.Record.OriginalName)
+	if l.Record != nil && l.Record.GivenName() != l.Record.Svc {
+		s.Original = cmp.Or(s.Original, l.Record.GivenName())
 	}
 	if l.Serving {
 		s.Serving++

@@ -115,6 +115,7 @@ func ServiceID(in *discovery.Instance) string { return cmp.Or(in.OriginalID, in.
 
 // Entry translates an instance.
 func (v View) Entry(i *catalog.InstanceView) Entry {
+	i = SingleLine(i)
 	in, service := &i.Instance, serviceOf(i)
 	name := in.Node
 	if name == "" {
@@ -147,7 +148,7 @@ func (v View) Entry(i *catalog.InstanceView) Entry {
 func serviceOf(i *catalog.InstanceView) Service {
 	in := &i.Instance
 	s := Service{
-		ID: ServiceID(in), Service: cmp.Or(in.OriginalName, in.Svc), Tags: append([]string{}, in.Tags...), Meta: in.Meta, Address: in.Addr,
+		ID: ServiceID(in), Service: in.GivenName(), Tags: append([]string{}, in.Tags...), Meta: in.Meta, Address: in.Addr,
 		CreateIndex: min(1, i.Rev), ModifyIndex: i.Rev,
 	}
 	if s.Meta == nil {
@@ -220,7 +221,7 @@ func (e *Entry) addChecks(i *catalog.InstanceView) {
 func (e *Entry) Check(id string, status discovery.Status, output string) Check {
 	s := &e.Service
 	return Check{
-		Node: e.Node.Node, CheckID: consuljson.CheckID(s.ID, id), Name: "Service '" + s.Service + "' check", Status: statusName(status), Output: output,
+		Node: e.Node.Node, CheckID: consuljson.CheckID(s.ID, oneLine(id)), Name: "Service '" + s.Service + "' check", Status: statusName(status), Output: output,
 		ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
 	}
 }

@@ -103,6 +103,10 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 		return m.applyRaiseLevel(body, want)
 	case BeginHistory:
 		return m.applyBeginHistory(body, c.Time, want)
+	case SetQuota:
+		return m.applySetQuota(body, want)
+	case RemoveQuota:
+		return m.applyRemoveQuota(body, want)
 	case AuthChange:
 		return m.applyAuth(body, want)
 	case Authenticate:
@@ -126,6 +130,11 @@ func (m *Machine) applyPut(body []byte, member uint64, want bool) ([]byte, error
 	}
 	if err := p.check(); err != nil {
 		return nil, err
+	}
+	if len(m.quotas.list) > 0 {
+		if err := m.checkPutQuota(&p); err != nil {
+			return nil, err
+		}
 	}
 	if err := m.admitPut(&p, member); err != nil {
 		return nil, err
@@ -171,6 +180,11 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 	}
 	if err := r.check(int(m.settings.MaxTxnOps)); err != nil {
 		return nil, err
+	}
+	if len(m.quotas.list) > 0 {
+		if err := m.checkTxnQuota(r); err != nil {
+			return nil, err
+		}
 	}
 	if err := m.admitTxn(r, member); err != nil {
 		return nil, err
@@ -321,6 +335,9 @@ func (w *writeTx) put(p *putRequest) (prev mvcc.Record) {
 		}
 	}
 	prev = w.store(p.key, value, leaseID, p.origin)
+	if len(w.m.quotas.list) > 0 {
+		w.m.chargePut(p.key, value, prev)
+	}
 	var old int64
 	if prev != nil {
 		old = prev.Lease()
@@ -348,6 +365,9 @@ func (w *writeTx) deleteRange(key, end []byte, o Origin, visit func(prev mvcc.Re
 	}
 	return w.DeleteRange(key, end, func(prev mvcc.Record) {
 		w.m.content.drop(digest(prev))
+		if len(w.m.quotas.list) > 0 {
+			w.m.charge(prev.Key(), Amount{Bytes: -recordSize(prev), Keys: -1})
+		}
 		if id := prev.Lease(); id != 0 {
 			w.m.leases.Detach(prev.Key(), id)
 		}
@@ -390,6 +410,9 @@ func (w *writeTx) commit() {
 			w.m.content.add(d)
 		}
 		w.m.hash.fold(tag, uint64(rev), d)
+	}
+	if len(w.m.quotas.touched) > 0 {
+		w.m.settleCharges()
 	}
 	w.m.events = append(w.m.events, events...)
 }

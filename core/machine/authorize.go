@@ -142,7 +142,7 @@ func (m *Machine) authorize(c *Encoded) error {
 	switch c.Kind {
 	case Put, DeleteRange, Txn, LeaseGrant, LeaseRevoke:
 		return m.authorizeKeys(c)
-	case Compact, AuthChange:
+	case Compact, AuthChange, SetQuota, RemoveQuota:
 		return m.auth.Admin(c.Decode().User)
 	}
 	return nil // members' own, or for core/rpc alone to check: nothing of these depends on keys

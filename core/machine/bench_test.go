@@ -2,6 +2,7 @@ package machine_test
 
 import (
 	"encoding/binary"
+	"fmt"
 	"math/rand/v2"
 	"testing"
 
@@ -40,8 +41,14 @@ func putCommand(b *testing.B, i uint64) []byte {
 }
 
 // Entries of 64 commands, published one by one, as under load.
-func benchApply(b *testing.B, commands [][]byte) {
+func benchApply(b *testing.B, commands [][]byte, quotaPrefixes ...string) {
 	m := benchMachine(b)
+	for _, prefix := range quotaPrefixes {
+		c := machine.Command{Kind: machine.SetQuota, Body: quotaBody(prefix, 1<<40, 1<<40)}
+		if err := m.Apply(1, 1, c.AppendTo(nil), false).Err; err != nil {
+			b.Fatal(err)
+		}
+	}
 	rng := rand.New(rand.NewPCG(1, 1))
 	b.ReportAllocs()
 	index, n := uint64(1), 0
@@ -76,6 +83,20 @@ func BenchmarkApplyPut(b *testing.B) {
 		commands[i] = putCommand(b, uint64(i)*23)
 	}
 	benchApply(b, commands)
+}
+
+// Compare with BenchmarkApplyPut, which has no quotas.
+func BenchmarkApplyPutWithPrefixQuotas(b *testing.B) {
+	commands := make([][]byte, 4096)
+	for i := range commands {
+		commands[i] = putCommand(b, uint64(i)*23)
+	}
+	others := make([]string, 100)
+	for i := range others {
+		others[i] = fmt.Sprintf("/tenant/%d/", i)
+	}
+	b.Run("outside", func(b *testing.B) { benchApply(b, commands, others...) })
+	b.Run("inside", func(b *testing.B) { benchApply(b, commands, append(others, "\x00")...) })
 }
 
 func BenchmarkApplyTxn(b *testing.B) {

@@ -54,6 +54,7 @@ const (
 	musterAdvance  = "advance" // time of the backup; present until the revision has advanced
 	musterLevel    = "level"
 	musterMaxTime  = "maxTime"
+	musterQuotas   = "quotas" // EncodeQuotas
 	musterReserve  = "reserve"
 	musterRevision = "revision"
 	musterSettings = "settings"
@@ -104,6 +105,9 @@ func (v *View) Buckets() ([]Bucket, error) {
 		muster = append(muster, pair{musterLevel, be64(uint64(v.Level))})
 	}
 	muster = append(muster, v.historyPairs()...)
+	if len(v.Quotas) > 0 {
+		muster = append(muster, pair{musterQuotas, EncodeQuotas(v.Quotas...)})
+	}
 	if v.Disputed {
 		muster = append(muster, pair{musterDisputed, []byte{1}})
 	}

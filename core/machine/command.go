@@ -35,6 +35,8 @@ const (
 	Authenticate     Kind = 19 // body: digest of the token that stands for the command's user from now on
 	LeaseSuspect     Kind = 20 // body: Suspicion.Encode
 	BeginHistory     Kind = 21 // body: EncodeBeginHistory
+	SetQuota         Kind = 22 // body: PrefixQuota.Encode
+	RemoveQuota      Kind = 23 // body: PrefixQuota.Encode, of which the prefix counts
 )
 
 // Command is one request to change the state, as it travels through the log.

@@ -16,6 +16,8 @@
 //     revision by the leader's clock (history.go).
 //   - Settings are the limits that affect results, such as the quota (quota.go). They are replicated, so a flag can't
 //     make one member refuse what the others accept. The leader's flags become the cluster's settings once per term.
+//   - PrefixQuota limits the live keys under a prefix. Every write keeps its use exact (prefixquota.go), and is judged
+//     by its net effect before it is executed (prefixquota_check.go).
 //   - Permit is a user's permissions in a View. It checks every range that a request touches.
 //   - Origin records which v2 action a change was. It is stored with the key.
 //   - CheckDelete and CheckTxn are stateless checks that core/rpc makes before it proposes.

@@ -57,6 +57,7 @@ func refusalCode(err error) uint64 {
 		35: auth.ErrRoleNotGranted, 36: auth.ErrPermissionNotGiven, 37: auth.ErrPermissionNotGranted,
 		38: auth.ErrInvalidManagement, 39: auth.ErrRootUserNotExist, 40: auth.ErrRootRoleNotExist,
 		41: auth.ErrNotEnabled, 42: auth.ErrFailed, 43: auth.ErrMalformed,
+		44: ErrQuotaExceeded, 45: ErrQuotaInvalid, 46: ErrQuotaNotFound,
 	} {
 		if known != nil && errors.Is(err, known) {
 			return uint64(code)

@@ -37,6 +37,7 @@ const (
 //	effectAuth      auth revision      sum over users and roles
 //	effectSuspect   lease id           until when it is kept, 0: it is an ordinary one again
 //	effectHistory   lineage            history
+//	effectQuota     xxhash64 of prefix digest of limits and use, 0 when removed
 //	effectRestored  revision           HashKV of a snapshot that a cluster was founded on
 //	effectRestored  compact revision   number of leases
 //
@@ -60,6 +61,7 @@ const (
 	effectAuth
 	effectSuspect
 	effectHistory
+	effectQuota
 )
 
 // fold takes in one effect. Each step is a bijection of the hash for a given
@@ -79,7 +81,7 @@ func round(h, x uint64) uint64 {
 
 func digest(b []byte) uint64 { return xxhash.Sum64(b) }
 
-// content is the sum of the digests of all live records and leases; users and roles have one of their own. The running
+// content is the sum of the digests of all live records, leases and prefix quotas; users and roles have one of their own. The running
 // hash proves that members did the same things; after a restart it is what the
 // checkpoint says it was. The content is counted anew from what the checkpoint
 // holds, so that a member whose data is not what its history led to, say because

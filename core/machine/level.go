@@ -52,6 +52,8 @@ var kinds = [...]struct {
 	Authenticate:     {"Authenticate", 2, true},
 	LeaseSuspect:     {"LeaseSuspect", 2, false},
 	BeginHistory:     {"BeginHistory", HistorySince, false},
+	SetQuota:         {"SetQuota", PrefixQuotaSince, true},
+	RemoveQuota:      {"RemoveQuota", PrefixQuotaSince, true},
 }
 
 // Client reports whether clients may cause a command of this kind, so that a

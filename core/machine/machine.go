@@ -61,6 +61,7 @@ type Machine struct {
 	full     bool
 	shortage shortage
 	reserve  reserveAccount
+	quotas   quotaTable
 	// disputed says that the CORRUPT alarm was raised because no majority had one
 	// hash, so that it is to be cleared once one has.
 	disputed       bool

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -39,7 +40,7 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 }
 
 // Refound returns the state with which every member of a new cluster begins that
-// takes over the data in src: keys and leases are those of src, members are the
+// takes over the data in src: keys, leases and prefix quotas are those of src, members are the
 // given ones, the index is 0; settings are those of cfg and, where it leaves them open, of src. The revision is raised by bump and, if asked for,
 // all history up to there is marked compacted, so that nobody who knew the old
 // cluster mistakes a new revision for an old one. The lineage is kept and the history ID cleared.
@@ -93,6 +94,7 @@ type restoring struct {
 	alarms     []RaisedAlarm
 	auth       restoringAuth
 	hash       runningHash
+	quotas     []byte
 	ours       bool // there is a bucket muster
 }
 
@@ -159,6 +161,9 @@ func (r *restoring) finish(cfg Config, adjust func(rev, compactRev int64) (int64
 	})
 	if err != nil {
 		return nil, fmt.Errorf("attaching keys to leases: %w", err)
+	}
+	if err := m.restoreQuotas(r.quotas); err != nil {
+		return nil, err
 	}
 	if m.members, err = membership.NewSet(r.members, r.removed); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadCheckpoint, err)
@@ -240,6 +245,8 @@ func (r *restoring) muster(k, v []byte) error {
 		n, err := number(k, v)
 		m.reserve.spent = int64(min(n, math.MaxInt64/2))
 		return err
+	case musterQuotas:
+		r.quotas = bytes.Clone(v)
 	case musterFull:
 		m.full = true
 	case musterDisputed:

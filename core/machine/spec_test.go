@@ -37,6 +37,7 @@ func sameRefusal(got, want error) bool {
 		{lease.ErrNotFound, rpctypes.ErrLeaseNotFound},
 		{lease.ErrExists, rpctypes.ErrLeaseExist},
 		{lease.ErrTTLTooLarge, rpctypes.ErrLeaseTTLTooLarge},
+		{machine.ErrQuotaExceeded, spec.ErrQuotaExceeded},
 	}
 	for _, p := range pairs {
 		if errors.Is(want, p.spec) {

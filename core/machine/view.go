@@ -17,6 +17,7 @@ type View struct {
 	KV     *mvcc.View
 	Leases *lease.TableView
 	Auth   *auth.State
+	Quotas []PrefixQuota // by prefix
 
 	// History is unknown below HistorySince. A restored cluster has only its lineage at first.
 	History historyid.ID
@@ -55,6 +56,7 @@ func (m *Machine) Publish() *View {
 		KV:             m.kv.Publish(),
 		Leases:         m.leases.Publish(),
 		Auth:           m.auth,
+		Quotas:         m.quotas.publish(),
 		History:        m.history,
 		Index:          m.index,
 		Term:           m.term,

@@ -92,6 +92,8 @@ func (c *client) next() {
 		c.leaseOp(m, value)
 	case w.opts.users && x < 25:
 		c.users(m, value)
+	case w.opts.quotas && x >= 10 && x < 50:
+		c.quotaOp(m, value)
 	case x < 30:
 		c.read(m, key)
 	case x < 35:

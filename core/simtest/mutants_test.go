@@ -106,6 +106,8 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.AskOnce:            {seeds: 20, narrow: mildOnes},
 	simbug.RefuseInHandOver:   {seeds: 20, narrow: mildOnes},
 	simbug.AccessForgotten:    {seeds: 5, narrow: withUsers},
+	simbug.QuotasLost:         {seeds: 10, narrow: withQuotas},
+	simbug.QuotaGross:         {seeds: 5, narrow: withQuotas},
 	simbug.KeepsLocks:         {seeds: 20, narrow: manyLeases},
 	simbug.SuspectForgotten:   {seeds: 20, narrow: manyLeases},
 	simbug.RenewSuspect:       {seeds: 40, narrow: manyLeases},

@@ -259,7 +259,14 @@ func (t *truth) carryOut(w *World, term uint64, c *machine.Encoded) {
 		t.answers[id] = refused
 		return
 	}
+	if c.Kind == machine.SetQuota || c.Kind == machine.RemoveQuota {
+		t.answers[id] = t.changeQuota(c.Kind, body)
+		return
+	}
 	resp, err := t.spec.Apply(a.req)
+	if errors.Is(err, spec.ErrQuotaExceeded) {
+		w.stats.Seen["write over a prefix quota"]++
+	}
 	t.answers[id] = answer{resp, err}
 	if r, ok := a.req.(*pb.CompactionRequest); ok && err == nil {
 		t.compact = max(t.compact, r.Revision)
@@ -343,6 +350,7 @@ func (t *truth) compareState(w *World, m *member) {
 		same = same && ok && ttl == l.TTL && t.spec.Suspects()[l.ID] == l.Suspect && slices.EqualFunc(leases.Keys(l.ID), t.spec.LeaseKeys(l.ID), bytes.Equal)
 	}
 	t.past(w, m)
+	t.compareQuotas(w, m)
 	if !same {
 		w.fail("%s holds other leases after index %d than the specification: %v", m.name, m.n.View().Index, t.spec.Leases())
 	}
@@ -360,7 +368,7 @@ func (t *truth) answered(w *World, m *member, res *machine.Result) {
 		w.fail("%s answers a command with (%x, %v), the specification with (%v, %v)", m.name, res.Body, res.Err, want.resp, want.err)
 		return
 	}
-	if want.err != nil {
+	if want.resp == nil || want.err != nil {
 		return
 	}
 	withoutHeader(want.resp)
@@ -389,6 +397,9 @@ func sameRefusal(got, want error) bool {
 		{lease.ErrExists, rpctypes.ErrLeaseExist},
 		{mvcc.ErrCompacted, rpctypes.ErrCompacted},
 		{mvcc.ErrFutureRev, rpctypes.ErrFutureRev},
+		{machine.ErrQuotaExceeded, spec.ErrQuotaExceeded},
+		{machine.ErrQuotaInvalid, spec.ErrQuotaInvalid},
+		{machine.ErrQuotaNotFound, spec.ErrQuotaNotFound},
 	} {
 		if errors.Is(want, pair.etcds) {
 			return errors.Is(got, pair.ours)

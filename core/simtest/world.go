@@ -45,6 +45,8 @@ type Options struct {
 	upgrading bool
 	// users has them turned on, and their permissions changed all the time.
 	users bool
+	// quotas has clients set quotas on prefixes and write against them.
+	quotas bool
 	// kinds of fault to draw from, if not from all.
 	kinds []string
 	mild  bool // see keeper.go

@@ -1,5 +1,5 @@
-// Package spec is the executable specification: what a cluster promises to do with keys, transactions, leases and
-// watches, written so plainly that one can see it is right. It is deliberately naive: it uses maps and slices, and
+// Package spec is the executable specification: what a cluster promises to do with keys, transactions, leases, prefix
+// quotas and watches, written so plainly that one can see it is right. It is deliberately naive: it uses maps and slices, and
 // replays the whole history to read an old revision.
 //
 // core/simtest plays the committed log on it and compares every reply, and core/machine's randomised tests compare it
@@ -18,6 +18,6 @@
 //
 // # Left out
 //
-// Time (Expire names the leases whose time is up), quota, auth, members, and etcd's freedom in the order of equal sort
-// keys: here they stay in key order.
+// Time (Expire names the leases whose time is up), the cluster's quota, auth, members, and etcd's freedom in the order
+// of equal sort keys: here they stay in key order.
 package spec

@@ -26,7 +26,10 @@ func (c *change) rev() int64 {
 
 func (c *change) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: c.rev()} }
 
-func (c *change) done() { c.s.rev = c.rev() }
+func (c *change) done() {
+	c.s.rev = c.rev()
+	c.s.lowerBases()
+}
 
 // contains says whether key is in the range that etcd writes as key and range_end.
 func contains(from, end, key []byte) bool {
@@ -63,6 +66,9 @@ func (s *State) Put(r *pb.PutRequest) (*pb.PutResponse, error) {
 		return nil, err
 	}
 	if err := s.allowsPut(r); err != nil {
+		return nil, err
+	}
+	if err := s.checkQuotas(func(c *change) { c.put(r) }); err != nil {
 		return nil, err
 	}
 	c := change{s: s}

@@ -22,9 +22,10 @@ type State struct {
 	rev        int64 // of the last change; an empty store is at 1
 	compactRev int64 // -1: never compacted
 	keys       map[string]*mvccpb.KeyValue
-	past       []*mvccpb.Event // every change there ever was, oldest first
-	leases     map[int64]int64 // id → TTL in seconds
-	suspects   map[int64]int64 // those that ran out and are kept → until when
+	past       []*mvccpb.Event  // every change there ever was, oldest first
+	leases     map[int64]int64  // id → TTL in seconds
+	suspects   map[int64]int64  // those that ran out and are kept → until when
+	quotas     map[string]Quota // by prefix
 }
 
 // New returns the empty store.
@@ -37,6 +38,7 @@ func New() *State {
 		keys:        make(map[string]*mvccpb.KeyValue),
 		leases:      make(map[int64]int64),
 		suspects:    make(map[int64]int64),
+		quotas:      make(map[string]Quota),
 	}
 }
 
@@ -45,6 +47,7 @@ func (s *State) Clone() *State {
 	c := *s
 	c.keys = maps.Clone(s.keys)
 	c.leases, c.suspects = maps.Clone(s.leases), maps.Clone(s.suspects)
+	c.quotas = maps.Clone(s.quotas)
 	c.past = slices.Clip(s.past) // events never change, and appending copies
 	return &c
 }
@@ -168,6 +171,9 @@ func (s *State) text() string {
 	b := fmt.Appendf(nil, "rev %d compacted %d limits %d %d\n", s.rev, s.compactRev, s.MaxTxnOps, s.MinLeaseTTL)
 	for _, id := range slices.Sorted(maps.Keys(s.leases)) {
 		b = fmt.Appendf(b, "lease %d ttl %d suspect %d\n", id, s.leases[id], s.suspects[id])
+	}
+	for _, prefix := range slices.Sorted(maps.Keys(s.quotas)) {
+		b = fmt.Appendf(b, "quota %q %v\n", prefix, s.quotas[prefix])
 	}
 	for _, kv := range sorted(s.at(s.compactRev, []byte{0}, []byte{0})) {
 		b = appendKV(b, "base", kv)

@@ -25,6 +25,9 @@ func (s *State) Txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err := s.allows(p); err != nil {
 		return nil, err
 	}
+	if err := s.checkQuotas(func(c *change) { c.execute(p) }); err != nil {
+		return nil, err
+	}
 	c := change{s: s}
 	resp := c.execute(p)
 	resp.Header = c.header()

@@ -91,6 +91,8 @@ const (
 	CompactTooFar    Bug = "compact-too-far"    // compaction frees what the compacted revision itself shows
 	CompactTwice     Bug = "compact-twice"      // a compaction of what is compacted already is taken
 	AlarmsLost       Bug = "alarms-lost"        // alarms are missing from checkpoints
+	QuotasLost       Bug = "quotas-lost"        // a checkpoint's prefix quotas are not read
+	QuotaGross       Bug = "quota-gross"        // a txn is charged for its puts and not credited for its deletes
 	SettingsLost     Bug = "settings-lost"      // a checkpoint's settings are not read
 	PutWithoutLease  Bug = "put-without-lease"  // a put attaches its key to a lease that is gone
 	LevelUnheard     Bug = "level-unheard"      // the feature level rises without members that are away
@@ -166,7 +168,7 @@ func Simulated() []Bug {
 		ChangeAtProposal, ChangeAckEarly, ChangeUnconfirmed, ChangeToldRefused, ChangeTwice, SecondChange, ChangeBeforeTerm,
 		ForgetCommit, RefusedCounts, ConfStale, ChangeFromPast, JoinUnvouched, VouchEarly, MoveUnseen, ClaimForgotten, MetForgotten, FoundAgain, OlderStops, SoloEarly,
 		IndexAhead, IndexBehind, DropTombstone, RevisionFalls, TxnRangeLocal, CompactTooFar, CompactTwice, AlarmsLost, SettingsLost, PutWithoutLease,
-		LevelUnheard, LeaseKeyOutlives, LeaseKeysStay, AccessForgotten,
+		LevelUnheard, LeaseKeyOutlives, LeaseKeysStay, AccessForgotten, QuotasLost, QuotaGross,
 		CatchUpGap, JoinGap, OverflowGap, ReplayOld, FutureGetsOld, ProgressAhead, PrevIsNew, AfterCancel, CancelEarly,
 		RenewExpiring, RenewUnconfirmed, OldLeaderExpires, RenewKeepsNote, RemainingLost, ExpiryDropped, NoExtension, ExpireLate,
 		LeadsWithoutDisk, ExpireUnheard, AskOnce, KeepsLocks, SuspectForgotten, RenewSuspect, TrustUntimed,

@@ -1,0 +1,263 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// PrefixQuotaSince is the feature level that introduced quotas on prefixes.
+const PrefixQuotaSince Level = 3
+
+// These bounds determine the result of SetQuota, so changing one needs a new feature level.
+const (
+	maxPrefixQuotas = 1000
+	maxQuotaPrefix  = 1024
+	maxQuotaLimit   = 1 << 60 // keeps sums with the margin from overflowing
+)
+
+// Special values of a limit.
+const (
+	// Unlimited is no limit.
+	Unlimited = -1
+	// Unchanged, in a SetQuota command, keeps the present limit. A new quota gets Unlimited.
+	Unchanged = -2
+)
+
+// The errors of prefix quotas. They are wrapped with the details.
+var (
+	ErrQuotaExceeded = errors.New("prefix quota exceeded")
+	ErrQuotaInvalid  = errors.New("invalid prefix quota")
+	ErrQuotaNotFound = errors.New("prefix quota not found")
+)
+
+// Amount is a number of live keys, and the total length of their keys and values.
+type Amount struct{ Bytes, Keys int64 }
+
+func (a *Amount) add(b Amount) { a.Bytes, a.Keys = a.Bytes+b.Bytes, a.Keys+b.Keys }
+
+func recordSize(r mvcc.Record) int64 { return int64(len(r.Key()) + len(r.Value())) }
+
+// PrefixQuota limits the live keys under a prefix.
+type PrefixQuota struct {
+	Prefix      string
+	Limit, Used Amount
+	// base is where the margin for exempt writes begins: the limit, or the lowest use since the
+	// quota was set if that is higher. A limit below the use thus leaves the margin whole.
+	base Amount
+}
+
+func (q *PrefixQuota) covers(key []byte) bool {
+	return len(key) >= len(q.Prefix) && string(key[:len(q.Prefix)]) == q.Prefix
+}
+
+// lowerBase moves the base down to the use, but not below the limit.
+func (q *PrefixQuota) lowerBase() {
+	q.base.Bytes = max(q.Limit.Bytes, min(q.base.Bytes, q.Used.Bytes))
+	q.base.Keys = max(q.Limit.Keys, min(q.base.Keys, q.Used.Keys))
+}
+
+// digest is the quota's part of the content hash.
+func (q *PrefixQuota) digest() uint64 {
+	d := digest([]byte(q.Prefix))
+	for _, a := range [...]Amount{q.Limit, q.Used, q.base} {
+		d = round(round(d, uint64(a.Bytes)), uint64(a.Keys))
+	}
+	return d
+}
+
+// quotaTable holds the prefix quotas. No prefix begins with another, so a key has at most one.
+type quotaTable struct {
+	list      []PrefixQuota // by prefix
+	published bool          // a view shares list
+	touched   []int         // quotas whose use the open transaction has changed
+}
+
+// find returns the index of the quota that covers key, or -1.
+func (t *quotaTable) find(key []byte) int {
+	i := sort.Search(len(t.list), func(i int) bool { return t.list[i].Prefix > string(key) }) - 1
+	if i < 0 || !t.list[i].covers(key) {
+		return -1
+	}
+	return i
+}
+
+// search returns the position of a prefix in the list, and whether it is there.
+func (t *quotaTable) search(prefix string) (int, bool) {
+	return slices.BinarySearchFunc(t.list, prefix, func(q PrefixQuota, p string) int { return strings.Compare(q.Prefix, p) })
+}
+
+// unshare must precede each change of the list.
+func (t *quotaTable) unshare() {
+	if t.published {
+		t.list, t.published = slices.Clone(t.list), false
+	}
+}
+
+func (t *quotaTable) publish() []PrefixQuota {
+	t.published = true
+	return t.list
+}
+
+// checkNew returns an error unless a quota for a prefix that has none may be added.
+func (t *quotaTable) checkNew(prefix string) error {
+	switch {
+	case prefix == "":
+		return fmt.Errorf("%w: the prefix is empty; --quota-backend-bytes limits the whole store", ErrQuotaInvalid)
+	case len(prefix) > maxQuotaPrefix:
+		return fmt.Errorf("%w: the prefix has %d bytes, and at most %d are allowed", ErrQuotaInvalid, len(prefix), maxQuotaPrefix)
+	case len(t.list) >= maxPrefixQuotas:
+		return fmt.Errorf("%w: a cluster has at most %d quotas; remove one first", ErrQuotaInvalid, maxPrefixQuotas)
+	}
+	i, _ := t.search(prefix)
+	for _, q := range t.list[max(0, i-1):min(len(t.list), i+1)] {
+		if strings.HasPrefix(prefix, q.Prefix) || strings.HasPrefix(q.Prefix, prefix) {
+			return fmt.Errorf("%w: %q overlaps the quota on %q; quotas cannot be nested, so remove that one first", ErrQuotaInvalid, prefix, q.Prefix)
+		}
+	}
+	return nil
+}
+
+// charge changes the use of the quota that covers key, if there is one.
+func (m *Machine) charge(key []byte, delta Amount) {
+	t := &m.quotas
+	i := t.find(key)
+	if i < 0 || delta == (Amount{}) {
+		return
+	}
+	t.unshare()
+	// A range delete charges one quota many times in a row.
+	if n := len(t.touched); n == 0 || t.touched[n-1] != i && !slices.Contains(t.touched, i) {
+		t.touched = append(t.touched, i)
+		m.content.drop(t.list[i].digest())
+	}
+	t.list[i].Used.add(delta)
+}
+
+// chargePut accounts for a put that replaced prev, which may be nil.
+func (m *Machine) chargePut(key, value []byte, prev mvcc.Record) {
+	delta := Amount{Bytes: int64(len(key) + len(value)), Keys: 1}
+	if prev != nil {
+		delta = Amount{Bytes: delta.Bytes - recordSize(prev)}
+	}
+	m.charge(key, delta)
+}
+
+// settleCharges ends the charges of a transaction.
+func (m *Machine) settleCharges() {
+	t := &m.quotas
+	for _, i := range t.touched {
+		t.list[i].lowerBase()
+		m.content.add(t.list[i].digest())
+	}
+	t.touched = t.touched[:0]
+}
+
+// measure returns the size and number of the live keys in a range.
+func measure(state reader, r interval.Range) (a Amount) {
+	end, bounded := r.End()
+	if !bounded {
+		end = "\x00"
+	}
+	// A read of the current revision in key order cannot fail.
+	_ = state.RangeEach(mvcc.RangeOptions{Key: []byte(r.Begin()), End: []byte(end)}, func(rec mvcc.Record) bool {
+		a.add(Amount{Bytes: recordSize(rec), Keys: 1})
+		return true
+	})
+	return a
+}
+
+func (m *Machine) applySetQuota(body []byte, want bool) ([]byte, error) {
+	set, err := ParseQuota(body)
+	if err != nil {
+		return nil, err
+	}
+	if l := set.Limit; min(l.Bytes, l.Keys) < Unchanged || max(l.Bytes, l.Keys) > maxQuotaLimit {
+		return nil, fmt.Errorf("%w: a limit must be between 0 and %d", ErrQuotaInvalid, int64(maxQuotaLimit))
+	}
+	t := &m.quotas
+	i, found := t.search(set.Prefix)
+	if !found {
+		if err := t.checkNew(set.Prefix); err != nil {
+			return nil, err
+		}
+	}
+	t.unshare()
+	if found {
+		m.content.drop(t.list[i].digest())
+	} else {
+		w := m.begin()
+		used := measure(w.Tx, interval.Prefix([]byte(set.Prefix)))
+		w.commit() // nothing was written
+		t.list = slices.Insert(t.list, i, PrefixQuota{Prefix: set.Prefix, Limit: Amount{Unlimited, Unlimited}, Used: used})
+	}
+	q := &t.list[i]
+	if set.Limit.Bytes != Unchanged {
+		q.Limit.Bytes = set.Limit.Bytes
+	}
+	if set.Limit.Keys != Unchanged {
+		q.Limit.Keys = set.Limit.Keys
+	}
+	q.base = q.Used
+	q.lowerBase()
+	m.content.add(q.digest())
+	m.hash.fold(effectQuota, digest([]byte(q.Prefix)), q.digest())
+	m.log.Info("prefix quota set", "prefix", q.Prefix, "bytes", q.Limit.Bytes, "keys", q.Limit.Keys)
+	if !want {
+		return nil, nil
+	}
+	return EncodeQuotas(*q), nil
+}
+
+func (m *Machine) applyRemoveQuota(body []byte, want bool) ([]byte, error) {
+	named, err := ParseQuota(body)
+	if err != nil {
+		return nil, err
+	}
+	t := &m.quotas
+	i, found := t.search(named.Prefix)
+	if !found {
+		return nil, fmt.Errorf("%w: %.1024q; 'muster ctl quota list' shows the prefixes", ErrQuotaNotFound, named.Prefix)
+	}
+	q := t.list[i]
+	t.unshare()
+	t.list = slices.Delete(t.list, i, i+1)
+	m.content.drop(q.digest())
+	m.hash.fold(effectQuota, digest([]byte(q.Prefix)), 0)
+	m.log.Info("prefix quota removed", "prefix", q.Prefix)
+	if !want {
+		return nil, nil
+	}
+	return EncodeQuotas(q), nil
+}
+
+// restoreQuotas reads the quotas of a checkpoint, and counts their use from its keys.
+func (m *Machine) restoreQuotas(stored []byte) error {
+	if simbug.On(simbug.QuotasLost) {
+		return nil
+	}
+	quotas, err := ParseQuotas(stored)
+	if err != nil {
+		return fmt.Errorf("%w: %q: %w", ErrBadCheckpoint, musterQuotas, err)
+	}
+	for _, q := range quotas {
+		if err := m.quotas.checkNew(q.Prefix); err != nil {
+			return fmt.Errorf("%w: %w", ErrBadCheckpoint, err)
+		}
+		if min(q.Limit.Bytes, q.Limit.Keys) < Unlimited || max(q.Limit.Bytes, q.Limit.Keys) > maxQuotaLimit {
+			return fmt.Errorf("%w: the quota on %q has the limits %v", ErrBadCheckpoint, q.Prefix, q.Limit)
+		}
+		q.Used = measure(m.kv.Publish(), interval.Prefix([]byte(q.Prefix)))
+		q.lowerBase()
+		i, _ := m.quotas.search(q.Prefix)
+		m.quotas.list = slices.Insert(m.quotas.list, i, q)
+		m.content.add(q.digest())
+	}
+	return nil
+}

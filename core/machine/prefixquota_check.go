@@ -1,0 +1,229 @@
+package machine
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// A write cannot be undone, so its effect on prefix quotas is computed before it is executed. Most
+// writes would fit even if they replaced nothing, and pass without a look at the store.
+//
+// These checks precede those of the cluster's quota: a write that they refuse raises no alarm.
+
+// fits reports whether the quota that covers key, if any, has room for growth.
+func (t *quotaTable) fits(key []byte, growth Amount) bool {
+	i := t.find(key)
+	if i < 0 {
+		return true
+	}
+	q := &t.list[i]
+	return (q.Limit.Bytes == Unlimited || q.Used.Bytes+growth.Bytes <= q.Limit.Bytes) &&
+		(q.Limit.Keys == Unlimited || q.Used.Keys+growth.Keys <= q.Limit.Keys)
+}
+
+// maxGrowth returns an upper bound of what a put adds.
+func (p *putRequest) maxGrowth() Amount {
+	return Amount{Bytes: int64(len(p.key) + len(p.value)), Keys: 1}
+}
+
+// eachPut calls visit for the puts of all branches.
+func (t *txnRequest) eachPut(visit func(*putRequest)) {
+	for _, ops := range [...][]operation{t.success, t.failure} {
+		for i := range ops {
+			switch o := &ops[i]; o.kind {
+			case opPut:
+				visit(&o.put)
+			case opTxn:
+				o.txn.eachPut(visit)
+			}
+		}
+	}
+}
+
+// checkPutQuota refuses a put that exceeds a prefix quota.
+func (m *Machine) checkPutQuota(p *putRequest) error {
+	if m.quotas.fits(p.key, p.maxGrowth()) {
+		return nil
+	}
+	return m.checkNetGrowth(&txnRequest{success: []operation{{kind: opPut, put: *p}}})
+}
+
+// checkTxnQuota refuses a txn that exceeds a prefix quota.
+func (m *Machine) checkTxnQuota(r *txnRequest) error {
+	var growth Amount
+	r.eachPut(func(p *putRequest) { growth.add(p.maxGrowth()) })
+	fits := true
+	r.eachPut(func(p *putRequest) { fits = fits && m.quotas.fits(p.key, growth) })
+	if fits {
+		return nil
+	}
+	return m.checkNetGrowth(r)
+}
+
+// checkNetGrowth judges a txn by the net effect of the operations that it would execute.
+func (m *Machine) checkNetGrowth(r *txnRequest) error {
+	w := m.begin()
+	defer w.commit() // nothing is written
+	run := txnRun{state: w.Tx, leases: m.leases, rev: m.kv.Rev(), compactRev: m.kv.CompactRev()}
+	run.choose(r)
+	if err := run.check(r); err != nil {
+		return err
+	}
+	run.next = 0
+	plan := writePlan{state: w.Tx}
+	plan.collect(&run, r)
+	slices.SortFunc(plan.deletes, func(a, b plannedDelete) int { return strings.Compare(a.Begin(), b.Begin()) })
+
+	byQuota := make(map[int][]plannedPut)
+	var order []int
+	for _, p := range plan.puts {
+		if i := m.quotas.find(p.key); i >= 0 {
+			if byQuota[i] == nil {
+				order = append(order, i)
+			}
+			byQuota[i] = append(byQuota[i], p)
+		}
+	}
+	for _, i := range order {
+		q := &m.quotas.list[i]
+		if err := q.admit(plan.effect(q.Prefix, byQuota[i])); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writePlan holds the writes on the path that a txn takes. No key is put twice, but a put may
+// precede or follow a delete of its key.
+type writePlan struct {
+	state   reader
+	puts    []plannedPut
+	deletes []plannedDelete
+}
+
+type plannedPut struct {
+	*putRequest
+	step int
+}
+
+type plannedDelete struct {
+	interval.Range
+	step int
+}
+
+func (w *writePlan) collect(run *txnRun, r *txnRequest) {
+	_, ops := run.take(r)
+	for i := range ops {
+		switch o, step := &ops[i], len(w.puts)+len(w.deletes); o.kind {
+		case opPut:
+			w.puts = append(w.puts, plannedPut{&o.put, step})
+		case opDelete:
+			w.deletes = append(w.deletes, plannedDelete{interval.Of(o.del.key, o.del.end), step})
+		case opTxn:
+			w.collect(run, o.txn)
+		}
+	}
+}
+
+// deleted returns the existing keys under a prefix that the deletes remove, each counted once. The
+// deletes must be sorted.
+func (w *writePlan) deleted(prefix string) (sum Amount) {
+	from := prefix // everything before it has been counted
+	limit, limited := interval.Prefix([]byte(prefix)).End()
+	for _, d := range w.deletes {
+		from = max(from, d.Begin())
+		end, bounded := d.End()
+		if limited && (!bounded || end > limit) {
+			end, bounded = limit, true
+		}
+		if !bounded {
+			sum.add(measure(w.state, interval.From([]byte(from))))
+			break
+		}
+		if from < end {
+			sum.add(measure(w.state, interval.Span([]byte(from), []byte(end))))
+			from = end
+		}
+	}
+	return sum
+}
+
+// deletedAround reports whether the key of a put is deleted before the put, and after it.
+func (w *writePlan) deletedAround(p plannedPut) (before, after bool) {
+	for _, d := range w.deletes {
+		if d.Contains(p.key) {
+			before, after = before || d.step < p.step, after || d.step > p.step
+		}
+	}
+	return before, after
+}
+
+// effect returns the net growth under a prefix, given the puts there, and the lowest class among
+// the puts that add or enlarge a key.
+func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, class reserve.Class) {
+	exists := func(key []byte) bool { _, ok := w.state.Get(key); return ok }
+	gone := w.deleted(prefix)
+	class = reserve.Operator
+	var moves int64
+	for _, p := range puts {
+		deletedBefore, deletedAfter := w.deletedAround(p)
+		if deletedAfter {
+			continue
+		}
+		value, leaseID := p.value, p.lease
+		old, existed := w.state.Get(p.key)
+		if existed && !deletedBefore && p.ignoreValue {
+			value = old.Value()
+		}
+		if existed && !deletedBefore && p.ignoreLease {
+			leaseID = old.Lease()
+		}
+		delta := Amount{Bytes: int64(len(p.key) + len(value)), Keys: 1}
+		if existed {
+			delta = Amount{Bytes: delta.Bytes - recordSize(old)}
+		}
+		if existed && deletedBefore { // the key stays after all
+			gone.add(Amount{Bytes: -recordSize(old), Keys: -1})
+		}
+		if growth.add(delta); delta.Bytes <= 0 {
+			continue
+		}
+		c, moved := reserve.Growth{Key: p.key, Bytes: delta.Bytes, New: !existed, Token: leaseID != 0 && len(value) == 0}.Class(exists)
+		if class = min(class, c); moved {
+			moves++
+		}
+	}
+	if moves > gone.Keys {
+		class = reserve.None
+	}
+	if simbug.On(simbug.QuotaGross) {
+		gone = Amount{}
+	}
+	return Amount{Bytes: growth.Bytes - gone.Bytes, Keys: growth.Keys - gone.Keys}, class
+}
+
+// admit refuses growth that ends above the limit, or above the margin if the class has one.
+func (q *PrefixQuota) admit(growth Amount, class reserve.Class) error {
+	for _, d := range [...]struct {
+		unit                                 string
+		growth, used, limit, base, minMargin int64
+	}{
+		{"keys", growth.Keys, q.Used.Keys, q.Limit.Keys, q.base.Keys, reserve.MinMarginKeys},
+		{"bytes", growth.Bytes, q.Used.Bytes, q.Limit.Bytes, q.base.Bytes, reserve.MinMarginBytes},
+	} {
+		ceiling := d.limit
+		if class != reserve.None {
+			ceiling = d.base + class.Margin(d.base, d.minMargin)
+		}
+		if d.limit != Unlimited && d.growth > 0 && d.used+d.growth > ceiling {
+			return fmt.Errorf("%w: %q uses %d of %d %s, and the write would add %d; delete keys there, or raise the limit with 'muster ctl quota set'",
+				ErrQuotaExceeded, q.Prefix, d.used, d.limit, d.unit, d.growth)
+		}
+	}
+	return nil
+}

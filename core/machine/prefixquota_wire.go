@@ -1,0 +1,76 @@
+package machine
+
+import (
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/core/wire"
+)
+
+// Commands, checkpoints and the gRPC service musterpb.Quota share two protobuf messages:
+//
+//	message Quota {
+//	  bytes prefix = 1;
+//	  int64 limit_bytes = 2, limit_keys = 3;
+//	  int64 used_bytes = 4, used_keys = 5;
+//	  int64 base_bytes = 6, base_keys = 7;
+//	}
+//	message Quotas { repeated Quota quotas = 2; }
+
+// Encode returns the message Quota, which is the body of SetQuota and RemoveQuota.
+func (q PrefixQuota) Encode() []byte {
+	b := wire.AppendBytes(nil, 1, []byte(q.Prefix))
+	for i, n := range q.numbers() {
+		b = wire.AppendInt(b, protowire.Number(i+2), *n)
+	}
+	return b
+}
+
+// numbers returns the fields from number 2 on.
+func (q *PrefixQuota) numbers() []*int64 {
+	return []*int64{&q.Limit.Bytes, &q.Limit.Keys, &q.Used.Bytes, &q.Used.Keys, &q.base.Bytes, &q.base.Keys}
+}
+
+// ParseQuota decodes the message Quota.
+func ParseQuota(b []byte) (q PrefixQuota, err error) {
+	numbers := q.numbers()
+	for len(b) > 0 {
+		var f wire.Field
+		if f, b, err = wire.Next(b); err != nil {
+			return PrefixQuota{}, err
+		}
+		switch i := int(f.Num) - 2; {
+		case f.Num == 1 && f.Type == protowire.BytesType:
+			q.Prefix = string(f.Bytes)
+		case i >= 0 && i < len(numbers) && f.Type == protowire.VarintType:
+			*numbers[i] = int64(f.Uint)
+		}
+	}
+	return q, nil
+}
+
+// EncodeQuotas returns the message Quotas, which is the reply to SetQuota and RemoveQuota.
+func EncodeQuotas(quotas ...PrefixQuota) (b []byte) {
+	for _, q := range quotas {
+		b = wire.AppendBytes(b, 2, q.Encode())
+	}
+	return b
+}
+
+// ParseQuotas decodes the message Quotas.
+func ParseQuotas(b []byte) (quotas []PrefixQuota, err error) {
+	for len(b) > 0 {
+		var f wire.Field
+		if f, b, err = wire.Next(b); err != nil {
+			return nil, err
+		}
+		if f.Num != 2 || f.Type != protowire.BytesType {
+			continue
+		}
+		q, err := ParseQuota(f.Bytes)
+		if err != nil {
+			return nil, err
+		}
+		quotas = append(quotas, q)
+	}
+	return quotas, nil
+}

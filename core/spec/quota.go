@@ -1,0 +1,158 @@
+package spec
+
+import (
+	"errors"
+	"maps"
+	"regexp"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// The errors of quotas, for which etcd has no names.
+var (
+	ErrQuotaExceeded = errors.New("prefix quota exceeded")
+	ErrQuotaInvalid  = errors.New("invalid prefix quota")
+	ErrQuotaNotFound = errors.New("prefix quota not found")
+)
+
+// Amount is a number of bytes and of keys, in this order. As a limit, -1 means none.
+type Amount [2]int64
+
+// Quota limits the live keys under a prefix.
+type Quota struct {
+	Limit Amount
+	// Base is where the margin for exempt writes begins: the limit, or the lowest use since the
+	// quota was set if that is higher.
+	Base Amount
+}
+
+// SetQuota adds or replaces the quota of a prefix. Quotas do not overlap.
+func (s *State) SetQuota(prefix string, limit Amount) error {
+	if prefix == "" {
+		return ErrQuotaInvalid
+	}
+	for other := range s.quotas {
+		if other != prefix && (strings.HasPrefix(other, prefix) || strings.HasPrefix(prefix, other)) {
+			return ErrQuotaInvalid
+		}
+	}
+	use := s.Use(prefix)
+	s.quotas[prefix] = Quota{Limit: limit, Base: Amount{max(limit[0], use[0]), max(limit[1], use[1])}}
+	return nil
+}
+
+// RemoveQuota removes the quota of a prefix.
+func (s *State) RemoveQuota(prefix string) error {
+	if _, ok := s.quotas[prefix]; !ok {
+		return ErrQuotaNotFound
+	}
+	delete(s.quotas, prefix)
+	return nil
+}
+
+// Quotas returns the quotas by prefix. The caller must not modify them.
+func (s *State) Quotas() map[string]Quota { return s.quotas }
+
+// Use returns the size and number of the live keys under a prefix.
+func (s *State) Use(prefix string) (use Amount) {
+	for key, kv := range s.keys {
+		if strings.HasPrefix(key, prefix) {
+			use[0] += size(kv)
+			use[1]++
+		}
+	}
+	return use
+}
+
+func size(kv *mvccpb.KeyValue) int64 { return int64(len(kv.GetKey()) + len(kv.GetValue())) }
+
+// lowerBases runs after each change.
+func (s *State) lowerBases() {
+	for prefix, q := range s.quotas {
+		for i, use := range s.Use(prefix) {
+			q.Base[i] = max(q.Limit[i], min(q.Base[i], use))
+		}
+		s.quotas[prefix] = q
+	}
+}
+
+// checkQuotas tries a write on a copy of the keys. It refuses the write if the bytes or the keys of
+// a prefix grow, and end above what the write may use.
+func (s *State) checkQuotas(write func(*change)) error {
+	if len(s.quotas) == 0 {
+		return nil
+	}
+	after := *s
+	after.keys = maps.Clone(s.keys) // the events that it appends lie beyond the end of s.past
+	write(&change{s: &after})
+	for prefix, q := range s.quotas {
+		was, is, quarters := s.Use(prefix), after.Use(prefix), s.marginQuarters(&after, prefix)
+		for i, minMargin := range (Amount{1 << 20, 4096}) {
+			ceiling := q.Limit[i]
+			if quarters > 0 {
+				ceiling = q.Base[i] + max(2*q.Base[i], minMargin)/4*quarters
+			}
+			if q.Limit[i] >= 0 && is[i] > was[i] && is[i] > ceiling {
+				return ErrQuotaExceeded
+			}
+		}
+	}
+	return nil
+}
+
+var (
+	instanceState = regexp.MustCompile(`(?s)^/muster/v1/(?:(?:health|ovr|note)/(.*)|held/(.*)/[^/]*)$`)
+	operatorState = regexp.MustCompile(`^/muster/v1/(ovr|note)(-node)?/`)
+	linkCursor    = regexp.MustCompile(`^/muster/(far/[^/]*|link/[^/]*/[^/]*/[^/]*)/cursor$`)
+	linkLock      = regexp.MustCompile(`^/muster/link/([^/]*/){2,}lock/[^/]*$`)
+	queueConsumer = regexp.MustCompile(`/(marks|present|waiting|keepers)/`)
+	queueItem     = regexp.MustCompile(`/(ready|held|dead)/`)
+)
+
+// marginQuarters returns how many quarters of a quota's margin a write may use: the least that any
+// key which it adds or enlarges is entitled to.
+func (s *State) marginQuarters(after *State, prefix string) int64 {
+	deleted := 0
+	for key := range s.keys {
+		if strings.HasPrefix(key, prefix) && after.keys[key] == nil {
+			deleted++
+		}
+	}
+	least := int64(4)
+	for key, kv := range after.keys {
+		old := s.keys[key]
+		growth := size(kv) - size(old)
+		if !strings.HasPrefix(key, prefix) || growth <= 0 {
+			continue
+		}
+		quarters := int64(0)
+		switch instance := instanceState.FindStringSubmatch(key); {
+		case growth > 64<<10:
+		case instance != nil && s.keys["/muster/v1/inst/"+instance[1]+instance[2]] == nil:
+		case operatorState.MatchString(key):
+			quarters = 4
+		case instance != nil, linkLock.MatchString(key):
+			quarters = 3
+		case strings.HasPrefix(key, "/muster/v1/inst/"), linkCursor.MatchString(key):
+			if old != nil && growth <= 1<<10 {
+				quarters = 3
+			}
+		case strings.HasPrefix(key, "/muster/v1/"):
+		case queueConsumer.MatchString(key) && kv.Lease != 0 && len(kv.Value) == 0:
+			quarters = 4
+		case queueItem.MatchString(key):
+			if old == nil {
+				deleted-- // an item is moved, never added
+			}
+			if quarters = 3; strings.Contains(key, "/held/work/") {
+				quarters = 4
+			}
+		}
+		least = min(least, quarters)
+	}
+	if deleted < 0 {
+		return 0
+	}
+	return least
+}

@@ -1,0 +1,89 @@
+package reserve
+
+import "bytes"
+
+// A quota on a prefix has a margin above its limit, which is to the prefix what the reserve is to
+// the store. Besides failures and drains, it admits what consumers write to empty a queue.
+
+// The smallest margins of a prefix quota.
+const (
+	MinMarginBytes = 1 << 20
+	MinMarginKeys  = 4096
+)
+
+// maxRecordGrowth is how much one exempt write may enlarge an instance's record or a link's cursor.
+// A change of state fits; new metadata is an ordinary write.
+const maxRecordGrowth = 1 << 10
+
+// Margin returns how far a write of class c may take the use of a prefix above base.
+func (c Class) Margin(base, minMargin int64) int64 {
+	quarter := max(2*base, minMargin) / 4
+	switch c {
+	case Status:
+		return 3 * quarter
+	case Operator:
+		return 4 * quarter
+	}
+	return 0
+}
+
+// Growth describes a put that adds a key or enlarges it.
+type Growth struct {
+	Key   []byte
+	Bytes int64 // by which key and value grow
+	New   bool  // the key does not exist
+	Token bool  // it will have a lease and an empty value
+}
+
+// Class returns the class of the put for prefix quotas; exists reports whether a key exists before
+// the write. If moved is true, the class applies only if the transaction deletes another key of the
+// same quota in exchange.
+func (g Growth) Class(exists func(key []byte) bool) (c Class, moved bool) {
+	if g.Bytes > MaxPut {
+		return None, false
+	}
+	c, overwriteOnly := OfKey(g.Key)
+	if overwriteOnly && (g.New || g.Bytes > maxRecordGrowth) {
+		return None, false
+	}
+	if rest, ok := bytes.CutPrefix(g.Key, []byte("/muster/v1/")); ok {
+		if instance, ok := instanceOf(rest); ok && !exists(instance) {
+			return None, false
+		}
+		return c, false
+	}
+	switch {
+	case c != None:
+		return c, false
+	case g.Token && containsAny(g.Key, "/marks/", "/present/", "/waiting/", "/keepers/"):
+		return Operator, false
+	case containsAny(g.Key, "/held/work/"): // claims rank above the reasons of failed attempts
+		return Operator, g.New
+	case containsAny(g.Key, "/ready/", "/held/", "/dead/"):
+		return Status, g.New
+	}
+	return None, false
+}
+
+// instanceOf returns the key of the instance that a path in the registry describes, if it is one of
+// the keys that accompany an instance.
+func instanceOf(path []byte) (key []byte, ok bool) {
+	kind, ref, _ := bytes.Cut(path, []byte("/"))
+	switch string(kind) {
+	case "held": // ends with a lease ID
+		ref = ref[:max(0, bytes.LastIndexByte(ref, '/'))]
+	case "health", "ovr", "note":
+	default:
+		return nil, false
+	}
+	return append([]byte("/muster/v1/inst/"), ref...), true
+}
+
+func containsAny(key []byte, parts ...string) bool {
+	for _, part := range parts {
+		if bytes.Contains(key, []byte(part)) {
+			return true
+		}
+	}
+	return false
+}

@@ -37,8 +37,11 @@ var (
 	ErrPermissionDenied = errors.New("sdk: permission denied")
 	// ErrUnauthenticated: name or password are wrong or missing.
 	ErrUnauthenticated = errors.New("sdk: not authenticated")
-	// ErrNoSpace: the quota is exceeded; compact or delete, then disarm the alarm.
+	// ErrNoSpace: the cluster's quota is exceeded, or that of a prefix (see [ErrQuotaExceeded]).
 	ErrNoSpace = errors.New("sdk: database space exceeded")
+	// ErrQuotaExceeded: the write would exceed the quota on a prefix and was not executed. The text
+	// names the prefix, its use and its limit. Such an error also matches [ErrNoSpace].
+	ErrQuotaExceeded = errors.New("sdk: prefix quota exceeded")
 	// ErrTooManyRequests: the member sheds load; the call was not executed.
 	ErrTooManyRequests = errors.New("sdk: too many requests")
 	// ErrKeyNotFound: a put WithIgnoreValue or WithIgnoreLease found no key.
@@ -79,6 +82,10 @@ func sentinel(s *status.Status) error {
 		return ErrNoLeader
 	}
 	switch s.Code() {
+	case codes.ResourceExhausted:
+		if strings.HasPrefix(s.Message(), rpctypes.ErrorDesc(rpctypes.ErrGRPCRequestTooManyRequests)) {
+			return ErrTooManyRequests
+		}
 	case codes.PermissionDenied:
 		return ErrPermissionDenied
 	case codes.Unauthenticated:
@@ -149,6 +156,9 @@ func newError(ctx context.Context, method, endpoint string, err error, kinds ...
 	}
 	if k := sentinel(s); k != nil {
 		kinds = append(kinds, k)
+	}
+	if s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "etcdserver: prefix quota exceeded") {
+		kinds = append(kinds, ErrQuotaExceeded, ErrNoSpace)
 	}
 	if o := (*otherCluster)(nil); errors.As(err, &o) {
 		kinds = append(kinds, o)

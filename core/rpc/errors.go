@@ -94,6 +94,18 @@ func errorTable() []translation {
 	}
 }
 
+// detailedErrors keep their text, which names a prefix. Released SDKs take ResourceExhausted for a
+// write that was certainly not executed only if the message begins with "etcdserver: ".
+var detailedErrors = [...]struct {
+	ours   error
+	code   codes.Code
+	source string
+}{
+	{machine.ErrQuotaExceeded, codes.ResourceExhausted, "etcdserver: "},
+	{machine.ErrQuotaInvalid, codes.InvalidArgument, "muster: "},
+	{machine.ErrQuotaNotFound, codes.NotFound, "muster: "},
+}
+
 // Status is err as clients of the gRPC port get it, for who answers them in another form.
 func Status(err error) error { return toStatus(err) }
 
@@ -106,6 +118,11 @@ func toStatus(err error) error {
 	}
 	if _, ok := status.FromError(err); ok {
 		return err
+	}
+	for _, t := range detailedErrors {
+		if errors.Is(err, t.ours) {
+			return status.Error(t.code, t.source+err.Error())
+		}
 	}
 	for _, t := range errorTable() {
 		if errors.Is(err, t.ours) {

@@ -1,0 +1,257 @@
+package grpcbudget
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"net"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// Listener applies [Wrap] to each connection.
+type Listener struct{ net.Listener }
+
+// Accept implements net.Listener.
+func (l Listener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return Wrap(c), nil
+}
+
+// Wrap prepares a connection for a grpc.Server. It must carry HTTP/2 in plain text, from its first
+// byte. Without Wrap, stalled streams are not ended.
+func Wrap(c net.Conn) net.Conn {
+	return &conn{Conn: c, frames: frames{payload: len(http2.ClientPreface)}}
+}
+
+type conn struct {
+	net.Conn
+	writes     atomic.Uint64 // incremented before and after each write, so odd during one
+	unread     atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
+	resetting  atomic.Bool   // resets is not empty
+	wasReset   atomic.Bool   // a read may have been interrupted
+	inProgress atomic.Int32  // len(requests)
+
+	// Owned by the goroutine that reads.
+	frames   frames
+	injected []byte
+
+	mu       sync.Mutex // guards the fields below
+	closed   bool
+	resets   []byte
+	senders  map[*Sender]struct{}    // those with charged bytes
+	requests map[uint32]*budget.Hold // large requests that are being read, by stream
+}
+
+// localAddr leads from the context of a call to its connection.
+type localAddr struct {
+	net.Addr
+	conn *conn
+}
+
+func (c *conn) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
+
+// connOf returns the connection of a call, or nil if it is not wrapped.
+func connOf(ctx context.Context) *conn {
+	if p, ok := peer.FromContext(ctx); ok {
+		if a, ok := p.LocalAddr.(localAddr); ok {
+			return a.conn
+		}
+	}
+	return nil
+}
+
+// streamID returns the HTTP/2 stream ID of a call, or 0.
+func streamID(ctx context.Context) uint32 {
+	if s := reflect.Indirect(reflect.ValueOf(grpc.ServerTransportStreamFromContext(ctx))); s.Kind() == reflect.Struct {
+		if id := s.FieldByName("id"); id.Kind() == reflect.Uint32 {
+			return uint32(id.Uint())
+		}
+	}
+	return 0
+}
+
+func (c *conn) Write(p []byte) (int, error) {
+	c.writes.Add(1)
+	defer c.writes.Add(1)
+	return c.Conn.Write(p)
+}
+
+// Read passes the client's frames on, and inserts those of reset between them.
+func (c *conn) Read(p []byte) (int, error) {
+	for {
+		into := p
+		if c.resetting.Load() {
+			if c.frames.atBoundary() {
+				c.takeResets()
+			}
+			into = p[:min(len(p), c.frames.untilBoundary())]
+		}
+		if len(c.injected) > 0 {
+			n := copy(p, c.injected)
+			c.injected = c.injected[n:]
+			return n, nil
+		}
+		n, err := c.Conn.Read(into)
+		c.frames.advance(into[:n], c)
+		if err == nil || !c.wasReset.Load() || !isTimeout(err) {
+			return n, err
+		}
+		// Only reset sets a read deadline once there are streams.
+		if err := c.SetReadDeadline(time.Time{}); err != nil || n > 0 {
+			return n, err
+		}
+	}
+}
+
+func isTimeout(err error) bool {
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout()
+}
+
+func (c *conn) takeResets() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.injected, c.resets = append(c.injected, c.resets...), nil
+	c.resetting.Store(false)
+}
+
+// reset makes the server drop the queued data of a stream and send RST_STREAM. It feeds the server
+// a WINDOW_UPDATE of zero, which is a stream error (RFC 9113, section 6.9).
+func (c *conn) reset(stream uint32) {
+	c.mu.Lock()
+	c.resets = append(c.resets, 0, 0, 4, byte(http2.FrameWindowUpdate), 0)
+	c.resets = append(binary.BigEndian.AppendUint32(c.resets, stream), 0, 0, 0, 0)
+	c.wasReset.Store(true)
+	c.resetting.Store(true)
+	c.mu.Unlock()
+	_ = c.SetReadDeadline(time.Unix(1, 0)) // fails only if the connection is closed
+}
+
+// resetTime is how long a connection has to carry out a reset.
+const resetTime = 2 * time.Second
+
+// abort resets a stream, and calls done once its data must be gone. It closes the connection if
+// that is stuck in one write or one of the client's frames, which stalls all of its streams.
+func (c *conn) abort(stream uint32, done func()) {
+	if stream == 0 {
+		_ = c.Close()
+		return
+	}
+	c.reset(stream)
+	writes, reads := c.writes.Load(), c.frames.count.Load()
+	time.AfterFunc(resetTime, func() {
+		if writes%2 == 1 && c.writes.Load() == writes || c.resetting.Load() && c.frames.count.Load() == reads {
+			_ = c.Close()
+		}
+		done()
+	})
+}
+
+// Close also releases what is queued, because grpc-go abandons those buffers without freeing them.
+func (c *conn) Close() error {
+	c.mu.Lock()
+	senders := c.senders
+	c.closed, c.senders = true, nil
+	c.mu.Unlock()
+	for s := range senders {
+		s.drop()
+	}
+	return c.Conn.Close()
+}
+
+// add registers s, unless the connection is closed.
+func (c *conn) add(s *Sender) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return false
+	}
+	if c.senders == nil {
+		c.senders = map[*Sender]struct{}{}
+	}
+	c.senders[s] = struct{}{}
+	return true
+}
+
+func (c *conn) remove(s *Sender) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.senders, s)
+}
+
+// observe reports the DATA frames of a stream to hold as progress. A nil hold ends that.
+func (c *conn) observe(stream uint32, hold *budget.Hold) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.requests == nil {
+		c.requests = map[uint32]*budget.Hold{}
+	}
+	if c.requests[stream] = hold; hold == nil {
+		delete(c.requests, stream)
+	}
+	c.inProgress.Store(int32(len(c.requests)))
+}
+
+func (c *conn) received(stream uint32) {
+	if c.inProgress.Load() > 0 {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.requests[stream].Progress()
+	}
+}
+
+// frames follows the frame boundaries in the bytes that a client sends.
+type frames struct {
+	header   [9]byte
+	filled   int           // bytes of header
+	payload  int           // bytes left of the current frame
+	inHeader bool          // a CONTINUATION frame must follow
+	count    atomic.Uint64 // frames begun
+}
+
+func (f *frames) atBoundary() bool { return f.filled == 0 && f.payload == 0 && !f.inHeader }
+
+// untilBoundary returns how many bytes can be read without passing the end of a frame.
+func (f *frames) untilBoundary() int {
+	if f.payload > 0 {
+		return f.payload
+	}
+	return len(f.header) - f.filled
+}
+
+func (f *frames) advance(p []byte, c *conn) {
+	for len(p) > 0 {
+		if f.payload > 0 {
+			n := min(f.payload, len(p))
+			f.payload, p = f.payload-n, p[n:]
+			continue
+		}
+		n := copy(f.header[f.filled:], p)
+		if f.filled, p = f.filled+n, p[n:]; f.filled < len(f.header) {
+			return
+		}
+		f.filled, f.payload = 0, int(binary.BigEndian.Uint32(f.header[:])>>8)
+		f.count.Add(1)
+		switch http2.FrameType(f.header[3]) {
+		case http2.FrameHeaders, http2.FrameContinuation:
+			f.inHeader = !http2.Flags(f.header[4]).Has(http2.FlagHeadersEndHeaders)
+		case http2.FrameData:
+			if f.payload > 0 {
+				c.received(binary.BigEndian.Uint32(f.header[5:]))
+			}
+		default:
+		}
+	}
+}

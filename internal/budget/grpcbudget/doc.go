@@ -1,0 +1,15 @@
+// Package grpcbudget applies a [budget.Budget] to the calls of a gRPC server.
+//
+// grpc-go queues a message and returns, reads a request of any permitted size as soon as a handler
+// asks for it, and cannot end a stream whose queued data the client does not read. This package
+// closes these gaps:
+//
+//   - A [Sender] keeps messages charged until the transport has written them, and limits how many
+//     small messages a stream queues.
+//   - A [Receiver] waits for room before it reads a large request.
+//   - [Wrap] lets both observe a connection and reset one of its streams. The connection is closed
+//     only if the client reads nothing at all from it.
+//
+// It uses methods and the stream ID of grpc-go's server stream that no interface promises. The
+// tests fail if they change.
+package grpcbudget

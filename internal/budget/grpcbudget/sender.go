@@ -1,0 +1,300 @@
+package grpcbudget
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+const (
+	// messageOverhead is about what the transport keeps for a queued message besides its bytes.
+	messageOverhead = 256
+	// batchCost is the cost of the small messages that share one marker.
+	batchCost = 8 << 10
+	// queueCost is the cost of queued messages at which a stream has to wait.
+	queueCost = 24 << 10
+	// progressStep is the unit in which progress within a message is observed.
+	progressStep = 64 << 10
+)
+
+// Sender accounts for the messages of one call. It is safe for concurrent use.
+//
+// Its stream is reset if the budget reclaims its bytes, or if it holds some and the client reads
+// nothing for budget.StallTime.
+type Sender struct {
+	ctx     context.Context
+	budget  *budget.Budget
+	account func() string
+
+	mu       sync.Mutex   // guards the fields below
+	hold     *budget.Hold // nil until something is charged
+	conn     *conn        // set with hold; may be nil
+	reserved int
+	queued   int // bytes of the large messages in the transport
+	charged  int // the greater of the two
+	batch    int // cost of the messages since the last marker
+	cost     int // of the marked messages in the transport
+	progress time.Time
+	deadline *time.Timer
+	written  chan struct{} // closed when cost falls; nil unless somebody waits
+	patient  bool
+	dropped  bool
+}
+
+// NewSender returns the sender of the call that ctx belongs to. It calls account when it first
+// charges bytes. The caller must call Close.
+func NewSender(ctx context.Context, b *budget.Budget, account func() string) *Sender {
+	return &Sender{ctx: ctx, budget: b, account: account}
+}
+
+// DisableCompression must be called before a call sends its header. The transport would otherwise
+// queue a compressed copy of each message, which no Sender can follow.
+func DisableCompression(ctx context.Context) {
+	if s, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream); ok && s.RecvCompress() != "" {
+		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // fails only if the call has ended
+	}
+}
+
+// AllowPauses lifts the deadline until Close: the stream is reset only if the budget is full.
+func (s *Sender) AllowPauses() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.patient = true
+}
+
+// Reserve waits for room for n bytes that the caller is about to allocate. The reservation covers
+// queued messages up to that size, and lasts until Release or Close.
+func (s *Sender) Reserve(ctx context.Context, n int) error {
+	s.mu.Lock()
+	hold := s.open()
+	s.mu.Unlock()
+	if err := hold.Acquire(ctx, n); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.register()
+	if s.charged == 0 {
+		s.progress = time.Now()
+	}
+	s.reserved += n
+	s.charged += n
+	s.settle()
+	return nil
+}
+
+// Reserved reports whether there is a reservation.
+func (s *Sender) Reserved() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.reserved > 0
+}
+
+// Release ends the reservation. Queued messages stay charged.
+func (s *Sender) Release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reserved = 0
+	s.settle()
+}
+
+// Close is Release for the end of the handler.
+func (s *Sender) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reserved, s.patient = 0, false
+	s.settle()
+}
+
+// Ready reports whether Wait would return at once.
+func (s *Sender) Ready() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cost < queueCost
+}
+
+// Wait returns once the transport has written all but a few small messages. A stream calls it
+// before each message.
+func (s *Sender) Wait(ctx context.Context) error {
+	s.mu.Lock()
+	for s.cost >= queueCost {
+		if s.written == nil {
+			s.written = make(chan struct{})
+		}
+		written := s.written
+		s.mu.Unlock()
+		select {
+		case <-written:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		s.mu.Lock()
+	}
+	s.mu.Unlock()
+	return nil
+}
+
+// Track takes over a message and returns the buffers that the codec must hand to grpc. A message
+// larger than budget.Small is charged, without waiting, until they are freed.
+func (s *Sender) Track(message mem.BufferSlice) mem.BufferSlice {
+	size := message.Len()
+	return s.track(message, size, size > budget.Small)
+}
+
+func (s *Sender) track(message mem.BufferSlice, size int, charge bool) mem.BufferSlice {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.batch += size + messageOverhead; s.batch < batchCost && !charge {
+		return message
+	}
+	cost, bytes := s.batch, 0
+	if charge {
+		bytes = size
+		s.open()
+		s.register()
+		message = withSteps(message, size, s.stepped)
+	}
+	if s.cost == 0 || charge && s.charged == 0 {
+		s.progress = time.Now()
+		s.hold.Progress()
+	}
+	s.batch, s.cost, s.queued = 0, s.cost+cost, s.queued+bytes
+	s.settle()
+	return append(message, newMarker(func() { s.freed(cost, bytes) }))
+}
+
+func (s *Sender) freed(cost, bytes int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cost, s.queued = s.cost-cost, s.queued-bytes
+	s.advance()
+	s.settle()
+	if s.written != nil && s.cost < queueCost {
+		close(s.written)
+		s.written = nil
+	}
+}
+
+func (s *Sender) stepped() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.advance()
+}
+
+func (s *Sender) advance() {
+	if s.charged > 0 {
+		s.progress = time.Now()
+		s.hold.Progress()
+	}
+}
+
+func (s *Sender) open() *budget.Hold {
+	if s.hold == nil {
+		s.hold, s.conn = s.budget.Open(s.account(), s.abort), connOf(s.ctx)
+	}
+	return s.hold
+}
+
+// register arranges for the bytes that are about to be charged to be released with the connection.
+func (s *Sender) register() {
+	if s.charged == 0 && s.conn != nil && !s.conn.add(s) {
+		s.dropped = true
+		s.hold.Close()
+	}
+}
+
+// settle brings the hold and the deadline in line with the counts.
+func (s *Sender) settle() {
+	want := max(s.reserved, s.queued)
+	if s.dropped || want == 0 && s.charged == 0 {
+		return
+	}
+	if want > s.charged {
+		s.hold.Charge(want - s.charged)
+	} else if want < s.charged {
+		s.hold.Release(s.charged - want)
+	}
+	s.charged = want
+	if s.cost == 0 {
+		s.hold.Busy()
+	}
+	switch {
+	case want == 0:
+		s.stopDeadline()
+		if s.conn != nil {
+			s.conn.remove(s)
+		}
+	case s.deadline == nil && s.cost > 0:
+		s.deadline = time.AfterFunc(budget.StallTime, s.checkDeadline)
+	}
+}
+
+func (s *Sender) stopDeadline() {
+	if s.deadline != nil {
+		s.deadline.Stop()
+		s.deadline = nil
+	}
+}
+
+func (s *Sender) checkDeadline() {
+	s.mu.Lock()
+	left := budget.StallTime
+	if s.deadline != nil && s.cost > 0 && !s.patient {
+		left -= time.Since(s.progress)
+	}
+	if s.deadline != nil && left > 0 {
+		s.deadline.Reset(left)
+	}
+	s.mu.Unlock()
+	if left <= 0 {
+		s.abort()
+	}
+}
+
+func (s *Sender) abort() {
+	if c := connOf(s.ctx); c != nil {
+		c.abort(streamID(s.ctx), s.drop)
+	}
+}
+
+// drop releases all bytes of a stream that has ended, whether or not the transport frees them.
+func (s *Sender) drop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropped = true
+	s.hold.Close()
+	s.stopDeadline()
+	if s.conn != nil {
+		s.conn.remove(s)
+	}
+}
+
+const (
+	// Tiny is the size up to which a reply costs no more than its stream, and need not be tracked.
+	Tiny = 4 << 10
+	// connAllowance is how many bytes of small replies a connection may queue without a charge.
+	connAllowance = 64 << 10
+)
+
+// TrackReply is Track for the reply of a unary call that has made no reservation. It also charges
+// a small reply if many are queued on the connection.
+func TrackReply(ctx context.Context, b *budget.Budget, account func() string, reply mem.BufferSlice) mem.BufferSlice {
+	size := reply.Len()
+	if size <= Tiny {
+		return reply
+	}
+	if c := connOf(ctx); c != nil && size <= budget.Small {
+		if c.unread.Add(int64(size)) <= connAllowance {
+			return append(reply, newMarker(func() { c.unread.Add(-int64(size)) }))
+		}
+		c.unread.Add(-int64(size))
+	}
+	DisableCompression(ctx)
+	return NewSender(ctx, b, account).track(reply, size, true)
+}

@@ -3,20 +3,42 @@
 #
 # Usage: worker.sh URL [NAME:PASSWORD]
 #
-# It ends when the queue is empty. Leases of 30 s hold the item and the lock; longer work would have to renew them.
+# It ends when the queue is empty, and waits through outages. Leases of 30 s hold the item and the lock; longer work would have to
+# renew them. An item can be delivered twice, so the file "added" lists those that are done.
 set -eu
 url=$1 login=${2:-}
-call() { curl -fsS ${login:+-u "$login"} -X "$1" "$url/v1/$2"; }
 field() { printf %s "$1" | jq -r ".$2"; }
+
+# call prints the response's body. It repeats the request during an outage, and fails on a permanent error.
+call() {
+  while :; do
+    response=$(curl -sS ${login:+-u "$login"} -w '%{http_code}' -X "$1" "$url/v1/$2") || response=000
+    body=${response%???}
+    case $response in
+    *2??) printf %s "$body" && return ;;
+    *000 | *429 | *503 | *504) sleep 1 ;;
+    *404) case $2 in *lease=*) return ;; esac && echo "$body" >&2 && return 1 ;; # the hold has ended already
+    *) echo "$body" >&2 && return 1 ;;
+    esac
+  done
+}
 
 while :; do
   item=$(call POST 'queues/numbers/claim?wait=1s')
-  [ -n "$item" ] || break
+  if [ -z "$item" ]; then
+    counts=$(call GET queues/numbers)
+    [ "$(field "$counts" 'ready + .working + .delayed')" -gt 0 ] || break
+    continue
+  fi
+  id=$(field "$item" id)
   number=$(field "$item" 'value | tonumber')
   lock=$(call POST locks/total)
-  sum=$(($(cat total) + number))
-  echo "$sum" >total
-  echo "added $number with token $(field "$lock" token)"
+  if ! grep -qsxF "$id" added; then
+    sum=$(($(cat total) + number))
+    echo "$sum" >total
+    echo "$id" >>added
+    echo "added $number with token $(field "$lock" token)"
+  fi
   call DELETE "locks/total?lease=$(field "$lock" lease)"
-  call POST "queues/numbers/items/$(field "$item" id)/ack?lease=$(field "$item" lease)"
+  call POST "queues/numbers/items/$id/ack?lease=$(field "$item" lease)"
 done

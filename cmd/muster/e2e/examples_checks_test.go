@@ -26,12 +26,15 @@ const recoveryTime = 45 * time.Second
 type exampleRig struct {
 	t              *testing.T
 	bin, endpoints string
+	http           string // the HTTP address of a member or the agent
 	admin          *clientv3.Client
 
 	down     bool       // the cluster has no quorum
 	services []*process // must run until they are stopped
 	balancer *process
 	names    int
+	totalDir string // of the HTTP workers
+	total    int    // the sum of their items
 }
 
 // exampleCheck requires new evidence that an example works.
@@ -53,8 +56,9 @@ var exampleServices = examples{
 
 // exampleCommands start before an event, and must succeed after it.
 var exampleCommands = examples{
-	"fencing": (*exampleRig).fencing,
-	"rolling": (*exampleRig).rolling,
+	"fencing":      (*exampleRig).fencing,
+	"http-recipes": (*exampleRig).httpRecipes,
+	"rolling":      (*exampleRig).rolling,
 }
 
 func (r *exampleRig) launch(all examples) (checks []exampleCheck) {

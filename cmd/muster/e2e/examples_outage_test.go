@@ -28,8 +28,9 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 			t.Parallel()
 			c := startCluster(t, 3)
 			r := &exampleRig{t: t, bin: bin, endpoints: strings.Join(c.Endpoints(), ","), admin: connect(t, c.Endpoints()...)}
-			if route != "directly" {
-				r.endpoints = startClientAgent(t, c).etcd
+			if r.http = c.Members[0].Client; route != "directly" {
+				agent := startClientAgent(t, c)
+				r.endpoints, r.http = agent.etcd, agent.http
 			}
 			checks := r.launch(exampleServices)
 			r.verify("the start", checks)

@@ -11,6 +11,8 @@ var (
 	ErrForbidden = errors.New("permission denied")
 	// ErrUnsure goes with what keeps Users from finding out who calls: he may be right.
 	ErrUnsure = errors.New("can't tell who calls, try again")
+	// ErrThrottled refuses a login without checking its password.
+	ErrThrottled = errors.New("too many login attempts for this user: check the password, and try again later")
 )
 
 // Credentials are what a call has to show for itself.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/door"
 )
 
 // The costs of hashing a password that bcrypt knows. Each step doubles the time.
@@ -31,13 +32,19 @@ var ErrNoPassword = errors.New("auth: authentication failed, password was given 
 // Guard hashes passwords and compares them. After a few wrong ones for a user from one
 // network, the answers to further wrong ones take longer and longer. Whoever logs in from
 // elsewhere doesn't notice: otherwise anybody could lock others out.
+//
+// Logins wait for the processor in one line per user, and all guessers share one line. Each line
+// competes for the hashing slots with a bounded number of logins, so a flood delays only its own.
 type Guard struct {
 	cost  int
 	log   *slog.Logger
 	slots chan struct{} // one for each hash being made
 	decoy func() []byte // a hash to compare with where there is no user
 
-	mu     sync.Mutex // guards the field below and what is in it
+	guessing chan struct{} // the line of guessers with more than freeMisses
+
+	mu     sync.Mutex                            // guards the fields below and what is in them
+	lines  *simplelru.LRU[string, chan struct{}] // by guesser.name
 	misses *simplelru.LRU[guesser, *misses]
 }
 
@@ -68,6 +75,11 @@ const (
 	longestDelay = 5 * time.Second
 	triesAtOnce  = 4 // of one guesser
 	mostGuessers = 1 << 14
+	// How long a login waits in line before it is throttled: normally, and after freeMisses.
+	loginPatience   = 10 * time.Second
+	guesserPatience = longestDelay + time.Second
+	// answerTime is the least time to leave for an answer to reach the client before its deadline.
+	answerTime = 10 * time.Millisecond
 )
 
 // NewGuard makes a guard that hashes with a bcrypt cost, DefaultCost if 0. It logs whom it refuses.
@@ -76,6 +88,7 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 		cost = DefaultCost
 	}
 	known, _ := simplelru.NewLRU[guesser, *misses](mostGuessers, nil) // the size is good
+	lines, _ := simplelru.NewLRU[string, chan struct{}](mostGuessers, nil)
 	return &Guard{
 		cost:  cost,
 		log:   log,
@@ -84,7 +97,9 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 			h, _ := bcrypt.GenerateFromPassword([]byte("nobody's"), cost) // cost and length are good
 			return h
 		}),
-		misses: known,
+		guessing: make(chan struct{}, 1),
+		lines:    lines,
+		misses:   known,
 	}
 }
 
@@ -108,7 +123,38 @@ func enter(ctx context.Context, slots chan struct{}) error {
 
 func leave(slots chan struct{}) { <-slots }
 
-// Check returns nil if the password is the user's.
+// enterBy is like enter, but returns door.ErrThrottled once limit has come.
+func enterBy(ctx context.Context, slots chan struct{}, limit time.Time) error {
+	select {
+	case slots <- struct{}{}:
+		return nil
+	default:
+	}
+	timer := time.NewTimer(time.Until(limit))
+	defer timer.Stop()
+	select {
+	case slots <- struct{}{}:
+		return nil
+	case <-timer.C:
+		return door.ErrThrottled
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// beforeDeadline shortens a wait so that the caller gets an answer rather than a timeout, which
+// it would take for an outage.
+func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		if left := time.Until(deadline); left > answerTime {
+			return min(wait, left-max(left/4, answerTime))
+		}
+	}
+	return wait
+}
+
+// Check returns nil if the password is the user's. It returns door.ErrThrottled if too many
+// attempts for the same user are waiting.
 func (g *Guard) Check(ctx context.Context, s *auth.State, a Attempt) error {
 	err := g.check(ctx, s, a)
 	if errors.Is(err, auth.ErrFailed) || errors.Is(err, ErrNoPassword) {
@@ -128,18 +174,32 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 		hash = g.decoy()
 	}
 	m := g.missesOf(who)
-	if err := enter(ctx, m.turns); err != nil {
+	patience := loginPatience
+	if g.isGuessing(m) {
+		patience = guesserPatience
+	}
+	limit := time.Now().Add(beforeDeadline(ctx, patience))
+	if err := enterBy(ctx, m.turns, limit); err != nil {
 		return err
 	}
 	defer leave(m.turns)
 	if u.GetOptions().GetNoPassword() {
 		return g.slowDown(ctx, m, ErrNoPassword)
 	}
+	line := g.guessing
+	if !g.isGuessing(m) {
+		line = g.lineOf(who.name)
+	}
+	if err := enterBy(ctx, line, limit); err != nil {
+		return err
+	}
 	if err := enter(ctx, g.slots); err != nil {
+		leave(line)
 		return err
 	}
 	err := bcrypt.CompareHashAndPassword(hash, []byte(a.Password))
 	leave(g.slots)
+	leave(line)
 	if err == nil && u != nil {
 		g.forgive(who)
 		return nil
@@ -171,6 +231,24 @@ func (g *Guard) missesOf(who guesser) *misses {
 	return m
 }
 
+func (g *Guard) isGuessing(m *misses) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return m.count > freeMisses
+}
+
+// lineOf returns the semaphore that bounds how many of a user's logins compete for the slots.
+func (g *Guard) lineOf(name string) chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	line, ok := g.lines.Get(name)
+	if !ok {
+		line = make(chan struct{}, cap(g.slots))
+		g.lines.Add(name, line)
+	}
+	return line
+}
+
 func (g *Guard) forgive(who guesser) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -184,7 +262,7 @@ func (g *Guard) slowDown(ctx context.Context, m *misses, refusal error) error {
 	delay := delayAfter(m.count)
 	g.mu.Unlock()
 	if delay > 0 {
-		t := time.NewTimer(delay)
+		t := time.NewTimer(beforeDeadline(ctx, delay))
 		defer t.Stop()
 		select {
 		case <-t.C:

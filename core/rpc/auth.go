@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -164,6 +165,7 @@ func (a *authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*
 }
 
 func (a *authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb.AuthUserGetResponse, error) {
+	a.answerAgent(ctx, r.Name)
 	s, err := a.read(ctx, func(_ *auth.State, caller string) bool { return caller == r.Name })
 	if err != nil {
 		return nil, err
@@ -226,7 +228,9 @@ func (a *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest
 		if !s.Enabled {
 			return nil, toStatus(auth.ErrNotEnabled)
 		}
-		if err := a.passwords.Check(ctx, s, login.Attempt{Name: r.Name, Password: r.Password, From: a.remote(ctx)}); err != nil {
+		if err := a.passwords.Check(ctx, s, login.Attempt{Name: r.Name, Password: r.Password, From: a.remote(ctx)}); errors.Is(err, door.ErrThrottled) {
+			return nil, rpctypes.ErrGRPCRequestTooManyRequests
+		} else if err != nil {
 			return nil, toStatus(err)
 		}
 		token, err := a.users.Issue(r.Name, s, func(digest []byte) (uint64, error) {

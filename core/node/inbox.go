@@ -2,7 +2,6 @@ package node
 
 import (
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/core/machine"
@@ -20,10 +19,8 @@ type inbox struct {
 	events  []event
 
 	waiters    map[uint64]*waiter
-	spare      sync.Pool    // *waiter
-	maxPending int          // client commands without a result yet
-	pending    int          // bytes of them
-	waiting    atomic.Int64 // len(waiters), for those who only look
+	spare      sync.Pool // *waiter
+	maxPending int       // see Config.MaxPending
 	closed     error
 
 	read *barrier // read barrier that callers may still join
@@ -46,7 +43,6 @@ type waiter struct {
 	ch       chan struct{} // closed by nobody: one token, the waiter is reused
 	result   machine.Result
 	lease    leaseReply
-	size     int
 	deadline time.Duration
 }
 
@@ -56,10 +52,7 @@ type barrier struct {
 	err  error
 }
 
-const (
-	maxBatchBytes   = 1 << 20  // an entry takes commands up to here
-	maxPendingBytes = 64 << 20 // of client commands without a result yet
-)
+const maxBatchBytes = 1 << 20 // an entry takes commands up to here
 
 func newInbox(firstID uint64, maxPending int) *inbox {
 	return &inbox{
@@ -75,27 +68,17 @@ func (b *inbox) signal() {
 	}
 }
 
-// enqueue adds a command to the open batch and registers its waiter, unless too many wait
-// already. A revocation is let in longer: it gives space back.
+// enqueue adds a command that shares has admitted to the open batch, and registers its waiter.
 func (b *inbox) enqueue(c *machine.Command, w *waiter) (uint64, error) {
 	b.mu.Lock()
 	if b.closed != nil {
 		b.mu.Unlock()
 		return 0, b.closed
 	}
-	if len(b.waiters) >= b.maxPending || b.pending+len(c.Body) > maxPendingBytes {
-		if c.Kind != machine.LeaseRevoke || len(b.waiters) >= 2*b.maxPending {
-			b.mu.Unlock()
-			return 0, ErrTooManyRequests
-		}
-	}
 	id := b.nextID
 	b.nextID++
 	c.ID = id
-	w.size = len(c.Body)
-	b.pending += w.size
 	b.waiters[id] = w
-	b.waiting.Add(1)
 	if b.open == nil || (len(b.open.Data)+len(c.Body) > maxBatchBytes && len(b.open.IDs) > 0) {
 		b.open = NewBatch(max(b.lastSize, len(c.Body)+128), w.deadline)
 		b.batches = append(b.batches, b.open)
@@ -115,21 +98,20 @@ func (b *inbox) id() uint64 {
 	return id
 }
 
-// register adds a waiter for something that is not a command. Lease renewals
-// thus have as much room as commands have, and commands can't shut them out.
+// register adds a waiter for something that is not a command. Commands take at most twice
+// maxPending, so they cannot shut out lease renewals.
 func (b *inbox) register(w *waiter) (uint64, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.closed != nil {
 		return 0, b.closed
 	}
-	if len(b.waiters) >= 2*b.maxPending {
+	if len(b.waiters) >= 3*b.maxPending {
 		return 0, ErrTooManyRequests
 	}
 	id := b.nextID
 	b.nextID++
 	b.waiters[id] = w
-	b.waiting.Add(1)
 	return id, nil
 }
 
@@ -138,12 +120,8 @@ func (b *inbox) register(w *waiter) (uint64, error) {
 func (b *inbox) forget(id uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	w, ok := b.waiters[id]
-	if ok {
-		b.pending -= w.size
-		delete(b.waiters, id)
-		b.waiting.Add(-1)
-	}
+	_, ok := b.waiters[id]
+	delete(b.waiters, id)
 	return ok
 }
 
@@ -191,8 +169,6 @@ func (b *inbox) applied(done *ApplyDone, results []machine.Result) {
 			continue
 		}
 		delete(b.waiters, results[i].ID)
-		b.waiting.Add(-1)
-		b.pending -= w.size
 		w.result = results[i]
 		w.ch <- struct{}{}
 	}
@@ -211,8 +187,6 @@ func (b *inbox) finish(done []Completion) {
 			continue
 		}
 		delete(b.waiters, c.ID)
-		b.waiting.Add(-1)
-		b.pending -= w.size
 		w.result = machine.Result{ID: c.ID, Err: c.Err}
 		w.lease = c.Lease
 		w.ch <- struct{}{}
@@ -227,8 +201,6 @@ func (b *inbox) overdue(now time.Duration) {
 	for id, w := range b.waiters {
 		if w.deadline < now {
 			delete(b.waiters, id)
-			b.waiting.Add(-1)
-			b.pending -= w.size
 			w.result = machine.Result{ID: id, Err: ErrTimeout}
 			w.ch <- struct{}{}
 		}
@@ -245,7 +217,6 @@ func (b *inbox) close(err error) {
 	b.closed = err
 	for id, w := range b.waiters {
 		delete(b.waiters, id)
-		b.waiting.Add(-1)
 		w.result = machine.Result{ID: id, Err: err}
 		w.ch <- struct{}{}
 	}

@@ -88,7 +88,6 @@ func (n *Node) changeMembers(ctx context.Context, c membership.Change) ([]member
 func (n *Node) changeOnce(ctx context.Context, c membership.Change) error {
 	w := n.inbox.spare.Get().(*waiter)
 	w.deadline = n.now() + n.cfg.RequestTimeout
-	w.size = 0
 	id, err := n.inbox.register(w)
 	if err != nil {
 		n.inbox.spare.Put(w)

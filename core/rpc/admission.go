@@ -2,25 +2,32 @@ package rpc
 
 import (
 	"context"
+	"net"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/tap"
+
+	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/node"
 )
 
-// admission refuses writes that a member has no room for before anything is
-// spent on them: by whoever reads the connection, without a goroutine and
-// without looking at the body. Otherwise a crowd of clients that are refused and
-// ask again takes as much of the processor as writes do, and the goroutines that
-// are to refuse them stand in line before those that keep leases and leadership
-// alive. Lease calls, reads of ranges, watches and the operator's calls are not refused here.
+// admission limits the work that refused writes cause. The node decides which writes to refuse,
+// by their user's share, and admission delays those refusals. When too many are being delayed, the
+// tap refuses further writes of the same callers in the goroutine that reads the connection,
+// without looking at the body. Otherwise a crowd that repeats refused writes would keep goroutines
+// runnable ahead of those that keep leases and leadership alive. The tap refuses only puts, deletes
+// and transactions.
 //
 // A call that was admitted and has not begun yet takes room, too; its client may
 // have gone before it began, so the difference is settled when there is little to do.
 type admission struct {
 	room    func() (free, of int)
 	bounded map[string]*method
+	pacer   pacer
 
 	admitted, begun atomic.Int64
 	gone            atomic.Int64 // admitted, and never begun
@@ -42,7 +49,7 @@ func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, e
 	if m == nil {
 		return ctx, nil
 	}
-	if free, _ := a.room(); int64(free) <= a.coming() {
+	if a.refuses(ctx, info.FullMethodName) {
 		err := rpctypes.ErrGRPCRequestTooManyRequests
 		m.started.Inc()
 		m.done(err, 0)
@@ -53,12 +60,55 @@ func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, e
 	return ctx, nil
 }
 
-// noteRefusal has the connection of a refused call wait for its turn.
+// refuses reports whether the tap refuses a write.
+func (a *admission) refuses(ctx context.Context, method string) bool {
+	free, of := a.room()
+	coming := a.coming()
+	if common := int64(free - of/2); common+maxDelayed(of)-a.pacer.held.Load() > coming && int64(free) > coming {
+		return false
+	}
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return int64(free) <= coming
+	}
+	o, ok := p.Addr.(origin)
+	if !ok {
+		return false // in process: one connection carries the requests of all HTTP clients
+	}
+	now := time.Now()
+	if o.refusals.has(refusedCall{token(ctx), method}, now) {
+		return true
+	}
+	return int64(free) <= coming && !o.refusals.grace.spend(now)
+}
+
+// maxDelayed returns how many refusals may be delayed at a time on a member with the given room.
+func maxDelayed(room int) int64 { return int64(room / 4) }
+
+// chargeAddress returns a context whose commands count against the share of the client's host.
+func chargeAddress(ctx context.Context, address string) context.Context {
+	if host, _, err := net.SplitHostPort(address); err == nil && host != (door.Part{}).Network() {
+		address = host
+	}
+	return node.WithAddress(ctx, address)
+}
+
+// refuse records for the tap that the node refused a write of size bytes. It returns the error for
+// the client when that is due.
+func (a *admission) refuse(ctx context.Context, size int) error {
+	if o, ok := originOf(ctx); ok {
+		method, _ := grpc.Method(ctx)
+		o.refusals.add(refusedCall{token(ctx), method}, door.From(ctx).User, time.Now())
+	}
+	_, of := a.room()
+	a.pacer.delay(ctx, size, maxDelayed(of))
+	return rpctypes.ErrGRPCRequestTooManyRequests
+}
+
+// noteRefusal makes the connection of a refused call wait for its turn, unless other users share it.
 func noteRefusal(ctx context.Context) {
-	if p, ok := peer.FromContext(ctx); ok {
-		if a, ok := p.Addr.(origin); ok {
-			a.Conn.Refused()
-		}
+	if o, ok := originOf(ctx); ok && !o.refusals.shared(time.Now()) {
+		o.Conn.Refused()
 	}
 }
 

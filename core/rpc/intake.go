@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/socket"
@@ -26,7 +25,11 @@ const (
 // receive reads the request of a call. Only so many of one connection are read at a time: grpc lets a client
 // send the whole message as soon as anybody reads it, and keeps what comes for as long as the client takes.
 func receive(ctx context.Context, decode func(any) error, r any) error {
-	if turns := intakeOf(ctx); turns != nil {
+	o, _ := originOf(ctx)
+	if o.refusals != nil && o.refusals.active.Load() {
+		o.refusals.noteUser(door.From(ctx).User, time.Now())
+	}
+	if turns := o.intake; turns != nil {
 		if !turns.TryAcquire(1) {
 			if err := await(ctx, turns); err != nil {
 				return err
@@ -49,21 +52,12 @@ func await(ctx context.Context, turns *semaphore.Weighted) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// intakeOf is what the calls of one connection share. Those made in process have none.
-func intakeOf(ctx context.Context) *semaphore.Weighted {
-	if p, ok := peer.FromContext(ctx); ok {
-		if a, ok := p.Addr.(origin); ok {
-			return a.intake
-		}
-	}
-	return nil
-}
-
 // origin is the remote address of a client's connection, and leads to what its calls share.
 type origin struct {
 	door.Addr
-	intake *semaphore.Weighted
-	text   string // formatted once, since the journal asks at each write
+	intake   *semaphore.Weighted
+	refusals *refusals
+	text     string // formatted once, since the journal asks at each write
 }
 
 func (o origin) String() string { return o.text }
@@ -84,7 +78,7 @@ func (l clients) Accept() (net.Conn, error) {
 	if !ok { // a part of this program
 		return c, nil
 	}
-	return client{c, origin{from, semaphore.NewWeighted(l.turns), from.String()}}, nil
+	return client{c, origin{from, semaphore.NewWeighted(l.turns), new(refusals), from.String()}}, nil
 }
 
 type client struct {

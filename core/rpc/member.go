@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -12,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
 )
 
 // member is what the services share: the node they speak for, and who it is.
@@ -21,6 +23,7 @@ type member struct {
 
 	journal *journal.Journal // nil: none is kept
 	carrier carrier
+	entry   *admission
 }
 
 // executeMessage proposes a request that was decoded as a message tree. It is
@@ -67,7 +70,13 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, who
 		return machine.Result{}, err
 	}
 	writer := m.carrier.writer(ctx) // now, while the context is in the processor's cache
+	if who.User == "" {
+		ctx = chargeAddress(ctx, writer)
+	}
 	res, err := m.node.Propose(ctx, kind, body, who.User, who.Revision)
+	if errors.Is(err, node.ErrTooManyRequests) {
+		return res, m.entry.refuse(ctx, len(body))
+	}
 	if err == nil {
 		err = res.Err
 		if m.journal != nil {

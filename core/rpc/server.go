@@ -227,7 +227,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 		node: cfg.Node,
 		id:   newIdentity(cfg.ClusterID, cfg.MemberID),
 
-		journal: cfg.Journal, carrier: g.carrier,
+		journal: cfg.Journal, carrier: g.carrier, entry: g.entry,
 	}
 	if w, ok := cfg.Watch.(*WatchServer); ok {
 		w.guard = g

@@ -1,0 +1,269 @@
+package node
+
+import (
+	"container/list"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxPendingBytes bounds the commands without a result, as Config.MaxPending bounds their number.
+	maxPendingBytes = 64 << 20
+	// slotBytes is the size of a slot in the window. A command takes at least one.
+	slotBytes = 8 << 10
+	// urgentSlots is how many slots each account may use for urgent commands, beyond its share.
+	urgentSlots = 128
+)
+
+// shares divides a member's pending commands equally among accounts: users, or addresses without
+// authentication. It limits two things.
+//
+// The room holds all pending commands. Once it is full, it admits only accounts below an equal
+// share, so the total can briefly reach twice its size while the larger accounts drain.
+//
+// The window holds the commands that are on their way through the log. All others wait in their
+// account's queue, so that no command waits behind another account's backlog. A command's slots are
+// freed by its own goroutine, which makes the window bound the scheduler's run queue too.
+type shares struct {
+	unit, room int64        // the least weight of a command, and the room, in bytes
+	weight     atomic.Int64 // of all pending commands; written under mu
+
+	mu       sync.Mutex // guards the fields below and the accounts
+	accounts map[string]*account
+	spare    *account // saves an allocation per command while one client writes
+	window   window
+	slots    int // in use
+	queued   int
+}
+
+// account holds the pending commands of one user or address. It exists only while it has some.
+type account struct {
+	name          string
+	weight        int64
+	slots, urgent int
+	queue         list.List // of *queuedTurn
+}
+
+// turn is an admitted command's part of the room and the window.
+type turn struct {
+	account *account
+	weight  int64
+	slots   int
+	urgent  bool
+	waited  bool
+}
+
+// queuedTurn waits for its slots. ready is closed when it has them.
+type queuedTurn struct {
+	slots int
+	ready chan struct{}
+}
+
+func newShares(maxPending int) *shares {
+	unit := max(1, maxPendingBytes/int64(maxPending))
+	return &shares{unit: unit, room: unit * int64(maxPending), accounts: map[string]*account{}, window: window{size: minWindow}}
+}
+
+// acquire admits a command of size bytes and waits until it may enter the log. It calls isUrgent
+// only if the command would otherwise wait or be refused. The caller must release the turn.
+func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent func() bool) (turn, error) {
+	t := turn{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes}
+	s.mu.Lock()
+	if s.weight.Load() >= s.room || s.queued > 0 || s.slots+t.slots > s.window.size {
+		s.mu.Unlock()
+		t.urgent = isUrgent()
+		s.mu.Lock()
+	}
+	a := s.open(name)
+	t.account = a
+	t.urgent = t.urgent && a.urgent+t.slots <= urgentSlots && s.weight.Load() < 2*s.room
+	if !t.urgent && !s.hasRoom(a) {
+		s.closeIdle(a)
+		s.mu.Unlock()
+		return turn{}, ErrTooManyRequests
+	}
+	a.weight += t.weight
+	s.weight.Add(t.weight)
+	switch {
+	case t.urgent:
+		a.urgent += t.slots
+	case a.queue.Len() == 0 && s.fits(a, t.slots):
+		a.slots += t.slots
+		s.slots += t.slots
+	default:
+		q := &queuedTurn{slots: t.slots, ready: make(chan struct{})}
+		place := a.queue.PushBack(q)
+		s.queued++
+		s.mu.Unlock()
+		t.waited = true
+		select {
+		case <-q.ready:
+			return t, nil
+		case <-ctx.Done():
+			s.withdraw(t, q, place)
+			return turn{}, ctx.Err()
+		}
+	}
+	s.mu.Unlock()
+	return t, nil
+}
+
+// hasRoom reports whether a may have another pending command. Above the room, an account gets at
+// most half of what is left, so that there is always some for the next.
+func (s *shares) hasRoom(a *account) bool {
+	total := s.weight.Load()
+	return total < s.room || a.weight < min(s.room/int64(len(s.accounts)), 2*s.room-total)
+}
+
+// fits reports whether a may take more slots. An account without any always may, so each queue has
+// a command under way whose release advances it.
+func (s *shares) fits(a *account, slots int) bool {
+	return a.slots == 0 || s.slots+slots <= s.window.size || a.slots+slots <= s.window.size/len(s.accounts)
+}
+
+// withdraw removes a queued command whose caller has given up.
+func (s *shares) withdraw(t turn, q *queuedTurn, place *list.Element) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-q.ready:
+	default:
+		t.account.queue.Remove(place)
+		s.queued--
+		t.slots = 0
+	}
+	s.free(t)
+}
+
+// release ends a turn. took is how long its command took through the log, or 0 if that is unknown.
+func (s *shares) release(t turn, took time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if took > 0 {
+		s.window.observe(took, t.slots)
+	}
+	s.free(t)
+}
+
+// free returns what t holds and starts the next commands of its account.
+func (s *shares) free(t turn) {
+	a := t.account
+	a.weight -= t.weight
+	s.weight.Add(-t.weight)
+	if t.urgent {
+		a.urgent -= t.slots
+	} else {
+		a.slots -= t.slots
+		s.slots -= t.slots
+	}
+	for first := a.queue.Front(); first != nil; first = a.queue.Front() {
+		q, _ := first.Value.(*queuedTurn)
+		if !s.fits(a, q.slots) {
+			break
+		}
+		a.queue.Remove(first)
+		s.queued--
+		a.slots += q.slots
+		s.slots += q.slots
+		close(q.ready)
+	}
+	s.closeIdle(a)
+}
+
+func (s *shares) open(name string) *account {
+	a := s.accounts[name]
+	if a == nil {
+		if a, s.spare = s.spare, nil; a == nil {
+			a = new(account)
+		}
+		a.name = name
+		s.accounts[name] = a
+	}
+	return a
+}
+
+func (s *shares) closeIdle(a *account) {
+	if a.weight == 0 {
+		delete(s.accounts, a.name)
+		s.spare = a
+	}
+}
+
+// waiting returns the number of queued commands.
+func (s *shares) waiting() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.queued
+}
+
+const (
+	minWindow = 256
+	maxWindow = 4096
+	// windowSlack is how much a larger window may add to the time of a command.
+	windowSlack = 10 * time.Millisecond
+)
+
+// window is the number of slots for commands on their way through the log. It grows while that
+// does not slow commands down, which is when they wait for the disk or the network rather than
+// for each other.
+type window struct {
+	size int
+	base time.Duration // the time of a command in the smallest window
+
+	// The current round, which ends when size slots have been observed.
+	slots int
+	total time.Duration
+}
+
+// observe records the time of a command that had to queue.
+func (w *window) observe(took time.Duration, slots int) {
+	w.slots += slots
+	w.total += took * time.Duration(slots)
+	if w.slots < w.size {
+		return
+	}
+	mean := w.total / time.Duration(w.slots)
+	w.slots, w.total = 0, 0
+	if w.size == minWindow || mean < w.base {
+		w.base = mean
+	}
+	if mean <= w.base+w.base/4+windowSlack {
+		w.size = min(w.size+w.size/4, maxWindow)
+	} else {
+		w.size = max(w.size-w.size/4, minWindow)
+	}
+}
+
+type addressKey struct{}
+
+// WithAddress returns a context whose commands count against the share of a client address, unless
+// they name a user.
+func WithAddress(ctx context.Context, address string) context.Context {
+	return &addressContext{ctx, address}
+}
+
+// addressContext is context.WithValue in one allocation instead of two.
+type addressContext struct {
+	context.Context
+	address string
+}
+
+func (c *addressContext) Value(key any) any {
+	if key == (addressKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
+}
+
+// accountOf returns the name of the account for a command. The member's own is empty.
+func accountOf(ctx context.Context, user string) string {
+	if user != "" {
+		return user
+	}
+	if c, ok := ctx.Value(addressKey{}).(*addressContext); ok {
+		return c.address
+	}
+	return ""
+}

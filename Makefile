@@ -107,8 +107,17 @@ examples-outage: ## every example, built in a module of its own, through a 40 s 
 upgrades: ## one member and three are upgraded from every release, under load, beside old clients: make upgrades TIME=1m
 	$(GO) test ./cmd/muster/e2e -run TestClustersAreUpgraded -v -count=1 -timeout 0 -args -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
 
-overload: ## ten times the writes that one member, and three, take on, for a minute: make overload TIME=1m
-	$(GO) test ./cmd/muster/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(if $(filter-out file,$(origin TIME)),$(TIME),1m)
+ETCD := $(BIN)/bench-etcd-server
+
+.PHONY: light-user stalled-clients
+overload: light-user ## light-user, then ten times the writes that one member, and three, take on: make overload TIME=1m
+	$(GO) test ./cmd/muster/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(if $(filter-out file,$(origin TIME)),$(TIME),30s)
+
+light-user: $(ETCD) ## a light user beside another's writes, reads, searches and logins, and on etcd: make light-user ONLY=reads/muster
+	$(GO) test ./cmd/muster/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd=$(abspath $(ETCD))
+
+stalled-clients: ## 1,000 stalled clients on every route; prints the peak memory for each
+	MUSTER_STALLED_CLIENTS=1000 $(GO) test ./cmd/muster/e2e -run TestStalledClients -v -count=1 -timeout 90m
 
 compat: deps ## etcd's own client and command line against the binary
 	$(GO) test -count=1 -timeout 10m ./cmd/muster/e2e
@@ -133,8 +142,6 @@ ecosystem: deps $(BIN)/bench-coredns ## programs of others, unmodified, against 
 alerts: ## members are broken in each way that an alert is for, under a real Prometheus: three minutes
 	.ci/install ecosystem
 	$(GO) test ./cmd/muster/e2e -run TestEveryAlert -v -count=1 -timeout 0 -parallel 6 -args -alerts
-
-ETCD := $(BIN)/bench-etcd-server
 
 $(ETCD): cmd/muster/bench/etcdserver/go.mod cmd/muster/bench/etcdserver/main.go
 	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .

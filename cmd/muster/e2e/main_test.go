@@ -19,6 +19,9 @@ func TestMain(m *testing.M) {
 	if spec := os.Getenv(floodEnv); spec != "" {
 		os.Exit(floodWorker(spec)) // the crowd of the overload tests
 	}
+	if spec := os.Getenv(heavyEnv); spec != "" {
+		os.Exit(heavyWorker(spec)) // the heavy user beside a light one
+	}
 	flag.Set("test.parallel", "3") // the parallel tests mostly wait for timers
 	flag.Parse()
 	os.Exit(program.Run(m, "e2e", &muster))

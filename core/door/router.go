@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // Route is an HTTP path's line in the access table, and that of all paths below it.
@@ -26,6 +28,8 @@ type Route struct {
 	// Writes tells that requests other than GET may write: they are refused at
 	// once while the member has no room, as Put and Txn are.
 	Writes bool
+	// Cost says when its requests wait for a turn in the budget.
+	Cost Cost
 }
 
 const (
@@ -43,48 +47,49 @@ func Routes() []Route {
 		record = 1 << 20  // an instance with all that it may say of itself
 	)
 	return []Route{
-		{Path: "/version", Access: Public, AnyHost: true},
-		{Path: "/health", Access: Public, AnyHost: true},
-		{Path: "/livez", Access: Public, AnyHost: true},
-		{Path: "/readyz", Access: Public, AnyHost: true},
+		{Path: "/version", Access: Public, AnyHost: true, Cost: Varied},
+		{Path: "/health", Access: Public, AnyHost: true, Cost: Varied},
+		{Path: "/livez", Access: Public, AnyHost: true, Cost: Varied},
+		{Path: "/readyz", Access: Public, AnyHost: true, Cost: Varied},
 		{Path: "/metrics", Access: Public, AnyHost: true},
-		{Path: "/debug/pprof", Access: Admin, Body: form},
-		{Path: "/v2/keys", Access: Mounted, Body: 8 << 20, Writes: true}, // values as large as v3's, three times as long in a form
-		{Path: "/v2/members", Access: Mounted, Body: form},
-		{Path: "/v2/machines", Access: Mounted},
-		{Path: "/v2/stats", Access: User},
-		{Path: "/v2/auth", Access: Mounted, Body: form},
+		{Path: "/debug/pprof", Access: Admin, Body: form, Cost: Varied},
+		{Path: "/v2/keys", Access: Mounted, Body: 8 << 20, Writes: true, Cost: Varied}, // values as large as v3's, three times as long in a form
+		{Path: "/v2/members", Access: Mounted, Body: form, Cost: Varied},
+		{Path: "/v2/machines", Access: Mounted, Cost: Varied},
+		{Path: "/v2/stats", Access: User, Cost: Varied},
+		{Path: "/v2/auth", Access: Mounted, Body: form, Cost: Varied},
 
-		{Path: "/v1", Access: Public}, // nothing: what is there has a row below
-		{Path: "/v1/services", Access: Mounted, Body: record, Writes: true},
-		{Path: "/v1/watch", Access: Mounted},
-		{Path: "/v1/heard", Access: Mounted},
+		{Path: "/v1", Access: Public, Cost: Varied}, // nothing: what is there has a row below
+		{Path: "/v1/services", Access: Mounted, Body: record, Writes: true, Cost: Varied},
+		{Path: "/v1/watch", Access: Mounted, Cost: Varied},
+		{Path: "/v1/heard", Access: Mounted, Cost: Varied},
 		{Path: "/v1/datacenters", Access: Mounted},
-		{Path: "/v1/nodes", Access: Mounted, Body: form, Writes: true},
-		{Path: "/v1/leases", Access: Mounted, Body: form}, // renewals are not writes: they go on when writes are refused
+		{Path: "/v1/nodes", Access: Mounted, Body: form, Writes: true, Cost: Varied},
+		{Path: "/v1/leases", Access: Mounted, Body: form, Cost: Varied}, // renewals are not writes: they go on when writes are refused
 		{Path: "/v1/inspect", Access: User},
-		{Path: "/v1/inspect/whoami", Access: Mounted},
+		{Path: "/v1/inspect/whoami", Access: Mounted, Cost: Varied},
+		{Path: "/v1/inspect/overview", Access: User}, // a row has its own turns: doctor does not wait for searches
 		{Path: "/v1/inspect/top", Access: Admin},
-		{Path: "/v1/sd", Access: Mounted},
-		{Path: "/v1/openapi.json", Access: Public},
+		{Path: "/v1/sd", Access: Mounted, Cost: Varied},
+		{Path: "/v1/openapi.json", Access: Public, Cost: Varied},
 		// The recipes are not marked as writes: a release must pass when writes are refused.
-		{Path: "/v1/locks", Access: Mounted, Body: form},
-		{Path: "/v1/semaphores", Access: Mounted, Body: form},
-		{Path: "/v1/elections", Access: Mounted, Body: form},
-		{Path: "/v1/queues", Access: Mounted, Body: Message},
-		{Path: "/v1/topics", Access: Mounted, Body: Message},
+		{Path: "/v1/locks", Access: Mounted, Body: form, Cost: Varied},
+		{Path: "/v1/semaphores", Access: Mounted, Body: form, Cost: Varied},
+		{Path: "/v1/elections", Access: Mounted, Body: form, Cost: Varied},
+		{Path: "/v1/queues", Access: Mounted, Body: Message, Cost: Varied},
+		{Path: "/v1/topics", Access: Mounted, Body: Message, Cost: Varied},
 
-		{Path: "/console", Access: Public}, // static files: the page logs in through the APIs
-		{Path: "/", Access: Public},        // the bare address, which leads browsers to the console
+		{Path: "/console", Access: Public, Cost: Varied}, // static files: the page logs in through the APIs
+		{Path: "/", Access: Public, Cost: Varied},        // the bare address, which leads browsers to the console
 
 		{Path: "/debug/vars", Access: Admin},
-		{Path: "/v3", Access: Mounted, Body: Message},
-		{Path: "/v3/watch", Access: Mounted, Body: Stream},
-		{Path: "/v3/lease/keepalive", Access: Mounted, Body: Stream},
-		{Path: "/v3/auth/authenticate", Access: Public, Body: form},
+		{Path: "/v3", Access: Mounted, Body: Message, Cost: Varied},
+		{Path: "/v3/watch", Access: Mounted, Body: Stream, Cost: Varied},
+		{Path: "/v3/lease/keepalive", Access: Mounted, Body: Stream, Cost: Varied},
+		{Path: "/v3/auth/authenticate", Access: Public, Body: form, Cost: Varied},
 		// Older names for /v3, which lead there and are bounded there.
-		{Path: "/v3alpha", Access: Public, Body: Stream},
-		{Path: "/v3beta", Access: Public, Body: Stream},
+		{Path: "/v3alpha", Access: Public, Body: Stream, Cost: Alias},
+		{Path: "/v3beta", Access: Public, Body: Stream, Cost: Alias},
 	}
 }
 
@@ -112,6 +117,8 @@ type RouterConfig struct {
 	Message int64
 	// Carry makes a request's context such that calls in process are made for its caller. Nil: as it is.
 	Carry func(context.Context) context.Context
+	// Budget bounds the memory and work of all requests. Nil means no bound.
+	Budget *budget.Budget
 }
 
 // Refuser is a handler that has its own form for errors: it answers whom the door doesn't let in.
@@ -125,6 +132,7 @@ type Refuser interface {
 type Router struct {
 	cfg    RouterConfig
 	routes []Route
+	gates  map[*Route]*budget.Gate
 	mux    *http.ServeMux
 	origin *http.CrossOriginProtection
 
@@ -140,7 +148,11 @@ func NewRouter(cfg RouterConfig) *Router {
 	if cfg.Routes == nil {
 		cfg.Routes = Routes()
 	}
-	return &Router{cfg: cfg, routes: cfg.Routes, mux: http.NewServeMux(), origin: http.NewCrossOriginProtection(), taken: map[string]bool{}}
+	gates := map[*Route]*budget.Gate{}
+	for i := range cfg.Routes {
+		gates[&cfg.Routes[i]] = cfg.Budget.NewGate()
+	}
+	return &Router{cfg: cfg, routes: cfg.Routes, gates: gates, mux: http.NewServeMux(), origin: http.NewCrossOriginProtection(), taken: map[string]bool{}}
 }
 
 // Handle mounts a handler at a pattern of http.ServeMux. What fails is told by Err.
@@ -220,6 +232,10 @@ func Remote(ctx context.Context) string {
 
 // ServeHTTP implements http.Handler.
 func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+	if q.ContentLength != 0 {
+		// net/http reads the rest of a body that the handler has left, and sets no deadline for that.
+		defer func() { _ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTime)) }()
+	}
 	// Over TLS, a browser has compared the name with the certificate; no browser comes by a socket file.
 	local, _ := q.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	c := connOf(q)
@@ -296,6 +312,7 @@ func (r *Router) pass(w http.ResponseWriter, q *http.Request, row *Route, h http
 			if c != nil {
 				c.Refused()
 			}
+			w.Header().Set("Retry-After", "1")
 			Deny(w, q, "etcdserver: too many requests", http.StatusTooManyRequests)
 			return
 		}
@@ -317,7 +334,7 @@ func (r *Router) pass(w http.ResponseWriter, q *http.Request, row *Route, h http
 	if q.Body != nil && q.Body != http.NoBody && row.Body != Stream {
 		q.Body = &timedBody{ReadCloser: http.MaxBytesReader(w, q.Body, r.limit(row)), control: http.NewResponseController(w)}
 	}
-	h.ServeHTTP(w, q)
+	r.serve(w, q, row, h)
 }
 
 func turnAway(w http.ResponseWriter, q *http.Request, h http.Handler, err error) {

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // codec writes and reads messages as etcd's gateway does: fields have their names from the .proto files, what is zero is
@@ -39,7 +41,35 @@ func (c *codec) Marshal(v any) ([]byte, error) {
 }
 
 func (c *codec) NewDecoder(r io.Reader) runtime.Decoder {
-	return decoder(r, c.JSONPb.NewDecoder(r).Decode)
+	values := newSplitter(r)
+	return decoder(r, func(v any) error {
+		raw, err := values.next()
+		if err != nil {
+			return err
+		}
+		if m, ok := v.(proto.Message); ok {
+			return c.UnmarshalOptions.Unmarshal(raw, m)
+		}
+		return c.Unmarshal(raw, v)
+	})
+}
+
+// splitter reads consecutive JSON values.
+type splitter struct {
+	r       io.Reader
+	decoder *json.Decoder
+}
+
+func newSplitter(r io.Reader) *splitter { return &splitter{r, json.NewDecoder(r)} }
+
+func (s *splitter) next() (raw json.RawMessage, err error) {
+	start := s.decoder.InputOffset()
+	if err = s.decoder.Decode(&raw); err == nil && s.decoder.InputOffset()-start > budget.Small {
+		// A decoder never shrinks its buffer, and the stream may now stay idle.
+		rest, _ := io.ReadAll(s.decoder.Buffered()) // reading from memory does not fail
+		*s = *newSplitter(io.MultiReader(bytes.NewReader(rest), s.r))
+	}
+	return raw, err
 }
 
 // decoder tells of failures as a client can use them.
@@ -51,6 +81,9 @@ func decoder(r io.Reader, decode func(any) error) runtime.Decoder {
 		case !ok:
 		case err == nil:
 			b.read, b.objects.n = 0, 0
+			if b.meter != nil {
+				b.meter.Release()
+			}
 		case !errors.Is(err, io.EOF):
 			b.unreadable(err)
 		}
@@ -114,10 +147,10 @@ func (c *textCodec) Marshal(v any) ([]byte, error) {
 }
 
 func (c *textCodec) NewDecoder(r io.Reader) runtime.Decoder {
-	lines := json.NewDecoder(r)
+	values := newSplitter(r)
 	return decoder(r, func(v any) error {
-		var raw json.RawMessage
-		if err := lines.Decode(&raw); err != nil {
+		raw, err := values.next()
+		if err != nil {
 			return err
 		}
 		m, ok := v.(proto.Message)

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // Service puts a service's routes on the mux, as the generated Register…Handler functions do.
@@ -146,14 +148,22 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	ctx, cancel := context.WithCancelCause(q.Context())
 	defer cancel(nil)
 	q = q.WithContext(ctx)
-	q.Body = &body{ReadCloser: q.Body, cancel: cancel, longest: g.longest}
+	b := &body{Reader: q.Body, Closer: q.Body, cancel: cancel, longest: g.longest}
+	if slices.Contains(bothWays, q.URL.Path) && !isSocket(q) { // other bodies are metered already
+		b.meter = budget.NewMeter(ctx, q.Body)
+		b.Reader = b.meter
+		defer b.meter.Close()
+	}
+	q.Body = b
 	g.mux.ServeHTTP(w, q)
 }
 
 // body is a request's. The generated code says nothing to whom it doesn't understand in a stream, and leaves him
 // waiting for ever: so what can't be read ends the request.
 type body struct {
-	io.ReadCloser
+	io.Reader
+	io.Closer
+	meter         *budget.Meter // nil unless the body is a stream of messages
 	cancel        context.CancelCauseFunc
 	read, longest int64 // bytes since the last message, and how many that may be
 	objects       objects
@@ -163,7 +173,7 @@ func (b *body) Read(p []byte) (int, error) {
 	if b.read > b.longest {
 		return 0, &http.MaxBytesError{Limit: b.longest}
 	}
-	n, err := b.ReadCloser.Read(p)
+	n, err := b.Reader.Read(p)
 	b.read += int64(n)
 	if b.objects.read(p[:n]); b.objects.hollow(b.read) {
 		return 0, errHollow

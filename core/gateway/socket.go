@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/coder/websocket"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // isSocket tells whether a request asks for a WebSocket, as which browsers open streams. What isn't one to core/door must be
@@ -38,10 +40,7 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.Han
 	defer func() { _ = requests.Close() }()
 	g.sockets.Go(func() {
 		for {
-			_, message, err := conn.Read(ctx)
-			if err == nil {
-				_, err = lines.Write(append(message, '\n'))
-			}
+			err := forward(ctx, conn, lines)
 			if err == nil && !slices.Contains(bothWays, q.URL.Path) {
 				_ = lines.Close() // one request is all there is to say: in etcd it waits for an end, and the client for an answer
 			}
@@ -60,6 +59,22 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.Han
 	if answer.send() == nil { // a last line needs no end
 		_ = conn.Close(websocket.StatusNormalClosure, "") // the client may have gone
 	}
+}
+
+// forward writes the client's next message to w as a line.
+func forward(ctx context.Context, conn *websocket.Conn, w io.Writer) error {
+	_, r, err := conn.Reader(ctx)
+	if err != nil {
+		return err
+	}
+	meter := budget.NewMeter(ctx, r)
+	defer meter.Close()
+	message, err := io.ReadAll(meter)
+	if err != nil {
+		return err
+	}
+	_, err = w.Write(append(message, '\n'))
+	return err
 }
 
 // socketWriter sends each line that is written as a message.
@@ -96,6 +111,9 @@ func (w *socketWriter) send() error {
 	if len(w.line) == 0 {
 		return nil
 	}
-	defer func() { w.line = w.line[:0] }()
-	return w.conn.Write(w.ctx, websocket.MessageText, w.line)
+	line := w.line
+	if w.line = line[:0]; cap(line) > budget.Small {
+		w.line = nil
+	}
+	return w.conn.Write(w.ctx, websocket.MessageText, line)
 }

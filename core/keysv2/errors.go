@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -31,6 +32,7 @@ const (
 	codeRootReadOnly   = 107
 	codeDirNotEmpty    = 108
 	codeUnauthorized   = 110
+	codeQuota          = 111 // not one of etcd's
 	codePrevValue      = 201
 	codeTTLNotNumber   = 202
 	codeIndexNotNumber = 203
@@ -61,6 +63,8 @@ func codeTable(code int) (message string, httpStatus int) {
 		return "Directory not empty", http.StatusForbidden
 	case codeUnauthorized:
 		return "The request requires user authentication", http.StatusUnauthorized
+	case codeQuota:
+		return "Prefix quota exceeded", http.StatusForbidden // v2 clients retry every 5xx
 	case codePrevValue:
 		return "PrevValue is Required in POST form", http.StatusBadRequest
 	case codeTTLNotNumber:
@@ -98,6 +102,8 @@ func toError(err error) *Error {
 		return refusal(codeInternal, rpctypes.ErrTimeout.Error(), 0)
 	case s.Code() == codes.PermissionDenied, s.Code() == codes.Unauthenticated, s.Message() == rpctypes.ErrUserEmpty.Error():
 		return refusal(codeUnauthorized, "Insufficient credentials", 0)
+	case strings.HasPrefix(s.Message(), "etcdserver: prefix quota exceeded"):
+		return refusal(codeQuota, s.Message(), 0)
 	case s.Code() == codes.Unknown && s.Message() == "":
 		return refusal(codeInternal, err.Error(), 0)
 	}

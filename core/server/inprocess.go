@@ -61,7 +61,7 @@ func (p InProcess) Handle(pattern string, h http.Handler) error { return p.route
 // Conn is a gRPC connection as part; calls with the context of a request are made for its caller, whatever
 // metadata came along.
 func (p InProcess) Conn(part door.Part) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///in-process",
+	return grpc.NewClient("passthrough:///in-process", append(replyMeter{converts: true}.options(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), // as servers' replies are: as long as it takes
 		grpc.WithContextDialer(p.Dial(part)), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -69,7 +69,7 @@ func (p InProcess) Conn(part door.Part) (*grpc.ClientConn, error) {
 		}),
 		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 			return next(p.forCaller(ctx), desc, cc, method, opts...)
-		}))
+		}))...)
 }
 
 // Dial connects as a part of this program, which may read what it says and

@@ -184,6 +184,8 @@ func (m *portMux) route(c *clientConn, as speaks) {
 			return
 		}
 		to = m.grpc
+	} else {
+		limitUnsent(c.Conn)
 	}
 	if !to.put(conn) {
 		c.Close()

@@ -27,6 +27,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/rpc"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/dialopt"
 )
 
 // What this release says it is on etcd's wire: clients parse it as a plain
@@ -36,6 +38,10 @@ const (
 	clusterVersion = "3.7.0"
 	storageVersion = "3.7.0"
 )
+
+// budgetBytes is the memory for large answers and requests. With the garbage collector's headroom
+// and the cost of connections, it fits into the 256 MiB that docs/operate/sizing.md plans.
+const budgetBytes = 72 << 20
 
 // Server is one running member with its listeners.
 type Server struct {
@@ -49,6 +55,7 @@ type Server struct {
 	ids       identities
 	machine   *machineName
 	door      *door.Door
+	budget    *budget.Budget // shared by all listeners
 	router    *door.Router
 	mux       *portMux
 	doorman   *doorman // who answers until clients are let in
@@ -131,6 +138,11 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	instruments, err := ops.NewInstruments(registry, s.cfg.Metrics == "extensive")
 	if err != nil {
 		return nil, err
+	}
+
+	s.budget = budget.New(budgetBytes)
+	if err := registry.Register(s.budget); err != nil {
+		return nil, fmt.Errorf("register the metrics of the memory budget: %w", err)
 	}
 
 	s.answerWhileStarting(registry, instruments)
@@ -293,7 +305,7 @@ func (s *Server) newRouter() *door.Router {
 		Door: s.door, Room: s.node.Room, Carry: s.rpc.ForCaller, Basic: s.basic.Who,
 		Hosts: s.cfg.knownHosts(), Known: s.knows,
 		Message: int64(s.longestRequest()) + 512<<10,
-		Origins: s.cfg.CORS,
+		Origins: s.cfg.CORS, Budget: s.budget,
 	})
 }
 
@@ -340,6 +352,7 @@ func (s *Server) serveMetrics(operators *ops.Ops) {
 
 func (s *Server) listenForMetrics(h http.Handler) {
 	for i, lis := range s.listeners.metrics {
+		lis = s.meterHeaders(lis)
 		if secure(s.cfg.ListenMetricsURLs[i]) {
 			lis = tlsListener{lis, s.ids.client.Server("http/1.1")}
 		}
@@ -354,7 +367,9 @@ func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 		Handler:           h,
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
-		MaxHeaderBytes:    64 << 10,
+		WriteTimeout:      budget.StallTime, // for answers outside the budget, which sets its own deadlines
+		MaxHeaderBytes:    maxHeaderBytes,
+		ConnState:         trackHeaders,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return s.ctx },
 		ConnContext:       door.ConnContext,
@@ -368,6 +383,7 @@ func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 }
 
 func (s *Server) startBackground() {
+	ctx := dialopt.With(s.ctx, replyMeter{}.options()...) // for the SDK clients that they open
 	for _, run := range s.cfg.Background {
 		serving := make(chan struct{})
 		s.mounted = append(s.mounted, serving)
@@ -375,7 +391,7 @@ func (s *Server) startBackground() {
 		local.serving = sync.OnceFunc(func() { close(serving) })
 		s.wg.Go(func() {
 			defer local.Serving()
-			if err := run(s.ctx, local); err != nil && s.ctx.Err() == nil {
+			if err := run(ctx, local); err != nil && s.ctx.Err() == nil {
 				s.fail(err)
 			}
 		})

@@ -33,6 +33,9 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if err := awaitTurn(q.Context()); err != nil {
+		return err
+	}
 	if names == nil {
 		for s := range snap.Services("") {
 			names = append(names, catalog.ServiceName{NS: s.NS, Name: s.Name})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
@@ -122,6 +123,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 		if err := s.tell(ctx, idle); err != nil {
 			return nil //nolint:nilerr // the client is gone, or may no longer see this: the stream is all that he hears
 		}
+		budget.Yield(ctx)
 		l.told.Store(s.rev)
 		select {
 		case <-l.woken:
@@ -213,14 +215,18 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 		s.rev, s.reset = 0, true
 	}
 	s.history = cmp.Or(history, s.history)
-	var out bytes.Buffer
-	switch {
-	case s.rev == 0, snap.Rev() < s.rev && idle && s.wentBack(ctx):
+	restart := s.rev == 0 || snap.Rev() < s.rev && idle && s.wentBack(ctx)
+	if restart {
 		for i := range s.withheld {
 			s.withheld[i] = true
 		}
-		s.update(&out, snap, sites)
-	case snap.Rev() >= s.rev:
+	}
+	var out bytes.Buffer
+	if restart || snap.Rev() >= s.rev {
+		if err := s.awaitTurnIfLarge(ctx, sites); err != nil {
+			_ = s.send(comment(err)) // the stream ends either way
+			return err
+		}
 		s.update(&out, snap, sites)
 	}
 	if out.Len() == 0 && !slices.Contains(s.withheld, false) {

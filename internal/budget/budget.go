@@ -31,8 +31,9 @@ func Account(user, remoteAddr string) string {
 
 // Budget is a number of bytes that accounts share. It is safe for concurrent use.
 type Budget struct {
-	limit   int64
-	inbound *Budget
+	limit      int64
+	inbound    *Budget
+	converting *Gate // see Convert
 
 	mu        sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used      int64
@@ -55,6 +56,7 @@ type account struct {
 func New(size int64) *Budget {
 	b := newPart(size - size/3)
 	b.inbound = newPart(size / 3)
+	b.converting = b.NewGate()
 	return b
 }
 

@@ -71,7 +71,10 @@ func (q *queue) first() *waiter { return q.waiters.Front().Value.(*waiter) }
 
 func (b *Budget) admits(q *queue) bool {
 	g := q.gate
-	return b.hasRoom(q.account) && (g == nil || g.running < g.turns || q.running == 0 && g.running < g.turns+extraTurns)
+	if (g == nil || g != b.converting) && !b.hasRoom(q.account) {
+		return false
+	}
+	return g == nil || g.running < g.turns || q.running == 0 && g.running < g.turns+extraTurns
 }
 
 // grant gives q a turn at its gate, or calls take if it has no gate.

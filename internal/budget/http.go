@@ -2,10 +2,8 @@ package budget
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
-	"sync"
 	"time"
 )
 
@@ -30,8 +28,10 @@ type Policy struct {
 	Eager bool
 	// Stream leaves the request body alone. The handler reads each message through a [Meter].
 	Stream bool
-	// Refuse writes a 429 in the format of the route. Nil means plain text.
-	Refuse func(w http.ResponseWriter, q *http.Request, code int, err error)
+	// Refuser writes a 429 in the format of the route. Nil means plain text.
+	Refuser interface {
+		Refuse(w http.ResponseWriter, q *http.Request, code int, err error)
+	}
 }
 
 // Serve calls h within the budget. It reserves room for a large request body, charges writes while
@@ -49,7 +49,7 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 	var err error
 	if !p.Stream && q.Body != nil && (q.ContentLength < 0 || q.ContentLength > Small) {
 		m := NewMeter(ctx, q.Body)
-		defer m.Release()
+		defer m.Close()
 		if q.ContentLength > 0 {
 			err = m.reserve(int(min(q.ContentLength, maxReserve)))
 		}
@@ -69,8 +69,8 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 		w.Header().Set("Connection", "close") // net/http would wait for the body before it answers
 	}
 	w.Header().Set("Retry-After", "1")
-	if p.Refuse != nil {
-		p.Refuse(x, q, http.StatusTooManyRequests, ErrExhausted)
+	if p.Refuser != nil {
+		p.Refuser.Refuse(x, q, http.StatusTooManyRequests, ErrExhausted)
 	} else {
 		http.Error(x, ErrExhausted.Error(), http.StatusTooManyRequests)
 	}
@@ -79,26 +79,8 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 // Build waits for the request's turn to build a large answer. The turn ends with the next write or
 // Yield. Like the other functions that take a context, it does nothing outside Serve.
 func Build(ctx context.Context) error {
-	x := exchangeOf(ctx)
-	if x == nil {
-		return nil
-	}
-	x.mu.Lock()
-	building := x.leave != nil
-	x.mu.Unlock()
-	if building {
-		return nil
-	}
-	leave, err := x.gate.Enter(ctx, x.account)
-	if err != nil {
-		return x.note(err)
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.finished || x.leave != nil {
-		leave()
-	} else {
-		x.leave = leave
+	if x := exchangeOf(ctx); x != nil {
+		return x.note(x.enter(ctx, x.gate))
 	}
 	return nil
 }
@@ -110,8 +92,10 @@ func Yield(ctx context.Context) {
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		x.endTurn()
-		x.out.Release(x.kept)
-		x.kept = 0
+		if x.kept > 0 {
+			x.out.Release(x.kept)
+			x.kept = 0
+		}
 	}
 }
 
@@ -128,171 +112,27 @@ func Keep(ctx context.Context, n int) {
 	}
 }
 
-// Send writes p to w as Serve writes an answer. It is for a connection that the handler has hijacked.
-func Send(ctx context.Context, w io.Writer, p []byte) (int, error) {
+// Convert waits for a turn to encode what Keep has charged. Unlike Build it needs no room, which
+// the kept bytes may have taken, and it does not fail.
+func Convert(ctx context.Context) {
 	if x := exchangeOf(ctx); x != nil {
-		return x.send(w, p)
+		_ = x.enter(ctx, x.budget.converting) // the reply exists: refusing it would save nothing
 	}
-	return w.Write(p)
 }
+
+// NoteRefusal records that a call made for the request was refused because of overload.
+func NoteRefusal(ctx context.Context) {
+	if x := exchangeOf(ctx); x != nil {
+		_ = x.note(ErrExhausted)
+	}
+}
+
+// Serving reports whether ctx belongs to a request within Serve.
+func Serving(ctx context.Context) bool { return exchangeOf(ctx) != nil }
 
 type exchangeKey struct{}
 
 func exchangeOf(ctx context.Context) *exchange {
 	x, _ := ctx.Value(exchangeKey{}).(*exchange)
 	return x
-}
-
-var errReclaimed = errors.New("the client stalled while the memory budget was full")
-
-// exchange is the ResponseWriter of a request within the budget.
-type exchange struct {
-	http.ResponseWriter
-	budget  *Budget
-	account string
-	gate    *Gate
-
-	mu       sync.Mutex // guards the fields below
-	leave    func()     // ends the turn; nil without one
-	out      *Hold      // nil until the answer is large
-	kept     int
-	written  int64
-	writing  bool
-	refused  bool
-	aborted  bool
-	finished bool
-}
-
-// Unwrap is for http.ResponseController.
-func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
-
-func (x *exchange) WriteHeader(code int) {
-	x.mu.Lock()
-	if x.refused && code >= http.StatusBadRequest {
-		code = http.StatusTooManyRequests
-	}
-	x.mu.Unlock()
-	if code == http.StatusTooManyRequests && x.Header().Get("Retry-After") == "" {
-		x.Header().Set("Retry-After", "1")
-	}
-	x.ResponseWriter.WriteHeader(code)
-}
-
-func (x *exchange) Write(p []byte) (int, error) { return x.send(x.ResponseWriter, p) }
-
-func (x *exchange) Flush() { _ = x.FlushError() } // the next write fails too
-
-// FlushError is for http.ResponseController.
-func (x *exchange) FlushError() error {
-	defer x.endWrite(x.beginWrite(0))
-	if err := x.progress(); err != nil {
-		return err
-	}
-	return http.NewResponseController(x.ResponseWriter).Flush()
-}
-
-func (x *exchange) send(w io.Writer, p []byte) (done int, err error) {
-	defer x.endWrite(x.beginWrite(len(p)))
-	for {
-		if err := x.progress(); err != nil {
-			return done, err
-		}
-		n, err := w.Write(p[done:min(done+chunk, len(p))])
-		if done += n; err != nil || done == len(p) {
-			return done, err
-		}
-	}
-}
-
-// beginWrite ends the turn and returns the bytes that it has charged for a write of n.
-func (x *exchange) beginWrite(n int) (charged int) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.writing = true
-	if x.written += int64(n); x.written > Small {
-		charged = copies*n + streamBuffers
-		x.answerHold().Charge(charged)
-	}
-	x.endTurn()
-	return charged
-}
-
-func (x *exchange) endWrite(charged int) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.writing = false
-	x.out.Release(charged)
-	x.settle()
-	if !x.aborted {
-		x.setWriteDeadline(time.Time{}) // in HTTP/2 it would also end an idle stream
-	}
-}
-
-// progress gives the client StallTime for the next chunk.
-func (x *exchange) progress() error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.aborted {
-		return errReclaimed
-	}
-	x.out.Progress()
-	x.setWriteDeadline(time.Now().Add(StallTime))
-	return nil
-}
-
-// settle exempts the request from being reclaimed unless it waits for its client.
-func (x *exchange) settle() {
-	if !x.writing {
-		x.out.Busy()
-	}
-}
-
-func (x *exchange) answerHold() *Hold {
-	if x.out == nil {
-		x.out = x.budget.Open(x.account, x.abort)
-	}
-	return x.out
-}
-
-func (x *exchange) endTurn() {
-	if x.leave != nil {
-		x.leave()
-		x.leave = nil
-	}
-}
-
-// note records a refusal by the budget and returns err.
-func (x *exchange) note(err error) error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.refused = x.refused || errors.Is(err, ErrExhausted)
-	return err
-}
-
-// abort fails the blocked read or write, which also cancels the context of the request.
-func (x *exchange) abort() {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if !x.finished {
-		x.aborted = true
-		past := time.Unix(1, 0)
-		x.setWriteDeadline(past)
-		_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(past) // see setWriteDeadline
-	}
-}
-
-func (x *exchange) setWriteDeadline(t time.Time) {
-	// A writer without deadlines has no connection to stall.
-	_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(t)
-}
-
-func (x *exchange) finish() {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.finished = true
-	x.endTurn()
-	x.out.Close()
-	if !x.aborted {
-		x.setWriteDeadline(time.Now().Add(StallTime)) // for the bytes that net/http has buffered
-	}
 }

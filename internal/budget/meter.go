@@ -22,9 +22,10 @@ type Meter struct {
 	mu             sync.Mutex // guards the fields below
 	hold           *Hold
 	read, reserved int
+	closed         bool
 }
 
-// NewMeter returns a reader of r. The caller calls Release after each message.
+// NewMeter returns a reader of r. The caller calls Release after each message, and Close at the end.
 func NewMeter(ctx context.Context, r io.Reader) *Meter {
 	return &Meter{ctx: ctx, x: exchangeOf(ctx), r: r}
 }
@@ -63,7 +64,9 @@ func (m *Meter) reserve(n int) error {
 	hold.Busy()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.hold, m.reserved = hold, n
+	if m.hold, m.reserved = hold, n; m.closed {
+		hold.Close()
+	}
 	return nil
 }
 
@@ -73,4 +76,12 @@ func (m *Meter) Release() {
 	defer m.mu.Unlock()
 	m.hold.Close()
 	m.hold, m.read, m.reserved = nil, 0, 0
+}
+
+// Close releases the bytes, also those that a concurrent Read is about to reserve.
+func (m *Meter) Close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.closed = true
+	m.hold.Close()
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 const (
@@ -32,6 +34,9 @@ func (c *call) event(name, id string, data any) error {
 	}
 	if id != "" {
 		id = "id: " + id + "\n"
+	}
+	if name == "acquired" {
+		defer budget.Yield(c.q.Context()) // a holder may stay for long, and reads nothing more
 	}
 	return c.write(fmt.Sprintf("event: %s\n%sdata: %s\n\n", name, id, encoded))
 }

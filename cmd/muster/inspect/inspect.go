@@ -25,15 +25,16 @@ import (
 	"github.com/musterhq/muster/cmd/muster/inspect/phrase"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // Path is where the routes are.
 const Path = "/v1/inspect/"
 
 const (
-	// maxRequests bounds how many requests are worked on at once, and with that the connections to peers. Others wait.
-	maxRequests = 16
-	timeout     = 10 * time.Second
+	timeout = 10 * time.Second
+	// briefWait is how long a request keeps its turn while it waits for other members.
+	briefWait = 50 * time.Millisecond
 )
 
 // API is the routes of one member.
@@ -43,7 +44,6 @@ type API struct {
 	dns      func() *dnsserver.Server
 	started  time.Time
 	startRev int64 // a revision that existed by then
-	turns    chan struct{}
 	samples  sampler
 	queues   queueIndex
 }
@@ -53,27 +53,27 @@ func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Se
 	member := local.Insight()
 	a := &API{
 		member: member, node: member.Node(), dns: dns,
-		startRev: member.Node().View().KV.Rev(), started: time.Now().UTC(), turns: make(chan struct{}, maxRequests),
+		startRev: member.Node().View().KV.Rev(), started: time.Now().UTC(),
 	}
 	const page, moment = " from limit", " rev at"
 	for path, r := range map[string]route{
-		"whoami":          {a, a.whoami, ""},
-		"may":             {a, a.may, "user action key prefix"},
-		"overview":        {a, a.overview, ""},
-		"samples":         {a, a.charts, ""},
-		"top":             {a, a.top, "limit depth sort"},
-		"revision":        {a, a.revision, moment},
-		"keys":            {a, a.keys, "prefix flat search" + page + moment},
-		"deleted":         {a, a.deleted, "prefix" + page + moment},
-		"history":         {a, a.history, "key limit" + moment},
-		"leases":          {a, a.leases, "id" + page},
-		"locks":           {a, a.locks, "prefix elections" + page},
-		"queues":          {a, a.listQueues, "prefix" + page},
-		"service":         {a, a.service, "name" + page},
-		"dns":             {a, a.resolve, "service"},
-		"explain/key":     {a, a.explainKey, "name limit" + moment},
-		"explain/lock":    {a, a.explainLock, "name limit" + moment},
-		"explain/service": {a, a.explainService, "name limit" + moment},
+		"whoami":          {a.whoami, ""},
+		"may":             {a.may, "user action key prefix"},
+		"overview":        {a.overview, ""},
+		"samples":         {a.charts, ""},
+		"top":             {a.top, "limit depth sort"},
+		"revision":        {a.revision, moment},
+		"keys":            {a.keys, "prefix flat search" + page + moment},
+		"deleted":         {a.deleted, "prefix" + page + moment},
+		"history":         {a.history, "key limit" + moment},
+		"leases":          {a.leases, "id" + page},
+		"locks":           {a.locks, "prefix elections" + page},
+		"queues":          {a.listQueues, "prefix" + page},
+		"service":         {a.service, "name" + page},
+		"dns":             {a.resolve, "service"},
+		"explain/key":     {a.explainKey, "name limit" + moment},
+		"explain/lock":    {a.explainLock, "name limit" + moment},
+		"explain/service": {a.explainService, "name limit" + moment},
 	} {
 		if err := local.Handle("GET "+Path+path, r); err != nil {
 			return err
@@ -86,7 +86,6 @@ func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Se
 }
 
 type route struct {
-	api        *API
 	serve      func(context.Context, *query) (any, error)
 	parameters string // their names
 }
@@ -107,15 +106,22 @@ func (r route) answer(ctx context.Context, rawQuery string) (any, error) {
 	if q.err != nil {
 		return nil, q.err
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	select {
-	case r.api.turns <- struct{}{}:
-		defer func() { <-r.api.turns }()
-		return r.serve(ctx, q)
-	case <-ctx.Done():
-		return nil, errors.New("too many requests")
+	answer, err := r.serve(limited, q)
+	if err == nil {
+		err = limited.Err() // a scan may have stopped early
 	}
+	if _, small := answer.(identity); err == nil && !small {
+		err = budget.Build(ctx) // the turn may have ended during a wait
+	}
+	return answer, err
+}
+
+// yieldIfSlow ends the request's turn unless stop is called soon, so that a member that hangs
+// does not hold up other requests. The turns also bound the connections to peers.
+func yieldIfSlow(ctx context.Context) (stop func() bool) {
+	return time.AfterFunc(briefWait, func() { budget.Yield(ctx) }).Stop
 }
 
 // Refuse implements door.Refuser.

@@ -53,7 +53,7 @@ func (r *reader) permitted(keys interval.Range, scan func(interval.Range) iter.S
 	return func(yield func(mvcc.Record) bool) {
 		for _, part := range r.permit.Readable(keys) {
 			for rec := range scan(part) {
-				if !yield(rec) {
+				if r.abandoned() != nil || !yield(rec) {
 					return
 				}
 			}

@@ -75,6 +75,7 @@ func (a *API) remaining(ctx context.Context, r *reader, ids []int64) []*int64 {
 	left := make([]*int64, len(ids))
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+	defer yieldIfSlow(ctx)()
 	var wg sync.WaitGroup
 	for first := range min(atOnce, len(ids)) {
 		wg.Go(func() {

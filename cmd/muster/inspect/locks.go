@@ -74,7 +74,7 @@ func (a *API) locks(ctx context.Context, q *query) (any, error) {
 		return nil, err
 	}
 	names := slices.DeleteFunc(r.lockNames(), func(name string) bool {
-		if elections == "too" {
+		if elections == "too" || ctx.Err() != nil {
 			return false
 		}
 		line, _ := explain.ReadLine(r.at, name, r.readable) // one that is too long counts as a lock

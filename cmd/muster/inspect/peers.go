@@ -94,6 +94,7 @@ func (a *API) ask(ctx context.Context, member uint64, q question) (r reply, err 
 func (a *API) askAll(ctx context.Context, members []membership.Member, q question) (replies []reply, missing []phrase.Phrase) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+	defer yieldIfSlow(ctx)()
 	replies, missing = make([]reply, len(members)), []phrase.Phrase{}
 	var wg sync.WaitGroup
 	for i := range members {

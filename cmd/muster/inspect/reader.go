@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // patience is how long a request waits for the quorum or for another member. It then answers with what it has, and says so: these
@@ -38,6 +39,8 @@ type reader struct {
 	permit machine.Permit
 	user   string
 	root   bool
+	// abandoned returns an error once the request has ended.
+	abandoned func() error
 }
 
 // read opens the state that the parameters rev and at ask for. It fails if any parameter read so far was wrong.
@@ -55,9 +58,14 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	}
 	barrier, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+	stop := yieldIfSlow(ctx)
 	stale := a.node.Leader() == 0 || a.node.ReadBarrier(barrier) != nil
+	stop()
+	if err := budget.Build(ctx); err != nil {
+		return nil, err
+	}
 	v := a.node.View()
-	r = &reader{view: v, user: door.From(ctx).User, Head: Head{NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: stale}}
+	r = &reader{abandoned: ctx.Err, view: v, user: door.From(ctx).User, Head: Head{NewestRev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Stale: stale}}
 	if r.permit, err = a.member.Permit(ctx, v); err != nil {
 		return nil, refuse(http.StatusUnauthorized, "login")
 	}

@@ -1,0 +1,79 @@
+package server
+
+import (
+	"context"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+const (
+	// streamWindow is how much an in-process stream buffers for a handler that is blocked. gRPC's
+	// adaptive window would grow to 16 MiB for each stream.
+	streamWindow = 64 << 10
+	connWindow   = 4 << 20
+	// replyCopies counts a decoded reply, and what a handler derives from it.
+	replyCopies = 2
+)
+
+// replyMeter charges each large reply of an in-process call to the HTTP request that the call was
+// made for, until that request's next call.
+type replyMeter struct {
+	// converts is set if the handler encodes each reply and writes it at once. It then takes a turn.
+	converts bool
+}
+
+func (m replyMeter) options() []grpc.DialOption {
+	return []grpc.DialOption{
+		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
+		grpc.WithChainUnaryInterceptor(m.unary), grpc.WithChainStreamInterceptor(m.stream),
+	}
+}
+
+func (m replyMeter) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	budget.Yield(ctx)
+	return m.received(ctx, reply, next(ctx, method, req, reply, cc, opts...))
+}
+
+func (m replyMeter) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	s, err := next(ctx, desc, cc, method, opts...)
+	if err != nil || !budget.Serving(ctx) {
+		return s, err
+	}
+	return &meteredStream{ClientStream: s, meter: m, ctx: ctx}, nil
+}
+
+// received accounts for the outcome of a call, and returns err.
+func (m replyMeter) received(ctx context.Context, reply any, err error) error {
+	if err != nil {
+		if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "too many requests") {
+			budget.NoteRefusal(ctx)
+		}
+		return err
+	}
+	if message, ok := reply.(proto.Message); ok && budget.Serving(ctx) {
+		if size := proto.Size(message); size > budget.Small {
+			budget.Keep(ctx, replyCopies*size)
+			if m.converts {
+				budget.Convert(ctx)
+			}
+		}
+	}
+	return nil
+}
+
+type meteredStream struct {
+	grpc.ClientStream
+	meter replyMeter
+	ctx   context.Context // the stream's own; ClientStream.Context would disable retries
+}
+
+func (s *meteredStream) RecvMsg(m any) error {
+	budget.Yield(s.ctx)
+	return s.meter.received(s.ctx, m, s.ClientStream.RecvMsg(m))
+}

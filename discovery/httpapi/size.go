@@ -1,0 +1,67 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// manyServices is the number of services from which their list is a large answer.
+const manyServices = budget.Small / 100
+
+// awaitTurn waits until the server's budget lets the request build a large answer.
+func awaitTurn(ctx context.Context) error {
+	if err := budget.Build(ctx); err != nil {
+		return refuse(http.StatusTooManyRequests, "%v", err)
+	}
+	return nil
+}
+
+// awaitTurnIfLarge calls awaitTurn if the instances make a large answer.
+func awaitTurnIfLarge(ctx context.Context, instances []*catalog.InstanceView) error {
+	size := 0
+	for _, v := range instances {
+		if size += estimateSize(v); size > budget.Small {
+			return awaitTurn(ctx)
+		}
+	}
+	return nil
+}
+
+// awaitTurnIfLarge calls awaitTurn if the next update of the stream may be large.
+func (s *follower) awaitTurnIfLarge(ctx context.Context, sites []site) error {
+	size := 0
+	for i, at := range sites {
+		if at.Service == nil {
+			continue
+		}
+		known := s.known[i]
+		for _, v := range at.Service.WithWorkers() {
+			for len(known) > 0 && known[0] != v && known[0].Instance.ID < v.Instance.ID {
+				known = known[1:]
+			}
+			if len(known) > 0 && known[0] == v && !s.withheld[i] || !s.filter.takes(v, at.sees) {
+				continue
+			}
+			if size += estimateSize(v); size > budget.Small {
+				return awaitTurn(ctx)
+			}
+		}
+	}
+	return nil
+}
+
+// estimateSize returns roughly how many bytes an instance takes as JSON.
+func estimateSize(v *catalog.InstanceView) int {
+	in := &v.Instance
+	size := 200 + 60*len(in.Endpoints)
+	for _, tag := range in.Tags {
+		size += len(tag)
+	}
+	for key, value := range in.Meta {
+		size += len(key) + len(value)
+	}
+	return size
+}

@@ -1,0 +1,214 @@
+package budget
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+var errReclaimed = errors.New("the client stalled while the memory budget was full")
+
+// exchange is the ResponseWriter of a request within the budget.
+type exchange struct {
+	http.ResponseWriter
+	budget  *Budget
+	account string
+	gate    *Gate
+
+	mu       sync.Mutex // guards the fields below
+	leave    func()     // ends the turn; nil without one
+	out      *Hold      // nil until the answer is large
+	kept     int
+	written  int64
+	writing  bool
+	refused  bool
+	aborted  bool
+	finished bool
+}
+
+// Unwrap is for http.ResponseController.
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+// genericErrors are the statuses with which handlers report a failed read or call.
+var genericErrors = []int{http.StatusBadRequest, http.StatusTooManyRequests, http.StatusInternalServerError, http.StatusServiceUnavailable}
+
+func (x *exchange) WriteHeader(code int) {
+	x.mu.Lock()
+	refused := x.refused
+	x.mu.Unlock()
+	// Other codes say more, such as 504 for an unknown outcome.
+	if refused && slices.Contains(genericErrors, code) {
+		code = http.StatusTooManyRequests
+		x.Header().Set("Retry-After", "1")
+	}
+	x.ResponseWriter.WriteHeader(code)
+}
+
+func (x *exchange) Write(p []byte) (int, error) { return x.send(x.ResponseWriter, p) }
+
+func (x *exchange) Flush() { _ = x.FlushError() } // the next write fails too
+
+// FlushError is for http.ResponseController.
+func (x *exchange) FlushError() error {
+	defer x.endWrite(x.beginWrite(0))
+	if err := x.progress(); err != nil {
+		return err
+	}
+	return http.NewResponseController(x.ResponseWriter).Flush()
+}
+
+// Hijack returns a connection whose buffered writer stays within the budget.
+func (x *exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, rw, err := http.NewResponseController(x.ResponseWriter).Hijack()
+	if err == nil {
+		rw.Writer.Reset(hijackedWriter{x, conn})
+	}
+	return conn, rw, err
+}
+
+type hijackedWriter struct {
+	x    *exchange
+	conn net.Conn
+}
+
+func (w hijackedWriter) Write(p []byte) (int, error) { return w.x.send(w.conn, p) }
+
+func (x *exchange) send(w io.Writer, p []byte) (done int, err error) {
+	defer x.endWrite(x.beginWrite(len(p)))
+	for {
+		if err := x.progress(); err != nil {
+			return done, err
+		}
+		n, err := w.Write(p[done:min(done+chunk, len(p))])
+		if done += n; err != nil || done == len(p) {
+			return done, err
+		}
+	}
+}
+
+// beginWrite ends the turn and returns the bytes that it has charged for a write of n.
+func (x *exchange) beginWrite(n int) (charged int) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.writing = true
+	if x.written += int64(n); x.written > Small && !x.finished {
+		charged = copies*n + streamBuffers
+		x.answerHold().Charge(charged)
+	}
+	x.endTurn()
+	return charged
+}
+
+func (x *exchange) endWrite(charged int) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.writing = false
+	if charged > 0 {
+		x.out.Release(charged)
+	}
+	x.settle()
+	if !x.aborted {
+		x.setWriteDeadline(time.Time{}) // in HTTP/2 it would also end an idle stream
+	}
+}
+
+// progress gives the client StallTime for the next chunk.
+func (x *exchange) progress() error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.aborted {
+		return errReclaimed
+	}
+	x.out.Progress()
+	x.setWriteDeadline(time.Now().Add(StallTime))
+	return nil
+}
+
+// settle exempts the request from being reclaimed unless it waits for its client.
+func (x *exchange) settle() {
+	if !x.writing {
+		x.out.Busy()
+	}
+}
+
+func (x *exchange) answerHold() *Hold {
+	if x.out == nil {
+		x.out = x.budget.Open(x.account, x.abort)
+	}
+	return x.out
+}
+
+// enter takes a turn at g unless the request has one.
+func (x *exchange) enter(ctx context.Context, g *Gate) error {
+	x.mu.Lock()
+	building := x.leave != nil
+	x.mu.Unlock()
+	if building {
+		return nil
+	}
+	leave, err := g.Enter(ctx, x.account)
+	if err != nil {
+		return err
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.finished || x.leave != nil {
+		leave()
+	} else {
+		x.leave = leave
+	}
+	return nil
+}
+
+func (x *exchange) endTurn() {
+	if x.leave != nil {
+		x.leave()
+		x.leave = nil
+	}
+}
+
+// note records a refusal by the budget and returns err.
+func (x *exchange) note(err error) error {
+	if errors.Is(err, ErrExhausted) {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.refused = true
+	}
+	return err
+}
+
+// abort fails the blocked read or write, which also cancels the context of the request.
+func (x *exchange) abort() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if !x.finished {
+		x.aborted = true
+		past := time.Unix(1, 0)
+		x.setWriteDeadline(past)
+		_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(past) // see setWriteDeadline
+	}
+}
+
+func (x *exchange) setWriteDeadline(t time.Time) {
+	if !x.finished {
+		// A writer without deadlines has no connection to stall.
+		_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(t)
+	}
+}
+
+func (x *exchange) finish() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.endTurn()
+	x.out.Close()
+	if !x.aborted {
+		x.setWriteDeadline(time.Now().Add(StallTime)) // for the bytes that net/http has buffered
+	}
+	x.finished = true
+}

@@ -148,10 +148,9 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	ctx, cancel := context.WithCancelCause(q.Context())
 	defer cancel(nil)
 	q = q.WithContext(ctx)
-	b := &body{Reader: q.Body, Closer: q.Body, cancel: cancel, longest: g.longest}
+	b := &body{ReadCloser: q.Body, cancel: cancel, longest: g.longest}
 	if slices.Contains(bothWays, q.URL.Path) && !isSocket(q) { // other bodies are metered already
 		b.meter = budget.NewMeter(ctx, q.Body)
-		b.Reader = b.meter
 		defer b.meter.Close()
 	}
 	q.Body = b
@@ -161,8 +160,7 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 // body is a request's. The generated code says nothing to whom it doesn't understand in a stream, and leaves him
 // waiting for ever: so what can't be read ends the request.
 type body struct {
-	io.Reader
-	io.Closer
+	io.ReadCloser
 	meter         *budget.Meter // nil unless the body is a stream of messages
 	cancel        context.CancelCauseFunc
 	read, longest int64 // bytes since the last message, and how many that may be
@@ -173,7 +171,11 @@ func (b *body) Read(p []byte) (int, error) {
 	if b.read > b.longest {
 		return 0, &http.MaxBytesError{Limit: b.longest}
 	}
-	n, err := b.Reader.Read(p)
+	var from io.Reader = b.ReadCloser
+	if b.meter != nil {
+		from = b.meter
+	}
+	n, err := from.Read(p)
 	b.read += int64(n)
 	if b.objects.read(p[:n]); b.objects.hollow(b.read) {
 		return 0, errHollow

@@ -447,6 +447,7 @@ func (s *Server) announceReady() {
 		return
 	}
 	s.router.Partial(false)
+	s.log.Debug("mounted HTTP routes", "patterns", strings.Join(s.Routes(), ","))
 	s.log.Info("ready to serve client requests")
 	close(s.ready)
 }

@@ -1,0 +1,148 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// stalledClientsEnv sets the number of clients, and selects all routes instead of the quick ones.
+const stalledClientsEnv = "MUSTER_STALLED_CLIENTS"
+
+// stalledSuites has an entry for each kind of server. Each file adds its own in init.
+var stalledSuites []stalledSuite
+
+type stalledSuite struct {
+	name  string
+	start func(t *testing.T) stalledTarget
+}
+
+// stalledTarget is a running process with enough data to make its answers large.
+type stalledTarget struct {
+	pid    int
+	limit  int64 // peak resident bytes
+	routes []stalledRoute
+	probe  func() error // makes another user's requests
+}
+
+type stalledRoute struct {
+	name  string
+	quick bool // it is also part of the short run
+	// stall opens one client that makes no progress. It must not wait for an answer.
+	stall func(t *testing.T) io.Closer
+}
+
+func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("peak memory is read from /proc")
+	}
+	clients, duration, all := 100, 700*time.Millisecond, false
+	if s := os.Getenv(stalledClientsEnv); s != "" {
+		n, err := strconv.Atoi(s)
+		if err != nil || n < 1 {
+			t.Fatalf("%s=%q: want a number of clients", stalledClientsEnv, s)
+		}
+		clients, duration, all = n, 4*time.Second, true
+	}
+	for _, suite := range stalledSuites {
+		t.Run(suite.name, func(t *testing.T) {
+			target := suite.start(t)
+			for _, route := range target.routes {
+				if all || route.quick {
+					t.Run(strings.ReplaceAll(route.name, "/", "_"), func(t *testing.T) { target.endure(t, route, clients, duration) })
+				}
+			}
+		})
+	}
+}
+
+// endure stalls clients on one route, and probes the target meanwhile.
+func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int, duration time.Duration) {
+	const resetPeak = "5"
+	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", target.pid), []byte(resetPeak), 0o200); err != nil {
+		t.Logf("the peak includes earlier routes: %v", err)
+	}
+	for range clients {
+		client := route.stall(t)
+		defer client.Close()
+	}
+	var slowest time.Duration
+	for end := time.Now().Add(duration); ; time.Sleep(50 * time.Millisecond) {
+		began := time.Now()
+		if err := target.probe(); err != nil {
+			t.Fatalf("another user is not served: %v", err)
+		}
+		if slowest = max(slowest, time.Since(began)); began.After(end) {
+			break
+		}
+	}
+	peak := peakResidentBytes(t, target.pid)
+	t.Logf("%s: peak %d of %d MiB with %d clients, slowest probe %v", route.name, peak>>20, target.limit>>20, clients, slowest.Round(time.Millisecond))
+	if peak > target.limit {
+		t.Error("the peak is above the limit")
+	}
+}
+
+func peakResidentBytes(t *testing.T, pid int) int64 {
+	t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		t.Fatal(err)
+	}
+	match := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(status)
+	if match == nil {
+		t.Fatalf("the process has ended:\n%s", status)
+	}
+	kib, err := strconv.ParseInt(string(match[1]), 10, 64)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return kib << 10
+}
+
+// stallHTTP returns a client that sends a request and reads nothing. A Content-Length in header
+// that exceeds the body makes it stall while it sends.
+func stallHTTP(addr, method, target string, header http.Header, body string) func(*testing.T) io.Closer {
+	var head strings.Builder
+	fmt.Fprintf(&head, "%s %s HTTP/1.1\r\nHost: %s\r\n", method, target, addr)
+	if body != "" && header.Get("Content-Length") == "" && header.Get("Upgrade") == "" {
+		fmt.Fprintf(&head, "Content-Length: %d\r\n", len(body))
+	}
+	_ = header.Write(&head) // a Builder does not fail
+	return stallAfter(addr, head.String()+"\r\n", body)
+}
+
+// stallAfter returns a client that sends the parts and reads nothing.
+func stallAfter(addr string, parts ...string) func(*testing.T) io.Closer {
+	return func(t *testing.T) io.Closer {
+		t.Helper()
+		conn, err := net.DialTimeout("tcp", addr, patience)
+		if err != nil {
+			t.Fatal(err)
+		}
+		// The server may close the connection at any time, so errors are expected below.
+		tcp := conn.(*net.TCPConn)
+		_ = tcp.SetReadBuffer(4 << 10)
+		_ = tcp.SetWriteBuffer(64 << 10)
+		_ = tcp.SetLinger(0)
+		go func() {
+			const piece = 16 << 10 // each is copied
+			for _, part := range parts {
+				for ; part != ""; part = part[min(piece, len(part)):] {
+					if _, err := io.WriteString(conn, part[:min(piece, len(part))]); err != nil {
+						return
+					}
+				}
+			}
+		}()
+		return conn
+	}
+}

@@ -117,7 +117,7 @@ func seedLargeAnswers(t *testing.T, root httpUser) {
 			`{"ttl":86400,"endpoints":[{"addr":"127.0.0.1","port":1}],"meta":{`+strings.Join(meta, ",")+`}}`)
 	}
 	root.must(t, "POST /v1/queues/big/items", value)
-	root.must(t, "POST /v1/elections/big?ttl=86400", value)
+	root.must(t, "POST /v1/elections/big?ttl=86400", value[:60_000])
 }
 
 // stalledHTTPRoutes returns the large requests, and generic clients for every route that is served.

@@ -18,7 +18,7 @@ var (
 	ErrReleased = errors.New("barrier: released")
 )
 
-var words = line.Words{Recipe: "barrier", Lost: ErrNotHeld, Left: ErrReleased}
+var words = line.Words{Recipe: "barrier", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
 
 // What a barrier's key says. No key is as good as a lowered one.
 const (

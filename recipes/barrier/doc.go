@@ -35,7 +35,7 @@
 //
 // # When something fails
 //
-// A participant that dies before a double barrier opens stops counting when its lease ends, and the others wait for a
+// A participant that dies before a double barrier opens stops counting after 5 s, and the others wait for a
 // replacement. A participant that dies inside, or gives up just as the barrier opens, breaks the round: the others get
 // [ErrBroken] when they leave. A raised barrier survives any death. A held barrier opens when the holder's lease ends.
 //

@@ -91,7 +91,7 @@ func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	}
 	var last int64
 	p, err := line.Enter(ctx, line.Config{
-		Session: d.session, Prefix: d.prefix, Value: []byte(strconv.Itoa(d.n)),
+		Session: d.session, Prefix: d.prefix, Value: []byte(strconv.Itoa(d.n)), Park: true,
 		Wait: func(ctx context.Context, own *line.Place) (err error) {
 			last, err = d.wait(ctx, own)
 			return err
@@ -129,14 +129,37 @@ func (d *Double) wait(ctx context.Context, own *line.Place) (last int64, err err
 			return 0, fmt.Errorf("%w: it is %s and not %d", ErrSize, size, d.n)
 		}
 		if len(arrived) == len(p.all) && len(arrived) >= d.n {
-			err = d.become(ctx, p, open, arrived[d.n-1].CreateRevision)
+			err = d.admit(ctx, p, arrived[:d.n])
 		} else {
-			err = line.UntilNamed(ctx, d.session.Client(), d.name, p.rev, d.opener(p, own))
+			err = own.Block(ctx, func(ctx context.Context) error {
+				return line.UntilNamed(ctx, d.session.Client(), d.name, p.rev, d.opener(p, own))
+			})
 		}
 		if err != nil {
 			return 0, err
 		}
 	}
+}
+
+// admit opens the barrier for the participants. If it finds a parked key whose session has ended,
+// it deletes that key instead.
+func (d *Double) admit(ctx context.Context, p party, participants []sdk.KV) error {
+	c := d.session.Client()
+	for _, kv := range participants {
+		lease := line.SessionLease(kv)
+		if lease == kv.Lease {
+			continue
+		}
+		_, err := settle.Retry(ctx, func() (sdk.LeaseInfo, error) { return c.TimeToLive(ctx, lease, false) })
+		if errors.Is(err, sdk.ErrLeaseNotFound) {
+			if lease == d.session.Lease() {
+				return err
+			}
+			_, _, err = settle.WaitTxn(ctx, c, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}})
+			return err
+		}
+	}
+	return d.become(ctx, p, open, participants[len(participants)-1].CreateRevision)
 }
 
 // opener follows who comes and goes, and tells when there is something to do for own: the state has changed, or

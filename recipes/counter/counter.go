@@ -134,4 +134,6 @@ func (c *Counter) number(kv sdk.KV) (int64, error) {
 	return n, nil
 }
 
-func (c *Counter) failed(err error) error { return fmt.Errorf("counter: %s: %w", c.name, err) }
+func (c *Counter) failed(err error) error {
+	return line.Words{Recipe: "counter", UsesName: true}.Describe(c.name, err)
+}

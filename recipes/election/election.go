@@ -67,7 +67,7 @@ func prefix(name string) string { return strings.TrimSuffix(name, "/") + "/" }
 // withdraws and returns the reason; if no member takes that for 5 s, withdrawing goes on in the background until the
 // session ends.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	p, err := line.Enter(ctx, line.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared, Strict: true})
+	p, err := line.Enter(ctx, line.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared, Strict: true, Park: true})
 	h, err := words.Hold(p, err, e.prefix, e.epoch)
 	if err != nil {
 		return nil, err

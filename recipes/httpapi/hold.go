@@ -42,7 +42,7 @@ type acquired struct {
 func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
 	for {
 		err := c.grantOnce(ctx, acquire)
-		outage := sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost) || errors.Is(err, line.ErrParkingExpired)
+		outage := sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost)
 		deadline, limited := c.waitDeadline()
 		if !outage || c.streaming || limited && time.Until(deadline) <= 0 || !settle.Pause(ctx, retryDelay) {
 			return err

@@ -58,6 +58,9 @@ func (c *call) acquirePermits(ctx context.Context) error {
 			permit, err := sem.TryAcquire(ctx, n)
 			return permit, c.busyIf(err, semaphore.ErrBusy)
 		})
+		if errors.Is(err, sdk.ErrPermissionDenied) {
+			err = errors.Join(refuse(http.StatusForbidden, "permission denied: %s", line.GrantsFor(c.name)), err)
+		}
 		if err != nil {
 			return acquired{}, err
 		}

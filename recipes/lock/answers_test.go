@@ -215,9 +215,8 @@ func lateCopy(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 			default:
 				t.Fatal("no request was held back")
 			}
-			recipetest.Standing(t, c, "late", 0) // the client deletes the copy as soon as it appears
-			if r, err := c.Get(t.Context(), "late", sdk.WithPrefix()); err != nil || r.Count != 0 {
-				t.Errorf("%v, %v are left; want nothing", r.KVs, err)
+			if r, err := c.Get(t.Context(), "late/", sdk.WithPrefix()); err != nil || r.Count != 0 {
+				t.Errorf("the line holds %v, %v; want nothing", r.KVs, err)
 			}
 			if s.Err() != nil {
 				t.Errorf("the session has ended meanwhile: %v", s.Err())

@@ -23,6 +23,12 @@
 // confirmed that the own key stands. etcd's own clients (etcdctl lock, the concurrency package, the v3lock service)
 // order themselves the same way under NAME/, so they and this package exclude each other.
 //
+// A key that has to wait moves to a 5 s lease until its turn comes, so a waiter that dies, is cut
+// off or loses its permission delays others by about 5 s. A waiter that comes back later rejoins the
+// line at its end; an outage of the whole cluster does not change the order. Moving the key back is
+// a write, so a waiter whose turn comes while the store is full gets sdk.ErrNoSpace. Keys made with
+// [WithSessionKey] stay on the session's lease.
+//
 // A user needs permission to read and write the prefix NAME/, and nothing else. Keep other keys out
 // of that prefix: they block the lock. If such a key has no lease, Lock fails at once and names it.
 //

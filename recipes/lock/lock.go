@@ -71,7 +71,7 @@ func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
 }
 
 func (m *Mutex) line() line.Config {
-	return line.Config{Session: m.session, Prefix: m.prefix, Shared: m.shared, Strict: true}
+	return line.Config{Session: m.session, Prefix: m.prefix, Shared: m.shared, Strict: true, Park: true}
 }
 
 func (m *Mutex) held(p *line.Place, err error) (*Lock, error) {

@@ -8,6 +8,7 @@
 //
 // The services have no rights of their own. What they do for a call they do with its context, and a member sees to it that
 // requests with such a context are its caller's. So a caller can do here what it could do with keys, and nothing else.
+// Only the marks described below are written in the server's own name.
 //
 // # What it promises
 //
@@ -16,17 +17,30 @@
 // goes away while it waits leaves the line. A call returns a lock only after the quorum has confirmed its key, which etcd's Campaign
 // doesn't ask for.
 //
+// # Abandoned calls
+//
 // The key of a waiting call is attached to the caller's lease. A member that stops withdraws its
-// waiters. If it is killed, their keys stay until their leases end or the callers lock and unlock.
+// waiters. A member also keeps a mark under /muster/waiting/ for each waiting call, on a 5 s lease.
+// If it is killed, frozen or cut off, [Sweep] on the other members deletes the keys whose marks
+// have expired.
 //
-// Calls with the same lease share one key. If the call that created it gives up, the key is deleted,
-// and the others rejoin the line at its end when the key they were waiting for is released. A
-// repeated call rewrites the key once, so that a delayed cleanup of the original call cannot delete
-// it, unless this server remembers granting it. The key's create revision does not change.
+// Calls with the same lease share one key. Of two such calls, either keeps its place when the other
+// gives up. With more, the remaining calls may have to rejoin the line at its end.
 //
-// Members of earlier releases and etcd's client-side mutex adopt the key without rewriting it. If a
-// caller retries through one of them while the first member is frozen, that member's late cleanup
-// can delete a key that is held, and a second caller then gets the lock. Retry with a new lease.
+// etcd's client-side mutex and members of earlier releases adopt an existing key without writing
+// it, so a key at the front of the line may be held even though its call was abandoned. An abandoned
+// key therefore stays until its lease ends, or until its owner locks and unlocks, in these cases:
+//
+//   - It reaches the front before its mark has expired.
+//   - Its member was killed and authentication is enabled. Members have no rights of their own and
+//     then keep no marks.
+//   - It is at the front when its member withdraws it, and another call has shared it, or the member
+//     was suspended or needed more than a second (5 s if the key never waited).
+//
+// Two races remain, both as in etcd. A running member deletes the key of a call that gives up just
+// as it is granted; a retry through etcd's mutex or an earlier release that overtakes this deletion
+// loses its key. And etcd's client-side Campaign does not check its key after waiting, so it does
+// not notice that a key that it adopted was withdrawn. Use a new lease for such retries.
 //
 // Errors have etcd's texts. Where a lease is gone the code is NotFound, as for keys; etcd's services answer Unknown there.
 //

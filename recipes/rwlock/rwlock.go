@@ -73,7 +73,7 @@ func (m *Mutex) TryRLock(ctx context.Context) (*Lock, error) {
 func (m *Mutex) enter(
 	ctx context.Context, how func(context.Context, line.Config) (*line.Place, error), lane, behind string,
 ) (*Lock, error) {
-	p, err := how(ctx, line.Config{Session: m.session, Prefix: m.prefix, Lane: lane, Behind: behind, Strict: true})
+	p, err := how(ctx, line.Config{Session: m.session, Prefix: m.prefix, Lane: lane, Behind: behind, Strict: true, Park: true})
 	if errors.Is(err, line.ErrTaken) {
 		return nil, line.Busy(ErrLocked, m.prefix, err)
 	}

@@ -15,7 +15,8 @@
 // decide the holders. The first client stores the limit in the key NAME, as a plain number. Only the first waiter watches for
 // releases; each other waiter watches its predecessor.
 //
-// A user needs permission for the prefix NAME/ and for the key NAME, which holds the limit.
+// A user needs permission for the prefix NAME/ and for the key NAME, which holds the limit. The
+// prefix alone is not enough, because all clients must obey the same limit.
 //
 // # What it promises
 //
@@ -26,7 +27,7 @@
 //
 // # When something fails
 //
-// A holder that dies gives its permits back when its lease ends; if the first waiter dies, those behind it wait as long. A
+// A holder that dies gives its permits back when its lease ends; a waiter that dies or is cut off leaves the line after 5 s. A
 // holder whose session is lost is told by [Permit.Context] before its permits are given to others. A waiter whose ctx ends
 // leaves the line.
 //

@@ -22,7 +22,7 @@ var (
 	ErrReleased = errors.New("semaphore: permits released")
 )
 
-var words = line.Words{Recipe: "semaphore", Lost: ErrNotHeld, Left: ErrReleased}
+var words = line.Words{Recipe: "semaphore", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
 
 // Semaphore is a number of permits by name.
 type Semaphore struct {
@@ -56,7 +56,7 @@ func (s *Semaphore) enter(ctx context.Context, n int, patient bool) (*Permit, er
 	}
 	value := []byte(strconv.Itoa(n))
 	p, err := line.Enter(ctx, line.Config{
-		Session: s.session, Prefix: s.prefix, Value: value, NoWait: !patient,
+		Session: s.session, Prefix: s.prefix, Value: value, NoWait: !patient, Park: true,
 		Wait: func(ctx context.Context, p *line.Place) error { return s.wait(ctx, p, value, n, patient) },
 	})
 	if errors.Is(err, line.ErrTaken) {
@@ -90,15 +90,12 @@ func (s *Semaphore) wait(ctx context.Context, p *line.Place, value []byte, n int
 		case !patient:
 			return line.ErrTaken
 		}
-		if err := p.Park(ctx); err != nil {
-			return err
-		}
-		c := s.session.Client()
-		if v.next {
-			err = line.UntilNamed(ctx, c, s.name, v.rev, s.matters)
-		} else {
-			err = line.Until(ctx, c, v.ahead, v.rev, nil)
-		}
+		err = p.Block(ctx, func(ctx context.Context) error {
+			if v.next {
+				return line.UntilNamed(ctx, s.session.Client(), s.name, v.rev, s.matters)
+			}
+			return line.Until(ctx, s.session.Client(), v.ahead, v.rev, nil)
+		})
 		if err != nil {
 			return &line.Blocked{Key: v.ahead, Err: err}
 		}

@@ -50,6 +50,11 @@ func mountRecipes(cfg *server.Config) {
 			return err
 		}
 		close(ready)
+		sweeping, stop := context.WithCancel(ctx)
+		var sweeper sync.WaitGroup
+		defer sweeper.Wait()
+		defer stop()
+		sweeper.Go(func() { rpc.Sweep(sweeping, client) })
 		api.Store(httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting}))
 		if err := serveRecipes(ctx, local, api.Load()); err != nil {
 			return errors.Join(err, client.Close())

@@ -21,10 +21,16 @@
 //
 // # Failures
 //
-// A lost session is an error, never a place. No key outside the prefix is read or written.
+// A lost session is an error, never a place. Permission for the prefix is sufficient.
 //
-// After a creation with an unknown outcome, a delayed copy of the request may create the key again.
-// The key is therefore watched for ten minutes after its deletion, and deleted if it reappears. If
-// the client has exited by then, the key stays until its lease ends. A Shared key is not watched,
-// because its name is reused: it stays until the lease ends or its owner locks and unlocks again.
+// A key that has to wait is parked on a 5 s lease that the waiters of a client share, and moves
+// back to the session's lease before it is held. Every such move is conditional on the key's last
+// change, so a delayed request cannot park a held key. A Shared key is never parked; a server marks
+// it instead, and [Sweep] deletes it when the mark expires.
+//
+// After a creation with an unknown outcome, a delayed copy of the request may still arrive. Leaving
+// therefore sets a fence, the key NAME\x00NONCE, which makes that copy fail. The fence is deleted
+// after 4 s, and is skipped if the user's grants do not cover it. For ten minutes, a copy that meets
+// no fence is deleted as soon as it appears; if the client has exited, it stays until its lease ends.
+// A Shared key has neither protection, because its name is reused.
 package line

@@ -44,6 +44,12 @@ func Busy(sentinel error, name string, err error) error {
 	return fmt.Errorf("%w: %s: %w", sentinel, name, err)
 }
 
+// GrantsFor names the grants of a recipe that keeps state in the key name, and how to give them.
+func GrantsFor(name string) string {
+	const grant = "muster ctl role grant-permission ROLE readwrite"
+	return fmt.Sprintf("the user needs the key %[2]q and the prefix %[3]q: %[1]s %[2]q; %[1]s %[3]q --prefix", grant, name, name+"/")
+}
+
 // withContextError makes err match the error and the cause of ctx, if ctx has ended.
 func withContextError(ctx context.Context, err error) error {
 	for _, reason := range []error{context.Cause(ctx), ctx.Err()} {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/outlast"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
@@ -15,12 +16,17 @@ type Words struct {
 	Recipe string // at the head of its errors
 	Lost   error  // held once, and not any more
 	Left   error  // the cause of a context that ended by Leave
+	// UsesName is set if the recipe keeps state in the key NAME, beside the prefix NAME/.
+	UsesName bool
 }
 
 // Describe gives the error of what was done to a name.
 func (w Words) Describe(name string, err error) error {
 	if errors.Is(err, ErrGone) {
 		return fmt.Errorf("%w: %s: the key was deleted by another", w.Lost, name)
+	}
+	if w.UsesName && errors.Is(err, sdk.ErrPermissionDenied) {
+		err = fmt.Errorf("%w; %s", err, GrantsFor(name))
 	}
 	return fmt.Errorf("%s: %s: %w", w.Recipe, name, err)
 }
@@ -136,8 +142,22 @@ func (h *Held) Update(ctx context.Context, value []byte) error {
 // lives. What can't be done while the caller waits goes on in the background. It may be called again.
 func (h *Held) Leave(ctx context.Context) error {
 	h.End()
+	defer h.place.awaitRevocation()
 	ctx, cancel := settle.Patient(ctx)
 	defer cancel()
+	// The first attempt runs on this goroutine, which saves most of the cost of a short hold.
+	if h.place.removals.Load() == 0 {
+		attempt, stop := outlast.Context(ctx, outlast.Grace)
+		defer stop()
+		switch err := h.place.remove(attempt); {
+		case err == nil:
+			return nil
+		case attempt.Err() != nil:
+			return h.words.Describe(h.name, h.leave.Detach(ctx, h.place.cfg.Session.Done(), h.place.Leave))
+		case !sdk.IsTransient(err):
+			return h.words.Describe(h.name, err)
+		}
+	}
 	if err := h.leave.Do(ctx, h.place.cfg.Session.Done(), h.place.Leave); err != nil {
 		return h.words.Describe(h.name, err)
 	}

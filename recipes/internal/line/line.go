@@ -36,6 +36,9 @@ type Config struct {
 	Strict bool
 	// NoWait makes Enter fail during an outage instead of waiting for its end.
 	NoWait bool
+	// Park moves a key that has to wait to a short lease until its turn comes. A waiter that is cut
+	// off or loses its permission then blocks others for ParkTTL instead of its session's TTL.
+	Park bool
 }
 
 // Place is one key in the line.
@@ -50,23 +53,30 @@ type Place struct {
 	// Header is from the response that showed the key at the front.
 	Header sdk.Header
 
-	lease   int64    // the lease that the key is attached to
-	head    sdk.KV   // the first key in the line when this one was created
-	front   bool     // no key was ahead when this one was created
-	found   bool     // the shared key belongs to an earlier call, which is responsible for deleting it
-	doubt   bool     // a creation had an unknown outcome, so a copy of it may still be executed
-	parking *parking // non-nil if the key may move to a short lease while it waits
+	lease   int64   // the lease that the key was last seen on
+	head    sdk.KV  // the first key in the line when this one was created
+	front   bool    // no key was ahead when this one was created
+	found   bool    // the shared key was created by an earlier call
+	doubts  int     // creations of unknown outcome that may still be executed
+	fence   string  // a key whose existence stops those creations; empty if there is none
+	joined  bool    // this call is counted in the version of a shared key that it found
+	parking parking // of a unique key that has to wait
+	marking marking // of a shared key that has to wait
+	pulse   *pulse  // runs while a shared key may have to be withdrawn
 
 	removals atomic.Int32 // attempts to delete the key
 	missing  atomic.Bool  // the first attempt found the key already deleted
 }
 
-func newPlace(c Config) *Place {
-	name := Nonce(c.Session)
+func newPlace(ctx context.Context, c Config) *Place {
+	p := &Place{cfg: c, lease: c.Session.Lease()}
 	if c.Shared {
-		name = fmt.Sprintf("%x", c.Session.Lease())
+		p.Key = fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, p.lease)
+		return p
 	}
-	return &Place{cfg: c, Key: c.Prefix + c.Lane + name, lease: c.Session.Lease()}
+	name := Nonce(c.Session)
+	p.Key, p.fence = c.Prefix+c.Lane+name, fenceKey(ctx, c, name)
+	return p
 }
 
 // Nonce is a name that is used once: the session's lease, and a random number.
@@ -76,23 +86,33 @@ func Nonce(s *sdk.Session) string { return fmt.Sprintf("%x-%016x", s.Lease(), ra
 func Anywhere(context.Context, *Place) error { return nil }
 
 // Enter joins the line at its end and waits for the front, also through an outage. If it fails, the
-// place is given up.
+// place is given up. A waiter whose parked key has expired joins the line again at its end.
 func Enter(ctx context.Context, c Config) (*Place, error) {
-	p := newPlace(c)
-	return p.acquire(ctx, func(ctx context.Context) error {
-		for {
-			err := p.enter(ctx)
-			// The call that created a shared key deletes it when it gives up. This call starts over.
-			if !c.Borrowed || !p.found || !errors.Is(err, ErrGone) || ctx.Err() != nil {
-				return err
+	for {
+		p := newPlace(ctx, c)
+		served, err := p.acquire(ctx, func(ctx context.Context) error {
+			for {
+				err := p.enter(ctx)
+				// Another call may have deleted the shared key when it gave up. This call starts over.
+				if !c.Borrowed || !p.found || !errors.Is(err, ErrGone) || ctx.Err() != nil {
+					return err
+				}
+				p.unmark()
+				p.joined = false
 			}
+		})
+		if !errors.Is(err, errExpired) {
+			return served, err
 		}
-	})
+	}
 }
 
 // enter creates the key, or finds the shared key of another call, and waits for its turn.
 func (p *Place) enter(ctx context.Context) error {
 	err := p.create(ctx, sdk.CmpCreate(p.Key, "=", 0))
+	if err == nil {
+		err = p.join(ctx)
+	}
 	switch {
 	case err != nil:
 	case p.cfg.Wait != nil:
@@ -113,7 +133,7 @@ func (p *Place) adopt(ctx context.Context) error {
 		return nil
 	}
 	if len(p.cfg.Value) == 0 {
-		return p.attach(ctx, p.cfg.Session.Lease())
+		return p.attach(ctx)
 	}
 	p.Value = p.cfg.Value // saves a campaign a second write
 	return p.Update(ctx, p.Value)
@@ -122,7 +142,7 @@ func (p *Place) adopt(ctx context.Context) error {
 // EnterIfEmpty takes the place only if nobody stands ahead of it, else it returns ErrTaken and has changed nothing.
 func EnterIfEmpty(ctx context.Context, c Config) (*Place, error) {
 	c.NoWait = true
-	p := newPlace(c)
+	p := newPlace(ctx, c)
 	return p.acquire(ctx, func(ctx context.Context) error {
 		if err := p.create(ctx, sdk.CmpCreate(c.Prefix+c.Behind, "=", 0).WithPrefix()); err != nil {
 			return err
@@ -142,16 +162,20 @@ func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*
 	s := p.cfg.Session
 	ctx, cancel := Join(ctx, s)
 	defer cancel()
+	if p.cfg.Shared {
+		p.pulse = startPulse()
+		defer p.pulse.stop()
+		defer p.unmark()
+	}
 	err := cmp.Or(s.Err(), context.Cause(ctx))
-	switch {
-	case err != nil:
-	case ctx.Value(parkingKey{}) != nil && !p.cfg.Shared:
-		err = p.runParked(ctx, get)
-	default:
+	if err == nil {
 		err = get(ctx)
 	}
-	if err == nil && p.parking != nil && p.lease != s.Lease() {
-		err = p.attach(ctx, s.Lease())
+	if err == nil && p.parked() {
+		err = p.attach(ctx)
+	}
+	if errors.Is(err, ErrGone) && p.expired(ctx) {
+		err = errExpired
 	}
 	s.Heed(err)
 	if ctx.Err() != nil {
@@ -162,9 +186,7 @@ func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*
 		p.cleanUp(ctx)
 		return nil, err
 	}
-	if p.parking != nil && p.parking.lease != 0 {
-		go p.revokeParking(context.WithoutCancel(ctx))
-	}
+	p.unpark()
 	p.cfg.Grants.add(p)
 	return p, nil
 }
@@ -193,8 +215,10 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0)) // the own key isn't in what the condition may be about
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) {
-		r, err := p.write(ctx, t)
-		p.doubt = p.doubt || errors.Is(err, sdk.ErrUnknownOutcome)
+		r, err := p.writeFenced(ctx, t)
+		if errors.Is(err, sdk.ErrUnknownOutcome) {
+			p.doubts++
+		}
 		return r, err
 	})
 	if err != nil {
@@ -206,6 +230,7 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	} else if kv, ok := r.Results[0].Get.First(); ok {
 		p.Rev, p.Mod, p.lease, p.found = kv.CreateRevision, kv.ModRevision, kv.Lease, p.cfg.Shared
 		p.Value = kv.Value
+		p.doubts = max(p.doubts-1, 0) // one of them has been executed
 	}
 	head, ok := r.Results[1].Get.First()
 	p.head, p.front = head, p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
@@ -230,7 +255,7 @@ func (p *Place) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 // write sends t once. It waits a little for the response even if ctx ends, because cleaning up
 // after a known outcome is cheaper and, for a shared key, the only safe way.
 func (p *Place) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
-	grace := 250 * time.Millisecond
+	grace := writeGrace
 	deadline, bounded := ctx.Deadline()
 	switch {
 	case p.cfg.Borrowed: // the caller has gone and is not kept waiting
@@ -267,21 +292,39 @@ func (p *Place) Verify(ctx context.Context) error {
 }
 
 // Update sets the key's value if the place is still held. Repeats can't bring an older value back: each is tied to the
-// last change.
+// last change. It also moves a parked key to the session's lease.
 func (p *Place) Update(ctx context.Context, value []byte) error {
-	return p.change(ctx, sdk.OpPut(p.Key, value, sdk.WithIgnoreLease()), func(kv sdk.KV) bool { return bytes.Equal(kv.Value, value) })
-}
-
-// attach moves the key to a lease. It keeps the key's value and its position in the line.
-func (p *Place) attach(ctx context.Context, lease int64) error {
-	err := p.change(ctx, sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease)), func(kv sdk.KV) bool { return kv.Lease == lease })
-	if err == nil {
-		p.lease = lease
+	lease, parked := p.cfg.Session.Lease(), p.parked()
+	onLease := sdk.WithIgnoreLease()
+	if parked {
+		onLease = sdk.WithLease(lease)
 	}
-	return err
+	return p.change(ctx, sdk.OpPut(p.Key, value, onLease), func(kv sdk.KV) bool {
+		return bytes.Equal(kv.Value, value) && (!parked || kv.Lease == lease)
+	})
 }
 
-// change applies put to the key until it succeeds or done reports that it has taken effect.
+// attach moves the key to the session's lease.
+func (p *Place) attach(ctx context.Context) error {
+	lease := p.cfg.Session.Lease()
+	return p.change(ctx, p.moveTo(lease), func(kv sdk.KV) bool { return kv.Lease == lease })
+}
+
+// moveTo returns a put that keeps the key's value and its position in the line.
+func (p *Place) moveTo(lease int64) sdk.Op {
+	return sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease))
+}
+
+// rewrite returns a transaction that applies put if the key is unchanged, and otherwise reads it.
+func (p *Place) rewrite(put sdk.Op) sdk.Txn {
+	return sdk.Txn{If: append(p.Guard(), sdk.CmpMod(p.Key, "=", p.Mod)), Then: []sdk.Op{put}, Else: []sdk.Op{sdk.OpGet(p.Key)}}
+}
+
+// isFirst is the condition that no key in the line is older than this one.
+func (p *Place) isFirst() sdk.Cmp { return sdk.CmpCreate(p.cfg.Prefix, ">", p.Rev-1).WithPrefix() }
+
+// change applies put to the key until it succeeds or done reports that it has taken effect. Either
+// way, the key must then be on the session's lease.
 func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
@@ -289,13 +332,13 @@ func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) 
 	ctx, cancel := Join(ctx, p.cfg.Session)
 	defer cancel()
 	for {
-		t := sdk.Txn{If: append(p.Guard(), sdk.CmpMod(p.Key, "=", p.Mod)), Then: []sdk.Op{put}, Else: []sdk.Op{sdk.OpGet(p.Key)}}
+		t := p.rewrite(put)
 		r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
 		if err != nil {
 			return err
 		}
 		if r.Succeeded {
-			p.Mod, p.Header = r.Header.Revision, r.Header
+			p.Mod, p.Header, p.parking.suspects = r.Header.Revision, r.Header, nil
 			return nil
 		}
 		kv, ok := r.Results[0].Get.First()
@@ -303,6 +346,7 @@ func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) 
 			return ErrGone
 		}
 		if p.Mod = kv.ModRevision; done(kv) {
+			p.parking.suspects = nil
 			return nil
 		}
 	}

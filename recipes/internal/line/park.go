@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"regexp"
+	"slices"
 	"strconv"
 	"time"
 
@@ -11,116 +12,179 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ParkTTL is the TTL of the lease that holds a parked key.
-const ParkTTL = 5 * time.Second
+// parkDelay is how long a key waits before it is parked. Shorter waits cost no additional writes.
+const parkDelay = 20 * time.Millisecond
 
-// ErrParkingExpired means that a parked key expired because no member could be reached. The caller
-// may enter the line again.
-var ErrParkingExpired = errors.New("the waiting key expired during an outage")
+// errExpired means that a waiter lost its place because its short lease was not renewed in time.
+var errExpired = errors.New("the waiting key expired")
 
-type parkingKey struct{}
+type remoteKey struct{}
 
-// WithParking returns a context under which [Enter] parks its key while it waits: the key moves to
-// a short lease, and back to the session's lease before Enter returns. A server that waits for a
-// remote caller uses it, so that its death does not block the line for the caller's whole TTL.
-//
-// The server must have granted the session's lease for this one request. A Shared key is never
-// parked: another call could adopt it, and would lose it when the short lease expires.
+// WithParking returns a context for a server that waits on behalf of a remote caller. [Enter] then
+// parks the key as with Config.Park, but on a lease of its own, because the server's client acts
+// for many users. The server must have granted the session's lease for this one request, and must
+// revoke it if the request fails.
 func WithParking(ctx context.Context) context.Context {
-	return context.WithValue(ctx, parkingKey{}, true)
+	return context.WithValue(ctx, remoteKey{}, true)
 }
 
+func isRemote(ctx context.Context) bool { return ctx.Value(remoteKey{}) != nil }
+
+// parking is the state of a key that waits on a short lease.
 type parking struct {
-	lease int64                   // zero until the key is parked
-	abort context.CancelCauseFunc // ends the wait
+	due     time.Time       // when the key is parked or marked
+	lease   *shortLease     // in use until unpark
+	revoked <-chan struct{} // closed when the revocation that unpark started is done
+	// suspects are the short leases that the key may be attached to. While there is one, the key
+	// must be rewritten before it is held, so that a delayed request cannot park it again.
+	suspects []int64
 }
 
-// runParked calls get with parking enabled. If the wait failed because of the short lease, it
-// returns that reason.
-func (p *Place) runParked(ctx context.Context, get func(context.Context) error) error {
-	waiting, abort := context.WithCancelCause(ctx)
-	defer abort(nil)
-	p.parking = &parking{abort: abort}
-	err := get(waiting)
-	if err == nil || ctx.Err() != nil || p.parking.lease == 0 {
+// Block calls watch, which returns when the line is worth another look. Meanwhile it parks or marks
+// the key. It returns nil early if that has to be repeated.
+func (p *Place) Block(ctx context.Context, watch func(context.Context) error) error {
+	if p.cfg.Session.TTL() <= ParkTTL || !p.cfg.Park && !p.cfg.Borrowed && !isRemote(ctx) {
+		return watch(ctx)
+	}
+	if p.parking.due.IsZero() {
+		p.parking.due = time.Now().Add(parkDelay)
+	}
+	watching, stop := context.WithCancel(ctx)
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- watch(watching) }()
+	select {
+	case err := <-done:
 		return err
+	case <-time.After(time.Until(p.parking.due)):
 	}
-	if waiting.Err() != nil {
-		return context.Cause(waiting)
-	}
-	if errors.Is(err, ErrGone) {
-		if _, err := p.cfg.Session.Client().KeepAliveOnce(ctx, p.parking.lease); errors.Is(err, sdk.ErrLeaseNotFound) {
-			return ErrParkingExpired
-		}
-	}
-	return err
-}
-
-// Park moves the key to a short lease if Enter was called under [WithParking]. Config.Wait
-// calls it before it blocks. Only the first call has an effect.
-func (p *Place) Park(ctx context.Context) error {
-	s := p.cfg.Session
-	if p.parking == nil || p.parking.lease != 0 || s.TTL() <= ParkTTL {
-		return nil
-	}
-	lease, err := settle.Retry(ctx, func() (sdk.Lease, error) { return s.Client().Grant(ctx, ParkTTL) })
-	if err != nil {
+	var again <-chan struct{}
+	var retry <-chan time.Time
+	switch short, err := p.showLife(ctx); {
+	case errors.Is(err, ErrGone), isRefusal(err):
+		stop()
+		<-done
 		return err
-	}
-	p.parking.lease = lease.ID
-	go p.renewParking(ctx)
-	t := sdk.Txn{
-		If:   []sdk.Cmp{sdk.CmpMod(p.Key, "=", p.Mod)},
-		Then: []sdk.Op{sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease.ID))},
-		Else: []sdk.Op{sdk.OpGet(p.Key)},
-	}
-	r, _, err := settle.WaitTxn(ctx, s.Client(), t)
-	switch {
-	case errors.Is(err, sdk.ErrLeaseNotFound):
-		return ErrParkingExpired
+	case errors.Is(err, sdk.ErrNoSpace):
+		retry = time.After(ParkTTL)
 	case err != nil:
+		retry = time.After(renewInterval / 4)
+	case short != nil:
+		again = short.life.Done()
+	}
+	if s := p.cfg.Session; p.parked() && s.TTL() > 3*ParkTTL {
+		go checkSession(watching, s)
+	}
+	select {
+	case err := <-done:
 		return err
-	case r.Succeeded:
-		p.Mod, p.lease = r.Header.Revision, lease.ID
-	default:
-		if kv, _ := r.Results[0].Get.First(); kv.Lease == lease.ID { // an earlier attempt succeeded
-			p.Mod, p.lease = kv.ModRevision, lease.ID
+	case <-again:
+	case <-retry:
+	}
+	stop()
+	<-done
+	return nil
+}
+
+// showLife ties the waiter to a short lease, and returns that lease if there is one. A shared key
+// is never parked, because a call that adopts it would lose it with the short lease.
+func (p *Place) showLife(ctx context.Context) (*shortLease, error) {
+	if p.cfg.Shared {
+		return p.mark(ctx)
+	}
+	err := p.park(ctx)
+	return p.parking.lease, err
+}
+
+// checkSession notices the revocation of a long lease, which does not delete a parked key.
+func checkSession(ctx context.Context, s *sdk.Session) {
+	for settle.Pause(ctx, ParkTTL) {
+		_, err := s.Client().KeepAliveOnce(ctx, s.Lease())
+		s.Heed(err)
+	}
+}
+
+// park makes one attempt to attach the key to a short lease that is being renewed.
+func (p *Place) park(ctx context.Context) error {
+	c, k := p.cfg.Session.Client(), &p.parking
+	if k.lease != nil && k.lease.life.Err() != nil {
+		p.unpark()
+	}
+	if k.lease == nil {
+		lease, err := useShortLease(ctx, c, isRemote(ctx))
+		if err != nil {
+			return err
 		}
+		k.lease = lease
+	}
+	ctx, cancel := context.WithTimeout(ctx, ParkTTL)
+	defer cancel()
+	for id := k.lease.id; p.lease != id; {
+		r, err := c.Txn(ctx, p.rewrite(p.moveTo(id)))
+		if (err == nil || errors.Is(err, sdk.ErrUnknownOutcome)) && !slices.Contains(k.suspects, id) {
+			k.suspects = append(k.suspects, id)
+		}
+		if errors.Is(err, sdk.ErrLeaseNotFound) {
+			k.lease.retire()
+		}
+		if err != nil {
+			return err
+		}
+		if r.Succeeded {
+			p.Mod, p.lease, k.suspects = r.Header.Revision, id, []int64{id}
+			break
+		}
+		kv, _ := r.Results[0].Get.First()
+		if kv.CreateRevision != p.Rev {
+			return ErrGone
+		}
+		p.Mod, p.lease = kv.ModRevision, kv.Lease
 	}
 	return nil
 }
 
-// renewParking keeps the short lease alive until ctx ends. A waiter holds nothing, so it needs no
-// local deadline and keeps its place through an outage. The session's lease is checked as well,
-// because revoking it no longer deletes the key.
-func (p *Place) renewParking(ctx context.Context) {
-	s := p.cfg.Session
-	renew := func(lease int64) error {
-		ctx, cancel := context.WithTimeout(ctx, ParkTTL/2)
-		defer cancel()
-		_, err := s.Client().KeepAliveOnce(ctx, lease)
-		return err
+// parked reports whether the key may be attached to a short lease.
+func (p *Place) parked() bool { return len(p.parking.suspects) > 0 }
+
+// unpark ends the use of the short lease. It does not move the key.
+func (p *Place) unpark() {
+	if l := p.parking.lease; l != nil {
+		p.parking.lease = nil
+		p.parking.revoked = l.release()
 	}
-	for settle.Pause(ctx, ParkTTL/4) {
-		switch err := renew(p.parking.lease); {
-		case err == nil:
-			s.Heed(renew(s.Lease()))
-		case errors.Is(err, sdk.ErrLeaseNotFound):
-			p.parking.abort(ErrParkingExpired)
-		case errors.Is(err, sdk.ErrPermissionDenied), errors.Is(err, sdk.ErrUnauthenticated):
-			p.parking.abort(err)
+}
+
+// awaitRevocation waits briefly for the short lease to be revoked, so that a program that exits
+// next leaves no lease behind.
+func (p *Place) awaitRevocation() {
+	if p.parking.revoked != nil {
+		select {
+		case <-p.parking.revoked:
+		case <-time.After(writeGrace):
 		}
 	}
 }
 
-// revokeParking revokes the short lease, if there is one. If that fails, the lease expires.
-func (p *Place) revokeParking(ctx context.Context) {
-	if p.parking == nil || p.parking.lease == 0 {
-		return
+// claimFront moves a parked key to the session's lease if it is the first in the whole line.
+func (p *Place) claimFront(ctx context.Context) (bool, error) {
+	t := sdk.Txn{
+		If:   []sdk.Cmp{sdk.CmpMod(p.Key, "=", p.Mod), p.isFirst()},
+		Then: []sdk.Op{p.moveTo(p.cfg.Session.Lease())},
 	}
-	ctx, cancel := context.WithTimeout(ctx, ParkTTL)
-	defer cancel()
-	_ = p.cfg.Session.Client().Revoke(ctx, p.parking.lease)
+	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
+	if err != nil || !r.Succeeded {
+		return false, err
+	}
+	p.Mod, p.Header, p.parking.suspects = r.Header.Revision, r.Header, nil
+	return true, nil
+}
+
+// expired reports whether a short lease of the missing key has ended.
+func (p *Place) expired(ctx context.Context) bool {
+	return slices.ContainsFunc(slices.Concat(p.parking.suspects, p.marking.leases), func(id int64) bool {
+		_, err := settle.Retry(ctx, func() (sdk.LeaseInfo, error) { return p.cfg.Session.Client().TimeToLive(ctx, id, false) })
+		return errors.Is(err, sdk.ErrLeaseNotFound)
+	})
 }
 
 // nonceKey matches a key that ends in a [Nonce], and captures its lease.

@@ -63,7 +63,7 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 		defer cancel()
 		_ = s.Close(ctx) // deletes the key; during an outage it continues in the background
 	}()
-	h, err := t.Acquire(ctx, s)
+	h, err := t.Acquire(context.WithValue(ctx, ownSessionKey{}, true), s)
 	if err != nil {
 		return false, nil, err
 	}
@@ -94,6 +94,7 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 // key. If that attempt fails, the key goes with the session.
 func (h *Held) release(ctx context.Context) error {
 	h.End()
+	defer h.place.awaitRevocation()
 	ctx, cancel := outlast.Context(ctx, outlast.Grace)
 	defer cancel()
 	ctx, stop := context.WithTimeout(ctx, cleanupTime)

@@ -34,11 +34,16 @@ func (p *Place) wait(ctx context.Context) error {
 		if err := CheckLeased(ahead); err != nil && p.cfg.Strict {
 			return err
 		}
-		if err := p.Park(ctx); err != nil {
+		err = p.Block(ctx, func(ctx context.Context) error {
+			return AwaitRelease(ctx, p.cfg.Session.Client(), ahead, r.Header.Revision)
+		})
+		if err != nil {
 			return err
 		}
-		if err := AwaitRelease(ctx, p.cfg.Session.Client(), ahead, r.Header.Revision); err != nil {
-			return err
+		if p.parked() && p.cfg.Behind == "" {
+			if served, err := p.claimFront(ctx); served || err != nil {
+				return err
+			}
 		}
 	}
 }

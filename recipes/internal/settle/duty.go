@@ -40,8 +40,18 @@ func (d *Duty) Do(ctx context.Context, over <-chan struct{}, try func(context.Co
 	case <-w.done:
 		return w.err
 	case <-waiting.Done():
-		return fmt.Errorf("%w; it is still being tried", context.Cause(ctx))
+		return stillTrying(ctx)
 	}
+}
+
+// Detach is like Do for a caller that has already waited until ctx ended. It returns at once.
+func (d *Duty) Detach(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
+	d.begin(ctx, over, try)
+	return stillTrying(ctx)
+}
+
+func stillTrying(ctx context.Context) error {
+	return fmt.Errorf("%w; it is still being tried", context.Cause(ctx))
 }
 
 func (d *Duty) begin(ctx context.Context, over <-chan struct{}, try func(context.Context) error) *work {

@@ -285,7 +285,10 @@ func ReadOnly(r *pb.TxnRequest) bool {
 
 // ReadTxn answers a txn for which ReadOnly holds and that passed CheckTxn from a
 // view: the wire bytes of its response without the header.
-func ReadTxn(v *View, r *pb.TxnRequest) (body []byte, err error) {
+func ReadTxn(v *View, r *pb.TxnRequest) ([]byte, error) { return ReadTxnSized(v, r, 0) }
+
+// ReadTxnSized is ReadTxn for a response that is expected to take size bytes.
+func ReadTxnSized(v *View, r *pb.TxnRequest, size int) (body []byte, err error) {
 	txn := txnOf(r)
 	t := txnRun{state: v.KV, leases: v.Leases, rev: v.KV.Rev(), compactRev: v.KV.CompactRev(), bytes: v.Used}
 	t.choose(txn)
@@ -293,7 +296,7 @@ func ReadTxn(v *View, r *pb.TxnRequest) (body []byte, err error) {
 		return nil, err
 	}
 	t.next = 0
-	body, err = t.execute(make([]byte, 0, 128), txn, nil, true)
+	body, err = t.execute(make([]byte, 0, max(128, size)), txn, nil, true)
 	if err == nil && t.cut {
 		return nil, ErrLongAnswer
 	}

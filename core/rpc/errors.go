@@ -83,6 +83,7 @@ func errorTable() []translation {
 		{login.ErrInvalidToken, rpctypes.ErrGRPCInvalidAuthToken},
 
 		{door.ErrNobody, rpctypes.ErrGRPCUserEmpty},
+		{door.ErrThrottled, rpctypes.ErrGRPCRequestTooManyRequests},
 		{door.ErrForbidden, rpctypes.ErrGRPCPermissionDenied},
 
 		{node.ErrNoLeader, rpctypes.ErrGRPCNoLeader},

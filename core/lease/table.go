@@ -156,6 +156,18 @@ func (v *TableView) Each(yield func(Lease) bool) { v.leases.Scan(yield) }
 // Keys returns the keys attached to a lease, sorted.
 func (v *TableView) Keys(id int64) [][]byte { return attachedTo(v.keys, id) }
 
+// CountKeys returns the number of keys attached to a lease, but at most limit.
+func (v *TableView) CountKeys(id int64, limit int) (n int) {
+	v.keys.Ascend(attachment{id: id}, func(a attachment) bool {
+		if a.id != id || n == limit {
+			return false
+		}
+		n++
+		return true
+	})
+	return n
+}
+
 func attachedTo(all *btree.BTreeG[attachment], id int64) (keys [][]byte) {
 	all.Ascend(attachment{id: id}, func(a attachment) bool {
 		if a.id != id {

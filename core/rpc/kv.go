@@ -22,6 +22,7 @@ type kvServer struct {
 	puts   sync.Pool // *putRequest
 	ranges sync.Pool // *rangeRequest
 
+	limits  *limits
 	seekers *seekers
 }
 
@@ -65,11 +66,24 @@ func (k *kvServer) servePut(ctx context.Context, decode func(any) error) (any, e
 	err := r.check()
 	var reply any
 	if err == nil {
-		reply, err = k.execute(ctx, machine.Put, r.body)
+		reply, err = k.put(ctx, r)
 	}
 	r.release()
 	k.puts.Put(r)
 	return reply, err
+}
+
+func (k *kvServer) put(ctx context.Context, r *putRequest) (any, error) {
+	if !r.prevKV {
+		return k.execute(ctx, machine.Put, r.body)
+	}
+	a := k.limits.answer(ctx)
+	defer a.close()
+	put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: r.key, PrevKv: true}}
+	if err := a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: put}}}); err != nil {
+		return nil, err
+	}
+	return a.finishWrite(k.execute(ctx, machine.Put, r.body))
 }
 
 func (r *putRequest) check() error {
@@ -122,6 +136,11 @@ func (k *kvServer) readable(ctx context.Context, r *rangeRequest) (*machine.View
 			return nil, toStatus(err)
 		}
 	}
+	return k.permitted(ctx, r)
+}
+
+// permitted returns the newest state, if the caller may read the range in it.
+func (k *kvServer) permitted(ctx context.Context, r *rangeRequest) (*machine.View, error) {
 	state := k.node.View()
 	if state.HasAlarm(pb.AlarmType_CORRUPT) {
 		return nil, rpctypes.ErrGRPCCorrupt
@@ -146,26 +165,38 @@ func (k *kvServer) rangeNow(ctx context.Context, r *rangeRequest) (*encoded, err
 	if err != nil {
 		return nil, err
 	}
-	view := state.KV
+	a := k.limits.answer(ctx)
+	defer a.close()
 	if r.simple() {
-		return k.one(ctx, view, r), nil
+		if rec, ok := state.KV.Get(r.key); ok {
+			return k.recordsReply(&a, state.KV, []mvcc.Record{rec}, false, 1, r.keysOnly)
+		}
+		k.seekers.note(ctx, r.key)
+		return k.recordsReply(&a, state.KV, nil, false, 0, false)
 	}
-	res, err := view.Range(r.options())
+	if keys := keysExamined(state.KV, r.options()); keys > fewKeys {
+		// The view is taken anew so that waiting calls do not keep old ones in memory.
+		if err := a.takeTurn(keys); err != nil {
+			return nil, err
+		}
+		if state, err = k.permitted(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	res, err := state.KV.Range(r.options())
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return k.id.rangeReply(view.Rev(), k.node.Term(), res.KVs, res.More, res.Count, r.keysOnly), nil
+	return k.recordsReply(&a, state.KV, res.KVs, res.More, res.Count, r.keysOnly)
 }
 
-// one answers a look at a single key.
-func (k *kvServer) one(ctx context.Context, view *mvcc.View, r *rangeRequest) *encoded {
-	rec, ok := view.Get(r.key)
-	if !ok {
-		k.seekers.note(ctx, r.key)
-		return k.id.rangeReply(view.Rev(), k.node.Term(), nil, false, 0, false)
+// recordsReply encodes a RangeResponse once there is room for it.
+func (k *kvServer) recordsReply(a *answer, view *mvcc.View, kvs []mvcc.Record, more bool, count int64, keysOnly bool) (*encoded, error) {
+	rev := view.Rev()
+	if err := a.reserve(recordsSize(kvs, keysOnly)); err != nil {
+		return nil, err
 	}
-	kvs := [1]mvcc.Record{rec}
-	return k.id.rangeReply(view.Rev(), k.node.Term(), kvs[:], false, 1, r.keysOnly)
+	return a.finish(k.id.rangeReply(rev, k.node.Term(), kvs, more, count, keysOnly)), nil
 }
 
 func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error) (any, error) {
@@ -176,7 +207,15 @@ func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error)
 	if err := machine.CheckDelete(r); err != nil {
 		return nil, toStatus(err)
 	}
-	return k.executeMessage(ctx, machine.DeleteRange, r)
+	a := k.limits.answer(ctx)
+	defer a.close()
+	if r.PrevKv {
+		op := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}
+		if err := a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{op}}); err != nil {
+			return nil, err
+		}
+	}
+	return a.finishWrite(k.executeMessage(ctx, machine.DeleteRange, r))
 }
 
 // serveTxn takes a txn through the log, unless it only reads: then it is
@@ -190,13 +229,22 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	if err := cmp.Or(in.tooHeavy, machine.CheckTxn(r, in.maxOps)); err != nil {
 		return nil, toStatus(err)
 	}
+	a := k.limits.answer(ctx)
+	defer a.close()
 	if !machine.ReadOnly(r) {
-		return k.executeMessage(ctx, machine.Txn, r)
+		if err := a.prepareWrite(k.node.View(), r); err != nil {
+			return nil, err
+		}
+		return a.finishWrite(k.executeMessage(ctx, machine.Txn, r))
 	}
 	if ranges, serializable := readsOf(r); ranges == 0 || !serializable {
 		if err := k.node.ReadBarrier(ctx); err != nil {
 			return nil, toStatus(err)
 		}
+	}
+	_, err := a.prepareTxn(k.node.View(), r)
+	if err != nil {
+		return nil, err
 	}
 	view := k.node.View()
 	if view.HasAlarm(pb.AlarmType_CORRUPT) {
@@ -215,7 +263,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return k.id.splice(view.KV.Rev(), k.node.Term(), body), nil
+	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil
 }
 
 // readsOf counts the ranges of a txn that only reads, and tells whether all of

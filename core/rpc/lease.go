@@ -18,6 +18,7 @@ import (
 type leaseServer struct {
 	pb.UnimplementedLeaseServer
 	*member
+	limits *limits
 	nextID func() int64
 }
 
@@ -83,6 +84,11 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 		if err != nil {
 			return nil, toStatus(err)
 		}
+		leave, err := l.limits.turn(ctx, int64(view.Leases.CountKeys(r.ID, fewKeys+1)))
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
 		resp.Keys = view.Leases.Keys(r.ID)
 	}
 	resp.Header = l.header()
@@ -92,6 +98,11 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 // LeaseLeases lists what this member has applied, by expiry, as etcd, for who may read
 // the keys of all leases.
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	leave, err := l.limits.turn(ctx, int64(l.node.View().Leases.Len()))
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	header := l.header() // the list may be newer, never older
 	ids, err := l.node.LeasesByExpiry(ctx)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 type maintenanceServer struct {
 	pb.UnimplementedMaintenanceServer
 	*member
+	limits         *limits
 	version        string
 	storageVersion string
 	log            *slog.Logger

@@ -2,6 +2,8 @@ package rpc
 
 import (
 	"cmp"
+	"context"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -10,10 +12,14 @@ import (
 
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // streamedPart is how many bytes of records a message of a streamed range has, or a little more.
 const streamedPart = 256 << 10
+
+// compactedTime is how long a streamed range may go on after its revision has been compacted.
+const compactedTime = time.Minute
 
 // What etcd doesn't stream either: clients fall back to Range on Unimplemented, and on nothing else.
 var (
@@ -23,7 +29,7 @@ var (
 
 // rangeStream is Range in parts, merged by the client. Whatever the length, the server holds one part at a time, and
 // large values not even there. All parts are of one state, however slowly they are read: what that state
-// alone still needs stays in memory meanwhile.
+// alone still needs stays in memory meanwhile, but at most for compactedTime after a compaction.
 func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	r := new(rangeRequest)
 	if err := s.RecvMsg(r); err != nil {
@@ -45,8 +51,8 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
-	out := &rangeParts{stream: s, keysOnly: r.keysOnly}
-	total, err := k.streamRecords(state.KV, r, out)
+	out := &rangeParts{stream: s, node: k.node, rev: state.KV.Rev(), keysOnly: r.keysOnly}
+	total, err := k.streamRecords(s.Context(), state.KV, r, out)
 	if err != nil {
 		return toStatus(err)
 	}
@@ -56,21 +62,28 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 }
 
 // streamRecords sends all but the last part, and counts the keys of the whole range.
-func (k *kvServer) streamRecords(view *mvcc.View, r *rangeRequest, out *rangeParts) (total int64, err error) {
+func (k *kvServer) streamRecords(ctx context.Context, view *mvcc.View, r *rangeRequest, out *rangeParts) (total int64, err error) {
 	o := r.options()
-	if !r.countOnly {
-		var broken error
-		if err := view.RangeEach(o, func(rec mvcc.Record) bool {
-			broken = out.add(rec)
-			return broken == nil
-		}); err != nil || broken != nil {
-			return 0, cmp.Or(err, broken)
-		}
-		if o.Limit <= 0 || out.sent < o.Limit {
-			return out.sent, nil
+	if r.countOnly || o.Limit > 0 {
+		if total, err = k.countKeys(ctx, view, o); err != nil || r.countOnly {
+			return total, err
 		}
 	}
+	var broken error
+	err = view.RangeEach(o, func(rec mvcc.Record) bool {
+		broken = out.add(rec)
+		return broken == nil
+	})
+	return max(total, out.sent), cmp.Or(err, broken)
+}
+
+func (k *kvServer) countKeys(ctx context.Context, view *mvcc.View, o mvcc.RangeOptions) (int64, error) {
 	o.CountOnly = true
+	leave, err := k.limits.turn(ctx, keysExamined(view, o))
+	if err != nil {
+		return 0, err
+	}
+	defer leave()
 	res, err := view.Range(o)
 	return res.Count, err
 }
@@ -78,6 +91,10 @@ func (k *kvServer) streamRecords(view *mvcc.View, r *rangeRequest, out *rangePar
 // rangeParts makes messages of records as they come.
 type rangeParts struct {
 	stream   grpc.ServerStream
+	node     Node
+	rev      int64     // of the view
+	expiry   time.Time // zero until rev is compacted
+	reserved bool
 	keysOnly bool
 	records  []mvcc.Record // of the part under way: stored bytes, not copies
 	size     int           // of the records as fields
@@ -87,6 +104,9 @@ type rangeParts struct {
 func (p *rangeParts) add(r mvcc.Record) error {
 	// A full part goes once there is a next record: the last one belongs to the last message.
 	if p.size >= streamedPart {
+		if p.expired() {
+			return mvcc.ErrCompacted
+		}
 		if err := p.send(nil, nil); err != nil {
 			return err
 		}
@@ -97,7 +117,19 @@ func (p *rangeParts) add(r mvcc.Record) error {
 	p.records = append(p.records, r)
 	p.size += 1 + protowire.SizeBytes(len(r))
 	p.sent++
-	return nil
+	if p.size <= budget.Small || p.reserved {
+		return nil
+	}
+	p.reserved = true
+	// One part in the transport, the next one, and its list of records.
+	return reserveForStream(p.stream.Context(), 3*streamedPart)
+}
+
+func (p *rangeParts) expired() bool {
+	if p.expiry.IsZero() && p.node.View().KV.CompactRev() > p.rev {
+		p.expiry = time.Now().Add(compactedTime)
+	}
+	return !p.expiry.IsZero() && time.Now().After(p.expiry)
 }
 
 // send puts the records between the fields that come before and after them.

@@ -88,10 +88,7 @@ func (id *identity) splice(rev int64, term uint64, body []byte) *encoded {
 
 // rangeReply encodes a RangeResponse from stored records.
 func (id *identity) rangeReply(rev int64, term uint64, kvs []mvcc.Record, more bool, count int64, keysOnly bool) *encoded {
-	size := maxHeader + 2 + 11
-	for _, r := range kvs {
-		size += 1 + protowire.SizeVarint(uint64(len(r))) + len(r)
-	}
+	size := maxHeader + 2 + 11 + recordsSize(kvs, keysOnly)
 	e := new(encoded)
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		return e.one(id.smallRange(e.inline[:0], size, rev, term, kvs, more, count, keysOnly))
@@ -112,6 +109,19 @@ func (id *identity) rangeReply(rev int64, term uint64, kvs []mvcc.Record, more b
 	w.b = wire.AppendBool(w.b, 3, more)
 	w.b = wire.AppendInt(w.b, 4, count)
 	return w.finish(e)
+}
+
+// recordsSize returns an upper bound of the size of records as fields of a reply.
+func recordsSize(kvs []mvcc.Record, keysOnly bool) (size int) {
+	const numbers = 6 + 4*11 // the key's tag and length, two revisions, version and lease
+	for _, r := range kvs {
+		n := len(r)
+		if keysOnly {
+			n = min(n, len(r.Key())+numbers)
+		}
+		size += 1 + protowire.SizeBytes(n)
+	}
+	return size
 }
 
 // areLarge tells whether a reply of n records has none of them copied: a page of Kubernetes' objects is tens of megabytes, and

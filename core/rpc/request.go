@@ -25,6 +25,7 @@ type putRequest struct {
 	valueLen                 int
 	lease                    int64
 	ignoreValue, ignoreLease bool
+	prevKV                   bool
 }
 
 func (r *putRequest) unmarshalWire(data mem.BufferSlice) error {
@@ -81,7 +82,7 @@ func (r *putRequest) decode(body []byte) error {
 			canonical = false
 		}
 	}
-	r.valueLen = len(value)
+	r.valueLen, r.prevKV = len(value), prevKV
 	// Tags, lengths and numbers may be padded: then the whole is longer than it
 	// need be.
 	if !canonical || size != len(body) {

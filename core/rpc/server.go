@@ -25,6 +25,8 @@ import (
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/login"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
 // Config says what a Server serves and within which bounds. Node and Users are
@@ -62,6 +64,8 @@ type Config struct {
 	MaxConcurrentStreams uint32 // per connection, default 65536
 	// Room tells how many more writes the member takes on, out of how many. Nil: any number.
 	Room func() (free, of int)
+	// Budget bounds the memory that calls hold. Default: one of 64 MiB for this server alone.
+	Budget *budget.Budget
 	// ElectionTimeout sets how soon streams that insist on a leader end. Default 1 s.
 	ElectionTimeout time.Duration
 	// WarnAfter is how long a unary call may take before it is logged.
@@ -118,6 +122,9 @@ func (c *Config) defaults() error {
 	if c.Room == nil {
 		c.Room = func() (int, int) { return math.MaxInt, math.MaxInt }
 	}
+	if c.Budget == nil {
+		c.Budget = budget.New(defaultBudget)
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -141,6 +148,7 @@ type Server struct {
 	grpc   *grpc.Server
 	health *health.Server
 	guard  *guard
+	limits *limits
 	intake int64 // how many requests of one connection are read at a time
 
 	seekers seekers
@@ -168,7 +176,8 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 
 	g.entry = newAdmission(cfg.Room, g.methods)
-	s := &Server{grpc: grpc.NewServer(options(cfg, g)...), health: health.NewServer(), guard: g}
+	l := newLimits(cfg, g)
+	s := &Server{grpc: grpc.NewServer(options(cfg, g, l)...), health: health.NewServer(), guard: g, limits: l}
 	s.intake = max(4, intakeBytes/int64(cfg.MaxMessageBytes))
 	s.seekers.key = cfg.Sought
 	if err := s.register(cfg, g); err != nil {
@@ -187,8 +196,9 @@ const (
 	// streamWorkers keep their grown stacks from call to call. Long streams
 	// occupy workers; beyond them grpc starts a goroutine a call.
 	streamWorkers = 1024
-	// writeBuffer is shared (grpc-go does so by default): a connection has one only while it is writing.
-	writeBuffer = 128 << 10
+	// writeBuffer is shared (grpc-go does so by default): a connection has one only while it is writing,
+	// or stalled.
+	writeBuffer = 64 << 10
 	// window is how much of a call may come before anybody reads it: a message that is larger takes a round trip
 	// more. Both windows are static: estimating the bandwidth costs a ping a round trip.
 	window     = 64 << 10
@@ -197,12 +207,14 @@ const (
 	headerList = 64 << 10
 )
 
-func options(cfg Config, g *guard) []grpc.ServerOption {
+func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 	opts := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.InTapHandle(g.entry.tap),
 		grpc.UnaryInterceptor(g.unary),
-		grpc.StreamInterceptor(g.stream),
+		grpc.ChainUnaryInterceptor(l.unary),
+		grpc.StreamInterceptor(l.stream),
+		grpc.ChainStreamInterceptor(l.admitted),
 		grpc.MaxRecvMsgSize(cfg.MaxMessageBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxHeaderListSize(headerList),
@@ -232,15 +244,16 @@ func (s *Server) register(cfg Config, g *guard) error {
 	if w, ok := cfg.Watch.(*WatchServer); ok {
 		w.guard = g
 	}
-	into := receiving{s.grpc}
-	if err := (&kvServer{member: who, seekers: &s.seekers}).register(g, s.grpc); err != nil {
+	limited := limitedRegistrar{s.grpc, s.limits}
+	into := receiving{limited}
+	if err := (&kvServer{member: who, limits: s.limits, seekers: &s.seekers}).register(g, limited); err != nil {
 		return err
 	}
-	(&leaseServer{member: who, nextID: leaseIDs(cfg.Rand)}).register(into)
+	(&leaseServer{member: who, limits: s.limits, nextID: leaseIDs(cfg.Rand)}).register(into)
 	pb.RegisterWatchServer(into, cfg.Watch)
 	pb.RegisterClusterServer(into, &clusterServer{member: who})
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{
-		member: who, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
+		member: who, limits: s.limits, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
 	})
 	pb.RegisterAuthServer(into, &authServer{member: who, users: cfg.Users, passwords: cfg.Passwords, log: cfg.Logger, remote: g.carrier.remote})
 	healthpb.RegisterHealthServer(into, s.health)
@@ -272,7 +285,7 @@ func leaseIDs(r io.Reader) func() int64 {
 
 // Serve answers on lis until Stop. It may be called for several listeners.
 func (s *Server) Serve(lis net.Listener) error {
-	if err := s.grpc.Serve(clients{lis, s.intake}); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+	if err := s.grpc.Serve(grpcbudget.Listener{Listener: clients{lis, s.intake}}); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return err
 	}
 	return nil

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"crypto/sha256"
+	"math"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,7 +14,12 @@ import (
 
 // Hash is over everything the members hold in common; equal on all of them at
 // the same applied index.
-func (m *maintenanceServer) Hash(context.Context, *pb.HashRequest) (*pb.HashResponse, error) {
+func (m *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
+	leave, err := m.turnForAll(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	v := m.node.View()
 	h, err := snapshot.HashState(v)
 	if err != nil {
@@ -24,7 +30,12 @@ func (m *maintenanceServer) Hash(context.Context, *pb.HashRequest) (*pb.HashResp
 
 // HashKV is equal on all members at a revision, whatever each has physically
 // compacted.
-func (m *maintenanceServer) HashKV(_ context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
+func (m *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
+	leave, err := m.turnForAll(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	v := m.node.View().KV
 	h, compactRev, rev, err := v.HashKV(r.Revision)
 	if err != nil {
@@ -33,6 +44,11 @@ func (m *maintenanceServer) HashKV(_ context.Context, r *pb.HashKVRequest) (*pb.
 	return &pb.HashKVResponse{
 		Header: m.id.header(v.Rev(), m.node.Term()), Hash: h, CompactRevision: compactRev, HashRevision: rev,
 	}, nil
+}
+
+// turnForAll waits for a turn to read the whole store.
+func (m *maintenanceServer) turnForAll(ctx context.Context) (leave func(), err error) {
+	return m.limits.turn(ctx, math.MaxInt64)
 }
 
 // MoveLeader is for the leader alone, as in etcd: its clients look it up.
@@ -46,6 +62,9 @@ func (m *maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequ
 // snapshotChunk is how much of a snapshot a message carries, as in etcd.
 const snapshotChunk = 32 << 10
 
+// snapshotBuffers is charged for the pages and messages of a snapshot that is being sent.
+const snapshotBuffers = 2 << 20
+
 // Snapshot streams the state as of now: a database as etcd's, then its SHA-256
 // in a message of its own.
 func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
@@ -56,8 +75,16 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreami
 		// What one member has left may be all that there is.
 		m.log.Warn("no quorum answers: the snapshot holds what this member had when it was started", "error", err)
 	}
+	leave, err := m.turnForAll(s.Context())
+	if err != nil {
+		return err
+	}
+	if sender := senderOf(s.Context()); sender != nil {
+		sender.ReserveNow(snapshotBuffers)
+	}
 	began, v := time.Now(), m.node.View()
 	plan, err := snapshot.Plan(v)
+	leave()
 	if err != nil {
 		return toStatus(err)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -100,6 +101,7 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 	if p, ok := peer.FromContext(ctx); ok {
 		st.Client = p.Addr.String()
 	}
+	pace := newWatchPacer(ctx, st)
 	progress := &progressTimer{tick: st.Tick, interval: s.cfg.ProgressInterval}
 	defer progress.stop()
 
@@ -112,7 +114,7 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 		}
 	}()
 	for {
-		r, err := st.Next(ctx)
+		r, err := pace.next(ctx)
 		if err == nil && s.cfg.View().Auth != seen {
 			var revoked []int64
 			err = s.checked(ctx, st, checks, func(now *machine.View) { seen, revoked, checks.revoked = now.Auth, checks.revoked, nil })
@@ -236,6 +238,9 @@ func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine
 		ID: r.GetWatchId(), Key: key, End: r.GetRangeEnd(), StartRev: r.GetStartRevision(),
 		PrevKV: r.GetPrevKv(), Progress: r.GetProgressNotify(), Fragment: r.GetFragment(),
 	}
+	if s.guard != nil {
+		req.Owner = budget.Account(s.guard.client(ctx))
+	}
 	for _, f := range r.GetFilters() {
 		switch f {
 		case pb.WatchCreateRequest_NOPUT:
@@ -302,6 +307,7 @@ func (m *watchReply) size() int {
 type watchMessage struct {
 	bufs   mem.BufferSlice
 	parts  [2]mem.Buffer
+	shared int // bytes that other watchers account for
 	fields [72]byte
 }
 
@@ -335,6 +341,7 @@ func (m *watchReply) encode() *watchMessage {
 			b = b[len(b):]
 		}
 		out.bufs = append(out.bufs, mem.SliceBuffer(e.Wire))
+		out.shared += e.Shared()
 	}
 	if len(b) > 0 {
 		out.bufs = append(out.bufs, mem.SliceBuffer(b))

@@ -272,6 +272,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) rpc.Config {
 		Traces:    traces,
 		Node:      s.node,
 		Journal:   &s.insight.Journal,
+		Budget:    s.budget,
 		Door:      s.door,
 		Users:     s.users,
 		ClusterID: s.node.ClusterID(), MemberID: s.node.ID(),

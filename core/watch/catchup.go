@@ -2,6 +2,7 @@ package watch
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"math"
 	"slices"
@@ -41,11 +42,14 @@ func (s *Stream) takeOverLocked() {
 // revision, and lets them join the index if that brought them up to the hub. The
 // package comment says why no event is lost or repeated on the way. One scan
 // serves them all and begins with the oldest: the others come in on the way.
-func (s *Stream) catchUp(room int) error {
+func (s *Stream) catchUp(ctx context.Context, room int) error {
 	if len(s.lagging) == 0 {
 		return nil
 	}
 	target := s.hub.Rev() // before the view: see the hand-over
+	if err := s.reserve(ctx, target, room); err != nil {
+		return err
+	}
 	view := s.hub.view()
 	if view.Rev() < target {
 		panic(fmt.Sprintf("watch: the view is at revision %d, the hub at %d: publish before Notify or Reset", view.Rev(), target))
@@ -68,10 +72,7 @@ func (s *Stream) catchUp(room int) error {
 		if to, err = s.readHistory(view, from, target, room); err != nil {
 			return fmt.Errorf("watch: history of revisions %d to %d: %w", from, target, err)
 		}
-		s.queueHistory(to)
-		for _, w := range s.lagging {
-			w.next = max(w.next, to+1)
-		}
+		to = s.queueHistory(to)
 	}
 	if simbug.On(simbug.JoinGap) {
 		to = target
@@ -112,7 +113,7 @@ func (s *Stream) cancelCompacted(compactRev int64) {
 // readHistory collects events from revision from on and returns the revision up
 // to which it got, target at most. It stops between revisions.
 func (s *Stream) readHistory(view *mvcc.View, from, target int64, room int) (to int64, err error) {
-	scanned, cost, rev := 0, 0, from
+	scanned, cost, gathered, rev := 0, 0, 0, from
 	to = target
 	err = view.Events(from, target, func(ev mvcc.Event) bool {
 		if ev.Rev != rev {
@@ -126,29 +127,58 @@ func (s *Stream) readHistory(view *mvcc.View, from, target int64, room int) (to 
 		s.event = ev
 		s.encoder = encoder{ev: &s.event}
 		s.catching.visit(ev.KV.Key(), func(w *watcher) {
-			if !w.wants(&s.event) {
+			if w.overflow != 0 || !w.wants(&s.event) {
 				return
 			}
+			gathered++
 			before := w.cost
 			if w.collect(&s.encoder, math.MaxInt) {
 				s.touched = append(s.touched, w)
 			}
 			cost += w.cost - before
 		})
+		if gathered > maxGathered {
+			s.postponeHalf(rev)
+			gathered = maxGathered / 2
+		}
 		return true
 	})
 	s.event, s.encoder = mvcc.Event{}, encoder{} // they refer to the view's memory
 	return to, err
 }
 
-// queueHistory queues what was collected. The last response of each watcher
-// says that it has been served up to revision to.
-func (s *Stream) queueHistory(to int64) {
+// postponeHalf leaves revision rev and later ones to another batch for half of the watchers that
+// are collecting. A revision cannot be split, but its watchers can.
+func (s *Stream) postponeHalf(rev int64) {
+	keep := false
+	for _, w := range s.touched {
+		if w.overflow != 0 {
+			continue
+		}
+		if keep = !keep; !keep {
+			w.overflow = rev
+			earlier, _ := w.take()
+			w.gather, w.overflow = append([]*Encoded(nil), earlier...), rev
+		}
+	}
+}
+
+// queueHistory queues what was collected up to revision upTo, and returns the revision up to which
+// all watchers have been served. The last response of each watcher says how far it has been served.
+func (s *Stream) queueHistory(upTo int64) (all int64) {
+	for _, w := range s.lagging {
+		w.next = max(w.next, upTo+1)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	queued := 0
+	queued, all := 0, upTo
 	for _, w := range s.touched {
-		evs, _ := w.take()
+		evs, postponed := w.take()
+		to := upTo
+		if postponed != 0 {
+			w.next, to = postponed, postponed-1
+			all = min(all, to)
+		}
 		if w.gone || s.mu.closed {
 			continue
 		}
@@ -174,6 +204,7 @@ func (s *Stream) queueHistory(to int64) {
 	s.touched = s.touched[:0]
 	s.hub.pending.Add(int64(queued))
 	s.hub.events.Add(uint64(queued))
+	return all
 }
 
 // join moves the watchers behind, all of them served up to revision target, into

@@ -51,6 +51,7 @@
 //   - Registration and progress use the hub's revision, never the view's, which runs ahead of what was notified.
 //   - A stream holds at most its budget of undelivered events, however slow its reader, plus one revision where a
 //     single revision is larger than the budget's history share. Control responses are bounded by Admit.
+//   - Paused streams share one small budget, and history is read only after Stream.Memory has room for it (memory.go).
 //
 // # Refused
 //

@@ -16,7 +16,8 @@ type Encoded struct {
 	Rev  int64
 	Wire []byte // field 11 (events) of etcdserverpb.WatchResponse: tag, length, mvccpb.Event
 
-	self [1]*Encoded
+	self     [1]*Encoded
+	watchers int // that collected it; final before it is queued
 }
 
 // Tags of WatchResponse.events and of mvccpb.Event's fields.
@@ -32,6 +33,9 @@ const (
 // alone is the event as a slice of one, which is what most responses hold. Its
 // capacity is one as well, so that appending to it copies.
 func (e *Encoded) alone() []*Encoded { return e.self[:] }
+
+// Shared returns the part of Wire that the event's other watchers account for.
+func (e *Encoded) Shared() int { return len(e.Wire) - len(e.Wire)/max(1, e.watchers) }
 
 // eventOverhead is charged per queued event on top of its bytes: the Encoded
 // itself, the pointer to it and its share of a queue entry.

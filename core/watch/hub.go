@@ -39,7 +39,8 @@ type Config struct {
 	// at least 4 KiB.
 	StreamBudget int
 
-	// MaxWatchers bounds the watchers of the whole hub. 0: 1,048,576.
+	// MaxWatchers bounds the watchers of the whole hub. 0: 1,048,576. Owners with few watchers may
+	// exceed it by an eighth, so that one owner cannot lock out the others.
 	MaxWatchers int
 }
 
@@ -70,6 +71,7 @@ type Hub struct {
 		watchers int                             // synced and behind
 		keyBytes int                             // of their keys and range ends
 		own      struct{ streams, watchers int } // those that Stats leaves out
+		owners   map[string]*owner
 		closed   bool
 		touched  []*watcher // scratch of Notify
 		encoder  encoder    // likewise
@@ -79,6 +81,7 @@ type Hub struct {
 	events    atomic.Uint64
 	demotions atomic.Uint64
 	behind    atomic.Int64
+	paused    atomic.Int64 // cost of the live entries of paused streams
 }
 
 // NewHub makes the hub of a store at revision rev. view returns the store's
@@ -132,7 +135,14 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 		ev := &events[i]
 		h.mu.encoder = encoder{ev: ev}
 		h.mu.synced.visit(ev.KV.Key(), func(w *watcher) {
-			if w.wants(ev) && w.collect(&h.mu.encoder, h.liveBudget) {
+			if !w.wants(ev) {
+				return
+			}
+			limit := h.liveBudget
+			if w.stream.gathered++; w.stream.gathered > maxGathered {
+				limit = 0
+			}
+			if w.collect(&h.mu.encoder, limit) {
 				touched = append(touched, w)
 			}
 		})
@@ -156,6 +166,7 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	evs, overflow := w.take()
 	s := w.stream
+	s.gathered = 0
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
@@ -163,14 +174,18 @@ func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	}
 	for len(evs) > 0 {
 		n, cost := revision(evs)
-		if s.mu.live+cost > h.liveBudget {
+		if s.mu.live+cost > h.liveBudget || s.mu.paused && h.overPaused(s.mu.live, cost) {
 			overflow = evs[0].Rev
 			if simbug.On(simbug.OverflowGap) {
 				overflow++
 			}
 			break
 		}
+		before := s.mu.live
 		s.queueLiveLocked(w, evs[:n:n], cost)
+		if s.mu.paused {
+			h.paused.Add(int64(s.mu.live - before))
+		}
 		queued += n
 		evs = evs[n:]
 	}

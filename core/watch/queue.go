@@ -61,6 +61,15 @@ func (q *queue) pop() entry {
 	return e
 }
 
+// last returns the newest entry, or nil.
+func (q *queue) last() *entry { return q.at(q.head + uint64(q.n)) }
+
+// dropLast removes the newest entry. Its number is used again.
+func (q *queue) dropLast() {
+	*q.last() = entry{}
+	q.n--
+}
+
 // at returns the entry of that number, nil if it has left the queue.
 func (q *queue) at(number uint64) *entry {
 	if number <= q.head {

@@ -20,10 +20,15 @@ import (
 type Stream struct {
 	// Client names who is at the other end, for Hub.Owed. It is set before the first Watch.
 	Client string
+	// Memory, if not nil, accounts for the history that the stream reads. It is set before the
+	// first Next.
+	Memory Memory
 
 	hub  *Hub
 	slot int  // place in Hub.mu.streams, guarded by Hub.mu
 	own  bool // see LeaveOut, guarded by Hub.mu
+
+	gathered int // events that Notify has collected for all watchers, guarded by Hub.mu
 
 	wake chan struct{} // capacity 1: there may be something to pull
 	room chan struct{} // capacity 1: controls fell below maxControls
@@ -47,6 +52,7 @@ type Stream struct {
 		compacted []int64 // the last ids canceled by compaction, at most maxCompacted
 
 		waiting bool // the puller waits on wake
+		paused  bool // see Pause
 	}
 
 	// Owned by the goroutine that calls Next.
@@ -55,6 +61,7 @@ type Stream struct {
 	touched  []*watcher // scratch of a history batch
 	event    mvcc.Event // likewise
 	encoder  encoder    // likewise
+	reserved bool       // Memory holds a reservation
 }
 
 // maxControls is how many created, canceled and progress responses may wait
@@ -115,7 +122,7 @@ func (s *Stream) Watch(r Request) {
 	case r.ID != 0 && s.takenLocked(r.ID):
 		s.refuseLocked(ErrDuplicateID)
 		return
-	case h.mu.watchers >= h.maxWatchers, h.mu.keyBytes+len(r.Key)+len(r.End) > h.maxWatchers*bytesAWatcher:
+	case !h.admitsLocked(r.Owner, len(r.Key)+len(r.End)):
 		s.refuseLocked(ErrTooManyWatchers)
 		return
 	}
@@ -133,6 +140,7 @@ func (s *Stream) Watch(r Request) {
 		h.mu.own.watchers++
 	}
 	h.mu.keyBytes += w.keyBytes
+	w.owner = h.addOwnedLocked(r.Owner, w.keyBytes)
 	s.controlLocked(nil, Response{WatchID: w.id, Rev: rev, Created: true})
 	if r.StartRev == 0 || r.StartRev > rev {
 		w.next = max(r.StartRev, rev+1)
@@ -227,6 +235,7 @@ func (s *Stream) removeLocked(w *watcher) {
 		h.mu.own.watchers--
 	}
 	h.mu.keyBytes -= w.keyBytes
+	h.removeOwnedLocked(w.owner, w.keyBytes)
 	w.gone = true
 	if simbug.On(simbug.AfterCancel) && w.synced {
 		return
@@ -409,11 +418,11 @@ func (s *Stream) poll(ctx context.Context, wait bool) (Response, bool, error) {
 		}
 		// One batch of history at a time, beside what the synced watchers are
 		// owed: neither kind can keep the other waiting.
-		if (s.mu.behind > 0 || len(s.mu.dropped) > 0) && s.mu.history < s.hub.catchBudget/2 {
+		if (s.mu.behind > 0 || len(s.mu.dropped) > 0) && s.wantsHistoryLocked() {
 			room := s.hub.catchBudget - s.mu.history
 			s.takeOverLocked()
 			s.mu.Unlock()
-			if err := s.catchUp(room); err != nil {
+			if err := s.catchUp(ctx, room); err != nil {
 				return Response{}, false, err
 			}
 			s.mu.Lock()
@@ -422,6 +431,9 @@ func (s *Stream) poll(ctx context.Context, wait bool) (Response, bool, error) {
 		more := s.mu.behind > 0
 		s.mu.waiting = wait && !ok && !more
 		s.mu.Unlock()
+		if !ok {
+			s.Sent()
+		}
 		if ok || !more {
 			return r, ok, nil
 		}

@@ -12,6 +12,9 @@ type Request struct {
 	End      []byte // empty: Key alone; "\x00": everything from Key on; else [Key, End)
 	StartRev int64  // 0: from the revision after the hub's present one
 
+	// Owner is the account that the watcher counts for; see Config.MaxWatchers. It may be empty.
+	Owner string
+
 	PrevKV   bool // events carry the pair they replaced, where it isn't compacted
 	Progress bool // periodic progress notifications (Stream.Tick)
 	Fragment bool // the client puts split responses together again
@@ -41,6 +44,7 @@ const InvalidID = -1
 // the stream while it is behind. It changes hands under Stream.mu.
 type watcher struct {
 	stream   *Stream
+	owner    *owner // may be nil
 	id       int64
 	keys     interval.Range
 	keyBytes int // that it was asked for with
@@ -92,6 +96,7 @@ func (w *watcher) collect(c *encoder, limit int) (first bool) {
 		w.overflow = e.Rev
 		return first
 	}
+	e.watchers++
 	if first {
 		w.gather = e.alone()
 	} else {

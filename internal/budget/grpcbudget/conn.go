@@ -38,6 +38,7 @@ func Wrap(c net.Conn) net.Conn {
 type conn struct {
 	net.Conn
 	writes     atomic.Uint64 // incremented before and after each write, so odd during one
+	reads      atomic.Uint64 // incremented for each frame that the server begins to read
 	unread     atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
 	resetting  atomic.Bool   // resets is not empty
 	wasReset   atomic.Bool   // a read may have been interrupted
@@ -125,6 +126,7 @@ func (c *conn) takeResets() {
 	defer c.mu.Unlock()
 	c.injected, c.resets = append(c.injected, c.resets...), nil
 	c.resetting.Store(false)
+	c.reads.Add(1)
 }
 
 // reset makes the server drop the queued data of a stream and send RST_STREAM. It feeds the server
@@ -149,10 +151,10 @@ func (c *conn) abort(stream uint32, done func()) {
 		_ = c.Close()
 		return
 	}
+	writes, reads := c.writes.Load(), c.reads.Load()
 	c.reset(stream)
-	writes, reads := c.writes.Load(), c.frames.count.Load()
 	time.AfterFunc(resetTime, func() {
-		if writes%2 == 1 && c.writes.Load() == writes || c.resetting.Load() && c.frames.count.Load() == reads {
+		if writes%2 == 1 && c.writes.Load() == writes || c.reads.Load() == reads {
 			_ = c.Close()
 		}
 		done()
@@ -215,10 +217,9 @@ func (c *conn) received(stream uint32) {
 // frames follows the frame boundaries in the bytes that a client sends.
 type frames struct {
 	header   [9]byte
-	filled   int           // bytes of header
-	payload  int           // bytes left of the current frame
-	inHeader bool          // a CONTINUATION frame must follow
-	count    atomic.Uint64 // frames begun
+	filled   int  // bytes of header
+	payload  int  // bytes left of the current frame
+	inHeader bool // a CONTINUATION frame must follow
 }
 
 func (f *frames) atBoundary() bool { return f.filled == 0 && f.payload == 0 && !f.inHeader }
@@ -243,7 +244,7 @@ func (f *frames) advance(p []byte, c *conn) {
 			return
 		}
 		f.filled, f.payload = 0, int(binary.BigEndian.Uint32(f.header[:])>>8)
-		f.count.Add(1)
+		c.reads.Add(1)
 		switch http2.FrameType(f.header[3]) {
 		case http2.FrameHeaders, http2.FrameContinuation:
 			f.inHeader = !http2.Flags(f.header[4]).Has(http2.FlagHeadersEndHeaders)

@@ -21,6 +21,8 @@ const (
 	queueCost = 24 << 10
 	// progressStep is the unit in which progress within a message is observed.
 	progressStep = 64 << 10
+	// sharedTime is how long a client may make no progress before it pays for shared bytes in full.
+	sharedTime = 5 * time.Second
 )
 
 // Sender accounts for the messages of one call. It is safe for concurrent use.
@@ -37,7 +39,8 @@ type Sender struct {
 	conn     *conn        // set with hold; may be nil
 	reserved int
 	queued   int // bytes of the large messages in the transport
-	charged  int // the greater of the two
+	shared   int // the part of queued that other streams pay for
+	charged  int // the greater of reserved and queued, less shared
 	batch    int // cost of the messages since the last marker
 	cost     int // of the marked messages in the transport
 	progress time.Time
@@ -80,13 +83,20 @@ func (s *Sender) Reserve(ctx context.Context, n int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.register()
-	if s.charged == 0 {
-		s.progress = time.Now()
-	}
 	s.reserved += n
 	s.charged += n
 	s.settle()
 	return nil
+}
+
+// ReserveNow is Reserve without the wait, for a caller that a budget.Gate has admitted.
+func (s *Sender) ReserveNow(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open()
+	s.register()
+	s.reserved += n
+	s.settle()
 }
 
 // Reserved reports whether there is a reservation.
@@ -143,11 +153,17 @@ func (s *Sender) Wait(ctx context.Context) error {
 // Track takes over a message and returns the buffers that the codec must hand to grpc. A message
 // larger than budget.Small is charged, without waiting, until they are freed.
 func (s *Sender) Track(message mem.BufferSlice) mem.BufferSlice {
-	size := message.Len()
-	return s.track(message, size, size > budget.Small)
+	return s.TrackShared(message, 0)
 }
 
-func (s *Sender) track(message mem.BufferSlice, size int, charge bool) mem.BufferSlice {
+// TrackShared is Track for a message of which other streams pay for shared bytes, because they send
+// the same memory. A client that stalls is soon charged for these too.
+func (s *Sender) TrackShared(message mem.BufferSlice, shared int) mem.BufferSlice {
+	size := message.Len()
+	return s.track(message, size, min(shared, size-1), size > budget.Small)
+}
+
+func (s *Sender) track(message mem.BufferSlice, size, shared int, charge bool) mem.BufferSlice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.batch += size + messageOverhead; s.batch < batchCost && !charge {
@@ -155,12 +171,12 @@ func (s *Sender) track(message mem.BufferSlice, size int, charge bool) mem.Buffe
 	}
 	cost, bytes := s.batch, 0
 	if charge {
-		bytes = size
+		bytes, s.shared = size, shared
 		s.open()
 		s.register()
 		message = withSteps(message, size, s.stepped)
 	}
-	if s.cost == 0 || charge && s.charged == 0 {
+	if s.cost == 0 {
 		s.progress = time.Now()
 		s.hold.Progress()
 	}
@@ -173,6 +189,9 @@ func (s *Sender) freed(cost, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cost, s.queued = s.cost-cost, s.queued-bytes
+	if bytes > 0 {
+		s.shared = 0
+	}
 	s.advance()
 	s.settle()
 	if s.written != nil && s.cost < queueCost {
@@ -203,7 +222,11 @@ func (s *Sender) open() *budget.Hold {
 
 // register arranges for the bytes that are about to be charged to be released with the connection.
 func (s *Sender) register() {
-	if s.charged == 0 && s.conn != nil && !s.conn.add(s) {
+	if s.charged > 0 {
+		return
+	}
+	s.progress = time.Now()
+	if s.conn != nil && !s.conn.add(s) {
 		s.dropped = true
 		s.hold.Close()
 	}
@@ -211,7 +234,7 @@ func (s *Sender) register() {
 
 // settle brings the hold and the deadline in line with the counts.
 func (s *Sender) settle() {
-	want := max(s.reserved, s.queued)
+	want := max(s.reserved, s.queued-s.shared)
 	if s.dropped || want == 0 && s.charged == 0 {
 		return
 	}
@@ -231,7 +254,7 @@ func (s *Sender) settle() {
 			s.conn.remove(s)
 		}
 	case s.deadline == nil && s.cost > 0:
-		s.deadline = time.AfterFunc(budget.StallTime, s.checkDeadline)
+		s.deadline = time.AfterFunc(sharedTime, s.checkDeadline)
 	}
 }
 
@@ -244,15 +267,20 @@ func (s *Sender) stopDeadline() {
 
 func (s *Sender) checkDeadline() {
 	s.mu.Lock()
-	left := budget.StallTime
-	if s.deadline != nil && s.cost > 0 && !s.patient {
-		left -= time.Since(s.progress)
+	var idle time.Duration
+	if s.deadline != nil && s.cost > 0 {
+		idle = time.Since(s.progress)
 	}
-	if s.deadline != nil && left > 0 {
-		s.deadline.Reset(left)
+	if idle >= sharedTime {
+		s.shared = 0
+		s.settle()
+	}
+	expired := idle >= budget.StallTime && !s.patient
+	if s.deadline != nil && !expired {
+		s.deadline.Reset(sharedTime)
 	}
 	s.mu.Unlock()
-	if left <= 0 {
+	if expired {
 		s.abort()
 	}
 }
@@ -296,5 +324,5 @@ func TrackReply(ctx context.Context, b *budget.Budget, account func() string, re
 		c.unread.Add(-int64(size))
 	}
 	DisableCompression(ctx)
-	return NewSender(ctx, b, account).track(reply, size, true)
+	return NewSender(ctx, b, account).track(reply, size, 0, true)
 }

@@ -1,0 +1,115 @@
+package rpc
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+)
+
+// answer is the turn and the room that a unary call has for its reply. A small reply needs neither,
+// and allocates nothing here.
+type answer struct {
+	limits *limits
+	ctx    context.Context
+	leave  func()             // nil without a turn
+	sender *grpcbudget.Sender // nil without a reservation
+}
+
+// answer returns an empty answer, which the caller must close.
+func (l *limits) answer(ctx context.Context) answer { return answer{limits: l, ctx: ctx} }
+
+// takeTurn waits until the call may examine so many keys.
+func (a *answer) takeTurn(keys int64) (err error) {
+	if keys > fewKeys {
+		a.leave, err = a.limits.turn(a.ctx, keys)
+	}
+	return err
+}
+
+func (a *answer) endTurn() {
+	if a.leave != nil {
+		a.leave()
+		a.leave = nil
+	}
+}
+
+func (a *answer) account() func() string {
+	l, ctx := a.limits, a.ctx
+	return func() string { return l.account(ctx) }
+}
+
+// reserve waits for room for a reply of size bytes.
+func (a *answer) reserve(size int) error {
+	if size <= budget.Small || a.limits.exempt(a.ctx) {
+		return nil
+	}
+	a.sender = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
+	if a.leave != nil { // the gate has waited for room
+		a.sender.ReserveNow(size)
+		return nil
+	}
+	return budgetStatus(a.sender.Reserve(a.ctx, size))
+}
+
+// prepareTxn takes a turn and reserves room for a txn as needed, and returns the expected size of
+// its reply.
+func (a *answer) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err error) {
+	if view.Auth.Enabled {
+		if p, err := permit(a.ctx, view); err != nil || p.Txn(r) != nil {
+			return 0, nil //nolint:nilerr // executing the txn reports it
+		}
+	}
+	if keys := txnKeysExamined(view.KV, r); keys > fewKeys {
+		if err := a.takeTurn(keys); err != nil {
+			return 0, err
+		}
+		view = a.limits.guard.node.View()
+	}
+	size = txnReplySize(view, r)
+	return size, a.reserve(size)
+}
+
+// slowWrite is the number of examined keys from which a write keeps its turn until it is applied,
+// because all other writes wait behind it.
+const slowWrite = 100_000
+
+// prepareWrite is prepareTxn for a txn that goes through the log. It must come before the proposal:
+// afterwards the reply exists and cannot be refused.
+func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) error {
+	_, err := a.prepareTxn(view, r)
+	if a.leave != nil && txnKeysExamined(a.limits.guard.node.View().KV, r) < slowWrite {
+		a.endTurn()
+	}
+	return err
+}
+
+// finish keeps a reply charged until the transport has written it.
+func (a *answer) finish(e *encoded) *encoded {
+	switch {
+	case a.sender != nil:
+		grpcbudget.DisableCompression(a.ctx)
+		e.bufs = a.sender.Track(e.bufs)
+	case e.bufs.Len() > grpcbudget.Tiny && !a.limits.exempt(a.ctx):
+		e.bufs = grpcbudget.TrackReply(a.ctx, a.limits.budget, a.account(), e.bufs)
+	}
+	return e
+}
+
+// finishWrite is finish for the result of member.execute.
+func (a *answer) finishWrite(reply any, err error) (any, error) {
+	if e, ok := reply.(*encoded); ok {
+		a.finish(e)
+	}
+	return reply, err
+}
+
+func (a *answer) close() {
+	if a.sender != nil {
+		a.sender.Close()
+	}
+	a.endTurn()
+}

@@ -1,0 +1,182 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+)
+
+const (
+	defaultBudget = 64 << 20
+	// fewKeys is how many keys a call may examine without a turn.
+	fewKeys = 1024
+)
+
+// limits applies the member's budget to calls. The program's own calls are exempt; those that it
+// makes for a client count for that client.
+type limits struct {
+	guard    *guard
+	budget   *budget.Budget
+	scans    *budget.Gate
+	receiver grpcbudget.Receiver
+	waiting  atomic.Int64 // bytes of stream messages that exist and wait for room
+}
+
+func newLimits(cfg Config, g *guard) *limits {
+	l := &limits{guard: g, budget: cfg.Budget, scans: cfg.Budget.NewGate()}
+	l.receiver = grpcbudget.Receiver{
+		Budget: cfg.Budget, Codec: newCodec(), MaxBytes: cfg.MaxMessageBytes,
+		Account: l.accountOfRequest, Exhausted: rpctypes.ErrGRPCRequestTooManyRequests,
+	}
+	return l
+}
+
+// exempt reports whether the program makes a call for itself.
+func (l *limits) exempt(ctx context.Context) bool {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return true
+	}
+	if _, inside := p.Addr.(door.Part); !inside {
+		return false
+	}
+	c := l.guard.carrier
+	return len(metadata.ValueFromIncomingContext(ctx, c.from)) == 0 && len(metadata.ValueFromIncomingContext(ctx, c.via)) == 0
+}
+
+// account returns the account of a call that the guard has admitted.
+func (l *limits) account(ctx context.Context) string { return budget.Account(l.guard.client(ctx)) }
+
+// accountOfRequest is account for a call that the guard may not have seen yet.
+func (l *limits) accountOfRequest(ctx context.Context) string {
+	if entered, err := l.guard.enterFor(ctx, door.Keys); err == nil {
+		ctx = entered
+	}
+	return l.account(ctx)
+}
+
+// budgetStatus converts an error of a wait for the budget. Clients retry etcd's "too many requests".
+func budgetStatus(err error) error {
+	if errors.Is(err, budget.ErrExhausted) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return toStatus(err)
+}
+
+// turn waits until the call may examine so many keys.
+func (l *limits) turn(ctx context.Context, keys int64) (leave func(), err error) {
+	if keys <= fewKeys || l.exempt(ctx) || ctx.Value(reservedKey{}) != nil {
+		return func() {}, nil
+	}
+	leave, err = l.scans.Enter(ctx, l.account(ctx))
+	return leave, budgetStatus(err)
+}
+
+// limitedRegistrar makes unary calls read their requests within the budget.
+type limitedRegistrar struct {
+	grpc.ServiceRegistrar
+	limits *limits
+}
+
+func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	own := *desc
+	own.Methods = slices.Clone(own.Methods)
+	for i, m := range own.Methods {
+		row := r.limits.guard.methods["/"+own.ServiceName+"/"+m.MethodName]
+		own.Methods[i].Handler = r.limits.receiving(m.Handler, row != nil && row.Access == door.Mounted)
+	}
+	r.ServiceRegistrar.RegisterService(&own, impl)
+}
+
+// receiving keeps a large request charged until its handler returns. A mounted call, which may wait
+// for ever and makes calls that are charged themselves, pays only while its request is read.
+func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
+	return func(srv any, ctx context.Context, decode func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
+		if l.exempt(ctx) {
+			return serve(srv, ctx, decode, in)
+		}
+		var hold *budget.Hold
+		defer func() { hold.Close() }()
+		return serve(srv, ctx, func(m any) (err error) {
+			if hold, err = l.receiver.Receive(ctx, m, true); mounted {
+				hold.Close()
+			}
+			return err
+		}, in)
+	}
+}
+
+// unary charges the replies of generated services. Their size is known only afterwards, so a large
+// list is dropped while it waits for room, and then made again.
+func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	reply, err := handler(ctx, req)
+	size := int(messageSize(reply))
+	if err != nil || size <= grpcbudget.Tiny {
+		return reply, err
+	}
+	a := l.answer(ctx)
+	defer a.close()
+	if size > budget.Small && repeatable(info.FullMethod) && l.full() {
+		if err := a.reserve(size); err != nil {
+			return nil, err
+		}
+		if reply, err = handler(context.WithValue(ctx, reservedKey{}, true), req); err != nil {
+			return nil, err
+		}
+	}
+	bufs, err := marshal(reply)
+	if err != nil {
+		return nil, err
+	}
+	return a.finish(&encoded{bufs: bufs}), nil
+}
+
+// reservedKey marks a call that holds a reservation, and so must not wait for room again.
+type reservedKey struct{}
+
+func (l *limits) full() bool {
+	s := l.budget.Stats()
+	return s.Used >= s.Limit
+}
+
+// repeatable reports whether a method that may have a large reply changes nothing.
+func repeatable(full string) bool {
+	switch full {
+	case pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Cluster_MemberList_FullMethodName,
+		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName, pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
+		"/v3electionpb.Election/Leader", "/" + quotaService + "/QuotaList":
+		return true
+	}
+	return false
+}
+
+// marshal encodes a message like the codec, but not into a pooled buffer, which may be thirty times
+// as large.
+func marshal(message any) (bufs mem.BufferSlice, err error) {
+	if m, ok := message.(proto.Message); ok {
+		var b []byte
+		b, err = proto.Marshal(m)
+		bufs = mem.BufferSlice{mem.SliceBuffer(b)}
+	} else {
+		bufs, err = newCodec().Marshal(message)
+	}
+	if err != nil {
+		return nil, status.Errorf(codes.Internal, "grpc: error while marshaling: %v", err)
+	}
+	return bufs, nil
+}

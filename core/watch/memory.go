@@ -1,0 +1,152 @@
+package watch
+
+import (
+	"context"
+	"math"
+
+	"github.com/musterhq/muster/core/mvcc"
+)
+
+const (
+	// pausedBudget is the cost of the live events that all paused streams together may queue.
+	pausedBudget = 16 << 20
+	// pausedAllowance is what each of them may queue regardless.
+	pausedAllowance = 16 << 10
+	// freeHistory is the size up to which a batch of history needs no reservation.
+	freeHistory = 32 << 10
+	// maxGathered bounds the events that the watchers of one stream collect at a time, counted
+	// once for each watcher.
+	maxGathered = 128 << 10
+	// referenceSize is the memory that an event takes in the slice of one watcher.
+	referenceSize = 16
+)
+
+// Memory accounts for the batches of history that a stream reads. Its methods are called by the
+// goroutine that calls Next, without locks held.
+type Memory interface {
+	// Reserve waits for room for n bytes. An error ends Next.
+	Reserve(ctx context.Context, n int) error
+	// Release ends the reservation.
+	Release()
+}
+
+// wantsHistoryLocked reports whether the next batch of history may be read.
+func (s *Stream) wantsHistoryLocked() bool {
+	if s.Memory != nil {
+		return s.mu.history == 0 // a reservation covers one batch
+	}
+	return s.mu.history < s.hub.catchBudget/2
+}
+
+// reserve waits for room for the next batch of history. It holds no view meanwhile.
+func (s *Stream) reserve(ctx context.Context, target int64, room int) error {
+	if s.Memory == nil {
+		return nil
+	}
+	s.Sent()
+	size := s.measure(s.hub.view(), target, room)
+	if size <= freeHistory {
+		return nil
+	}
+	err := s.Memory.Reserve(ctx, size)
+	s.reserved = err == nil
+	return err
+}
+
+// measure returns about how many bytes readHistory would allocate.
+func (s *Stream) measure(view *mvcc.View, target int64, room int) (size int) {
+	from := int64(math.MaxInt64)
+	for _, w := range s.lagging {
+		if w.next >= view.CompactRev() {
+			from = min(from, w.next)
+		}
+	}
+	if from > target {
+		return 0
+	}
+	scanned, cost, gathered, rev := 0, 0, 0, from
+	_ = view.Events(from, target, func(ev mvcc.Event) bool { // readHistory reports the error
+		if ev.Rev != rev && (scanned >= maxScan || cost >= room) {
+			return false
+		}
+		scanned, rev = scanned+1, ev.Rev
+		plain, full := 0, 0
+		s.catching.visit(ev.KV.Key(), func(w *watcher) {
+			if !w.wants(&ev) {
+				return
+			}
+			form, n := &plain, len(ev.KV)+eventOverhead
+			if w.prevKV {
+				form, n = &full, n+len(ev.Prev)
+			}
+			*form, cost, gathered = n, cost+n, gathered+1
+		})
+		size += plain + full
+		return true
+	})
+	return size + referenceSize*min(gathered, maxGathered)
+}
+
+// Sent tells the stream that its last response has been passed on. If no history is queued, the
+// reservation ends. It belongs to the goroutine that calls Next.
+func (s *Stream) Sent() {
+	if !s.reserved {
+		return
+	}
+	s.mu.Lock()
+	s.reserved = s.mu.history > 0
+	s.mu.Unlock()
+	if !s.reserved {
+		s.Memory.Release()
+	}
+}
+
+// Pause tells the stream that nothing will be pulled from it until Resume. Once paused streams
+// together hold too many events, their watchers fall behind and read them from history later. Both
+// methods belong to the goroutine that calls Next.
+func (s *Stream) Pause() {
+	h := s.hub
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if h.overPaused(0, s.mu.live) {
+		s.shedLocked()
+	}
+	s.mu.paused = true
+	h.paused.Add(int64(s.mu.live))
+}
+
+// Resume ends a Pause.
+func (s *Stream) Resume() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.paused = false
+	s.hub.paused.Add(-int64(s.mu.live))
+}
+
+// overPaused reports whether a paused stream that holds so much may not hold more.
+func (h *Hub) overPaused(held, more int) bool {
+	return held+more > pausedAllowance && h.paused.Load()+int64(more) > pausedBudget
+}
+
+// shedLocked drops the live entries at the end of the queue and rewinds their watchers. Earlier
+// entries stay, because a control response vouches for them. Hub.mu and the stream's mu are held.
+func (s *Stream) shedLocked() {
+	q := &s.mu.queue
+	for e := q.last(); e != nil && e.kind == kindLive; e = q.last() {
+		if next := e.events[0].Rev; e.w.synced {
+			s.hub.demoteLocked(e.w, next)
+		} else {
+			e.w.next = next
+		}
+		e.w.open = 0
+		s.uncountLocked(e)
+		q.dropLast()
+	}
+	size := minRing
+	for size < q.n {
+		size *= 2
+	}
+	q.resize(size)
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/rpc"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
 // InProcess connects to this member's own client port without a network, and mounts what is served beside it.
@@ -61,7 +62,7 @@ func (p InProcess) Handle(pattern string, h http.Handler) error { return p.route
 // Conn is a gRPC connection as part; calls with the context of a request are made for its caller, whatever
 // metadata came along.
 func (p InProcess) Conn(part door.Part) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///in-process", append(replyMeter{converts: true}.options(),
+	return grpc.NewClient("passthrough:///in-process", append(grpcbudget.ReplyMeter{Converts: true}.DialOptions(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), // as servers' replies are: as long as it takes
 		grpc.WithContextDialer(p.Dial(part)), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {

@@ -185,7 +185,7 @@ func (m *portMux) route(c *clientConn, as speaks) {
 		}
 		to = m.grpc
 	} else {
-		limitUnsent(c.Conn)
+		door.LimitUnsent(c.Conn)
 	}
 	if !to.put(conn) {
 		c.Close()

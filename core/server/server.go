@@ -28,6 +28,7 @@ import (
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/rpc"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/dialopt"
 )
 
@@ -353,7 +354,7 @@ func (s *Server) serveMetrics(operators *ops.Ops) {
 
 func (s *Server) listenForMetrics(h http.Handler) {
 	for i, lis := range s.listeners.metrics {
-		lis = s.meterHeaders(lis)
+		lis = door.MeterHeaders(s.ctx, lis, s.budget)
 		if secure(s.cfg.ListenMetricsURLs[i]) {
 			lis = tlsListener{lis, s.ids.client.Server("http/1.1")}
 		}
@@ -369,8 +370,8 @@ func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		WriteTimeout:      budget.StallTime, // for answers outside the budget, which sets its own deadlines
-		MaxHeaderBytes:    maxHeaderBytes,
-		ConnState:         trackHeaders,
+		MaxHeaderBytes:    door.MaxHeaderBytes,
+		ConnState:         door.TrackHeaders,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return s.ctx },
 		ConnContext:       door.ConnContext,
@@ -384,7 +385,7 @@ func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 }
 
 func (s *Server) startBackground() {
-	ctx := dialopt.With(s.ctx, replyMeter{}.options()...) // for the SDK clients that they open
+	ctx := dialopt.With(s.ctx, grpcbudget.ReplyMeter{}.DialOptions()...) // for the SDK clients that they open
 	for _, run := range s.cfg.Background {
 		serving := make(chan struct{})
 		s.mounted = append(s.mounted, serving)

@@ -43,7 +43,7 @@ func (s *Server) answerWhileStarting(registry *prometheus.Registry, in *ops.Inst
 	s.doorman = d
 	s.mux = s.newMux(in)
 	s.mux.admits = make(chan struct{})
-	s.serveHTTP(s.meterHeaders(s.mux.http), &d.clients)
+	s.serveHTTP(door.MeterHeaders(s.ctx, s.mux.http, s.budget), &d.clients)
 	s.listenForMetrics(&d.metrics)
 	s.acceptClients()
 }

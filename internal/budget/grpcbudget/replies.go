@@ -1,4 +1,4 @@
-package server
+package grpcbudget
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// streamWindow is how much an in-process stream buffers for a handler that is blocked. gRPC's
+	// streamWindow is how much a stream buffers for a handler that is blocked. gRPC's
 	// adaptive window would grow to 16 MiB for each stream.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
@@ -21,26 +21,27 @@ const (
 	replyCopies = 2
 )
 
-// replyMeter charges each large reply of an in-process call to the HTTP request that the call was
+// ReplyMeter charges each large reply of a gRPC call to the HTTP request that the call was
 // made for, until that request's next call.
-type replyMeter struct {
-	// converts is set if the handler encodes each reply and writes it at once. It then takes a turn.
-	converts bool
+type ReplyMeter struct {
+	// Converts is set if the handler encodes each reply and writes it at once. It then takes a turn.
+	Converts bool
 }
 
-func (m replyMeter) options() []grpc.DialOption {
+// DialOptions returns the options for a connection that handlers call through.
+func (m ReplyMeter) DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
 		grpc.WithChainUnaryInterceptor(m.unary), grpc.WithChainStreamInterceptor(m.stream),
 	}
 }
 
-func (m replyMeter) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func (m ReplyMeter) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	budget.Yield(ctx)
 	return m.received(ctx, reply, next(ctx, method, req, reply, cc, opts...))
 }
 
-func (m replyMeter) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (m ReplyMeter) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	s, err := next(ctx, desc, cc, method, opts...)
 	if err != nil || !budget.Serving(ctx) {
 		return s, err
@@ -49,7 +50,7 @@ func (m replyMeter) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.
 }
 
 // received accounts for the outcome of a call, and returns err.
-func (m replyMeter) received(ctx context.Context, reply any, err error) error {
+func (m ReplyMeter) received(ctx context.Context, reply any, err error) error {
 	if err != nil {
 		if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "too many requests") {
 			budget.NoteRefusal(ctx)
@@ -59,7 +60,7 @@ func (m replyMeter) received(ctx context.Context, reply any, err error) error {
 	if message, ok := reply.(proto.Message); ok && budget.Serving(ctx) {
 		if size := proto.Size(message); size > budget.Small {
 			budget.Keep(ctx, replyCopies*size)
-			if m.converts {
+			if m.Converts {
 				budget.Convert(ctx)
 			}
 		}
@@ -69,7 +70,7 @@ func (m replyMeter) received(ctx context.Context, reply any, err error) error {
 
 type meteredStream struct {
 	grpc.ClientStream
-	meter replyMeter
+	meter ReplyMeter
 	ctx   context.Context // the stream's own; ClientStream.Context would disable retries
 }
 

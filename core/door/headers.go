@@ -1,19 +1,20 @@
-package server
+package door
 
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"net/http"
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/internal/budget"
 )
 
 const (
-	maxHeaderBytes = 64 << 10
+	// MaxHeaderBytes is the limit of an HTTP server that uses MeterHeaders.
+	MaxHeaderBytes = 64 << 10
 	// smallHeader is the size above which a request header counts against the budget.
 	smallHeader = 12 << 10
 )
@@ -25,8 +26,10 @@ type headerListener struct {
 	budget *budget.Budget
 }
 
-func (s *Server) meterHeaders(lis net.Listener) net.Listener {
-	return headerListener{lis, s.ctx, s.budget.Inbound()}
+// MeterHeaders returns a listener whose large request headers count against b. Its server needs
+// TrackHeaders. A wait for room ends with ctx.
+func MeterHeaders(ctx context.Context, lis net.Listener, b *budget.Budget) net.Listener {
+	return headerListener{lis, ctx, b.Inbound()}
 }
 
 func (l headerListener) Accept() (net.Conn, error) {
@@ -34,16 +37,19 @@ func (l headerListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if outer, ok := c.(*door.Conn); ok { // the router looks for this type
+	if outer, ok := c.(*Conn); ok { // the router looks for this type
 		outer.Conn = &headerConn{Conn: outer.Conn, listener: l}
 		return outer, nil
 	}
 	return &headerConn{Conn: c, listener: l}, nil
 }
 
-// SetDeadline passes the deadline on, as tlsListener does.
+// SetDeadline passes the deadline on, if the listener supports one.
 func (l headerListener) SetDeadline(t time.Time) error {
-	return tlsListener{Listener: l.Listener}.SetDeadline(t)
+	if inner, ok := l.Listener.(interface{ SetDeadline(time.Time) error }); ok {
+		return inner.SetDeadline(t)
+	}
+	return errors.ErrUnsupported
 }
 
 type headerConn struct {
@@ -65,7 +71,7 @@ func (c *headerConn) Read(p []byte) (int, error) {
 		c.hold = hold
 	}
 	c.mu.Unlock()
-	if err := hold.Acquire(c.listener.ctx, 2*maxHeaderBytes); err != nil {
+	if err := hold.Acquire(c.listener.ctx, 2*MaxHeaderBytes); err != nil {
 		return 0, err
 	}
 	n, err := c.Conn.Read(p)
@@ -75,10 +81,10 @@ func (c *headerConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// trackHeaders is the ConnState hook of a server with a headerListener.
-func trackHeaders(conn net.Conn, state http.ConnState) {
+// TrackHeaders is the ConnState hook of a server with a headerListener.
+func TrackHeaders(conn net.Conn, state http.ConnState) {
 	switch outer := conn.(type) {
-	case *door.Conn:
+	case *Conn:
 		conn = outer.Conn
 	case *tls.Conn:
 		conn = outer.NetConn()

@@ -1,4 +1,4 @@
-package server
+package door
 
 import (
 	"net"
@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitUnsent bounds what the kernel queues for a client beyond the data in flight. By default it
+// LimitUnsent bounds what the kernel queues for a client beyond the data in flight. By default it
 // queues megabytes, which count against a container's memory and hide a slow client's progress.
-func limitUnsent(c net.Conn) {
+func LimitUnsent(c net.Conn) {
 	const maxUnsent = 256 << 10
 	if c, ok := c.(syscall.Conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {

@@ -111,6 +111,9 @@ var layers = []struct {
 	{"internal/binding", nil, "clients share the decision which cluster they belong to"},
 	{"internal/reserve", nil, "members and the registry agree on which writes may exceed the quota"},
 	{"internal/budget", nil, "members and agents bound the memory of their requests alike"},
+	{"internal/share", nil, "an agent's users share its tables and probes alike"},
+	{"internal/signin", nil, "the SDK and the agent log in alike"},
+	{"internal/redact", nil, "credentials are removed from URLs alike on all floors"},
 	{"internal/historyid", nil, "members and clients share the identity of a history"},
 	{"internal/yamlfile", []string{"internal/textfile"}, "files with settings are read alike on all floors"},
 	{"internal/history", []string{"internal/simbug"}, "what tests of all floors play stands on nothing else of ours"},
@@ -127,7 +130,7 @@ var layers = []struct {
 
 // anywhere may be imported by all: simbug is empty in every build but the one that looks for known bugs; typed is how all read
 // what people type, yamlfile what they save, outlast is for whatever is given back, and wholefile for what a crash must leave whole.
-var anywhere = []string{"internal/simbug", "internal/typed", "internal/yamlfile", "internal/outlast", "internal/wholefile", "internal/historyid", "internal/binding", "internal/reserve", "internal/budget"}
+var anywhere = []string{"internal/simbug", "internal/typed", "internal/yamlfile", "internal/outlast", "internal/wholefile", "internal/historyid", "internal/binding", "internal/share", "internal/signin", "internal/redact", "internal/reserve", "internal/budget"}
 
 func matches(pattern, pkg string) bool {
 	if base, ok := strings.CutSuffix(pattern, "..."); ok {

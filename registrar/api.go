@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -97,6 +98,10 @@ func (r *Registrar) findCheck(name string) (probe.Key, error) {
 		if full := k.String(); full == name || strings.HasSuffix(full, "/"+name) {
 			found = append(found, k)
 		}
+	}
+	// The checks that users register must not make the name of the host's own check ambiguous.
+	if own := slices.DeleteFunc(slices.Clone(found), func(k probe.Key) bool { return r.registrantOf(k) != "" }); len(own) > 0 {
+		found = own
 	}
 	switch len(found) {
 	case 0:

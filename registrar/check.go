@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/redact"
 )
 
 // CheckConfig is one check. It has exactly one of HTTP, TCP, UDP, GRPC, Exec, TTL, Container and Alias. Lists and maps are behind
@@ -99,6 +100,20 @@ func (c *CheckConfig) check(in *discovery.Instance) (ch discovery.Check, err err
 	return ch, nil
 }
 
+// validateCheck is Check.Validate with an error that repeats no credentials from the check's target.
+func validateCheck(ch discovery.Check) error {
+	err := ch.Validate()
+	shown := redact.URL(ch.Target)
+	if err == nil || shown == ch.Target {
+		return err
+	}
+	ch.Target = shown
+	if err = ch.Validate(); err != nil {
+		return err
+	}
+	return fmt.Errorf("%s: %w: %q has characters that are not allowed: encode them", ch.Kind, discovery.ErrInvalid, shown)
+}
+
 // options is nil if none is given.
 func (c *CheckConfig) options() *discovery.CheckOptions {
 	o := discovery.CheckOptions{Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, TLS: c.TLS}
@@ -122,7 +137,7 @@ func (c *CheckConfig) target(in *discovery.Instance) (string, error) {
 	case strings.HasPrefix(c.HTTP, "/"):
 		path, err := url.ParseRequestURI(c.HTTP)
 		if err != nil {
-			return "", fmt.Errorf("%q is not a path: write /path", c.HTTP)
+			return "", fmt.Errorf("%q is not a path: write /path", redact.URL(c.HTTP))
 		}
 		scheme := "http"
 		if c.TLS != nil {
@@ -160,7 +175,7 @@ func address(in *discovery.Instance, name, proto string) (string, error) {
 		all = append(all, addr)
 	}
 	if len(all) != 1 || name != proto && name != "http" && name != "https" && name != "grpc" {
-		return "", fmt.Errorf("no %s port is named %q: name one of the service's ports, or write the whole address", proto, name)
+		return "", fmt.Errorf("no %s port is named %q: name one of the service's ports, or write the whole address", proto, redact.URL(name))
 	}
 	return all[0], nil
 }

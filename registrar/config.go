@@ -136,6 +136,10 @@ type ServiceConfig struct {
 	Draining bool `yaml:"-"`
 	// Trust says what its checks may do.
 	Trust Trust `yaml:"-"`
+	// Registrant is the user who registered the service through an API, if known. Users get equal
+	// shares of a source's services and of the probes, and see through alias checks only what
+	// [Options.MayFollow] allows.
+	Registrant string `yaml:"-" json:",omitempty"`
 }
 
 // Port is a port with its protocol; in YAML a number, or "53/udp".

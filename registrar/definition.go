@@ -21,6 +21,7 @@ type definition struct {
 	spec            string   // its address as it was given
 	order           []string // the ids of its checks as they were given
 	deregisterAfter time.Duration
+	registrant      string
 	heldBack        string // why it is not registered; see Registrar.HoldBack
 }
 
@@ -104,11 +105,11 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	if err := in.Validate(discovery.Naming{}); err != nil {
 		return definition{}, err
 	}
-	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter}
+	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter, registrant: s.Registrant}
 	for k := range s.Checks {
 		ch, err := s.Checks[k].check(&in)
 		if err == nil {
-			err = ch.Validate()
+			err = validateCheck(ch)
 		}
 		if err == nil {
 			if _, ok := d.checks[ch.ID]; ok {

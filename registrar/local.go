@@ -2,8 +2,6 @@ package registrar
 
 import (
 	"context"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
@@ -20,6 +18,8 @@ type Service struct {
 	Checks []ServiceCheck
 	// Lapsed reports that the instance is deregistered because it has failed for ServiceConfig.DeregisterAfter.
 	Lapsed bool
+	// Registrant is that of the ServiceConfig.
+	Registrant string
 
 	heldBack bool
 }
@@ -56,7 +56,7 @@ func (r *Registrar) Services() []Service {
 }
 
 func (r *Registrar) service(d definition) Service {
-	s := Service{Source: d.source(), Instance: d.instance, heldBack: d.heldBack != ""}
+	s := Service{Source: d.source(), Instance: d.instance, Registrant: d.registrant, heldBack: d.heldBack != ""}
 	if d.unresolved {
 		s.Instance.Addr, s.Instance.Endpoints = "", nil
 		for _, e := range d.instance.Endpoints {
@@ -91,53 +91,24 @@ func (r *Registrar) probes(network probeFunc) probeFunc {
 		network = new(probe.Prober).Probe
 	}
 	return func(ctx context.Context, c discovery.Check) probe.Result {
-		missing := "container checks need muster agent --docker"
 		switch c.Kind {
 		case discovery.CheckAlias:
-			if res, found := r.alias(c.Target); found {
-				return res
-			}
-			missing = fmt.Sprintf("this host has no service %s", c.Target)
+			return r.alias(ctx, c)
 		case discovery.CheckContainer:
-		default:
-			return network(ctx, c)
+			res, _ := r.askProvider(ctx, c, "container checks need muster agent --docker")
+			return res
 		}
-		r.mu.Lock()
-		provided := r.mu.provided[c.Kind]
-		r.mu.Unlock()
-		if provided != nil {
-			return provided(ctx, c)
-		}
-		return probe.Result{Status: discovery.StatusCritical, Output: missing, Undecided: time.Since(r.opened) < sourceGrace}
+		return network(ctx, c)
 	}
 }
 
-// alias gives the best status among this host's instances that target names.
-func (r *Registrar) alias(target string) (res probe.Result, found bool) {
-	res.Status = discovery.StatusCritical
-	for _, d := range r.definitions() {
-		if !names(target, &d.instance) {
-			continue
-		}
-		found = true
-		s := r.service(d)
-		if status := s.Status(); status.Serving() && res.Status != discovery.StatusPassing {
-			res.Status = status
-		}
-		waiting, failed := false, false
-		for _, c := range s.Checks {
-			waiting = waiting || !c.State.Decided
-			failed = failed || c.State.Decided && !c.State.Status.Serving()
-		}
-		res.Undecided = res.Undecided || waiting && !failed
+// askProvider runs the probe that Provide has installed. Without one, the check fails with the output missing.
+func (r *Registrar) askProvider(ctx context.Context, c discovery.Check, missing string) (_ probe.Result, provided bool) {
+	r.mu.Lock()
+	fn := r.mu.provided[c.Kind]
+	r.mu.Unlock()
+	if fn != nil {
+		return fn(ctx, c), true
 	}
-	res.Undecided = res.Undecided && !res.Status.Serving()
-	res.Output = fmt.Sprintf("%s is %s", target, res.Status)
-	return res, found
-}
-
-func names(target string, in *discovery.Instance) bool {
-	service, id, one := strings.Cut(strings.ToLower(target), "/")
-	named := service == in.Svc+"."+in.NS || service == in.Svc && in.NS == discovery.DefaultNamespace
-	return named && (!one || id == in.ID) || target == in.OriginalID || target == in.OriginalName
+	return probe.Result{Status: discovery.StatusCritical, Output: missing, Undecided: time.Since(r.opened) < sourceGrace}, false
 }

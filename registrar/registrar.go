@@ -30,6 +30,9 @@ type Options struct {
 	// ResumeDrain continues a drain that the previous process did not finish with Close or Undrain,
 	// unless the host has rebooted since. It needs a lease file.
 	ResumeDrain bool
+	// MayFollow, if set, returns nil if a registrant may read a service, and sdk.ErrPermissionDenied if
+	// not. It is called before each probe of an alias check whose service has a registrant.
+	MayFollow func(ctx context.Context, registrant string, service discovery.Ref) error
 }
 
 // ErrClosed is returned by methods of a Registrar that was closed.
@@ -51,6 +54,8 @@ type Registrar struct {
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the agent's goroutine has ended
 
+	mayFollow func(context.Context, string, discovery.Ref) error // may be nil
+
 	// These belong to the agent's goroutine: where addresses come from, and which were found out when.
 	resolver   *resolver
 	resolved   map[string]string
@@ -71,14 +76,16 @@ type Registrar struct {
 
 	mu struct { // guards what the agent's goroutine and the methods share
 		sync.Mutex
-		cfg      Config
-		defs     map[discovery.Ref]definition
-		provided map[discovery.CheckKind]probeFunc
-		draining bool
-		away     bool // the drain was not stored: the store is silent
-		closed   bool
-		drained  chan struct{} // closed when the draining state is stored
-		status   Status
+		cfg  Config
+		defs map[discovery.Ref]definition
+		// registrants is replaced before the checks of new definitions start.
+		registrants map[discovery.Ref]string
+		provided    map[discovery.CheckKind]probeFunc
+		draining    bool
+		away        bool // the drain was not stored: the store is silent
+		closed      bool
+		drained     chan struct{} // closed when the draining state is stored
+		status      Status
 	}
 }
 
@@ -105,6 +112,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 		return nil, err
 	}
 	r := &Registrar{store: opts.Store, logger: opts.Logger, file: file, wake: make(chan struct{}, 1), ended: make(chan struct{})}
+	r.mayFollow = opts.MayFollow
 	r.opened, r.mu.cfg, r.mu.provided = time.Now(), cfg, map[discovery.CheckKind]probeFunc{}
 	r.defining.sources, r.defining.addrs = map[string]map[discovery.Ref]ServiceConfig{}, map[string]string{}
 	r.defining.holds, r.defining.leaving = map[string]map[string]string{}, map[discovery.Ref]definition{}
@@ -131,7 +139,7 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	})
 	r.runner, err = probe.Open(ctx, probe.Config{
 		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.probes(opts.Probe), Random: opts.Random,
-		OnChange: r.checkChanged, Resume: r.reports.resume,
+		OnChange: r.checkChanged, Resume: r.reports.resume, Owner: r.registrantOf,
 	})
 	if err == nil {
 		err = r.redefine()

@@ -19,11 +19,12 @@ const noSpaceRemedy = "compact the store or raise --quota-backend-bytes; 'muster
 
 // rejection records that the store refused a write for one instance.
 type rejection struct {
-	problem  string // the instance, the cause and the remedy
-	offered  wish   // a different wish is tried at once
-	noSpace  bool
-	failures int
-	retryAt  time.Time
+	overQuota bool   // the cause is the quota on a prefix
+	problem   string // the instance, the cause and the remedy
+	offered   wish   // a different wish is tried at once
+	noSpace   bool
+	failures  int
+	retryAt   time.Time
 }
 
 // isRejection reports whether the store refused a request because of its content, so that a request
@@ -51,6 +52,7 @@ func describeRejection(ref discovery.Ref, w wish, err error) string {
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		const grant = "'muster ctl role grant-permission ROLE readwrite %s --prefix'"
 		cause = fmt.Sprintf("permission denied: run "+grant+" and "+grant, service.InstanceKey(), service.HealthKey())
+	case errors.Is(err, sdk.ErrQuotaExceeded): // the member's message has the prefix, the use, the limit and the remedy
 	case errors.Is(err, sdk.ErrNoSpace):
 		cause = "the store's quota is used up: " + noSpaceRemedy
 	case status.Code(err) != codes.Unknown:
@@ -136,10 +138,12 @@ func (a *agent) reject(ref discovery.Ref, w wish, err error, now time.Time) {
 		r = &rejection{}
 		a.rejected[ref] = r
 	}
-	if problem := describeRejection(ref, w, err); problem != r.problem {
-		r.problem = problem
+	// The use that a quota's refusal names changes between attempts.
+	problem, overQuota := describeRejection(ref, w, err), errors.Is(err, sdk.ErrQuotaExceeded)
+	if problem != r.problem && (!overQuota || !r.overQuota) {
 		a.logger.Error("the store rejected an instance; the others are not affected", "problem", problem)
 	}
+	r.problem, r.overQuota = problem, overQuota
 	r.failures++
 	r.offered, r.noSpace = w, errors.Is(err, sdk.ErrNoSpace)
 	r.retryAt = now.Add(a.backoff(r.failures))

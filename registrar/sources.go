@@ -28,12 +28,12 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	if source == "" {
 		return invalid("the source has no name")
 	}
-	if len(services) > maxServices {
-		return invalid("%d services come from %s: at most %d are allowed", len(services), source, maxServices)
-	}
 	defer r.reports.save(true)
 	r.defining.Lock()
 	defer r.defining.Unlock()
+	if err := checkCount(source, services); err != nil {
+		return err
+	}
 	next := make(map[discovery.Ref]ServiceConfig, len(services))
 	for _, s := range services {
 		ref, err := r.vet(source, &s)
@@ -47,6 +47,8 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	}
 	if old, ok := r.defining.sources[source]; ok && reflect.DeepEqual(old, next) {
 		return nil
+	} else if err := checkShares(source, old, next); ok && err != nil {
+		return err
 	}
 	r.defining.sources[source] = next
 	defer r.poke()
@@ -168,7 +170,9 @@ func (r *Registrar) redefine() error {
 	if r.defining.batches > 0 {
 		maps.Copy(r.defining.leaving, r.definitions())
 	}
-	if err := r.runner.Set(checksOf(r.withLeaving(defs))); errors.Is(err, probe.ErrClosed) {
+	all := r.withLeaving(defs)
+	r.setRegistrants(all)
+	if err := r.runner.Set(checksOf(all)); errors.Is(err, probe.ErrClosed) {
 		return ErrClosed
 	} else if err != nil {
 		return err

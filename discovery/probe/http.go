@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/redact"
 )
 
 const maxRedirects = 10
@@ -28,7 +29,7 @@ func (a *attempt) http(ctx context.Context) Result {
 	defer tr.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(ctx, o.Method, a.Target, strings.NewReader(o.Send))
 	if err != nil {
-		return failed(err)
+		return failed(errors.New(redact.Text(err.Error())))
 	}
 	req.Header.Set("User-Agent", "muster-probe")
 	req.Header.Set("Accept", "*/*")
@@ -41,13 +42,16 @@ func (a *attempt) http(ctx context.Context) Result {
 		if u := (*url.Error)(nil); errors.As(err, &u) {
 			err = u.Err // it names the address; the URL before it would leave no room for what is wrong
 		}
-		return failed(timedOut(ctx, err))
+		return failed(errors.New(redact.Text(a.conceal(timedOut(ctx, err).Error(), req.URL))))
 	}
 	defer func() { _ = resp.Body.Close() }()
 	return a.judge(ctx, resp)
 }
 
 func (a *attempt) redirect(next *http.Request, via []*http.Request) error {
+	if a.Options.Headers["Referer"] == "" {
+		next.Header.Del("Referer") // net/http would send the query on
+	}
 	switch first := via[0].URL; {
 	case !a.Options.Redirects:
 		return http.ErrUseLastResponse
@@ -66,12 +70,12 @@ func (a *attempt) judge(ctx context.Context, resp *http.Response) Result {
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	code := strconv.Itoa(resp.StatusCode)
-	out := code + " from " + a.Target
+	out := code + " from " + redact.URL(a.Target)
 	if err != nil {
-		return failed(fmt.Errorf("%s, cut short: %w", out, timedOut(ctx, err)))
+		return failed(fmt.Errorf("%s, cut short: %s", out, a.conceal(timedOut(ctx, err).Error(), resp.Request.URL)))
 	}
 	if to := resp.Header.Get("Location"); to != "" && code[0] == '3' {
-		out += " to " + to + " (redirects are not followed)"
+		out += " to " + a.conceal(redact.URL(to), resp.Request.URL) + " (redirects are not followed)"
 	}
 	status, want := discovery.StatusCritical, a.Options.Status
 	switch expected := len(want) == 0 && code[0] == '2' || slices.Contains(want, code) || slices.Contains(want, code[:1]+"xx"); {
@@ -85,7 +89,22 @@ func (a *attempt) judge(ctx context.Context, resp *http.Response) Result {
 		out += ", expected " + strings.Join(want, " or ")
 	}
 	if len(body) > 0 && !a.Confined {
-		out += "\n" + string(body)
+		out += "\n" + a.conceal(redact.Text(string(body)), resp.Request.URL)
 	}
 	return Result{Status: status, Output: Clip(out, MaxOutput)}
+}
+
+// conceal removes the request's secrets from text that came from the service, which may repeat them.
+// last is the URL of the last request.
+func (a *attempt) conceal(text string, last *url.URL) string {
+	secrets := redact.Secrets(last)
+	if first, err := url.Parse(a.Target); err == nil {
+		secrets = append(secrets, redact.Secrets(first)...)
+	}
+	for name, value := range a.Options.Headers {
+		if !strings.EqualFold(name, "Host") {
+			secrets = append(secrets, value, value[strings.IndexByte(value, ' ')+1:]) // also without a scheme such as Bearer
+		}
+	}
+	return redact.Values(text, secrets)
 }

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -25,6 +26,8 @@ type Result struct {
 	Output string
 	// Undecided means that the probe can't tell yet. The check keeps its status, and only Output is taken.
 	Undecided bool
+	// NotFound means that the service which an alias check names does not exist.
+	NotFound bool
 }
 
 func failed(err error) Result {
@@ -80,7 +83,9 @@ func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
 	case discovery.CheckUDP:
 		return a.udp(ctx)
 	case discovery.CheckGRPC:
-		return a.grpc(ctx)
+		res := a.grpc(ctx)
+		res.Output = Clip(redact.Text(res.Output), MaxOutput)
+		return res
 	case discovery.CheckExec:
 		return a.exec(ctx)
 	default:

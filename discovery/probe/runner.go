@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/share"
 )
 
 // DefaultParallel is how many probes run at the same time unless told otherwise.
@@ -58,6 +59,9 @@ type Config struct {
 	Logger *slog.Logger
 	// Parallel bounds the probes running at the same time. Confined checks have as many slots of their own, so they can't starve the others.
 	Parallel int
+	// Owner, if set, returns the user who registered a check. A user who holds less than an equal
+	// share of the slots never waits for another user's probes.
+	Owner func(Key) string
 	// OnChange is called when a check's status changes, when it gets Decided, and until its first good result also when
 	// it has another Output: somebody is waiting to hear why.
 	OnChange func(Key, State)
@@ -75,8 +79,8 @@ type Config struct {
 type Runner struct {
 	began time.Time
 	cfg   Config
-	slots map[bool]chan struct{} // by Check.Confined
-	ctx   context.Context        //nolint:containedctx // the owner's root, ended by Close
+	slots map[bool]*share.Gate // by Check.Confined
+	ctx   context.Context      //nolint:containedctx // the owner's root, ended by Close
 	stop  context.CancelFunc
 	setMu sync.Mutex // serializes Set and Close; taken before mu
 
@@ -115,11 +119,14 @@ func Open(ctx context.Context, cfg Config) (*Runner, error) {
 	if cfg.Probe == nil {
 		cfg.Probe = new(Prober).Probe
 	}
+	if cfg.Owner == nil {
+		cfg.Owner = func(Key) string { return "" }
+	}
 	if cfg.Random == nil {
 		cfg.Random = rand.Float64
 	}
 	r := &Runner{began: time.Now(), cfg: cfg}
-	r.slots = map[bool]chan struct{}{false: make(chan struct{}, cfg.Parallel), true: make(chan struct{}, cfg.Parallel)}
+	r.slots = map[bool]*share.Gate{false: share.NewGate(cfg.Parallel), true: share.NewGate(cfg.Parallel)}
 	r.ctx, r.stop = context.WithCancel(context.WithoutCancel(ctx))
 	r.mu.checks = map[Key]*running{}
 	return r, nil
@@ -251,15 +258,14 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 			return
 		case <-timer.C:
 		}
-		select {
-		case <-ctx.Done():
+		owner := r.cfg.Owner(run.key)
+		if r.slots[c.Confined].Enter(ctx, owner) != nil {
 			return
-		case r.slots[c.Confined] <- struct{}{}:
 		}
 		pctx, cancel := context.WithTimeout(ctx, c.Timeout)
-		res := r.cfg.Probe(pctx, c)
+		res := r.cfg.Probe(share.WithUser(pctx, func(context.Context) string { return owner }), c)
 		cancel()
-		<-r.slots[c.Confined]
+		r.slots[c.Confined].Leave(owner)
 		if ctx.Err() != nil {
 			return // stopped meanwhile: what failed is the stop, not the service
 		}

@@ -14,7 +14,7 @@ const mark = "…"
 
 var (
 	userInfo = regexp.MustCompile(`://[^\s"]*@`)
-	query    = regexp.MustCompile(`([^\s"?#][?#])[^\s"]+`)
+	query    = regexp.MustCompile(`(/[^\s"?#]*[?#])[^\s"]+`)
 )
 
 // URL returns one URL, path or address without its user information, query and fragment. The

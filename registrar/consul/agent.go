@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +15,9 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/share"
 	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
@@ -114,6 +117,8 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 	switch {
 	case errors.Is(err, registrar.ErrForbidden):
 		return ref, refuse(http.StatusForbidden, "%v", err)
+	case errors.Is(err, registrar.ErrDuplicate): // it shows that the instance exists
+		return ref, cmp.Or(a.mayChange(r, ref), badRequest("%v", err))
 	case err != nil:
 		return ref, badRequest("%v", err)
 	}
@@ -124,9 +129,11 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 // both registrations, since the new one may belong to another service.
 func (a *API) edit(r *request, ns, id string, change func(old *registration) (*registration, error)) error {
 	key := tableKey(ns, id)
+	own := (*a.registrations.table.Load())[key]
 	for _, s := range a.cfg.Registrar.Services() {
-		if keyOf(&s) == key && s.Source != Source {
-			return cmp.Or(a.mayChange(r, s.Instance.Ref()), badRequest("service ID %q comes from the agent's source %q: change it there, or use muster ctl service drain", id, s.Source))
+		// Another service that got the same ID later must not lock the registration.
+		if keyOf(&s) == key && s.Source != Source && (own == nil || discovery.Label(own.Service.Name) == s.Instance.Svc) {
+			return cmp.Or(a.mayChange(r, s.Instance.Ref()), otherSource(id, s.Source))
 		}
 	}
 	if left, ok := a.registrations.leftOut()[key]; ok {
@@ -143,6 +150,9 @@ func (a *API) edit(r *request, ns, id string, change func(old *registration) (*r
 				ref, err = a.admit(r, *reg) // asks the cluster, so no lock is held
 			}
 		}
+		if err == nil && next != nil && next.Registrant == "" {
+			err = a.claim(r, old, next)
+		}
 		if err == nil {
 			err = a.registrations.swap(key, old, next)
 		}
@@ -153,6 +163,32 @@ func (a *API) edit(r *request, ns, id string, change func(old *registration) (*r
 			return err
 		}
 	}
+}
+
+func otherSource(id, source string) error {
+	return badRequest("service ID %q comes from the agent's source %q: change it there, or use muster ctl service drain", id, source)
+}
+
+// claim makes the caller the registrant of next.
+func (a *API) claim(r *request, old, next *registration) error {
+	next.Registrant = share.User(r.Context())
+	if next.Registrant != "" || old != nil && old.Registrant == "" && reflect.DeepEqual(old.Service, next.Service) {
+		return nil
+	}
+	for _, c := range next.Service.Checks {
+		if err := aliases.Permit(r.Context(), a.cfg.MayRead, c.AliasService); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unknown returns 404 with a message, unless the caller's credentials are refused.
+func (a *API) unknown(r *request, format, id string) error {
+	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
+		return err
+	}
+	return refuse(http.StatusNotFound, format, id)
 }
 
 // shows tells whether the stored instance reflects a registration.
@@ -217,7 +253,7 @@ func (a *API) register(r *request) error {
 func (a *API) editKnown(r *request, id string, change func(registration) *registration) error {
 	return a.edit(r, r.namespace(), id, func(old *registration) (*registration, error) {
 		if old == nil {
-			return nil, refuse(http.StatusNotFound, "Unknown service ID %q: give the ID, not the name, and ask the agent that it was registered with", id)
+			return nil, a.unknown(r, "Unknown service ID %q: give the ID, not the name, and ask the agent that it was registered with", id)
 		}
 		return change(*old), nil
 	})

@@ -3,14 +3,17 @@ package consul
 import (
 	"cmp"
 	"errors"
-	"net/http"
+	"slices"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/redact"
+	"github.com/musterhq/muster/internal/share"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
+	"github.com/musterhq/muster/sdk"
 )
 
 // registered returns the registration behind a service of this host, an empty one if it has another source.
@@ -37,11 +40,15 @@ func (a *API) localChecks(r *request) error {
 		return err
 	}
 	var checks []consulview.Check
+	user := share.User(r.Context())
 	for _, s := range local {
 		e, reg := entryOf(&s), a.registered(&s)
 		for _, running := range s.Checks {
 			c, given := e.Check(running.Check.ID, running.State.Status, running.State.Output), reg.definition(running.Check.ID)
 			c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(given.CheckID, c.CheckID), cmp.Or(given.Name, c.Name), given.Notes, running.Check.Kind.String()
+			if s.Registrant != user { // a client may have named the check after its URL
+				c.CheckID, c.Name, c.Notes = redact.Text(c.CheckID), redact.Text(c.Name), redact.Text(c.Notes)
+			}
 			if s.Source != Source {
 				c.Output = "" // a command's output is for the agent's administrator
 			}
@@ -56,33 +63,76 @@ func (a *API) localChecks(r *request) error {
 	}
 	out := map[string]consulview.Check{}
 	for _, c := range checks {
+		// If two services use one ID, the one that it is derived from keeps it, and otherwise the first.
+		if other, taken := out[c.CheckID]; taken {
+			if isDefaultID(c.ServiceID, c.CheckID) {
+				out[c.CheckID], c = c, other
+			}
+			c.CheckID = consuljson.CheckID(c.ServiceID, consuljson.StoredID(c.ServiceID, c.CheckID))
+		}
 		out[c.CheckID] = c
 	}
 	return r.reply(out)
 }
 
-// findCheck finds the check that the path names, by the id that it was defined with or the one that /v1/health shows.
-func (a *API) findCheck(r *request) (service *registrar.Service, check registrar.ServiceCheck, err error) {
-	found := 0
+// match is a check that a request may mean.
+type match struct {
+	service *registrar.Service
+	check   registrar.ServiceCheck
+	exact   bool // it was registered with that very ID
+}
+
+// matches returns the checks with the id in the path: the one that they were defined with, or the one
+// that /v1/health shows.
+func (a *API) matches(r *request) (found []match) {
 	for _, s := range a.local(r) {
 		id := consulview.ServiceID(&s.Instance)
 		for _, c := range s.Checks {
-			if a.registered(&s).definition(c.Check.ID).CheckID == r.name {
-				return &s, c, nil
-			}
-			if consuljson.CheckID(id, c.Check.ID) == r.name || s.Source != Source && consuljson.StoredID(id, r.name) == c.Check.ID {
-				service, check, found = &s, c, found+1
+			exact := a.registered(&s).definition(c.Check.ID).CheckID == r.name
+			if exact || consuljson.CheckID(id, c.Check.ID) == r.name || s.Source != Source && consuljson.StoredID(id, r.name) == c.Check.ID {
+				found = append(found, match{&s, c, exact})
 			}
 		}
 	}
-	switch found {
-	case 0:
-		err = refuse(http.StatusNotFound, "Unknown check ID %q: GET /v1/agent/checks lists this agent's checks", r.name)
-	case 1:
-	default:
-		err = badRequest("%d services have a check %q: write service:SERVICE-ID:CHECK", found, r.name)
+	return found
+}
+
+// findCheck finds the check that the path names, among those whose health the caller may write. The
+// caller's own checks come first, and then the host's, so that no other user can capture an ID.
+func (a *API) findCheck(r *request) (service *registrar.Service, check registrar.ServiceCheck, err error) {
+	found := a.matches(r)
+	if len(found) == 0 {
+		return nil, check, a.unknown(r, "Unknown check ID %q: GET /v1/agent/checks lists this agent's checks", r.name)
 	}
-	return service, check, err
+	found = slices.DeleteFunc(found, func(m match) bool {
+		denied := a.cfg.MayWrite(r.Context(), m.service.Instance.Ref().HealthKey())
+		if denied != nil && (err == nil || errors.Is(err, sdk.ErrPermissionDenied)) {
+			err = denied
+		}
+		return denied != nil
+	})
+	if len(found) == 0 {
+		return nil, check, err
+	}
+	if len(found) > 1 {
+		user := share.User(r.Context())
+		found = prefer(found, func(m match) bool { return m.service.Registrant == user })
+		found = prefer(found, func(m match) bool { return m.service.Registrant == "" })
+		found = prefer(found, func(m match) bool { return m.exact })
+		found = prefer(found, func(m match) bool { return isDefaultID(consulview.ServiceID(&m.service.Instance), r.name) })
+	}
+	if len(found) > 1 {
+		return nil, check, badRequest("%d services have a check %q: write service:SERVICE-ID:CHECK", len(found), r.name)
+	}
+	return found[0].service, found[0].check, nil
+}
+
+// prefer returns the matches that are wanted, or all if none is.
+func prefer(all []match, wanted func(match) bool) []match {
+	if !slices.ContainsFunc(all, wanted) {
+		return all
+	}
+	return slices.DeleteFunc(all, func(m match) bool { return !wanted(m) })
 }
 
 func reporter(status discovery.Status) handler {
@@ -107,9 +157,6 @@ func (a *API) report(r *request, status discovery.Status, output string) error {
 		return err
 	}
 	ref := s.Instance.Ref()
-	if err := a.cfg.MayWrite(r.Context(), ref.HealthKey()); err != nil {
-		return err
-	}
 	err = a.cfg.Registrar.Report(probe.Key{Instance: ref, Check: c.Check.ID}, status, output)
 	if errors.Is(err, probe.ErrNotTTL) {
 		return badRequest("CheckID %q does not have associated TTL", r.name)
@@ -131,7 +178,7 @@ func (a *API) registerCheck(r *request) error {
 		return badRequest("checks of a whole node are not supported: give a ServiceID")
 	}
 	return a.editKnown(r, c.ServiceID, func(reg registration) *registration {
-		reg.Service = reg.Service.With(c)
+		reg.Service, reg.Registrant = reg.Service.With(c), ""
 		return &reg
 	})
 }
@@ -141,7 +188,11 @@ func (a *API) deregisterCheck(r *request) error {
 	if err != nil {
 		return err
 	}
-	return a.editKnown(r, consulview.ServiceID(&s.Instance), func(reg registration) *registration {
+	id := consulview.ServiceID(&s.Instance)
+	if s.Source != Source {
+		return cmp.Or(a.mayChange(r, s.Instance.Ref()), otherSource(id, s.Source))
+	}
+	return a.editKnown(r, id, func(reg registration) *registration {
 		reg.Service = reg.Service.Without(reg.definition(c.Check.ID).CheckID)
 		return &reg
 	})

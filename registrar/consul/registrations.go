@@ -9,6 +9,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,11 +29,13 @@ type registration struct {
 	Service     consuljson.Service `json:"service"`
 	Maintenance bool               `json:"maintenance,omitempty"`
 	Reason      string             `json:"reason,omitempty"`
+	// Registrant is the user who last defined the service or added a check, if known.
+	Registrant string `json:"registrant,omitempty"`
 }
 
 func (r registration) config() (registrar.ServiceConfig, error) {
 	cfg, err := r.Service.Config()
-	cfg.Draining = r.Maintenance
+	cfg.Draining, cfg.Registrant = r.Maintenance, r.Registrant
 	return cfg, err
 }
 
@@ -188,7 +191,9 @@ func (g *registrations) swap(key string, old, next *registration) error {
 		}
 		for _, other := range t {
 			for _, c := range next.Service.Checks {
-				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) {
+				// Another user cannot block a service by taking the IDs that its checks get by default.
+				entitled := other.Registrant != next.Registrant && isDefaultID(next.Service.ID, c.CheckID) && !isDefaultID(other.Service.ID, c.CheckID)
+				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled {
 					return badRequest("CheckID %q belongs to another service of this agent: give each check its own ID", c.CheckID)
 				}
 			}
@@ -196,6 +201,11 @@ func (g *registrations) swap(key string, old, next *registration) error {
 		t[key] = next
 		return nil
 	})
+}
+
+// isDefaultID reports whether a check's ID is derived from its service's.
+func isDefaultID(serviceID, checkID string) bool {
+	return strings.HasPrefix(checkID+":", "service:"+serviceID+":")
 }
 
 const reapEvery = 5 * time.Second

@@ -51,6 +51,7 @@ type API struct {
 // entry is one registration.
 type entry struct {
 	body    string
+	user    string // the registrant
 	service registrar.ServiceConfig
 	ref     discovery.Ref
 }
@@ -65,8 +66,9 @@ type unrestored struct {
 func OpenAPI(cfg APIConfig) (*API, error) {
 	a := &API{cfg: cfg, file: statefile.Table[string]{Path: cfg.File, Field: "services", Version: savedVersion}}
 	a.mu.entries, a.mu.unrestored = map[string]entry{}, map[string]unrestored{}
-	for id, body := range a.file.Load(cfg.Logger) {
-		a.mu.unrestored[id] = unrestored{entry: entry{body: body}}
+	bodies, users := a.file.LoadWithUsers(cfg.Logger)
+	for id, body := range bodies {
+		a.mu.unrestored[id] = unrestored{entry: entry{body: body, user: users[id]}}
 	}
 	return a, a.restore()
 }
@@ -80,13 +82,14 @@ func (a *API) restore() error {
 	for id, old := range a.mu.unrestored {
 		e, err := a.parse(id, old.body)
 		if err == nil {
+			e.user = old.user
 			next[id] = e
 			continue
 		}
 		if old.err == nil {
 			a.cfg.Logger.Error("a service from the API was not restored", "id", id, "error", err)
 		}
-		left[id] = unrestored{entry{body: old.body, ref: e.ref}, err}
+		left[id] = unrestored{entry{body: old.body, user: old.user, ref: e.ref}, err}
 	}
 	if err := a.set(next); err != nil {
 		return err
@@ -177,7 +180,7 @@ func (a *API) change(edit func(map[string]entry) error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	next := maps.Clone(a.mu.entries)
-	if err := edit(next); err != nil || maps.EqualFunc(next, a.mu.entries, func(a, b entry) bool { return a.body == b.body }) {
+	if err := edit(next); err != nil || maps.EqualFunc(next, a.mu.entries, func(a, b entry) bool { return a.body == b.body && a.user == b.user }) {
 		return err
 	}
 	if err := a.saveLocked(next); err != nil {
@@ -196,18 +199,20 @@ func (a *API) change(edit func(map[string]entry) error) error {
 func (a *API) set(entries map[string]entry) error {
 	services := make([]registrar.ServiceConfig, 0, len(entries))
 	for _, e := range entries {
+		e.service.Registrant = e.user
 		services = append(services, e.service)
 	}
 	return a.cfg.Registrar.Set(APIName, services)
 }
 
 func (a *API) saveLocked(entries map[string]entry) error {
-	bodies := map[string]string{}
+	bodies, users := map[string]string{}, map[string]string{}
 	for id, e := range a.mu.unrestored {
-		bodies[id] = e.body
+		bodies[id], users[id] = e.body, e.user
 	}
 	for id, e := range entries {
-		bodies[id] = e.body
+		bodies[id], users[id] = e.body, e.user
 	}
-	return a.file.Save(bodies)
+	maps.DeleteFunc(users, func(_, user string) bool { return user == "" })
+	return a.file.SaveWithUsers(bodies, users)
 }

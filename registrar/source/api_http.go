@@ -14,7 +14,9 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/share"
 	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -132,13 +134,47 @@ func (a *API) register(q *http.Request, body []byte) (any, error) {
 		return nil, refuse(http.StatusBadRequest, `the body is empty: send the service, such as {"ports": {"http": 8080}}`)
 	}
 	e, err := a.parse(q.PathValue("id"), string(body))
+	if err == nil || errors.Is(err, registrar.ErrDuplicate) { // a duplicate shows that the instance exists
+		err = cmp.Or(a.permit(q, e.ref), err)
+	}
 	if err == nil {
-		err = a.permit(q, e.ref)
+		err = a.claim(q, &e)
 	}
 	if err == nil {
 		err = a.replace(q, &e)
 	}
 	return described{ID: e.service.ID, Service: e.ref.Svc, Namespace: e.ref.NS, Instance: e.ref.ID, Source: APIName}, err
+}
+
+// claim makes the caller the registrant of e. It refuses an id that another source uses for a service
+// which the caller may not change.
+func (a *API) claim(q *http.Request, e *entry) error {
+	services := a.cfg.Registrar.Services()
+	isNew := !slices.ContainsFunc(services, func(s registrar.Service) bool { return s.Source == APIName && s.Instance.Ref() == e.ref })
+	for _, s := range services {
+		if isNew && s.Source != APIName && s.Instance.NS == e.ref.NS && localID(s) == e.service.ID {
+			if err := a.permit(q, s.Instance.Ref()); err != nil {
+				return fmt.Errorf("the id %.80q belongs to another service of this host: choose another: %w", e.service.ID, err)
+			}
+		}
+	}
+	if e.user = share.User(q.Context()); e.user != "" {
+		return nil
+	}
+	for _, c := range e.service.Checks {
+		if err := aliases.Permit(q.Context(), a.cfg.MayRead, c.Alias); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unknown returns 404 with a message, unless the caller's credentials are refused.
+func (a *API) unknown(q *http.Request, format, id string) error {
+	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
+		return err
+	}
+	return refuse(http.StatusNotFound, format, id)
 }
 
 func (a *API) deregister(q *http.Request, _ []byte) (any, error) { return nil, a.replace(q, nil) }
@@ -157,6 +193,9 @@ func (a *API) replace(q *http.Request, e *entry) error {
 		if e == nil {
 			return a.forget(id)
 		}
+	}
+	if e == nil && !had {
+		return a.unknown(q, "no service %.80q was registered through this API", id)
 	}
 	if had {
 		if err := a.permit(q, old.ref); err != nil {
@@ -193,13 +232,20 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 	id := q.PathValue("id")
 	found := slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return localID(s) != id })
 	if len(found) == 0 {
-		return nil, refuse(http.StatusNotFound, "this host has no service %.80q: register it again", id)
+		return nil, a.unknown(q, "this host has no service %.80q: register it again", id)
 	}
 	// Sources may use the same id. Another user's service must not get in the way of the caller's.
 	found = slices.DeleteFunc(found, func(s registrar.Service) bool {
 		err = a.cfg.MayWrite(q.Context(), s.Instance.Ref().HealthKey())
 		return err != nil
 	})
+	if len(found) > 1 {
+		for _, user := range []string{share.User(q.Context()), ""} { // the caller's own, and then the host's
+			if own := slices.DeleteFunc(slices.Clone(found), func(s registrar.Service) bool { return s.Registrant != user }); len(own) > 0 {
+				found = own
+			}
+		}
+	}
 	switch len(found) {
 	case 0:
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"unicode/utf8"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/spf13/pflag"
@@ -20,6 +21,8 @@ import (
 	"github.com/musterhq/muster/cmd/muster/connect"
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -27,6 +30,8 @@ const (
 	// noToken is sent for an anonymous caller. A call without any token would count as the user of the agent's client certificate.
 	noToken   = "anonymous"
 	maxLogins = 256
+	// maxCredentials is more than any token or password needs, and less than a member accepts.
+	maxCredentials = 16 << 10
 )
 
 // callerConfig says how the agent's HTTP ports treat their callers.
@@ -58,14 +63,22 @@ type callers struct {
 	client   *sdk.Client
 	permits  *permits.Cache
 	fallback *caller // for requests without credentials
-	logins   *lru.Cache[[sha256.Size]byte, *caller]
+	// logins has the names and passwords that the cluster has accepted, and attempts all others.
+	logins   *share.Table[loginKey, *caller]
+	attempts *lru.Cache[loginKey, *caller]
+	// registrants has the caller with which each user last changed a registration.
+	registrants *share.Table[string, *caller]
 }
+
+// loginKey is the hash of NAME:PASSWORD.
+type loginKey [sha256.Size]byte
 
 type caller struct {
 	permits.Caller
-	session   atomic.Pointer[string] // the token that the password was exchanged for
-	loggingIn chan struct{}
-	// The default user's password is read from passwordFile for each login. loggingIn guards
+	session atomic.Pointer[string] // the token that the password was exchanged for
+	account *signin.Account        // nil without a name
+	key     loginKey               // zero for the default user
+	// The default user's password is read from passwordFile for each login. account guards
 	// password, the last one that could be read.
 	passwordFile, password string
 }
@@ -79,8 +92,8 @@ func callerOf(ctx context.Context) *caller {
 }
 
 func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, err error) {
-	c = new(callers)
-	if c.logins, err = lru.New[[sha256.Size]byte, *caller](maxLogins); err != nil {
+	c = &callers{logins: share.NewTable[loginKey, *caller](maxLogins), registrants: share.NewTable[string, *caller](maxLogins)}
+	if c.attempts, err = lru.New[loginKey, *caller](maxLogins); err != nil {
 		return nil, err
 	}
 	cfg := permits.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.copy.revision, History: a.history, Logger: a.log}
@@ -102,7 +115,13 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 }
 
 func (c *callers) newCaller(credentials permits.Caller) *caller {
-	who := &caller{Caller: credentials, password: credentials.Password, loggingIn: make(chan struct{}, 1)}
+	who := &caller{Caller: credentials, password: credentials.Password}
+	if who.Name != "" {
+		who.account = signin.NewAccount()
+	}
+	if who.Token != "" {
+		who.Whose = func(ctx context.Context) string { return c.askWhose(ctx, who) }
+	}
 	who.Ask = func(ctx context.Context, q permits.Question) (err error) {
 		ctx = context.WithValue(ctx, callerKey{}, who)
 		if q.Write { // the branch never runs, but the cluster checks its permission
@@ -134,19 +153,47 @@ func (c *callers) enter(q *http.Request) context.Context {
 func (c *callers) withToken(ctx context.Context, token string) context.Context {
 	who := c.fallback
 	switch name, password, isLogin := strings.Cut(token, ":"); {
+	case len(token) > maxCredentials || !utf8.ValidString(token): // no member would take it
+		who = c.newCaller(permits.Caller{})
 	case isLogin:
-		key := sha256.Sum256([]byte(token))
-		who = c.newCaller(permits.Caller{Name: name, Password: password})
-		c.logins.ContainsOrAdd(key, who)
-		if shared, ok := c.logins.Get(key); ok {
-			who = shared
-		}
+		who = c.withPassword(sha256.Sum256([]byte(token)), name, password)
 	case strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }): // gRPC can't carry it, so it is nobody's
 		who = c.newCaller(permits.Caller{})
 	case token != "":
 		who = c.newCaller(permits.Caller{Token: token})
 	}
-	return context.WithValue(ctx, callerKey{}, who)
+	return share.WithUser(context.WithValue(ctx, callerKey{}, who), c.registrant)
+}
+
+// withPassword returns the caller that all requests with this name and password share.
+func (c *callers) withPassword(key loginKey, name, password string) *caller {
+	if who, ok := c.logins.Get(key); ok {
+		return who
+	}
+	who := c.newCaller(permits.Caller{Name: name, Password: password})
+	who.key = key
+	c.attempts.ContainsOrAdd(key, who)
+	if shared, ok := c.attempts.Get(key); ok {
+		return shared
+	}
+	return who
+}
+
+// keep protects a caller whose password has proved right from other users' attempts.
+func (c *callers) keep(who *caller) {
+	if who.key != (loginKey{}) && !c.logins.Contains(who.key) {
+		c.logins.Add(who.Name, who.key, who)
+		c.attempts.Remove(who.key)
+	}
+}
+
+// verifiedUser returns the user of a context's caller, or "" while the credentials are unproven.
+func (c *callers) verifiedUser(ctx context.Context) string {
+	who := callerOf(ctx)
+	if who == nil || who.key != (loginKey{}) && !c.logins.Contains(who.key) {
+		return ""
+	}
+	return c.permits.User(&who.Caller)
 }
 
 // Token implements sdk.TokenSource.
@@ -158,27 +205,55 @@ func (c *callers) Token(ctx context.Context) (string, error) {
 	if who.Name == "" {
 		return cmp.Or(who.Token, noToken), nil
 	}
-	select {
-	case who.loggingIn <- struct{}{}:
-		defer func() { <-who.loggingIn }()
-	case <-ctx.Done():
-		return "", fmt.Errorf("%w: %w", sdk.ErrUnavailable, ctx.Err())
-	}
 	if token := who.session.Load(); token != nil {
 		return *token, nil
 	}
+	return c.logIn(ctx, who)
+}
+
+// logIn exchanges a caller's password for a token.
+func (c *callers) logIn(ctx context.Context, who *caller) (string, error) {
+	auth := pb.NewAuthClient(c.client.Conn())
+	var token *string
+	err := who.account.LogIn(ctx, signin.Login{
+		Done:     func() bool { token = who.session.Load(); return token != nil },
+		Password: who.currentPassword,
+		Authenticate: func(ctx context.Context, password string) error {
+			r, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: password})
+			if err != nil && !isEtcdError(err, rpctypes.ErrGRPCAuthNotEnabled) {
+				return err
+			}
+			if err == nil {
+				c.keep(who)
+			}
+			token = new(cmp.Or(r.GetToken(), noToken))
+			who.session.Store(token)
+			return nil
+		},
+		Status: func(ctx context.Context) (*pb.AuthStatusResponse, error) {
+			return auth.AuthStatus(context.WithValue(ctx, callerKey{}, (*caller)(nil)), &pb.AuthStatusRequest{})
+		},
+	})
+	switch {
+	case err == nil:
+		return *token, nil
+	case signin.IsRefusal(err) && !errors.Is(err, sdk.ErrUnauthenticated):
+		return "", fmt.Errorf("%w: %w", sdk.ErrUnauthenticated, err)
+	case errors.Is(err, signin.ErrDelayed):
+		return "", fmt.Errorf("%w: %w", sdk.ErrTooManyRequests, err)
+	case ctx.Err() != nil && !signin.IsRefusal(err) && !errors.Is(err, sdk.ErrUnavailable):
+		return "", fmt.Errorf("%w: %w", sdk.ErrUnavailable, err)
+	}
+	return "", err
+}
+
+func (who *caller) currentPassword() string {
 	if who.passwordFile != "" {
 		if password, err := connect.ReadPassword(who.passwordFile); err == nil { // the status reports a failure
 			who.password = password
 		}
 	}
-	r, err := pb.NewAuthClient(c.client.Conn()).Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: who.password})
-	if err != nil && !isEtcdError(err, rpctypes.ErrGRPCAuthNotEnabled) {
-		return "", err
-	}
-	token := cmp.Or(r.GetToken(), noToken)
-	who.session.Store(&token)
-	return token, nil
+	return who.password
 }
 
 // Refused implements sdk.TokenSource. Only a caller with a password can get another token.
@@ -204,10 +279,15 @@ func (c *callers) mayWrite(ctx context.Context, key string) error {
 }
 
 func (c *callers) check(ctx context.Context, q permits.Question) error {
-	if who := callerOf(ctx); who != nil {
-		return c.permits.Check(ctx, &who.Caller, q)
+	who := callerOf(ctx)
+	if who == nil {
+		return c.permits.Check(ctx, &permits.Caller{}, q)
 	}
-	return c.permits.Check(ctx, &permits.Caller{}, q)
+	err := c.permits.Check(ctx, &who.Caller, q)
+	if err == nil && who.key != (loginKey{}) && who.session.Load() == nil && c.permits.Status().UsersOn {
+		c.keep(who) // a stored verdict has proved the password
+	}
+	return err
 }
 
 // newRouter returns a router with the members' guards against web pages. Its handlers find the caller in the request's context.

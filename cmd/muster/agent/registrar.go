@@ -82,6 +82,7 @@ func (p *registrarPart) start(ctx context.Context, a *agent) error {
 		return err
 	}
 	options := a.registrarOptions
+	options.MayFollow = a.mayFollow
 	options.ResumeDrain = a.cfg.dataDir != "" // without a control socket, nothing could cancel it
 	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/source"
 )
@@ -42,7 +43,7 @@ func (p *flagsPart) validate(*config) error {
 	for _, text := range p.given {
 		s, err := source.ParseFlag(text)
 		if err != nil {
-			return fmt.Errorf("--service %q: %w", text, err)
+			return fmt.Errorf("--service %q: %w", redact.Text(text), err)
 		}
 		p.services = append(p.services, s)
 	}

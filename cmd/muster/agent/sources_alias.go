@@ -36,7 +36,7 @@ func (p *aliasPart) probe(ctx context.Context, c discovery.Check) probe.Result {
 	case err != nil: // an outage of the cluster says nothing about the service
 		return probe.Result{Undecided: true, Output: fmt.Sprintf("%s can't be looked up: %v", c.Target, err)}
 	case service == nil:
-		return probe.Result{Status: discovery.StatusCritical, Output: c.Target + " is not registered"}
+		return probe.Result{Status: discovery.StatusCritical, Output: c.Target + " is not registered", NotFound: true}
 	}
 	best := discovery.StatusCritical
 	for _, v := range service.WithWorkers() {

@@ -2,6 +2,7 @@ package consuljson
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -40,7 +42,12 @@ func StoredID(serviceID, checkID string) string {
 	if checkID == "service:"+serviceID {
 		return DefaultCheck
 	}
-	return discovery.Label(strings.TrimPrefix(checkID, "service:"+serviceID+":"))
+	id := strings.TrimPrefix(checkID, "service:"+serviceID+":")
+	if shown := redact.Text(id); shown != id { // the check is named after its URL
+		sum := sha256.Sum256([]byte(id))
+		id = fmt.Sprintf("%s %x", shown, sum[:4])
+	}
+	return discovery.Label(id)
 }
 
 // CheckID maps a stored id back to one that is unique on its node.

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/internal/typed"
 	"github.com/musterhq/muster/registrar"
@@ -43,7 +44,7 @@ func ParseFile(data []byte) ([]registrar.ServiceConfig, []ExternalCheck, error) 
 	var external []ExternalCheck
 	for _, c := range append(file.Check, file.Checks...) {
 		if c.ServiceID == "" {
-			return nil, nil, fmt.Errorf("check %q: service_id must name a service; checks of a whole node are not supported", c.OwnID())
+			return nil, nil, fmt.Errorf("check %q: service_id must name a service; checks of a whole node are not supported", redact.Text(c.OwnID()))
 		}
 		if i := slices.IndexFunc(services, func(s Service) bool { return s.ID == c.ServiceID }); i >= 0 {
 			services[i] = services[i].With(c)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -114,7 +115,7 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 	for _, c := range s.Checks {
 		check, err := c.config(s.ID)
 		if err != nil {
-			return out, fmt.Errorf("check %q: %w", c.CheckID, err)
+			return out, fmt.Errorf("check %q: %w", redact.Text(c.CheckID), err)
 		}
 		out.Checks = append(out.Checks, check)
 		if c.DeregisterCriticalServiceAfter > 0 {

@@ -46,31 +46,40 @@ type Table[V any] struct {
 	Version int
 }
 
+// usersField is optional, and has the users whom entries belong to. Earlier releases ignore it.
+const usersField = "users"
+
 // Load returns the entries of the file, or an empty map if there is none. It sets a damaged file
 // aside and replaces it with the entries that were still readable.
 func (t Table[V]) Load(log *slog.Logger) map[string]V {
-	entries := map[string]V{}
-	if t.Path == "" {
-		return entries
-	}
-	data, err := os.ReadFile(t.Path)
-	if err == nil {
-		err = t.decode(data, entries)
-	}
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		return entries
-	}
-	SetAside(t.Path, err, log)
-	if len(entries) > 0 {
-		if err := t.Save(entries); err != nil {
-			log.Error("entries salvaged from a damaged state file were not saved", "file", t.Path, "error", err)
-		}
-	}
+	entries, _ := t.LoadWithUsers(log)
 	return entries
 }
 
+// LoadWithUsers is Load that also returns the users given to SaveWithUsers.
+func (t Table[V]) LoadWithUsers(log *slog.Logger) (entries map[string]V, users map[string]string) {
+	entries = map[string]V{}
+	if t.Path == "" {
+		return entries, nil
+	}
+	data, err := os.ReadFile(t.Path)
+	if err == nil {
+		err = t.decode(data, entries, &users)
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		return entries, users
+	}
+	SetAside(t.Path, err, log)
+	if len(entries) > 0 {
+		if err := t.SaveWithUsers(entries, users); err != nil {
+			log.Error("entries salvaged from a damaged state file were not saved", "file", t.Path, "error", err)
+		}
+	}
+	return entries, users
+}
+
 // decode reads entry by entry, so that the entries before a truncation survive.
-func (t Table[V]) decode(data []byte, entries map[string]V) error {
+func (t Table[V]) decode(data []byte, entries map[string]V, users *map[string]string) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	version := t.Version
 	var invalid error
@@ -78,6 +87,8 @@ func (t Table[V]) decode(data []byte, entries map[string]V) error {
 		switch field {
 		case "version":
 			return dec.Decode(&version)
+		case usersField:
+			return dec.Decode(users)
 		case t.Field:
 			return decodeObject(dec, func(key string) error {
 				var raw json.RawMessage
@@ -125,7 +136,11 @@ func decodeObject(dec *json.Decoder, decodeValue func(key string) error) error {
 }
 
 // Save replaces the file atomically.
-func (t Table[V]) Save(entries map[string]V) error {
+func (t Table[V]) Save(entries map[string]V) error { return t.SaveWithUsers(entries, nil) }
+
+// SaveWithUsers is Save that also stores a user for some of the keys. The users come first, so that
+// no entry survives a truncation without its user.
+func (t Table[V]) SaveWithUsers(entries map[string]V, users map[string]string) error {
 	if t.Path == "" {
 		return nil
 	}
@@ -133,8 +148,13 @@ func (t Table[V]) Save(entries map[string]V) error {
 	if err != nil {
 		return err
 	}
+	head := ""
+	if len(users) > 0 {
+		names, _ := json.Marshal(users) // strings always marshal
+		head = fmt.Sprintf("%q:%s,", usersField, names)
+	}
 	return wholefile.Replace(t.Path, func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "{\"version\":%d,%q:%s}\n", t.Version, t.Field, data)
+		_, err := fmt.Fprintf(w, "{\"version\":%d,%s%q:%s}\n", t.Version, head, t.Field, data)
 		return err
 	})
 }

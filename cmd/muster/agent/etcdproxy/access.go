@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/share"
 )
 
 const (
@@ -46,7 +47,7 @@ type access struct {
 	state   atomic.Pointer[accessState]
 	down    atomic.Bool           // the cluster did not answer the last question
 	doubted atomic.Int64          // when a call that may have changed users last passed, in Unix nanoseconds
-	hashing chan struct{}         // held while a password is hashed
+	hashing *share.Gate           // held while a password is hashed
 	writing sync.Mutex            // held while the state is replaced and saved
 	saved   []byte                // what the file holds, empty after a failed write; guarded by writing
 	saveErr atomic.Pointer[error] // of the last write
@@ -72,7 +73,7 @@ type accessState struct {
 func openAccess(p *Proxy, spans []interval.Range) *access {
 	a := &access{
 		auth: pb.NewAuthClient(p.cluster), logins: p.logins, spans: spans, file: p.cfg.path(accountsFile), log: p.cfg.Logger,
-		binding: p.binding, hashing: make(chan struct{}, 1),
+		binding: p.binding, hashing: share.NewGate(1),
 	}
 	a.state.Store(a.load())
 	return a

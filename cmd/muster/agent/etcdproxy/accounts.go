@@ -11,17 +11,22 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/wholefile"
 )
 
 // accountsFile holds one line with its format and a checksum, and then savedAccounts as JSON.
 const accountsFile = "etcd-accounts"
+
+// deadlineSlack is how much earlier than the agent a member may see a deadline pass.
+const deadlineSlack = 20 * time.Millisecond
 
 // account is a user that has logged in through this proxy.
 type account struct {
@@ -40,14 +45,13 @@ type savedAccounts struct {
 }
 
 // hash runs one expensive password operation at a time, which bounds both the processor time and the rate of guesses.
-func (a *access) hash(ctx context.Context, work func() error) error {
-	select {
-	case a.hashing <- struct{}{}:
-		defer func() { <-a.hashing }()
-		return work()
-	case <-ctx.Done():
-		return ctx.Err()
+// Users take turns.
+func (a *access) hash(ctx context.Context, user string, work func() error) error {
+	if err := a.hashing.Enter(ctx, user); err != nil {
+		return err
 	}
+	defer a.hashing.Leave(user)
+	return work()
 }
 
 // enrol records a login that the cluster has accepted. If that fails, the user's reads go to the cluster.
@@ -60,7 +64,7 @@ func (a *access) enrol(ctx context.Context, token string, in *login, password st
 		a.learn(ctx, in.user, token, known)
 		return
 	}
-	_ = a.hash(ctx, func() error {
+	_ = a.hash(ctx, in.user, func() error {
 		if a.state.Load().accounts[in.user].identity == in.identity {
 			return nil // another login of this user came first
 		}
@@ -75,6 +79,9 @@ func (a *access) enrol(ctx context.Context, token string, in *login, password st
 
 // logIn answers a login without the cluster. The token opens the copies only: a member refuses it, and the client then logs in again.
 func (a *access) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < deadlineSlack {
+		return nil, status.FromContextError(context.DeadlineExceeded).Err() // a delayed login is no outage
+	}
 	a.down.Store(true)
 	s := a.state.Load()
 	if !a.usable(s) {
@@ -87,7 +94,7 @@ func (a *access) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb.Auth
 	if len(known.Reads) == 0 || known.version != s.version {
 		return nil, errUnconfirmed
 	}
-	err := a.hash(ctx, func() error {
+	err := a.hash(ctx, r.Name, func() error {
 		if bcrypt.CompareHashAndPassword(known.Hash, []byte(r.Password)) != nil {
 			a.log.Warn("a login without the cluster was refused", "user", r.Name)
 			return rpctypes.ErrGRPCAuthFailed

@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -20,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/share"
 )
 
 // noToken stands in for a missing token. A member ignores it while users are off and refuses it otherwise. Without any token, the member
@@ -113,17 +113,17 @@ type login struct {
 	used, confirmed atomic.Int64
 }
 
-// maxLogins bounds the tokens remembered. A forgotten token still works, but shares nothing with other tokens.
+// maxLogins bounds the tokens remembered. The user with the most loses one first. A forgotten token
+// still works, but shares nothing with other tokens.
 const maxLogins = 1 << 14
 
 type logins struct {
 	key     []byte
-	byToken *lru.Cache[string, *login]
+	byToken *share.Table[string, *login]
 }
 
 func newLogins() *logins {
-	byToken, _ := lru.New[string, *login](maxLogins) // fails only for a size below 1
-	return &logins{key: []byte(rand.Text()), byToken: byToken}
+	return &logins{key: []byte(rand.Text()), byToken: share.NewTable[string, *login](maxLogins)}
 }
 
 func (l *logins) add(token, user, password string) *login {
@@ -131,7 +131,7 @@ func (l *logins) add(token, user, password string) *login {
 	fmt.Fprintf(mac, "%q %q", user, password)
 	in := &login{user: user, identity: "login " + identity(mac.Sum(nil))}
 	in.used.Store(time.Now().UnixNano())
-	l.byToken.Add(token, in)
+	l.byToken.Add(user, token, in)
 	return in
 }
 

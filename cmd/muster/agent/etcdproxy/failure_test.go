@@ -201,7 +201,7 @@ func TestALoginThatIsGivenUpWhileHashingStillEnrolsItsUser(t *testing.T) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
 	go func() {
-		for len(a.hashing) == 0 && pause(ctx, time.Millisecond) {
+		for a.hashing.Held() == 0 && pause(ctx, time.Millisecond) {
 		}
 		cancel()
 	}()

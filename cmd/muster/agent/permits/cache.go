@@ -1,6 +1,7 @@
 package permits
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/share"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -49,8 +51,13 @@ type Caller struct {
 	Name, Password, Token string
 	// Configured means that the agent's configuration supplied the password. The file then holds only the name.
 	Configured bool
+	// Registrant means that the agent asks about the named user without credentials, for a check that
+	// this user has registered.
+	Registrant bool
 	// Ask puts a question to the cluster in the caller's name.
 	Ask func(context.Context, Question) error
+	// Whose, if set, asks the cluster for the user of Token. It returns "" if there is no answer.
+	Whose func(context.Context) string
 
 	id string // guarded by Cache.mu
 }
@@ -76,7 +83,7 @@ type Config struct {
 type Cache struct {
 	cfg     Config
 	salt    []byte
-	hashing chan struct{} // one slow hash at a time
+	hashing *share.Gate   // one slow hash at a time
 	confirm chan struct{} // wakes confirmLoop
 	changed chan struct{} // wakes saveLoop
 	voided  chan struct{} // wakes refreshLoop
@@ -93,6 +100,7 @@ type Cache struct {
 
 type record struct {
 	caller   *Caller // nil after a restart, until the caller returns
+	user     string  // empty if the cluster or the file did not name it
 	used     time.Time
 	verdicts map[Question]verdict
 }
@@ -113,7 +121,7 @@ func (v verdict) err() error {
 // New returns a cache with the verdicts of cfg.File.
 func New(cfg Config) *Cache {
 	c := &Cache{
-		cfg: cfg, callers: map[string]*record{}, round: make(chan struct{}), hashing: make(chan struct{}, 1),
+		cfg: cfg, callers: map[string]*record{}, round: make(chan struct{}), hashing: share.NewGate(1),
 		confirm: make(chan struct{}, 1), changed: make(chan struct{}, 1), voided: make(chan struct{}, 1),
 	}
 	if cfg.History == nil {
@@ -165,9 +173,12 @@ func (c *Cache) Check(ctx context.Context, who *Caller, q Question) error {
 	case who.Name == "" && who.Token == "":
 		return sdk.ErrUnauthenticated
 	}
-	id, err := c.identify(ctx, who)
-	if err != nil {
-		return err
+	id := c.knownID(who)
+	if id == "" {
+		var err error
+		if id, err = c.checkPassword(ctx, who, q, cluster); id == "" {
+			return err
+		}
 	}
 	old, known := c.recall(id, who, q)
 	switch {
@@ -178,7 +189,8 @@ func (c *Cache) Check(ctx context.Context, who *Caller, q Question) error {
 	case !known:
 		return c.ask(ctx, askTimeout, id, who, q)
 	}
-	if err = c.ask(ctx, patience, id, who, q); !decided(err) {
+	err := c.ask(ctx, patience, id, who, q)
+	if !decided(err) {
 		if old, known = c.recall(id, who, q); known {
 			return old.err()
 		}
@@ -210,28 +222,54 @@ func (c *Cache) recall(id string, who *Caller, q Question) (verdict, bool) {
 	return verdict{}, false
 }
 
-// ask gets a verdict and stores it under the epoch known before the question, which is never newer than the verdict.
+// ask gets a verdict and stores it under the epoch known before the question, which is never newer
+// than the verdict. id is empty for a password that has not been hashed yet.
 func (c *Cache) ask(ctx context.Context, timeout time.Duration, id string, who *Caller, q Question) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	asking, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c.mu.Lock()
 	v := verdict{epoch: c.epoch, at: time.Now()}
 	c.mu.Unlock()
-	err := who.Ask(ctx, q)
+	err := who.Ask(asking, q)
 	v.allowed = err == nil
+	accepted := decided(err) && !errors.Is(err, sdk.ErrUnauthenticated)
+	user := c.User(who)
+	if accepted && user == "" && who.Whose != nil {
+		user = who.Whose(asking)
+	}
+	if accepted && id == "" {
+		var failed error
+		if id, failed = c.hashPassword(ctx, who, who.Name); failed != nil {
+			return failed
+		}
+	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if who.Configured && decided(err) {
-		c.status.DefaultRefused = errors.Is(err, sdk.ErrUnauthenticated)
+		c.status.DefaultRefused = !accepted
 	}
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		c.forgetLocked(id)
-	case decided(err) && v.epoch == c.epoch && len(q.Key) <= maxKeyBytes:
-		c.storeLocked(id, who, q, v)
+	case accepted && v.epoch == c.epoch && len(q.Key) <= maxKeyBytes:
+		c.storeLocked(id, user, who, q, v)
 	}
 	return err
+}
+
+// User returns the name that a caller gives, or the user of its token as far as that is known.
+func (c *Cache) User(who *Caller) string {
+	if who.Token == "" {
+		return who.Name
+	}
+	id := c.knownID(who)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.callers[id]; r != nil {
+		return r.user
+	}
+	return ""
 }
 
 func (c *Cache) forgetLocked(id string) {
@@ -241,13 +279,14 @@ func (c *Cache) forgetLocked(id string) {
 	}
 }
 
-func (c *Cache) storeLocked(id string, who *Caller, q Question, v verdict) {
+func (c *Cache) storeLocked(id, user string, who *Caller, q Question, v verdict) {
 	r := c.callers[id]
 	if r == nil {
-		makeRoom(c.callers, maxCallers, func(a, b *record) bool { return a.used.Before(b.used) })
-		r = &record{caller: who, used: v.at, verdicts: map[Question]verdict{}}
+		r = &record{caller: who, user: user, used: time.Now(), verdicts: map[Question]verdict{}}
 		c.callers[id] = r
+		c.evictLocked(id)
 	}
+	r.user = cmp.Or(user, r.user)
 	old, had := r.verdicts[q]
 	if !had { // refusals go first: they cost nothing to provoke
 		makeRoom(r.verdicts, maxVerdicts, func(a, b verdict) bool { return !a.allowed && b.allowed || a.allowed == b.allowed && a.at.Before(b.at) })
@@ -256,6 +295,27 @@ func (c *Cache) storeLocked(id string, who *Caller, q Question, v verdict) {
 	if old.epoch != v.epoch || old.allowed != v.allowed {
 		wake(c.changed)
 	}
+}
+
+// evictLocked forgets the least recently used caller of the user who has the most, if there are too
+// many. It spares the default user and the caller just added. A user's tokens are counted apart
+// from the same user's passwords.
+func (c *Cache) evictLocked(added string) {
+	if len(c.callers) <= maxCallers {
+		return
+	}
+	counts := map[string]int{}
+	for id, r := range c.callers {
+		counts[kindOf(id)+r.user]++
+	}
+	victim, most := "", 0
+	for id, r := range c.callers {
+		n := counts[kindOf(id)+r.user]
+		if id != added && kindOf(id) != configuredID && (n > most || n == most && r.used.Before(c.callers[victim].used)) {
+			victim, most = id, n
+		}
+	}
+	delete(c.callers, victim)
 }
 
 // makeRoom deletes the least entry of a full map.

@@ -13,6 +13,12 @@
 // If the cluster doesn't answer within a second, the stored verdicts apply. A question without a verdict fails with [ErrUnknown]. Nothing
 // is allowed by default: that users are off must also have been confirmed.
 //
+// # Users
+//
+// The number of callers is bounded. The user with the most of them loses one first, so fresh tokens
+// displace only their own user's. Tokens whose user the cluster does not name count as one user.
+// Refused credentials are neither stored nor hashed.
+//
 // # The file
 //
 // The epoch and the verdicts are kept in a checksummed file. It names a token by its SHA-256 and a password by a salted PBKDF2 hash.

@@ -151,12 +151,7 @@ func (c *Cache) refreshLoop(ctx context.Context) {
 		if retry = nil; !c.askDefault(ctx) {
 			retry = time.After(defaultRetry)
 		}
-		for {
-			id, who, q := c.nextVoid()
-			if who == nil || !decided(c.ask(ctx, askTimeout, id, who, q)) {
-				break
-			}
-		}
+		c.refresh(ctx)
 	}
 }
 
@@ -167,10 +162,8 @@ func (c *Cache) askDefault(ctx context.Context) bool {
 	if who == nil || !c.Status().UsersOn {
 		return true
 	}
-	id, err := c.identify(ctx, who)
-	if err == nil {
-		err = c.ask(ctx, askTimeout, id, who, c.cfg.Usual)
-	}
+	id := c.knownID(who)
+	err := c.ask(ctx, askTimeout, id, who, c.cfg.Usual)
 	if errors.Is(err, sdk.ErrUnauthenticated) {
 		c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", who.Name)
 		return false
@@ -179,16 +172,51 @@ func (c *Cache) askDefault(ctx context.Context) bool {
 	return decided(err)
 }
 
-// nextVoid returns a question that needs a new verdict, or no caller.
-func (c *Cache) nextVoid() (string, *Caller, Question) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for id, r := range c.callers {
-		for q, v := range r.verdicts {
-			if v.epoch != c.epoch && r.caller != nil {
-				return id, r.caller, q
+// voidVerdict is a question that needs a new verdict.
+type voidVerdict struct {
+	id string
+	q  Question
+}
+
+// refresh repeats the voided questions, one of each user in turn, until the epoch changes again. A
+// user whose question gets no answer is left out from then on.
+func (c *Cache) refresh(ctx context.Context) {
+	for users := c.voidVerdicts(); len(users) > 0; {
+		for user, left := range users {
+			if ctx.Err() != nil || len(c.voided) > 0 || c.Status().ConfirmErr != nil {
+				return
+			}
+			next := left[0]
+			users[user] = left[1:]
+			who := c.callerIfVoid(next)
+			if who != nil && !decided(c.ask(ctx, askTimeout, next.id, who, next.q)) || len(left) == 1 {
+				delete(users, user)
 			}
 		}
 	}
-	return "", nil, Question{}
+}
+
+// voidVerdicts returns, by user, the voided questions of the callers that can be asked for.
+func (c *Cache) voidVerdicts() map[string][]voidVerdict {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	users := map[string][]voidVerdict{}
+	for id, r := range c.callers {
+		for q, v := range r.verdicts {
+			if v.epoch != c.epoch && r.caller != nil {
+				users[kindOf(id)+r.user] = append(users[kindOf(id)+r.user], voidVerdict{id, q})
+			}
+		}
+	}
+	return users
+}
+
+// callerIfVoid returns the caller of a question, or nil if it was answered or forgotten meanwhile.
+func (c *Cache) callerIfVoid(v voidVerdict) *Caller {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.callers[v.id]; r != nil && r.verdicts[v.q].epoch != c.epoch {
+		return r.caller
+	}
+	return nil
 }

@@ -1,0 +1,182 @@
+package agent
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+const withBothAPIs = asHostUser + withHTTP + "consul-listen: 127.0.0.1:0\nnode-addr: 127.0.0.1\n"
+
+// newTenants returns a fixture in which ann may use the service pay, and bob the service blog.
+func newTenants(t *testing.T) *fixture {
+	f := newFixture(t)
+	f.enableAuth()
+	for user, service := range map[string]string{"ann": "pay", "bob": "blog"} {
+		f.done(f.auth.UserAdd(f.ctx, &pb.AuthUserAddRequest{Name: user, Password: user + "-1"}))
+		f.done(f.auth.RoleAdd(f.ctx, &pb.AuthRoleAddRequest{Name: user}))
+		f.done(f.auth.UserGrantRole(f.ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: user}))
+		f.grantService(user, authpb.Permission_READWRITE, service)
+	}
+	return f
+}
+
+func (f *fixture) grantService(role string, kind authpb.Permission_Type, service string) {
+	ref := discovery.Ref{NS: discovery.DefaultNamespace, Svc: service}
+	f.grant(role, kind, ref.InstanceKey())
+	f.grant(role, kind, ref.HealthKey())
+}
+
+func (f *fixture) newToken(user string) string {
+	login, err := f.auth.Authenticate(f.ctx, &pb.AuthenticateRequest{Name: user, Password: user + "-1"})
+	f.ok(err)
+	return login.Token
+}
+
+// call sends "METHOD PATH [BODY]" to --consul-listen or --http-listen, and requires a status.
+func (f *fixture) call(port, credentials, line string, want int) string {
+	f.Helper()
+	parts := strings.SplitN(line, " ", 3)
+	q, err := http.NewRequestWithContext(f.ctx, parts[0], "http://"+f.address(port+"-listen")+parts[1], strings.NewReader(strings.Join(parts[2:], "")))
+	f.ok(err)
+	if name, password, basic := strings.Cut(credentials, ":"); basic {
+		q.SetBasicAuth(name, password)
+	} else {
+		q.Header.Set("Authorization", credentials)
+	}
+	q.Close = true
+	r, err := http.DefaultClient.Do(q)
+	f.ok(err)
+	defer r.Body.Close()
+	body, err := io.ReadAll(r.Body)
+	if f.ok(err); r.StatusCode != want {
+		f.Errorf("%s as %.20q: got %d %s; want %d", line, credentials, r.StatusCode, body, want)
+	}
+	return string(body)
+}
+
+// awaitCheck waits until the status and output of a check, named as in `muster agent checks`, contain text.
+func (f *fixture) awaitCheck(check, text string) {
+	f.Helper()
+	f.await(check+" shows "+text, func() bool {
+		for key, s := range f.agent.registrar.Checks() {
+			if key.String() == check && strings.Contains(strings.ToLower(s.Status.String())+": "+s.Output, text) {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func TestWrongCredentialsAreRefusedOnEveryPort(t *testing.T) {
+	f := newTenants(t)
+	f.done(f.auth.UserAdd(f.ctx, &pb.AuthUserAddRequest{Name: "cert", Options: &authpb.UserAddOptions{NoPassword: true}}))
+	revoked := f.newToken("bob")
+	f.setPassword("bob", "bob-2")
+	f.start(withBothAPIs)
+	f.awaitReady()
+	for _, wrong := range []string{"ann:old", "unknown:x", "cert:x", "ann:\xff", revoked, strings.Repeat("t", maxCredentials+1)} {
+		for _, line := range []string{
+			"GET /v1/services/pay", "GET /v1/agent/services", `PUT /v1/agent/services/pay {"ports": {"http": 80}}`,
+			"DELETE /v1/agent/services/none", "PUT /v1/agent/services/none/checks/ttl",
+		} {
+			f.call("http", wrong, line, http.StatusUnauthorized)
+		}
+		for _, line := range []string{
+			"GET /v1/health/service/pay", "GET /v1/kv/a", "PUT /v1/kv/a x", "GET /v1/agent/checks", `PUT /v1/agent/service/register {"Name": "pay"}`,
+			"PUT /v1/agent/service/deregister/none", "PUT /v1/agent/check/pass/none",
+		} {
+			f.call("consul", wrong, line, http.StatusForbidden)
+		}
+	}
+	f.call("http", "ann:ann-1", "DELETE /v1/agent/services/none", http.StatusNotFound)
+	f.setPassword("ann", "old") // the remembered refusal must end at once
+	f.call("http", "ann:old", "DELETE /v1/agent/services/none", http.StatusNotFound)
+}
+
+func TestFreshTokensAndMadeUpNamesDisplaceNoOtherUser(t *testing.T) {
+	f := newTenants(t)
+	f.start(withBothAPIs + asDefaultUser + "services: [{name: pay, ports: {http: 80}}]\n")
+	others := []string{"", "ann:ann-1", f.newToken("ann")}
+	for _, credentials := range others {
+		f.awaitCode("/v1/services/pay", credentials, http.StatusOK)
+	}
+	c := f.agent.callers
+	ann := callerOf(c.withToken(f.ctx, "ann:ann-1"))
+	for i := range 300 {
+		f.wantCode("/v1/services/pay", f.newToken("bob"), http.StatusForbidden)
+		c.withToken(f.ctx, fmt.Sprintf("made-up-%d:x", i))
+	}
+	if callerOf(c.withToken(f.ctx, "ann:ann-1")) != ann {
+		t.Error("ann's login was forgotten")
+	}
+	f.stopMember()
+	f.await("the outage is noticed", func() bool { f.get("/v1/services/pay", ""); return c.permits.Status().ConfirmErr != nil })
+	for _, credentials := range others {
+		f.wantCode("/v1/services/pay", credentials, http.StatusOK)
+	}
+}
+
+func TestAnAliasCheckSeesOnlyWhatItsRegistrantMayRead(t *testing.T) {
+	f := newTenants(t)
+	settings := withBothAPIs + "services: [{name: pay}]\n"
+	f.start(settings)
+	f.awaitReady()
+	f.call("consul", f.newToken("bob"), `PUT /v1/agent/service/register {"Name": "blog", "Checks": [{"AliasService": "pay"}, {"AliasService": "none"}]}`, http.StatusOK)
+	f.call("http", f.newToken("bob"), `PUT /v1/agent/services/b2 {"name": "blog", "checks": [{"alias": "pay"}]}`, http.StatusOK)
+	both := func(text string) {
+		t.Helper()
+		f.awaitCheck("default/blog/h1-blog/1", text)
+		f.awaitCheck("default/blog/h1-b2/alias", text)
+	}
+	const denied = "critical: the user who registered this check may not read"
+	both(denied)
+	f.awaitCheck("default/blog/h1-blog/2", denied)
+
+	f.start(settings) // which forgets bob's tokens
+	f.grantService("bob", authpb.Permission_READ, "pay")
+	both("passing: pay is PASSING")
+	f.done(f.auth.UserRevokeRole(f.ctx, &pb.AuthUserRevokeRoleRequest{Name: "bob", Role: "bob"}))
+	both(denied)
+}
+
+func TestUsersCannotTakeEachOthersIDs(t *testing.T) {
+	f := newTenants(t)
+	f.ok(os.Mkdir(f.path("conf.d"), 0o700))
+	f.write("conf.d/pay.json", `{"service": {"name": "pay", "id": "from-file", "check": {"id": "beat", "ttl": "1h"}}}`)
+	f.start(withBothAPIs + "services-dir: $DIR/conf.d\n")
+	ann, bob, wide := f.newToken("ann"), f.newToken("bob"), f.newToken("host")
+	f.awaitCheck("default/pay/h1-from-file/beat", "critical")
+	f.call("consul", bob, `PUT /v1/agent/service/register {"Name": "blog", "Checks": [{"CheckID": "beat", "TTL": "1h"}, {"CheckID": "service:pay", "TTL": "1h"}]}`, http.StatusOK)
+	f.call("consul", ann, `PUT /v1/agent/service/register {"Name": "pay", "Check": {"TTL": "1h"}}`, http.StatusOK)
+	for _, step := range []struct{ who, id, check, note string }{
+		{ann, "beat", "default/pay/h1-from-file/beat", "one"},
+		{wide, "beat", "default/pay/h1-from-file/beat", "two"},
+		{bob, "beat", "default/blog/h1-blog/beat", "three"},
+		{ann, "service:pay", "default/pay/h1-pay/service", "four"},
+	} {
+		f.call("consul", step.who, "PUT /v1/agent/check/fail/"+step.id+"?note="+step.note, http.StatusOK)
+		f.awaitCheck(step.check, step.note)
+	}
+	for _, id := range []string{"pay", "from-file"} {
+		f.call("http", bob, `PUT /v1/agent/services/`+id+` {"name": "blog"}`, http.StatusForbidden)
+		f.call("http", bob, "PUT /v1/agent/services/"+id+"/checks/beat", http.StatusForbidden)
+		f.call("consul", bob, `PUT /v1/agent/service/register {"Name": "blog", "ID": "`+id+`"}`, http.StatusForbidden)
+		f.call("consul", bob, "PUT /v1/agent/service/deregister/"+id, http.StatusForbidden)
+		f.call("consul", bob, "PUT /v1/agent/service/maintenance/"+id+"?enable=true", http.StatusForbidden)
+	}
+	if seen := f.call("consul", bob, "GET /v1/agent/checks", http.StatusOK); strings.Contains(seen, `"ServiceName":"pay"`) {
+		t.Errorf("bob sees ann's checks: %s", seen)
+	}
+	if seen := f.call("consul", wide, "GET /v1/agent/checks", http.StatusOK); strings.Count(seen, `"CheckID"`) != 4 {
+		t.Errorf("a check hides another: %s", seen)
+	}
+}

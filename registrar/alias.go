@@ -1,0 +1,92 @@
+package registrar
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/registrar/internal/aliases"
+	"github.com/musterhq/muster/sdk"
+)
+
+// alias probes an alias check. To the check, services that its registrant may not read do not exist.
+// Any user can choose any ID, so an ID that another user has chosen counts only if no service has
+// that name.
+func (r *Registrar) alias(ctx context.Context, c discovery.Check) probe.Result {
+	user := share.User(ctx)
+	var matches, others []definition
+	for _, d := range r.definitions() {
+		byName := names(c.Target, &d.instance)
+		if !byName && c.Target != d.instance.OriginalID && c.Target != d.instance.OriginalName {
+			continue
+		}
+		switch err := r.permitAlias(ctx, user, discovery.Ref{NS: d.instance.NS, Svc: d.instance.Svc}); {
+		case errors.Is(err, sdk.ErrPermissionDenied):
+		case err != nil:
+			return unconfirmed(c.Target, err)
+		case byName || d.registrant == "" || d.registrant == user:
+			matches = append(matches, d)
+		default:
+			others = append(others, d)
+		}
+	}
+	if len(matches) > 0 {
+		return r.bestOf(c.Target, matches)
+	}
+	var res probe.Result
+	found := false
+	switch err := r.permitAlias(ctx, user, aliases.Service(c.Target)); {
+	case errors.Is(err, sdk.ErrPermissionDenied):
+		res = probe.Result{Status: discovery.StatusCritical, Output: fmt.Sprintf("the user who registered this check may not read %s: grant that permission", c.Target)}
+	case err != nil:
+		res = unconfirmed(c.Target, err)
+	default:
+		res, found = r.askProvider(ctx, c, "this host has no service "+c.Target)
+	}
+	if len(others) > 0 && (!found || res.NotFound || res.Undecided) {
+		return r.bestOf(c.Target, others)
+	}
+	return res
+}
+
+func (r *Registrar) permitAlias(ctx context.Context, user string, service discovery.Ref) error {
+	if user == "" || r.mayFollow == nil {
+		return nil
+	}
+	return r.mayFollow(ctx, user, service)
+}
+
+func unconfirmed(target string, err error) probe.Result {
+	return probe.Result{Undecided: true, Output: fmt.Sprintf("%s can't be looked up: %v", target, err)}
+}
+
+// bestOf returns the best status among instances of this host.
+func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
+	res := probe.Result{Status: discovery.StatusCritical}
+	for _, d := range defs {
+		s := r.service(d)
+		if status := s.Status(); status.Serving() && res.Status != discovery.StatusPassing {
+			res.Status = status
+		}
+		waiting, failed := false, false
+		for _, c := range s.Checks {
+			waiting = waiting || !c.State.Decided
+			failed = failed || c.State.Decided && !c.State.Status.Serving()
+		}
+		res.Undecided = res.Undecided || waiting && !failed
+	}
+	res.Undecided = res.Undecided && !res.Status.Serving()
+	res.Output = fmt.Sprintf("%s is %s", target, res.Status)
+	return res
+}
+
+// names reports whether target, as SERVICE[.NAMESPACE][/ID], includes an instance.
+func names(target string, in *discovery.Instance) bool {
+	service, id, one := strings.Cut(strings.ToLower(target), "/")
+	named := service == in.Svc+"."+in.NS || service == in.Svc && in.NS == discovery.DefaultNamespace
+	return named && (!one || id == in.ID)
+}

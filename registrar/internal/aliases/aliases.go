@@ -1,0 +1,32 @@
+// Package aliases relates the target of an alias check to the permissions that it needs.
+package aliases
+
+import (
+	"context"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// Service returns the service that a target names in the registry. The result has no ID.
+func Service(target string) discovery.Ref {
+	name, _, _ := strings.Cut(strings.ToLower(target), "/")
+	ns, svc, err := discovery.ParseService(name)
+	if err != nil {
+		ns, svc = discovery.DefaultNamespace, discovery.Label(name)
+	}
+	return discovery.Ref{NS: ns, Svc: svc}
+}
+
+// Permit returns nil if the caller of ctx may read the service that target names, or if target is
+// empty. It is for a registration without a registrant, whose probes cannot check that.
+func Permit(ctx context.Context, mayRead func(context.Context, string) error, target string) error {
+	if target == "" {
+		return nil
+	}
+	service := Service(target)
+	if err := mayRead(ctx, service.InstanceKey()); err != nil {
+		return err
+	}
+	return mayRead(ctx, service.HealthKey())
+}

@@ -1,0 +1,64 @@
+package registrar
+
+import (
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/probe"
+)
+
+// maxSharedServices bounds the services of a source that has several registrants. Nobody's services
+// are evicted, so a user who arrives at a full source needs room beyond maxServices.
+const maxSharedServices = 4 * maxServices
+
+// checkCount refuses more services than a source may ever have.
+func checkCount(source string, services []ServiceConfig) error {
+	if len(services) > maxSharedServices {
+		return invalid("%d services come from %s: at most %d are allowed of each user, and %d of all", len(services), source, maxServices, maxSharedServices)
+	}
+	counts := map[string]int{}
+	for i := range services {
+		counts[services[i].Registrant]++
+	}
+	for _, n := range counts {
+		if n > maxServices {
+			return invalid("%d services come from %s: at most %d are allowed", n, source, maxServices)
+		}
+	}
+	return nil
+}
+
+// checkShares refuses a new service in a full source, unless its registrant stays within an equal share.
+func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error {
+	if len(next) <= max(maxServices, len(old)) {
+		return nil
+	}
+	counts := map[string]int{}
+	for _, s := range next {
+		counts[s.Registrant]++
+	}
+	share := max(1, maxServices/len(counts))
+	for ref, s := range next {
+		if _, had := old[ref]; !had && counts[s.Registrant] > share {
+			return invalid("%d services come from %s: beyond %d, each of its %d users may have at most %d: deregister some of yours",
+				len(next), source, maxServices, len(counts), share)
+		}
+	}
+	return nil
+}
+
+func (r *Registrar) setRegistrants(defs map[discovery.Ref]definition) {
+	registrants := map[discovery.Ref]string{}
+	for ref, d := range defs {
+		if d.registrant != "" {
+			registrants[ref] = d.registrant
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.registrants = registrants
+}
+
+func (r *Registrar) registrantOf(k probe.Key) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.registrants[k.Instance]
+}

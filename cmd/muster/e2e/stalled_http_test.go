@@ -47,8 +47,8 @@ func largeRequests() []largeRequest {
 		{route: "GET /v1/sd/prometheus"},
 		{route: "GET /v1/topics/big", query: "from=oldest", events: true, quick: true},
 		{route: "GET /v1/topics/big", query: "from=1", events: true},
-		{route: "GET /v1/elections/big", events: true},
-		{route: "POST /v1/queues/big/claim", events: true},
+		{route: "GET /v1/elections/leader", events: true},
+		{route: "POST /v1/queues/jobs/claim", events: true},
 		{route: "POST /v1/locks/contended", events: true},
 		{route: "GET /v2/keys/big", query: "recursive=true"},
 		{route: "GET /v2/keys/big", query: "recursive=true&wait=true&stream=true&waitIndex=1"},
@@ -57,7 +57,7 @@ func largeRequests() []largeRequest {
 		{route: "POST /v3/kv/txn", body: `{"success":[{"request_range":{` + all + `}}]}`},
 		{route: "POST /v3/watch", body: watch},
 		{route: "POST /v3/maintenance/snapshot", body: "{}"},
-		{route: "POST /v3/election/observe", body: `{"name":"Ymln"}`},
+		{route: "POST /v3/election/observe", body: `{"name":"bGVhZGVy"}`},
 	}
 }
 
@@ -116,8 +116,8 @@ func seedLargeAnswers(t *testing.T, root httpUser) {
 		root.must(t, fmt.Sprintf("PUT /v1/services/big/instances/i%d", i),
 			`{"ttl":86400,"endpoints":[{"addr":"127.0.0.1","port":1}],"meta":{`+strings.Join(meta, ",")+`}}`)
 	}
-	root.must(t, "POST /v1/queues/big/items", value)
-	root.must(t, "POST /v1/elections/big?ttl=86400", value[:60_000])
+	root.must(t, "POST /v1/queues/jobs/items", value)
+	root.must(t, "POST /v1/elections/leader?ttl=86400", value[:60_000])
 }
 
 // stalledHTTPRoutes returns the large requests, and generic clients for every route that is served.

@@ -342,6 +342,9 @@ func turnAway(w http.ResponseWriter, q *http.Request, h http.Handler, err error)
 	switch {
 	case errors.Is(err, ErrForbidden):
 		code = http.StatusForbidden
+	case errors.Is(err, ErrThrottled):
+		code = http.StatusTooManyRequests
+		w.Header().Set("Retry-After", "1")
 	case errors.Is(err, ErrUnsure):
 		code = http.StatusServiceUnavailable
 		w.Header().Set("Retry-After", "1")

@@ -42,7 +42,7 @@ const (
 
 // budgetBytes is the memory for large answers and requests. With the garbage collector's headroom
 // and the cost of connections, it fits into the 256 MiB that docs/operate/sizing.md plans.
-const budgetBytes = 72 << 20
+const budgetBytes = 60 << 20
 
 // Server is one running member with its listeners.
 type Server struct {

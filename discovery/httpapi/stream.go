@@ -320,11 +320,21 @@ func (s *follower) send(b []byte) error {
 }
 
 func event(out *bytes.Buffer, name string, data any) {
-	b, err := json.Marshal(data)
-	if err != nil {
-		b = []byte("{}") // not reached: the bodies are plain values
+	fmt.Fprintf(out, "event: %s\ndata: ", name)
+	if json.NewEncoder(roomyWriter{out}).Encode(data) != nil {
+		out.WriteString("{}\n") // not reached: the bodies are plain values
 	}
-	fmt.Fprintf(out, "event: %s\ndata: %s\n\n", name, b)
+	out.WriteByte('\n')
+}
+
+// roomyWriter leaves room for the ID line after each write. Adding it would otherwise double the
+// buffer of a large event.
+type roomyWriter struct{ out *bytes.Buffer }
+
+func (w roomyWriter) Write(p []byte) (int, error) {
+	const idLine = 128
+	w.out.Grow(len(p) + idLine)
+	return w.out.Write(p)
 }
 
 // update appends a snapshot of each service that is due for one, and the changes of the others.

@@ -4,10 +4,14 @@ import (
 	"context"
 	"io"
 	"sync"
+	"errors"
 )
 
 const (
-	// firstReserve is reserved for a message of unknown length once it is no longer small.
+	// freeBytes is how much of a message of unknown length is read without room. It is less than
+	// Small because any number of clients may wait at this point, each with a larger buffer.
+	freeBytes = 6 << 10
+	// firstReserve is reserved for such a message after that.
 	firstReserve = 1 << 20
 	// maxReserve bounds what a declared length reserves. Later bytes are charged as they arrive.
 	maxReserve = 4 << 20
@@ -30,13 +34,13 @@ func NewMeter(ctx context.Context, r io.Reader) *Meter {
 	return &Meter{ctx: ctx, x: exchangeOf(ctx), r: r}
 }
 
-// Read waits for room once the message is no longer small.
+// Read waits for room after the first few kilobytes of a message.
 func (m *Meter) Read(p []byte) (int, error) {
 	if m.x == nil {
 		return m.r.Read(p)
 	}
 	m.mu.Lock()
-	hold, large := m.hold, m.read > Small
+	hold, large := m.hold, m.read >= freeBytes
 	m.mu.Unlock()
 	if hold == nil && large {
 		if err := m.reserve(firstReserve); err != nil {
@@ -44,12 +48,19 @@ func (m *Meter) Read(p []byte) (int, error) {
 		}
 		return m.Read(p)
 	}
+	if hold == nil {
+		p = p[:min(len(p), freeBytes)]
+	}
 	hold.Progress()
 	n, err := m.r.Read(p)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.read += n; m.hold != nil && m.read > m.reserved {
 		m.hold.Charge(copies * (m.read - m.reserved))
+		m.reserved = m.read
+	}
+	if errors.Is(err, io.EOF) && m.reserved > m.read {
+		m.hold.Release(copies * (m.reserved - m.read))
 		m.reserved = m.read
 	}
 	m.hold.Busy()

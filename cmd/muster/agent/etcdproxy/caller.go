@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -25,6 +26,18 @@ import (
 // noToken stands in for a missing token. A member ignores it while users are off and refuses it otherwise. Without any token, the member
 // would take the caller for the user of the agent's client certificate.
 const noToken = "anonymous"
+
+// throttledToken stands in for the token of an HTTP request whose login was throttled. A member
+// refuses it, and explain then reports the real cause.
+const throttledToken = "throttled"
+
+// tokenAfter returns the token with which an HTTP request continues after its login.
+func tokenAfter(login *pb.AuthenticateResponse, err error) string {
+	if status.Code(err) == codes.ResourceExhausted {
+		return throttledToken
+	}
+	return cmp.Or(login.GetToken(), noToken)
+}
 
 // passedOn is the metadata that reaches the cluster besides the token.
 var passedOn = [...]string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataClientAPIVersionKey, "traceparent", "tracestate", "baggage"}
@@ -87,6 +100,8 @@ func (c caller) explain(err error) error {
 		return nil
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader) && !c.needsLeader:
 		return errNoQuorum // etcd's clients give a watch up for good at "no leader"
+	case c.token == throttledToken && errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
+		return rpctypes.ErrGRPCRequestTooManyRequests
 	case c.token != "" || !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
 		return err
 	case c.certificate != "":

@@ -17,7 +17,7 @@
 //
 // The number of callers is bounded. The user with the most of them loses one first, so fresh tokens
 // displace only their own user's. Tokens whose user the cluster does not name count as one user.
-// Refused credentials are neither stored nor hashed.
+// Refused credentials are neither stored nor hashed, and users take turns at hashing.
 //
 // # The file
 //

@@ -51,10 +51,19 @@ func (c *Cache) checkPassword(ctx context.Context, who *Caller, q Question, clus
 		}
 		err = c.ask(ctx, timeout, "", who, q)
 	}
-	if !stored || decided(err) || errors.Is(err, sdk.ErrTooManyRequests) {
+	if !stored || decided(err) {
 		return "", err
 	}
-	return c.hashPassword(ctx, who, lane)
+	// Unproven passwords take their own turns, so that guesses do not delay an accepted one.
+	lane = "unproven " + lane
+	if !errors.Is(err, sdk.ErrTooManyRequests) {
+		return c.hashPassword(ctx, who, lane)
+	}
+	// A stored verdict lets the right password in while the cluster throttles its user.
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	id, _ = c.hashPassword(ctx, who, lane) // without an id, the cluster's answer stands
+	return id, err
 }
 
 // passwordLane reports whether a password of the named user may have stored verdicts, and returns the

@@ -55,3 +55,17 @@ func TestAThrottledUserDoesNotStopTheRefreshOfOthers(t *testing.T) {
 		w.expect(t, "t0", "/a", nil)
 	})
 }
+
+func TestAKnownPasswordGetsInWhileItsUserIsThrottled(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		for i, c := range []struct {
+			password     string
+			answer, want error
+		}{{"right", nil, nil}, {"right", sdk.ErrTooManyRequests, nil}, {"wrong", sdk.ErrTooManyRequests, sdk.ErrTooManyRequests}} {
+			who := &Caller{Name: "ann", Password: c.password, Ask: func(context.Context, Question) error { return c.answer }}
+			if err := w.Check(t.Context(), who, Question{Key: "/a"}); !errors.Is(err, c.want) {
+				t.Errorf("case %d: got %v; want %v", i, err, c.want)
+			}
+		}
+	})
+}

@@ -92,7 +92,7 @@ var layers = []struct {
 	{"sdk/mustertest", []string{"sdk"}, "it starts the real binary for tests and links none of it"},
 	{"recipes/internal/recipetest", []string{"sdk", "sdk/mustertest"}, "only tests import it"},
 	{"recipes/httpapi", []string{"sdk", "recipes/...", "internal/openapi"}, "a caller over HTTP gets no further than an SDK client"},
-	{"recipes/...", []string{"sdk", "recipes/internal/..."}, "recipes stand on the SDK alone"},
+	{"recipes/...", []string{"sdk", "recipes/internal/...", "internal/dispatch"}, "recipes stand on the SDK alone"},
 	{"discovery", []string{"sdk"}, "discovery stands on the SDK alone"},
 	{"discovery/httpapi", []string{"discovery", "discovery/catalog", "sdk", "internal/far", "internal/openapi"}, "a caller over HTTP gets no further than an SDK client"},
 	{"discovery/balance", []string{"discovery", "discovery/catalog", "sdk"}, "a client chooses from what the catalog knows"},
@@ -111,6 +111,9 @@ var layers = []struct {
 	{"internal/binding", nil, "clients share the decision which cluster they belong to"},
 	{"internal/reserve", nil, "members and the registry agree on which writes may exceed the quota"},
 	{"internal/budget", nil, "members and agents bound the memory of their requests alike"},
+	{"internal/budget/grpcbudget", nil, "members and agents bound their gRPC calls alike"},
+	{"internal/dialopt", nil, "programs instrument the SDK's connections without an exported setting"},
+	{"internal/dispatch", []string{"sdk"}, "both ends of a busy queue's stream act through the SDK"},
 	{"internal/share", nil, "an agent's users share its tables and probes alike"},
 	{"internal/signin", nil, "the SDK and the agent log in alike"},
 	{"internal/redact", nil, "credentials are removed from URLs alike on all floors"},
@@ -128,9 +131,12 @@ var layers = []struct {
 	{"", nil, "the root holds tests only"},
 }
 
-// anywhere may be imported by all: simbug is empty in every build but the one that looks for known bugs; typed is how all read
-// what people type, yamlfile what they save, outlast is for whatever is given back, and wholefile for what a crash must leave whole.
-var anywhere = []string{"internal/simbug", "internal/typed", "internal/yamlfile", "internal/outlast", "internal/wholefile", "internal/historyid", "internal/binding", "internal/share", "internal/signin", "internal/redact", "internal/reserve", "internal/budget"}
+// anywhere lists the utility packages that every floor may import.
+var anywhere = []string{
+	"internal/binding", "internal/budget", "internal/budget/grpcbudget", "internal/dialopt", "internal/historyid", "internal/outlast",
+	"internal/redact", "internal/reserve", "internal/share", "internal/signin", "internal/simbug", "internal/typed", "internal/wholefile",
+	"internal/yamlfile",
+}
 
 func matches(pattern, pkg string) bool {
 	if base, ok := strings.CutSuffix(pattern, "..."); ok {

@@ -199,7 +199,7 @@ func (s *shares) waiting() int {
 }
 
 const (
-	minWindow = 256
+	minWindow = 64
 	maxWindow = 4096
 	// windowSlack is how much a larger window may add to the time of a command.
 	windowSlack = 10 * time.Millisecond
@@ -229,9 +229,12 @@ func (w *window) observe(took time.Duration, slots int) {
 	if w.size == minWindow || mean < w.base {
 		w.base = mean
 	}
-	if mean <= w.base+w.base/4+windowSlack {
-		w.size = min(w.size+w.size/4, maxWindow)
-	} else {
+	switch steady := w.base + w.base/4; {
+	case mean <= steady:
+		w.size = min(w.size+w.size/2, maxWindow)
+	case mean <= steady+windowSlack:
+		w.size = min(w.size+w.size/8, maxWindow)
+	default:
 		w.size = max(w.size-w.size/4, minWindow)
 	}
 }

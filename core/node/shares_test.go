@@ -127,7 +127,7 @@ func TestTheWindowGrowsOnlyWhileThatCostsNoTime(t *testing.T) {
 		least, most int
 	}{
 		"distant members": {func(int) time.Duration { return 80 * time.Millisecond }, maxWindow, maxWindow},
-		"busy processors": {func(size int) time.Duration { return time.Duration(size) * 40 * time.Microsecond }, minWindow, 3 * minWindow},
+		"busy processors": {func(size int) time.Duration { return time.Duration(size) * 40 * time.Microsecond }, 200, 400},
 	} {
 		w := window{size: minWindow}
 		for range 100_000 {

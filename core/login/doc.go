@@ -22,7 +22,7 @@
 //     token's SHA-256.
 //   - A simple token becomes invalid when its user's password changes, a signed token with the next change of users or
 //     roles.
-//   - Hashing uses a bounded share of the processor and never runs in the state machine.
+//   - Hashing uses a bounded share of the processor and never runs in the state machine. Users take turns at it.
 //   - For a client without earlier failures, refusing an unknown user takes as long as refusing a wrong password. All
 //     unknown names share one throttle, so repeated guessing can tell them from existing users.
 //   - A signed token is valid only with the one configured algorithm.

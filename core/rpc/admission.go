@@ -75,11 +75,7 @@ func (a *admission) refuses(ctx context.Context, method string) bool {
 	if !ok {
 		return false // in process: one connection carries the requests of all HTTP clients
 	}
-	now := time.Now()
-	if o.refusals.has(refusedCall{token(ctx), method}, now) {
-		return true
-	}
-	return int64(free) <= coming && !o.refusals.grace.spend(now)
+	return o.refusals.blocks(callOf(ctx, method), int64(free) <= coming, time.Now())
 }
 
 // maxDelayed returns how many refusals may be delayed at a time on a member with the given room.
@@ -98,7 +94,7 @@ func chargeAddress(ctx context.Context, address string) context.Context {
 func (a *admission) refuse(ctx context.Context, size int) error {
 	if o, ok := originOf(ctx); ok {
 		method, _ := grpc.Method(ctx)
-		o.refusals.add(refusedCall{token(ctx), method}, door.From(ctx).User, time.Now())
+		o.refusals.add(callOf(ctx, method), door.From(ctx).User, time.Now())
 	}
 	_, of := a.room()
 	a.pacer.delay(ctx, size, maxDelayed(of))

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"hash/maphash"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,24 +63,41 @@ const (
 	sharingMemory = time.Minute
 	// maxRefused bounds the callers that one connection remembers.
 	maxRefused = 256
+	// graceCalls is how many writes per refusalMemory reach their handler however busy the member
+	// is, from a caller that is not known to be above its share.
+	graceCalls = 16
 )
 
 // refusals records which callers on one connection are above their share. The tap runs before
 // authentication and uses the record only to refuse, so naming another user gains nothing.
-// A nil *refusals records nothing.
 type refusals struct {
 	active atomic.Bool // a write was refused at some time
-	grace  logBudget   // writes that reach their handler however busy the member is
 
 	mu          sync.Mutex // guards the fields below
-	last        map[refusedCall]time.Time
+	last        map[refusedCall]*callHistory
 	user        string // of the latest refusal
 	sharedUntil time.Time
 }
 
 // refusedCall identifies a caller's writes by their headers. The method keeps a flood of puts from
 // shutting out the same user's health changes, which are transactions.
-type refusedCall struct{ token, method string }
+type refusedCall struct {
+	token  uint64 // a hash, since anybody can send long tokens
+	method string
+}
+
+var tokenSeed = maphash.MakeSeed()
+
+func callOf(ctx context.Context, method string) refusedCall {
+	return refusedCall{maphash.String(tokenSeed, token(ctx)), method}
+}
+
+// callHistory is what a connection remembers of one caller's writes.
+type callHistory struct {
+	refused    time.Time
+	graceSince time.Time
+	graceUsed  int
+}
 
 // originOf returns the client connection of a call. A call made in process has none.
 func originOf(ctx context.Context) (o origin, ok bool) {
@@ -91,26 +109,41 @@ func originOf(ctx context.Context) (o origin, ok bool) {
 
 // add records the refusal of an authenticated user's call.
 func (r *refusals) add(call refusedCall, user string, now time.Time) {
-	if r == nil {
-		return
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.last == nil || len(r.last) >= maxRefused {
-		r.last = map[refusedCall]time.Time{}
-	}
-	r.last[call], r.user = now, user
+	r.historyOf(call).refused, r.user = now, user
 	r.active.Store(true)
 }
 
-// has reports whether the same call was refused a moment ago.
-func (r *refusals) has(call refusedCall, now time.Time) bool {
-	if r == nil || !r.active.Load() {
-		return false
-	}
+// blocks reports whether the tap of a full member refuses a call: because the same call was refused
+// a moment ago, or because the member is swamped and the caller has used up its grace.
+func (r *refusals) blocks(call refusedCall, swamped bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return now.Sub(r.last[call]) < refusalMemory
+	h := r.historyOf(call)
+	if now.Sub(h.refused) < refusalMemory {
+		return true
+	}
+	if !swamped {
+		return false
+	}
+	if now.Sub(h.graceSince) >= refusalMemory {
+		h.graceSince, h.graceUsed = now, 0
+	}
+	h.graceUsed++
+	return h.graceUsed > graceCalls
+}
+
+func (r *refusals) historyOf(call refusedCall) *callHistory {
+	h := r.last[call]
+	if h == nil {
+		if r.last == nil || len(r.last) >= maxRefused {
+			r.last = map[refusedCall]*callHistory{}
+		}
+		h = new(callHistory)
+		r.last[call] = h
+	}
+	return h
 }
 
 // noteUser records a call of an authenticated user on a connection that has had refusals.
@@ -124,9 +157,6 @@ func (r *refusals) noteUser(user string, now time.Time) {
 
 // shared reports whether slowing the connection down would harm another user than the refused one.
 func (r *refusals) shared(now time.Time) bool {
-	if r == nil {
-		return false
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return now.Before(r.sharedUntil)

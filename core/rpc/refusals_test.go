@@ -59,6 +59,15 @@ func TestTheTapRefusesOnlyTheCallerThatIsAboveItsShare(t *testing.T) {
 		if <-time.After(refusalMemory); a.refuses(heavy, put) {
 			t.Error("the refusal is never forgotten")
 		}
+		a.admitted.Store(100) // a burst takes the rest of the room before any handler has run
+		for i := range 2 * graceCalls {
+			if a.refuses(heavy, put) != (i >= graceCalls) {
+				t.Errorf("call %d of a burst; want the first %d let in", i, graceCalls)
+			}
+		}
+		if a.refuses(light, put) {
+			t.Error("another user's burst shuts the light one out")
+		}
 	})
 }
 

@@ -160,7 +160,7 @@ func prepareUsers(t *testing.T, addr string, load heavyLoad) string {
 		}
 		check(admin.Txn(ctx).Then(puts...).Commit())
 	}
-	for user, prefixes := range map[string][]string{"root": nil, "heavy": {"/heavy/"}, "light": {"/light/", "/muster/"}} {
+	for user, prefixes := range map[string][]string{"root": nil, "heavy": {"/heavy/"}, "light": {"/light/", "light-", "/muster/"}} {
 		check(admin.UserAdd(ctx, user, user))
 		check(admin.RoleAdd(ctx, user))
 		check(admin.UserGrantRole(ctx, user, user))

@@ -35,7 +35,8 @@ type shares struct {
 	spare    *account // saves an allocation per command while one client writes
 	window   window
 	slots    int // in use
-	queued   int
+	wanted   int // slots in use and queued for
+	queued   int // commands
 }
 
 // account holds the pending commands of one user or address. It exists only while it has some.
@@ -63,7 +64,7 @@ type queuedTurn struct {
 
 func newShares(maxPending int) *shares {
 	unit := max(1, maxPendingBytes/int64(maxPending))
-	return &shares{unit: unit, room: unit * int64(maxPending), accounts: map[string]*account{}, window: window{size: minWindow}}
+	return &shares{unit: unit, room: unit * int64(maxPending), accounts: map[string]*account{}, window: newWindow(openWindow)}
 }
 
 // acquire admits a command of size bytes and waits until it may enter the log. It calls isUrgent
@@ -71,7 +72,7 @@ func newShares(maxPending int) *shares {
 func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent func() bool) (turn, error) {
 	t := turn{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes}
 	s.mu.Lock()
-	if s.weight.Load() >= s.room || s.queued > 0 || s.slots+t.slots > s.window.size {
+	if s.weight.Load() >= s.room || s.wanted+t.slots > openWindow {
 		s.mu.Unlock()
 		t.urgent = isUrgent()
 		s.mu.Lock()
@@ -86,6 +87,9 @@ func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent fu
 	}
 	a.weight += t.weight
 	s.weight.Add(t.weight)
+	if !t.urgent {
+		s.wanted += t.slots
+	}
 	switch {
 	case t.urgent:
 		a.urgent += t.slots
@@ -118,9 +122,10 @@ func (s *shares) hasRoom(a *account) bool {
 }
 
 // fits reports whether a may take more slots. An account without any always may, so each queue has
-// a command under way whose release advances it.
+// a command under way whose release advances it. Nothing queues until the member is overloaded.
 func (s *shares) fits(a *account, slots int) bool {
-	return a.slots == 0 || s.slots+slots <= s.window.size || a.slots+slots <= s.window.size/len(s.accounts)
+	return s.wanted <= openWindow || a.slots == 0 ||
+		s.slots+slots <= s.window.size || a.slots+slots <= s.window.size/len(s.accounts)
 }
 
 // withdraw removes a queued command whose caller has given up.
@@ -132,6 +137,7 @@ func (s *shares) withdraw(t turn, q *queuedTurn, place *list.Element) {
 	default:
 		t.account.queue.Remove(place)
 		s.queued--
+		s.wanted -= t.slots
 		t.slots = 0
 	}
 	s.free(t)
@@ -142,7 +148,7 @@ func (s *shares) release(t turn, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if took > 0 {
-		s.window.observe(took, t.slots)
+		s.window.observe(took, t.slots, len(s.accounts) == 1)
 	}
 	s.free(t)
 }
@@ -157,6 +163,7 @@ func (s *shares) free(t turn) {
 	} else {
 		a.slots -= t.slots
 		s.slots -= t.slots
+		s.wanted -= t.slots
 	}
 	for first := a.queue.Front(); first != nil; first = a.queue.Front() {
 		q, _ := first.Value.(*queuedTurn)
@@ -179,7 +186,9 @@ func (s *shares) open(name string) *account {
 			a = new(account)
 		}
 		a.name = name
-		s.accounts[name] = a
+		if s.accounts[name] = a; len(s.accounts) > 1 {
+			s.window.contend()
+		}
 	}
 	return a
 }
@@ -196,47 +205,6 @@ func (s *shares) waiting() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queued
-}
-
-const (
-	minWindow = 64
-	maxWindow = 4096
-	// windowSlack is how much a larger window may add to the time of a command.
-	windowSlack = 10 * time.Millisecond
-)
-
-// window is the number of slots for commands on their way through the log. It grows while that
-// does not slow commands down, which is when they wait for the disk or the network rather than
-// for each other.
-type window struct {
-	size int
-	base time.Duration // the time of a command in the smallest window
-
-	// The current round, which ends when size slots have been observed.
-	slots int
-	total time.Duration
-}
-
-// observe records the time of a command that had to queue.
-func (w *window) observe(took time.Duration, slots int) {
-	w.slots += slots
-	w.total += took * time.Duration(slots)
-	if w.slots < w.size {
-		return
-	}
-	mean := w.total / time.Duration(w.slots)
-	w.slots, w.total = 0, 0
-	if w.size == minWindow || mean < w.base {
-		w.base = mean
-	}
-	switch steady := w.base + w.base/4; {
-	case mean <= steady:
-		w.size = min(w.size+w.size/2, maxWindow)
-	case mean <= steady+windowSlack:
-		w.size = min(w.size+w.size/8, maxWindow)
-	default:
-		w.size = max(w.size-w.size/4, minWindow)
-	}
 }
 
 type addressKey struct{}

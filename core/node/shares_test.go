@@ -46,7 +46,7 @@ func (d demand) drain(s *shares) (n int) {
 
 func requireEmpty(t *testing.T, s *shares) {
 	t.Helper()
-	if len(s.accounts) != 0 || s.weight.Load() != 0 || s.slots != 0 || s.queued != 0 {
+	if len(s.accounts) != 0 || s.weight.Load() != 0 || s.slots != 0 || s.wanted != 0 || s.queued != 0 {
 		t.Errorf("left: %d accounts, %d bytes, %d slots, %d queued", len(s.accounts), s.weight.Load(), s.slots, s.queued)
 	}
 }
@@ -78,11 +78,13 @@ func TestAccountsShareTheRoomByCountAndByBytes(t *testing.T) {
 func TestTwoBacklogsGetEqualPartsOfTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newShares(20_000)
-		large := demandTurns(t.Context(), s, "large", 8*minWindow, 10, false)
-		small := demandTurns(t.Context(), s, "small", 2*minWindow, 10, false)
-		for range minWindow {
+		large := demandTurns(t.Context(), s, "large", 4*openWindow, 10, false)
+		small := demandTurns(t.Context(), s, "small", openWindow, 10, false)
+		if len(large.started) != openWindow {
+			t.Errorf("%d commands of an account that was alone are under way, want %d", len(large.started), openWindow)
+		}
+		for range openWindow {
 			s.release(<-large.started, 0)
-			s.release(<-small.started, 0)
 		}
 		if synctest.Wait(); len(large.started) != minWindow/2 || len(small.started) != minWindow/2 {
 			t.Errorf("%d and %d commands are under way, want %d each", len(large.started), len(small.started), minWindow/2)
@@ -109,12 +111,12 @@ func TestUrgentCommandsOvertakeTheirOwnAccountUpToALimit(t *testing.T) {
 
 func TestCancelledCommandsLeaveTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShares(1000)
+		s := newShares(2 * openWindow)
 		ctx, cancel := context.WithCancel(t.Context())
-		gone := demandTurns(ctx, s, "a", 500, 10, false)
+		gone := demandTurns(ctx, s, "a", openWindow+100, 10, false)
 		stays := demandTurns(t.Context(), s, "a", 10, 10, false)
 		cancel()
-		if a, b := gone.drain(s), stays.drain(s); a != minWindow || b != 10 || !errors.Is(<-gone.refused, context.Canceled) {
+		if a, b := gone.drain(s), stays.drain(s); a != openWindow || b != 10 || !errors.Is(<-gone.refused, context.Canceled) {
 			t.Errorf("%d and %d commands had their turn", a, b)
 		}
 		requireEmpty(t, s)
@@ -129,14 +131,28 @@ func TestTheWindowGrowsOnlyWhileThatCostsNoTime(t *testing.T) {
 		"distant members": {func(int) time.Duration { return 80 * time.Millisecond }, maxWindow, maxWindow},
 		"busy processors": {func(size int) time.Duration { return time.Duration(size) * 40 * time.Microsecond }, 200, 400},
 	} {
-		w := window{size: minWindow}
+		w := newWindow(minWindow)
 		for range 100_000 {
-			w.observe(c.took(w.size), 1)
+			w.observe(c.took(w.size), 1, false)
 		}
 		if w.size < c.least || w.size > c.most {
 			t.Errorf("%s: the window is %d, want %d to %d", name, w.size, c.least, c.most)
 		}
 	}
+}
+
+func TestTheWindowOpensAgainForAnAccountThatIsAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWindow(openWindow)
+		w.contend()
+		if w.observe(time.Millisecond, w.size, true); w.size >= openWindow {
+			t.Errorf("the window is %d right after another account's command", w.size)
+		}
+		<-time.After(contentionMemory + time.Second)
+		if w.observe(time.Millisecond, w.size, true); w.size != openWindow {
+			t.Errorf("the window is %d, want %d", w.size, openWindow)
+		}
+	})
 }
 
 func TestHealthChangesAndLoginsAreUrgent(t *testing.T) {
@@ -173,7 +189,7 @@ func TestHealthChangesAndLoginsAreUrgent(t *testing.T) {
 func TestAWriteDoesNotWaitBehindAnotherAddressesBacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const room = 4 * minWindow
+		const room = 2 * openWindow
 		ms := newClusterOn(t, 3, func(c *Config) { c.MaxPending = room })
 		m := others(ms, leaderOf(t, ms...))[0]
 		before := m.View().KV.Rev()
@@ -202,8 +218,8 @@ func TestAWriteDoesNotWaitBehindAnotherAddressesBacklog(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if rec, ok := m.View().KV.Get([]byte("light")); !ok || rec.ModRevision()-before > minWindow+1 {
-			t.Errorf("the light write is missing, or came after more than %d others", minWindow)
+		if rec, ok := m.View().KV.Get([]byte("light")); !ok || rec.ModRevision()-before > openWindow+1 {
+			t.Errorf("the light write is missing, or came after more than %d others", openWindow)
 		}
 	})
 }

@@ -1,0 +1,70 @@
+package node
+
+import "time"
+
+// Sizes of the window, in slots.
+const (
+	// openWindow is the least size while one account is alone. Smaller batches cost throughput.
+	openWindow = 1024
+	// minWindow is the least size while accounts compete.
+	minWindow = 64
+	maxWindow = 4096
+)
+
+const (
+	// windowSlack is how much a larger window may add to the time of a command.
+	windowSlack = 10 * time.Millisecond
+	// contentionMemory is how long accounts count as competing after two had commands pending.
+	contentionMemory = 30 * time.Second
+)
+
+// window is the number of slots for commands on their way through the log. It grows from its least
+// size while that does not slow commands down, which is when they wait for the disk or the network
+// rather than for each other.
+type window struct {
+	size, least int
+	base        time.Duration // the time of a command at the least size
+	contended   time.Time     // when accounts last competed
+
+	// The current round, which ends when size slots have been observed.
+	slots int
+	total time.Duration
+}
+
+func newWindow(least int) window { return window{size: least, least: least} }
+
+// contend records that two accounts have commands pending.
+func (w *window) contend() {
+	if w.least != minWindow {
+		*w = newWindow(minWindow)
+	}
+	w.contended = time.Now()
+}
+
+// observe records the time of a command that had to queue.
+func (w *window) observe(took time.Duration, slots int, alone bool) {
+	w.slots += slots
+	w.total += took * time.Duration(slots)
+	if w.slots < w.size {
+		return
+	}
+	if !alone {
+		w.contended = time.Now()
+	} else if w.least == minWindow && time.Since(w.contended) > contentionMemory {
+		*w = newWindow(openWindow)
+		return
+	}
+	mean := w.total / time.Duration(w.slots)
+	w.slots, w.total = 0, 0
+	if w.size == w.least || mean < w.base {
+		w.base = mean
+	}
+	switch steady := w.base + w.base/4; {
+	case mean <= steady:
+		w.size = min(w.size+w.size/2, maxWindow)
+	case mean <= steady+windowSlack:
+		w.size = min(w.size+w.size/8, maxWindow)
+	default:
+		w.size = max(w.size-w.size/4, w.least)
+	}
+}

@@ -87,6 +87,8 @@ func TestWrongCredentialsAreRefusedOnEveryPort(t *testing.T) {
 		for _, line := range []string{
 			"GET /v1/services/pay", "GET /v1/agent/services", `PUT /v1/agent/services/pay {"ports": {"http": 80}}`,
 			"DELETE /v1/agent/services/none", "PUT /v1/agent/services/none/checks/ttl",
+			"POST /v1/locks/l?ttl=60", "POST /v1/locks/l/renew?lease=1", "GET /v1/queues/q", "POST /v1/queues/q/items x", "POST /v1/queues/q/claim",
+			"POST /v1/topics/t x", "GET /v1/topics/t?from=oldest",
 		} {
 			f.call("http", wrong, line, http.StatusUnauthorized)
 		}

@@ -107,6 +107,7 @@ var layers = []struct {
 	{"internal/rootcmd", nil, "checks and templates run commands by one rule"},
 	{"internal/typed", nil, "whatever is typed is read alike on all floors"},
 	{"internal/clientenv", nil, "commands and the SDK read the same variables"},
+	{"internal/relaylimit", []string{"internal/dialopt"}, "the agent's endpoints share how large replies are received"},
 	{"internal/outlast", nil, "contexts stand on nothing of ours"},
 	{"internal/binding", nil, "clients share the decision which cluster they belong to"},
 	{"internal/reserve", nil, "members and the registry agree on which writes may exceed the quota"},
@@ -132,7 +133,7 @@ var layers = []struct {
 }
 
 // anywhere lists the utility packages that every floor may import.
-var anywhere = []string{
+var anywhere = []string{"internal/relaylimit", 
 	"internal/binding", "internal/budget", "internal/budget/grpcbudget", "internal/dialopt", "internal/historyid", "internal/outlast",
 	"internal/redact", "internal/reserve", "internal/share", "internal/signin", "internal/simbug", "internal/typed", "internal/wholefile",
 	"internal/yamlfile",

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/dialopt"
 )
 
 // EventType tells a put from a delete.
@@ -75,9 +76,9 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 		if r.rev != 0 {
 			w.epoch = given
 		}
-		for attempt := 0; ; attempt++ {
+		for attempt, stream := 0, ctx; ; attempt++ {
 			begun := time.Now()
-			err := w.run(ctx, c.conn)
+			err := w.run(stream, c.conn) //nolint:contextcheck // it derives from ctx
 			if w.left {
 				return
 			}
@@ -89,7 +90,11 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 				yield(WatchBatch{}, lost)
 				return
 			}
-			if !c.conn.passing(ctx, err) {
+			if stream = dialopt.Resume(ctx, err); stream != nil {
+				attempt = -1
+				continue
+			}
+			if stream = ctx; !c.conn.passing(ctx, err) {
 				yield(WatchBatch{}, err)
 				return
 			}

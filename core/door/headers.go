@@ -3,7 +3,6 @@ package door
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"net"
 	"net/http"
 	"sync"
@@ -49,7 +48,7 @@ func (l headerListener) SetDeadline(t time.Time) error {
 	if inner, ok := l.Listener.(interface{ SetDeadline(time.Time) error }); ok {
 		return inner.SetDeadline(t)
 	}
-	return errors.ErrUnsupported
+	return nil
 }
 
 type headerConn struct {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/typed"
 )
 
@@ -175,6 +176,7 @@ func join(at, name string) string { return strings.TrimPrefix(at+"."+clip(name),
 
 // clip keeps a message readable.
 func clip(s string) string {
+	s = redact.Text(s)
 	const limit = 60
 	if r := []rune(s); len(r) > limit {
 		return string(r[:limit]) + "…"

@@ -21,6 +21,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/typed"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -78,6 +79,7 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
 	a := &API{cfg: cfg, registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
 	a.routes = routes() //nolint:contextcheck // each request has its own
+	cfg.Logger.Debug("mounted Consul routes", "patterns", patterns(a.routes))
 	a.room.Store(maxRequests)
 	if err := a.registrations.load(); err != nil {
 		return nil, err
@@ -185,7 +187,9 @@ func describe(err error) (int, string) {
 		return http.StatusForbidden, "Permission denied: the user's roles don't cover these keys; services are below " + discovery.Prefix
 	case errors.Is(err, discovery.ErrInvalid), errors.Is(err, registrar.ErrConfig):
 		return http.StatusBadRequest, err.Error()
-	case errors.Is(err, sdk.ErrTooManyRequests):
+	case errors.Is(err, sdk.ErrQuotaExceeded):
+		return http.StatusInsufficientStorage, err.Error()
+	case errors.Is(err, sdk.ErrTooManyRequests), errors.Is(err, budget.ErrExhausted):
 		return http.StatusTooManyRequests, err.Error()
 	}
 	return http.StatusInternalServerError, err.Error()

@@ -3,9 +3,14 @@ package consul
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // bodies shares encoded results, so that a change is encoded once however many clients wait for it.
@@ -28,36 +33,92 @@ type body struct {
 	version version
 	plain   func() ([]byte, error)
 	zipped  func() []byte
+	small   atomic.Bool // it has been encoded, and is shorter than zipFrom
 }
 
-// get returns the encoded result of build. If shared is set, it may come from an equal request.
-func (c *bodies) get(r *request, shared bool, v version, redacted bool, build func() (any, error)) (*body, error) {
+// result describes the answer to a lookup.
+type result struct {
+	version  version
+	shared   bool // an equal request may use the same body
+	redacted bool
+	costly   bool // building it needs a turn
+	build    func() (any, error)
+}
+
+// get returns an encoded result. It waits for the request's turn unless the body is small, and is
+// either known or cheap to build.
+func (c *bodies) get(r *request, res result) (*body, error) {
 	q := r.query
-	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), v.dc, q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), redacted)
+	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), res.version.dc, q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), res.redacted)
 	c.mu.Lock()
-	b := c.known[key]
-	if !shared || b == nil || b.version != v {
-		if c.known == nil || c.bytes > maxBodyBytes {
-			c.known, c.bytes = map[string]*body{}, 0
-		}
-		b = newBody(v, func() (data []byte, err error) {
-			result, err := build()
-			if err == nil {
-				data, err = r.encode(result)
-			}
-			const overhead = 512
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.bytes += overhead + len(key) + len(data)
-			return data, err
-		})
-		if shared {
-			c.known[key] = b
+	known := c.findLocked(key, res)
+	c.mu.Unlock()
+	if known != nil && known.small.Load() {
+		return known, nil
+	}
+	if !res.costly {
+		if b, err := c.encode(r, key, res); err != nil || b.small.Load() {
+			return b, err
 		}
 	}
-	c.mu.Unlock()
-	_, err := b.plain()
-	return b, err
+	if err := budget.Build(r.Context()); err != nil {
+		return nil, err
+	}
+	return c.encode(r, key, res)
+}
+
+func (c *bodies) findLocked(key string, res result) *body {
+	if b := c.known[key]; res.shared && b != nil && b.version == res.version {
+		return b
+	}
+	return nil
+}
+
+// encode returns the body of an equal request, or builds one.
+func (c *bodies) encode(r *request, key string, res result) (*body, error) {
+	for {
+		b := c.findOrAdd(r, key, res)
+		data, err := b.plain()
+		b.small.Store(err == nil && len(data) < zipFrom)
+		if !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
+			return b, err
+		}
+		// The client of the request that built it has left.
+		c.mu.Lock()
+		if c.known[key] == b {
+			delete(c.known, key)
+		}
+		c.mu.Unlock()
+		if err := r.Context().Err(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (c *bodies) findOrAdd(r *request, key string, res result) *body {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if b := c.findLocked(key, res); b != nil {
+		return b
+	}
+	if c.known == nil || c.bytes > maxBodyBytes {
+		c.known, c.bytes = map[string]*body{}, 0
+	}
+	b := newBody(res.version, func() (data []byte, err error) {
+		value, err := res.build()
+		if err == nil {
+			data, err = r.encode(value)
+		}
+		const overhead = 512
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.bytes += overhead + len(key) + len(data)
+		return data, err
+	})
+	if res.shared {
+		c.known[key] = b
+	}
+	return b
 }
 
 func newBody(v version, encode func() ([]byte, error)) *body {

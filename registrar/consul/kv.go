@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -62,6 +64,15 @@ func (a *API) txn(ctx context.Context, conditions []sdk.Cmp, ops []sdk.Op) (sdk.
 	return res, err
 }
 
+// read runs a transaction that only reads. A large result waits for room in the agent's budget.
+func (a *API) read(ctx context.Context, ops []sdk.Op) (res sdk.TxnResult, err error) {
+	err = relaylimit.ReadForClient(ctx, func(ctx context.Context) error {
+		res, err = a.txn(ctx, nil, ops)
+		return err
+	})
+	return res, err
+}
+
 type pair struct {
 	LockIndex                int
 	Key                      string
@@ -79,6 +90,17 @@ type listing struct {
 	age        time.Duration // 0 if the listing is known to be current
 }
 
+// maxIdleListing is the size of the largest listing that a blocking query keeps while it waits.
+const maxIdleListing = 4 << 10
+
+func (l listing) size() (n int) {
+	const overhead = 80
+	for _, p := range l.pairs {
+		n += overhead + len(p.Key) + len(p.Value)
+	}
+	return n
+}
+
 func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listing, error) {
 	var opts []sdk.Option
 	if keysOnly {
@@ -89,10 +111,10 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 		opts, age = append(opts, sdk.WithSerializable()), outage // the member may lack a quorum
 	}
 	history := a.cfg.Client.History()
-	res, err := a.txn(ctx, nil, k.ops(sdk.OpGet, opts...))
+	res, err := a.read(ctx, k.ops(sdk.OpGet, opts...))
 	if now := a.cfg.Client.History(); now != history { // the result could be of either
 		history = now
-		res, err = a.txn(ctx, nil, k.ops(sdk.OpGet, opts...))
+		res, err = a.read(ctx, k.ops(sdk.OpGet, opts...))
 	}
 	if err != nil {
 		return listing{}, err
@@ -133,6 +155,11 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	if !k.prefix && l.index == b.index {
 		from = l.rev // the key's own revision may be compacted
 	}
+	dropped := l.size() > maxIdleListing
+	if dropped {
+		l.pairs = nil
+	}
+	budget.Yield(ctx)
 	waiting, cancel := context.WithDeadline(ctx, b.until)
 	var noticing sync.WaitGroup
 	defer noticing.Wait()
@@ -150,6 +177,10 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 		return a.list(ctx, k, keysOnly, false)
 	case wasStale || a.cfg.Catalog.Staleness() > 0: // a silent watch proves nothing during an outage
 		return a.list(ctx, k, keysOnly, b.stale)
+	case dropped:
+		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index {
+			return l, err
+		}
 	}
 	l.index = b.index
 	return l, nil
@@ -162,11 +193,12 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	if k.prefix {
 		opts = append(opts, sdk.WithPrefix())
 	}
-	for batch, err := range a.cfg.Client.Watch(ctx, k.key, opts...) {
+	// The size of a large event is proof enough, and many queries may wait for the same one.
+	for batch, err := range a.cfg.Client.Watch(relaylimit.SmallOnly(ctx), k.key, opts...) {
 		switch {
 		case ctx.Err() != nil:
 			return false, nil //nolint:nilerr // the end of the wait is no failure
-		case errors.Is(err, sdk.ErrCompacted), slices.ContainsFunc(batch.Events, func(e sdk.Event) bool { return e.KV.Key[0] != '/' }):
+		case errors.Is(err, sdk.ErrCompacted), relaylimit.Rejected(err), slices.ContainsFunc(batch.Events, func(e sdk.Event) bool { return e.KV.Key[0] != '/' }):
 			return true, nil
 		case err != nil:
 			return false, err

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 type handler func(*API, *request) error
@@ -38,8 +39,8 @@ func routes() []route {
 		{method: put, path: "kv/", serve: (*API).putKey},
 		{method: http.MethodDelete, path: "kv/", serve: (*API).deleteKeys},
 		{method: get, path: "agent/self", serve: (*API).self},
-		{method: get, path: "agent/services", serve: (*API).localServices, filters: true},
-		{method: get, path: "agent/checks", serve: (*API).localChecks, filters: true},
+		{method: get, path: "agent/services", serve: inTurn((*API).localServices), filters: true},
+		{method: get, path: "agent/checks", serve: inTurn((*API).localChecks), filters: true},
 		{method: put, path: "agent/service/register", serve: (*API).register},
 		{method: put, path: "agent/service/deregister/", serve: (*API).deregister, alsoGET: true},
 		{method: put, path: "agent/service/maintenance/", serve: (*API).maintenance},
@@ -49,6 +50,28 @@ func routes() []route {
 		{method: put, path: "agent/check/pass/", serve: reporter(discovery.StatusPassing), alsoGET: true},
 		{method: put, path: "agent/check/warn/", serve: reporter(discovery.StatusWarning), alsoGET: true},
 		{method: put, path: "agent/check/fail/", serve: reporter(discovery.StatusCritical), alsoGET: true},
+	}
+}
+
+// patterns lists routes as the patterns of an http.ServeMux, separated by commas.
+func patterns(routes []route) string {
+	var all []string
+	for _, r := range routes {
+		if strings.HasSuffix(r.path, "/") {
+			r.path += "{name}"
+		}
+		all = append(all, r.method+" /v1/"+r.path)
+	}
+	return strings.Join(all, ",")
+}
+
+// inTurn makes a handler whose answer may be large wait for the request's turn.
+func inTurn(serve handler) handler {
+	return func(a *API, r *request) error {
+		if err := budget.Build(r.Context()); err != nil {
+			return err
+		}
+		return serve(a, r)
 	}
 }
 

@@ -19,6 +19,8 @@ import (
 	"text/template"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/musterhq/muster/internal/yamlfile"
 )
 
 // helpers are the functions that read nothing from the cluster. Names and the order of arguments are consul-template's: the piped value is last.
@@ -48,7 +50,7 @@ func helpers() template.FuncMap {
 		"parseInt":   private("a 64-bit integer", func(s string) (int64, error) { return strconv.ParseInt(cmp.Or(s, "0"), 10, 64) }),
 		"parseUint":  private("an unsigned 64-bit integer", func(s string) (uint64, error) { return strconv.ParseUint(cmp.Or(s, "0"), 10, 64) }),
 		"parseFloat": private("a number", func(s string) (float64, error) { return strconv.ParseFloat(cmp.Or(s, "0"), 64) }),
-		"parseJSON":  private("valid JSON", parser(json.Unmarshal)), "parseYAML": private("valid YAML", parser(yaml.Unmarshal)),
+		"parseJSON":  private("valid JSON", parser(json.Unmarshal)), "parseYAML": private("valid YAML", parser(yamlfile.Unmarshal)),
 
 		"toJSON":       func(v any) (string, error) { return text(json.Marshal(v)) },
 		"toJSONPretty": func(v any) (string, error) { return text(json.MarshalIndent(v, "", "  ")) },

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/agent/sockets"
 	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -23,6 +25,7 @@ type agent struct {
 	cfg     *config // as it was at the start
 	log     *slog.Logger
 	metrics *prometheus.Registry
+	budget  *budget.Budget // shared by all listeners
 	// client acts as the agent's own user. It must never carry out a caller's request: callers.client does that.
 	client  *sdk.Client
 	callers *callers
@@ -66,7 +69,7 @@ func (a *agent) start(ctx context.Context) error {
 		a.sockets = sockets.Inherit(a.log)
 	}
 	a.credentials.tlsFiles = a.cfg.tlsDigest()
-	if err := a.connect(ctx); err != nil {
+	if err := a.connect(a.openBudget(ctx)); err != nil {
 		return err
 	}
 	a.spawn(ctx, func(ctx context.Context) error { a.callers.permits.Run(ctx); return nil })
@@ -85,6 +88,9 @@ func (a *agent) start(ctx context.Context) error {
 	}
 	if a.router != nil && a.router.Err() != nil {
 		return a.router.Err()
+	}
+	if a.router != nil {
+		a.log.Debug("mounted HTTP routes", "patterns", strings.Join(a.router.Patterns(), ","))
 	}
 	a.reportAccess()
 	a.sockets.ReleaseUnused()

@@ -293,6 +293,7 @@ func (c *callers) check(ctx context.Context, q permits.Question) error {
 // newRouter returns a router with the members' guards against web pages. Its handlers find the caller in the request's context.
 func (a *agent) newRouter(routes []door.Route) *door.Router {
 	return door.NewRouter(door.RouterConfig{
-		Door: door.New(nil), Routes: routes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Identify: a.callers.enter, Message: 2 << 20,
+		Door: door.New(nil), Routes: routes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Message: 2 << 20, Budget: a.budget,
+		Identify: func(q *http.Request) context.Context { return a.withAccount(a.callers.enter(q), q) },
 	})
 }

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -74,15 +75,16 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 	if err != nil {
 		return err
 	}
+	identify := func(q *http.Request, token string) context.Context {
+		if token == "" {
+			return a.callers.enter(q)
+		}
+		return a.callers.withToken(q.Context(), token)
+	}
 	api, err := consul.Open(ctx, consul.Config{
 		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.callers.mayWrite,
 		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
-		Identify: func(q *http.Request, token string) context.Context {
-			if token == "" {
-				return a.callers.enter(q)
-			}
-			return a.callers.withToken(q.Context(), token)
-		},
+		Identify: identify,
 		Revision: func(ctx context.Context) (int64, error) {
 			r, err := a.client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
 			return r.Header.Revision, err
@@ -99,7 +101,9 @@ func (p *consulPart) start(ctx context.Context, a *agent) error {
 		if err != nil {
 			return err
 		}
-		a.serveHTTP(ctx, l, api)
+		a.serveHTTP(ctx, l, identified{api, func(q *http.Request) context.Context {
+			return identify(q, cmp.Or(q.URL.Query().Get("token"), q.Header.Get("X-Consul-Token")))
+		}})
 	}
 	return nil
 }

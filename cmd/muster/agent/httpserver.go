@@ -8,6 +8,9 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 const (
@@ -27,18 +30,19 @@ type httpServer struct {
 	busy map[net.Conn]time.Time
 }
 
-// serveHTTP serves a listener from the moment that all parts have started, and stops before they do.
+// serveHTTP serves a listener within the budget from the moment that all parts have started, and stops before they do.
 func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
 	s := &httpServer{changed: make(chan struct{}, 1), busy: map[net.Conn]time.Time{}}
 	s.Server = http.Server{
-		Handler: h, ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		ErrorLog: slog.NewLogLogger(a.log.Handler(), slog.LevelWarn),
+		Handler: a.withinBudget(h), ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
+		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: door.MaxHeaderBytes,
+		WriteTimeout: budget.StallTime, // for answers outside the budget, which sets its own deadlines
+		ErrorLog:     slog.NewLogLogger(a.log.Handler(), slog.LevelWarn),
 	}
 	a.serving = append(a.serving, func() {
 		var accepting sync.WaitGroup
 		accepting.Go(func() {
-			if err := s.Serve(l); !errors.Is(err, net.ErrClosed) {
+			if err := s.Serve(door.MeterHeaders(ctx, l, a.budget)); !errors.Is(err, net.ErrClosed) {
 				a.fail(err)
 			}
 		})
@@ -56,6 +60,7 @@ func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
 }
 
 func (s *httpServer) track(c net.Conn, state http.ConnState) {
+	door.TrackHeaders(c, state)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if state == http.StateNew || state == http.StateActive {

@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+
+	"github.com/musterhq/muster/core/door"
 )
 
 // splitAddress reads host:port, unix:PATH, unix://PATH or an absolute path.
@@ -46,7 +48,18 @@ func (a *agent) listen(flag, address string) (net.Listener, error) {
 	}
 	a.listening(flag, address)
 	a.onStop(func() error { l.Close(); return nil })
-	return l, nil
+	return shortQueueListener{l}, nil
+}
+
+// shortQueueListener keeps the kernel from queueing megabytes for a client that does not read.
+type shortQueueListener struct{ net.Listener }
+
+func (l shortQueueListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err == nil {
+		door.LimitUnsent(c)
+	}
+	return c, err
 }
 
 func (a *agent) listening(flag, address string) {

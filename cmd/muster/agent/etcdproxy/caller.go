@@ -56,6 +56,7 @@ type caller struct {
 	metadata    []string // names and values
 	history     string   // the value of historyid.Key; empty if the client does not use that protocol
 	expects     historyid.ID
+	call        *call // nil for the proxy's own calls
 }
 
 func callerOf(ctx context.Context) (c caller) {

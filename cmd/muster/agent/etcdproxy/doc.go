@@ -9,6 +9,11 @@
 //   - Serializable reads below the configured prefixes come from a copy (copy.go, read.go), under the permissions that the cluster last
 //     confirmed (access.go, accounts.go).
 //
+// # Memory
+//
+// Requests and replies count against the agent's budget (call.go). A large reply is received only once there is room for it
+// (replies.go). A feed that nobody reads gives up its stream and its events (feedmemory.go).
+//
 // # Invariants
 //
 //   - Every call to the cluster carries a token, so a member never falls back on the agent's client certificate (caller.go).
@@ -20,6 +25,6 @@
 //
 // # Concurrency
 //
-// A Proxy may be used by any number of goroutines. Each stream to the cluster has one goroutine that reads it. No lock is held while
-// another is taken, and none across a call to the cluster.
+// A Proxy may be used by any number of goroutines. Each stream to the cluster has one goroutine that reads it. Only the budget's lock
+// is taken while another is held, and none is held across a call to the cluster.
 package etcdproxy

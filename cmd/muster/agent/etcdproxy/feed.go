@@ -10,6 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/relaylimit"
 )
 
 const (
@@ -32,6 +35,7 @@ const (
 // watchHub holds the feeds that watchers may move to.
 type watchHub struct {
 	open, watchers atomic.Int64
+	budget         *budget.Budget
 
 	mu    sync.Mutex        // guards feeds, and the marked fields of every feed, watcher and watchStream
 	feeds map[topic][]*feed // oldest first; watchers only move to older feeds
@@ -45,11 +49,12 @@ type topic struct {
 	prevKV, noPut, noDelete, fragment bool
 }
 
-// batch holds the events of whole revisions, as the member encoded them. It never changes.
+// batch holds the events of whole revisions, as the member encoded them. They never change.
 type batch struct {
 	first, last int64
 	parts       []raw // WatchResponses without a watch id; several if the member sent fragments
 	size        int
+	paid        atomic.Bool // a stream has been charged for sending it
 }
 
 // feed is one watch at a member, on a stream of its own, and the recent events of that watch.
@@ -64,6 +69,9 @@ type feed struct {
 	sending sync.Mutex
 	stop    context.CancelCauseFunc
 	room    chan struct{} // wakes a paused reader
+	account string
+	// reserved is the room for the first events, if the feed starts in the past.
+	reserved *budget.Hold
 
 	// Guarded by hub.mu.
 	log        []*batch
@@ -73,6 +81,8 @@ type feed struct {
 	waiting    map[*watcher]struct{} // on other feeds, until this one has caught up with them
 	listed     bool                  // in hub.feeds: the member has shown that it still has the start revision
 	paused     bool
+	hold       *budget.Hold
+	charged    int
 	ticks      int   // periodic progress notifications so far
 	want       int64 // ask for progress until upto has reached this
 	// Rounds of asking for progress: begun, answered, and needed.
@@ -82,7 +92,8 @@ type feed struct {
 }
 
 // openFeed creates a watch with the caller's own token, and returns the member's first answer. The feed is nil if that is a refusal.
-func (p *Proxy) openFeed(ctx context.Context, c caller, t topic, start int64) (*feed, *pb.WatchResponse, error) {
+// The wait for that answer ends with ctx, and the feed with parent.
+func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start int64) (*feed, *pb.WatchResponse, error) {
 	create := &pb.WatchCreateRequest{Key: []byte(t.key), RangeEnd: []byte(t.end), StartRevision: start, PrevKv: t.prevKV, Fragment: t.fragment, ProgressNotify: true}
 	if t.noPut {
 		create.Filters = append(create.Filters, pb.WatchCreateRequest_NOPUT)
@@ -90,11 +101,11 @@ func (p *Proxy) openFeed(ctx context.Context, c caller, t topic, start int64) (*
 	if t.noDelete {
 		create.Filters = append(create.Filters, pb.WatchCreateRequest_NODELETE)
 	}
-	life, stop := context.WithCancelCause(c.shared(p.ctx))
+	life, stop := context.WithCancelCause(c.shared(parent))
 	defer context.AfterFunc(ctx, func() { stop(nil) })()
 	defer time.AfterFunc(createTimeout, func() { stop(context.DeadlineExceeded) }).Stop()
 	first := new(pb.WatchResponse)
-	stream, err := p.cluster.NewStream(life, bothWays, pb.Watch_Watch_FullMethodName, withCodec) //nolint:contextcheck // a feed outlives its first watcher
+	stream, err := p.cluster.NewStream(life, bothWays, pb.Watch_Watch_FullMethodName, withCodec)
 	if err == nil {
 		_ = stream.SendMsg(createRequest(create)) // RecvMsg reports a failure
 		err = stream.RecvMsg(first)
@@ -105,7 +116,7 @@ func (p *Proxy) openFeed(ctx context.Context, c caller, t topic, start int64) (*
 	}
 	f := &feed{
 		hub: &p.watches, topic: t, start: start, stream: stream, stop: stop, room: make(chan struct{}, 1), base: start, header: first.Header,
-		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{},
+		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{}, account: c.call.account(),
 	}
 	if start == 0 {
 		f.base = f.now() + 1
@@ -147,6 +158,7 @@ func (p *Proxy) run(f *feed, w *watcher) {
 // read takes the member's responses until the stream ends.
 func (f *feed) read(copies *local) error {
 	b := new(batch)
+	defer func() { f.reserved.Close() }()
 	for {
 		var m raw
 		if err := f.stream.RecvMsg(&m); err != nil {
@@ -158,6 +170,9 @@ func (f *feed) read(copies *local) error {
 		}
 		if len(r.Events) == 0 {
 			f.control(r)
+			if !r.Created {
+				f.endReservation()
+			}
 			continue
 		}
 		if len(b.parts) == 0 {
@@ -171,8 +186,10 @@ func (f *feed) read(copies *local) error {
 			copies.saw(b.last)
 		}
 		f.append(b, r.Header)
-		for b = new(batch); f.trim(); {
-			<-f.room
+		b = new(batch)
+		paused := f.trim()
+		for f.endReservation(); paused; paused = f.trim() {
+			f.awaitRoom()
 		}
 	}
 }
@@ -241,7 +258,10 @@ func (f *feed) trim() bool {
 		}
 		size += b.size
 	}
-	f.paused = unread > readAhead && f.err == nil
+	if f.paused = unread > readAhead && f.err == nil; f.paused {
+		size += relaylimit.Window
+	}
+	f.chargeLocked(size)
 	return f.paused
 }
 
@@ -259,13 +279,15 @@ func (f *feed) askLocked(delay time.Duration) {
 		return
 	}
 	f.asked++
-	time.AfterFunc(delay, func() {
-		f.sending.Lock()
-		defer f.sending.Unlock()
-		// The reader reports a failure.
-		_ = f.stream.SendMsg(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
-		_ = f.stream.SendMsg(createRequest(&pb.WatchCreateRequest{Key: []byte{2}, RangeEnd: []byte{1}, StartRevision: -1}))
-	})
+	time.AfterFunc(delay, f.ask)
+}
+
+func (f *feed) ask() {
+	f.sending.Lock()
+	defer f.sending.Unlock()
+	// The reader reports a failure.
+	_ = f.stream.SendMsg(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+	_ = f.stream.SendMsg(createRequest(&pb.WatchCreateRequest{Key: []byte{2}, RangeEnd: []byte{1}, StartRevision: -1}))
 }
 
 func (f *feed) listLocked() {

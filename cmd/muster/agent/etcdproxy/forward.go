@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/door"
@@ -23,11 +25,17 @@ var bothWays = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 // handle serves every gRPC call.
 func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 	c := callerOf(s.Context())
+	method, _ := grpc.Method(s.Context())
+	c.call = p.newCall(s, p.shapes[method] == door.Unary)
+	defer c.call.close()
+	if s = c.call; strings.HasPrefix(method, "/grpc.health.v1.Health/") {
+		return p.serveHealth(s, method)
+	}
 	if c.history == "" {
 		return c.explain(p.dispatch(s.Context(), s, c))
 	}
 	err := p.dispatchInHistory(s, c)
-	if method, _ := grpc.Method(s.Context()); p.shapes[method] == door.Unary && method != pb.KV_Range_FullMethodName &&
+	if c.call.unary && method != pb.KV_Range_FullMethodName &&
 		c.needsLeader && errors.Is(err, errSilent) {
 		return rpctypes.ErrGRPCNoLeader // the history check failed, so nothing was executed
 	}
@@ -38,6 +46,7 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 	method, _ := grpc.Method(ctx)
 	switch method {
 	case pb.Watch_Watch_FullMethodName:
+		c.call.sender.AllowPauses()
 		return p.serveWatch(ctx, s, c)
 	case pb.Lease_LeaseKeepAlive_FullMethodName:
 		return p.serveKeepAlive(ctx, s, c)
@@ -57,6 +66,23 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 	return status.Errorf(codes.Unimplemented, "muster: the agent does not serve %s", method)
 }
 
+// serveHealth answers for the proxy itself. A registered service would read outside the budget.
+func (p *Proxy) serveHealth(s grpc.ServerStream, method string) error {
+	switch method {
+	case healthpb.Health_Check_FullMethodName:
+		return unary(s, func(r *healthpb.HealthCheckRequest) (any, error) { return p.health.Check(s.Context(), r) })
+	case healthpb.Health_List_FullMethodName:
+		return unary(s, func(r *healthpb.HealthListRequest) (any, error) { return p.health.List(s.Context(), r) })
+	case healthpb.Health_Watch_FullMethodName:
+		r := new(healthpb.HealthCheckRequest)
+		if err := s.RecvMsg(r); err != nil {
+			return err
+		}
+		return p.health.Watch(r, &grpc.GenericServerStream[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{ServerStream: s})
+	}
+	return status.Errorf(codes.Unimplemented, "muster: the agent does not serve %s", method)
+}
+
 func unary[Request any](s grpc.ServerStream, serve func(*Request) (any, error)) error {
 	request := new(Request)
 	if err := s.RecvMsg(request); err != nil {
@@ -72,7 +98,7 @@ func unary[Request any](s grpc.ServerStream, serve func(*Request) (any, error)) 
 // forward makes a unary call and leaves the reply encoded.
 func (p *Proxy) forward(ctx context.Context, c caller, method string, request any) (*raw, error) {
 	reply := new(raw)
-	err := p.invoke(ctx, c, method, request, reply)
+	err := p.invokeWithRoom(ctx, c, method, request, reply)
 	if p.local != nil {
 		p.local.observe(c, method, *reply, err)
 	}
@@ -103,11 +129,19 @@ func (c caller) retry(ctx context.Context, passing func(error) bool, try func() 
 	}
 }
 
+// streamCosts is the memory that bulk streams need for one reply and for reading ahead.
+var streamCosts = map[string]int{pb.KV_RangeStream_FullMethodName: 2 << 20, pb.Maintenance_Snapshot_FullMethodName: 512 << 10}
+
 // forwardStream passes on a call with one request and any number of replies.
 func (p *Proxy) forwardStream(ctx context.Context, s grpc.ServerStream, c caller, method string) error {
 	var m raw
 	if err := s.RecvMsg(&m); err != nil {
 		return err
+	}
+	if cost := streamCosts[method]; cost > 0 {
+		if err := c.call.reserve(ctx, cost); err != nil {
+			return err
+		}
 	}
 	up, err := p.cluster.NewStream(c.outgoing(ctx), &grpc.StreamDesc{ServerStreams: true}, method, withCodec)
 	if err != nil {
@@ -115,6 +149,9 @@ func (p *Proxy) forwardStream(ctx context.Context, s grpc.ServerStream, c caller
 	}
 	_ = up.SendMsg(&m) // RecvMsg reports a failure
 	for {
+		if err := c.call.wait(); err != nil {
+			return err
+		}
 		if err := up.RecvMsg(&m); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {

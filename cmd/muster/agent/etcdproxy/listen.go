@@ -10,7 +10,9 @@ import (
 
 	"golang.org/x/net/netutil"
 
+	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
 const (
@@ -32,7 +34,7 @@ func (p *Proxy) Serve(l net.Listener, port Port) {
 	calls, requests := p.newHandoff(l.Addr()), p.newHandoff(l.Addr())
 	// Both servers stop only when their listeners close.
 	p.wg.Go(func() { _ = p.grpc.Serve(calls) })
-	p.wg.Go(func() { _ = p.web.server.Serve(requests) })
+	p.wg.Go(func() { _ = p.web.server.Serve(door.MeterHeaders(p.ctx, requests, p.cfg.Budget)) })
 	p.wg.Go(func() {
 		for p.ctx.Err() == nil {
 			conn, err := l.Accept()
@@ -69,6 +71,7 @@ func (p *Proxy) greet(conn net.Conn, port Port, calls, requests *handoff) {
 		if err = t.HandshakeContext(ctx); err == nil {
 			c, first = peek(t, len(http2))
 		}
+		c.addr.tls = t
 		if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
 			c.addr.commonName = chain[0].Subject.CommonName
 		}
@@ -78,11 +81,11 @@ func (p *Proxy) greet(conn net.Conn, port Port, calls, requests *handoff) {
 		pki.Refuse(conn)
 		return
 	}
-	to := requests
+	to, client := requests, net.Conn(c)
 	if first == http2 {
-		to = calls
+		to, client = calls, grpcbudget.Wrap(c)
 	}
-	if to.give(ctx, c) == nil {
+	if to.give(ctx, client) == nil {
 		keep()
 	}
 }
@@ -108,6 +111,7 @@ func (c *clientConn) RemoteAddr() net.Addr       { return c.addr }
 type clientAddr struct {
 	net.Addr
 	commonName string
+	tls        *tls.Conn // nil for plain text
 }
 
 // handoff is a listener that is given its connections.

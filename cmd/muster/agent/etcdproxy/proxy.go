@@ -11,12 +11,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/share"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -37,6 +39,8 @@ type Config struct {
 	Hosts, Origins []string
 	Logger         *slog.Logger
 	Metrics        *prometheus.Registry
+	// Budget, if set, bounds the memory for clients. Client should be opened with relaylimit.DialOptions.
+	Budget *budget.Budget
 }
 
 // Proxy is an etcd endpoint. See the package comment.
@@ -46,12 +50,16 @@ type Proxy struct {
 	binding  *binding.Binding
 	shapes   map[string]door.Shape // by full method name
 	grpc     *grpc.Server
+	receiver grpcbudget.Receiver
+	health   *health.Server
 	web      *web
 	logins   *logins
 	watches  watchHub
 	dropped  *droppedWatches
 	renewals renewalHub
 	local    *local // nil without prefixes
+
+	writing, receiving *share.Gate // see writeWithRoom
 
 	forwarded, answered prometheus.Counter
 
@@ -70,6 +78,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]door.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
+	p.watches.budget, p.writing, p.receiving = cfg.Budget, share.NewGate(writesAtOnce), share.NewGate(receivesAtOnce)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range door.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape
@@ -78,11 +87,12 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 		grpc.ForceServerCodecV2(codec{}), grpc.UnknownServiceHandler(p.handle),
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(1<<14),
 		// Workers keep their grown stacks, and static windows save a ping for each round trip.
-		grpc.NumStreamWorkers(64), grpc.InitialWindowSize(64<<10), grpc.InitialConnWindowSize(1<<20),
-		grpc.ReadBufferSize(8<<10), grpc.WaitForHandlers(true),
+		grpc.NumStreamWorkers(64), grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
+		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(16<<10), grpc.WaitForHandlers(true),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 	)
-	healthpb.RegisterHealthServer(p.grpc, health.NewServer())
+	p.health = health.NewServer()
+	p.receiver = grpcbudget.Receiver{Budget: cfg.Budget, Codec: codec{}, MaxBytes: cfg.MaxRequestBytes, Account: p.account, Exhausted: errExhausted}
 	if len(cfg.Prefixes) > 0 {
 		p.local, err = openLocal(ctx, p)
 	}

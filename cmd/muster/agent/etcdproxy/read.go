@@ -165,7 +165,7 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 	if l.age(kept) == 0 {
 		if v := kept.await(ctx, l.floor.Load()); v != nil && l.access.confirm(ctx, c, v.written) && l.access.permit(c, r) == nil && !kept.obsolete(v) {
 			p.answered.Inc()
-			return v.answer(r, l.access.state.Load().header), nil
+			return answerWithRoom(ctx, c, func() *pb.RangeResponse { return v.answer(r, l.access.state.Load().header) })
 		}
 	}
 	if c.needsLeader {
@@ -185,7 +185,11 @@ func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, er
 	}
 	p.answered.Inc()
 	age := strconv.Itoa(int(math.Ceil(l.age(kept).Seconds())))
-	return kept.view.Load().answer(r, l.access.state.Load().header), grpc.SetHeader(ctx, metadata.Pairs(ageHeader, age))
+	if err := grpc.SetHeader(ctx, metadata.Pairs(ageHeader, age)); err != nil {
+		return nil, err
+	}
+	v := kept.view.Load()
+	return answerWithRoom(ctx, c, func() *pb.RangeResponse { return v.answer(r, l.access.state.Load().header) })
 }
 
 // refuseStale returns why a copy may not answer without the cluster, or nil.

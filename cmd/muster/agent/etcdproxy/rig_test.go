@@ -21,6 +21,9 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/dialopt"
+	"github.com/musterhq/muster/internal/relaylimit"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -62,6 +65,7 @@ func newRig(t *testing.T, prefixes ...string) *rig {
 	t.Cleanup(cancel)
 	r := &rig{T: t, ctx: ctx, user: "root", bindingFile: filepath.Join(t.TempDir(), "binding")}
 	r.cfg = Config{Prefixes: prefixes, Dir: t.TempDir(), MaxStale: time.Hour, MaxRequestBytes: 2 << 20, Logger: slog.New(slog.DiscardHandler)}
+	r.cfg.Budget = budget.New(1 << 30)
 	r.bootstrap()
 	r.start()
 	t.Cleanup(r.stop)
@@ -93,6 +97,7 @@ func (r *rig) dial(addr string) stubs {
 // start runs a proxy with the binding of the one before.
 func (r *rig) start() {
 	ctx := binding.NewContext(r.ctx, binding.New(binding.Config{Policy: binding.Strict, File: r.bindingFile}))
+	ctx = dialopt.With(ctx, relaylimit.DialOptions(r.cfg.Budget)...)
 	r.cfg.Client = must(sdk.Open(ctx, sdk.Config{
 		Endpoints: []string{"member:1"}, Username: r.user, Password: r.user + "'s",
 		Dial: func(context.Context, string) (net.Conn, error) {

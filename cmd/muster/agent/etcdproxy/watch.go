@@ -27,6 +27,7 @@ type watchStream struct {
 	header    *pb.ResponseHeader // its revision is the highest that the client has been told
 	progress  progress
 	wake      chan struct{}
+	stranded  []*watcher // need a new feed
 
 	woken []*watcher // guarded by watchHub.mu
 }
@@ -128,14 +129,24 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
 	var f *feed
 	w.topic.history = s.history
+	reserved, err := s.reserveCatchUp(ctx, w.topic, start)
+	if err != nil {
+		return nil, err
+	}
 	err = s.caller.retry(ctx, unavailable, func() error {
-		f, first, err = s.openFeed(ctx, s.caller, w.topic, start)
+		f, first, err = s.openFeed(ctx, s.ctx, s.caller, w.topic, start) //nolint:contextcheck // a feed outlives its first watcher
 		return err
 	})
+	if f != nil && start <= f.now() {
+		f.reserved = reserved
+	} else {
+		reserved.Close()
+	}
 	switch {
 	case s.history.Err() != nil:
 		if f != nil {
 			f.stop(nil)
+			f.endReservation()
 		}
 		running := w.feed != nil
 		if err := s.leaveHistory(ctx); err != nil || running {
@@ -187,14 +198,11 @@ func (s *watchStream) send(r *pb.WatchResponse) error {
 
 // flush sends what the woken watchers owe, and then the progress that this completes.
 func (s *watchStream) flush(ctx context.Context) error {
-	s.watches.mu.Lock()
-	woken := s.woken
-	s.woken = nil
-	s.watches.mu.Unlock()
-	for _, w := range woken {
-		if err := s.deliver(ctx, w); err != nil {
-			return err
-		}
+	if err := s.deliverWoken(); err != nil {
+		return err
+	}
+	if err := s.reconnectOne(ctx); err != nil {
+		return err
 	}
 	rev, answers := s.advanceProgress()
 	for range answers {
@@ -205,13 +213,51 @@ func (s *watchStream) flush(ctx context.Context) error {
 	return nil
 }
 
-func (s *watchStream) deliver(ctx context.Context, w *watcher) error {
+func (s *watchStream) deliverWoken() error {
+	s.watches.mu.Lock()
+	woken := s.woken
+	s.woken = nil
+	s.watches.mu.Unlock()
+	for _, w := range woken {
+		if err := s.deliver(w); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reconnectOne gives the first stranded watcher a new feed. The others wait until the events that
+// are in memory have been sent.
+func (s *watchStream) reconnectOne(ctx context.Context) error {
+	if len(s.stranded) == 0 {
+		return nil
+	}
+	w := s.stranded[0]
+	s.stranded = s.stranded[1:]
+	defer signal(s.wake)
+	if w.feed == nil {
+		return nil
+	}
+	first, err := s.connect(ctx, w, w.next)
+	if w.stranded = false; err == nil && first.GetCanceled() {
+		return s.end(w, first)
+	}
+	return err
+}
+
+func (s *watchStream) deliver(w *watcher) error {
+	if err := s.caller.call.wait(); err != nil {
+		return err
+	}
 	limit := int64(math.MaxInt64)
 	if s.progress.rev != 0 {
 		limit = s.progress.rev
 	}
 	s.watches.mu.Lock()
-	w.woken = false
+	if w.woken = false; w.stranded {
+		s.watches.mu.Unlock()
+		return nil
+	}
 	d := w.takeLocked(limit)
 	s.watches.mu.Unlock()
 	for _, b := range d.batches {
@@ -228,11 +274,7 @@ func (s *watchStream) deliver(ctx context.Context, w *watcher) error {
 	case d.canceled != nil:
 		return s.end(w, d.canceled)
 	case d.stranded:
-		first, err := s.connect(ctx, w, w.next)
-		if err == nil && first.GetCanceled() {
-			return s.end(w, first)
-		}
-		return err
+		w.stranded, s.stranded = true, append(s.stranded, w)
 	case d.progress != nil:
 		return s.send(&pb.WatchResponse{Header: d.progress, WatchId: w.id})
 	}

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -20,6 +21,8 @@ import (
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/gateway"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
 	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
 )
@@ -36,17 +39,19 @@ type secureKey struct{}
 func openWeb(p *Proxy) (*web, error) {
 	inside := p.newHandoff(door.Part{Name: "gateway"})
 	p.wg.Go(func() { _ = p.grpc.Serve(inside) })
-	conn, err := grpc.NewClient("passthrough:///gateway", grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn, err := grpc.NewClient("passthrough:///gateway", append(grpcbudget.ReplyMeter{Converts: true}.DialOptions(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			ours, theirs := net.Pipe()
 			return ours, inside.give(ctx, theirs)
-		}))
+		}))...)
 	if err != nil {
 		return nil, err
 	}
 	router := door.NewRouter(door.RouterConfig{
 		Door: door.New(nil), Hosts: p.cfg.Hosts, Origins: p.cfg.Origins, Message: int64(p.cfg.MaxRequestBytes), Identify: p.basicToToken,
+		Budget: p.cfg.Budget,
 	})
 	g, err := gateway.New(gateway.Config{
 		Conn: conn, Longest: router.Longest(), Services: []gateway.Service{lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler},
@@ -63,10 +68,11 @@ func openWeb(p *Proxy) (*web, error) {
 		http.Error(w, "the agent does not serve etcd's v2 API: connect to a member", http.StatusNotImplemented)
 	}))
 	return &web{conn: conn, gateway: g, server: &http.Server{
-		ReadHeaderTimeout: greetTimeout, IdleTimeout: 5 * time.Minute, ErrorLog: slog.NewLogLogger(p.cfg.Logger.Handler(), slog.LevelWarn),
+		ReadHeaderTimeout: greetTimeout, IdleTimeout: 5 * time.Minute, MaxHeaderBytes: door.MaxHeaderBytes, ConnState: door.TrackHeaders,
+		WriteTimeout: budget.StallTime, ErrorLog: slog.NewLogLogger(p.cfg.Logger.Handler(), slog.LevelWarn),
 		BaseContext: func(net.Listener) context.Context { return p.ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			if t, ok := c.(*clientConn).Conn.(*tls.Conn); ok {
+			if t := c.RemoteAddr().(clientAddr).tls; t != nil {
 				return context.WithValue(ctx, secureKey{}, new(t.ConnectionState()))
 			}
 			return ctx
@@ -84,7 +90,8 @@ func (p *Proxy) basicToToken(q *http.Request) context.Context {
 		login, _ := p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})
 		q.Header.Set("Authorization", cmp.Or(login.GetToken(), noToken))
 	}
-	return q.Context()
+	token := strings.TrimPrefix(q.Header.Get("Authorization"), "Bearer ")
+	return door.With(q.Context(), door.Caller{User: p.userOf(caller{token: token})}) // chooses the budget's account
 }
 
 func (w *web) close() {

@@ -1,0 +1,114 @@
+package etcdproxy
+
+import (
+	"context"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+)
+
+var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
+
+// call is a client's stream whose messages count against the budget.
+type call struct {
+	grpc.ServerStream
+	proxy   *Proxy
+	sender  *grpcbudget.Sender
+	unary   bool
+	request *budget.Hold // of a unary call's large request
+}
+
+func (p *Proxy) newCall(s grpc.ServerStream, unary bool) *call {
+	c := &call{ServerStream: s, proxy: p, unary: unary}
+	c.sender = grpcbudget.NewSender(s.Context(), p.cfg.Budget, c.account)
+	grpcbudget.DisableCompression(s.Context())
+	return c
+}
+
+func (c *call) close() {
+	c.request.Close()
+	c.sender.Close()
+}
+
+func (c *call) account() string { return c.proxy.account(c.Context()) }
+
+// account returns the budget account of a call: its user if that is known, and else its address.
+func (p *Proxy) account(ctx context.Context) string {
+	var address string
+	if from, ok := peer.FromContext(ctx); ok {
+		address = from.Addr.String()
+		if _, direct := from.Addr.(clientAddr); !direct { // the JSON gateway appends its client's address
+			hops := strings.Join(metadata.ValueFromIncomingContext(ctx, "x-forwarded-for"), " ")
+			address = hops[strings.LastIndexByte(hops, ' ')+1:]
+		}
+	}
+	return budget.Account(p.userOf(callerOf(ctx)), address)
+}
+
+// userOf returns the user who logged in here for a caller's token, or "".
+func (p *Proxy) userOf(c caller) string {
+	if in := p.logins.of(c); in != nil {
+		return in.user
+	}
+	return ""
+}
+
+// reserve waits for room for n bytes of replies. The reservation lasts until the call ends.
+func (c *call) reserve(ctx context.Context, n int) error {
+	return budgetStatus(ctx, c.sender.Reserve(ctx, n))
+}
+
+func budgetStatus(ctx context.Context, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	return errExhausted
+}
+
+func (c *call) RecvMsg(m any) error {
+	hold, err := c.proxy.receiver.Receive(c.Context(), m, false)
+	if c.unary {
+		c.request = hold
+	} else {
+		hold.Close()
+	}
+	return err
+}
+
+// wait returns once the transport has written all but a few small messages.
+func (c *call) wait() error { return budgetStatus(c.Context(), c.sender.Wait(c.Context())) }
+
+// events is an encoded part of a batch. Its sender has waited before it took the batch, because
+// only the transport's queue is counted.
+type events struct {
+	data   mem.BufferSlice
+	shared int // bytes that another call pays for
+}
+
+func (c *call) SendMsg(m any) error {
+	if m, ok := m.(events); ok {
+		return c.ServerStream.SendMsg(c.sender.TrackShared(m.data, m.shared))
+	}
+	if err := c.wait(); err != nil {
+		return err
+	}
+	data, err := codec{}.Marshal(m)
+	switch {
+	case err != nil:
+		return status.Errorf(codes.Internal, "muster: encoding a reply: %v", err)
+	case c.unary && !c.sender.Reserved():
+		return c.ServerStream.SendMsg(grpcbudget.TrackReply(c.Context(), c.proxy.cfg.Budget, c.account, data))
+	}
+	return c.ServerStream.SendMsg(c.sender.Track(data))
+}

@@ -1,0 +1,127 @@
+package etcdproxy
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/relaylimit"
+)
+
+// This file keeps the feeds within the budget. A feed can always give its memory up, because its
+// watchers can read the same events from a member again.
+
+const (
+	// feedUnit is the step in which a feed's log is charged, so that most events take no further lock.
+	feedUnit = 16 << 10
+	// maxPause is how long a feed leaves its stream unread. The member holds memory for that stream,
+	// on a connection that all callers share.
+	maxPause = time.Second
+	// catchUpCost is reserved for the first events of a watch that starts in the past.
+	catchUpCost = 2 << 20
+)
+
+// chargeLocked sets the bytes that the feed holds.
+func (f *feed) chargeLocked(size int) {
+	if len(f.watchers) == 0 {
+		size = 0
+	}
+	size -= size % feedUnit
+	if size > 0 && f.hold == nil {
+		f.hold = f.hub.budget.Open(f.account, f.evict)
+	}
+	if size > f.charged {
+		f.hold.Charge(size - f.charged)
+	} else if size < f.charged {
+		f.hold.Release(f.charged - size)
+	}
+	f.charged = size
+}
+
+// evict drops the log. Watchers that have not read it get a new feed when their clients read again.
+func (f *feed) evict() {
+	f.hub.mu.Lock()
+	defer f.hub.mu.Unlock()
+	f.hold.Close()
+	f.log, f.base, f.hold, f.charged = nil, f.upto+1, nil, 0
+	if f.paused {
+		f.endLocked(context.Canceled)
+	}
+}
+
+// awaitRoom waits until a watcher has taken events, and ends the feed if none does.
+func (f *feed) awaitRoom() {
+	select {
+	case <-f.room:
+	case <-time.After(maxPause):
+		f.hub.mu.Lock()
+		defer f.hub.mu.Unlock()
+		f.endLocked(context.Canceled)
+	}
+}
+
+// reserveCatchUp waits for room for the events that a watch from start has missed. The hold is nil
+// if there are few of them.
+func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) (*budget.Hold, error) {
+	if start <= 0 || s.watches.budget == nil {
+		return nil, nil
+	}
+	if stats := s.watches.budget.Stats(); stats.Used >= stats.Limit/2 && !s.missedMuch(ctx, t, start) {
+		return nil, nil
+	}
+	hold := s.watches.budget.Open(s.caller.call.account(), nil)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	granted := make(chan struct{})
+	go func() {
+		for ctx.Err() == nil { // etcd's clients would give a refused watch up for good
+			if hold.Acquire(ctx, catchUpCost) == nil {
+				close(granted)
+				return
+			}
+		}
+	}()
+	for {
+		var err error
+		select {
+		case <-granted:
+			return hold, nil
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		case <-s.wake: // the stream's other feeds may hold the room
+			err = s.deliverWoken()
+		}
+		if err != nil {
+			hold.Close()
+			return nil, err
+		}
+	}
+}
+
+func (f *feed) endReservation() {
+	f.reserved.Close()
+	f.reserved = nil
+}
+
+// missedMuch reports whether the first events of a watch from start are a large message.
+func (s *watchStream) missedMuch(ctx context.Context, t topic, start int64) bool {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	f, _, _ := s.openFeed(ctx, relaylimit.SmallOnly(ctx), s.caller, t, start)
+	if f == nil { // the real attempt reports why
+		return false
+	}
+	defer f.stop(nil)
+	for delay := time.Duration(0); start <= f.now(); delay = askAgain {
+		time.AfterFunc(delay, f.ask)
+		var m raw
+		r := new(pb.WatchResponse)
+		if err := f.stream.RecvMsg(&m); err != nil || proto.Unmarshal(m, r) != nil || !r.Created {
+			return relaylimit.Rejected(err)
+		}
+	}
+	return false
+}

@@ -1,0 +1,153 @@
+package etcdproxy
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/relaylimit"
+)
+
+// This file finds room for the replies to unary calls, whose size is unknown until they arrive.
+
+const (
+	// writesAtOnce bounds the writes in flight that may return values. Each may have a flow-control
+	// window of its reply waiting.
+	writesAtOnce = 256
+	// receivesAtOnce bounds how many of their replies are being received.
+	receivesAtOnce = 4
+	// replyPatience is how long the reply to an executed write waits for room. It is longer than the
+	// budget takes to cut off stalled clients.
+	replyPatience = 5 * time.Second
+)
+
+var errReplyDropped = status.Error(codes.DataLoss,
+	"muster: the write was executed, but the agent dropped its reply: unread replies have used up this client's share of memory")
+
+// effects describes a request.
+type effects struct{ writes, returnsValues bool }
+
+func effectsOf(method string, request any) effects {
+	var m raw
+	if encoded, ok := request.(*raw); ok {
+		m = *encoded
+	}
+	switch method {
+	case pb.KV_Range_FullMethodName, pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName,
+		"/v3electionpb.Election/Leader":
+		return effects{returnsValues: true}
+	case pb.KV_Put_FullMethodName:
+		return operationEffects(opPut, m, 0)
+	case pb.KV_DeleteRange_FullMethodName:
+		return operationEffects(opDelete, m, 0)
+	case pb.KV_Txn_FullMethodName:
+		return operationEffects(opTxn, m, 0)
+	}
+	return effects{writes: true}
+}
+
+// The fields of a RequestOp.
+const (
+	opRange = iota + 1
+	opPut
+	opDelete
+	opTxn
+)
+
+// operationEffects reads an encoded operation. A member refuses one that is malformed.
+func operationEffects(kind int, m []byte, depth int) effects {
+	const putPrevKV, deletePrevKV, txnSuccess, txnFailure, maxDepth = 4, 3, 2, 3, 16
+	if kind == opRange || depth > maxDepth {
+		return effects{writes: kind != opRange, returnsValues: true}
+	}
+	e := effects{writes: kind != opTxn}
+	eachField(m, func(f wire.Field) {
+		switch {
+		case kind == opPut && f.Num == putPrevKV, kind == opDelete && f.Num == deletePrevKV:
+			e.returnsValues = true
+		case kind == opTxn && (f.Num == txnSuccess || f.Num == txnFailure):
+			eachField(f.Bytes, func(op wire.Field) {
+				inner := operationEffects(int(op.Num), op.Bytes, depth+1)
+				e = effects{e.writes || inner.writes, e.returnsValues || inner.returnsValues}
+			})
+		}
+	})
+	return e
+}
+
+func eachField(m []byte, visit func(wire.Field)) {
+	for len(m) > 0 {
+		f, rest, err := wire.Next(m)
+		if err != nil {
+			return
+		}
+		visit(f)
+		m = rest
+	}
+}
+
+// invokeWithRoom makes a unary call, and reserves room for a large reply.
+func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, request any, reply *raw) error {
+	e := effectsOf(method, request)
+	switch {
+	case !e.returnsValues:
+		return p.invoke(ctx, c, method, request, reply)
+	case e.writes:
+		return p.writeWithRoom(ctx, c, method, request, reply)
+	}
+	reserve := func(n int) error {
+		return c.call.reserve(c.call.Context(), n) //nolint:contextcheck // ctx may bound only the wait for the cluster
+	}
+	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error { return p.invoke(ctx, c, method, request, reply) })
+}
+
+// writeWithRoom receives a reply in the caller's turn. The turn lasts until a large reply has room.
+func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, request any, reply *raw) error {
+	account := c.call.account()
+	if err := p.writing.Enter(ctx, account); err != nil {
+		return budgetStatus(ctx, err)
+	}
+	defer p.writing.Leave(account)
+	var began time.Time
+	inTurn := false
+	await := func() {
+		if !inTurn {
+			began = time.Now()
+			inTurn = p.receiving.Enter(ctx, account) == nil // otherwise the call fails too
+		}
+	}
+	err := p.invoke(relaylimit.Write(ctx, method, await), c, method, request, reply)
+	if inTurn {
+		defer p.receiving.Leave(account)
+	}
+	if err != nil || !inTurn || len(*reply) <= budget.Small {
+		return err
+	}
+	const atLeast = 50 * time.Millisecond
+	waiting, cancel := context.WithTimeout(ctx, max(atLeast, replyPatience-time.Since(began)))
+	defer cancel()
+	if c.call.reserve(waiting, len(*reply)) != nil {
+		return errReplyDropped
+	}
+	return nil
+}
+
+// answerWithRoom answers a read from a copy. A large answer is built again once there is room for
+// it, so that a waiting caller holds nothing.
+func answerWithRoom(ctx context.Context, c caller, build func() *pb.RangeResponse) (*pb.RangeResponse, error) {
+	answer := build()
+	size := proto.Size(answer)
+	if size <= budget.Small {
+		return answer, nil
+	}
+	if err := c.call.reserve(ctx, size); err != nil {
+		return nil, err
+	}
+	return build(), nil
+}

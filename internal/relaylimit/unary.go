@@ -1,0 +1,134 @@
+package relaylimit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// replyCopies counts a reply as received and as decoded.
+const replyCopies = 2
+
+type read struct {
+	limit int
+	first bool
+}
+
+// Read runs a unary call that may be repeated. It calls reserve to wait for room for n more bytes.
+func Read(ctx context.Context, reserve func(n int) error, call func(context.Context) error) error {
+	for r, reserved := (read{small, true}), 0; ; reserved = r.limit {
+		err := call(context.WithValue(ctx, callKey{}, r))
+		size := rejectedSize(err)
+		if size <= r.limit {
+			return err
+		}
+		r = read{limit: withSlack(size)}
+		if err := reserve(r.limit - reserved); err != nil {
+			return err
+		}
+	}
+}
+
+// ReadForClient is Read on the account of [ForClient]. Reads in that context are limited anyway, but
+// their wait for room then counts against the timeout of the call.
+func ReadForClient(ctx context.Context, call func(context.Context) error) error {
+	c := clientOf(ctx)
+	if c == nil {
+		return call(ctx)
+	}
+	var hold *budget.Hold
+	defer func() { hold.Close() }()
+	return Read(ctx, func(n int) error {
+		if hold == nil {
+			hold = c.budget.Open(c.account, nil)
+		}
+		waiting := ctx
+		if deadline, ok := ctx.Deadline(); ok { // a call that times out counts against its member
+			var cancel context.CancelFunc
+			waiting, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
+			defer cancel()
+		}
+		if hold.Acquire(waiting, replyCopies*n) != nil {
+			budget.NoteRefusal(ctx)
+			return budget.ErrExhausted
+		}
+		return nil
+	}, call)
+}
+
+type write struct {
+	method string
+	await  func()
+}
+
+// Write returns a context for a unary call of method that must not be repeated. The call runs await
+// when the member has begun to reply, and receives the reply afterwards.
+func Write(ctx context.Context, method string, await func()) context.Context {
+	return context.WithValue(ctx, callKey{}, write{method, await})
+}
+
+func (l *limiter) interceptCall(ctx context.Context, method string, request, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	switch call := ctx.Value(callKey{}).(type) {
+	case read:
+		if !call.first || !l.takeUnlimited() {
+			return invoke(ctx, method, request, reply, cc, withLimit(opts, call.limit)...)
+		}
+		defer l.unlimited.Store(false)
+	case write:
+		if call.method == method { // the client may make other calls to prepare its connection
+			return call.invoke(ctx, request, reply, cc, opts)
+		}
+	case nil:
+		if clientOf(ctx) == nil || !onlyReads(request) {
+			break
+		}
+		err := ReadForClient(ctx, func(ctx context.Context) error {
+			return l.interceptCall(ctx, method, request, reply, cc, invoke, opts...)
+		})
+		if errors.Is(err, budget.ErrExhausted) {
+			return rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		return err
+	}
+	return invoke(ctx, method, request, reply, cc, opts...)
+}
+
+func (l *limiter) takeUnlimited() bool {
+	if l.unlimited.Load() {
+		return false
+	}
+	s := l.budget.Stats()
+	return s.Used < s.Limit/2 && l.unlimited.CompareAndSwap(false, true)
+}
+
+func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientConn, opts []grpc.CallOption) error {
+	s, err := cc.NewStream(ctx, &grpc.StreamDesc{}, w.method, opts...)
+	if err != nil {
+		return err
+	}
+	if err := s.SendMsg(request); err != nil {
+		return err
+	}
+	if header, _ := s.Header(); header != nil { // RecvMsg reports a failure
+		w.await()
+	}
+	return s.RecvMsg(reply)
+}
+
+func onlyReads(request any) bool {
+	switch r := request.(type) {
+	case *pb.RangeRequest:
+		return true
+	case *pb.TxnRequest:
+		writes := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
+		return !slices.ContainsFunc(r.Success, writes) && !slices.ContainsFunc(r.Failure, writes)
+	}
+	return false
+}

@@ -1,0 +1,108 @@
+package relaylimit
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// One event can reach any number of watches at once. So all but a few watches of clients have the
+// small limit, and receive each large message on a stream that is opened for it.
+
+const (
+	unlimitedWatches = 4
+	// grantTime is how long room stays reserved for a message that does not arrive.
+	grantTime = 5 * time.Second
+	grantUsed = "the watch has received its large message"
+)
+
+type smallOnly struct{}
+
+// SmallOnly returns a context for a stream that fails at its first large message. See [Rejected].
+func SmallOnly(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callKey{}, smallOnly{})
+}
+
+// grant is the room for one large message of a watch.
+type grant struct {
+	limit int
+	hold  *budget.Hold
+}
+
+// resume implements dialopt.WithResume.
+func (c *client) resume(ctx context.Context, err error) context.Context {
+	size := rejectedSize(err)
+	switch {
+	case ctx.Value(callKey{}) != nil:
+		return nil
+	case strings.Contains(err.Error(), grantUsed):
+		return ctx
+	case size == 0:
+		return nil
+	}
+	g := grant{withSlack(size), c.budget.Open(c.account, nil)}
+	for g.hold.Acquire(ctx, replyCopies*g.limit) != nil {
+		if ctx.Err() != nil {
+			return ctx
+		}
+	}
+	time.AfterFunc(grantTime, g.hold.Close)
+	return context.WithValue(ctx, callKey{}, g)
+}
+
+func (l *limiter) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	if method != pb.Watch_Watch_FullMethodName {
+		return open(ctx, desc, cc, method, opts...)
+	}
+	switch call := ctx.Value(callKey{}).(type) {
+	case smallOnly:
+		opts = withLimit(opts, small)
+	case grant:
+		context.AfterFunc(ctx, call.hold.Close)
+		s, err := open(ctx, desc, cc, method, withLimit(opts, call.limit)...)
+		if err != nil {
+			return nil, err
+		}
+		return &grantedStream{ClientStream: s, hold: call.hold}, nil
+	case nil:
+		if clientOf(ctx) == nil {
+			break
+		}
+		if l.watches.Add(1) <= unlimitedWatches {
+			context.AfterFunc(ctx, func() { l.watches.Add(-1) })
+			break
+		}
+		l.watches.Add(-1)
+		opts = withLimit(opts, small)
+	}
+	return open(ctx, desc, cc, method, opts...)
+}
+
+// grantedStream ends after the message that it was opened for.
+type grantedStream struct {
+	grpc.ClientStream
+	hold        *budget.Hold
+	large, used bool
+}
+
+func (s *grantedStream) RecvMsg(m any) error {
+	if s.used {
+		return status.Error(codes.ResourceExhausted, grantUsed)
+	}
+	err := s.ClientStream.RecvMsg(m)
+	if r, ok := m.(*pb.WatchResponse); ok && err == nil {
+		s.large = s.large || proto.Size(r) > small
+		if s.used = s.large && !r.Fragment; s.used {
+			s.hold.Close()
+		}
+	}
+	return err
+}

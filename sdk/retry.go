@@ -134,6 +134,9 @@ func readOnly(t *pb.TxnRequest) bool {
 	return true
 }
 
+// queueDispatchMethod is the stream on which a busy queue sends its writes.
+const queueDispatchMethod = "/musterpb.Queue/Dispatch"
+
 // needsLeader tells whether a member without a leader should refuse the call rather than let it wait. What a single
 // member can answer by itself is left alone.
 func needsLeader(method string, args any) bool {
@@ -148,7 +151,7 @@ func needsLeader(method string, args any) bool {
 		return false
 	}
 	return strings.HasPrefix(method, "/etcdserverpb.") || strings.HasPrefix(method, "/v3lockpb.") ||
-		strings.HasPrefix(method, "/v3electionpb.")
+		strings.HasPrefix(method, "/v3electionpb.") || method == queueDispatchMethod
 }
 
 // withRequireLeader asks the member to refuse when it sees no leader.

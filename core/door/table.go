@@ -138,5 +138,6 @@ func Methods() []Method {
 		{election, "Leader", Mounted, Unary, false},
 		{election, "Observe", Mounted, ServerStream, false},
 		{election, "Resign", Mounted, Unary, false},
+		{"musterpb.Queue", "Dispatch", Mounted, BidiStream, false},
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/core/auth"
@@ -31,12 +32,13 @@ type Member struct {
 	*node.Node
 	listener atomic.Pointer[bufconn.Listener]
 	stop     func()
+	services []func(grpc.ServiceRegistrar)
 }
 
-// Open starts a member, which ends with the test.
-func Open(t *testing.T) *Member {
+// Open starts a member, which ends with the test. It serves the services beside etcd's.
+func Open(t *testing.T, services ...func(grpc.ServiceRegistrar)) *Member {
 	t.Helper()
-	m := new(Member)
+	m := &Member{services: services}
 	m.start(t, vfs.NewMem())
 	return m
 }
@@ -88,7 +90,7 @@ func (m *Member) start(t *testing.T, disk vfs.FS) {
 	}
 	server, err := rpc.NewServer(rpc.Config{
 		Node: n, Users: users, Passwords: login.NewGuard(login.MinCost, slog.New(slog.DiscardHandler)),
-		Watch: rpc.NewWatchServer(rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View}),
+		Watch: rpc.NewWatchServer(rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View}), Services: m.services,
 	})
 	if err != nil {
 		t.Fatal(err)

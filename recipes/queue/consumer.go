@@ -22,8 +22,9 @@ type Consumer struct {
 	limit   int    // of attempts
 	window  window
 
-	presence atomic.Pointer[presence]
-	pouncing atomic.Int32 // goroutines that are claiming directly
+	presence   atomic.Pointer[presence]
+	pouncing   atomic.Int32 // goroutines that are claiming directly
+	dispatched atomic.Bool  // a wait may have been sent to the member
 
 	ctx    context.Context // the session's, until Close
 	cancel context.CancelCauseFunc
@@ -142,7 +143,11 @@ func (c *Consumer) Close() {
 func (c *Consumer) leave(ctx context.Context, kept string) {
 	// Some may have been handed over that nobody has seen yet.
 	seats := sdk.OpDelete(c.q.at(waiting, c.mark, "/"), sdk.WithPrefix())
-	r, _, err := settle.WaitTxn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(c.q.at(held, c.mark, "/"), sdk.WithPrefix())}})
+	t := sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(c.q.at(held, c.mark, "/"), sdk.WithPrefix())}}
+	if c.dispatched.Load() {
+		t.Then = append(t.Then, c.fence())
+	}
+	r, _, err := settle.WaitTxn(ctx, c.q.client, t)
 	if err == nil {
 		var releasing sync.WaitGroup
 		for _, claim := range r.Results[1].Get.KVs {

@@ -59,8 +59,14 @@
 // the items whose marks are gone. Each transaction has conditions, so several keepers at once do no harm.
 // An item for an idle consumer is only an offer until the consumer accepts it, and is withdrawn when present/MARK is gone.
 //
+// A Queue that makes 16 or more writes a second sends them to its member on a stream. The member commits the plain puts, acks and
+// waits of one user in shared transactions, on the same keys. If there is a consumer for every ready item, it writes a new item
+// directly as the claim of the consumer that began to wait last, and leaves every 33rd to the keeper for the other consumers.
+// A wait is kept for that purpose for up to 50 ms before it gets a key. Strict order, agents, etcd and earlier members use no stream.
+//
 // # Concurrency
 //
 // A Queue and a Consumer may be used by any number of goroutines: a pool of workers shares one Consumer. A Consumer has
-// goroutines of its own; Close awaits them and gives back what isn't acked.
+// goroutines of its own; Close awaits them and gives back what isn't acked. The goroutines of a Queue's stream end about 5 s after
+// its last write, or with the client.
 package queue

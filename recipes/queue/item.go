@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/dispatch"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
@@ -191,12 +192,17 @@ func (i *Item) settle(ctx context.Context, d *settle.Duty, how func(context.Cont
 }
 
 func (i *Item) ack(ctx context.Context) error {
-	item := i.c.q.at(items, i.ID)
-	r, doubt, err := i.c.q.settleMerged(ctx, sdk.Txn{
-		If:   i.Guard(),
-		Then: []sdk.Op{sdk.OpDelete(i.key), sdk.OpDelete(item)},
-		Else: []sdk.Op{sdk.OpGet(item, sdk.WithKeysOnly()), sdk.OpGet(i.c.q.at(marks, i.c.mark), sdk.WithKeysOnly())},
-	})
+	q := i.c.q
+	request := dispatch.Request{Kind: dispatch.Ack, ID: i.ID, Owner: i.key[len(q.prefix)+len(held):], Rev: i.rev}
+	txn := func() sdk.Txn {
+		item := q.at(items, i.ID)
+		return sdk.Txn{
+			If:   i.Guard(),
+			Then: []sdk.Op{sdk.OpDelete(i.key), sdk.OpDelete(item)},
+			Else: []sdk.Op{sdk.OpGet(item, sdk.WithKeysOnly()), sdk.OpGet(q.at(marks, i.c.mark), sdk.WithKeysOnly())},
+		}
+	}
+	r, doubt, err := settle.Do(ctx, func() (sdk.TxnResult, error) { return q.write(ctx, request, txn) })
 	i.doubt = i.doubt || doubt || errors.Is(err, sdk.ErrUnknownOutcome)
 	if err != nil {
 		return err

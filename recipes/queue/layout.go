@@ -40,7 +40,7 @@ const handed = "+"
 // standby begins the name of a seat whose consumer may have died. An item that is handed over there
 // is only an offer, held/MARK/+?SEAT+ID, which the consumer accepts by renaming it to
 // held/MARK/=SEAT+ID. In strict order the name is held/MARK/@REVISION+ID, with the revision of the
-// offer, which remains the item's token.
+// offer, which remains the item's token. The member names the claims that it makes like accepted offers.
 const (
 	standby    = "?"
 	accepted   = "="
@@ -107,7 +107,10 @@ type state struct {
 }
 
 func (s state) encode() []byte {
-	b := fmt.Appendf(nil, "1 %d %d %q", s.attempts, s.put.UnixMilli(), s.reason)
+	b := append(make([]byte, 0, 32+len(s.reason)+len(s.value)), "1 "...)
+	b = append(strconv.AppendInt(b, int64(s.attempts), 10), ' ')
+	b = append(strconv.AppendInt(b, s.put.UnixMilli(), 10), ' ')
+	b = strconv.AppendQuote(b, s.reason)
 	if s.far {
 		return b
 	}

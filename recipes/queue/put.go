@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/dispatch"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
@@ -59,6 +60,7 @@ type batch struct {
 	ids   []string
 	rev   int64  // of the store, before it is put
 	first string // key of the first new item
+	state []byte // of the last new item
 	keyed []int  // messages with a DedupID, in the order of Else
 }
 
@@ -78,11 +80,12 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		send := q.client.Txn
+		var r sdk.TxnResult
 		if len(ms) == 1 && len(b.txn.Then) == 2 && len(ms[0].Value) <= nearLen { // it writes only its own keys
-			send = q.merger.txn
+			r, err = q.write(ctx, dispatch.Request{Kind: dispatch.Put, ID: b.ids[0], Value: b.state}, func() sdk.Txn { return b.txn })
+		} else {
+			r, err = q.client.Txn(ctx, b.txn)
 		}
-		r, err := send(ctx, b.txn)
 		switch {
 		case errors.Is(err, sdk.ErrUnknownOutcome):
 			executed, unclear := q.executed(ctx, b)
@@ -159,7 +162,8 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 		if len(m.Value) > nearLen {
 			s.far, far = true, m.Value
 		}
-		place := sdk.OpPut(q.at(ready, id), s.encode())
+		b.state = s.encode()
+		place := sdk.OpPut(q.at(ready, id), b.state)
 		if m.Delay > 0 {
 			mark, op, err := q.delay(ctx, m.Delay)
 			if err != nil {
@@ -169,7 +173,7 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 				seen["\x00"+mark] = mark
 				b.txn.Then = append(b.txn.Then, op)
 			}
-			place = sdk.OpPut(q.at(held, mark, "/", id), s.encode())
+			place = sdk.OpPut(q.at(held, mark, "/", id), b.state)
 		}
 		b.txn.Then = append(b.txn.Then, sdk.OpPut(q.at(items, id), far), place)
 		if m.DedupID != "" {

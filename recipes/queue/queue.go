@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/dispatch"
 	"github.com/musterhq/muster/recipes/internal/expiry"
 	"github.com/musterhq/muster/sdk"
 )
@@ -54,6 +55,7 @@ type Queue struct {
 	prefix string // NAME/
 	leases *expiry.Leases
 	merger merger
+	member *dispatch.Client
 
 	dealHalvings atomic.Int32 // how often a member has refused a hand-over as too large
 	substituting atomic.Bool  // a waiter is dealing in place of the keeper
@@ -74,7 +76,7 @@ type Queue struct {
 // New names a queue; nothing is sent yet. A slash at the end of name makes no difference.
 func New(c *sdk.Client, name string, opts ...Option) *Queue {
 	q := &Queue{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c), maxAttempts: DefaultMaxAttempts}
-	q.merger.client = c
+	q.merger.client, q.member = c, dispatch.NewClient(c, q.prefix)
 	for _, o := range opts {
 		o.apply(q)
 	}

@@ -82,15 +82,18 @@ func (c *Consumer) sitDown(ctx context.Context, first bool) (w wait, err error) 
 	if w.seat, w.over, err = c.sit(first); err != nil {
 		return w, err
 	}
+	look := strings.HasPrefix(w.seat, standby) || !c.window.crowded()
+	if !look && c.waitAtMember(ctx, w.seat, w.presence.Lease()) {
+		return w, nil
+	}
 	t := sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(c.q.at(marks, c.mark), "=", c.rev)},
 		Then: []sdk.Op{sdk.OpPut(c.q.at(waiting, c.mark, "/", w.seat), nil, sdk.WithLease(w.presence.Lease()))},
 	}
-	look := strings.HasPrefix(w.seat, standby) || !c.window.crowded()
 	if look {
 		t.Then = append(t.Then, sdk.OpGet(c.q.at(ready), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1)), count(c.q.at(waiting)))
 	}
-	r, _, err := c.q.settleMerged(ctx, t)
+	r, _, err := settle.Do(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) })
 	switch {
 	case errors.Is(err, sdk.ErrLeaseNotFound):
 		w.presence.Heed(err)

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/server"
@@ -128,6 +129,8 @@ func calls(name string) map[string]struct {
 		want      string
 		req, resp proto.Message
 	}{
+		"musterpb.Queue/Dispatch": {"-xoo", wrapperspb.Bytes([]byte("/app/queue/")), new(wrapperspb.BytesValue)},
+
 		"v3lockpb.Lock/Lock":             {"-xoo", &v3lockpb.LockRequest{Name: own}, new(v3lockpb.LockResponse)},
 		"v3lockpb.Lock/Unlock":           {"-xoo", &v3lockpb.UnlockRequest{Key: own}, new(v3lockpb.UnlockResponse)},
 		"v3electionpb.Election/Campaign": {"-xoo", &v3electionpb.CampaignRequest{Name: race}, new(v3electionpb.CampaignResponse)},

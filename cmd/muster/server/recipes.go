@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/dispatch"
 	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/recipes/rpc"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
@@ -35,14 +36,16 @@ func mountRecipes(cfg *server.Config) {
 		stopping.Wait()
 	})
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) {
-		rpc.Register(waiters.registrar(r), func(ctx context.Context) (*sdk.Client, error) {
+		await := func(ctx context.Context) (*sdk.Client, error) {
 			select {
 			case <-ready:
 				return client, nil
 			case <-ctx.Done():
 				return nil, ctx.Err()
 			}
-		})
+		}
+		rpc.Register(waiters.registrar(r), await)
+		dispatch.Register(r, dispatch.Config{Client: await, Caller: func(ctx context.Context) any { return door.From(ctx) }})
 	})
 	cfg.Gateway = append(cfg.Gateway, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {

@@ -1,0 +1,93 @@
+package dispatch
+
+import (
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// batchLen is the number of requests at which a transaction is full. Each needs up to two
+// operations and conditions, and members take 128 unless set otherwise.
+const batchLen = 60
+
+// batch is one transaction and the calls that it serves. It writes the keys that the comment of
+// package recipes/queue describes. All conditions must hold, or all calls are declined.
+type batch struct {
+	prefix string
+	calls  []*call
+	txn    sdk.Txn
+	count  bool // also count the ready items and the seats
+}
+
+// item adds what each put needs.
+func (b *batch) item(put *call) {
+	key := b.prefix + "items/" + put.ID
+	b.calls = append(b.calls, put)
+	b.txn.If = append(b.txn.If, sdk.CmpCreate(key, "=", 0))
+	b.txn.Then = append(b.txn.Then, sdk.OpPut(key, nil))
+}
+
+// consumer adds what each wait needs.
+func (b *batch) consumer(wait *call) {
+	b.calls = append(b.calls, wait)
+	mark := b.prefix + "marks/" + wait.Owner
+	b.txn.If = append(b.txn.If, sdk.CmpCreate(mark, "=", wait.Rev), sdk.CmpMod(mark, "<", wait.Seen+1))
+}
+
+func (b *batch) put(c *call) {
+	b.item(c)
+	b.txn.Then = append(b.txn.Then, sdk.OpPut(b.prefix+"ready/"+c.ID, c.Value))
+}
+
+func (b *batch) seat(c *call) {
+	b.consumer(c)
+	b.txn.Then = append(b.txn.Then, sdk.OpPut(b.prefix+"waiting/"+c.Owner+"/"+c.ID, nil, sdk.WithLease(c.Lease)))
+}
+
+// pair writes a new item as the claim of a waiting consumer.
+func (b *batch) pair(put, wait *call) {
+	b.item(put)
+	b.consumer(wait)
+	copy(put.Value, claimedOnce)
+	wait.item = put
+	b.txn.Then = append(b.txn.Then, sdk.OpPut(b.prefix+"held/"+wait.Owner+"/="+wait.ID+"+"+put.ID, put.Value))
+}
+
+func (b *batch) ack(c *call) {
+	claim := b.prefix + "held/" + c.Owner
+	b.calls = append(b.calls, c)
+	b.txn.If = append(b.txn.If, sdk.CmpMod(claim, "=", c.Rev))
+	b.txn.Then = append(b.txn.Then, sdk.OpDelete(claim), sdk.OpDelete(b.prefix+"items/"+c.ID))
+}
+
+// commit runs the transaction and answers the calls. It returns zero counts if it has none.
+func (b *batch) commit(store *sdk.Client) (c counts) {
+	writes := len(b.txn.Then)
+	if b.count {
+		for _, folder := range []string{"ready/", "waiting/"} {
+			b.txn.Then = append(b.txn.Then, sdk.OpGet(b.prefix+folder, sdk.WithPrefix(), sdk.WithCountOnly()))
+		}
+	}
+	r, err := store.Txn(b.calls[0].peer.detached, b.txn)
+	result := declined
+	switch {
+	case errors.Is(err, sdk.ErrUnknownOutcome):
+		result = unknown
+	case err != nil && !errors.Is(err, sdk.ErrLeaseNotFound):
+		result = refused
+	case err == nil && r.Succeeded:
+		result = executed
+		if b.count {
+			c = counts{r.Results[writes].Get.Count, r.Results[writes+1].Get.Count, r.Header.Revision, time.Now()}
+		}
+	}
+	for _, call := range b.calls {
+		res := Result{Rev: r.Header.Revision}
+		if result == executed && call.item != nil {
+			res.ID, res.Value = call.item.ID, call.item.Value
+		}
+		call.answer(result, res)
+	}
+	return c
+}

@@ -1,0 +1,260 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// ErrDeclined means that a request was not executed and never will be.
+var ErrDeclined = errors.New("dispatch: request declined")
+
+var errNoReply = fmt.Errorf("%w: the member did not answer a write to the queue", sdk.ErrUnknownOutcome)
+
+const (
+	// busyCalls is the number of calls within a second at which a client opens a stream.
+	busyCalls = 16
+	// quietTime is how long a stream may be unused, or leave its requests unanswered.
+	quietTime = 5 * time.Second
+	// cancelGrace is how long a call whose context has ended still waits for its reply.
+	cancelGrace = 200 * time.Millisecond
+	// A client uses no stream for failurePause after a failure, and for absencePause after a
+	// server did not have the service or denied it.
+	failurePause = 5 * time.Second
+	absencePause = time.Minute
+)
+
+// Client sends the requests for one queue. It has a stream and goroutines only while it is busy, so
+// it needs no closing. It is safe for concurrent use, but all calls must be made for the same user:
+// the stream has the context values of the call that opened it.
+type Client struct {
+	store  *sdk.Client
+	prefix string
+
+	mu        sync.Mutex // guards the fields below and those of the streams
+	current   *stream    // accepts requests; nil if none does
+	running   bool       // a stream is being opened or served
+	calls     int        // since counted
+	counted   time.Time
+	notBefore time.Time // when the next stream may be opened
+}
+
+// stream is the client's end of a stream.
+type stream struct {
+	history string // of the cluster that it leads to
+	wake    chan struct{}
+
+	unsent     []byte
+	last, sent uint64 // sequence numbers
+	waiting    map[uint64]chan<- reply
+	active     bool // since the last check, a reply arrived or a request was made on an idle stream
+}
+
+// NewClient returns a client for the queue whose keys begin with prefix.
+func NewClient(store *sdk.Client, prefix string) *Client {
+	return &Client{store: store, prefix: prefix}
+}
+
+// Do has the member execute r. The error is [ErrDeclined] or matches
+// sdk.ErrUnknownOutcome.
+func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
+	if ctx.Err() != nil || !r.valid() {
+		return Result{}, ErrDeclined
+	}
+	replies := c.enqueue(ctx, &r)
+	if replies == nil {
+		return Result{}, ErrDeclined
+	}
+	var got reply
+	select {
+	case got = <-replies:
+	case <-ctx.Done():
+		select {
+		case got = <-replies:
+		case <-time.After(cancelGrace):
+			c.pause(failurePause)
+			return Result{}, fmt.Errorf("%w: %w", errNoReply, context.Cause(ctx))
+		}
+	}
+	switch got.outcome {
+	case executed:
+		return got.Result, nil
+	case declined:
+		return Result{}, ErrDeclined
+	case refused:
+		c.pause(failurePause)
+		return Result{}, ErrDeclined
+	}
+	c.pause(failurePause)
+	return Result{}, errNoReply
+}
+
+// pause declines all requests for at least d.
+func (c *Client) pause(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.current = nil
+	if until := time.Now().Add(d); until.After(c.notBefore) {
+		c.notBefore = until
+	}
+}
+
+// enqueue adds r to the current stream. It returns nil if there is none or it has no room.
+func (c *Client) enqueue(ctx context.Context, r *Request) <-chan reply {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.current
+	if s == nil {
+		c.openIfBusy(ctx)
+		return nil
+	}
+	if len(s.waiting) >= maxUnanswered || s.history != c.store.History() {
+		return nil
+	}
+	replies := make(chan reply, 1)
+	s.active = s.active || len(s.waiting) == 0
+	s.last++
+	s.unsent, s.waiting[s.last] = appendRequest(s.unsent, s.last, r), replies
+	signal(s.wake)
+	return replies
+}
+
+// openIfBusy counts a call, and opens a stream in the background after enough of them. The caller
+// holds c.mu.
+func (c *Client) openIfBusy(ctx context.Context) {
+	now := time.Now()
+	if now.Sub(c.counted) > time.Second {
+		c.calls, c.counted = 0, now
+	}
+	if c.calls++; c.calls < busyCalls || c.running || now.Before(c.notBefore) || len(c.prefix) > maxName {
+		return
+	}
+	c.running = true
+	go func() {
+		switch err := c.run(context.WithoutCancel(ctx)); {
+		case status.Code(err) == codes.Unimplemented, errors.Is(err, sdk.ErrPermissionDenied):
+			c.pause(absencePause)
+		case err != nil:
+			c.pause(failurePause)
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.running = false
+	}()
+}
+
+// run opens a stream and serves it until it fails or is no longer used.
+func (c *Client) run(ctx context.Context) error {
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s := &stream{wake: make(chan struct{}, 1), waiting: map[uint64]chan<- reply{}}
+	helpers.Go(func() {
+		defer cancel()
+		c.supervise(ctx, s)
+	})
+	conn, err := c.store.Conn().NewStream(ctx, &streamDesc, method)
+	if err != nil {
+		return err
+	}
+	_ = conn.SendMsg(wrapperspb.Bytes([]byte(c.prefix))) // RecvMsg reports the cause of a failure
+	var m wrapperspb.BytesValue
+	if err := conn.RecvMsg(&m); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	s.history, s.active, c.current = c.store.History(), true, s
+	c.mu.Unlock()
+	helpers.Go(func() { c.send(ctx, s, conn) })
+	for err == nil {
+		if err = conn.RecvMsg(&m); err == nil {
+			err = c.deliver(s, m.GetValue())
+		}
+	}
+	if unanswered := c.abandon(s); unanswered == 0 && ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// supervise returns when s has been inactive for quietTime, or ctx has ended.
+func (c *Client) supervise(ctx context.Context, s *stream) {
+	const checks = 5
+	tick := time.NewTicker(quietTime / checks)
+	defer tick.Stop()
+	for quiet := 0; quiet < checks; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		c.mu.Lock()
+		if quiet++; s.active {
+			quiet, s.active = 0, false
+		} else if quiet == checks {
+			c.current = nil
+		}
+		c.mu.Unlock()
+	}
+}
+
+// send writes the requests of s to conn until ctx ends or the stream fails.
+func (c *Client) send(ctx context.Context, s *stream, conn grpc.ClientStream) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.wake:
+		}
+		runtime.Gosched() // lets a worker's ack and its next wait share a message
+		c.mu.Lock()
+		b := s.unsent
+		s.unsent, s.sent = nil, s.last
+		c.mu.Unlock()
+		if len(b) > 0 && conn.SendMsg(wrapperspb.Bytes(b)) != nil {
+			return // RecvMsg reports the cause
+		}
+	}
+}
+
+// deliver passes the replies in b to their callers.
+func (c *Client) deliver(s *stream, b []byte) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for s.active = true; len(b) > 0; {
+		r, rest, ok := nextReply(b)
+		if !ok || s.waiting[r.seq] == nil {
+			return errors.New("dispatch: malformed reply")
+		}
+		s.waiting[r.seq] <- r
+		delete(s.waiting, r.seq)
+		b = rest
+	}
+	return nil
+}
+
+// abandon ends the calls that wait on s and returns their number.
+func (c *Client) abandon(s *stream) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.current, s.unsent = nil, nil
+	for seq, replies := range s.waiting {
+		if seq > s.sent {
+			replies <- reply{outcome: declined}
+		} else {
+			replies <- reply{outcome: unknown}
+		}
+	}
+	return len(s.waiting)
+}

@@ -1,0 +1,168 @@
+package dispatch
+
+import (
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// holdTime is how long a wait is kept in memory for a put, before its seat is written.
+	holdTime = 50 * time.Millisecond
+	// The queue is counted every countInterval while puts arrive. The result is used for countTime.
+	countInterval = 5 * time.Millisecond
+	countTime     = 50 * time.Millisecond
+	// shareEvery makes every so many items go to ready/ if consumers wait at seats. Otherwise those
+	// without a stream to this member would get no work.
+	shareEvery = 32
+	// A transaction starts when the previous one has ended or has run for overlapTime, or when it
+	// is full. A slow disk or network thus adds no round trip to a request.
+	overlapTime = 3 * time.Millisecond
+	maxRunning  = 16
+)
+
+// group turns the requests of one caller for one queue into transactions.
+type group struct {
+	store   *sdk.Client
+	prefix  string
+	streams int // guarded by server.mu
+	wake    chan struct{}
+	stop    chan struct{}
+
+	mu     sync.Mutex
+	writes []*call // puts and acks, oldest first
+	waits  []*call // oldest first
+
+	// Only run uses these.
+	counts    counts
+	requested time.Time // when counts were last requested
+	paired    int       // items since one was last left to the keeper
+}
+
+// counts is the numbers of keys under ready/ and waiting/ at a revision.
+type counts struct {
+	ready, seats, rev int64
+	received          time.Time
+}
+
+func newGroup(store *sdk.Client, prefix string) *group {
+	return &group{store: store, prefix: prefix, wake: make(chan struct{}, 1), stop: make(chan struct{})}
+}
+
+func (g *group) add(c *call) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if c.Kind == Wait {
+		g.waits = append(g.waits, c)
+	} else {
+		g.writes = append(g.writes, c)
+	}
+	signal(g.wake)
+}
+
+// run starts transactions until the group is stopped.
+func (g *group) run() {
+	defer g.declineAll()
+	finished := make(chan counts, maxRunning)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	var started time.Time
+	for running := 0; ; {
+		select {
+		case <-g.stop:
+			return
+		case c := <-finished:
+			if running--; c.rev >= g.counts.rev && !c.received.IsZero() {
+				g.counts = c
+			}
+		case <-g.wake:
+		case <-timer.C:
+		}
+		for running < maxRunning {
+			if running == 0 {
+				runtime.Gosched() // lets the streams that are runnable add their requests
+			}
+			now := time.Now()
+			if early := overlapTime - now.Sub(started); running > 0 && early > 0 && !g.full() {
+				timer.Reset(early)
+				break
+			}
+			b, due := g.plan(now)
+			if len(b.calls) == 0 {
+				if due > 0 {
+					timer.Reset(due)
+				}
+				break
+			}
+			running, started = running+1, now
+			go func() { finished <- b.commit(g.store) }()
+		}
+	}
+}
+
+func (g *group) full() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.writes) >= batchLen
+}
+
+// plan removes the calls for the next transaction. If waits remain, due is the time until the
+// first of them needs a seat.
+func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.writes, g.waits = slices.DeleteFunc(g.writes, declineIfDeaf), slices.DeleteFunc(g.waits, declineIfDeaf)
+	// A new item may bypass ready/ only if there is a consumer for each item that is already there.
+	bypass := now.Sub(g.counts.received) < countTime && g.counts.ready <= g.counts.seats
+	b = &batch{prefix: g.prefix}
+	n := 0
+	for ; n < len(g.waits) && len(b.calls) < batchLen/2; n++ {
+		if due = holdTime - now.Sub(g.waits[n].arrived); bypass && due > 0 {
+			break
+		}
+		b.seat(g.waits[n])
+	}
+	g.waits = slices.Delete(g.waits, 0, n)
+	for n = 0; n < len(g.writes) && len(b.calls) < batchLen; n++ {
+		c := g.writes[n]
+		if c.Kind == Ack {
+			b.ack(c)
+			continue
+		}
+		if now.Sub(g.requested) >= countInterval {
+			b.count, g.requested = true, now
+		}
+		if !bypass || len(g.waits) == 0 || g.paired >= shareEvery && g.counts.seats > g.counts.ready {
+			b.put(c)
+			g.paired = 0
+			continue
+		}
+		// The newest wait probably came with an ack in this batch, so both share one reply message.
+		last := len(g.waits) - 1
+		b.pair(c, g.waits[last])
+		g.waits = slices.Delete(g.waits, last, last+1)
+		g.paired++
+	}
+	g.writes = slices.Delete(g.writes, 0, n)
+	return b, due
+}
+
+// declineIfDeaf answers c if its client would not receive a reply, and reports whether it did.
+func declineIfDeaf(c *call) bool {
+	deaf := c.peer.deaf()
+	if deaf {
+		c.answer(declined, Result{})
+	}
+	return deaf
+}
+
+func (g *group) declineAll() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, c := range slices.Concat(g.writes, g.waits) {
+		c.answer(declined, Result{})
+	}
+}

@@ -1,0 +1,211 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// These limits bound the memory of the service. Clients beyond them send their own transactions.
+const (
+	maxStreams = 2048
+	maxPending = 4096     // requests of all streams
+	maxUnsent  = 64 << 10 // bytes of replies on one stream
+)
+
+var (
+	errMalformed = status.Error(codes.InvalidArgument, "muster: malformed request on a queue's dispatch stream")
+	errOverrun   = status.Errorf(codes.InvalidArgument, "muster: more than %d unanswered requests on a queue's dispatch stream", maxUnanswered)
+	errCrowded   = status.Error(codes.ResourceExhausted, "muster: too many dispatch streams; use transactions")
+)
+
+// Config connects the service to its member.
+type Config struct {
+	// Client returns a client whose calls are made for the caller in their context.
+	Client func(context.Context) (*sdk.Client, error)
+	// Caller returns a comparable value that identifies the caller of a stream. Streams with equal
+	// values share transactions, so they must have the same permissions.
+	Caller func(context.Context) any
+}
+
+// Register adds the service to r.
+func Register(r grpc.ServiceRegistrar, cfg Config) {
+	s := &server{Config: cfg, groups: map[groupKey]*group{}}
+	desc := streamDesc
+	desc.Handler = func(_ any, conn grpc.ServerStream) error { return s.serve(conn) }
+	r.RegisterService(&grpc.ServiceDesc{ServiceName: serviceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{desc}}, s)
+}
+
+type server struct {
+	Config
+	streams, pending atomic.Int64
+
+	mu     sync.Mutex // guards groups and their numbers of streams
+	groups map[groupKey]*group
+}
+
+type groupKey struct {
+	caller any
+	prefix string
+}
+
+// peer is the member's end of a stream.
+type peer struct {
+	server   *server
+	ctx      context.Context // ends with the stream
+	detached context.Context // has the caller of ctx, but does not end
+	wake     chan struct{}
+
+	mu       sync.Mutex
+	replies  []byte // not sent yet
+	answered int    // the number of those replies
+	open     int    // requests whose replies have not been sent
+}
+
+// call is a request that awaits its reply.
+type call struct {
+	Request
+	peer    *peer
+	seq     uint64
+	arrived time.Time
+	item    *call // the put that a wait is paired with
+}
+
+// serve sends the replies of a stream until it ends.
+func (s *server) serve(conn grpc.ServerStream) error {
+	ctx, cancel := context.WithCancel(conn.Context())
+	defer cancel()
+	p := &peer{server: s, ctx: ctx, detached: context.WithoutCancel(ctx), wake: make(chan struct{}, 1)}
+	failed := make(chan error, 1)
+	go func() { failed <- s.receive(p, conn) }() // the return of serve interrupts it
+	for {
+		select {
+		case <-ctx.Done():
+			return status.Convert(conn.Context().Err()).Err()
+		case err := <-failed:
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		case <-p.wake:
+		}
+		p.mu.Lock()
+		b := p.replies
+		p.replies, p.open, p.answered = nil, p.open-p.answered, 0
+		p.mu.Unlock()
+		if err := conn.SendMsg(wrapperspb.Bytes(b)); err != nil {
+			return err
+		}
+	}
+}
+
+// receive passes the requests of a stream to their group until the stream fails.
+func (s *server) receive(p *peer, conn grpc.ServerStream) error {
+	var m wrapperspb.BytesValue
+	if err := conn.RecvMsg(&m); err != nil {
+		return err
+	}
+	key := groupKey{s.Caller(p.ctx), string(m.GetValue())}
+	if len(key.prefix) > maxName || !strings.HasSuffix(key.prefix, "/") {
+		return errMalformed
+	}
+	store, err := s.Client(p.ctx)
+	if err != nil {
+		return err
+	}
+	// Only a caller that may read the queue gets one of the streams.
+	if _, err := store.Get(p.ctx, key.prefix+"ready/", sdk.WithPrefix(), sdk.WithCountOnly()); err != nil {
+		if known, ok := errors.AsType[*sdk.Error](err); ok {
+			return known.GRPCStatus().Err()
+		}
+		return err
+	}
+	defer s.streams.Add(-1)
+	if s.streams.Add(1) > maxStreams {
+		return errCrowded
+	}
+	g := s.join(key, store)
+	defer s.leave(key, g)
+	signal(p.wake) // an empty message confirms the stream
+	for {
+		if err := conn.RecvMsg(&m); err != nil {
+			return err
+		}
+		for b, now := m.GetValue(), time.Now(); len(b) > 0; {
+			c, ok := &call{peer: p, arrived: now}, false
+			if c.seq, c.Request, b, ok = nextRequest(b); !ok {
+				return errMalformed
+			}
+			if !p.admit() {
+				return errOverrun
+			}
+			if s.pending.Add(1) > maxPending {
+				c.answer(declined, Result{})
+			} else {
+				g.add(c)
+			}
+		}
+	}
+}
+
+// join returns the group for key, and starts it if the stream is its first.
+func (s *server) join(key groupKey, store *sdk.Client) *group {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.groups[key]
+	if g == nil {
+		g = newGroup(store, key.prefix)
+		s.groups[key] = g
+		go g.run()
+	}
+	g.streams++
+	return g
+}
+
+// leave stops the group if the stream was its last.
+func (s *server) leave(key groupKey, g *group) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g.streams--; g.streams == 0 {
+		delete(s.groups, key)
+		close(g.stop)
+	}
+}
+
+// admit counts a request and reports whether the client has kept to its limit.
+func (p *peer) admit() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.open++
+	return p.open <= maxUnanswered
+}
+
+// deaf reports whether the stream has ended or its client does not read its replies.
+func (p *peer) deaf() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.replies) > maxUnsent || p.ctx.Err() != nil
+}
+
+// answer queues the reply to c. It never waits for the client.
+func (c *call) answer(o outcome, r Result) {
+	p := c.peer
+	p.server.pending.Add(-1)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.replies = appendReply(p.replies, reply{c.seq, o, r})
+	if p.answered++; p.answered == 1 {
+		signal(p.wake)
+	}
+}

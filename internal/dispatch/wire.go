@@ -1,0 +1,157 @@
+package dispatch
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	"google.golang.org/grpc"
+)
+
+const (
+	serviceName = "musterpb.Queue"
+	method      = "/" + serviceName + "/Dispatch"
+)
+
+var streamDesc = grpc.StreamDesc{StreamName: "Dispatch", ClientStreams: true, ServerStreams: true}
+
+// Limits of the protocol. A member ends the stream of a client that exceeds them.
+const (
+	maxUnanswered = 256     // requests on a stream
+	maxName       = 512     // bytes of a prefix, an ID or an owner
+	maxValue      = 2 << 10 // bytes
+)
+
+// Kind is the type of a request.
+type Kind uint8
+
+// The kinds of requests.
+const (
+	// Put adds the item ID with the state Value, unless items/ID exists.
+	Put Kind = iota + 1
+	// Ack deletes the item ID and its claim held/Owner, if the claim has the mod revision Rev.
+	Ack
+	// Wait either claims a new item as held/Owner/=ID+ITEM, or takes the seat ID under Lease. The
+	// mark Owner must have the create revision Rev, and must not have been written after Seen.
+	Wait
+)
+
+// Request is one write to a queue. Its Kind says which fields are used.
+type Request struct {
+	Kind       Kind
+	ID, Owner  string
+	Value      []byte
+	Rev, Lease int64
+	Seen       int64
+}
+
+// Result describes an executed request.
+type Result struct {
+	Rev int64
+	// ID and Value are the item that a Wait has claimed and its state. ID is empty if there is none.
+	ID    string
+	Value []byte
+}
+
+// A state begins with its version and its number of attempts.
+const (
+	unclaimed   = "1 0 "
+	claimedOnce = "1 1 "
+)
+
+func (r *Request) valid() bool {
+	if r.ID == "" || len(r.ID) > maxName || len(r.Owner) > maxName || len(r.Value) > maxValue {
+		return false
+	}
+	if r.Kind == Put {
+		return bytes.HasPrefix(r.Value, []byte(unclaimed))
+	}
+	return (r.Kind == Ack || r.Kind == Wait) && r.Owner != "" && r.Rev > 0
+}
+
+// outcome is what became of a request.
+type outcome uint8
+
+const (
+	executed outcome = iota + 1
+	declined         // not executed
+	refused          // not executed, and further requests are likely to fail too
+	unknown
+)
+
+// reply answers the request with the sequence number seq.
+type reply struct {
+	seq     uint64
+	outcome outcome
+	Result
+}
+
+func appendRequest(b []byte, seq uint64, r *Request) []byte {
+	b = slices.Grow(b, 64+len(r.ID)+len(r.Owner)+len(r.Value))
+	b = appendNumbers(b, seq, uint64(r.Kind), uint64(r.Rev), uint64(r.Lease), uint64(r.Seen))
+	return appendField(appendField(appendField(b, r.ID), r.Owner), r.Value)
+}
+
+// nextRequest decodes the first request in b. The result does not refer to b.
+func nextRequest(b []byte) (seq uint64, r Request, rest []byte, ok bool) {
+	var n [5]uint64
+	var f [3][]byte
+	rest, ok = next(b, n[:], f[:])
+	r = Request{
+		Kind: Kind(n[1]), Rev: int64(n[2]), Lease: int64(n[3]), Seen: int64(n[4]),
+		ID: string(f[0]), Owner: string(f[1]), Value: bytes.Clone(f[2]),
+	}
+	return n[0], r, rest, ok && uint64(r.Kind) == n[1] && r.valid()
+}
+
+func appendReply(b []byte, r reply) []byte {
+	b = slices.Grow(b, 32+len(r.ID)+len(r.Value))
+	b = appendNumbers(b, r.seq, uint64(r.outcome), uint64(r.Rev))
+	return appendField(appendField(b, r.ID), r.Value)
+}
+
+// nextReply decodes the first reply in b. The result does not refer to b.
+func nextReply(b []byte) (r reply, rest []byte, ok bool) {
+	var n [3]uint64
+	var f [2][]byte
+	rest, ok = next(b, n[:], f[:])
+	return reply{n[0], outcome(n[1]), Result{int64(n[2]), string(f[0]), bytes.Clone(f[1])}}, rest, ok
+}
+
+func appendField[T string | []byte](b []byte, field T) []byte {
+	return append(appendNumbers(b, uint64(len(field))), field...)
+}
+
+func appendNumbers(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+// next decodes a record: varints, and then fields that each begin with their length.
+func next(b []byte, numbers []uint64, fields [][]byte) (rest []byte, ok bool) {
+	for i := range numbers {
+		n, size := binary.Uvarint(b)
+		if size <= 0 {
+			return nil, false
+		}
+		numbers[i], b = n, b[size:]
+	}
+	for i := range fields {
+		n, size := binary.Uvarint(b)
+		if size <= 0 || n > uint64(len(b)-size) {
+			return nil, false
+		}
+		fields[i], b = b[size:][:n], b[size:][n:]
+	}
+	return b, true
+}
+
+// signal wakes the goroutine that receives from ch, which has a capacity of one.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"math"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -17,6 +18,7 @@ type answer struct {
 	ctx    context.Context
 	leave  func()             // nil without a turn
 	sender *grpcbudget.Sender // nil without a reservation
+	second *grpcbudget.Sender // counts a huge copy again; see reserveCopy
 }
 
 // answer returns an empty answer, which the caller must close.
@@ -70,7 +72,25 @@ func (a *answer) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err
 		view = a.limits.guard.node.View()
 	}
 	size = txnReplySize(view, r)
-	return size, a.reserve(size)
+	return size, a.reserveCopy(size)
+}
+
+// reserveCopy is reserve for a reply that copies all its records into one buffer. The budget counts
+// at most half of its size for one holder, but two such buffers beside their garbage would exceed
+// the member's memory. So a huge one is counted twice, and an account has one at a time.
+func (a *answer) reserveCopy(size int) error {
+	huge := size > budget.Small && int64(size) > a.limits.budget.Stats().Limit/2
+	if huge && a.leave == nil {
+		if err := a.takeTurn(math.MaxInt64); err != nil {
+			return err
+		}
+	}
+	err := a.reserve(size)
+	if huge && a.sender != nil {
+		a.second = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
+		a.second.ReserveNow(size)
+	}
+	return err
 }
 
 // slowWrite is the number of examined keys from which a write keeps its turn until it is applied,
@@ -79,12 +99,20 @@ const slowWrite = 100_000
 
 // prepareWrite is prepareTxn for a txn that goes through the log. It must come before the proposal:
 // afterwards the reply exists and cannot be refused.
-func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) error {
-	_, err := a.prepareTxn(view, r)
+//
+// It returns the context for the proposal. An expensive write is executed even if its client
+// leaves, so it keeps its turn and its room until then.
+func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Context, error) {
+	if _, err := a.prepareTxn(view, r); err != nil {
+		return nil, err
+	}
 	if a.leave != nil && txnKeysExamined(a.limits.guard.node.View().KV, r) < slowWrite {
 		a.endTurn()
 	}
-	return err
+	if a.leave == nil && a.sender == nil {
+		return a.ctx, nil
+	}
+	return context.WithoutCancel(a.ctx), a.ctx.Err()
 }
 
 // finish keeps a reply charged until the transport has written it.
@@ -93,6 +121,9 @@ func (a *answer) finish(e *encoded) *encoded {
 	case a.sender != nil:
 		grpcbudget.DisableCompression(a.ctx)
 		e.bufs = a.sender.Track(e.bufs)
+		if a.second != nil {
+			e.bufs = a.second.Track(e.bufs)
+		}
 	case e.bufs.Len() > grpcbudget.Tiny && !a.limits.exempt(a.ctx):
 		e.bufs = grpcbudget.TrackReply(a.ctx, a.limits.budget, a.account(), e.bufs)
 	}
@@ -110,6 +141,9 @@ func (a *answer) finishWrite(reply any, err error) (any, error) {
 func (a *answer) close() {
 	if a.sender != nil {
 		a.sender.Close()
+	}
+	if a.second != nil {
+		a.second.Close()
 	}
 	a.endTurn()
 }

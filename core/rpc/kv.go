@@ -80,7 +80,8 @@ func (k *kvServer) put(ctx context.Context, r *putRequest) (any, error) {
 	a := k.limits.answer(ctx)
 	defer a.close()
 	put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: r.key, PrevKv: true}}
-	if err := a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: put}}}); err != nil {
+	ctx, err := a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: put}}})
+	if err != nil {
 		return nil, err
 	}
 	return a.finishWrite(k.execute(ctx, machine.Put, r.body))
@@ -211,7 +212,8 @@ func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error)
 	defer a.close()
 	if r.PrevKv {
 		op := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}
-		if err := a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{op}}); err != nil {
+		var err error
+		if ctx, err = a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{op}}); err != nil {
 			return nil, err
 		}
 	}
@@ -232,7 +234,8 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	a := k.limits.answer(ctx)
 	defer a.close()
 	if !machine.ReadOnly(r) {
-		if err := a.prepareWrite(k.node.View(), r); err != nil {
+		ctx, err := a.prepareWrite(k.node.View(), r)
+		if err != nil {
 			return nil, err
 		}
 		return a.finishWrite(k.executeMessage(ctx, machine.Txn, r))
@@ -242,7 +245,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 			return nil, toStatus(err)
 		}
 	}
-	_, err := a.prepareTxn(k.node.View(), r)
+	size, err := a.prepareTxn(k.node.View(), r)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +262,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 			return nil, toStatus(err)
 		}
 	}
-	body, err := machine.ReadTxn(view, r)
+	body, err := machine.ReadTxnSized(view, r, size)
 	if err != nil {
 		return nil, toStatus(err)
 	}

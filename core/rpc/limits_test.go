@@ -163,6 +163,45 @@ func TestAnUnreadReplyHasADeadline(t *testing.T) {
 	}
 }
 
+func TestAnAbandonedWriteKeepsItsRoomUntilItIsApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := budget.New(testBudget)
+		n := &slowNode{newFakeNode(t, machine.Config{}), make(chan struct{})}
+		conn, _ := serve(t, n.fakeNode, func(c *Config) { c.Node, c.Budget = n, b })
+		put := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, testData)}
+		if _, err := n.fakeNode.Propose(t.Context(), machine.Put, mustMarshal(t, put), "", 0); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: put.Key, PrevKv: true}); err == nil {
+			t.Fatal("the write was not delayed")
+		}
+		synctest.Wait()
+		pending := b.Stats().Used
+		close(n.apply)
+		synctest.Wait()
+		if after := b.Stats().Used; pending < testData || after != 0 {
+			t.Errorf("%d bytes are charged while it is pending, and %d afterwards", pending, after)
+		}
+	})
+}
+
+// slowNode delays proposals until apply is closed.
+type slowNode struct {
+	*fakeNode
+	apply chan struct{}
+}
+
+func (n *slowNode) Propose(ctx context.Context, kind machine.Kind, body []byte, user string, authRevision uint64) (machine.Result, error) {
+	select {
+	case <-n.apply:
+		return n.fakeNode.Propose(ctx, kind, body, user, authRevision)
+	case <-ctx.Done():
+		return machine.Result{}, ctx.Err()
+	}
+}
+
 // checkInterval is the interval at which deadlines are checked.
 const checkInterval = 5 * time.Second
 

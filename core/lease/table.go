@@ -156,16 +156,18 @@ func (v *TableView) Each(yield func(Lease) bool) { v.leases.Scan(yield) }
 // Keys returns the keys attached to a lease, sorted.
 func (v *TableView) Keys(id int64) [][]byte { return attachedTo(v.keys, id) }
 
-// CountKeys returns the number of keys attached to a lease, but at most limit.
-func (v *TableView) CountKeys(id int64, limit int) (n int) {
+// KeysExceed reports whether the keys attached to a lease take more than limit bytes, with a slice
+// header for each.
+func (v *TableView) KeysExceed(id int64, limit int) bool {
+	const sliceHeader = 24
 	v.keys.Ascend(attachment{id: id}, func(a attachment) bool {
-		if a.id != id || n == limit {
+		if a.id != id {
 			return false
 		}
-		n++
-		return true
+		limit -= sliceHeader + len(a.key)
+		return limit >= 0
 	})
-	return n
+	return limit < 0
 }
 
 func attachedTo(all *btree.BTreeG[attachment], id int64) (keys [][]byte) {

@@ -26,7 +26,7 @@ func (l *limits) answer(ctx context.Context) answer { return answer{limits: l, c
 
 // takeTurn waits until the call may examine so many keys.
 func (a *answer) takeTurn(keys int64) (err error) {
-	if keys > fewKeys {
+	if keys > fewKeys && a.leave == nil {
 		a.leave, err = a.limits.turn(a.ctx, keys)
 	}
 	return err
@@ -80,7 +80,7 @@ func (a *answer) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err
 // the member's memory. So a huge one is counted twice, and an account has one at a time.
 func (a *answer) reserveCopy(size int) error {
 	huge := size > budget.Small && int64(size) > a.limits.budget.Stats().Limit/2
-	if huge && a.leave == nil {
+	if huge {
 		if err := a.takeTurn(math.MaxInt64); err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // leaseServer is etcd's Lease service. Its unary methods go through the
@@ -18,7 +20,6 @@ import (
 type leaseServer struct {
 	pb.UnimplementedLeaseServer
 	*member
-	limits *limits
 	nextID func() int64
 }
 
@@ -76,6 +77,11 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 		if err := l.node.ReadBarrier(ctx); err != nil {
 			return nil, toStatus(err)
 		}
+		if l.node.View().Leases.KeysExceed(r.ID, budget.Small) {
+			if err := takeListTurn(ctx, math.MaxInt64); err != nil {
+				return nil, err
+			}
+		}
 		view := l.node.View()
 		p, err := permit(ctx, view)
 		if err == nil {
@@ -84,11 +90,6 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 		if err != nil {
 			return nil, toStatus(err)
 		}
-		leave, err := l.limits.turn(ctx, int64(view.Leases.CountKeys(r.ID, fewKeys+1)))
-		if err != nil {
-			return nil, err
-		}
-		defer leave()
 		resp.Keys = view.Leases.Keys(r.ID)
 	}
 	resp.Header = l.header()
@@ -98,11 +99,9 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 // LeaseLeases lists what this member has applied, by expiry, as etcd, for who may read
 // the keys of all leases.
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	leave, err := l.limits.turn(ctx, int64(l.node.View().Leases.Len()))
-	if err != nil {
+	if err := takeListTurn(ctx, int64(l.node.View().Leases.Len())); err != nil {
 		return nil, err
 	}
-	defer leave()
 	header := l.header() // the list may be newer, never older
 	ids, err := l.node.LeasesByExpiry(ctx)
 	if err != nil {

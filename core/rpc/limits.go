@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -80,7 +81,7 @@ func budgetStatus(err error) error {
 
 // turn waits until the call may examine so many keys.
 func (l *limits) turn(ctx context.Context, keys int64) (leave func(), err error) {
-	if keys <= fewKeys || l.exempt(ctx) || ctx.Value(reservedKey{}) != nil {
+	if keys <= fewKeys || l.exempt(ctx) {
 		return func() {}, nil
 	}
 	leave, err = l.scans.Enter(ctx, l.account(ctx))
@@ -121,21 +122,25 @@ func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHa
 	}
 }
 
-// unary charges the replies of generated services. Their size is known only afterwards, so a large
-// list is dropped while it waits for room, and then made again.
+// unary charges the replies of generated services, whose size is known only afterwards.
 func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	a := new(l.answer(ctx))
+	defer a.close()
+	list := isList(info.FullMethod)
+	if list {
+		ctx = context.WithValue(ctx, listKey{}, a)
+	}
 	reply, err := handler(ctx, req)
 	size := int(messageSize(reply))
 	if err != nil || size <= grpcbudget.Tiny {
 		return reply, err
 	}
-	a := l.answer(ctx)
-	defer a.close()
-	if size > budget.Small && repeatable(info.FullMethod) && l.full() {
-		if err := a.reserve(size); err != nil {
+	if list && a.leave == nil && size > budget.Small {
+		// The list is dropped while the call waits, and then made again.
+		if err := a.takeTurn(math.MaxInt64); err != nil {
 			return nil, err
 		}
-		if reply, err = handler(context.WithValue(ctx, reservedKey{}, true), req); err != nil {
+		if reply, err = handler(ctx, req); err != nil {
 			return nil, err
 		}
 	}
@@ -146,23 +151,26 @@ func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	return a.finish(&encoded{bufs: bufs}), nil
 }
 
-// reservedKey marks a call that holds a reservation, and so must not wait for room again.
-type reservedKey struct{}
-
-func (l *limits) full() bool {
-	s := l.budget.Stats()
-	return s.Used >= s.Limit
-}
-
-// repeatable reports whether a method that may have a large reply changes nothing.
-func repeatable(full string) bool {
+// isList reports whether a method changes nothing and may have a large reply.
+func isList(full string) bool {
 	switch full {
 	case pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Cluster_MemberList_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName, pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
-		"/v3electionpb.Election/Leader", "/" + quotaService + "/QuotaList":
+		"/" + quotaService + "/QuotaList":
 		return true
 	}
 	return false
+}
+
+type listKey struct{}
+
+// takeListTurn waits until a method for which isList holds may make a list of so many items. The
+// turn ends when the reply has been charged.
+func takeListTurn(ctx context.Context, items int64) error {
+	if a, ok := ctx.Value(listKey{}).(*answer); ok {
+		return a.takeTurn(items)
+	}
+	return nil
 }
 
 // marshal encodes a message like the codec, but not into a pooled buffer, which may be thirty times

@@ -177,6 +177,7 @@ func TestAnAbandonedWriteKeepsItsRoomUntilItIsApplied(t *testing.T) {
 		if _, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: put.Key, PrevKv: true}); err == nil {
 			t.Fatal("the write was not delayed")
 		}
+		conn.Close()
 		synctest.Wait()
 		pending := b.Stats().Used
 		close(n.apply)

@@ -249,7 +249,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	if err := (&kvServer{member: who, limits: s.limits, seekers: &s.seekers}).register(g, limited); err != nil {
 		return err
 	}
-	(&leaseServer{member: who, limits: s.limits, nextID: leaseIDs(cfg.Rand)}).register(into)
+	(&leaseServer{member: who, nextID: leaseIDs(cfg.Rand)}).register(into)
 	pb.RegisterWatchServer(into, cfg.Watch)
 	pb.RegisterClusterServer(into, &clusterServer{member: who})
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{

@@ -228,14 +228,16 @@ func (s *Sender) register() {
 	s.progress = time.Now()
 	if s.conn != nil && !s.conn.add(s) {
 		s.dropped = true
-		s.hold.Close()
 	}
 }
 
 // settle brings the hold and the deadline in line with the counts.
 func (s *Sender) settle() {
 	want := max(s.reserved, s.queued-s.shared)
-	if s.dropped || want == 0 && s.charged == 0 {
+	if s.dropped {
+		want = s.reserved
+	}
+	if want == 0 && s.charged == 0 {
 		return
 	}
 	if want > s.charged {
@@ -244,7 +246,7 @@ func (s *Sender) settle() {
 		s.hold.Release(s.charged - want)
 	}
 	s.charged = want
-	if s.cost == 0 {
+	if s.cost == 0 || s.dropped {
 		s.hold.Busy()
 	}
 	switch {
@@ -291,16 +293,13 @@ func (s *Sender) abort() {
 	}
 }
 
-// drop releases all bytes of a stream that has ended, whether or not the transport frees them.
+// drop releases the messages of a stream that has ended, whether or not the transport frees them.
+// A reservation stays, because the handler may still be using it.
 func (s *Sender) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropped = true
-	s.hold.Close()
-	s.stopDeadline()
-	if s.conn != nil {
-		s.conn.remove(s)
-	}
+	s.settle()
 }
 
 const (

@@ -138,6 +138,7 @@ type Registration struct {
 // others are stored all the same, and the error holds a *ConflictError for each.
 //
 // A full store refuses new instances with sdk.ErrNoSpace, but still takes changes to registered ones. See ErrRemoved.
+// So does a full prefix quota, with sdk.ErrQuotaExceeded; the instances that fit are stored.
 func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registration) error {
 	items := make([]write, 0, len(regs))
 	var invalid []error
@@ -168,9 +169,17 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 	}
 	problems := invalid
 	var full error
+	singly := 0 // items to write one at a time, because a prefix quota has refused their batch
 	for len(items) > 0 {
 		n := r.batch(items)
+		if singly > 0 {
+			n, singly = 1, singly-1
+		}
 		conflicts, err := r.write(ctx, lease, slices.Clone(items[:n]))
+		if n > 1 && errors.Is(err, sdk.ErrQuotaExceeded) {
+			singly = n
+			continue
+		}
 		if errors.Is(err, sdk.ErrNoSpace) {
 			conflicts, err = r.writeWhenFull(ctx, lease, items[:n], err)
 		}
@@ -327,8 +336,12 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 		refs = append(refs, ref)
 	}
 	var full error
+	singly := 0 // as in Register
 	for len(refs) > 0 {
 		n := min(len(refs), r.cfg.MaxOps)
+		if singly > 0 {
+			n, singly = 1, singly-1
+		}
 		t := sdk.Txn{}
 		for _, ref := range refs[:n] {
 			h := health[ref]
@@ -337,6 +350,9 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 		}
 		res, err := r.cfg.Store.Txn(ctx, t)
 		switch {
+		case n > 1 && errors.Is(err, sdk.ErrQuotaExceeded):
+			singly = n
+			continue
 		case errors.Is(err, sdk.ErrNoSpace):
 			full = worseShortage(full, r.removeFailed(ctx, lease, refs[:n], health, err))
 		case err != nil:

@@ -105,7 +105,8 @@ func isRead(method string, args any) bool {
 		pb.Maintenance_Status_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName,
 		pb.Auth_AuthStatus_FullMethodName, pb.Auth_Authenticate_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName,
-		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName:
+		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
+		"/musterpb.Quota/QuotaList":
 		return true
 	case pb.KV_Txn_FullMethodName:
 		t, ok := args.(*pb.TxnRequest)
@@ -151,7 +152,7 @@ func needsLeader(method string, args any) bool {
 		return false
 	}
 	return strings.HasPrefix(method, "/etcdserverpb.") || strings.HasPrefix(method, "/v3lockpb.") ||
-		strings.HasPrefix(method, "/v3electionpb.") || method == queueDispatchMethod
+		strings.HasPrefix(method, "/v3electionpb.") || method == queueDispatchMethod || strings.HasPrefix(method, "/musterpb.Quota/")
 }
 
 // withRequireLeader asks the member to refuse when it sees no leader.

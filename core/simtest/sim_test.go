@@ -22,6 +22,7 @@ var (
 	durationFlag = flag.Duration("duration", 0, "virtual time with faults (default 1m)")
 	withoutFlag  = flag.String("without", "", "kinds of fault to leave out, separated by commas")
 	faultsFlag   = flag.String("faults", "", "only these of the faults, by their numbers, separated by commas; - for none")
+	quotasFlag   = flag.Bool("quotas", false, "with small quotas on prefixes, which change all the time")
 	usersFlag    = flag.Bool("users", false, "with users, whose permissions change all the time")
 	shrinkFlag   = flag.Bool("shrink", false, "look for the smallest run in which the seed fails")
 	everyFlag    = flag.Bool("every", false, "crash at every single I/O (make sim-crash)")
@@ -49,8 +50,8 @@ var regressions = []uint64{
 
 func replay(seed uint64) string {
 	args := ""
-	if *usersFlag {
-		args = " ARGS=-users"
+	if *usersFlag || *quotasFlag {
+		args = fmt.Sprintf(" ARGS='-users=%t -quotas=%t'", *usersFlag, *quotasFlag)
 	}
 	return fmt.Sprintf("replay with: make sim SEED=%[1]d%[2]s\nshrink with: make sim-shrink SEED=%[1]d%[2]s", seed, args)
 }
@@ -118,6 +119,7 @@ func TestSeed(t *testing.T) {
 func flagged() Options {
 	opts := Options{
 		Seed: *seedFlag, Members: *membersFlag, Clients: *clientsFlag, Watchers: *watchersFlag, Duration: *durationFlag,
+		quotas: *quotasFlag,
 	}
 	if *usersFlag {
 		withUsers(&opts)
@@ -242,6 +244,9 @@ func arguments(o Options) string {
 	number("watchers", o.Watchers)
 	if o.Duration != 0 {
 		args = append(args, fmt.Sprint("-duration=", o.Duration))
+	}
+	if o.quotas {
+		args = append(args, "-quotas")
 	}
 	if o.users {
 		args = append(args, "-users")

@@ -76,7 +76,7 @@ type verdict struct {
 func newSoak(first uint64, log io.Writer) *soak {
 	return &soak{began: time.Now(), first: first, log: log, command: func() *exec.Cmd {
 		exe, err := os.Executable()
-		cmd := exec.Command(exe, "-test.run=^TestSoakWorker$", "-test.timeout=0", "-worker", fmt.Sprint("-users=", *usersFlag))
+		cmd := exec.Command(exe, "-test.run=^TestSoakWorker$", "-test.timeout=0", "-worker", fmt.Sprint("-users=", *usersFlag), fmt.Sprint("-quotas=", *quotasFlag))
 		cmd.Err = cmp.Or(cmd.Err, err)
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1") // or their collectors would get in each other's way
 		return cmd
@@ -216,7 +216,7 @@ func TestSoakWorker(t *testing.T) {
 		v := verdict{Seed: seed}
 		t.Run(in.Text(), func(t *testing.T) {
 			var err error
-			opts := Options{Seed: seed}
+			opts := Options{Seed: seed, quotas: *quotasFlag}
 			if *usersFlag {
 				withUsers(&opts)
 			}

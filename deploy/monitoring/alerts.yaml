@@ -69,6 +69,16 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
           description: "The cluster refuses writes, or is about to."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterspacegone
+      - alert: MusterPrefixQuotaLow
+        expr: |
+          max by (job, prefix) (muster_quota_used_bytes / (muster_quota_limit_bytes > 0)) > 0.9
+          or max by (job, prefix) (muster_quota_used_keys / (muster_quota_limit_keys > 0)) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota"
+          description: "At 100 % writes that add to this prefix are refused. Other prefixes are not affected."
+          runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterprefixquotalow
       - alert: MusterDiskFull
         expr: muster_disk_free_bytes / muster_disk_size_bytes < 0.1
         for: 10m

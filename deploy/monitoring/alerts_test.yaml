@@ -117,6 +117,19 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: [{labels: '{alertname="MusterSpaceGone"}', value: 1}]
+  - name: MusterPrefixQuotaLow
+    interval: 1m
+    input_series:
+      - {series: 'muster_quota_used_bytes{job="muster",instance="m1",prefix="/a/"}', values: 95x40}
+      - {series: 'muster_quota_limit_bytes{job="muster",instance="m1",prefix="/a/"}', values: 100x40}
+      - {series: 'muster_quota_used_keys{job="muster",instance="m1",prefix="/b/"}', values: 10x40}
+      - {series: 'muster_quota_limit_keys{job="muster",instance="m1",prefix="/b/"}', values: 10x40}
+      - {series: 'muster_quota_used_keys{job="muster",instance="m1",prefix="/c/"}', values: 5x40}
+      - {series: 'muster_quota_limit_keys{job="muster",instance="m1",prefix="/c/"}', values: 10x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="MusterPrefixQuotaLow"}', value: 2}]
   - name: MusterDiskFull
     interval: 1m
     input_series:

@@ -72,8 +72,8 @@ ended by a signal.`,
 	add(groupKV, getCommand(g), putCommand(g), delCommand(g), txnCommand(g), watchCommand(g), leaseCommand(g), compactionCommand(g))
 	add(groupConcurrency, lockCommand(g), electCommand(g), semaphoreCommand(g), barrierCommand(g), groupCommand(g),
 		queueCommand(g), topicCommand(g))
-	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), snapshotCommand(g), defragCommand(g),
-		downgradeCommand(g), doctorCommand(g), explainCommand(g), topCommand(g))
+	add(groupCluster, memberCommand(g), clusterCommand(g), endpointCommand(g), moveLeaderCommand(g), alarmCommand(g), quotaCommand(g), snapshotCommand(g),
+		defragCommand(g), downgradeCommand(g), doctorCommand(g), explainCommand(g), topCommand(g))
 	add(groupUsers, authCommand(g), userCommand(g), roleCommand(g))
 	add(groupServices, serviceCommand(g), nodeCommand(g), dcCommand(g), dnsCommand(g))
 	add(groupUtility, makeMirrorCommand(g), checkCommand(g), versionCommand(g), completionCommand(g), optionsCommand(g))

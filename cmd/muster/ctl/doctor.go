@@ -40,6 +40,7 @@ second and a half apart, and looks at their certificates. It changes nothing. Th
 			}
 			found := diagnose(e)
 			found.Findings = append(found.Findings, v.linkFindings(ctx)...)
+			found.Quotas = v.quotaNotes(ctx)
 			if err := p.Print(found); err != nil {
 				return err
 			}

@@ -16,7 +16,8 @@ type finding struct {
 type diagnosis struct {
 	Findings []finding `json:"findings"`
 	// Retention has each --auto-compaction-retention that is in force on some member.
-	Retention []string `json:"auto_compaction_retention,omitempty"`
+	Retention []string    `json:"auto_compaction_retention,omitempty"`
+	Quotas    []quotaNote `json:"quotas,omitempty"`
 	summary   string
 }
 
@@ -43,11 +44,17 @@ func (d diagnosis) simple(t *text) {
 			t.printf("History is compacted with --auto-compaction-retention %s.\n", retention)
 		}
 	}
+	printQuotas(t, d.Quotas)
 }
 
 func (d diagnosis) fields(t *text) {
 	for _, f := range d.Findings {
 		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+	}
+	for _, n := range d.Quotas {
+		if f, warn := n.finding(); warn {
+			t.printf("\"Warning\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+		}
 	}
 }
 func (d diagnosis) json(bool) any { return d }

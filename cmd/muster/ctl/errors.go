@@ -158,6 +158,7 @@ func advice(err error, g *globals) string {
 		{sdk.ErrKeyNotFound, "--ignore-value and --ignore-lease need a key that exists; put it with a value first"},
 		{sdk.ErrPermissionDenied, "the user lacks the permission for these keys; have it granted, or use another --user"},
 		{sdk.ErrUnauthenticated, adviceLogin},
+		{sdk.ErrQuotaExceeded, ""}, // the message has the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
 		{sdk.ErrTooManyRequests, "the member sheds load; try again, more slowly"},
 		{sdk.ErrOtherCluster, "another cluster answers at --endpoints than before: it was restored or founded anew, and what was held is gone"},

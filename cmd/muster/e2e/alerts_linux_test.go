@@ -263,6 +263,13 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		}
 		return []string{"MusterSpaceLow", "MusterSpaceGone"}
 	},
+	"a full prefix": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 1)
+		watch(c.Members...)
+		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "quota", "set", "/shop/", "--keys=1")
+		put(t, connect(t, c.Endpoints()...), "/shop/a", "apple")
+		return []string{"MusterPrefixQuotaLow"}
+	},
 	"a full disk": func(t *testing.T, watch func(...*Member)) []string {
 		v := newVolume(t, "400m")
 		m := newMember(t, "m1", calm...)

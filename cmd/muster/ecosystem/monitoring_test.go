@@ -135,9 +135,10 @@ func TestWhatIsMonitoredMoves(t *testing.T) {
 	for _, q := range queries(t) {
 		wanted = append(wanted, metricsOf(q)...)
 	}
-	// These have a row only while there is such a member, a link or an agent; cmd/muster/e2e makes them.
+	// These have a row only while there is such a member, a link, an agent or a quota; cmd/muster/e2e makes them.
 	wanted = slices.DeleteFunc(wanted, func(name string) bool {
-		return name == "muster_server_diverged" || strings.HasPrefix(name, "muster_link_") || strings.HasPrefix(name, "muster_agent_")
+		return name == "muster_server_diverged" || strings.HasPrefix(name, "muster_link_") || strings.HasPrefix(name, "muster_agent_") ||
+			strings.HasPrefix(name, "muster_quota_")
 	})
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)

@@ -1,0 +1,80 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/musterhq/muster/core/machine"
+)
+
+// Shares of a prefix quota. Writes of ordinary size are refused before the last byte is used.
+const (
+	nearPrefixQuota = 0.8
+	fullPrefixQuota = 0.99
+)
+
+// quotaNote is a quota and what doctor says about it. A full prefix is the business of its users,
+// so it does not make the cluster unwell.
+type quotaNote struct {
+	quotaRow
+	State string `json:"state"` // "ok", "near" or "full"
+}
+
+// quotaNotes returns the quotas that the user may see. It returns none if they cannot be read:
+// other findings cover the cause.
+func (v *invocation) quotaNotes(ctx context.Context) (notes []quotaNote) {
+	ctx, cancel := context.WithTimeout(ctx, pulse)
+	defer cancel()
+	quotas, _ := v.callQuota(ctx, "QuotaList", machine.PrefixQuota{})
+	for _, q := range newQuotasResult(quotas).Quotas {
+		notes = append(notes, quotaNote{q, q.state()})
+	}
+	return notes
+}
+
+func (q quotaRow) state() string {
+	reaches := func(share float64) bool {
+		return q.LimitBytes != nil && float64(q.UsedBytes) >= share*float64(*q.LimitBytes) ||
+			q.LimitKeys != nil && float64(q.UsedKeys) >= share*float64(*q.LimitKeys)
+	}
+	switch {
+	case reaches(fullPrefixQuota):
+		return "full"
+	case reaches(nearPrefixQuota):
+		return "near"
+	}
+	return "ok"
+}
+
+// finding returns the warning for a quota that is near its limit or at it.
+func (n quotaNote) finding() (f finding, warn bool) {
+	f.Remedy = "Delete keys under that prefix, or raise the limit with `muster ctl quota set`. Other prefixes are not affected."
+	if n.State == "full" {
+		f.Problem = fmt.Sprintf("The quota on %q is full (%s): writes that add to it are refused.", n.Prefix, n.use())
+	} else {
+		f.Problem = fmt.Sprintf("The quota on %q is nearly full (%s).", n.Prefix, n.use())
+	}
+	return f, n.State != "ok"
+}
+
+// maxQuotaLines is how many quotas with room doctor lists.
+const maxQuotaLines = 10
+
+// printQuotas prints the warnings, and then the use of the other quotas.
+func printQuotas(t *text, notes []quotaNote) {
+	var others []quotaNote
+	for _, n := range notes {
+		if f, warn := n.finding(); warn {
+			t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+		} else {
+			others = append(others, n)
+		}
+	}
+	if len(others) > maxQuotaLines {
+		t.printf("%d quotas have room; `muster ctl quota list` shows their use.\n", len(others))
+		return
+	}
+	for _, n := range others {
+		t.printf("The quota on %q has room (%s).\n", n.Prefix, n.use())
+	}
+}

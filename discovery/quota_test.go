@@ -1,0 +1,52 @@
+package discovery_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/sdk"
+)
+
+// freeze gives a prefix a quota that allows no growth.
+func (s *fullStore) freeze(prefix string) {
+	_, err := s.member.Propose(s.t.Context(), machine.SetQuota, machine.PrefixQuota{Prefix: prefix}.Encode(), auth.Root, 0)
+	s.must(err)
+}
+
+func TestFailuresAndDrainsPassAFullPrefixQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFullStore(t)
+		s.freeze(discovery.Prefix)
+		failed := discovery.Health{Status: discovery.StatusCritical}
+		s.must(s.registry.SetHealth(t.Context(), s.lease, map[discovery.Ref]discovery.Health{webRef("a"): failed}))
+		draining := webInstance("b")
+		draining.State = discovery.StateDraining
+		err := s.registry.Register(t.Context(), s.lease, discovery.Registration{Instance: webInstance("c")}, discovery.Registration{Instance: draining})
+		if !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, discovery.ErrRemoved) {
+			t.Errorf("registering c: %v", err)
+		}
+		s.expect("a:CRITICAL b:DRAINING")
+		drain := discovery.Override{Admin: discovery.AdminDrain}
+		_, err = discovery.SetOverride(t.Context(), s.Client, webRef("a"), drain, time.Hour)
+		s.must(err)
+		_, err = discovery.SetNodeOverride(t.Context(), s.Client, "b", drain, time.Hour)
+		s.must(err)
+	})
+}
+
+func TestARegistrationOverItsQuotaHoldsBackNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFullStore(t)
+		s.freeze(discovery.Prefix + "inst/default/web/c")
+		err := s.registry.Register(t.Context(), s.lease, discovery.Registration{Instance: webInstance("c")}, discovery.Registration{Instance: webInstance("d")})
+		if !errors.Is(err, sdk.ErrQuotaExceeded) {
+			t.Errorf("registering c: %v", err)
+		}
+		s.expect("a:PASSING b:PASSING d:PASSING")
+	})
+}

@@ -256,6 +256,9 @@ func (s *Server) register(cfg Config, g *guard) error {
 		member: who, limits: s.limits, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
 	})
 	pb.RegisterAuthServer(into, &authServer{member: who, users: cfg.Users, passwords: cfg.Passwords, log: cfg.Logger, remote: g.carrier.remote})
+	if err := registerQuotas(into, who, cfg.Registerer); err != nil {
+		return err
+	}
 	healthpb.RegisterHealthServer(into, s.health)
 	for _, add := range cfg.Services {
 		add(into)

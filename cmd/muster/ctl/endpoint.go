@@ -116,6 +116,8 @@ func (v *invocation) health(ctx context.Context, client *sdk.Client, endpoint st
 			h.advice = []string{adviceNoLeader}
 		} else if errors.Is(err, sdk.ErrUnauthenticated) {
 			h.advice = []string{adviceLogin}
+		} else if errors.Is(err, sdk.ErrTooManyRequests) {
+			h.advice = []string{adviceThrottled}
 		} else if strings.Contains(h.Error, "corrupt cluster") {
 			h.advice = []string{adviceCorrupt}
 		}

@@ -140,6 +140,8 @@ func contextError(c codes.Code) error {
 	return context.Canceled
 }
 
+const adviceThrottled = "the member sheds load, or delays this user's logins after wrong passwords; check the password, and try again more slowly"
+
 // advice is what to try after err, empty if there is nothing to say.
 func advice(err error, g *globals) string {
 	if name, ok := strings.CutSuffix(g.user, ":"); ok && g.password == "" && (errors.Is(err, sdk.ErrUnauthenticated) || strings.Contains(err.Error(), auth.ErrFailed.Error())) {
@@ -160,7 +162,7 @@ func advice(err error, g *globals) string {
 		{sdk.ErrUnauthenticated, adviceLogin},
 		{sdk.ErrQuotaExceeded, ""}, // the message has the remedy
 		{sdk.ErrNoSpace, adviceNoSpace},
-		{sdk.ErrTooManyRequests, "the member sheds load; try again, more slowly"},
+		{sdk.ErrTooManyRequests, adviceThrottled},
 		{sdk.ErrOtherCluster, "another cluster answers at --endpoints than before: it was restored or founded anew, and what was held is gone"},
 		{sdk.ErrSessionLost, "the lease couldn't be kept alive, so another may hold what it held; check the connection, or use a longer --ttl"},
 	} {

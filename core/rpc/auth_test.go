@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/login"
@@ -155,6 +156,10 @@ func accessRows() map[string]struct {
 		"Auth/RoleGrantPermission":  {"-xxo", &pb.AuthRoleGrantPermissionRequest{Name: "none", Perm: &authpb.Permission{Key: z}}},
 		"Auth/RoleRevokePermission": {"-xxo", &pb.AuthRoleRevokePermissionRequest{Role: "none", Key: z}},
 
+		"Quota/QuotaSet":    {"-xxo", &emptypb.Empty{}},
+		"Quota/QuotaRemove": {"-xxo", &emptypb.Empty{}},
+		"Quota/QuotaList":   {"-ooo", &emptypb.Empty{}},
+
 		"Health/Check": {"oooo", &healthpb.HealthCheckRequest{}},
 		"Health/List":  {"oooo", &healthpb.HealthListRequest{}},
 		"Health/Watch": {"oooo", &healthpb.HealthCheckRequest{}},
@@ -164,7 +169,11 @@ func accessRows() map[string]struct {
 // outcome makes one call and tells in a letter what came of it.
 func (a *authority) outcome(ctx context.Context, full string, req proto.Message) byte {
 	a.Helper()
-	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(full, "/"), "/", ".")))
+	described := full
+	if strings.HasPrefix(full, "/"+quotaService+"/") { // it has no descriptor: any unary method's will do
+		described = pb.Auth_AuthDisable_FullMethodName
+	}
+	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(described, "/"), "/", ".")))
 	if err != nil {
 		a.Fatal(err)
 	}

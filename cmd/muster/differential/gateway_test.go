@@ -180,7 +180,7 @@ func requireEveryMethod(t *testing.T, client string) {
 	t.Helper()
 	metrics := ask(t, request(t, http.MethodGet, "http://"+client+"/metrics", ""), -1)
 	for _, m := range door.Methods() {
-		if m.Service == "grpc.health.v1.Health" || m.Service == "musterpb.Quota" || m.Name == "RangeStream" {
+		if m.Service == "grpc.health.v1.Health" || strings.HasPrefix(m.Service, "musterpb.") || m.Name == "RangeStream" {
 			continue // these have no route in etcd either
 		}
 		called := fmt.Sprintf(`grpc_server_started_total{grpc_method=%q,grpc_service=%q,grpc_type=%q} `, m.Name, m.Service, m.Shape)

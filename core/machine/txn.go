@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 	"cmp"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -213,6 +214,7 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 			at := len(b)
 			b = AppendRangeBody(appendRevision(b, res.Rev), res, o.rng.KeysOnly)
 			t.answered += int64(len(b)-at) + lookCost*res.Seen
+			b = growForReads(b, len(b)-at, ops[i+1:])
 		case opPut:
 			prev := w.put(&o.put)
 			b = appendRevision(b, w.Rev())
@@ -234,6 +236,22 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 		b = shut(shut(b, inner), outer)
 	}
 	return b, nil
+}
+
+// growForReads makes room for the remaining ranges of a reply that is already large, assuming that
+// they are like the last one. Growing by append would leave four times the reply as garbage.
+func growForReads(b []byte, last int, rest []operation) []byte {
+	const large, slack = 8 << 20, 64
+	if len(b) < large || cap(b)-len(b) > last {
+		return b
+	}
+	more := 0
+	for i := range rest {
+		if rest[i].kind == opRange && len(b)+more <= longAnswer {
+			more += last + slack
+		}
+	}
+	return slices.Grow(b, more)
 }
 
 func (t *txnRun) executeSilently(ops []operation, w writer) error {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/internal/budget"
 )
@@ -74,6 +75,7 @@ func (s *Sender) AllowPauses() {
 // Reserve waits for room for n bytes that the caller is about to allocate. The reservation covers
 // queued messages up to that size, and lasts until Release or Close.
 func (s *Sender) Reserve(ctx context.Context, n int) error {
+	n = s.withCopies(n)
 	s.mu.Lock()
 	hold := s.open()
 	s.mu.Unlock()
@@ -91,12 +93,23 @@ func (s *Sender) Reserve(ctx context.Context, n int) error {
 
 // ReserveNow is Reserve without the wait, for a caller that a budget.Gate has admitted.
 func (s *Sender) ReserveNow(n int) {
+	n = s.withCopies(n)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open()
 	s.register()
 	s.reserved += n
 	s.settle()
+}
+
+// withCopies returns the room that a message of n bytes needs. A client in this process is an HTTP
+// handler, which decodes the message and encodes it again.
+func (s *Sender) withCopies(n int) int {
+	const inProcessCopies = 4
+	if p, ok := peer.FromContext(s.ctx); ok && p.Addr != nil && p.Addr.Network() == "in-process" {
+		return inProcessCopies * n
+	}
+	return n
 }
 
 // Reserved reports whether there is a reservation.

@@ -129,7 +129,7 @@ func TestTheWindowGrowsOnlyWhileThatCostsNoTime(t *testing.T) {
 		least, most int
 	}{
 		"distant members": {func(int) time.Duration { return 80 * time.Millisecond }, maxWindow, maxWindow},
-		"busy processors": {func(size int) time.Duration { return time.Duration(size) * 40 * time.Microsecond }, 200, 400},
+		"busy processors": {func(size int) time.Duration { return time.Duration(size) * 40 * time.Microsecond }, 2 * minWindow, 4 * minWindow},
 	} {
 		w := newWindow(minWindow)
 		for range 100_000 {

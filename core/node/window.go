@@ -13,7 +13,7 @@ const (
 
 const (
 	// windowSlack is how much a larger window may add to the time of a command.
-	windowSlack = 10 * time.Millisecond
+	windowSlack = 4 * time.Millisecond
 	// contentionMemory is how long accounts count as competing after two had commands pending.
 	contentionMemory = 30 * time.Second
 )

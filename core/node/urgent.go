@@ -1,8 +1,9 @@
 package node
 
 import (
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/wire"
 	"github.com/musterhq/muster/internal/reserve"
 )
 
@@ -21,12 +22,12 @@ func isUrgent(kind machine.Kind, body []byte) bool {
 
 // hasStatusKey reports whether an encoded put or delete is for a key that the reserve admits.
 func hasStatusKey(request []byte) bool {
-	return anyField(request, func(f wire.Field) bool {
+	return anyField(request, func(field protowire.Number, value []byte) bool {
 		const key = 1
-		if f.Num != key {
+		if field != key {
 			return false
 		}
-		class, _ := reserve.OfKey(f.Bytes)
+		class, _ := reserve.OfKey(value)
 		return class != reserve.None
 	})
 }
@@ -38,24 +39,27 @@ func writesStatus(txn []byte) bool {
 		success, failure    = 2, 3    // fields of TxnRequest
 		put, remove, nested = 2, 3, 4 // fields of RequestOp
 	)
-	return anyField(txn, func(op wire.Field) bool {
-		return (op.Num == success || op.Num == failure) && anyField(op.Bytes, func(f wire.Field) bool {
-			return (f.Num == put || f.Num == remove) && hasStatusKey(f.Bytes) || f.Num == nested && writesStatus(f.Bytes)
+	return anyField(txn, func(branch protowire.Number, op []byte) bool {
+		return (branch == success || branch == failure) && anyField(op, func(field protowire.Number, value []byte) bool {
+			return (field == put || field == remove) && hasStatusKey(value) || field == nested && writesStatus(value)
 		})
 	})
 }
 
-// anyField reports whether match is true of a field of an encoded message.
-func anyField(message []byte, match func(wire.Field) bool) bool {
+// anyField reports whether match is true of a length-delimited field of an encoded message.
+func anyField(message []byte, match func(protowire.Number, []byte) bool) bool {
 	for len(message) > 0 {
-		f, rest, err := wire.Next(message)
-		if err != nil {
+		number, kind, size := protowire.ConsumeField(message)
+		if size < 0 {
 			return false
 		}
-		if match(f) {
-			return true
+		if kind == protowire.BytesType {
+			value, _ := protowire.ConsumeBytes(message[protowire.SizeTag(number):])
+			if match(number, value) {
+				return true
+			}
 		}
-		message = rest
+		message = message[size:]
 	}
 	return false
 }

@@ -18,6 +18,8 @@
 // The head-room for garbage is a size, not Go's multiple of the live heap. With little live data a multiple means a collection every
 // few milliseconds, and with gigabytes of it gigabytes of garbage.
 //
+// While clients hold much of the memory budget, a soft memory limit keeps garbage down (Governor.Squeeze).
+//
 // The settings belong to the process, so only a main package makes a Governor. GOMAXPROCS and GOGC in the environment each switch their
 // half off. Outside Linux the mode is always busy.
 package governor

@@ -1,10 +1,12 @@
 package governor
 
 import (
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"time"
 )
 
 const (
@@ -20,10 +22,14 @@ type heap struct {
 	light     bool
 	percent   int
 	allocated uint64 // in all, when garbage was last returned
+
+	ownsLimit     bool // GOMEMLIMIT is not set
+	limited       bool
+	squeezedUntil time.Time
 }
 
 func newHeap() *heap {
-	h := &heap{}
+	h := &heap{ownsLimit: os.Getenv("GOMEMLIMIT") == ""}
 	h.afterCollection()
 	return h
 }
@@ -33,6 +39,7 @@ func (h *heap) afterCollection() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.adjustLocked()
+	h.limitLocked()
 	runtime.AddCleanup(new([16]byte), (*heap).afterCollection, h)
 }
 

@@ -131,7 +131,9 @@ type Config struct {
 
 	// OnTick, if set, is called at each raft tick. It must be quick.
 	OnTick func()
-	ticker *doze.Ticker // set by Open
+	// OnMemoryPressure, if set, is called with OnTick while clients hold much of the memory budget.
+	OnMemoryPressure func()
+	ticker           *doze.Ticker // set by Open
 
 	Logger *slog.Logger // nil: no logs
 	// Registry is what /metrics shows. Default: a new one.

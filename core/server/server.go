@@ -142,6 +142,13 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 
 	s.budget = budget.New(budgetBytes)
+	if tick, pressed := s.cfg.OnTick, s.cfg.OnMemoryPressure; tick != nil && pressed != nil {
+		s.cfg.OnTick = func() {
+			if tick(); s.budget.Pressed() || s.budget.Inbound().Pressed() {
+				pressed()
+			}
+		}
+	}
 	if err := registry.Register(s.budget); err != nil {
 		return nil, fmt.Errorf("register the metrics of the memory budget: %w", err)
 	}

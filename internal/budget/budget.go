@@ -93,6 +93,12 @@ func (b *Budget) Stats() Stats {
 	return s
 }
 
+// Pressed reports whether half of b is in use or a caller waits.
+func (b *Budget) Pressed() bool {
+	s := b.Stats()
+	return s.Used > s.Limit/2 || s.Waiting > 0
+}
+
 func (b *Budget) account(name string) *account {
 	a := b.accounts[name]
 	if a == nil {

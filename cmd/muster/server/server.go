@@ -175,7 +175,7 @@ func dieOf(sig os.Signal) {
 func serve(ctx context.Context, cfg server.Config, p *parts, signals chan os.Signal) (sig os.Signal, failure error) {
 	load := governor.New()
 	load.Urgent = p.dns.answered
-	cfg.OnTick = load.Tick
+	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
 	// A signal while recovering ends that, too.
 	opening, opened := context.WithCancel(ctx)
 	type result struct {

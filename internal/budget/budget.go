@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -33,7 +34,8 @@ func Account(user, remoteAddr string) string {
 type Budget struct {
 	limit      int64
 	inbound    *Budget
-	converting *Gate // see Convert
+	converting *Gate        // see Convert
+	serving    atomic.Int64 // requests within Serve
 
 	mu        sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used      int64
@@ -93,10 +95,15 @@ func (b *Budget) Stats() Stats {
 	return s
 }
 
-// Pressed reports whether half of b is in use or a caller waits.
+// manyRequests is the number of open HTTP requests whose stacks and buffers, which are not
+// charged, take about as much memory as a budget.
+const manyRequests = 500
+
+// Pressed reports whether clients hold much memory: half of b is in use, a caller waits, or many
+// HTTP requests are open.
 func (b *Budget) Pressed() bool {
 	s := b.Stats()
-	return s.Used > s.Limit/2 || s.Waiting > 0
+	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests
 }
 
 func (b *Budget) account(name string) *account {

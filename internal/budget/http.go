@@ -44,6 +44,8 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 	}
 	x := &exchange{ResponseWriter: w, budget: b, account: p.Account, gate: p.Gate}
 	defer x.finish()
+	b.serving.Add(1)
+	defer b.serving.Add(-1)
 	ctx := context.WithValue(q.Context(), exchangeKey{}, x)
 	q = q.WithContext(ctx)
 	var err error

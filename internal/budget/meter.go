@@ -2,9 +2,9 @@ package budget
 
 import (
 	"context"
+	"errors"
 	"io"
 	"sync"
-	"errors"
 )
 
 const (

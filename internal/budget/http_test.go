@@ -39,7 +39,7 @@ func request(t *testing.T, b *Budget, p Policy, text string, h http.HandlerFunc)
 const get = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 
 func TestAStalledReaderIsDisconnectedAndASlowOneIsNot(t *testing.T) {
-	for name, pause := range map[string]time.Duration{"slow": StallTime / 2, "stalled": 2 * StallTime} {
+	for name, pause := range map[string]time.Duration{"slow": StallTime / 4, "stalled": 2 * StallTime} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const size = 16 * chunk

@@ -52,6 +52,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 	}
 	n := &nemesis{t: t, c: c, agent: agent, admin: admin, clients: clients, rng: rand.New(rand.NewPCG(seed, 1)), done: map[string]int{}, revoked: map[int64]bool{}}
 	n.mu.stopped = map[*recipeClient]bool{}
+	stopPatient := startPatientWaiters(t, c, agent)
 	began := clock()
 	n.inflict(time.Now().Add(*recipesFor))
 	c.CatchUp(t)
@@ -62,6 +63,7 @@ func TestRecipesUnderFaults(t *testing.T) {
 	}
 
 	ended := clock()
+	stopPatient()
 
 	// Faults have stopped: every waiter ends, and while the sessions live on
 	// nothing is left in the lines.

@@ -39,7 +39,6 @@ type Held struct {
 	token  sdk.Token
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	watch  *time.Timer   // starts watchKey
 	turn   chan struct{} // held by Update: one change at a time
 	leave  settle.Duty
 }
@@ -51,18 +50,8 @@ func (w Words) Hold(p *Place, err error, name string, epoch int64) (*Held, error
 	}
 	h := &Held{words: w, name: name, place: p, token: sdk.Token{Epoch: epoch, Revision: p.Rev}, turn: make(chan struct{}, 1)}
 	h.ctx, h.cancel = p.cfg.Session.Derive()
-	h.watch = time.AfterFunc(watchDelay, h.watchKey)
+	h.scheduleWatch()
 	return h, nil
-}
-
-// watchDelay is how long a place is held before its key is watched. Short holds need no watch.
-const watchDelay = 100 * time.Millisecond
-
-// watchKey ends the context when the key is deleted, or when it can no longer be watched.
-func (h *Held) watchKey() {
-	if err := AwaitDeletion(h.ctx, h.place.cfg.Session.Client(), h.place.Key, h.place.Rev); h.ctx.Err() == nil {
-		h.lose(h.ctx, err)
-	}
 }
 
 // lose ends the context because of err. If the key was deleted with its lease, the cause is the
@@ -143,12 +132,17 @@ func (h *Held) Update(ctx context.Context, value []byte) error {
 func (h *Held) Leave(ctx context.Context) error {
 	h.End()
 	defer h.place.awaitRevocation()
+	endless := ctx.Done() == nil
 	ctx, cancel := settle.Patient(ctx)
 	defer cancel()
 	// The first attempt runs on this goroutine, which saves most of the cost of a short hold.
 	if h.place.removals.Load() == 0 {
-		attempt, stop := outlast.Context(ctx, outlast.Grace)
-		defer stop()
+		attempt := ctx
+		if !endless {
+			var stop context.CancelFunc
+			attempt, stop = outlast.Context(ctx, outlast.Grace)
+			defer stop()
+		}
 		switch err := h.place.remove(attempt); {
 		case err == nil:
 			return nil
@@ -166,6 +160,13 @@ func (h *Held) Leave(ctx context.Context) error {
 
 // End ends Context alone.
 func (h *Held) End() {
-	h.watch.Stop()
-	h.cancel(fmt.Errorf("%w: %s", h.words.Left, h.name))
+	h.cancelWatch()
+	h.cancel(left{h})
 }
+
+// left is the cause of a context that ended by Leave. It is formatted only if it is printed.
+type left struct{ held *Held }
+
+func (l left) Error() string { return l.held.words.Left.Error() + ": " + l.held.name }
+
+func (l left) Unwrap() error { return l.held.words.Left }

@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -54,7 +57,7 @@ type Place struct {
 	Header sdk.Header
 
 	lease   int64   // the lease that the key was last seen on
-	head    sdk.KV  // the first key in the line when this one was created
+	head    sdk.KV  // the first key in the line, if the creation's condition failed
 	front   bool    // no key was ahead when this one was created
 	found   bool    // the shared key was created by an earlier call
 	doubts  int     // creations of unknown outcome that may still be executed
@@ -79,8 +82,21 @@ func newPlace(ctx context.Context, c Config) *Place {
 	return p
 }
 
-// Nonce is a name that is used once: the session's lease, and a random number.
-func Nonce(s *sdk.Session) string { return fmt.Sprintf("%x-%016x", s.Lease(), rand.Uint64()) }
+// nonces counts the names that this process has made, from a random start. Consecutive keys are
+// neighbours in the store's index, which makes them cheaper to write than random ones.
+var nonces = func() *atomic.Uint64 {
+	n := new(atomic.Uint64)
+	n.Store(rand.Uint64())
+	return n
+}()
+
+// Nonce returns a name that is used once: the session's lease and a number.
+func Nonce(s *sdk.Session) string {
+	var number [8]byte
+	binary.BigEndian.PutUint64(number[:], nonces.Add(1))
+	name := strconv.AppendInt(make([]byte, 0, 40), s.Lease(), 16)
+	return string(hex.AppendEncode(append(name, '-'), number[:]))
+}
 
 // Anywhere is what Config.Wait is for those who are served wherever they stand.
 func Anywhere(context.Context, *Place) error { return nil }
@@ -201,15 +217,17 @@ func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelF
 	}
 }
 
-// create puts the key if the condition holds, and learns from the same answer who is first. Repeating it gives the
+// create puts the key if the condition holds, and learns from the same answer if it is first. Repeating it gives the
 // same key and the same answer, whichever try was executed.
 func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	s := p.cfg.Session
-	first := sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
+	// A new key is the youngest, so a count shows whether it is first. Sorting would visit every key
+	// that the line has had since the last compaction.
+	count := sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithLimit(1))
 	t := sdk.Txn{
 		If:   []sdk.Cmp{when},
-		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(s.Lease())), first},
-		Else: []sdk.Op{sdk.OpGet(p.Key), first},
+		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(s.Lease())), count},
+		Else: []sdk.Op{sdk.OpGet(p.Key), p.getHead()},
 	}
 	if p.cfg.Behind != "" {
 		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0)) // the own key isn't in what the condition may be about
@@ -227,7 +245,11 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	p.Header, p.Value = r.Header, p.cfg.Value
 	if r.Succeeded {
 		p.Rev, p.Mod, p.lease, p.found = r.Header.Revision, r.Header.Revision, s.Lease(), false
-	} else if kv, ok := r.Results[0].Get.First(); ok {
+		keys := r.Results[1].Get
+		p.front = keys.Count == 0 || keys.Count == 1 && keys.KVs[0].Key == p.Key
+		return nil
+	}
+	if kv, ok := r.Results[0].Get.First(); ok {
 		p.Rev, p.Mod, p.lease, p.found = kv.CreateRevision, kv.ModRevision, kv.Lease, p.cfg.Shared
 		p.Value = kv.Value
 		p.doubts = max(p.doubts-1, 0) // one of them has been executed
@@ -235,6 +257,11 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	head, ok := r.Results[1].Get.First()
 	p.head, p.front = head, p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
 	return nil
+}
+
+// getHead returns a read of the oldest key among those that the place waits for.
+func (p *Place) getHead() sdk.Op {
+	return sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
 }
 
 // repeat repeats an idempotent call after transient errors. With Config.NoWait, it gives up as soon

@@ -12,14 +12,15 @@ import (
 
 // wait waits for the nearest key ahead to be deleted, and repeats until there is none.
 func (p *Place) wait(ctx context.Context) error {
-	if err := CheckLeased(p.head); err != nil && p.cfg.Strict {
-		return err
-	}
-	for {
-		r, err := p.Read(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{
+	for checkHead := p.cfg.Strict; ; checkHead = false {
+		t := sdk.Txn{If: p.Guard(), Then: []sdk.Op{
 			sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
 				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1)),
-		}})
+		}}
+		if checkHead {
+			t.Then = append(t.Then, p.getHead())
+		}
+		r, err := p.Read(ctx, t)
 		if err != nil {
 			return err
 		}
@@ -30,6 +31,11 @@ func (p *Place) wait(ctx context.Context) error {
 		if !ok {
 			p.Header = r.Header
 			return nil
+		}
+		if checkHead {
+			if err := CheckLeased(r.Results[1].Get.KVs[0]); err != nil {
+				return err
+			}
 		}
 		if err := CheckLeased(ahead); err != nil && p.cfg.Strict {
 			return err

@@ -14,6 +14,8 @@ import (
 // patience is how long who gives something back waits at most where its context has no deadline.
 const patience = 5 * time.Second
 
+var errImpatient = fmt.Errorf("%w within %v", sdk.ErrUnavailable, patience)
+
 // Duty is what has to be done once it was asked for, such as giving a lock back: it is not given up because the caller's
 // context has ended. The zero Duty is ready for use, by any number of goroutines.
 type Duty struct {
@@ -98,5 +100,5 @@ func Patient(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}
-	return context.WithTimeoutCause(ctx, patience, fmt.Errorf("%w within %v", sdk.ErrUnavailable, patience))
+	return context.WithTimeoutCause(ctx, patience, errImpatient)
 }

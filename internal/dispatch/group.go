@@ -70,7 +70,9 @@ func (g *group) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var started time.Time
-	for running := 0; ; {
+	batches := make(chan *batch, maxRunning)
+	defer close(batches)
+	for running, committers := 0, 0; ; {
 		select {
 		case <-g.stop:
 			return
@@ -98,8 +100,19 @@ func (g *group) run() {
 				break
 			}
 			running, started = running+1, now
-			go func() { finished <- b.commit(g.store) }()
+			if batches <- b; committers < running {
+				committers++
+				go g.commitAll(batches, finished)
+			}
 		}
+	}
+}
+
+// commitAll commits batches until the channel is closed. A goroutine for each batch would have to
+// grow its stack each time.
+func (g *group) commitAll(batches <-chan *batch, finished chan<- counts) {
+	for b := range batches {
+		finished <- b.commit(g.store)
 	}
 }
 

@@ -10,16 +10,34 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// write asks the member to execute r. If the member declines, it runs the equivalent transaction
-// that txn returns. A result that has succeeded may lack the results of the operations.
-func (q *Queue) write(ctx context.Context, r dispatch.Request, txn func() sdk.Txn) (sdk.TxnResult, error) {
+// putPlain runs the transaction of a batch that has one short item and writes only its keys. It
+// asks the member first.
+func (q *Queue) putPlain(ctx context.Context, b *batch) (sdk.TxnResult, error) {
 	if !q.strict {
-		res, err := q.member.Do(ctx, r)
+		r, err := q.member.Do(ctx, dispatch.Request{Kind: dispatch.Put, ID: b.ids[0], Value: b.state})
 		if !errors.Is(err, dispatch.ErrDeclined) {
-			return sdk.TxnResult{Header: sdk.Header{Revision: res.Rev}, Succeeded: err == nil}, err
+			return sdk.TxnResult{Header: sdk.Header{Revision: r.Rev}, Succeeded: err == nil}, err
 		}
 	}
-	return q.merger.txn(ctx, txn())
+	return q.merger.txn(ctx, b.txn)
+}
+
+// ackAtMember asks the member to ack the item, and reports whether it is known to have done so.
+func (i *Item) ackAtMember(ctx context.Context) bool {
+	q := i.c.q
+	if q.strict || !i.ackMu.TryLock() {
+		return false
+	}
+	defer i.ackMu.Unlock()
+	if i.acked || i.doubt {
+		return i.acked
+	}
+	defer i.c.awaited()()
+	_, err := q.member.Do(ctx, dispatch.Request{Kind: dispatch.Ack, ID: i.ID, Owner: i.key[len(q.prefix)+len(held):], Rev: i.rev})
+	if i.acked, i.doubt = err == nil, errors.Is(err, sdk.ErrUnknownOutcome); i.acked {
+		i.settled()
+	}
+	return i.acked
 }
 
 // waitAtMember asks the member for an item or, failing that, to write the key of a seat. It reports

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/dispatch"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
@@ -31,8 +31,9 @@ type Item struct {
 	timer  *time.Timer // ends the time for work; nil if there is no end
 
 	acking, nacking settle.Duty
-	// Of ack, which runs once at a time: it succeeded, or a try of it may have.
-	acked, doubt bool
+
+	ackMu        sync.Mutex // held during an attempt to ack
+	acked, doubt bool       // an attempt succeeded, or may have
 }
 
 // claimID tells a claim from all others.
@@ -168,6 +169,9 @@ func (i *Item) settled() {
 // another consumer may have acked it.
 func (i *Item) Ack(ctx context.Context) error {
 	i.end(ErrSettled)
+	if i.ackAtMember(ctx) {
+		return nil
+	}
 	return i.settle(ctx, &i.acking, i.ack)
 }
 
@@ -192,17 +196,14 @@ func (i *Item) settle(ctx context.Context, d *settle.Duty, how func(context.Cont
 }
 
 func (i *Item) ack(ctx context.Context) error {
-	q := i.c.q
-	request := dispatch.Request{Kind: dispatch.Ack, ID: i.ID, Owner: i.key[len(q.prefix)+len(held):], Rev: i.rev}
-	txn := func() sdk.Txn {
-		item := q.at(items, i.ID)
-		return sdk.Txn{
-			If:   i.Guard(),
-			Then: []sdk.Op{sdk.OpDelete(i.key), sdk.OpDelete(item)},
-			Else: []sdk.Op{sdk.OpGet(item, sdk.WithKeysOnly()), sdk.OpGet(q.at(marks, i.c.mark), sdk.WithKeysOnly())},
-		}
-	}
-	r, doubt, err := settle.Do(ctx, func() (sdk.TxnResult, error) { return q.write(ctx, request, txn) })
+	i.ackMu.Lock()
+	defer i.ackMu.Unlock()
+	item := i.c.q.at(items, i.ID)
+	r, doubt, err := i.c.q.settleMerged(ctx, sdk.Txn{
+		If:   i.Guard(),
+		Then: []sdk.Op{sdk.OpDelete(i.key), sdk.OpDelete(item)},
+		Else: []sdk.Op{sdk.OpGet(item, sdk.WithKeysOnly()), sdk.OpGet(i.c.q.at(marks, i.c.mark), sdk.WithKeysOnly())},
+	})
 	i.doubt = i.doubt || doubt || errors.Is(err, sdk.ErrUnknownOutcome)
 	if err != nil {
 		return err

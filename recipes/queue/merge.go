@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -73,6 +74,11 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	}
 	// Nothing was executed, and the cause may be another caller's transaction.
 	return m.client.Txn(ctx, t)
+}
+
+// settleMerged is like settle.Txn, but t may share its request with others.
+func (q *Queue) settleMerged(ctx context.Context, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
+	return settle.Do(ctx, func() (sdk.TxnResult, error) { return q.merger.txn(ctx, t) })
 }
 
 // add appends t to the open request, and returns that request and the position in it.

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/dispatch"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
@@ -82,7 +81,7 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 		}
 		var r sdk.TxnResult
 		if len(ms) == 1 && len(b.txn.Then) == 2 && len(ms[0].Value) <= nearLen { // it writes only its own keys
-			r, err = q.write(ctx, dispatch.Request{Kind: dispatch.Put, ID: b.ids[0], Value: b.state}, func() sdk.Txn { return b.txn })
+			r, err = q.putPlain(ctx, b)
 		} else {
 			r, err = q.client.Txn(ctx, b.txn)
 		}

@@ -93,7 +93,7 @@ func (c *Consumer) sitDown(ctx context.Context, first bool) (w wait, err error) 
 	if look {
 		t.Then = append(t.Then, sdk.OpGet(c.q.at(ready), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1)), count(c.q.at(waiting)))
 	}
-	r, _, err := settle.Do(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) })
+	r, _, err := c.q.settleMerged(ctx, t)
 	switch {
 	case errors.Is(err, sdk.ErrLeaseNotFound):
 		w.presence.Heed(err)
@@ -117,6 +117,9 @@ func (c *Consumer) sitDown(ctx context.Context, first bool) (w wait, err error) 
 // handedOver waits for an item. If there were some already, the keeper may have stopped: then it hands them out itself.
 // It returns an empty claim when the time at an ordinary seat is over.
 func (c *Consumer) handedOver(ctx context.Context, w wait) (sdk.KV, error) {
+	if len(w.over) > 0 { // the member's reply had the item, so no timer is needed
+		return c.collect(w, <-w.over)
+	}
 	var late, idle <-chan time.Time
 	later := func() <-chan time.Time { return time.After(patience + rand.N(time.Duration(w.seats)*patienceEach+1)) }
 	if !strings.HasPrefix(w.seat, standby) {
@@ -127,10 +130,7 @@ func (c *Consumer) handedOver(ctx context.Context, w wait) (sdk.KV, error) {
 	for {
 		select {
 		case h := <-w.over:
-			if h.err != nil {
-				c.clear(w)
-			}
-			return h.claim, h.err
+			return c.collect(w, h)
 		case <-late:
 			if c.q.substitute(ctx, &w.front) {
 				late = later()
@@ -148,6 +148,14 @@ func (c *Consumer) handedOver(ctx context.Context, w wait) (sdk.KV, error) {
 			return sdk.KV{}, context.Cause(ctx)
 		}
 	}
+}
+
+// collect returns what has ended a wait, and deletes the seat if that is not an item.
+func (c *Consumer) collect(w wait, h handover) (sdk.KV, error) {
+	if h.err != nil {
+		c.clear(w)
+	}
+	return h.claim, h.err
 }
 
 // sit takes a seat, whose key has yet to be put.

@@ -25,6 +25,8 @@ type limitedStream struct {
 	ctx      context.Context // leads to the stream; see senderOf
 	admitted context.Context // the guard's, which names the caller
 	only     bool            // the client sends a single request
+	observes bool            // it is an Observe call
+	leave    func()          // ends its turn
 }
 
 type limitedKey struct{}
@@ -36,10 +38,11 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		return l.guard.stream(srv, ss, info, handler)
 	}
 	grpcbudget.DisableCompression(ctx)
-	s := &limitedStream{ServerStream: ss, limits: l, only: !info.IsClientStream}
+	s := &limitedStream{ServerStream: ss, limits: l, only: !info.IsClientStream, observes: info.FullMethod == observeMethod}
 	s.ctx = context.WithValue(ctx, limitedKey{}, s)
 	s.sender = grpcbudget.NewSender(ctx, l.budget, func() string { return l.account(s.admitted) })
 	defer s.sender.Close()
+	defer s.endTurn()
 	return l.guard.stream(srv, s, info, handler)
 }
 
@@ -72,7 +75,16 @@ func (s *limitedStream) Context() context.Context { return s.ctx }
 func (s *limitedStream) RecvMsg(m any) error {
 	hold, err := s.limits.receiver.Receive(s.ctx, m, s.only)
 	hold.Close()
+	if err == nil && s.observes {
+		s.leave, err = s.limits.electionTurn(s.admitted, m)
+	}
 	return err
+}
+
+func (s *limitedStream) endTurn() {
+	if s.leave != nil {
+		s.leave()
+	}
 }
 
 // SendMsg waits until the client has read most of the earlier messages.
@@ -88,6 +100,7 @@ func (s *limitedStream) SendMsg(m any) error {
 		m.bufs = s.sender.Track(m.bufs)
 		return s.ServerStream.SendMsg(m)
 	}
+	defer s.endTurn()
 	if size := int(messageSize(m)); size > budget.Small && !s.sender.Reserved() {
 		if err := s.reserveBuilt(size); err != nil {
 			return err

@@ -31,15 +31,16 @@ const (
 // limits applies the member's budget to calls. The program's own calls are exempt; those that it
 // makes for a client count for that client.
 type limits struct {
-	guard    *guard
-	budget   *budget.Budget
-	scans    *budget.Gate
-	receiver grpcbudget.Receiver
-	waiting  atomic.Int64 // bytes of stream messages that exist and wait for room
+	guard     *guard
+	budget    *budget.Budget
+	scans     *budget.Gate
+	elections *budget.Gate // see electionTurn
+	receiver  grpcbudget.Receiver
+	waiting   atomic.Int64 // bytes of stream messages that exist and wait for room
 }
 
 func newLimits(cfg Config, g *guard) *limits {
-	l := &limits{guard: g, budget: cfg.Budget, scans: cfg.Budget.NewGate()}
+	l := &limits{guard: g, budget: cfg.Budget, scans: cfg.Budget.NewGate(), elections: cfg.Budget.NewGate()}
 	l.receiver = grpcbudget.Receiver{
 		Budget: cfg.Budget, Codec: newCodec(), MaxBytes: cfg.MaxMessageBytes,
 		Account: l.accountOfRequest, Exhausted: rpctypes.ErrGRPCRequestTooManyRequests,
@@ -126,6 +127,13 @@ func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHa
 func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	a := new(l.answer(ctx))
 	defer a.close()
+	if info.FullMethod == leaderMethod {
+		leave, err := l.electionTurn(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+	}
 	list := isList(info.FullMethod)
 	if list {
 		ctx = context.WithValue(ctx, listKey{}, a)

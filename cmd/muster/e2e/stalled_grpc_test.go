@@ -73,7 +73,7 @@ func largeCalls() []largeCall {
 		{method: "v3lockpb.Lock/Lock", request: named("/lock", 0, nil)},
 		{method: "v3electionpb.Election/Campaign", request: named("/election", 0, nil)},
 		{method: "v3electionpb.Election/Leader", request: named("/election", 0, nil)},
-		{method: "v3electionpb.Election/Observe", request: named("/election", 0, nil)},
+		{method: "v3electionpb.Election/Observe", request: named("/election", 0, nil), quick: true},
 	}
 }
 

@@ -30,14 +30,33 @@ func newCodec() *codec {
 // Marshal leaves the spaces out that protojson puts in at random, so that nobody relies on where they are: some who
 // parse with grep do.
 func (c *codec) Marshal(v any) ([]byte, error) {
-	b, err := c.JSONPb.Marshal(v)
-	if err != nil {
-		return nil, err
+	m, ok := v.(proto.Message)
+	if !ok {
+		b, err := c.JSONPb.Marshal(v)
+		return dropSpaces(b), err
 	}
-	var tight bytes.Buffer
-	tight.Grow(len(b))
-	err = json.Compact(&tight, b)
-	return tight.Bytes(), err
+	// A buffer that grows step by step would leave five times the answer as garbage.
+	b, err := c.MarshalAppend(make([]byte, 0, proto.Size(m)*3/2+256), m)
+	return dropSpaces(b), err
+}
+
+// dropSpaces removes the white space between the tokens of valid JSON, in place.
+func dropSpaces(b []byte) []byte {
+	out, inString, escaped := b[:0], false, false
+	for _, c := range b {
+		switch {
+		case escaped:
+			escaped = false
+		case c == '\\':
+			escaped = true
+		case c == '"':
+			inString = !inString
+		case c <= ' ' && !inString:
+			continue
+		}
+		out = append(out, c)
+	}
+	return out
 }
 
 func (c *codec) NewDecoder(r io.Reader) runtime.Decoder {

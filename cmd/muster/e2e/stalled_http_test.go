@@ -77,13 +77,22 @@ func startStalledHTTP(t *testing.T) stalledTarget {
 	light := loginHTTP(t, m, "light")
 	seedLargeAnswers(t, root)
 
-	size := regexp.MustCompile(`(?m)^etcd_mvcc_db_total_size_in_use_in_bytes (\S+)`).FindStringSubmatch(root.must(t, "GET /metrics", ""))
-	data, err := strconv.ParseFloat(size[1], 64)
-	if err != nil {
-		t.Fatal(err)
+	metric := func(name string) int64 {
+		line := regexp.MustCompile(`(?m)^` + name + ` (\S+)`).FindStringSubmatch(light.must(t, "GET /metrics", ""))
+		if line == nil {
+			t.Fatalf("there is no metric %s", name)
+		}
+		value, err := strconv.ParseFloat(line[1], 64)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return int64(value)
 	}
+	limit, goroutines := 2*metric("etcd_mvcc_db_total_size_in_use_in_bytes")+256<<20, metric("go_goroutines")
+	// A few remain for the probe's connections.
+	idle := func() bool { return metric("go_goroutines") < goroutines+50 }
 	routes := append(stalledHTTPRoutes(t, m, root), stalledRoute{name: "metrics listener", stall: stallHTTP(metrics, "GET", "/metrics", nil, "")})
-	return stalledTarget{pid: m.Cmd.Process.Pid, limit: 2*int64(data) + 256<<20, routes: routes, probe: func() error {
+	return stalledTarget{pid: m.Cmd.Process.Pid, limit: limit, idle: idle, routes: routes, probe: func() error {
 		for _, r := range [][2]string{
 			{"POST /v3/kv/put", `{"key":"bGlnaHQ="}`},
 			{"GET /v1/services/big/instances/i0", ""},

@@ -31,6 +31,8 @@ type stalledTarget struct {
 	limit  int64 // peak resident bytes
 	routes []stalledRoute
 	probe  func() error // makes another user's requests
+	// idle, if set, reports whether the work for clients that have left has ended.
+	idle func() bool
 }
 
 type stalledRoute struct {
@@ -69,6 +71,9 @@ func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int
 	const resetPeak = "5"
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", target.pid), []byte(resetPeak), 0o200); err != nil {
 		t.Logf("the peak includes earlier routes: %v", err)
+	}
+	if target.idle != nil {
+		defer eventually(t, "the work for clients that have left ends", target.idle)
 	}
 	for range clients {
 		client := route.stall(t)

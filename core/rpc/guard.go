@@ -164,7 +164,7 @@ func (g *guard) finish(ctx context.Context, m *method, start time.Time, err erro
 	m.done(err, took)
 	if took > g.warn && g.warn > 0 {
 		g.metrics.slow.Inc()
-		if g.logged.spend(start) {
+		if g.logged.spend(start.Add(took)) {
 			g.logSlow(ctx, m, start, took, err)
 		}
 	}

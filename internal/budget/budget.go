@@ -39,6 +39,7 @@ type Budget struct {
 
 	mu        sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used      int64
+	excess    int64               // what single accounts hold beyond the limit; it must not use up the overdraft of others
 	accounts  map[string]*account // those that hold bytes, have a turn or wait
 	waiting   map[*queue]struct{} // the queues that are not empty
 	grants    uint64
@@ -127,5 +128,5 @@ func (b *Budget) share() int64 { return b.limit / int64(max(1, len(b.accounts)))
 func (b *Budget) ceiling() int64 { return b.limit + b.limit/4 }
 
 func (b *Budget) hasRoom(a *account) bool {
-	return b.used < b.limit || a.used < b.share() && b.used < b.ceiling()
+	return b.used < b.limit || a.used < b.share() && b.used-b.excess < b.ceiling()
 }

@@ -31,6 +31,7 @@ func TestAFullBudgetRefusesItsLargestAccountAndServesOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(150)
 		holds := fill(b, "heavy")
+		holds[0].Charge(40) // the last answer turned out large
 		for _, h := range holds {
 			h.Busy()
 		}
@@ -67,7 +68,7 @@ func TestSlowReadersAreReclaimedOnlyForAStarvedAccount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(150)
 		holds := fill(b, "heavy")
-		holds[0].Charge(30) // beyond the overdraft
+		b.Open("other", nil).Charge(30) // uses up the overdraft
 		ctx, stop := context.WithCancel(t.Context())
 		go func() {
 			for ; ctx.Err() == nil; <-time.After(100 * time.Millisecond) {

@@ -112,7 +112,9 @@ func (h *Hold) add(n int64) {
 		h.Progress()
 	}
 	h.bytes += n
+	b.excess -= max(0, a.used-b.limit)
 	a.used += h.weight() - before
+	b.excess += max(0, a.used-b.limit)
 	b.used += h.weight() - before
 	if h.bytes == 0 {
 		delete(a.holds, h)

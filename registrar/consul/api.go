@@ -59,6 +59,7 @@ type API struct {
 	retention  retention
 	keyNumbers numbering    // apart from the indexes' own, because the two clients change history at different times
 	room       atomic.Int64 // for more requests
+	users      userRequests
 
 	registrations registrations
 	stop          context.CancelFunc
@@ -125,11 +126,6 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 	if err := a.refuseWebPages(q); err != nil {
 		return err
 	}
-	defer a.room.Add(1)
-	if a.room.Add(-1) < 0 {
-		w.Header().Set("Retry-After", "1")
-		return refuse(http.StatusTooManyRequests, "this agent has %d requests under way: try again, or watch fewer services", maxRequests)
-	}
 	query, err := url.ParseQuery(strings.ReplaceAll(q.URL.RawQuery, ";", "%3B"))
 	if err != nil {
 		return badRequest("the query can't be read: %v", err)
@@ -140,6 +136,12 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 		return err
 	}
 	r.Request = q.WithContext(a.cfg.Identify(q, cmp.Or(query.Get("token"), q.Header.Get("X-Consul-Token"))))
+	leave, ok := a.takeRoom(r.Context())
+	defer leave()
+	if !ok {
+		w.Header().Set("Retry-After", "1")
+		return refuse(http.StatusTooManyRequests, "this agent has %d requests under way: try again, or watch fewer services", maxRequests)
+	}
 	return serve(a, r)
 }
 

@@ -41,7 +41,7 @@ func voterAddresses(members []sdk.Member) []string {
 // agent's own address for as long as the cluster has a leader.
 func (a *API) leader(r *request) error {
 	address, err := a.leaderAddress(r.Context())
-	if (errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied)) && a.cfg.Catalog.Staleness() == 0 {
+	if (errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrTooManyRequests)) && a.cfg.Catalog.Staleness() == 0 {
 		return r.reply(r.Host)
 	}
 	if err != nil {

@@ -20,6 +20,8 @@ const (
 	// maxPause is how long a feed leaves its stream unread. The member holds memory for that stream,
 	// on a connection that all callers share.
 	maxPause = time.Second
+	// probesAtOnce bounds the batches that members build only for their size to be seen.
+	probesAtOnce = 4
 	// catchUpCost is reserved for the first events of a watch that starts in the past.
 	catchUpCost = 2 << 20
 )
@@ -108,6 +110,11 @@ func (f *feed) endReservation() {
 
 // missedMuch reports whether the first events of a watch from start are a large message.
 func (s *watchStream) missedMuch(ctx context.Context, t topic, start int64) bool {
+	account := s.caller.call.account()
+	if s.probing.Enter(ctx, account) != nil {
+		return true // the caller notices that ctx has ended
+	}
+	defer s.probing.Leave(account)
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	f, _, _ := s.openFeed(ctx, relaylimit.SmallOnly(ctx), s.caller, t, start)

@@ -60,6 +60,7 @@ type Proxy struct {
 	local    *local // nil without prefixes
 
 	writing, receiving *share.Gate // see writeWithRoom
+	probing            *share.Gate // see missedMuch
 
 	forwarded, answered prometheus.Counter
 
@@ -79,6 +80,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]door.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, share.NewGate(writesAtOnce), share.NewGate(receivesAtOnce)
+	p.probing = share.NewGate(probesAtOnce)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range door.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape

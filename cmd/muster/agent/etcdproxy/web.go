@@ -1,7 +1,6 @@
 package etcdproxy
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -87,8 +86,7 @@ func openWeb(p *Proxy) (*web, error) {
 // basicToToken logs in for a request that brings a name and password. If that fails, the request goes on with a token that no member accepts.
 func (p *Proxy) basicToToken(q *http.Request) context.Context {
 	if name, password, ok := q.BasicAuth(); ok {
-		login, _ := p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})
-		q.Header.Set("Authorization", cmp.Or(login.GetToken(), noToken))
+		q.Header.Set("Authorization", tokenAfter(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})))
 	}
 	token := strings.TrimPrefix(q.Header.Get("Authorization"), "Bearer ")
 	return door.With(q.Context(), door.Caller{User: p.userOf(caller{token: token})}) // chooses the budget's account

@@ -1,0 +1,25 @@
+package consul
+
+import (
+	"context"
+	"testing"
+
+	"github.com/musterhq/muster/internal/share"
+)
+
+func TestOneUsersRequestsLeaveRoomForAnother(t *testing.T) {
+	a := new(API)
+	a.room.Store(maxRequests)
+	takeRoom := func(user string) bool {
+		_, ok := a.takeRoom(share.WithUser(t.Context(), func(context.Context) string { return user }))
+		return ok
+	}
+	for i := range maxRequests {
+		if !takeRoom("heavy") {
+			t.Fatalf("request %d of a user who is alone was refused", i)
+		}
+	}
+	if heavy, unknown, light := takeRoom("heavy"), takeRoom(""), takeRoom("light"); heavy || unknown || !light {
+		t.Errorf("admitted: heavy %t, unknown %t, light %t; want only light", heavy, unknown, light)
+	}
+}

@@ -16,9 +16,15 @@
 // becomes the command's body unchanged, a range's records are spliced into the reply as they are stored. Watch
 // responses are put together from events that were encoded once (watch.go). The KV methods bypass grpc's interceptors
 // but not the guard: guard.hot is the only way to make such a handler. All other messages are ordinary protobuf.
-// Counters are resolved once per method; nothing here makes a timer per call.
+// Counters are resolved once per method; no small call makes a timer.
 //
 // Tracing (traces.go) wraps the handlers, and costs nothing when it is off.
+//
+// # Limits
+//
+// Calls share the member's budget.Budget by user (limits.go). A large reply waits for room before it is built and stays
+// charged until the transport has written it (answer.go, estimate.go); a long scan waits for a turn; a stream sends no
+// faster than its client reads (limitedstream.go). Small calls pass by all of this.
 //
 // # Concurrency
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -36,6 +37,7 @@ type limits struct {
 	scans     *budget.Gate
 	elections *budget.Gate // see electionTurn
 	receiver  grpcbudget.Receiver
+	requests  sync.Pool    // *unaryRequest
 	waiting   atomic.Int64 // bytes of stream messages that exist and wait for room
 }
 
@@ -112,15 +114,34 @@ func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHa
 		if l.exempt(ctx) {
 			return serve(srv, ctx, decode, in)
 		}
-		var hold *budget.Hold
-		defer func() { hold.Close() }()
-		return serve(srv, ctx, func(m any) (err error) {
-			if hold, err = l.receiver.Receive(ctx, m, true); mounted {
-				hold.Close()
-			}
-			return err
-		}, in)
+		r, _ := l.requests.Get().(*unaryRequest)
+		if r == nil {
+			r = &unaryRequest{limits: l}
+			r.decode = r.receive
+		}
+		r.ctx, r.mounted = ctx, mounted
+		reply, err := serve(srv, ctx, r.decode, in)
+		r.hold.Close()
+		r.ctx, r.hold = nil, nil
+		l.requests.Put(r)
+		return reply, err
 	}
+}
+
+// unaryRequest reads the request of one call. It is pooled so that a small call allocates nothing.
+type unaryRequest struct {
+	limits  *limits
+	decode  func(any) error // receive, bound once
+	ctx     context.Context
+	mounted bool
+	hold    *budget.Hold
+}
+
+func (r *unaryRequest) receive(m any) (err error) {
+	if r.hold, err = r.limits.receiver.Receive(r.ctx, m, true); r.mounted {
+		r.hold.Close()
+	}
+	return err
 }
 
 // unary charges the replies of generated services, whose size is known only afterwards.

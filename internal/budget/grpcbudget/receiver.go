@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -39,6 +40,11 @@ type Receiver struct {
 // copies is how many times a handler is assumed to hold the bytes of a request.
 const copies = 2
 
+// headerSize is that of a message's compression flag and length.
+const headerSize = 5
+
+var headers = sync.Pool{New: func() any { return new([headerSize]byte) }}
+
 // Receive reads the next request of the call that ctx belongs to into m. If only is set, the client
 // must send exactly one. Errors are io.EOF or status errors.
 //
@@ -49,7 +55,9 @@ func (r *Receiver) Receive(ctx context.Context, m any, only bool) (*budget.Hold,
 	if !ok {
 		return nil, status.Error(codes.Internal, "the gRPC transport does not support reading within a budget")
 	}
-	header := make([]byte, 5) // the compression flag and the length
+	buf := headers.Get().(*[headerSize]byte)
+	defer headers.Put(buf)
+	header := buf[:]
 	if err := stream.ReadMessageHeader(header); err != nil {
 		if only && errors.Is(err, io.EOF) {
 			return nil, status.Error(codes.Internal, "cardinality violation: received no request message from non-client-streaming RPC")

@@ -17,8 +17,9 @@ const (
 	// adaptive window would grow to 16 MiB for each stream.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
-	// replyCopies counts a decoded reply, and what a handler derives from it.
-	replyCopies = 2
+	// replyCopies counts a decoded reply, what a handler derives from it, and the encoding. With less,
+	// the budget would admit further calls between the reply and the write.
+	replyCopies = 4
 )
 
 // ReplyMeter charges each large reply of a gRPC call to the HTTP request that the call was

@@ -13,6 +13,8 @@ const (
 	thriftyGCPercent = 25
 	// maxHeadroom is the most garbage that is allowed beyond that quarter.
 	maxHeadroom = 12 << 20
+	// minMemoryLimit is the size from which the runtime returns free memory at once.
+	minMemoryLimit = 112 << 20
 )
 
 // saveMemory trades processor time for memory, unless GOGC is set. The single-part commands may
@@ -23,6 +25,9 @@ func saveMemory(c *config) {
 		etcd, ok := p.(*etcdPart)
 		return ok && len(etcd.listen) > 0
 	})
+	if os.Getenv("GOGC")+os.Getenv("GOMEMLIMIT") == "" {
+		limitMemory(0)
+	}
 	switch {
 	case os.Getenv("GOGC") != "":
 	case c.dataDir != "" && !proxies:
@@ -30,6 +35,21 @@ func saveMemory(c *config) {
 	default:
 		limitHeadroom(100)
 	}
+}
+
+// limitMemory keeps the runtime's soft limit, which is now limit, a little above the memory in use,
+// and runs again after the next collection. Without a limit, the pages that a burst of large answers
+// has freed stay resident for minutes.
+func limitMemory(limit int64) {
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
+	metrics.Read(samples)
+	const step, runtimeOwn = 4 << 20, 12 << 20
+	live, fixed := int64(samples[0].Value.Uint64()), int64(samples[1].Value.Uint64()+samples[2].Value.Uint64())
+	if want := max(minMemoryLimit, (live+live/4+fixed+runtimeOwn)/step*step); want != limit {
+		limit = want
+		debug.SetMemoryLimit(limit)
+	}
+	runtime.AddCleanup(new([16]byte), limitMemory, limit)
 }
 
 // limitHeadroom adjusts GOGC, which is now percent, and runs again after the next collection.

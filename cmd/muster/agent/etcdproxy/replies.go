@@ -19,9 +19,9 @@ import (
 const (
 	// writesAtOnce bounds the writes in flight that may return values. Each may have a flow-control
 	// window of its reply waiting.
-	writesAtOnce = 256
+	writesAtOnce = 128
 	// receivesAtOnce bounds how many of their replies are being received.
-	receivesAtOnce = 4
+	receivesAtOnce = 2
 	// replyPatience is how long the reply to an executed write waits for room. It is longer than the
 	// budget takes to cut off stalled clients.
 	replyPatience = 5 * time.Second

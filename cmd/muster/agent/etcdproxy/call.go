@@ -15,6 +15,9 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
+// jsonCopies is how many times the JSON gateway holds a reply while it converts it.
+const jsonCopies = 4
+
 var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
 
 // call is a client's stream whose messages count against the budget.
@@ -63,6 +66,11 @@ func (p *Proxy) userOf(c caller) string {
 
 // reserve waits for room for n bytes of replies. The reservation lasts until the call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
+	if from, ok := peer.FromContext(c.Context()); ok {
+		if _, direct := from.Addr.(clientAddr); !direct {
+			n *= jsonCopies
+		}
+	}
 	return budgetStatus(ctx, c.sender.Reserve(ctx, n))
 }
 

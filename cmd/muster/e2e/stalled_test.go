@@ -42,24 +42,49 @@ type stalledRoute struct {
 	stall func(t *testing.T) io.Closer
 }
 
+// generic reports whether the route is driven without knowledge of it, like many others.
+func (r stalledRoute) generic() bool {
+	return !r.quick && (strings.Contains(r.name, "generic") || strings.HasSuffix(r.name, "(upload)"))
+}
+
+// stallTimes says how long clients stall: for at least least, and then until the peak has been flat
+// for flat, but no longer than most.
+type stallTimes struct{ least, flat, most time.Duration }
+
+var (
+	quickStall = stallTimes{least: 700 * time.Millisecond, most: 700 * time.Millisecond}
+	// fullStall outlasts the 2 s after which a full budget replaces stalled clients with waiting ones.
+	fullStall = stallTimes{least: 2500 * time.Millisecond, flat: time.Second, most: 6 * time.Second}
+	// genericStall applies to a generic route unless it makes the process grow by genericGrowth.
+	genericStall = stallTimes{flat: 200 * time.Millisecond, most: fullStall.most}
+)
+
+const (
+	genericGrowth = 64 << 20
+	flatGrowth    = 2 << 20 // less growth counts as none
+)
+
 func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("peak memory is read from /proc")
 	}
-	clients, duration, all := 100, 700*time.Millisecond, false
+	clients, times, all := 100, quickStall, false
 	if s := os.Getenv(stalledClientsEnv); s != "" {
 		n, err := strconv.Atoi(s)
 		if err != nil || n < 1 {
 			t.Fatalf("%s=%q: want a number of clients", stalledClientsEnv, s)
 		}
-		clients, duration, all = n, 4*time.Second, true
+		clients, times, all = n, fullStall, true
 	}
 	for _, suite := range stalledSuites {
 		t.Run(suite.name, func(t *testing.T) {
+			if all {
+				t.Parallel() // each suite mostly waits
+			}
 			target := suite.start(t)
 			for _, route := range target.routes {
 				if all || route.quick {
-					t.Run(strings.ReplaceAll(route.name, "/", "_"), func(t *testing.T) { target.endure(t, route, clients, duration) })
+					t.Run(strings.ReplaceAll(route.name, "/", "_"), func(t *testing.T) { target.endure(t, route, clients, times) })
 				}
 			}
 		})
@@ -67,7 +92,7 @@ func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
 }
 
 // endure stalls clients on one route, and probes the target meanwhile.
-func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int, duration time.Duration) {
+func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int, times stallTimes) {
 	const resetPeak = "5"
 	if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", target.pid), []byte(resetPeak), 0o200); err != nil {
 		t.Logf("the peak includes earlier routes: %v", err)
@@ -75,17 +100,28 @@ func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int
 	if target.idle != nil {
 		defer eventually(t, "the work for clients that have left ends", target.idle)
 	}
+	before := peakResidentBytes(t, target.pid)
 	for range clients {
 		client := route.stall(t)
 		defer client.Close()
 	}
 	var slowest time.Duration
-	for end := time.Now().Add(duration); ; time.Sleep(50 * time.Millisecond) {
+	start := time.Now()
+	level, grew := before, start
+	for ; ; time.Sleep(50 * time.Millisecond) {
 		began := time.Now()
 		if err := target.probe(); err != nil {
 			t.Fatalf("another user is not served: %v", err)
 		}
-		if slowest = max(slowest, time.Since(began)); began.After(end) {
+		slowest = max(slowest, time.Since(began))
+		if peak := peakResidentBytes(t, target.pid); peak >= level+flatGrowth {
+			level, grew = peak, time.Now()
+		}
+		wait := times
+		if route.generic() && level < before+genericGrowth {
+			wait = genericStall
+		}
+		if stalled := began.Sub(start); stalled >= wait.most || stalled >= wait.least && began.Sub(grew) >= wait.flat {
 			break
 		}
 	}

@@ -223,7 +223,7 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	s := p.cfg.Session
 	// A new key is the youngest, so a count shows whether it is first. Sorting would visit every key
 	// that the line has had since the last compaction.
-	count := sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithLimit(1))
+	count := sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 	t := sdk.Txn{
 		If:   []sdk.Cmp{when},
 		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(s.Lease())), count},
@@ -261,7 +261,7 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 
 // getHead returns a read of the oldest key among those that the place waits for.
 func (p *Place) getHead() sdk.Op {
-	return sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
+	return sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1), sdk.WithKeysOnly())
 }
 
 // repeat repeats an idempotent call after transient errors. With Config.NoWait, it gives up as soon

@@ -15,7 +15,7 @@ func (p *Place) wait(ctx context.Context) error {
 	for checkHead := p.cfg.Strict; ; checkHead = false {
 		t := sdk.Txn{If: p.Guard(), Then: []sdk.Op{
 			sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
-				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1)),
+				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1), sdk.WithKeysOnly()),
 		}}
 		if checkHead {
 			t.Then = append(t.Then, p.getHead())

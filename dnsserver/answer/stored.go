@@ -94,7 +94,7 @@ func is(r *records.Record, rrtype string) bool {
 }
 
 // recordTarget returns the name under which a record's host is found. TargetStrip shortens it only
-// to a name that already stands for the record, so the glue says nothing new about that name.
+// inside a zone, where a name stands for the records below it.
 func (b *builder) recordTarget(r *records.Record) string {
 	if !hasAddr(r) {
 		return r.Host
@@ -117,16 +117,18 @@ func (b *builder) recordTarget(r *records.Record) string {
 	return name
 }
 
-// storedOverAlias reports whether stored records keep a name that an alias has claimed since the
-// revision rev. Records of [records.Set] always do, and those of other programs if they are older.
+// storedOverAlias reports whether the name of an alias, whose policy was changed at revision rev,
+// belongs to stored records. Records of [records.Set] always keep their name, and those of other
+// programs if they are older. Records of subdomains don't count.
 func (b *builder) storedOverAlias(alias string, rev int64) bool {
 	t := b.table()
 	if t == nil || b.dc != "" {
 		return false
 	}
 	found, _ := t.Lookup(alias + b.z.suffix)
+	depth := strings.Count(records.Prefix, "/") + strings.Count(alias+b.z.suffix, ".") // of a key directly below the name's
 	return slices.ContainsFunc(found, func(r *records.Record) bool {
-		return r.Host != "" && (r.Type != "" || r.CreateRevision < rev)
+		return r.Host != "" && (r.Type != "" || r.CreateRevision < rev && strings.Count(r.Key, "/") <= depth)
 	})
 }
 
@@ -187,7 +189,9 @@ func (b *builder) collect(found []*records.Record, convert func(*records.Record,
 		}
 		own, host := cmp.Or(r.TTL, b.z.cfg.TTL), b.recordTarget(r)
 		ttl = min(ttl, own)
-		if addr := cmp.Or(address(host, dns.TypeA, own, r.Addr()), address(host, dns.TypeAAAA, own, r.Addr())); addr != nil && !seen[host+r.Host] {
+		// A shortened target gets no glue: the record's writer may have no right to that name.
+		addr := cmp.Or(address(host, dns.TypeA, own, r.Addr()), address(host, dns.TypeAAAA, own, r.Addr()))
+		if addr != nil && !seen[host+r.Host] && (r.TargetStrip < 2 || host == r.Owner()) {
 			glue[host], seen[host+r.Host] = append(glue[host], addr), true
 		}
 		if id := rr.String(); !seen[id] {

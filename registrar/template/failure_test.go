@@ -257,7 +257,7 @@ func TestAnOutdatedRegistryRendersOnlyAMissingFile(t *testing.T) {
 }
 
 func TestACommandThatHangsIsEndedAtItsTimeout(t *testing.T) {
-	if err := (Command{"sleep", "60"}).run(t.Context(), time.Millisecond, "", nil); err == nil {
+	if err := (Command{"sleep", "60"}).run(t.Context(), time.Millisecond, "", redactor{}); err == nil {
 		t.Error("the command succeeded")
 	}
 }

@@ -51,7 +51,7 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 	if err := create(fresh, data, mode, uid, gid); err != nil {
 		return false, fmt.Errorf("the file can't be written: %w", err)
 	}
-	if err := j.Check.run(ctx, j.Timeout, fresh, read); err != nil {
+	if err := j.Check.run(ctx, j.Timeout, fresh, redactor{j.parsed, read, data}); err != nil {
 		return false, fmt.Errorf("the output failed its check and was not installed: %w", err)
 	}
 	before()
@@ -94,7 +94,7 @@ func mayUseGroup(gid int) bool {
 
 // run runs the command, if there is one, for the file at path. An error has the beginning of its output,
 // without the values that the template has read.
-func (c Command) run(ctx context.Context, timeout time.Duration, path string, read map[span][]sdk.KV) error {
+func (c Command) run(ctx context.Context, timeout time.Duration, path string, redact redactor) error {
 	if len(c) == 0 {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (c Command) run(ctx context.Context, timeout time.Duration, path string, re
 	if err == nil {
 		return nil
 	}
-	if out = strings.Join(strings.Fields(hideWords(out, read)), " "); out != "" {
+	if out = strings.Join(strings.Fields(redact.commandOutput(out)), " "); out != "" {
 		out = ": " + probe.Clip(out, 500)
 	}
 	return fmt.Errorf("%s: %w%s", argv[0], err, out)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"text/template"
 
@@ -27,67 +29,98 @@ func private[T any](want string, parse func(string) (T, error)) func(string) (T,
 // quotesValue matches the errors of text/template that print an operand, up to the operand.
 var quotesValue = regexp.MustCompile(`(?s)(range can't iterate over|can't use|non-comparable types?|index out of range:|invalid slice index:) .*`)
 
-// withoutValues returns an error of a rendering without the values that it quotes.
-func withoutValues(err error, read map[span][]sdk.KV) error {
-	if err == nil {
-		return nil
-	}
-	if unknown, ok := errors.AsType[unknownError](err); ok {
-		return unknownError(hideQuoted(string(unknown), read))
-	}
-	if _, ok := errors.AsType[template.ExecError](err); !ok {
-		return err
-	}
-	return errors.New(hideQuoted(quotesValue.ReplaceAllString(err.Error(), "$1 "+hidden), read))
-}
-
 const hidden = "[value]"
 
-// minSecret is the length below which a value is too common to be recognised in a message.
-const minSecret = 4
+// A word is a run of the characters of which names, tokens and base64 consist. Those of fewer
+// than four are too common to be recognised.
+var (
+	word   = regexp.MustCompile(`[\pL\pN_+-]{4,}`)
+	quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+)
 
-// hideQuoted hides the values that were passed to a function which quotes its argument, such as the
-// name of a key or a service.
-func hideQuoted(message string, read map[span][]sdk.KV) string {
-	for _, kvs := range read {
-		for _, kv := range kvs {
-			if len(kv.Value) >= minSecret && len(kv.Value) <= len(message) {
-				quoted := fmt.Sprintf("%q", kv.Value)
-				message = strings.ReplaceAll(message, quoted, hidden)
-			}
-		}
-	}
-	return message
+// redactor removes from messages what one rendering has read from keys.
+type redactor struct {
+	template *template.Template
+	read     map[span][]sdk.KV
+	// output is the rendered file, in which values may appear encoded. It may be nil.
+	output []byte
 }
 
-// word matches what a program that rejects a file is likely to quote from it.
-var word = regexp.MustCompile(`[^\s"'` + "`" + `,;:=(){}\[\]<>]+`)
-
-// hideWords hides each word of a command's output that occurs in one of the values.
-func hideWords(output string, read map[span][]sdk.KV) string {
-	secret := map[string]bool{}
-	for _, w := range word.FindAllString(output, -1) {
-		if len(w) >= minSecret {
-			secret[w] = false
+// secrets returns the words of the values and, if there are values, of the output, except those of
+// the template's own text.
+func (r redactor) secrets() map[string]bool {
+	words := map[string]bool{}
+	add := func(text []byte) {
+		for _, w := range word.FindAll(text, -1) {
+			words[string(w)] = true
 		}
 	}
-	for _, kvs := range read {
+	remove := func(text string) {
+		for _, w := range word.FindAllString(text, -1) {
+			delete(words, w)
+		}
+	}
+	for _, kvs := range r.read {
 		for _, kv := range kvs {
-			value := string(kv.Value)
-			for _, w := range word.FindAllString(value, -1) {
-				if _, printed := secret[w]; printed {
-					secret[w] = true
-				}
-			}
-			if value = strings.TrimSpace(value); len(value) >= 2*minSecret {
-				output = strings.ReplaceAll(output, value, hidden) // it may be part of a longer word
+			add(kv.Value)
+		}
+	}
+	if len(words) > 0 {
+		add(r.output)
+	}
+	if r.template != nil {
+		for _, t := range r.template.Templates() {
+			if t.Tree != nil {
+				remove(t.Root.String())
 			}
 		}
 	}
-	return word.ReplaceAllStringFunc(output, func(w string) string {
-		if secret[w] {
+	return words
+}
+
+// renderError returns an error of the rendering without the values that it quotes.
+func (r redactor) renderError(err error) error {
+	unknown, waiting := errors.AsType[unknownError](err)
+	if _, failed := errors.AsType[template.ExecError](err); !failed && !waiting {
+		return err
+	}
+	secrets := r.secrets()
+	hide := func(message string) string {
+		return quoted.ReplaceAllStringFunc(message, func(q string) string {
+			text, _ := strconv.Unquote(q)
+			if slices.ContainsFunc(word.FindAllString(text, -1), func(w string) bool { return containsSecret(w, secrets) }) {
+				return hidden
+			}
+			return q
+		})
+	}
+	if waiting {
+		return unknownError(hide(string(unknown)))
+	}
+	return errors.New(hide(quotesValue.ReplaceAllString(err.Error(), "$1 "+hidden)))
+}
+
+// commandOutput returns the start of a command's output without the words that come from values.
+func (r redactor) commandOutput(out string) string {
+	secrets := r.secrets()
+	return word.ReplaceAllStringFunc(out[:min(len(out), 4<<10)], func(w string) string {
+		if containsSecret(w, secrets) {
 			return hidden
 		}
 		return w
 	})
+}
+
+// containsSecret reports whether w is a secret, or contains a long one, as in "token_" + value.
+func containsSecret(w string, secrets map[string]bool) bool {
+	const long = 8
+	if secrets[w] {
+		return true
+	}
+	for secret := range secrets {
+		if len(secret) >= long && strings.Contains(w, secret) {
+			return true
+		}
+	}
+	return false
 }

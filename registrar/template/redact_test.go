@@ -22,6 +22,7 @@ func TestErrorsDoNotQuoteValues(t *testing.T) {
 			`{{key "yaml" | parseYAML}}`, `{{regexMatch (key "text") ""}}`, `{{regexReplaceAll (key "text") "" ""}}`,
 			`{{range key "text"}}{{end}}`, `{{range (key "json" | parseJSON).a.b}}{{end}}`, `{{$j := key "json" | parseJSON}}{{eq $j $j}}`,
 			`{{service (key "text")}}`, `{{key (key "text")}}`, `{{executeTemplate (key "text")}}`,
+			`{{key (printf "tok/%s_x" (key "text"))}}`, `{{safeLs (key "text" | trimSuffix "@")}}`,
 			`{{define "t"}}{{range .}}{{end}}{{end}}{{executeTemplate "t" (key "text")}}`,
 		} {
 			r.file.Contents = text
@@ -36,8 +37,9 @@ func TestErrorsDoNotQuoteValues(t *testing.T) {
 
 func TestACommandsOutputDoesNotQuoteValues(t *testing.T) {
 	read := map[span][]sdk.KV{{}: {{Value: []byte(`{"password": "hunter2"}`)}, {Value: []byte("s3cr3t-token\n")}, {Value: []byte("on")}}}
-	got := hideWords(`unknown directive "hunter2" on line 3: url/s3cr3t-token/x`, read)
-	if want := `unknown directive "[value]" on line 3: url/[value]/x`; got != want {
+	r := redactor{must(parse("", `listen {{key "a"}}`)), read, []byte("listen aHVudGVyMg==")}
+	got := r.commandOutput(`listen: unknown "hunter2". on line 3: url/x_s3cr3t-token/x aHVudGVyMg==`)
+	if want := `listen: unknown "[value]". on line 3: url/[value]/x [value]==`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

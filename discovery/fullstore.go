@@ -75,6 +75,12 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 	complete := len(registered)+len(conflicts) == len(items)
 	more, err := r.write(ctx, lease, registered)
 	conflicts = append(conflicts, more...)
+	if len(registered) == 1 && errors.Is(err, sdk.ErrQuotaExceeded) {
+		if w, ok := statusOnly(registered[0], records[registered[0].ref]); ok {
+			more, err = r.write(ctx, lease, []write{w})
+			conflicts, complete = append(conflicts, more...), false
+		}
+	}
 	switch {
 	case errors.Is(err, sdk.ErrNoSpace):
 		_, err = r.removeInstead(ctx, unwell, refused)
@@ -82,6 +88,19 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 		err = refused
 	}
 	return conflicts, err
+}
+
+// statusOnly returns a write that applies the state and health of w to the stored record, for a new
+// record that exceeds its quota. It reports false if the stored record has other endpoints.
+func statusOnly(w write, stored Record) (write, bool) {
+	same := func(a, b Endpoint) bool { return a.String() == b.String() }
+	if stored.Err != nil || !slices.EqualFunc(stored.Instance.Endpoints, w.in.Endpoints, same) {
+		return w, false
+	}
+	stored.Instance.State, stored.Instance.Epoch = w.in.State, w.in.Epoch
+	w.in = stored.Instance
+	w.encode()
+	return w, true
 }
 
 // removeFailed deletes those of refs whose health, which the store has refused, does not serve.

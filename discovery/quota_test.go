@@ -2,6 +2,7 @@ package discovery_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,5 +49,21 @@ func TestARegistrationOverItsQuotaHoldsBackNoOther(t *testing.T) {
 			t.Errorf("registering c: %v", err)
 		}
 		s.expect("a:PASSING b:PASSING d:PASSING")
+	})
+}
+
+func TestARecordOverItsQuotaStillGetsItsHealth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openFullStore(t)
+		s.freeze(discovery.Prefix + "inst/")
+		grown := webInstance("a")
+		grown.Meta = map[string]string{"large": strings.Repeat("x", 2000)}
+		for _, status := range []discovery.Status{discovery.StatusCritical, discovery.StatusPassing} {
+			err := s.registry.Register(t.Context(), s.lease, discovery.Registration{Instance: grown, Health: &discovery.Health{Status: status}})
+			if !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, discovery.ErrRemoved) {
+				t.Errorf("registering as %v: %v", status, err)
+			}
+			s.expect("a:" + status.String() + " b:PASSING")
+		}
 	})
 }

@@ -138,7 +138,8 @@ type Registration struct {
 // others are stored all the same, and the error holds a *ConflictError for each.
 //
 // A full store refuses new instances with sdk.ErrNoSpace, but still takes changes to registered ones. See ErrRemoved.
-// So does a full prefix quota, with sdk.ErrQuotaExceeded; the instances that fit are stored.
+// So does a full prefix quota, with sdk.ErrQuotaExceeded; the instances that fit are stored. If only its
+// new record is too large, a registered instance with unchanged endpoints still gets its state and health.
 func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registration) error {
 	items := make([]write, 0, len(regs))
 	var invalid []error

@@ -345,6 +345,9 @@ func (a *agent) register(
 	conflicts, rest := discovery.Conflicts(err)
 	a.refuse(conflicts, wishes)
 	if rest != nil {
+		if len(refs) == 1 && len(conflicts) == 0 {
+			a.noteStatusStored(refs[0], wishes[refs[0]], rest)
+		}
 		return rest
 	}
 	taken := 0

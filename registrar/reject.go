@@ -149,6 +149,20 @@ func (a *agent) reject(ref discovery.Ref, w wish, err error, now time.Time) {
 	r.retryAt = now.Add(a.backoff(r.failures))
 }
 
+// noteStatusStored updates what the agent knows after Register has failed with err. If a quota has
+// refused only the new record, the stored one has received the state and health of w.
+func (a *agent) noteStatusStored(ref discovery.Ref, w wish, err error) {
+	h, stored := a.stored[ref]
+	if !stored || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, discovery.ErrRemoved) {
+		return
+	}
+	if in, err := discovery.DecodeInstance(ref, []byte(h.encoded)); err == nil && endpoints(&in) == endpoints(&w.instance) {
+		in.State = w.instance.State
+		h.encoded, h.state, h.health = string(in.EncodeKnown()), in.State, w.health
+		a.stored[ref] = h
+	}
+}
+
 // forgetRejections drops the rejections of instances that need no write.
 func (a *agent) forgetRejections(p plan) {
 	if len(a.rejected) == 0 {

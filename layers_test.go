@@ -133,7 +133,8 @@ var layers = []struct {
 }
 
 // anywhere lists the utility packages that every floor may import.
-var anywhere = []string{"internal/relaylimit", 
+var anywhere = []string{
+	"internal/relaylimit",
 	"internal/binding", "internal/budget", "internal/budget/grpcbudget", "internal/dialopt", "internal/historyid", "internal/outlast",
 	"internal/redact", "internal/reserve", "internal/share", "internal/signin", "internal/simbug", "internal/typed", "internal/wholefile",
 	"internal/yamlfile",

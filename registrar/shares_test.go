@@ -101,8 +101,14 @@ func TestAnotherUsersIDCapturesNeitherAnAliasNorAHeartbeat(t *testing.T) {
 func TestErrorsInChecksRepeatNoCredentials(t *testing.T) {
 	withTenants(t, func(t *testing.T, r *Registrar) {
 		for _, c := range []CheckConfig{
-			{HTTP: "/%zz?token=sesame"}, {HTTP: "htp://h/?token=sesame"}, {HTTP: "http://u:sesame@h:x/"}, {HTTP: "http://h/?token=sesame\x01"},
-			{HTTP: "h/#sesame"}, {TCP: "http://u:sesame@h/"}, {UDP: "h/?token=sesame"}, {GRPC: "http://h/?token=sesame"},
+			{HTTP: "/%zz?token=sesame"},
+			{HTTP: "htp://h/?token=sesame"},
+			{HTTP: "http://u:sesame@h:x/"},
+			{HTTP: "http://h/?token=sesame\x01"},
+			{HTTP: "h/#sesame"},
+			{TCP: "http://u:sesame@h/"},
+			{UDP: "h/?token=sesame"},
+			{GRPC: "http://h/?token=sesame"},
 		} {
 			if _, err := r.Vet("api", ServiceConfig{Name: "web", Checks: []CheckConfig{c}}); err == nil || strings.Contains(err.Error(), "sesame") {
 				t.Errorf("%+v: %v", c, err)

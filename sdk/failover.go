@@ -271,10 +271,10 @@ func (f *failover) waitReady(ctx context.Context) error {
 // backoff waits before the next attempt, less if a connection comes up; false if ctx ended.
 func (f *failover) backoff(ctx context.Context, attempt int) bool {
 	f.mu.Lock()
-	changed, n := f.mu.changed, len(f.mu.members)
+	changed, n, closed := f.mu.changed, len(f.mu.members), f.mu.closed
 	f.mu.Unlock()
 	d := backoffDelay(attempt, n, rand.Float64())
-	if d == 0 {
+	if d == 0 || closed { // the next attempt reports a closed client
 		return ctx.Err() == nil
 	}
 	// A connection that flaps must not turn the wait into a spin.

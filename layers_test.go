@@ -115,6 +115,7 @@ var layers = []struct {
 	{"internal/budget/grpcbudget", nil, "members and agents bound their gRPC calls alike"},
 	{"internal/dialopt", nil, "programs instrument the SDK's connections without an exported setting"},
 	{"internal/dispatch", []string{"sdk"}, "both ends of a busy queue's stream act through the SDK"},
+	{"internal/waitkey", nil, "members, recipes and commands agree on the keys of waiters"},
 	{"internal/share", nil, "an agent's users share its tables and probes alike"},
 	{"internal/signin", nil, "the SDK and the agent log in alike"},
 	{"internal/redact", nil, "credentials are removed from URLs alike on all floors"},
@@ -137,7 +138,7 @@ var anywhere = []string{
 	"internal/relaylimit",
 	"internal/binding", "internal/budget", "internal/budget/grpcbudget", "internal/dialopt", "internal/historyid", "internal/outlast",
 	"internal/redact", "internal/reserve", "internal/share", "internal/signin", "internal/simbug", "internal/typed", "internal/wholefile",
-	"internal/yamlfile",
+	"internal/waitkey", "internal/yamlfile",
 }
 
 func matches(pattern, pkg string) bool {

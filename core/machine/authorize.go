@@ -15,13 +15,15 @@ type Permit struct {
 	access *auth.Access
 	leases interface{ Keys(id int64) [][]byte }
 	get    func(key []byte) (mvcc.Record, bool)
+	each   func(mvcc.RangeOptions, func(mvcc.Record) bool) error
+	level  Level
 	passed map[int64]bool // leases that a txn was let write to: each may have many keys
 }
 
 // Permit says what a user may do who was recognised at a revision of users and roles.
 func (v *View) Permit(user string, revision uint64) (Permit, error) {
 	a, err := v.Auth.Access(user, revision)
-	return Permit{access: a, leases: v.Leases, get: v.KV.Get}, err
+	return Permit{access: a, leases: v.Leases, get: v.KV.Get, each: v.KV.RangeEach, level: v.Level}, err
 }
 
 // PermitReads is for a part of the program that may read the keys that begin so, and
@@ -53,7 +55,7 @@ func (p Permit) ReadLease(id int64) error { return p.lease(id, p.access.Read) }
 
 // WriteLease refuses a lease with a key that isn't open to writing: renewing, revoking
 // it or putting a key under it decides how long that one lives.
-func (p Permit) WriteLease(id int64) error { return p.lease(id, p.access.Write) }
+func (p Permit) WriteLease(id int64) error { return p.lease(id, p.write) }
 
 func (p Permit) lease(id int64, allowed func(key, end []byte) error) error {
 	if p.access.All() || id == 0 {
@@ -72,8 +74,11 @@ func (p Permit) lease(id int64, allowed func(key, end []byte) error) error {
 }
 
 func (p Permit) put(r *putRequest) error {
-	if err := p.access.Write(r.key, dirEnd(r.key, r.origin)); err != nil {
+	if err := p.write(r.key, dirEnd(r.key, r.origin)); err != nil {
 		return err
+	}
+	if _, mark := p.marked(r.key); mark && (len(r.value) > 0 || r.lease == 0) {
+		return auth.ErrPermissionDenied // marks are no place to store data
 	}
 	if r.prevKV {
 		if err := p.access.Read(r.key, nil); err != nil {
@@ -96,7 +101,7 @@ func (p Permit) delete(r *deleteRequest) error {
 			return err
 		}
 	}
-	return p.access.Write(r.key, r.end)
+	return p.write(r.key, r.end)
 }
 
 func (p Permit) txn(r *txnRequest) error {
@@ -104,7 +109,7 @@ func (p Permit) txn(r *txnRequest) error {
 		p.passed = map[int64]bool{}
 	}
 	for i := range r.compare {
-		if err := p.access.Read(r.compare[i].key, r.compare[i].end); err != nil {
+		if err := p.compare(&r.compare[i]); err != nil {
 			return err
 		}
 	}
@@ -161,7 +166,7 @@ func (m *Machine) authorizeKeys(c *Encoded) error {
 	if err != nil || access.All() {
 		return err
 	}
-	p := Permit{access: access, leases: m.leases, get: m.get}
+	p := Permit{access: access, leases: m.leases, get: m.get, each: m.rangeEach, level: m.level}
 	switch c.Kind {
 	case Put:
 		var r putRequest

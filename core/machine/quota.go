@@ -11,6 +11,7 @@ import (
 // and leases. It is equal on all members whatever each has physically freed.
 // What takes space (put, txn with a put, grant) is refused before it is applied;
 // what gives back space always passes. Some writes may go on into the reserve (reserve.go).
+// A txn that gives a waiter its turn also passes (waiting.go).
 
 const (
 	leaseCost = 64 // charged for a lease

@@ -63,6 +63,9 @@ func (m *Machine) admitPut(p *putRequest, member uint64) error {
 
 func (m *Machine) admitTxn(t *txnRequest, member uint64) error {
 	cost := t.cost()
+	if m.isFull(cost) && m.onlyEndsWaits(t) {
+		return nil
+	}
 	if err := m.admit(cost, member); err != nil && !m.drawReserve(cost, t.reserveClass(m)) {
 		return err
 	}

@@ -25,9 +25,10 @@
 //
 // A key that has to wait moves to a 5 s lease until its turn comes, so a waiter that dies, is cut
 // off or loses its permission delays others by about 5 s. A waiter that comes back later rejoins the
-// line at its end; an outage of the whole cluster does not change the order. Moving the key back is
-// a write, so a waiter whose turn comes while the store is full gets sdk.ErrNoSpace. Keys made with
-// [WithSessionKey] stay on the session's lease.
+// line at its end; an outage of the whole cluster does not change the order. A waiter also gets its
+// turn while the store is full. A key stays on the session's lease if it is made with
+// [WithSessionKey], if the store is full when it starts to wait, and on etcd or a cluster that has
+// members of an earlier release.
 //
 // A user needs permission to read and write the prefix NAME/, and nothing else. Keep other keys out
 // of that prefix: they block the lock. If such a key has no lease, Lock fails at once and names it.

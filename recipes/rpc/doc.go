@@ -8,7 +8,8 @@
 //
 // The services have no rights of their own. What they do for a call they do with its context, and a member sees to it that
 // requests with such a context are its caller's. So a caller can do here what it could do with keys, and nothing else.
-// Only the marks described below are written in the server's own name.
+// The marks described below are written, and abandoned keys deleted, in the name of the waiter's user.
+// Members let only those who may write a key write or delete its marks.
 //
 // # What it promises
 //
@@ -32,8 +33,8 @@
 // key therefore stays until its lease ends, or until its owner locks and unlocks, in these cases:
 //
 //   - It reaches the front before its mark has expired.
-//   - Its member was killed and authentication is enabled. Members have no rights of their own and
-//     then keep no marks.
+//   - Its member was killed and the key has no mark: the store was full, or authentication is
+//     enabled and a member still runs an earlier release.
 //   - It is at the front when its member withdraws it, and another call has shared it, or the member
 //     was suspended or needed more than a second (5 s if the key never waited).
 //

@@ -8,6 +8,13 @@ import (
 )
 
 // Sweep deletes the keys of waiting calls whose server has died, until ctx ends. Every server that
-// calls [Register] should run it with the same client. It needs access to /muster/waiting/ and to
-// the waiters' keys, and does nothing without.
-func Sweep(ctx context.Context, c *sdk.Client) { line.Sweep(ctx, c) }
+// calls [Register] should run it with the same client. The client must be able to read
+// /muster/waiting/.
+//
+// userOf returns the user who makes a call, and actAs a context whose requests are that user's. If
+// both are nil, the client itself needs permission to write the waiters' keys.
+func Sweep(
+	ctx context.Context, c *sdk.Client, userOf func(context.Context) string, actAs func(context.Context, string) context.Context,
+) {
+	line.SweepFor(ctx, c, line.Users{Of: userOf, As: actAs})
+}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/sdk"
 )
@@ -34,7 +35,7 @@ leader as it comes.`,
 				return v.observe(ctx, p, args[0])
 			}
 			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
-				return election.New(s, args[0], election.WithSessionKey()).Campaign(ctx, []byte(args[1]))
+				return election.New(s, args[0], election.WithSessionKey()).Campaign(waitkey.WithPrivateSession(ctx), []byte(args[1]))
 			}, func(s *sdk.Session, h held) error { return v.lead(ctx, s, p, h) })
 		}),
 	}

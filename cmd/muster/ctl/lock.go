@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -29,7 +30,7 @@ as long as that runs. The exit code is COMMAND's.
 COMMAND finds in its environment ETCD_LOCK_KEY, the key of the lock; ETCD_LOCK_REV, which rises from holder to holder:
 pass it to whatever the lock protects, so that it can refuse an earlier holder; and MUSTER_LOCK_TOKEN, the same with its
 epoch. If the lease can't be kept alive, COMMAND gets SIGTERM and then SIGKILL, before anybody else can get the lock.
-It gets the same signals if the lock's key is deleted.
+It gets the same signals if the lock's key is deleted. A waiter that dies leaves the line after about 5 s.
 
 COMMAND gets this program's input. Its flags need '--' before it.`,
 		Example: `  muster ctl lock nightly
@@ -42,7 +43,7 @@ COMMAND gets this program's input. Its flags need '--' before it.`,
 			ctx, stop := v.interruptible(ctx)
 			defer stop()
 			return v.withTurn(ctx, ttl, func(s *sdk.Session) (held, error) {
-				return lock.NewMutex(s, args[0], lock.WithSessionKey()).Lock(ctx)
+				return lock.NewMutex(s, args[0], lock.WithSessionKey()).Lock(waitkey.WithPrivateSession(ctx))
 			}, func(s *sdk.Session, h held) error { return v.hold(ctx, s, p, h, args[1:]) })
 		}),
 	}

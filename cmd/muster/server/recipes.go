@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/dispatch"
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/recipes/rpc"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
@@ -49,7 +50,7 @@ func mountRecipes(cfg *server.Config) {
 	})
 	cfg.Gateway = append(cfg.Gateway, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler)
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) (err error) {
-		if client, err = inProcess(ctx, local, door.Part{Name: "recipes"}); err != nil {
+		if client, err = inProcess(ctx, local, door.Part{Name: "recipes", Reads: waitkey.MarksPrefix}); err != nil {
 			return err
 		}
 		close(ready)
@@ -57,7 +58,11 @@ func mountRecipes(cfg *server.Config) {
 		var sweeper sync.WaitGroup
 		defer sweeper.Wait()
 		defer stop()
-		sweeper.Go(func() { rpc.Sweep(sweeping, client) })
+		userOf := func(ctx context.Context) string { return door.From(ctx).User }
+		actAs := func(ctx context.Context, user string) context.Context {
+			return local.Lasting(door.With(ctx, door.Caller{User: user}))
+		}
+		sweeper.Go(func() { rpc.Sweep(sweeping, client, userOf, actAs) })
 		api.Store(httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting}))
 		if err := serveRecipes(ctx, local, api.Load()); err != nil {
 			return errors.Join(err, client.Close())

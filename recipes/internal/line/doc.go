@@ -25,8 +25,9 @@
 //
 // A key that has to wait is parked on a 5 s lease that the waiters of a client share, and moves
 // back to the session's lease before it is held. Every such move is conditional on the key's last
-// change, so a delayed request cannot park a held key. A Shared key is never parked; a server marks
-// it instead, and [Sweep] deletes it when the mark expires.
+// change, so a delayed request cannot park a held key. The move back passes in a full store; keys are
+// not parked on members without that rule. A Shared key is parked only if its session is private.
+// Otherwise a server marks it, and [Sweep] deletes it when the mark expires.
 //
 // After a creation with an unknown outcome, a delayed copy of the request may still arrive. Leaving
 // therefore sets a fence, the key NAME\x00NONCE, which makes that copy fail. The fence is deleted

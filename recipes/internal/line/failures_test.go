@@ -57,7 +57,12 @@ func forEachRecipe(t *testing.T, test func(*testing.T, *membertest.Member, recip
 			return group.New(s.Client(), "job").Join(ctx, s, nil)
 		}, group.ErrNotMember, false, false},
 	} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, membertest.Open(t), r) }) })
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				test(t, membertest.Open(t), r)
+				synctest.Wait() // for the revocation of a short lease
+			})
+		})
 	}
 }
 
@@ -226,6 +231,7 @@ func TestAnUncontendedLockTakesTwoCalls(t *testing.T) {
 
 func TestANestedSemaphoreRefusesOnlyWhatItBlocksForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		defer synctest.Wait() // for the revocation of a short lease
 		c := membertest.Open(t).Client(t)
 		db := semaphore.New(recipetest.Session(t, c), "db", 3)
 		held := must(db.Acquire(t.Context(), 2))(t)

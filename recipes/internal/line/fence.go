@@ -9,15 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
 
 // fenceTime is how long a fence stays. It is short, because a finished call must leave no key.
 const fenceTime = 4 * time.Second
-
-// ownSessionKey marks the context of a call whose session is closed when its key is given up.
-type ownSessionKey struct{}
 
 // narrowGrants remembers the clients and prefixes for which a fence was denied. Forgetting one
 // costs a denied request.
@@ -41,7 +39,7 @@ func besideLine(prefix, suffix string) string {
 // fenceKey returns the fence for the key with this name. It returns "" if the user may not read
 // it, or if the revocation of the session's lease will stop late requests anyway.
 func fenceKey(ctx context.Context, c Config, name string) string {
-	if slot, hash := narrowSlot(c); slot.Load() == hash || isRemote(ctx) || ctx.Value(ownSessionKey{}) != nil {
+	if slot, hash := narrowSlot(c); slot.Load() == hash || isRemote(ctx) || waitkey.HasPrivateSession(ctx) {
 		return ""
 	}
 	return besideLine(c.Prefix, name)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
@@ -75,6 +76,7 @@ func newPlace(ctx context.Context, c Config) *Place {
 	p := &Place{cfg: c, lease: c.Session.Lease()}
 	if c.Shared {
 		p.Key = fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, p.lease)
+		p.cfg.Shared = !waitkey.HasPrivateSession(ctx) // only the name is that of a shared key then
 		return p
 	}
 	name := Nonce(c.Session)
@@ -102,7 +104,8 @@ func Nonce(s *sdk.Session) string {
 func Anywhere(context.Context, *Place) error { return nil }
 
 // Enter joins the line at its end and waits for the front, also through an outage. If it fails, the
-// place is given up. A waiter whose parked key has expired joins the line again at its end.
+// place is given up. A waiter whose parked key has expired joins the line again at its end. If the
+// key is named after a private session, the error is sdk.ErrSessionLost instead.
 func Enter(ctx context.Context, c Config) (*Place, error) {
 	for {
 		p := newPlace(ctx, c)
@@ -119,6 +122,9 @@ func Enter(ctx context.Context, c Config) (*Place, error) {
 		})
 		if !errors.Is(err, errExpired) {
 			return served, err
+		}
+		if c.Shared && !p.cfg.Shared { // a delayed deletion of the expired key could hit a new one
+			return nil, fmt.Errorf("%w: %w", sdk.ErrSessionLost, err)
 		}
 	}
 }
@@ -361,6 +367,15 @@ func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) 
 	for {
 		t := p.rewrite(put)
 		r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
+		if errors.Is(err, sdk.ErrNoSpace) {
+			// A full store refuses t whichever branch it would take. An earlier attempt may have
+			// succeeded, or the key may have changed or expired.
+			refusal := err
+			t.Then = t.Else
+			if r, err = p.Read(ctx, t); err == nil && r.Succeeded {
+				err = refusal
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -373,7 +388,7 @@ func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) 
 			return ErrGone
 		}
 		if p.Mod = kv.ModRevision; done(kv) {
-			p.parking.suspects = nil
+			p.Header, p.parking.suspects = r.Header, nil
 			return nil
 		}
 	}

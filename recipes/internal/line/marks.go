@@ -2,22 +2,19 @@ package line
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
-
-// marksPrefix begins the marks, which are named PREFIX/CREATE-REVISION/KEY/NONCE. A mark shows that
-// a server waits on the shared key KEY. It is attached to that server's short lease.
-const marksPrefix = "/muster/waiting/v1/"
 
 // sweepRetry separates the attempts of a server that may not read or write marks.
 const sweepRetry = time.Minute
@@ -25,18 +22,31 @@ const sweepRetry = time.Minute
 // sweepers maps the client of each running [Sweep] to its *sweeper.
 var sweepers sync.Map
 
-type sweeper struct {
-	ctx  context.Context // has the server's own credentials
-	stop context.CancelFunc
+// Users lets a server keep marks with the permissions of its callers. The zero value uses the
+// server's own.
+type Users struct {
+	// Of returns the user who makes a call, or "" without authentication.
+	Of func(context.Context) string
+	// As returns a context whose requests are made for a user.
+	As func(ctx context.Context, user string) context.Context
 }
 
-// Sweep deletes the shared keys of waiters whose servers have died, until ctx ends. While it runs,
-// calls on c with Config.Borrowed mark their keys. It does nothing while c, with ctx, has no access
-// to the marks.
-func Sweep(ctx context.Context, c *sdk.Client) {
+type sweeper struct {
+	ctx   context.Context // has the server's own credentials
+	users Users
+}
+
+// Sweep is [SweepFor] with the server's own permissions.
+func Sweep(ctx context.Context, c *sdk.Client) { SweepFor(ctx, c, Users{}) }
+
+// SweepFor deletes the shared keys of waiters whose servers have died, until ctx ends. While it
+// runs, calls on c with Config.Borrowed mark their keys; see [waitkey.MarksPrefix]. It does nothing
+// while c, with ctx, may not read the marks.
+func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
+	s := &sweeper{ctx, users}
 	for {
 		delay := renewInterval
-		if err := sweep(ctx, c); !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrCompacted) {
+		if err := s.sweep(ctx, c); !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrCompacted) {
 			delay = sweepRetry
 		}
 		if !settle.Pause(ctx, delay) {
@@ -45,12 +55,9 @@ func Sweep(ctx context.Context, c *sdk.Client) {
 	}
 }
 
-func sweep(ctx context.Context, c *sdk.Client) error {
-	watching, stop := context.WithCancel(ctx)
-	defer stop()
+func (s *sweeper) sweep(ctx context.Context, c *sdk.Client) error {
 	defer sweepers.Delete(c)
-	s := &sweeper{ctx, stop}
-	for b, err := range c.Watch(watching, marksPrefix, sdk.WithPrefix(), sdk.WithFilterPut(), sdk.WithCreatedNotify()) {
+	for b, err := range c.Watch(ctx, waitkey.MarksPrefix, sdk.WithPrefix(), sdk.WithFilterPut(), sdk.WithCreatedNotify()) {
 		if err != nil {
 			return err
 		}
@@ -59,7 +66,7 @@ func sweep(ctx context.Context, c *sdk.Client) error {
 		for events := range slices.Chunk(b.Events, 64) {
 			var batch sync.WaitGroup
 			for _, e := range events {
-				batch.Go(func() { _, _ = settle.Retry(ctx, func() (bool, error) { return removeUnmarked(ctx, c, e.KV.Key) }) })
+				batch.Go(func() { _, _ = settle.Retry(ctx, func() (bool, error) { return s.removeUnmarked(ctx, c, e.KV.Key) }) })
 			}
 			batch.Wait()
 		}
@@ -68,17 +75,45 @@ func sweep(ctx context.Context, c *sdk.Client) error {
 }
 
 // marks returns the prefix of the key's marks.
-func (p *Place) marks() string { return fmt.Sprintf("%s%d/%s/", marksPrefix, p.Rev, p.Key) }
+func (p *Place) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
+
+// signature returns the end of the name of a user's mark. It includes the history, which nobody
+// knew while earlier releases still let others write such a mark.
+func signature(c *sdk.Client, user string) string {
+	return "." + hex.EncodeToString([]byte(c.History()+" "+user))
+}
+
+// signer returns a context of the user who wrote a mark, or ctx if the mark has no signature.
+func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (context.Context, error) {
+	_, encoded, signed := strings.Cut(m.Name, ".")
+	if !signed || s.users.As == nil {
+		return ctx, nil
+	}
+	if c.History() == "" { // an idle client learns of a new history with its next response
+		if _, err := c.Get(ctx, waitkey.MarksPrefix); err != nil {
+			return nil, err
+		}
+	}
+	text, err := hex.DecodeString(encoded)
+	history, user, _ := strings.Cut(string(text), " ")
+	if err != nil || history == "" || history != c.History() {
+		return nil, fmt.Errorf("the mark of key %q is not from this history", m.Key)
+	}
+	return s.users.As(ctx, user), nil
+}
 
 // removeUnmarked deletes the key that a deleted mark names, unless it has another mark or is first
 // in its line, where it may be held.
-func removeUnmarked(ctx context.Context, c *sdk.Client, mark string) (bool, error) {
-	number, rest, _ := strings.Cut(strings.TrimPrefix(mark, marksPrefix), "/")
-	rev, err := strconv.ParseInt(number, 10, 64)
-	key := rest[:max(strings.LastIndexByte(rest, '/'), 0)]
-	p := &Place{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: rev}
-	if err != nil || p.cfg.Prefix == "" {
+func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, mark string) (bool, error) {
+	m, _ := waitkey.Marked(mark)
+	key := m.Key
+	p := &Place{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
+	if p.cfg.Prefix == "" {
 		return false, fmt.Errorf("key %q is not a mark", mark)
+	}
+	ctx, err := s.signer(ctx, c, m)
+	if err != nil {
+		return false, err
 	}
 	abandoned := sdk.Txn{If: append(p.Guard(), sdk.CmpCreate(p.marks(), "=", 0).WithPrefix())}
 	// Most marks are deleted because the key's turn has come, which a read shows more cheaply.
@@ -109,18 +144,27 @@ func (p *Place) mark(ctx context.Context) (*shortLease, error) {
 		return nil, nil
 	}
 	s := running.(*sweeper)
-	own, cancel := context.WithTimeout(s.ctx, ParkTTL)
+	own, user := s.ctx, ""
+	if s.users.Of != nil {
+		user = s.users.Of(ctx)
+	}
+	if user != "" {
+		if c.History() == "" {
+			return nil, nil // members of earlier releases do not protect marks
+		}
+		own = s.users.As(own, user) //nolint:contextcheck // the mark's lease outlives the call
+	}
+	own, cancel := context.WithTimeout(own, ParkTTL)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	err := p.putMark(own) //nolint:contextcheck // the server's credentials, not the caller's
+	err := p.putMark(own, user) //nolint:contextcheck // see above
 	if isRefusal(err) {
-		s.stop() // authentication has been enabled
-		return nil, nil
+		return nil, nil // the call's own requests show whether it may go on
 	}
 	return m.lease, err
 }
 
-func (p *Place) putMark(ctx context.Context) (err error) {
+func (p *Place) putMark(ctx context.Context, user string) (err error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	if m.lease != nil && m.lease.life.Err() != nil {
 		m.lease.release()
@@ -130,13 +174,16 @@ func (p *Place) putMark(ctx context.Context) (err error) {
 		return nil
 	}
 	if m.lease == nil {
-		if m.lease, err = useShortLease(ctx, c, false); err != nil {
+		if m.lease, err = useShortLease(ctx, leaseUser{c, user}, false); err != nil {
 			return err
 		}
 	}
 	t := sdk.Txn{If: p.Guard()}
 	if m.key == "" {
 		m.key = fmt.Sprintf("%s%016x", p.marks(), rand.Uint64())
+		if user != "" {
+			m.key += signature(c, user)
+		}
 	}
 	if p.found && len(m.leases) == 0 {
 		// The creator of a key without a mark may still be waiting, so the key must not be swept.

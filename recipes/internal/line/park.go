@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
@@ -92,6 +93,11 @@ func (p *Place) showLife(ctx context.Context) (*shortLease, error) {
 	if p.cfg.Shared {
 		return p.mark(ctx)
 	}
+	// A key is parked only if it can move back in a full store. Members that allow that are those
+	// that report a history.
+	if p.cfg.Session.Client().History() == "" || len(p.Key)+len(p.Value) > waitkey.MaxParked {
+		return nil, nil
+	}
 	err := p.park(ctx)
 	return p.parking.lease, err
 }
@@ -111,7 +117,7 @@ func (p *Place) park(ctx context.Context) error {
 		p.unpark()
 	}
 	if k.lease == nil {
-		lease, err := useShortLease(ctx, c, isRemote(ctx))
+		lease, err := useShortLease(ctx, leaseUser{client: c}, isRemote(ctx))
 		if err != nil {
 			return err
 		}
@@ -172,6 +178,9 @@ func (p *Place) claimFront(ctx context.Context) (bool, error) {
 		Then: []sdk.Op{p.moveTo(p.cfg.Session.Lease())},
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
+	if errors.Is(err, sdk.ErrNoSpace) {
+		return false, nil // the key is not as expected; attach finds out why
+	}
 	if err != nil || !r.Succeeded {
 		return false, err
 	}
@@ -190,9 +199,16 @@ func (p *Place) expired(ctx context.Context) bool {
 // nonceKey matches a key that ends in a [Nonce], and captures its lease.
 var nonceKey = regexp.MustCompile(`/([0-9a-f]{1,16})-[0-9a-f]{16}$`)
 
+// sessionKey matches a key that is named after a random lease, and captures that lease.
+var sessionKey = regexp.MustCompile(`/([0-9a-f]{10,16})$`)
+
 // SessionLease returns the lease of the session that owns kv, even while the key is parked.
 func SessionLease(kv sdk.KV) int64 {
-	if m := nonceKey.FindStringSubmatch(kv.Key); m != nil && kv.Lease != 0 {
+	m := nonceKey.FindStringSubmatch(kv.Key)
+	if m == nil && kv.Version > 1 { // parking is a write
+		m = sessionKey.FindStringSubmatch(kv.Key)
+	}
+	if m != nil && kv.Lease != 0 {
 		if lease, err := strconv.ParseInt(m[1], 16, 64); err == nil {
 			return lease
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
@@ -63,7 +64,7 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 		defer cancel()
 		_ = s.Close(ctx) // deletes the key; during an outage it continues in the background
 	}()
-	h, err := t.Acquire(context.WithValue(ctx, ownSessionKey{}, true), s)
+	h, err := t.Acquire(waitkey.WithPrivateSession(ctx), s)
 	if err != nil {
 		return false, nil, err
 	}

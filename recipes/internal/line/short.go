@@ -19,11 +19,11 @@ const (
 // shortLease is a lease that is renewed while it has users. A waiter holds nothing, so unlike a
 // session it needs no local deadline, and it survives an outage of any length.
 type shortLease struct {
-	client *sdk.Client
-	base   context.Context // carries the first user's credentials, and never ends
-	ready  chan struct{}   // closed when id or err is set
-	id     int64
-	err    error
+	leaseUser
+	base  context.Context // carries the first user's credentials, and never ends
+	ready chan struct{}   // closed when id or err is set
+	id    int64
+	err   error
 	// life ends when the lease is no longer renewed. Its users must then move to another.
 	life context.Context
 	end  context.CancelFunc
@@ -31,22 +31,28 @@ type shortLease struct {
 	users int // guarded by shortLeases
 }
 
-// shortLeases holds the lease that the waiters of each client share.
+// leaseUser identifies the waiters that share a short lease.
+type leaseUser struct {
+	client *sdk.Client
+	user   string // for whom a server's client acts
+}
+
+// shortLeases holds the leases that waiters share.
 var shortLeases = struct {
 	sync.Mutex
-	of map[*sdk.Client]*shortLease
-}{of: make(map[*sdk.Client]*shortLease)}
+	of map[leaseUser]*shortLease
+}{of: make(map[leaseUser]*shortLease)}
 
-// useShortLease returns the client's short lease, or a new one if private is set. The caller must
+// useShortLease returns the short lease of u, or a new one if private is set. The caller must
 // release it.
-func useShortLease(ctx context.Context, c *sdk.Client, private bool) (*shortLease, error) {
+func useShortLease(ctx context.Context, u leaseUser, private bool) (*shortLease, error) {
 	shortLeases.Lock()
-	l := shortLeases.of[c]
+	l := shortLeases.of[u]
 	if l == nil || private {
-		l = &shortLease{client: c, base: context.WithoutCancel(ctx), ready: make(chan struct{})}
+		l = &shortLease{leaseUser: u, base: context.WithoutCancel(ctx), ready: make(chan struct{})}
 		l.life, l.end = context.WithCancel(l.base)
 		if !private {
-			shortLeases.of[c] = l
+			shortLeases.of[u] = l
 		}
 		go l.grant()
 	}
@@ -98,8 +104,8 @@ func (l *shortLease) retire() {
 }
 
 func (l *shortLease) retireLocked() {
-	if shortLeases.of[l.client] == l {
-		delete(shortLeases.of, l.client)
+	if shortLeases.of[l.leaseUser] == l {
+		delete(shortLeases.of, l.leaseUser)
 	}
 	l.end()
 }

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,9 +18,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -27,6 +30,8 @@ import (
 // regular expressions over lines such as "Txn del KEY put KEY get KEY", "Range KEY", "Watch KEY" or "LeaseGrant".
 type Wire struct {
 	member *grpc.ClientConn
+	// NoHistory makes the member report no history, as earlier releases do.
+	NoHistory atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -191,7 +196,15 @@ func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 		return fault(func() error { return w.stream(client, method, request) })
 	}
 	answer := new(emptypb.Empty)
-	if err := fault(func() error { return w.member.Invoke(context.WithoutCancel(client.Context()), method, request, answer) }); err != nil {
+	ctx := context.WithoutCancel(client.Context())
+	if asked := metadata.ValueFromIncomingContext(ctx, historyid.Key); len(asked) > 0 && !w.NoHistory.Load() {
+		ctx = metadata.AppendToOutgoingContext(ctx, historyid.Key, asked[0])
+	}
+	var header metadata.MD
+	if err := fault(func() error { return w.member.Invoke(ctx, method, request, answer, grpc.Header(&header)) }); err != nil {
+		return err
+	}
+	if err := client.SetHeader(metadata.MD{historyid.Key: header[historyid.Key]}); err != nil {
 		return err
 	}
 	return client.SendMsg(answer)

@@ -1,0 +1,68 @@
+// Package waitkey defines what members, recipes and commands agree on about the keys of those who
+// wait for a lock.
+//
+// Members apply [Owner], [MaxParked] and [Marked] to the replicated log from feature level 3 on.
+// Changing them changes the result of old log entries, and therefore needs a new feature level.
+package waitkey
+
+import (
+	"context"
+	"strconv"
+	"strings"
+)
+
+// MaxParked is the largest key and value, together, that a full store moves back to its owner.
+const MaxParked = 64 << 10
+
+// Owner returns the lease in the name of a waiter's key, NAME/LEASE or NAME/LEASE-NONCE, or zero.
+// A key that waits on another lease may move to this one even while the store is full.
+func Owner(key string) int64 {
+	slash := strings.LastIndexByte(key, '/')
+	name, _, _ := strings.Cut(key[slash+1:], "-")
+	lease, err := strconv.ParseUint(name, 16, 63)
+	if slash < 0 || err != nil {
+		return 0
+	}
+	return int64(lease)
+}
+
+// MarksPrefix begins the marks, which are named PREFIX/CREATE-REVISION/KEY/NAME. A mark shows that
+// a member waits on KEY for a caller, and its removal lets members delete KEY. Writing a mark
+// therefore takes permission to write KEY, whatever the user may do under the prefix.
+const MarksPrefix = "/muster/waiting/v1/"
+
+// maxMarkName bounds the last part of a mark.
+const maxMarkName = 1024
+
+// Mark is the parsed key of a mark.
+type Mark struct {
+	Key      string
+	Revision int64 // at which Key was created
+	Name     string
+}
+
+// Marked parses the key of a mark.
+func Marked(mark string) (m Mark, ok bool) {
+	rest, ok := strings.CutPrefix(mark, MarksPrefix)
+	if !ok {
+		return Mark{}, false
+	}
+	number, rest, _ := strings.Cut(rest, "/")
+	rev, err := strconv.ParseInt(number, 10, 64)
+	slash := strings.LastIndexByte(rest, '/')
+	if err != nil || slash < 1 || len(rest)-slash > maxMarkName {
+		return Mark{}, false
+	}
+	return Mark{Key: rest[:slash], Revision: rev, Name: rest[slash+1:]}, true
+}
+
+type privateKey struct{}
+
+// WithPrivateSession returns a context for a call whose session has no other use and is closed when
+// the call fails or its key is given up. No other call can then share the key NAME/LEASE.
+func WithPrivateSession(ctx context.Context) context.Context {
+	return context.WithValue(ctx, privateKey{}, true)
+}
+
+// HasPrivateSession reports whether ctx comes from [WithPrivateSession].
+func HasPrivateSession(ctx context.Context) bool { return ctx.Value(privateKey{}) != nil }

@@ -70,7 +70,7 @@ func newShares(maxPending int) *shares {
 // acquire admits a command of size bytes and waits until it may enter the log. It calls isUrgent
 // only if the command would otherwise wait or be refused. The caller must release the turn.
 func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent func() bool) (turn, error) {
-	t := turn{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes}
+	t := turn{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes + workSlots(ctx)}
 	s.mu.Lock()
 	if s.weight.Load() >= s.room || s.wanted+t.slots > openWindow {
 		s.mu.Unlock()
@@ -205,6 +205,25 @@ func (s *shares) waiting() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queued
+}
+
+type workKey struct{}
+
+// slotWork is the work that takes about as long as a small command.
+const slotWork = 32 << 10
+
+// WithWork returns a context whose commands take more of the window, because applying them is as
+// much work as copying so many bytes.
+func WithWork(ctx context.Context, bytes int64) context.Context {
+	if bytes < slotWork {
+		return ctx
+	}
+	return context.WithValue(ctx, workKey{}, int(min(bytes/slotWork, openWindow)))
+}
+
+func workSlots(ctx context.Context) int {
+	slots, _ := ctx.Value(workKey{}).(int)
+	return slots
 }
 
 type addressKey struct{}

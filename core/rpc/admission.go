@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
 // admission limits the work that refused writes cause. The node decides which writes to refuse,
@@ -45,6 +46,10 @@ func newAdmission(room func() (free, of int), methods map[string]*method) *admis
 
 // tap is called for each call as soon as its header is there.
 func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
+	if grpcbudget.Clogged(ctx) {
+		noteRefusal(ctx)
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
+	}
 	m := a.bounded[info.FullMethodName]
 	if m == nil {
 		return ctx, nil

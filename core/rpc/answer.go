@@ -3,10 +3,12 @@ package rpc
 import (
 	"context"
 	"math"
+	"runtime"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
@@ -19,6 +21,8 @@ type answer struct {
 	leave  func()             // nil without a turn
 	sender *grpcbudget.Sender // nil without a reservation
 	second *grpcbudget.Sender // counts a huge copy again; see reserveCopy
+
+	leaveSlow func() // nil unless the call has the turn of slowWrites
 }
 
 // answer returns an empty answer, which the caller must close.
@@ -60,19 +64,29 @@ func (a *answer) reserve(size int) error {
 // prepareTxn takes a turn and reserves room for a txn as needed, and returns the expected size of
 // its reply.
 func (a *answer) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err error) {
+	if size, _, err = a.measureTxn(view, r); err != nil {
+		return 0, err
+	}
+	return size, a.reserveCopy(size)
+}
+
+// measureTxn returns the expected size of the reply to a txn, and its work (see keyWork). It takes a
+// turn as needed.
+func (a *answer) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, work int64, err error) {
 	if view.Auth.Enabled {
 		if p, err := permit(a.ctx, view); err != nil || p.Txn(r) != nil {
-			return 0, nil //nolint:nilerr // executing the txn reports it
+			return 0, 0, nil //nolint:nilerr // executing the txn reports it
 		}
 	}
-	if keys := txnKeysExamined(view.KV, r); keys > fewKeys {
+	keys := txnKeysExamined(view.KV, r)
+	if keys > fewKeys {
 		if err := a.takeTurn(keys); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		view = a.limits.guard.node.View()
 	}
 	size = txnReplySize(view, r)
-	return size, a.reserveCopy(size)
+	return size, int64(size) + keyWork*keys, nil
 }
 
 // reserveCopy is reserve for a reply that copies all its records into one buffer. The budget counts
@@ -89,13 +103,10 @@ func (a *answer) reserveCopy(size int) error {
 	if huge && a.sender != nil {
 		a.second = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
 		a.second.ReserveNow(size)
+		runtime.GC() // lets the buffer take the place of the last one
 	}
 	return err
 }
-
-// slowWrite is the number of examined keys from which a write keeps its turn until it is applied,
-// because all other writes wait behind it.
-const slowWrite = 100_000
 
 // prepareWrite is prepareTxn for a txn that goes through the log. It must come before the proposal:
 // afterwards the reply exists and cannot be refused.
@@ -103,16 +114,27 @@ const slowWrite = 100_000
 // It returns the context for the proposal. An expensive write is executed even if its client
 // leaves, so it keeps its turn and its room until then.
 func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Context, error) {
-	if _, err := a.prepareTxn(view, r); err != nil {
+	size, work, err := a.measureTxn(view, r)
+	if err != nil {
 		return nil, err
 	}
-	if a.leave != nil && txnKeysExamined(a.limits.guard.node.View().KV, r) < slowWrite {
+	begin := func() {}
+	if work >= slowWork && !a.limits.exempt(a.ctx) {
 		a.endTurn()
+		if begin, a.leaveSlow, err = a.limits.slowWrites.enter(a.ctx, a.limits.account(a.ctx)); err != nil {
+			return nil, budgetStatus(err)
+		}
 	}
-	if a.leave == nil && a.sender == nil {
-		return a.ctx, nil
+	if err := a.reserveCopy(size); err != nil {
+		return nil, err
 	}
-	return context.WithoutCancel(a.ctx), a.ctx.Err()
+	a.endTurn()
+	begin()
+	ctx := node.WithWork(a.ctx, work)
+	if a.leaveSlow == nil && a.sender == nil {
+		return ctx, nil
+	}
+	return context.WithoutCancel(ctx), a.ctx.Err()
 }
 
 // finish keeps a reply charged until the transport has written it.
@@ -144,6 +166,9 @@ func (a *answer) close() {
 	}
 	if a.second != nil {
 		a.second.Close()
+	}
+	if a.leaveSlow != nil {
+		a.leaveSlow()
 	}
 	a.endTurn()
 }

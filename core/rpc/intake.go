@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/socket"
+	"github.com/musterhq/muster/internal/budget"
 )
 
 const (
@@ -31,7 +32,7 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 	}
 	if turns := o.intake; turns != nil {
 		if !turns.TryAcquire(1) {
-			if err := await(ctx, turns); err != nil {
+			if err := o.await(ctx); err != nil {
 				return err
 			}
 		}
@@ -40,10 +41,18 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 	return decode(r)
 }
 
-func await(ctx context.Context, turns *semaphore.Weighted) error {
+// await waits for a turn to read a request.
+func (o origin) await(ctx context.Context) error {
+	if o.limits != nil {
+		tab, err := o.limits.openCallTab(ctx, waitingCost)
+		if err != nil {
+			return err
+		}
+		defer tab.Close()
+	}
 	patience, cancel := context.WithTimeout(ctx, intakePatience)
 	defer cancel()
-	switch err := turns.Acquire(patience, 1); {
+	switch err := o.intake.Acquire(patience, 1); {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
@@ -55,9 +64,11 @@ func await(ctx context.Context, turns *semaphore.Weighted) error {
 // origin is the remote address of a client's connection, and leads to what its calls share.
 type origin struct {
 	door.Addr
-	intake   *semaphore.Weighted
-	refusals *refusals
-	text     string // formatted once, since the journal asks at each write
+	intake    *semaphore.Weighted
+	refusals  *refusals
+	limits    *limits // set with allowance, by allowing
+	allowance *budget.Allowance
+	text      string // formatted once, since the journal asks at each write
 }
 
 func (o origin) String() string { return o.text }
@@ -78,7 +89,7 @@ func (l clients) Accept() (net.Conn, error) {
 	if !ok { // a part of this program
 		return c, nil
 	}
-	return client{c, origin{from, semaphore.NewWeighted(l.turns), new(refusals), from.String()}}, nil
+	return client{c, origin{Addr: from, intake: semaphore.NewWeighted(l.turns), refusals: new(refusals), text: from.String()}}, nil
 }
 
 type client struct {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -20,7 +21,11 @@ import (
 type leaseServer struct {
 	pb.UnimplementedLeaseServer
 	*member
+	limits *limits
 	nextID func() int64
+
+	asked  atomic.Int64 // questions to the leader that are under way or wait; see askTurn
+	asking *budget.Turns
 }
 
 func (l *leaseServer) register(s grpc.ServiceRegistrar) {
@@ -66,7 +71,12 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest)
 // The keys come from this member's view, which has to hold what was
 // acknowledged by others first.
 func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	leave, err := l.askTurn(ctx)
+	if err != nil {
+		return nil, toStatus(err)
+	}
 	left, granted, err := l.node.LeaseRemaining(ctx, r.ID)
+	l.endAsk(leave)
 	resp := &pb.LeaseTimeToLiveResponse{ID: r.ID, TTL: left, GrantedTTL: granted}
 	switch {
 	case leaseGone(err):

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
@@ -22,6 +23,7 @@ type limitedStream struct {
 	grpc.ServerStream
 	limits   *limits
 	sender   *grpcbudget.Sender
+	tab      *budget.Tab
 	ctx      context.Context // leads to the stream; see senderOf
 	admitted context.Context // the guard's, which names the caller
 	only     bool            // the client sends a single request
@@ -37,8 +39,23 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	if l.exempt(ctx) {
 		return l.guard.stream(srv, ss, info, handler)
 	}
-	grpcbudget.DisableCompression(ctx)
 	s := &limitedStream{ServerStream: ss, limits: l, only: !info.IsClientStream, observes: info.FullMethod == observeMethod}
+	cost := streamCost
+	if m := l.guard.methods[info.FullMethod]; m != nil && m.Access == door.Mounted {
+		cost = mountedCost
+	}
+	tab, err := l.openTab(ctx, cost, func() string {
+		if s.admitted == nil {
+			return l.bounded(l.accountOfRequest(ctx))
+		}
+		return l.bounded(l.account(s.admitted)) // never blocks, as watch.Room requires
+	})
+	if err != nil {
+		return l.guard.stream(srv, ss, info, func(any, grpc.ServerStream) error { return err }) // counts the refusal
+	}
+	s.tab = tab
+	defer tab.Close()
+	grpcbudget.DisableCompression(ctx)
 	s.ctx = context.WithValue(ctx, limitedKey{}, s)
 	s.sender = grpcbudget.NewSender(ctx, l.budget, func() string { return l.account(s.admitted) })
 	defer s.sender.Close()
@@ -143,7 +160,7 @@ func newWatchPacer(ctx context.Context, st *watch.Stream) watchPacer {
 	p := watchPacer{st, senderOf(ctx)}
 	if p.sender != nil {
 		p.sender.AllowPauses()
-		st.Memory = p
+		st.Memory, st.Room = p, tabOf(ctx)
 	}
 	return p
 }

@@ -32,17 +32,20 @@ const (
 // limits applies the member's budget to calls. The program's own calls are exempt; those that it
 // makes for a client count for that client.
 type limits struct {
-	guard     *guard
-	budget    *budget.Budget
-	scans     *budget.Gate
-	elections *budget.Gate // see electionTurn
-	receiver  grpcbudget.Receiver
-	requests  sync.Pool    // *unaryRequest
-	waiting   atomic.Int64 // bytes of stream messages that exist and wait for room
+	guard      *guard
+	budget     *budget.Budget
+	scans      *budget.Gate
+	elections  *budget.Gate   // see electionTurn
+	ledger     *budget.Ledger // see openTab
+	slowWrites *slowWrites
+	receiver   grpcbudget.Receiver
+	requests   sync.Pool    // *unaryRequest
+	waiting    atomic.Int64 // bytes of stream messages that exist and wait for room
 }
 
 func newLimits(cfg Config, g *guard) *limits {
 	l := &limits{guard: g, budget: cfg.Budget, scans: cfg.Budget.NewGate(), elections: cfg.Budget.NewGate()}
+	l.ledger, l.slowWrites = cfg.Budget.NewLedger(ledgerBytes), newSlowWrites(cfg.Node)
 	l.receiver = grpcbudget.Receiver{
 		Budget: cfg.Budget, Codec: newCodec(), MaxBytes: cfg.MaxMessageBytes,
 		Account: l.accountOfRequest, Exhausted: rpctypes.ErrGRPCRequestTooManyRequests,
@@ -114,6 +117,13 @@ func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHa
 		if l.exempt(ctx) {
 			return serve(srv, ctx, decode, in)
 		}
+		if mounted {
+			tab, err := l.openCallTab(ctx, mountedCost)
+			if err != nil {
+				return nil, err
+			}
+			defer tab.Close()
+		}
 		r, _ := l.requests.Get().(*unaryRequest)
 		if r == nil {
 			r = &unaryRequest{limits: l}
@@ -124,8 +134,20 @@ func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHa
 		r.hold.Close()
 		r.ctx, r.hold = nil, nil
 		l.requests.Put(r)
+		if err == nil && grpcbudget.Sampled() {
+			return countUnread(ctx, reply)
+		}
 		return reply, err
 	}
+}
+
+// countUnread makes a sampled reply count until the transport has written it.
+func countUnread(ctx context.Context, reply any) (any, error) {
+	bufs, err := marshal(reply)
+	if err != nil {
+		return nil, err
+	}
+	return &encoded{bufs: grpcbudget.CountUnread(ctx, bufs)}, nil
 }
 
 // unaryRequest reads the request of one call. It is pooled so that a small call allocates nothing.

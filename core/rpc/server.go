@@ -249,7 +249,7 @@ func (s *Server) register(cfg Config, g *guard) error {
 	if err := (&kvServer{member: who, limits: s.limits, seekers: &s.seekers}).register(g, limited); err != nil {
 		return err
 	}
-	(&leaseServer{member: who, nextID: leaseIDs(cfg.Rand)}).register(into)
+	(&leaseServer{member: who, limits: s.limits, nextID: leaseIDs(cfg.Rand), asking: budget.NewTurns(renewalsOfAccount)}).register(into)
 	pb.RegisterWatchServer(into, cfg.Watch)
 	pb.RegisterClusterServer(into, &clusterServer{member: who})
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{
@@ -288,7 +288,7 @@ func leaseIDs(r io.Reader) func() int64 {
 
 // Serve answers on lis until Stop. It may be called for several listeners.
 func (s *Server) Serve(lis net.Listener) error {
-	if err := s.grpc.Serve(grpcbudget.Listener{Listener: clients{lis, s.intake}}); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+	if err := s.grpc.Serve(grpcbudget.Listener{Listener: allowing{clients{lis, s.intake}, s.limits}}); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return err
 	}
 	return nil

@@ -30,6 +30,18 @@ type Memory interface {
 	Release()
 }
 
+// Room accounts for the memory of a stream's watchers. Its methods are called with locks held, and
+// must not block.
+type Room interface {
+	// Take counts n more bytes and reports true if there is room for them.
+	Take(n int) bool
+	// Release returns n bytes.
+	Release(n int)
+}
+
+// watcherCost returns the memory of a watcher. That of a single key also stores the key as its end.
+func watcherCost(keyBytes int) int { return 512 + 2*keyBytes }
+
 // wantsHistoryLocked reports whether the next batch of history may be read.
 func (s *Stream) wantsHistoryLocked() bool {
 	if s.Memory != nil {

@@ -23,6 +23,8 @@ type Stream struct {
 	// Memory, if not nil, accounts for the history that the stream reads. It is set before the
 	// first Next.
 	Memory Memory
+	// Room, if not nil, accounts for the stream's watchers. It is set before the first Watch.
+	Room Room
 
 	hub  *Hub
 	slot int  // place in Hub.mu.streams, guarded by Hub.mu
@@ -122,7 +124,7 @@ func (s *Stream) Watch(r Request) {
 	case r.ID != 0 && s.takenLocked(r.ID):
 		s.refuseLocked(ErrDuplicateID)
 		return
-	case !h.admitsLocked(r.Owner, len(r.Key)+len(r.End)):
+	case !h.admitsLocked(r.Owner, len(r.Key)+len(r.End)), s.Room != nil && !s.Room.Take(watcherCost(len(r.Key)+len(r.End))):
 		s.refuseLocked(ErrTooManyWatchers)
 		return
 	}
@@ -236,6 +238,9 @@ func (s *Stream) removeLocked(w *watcher) {
 	}
 	h.mu.keyBytes -= w.keyBytes
 	h.removeOwnedLocked(w.owner, w.keyBytes)
+	if s.Room != nil {
+		s.Room.Release(watcherCost(w.keyBytes))
+	}
 	w.gone = true
 	if simbug.On(simbug.AfterCancel) && w.synced {
 		return

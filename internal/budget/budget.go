@@ -36,6 +36,7 @@ type Budget struct {
 	inbound    *Budget
 	converting *Gate        // see Convert
 	serving    atomic.Int64 // requests within Serve
+	crowded    atomic.Bool  // half of the ledger is in use
 
 	mu        sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used      int64
@@ -100,11 +101,11 @@ func (b *Budget) Stats() Stats {
 // charged, take about as much memory as a budget.
 const manyRequests = 500
 
-// Pressed reports whether clients hold much memory: half of b is in use, a caller waits, or many
+// Pressed reports whether clients hold much memory: half of b or its ledger is in use, a caller waits, or many
 // HTTP requests are open.
 func (b *Budget) Pressed() bool {
 	s := b.Stats()
-	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests
+	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests || b.crowded.Load()
 }
 
 func (b *Budget) account(name string) *account {

@@ -57,6 +57,12 @@ func TestALightUserBesideAHeavyOne(t *testing.T) {
 		{name: "searches", clients: 50, members: 1},
 		{name: "forwarded", clients: 30_000, members: 3},
 		{name: "logins", clients: 200, members: 1},
+		{name: "copying-txns", clients: 20, members: 1},
+		{name: "comparing-txns", clients: 20, members: 1},
+		{name: "counting-txns", clients: 200, members: 1},
+		{name: "medium-txns", clients: 500, members: 1},
+		{name: "renewals", clients: 30_000, members: 3},
+		{name: "grants", clients: 30_000, members: 1},
 	} {
 		t.Run(load.name, func(t *testing.T) {
 			t.Run("muster", func(t *testing.T) {
@@ -148,9 +154,9 @@ func prepareUsers(t *testing.T, addr string, load heavyLoad) string {
 	}
 	var keys, size int
 	switch load.name {
-	case "reads":
+	case "reads", "copying-txns", "medium-txns":
 		keys, size = 5000, 1000
-	case "searches":
+	case "searches", "comparing-txns", "counting-txns":
 		keys, size = 200_000, 10
 	}
 	for first := 0; first < keys; first += 125 {
@@ -302,6 +308,12 @@ func (s heavySpec) run() (h2load.Report, error) {
 		method, request = pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte("/heavy/"), RangeEnd: []byte("/heavy0")}
 	case "logins":
 		method, request = pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: "heavy", Password: "heavy"}
+	case "copying-txns", "comparing-txns", "counting-txns", "medium-txns":
+		method, request = pb.KV_Txn_FullMethodName, heavyTxn(s.Load)
+	case "renewals":
+		method, request = pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: 1}
+	case "grants":
+		method, request = pb.Lease_LeaseGrant_FullMethodName, &pb.LeaseGrantRequest{TTL: 2}
 	}
 	message, err := proto.Marshal(request)
 	if err != nil {
@@ -314,6 +326,25 @@ func (s heavySpec) run() (h2load.Report, error) {
 			return func(_ int, dst []byte) []byte { return append(dst, message...) }
 		},
 	})
+}
+
+// heavyTxn returns a write that first reads all of the heavy user's keys several times.
+func heavyTxn(load string) *pb.TxnRequest {
+	key, end := []byte("/heavy/"), []byte("/heavy0")
+	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("/heavy/key")}}}}}
+	read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key, RangeEnd: end, CountOnly: load == "counting-txns"}}}
+	exist := &pb.Compare{Key: key, RangeEnd: end, Target: pb.Compare_VERSION, Result: pb.Compare_GREATER}
+	switch load {
+	case "copying-txns":
+		txn.Success = append(txn.Success, slices.Repeat([]*pb.RequestOp{read}, 12)...)
+	case "counting-txns":
+		txn.Success = append(txn.Success, slices.Repeat([]*pb.RequestOp{read}, 100)...)
+	case "comparing-txns":
+		txn.Compare = slices.Repeat([]*pb.Compare{exist}, 20)
+	case "medium-txns":
+		txn.Compare = slices.Repeat([]*pb.Compare{exist}, 12)
+	}
+	return txn
 }
 
 // search repeats a search that visits every key and finds none.

@@ -126,6 +126,7 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 		add(largeCall{method: method, variant: "generic", request: new(emptypb.Empty)})
 		routes = append(routes, stalledRoute{method + " (upload)", row.Name == "Put", stallUpload(m.Client, method, heavy.token)})
 	}
+	routes = append(routes, heavy.crowds(t, m.Client)...)
 	// It comes last because its history adds to the data.
 	add(largeCall{method: "etcdserverpb.KV/Put", variant: "prev_kv", request: &pb.PutRequest{Key: []byte("/previous"), IgnoreValue: true, PrevKv: true}})
 
@@ -224,6 +225,45 @@ func (u grpcUser) stallStream(call largeCall) func(*testing.T) io.Closer {
 			t.Error(err)
 		}
 		return cancelOnClose(cancel)
+	}
+}
+
+// crowds returns routes on which each client adds many calls or watchers to one connection.
+func (u grpcUser) crowds(t *testing.T, addr string) []stalledRoute {
+	const calls, watchers = 30, 500
+	many := func(stall func(*testing.T) io.Closer) func(*testing.T) io.Closer {
+		return func(t *testing.T) io.Closer {
+			for range calls - 1 {
+				client := stall(t)
+				t.Cleanup(func() { client.Close() })
+			}
+			return stall(t)
+		}
+	}
+	// open ignores errors, because the member refuses most of these calls.
+	open := func(conn *grpc.ClientConn, method string, n int, request func() proto.Message) func(*testing.T) io.Closer {
+		return func(t *testing.T) io.Closer {
+			ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(t.Context(), "token", u.token))
+			s, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: n != 1}, "/"+method)
+			for i := 0; i < n && err == nil; i++ {
+				err = s.SendMsg(request())
+			}
+			return cancelOnClose(cancel)
+		}
+	}
+	keys := 0
+	watch := func() proto.Message {
+		keys++
+		create := &pb.WatchCreateRequest{Key: fmt.Appendf(nil, "/idle/%d/", keys), RangeEnd: fmt.Appendf(nil, "/idle/%d0", keys)}
+		return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+	}
+	conn := loginGRPC(t, addr, "heavy").conn
+	return []stalledRoute{
+		{"many watch streams", false, many(open(conn, "etcdserverpb.Watch/Watch", 1, watch))},
+		{"many watchers", false, open(conn, "etcdserverpb.Watch/Watch", watchers, watch)},
+		{"many idle keep-alive streams", false, many(open(conn, "etcdserverpb.Lease/LeaseKeepAlive", 0, nil))},
+		{"many calls without a request", false, many(open(conn, "etcdserverpb.KV/Range", 0, nil))},
+		{"many lock waiters", false, many(open(conn, "v3lockpb.Lock/Lock", 1, func() proto.Message { return named("/lock", 0, nil) }))},
 	}
 }
 

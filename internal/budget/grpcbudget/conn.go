@@ -40,6 +40,7 @@ type conn struct {
 	writes     atomic.Uint64 // incremented before and after each write, so odd during one
 	reads      atomic.Uint64 // incremented for each frame that the server begins to read
 	unread     atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
+	sampled    atomic.Int64  // estimated memory of calls whose tiny replies are queued; see CountUnread
 	resetting  atomic.Bool   // resets is not empty
 	wasReset   atomic.Bool   // a read may have been interrupted
 	inProgress atomic.Int32  // len(requests)

@@ -3,6 +3,7 @@ package grpcbudget
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -34,6 +35,7 @@ type Sender struct {
 	ctx     context.Context
 	budget  *budget.Budget
 	account func() string
+	full    atomic.Bool // cost has reached queueCost; written under mu
 
 	mu       sync.Mutex   // guards the fields below
 	hold     *budget.Hold // nil until something is charged
@@ -136,15 +138,14 @@ func (s *Sender) Close() {
 }
 
 // Ready reports whether Wait would return at once.
-func (s *Sender) Ready() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.cost < queueCost
-}
+func (s *Sender) Ready() bool { return !s.full.Load() }
 
 // Wait returns once the transport has written all but a few small messages. A stream calls it
 // before each message.
 func (s *Sender) Wait(ctx context.Context) error {
+	if s.Ready() {
+		return nil
+	}
 	s.mu.Lock()
 	for s.cost >= queueCost {
 		if s.written == nil {
@@ -194,6 +195,7 @@ func (s *Sender) track(message mem.BufferSlice, size, shared int, charge bool) m
 		s.hold.Progress()
 	}
 	s.batch, s.cost, s.queued = 0, s.cost+cost, s.queued+bytes
+	s.full.Store(s.cost >= queueCost)
 	s.settle()
 	return append(message, newMarker(func() { s.freed(cost, bytes) }))
 }
@@ -202,6 +204,7 @@ func (s *Sender) freed(cost, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cost, s.queued = s.cost-cost, s.queued-bytes
+	s.full.Store(s.cost >= queueCost)
 	if bytes > 0 {
 		s.shared = 0
 	}

@@ -1,0 +1,87 @@
+package rpc
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+const (
+	// keyWork is the work of examining a key, in bytes copied into a reply.
+	keyWork = 128
+	// slowWork is the work from which a write is slow: 65,536 keys or 8 MiB, some milliseconds.
+	slowWork = 8 << 20
+	// restFactor is the rest after a slow write, as a multiple of its time.
+	restFactor = 3
+	// longestRest leaves the next slow write time to begin before it is refused.
+	longestRest = budget.MaxWait * 3 / 4
+	// companyMemory is how long other writers count as present after their last write.
+	companyMemory = 10 * time.Second
+)
+
+// slowWrites spaces out the writes that read so much that all other writes wait while they are
+// applied. A member has one under way at a time, and accounts take turns. While anything else is
+// written to the cluster, they get a quarter of the time.
+type slowWrites struct {
+	node     Node
+	accounts *budget.Turns
+	running  chan struct{} // holds a token for the write that has the turn, and so guards the rest
+
+	index   uint64    // the applied index when the last one began
+	rested  time.Time // the end of the rest after it
+	ended   time.Time
+	company time.Time // when other writes were last seen
+}
+
+func newSlowWrites(n Node) *slowWrites {
+	return &slowWrites{node: n, accounts: budget.NewTurns(1), running: make(chan struct{}, 1)}
+}
+
+// enter waits for the turn of a slow write. The caller calls begin when it proposes the write, and
+// leave in any case.
+func (s *slowWrites) enter(caller context.Context, account string) (begin, leave func(), err error) {
+	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
+	defer cancel()
+	leaveAccount, err := s.accounts.Enter(ctx, account)
+	if err != nil {
+		return nil, nil, context.Cause(ctx)
+	}
+	select {
+	case s.running <- struct{}{}:
+	case <-ctx.Done():
+		leaveAccount()
+		return nil, nil, context.Cause(ctx)
+	}
+	var began time.Time
+	leave = func() {
+		if !began.IsZero() {
+			s.ended = time.Now()
+			s.rested = s.ended.Add(min(restFactor*s.ended.Sub(began), longestRest))
+		}
+		<-s.running
+		leaveAccount()
+	}
+	if !s.rest(ctx) {
+		leave()
+		return nil, nil, context.Cause(ctx)
+	}
+	return func() { began, s.index = time.Now(), s.node.View().Index }, leave, nil
+}
+
+// rest waits after the last slow write, unless that has been the only writer. The log shows the
+// writers at all members.
+func (s *slowWrites) rest(ctx context.Context) bool {
+	if s.node.View().Index > s.index+1 {
+		s.company = s.ended
+	}
+	if time.Since(s.company) > companyMemory || !time.Now().Before(s.rested) {
+		return true
+	}
+	select {
+	case <-time.After(time.Until(s.rested)):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

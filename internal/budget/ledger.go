@@ -1,0 +1,150 @@
+package budget
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// Ledger bounds memory that clients hold for as long as they like, such as that of open streams.
+// Nothing waits for it and nothing is reclaimed. Once it is full, it admits only accounts below an
+// equal share, by a quarter more.
+type Ledger struct {
+	budget *Budget
+	limit  int64
+
+	mu       sync.Mutex // guards the fields below
+	used     int64
+	accounts map[string]int64
+}
+
+// Unbounded is an account that a Ledger neither limits nor counts.
+const Unbounded = "\x00\x00"
+
+// NewLedger returns a ledger of limit bytes. While half of it is in use, b reports Pressed. A budget
+// has at most one ledger.
+func (b *Budget) NewLedger(limit int64) *Ledger {
+	return &Ledger{budget: b, limit: limit, accounts: map[string]int64{}}
+}
+
+func (l *Ledger) take(account string, n int64) bool {
+	if account == Unbounded {
+		return true
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if after := l.used + n; after > l.limit {
+		held, accounts := l.accounts[account], int64(len(l.accounts))
+		if held == 0 {
+			accounts++
+		}
+		// Taking at most half of what is left keeps some for the next account.
+		if held+n > min(l.limit/accounts, l.limit+l.limit/4-after) {
+			return false
+		}
+	}
+	l.add(account, n)
+	return true
+}
+
+func (l *Ledger) give(account string, n int64) {
+	if account == Unbounded {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.add(account, -n)
+}
+
+func (l *Ledger) add(account string, n int64) {
+	l.used += n
+	if l.accounts[account] += n; l.accounts[account] == 0 {
+		delete(l.accounts, account)
+	}
+	l.budget.crowded.Store(l.used > l.limit/2)
+}
+
+// Allowance is what one connection may hold before it draws on a Ledger. It lets a fleet of clients
+// grow beyond the ledger, and keeps ordinary clients away from its lock.
+type Allowance struct{ left atomic.Int64 }
+
+// NewAllowance returns an allowance of n bytes.
+func NewAllowance(n int64) *Allowance {
+	a := new(Allowance)
+	a.left.Store(n)
+	return a
+}
+
+// Tab counts the bytes of one stream or call. It is safe for concurrent use. A nil Tab imposes no
+// limit.
+type Tab struct {
+	ledger    *Ledger
+	allowance *Allowance
+	account   func() string
+
+	mu             sync.Mutex // guards the fields below
+	name           string     // the result of account, once it was needed
+	allowed, drawn int64      // from the allowance and from the ledger
+	closed         bool
+}
+
+// Open returns an empty tab. It calls account when the allowance first runs out.
+func (l *Ledger) Open(allowance *Allowance, account func() string) *Tab {
+	return &Tab{ledger: l, allowance: allowance, account: account}
+}
+
+// Take counts n more bytes and reports true if there is room for them.
+func (t *Tab) Take(n int) bool {
+	if t == nil {
+		return true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		return false
+	}
+	size := int64(n)
+	if t.allowance.left.Add(-size) >= 0 {
+		t.allowed += size
+		return true
+	}
+	t.allowance.left.Add(size)
+	if t.name == "" {
+		t.name = t.account()
+	}
+	if !t.ledger.take(t.name, size) {
+		return false
+	}
+	t.drawn += size
+	return true
+}
+
+// Release returns n bytes, first to the ledger.
+func (t *Tab) Release(n int) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.release(int64(n))
+}
+
+// Close returns all bytes. Later calls on t count nothing.
+func (t *Tab) Close() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.release(t.allowed + t.drawn)
+	t.closed = true
+}
+
+func (t *Tab) release(n int64) {
+	if drawn := min(n, t.drawn); drawn > 0 {
+		t.ledger.give(t.name, drawn)
+		t.drawn, n = t.drawn-drawn, n-drawn
+	}
+	n = min(n, t.allowed)
+	t.allowed -= n
+	t.allowance.left.Add(n)
+}

@@ -86,7 +86,7 @@ func (a *answer) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, wor
 		view = a.limits.guard.node.View()
 	}
 	size = txnReplySize(view, r)
-	return size, int64(size) + keyWork*keys, nil
+	return size, int64(size) + keyWork*keys + opWork*txnOps(r), nil
 }
 
 // reserveCopy is reserve for a reply that copies all its records into one buffer. The budget counts

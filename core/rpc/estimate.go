@@ -62,6 +62,19 @@ func txnKeysExamined(view *mvcc.View, r *pb.TxnRequest) (most int64) {
 	return most
 }
 
+// txnOps returns the number of operations and comparisons in both branches of a txn.
+func txnOps(r *pb.TxnRequest) int64 {
+	n := int64(len(r.Compare) + len(r.Success) + len(r.Failure))
+	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
+		for _, op := range ops {
+			if nested := op.GetRequestTxn(); nested != nil {
+				n += txnOps(nested)
+			}
+		}
+	}
+	return n
+}
+
 // txnReplySize returns about how large the reply to the larger branch of a txn is.
 func txnReplySize(view *machine.View, r *pb.TxnRequest) int {
 	return txnCost{}.add(view, r).size

@@ -17,14 +17,14 @@ const (
 	// requestAllowance is for each stream that this process opens for a client's request.
 	requestAllowance = 16 << 10
 	// ledgerBytes is shared by all that exceeds these.
-	ledgerBytes = 80 << 20
+	ledgerBytes = 64 << 20
 )
 
 // What they take, in bytes.
 const (
 	streamCost = 20 << 10
 	// mountedCost includes the streams that a lock or an election opens for the call.
-	mountedCost = 72 << 10
+	mountedCost = 64 << 10
 	// waitingCost is that of a call or a renewal that waits in a goroutine of its own.
 	waitingCost = 8 << 10
 )

@@ -10,6 +10,8 @@ import (
 const (
 	// keyWork is the work of examining a key, in bytes copied into a reply.
 	keyWork = 128
+	// opWork is that of an operation or a comparison, whatever its range.
+	opWork = 4 << 10
 	// slowWork is the work from which a write is slow: 65,536 keys or 8 MiB, some milliseconds.
 	slowWork = 8 << 20
 	// restFactor is the rest after a slow write, as a multiple of its time.

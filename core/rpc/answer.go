@@ -155,6 +155,7 @@ func (a *answer) finish(e *encoded) *encoded {
 // finishWrite is finish for the result of member.execute.
 func (a *answer) finishWrite(reply any, err error) (any, error) {
 	if e, ok := reply.(*encoded); ok {
+		grpcbudget.AnnounceReply(a.ctx, e.bufs.Len())
 		a.finish(e)
 	}
 	return reply, err

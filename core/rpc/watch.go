@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/core/wire"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -259,6 +260,9 @@ func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine
 // them: all but the last say that more follows.
 func (s *WatchServer) send(gs pb.Watch_WatchServer, r *watch.Response) error {
 	m := watchReply{id: &s.id, term: s.cfg.Term(), Response: r, events: r.Events}
+	if err := m.announce(gs); err != nil {
+		return err
+	}
 	if !r.Fragment || len(r.Events) < 2 || m.size() < s.cfg.MaxFragmentBytes {
 		return gs.SendMsg(m.encode())
 	}
@@ -287,6 +291,18 @@ type watchReply struct {
 	*watch.Response
 	events []*watch.Encoded // the response's, or a fragment's part of them
 	more   bool
+}
+
+// announce tells a client that has asked for it how large the response will be, with all fragments.
+func (m *watchReply) announce(gs pb.Watch_WatchServer) error {
+	size := m.size()
+	if size <= grpcbudget.AnnounceFrom || len(m.events) == 0 || !grpcbudget.WantsSizes(gs.Context()) {
+		return nil
+	}
+	notice := watchReply{id: m.id, term: m.term, Response: &watch.Response{
+		WatchID: grpcbudget.AnnouncementID, Rev: m.events[0].Rev - 1, CompactRev: int64(size),
+	}}
+	return gs.SendMsg(notice.encode())
 }
 
 // size is the message's size, or a few bytes more.

@@ -35,6 +35,7 @@ type Budget struct {
 	limit      int64
 	inbound    *Budget
 	converting *Gate        // see Convert
+	oversize   *Gate        // nil unless LimitOversize was called
 	serving    atomic.Int64 // requests within Serve
 	crowded    atomic.Bool  // half of the ledger is in use
 

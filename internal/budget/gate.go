@@ -77,14 +77,15 @@ func (b *Budget) admits(q *queue) bool {
 	return g == nil || g.running < g.turns || q.running == 0 && g.running < g.turns+extraTurns
 }
 
-// grant gives q a turn at its gate, or calls take if it has no gate.
+// grant gives q a turn at its gate, if it has one, and calls take.
 func (b *Budget) grant(q *queue, take func()) {
 	b.grants++
 	q.served = b.grants
 	if q.gate != nil {
 		q.gate.running++
 		q.running++
-	} else {
+	}
+	if take != nil {
 		take()
 	}
 	b.tidy(q)
@@ -121,6 +122,7 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 	w := &waiter{since: time.Now(), take: take, granted: make(chan struct{})}
 	place := q.waiters.PushBack(w)
 	b.waiting[q] = struct{}{}
+	b.scheduleSweep()
 
 	b.mu.Unlock()
 	timeout := time.NewTimer(MaxWait)

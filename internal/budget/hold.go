@@ -24,6 +24,7 @@ type Hold struct {
 
 	bytes           int64 // guarded by budget.mu, as are the flags
 	aborted, closed bool
+	turn            *queue // at budget.oversize; guarded by budget.mu
 }
 
 // Open returns an empty hold. It takes no lock.
@@ -43,6 +44,9 @@ func (b *Budget) Open(account string, abort func()) *Hold {
 func (h *Hold) Acquire(ctx context.Context, n int) error {
 	if h == nil {
 		return nil
+	}
+	if h.needsTurn(int64(n)) {
+		return h.acquireInTurn(ctx, int64(n))
 	}
 	_, err := h.budget.wait(ctx, h.name, nil, func() { h.add(int64(n)) })
 	return err
@@ -116,6 +120,9 @@ func (h *Hold) add(n int64) {
 	a.used += h.weight() - before
 	b.excess += max(0, a.used-b.limit)
 	b.used += h.weight() - before
+	if h.turn != nil && h.bytes <= b.limit/2 {
+		h.endTurn()
+	}
 	if h.bytes == 0 {
 		delete(a.holds, h)
 		b.forgetIfIdle(a)
@@ -124,7 +131,7 @@ func (h *Hold) add(n int64) {
 }
 
 func (b *Budget) scheduleSweep() {
-	if b.used >= b.limit && !b.sweeping {
+	if !b.sweeping && (b.used >= b.limit || b.oversizeWaits()) {
 		b.sweeping = true
 		time.AfterFunc(sweepInterval, b.sweep)
 	}
@@ -164,8 +171,8 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		return cmp.Or(cmp.Compare(y.account.used, x.account.used), cmp.Compare(y.idle, x.idle))
 	})
 	for _, c := range candidates {
-		if used < b.limit {
-			break
+		if used < b.limit && !c.hold.delaysOthers() {
+			continue
 		}
 		allowed := grace
 		switch over := c.account.used > b.share(); {

@@ -30,12 +30,12 @@ const (
 
 type limiter struct {
 	budget    *budget.Budget
-	unlimited atomic.Bool  // a read without a limit is in flight
+	unlimited atomic.Bool  // a read without room is in flight
 	watches   atomic.Int32 // open without a limit
 }
 
 // DialOptions returns the options for the connections to members. While b is mostly empty, one read
-// at a time is received without asking for room first.
+// at a time of up to a quarter of b is received without asking for room first.
 func DialOptions(b *budget.Budget) []grpc.DialOption {
 	l := &limiter{budget: b}
 	// gRPC widens a stream's window for a message that is being read, and returns the connection's

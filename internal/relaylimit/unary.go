@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
 // replyCopies counts a reply as received and as decoded.
@@ -65,12 +66,13 @@ func ReadForClient(ctx context.Context, call func(context.Context) error) error 
 
 type write struct {
 	method string
-	await  func()
+	await  func(size int) error
 }
 
 // Write returns a context for a unary call of method that must not be repeated. The call runs await
-// when the member has begun to reply, and receives the reply afterwards.
-func Write(ctx context.Context, method string, await func()) context.Context {
+// when the member has begun to reply, and receives the reply afterwards. The size is 0 unless the
+// member has announced it. If await fails, the call drops the reply and returns that error.
+func Write(ctx context.Context, method string, await func(size int) error) context.Context {
 	return context.WithValue(ctx, callKey{}, write{method, await})
 }
 
@@ -81,6 +83,9 @@ func (l *limiter) interceptCall(ctx context.Context, method string, request, rep
 			return invoke(ctx, method, request, reply, cc, withLimit(opts, call.limit)...)
 		}
 		defer l.unlimited.Store(false)
+		if l.budget != nil {
+			opts = withLimit(opts, max(call.limit, int(l.budget.Stats().Limit/4)))
+		}
 	case write:
 		if call.method == method { // the client may make other calls to prepare its connection
 			return call.invoke(ctx, request, reply, cc, opts)
@@ -109,7 +114,7 @@ func (l *limiter) takeUnlimited() bool {
 }
 
 func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientConn, opts []grpc.CallOption) error {
-	s, err := cc.NewStream(ctx, &grpc.StreamDesc{}, w.method, opts...)
+	s, err := cc.NewStream(grpcbudget.AskForSizes(ctx), &grpc.StreamDesc{}, w.method, opts...)
 	if err != nil {
 		return err
 	}
@@ -117,7 +122,12 @@ func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientCo
 		return err
 	}
 	if header, _ := s.Header(); header != nil { // RecvMsg reports a failure
-		w.await()
+		if err := w.await(grpcbudget.AnnouncedSize(header)); err != nil {
+			// A second request ends the stream before it returns. A cancellation would fill in the
+			// call's options later, and the caller could take the write for unsent.
+			_ = s.SendMsg(request)
+			return err
+		}
 	}
 	return s.RecvMsg(reply)
 }

@@ -3,11 +3,10 @@ package httpapi
 import (
 	"context"
 	"encoding/json"
-	"fmt"
-	"io"
 	"iter"
 	"net/http"
 	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,10 +37,12 @@ func (c *call) event(name, id string, data any) error {
 	if name == "acquired" {
 		defer budget.Yield(c.q.Context()) // a holder may stay for long, and reads nothing more
 	}
-	return c.write(fmt.Sprintf("event: %s\n%sdata: %s\n\n", name, id, encoded))
+	return c.writeBytes(slices.Concat([]byte("event: "+name+"\n"+id+"data: "), encoded, []byte("\n\n")))
 }
 
-func (c *call) write(lines string) error {
+func (c *call) write(lines string) error { return c.writeBytes([]byte(lines)) }
+
+func (c *call) writeBytes(lines []byte) error {
 	if !c.streaming {
 		c.streaming = true
 		c.w.Header().Set("Content-Type", "text/event-stream")
@@ -50,7 +51,7 @@ func (c *call) write(lines string) error {
 	}
 	control := http.NewResponseController(c.w)
 	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every writer has deadlines
-	if _, err := io.WriteString(c.w, lines); err != nil {
+	if _, err := c.w.Write(lines); err != nil {
 		return err
 	}
 	return control.Flush()

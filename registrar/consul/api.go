@@ -234,7 +234,7 @@ func (r *request) body() ([]byte, error) {
 
 func (r *request) encode(v any) ([]byte, error) {
 	if !r.query.Has("pretty") {
-		return json.Marshal(v)
+		return marshal(v)
 	}
 	data, err := json.MarshalIndent(v, "", "    ")
 	return append(data, '\n'), err

@@ -18,6 +18,7 @@ const budgetSize = 24 << 20
 // openBudget returns a context for opening clients whose replies count against the budget.
 func (a *agent) openBudget(ctx context.Context) context.Context {
 	a.budget = budget.New(budgetSize)
+	a.budget.LimitOversize()
 	a.metrics.MustRegister(a.budget)
 	// The meter comes second, so that it charges a reply before its reservation ends.
 	return dialopt.With(ctx, append(relaylimit.DialOptions(a.budget), grpcbudget.ReplyMeter{}.DialOptions()...)...)

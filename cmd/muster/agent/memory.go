@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"slices"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 const (
@@ -14,7 +16,7 @@ const (
 	// maxHeadroom is the most garbage that is allowed beyond that quarter.
 	maxHeadroom = 12 << 20
 	// minMemoryLimit is the size from which the runtime returns free memory at once.
-	minMemoryLimit = 112 << 20
+	minMemoryLimit = 96 << 20
 )
 
 // saveMemory trades processor time for memory, unless GOGC is set. The single-part commands may
@@ -25,9 +27,6 @@ func saveMemory(c *config) {
 		etcd, ok := p.(*etcdPart)
 		return ok && len(etcd.listen) > 0
 	})
-	if os.Getenv("GOGC")+os.Getenv("GOMEMLIMIT") == "" {
-		limitMemory(0)
-	}
 	switch {
 	case os.Getenv("GOGC") != "":
 	case c.dataDir != "" && !proxies:
@@ -40,16 +39,26 @@ func saveMemory(c *config) {
 // limitMemory keeps the runtime's soft limit, which is now limit, a little above the memory in use,
 // and runs again after the next collection. Without a limit, the pages that a burst of large answers
 // has freed stay resident for minutes.
-func limitMemory(limit int64) {
+func limitMemory(b *budget.Budget, limit int64) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
 	metrics.Read(samples)
-	const step, runtimeOwn = 4 << 20, 12 << 20
 	live, fixed := int64(samples[0].Value.Uint64()), int64(samples[1].Value.Uint64()+samples[2].Value.Uint64())
-	if want := max(minMemoryLimit, (live+live/4+fixed+runtimeOwn)/step*step); want != limit {
+	if want := memoryLimit(live, fixed, b.Pressed() || b.Inbound().Pressed()); want != limit {
 		limit = want
 		debug.SetMemoryLimit(limit)
 	}
-	runtime.AddCleanup(new([16]byte), limitMemory, limit)
+	runtime.AddCleanup(new([16]byte), func(limit int64) { limitMemory(b, limit) }, limit)
+}
+
+// memoryLimit returns the soft limit for a live heap and the memory that no collection frees. While
+// clients hold much memory, it allows less garbage.
+func memoryLimit(live, fixed int64, pressed bool) int64 {
+	const step, runtimeOwn = 2 << 20, 12 << 20
+	garbage := live / 4
+	if pressed {
+		garbage = live / 12
+	}
+	return max(minMemoryLimit, (live+garbage+fixed+runtimeOwn)/step*step)
 }
 
 // limitHeadroom adjusts GOGC, which is now percent, and runs again after the next collection.

@@ -38,6 +38,9 @@ func run(cmd *cobra.Command, load func() (*config, error)) error {
 	if err != nil {
 		return err
 	}
+	if os.Getenv("GOGC")+os.Getenv("GOMEMLIMIT") == "" {
+		limitMemory(a.budget, 0)
+	}
 	log.Info("agent is ready")
 	supervisor.Tell(log, supervisor.Ready)
 	settled := time.After(settleTime)

@@ -21,7 +21,23 @@ import (
 	"github.com/musterhq/muster/core/door"
 )
 
-func init() { stalledSuites = append(stalledSuites, stalledSuite{"agent", startStalledAgent}) }
+func init() {
+	stalledSuites = append(stalledSuites, stalledSuite{"agent", func(t *testing.T) stalledTarget {
+		_, target := startStalledAgent(t)
+		return target
+	}})
+	if os.Getenv(stalledClientsEnv) != "" { // it has no quick routes
+		stalledSuites = append(stalledSuites, stalledSuite{"agent-oversize", startOversizeAgent})
+	}
+}
+
+// startOversizeAgent stalls transactions with many large ranges. The agent may exceed its limit by
+// one reply to 12 of them.
+func startOversizeAgent(t *testing.T) stalledTarget {
+	a, target := startStalledAgent(t)
+	target.limit, target.routes = target.limit+12*5_000_000, a.oversize
+	return target
+}
 
 // stalledAgent is an agent with all its listeners, and the users that call it.
 type stalledAgent struct {
@@ -31,9 +47,10 @@ type stalledAgent struct {
 	root                                      httpUser // at the member
 	heavy                                     grpcUser // at the agent
 	routes                                    []stalledRoute
+	oversize                                  []stalledRoute // see startOversizeAgent
 }
 
-func startStalledAgent(t *testing.T) stalledTarget {
+func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
@@ -82,7 +99,7 @@ func startStalledAgent(t *testing.T) stalledTarget {
 	if err := probe(); err != nil {
 		t.Fatal(err)
 	}
-	return stalledTarget{pid: a.Cmd.Process.Pid, limit: limit, routes: a.routes, probe: probe}
+	return a, stalledTarget{pid: a.Cmd.Process.Pid, limit: limit, routes: a.routes, probe: probe}
 }
 
 func (a *stalledAgent) add(name string, quick bool, stall func(*testing.T) io.Closer) {
@@ -216,8 +233,12 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 		return stallGRPC(a.etcd, call.method, a.heavy.token, window, bytes.Repeat(grpcMessage(t, call.request), 1+call.repeat), call.repeat == 0)
 	}
 	fromCopy := &pb.RangeRequest{Key: []byte("/big/"), RangeEnd: []byte("/big0"), Serializable: true}
+	a.add("etcd distinct watches of new events", false, withWrites(a.stallDistinctWatches(), func() {
+		a.root.must(t, "POST /v3/kv/put", `{"key":"L2xpdmUv","value":"`+strings.Repeat("A", 600_000)+`"}`)
+	}))
 	for _, call := range append(largeCalls(), largeCall{method: "etcdserverpb.KV/Range", variant: "copy", request: fromCopy}) {
-		if strings.Contains(call.variant, "ranges") { // one such reply is larger than the limit
+		if strings.Contains(call.variant, "ranges") {
+			a.oversize = append(a.oversize, stalledRoute{name: call.variant, stall: stall(call, 0)})
 			continue
 		}
 		name := "etcd " + strings.TrimSpace(call.method+" "+call.variant)
@@ -229,6 +250,17 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 		method := row.Service + "/" + row.Name
 		a.add("etcd "+method+" (generic)", false, stall(largeCall{method: method, request: new(emptypb.Empty)}, 0))
 		a.add("etcd "+method+" (upload)", false, stallUpload(a.etcd, method, a.heavy.token))
+	}
+}
+
+// stallDistinctWatches returns clients whose watches all cover the key /live/, but cannot be shared.
+func (a *stalledAgent) stallDistinctWatches() func(*testing.T) io.Closer {
+	clients := 0
+	return func(t *testing.T) io.Closer {
+		clients++
+		create := &pb.WatchCreateRequest{Key: []byte("/live/"), RangeEnd: fmt.Append(nil, "/live/", clients)}
+		body := grpcMessage(t, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+		return stallGRPC(a.etcd, "etcdserverpb.Watch/Watch", a.heavy.token, 1<<10, body, false)(t)
 	}
 }
 

@@ -35,6 +35,8 @@ type Receiver struct {
 	Account func(context.Context) string
 	// Exhausted is the status error for a request that finds no room, or stalls in a full budget.
 	Exhausted error
+	// Waitlist, if set, bounds the large requests that wait for room.
+	Waitlist *Waitlist
 }
 
 // copies is how many times a handler is assumed to hold the bytes of a request.
@@ -71,8 +73,9 @@ func (r *Receiver) Receive(ctx context.Context, m any, only bool) (*budget.Hold,
 	if size <= budget.Small {
 		return nil, r.read(stream, header, m, only)
 	}
-	hold := r.Budget.Inbound().Open(r.Account(ctx), func() { _ = stream.WriteStatus(status.Convert(r.Exhausted)) })
-	if err := hold.Acquire(ctx, copies*int(size)); err != nil {
+	account := r.Account(ctx)
+	hold := r.Budget.Inbound().Open(account, func() { _ = stream.WriteStatus(status.Convert(r.Exhausted)) })
+	if err := r.Waitlist.Acquire(ctx, account, hold, copies*int(size)); err != nil {
 		if errors.Is(err, budget.ErrExhausted) {
 			return nil, r.Exhausted
 		}

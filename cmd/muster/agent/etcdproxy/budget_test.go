@@ -149,3 +149,44 @@ func TestWatchesMissNothingWhenTheirFeedsLackRoom(t *testing.T) {
 	r.proxy.watches.budget = budget.New(2 * testBudget) // the streams have room, so none is reset
 	r.compare(r.play(rand.New(rand.NewPCG(0, 1))))
 }
+
+func TestALargeEventWaitsForRoomAndReachesAllDistinctWatches(t *testing.T) {
+	r := newTightRig(t)
+	var watches []pb.Watch_WatchClient
+	for i := range 20 {
+		w := must(r.through.Watch(r.ctx))
+		r.wantError("sending", w.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: fmt.Append(nil, "k", i)})), nil)
+		must(w.Recv())
+		watches = append(watches, w)
+	}
+	r.put("other", "")
+	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("other", "")})) // must not cancel the idle watches
+	var full []*budget.Hold
+	for range 2 {
+		full = append(full, r.cfg.Budget.Open(budget.Account("", r.addr), nil))
+		full[len(full)-1].Charge(testBudget)
+	}
+	value := strings.Repeat("v", 300<<10)
+	revisions := []int64{r.put("k", value), r.put("k", value)}
+	r.await("the feeds give up", func() bool { return r.proxy.Status().ClusterWatches == 0 })
+	if s := r.cfg.Budget.Stats(); s.Used > s.Limit {
+		t.Errorf("events were received without room: %+v", s)
+	}
+	for _, h := range full {
+		h.Close()
+	}
+	var wg sync.WaitGroup
+	for _, w := range watches {
+		wg.Go(func() {
+			for missing := revisions; len(missing) > 0; {
+				got, err := w.Recv()
+				if err != nil || len(got.Events) == 0 || got.Events[0].Kv.ModRevision != missing[0] {
+					t.Errorf("waiting for revision %d: %v, %q", missing[0], err, got.GetCancelReason())
+					return
+				}
+				missing = missing[len(got.Events):]
+			}
+		})
+	}
+	wg.Wait()
+}

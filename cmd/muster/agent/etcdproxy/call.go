@@ -18,6 +18,9 @@ import (
 // jsonCopies is how many times the JSON gateway holds a reply while it converts it.
 const jsonCopies = 4
 
+// How many large requests, and how many feeds, may wait for room. A feed can simply start again.
+const waitingRequests, waitingFeeds = 256, 32
+
 var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
 
 // call is a client's stream whose messages count against the budget.

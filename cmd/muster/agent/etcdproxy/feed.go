@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/relaylimit"
 )
 
@@ -26,6 +27,9 @@ const (
 	maxWatchers = 1 << 18
 	// createTimeout is how long a member may take to answer a new watch.
 	createTimeout = 10 * time.Second
+	// createsAtOnce bounds the new watches that members have not answered yet. They would delay all
+	// other calls on the connection.
+	createsAtOnce = 32
 	// askAgain is the pause before a member that was still catching up is asked for progress again.
 	askAgain = 50 * time.Millisecond
 	// noWatch is the id of responses that are about no single watch.
@@ -36,6 +40,7 @@ const (
 type watchHub struct {
 	open, watchers atomic.Int64
 	budget         *budget.Budget
+	waitlist       *grpcbudget.Waitlist
 
 	mu    sync.Mutex        // guards feeds, and the marked fields of every feed, watcher and watchStream
 	feeds map[topic][]*feed // oldest first; watchers only move to older feeds
@@ -70,7 +75,7 @@ type feed struct {
 	stop    context.CancelCauseFunc
 	room    chan struct{} // wakes a paused reader
 	account string
-	// reserved is the room for the first events, if the feed starts in the past.
+	// reserved is the room for the first events, if the feed starts in the past, or for announced ones.
 	reserved *budget.Hold
 
 	// Guarded by hub.mu.
@@ -101,7 +106,12 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	if t.noDelete {
 		create.Filters = append(create.Filters, pb.WatchCreateRequest_NODELETE)
 	}
-	life, stop := context.WithCancelCause(c.shared(parent))
+	account := c.call.account()
+	if err := p.creating.Enter(ctx, account); err != nil {
+		return nil, new(pb.WatchResponse), errSilent // as if ctx had ended during the call
+	}
+	defer p.creating.Leave(account)
+	life, stop := context.WithCancelCause(grpcbudget.AskForSizes(c.shared(parent)))
 	defer context.AfterFunc(ctx, func() { stop(nil) })()
 	defer time.AfterFunc(createTimeout, func() { stop(context.DeadlineExceeded) }).Stop()
 	first := new(pb.WatchResponse)
@@ -116,7 +126,7 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	}
 	f := &feed{
 		hub: &p.watches, topic: t, start: start, stream: stream, stop: stop, room: make(chan struct{}, 1), base: start, header: first.Header,
-		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{}, account: c.call.account(),
+		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{}, account: account,
 	}
 	if start == 0 {
 		f.base = f.now() + 1
@@ -167,6 +177,12 @@ func (f *feed) read(copies *local) error {
 		r := new(pb.WatchResponse)
 		if err := proto.Unmarshal(m, r); err != nil {
 			return err
+		}
+		if r.WatchId == grpcbudget.AnnouncementID {
+			if err := f.reserveAnnounced(r); err != nil {
+				return err
+			}
+			continue
 		}
 		if len(r.Events) == 0 {
 			f.control(r)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/relaylimit"
 )
 
@@ -103,6 +104,25 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 	}
 }
 
+// reserveAnnounced waits briefly for room for the events that a member has announced. If it fails,
+// the feed must end; its watchers then catch up on new feeds.
+func (f *feed) reserveAnnounced(notice *pb.WatchResponse) error {
+	if f.reserved != nil {
+		return nil
+	}
+	const copies = 2 // as received and as decoded
+	ctx, cancel := context.WithTimeout(f.stream.Context(), maxPause)
+	defer cancel()
+	f.reserved = f.hub.budget.Open(f.account, nil)
+	if f.hub.waitlist.Acquire(ctx, f.account, f.reserved, copies*int(notice.CompactRevision)) == nil {
+		return nil
+	}
+	f.hub.mu.Lock()
+	defer f.hub.mu.Unlock()
+	f.upto = max(f.upto, notice.Header.GetRevision()) // earlier revisions may be compacted
+	return context.Canceled
+}
+
 func (f *feed) endReservation() {
 	f.reserved.Close()
 	f.reserved = nil
@@ -127,7 +147,7 @@ func (s *watchStream) missedMuch(ctx context.Context, t topic, start int64) bool
 		var m raw
 		r := new(pb.WatchResponse)
 		if err := f.stream.RecvMsg(&m); err != nil || proto.Unmarshal(m, r) != nil || !r.Created {
-			return relaylimit.Rejected(err)
+			return relaylimit.Rejected(err) || r.WatchId == grpcbudget.AnnouncementID
 		}
 	}
 	return false

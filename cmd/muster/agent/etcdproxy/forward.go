@@ -96,11 +96,11 @@ func unary[Request any](s grpc.ServerStream, serve func(*Request) (any, error)) 
 }
 
 // forward makes a unary call and leaves the reply encoded.
-func (p *Proxy) forward(ctx context.Context, c caller, method string, request any) (*raw, error) {
-	reply := new(raw)
+func (p *Proxy) forward(ctx context.Context, c caller, method string, request any) (*relayed, error) {
+	reply := new(relayed)
 	err := p.invokeWithRoom(ctx, c, method, request, reply)
 	if p.local != nil {
-		p.local.observe(c, method, *reply, err)
+		p.local.observe(c, method, reply.head(), err)
 	}
 	return reply, err
 }

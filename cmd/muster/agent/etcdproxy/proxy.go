@@ -61,6 +61,7 @@ type Proxy struct {
 
 	writing, receiving *share.Gate // see writeWithRoom
 	probing            *share.Gate // see missedMuch
+	creating           *share.Gate // see openFeed
 
 	forwarded, answered prometheus.Counter
 
@@ -80,7 +81,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]door.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, share.NewGate(writesAtOnce), share.NewGate(receivesAtOnce)
-	p.probing = share.NewGate(probesAtOnce)
+	p.probing, p.creating = share.NewGate(probesAtOnce), share.NewGate(createsAtOnce)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range door.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape
@@ -95,6 +96,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	)
 	p.health = health.NewServer()
 	p.receiver = grpcbudget.Receiver{Budget: cfg.Budget, Codec: codec{}, MaxBytes: cfg.MaxRequestBytes, Account: p.account, Exhausted: errExhausted}
+	p.receiver.Waitlist, p.watches.waitlist = grpcbudget.NewWaitlist(waitingRequests), grpcbudget.NewWaitlist(waitingFeeds)
 	if len(cfg.Prefixes) > 0 {
 		p.local, err = openLocal(ctx, p)
 	}

@@ -93,7 +93,7 @@ func eachField(m []byte, visit func(wire.Field)) {
 }
 
 // invokeWithRoom makes a unary call, and reserves room for a large reply.
-func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, request any, reply *raw) error {
+func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	e := effectsOf(method, request)
 	switch {
 	case !e.returnsValues:
@@ -107,8 +107,9 @@ func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, req
 	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error { return p.invoke(ctx, c, method, request, reply) })
 }
 
-// writeWithRoom receives a reply in the caller's turn. The turn lasts until a large reply has room.
-func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, request any, reply *raw) error {
+// writeWithRoom receives a reply of announced size once it has room. It receives any other reply in
+// the caller's turn, which lasts until a large one has room.
+func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account()
 	if err := p.writing.Enter(ctx, account); err != nil {
 		return budgetStatus(ctx, err)
@@ -116,23 +117,32 @@ func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, requ
 	defer p.writing.Leave(account)
 	var began time.Time
 	inTurn := false
-	await := func() {
-		if !inTurn {
-			began = time.Now()
-			inTurn = p.receiving.Enter(ctx, account) == nil // otherwise the call fails too
+	await := func(size int) error {
+		if inTurn {
+			return nil
 		}
+		if began = time.Now(); size > 0 {
+			return c.call.reserveForWrite(ctx, size, began)
+		}
+		inTurn = p.receiving.Enter(ctx, account) == nil // otherwise the call fails too
+		return nil
 	}
 	err := p.invoke(relaylimit.Write(ctx, method, await), c, method, request, reply)
 	if inTurn {
 		defer p.receiving.Leave(account)
 	}
-	if err != nil || !inTurn || len(*reply) <= budget.Small {
+	if err != nil || !inTurn || reply.data.Len() <= budget.Small {
 		return err
 	}
+	return c.call.reserveForWrite(ctx, reply.data.Len(), began)
+}
+
+// reserveForWrite waits for room for the reply to an executed write, which began to arrive at began.
+func (c *call) reserveForWrite(ctx context.Context, size int, began time.Time) error {
 	const atLeast = 50 * time.Millisecond
 	waiting, cancel := context.WithTimeout(ctx, max(atLeast, replyPatience-time.Since(began)))
 	defer cancel()
-	if c.call.reserve(waiting, len(*reply)) != nil {
+	if c.reserve(waiting, size) != nil {
 		return errReplyDropped
 	}
 	return nil

@@ -1,0 +1,61 @@
+package grpcbudget
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// Waitlist bounds the streams that wait for room. Each holds a flow-control window of its message,
+// which is not charged. It is safe for concurrent use. A nil Waitlist imposes no bound.
+type Waitlist struct {
+	places int
+
+	mu       sync.Mutex
+	total    int
+	accounts map[string]int
+}
+
+// NewWaitlist returns a list with the given number of places. When all are taken, each account
+// still gets a few.
+func NewWaitlist(places int) *Waitlist { return &Waitlist{places: places, accounts: map[string]int{}} }
+
+// Acquire is hold.Acquire. Without a place it returns budget.ErrExhausted unless there is room at once.
+func (w *Waitlist) Acquire(ctx context.Context, account string, hold *budget.Hold, n int) error {
+	if w == nil {
+		return hold.Acquire(ctx, n)
+	}
+	if w.enter(account) {
+		defer w.leave(account)
+		return hold.Acquire(ctx, n)
+	}
+	brief, cancel := context.WithTimeout(ctx, 5*time.Millisecond)
+	defer cancel()
+	if hold.Acquire(brief, n) != nil {
+		return budget.ErrExhausted
+	}
+	return nil
+}
+
+func (w *Waitlist) enter(account string) bool {
+	const few = 8
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.total >= w.places && w.accounts[account] >= few {
+		return false
+	}
+	w.total++
+	w.accounts[account]++
+	return true
+}
+
+func (w *Waitlist) leave(account string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.total--
+	if w.accounts[account]--; w.accounts[account] == 0 {
+		delete(w.accounts, account)
+	}
+}

@@ -64,7 +64,7 @@ func (p *Place) Block(ctx context.Context, watch func(context.Context) error) er
 	switch short, err := p.showLife(ctx); {
 	case errors.Is(err, ErrGone), isRefusal(err):
 		stop()
-		<-done
+		<-done //nolint:errcheck // the watch was cancelled
 		return err
 	case errors.Is(err, sdk.ErrNoSpace):
 		retry = time.After(ParkTTL)
@@ -83,7 +83,7 @@ func (p *Place) Block(ctx context.Context, watch func(context.Context) error) er
 	case <-retry:
 	}
 	stop()
-	<-done
+	<-done //nolint:errcheck // the watch was cancelled
 	return nil
 }
 

@@ -84,7 +84,7 @@ func (k *kvServer) put(ctx context.Context, r *putRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.finishWrite(k.execute(ctx, machine.Put, r.body))
+	return a.finishWrite(k.execute(ctx, machine.Put, r.body)) //nolint:contextcheck // prepareWrite derives it from ctx
 }
 
 func (r *putRequest) check() error {
@@ -170,10 +170,10 @@ func (k *kvServer) rangeNow(ctx context.Context, r *rangeRequest) (*encoded, err
 	defer a.close()
 	if r.simple() {
 		if rec, ok := state.KV.Get(r.key); ok {
-			return k.recordsReply(&a, state.KV, []mvcc.Record{rec}, false, 1, r.keysOnly)
+			return k.recordsReply(&a, state.KV, []mvcc.Record{rec}, false, 1, r.keysOnly) //nolint:contextcheck // the answer holds ctx
 		}
 		k.seekers.note(ctx, r.key)
-		return k.recordsReply(&a, state.KV, nil, false, 0, false)
+		return k.recordsReply(&a, state.KV, nil, false, 0, false) //nolint:contextcheck // the answer holds ctx
 	}
 	if keys := keysExamined(state.KV, r.options()); keys > fewKeys {
 		// The view is taken anew so that waiting calls do not keep old ones in memory.
@@ -188,7 +188,7 @@ func (k *kvServer) rangeNow(ctx context.Context, r *rangeRequest) (*encoded, err
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return k.recordsReply(&a, state.KV, res.KVs, res.More, res.Count, r.keysOnly)
+	return k.recordsReply(&a, state.KV, res.KVs, res.More, res.Count, r.keysOnly) //nolint:contextcheck // the answer holds ctx
 }
 
 // recordsReply encodes a RangeResponse once there is room for it.
@@ -200,7 +200,7 @@ func (k *kvServer) recordsReply(a *answer, view *mvcc.View, kvs []mvcc.Record, m
 	return a.finish(k.id.rangeReply(rev, k.node.Term(), kvs, more, count, keysOnly)), nil
 }
 
-func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error) (any, error) {
+func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error) (any, error) { //nolint:contextcheck // prepareWrite derives it from ctx
 	r := new(pb.DeleteRangeRequest)
 	if err := receive(ctx, decode, r); err != nil {
 		return nil, err
@@ -238,14 +238,14 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 		if err != nil {
 			return nil, err
 		}
-		return a.finishWrite(k.executeMessage(ctx, machine.Txn, r))
+		return a.finishWrite(k.executeMessage(ctx, machine.Txn, r)) //nolint:contextcheck // prepareWrite derives it from ctx
 	}
 	if ranges, serializable := readsOf(r); ranges == 0 || !serializable {
 		if err := k.node.ReadBarrier(ctx); err != nil {
 			return nil, toStatus(err)
 		}
 	}
-	size, err := a.prepareTxn(k.node.View(), r)
+	size, err := a.prepareTxn(k.node.View(), r) //nolint:contextcheck // the answer holds ctx
 	if err != nil {
 		return nil, err
 	}
@@ -266,7 +266,7 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil
+	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil //nolint:contextcheck // the answer holds ctx
 }
 
 // readsOf counts the ranges of a txn that only reads, and tells whether all of

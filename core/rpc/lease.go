@@ -24,8 +24,9 @@ type leaseServer struct {
 	limits *limits
 	nextID func() int64
 
-	asked  atomic.Int64 // questions to the leader that are under way or wait; see askTurn
-	asking *budget.Turns
+	asked    atomic.Int64 // questions to the leader that are under way or wait; see askTurn
+	asking   *budget.Turns
+	checking *budget.Turns // see mayRenew
 }
 
 func (l *leaseServer) register(s grpc.ServiceRegistrar) {
@@ -109,7 +110,11 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 // LeaseLeases lists what this member has applied, by expiry, as etcd, for who may read
 // the keys of all leases.
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	if err := takeListTurn(ctx, int64(l.node.View().Leases.Len())); err != nil {
+	items := int64(l.node.View().Leases.Len())
+	if l.node.View().Auth.Enabled {
+		items = math.MaxInt64 // the permission to each key of each lease is checked
+	}
+	if err := takeListTurn(ctx, items); err != nil {
 		return nil, err
 	}
 	header := l.header() // the list may be newer, never older

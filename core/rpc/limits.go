@@ -199,7 +199,7 @@ func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if err != nil {
 		return nil, err
 	}
-	return a.finish(&encoded{bufs: bufs}), nil
+	return a.finish(&encoded{bufs: bufs}), nil //nolint:contextcheck // the answer holds ctx
 }
 
 // isList reports whether a method changes nothing and may have a large reply.

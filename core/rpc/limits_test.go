@@ -48,7 +48,7 @@ func newCrowded(t *testing.T) crowded {
 		c.put(fmt.Sprint("a/", i), testData/4)
 		must(t, c.kv.Put, t.Context(), &pb.PutRequest{Key: bytes.Repeat([]byte{'l' + byte(i)}, 100<<10), Lease: 1})
 	}
-	t.Cleanup(func() { time.Sleep(time.Minute) }) // the timers of resets
+	t.Cleanup(func() { <-time.After(time.Minute) }) // the timers of resets
 	return c
 }
 
@@ -125,7 +125,7 @@ func TestStalledStreamsStayWithinTheBudgetAndSpareTheirConnection(t *testing.T) 
 				if waited := time.Since(began); waited > 0 {
 					t.Errorf("small calls waited for %v", waited)
 				}
-				time.Sleep(budget.MaxWait)
+				<-time.After(budget.MaxWait)
 				if s := c.budget.Stats(); s.Reclaimed == 0 {
 					t.Errorf("no stream was ended: %+v", s)
 				}
@@ -149,11 +149,11 @@ func TestAnUnreadReplyHasADeadline(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCrowded(t)
 				s := c.stall(t.Context(), "KV/DeleteRange", &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0"), PrevKv: true}, opts...)
-				time.Sleep(budget.StallTime - time.Second)
+				<-time.After(budget.StallTime - time.Second)
 				if s := c.budget.Stats(); s.Used < testData {
 					t.Errorf("the reply is not charged: %+v", s)
 				}
-				time.Sleep(time.Second + checkInterval)
+				<-time.After(time.Second + checkInterval)
 				c.expectEmpty()
 				if err := s.RecvMsg(new(pb.DeleteRangeResponse)); err == nil || errors.Is(err, io.EOF) {
 					t.Errorf("the client is told %v", err)
@@ -258,7 +258,7 @@ func TestAPausedWatcherLosesNothingInAFullBudget(t *testing.T) {
 		for range 20 {
 			c.stall(t.Context(), "KV/Range", allData())
 		}
-		time.Sleep(10 * time.Minute)
+		<-time.After(10 * time.Minute)
 		for got := 0; got < events; {
 			r := new(pb.WatchResponse)
 			if err := paused.RecvMsg(r); err != nil {
@@ -280,7 +280,7 @@ func TestAStreamedRangeEndsSomeTimeAfterItsRevisionIsCompacted(t *testing.T) {
 		r := must(t, c.kv.DeleteRange, t.Context(), &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
 		must(t, c.kv.Compact, t.Context(), &pb.CompactionRequest{Revision: r.Header.Revision})
 		var err error
-		for ; err == nil; time.Sleep(budget.StallTime / 2) {
+		for ; err == nil; <-time.After(budget.StallTime / 2) {
 			err = s.RecvMsg(new(pb.RangeStreamResponse))
 		}
 		if !errors.Is(err, rpctypes.ErrGRPCCompacted) {
@@ -327,7 +327,7 @@ func TestAConnectionThatIsNotReadIsClosed(t *testing.T) {
 		c := newCrowded(t)
 		request := mustMarshal(t, allData())
 		conn, _ := c.rawCalls(10, "KV/Range", append(announce(len(request)), request...), true)
-		time.Sleep(budget.MaxWait)
+		<-time.After(budget.MaxWait)
 		c.expectEmpty()
 		if n, _ := io.Copy(io.Discard, conn); n >= testData {
 			t.Errorf("the connection has delivered %d bytes", n)
@@ -375,7 +375,7 @@ func TestAKeepAliveStreamThatIsNotReadQueuesFewReplies(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(time.Hour)
+		<-time.After(time.Hour)
 		synctest.Wait()
 		for i := range requests {
 			before := 0

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -147,6 +148,30 @@ func TestARenewalOvertakesAnotherUsersFlood(t *testing.T) {
 	})
 }
 
+func TestListingLeasesForAUserTakesATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNode(t, machine.Config{})
+		a := serveUsers(t, n, n)
+		heavy, leases := a.as("heavy"), pb.NewLeaseClient(a.conn)
+		must(t, leases.LeaseGrant, heavy, &pb.LeaseGrantRequest{ID: 1, TTL: 5})
+		leave, err := a.server.limits.scans.Enter(t.Context(), "heavy")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer leave()
+		for range runtime.GOMAXPROCS(0) - 2 {
+			leave, err := a.server.limits.scans.Enter(t.Context(), "heavy")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer leave()
+		}
+		if _, err := leases.LeaseLeases(heavy, &pb.LeaseLeasesRequest{}); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
+			t.Errorf("listing one lease without a turn: %v", err)
+		}
+	})
+}
+
 // busyNode takes applyTime for a txn, and counts them.
 type busyNode struct {
 	*fakeNode
@@ -158,7 +183,7 @@ const applyTime = 100 * time.Millisecond
 func (n *busyNode) Propose(ctx context.Context, kind machine.Kind, body []byte, user string, authRevision uint64) (machine.Result, error) {
 	if kind == machine.Txn {
 		n.txns.Add(1)
-		time.Sleep(applyTime)
+		<-time.After(applyTime)
 	}
 	return n.fakeNode.Propose(ctx, kind, body, user, authRevision)
 }
@@ -177,7 +202,7 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 			slow.Compare = append(slow.Compare, &pb.Compare{Key: []byte("a/"), RangeEnd: []byte("a0")})
 		}
 		heavy, stop := context.WithCancel(heavy)
-		defer time.Sleep(applyTime)
+		defer func() { <-time.After(applyTime) }()
 		defer stop()
 		for range 3 {
 			go func() {
@@ -191,14 +216,14 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 			before := n.txns.Load()
 			for range 80 {
 				beside()
-				time.Sleep(applyTime / 2)
+				<-time.After(applyTime / 2)
 			}
 			return n.txns.Load() - before
 		}
 		if got := count(func() { must(t, a.kv.Put, light, &pb.PutRequest{Key: []byte("c")}) }); got < 9 || got > 11 {
 			t.Errorf("%d slow writes beside another writer, want about 10", got)
 		}
-		time.Sleep(2 * companyMemory)
+		<-time.After(2 * companyMemory)
 		if got := count(func() {}); got < 39 || got > 41 {
 			t.Errorf("%d slow writes alone, want about 40", got)
 		}

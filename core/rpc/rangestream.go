@@ -70,7 +70,7 @@ func (k *kvServer) streamRecords(ctx context.Context, view *mvcc.View, r *rangeR
 		}
 	}
 	var broken error
-	err = view.RangeEach(o, func(rec mvcc.Record) bool {
+	err = view.RangeEach(o, func(rec mvcc.Record) bool { //nolint:contextcheck // it uses the stream's context
 		broken = out.add(rec)
 		return broken == nil
 	})

@@ -249,7 +249,10 @@ func (s *Server) register(cfg Config, g *guard) error {
 	if err := (&kvServer{member: who, limits: s.limits, seekers: &s.seekers}).register(g, limited); err != nil {
 		return err
 	}
-	(&leaseServer{member: who, limits: s.limits, nextID: leaseIDs(cfg.Rand), asking: budget.NewTurns(renewalsOfAccount)}).register(into)
+	(&leaseServer{
+		member: who, limits: s.limits, nextID: leaseIDs(cfg.Rand),
+		asking: budget.NewTurns(renewalsOfAccount), checking: budget.NewTurns(1),
+	}).register(into)
 	pb.RegisterWatchServer(into, cfg.Watch)
 	pb.RegisterClusterServer(into, &clusterServer{member: who})
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{

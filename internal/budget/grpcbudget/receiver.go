@@ -131,7 +131,7 @@ func (r *Receiver) decompress(format byte, name string, data mem.BufferSlice) (m
 		return nil, status.Errorf(codes.Internal, "grpc: unexpected payload format %d with encoding %q", format, name)
 	}
 	packed := data.Reader()
-	defer packed.Close()
+	defer func() { _ = packed.Close() }() // it only frees buffers
 	var plain mem.BufferSlice
 	unpacked, err := compressor.Decompress(packed)
 	if err == nil {

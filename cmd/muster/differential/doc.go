@@ -50,7 +50,8 @@
 //	sorted before it is cut                  with a sort target but no order etcd takes the first keys up to the limit
 //	                                         (and one more), sorts those and drops one: neither a page nor the smallest
 //	a stream is never sorted                 RangeStream with a sort target but no order is refused, and clients fall back to Range: etcd
-//	                                         sorts each part by itself, goes on after its last key and so leaves some out
+//	                                         sorts each part by itself, goes on after its last key and so leaves some out. A stream goes on for
+//	                                         a minute after its revision is compacted, and then fails with the compaction error
 //	the size limit is the request's own      etcd adds what it wraps the request in, some 20 bytes
 //	hash of a negative revision              HashKV means now by it, as Range does; etcd hashes nothing
 //	hashes from before a compaction          etcd keeps the last ten and gives those for revisions that are compacted, with

@@ -11,8 +11,12 @@ import (
 const (
 	// Small is the size up to which a message need not be counted.
 	Small = 32 << 10
-	// MaxWait is how long a caller waits for room or for a turn.
+	// MaxWait is how long a caller waits for room or for a turn, unless its queue is short and
+	// advancing.
 	MaxWait = 10 * time.Second
+	// fewClients is the number of large requests that count as ordinary load. They wait for slow
+	// clients for as long as these make progress.
+	fewClients = 32
 )
 
 // ErrExhausted means that the caller's share stayed in use for MaxWait. Report it as 429 or
@@ -45,7 +49,8 @@ type Budget struct {
 	accounts  map[string]*account // those that hold bytes, have a turn or wait
 	waiting   map[*queue]struct{} // the queues that are not empty
 	grants    uint64
-	sweeping  bool // a sweep is scheduled
+	admitted  time.Time // when a waiter was last admitted
+	sweeping  bool      // a sweep is scheduled
 	refused   uint64
 	reclaimed uint64
 }

@@ -124,20 +124,20 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 	b.waiting[q] = struct{}{}
 	b.scheduleSweep()
 
-	b.mu.Unlock()
-	timeout := time.NewTimer(MaxWait)
-	select {
-	case <-w.granted:
-	case <-timeout.C:
-	case <-ctx.Done():
-	}
-	timeout.Stop()
-	b.mu.Lock()
+	for again := true; again; again = ctx.Err() == nil && q.waiters.Len() <= fewClients && b.advancing() {
+		b.mu.Unlock()
+		select {
+		case <-w.granted:
+		case <-time.After(MaxWait):
+		case <-ctx.Done():
+		}
+		b.mu.Lock()
 
-	select {
-	case <-w.granted:
-		return q, nil
-	default:
+		select {
+		case <-w.granted:
+			return q, nil
+		default:
+		}
 	}
 	q.waiters.Remove(place)
 	b.tidy(q)
@@ -146,6 +146,21 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 	}
 	b.refused++
 	return nil, ErrExhausted
+}
+
+// advancing reports whether waiters can expect room: one was admitted lately, or a client is reading.
+func (b *Budget) advancing() bool {
+	if time.Since(b.admitted) < slowGrace {
+		return true
+	}
+	for _, a := range b.accounts {
+		for h := range a.holds {
+			if since := h.since.Load(); since != nil && time.Since(*since) < slowGrace {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // dispatch admits waiters: first the queue with the fewest turns, then the one served longest ago.
@@ -163,6 +178,7 @@ func (b *Budget) dispatch() {
 		w := next.first()
 		next.waiters.Remove(next.waiters.Front())
 		b.grant(next, w.take)
+		b.admitted = time.Now()
 		close(w.granted)
 	}
 }

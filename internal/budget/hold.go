@@ -10,6 +10,7 @@ import (
 
 // How long a client may make no progress while the budget is full.
 const (
+	slowGrace      = 8 * time.Second // few clients use the budget, and no other account needs room
 	grace          = 2 * time.Second
 	graceOverShare = 500 * time.Millisecond // its account has more than an equal share
 	sweepInterval  = 50 * time.Millisecond
@@ -158,7 +159,12 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 	}
 	var candidates []candidate
 	now, used, starved := time.Now(), b.used, b.starved()
+	clients := 0
+	for q := range b.waiting {
+		clients += q.waiters.Len()
+	}
 	for _, a := range b.accounts {
+		clients += len(a.holds)
 		for h := range a.holds {
 			if since := h.since.Load(); h.aborted {
 				used -= h.weight()
@@ -176,8 +182,12 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		}
 		allowed := grace
 		switch over := c.account.used > b.share(); {
-		case over && starved && used >= b.ceiling():
-			allowed = 0 // clients that read slowly must not keep another account waiting
+		case over && starved && used >= b.ceiling() && len(c.account.holds) > 1:
+			allowed = 0 // an account's slow clients must not keep another account from its first answer
+		case clients <= fewClients && (used < 2*b.limit || len(c.account.holds) == 1):
+			if !starved {
+				allowed = slowGrace
+			}
 		case over && (len(b.accounts) > 1 || used >= 2*b.limit):
 			allowed = graceOverShare
 		}

@@ -5,7 +5,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,4 +100,42 @@ func TestUploadsWaitForRoomAndStalledOnesMakeIt(t *testing.T) {
 			t.Errorf("%d bytes are left", used)
 		}
 	})
+}
+
+func TestADozenSlowReadersOfLargeAnswersAreAllServed(t *testing.T) {
+	for name, c := range map[string]struct {
+		accounts int
+		pause    time.Duration
+	}{"one account": {1, 5 * time.Second}, "an account each": {12, time.Second}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const size = 16 * chunk
+				b := New(6 * size)
+				gate := b.NewGate()
+				gate.turns = 1
+				var readers sync.WaitGroup
+				for i := range 12 {
+					p := Policy{Account: strconv.Itoa(i % c.accounts), Gate: gate, Eager: true}
+					conn := request(t, b, p, get, func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) })
+					synctest.Wait()
+					readers.Go(func() {
+						defer conn.Close()
+						r, err := http.ReadResponse(bufio.NewReader(conn), nil)
+						for read := 0; read < size && err == nil; read += chunk {
+							if used := b.Stats().Used; used > 3*b.limit { // half of the answers
+								t.Errorf("%d bytes are in use", used)
+							}
+							<-time.After(c.pause)
+							_, err = io.CopyN(io.Discard, r.Body, chunk)
+						}
+						if err != nil {
+							t.Errorf("reader %d: %v, stats %+v", i, err, b.Stats())
+						}
+					})
+				}
+				readers.Wait()
+				<-time.After(time.Second)
+			})
+		})
+	}
 }

@@ -96,7 +96,14 @@ func (w *socketWriter) Write(b []byte) (int, error) {
 	n := len(b)
 	for {
 		head, rest, ended := bytes.Cut(b, []byte{'\n'})
-		w.line = append(w.line, head...)
+		if len(w.line) == 0 && len(head) > budget.Small {
+			// The gateway writes each message in one call, so a large one needs no copy.
+			if err := w.conn.Write(w.ctx, websocket.MessageText, head); err != nil {
+				return 0, err
+			}
+		} else {
+			w.line = append(w.line, head...)
+		}
 		if !ended {
 			return n, nil
 		}

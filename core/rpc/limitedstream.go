@@ -154,10 +154,13 @@ const pauseTime = 100 * time.Millisecond
 type watchPacer struct {
 	stream *watch.Stream
 	sender *grpcbudget.Sender // nil if the stream is exempt
+
+	inProcess, copying bool // see reserveCopies
 }
 
-func newWatchPacer(ctx context.Context, st *watch.Stream) watchPacer {
-	p := watchPacer{st, senderOf(ctx)}
+func newWatchPacer(ctx context.Context, st *watch.Stream) *watchPacer {
+	p := &watchPacer{stream: st, sender: senderOf(ctx)}
+	p.inProcess = p.sender != nil && p.sender.InProcess()
 	if p.sender != nil {
 		p.sender.AllowPauses()
 		st.Memory, st.Room = p, tabOf(ctx)
@@ -165,25 +168,30 @@ func newWatchPacer(ctx context.Context, st *watch.Stream) watchPacer {
 	return p
 }
 
-func (p watchPacer) next(ctx context.Context) (watch.Response, error) {
+func (p *watchPacer) next(ctx context.Context) (watch.Response, error) {
 	p.stream.Sent()
 	if p.sender != nil && !p.sender.Ready() {
 		if err := p.wait(ctx, p.sender.Wait); err != nil {
 			return watch.Response{}, err
 		}
 	}
-	return p.stream.Next(ctx)
+	p.releaseCopies()
+	r, err := p.stream.Next(ctx)
+	if err == nil {
+		err = p.reserveCopies(ctx, &r)
+	}
+	return r, err
 }
 
 // Reserve waits for as long as it takes: a watcher is delayed, never refused.
-func (p watchPacer) Reserve(ctx context.Context, n int) error {
+func (p *watchPacer) Reserve(ctx context.Context, n int) error {
 	return p.wait(ctx, func(ctx context.Context) error { return p.sender.Reserve(ctx, n) })
 }
 
-func (p watchPacer) Release() { p.sender.Release() }
+func (p *watchPacer) Release() { p.sender.Release() }
 
 // wait calls try until it succeeds, and pauses the stream if that takes long.
-func (p watchPacer) wait(ctx context.Context, try func(context.Context) error) error {
+func (p *watchPacer) wait(ctx context.Context, try func(context.Context) error) error {
 	brief, cancel := context.WithTimeout(ctx, pauseTime)
 	defer cancel()
 	if try(brief) == nil {

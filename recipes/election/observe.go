@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"iter"
 
 	"github.com/musterhq/muster/recipes/internal/line"
@@ -40,23 +41,21 @@ func NewObserver(c *sdk.Client, name string, opts ...Option) *Observer {
 
 // Leader asks the quorum who leads; false if nobody does.
 func (o *Observer) Leader(ctx context.Context) (Leader, bool, error) {
-	ev, err := o.state(ctx)
-	if err != nil || ev.Leader == nil {
+	r, err := o.read(ctx)
+	kv, ok := r.First()
+	if err != nil || !ok {
 		return Leader{}, false, err
 	}
-	return *ev.Leader, true, nil
+	return *o.leader(kv, r.Header.Revision), true, nil
 }
 
-func (o *Observer) state(ctx context.Context) (Event, error) {
+// read returns the leader's key, if there is one.
+func (o *Observer) read(ctx context.Context) (sdk.GetResult, error) {
 	r, err := o.client.Get(ctx, o.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1))
 	if err != nil {
-		return Event{}, fmt.Errorf("election: %s: %w", o.prefix, err)
+		err = fmt.Errorf("election: %s: %w", o.prefix, err)
 	}
-	ev := Event{Revision: r.Header.Revision}
-	if kv, ok := r.First(); ok {
-		ev.Leader = o.leader(kv, r.Header.Revision)
-	}
-	return ev, nil
+	return r, err
 }
 
 func (o *Observer) leader(kv sdk.KV, rev int64) *Leader {
@@ -70,22 +69,27 @@ func (o *Observer) leader(kv sdk.KV, rev int64) *Leader {
 // that came and went while nobody listened may be left out; what is yielded never goes back. It ends with one error.
 func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		var last Event
+		var last summary
 		for first := true; ; first = false {
-			ev, err := settle.Retry(ctx, func() (Event, error) { return o.state(ctx) })
+			r, err := settle.Retry(ctx, func() (sdk.GetResult, error) { return o.read(ctx) })
 			if err != nil {
 				yield(Event{}, err)
 				return
 			}
-			if (first || !same(last, ev)) && !yield(ev, nil) {
+			rev, before := r.Header.Revision, last
+			kv, led := r.First()
+			ev := Event{Revision: rev}
+			if last = summarize(kv); led {
+				ev.Leader = o.leader(kv, rev)
+			}
+			if (first || !last.looksLike(before)) && !yield(ev, nil) {
 				return
 			}
-			last = ev
-			if ev.Leader == nil {
-				err = line.Until(ctx, o.client, o.prefix, ev.Revision, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
+			if !led {
+				err = line.Until(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
 			} else {
 				var left bool
-				if last.Leader, left, err = o.follow(ctx, ev.Leader, yield); left {
+				if left, err = o.follow(ctx, &last, rev, yield); left {
 					return
 				}
 			}
@@ -97,31 +101,44 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
-// same tells whether two states would look the same to a consumer.
-func same(a, b Event) bool {
-	if a.Leader == nil || b.Leader == nil {
-		return a.Leader == b.Leader
-	}
-	return a.Leader.Token == b.Leader.Token && string(a.Leader.Value) == string(b.Leader.Value)
+// summary is what an observer remembers of a leader's key. It has a hash in place of the value,
+// because a server runs an observer for each of its clients.
+type summary struct {
+	key            string
+	created, lease int64
+	value          uint64
 }
 
-// follow yields the leader's proclamations until its key is deleted, and returns the last.
-func (o *Observer) follow(ctx context.Context, l *Leader, yield func(Event, error) bool) (last *Leader, left bool, err error) {
-	for b, err := range o.client.Watch(ctx, l.Key, sdk.WithRev(l.Revision+1), sdk.WithPrevKV()) {
+var valueSeed = maphash.MakeSeed()
+
+func summarize(kv sdk.KV) summary {
+	return summary{kv.Key, kv.CreateRevision, kv.Lease, maphash.Bytes(valueSeed, kv.Value)}
+}
+
+// looksLike reports whether a consumer would see no difference between s and other.
+func (s summary) looksLike(other summary) bool {
+	return s.created == other.created && s.value == other.value
+}
+
+// follow yields the leader's proclamations after rev until its key is deleted, and updates last.
+func (o *Observer) follow(ctx context.Context, last *summary, rev int64, yield func(Event, error) bool) (left bool, err error) {
+	for b, err := range o.client.Watch(ctx, last.key, sdk.WithRev(rev+1)) {
 		if err != nil {
-			return l, false, err
+			return false, err
 		}
-		for _, e := range b.Events {
-			if e.Type == sdk.Delete || e.KV.CreateRevision != l.Token.Revision {
-				return l, false, nil
+		for i, e := range b.Events {
+			if e.Type == sdk.Delete || e.KV.CreateRevision != last.created {
+				return false, nil
 			}
+			b.Events[i] = sdk.Event{} // the consumer may drop the value before it blocks
+			before := *last
+			*last = summarize(e.KV)
 			// A server moves an HTTP candidate's key back to its own lease when it is elected.
-			moved := e.Prev != nil && e.KV.Lease != e.Prev.Lease && string(e.KV.Value) == string(l.Value)
-			l = o.leader(e.KV, e.KV.ModRevision)
-			if !moved && !yield(Event{Leader: l, Revision: l.Revision}, nil) {
-				return l, true, nil
+			moved := last.lease != before.lease && last.looksLike(before)
+			if l := o.leader(e.KV, e.KV.ModRevision); !moved && !yield(Event{Leader: l, Revision: l.Revision}, nil) {
+				return true, nil
 			}
 		}
 	}
-	return l, false, context.Cause(ctx)
+	return false, context.Cause(ctx)
 }

@@ -5,12 +5,10 @@ import (
 	"encoding/json"
 	"iter"
 	"net/http"
-	"strings"
 	"slices"
+	"strings"
 	"sync"
 	"time"
-
-	"github.com/musterhq/muster/internal/budget"
 )
 
 const (
@@ -34,15 +32,10 @@ func (c *call) event(name, id string, data any) error {
 	if id != "" {
 		id = "id: " + id + "\n"
 	}
-	if name == "acquired" {
-		defer budget.Yield(c.q.Context()) // a holder may stay for long, and reads nothing more
-	}
-	return c.writeBytes(slices.Concat([]byte("event: "+name+"\n"+id+"data: "), encoded, []byte("\n\n")))
+	return c.write(slices.Concat([]byte("event: "+name+"\n"+id+"data: "), encoded, []byte("\n\n")))
 }
 
-func (c *call) write(lines string) error { return c.writeBytes([]byte(lines)) }
-
-func (c *call) writeBytes(lines []byte) error {
+func (c *call) write(lines []byte) error {
 	if !c.streaming {
 		c.streaming = true
 		c.w.Header().Set("Content-Type", "text/event-stream")
@@ -63,7 +56,9 @@ func follow[T any](ctx context.Context, c *call, source func(context.Context) it
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	defer cancel(nil)
-	items := make(chan T)
+	// The source stays at an item until it is sent, because its next call releases the item's bytes.
+	items, sent := make(chan T), make(chan struct{}, 1)
+	defer close(sent)
 	reading.Go(func() {
 		for item, err := range source(ctx) {
 			if err != nil {
@@ -72,6 +67,7 @@ func follow[T any](ctx context.Context, c *call, source func(context.Context) it
 			}
 			select {
 			case items <- item:
+				<-sent
 			case <-ctx.Done():
 				return
 			}
@@ -82,8 +78,9 @@ func follow[T any](ctx context.Context, c *call, source func(context.Context) it
 		select {
 		case item := <-items:
 			err = send(item)
+			sent <- struct{}{}
 		case <-time.After(heartbeat):
-			err = c.write(stillThere)
+			err = c.write([]byte(stillThere))
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
@@ -93,6 +94,8 @@ func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 		go func() { deleted <- line.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
 	}
 	err := c.event("acquired", "", got.answer)
+	got.answer = nil // a claim's is large, and the holder may stay for long
+	budget.Yield(ctx)
 	for err == nil {
 		select {
 		case <-ctx.Done():
@@ -102,7 +105,7 @@ func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 		case <-time.After(min(s.TTL()/3, heartbeat)):
 		}
 		if err = got.verify(ctx); err == nil {
-			err = c.write(stillThere)
+			err = c.write([]byte(stillThere))
 		} else if explain(err).code >= http.StatusTooManyRequests {
 			err = nil // the session ends in time if the store stays out of reach
 		}

@@ -77,7 +77,9 @@ func (c *call) claim(ctx context.Context) error {
 				return acquired{}, err
 			}
 		}
-		return acquired{claimedItem{item.ID, payloadOf(item.Value), item.Attempt, holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
+		value := payloadOf(item.Value)
+		item.Value = nil // the item stays for as long as the claim
+		return acquired{claimedItem{item.ID, value, item.Attempt, holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
 	})
 	if errors.Is(err, errBusy) {
 		return c.answer(nil, nil)

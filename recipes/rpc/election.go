@@ -92,6 +92,7 @@ func (s *electionServer) Leader(ctx context.Context, r *v3electionpb.LeaderReque
 		return nil, answer(err)
 	}
 	if ok {
+		l.Value = nil // as in Observe
 		return describe(ctx, c, l)
 	}
 	return nil, errNoLeader
@@ -110,6 +111,7 @@ func (s *electionServer) Observe(r *v3electionpb.LeaderRequest, to grpc.ServerSt
 		if e.Leader == nil {
 			continue // etcd tells of leaders only
 		}
+		e.Leader.Value = nil // describe reads it again, once there is room for it
 		l, err := describe(ctx, c, *e.Leader)
 		if errors.Is(err, errNoLeader) {
 			continue

@@ -126,7 +126,7 @@ func seedLargeAnswers(t *testing.T, root httpUser) {
 			`{"ttl":86400,"endpoints":[{"addr":"127.0.0.1","port":1}],"meta":{`+strings.Join(meta, ",")+`}}`)
 	}
 	root.must(t, "POST /v1/queues/jobs/items", value)
-	root.must(t, "POST /v1/elections/leader?ttl=86400", value[:60_000])
+	put("leader/1", value+value)
 }
 
 // stalledHTTPRoutes returns the large requests, and generic clients for every route that is served.
@@ -154,6 +154,19 @@ func stalledHTTPRoutes(t *testing.T, m *Member, user httpUser) (routes []stalled
 			add("WebSocket "+path, false, stallHTTP(m.Client, "GET", path, socket, socketFrame(len(r.body))+r.body))
 		}
 	}
+
+	// Clients that wait for the next large value all get it at once.
+	value, events := strings.Repeat("A", 1_000_000), header("Accept", "text/event-stream")
+	proclaim := func() { user.must(t, "POST /v3/kv/put", `{"key":"bGl2ZS8x","value":"`+value+`"}`) } // live/1
+	for name, stall := range map[string]func(*testing.T) io.Closer{
+		"observers":         stallHTTP(m.Client, "GET", "/v1/elections/live", events, ""),
+		"gateway observers": stallHTTP(m.Client, "POST", "/v3/election/observe", header(), `{"name":"bGl2ZQ=="}`),
+		"gateway watchers":  stallHTTP(m.Client, "POST", "/v3/watch", header(), `{"create_request":{"key":"bGl2ZS8x"}}`),
+	} {
+		add(name+" of new values", false, withWrites(stall, proclaim))
+	}
+	add("subscribers of new messages", false, withWrites(stallHTTP(m.Client, "GET", "/v1/topics/live", events, ""),
+		func() { user.must(t, "POST /v1/topics/live", value[:500_000]) }))
 
 	partial := `{"value":"` + strings.Repeat("A", 1_000_000)
 	upload := header("Content-Length", strconv.Itoa(len(partial)+4), "Content-Type", "application/x-www-form-urlencoded")

@@ -6,6 +6,9 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	grpcproto "google.golang.org/grpc/encoding/proto"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -39,7 +42,24 @@ func (m ReplyMeter) DialOptions() []grpc.DialOption {
 
 func (m ReplyMeter) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	budget.Yield(ctx)
+	if m.Converts && budget.Serving(ctx) {
+		codec := grpc.ForceCodecV2(meteredCodec{encoding.GetCodecV2(grpcproto.Name), m, ctx})
+		return m.received(ctx, nil, next(ctx, method, req, reply, cc, append(opts[:len(opts):len(opts)], codec)...))
+	}
 	return m.received(ctx, reply, next(ctx, method, req, reply, cc, opts...))
+}
+
+// meteredCodec charges a reply before it decodes it. The server has released its own charge by
+// then, so the budget would admit further calls for as long as decoding takes.
+type meteredCodec struct {
+	encoding.CodecV2
+	meter ReplyMeter
+	ctx   context.Context // of the one call
+}
+
+func (c meteredCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	c.meter.charge(c.ctx, data.Len())
+	return c.CodecV2.Unmarshal(data, v)
 }
 
 func (m ReplyMeter) stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
@@ -59,14 +79,18 @@ func (m ReplyMeter) received(ctx context.Context, reply any, err error) error {
 		return err
 	}
 	if message, ok := reply.(proto.Message); ok && budget.Serving(ctx) {
-		if size := proto.Size(message); size > budget.Small {
-			budget.Keep(ctx, replyCopies*size)
-			if m.Converts {
-				budget.Convert(ctx)
-			}
-		}
+		m.charge(ctx, proto.Size(message))
 	}
 	return nil
+}
+
+func (m ReplyMeter) charge(ctx context.Context, size int) {
+	if size > budget.Small {
+		budget.Keep(ctx, replyCopies*size)
+		if m.Converts {
+			budget.Convert(ctx)
+		}
+	}
 }
 
 type meteredStream struct {

@@ -43,7 +43,7 @@ type Sender struct {
 	reserved int
 	queued   int // bytes of the large messages in the transport
 	shared   int // the part of queued that other streams pay for
-	charged  int // the greater of reserved and queued, less shared
+	charged  int // the greater of reserved and the copies of queued, less shared
 	batch    int // cost of the messages since the last marker
 	cost     int // of the marked messages in the transport
 	progress time.Time
@@ -108,10 +108,16 @@ func (s *Sender) ReserveNow(n int) {
 // handler, which decodes the message and encodes it again.
 func (s *Sender) withCopies(n int) int {
 	const inProcessCopies = 4
-	if p, ok := peer.FromContext(s.ctx); ok && p.Addr != nil && p.Addr.Network() == "in-process" {
+	if n > 0 && s.InProcess() {
 		return inProcessCopies * n
 	}
 	return n
+}
+
+// InProcess reports whether the client is in this process.
+func (s *Sender) InProcess() bool {
+	p, ok := peer.FromContext(s.ctx)
+	return ok && p.Addr != nil && p.Addr.Network() == "in-process"
 }
 
 // Reserved reports whether there is a reservation.
@@ -249,7 +255,7 @@ func (s *Sender) register() {
 
 // settle brings the hold and the deadline in line with the counts.
 func (s *Sender) settle() {
-	want := max(s.reserved, s.queued-s.shared)
+	want := max(s.reserved, s.withCopies(s.queued-s.shared))
 	if s.dropped {
 		want = s.reserved
 	}

@@ -34,6 +34,7 @@ func all(t *testing.T, cluster *mustertest.Cluster) {
 		{"ProclaimChangesTheValueOnlyWhileLeading", proclaim},
 		{"ObserveYieldsNoneLeaderValueAndNext", observe},
 		{"ObserveSurvivesCompaction", observeCompacted},
+		{"IdleObserverKeepsNoValue", observeKeepsNoValue},
 		{"ObserveEndsWithItsContext", observeCanceled},
 		{"EtcdsOwnClientsStandInTheSameElection", interop},
 	} {

@@ -143,6 +143,11 @@ func (p *Proxy) forwardStream(ctx context.Context, s grpc.ServerStream, c caller
 			return err
 		}
 	}
+	if method == observeMethod {
+		if err := p.reserveForObserver(ctx, c, &m); err != nil {
+			return err
+		}
+	}
 	up, err := p.cluster.NewStream(c.outgoing(ctx), &grpc.StreamDesc{ServerStreams: true}, method, withCodec)
 	if err != nil {
 		return err
@@ -159,6 +164,9 @@ func (p *Proxy) forwardStream(ctx context.Context, s grpc.ServerStream, c caller
 		}
 		if err := s.SendMsg(&m); err != nil {
 			return err
+		}
+		if method == observeMethod {
+			c.call.sender.Release()
 		}
 	}
 }

@@ -144,7 +144,7 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 	group, leave := p.renewals.join(groupKey{p.logins.identify(c), history})
 	defer leave()
 	r := &renewer{Proxy: p, caller: c, group: group, accepted: c.token == ""}
-	requests := receive[pb.LeaseKeepAliveRequest](ctx, s, renewalsAtOnce, cancel)
+	requests := receive(ctx, s, renewalsAtOnce, (*pb.LeaseKeepAliveRequest).GetID, cancel)
 	for {
 		select {
 		case <-ctx.Done():
@@ -153,9 +153,9 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 			if !ok {
 				return nil
 			}
-			leases := []int64{first.ID}
-			for range len(requests) {
-				leases = append(leases, (<-requests).ID)
+			leases := []int64{first}
+			for range min(len(requests), p.renewals.share(group)) {
+				leases = append(leases, <-requests)
 			}
 			if err := r.renew(ctx, s, leases); err != nil {
 				return err
@@ -164,9 +164,10 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 	}
 }
 
-// receive reads a client's requests until the handler returns. It closes the channel if the client has no more to send.
-func receive[Request any](ctx context.Context, s grpc.ServerStream, ahead int, fail func(error)) <-chan *Request {
-	requests := make(chan *Request, ahead)
+// receive reads a client's requests until the handler returns, and queues what keep returns for
+// each. It closes the channel if the client has no more to send.
+func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int, keep func(*Request) T, fail func(error)) <-chan T {
+	requests := make(chan T, ahead)
 	go func() {
 		for {
 			r := new(Request)
@@ -178,7 +179,7 @@ func receive[Request any](ctx context.Context, s grpc.ServerStream, ahead int, f
 				return
 			}
 			select {
-			case requests <- r:
+			case requests <- keep(r):
 			case <-ctx.Done():
 				return
 			}
@@ -247,6 +248,15 @@ func (r *renewer) alone(ctx context.Context, lease int64) (reply raw, err error)
 	}
 	r.accepted = err == nil
 	return reply, err
+}
+
+// share returns how many further renewals a client may submit with its first. The lanes of a group
+// with many clients would otherwise have far more waiting than they can hold.
+func (h *renewalHub) share(g *renewalGroup) int {
+	const atLeast = 7
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return max(atLeast, 4*laneDepth/g.clients)
 }
 
 func (h *renewalHub) adopt(g *renewalGroup, l *lane) bool {

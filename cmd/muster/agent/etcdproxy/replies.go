@@ -2,6 +2,7 @@ package etcdproxy
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -27,6 +28,8 @@ const (
 	replyPatience = 5 * time.Second
 )
 
+const leaderMethod, observeMethod = "/v3electionpb.Election/Leader", "/v3electionpb.Election/Observe"
+
 var errReplyDropped = status.Error(codes.DataLoss,
 	"muster: the write was executed, but the agent dropped its reply: unread replies have used up this client's share of memory")
 
@@ -40,7 +43,8 @@ func effectsOf(method string, request any) effects {
 	}
 	switch method {
 	case pb.KV_Range_FullMethodName, pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName,
-		"/v3electionpb.Election/Leader":
+		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName, pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName,
+		leaderMethod:
 		return effects{returnsValues: true}
 	case pb.KV_Put_FullMethodName:
 		return operationEffects(opPut, m, 0)
@@ -146,6 +150,17 @@ func (c *call) reserveForWrite(ctx context.Context, size int, began time.Time) e
 		return errReplyDropped
 	}
 	return nil
+}
+
+// reserveForObserver reserves room for the first reply of an Observe call, which is that of Leader.
+func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) error {
+	var reply relayed
+	err := p.invokeWithRoom(ctx, c, leaderMethod, request, &reply)
+	reply.data.Free()
+	if errors.Is(err, errExhausted) {
+		return err
+	}
+	return nil // the stream reports any other problem
 }
 
 // answerWithRoom answers a read from a copy. A large answer is built again once there is room for

@@ -60,7 +60,7 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 			s.remove(w)
 		}
 	}()
-	requests := receive[pb.WatchRequest](ctx, client, 0, cancel)
+	requests := receive(ctx, client, 0, func(r *pb.WatchRequest) *pb.WatchRequest { return r }, cancel)
 	for err == nil {
 		select {
 		case <-ctx.Done():

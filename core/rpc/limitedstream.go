@@ -48,7 +48,7 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		if s.admitted == nil {
 			return l.bounded(l.accountOfRequest(ctx))
 		}
-		return l.bounded(l.account(s.admitted)) // never blocks, as watch.Room requires
+		return l.bounded(l.account(s.admitted)) //nolint:contextcheck // it derives from ctx; unlike accountOfRequest, this never blocks
 	})
 	if err != nil {
 		return l.guard.stream(srv, ss, info, func(any, grpc.ServerStream) error { return err }) // counts the refusal

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 const (
@@ -21,6 +23,14 @@ const (
 
 func wantsEvents(q *http.Request) bool {
 	return strings.Contains(q.Header.Get("Accept"), "text/event-stream")
+}
+
+// awaitEncoding waits for a turn to encode a large value, which JSON's escapes can make six times as
+// long. The turn ends with the next write.
+func awaitEncoding(ctx context.Context, value []byte) {
+	if len(value) > budget.Small {
+		budget.Convert(ctx)
+	}
 }
 
 // event sends a server-sent event.

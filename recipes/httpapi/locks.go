@@ -144,6 +144,7 @@ func (c *call) observe(ctx context.Context) error {
 			if ev.Leader == nil {
 				return c.event("vacant", "", struct{}{})
 			}
+			awaitEncoding(ctx, ev.Leader.Value)
 			return c.event("holder", "", holderOf(ev.Leader))
 		})
 	}
@@ -151,5 +152,6 @@ func (c *call) observe(ctx context.Context) error {
 	if err == nil && !ok {
 		err = refuse(http.StatusNotFound, "%q has no holder", c.name)
 	}
+	awaitEncoding(ctx, leader.Value)
 	return c.answer(holderOf(&leader), err)
 }

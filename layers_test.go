@@ -117,6 +117,7 @@ var layers = []struct {
 	{"internal/dispatch", []string{"sdk"}, "both ends of a busy queue's stream act through the SDK"},
 	{"internal/waitkey", nil, "members, recipes and commands agree on the keys of waiters"},
 	{"internal/share", nil, "an agent's users share its tables and probes alike"},
+	{"internal/sharing", nil, "recipes learn from the SDK which calls may share work"},
 	{"internal/signin", nil, "the SDK and the agent log in alike"},
 	{"internal/redact", nil, "credentials are removed from URLs alike on all floors"},
 	{"internal/historyid", nil, "members and clients share the identity of a history"},
@@ -137,7 +138,7 @@ var layers = []struct {
 var anywhere = []string{
 	"internal/relaylimit",
 	"internal/binding", "internal/budget", "internal/budget/grpcbudget", "internal/dialopt", "internal/historyid", "internal/outlast",
-	"internal/redact", "internal/reserve", "internal/share", "internal/signin", "internal/simbug", "internal/typed", "internal/wholefile",
+	"internal/redact", "internal/reserve", "internal/share", "internal/sharing", "internal/signin", "internal/simbug", "internal/typed", "internal/wholefile",
 	"internal/waitkey", "internal/yamlfile",
 }
 

@@ -34,6 +34,7 @@ type Config struct {
 	// If it fails, the login uses its last result, or Password.
 	PasswordFrom func() (string, error)
 	// Tokens replaces Username and Password in a program that makes calls for several users.
+	// Recipes then share no requests between calls, so a busy queue is slower.
 	Tokens TokenSource
 	// DialTimeout, if set, makes Open wait this long for a first connection and fail without one.
 	DialTimeout time.Duration

@@ -2,13 +2,14 @@ package sdk
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/sharing"
 )
 
 // errSilent is the cause of a stream's end by a watchdog: the member is to blame, not the caller.
-var errSilent = errors.New("sdk: the member has stopped answering")
+var errSilent = sharing.ErrSilent
 
 // watchdog watches over a stream while its reader waits: after quiet it asks, after patience without anything it
 // cancels the stream. While the reader is busy with the consumer it rests.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/musterhq/muster/internal/sharing"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -35,8 +36,8 @@ const (
 )
 
 // Client sends the requests for one queue. It has a stream and goroutines only while it is busy, so
-// it needs no closing. It is safe for concurrent use, but all calls must be made for the same user:
-// the stream has the context values of the call that opened it.
+// it needs no closing. It is safe for concurrent use. The stream has the credentials of the call that
+// opened it, so calls that may be for another user are declined.
 type Client struct {
 	store  *sdk.Client
 	prefix string
@@ -51,13 +52,20 @@ type Client struct {
 
 // stream is the client's end of a stream.
 type stream struct {
-	history string // of the cluster that it leads to
+	history string        // of the cluster that it leads to
+	timeout time.Duration // of a request whose context has no deadline
 	wake    chan struct{}
 
 	unsent     []byte
 	last, sent uint64 // sequence numbers
-	waiting    map[uint64]chan<- reply
+	waiting    map[uint64]waiter
 	active     bool // since the last check, a reply arrived or a request was made on an idle stream
+}
+
+// waiter is a call that awaits its reply.
+type waiter struct {
+	replies chan<- reply
+	due     time.Time // zero if the call's context has a deadline
 }
 
 // NewClient returns a client for the queue whose keys begin with prefix.
@@ -68,7 +76,7 @@ func NewClient(store *sdk.Client, prefix string) *Client {
 // Do has the member execute r. The error is [ErrDeclined] or matches
 // sdk.ErrUnknownOutcome.
 func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
-	if ctx.Err() != nil || !r.valid() {
+	if ctx.Err() != nil || !r.valid() || !sharing.Allowed(ctx, c.store.Conn()) {
 		return Result{}, ErrDeclined
 	}
 	replies := c.enqueue(ctx, &r)
@@ -124,7 +132,13 @@ func (c *Client) enqueue(ctx context.Context, r *Request) <-chan reply {
 	replies := make(chan reply, 1)
 	s.active = s.active || len(s.waiting) == 0
 	s.last++
-	s.unsent, s.waiting[s.last] = appendRequest(s.unsent, s.last, r), replies
+	w := waiter{replies: replies}
+	if _, bounded := ctx.Deadline(); !bounded {
+		if w.due = time.Now().Add(s.timeout); r.Kind == Wait {
+			w.due = w.due.Add(holdTime)
+		}
+	}
+	s.unsent, s.waiting[s.last] = appendRequest(s.unsent, s.last, r), w
 	signal(s.wake)
 	return replies
 }
@@ -157,13 +171,10 @@ func (c *Client) openIfBusy(ctx context.Context) {
 func (c *Client) run(ctx context.Context) error {
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	s := &stream{wake: make(chan struct{}, 1), waiting: map[uint64]chan<- reply{}}
-	helpers.Go(func() {
-		defer cancel()
-		c.supervise(ctx, s)
-	})
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	s := &stream{timeout: sharing.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), waiting: map[uint64]waiter{}}
+	helpers.Go(func() { cancel(c.supervise(ctx, s)) })
 	conn, err := c.store.Conn().NewStream(ctx, &streamDesc, method)
 	if err != nil {
 		return err
@@ -180,6 +191,8 @@ func (c *Client) run(ctx context.Context) error {
 	for err == nil {
 		if err = conn.RecvMsg(&m); err == nil {
 			err = c.deliver(s, m.GetValue())
+		} else if !errors.Is(err, sdk.ErrOtherCluster) { // which leaves the stream open
+			c.declineListed(s, conn.Trailer())
 		}
 	}
 	if unanswered := c.abandon(s); unanswered == 0 && ctx.Err() != nil {
@@ -188,15 +201,26 @@ func (c *Client) run(ctx context.Context) error {
 	return err
 }
 
-// supervise returns when s has been inactive for quietTime, or ctx has ended.
-func (c *Client) supervise(ctx context.Context, s *stream) {
+// supervise returns when s has been inactive for quietTime, or ctx has ended. It returns
+// sharing.ErrSilent as soon as a reply is overdue. One timer serves all requests, because a timer
+// for each would slow them down.
+func (c *Client) supervise(ctx context.Context, s *stream) error {
 	const checks = 5
 	tick := time.NewTicker(quietTime / checks)
 	defer tick.Stop()
+	due := time.NewTimer(s.timeout)
+	defer due.Stop()
 	for quiet := 0; quiet < checks; {
 		select {
 		case <-ctx.Done():
-			return
+			return nil
+		case <-due.C:
+			left := c.untilDue(s)
+			if left <= 0 {
+				return sharing.ErrSilent
+			}
+			due.Reset(left)
+			continue
 		case <-tick.C:
 		}
 		c.mu.Lock()
@@ -207,6 +231,20 @@ func (c *Client) supervise(ctx context.Context, s *stream) {
 		}
 		c.mu.Unlock()
 	}
+	return nil
+}
+
+// untilDue returns the time before which no reply on s can be overdue.
+func (c *Client) untilDue(s *stream) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	left := s.timeout
+	for _, w := range s.waiting {
+		if !w.due.IsZero() {
+			left = min(left, time.Until(w.due))
+		}
+	}
+	return left
 }
 
 // send writes the requests of s to conn until ctx ends or the stream fails.
@@ -234,10 +272,10 @@ func (c *Client) deliver(s *stream, b []byte) error {
 	defer c.mu.Unlock()
 	for s.active = true; len(b) > 0; {
 		r, rest, ok := nextReply(b)
-		if !ok || s.waiting[r.seq] == nil {
+		if !ok || s.waiting[r.seq].replies == nil {
 			return errors.New("dispatch: malformed reply")
 		}
-		s.waiting[r.seq] <- r
+		s.waiting[r.seq].replies <- r
 		delete(s.waiting, r.seq)
 		b = rest
 	}
@@ -249,11 +287,11 @@ func (c *Client) abandon(s *stream) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.current, s.unsent = nil, nil
-	for seq, replies := range s.waiting {
+	for seq, w := range s.waiting {
 		if seq > s.sent {
-			replies <- reply{outcome: declined}
+			w.replies <- reply{outcome: declined}
 		} else {
-			replies <- reply{outcome: unknown}
+			w.replies <- reply{outcome: unknown}
 		}
 	}
 	return len(s.waiting)

@@ -245,3 +245,47 @@ func TestBadInputEndsTheStream(t *testing.T) {
 		})
 	}
 }
+
+// frozenConn receives nothing while frozen is set.
+type frozenConn struct {
+	net.Conn
+	frozen *atomic.Bool
+}
+
+func (c frozenConn) Read(p []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(p); err != nil || !c.frozen.Load() {
+			return n, err
+		}
+	}
+}
+
+func TestARequestLeavesAFrozenMemberAfterTheClientsTimeout(t *testing.T) {
+	run(t, func(r *rig) {
+		const timeout = 700 * time.Millisecond
+		var frozen, never atomic.Bool
+		store, err := sdk.Open(r.Context(), sdk.Config{
+			Endpoints: []string{"first:1"}, Timeout: timeout,
+			Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+				conn, err := r.member.Dial(ctx, addr)
+				if addr == "first:1" {
+					return frozenConn{conn, &frozen}, err
+				}
+				return frozenConn{conn, &never}, err
+			},
+		})
+		r.check(err)
+		defer store.Close()
+		c := open(r.T, store)
+		r.check(store.SetEndpoints("first:1", "second:1"))
+		<-time.After(timeout / 2)
+		r.check(r.put(c))
+		frozen.Store(true)
+		began := time.Now()
+		if err := r.put(c); !errors.Is(err, sdk.ErrUnknownOutcome) || time.Since(began) != timeout {
+			r.Errorf("the put returned %v after %v", err, time.Since(began))
+		}
+		_, err = store.Put(r.Context(), "next", nil)
+		r.check(err)
+	})
+}

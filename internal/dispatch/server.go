@@ -71,6 +71,8 @@ type peer struct {
 	replies  []byte // not sent yet
 	answered int    // the number of those replies
 	open     int    // requests whose replies have not been sent
+	last     uint64 // the highest sequence number that was admitted
+	closed   bool   // no more requests are admitted
 }
 
 // call is a request that awaits its reply.
@@ -105,6 +107,8 @@ func (s *server) serve(conn grpc.ServerStream) error {
 		p.replies, p.open, p.answered = nil, p.open-p.answered, 0
 		p.mu.Unlock()
 		if err := conn.SendMsg(wrapperspb.Bytes(b)); err != nil {
+			cancel()
+			conn.SetTrailer(p.trailer(b))
 			return err
 		}
 	}
@@ -147,8 +151,8 @@ func (s *server) receive(p *peer, conn grpc.ServerStream) error {
 			if c.seq, c.Request, b, ok = nextRequest(b); !ok {
 				return errMalformed
 			}
-			if !p.admit() {
-				return errOverrun
+			if err := p.admit(c.seq); err != nil {
+				return err
 			}
 			if s.pending.Add(1) > maxPending {
 				c.answer(declined, Result{})
@@ -183,12 +187,18 @@ func (s *server) leave(key groupKey, g *group) {
 	}
 }
 
-// admit counts a request and reports whether the client has kept to its limit.
-func (p *peer) admit() bool {
+// admit counts a request unless the stream is closed or the client has exceeded its limit.
+func (p *peer) admit(seq uint64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.open++
-	return p.open <= maxUnanswered
+	switch {
+	case p.closed:
+		return io.EOF
+	case p.open == maxUnanswered:
+		return errOverrun
+	}
+	p.open, p.last = p.open+1, max(p.last, seq)
+	return nil
 }
 
 // deaf reports whether the stream has ended or its client does not read its replies.

@@ -167,7 +167,12 @@ func (c *Consumer) try(ctx context.Context, p pick, rev int64) ([]*Item, error) 
 	if len(lanes) == 0 {
 		return nil, nil
 	}
-	t := sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(c.q.at(marks, c.mark), "=", c.rev)}, Else: []sdk.Op{sdk.OpGet(c.q.at(marks, c.mark))}}
+	mark := c.q.at(marks, c.mark)
+	seen, _ := c.q.known()
+	t := sdk.Txn{
+		If:   []sdk.Cmp{sdk.CmpCreate(mark, "=", c.rev), sdk.CmpMod(mark, "<", seen+1)}, // see fence
+		Else: []sdk.Op{sdk.OpGet(mark)},
+	}
 	if c.q.strict {
 		// All that were looked at, and nothing that has come before them since.
 		t.If = append(t.If, c.q.firstSince(rev, lanes[len(lanes)-1][0]))
@@ -182,10 +187,12 @@ func (c *Consumer) try(ctx context.Context, p pick, rev int64) ([]*Item, error) 
 		}
 		t.Then = append(t.Then, sdk.OpTxn(chain))
 	}
+	c.unanswered.Add(1)
 	r, err := c.q.client.Txn(ctx, t)
 	if errors.Is(err, sdk.ErrUnknownOutcome) {
 		return c.clarify(ctx, lanes)
 	}
+	c.unanswered.Add(-1)
 	if err != nil {
 		return nil, err
 	}

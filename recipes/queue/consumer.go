@@ -24,6 +24,7 @@ type Consumer struct {
 
 	presence   atomic.Pointer[presence]
 	pouncing   atomic.Int32 // goroutines that are claiming directly
+	unanswered atomic.Int32 // direct claims that are under way or whose reply was lost
 	dispatched atomic.Bool  // a wait may have been sent to the member
 
 	ctx    context.Context // the session's, until Close
@@ -143,25 +144,50 @@ func (c *Consumer) Close() {
 func (c *Consumer) leave(ctx context.Context, kept string) {
 	// Some may have been handed over that nobody has seen yet.
 	seats := sdk.OpDelete(c.q.at(waiting, c.mark, "/"), sdk.WithPrefix())
-	t := sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(c.q.at(held, c.mark, "/"), sdk.WithPrefix())}}
-	if c.dispatched.Load() {
+	claims := c.q.at(held, c.mark, "/")
+	t := sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(claims, sdk.WithPrefix())}}
+	// If the mark stays, only a fence stops a claim that is still under way.
+	if c.dispatched.Load() || kept != "" && c.unanswered.Load() > 0 {
 		t.Then = append(t.Then, c.fence())
 	}
 	r, _, err := settle.WaitTxn(ctx, c.q.client, t)
-	if err == nil {
-		var releasing sync.WaitGroup
-		for _, claim := range r.Results[1].Get.KVs {
-			if s, err := decode(claim); err == nil && claim.Key != kept {
-				item := c.own(s, claim)
-				item.end(ErrClosed)
-				releasing.Go(func() { _ = item.insistOnRelease(ctx) }) // else the keeper returns it
-			}
+	released := err == nil && c.releaseAll(ctx, r.Results[1].Get.KVs, kept)
+	if kept != "" {
+		return
+	}
+	// A cancelled request may have claimed more since. The keeper would count that attempt, so the
+	// mark is deleted only while nothing is held.
+	remove := []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}
+	t = sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(claims, "=", 0).WithPrefix()}, Then: remove, Else: t.Then[:2]}
+	for released {
+		if r, _, err = settle.WaitTxn(ctx, c.q.client, t); err == nil && r.Succeeded {
+			return
 		}
-		releasing.Wait()
+		released = err == nil && c.releaseAll(ctx, r.Results[1].Get.KVs, "")
 	}
-	if kept == "" {
-		_, _, _ = settle.WaitTxn(ctx, c.q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}})
+	_, _, _ = settle.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove}) // the keeper returns the rest
+}
+
+// releaseAll gives back the claims other than kept, and reports whether it succeeded.
+func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string) bool {
+	var releasing sync.WaitGroup
+	var failed atomic.Bool
+	for _, claim := range claims {
+		s, err := decode(claim)
+		if err != nil {
+			failed.Store(true)
+		} else if claim.Key != kept {
+			item := c.own(s, claim)
+			item.end(ErrClosed)
+			releasing.Go(func() {
+				if item.insistOnRelease(ctx) != nil {
+					failed.Store(true)
+				}
+			})
+		}
 	}
+	releasing.Wait()
+	return !failed.Load()
 }
 
 // Claim waits for an item. It ends with an error only when ctx or the session ends, or the user lacks a permission.

@@ -130,3 +130,35 @@ func TestADetachedItemIsResumedUnderItsLease(t *testing.T) {
 		})
 	}
 }
+
+func TestAClaimThatCommitsDuringCloseUsesNoAttempt(t *testing.T) {
+	// claimSlowly starts a claim of "b", which reaches the member when the result is called.
+	claimSlowly := func(r *rig, w *worker) (arrive func()) {
+		r.put("b")
+		pass(moment)
+		release, done := make(chan struct{}), make(chan struct{})
+		r.At(claiming, recipetest.After(recipetest.Before(func() { <-release }), func() { close(done) }))
+		go func() { _, _ = w.TryClaim(r.Context(), 1) }() // Close cancels it
+		pass(moment)
+		return func() {
+			close(release)
+			<-done
+		}
+	}
+	run(t, "Close", func(r *rig) {
+		r.join(r.other)
+		w := r.join(r.mine)
+		arrive := claimSlowly(r, w)
+		r.At("del q/marks/", recipetest.Before(arrive))
+		w.Close()
+		r.ready("b0")
+		r.equal(len(r.keys("q/marks/")), 1)
+	}, queue.WithMaxAttempts(1))
+	run(t, "Detach", func(r *rig) {
+		w, item := r.holding()
+		arrive := claimSlowly(r, w)
+		item.Detach()
+		arrive()
+		r.ready("b0")
+	}, queue.WithMaxAttempts(1))
+}

@@ -73,7 +73,8 @@ func (c *Consumer) claimedAt(seat string) string {
 	return c.q.at(held, c.mark, "/", accepted, seat, handed)
 }
 
-// fence returns an operation after which no member can execute the consumer's earlier waits.
+// fence returns an operation after which no member can execute the consumer's earlier waits and
+// claims.
 func (c *Consumer) fence() sdk.Op {
 	mark := c.q.at(marks, c.mark)
 	return sdk.OpTxn(sdk.Txn{

@@ -63,6 +63,8 @@
 // waits of one user in shared transactions, on the same keys. If there is a consumer for every ready item, it writes a new item
 // directly as the claim of the consumer that began to wait last, and leaves every 33rd to the keeper for the other consumers.
 // A wait is kept for that purpose for up to 50 ms before it gets a key. Strict order, agents, etcd and earlier members use no stream.
+// Calls that may be for different users share neither a stream nor a transaction: those of a client
+// with a token source (sdk.Config.Tokens), and those whose context has outgoing gRPC metadata.
 //
 // # Concurrency
 //

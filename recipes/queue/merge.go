@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/sharing"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
 )
@@ -22,7 +23,8 @@ const (
 // merger sends the small transactions that a Queue's goroutines make at the same moment as one
 // request. It never waits for more, so a single caller loses no time. The transactions must be
 // independent of each other: all their conditions are evaluated before any of them is executed,
-// and if one fails, each is sent again on its own.
+// and if one fails, each is sent again on its own. Calls that may be for different users are not
+// merged.
 type merger struct {
 	client *sdk.Client
 
@@ -43,7 +45,7 @@ type merged struct {
 
 // txn runs t as Client.Txn does.
 func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || !sharing.Allowed(ctx, m.client.Conn()) {
 		return m.client.Txn(ctx, t)
 	}
 	b, i := m.add(ctx, t)

@@ -26,7 +26,7 @@ const (
 	tablePublishers = 50
 	tableClients    = tableProducers + tableWorkers
 	tableStall      = 2 * time.Second
-	tableRow        = "%-58s %10s %10s %12s %12s  %-28s %s\n"
+	tableRow        = "%-58s %10s %14s %14s %12s %12s  %-28s %s\n"
 )
 
 // recipesTable measures the recipes against their goals on a member of its own.
@@ -51,7 +51,10 @@ func recipesCommand() *cobra.Command {
 
 Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. The part "queue" gives
 each producer, each fiftieth of the workers and each goroutine of the baseline its own client; in "shared" all use one. The lock is
-compared with etcd's concurrency package by the program of --etcd-recipes, which 'make bench-recipes' builds.`,
+compared with etcd's concurrency package by the program of --etcd-recipes, which 'make bench-recipes' builds.
+
+"Txn calls" counts the clients' calls, including those that write nothing. "Revisions" counts all writes, including the transactions
+in which the member batches the requests of a busy queue.`,
 		Example: "  muster bench recipes --parts queue,topic --duration 5s",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -102,7 +105,7 @@ func (t *recipesTable) run(ctx context.Context) error {
 	defer closeAll()
 	t.clients, t.metrics, t.value = load.clients, newScraper(t.member.addr), randomValue(256, 1)
 	defer t.metrics.close()
-	fmt.Fprintf(t.out, tableRow, "load", "per second", "txns each", "events each", "CPU µs each", "result", "goal")
+	fmt.Fprintf(t.out, tableRow, "load", "per second", "Txn calls each", "revisions each", "events each", "CPU µs each", "result", "goal")
 	for _, name := range t.parts {
 		if err := parts[name](ctx); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -151,20 +154,22 @@ func (c *crowd) run(d time.Duration) error {
 	}
 }
 
-// rates is what a load achieved: operations a second, and for each the transactions, the watch
-// events, and the microseconds of processor time of the member and the clients together.
-type rates struct{ perSecond, txns, events, cpu float64 }
+// rates is what a load achieved: operations a second, and for each the clients' Txn calls, the
+// revisions, the watch events, and the microseconds of processor time of the member and the clients
+// together. Revisions include the transactions that the member makes for a queue's clients.
+type rates struct{ perSecond, txns, revisions, events, cpu float64 }
 
 // sample measures a running load after a warm-up.
 func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
 	const txns, events = `grpc_server_started_total{grpc_method="Txn"`, "etcd_debugging_mvcc_events_total"
-	var total [2]struct{ done, txns, events, cpu float64 }
+	const revision = "etcd_debugging_mvcc_current_revision"
+	var total [2]struct{ done, txns, revisions, events, cpu float64 }
 	var at [2]time.Time
 	for i, d := range []time.Duration{t.duration / 3, t.duration} {
 		if err := c.run(d); err != nil {
 			return rates{}, err
 		}
-		m, err := t.metrics.read(ctx, txns, events)
+		m, err := t.metrics.read(ctx, txns, events, revision)
 		if err != nil {
 			return rates{}, err
 		}
@@ -173,7 +178,9 @@ func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
 			used, _ := process.CPU(pid) // 0 where it is unknown
 			total[i].cpu += float64(used.Microseconds())
 		}
+		total[i].revisions = m[revision]
 		delete(m, events)
+		delete(m, revision)
 		for _, n := range m {
 			total[i].txns += n
 		}
@@ -182,14 +189,15 @@ func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
 	return rates{
 		perSecond: done / at[1].Sub(at[0]).Seconds(),
 		txns:      (total[1].txns - total[0].txns) / done,
+		revisions: (total[1].revisions - total[0].revisions) / done,
 		events:    (total[1].events - total[0].events) / done,
 		cpu:       (total[1].cpu - total[0].cpu) / done,
 	}, nil
 }
 
 func (t *recipesTable) print(load string, r rates, result, goal string) {
-	fmt.Fprintf(t.out, tableRow, load, fmt.Sprintf("%.0f", r.perSecond), fmt.Sprintf("%.2f", r.txns), fmt.Sprintf("%.2f", r.events),
-		fmt.Sprintf("%.0f", r.cpu), result, goal)
+	fmt.Fprintf(t.out, tableRow, load, fmt.Sprintf("%.0f", r.perSecond), fmt.Sprintf("%.2f", r.txns), fmt.Sprintf("%.2f", r.revisions),
+		fmt.Sprintf("%.2f", r.events), fmt.Sprintf("%.0f", r.cpu), result, goal)
 }
 
 func (t *recipesTable) puts(ctx context.Context, clients []*sdk.Client) (rates, error) {
@@ -277,6 +285,8 @@ func (t *recipesTable) topic(ctx context.Context) error {
 	}
 	r, err := t.sample(ctx, c)
 	if err == nil {
+		// The member makes no transactions for a topic, so the calls are all of them, including those
+		// that only read or whose conditions fail.
 		t.print("topic, 50 publishers, separate clients", r, fmt.Sprintf("%.2f transactions a message", r.txns), "≤ 2")
 	}
 	return err
@@ -296,7 +306,7 @@ func (t *recipesTable) lock(ctx context.Context) error {
 	if err := json.Unmarshal(out, &median); err != nil {
 		return fmt.Errorf("%s printed %q: %w", t.theirs, out, err)
 	}
-	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "", "",
+	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "", "", "",
 		fmt.Sprintf("%.2f × the time of etcd's", float64(median.Ours)/float64(median.Theirs)), "≤ 1.1")
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/musterhq/muster/internal/sharing"
 	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/sdk"
@@ -117,7 +118,7 @@ func (p *Place) park(ctx context.Context) error {
 		p.unpark()
 	}
 	if k.lease == nil {
-		lease, err := useShortLease(ctx, leaseUser{client: c}, isRemote(ctx))
+		lease, err := useShortLease(ctx, leaseUser{client: c}, isRemote(ctx) || !sharing.Allowed(ctx, c.Conn()))
 		if err != nil {
 			return err
 		}

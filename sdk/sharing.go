@@ -1,0 +1,18 @@
+package sdk
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/internal/sharing"
+)
+
+var _ sharing.Conn = (*failover)(nil)
+
+// OneUser implements [sharing.Conn].
+func (f *failover) OneUser() bool {
+	_, fixed := f.cfg.Tokens.(fixedToken)
+	return fixed || f.cfg.Tokens == nil
+}
+
+// CallTimeout implements [sharing.Conn].
+func (f *failover) CallTimeout() time.Duration { return f.cfg.Timeout }

@@ -41,6 +41,7 @@ second and a half apart, and looks at their certificates. It changes nothing. Th
 			found := diagnose(e)
 			found.Findings = append(found.Findings, v.linkFindings(ctx)...)
 			found.Quotas = v.quotaNotes(ctx)
+			found.QuotaHistory = quotaHistory(found.Quotas, found.Retention)
 			if err := p.Print(found); err != nil {
 				return err
 			}

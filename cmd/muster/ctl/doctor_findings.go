@@ -18,7 +18,9 @@ type diagnosis struct {
 	// Retention has each --auto-compaction-retention that is in force on some member.
 	Retention []string    `json:"auto_compaction_retention,omitempty"`
 	Quotas    []quotaNote `json:"quotas,omitempty"`
-	summary   string
+	// QuotaHistory warns that history can fill the store in spite of the quotas.
+	QuotaHistory *finding `json:"quota_history,omitempty"`
+	summary      string
 }
 
 func diagnose(e *doctor.Exam) diagnosis {
@@ -45,10 +47,16 @@ func (d diagnosis) simple(t *text) {
 		}
 	}
 	printQuotas(t, d.Quotas)
+	if f := d.QuotaHistory; f != nil {
+		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+	}
 }
 
 func (d diagnosis) fields(t *text) {
 	for _, f := range d.Findings {
+		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+	}
+	if f := d.QuotaHistory; f != nil {
 		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
 	}
 	for _, n := range d.Quotas {

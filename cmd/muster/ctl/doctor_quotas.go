@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/core/machine"
 )
@@ -55,6 +56,19 @@ func (n quotaNote) finding() (f finding, warn bool) {
 		f.Problem = fmt.Sprintf("The quota on %q is nearly full (%s).", n.Prefix, n.use())
 	}
 	return f, n.State != "ok"
+}
+
+// quotaHistory returns a warning if quotas are set and a member would keep all history as leader.
+func quotaHistory(quotas []quotaNote, retentions []string) *finding {
+	if len(quotas) == 0 || !slices.Contains(retentions, "0") {
+		return nil
+	}
+	return &finding{
+		Problem: "Prefix quotas count neither history nor leases, and a member keeps all history: " +
+			"a user who overwrites one key or grants leases can still fill the store for everybody.",
+		Remedy: "Start all members with --auto-compaction-retention auto, which bounds the history. " +
+			"If the store fills anyway, look for unused leases with `muster ctl lease list`.",
+	}
 }
 
 // maxQuotaLines is how many quotas with room doctor lists.

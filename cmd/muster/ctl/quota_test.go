@@ -48,6 +48,7 @@ func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 	if findings, _, _ := strings.Cut(out, `"quotas"`); strings.Contains(findings, "/a/") || !strings.Contains(out, `"limit_keys":null,"state":"near"`) {
 		t.Errorf("doctor: %s", out)
 	}
+	expect("doctor", -1, "Prefix quotas count neither history nor leases")
 
 	resp, err := http.Get("http://" + strings.TrimPrefix(endpoint, "http://") + "/metrics")
 	if err != nil {
@@ -80,4 +81,14 @@ func TestQuotasAreSetEnforcedListedAndRemoved(t *testing.T) {
 	expect("--user root:pw quota remove /a/", 0, "Quota on /a/ removed")
 	expect("--user root:pw quota remove /a/", exitError, `not found: "/a/"`)
 	expect("--user ann:pw put /a/2 value", 0, "OK")
+}
+
+func TestDoctorWarnsOfHistoryOnlyWithQuotasAndWithoutCompaction(t *testing.T) {
+	one := make([]quotaNote, 1)
+	if quotaHistory(nil, []string{"0"}) != nil || quotaHistory(one, []string{"auto"}) != nil || quotaHistory(one, nil) != nil {
+		t.Error("got a needless warning")
+	}
+	if quotaHistory(one, []string{"0", "auto"}) == nil {
+		t.Error("got no warning for a member that keeps all history")
+	}
 }

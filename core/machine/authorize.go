@@ -14,22 +14,39 @@ import (
 type Permit struct {
 	access *auth.Access
 	leases interface{ Keys(id int64) [][]byte }
-	get    func(key []byte) (mvcc.Record, bool)
-	each   func(mvcc.RangeOptions, func(mvcc.Record) bool) error
+	state  keyReader
+	user   string
 	level  Level
 	passed map[int64]bool // leases that a txn was let write to: each may have many keys
+}
+
+// keyReader reads the keys of one state. Unlike method values, it costs a Permit no allocation.
+type keyReader interface {
+	Get(key []byte) (mvcc.Record, bool)
+	RangeEach(mvcc.RangeOptions, func(mvcc.Record) bool) error
+}
+
+// betweenCommands is the keyReader of a machine that has no open transaction.
+type betweenCommands struct{ m *Machine }
+
+func (b betweenCommands) Get(key []byte) (mvcc.Record, bool) { return b.m.get(key) }
+
+func (b betweenCommands) RangeEach(o mvcc.RangeOptions, yield func(mvcc.Record) bool) error {
+	tx := b.m.kv.Begin()
+	defer tx.Commit() // nothing was written
+	return tx.RangeEach(o, yield)
 }
 
 // Permit says what a user may do who was recognised at a revision of users and roles.
 func (v *View) Permit(user string, revision uint64) (Permit, error) {
 	a, err := v.Auth.Access(user, revision)
-	return Permit{access: a, leases: v.Leases, get: v.KV.Get, each: v.KV.RangeEach, level: v.Level}, err
+	return Permit{access: a, leases: v.Leases, state: v.KV, user: user, level: v.Level}, err
 }
 
 // PermitReads is for a part of the program that may read the keys that begin so, and
 // do nothing else.
 func (v *View) PermitReads(prefix string) Permit {
-	return Permit{access: auth.Reads(prefix), leases: v.Leases, get: v.KV.Get}
+	return Permit{access: auth.Reads(prefix), leases: v.Leases, state: v.KV}
 }
 
 // Read refuses a range that isn't open to reading whole. Range and watch ask this.
@@ -63,7 +80,7 @@ func (p Permit) lease(id int64, allowed func(key, end []byte) error) error {
 	}
 	for _, key := range p.leases.Keys(id) {
 		var end []byte // a directory of v2 takes along all that lies in it
-		if r, ok := p.get(key); ok {
+		if r, ok := p.state.Get(key); ok {
 			end = dirEnd(key, Origin(r.Origin()))
 		}
 		if err := allowed(key, end); err != nil {
@@ -77,8 +94,8 @@ func (p Permit) put(r *putRequest) error {
 	if err := p.write(r.key, dirEnd(r.key, r.origin)); err != nil {
 		return err
 	}
-	if _, mark := p.marked(r.key); mark && (len(r.value) > 0 || r.lease == 0) {
-		return auth.ErrPermissionDenied // marks are no place to store data
+	if err := p.putMark(r); err != nil {
+		return err
 	}
 	if r.prevKV {
 		if err := p.access.Read(r.key, nil); err != nil {
@@ -166,7 +183,7 @@ func (m *Machine) authorizeKeys(c *Encoded) error {
 	if err != nil || access.All() {
 		return err
 	}
-	p := Permit{access: access, leases: m.leases, get: m.get, each: m.rangeEach, level: m.level}
+	p := Permit{access: access, leases: m.leases, state: betweenCommands{m}, user: by.User, level: m.level}
 	switch c.Kind {
 	case Put:
 		var r putRequest

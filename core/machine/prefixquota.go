@@ -79,8 +79,12 @@ type quotaTable struct {
 	touched   []int         // quotas whose use the open transaction has changed
 }
 
-// find returns the index of the quota that covers key, or -1.
+// find returns the index of the quota that covers key, or -1. A waiter's mark is covered by the
+// quota of the key that it names, because that key's writers may write it.
 func (t *quotaTable) find(key []byte) int {
+	if mark, ok := parseMark(key); ok {
+		key = []byte(mark.Key)
+	}
 	i := sort.Search(len(t.list), func(i int) bool { return t.list[i].Prefix > string(key) }) - 1
 	if i < 0 || !t.list[i].covers(key) {
 		return -1
@@ -159,19 +163,30 @@ func (m *Machine) settleCharges() {
 	t.touched = t.touched[:0]
 }
 
-// measure returns the size and number of the live keys in a range.
-func measure(state reader, r interval.Range) (a Amount) {
-	end, bounded := r.End()
-	if !bounded {
-		end = "\x00"
+// measure returns the size and number of the live keys in r that count against a prefix.
+func measure(state reader, r interval.Range, prefix string) (a Amount) {
+	count := func(part interval.Range, marks bool) {
+		if part.Empty() {
+			return
+		}
+		end, bounded := part.End()
+		if !bounded {
+			end = "\x00"
+		}
+		// A read of the current revision in key order cannot fail.
+		_ = state.RangeEach(mvcc.RangeOptions{Key: []byte(part.Begin()), End: []byte(end)}, func(rec mvcc.Record) bool {
+			if mark, ok := parseMark(rec.Key()); ok == marks && (!ok || strings.HasPrefix(mark.Key, prefix)) {
+				a.add(Amount{Bytes: recordSize(rec), Keys: 1})
+			}
+			return true
+		})
 	}
-	// A read of the current revision in key order cannot fail.
-	_ = state.RangeEach(mvcc.RangeOptions{Key: []byte(r.Begin()), End: []byte(end)}, func(rec mvcc.Record) bool {
-		a.add(Amount{Bytes: recordSize(rec), Keys: 1})
-		return true
-	})
+	count(r.Intersect(interval.Prefix([]byte(prefix))), false)
+	count(r.Intersect(allMarks), true)
 	return a
 }
+
+var allKeys = interval.From([]byte{0})
 
 func (m *Machine) applySetQuota(body []byte, want bool) ([]byte, error) {
 	set, err := ParseQuota(body)
@@ -193,7 +208,7 @@ func (m *Machine) applySetQuota(body []byte, want bool) ([]byte, error) {
 		m.content.drop(t.list[i].digest())
 	} else {
 		w := m.begin()
-		used := measure(w.Tx, interval.Prefix([]byte(set.Prefix)))
+		used := measure(w.Tx, allKeys, set.Prefix)
 		w.commit() // nothing was written
 		t.list = slices.Insert(t.list, i, PrefixQuota{Prefix: set.Prefix, Limit: Amount{Unlimited, Unlimited}, Used: used})
 	}
@@ -253,7 +268,7 @@ func (m *Machine) restoreQuotas(stored []byte) error {
 		if min(q.Limit.Bytes, q.Limit.Keys) < Unlimited || max(q.Limit.Bytes, q.Limit.Keys) > maxQuotaLimit {
 			return fmt.Errorf("%w: the quota on %q has the limits %v", ErrBadCheckpoint, q.Prefix, q.Limit)
 		}
-		q.Used = measure(m.kv.Publish(), interval.Prefix([]byte(q.Prefix)))
+		q.Used = measure(m.kv.Publish(), allKeys, q.Prefix)
 		q.lowerBase()
 		i, _ := m.quotas.search(q.Prefix)
 		m.quotas.list = slices.Insert(m.quotas.list, i, q)

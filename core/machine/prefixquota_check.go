@@ -130,23 +130,19 @@ func (w *writePlan) collect(run *txnRun, r *txnRequest) {
 	}
 }
 
-// deleted returns the existing keys under a prefix that the deletes remove, each counted once. The
-// deletes must be sorted.
+// deleted returns the existing keys of a prefix's quota that the deletes remove, each counted once.
+// The deletes must be sorted.
 func (w *writePlan) deleted(prefix string) (sum Amount) {
-	from := prefix // everything before it has been counted
-	limit, limited := interval.Prefix([]byte(prefix)).End()
+	from := allKeys.Begin() // everything before it has been counted
 	for _, d := range w.deletes {
 		from = max(from, d.Begin())
 		end, bounded := d.End()
-		if limited && (!bounded || end > limit) {
-			end, bounded = limit, true
-		}
 		if !bounded {
-			sum.add(measure(w.state, interval.From([]byte(from))))
+			sum.add(measure(w.state, interval.From([]byte(from)), prefix))
 			break
 		}
 		if from < end {
-			sum.add(measure(w.state, interval.Span([]byte(from), []byte(end))))
+			sum.add(measure(w.state, interval.Span([]byte(from), []byte(end)), prefix))
 			from = end
 		}
 	}

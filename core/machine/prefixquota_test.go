@@ -38,6 +38,10 @@ var quotaTestKeys = [][]string{
 		"/muster/far/dc/cursor", "/muster/v1/health/a", "/muster/v1/health/b", "/muster/v1/held/a/1", "/muster/v1/inst/a",
 		"/muster/v1/inst/b", "/muster/v1/ovr-node/n", "/muster/v1/ovr/a",
 	},
+	{
+		"/muster/waiting/v1/1//muster/v1/x/m", "/muster/waiting/v1/1/a/1/m", "/muster/waiting/v1/1/b/1/m",
+		"/muster/waiting/v1/2/a/" + strings.Repeat("x", 4095) + "/m", "/muster/waiting/v1/2/a/1/m", "/muster/waiting/v1/x/a/1/m", "a/1", "b/1",
+	},
 }
 
 // renameKeys replaces the keys that a request writes.
@@ -68,7 +72,7 @@ func renameKeys(req any, keys []string) {
 
 func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 	prefixes := []string{"a/", "a/", "b/", "a", "\xff\xff", "/muster/", "/muster/v1/", "/muster/v1/health/"}
-	for seed := range uint64(90) {
+	for seed := range uint64(120) {
 		p := newPair(t)
 		g := &gen{rng: rand.New(rand.NewPCG(seed, 9)), rev: p.s.Rev}
 		for step := range 300 {
@@ -90,7 +94,7 @@ func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 			before := p.m.Publish()
 			frozen := slices.Clone(before.Quotas)
 			kind, req := g.request()
-			renameKeys(req, quotaTestKeys[seed%3])
+			renameKeys(req, quotaTestKeys[seed%4])
 			p.apply(kind, req)
 			if !slices.Equal(before.Quotas, frozen) {
 				t.Fatalf("seed %d: a published view changed", seed)

@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/internal/waitkey"
@@ -38,22 +39,36 @@ func (m *Machine) isFull(cost int64) bool {
 	return cost > 0 && (m.alarms.has(pb.AlarmType_NOSPACE) || m.settings.Quota >= 0 && m.used()+cost > m.settings.Quota)
 }
 
-// rangeEach reads keys between two commands.
-func (m *Machine) rangeEach(o mvcc.RangeOptions, yield func(mvcc.Record) bool) error {
-	tx := m.kv.Begin()
-	defer tx.Commit() // nothing was written
-	return tx.RangeEach(o, yield)
-}
-
 var allMarks = interval.Prefix([]byte(waitkey.MarksPrefix))
+
+// parseMark is waitkey.Marked without a copy of the keys that are no marks.
+func parseMark(key []byte) (waitkey.Mark, bool) {
+	if !bytes.HasPrefix(key, []byte(waitkey.MarksPrefix)) {
+		return waitkey.Mark{}, false
+	}
+	return waitkey.Marked(string(key))
+}
 
 // marked returns the key that a mark is about, if key is a mark and the cluster has their rules.
 func (p Permit) marked(key []byte) ([]byte, bool) {
-	if p.level < waitingLevel || !allMarks.Contains(key) {
+	mark, ok := parseMark(key)
+	if !ok || p.level < waitingLevel {
 		return nil, false
 	}
-	mark, ok := waitkey.Marked(string(key))
-	return []byte(mark.Key), ok
+	return []byte(mark.Key), true
+}
+
+// putMark refuses a mark that stores data, never expires, or is signed for another user, with whose
+// permissions members would then act.
+func (p Permit) putMark(r *putRequest) error {
+	mark, ok := parseMark(r.key)
+	if !ok || p.level < waitingLevel {
+		return nil
+	}
+	if _, user, signed := mark.Signer(); len(r.value) > 0 || r.lease == 0 || signed && user != p.user {
+		return auth.ErrPermissionDenied
+	}
+	return nil
 }
 
 // write refuses a range that the user may not write. A mark counts as the key that it is about.
@@ -72,7 +87,7 @@ func (p Permit) write(key, end []byte) error {
 	}
 	var denied error
 	limit, _ := marks.End()
-	err := p.each(mvcc.RangeOptions{Key: []byte(marks.Begin()), End: []byte(limit)}, func(r mvcc.Record) bool {
+	err := p.state.RangeEach(mvcc.RangeOptions{Key: []byte(marks.Begin()), End: []byte(limit)}, func(r mvcc.Record) bool {
 		if about, ok := p.marked(r.Key()); ok {
 			denied = p.access.Write(about, nil)
 		}

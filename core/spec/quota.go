@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -54,10 +55,24 @@ func (s *State) RemoveQuota(prefix string) error {
 // Quotas returns the quotas by prefix. The caller must not modify them.
 func (s *State) Quotas() map[string]Quota { return s.quotas }
 
-// Use returns the size and number of the live keys under a prefix.
+// waiterMark matches /muster/waiting/v1/REVISION/KEY/NAME.
+var waiterMark = regexp.MustCompile(`(?s)^/muster/waiting/v1/([+-]?[0-9]+)/(.+)/([^/]*)$`)
+
+// counts reports whether a key counts against the quota of a prefix. A waiter's mark counts where
+// the key that it names does.
+func counts(key, prefix string) bool {
+	if m := waiterMark.FindStringSubmatch(key); m != nil && len(m[1]) <= 19 && len(m[2]) <= 4096 && len(m[3]) < 1024 {
+		if _, err := strconv.ParseInt(m[1], 10, 64); err == nil {
+			key = m[2]
+		}
+	}
+	return strings.HasPrefix(key, prefix)
+}
+
+// Use returns the size and number of the live keys that count against a prefix.
 func (s *State) Use(prefix string) (use Amount) {
 	for key, kv := range s.keys {
-		if strings.HasPrefix(key, prefix) {
+		if counts(key, prefix) {
 			use[0] += size(kv)
 			use[1]++
 		}
@@ -115,7 +130,7 @@ var (
 func (s *State) marginQuarters(after *State, prefix string) int64 {
 	deleted := 0
 	for key := range s.keys {
-		if strings.HasPrefix(key, prefix) && after.keys[key] == nil {
+		if counts(key, prefix) && after.keys[key] == nil {
 			deleted++
 		}
 	}
@@ -123,7 +138,7 @@ func (s *State) marginQuarters(after *State, prefix string) int64 {
 	for key, kv := range after.keys {
 		old := s.keys[key]
 		growth := size(kv) - size(old)
-		if !strings.HasPrefix(key, prefix) || growth <= 0 {
+		if !counts(key, prefix) || growth <= 0 {
 			continue
 		}
 		quarters := int64(0)

@@ -1,12 +1,13 @@
 // Package waitkey defines what members, recipes and commands agree on about the keys of those who
 // wait for a lock.
 //
-// Members apply [Owner], [MaxParked] and [Marked] to the replicated log from feature level 3 on.
-// Changing them changes the result of old log entries, and therefore needs a new feature level.
+// Members apply [Owner], [MaxParked], [Marked] and [Mark.Signer] to the replicated log from feature
+// level 3 on. Changing them changes the result of old log entries, and needs a new feature level.
 package waitkey
 
 import (
 	"context"
+	"encoding/hex"
 	"strconv"
 	"strings"
 )
@@ -28,11 +29,17 @@ func Owner(key string) int64 {
 
 // MarksPrefix begins the marks, which are named PREFIX/CREATE-REVISION/KEY/NAME. A mark shows that
 // a member waits on KEY for a caller, and its removal lets members delete KEY. Writing a mark
-// therefore takes permission to write KEY, whatever the user may do under the prefix.
+// therefore takes permission to write KEY, whatever the user may do under the prefix, and a
+// mark counts against the prefix quota of KEY.
 const MarksPrefix = "/muster/waiting/v1/"
 
-// maxMarkName bounds the last part of a mark.
-const maxMarkName = 1024
+// Bounds of the parts of a mark. A key that exceeds one is an ordinary key.
+const (
+	// MaxMarked is the length of the longest key that can have a mark.
+	MaxMarked       = 4096
+	maxMarkName     = 1024
+	maxMarkRevision = 19
+)
 
 // Mark is the parsed key of a mark.
 type Mark struct {
@@ -50,10 +57,25 @@ func Marked(mark string) (m Mark, ok bool) {
 	number, rest, _ := strings.Cut(rest, "/")
 	rev, err := strconv.ParseInt(number, 10, 64)
 	slash := strings.LastIndexByte(rest, '/')
-	if err != nil || slash < 1 || len(rest)-slash > maxMarkName {
+	if err != nil || len(number) > maxMarkRevision || slash < 1 || slash > MaxMarked || len(rest)-slash > maxMarkName {
 		return Mark{}, false
 	}
 	return Mark{Key: rest[:slash], Revision: rev, Name: rest[slash+1:]}, true
+}
+
+// Signature returns the end of the name of a user's mark. It includes the history, which nobody
+// knew while earlier releases still let others write such a mark.
+func Signature(history, user string) string {
+	return "." + hex.EncodeToString([]byte(history+" "+user))
+}
+
+// Signer returns the parts of the mark's [Signature], which are empty if it is malformed.
+func (m Mark) Signer() (history, user string, signed bool) {
+	_, encoded, signed := strings.Cut(m.Name, ".")
+	if text, err := hex.DecodeString(encoded); err == nil {
+		history, user, _ = strings.Cut(string(text), " ")
+	}
+	return history, user, signed
 }
 
 type privateKey struct{}

@@ -2,7 +2,6 @@ package line
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -32,8 +31,9 @@ type Users struct {
 }
 
 type sweeper struct {
-	ctx   context.Context // has the server's own credentials
-	users Users
+	ctx     context.Context // has the server's own credentials
+	users   Users
+	backlog backlog
 }
 
 // Sweep is [SweepFor] with the server's own permissions.
@@ -43,7 +43,13 @@ func Sweep(ctx context.Context, c *sdk.Client) { SweepFor(ctx, c, Users{}) }
 // runs, calls on c with Config.Borrowed mark their keys; see [waitkey.MarksPrefix]. It does nothing
 // while c, with ctx, may not read the marks.
 func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
-	s := &sweeper{ctx, users}
+	s := &sweeper{ctx: ctx, users: users}
+	s.backlog.handle = func(m waitkey.Mark) {
+		if ctx.Err() == nil {
+			_, _ = settle.Retry(ctx, func() (bool, error) { return s.removeUnmarked(ctx, c, m) })
+		}
+	}
+	defer s.backlog.workers.Wait()
 	for {
 		delay := renewInterval
 		if err := s.sweep(ctx, c); !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrCompacted) {
@@ -62,13 +68,10 @@ func (s *sweeper) sweep(ctx context.Context, c *sdk.Client) error {
 			return err
 		}
 		sweepers.Store(c, s)
-		// One expiry may delete many marks. Concurrent requests share their commits.
-		for events := range slices.Chunk(b.Events, 64) {
-			var batch sync.WaitGroup
-			for _, e := range events {
-				batch.Go(func() { _, _ = settle.Retry(ctx, func() (bool, error) { return s.removeUnmarked(ctx, c, e.KV.Key) }) })
+		for _, e := range b.Events {
+			if m, ok := waitkey.Marked(e.KV.Key); ok {
+				s.backlog.add(m)
 			}
-			batch.Wait()
 		}
 	}
 	return nil
@@ -77,15 +80,9 @@ func (s *sweeper) sweep(ctx context.Context, c *sdk.Client) error {
 // marks returns the prefix of the key's marks.
 func (p *Place) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
 
-// signature returns the end of the name of a user's mark. It includes the history, which nobody
-// knew while earlier releases still let others write such a mark.
-func signature(c *sdk.Client, user string) string {
-	return "." + hex.EncodeToString([]byte(c.History()+" "+user))
-}
-
 // signer returns a context of the user who wrote a mark, or ctx if the mark has no signature.
 func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (context.Context, error) {
-	_, encoded, signed := strings.Cut(m.Name, ".")
+	history, user, signed := m.Signer()
 	if !signed || s.users.As == nil {
 		return ctx, nil
 	}
@@ -94,9 +91,7 @@ func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (co
 			return nil, err
 		}
 	}
-	text, err := hex.DecodeString(encoded)
-	history, user, _ := strings.Cut(string(text), " ")
-	if err != nil || history == "" || history != c.History() {
+	if history == "" || history != c.History() {
 		return nil, fmt.Errorf("the mark of key %q is not from this history", m.Key)
 	}
 	return s.users.As(ctx, user), nil
@@ -104,12 +99,11 @@ func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (co
 
 // removeUnmarked deletes the key that a deleted mark names, unless it has another mark or is first
 // in its line, where it may be held.
-func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, mark string) (bool, error) {
-	m, _ := waitkey.Marked(mark)
+func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.Mark) (bool, error) {
 	key := m.Key
 	p := &Place{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
 	if p.cfg.Prefix == "" {
-		return false, fmt.Errorf("key %q is not a mark", mark)
+		return false, fmt.Errorf("key %q is in no line", key)
 	}
 	ctx, err := s.signer(ctx, c, m)
 	if err != nil {
@@ -140,7 +134,7 @@ type marking struct {
 func (p *Place) mark(ctx context.Context) (*shortLease, error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	running, ok := sweepers.Load(c)
-	if !ok {
+	if !ok || len(p.Key) > waitkey.MaxMarked {
 		return nil, nil
 	}
 	s := running.(*sweeper)
@@ -182,7 +176,7 @@ func (p *Place) putMark(ctx context.Context, user string) (err error) {
 	if m.key == "" {
 		m.key = fmt.Sprintf("%s%016x", p.marks(), rand.Uint64())
 		if user != "" {
-			m.key += signature(c, user)
+			m.key += waitkey.Signature(c.History(), user)
 		}
 	}
 	if p.found && len(m.leases) == 0 {

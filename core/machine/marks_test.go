@@ -1,0 +1,127 @@
+package machine_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/waitkey"
+)
+
+// newMarksRig returns a machine with the leases 1 and 2, on which the user "app" may write a/, and
+// "system" may write /muster/ and b/.
+func newMarksRig(t *testing.T) *rig {
+	r := newRig(t, machine.Config{})
+	mustAll(t, r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(3)).Err)
+	for _, id := range []int64{1, 2} {
+		mustAll(t, r.do(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 60}, &pb.LeaseGrantResponse{}))
+	}
+	change := func(req *pb.InternalRaftRequest) { mustAll(t, r.apply(machine.AuthChange, marshal(t, req)).Err) }
+	for name, dirs := range map[string][]string{auth.Root: nil, "app": {"a"}, "system": {"/muster", "b"}} {
+		change(&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: name}})
+		change(&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: name}})
+		change(&pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: name, Role: name}})
+		for _, dir := range dirs {
+			perm := &authpb.Permission{Key: []byte(dir + "/"), RangeEnd: []byte(dir + "0"), PermType: authpb.Permission_READWRITE}
+			change(&pb.InternalRaftRequest{AuthRoleGrantPermission: &pb.AuthRoleGrantPermissionRequest{Name: name, Perm: perm}})
+		}
+	}
+	change(&pb.InternalRaftRequest{AuthEnable: &pb.AuthEnableRequest{}})
+	r.user, r.rev = auth.Root, 1<<40
+	return r
+}
+
+func TestWhoMayPutAMark(t *testing.T) {
+	r := newMarksRig(t)
+	longest := "a/" + strings.Repeat("x", waitkey.MaxMarked-2)
+	for name, tt := range map[string]struct {
+		user, mark, value string
+		lease             int64
+		allowed           bool
+	}{
+		"own":                 {"app", "2/a/1/m", "", 1, true},
+		"signed":              {"app", "2/a/1/m" + waitkey.Signature("h", "app"), "", 1, true},
+		"longest key":         {"app", "2/" + longest + "/m", "", 1, true},
+		"forged signature":    {"app", "2/a/1/m" + waitkey.Signature("h", auth.Root), "", 1, false},
+		"malformed signature": {"app", "2/a/1/m.x", "", 1, false},
+		"foreign key":         {"app", "2/b/1/m", "", 1, false},
+		"only the prefix":     {"system", "2/a/1/m", "", 2, false},
+		"long key":            {"app", "2/" + longest + "x/m", "", 1, false},
+		"long name":           {"app", "2/a/1/" + strings.Repeat("m", 1024), "", 1, false},
+		"padded revision":     {"app", strings.Repeat("0", 19) + "2/a/1/m", "", 1, false},
+		"no revision":         {"app", "x/a/1/m", "", 1, false},
+		"value":               {"app", "2/a/1/m", "v", 1, false},
+		"no lease":            {"app", "2/a/1/m", "", 0, false},
+	} {
+		r.user = tt.user
+		if err := r.put(waitkey.MarksPrefix+tt.mark, tt.value, tt.lease); tt.allowed && err != nil || !tt.allowed && !errors.Is(err, auth.ErrPermissionDenied) {
+			t.Errorf("%s: got %v; want allowed = %v", name, err, tt.allowed)
+		}
+	}
+}
+
+func TestWhoMayDeleteMarks(t *testing.T) {
+	const a, b = waitkey.MarksPrefix + "2/a/1/m", waitkey.MarksPrefix + "2/b/1/m"
+	for _, tt := range []struct {
+		user, key, end string
+		deleted        int64 // 0 if denied
+	}{
+		{"app", a, "", 1},
+		{"app", b, "", 0},
+		{"app", a, b + "x", 0},
+		{"app", a, "\x00", 0},
+		{"system", a, "", 0},
+		{"system", "/muster/", "/muster0", 0},
+		{"system", "/muster/", a + "\x00", 0},
+		{"system", waitkey.MarksPrefix + "2/b", "/muster0", 1},
+		{auth.Root, "/muster/", "/muster0", 2},
+	} {
+		r := newMarksRig(t)
+		mustAll(t, r.put(a, "", 1), r.put(b, "", 2))
+		r.user = tt.user
+		var resp pb.DeleteRangeResponse
+		err := r.do(machine.DeleteRange, &pb.DeleteRangeRequest{Key: []byte(tt.key), RangeEnd: []byte(tt.end)}, &resp)
+		if resp.Deleted != tt.deleted || errors.Is(err, auth.ErrPermissionDenied) != (tt.deleted == 0) {
+			t.Errorf("%+v: deleted %d, %v", tt, resp.Deleted, err)
+		}
+	}
+}
+
+func TestMarksEndAtTheMarginOfTheirKeysQuota(t *testing.T) {
+	r := newMarksRig(t)
+	mustAll(t, r.setQuota("a/", 0, 0))
+	r.user = "app"
+	var err error
+	marks := 0
+	for ; err == nil && marks < reserve.MinMarginBytes/1000; marks++ {
+		err = r.put(fmt.Sprintf("%s2/a/%02000d/m", waitkey.MarksPrefix, marks), "", 1)
+	}
+	if v := r.m.Publish(); !errors.Is(err, machine.ErrQuotaExceeded) || marks < 2 || v.Quotas[0].Used.Bytes > reserve.MinMarginBytes {
+		t.Errorf("mark %d: %v, with the quotas %v", marks, err, v.Quotas)
+	}
+	mustAll(t, r.do(machine.LeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}, &pb.LeaseRevokeResponse{}))
+	if used := r.m.Publish().Quotas[0].Used; used != (machine.Amount{}) {
+		t.Errorf("%v are used after the marks have gone", used)
+	}
+}
+
+func TestAPermitAllocatesNothing(t *testing.T) {
+	v, key := newMarksRig(t).m.Publish(), []byte("b/1")
+	var p machine.Permit // outlives the call, as in a server
+	allocs := testing.AllocsPerRun(100, func() {
+		var err error
+		if p, err = v.Permit("system", 1<<40); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if err := p.Read(key, nil); err != nil || allocs > 0 {
+		t.Errorf("got %v and %v allocations", err, allocs)
+	}
+}

@@ -115,6 +115,9 @@ func (a *answer) reserveCopy(size int) error {
 // leaves, so it keeps its turn and its room until then.
 func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Context, error) {
 	size, work, err := a.measureTxn(view, r)
+	if err == nil {
+		err = grpcbudget.CheckReply(a.ctx, size)
+	}
 	if err != nil {
 		return nil, err
 	}

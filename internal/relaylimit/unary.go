@@ -72,6 +72,8 @@ type write struct {
 // Write returns a context for a unary call of method that must not be repeated. The call runs await
 // when the member has begun to reply, and receives the reply afterwards. The size is 0 unless the
 // member has announced it. If await fails, the call drops the reply and returns that error.
+//
+// A member that expects a large reply refuses the call; see grpcbudget.RoomNeeded.
 func Write(ctx context.Context, method string, await func(size int) error) context.Context {
 	return context.WithValue(ctx, callKey{}, write{method, await})
 }
@@ -114,6 +116,7 @@ func (l *limiter) takeUnlimited() bool {
 }
 
 func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientConn, opts []grpc.CallOption) error {
+	ctx = grpcbudget.AskForSmallReply(ctx)
 	s, err := cc.NewStream(grpcbudget.AskForSizes(ctx), &grpc.StreamDesc{}, w.method, opts...)
 	if err != nil {
 		return err

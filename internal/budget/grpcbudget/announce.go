@@ -2,10 +2,13 @@ package grpcbudget
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/budget"
 )
@@ -16,6 +19,9 @@ import (
 const (
 	// sizeKey is the metadata that asks for announcements, and the header with a reply's size.
 	sizeKey = "muster-size"
+	// smallKey is the metadata that asks not to execute a write whose reply may be large.
+	smallKey  = "muster-small-reply"
+	needsRoom = "etcdserver: the write was not executed: its reply needs room for %d bytes"
 	// AnnouncementID is the watch ID of a response that precedes a large one. Its compact revision
 	// is the size of that response, and its header has the revision before the first event.
 	AnnouncementID = -2
@@ -49,4 +55,27 @@ func AnnouncedSize(header metadata.MD) int {
 		}
 	}
 	return 0
+}
+
+// AskForSmallReply returns a context for a write that a member refuses if it expects a large reply.
+// See RoomNeeded.
+func AskForSmallReply(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, smallKey, "1")
+}
+
+// CheckReply returns the refusal for a write with a reply of about size bytes, if that is large and
+// the client has asked for a small one.
+func CheckReply(ctx context.Context, size int) error {
+	if size > budget.Small && len(metadata.ValueFromIncomingContext(ctx, smallKey)) > 0 {
+		return status.Errorf(codes.ResourceExhausted, needsRoom, size)
+	}
+	return nil
+}
+
+// RoomNeeded returns the size in an error of CheckReply, or 0 for any other error.
+func RoomNeeded(err error) (size int) {
+	if s := status.Convert(err); s.Code() == codes.ResourceExhausted {
+		_, _ = fmt.Sscanf(s.Message(), needsRoom, &size) // leaves 0
+	}
+	return size
 }

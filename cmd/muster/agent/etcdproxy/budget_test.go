@@ -31,6 +31,18 @@ func (r *rig) awaitEmptyBudget() {
 	r.await("the budget is empty", func() bool { return r.cfg.Budget.Stats().Used+r.cfg.Budget.Inbound().Stats().Used == 0 })
 }
 
+// fillBudget uses up the room of clients without a user.
+func (r *rig) fillBudget() (release func()) {
+	account := budget.Account("", r.addr)
+	a, b := r.cfg.Budget.Open(account, nil), r.cfg.Budget.Open(account, nil)
+	a.Charge(testBudget)
+	b.Charge(testBudget)
+	return func() {
+		a.Close()
+		b.Close()
+	}
+}
+
 func rangeOp(key string) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(key)}}}
 }
@@ -161,20 +173,14 @@ func TestALargeEventWaitsForRoomAndReachesAllDistinctWatches(t *testing.T) {
 	}
 	r.put("other", "")
 	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("other", "")})) // must not cancel the idle watches
-	var full []*budget.Hold
-	for range 2 {
-		full = append(full, r.cfg.Budget.Open(budget.Account("", r.addr), nil))
-		full[len(full)-1].Charge(testBudget)
-	}
+	release := r.fillBudget()
 	value := strings.Repeat("v", 300<<10)
 	revisions := []int64{r.put("k", value), r.put("k", value)}
 	r.await("the feeds give up", func() bool { return r.proxy.Status().ClusterWatches == 0 })
 	if s := r.cfg.Budget.Stats(); s.Used > s.Limit {
 		t.Errorf("events were received without room: %+v", s)
 	}
-	for _, h := range full {
-		h.Close()
-	}
+	release()
 	var wg sync.WaitGroup
 	for _, w := range watches {
 		wg.Go(func() {
@@ -189,4 +195,40 @@ func TestALargeEventWaitsForRoomAndReachesAllDistinctWatches(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestAWriteWithALargeReplyWaitsForRoomBeforeItIsExecuted(t *testing.T) {
+	r := newTightRig(t)
+	value := strings.Repeat("v", 100<<10)
+	for name, write := range map[string]func() (proto.Message, error){
+		"Put": func() (proto.Message, error) {
+			return r.through.Put(r.ctx, &pb.PutRequest{Key: []byte("k"), PrevKv: true})
+		},
+		"DeleteRange": func() (proto.Message, error) {
+			return r.through.DeleteRange(r.ctx, &pb.DeleteRangeRequest{Key: []byte("k"), PrevKv: true})
+		},
+		"Txn": func() (proto.Message, error) {
+			return r.through.Txn(r.ctx, &pb.TxnRequest{Success: []*pb.RequestOp{putOp("other", false), rangeOp("k")}})
+		},
+	} {
+		before := r.put("k", value)
+		wantWrites := func(want int64) {
+			if got := must(r.direct.Range(r.ctx, &pb.RangeRequest{Key: []byte("k")})).Header.Revision - before; got != want {
+				t.Errorf("%s has written %d times, want %d", name, got, want)
+			}
+		}
+		release := r.fillBudget()
+		var writing sync.WaitGroup
+		writing.Go(func() {
+			if reply, err := write(); err != nil || proto.Size(reply) < len(value) {
+				t.Errorf("%s: got %d bytes and %v", name, proto.Size(reply), err)
+			}
+		})
+		r.await("the write waits", func() bool { return r.cfg.Budget.Stats().Waiting > 0 })
+		wantWrites(0)
+		release()
+		writing.Wait()
+		wantWrites(1)
+		r.awaitEmptyBudget()
+	}
 }

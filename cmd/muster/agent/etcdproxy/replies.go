@@ -3,15 +3,13 @@ package etcdproxy
 import (
 	"context"
 	"errors"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/wire"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/relaylimit"
 )
 
@@ -23,15 +21,9 @@ const (
 	writesAtOnce = 128
 	// receivesAtOnce bounds how many of their replies are being received.
 	receivesAtOnce = 2
-	// replyPatience is how long the reply to an executed write waits for room. It is longer than the
-	// budget takes to cut off stalled clients.
-	replyPatience = 5 * time.Second
 )
 
 const leaderMethod, observeMethod = "/v3electionpb.Election/Leader", "/v3electionpb.Election/Observe"
-
-var errReplyDropped = status.Error(codes.DataLoss,
-	"muster: the write was executed, but the agent dropped its reply: unread replies have used up this client's share of memory")
 
 // effects describes a request.
 type effects struct{ writes, returnsValues bool }
@@ -111,24 +103,38 @@ func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, req
 	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error { return p.invoke(ctx, c, method, request, reply) })
 }
 
-// writeWithRoom receives a reply of announced size once it has room. It receives any other reply in
-// the caller's turn, which lasts until a large one has room.
+// writeWithRoom finds room for a large reply before the write is executed, while it can still be
+// refused.
 func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
+	err := p.writeWithoutRoom(ctx, c, method, request, reply)
+	size := grpcbudget.RoomNeeded(err)
+	if size == 0 {
+		return err
+	}
+	if err := c.call.reserve(ctx, size); err != nil {
+		return err
+	}
+	return p.invoke(ctx, c, method, request, reply)
+}
+
+// writeWithoutRoom has the member refuse a write with a large reply. The reply can still be large:
+// the data may have changed, or the member is of an older release. If its size is announced, it is
+// received once it has room, and otherwise in the caller's turn, which lasts until it has.
+func (p *Proxy) writeWithoutRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account()
 	if err := p.writing.Enter(ctx, account); err != nil {
 		return budgetStatus(ctx, err)
 	}
 	defer p.writing.Leave(account)
-	var began time.Time
 	inTurn := false
 	await := func(size int) error {
-		if inTurn {
-			return nil
+		switch {
+		case inTurn:
+		case size > 0:
+			return c.call.awaitRoom(ctx, size)
+		default:
+			inTurn = p.receiving.Enter(ctx, account) == nil // otherwise the call fails too
 		}
-		if began = time.Now(); size > 0 {
-			return c.call.reserveForWrite(ctx, size, began)
-		}
-		inTurn = p.receiving.Enter(ctx, account) == nil // otherwise the call fails too
 		return nil
 	}
 	err := p.invoke(relaylimit.Write(ctx, method, await), c, method, request, reply)
@@ -138,18 +144,17 @@ func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, requ
 	if err != nil || !inTurn || reply.data.Len() <= budget.Small {
 		return err
 	}
-	return c.call.reserveForWrite(ctx, reply.data.Len(), began)
+	return c.call.awaitRoom(ctx, reply.data.Len())
 }
 
-// reserveForWrite waits for room for the reply to an executed write, which began to arrive at began.
-func (c *call) reserveForWrite(ctx context.Context, size int, began time.Time) error {
-	const atLeast = 50 * time.Millisecond
-	waiting, cancel := context.WithTimeout(ctx, max(atLeast, replyPatience-time.Since(began)))
-	defer cancel()
-	if c.reserve(waiting, size) != nil {
-		return errReplyDropped
+// awaitRoom is reserve for the reply to an executed write, which must not be refused. The wait ends
+// because the budget cuts off stalled clients.
+func (c *call) awaitRoom(ctx context.Context, size int) error {
+	for {
+		if err := c.reserve(ctx, size); !errors.Is(err, errExhausted) {
+			return err
+		}
 	}
-	return nil
 }
 
 // reserveForObserver reserves room for the first reply of an Observe call, which is that of Leader.

@@ -24,16 +24,21 @@ func NewWaitlist(places int) *Waitlist { return &Waitlist{places: places, accoun
 
 // Acquire is hold.Acquire. Without a place it returns budget.ErrExhausted unless there is room at once.
 func (w *Waitlist) Acquire(ctx context.Context, account string, hold *budget.Hold, n int) error {
+	return w.Wait(ctx, account, func(ctx context.Context) error { return hold.Acquire(ctx, n) })
+}
+
+// Wait is Acquire for any function that waits for room.
+func (w *Waitlist) Wait(ctx context.Context, account string, acquire func(context.Context) error) error {
 	if w == nil {
-		return hold.Acquire(ctx, n)
+		return acquire(ctx)
 	}
 	if w.enter(account) {
 		defer w.leave(account)
-		return hold.Acquire(ctx, n)
+		return acquire(ctx)
 	}
 	brief, cancel := context.WithTimeout(ctx, 5*time.Millisecond)
 	defer cancel()
-	if hold.Acquire(brief, n) != nil {
+	if acquire(brief) != nil {
 		return budget.ErrExhausted
 	}
 	return nil

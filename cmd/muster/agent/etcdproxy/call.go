@@ -71,7 +71,10 @@ func (p *Proxy) userOf(c caller) string {
 func (c *call) reserve(ctx context.Context, n int) error {
 	if from, ok := peer.FromContext(c.Context()); ok {
 		if _, direct := from.Addr.(clientAddr); !direct {
-			n *= jsonCopies
+			// The stacks of a JSON request that waits are as large as a window.
+			return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error {
+				return c.sender.Reserve(ctx, jsonCopies*n)
+			}))
 		}
 	}
 	return budgetStatus(ctx, c.sender.Reserve(ctx, n))

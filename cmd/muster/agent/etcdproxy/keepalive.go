@@ -16,6 +16,8 @@ const (
 	// renewalsAtOnce bounds the unanswered renewals of one client stream, and laneDepth those of one lane.
 	renewalsAtOnce = 256
 	laneDepth      = 1024
+	// lanesAtOnce bounds the lanes that are being opened for a single renewal.
+	lanesAtOnce = 128
 	// renewalTimeout is how long a member may take before another is tried. The second try waits longer, for an overloaded cluster.
 	renewalTimeout = 1500 * time.Millisecond
 )
@@ -234,6 +236,11 @@ func (r *renewer) together(ctx context.Context, leases []int64) (replies []raw) 
 
 // alone renews on a new lane with the client's own token, and then offers that lane to the group.
 func (r *renewer) alone(ctx context.Context, lease int64) (reply raw, err error) {
+	account := r.caller.call.account()
+	if r.opening.Enter(ctx, account) != nil {
+		return nil, context.Cause(ctx)
+	}
+	defer r.opening.Leave(account)
 	timeout := renewalTimeout
 	err = r.caller.retry(ctx, unavailable, func() error {
 		l := r.openLane(r.caller)

@@ -62,6 +62,7 @@ type Proxy struct {
 	writing, receiving *share.Gate // see writeWithRoom
 	probing            *share.Gate // see missedMuch
 	creating           *share.Gate // see openFeed
+	opening            *share.Gate // see renewer.alone
 
 	forwarded, answered prometheus.Counter
 
@@ -81,7 +82,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]door.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, share.NewGate(writesAtOnce), share.NewGate(receivesAtOnce)
-	p.probing, p.creating = share.NewGate(probesAtOnce), share.NewGate(createsAtOnce)
+	p.probing, p.creating, p.opening = share.NewGate(probesAtOnce), share.NewGate(createsAtOnce), share.NewGate(lanesAtOnce)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range door.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape

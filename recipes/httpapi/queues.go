@@ -49,10 +49,23 @@ func (c *call) put(ctx context.Context) error {
 	return c.answer(queuedItem{ids[0]}, nil)
 }
 
+// joinsAtOnce bounds the consumers that are joining a queue.
+const joinsAtOnce = 16
+
+// join waits for a turn and joins q. In a burst, every consumer would find few others present, and
+// search all their keys for orphaned items.
+func (c *call) join(ctx context.Context, q *queue.Queue, s *sdk.Session) (*queue.Consumer, error) {
+	if err := c.joins.Enter(ctx, c.name); err != nil {
+		return nil, err
+	}
+	defer c.joins.Leave(c.name)
+	return q.Join(ctx, s)
+}
+
 func (c *call) claim(ctx context.Context) error {
 	q := c.queue()
 	err := c.grant(ctx, func(s *sdk.Session) (acquired, error) {
-		consumer, err := q.Join(ctx, s)
+		consumer, err := c.join(ctx, q, s)
 		if err != nil {
 			return acquired{}, err
 		}

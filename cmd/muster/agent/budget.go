@@ -46,8 +46,8 @@ func (a *agent) withinBudget(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		p := budget.Policy{Gate: gate, Eager: q.URL.Path == "/metrics"}
 		if h, ok := h.(identified); ok {
-			q = q.WithContext(a.withAccount(h.identify(q), q))
-			p.Account = budget.Account(door.From(q.Context()).User, q.RemoteAddr)
+			q = q.WithContext(a.withAccount(h.identify(q), q))                    //nolint:contextcheck // it derives from the request's context
+			p.Account = budget.Account(door.From(q.Context()).User, q.RemoteAddr) //nolint:contextcheck // it derives from the request's context
 		} else {
 			p.Account = budget.Account("", q.RemoteAddr) + "\x00public" // as on a router's public routes
 		}

@@ -69,10 +69,10 @@ func (p *Proxy) userOf(c caller) string {
 
 // reserve waits for room for n bytes of replies. The reservation lasts until the call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
-	if from, ok := peer.FromContext(c.Context()); ok {
+	if from, ok := peer.FromContext(c.Context()); ok { //nolint:contextcheck // the stream's context names the client
 		if _, direct := from.Addr.(clientAddr); !direct {
 			// The stacks of a JSON request that waits are as large as a window.
-			return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error {
+			return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error { //nolint:contextcheck // the stream's context names the client
 				return c.sender.Reserve(ctx, jsonCopies*n)
 			}))
 		}

@@ -106,7 +106,7 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	if t.noDelete {
 		create.Filters = append(create.Filters, pb.WatchCreateRequest_NODELETE)
 	}
-	account := c.call.account()
+	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.creating.Enter(ctx, account); err != nil {
 		return nil, new(pb.WatchResponse), errSilent // as if ctx had ended during the call
 	}

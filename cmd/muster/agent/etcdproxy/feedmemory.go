@@ -75,7 +75,7 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 	if stats := s.watches.budget.Stats(); stats.Used >= stats.Limit/2 && !s.missedMuch(ctx, t, start) {
 		return nil, nil
 	}
-	hold := s.watches.budget.Open(s.caller.call.account(), nil)
+	hold := s.watches.budget.Open(s.caller.call.account(), nil) //nolint:contextcheck // the stream's context names the client
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	granted := make(chan struct{})
@@ -95,7 +95,7 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		case <-s.wake: // the stream's other feeds may hold the room
-			err = s.deliverWoken()
+			err = s.deliverWoken() //nolint:contextcheck // the wait ends with the client's stream
 		}
 		if err != nil {
 			hold.Close()
@@ -130,7 +130,7 @@ func (f *feed) endReservation() {
 
 // missedMuch reports whether the first events of a watch from start are a large message.
 func (s *watchStream) missedMuch(ctx context.Context, t topic, start int64) bool {
-	account := s.caller.call.account()
+	account := s.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if s.probing.Enter(ctx, account) != nil {
 		return true // the caller notices that ctx has ended
 	}

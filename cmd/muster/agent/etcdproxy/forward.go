@@ -154,7 +154,7 @@ func (p *Proxy) forwardStream(ctx context.Context, s grpc.ServerStream, c caller
 	}
 	_ = up.SendMsg(&m) // RecvMsg reports a failure
 	for {
-		if err := c.call.wait(); err != nil {
+		if err := c.call.wait(); err != nil { //nolint:contextcheck // the wait ends with the client's stream
 			return err
 		}
 		if err := up.RecvMsg(&m); errors.Is(err, io.EOF) {

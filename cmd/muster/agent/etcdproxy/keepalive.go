@@ -236,7 +236,7 @@ func (r *renewer) together(ctx context.Context, leases []int64) (replies []raw) 
 
 // alone renews on a new lane with the client's own token, and then offers that lane to the group.
 func (r *renewer) alone(ctx context.Context, lease int64) (reply raw, err error) {
-	account := r.caller.call.account()
+	account := r.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if r.opening.Enter(ctx, account) != nil {
 		return nil, context.Cause(ctx)
 	}

@@ -97,7 +97,7 @@ func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, req
 	case e.writes:
 		return p.writeWithRoom(ctx, c, method, request, reply)
 	}
-	reserve := func(n int) error {
+	reserve := func(n int) error { //nolint:contextcheck // ctx may bound only the wait for the cluster
 		return c.call.reserve(c.call.Context(), n) //nolint:contextcheck // ctx may bound only the wait for the cluster
 	}
 	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error { return p.invoke(ctx, c, method, request, reply) })
@@ -121,7 +121,7 @@ func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, requ
 // the data may have changed, or the member is of an older release. If its size is announced, it is
 // received once it has room, and otherwise in the caller's turn, which lasts until it has.
 func (p *Proxy) writeWithoutRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
-	account := c.call.account()
+	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.writing.Enter(ctx, account); err != nil {
 		return budgetStatus(ctx, err)
 	}

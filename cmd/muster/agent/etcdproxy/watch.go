@@ -157,7 +157,7 @@ func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (fir
 		return nil, err
 	case f != nil:
 		s.accepted = true
-		s.run(f, w)
+		s.run(f, w) //nolint:contextcheck // a feed outlives its first watcher
 	case badToken(first.CancelReason) && s.accepted:
 		return nil, errLogInAgain
 	case badToken(first.CancelReason) && s.caller.token == "":
@@ -198,7 +198,7 @@ func (s *watchStream) send(r *pb.WatchResponse) error {
 
 // flush sends what the woken watchers owe, and then the progress that this completes.
 func (s *watchStream) flush(ctx context.Context) error {
-	if err := s.deliverWoken(); err != nil {
+	if err := s.deliverWoken(); err != nil { //nolint:contextcheck // the wait ends with the client's stream
 		return err
 	}
 	if err := s.reconnectOne(ctx); err != nil {

@@ -2,14 +2,29 @@ package keysv2
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/budget"
 )
 
 // get reads a node, and what lies in it if it is a directory.
 func (h *Handler) get(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
+	for {
+		event, at, err := h.getInTime(ctx, r)
+		timedOut := errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded
+		if !timedOut || !budget.WaitsForRoom(ctx) {
+			return event, at, err
+		}
+	}
+}
+
+func (h *Handler) getInTime(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
 	own := &pb.RangeRequest{Key: []byte(r.path), Serializable: !r.quorum}

@@ -11,8 +11,7 @@ import (
 const (
 	// Small is the size up to which a message need not be counted.
 	Small = 32 << 10
-	// MaxWait is how long a caller waits for room or for a turn, unless its queue is short and
-	// advancing.
+	// MaxWait is how long a caller waits for room or for a turn, unless its queue is advancing.
 	MaxWait = 10 * time.Second
 	// fewClients is the number of large requests that count as ordinary load. They wait for slow
 	// clients for as long as these make progress.
@@ -56,10 +55,11 @@ type Budget struct {
 }
 
 type account struct {
-	name   string
-	used   int64
-	holds  map[*Hold]struct{} // those with bytes
-	queues map[*Gate]*queue   // the nil gate is for Acquire
+	name      string
+	used      int64
+	completed time.Time          // when one of its holds last ended without an abort
+	holds     map[*Hold]struct{} // those with bytes
+	queues    map[*Gate]*queue   // the nil gate is for Acquire
 }
 
 // New returns a budget of size bytes: two thirds for answers and one third for requests.

@@ -3,6 +3,8 @@ package budget
 import (
 	"context"
 	"errors"
+	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -133,5 +135,27 @@ func TestAccountsGetEqualTurnsHoweverManyCallersTheyHave(t *testing.T) {
 		if g.running != 0 || len(g.budget.accounts) != 0 {
 			t.Errorf("%d turns and %d accounts are left", g.running, len(g.budget.accounts))
 		}
+	})
+}
+
+func TestAHerdOfSlowAccountsIsServedWithoutAborts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(150)
+		var herd sync.WaitGroup
+		for i := range 100 {
+			herd.Go(func() {
+				h := b.Open(strconv.Itoa(i), func() { t.Errorf("account %d was aborted", i) })
+				defer h.Close()
+				if err := h.Acquire(t.Context(), 40); err != nil {
+					t.Errorf("account %d: %v", i, err)
+				}
+				for range 5 {
+					<-time.After(time.Second)
+					h.Progress()
+				}
+			})
+		}
+		herd.Wait()
+		<-time.After(time.Second)
 	})
 }

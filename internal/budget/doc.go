@@ -8,7 +8,7 @@
 // bytes are allocated, and Charge counts bytes that already exist. There is room while the budget
 // is not full, so an account that is alone may use all of it. An account below an equal share may
 // overdraw a full budget by a quarter, and so does not wait for the others. A caller that has waited
-// for [MaxWait] gets [ErrExhausted], unless few wait with it and the holders' clients make progress.
+// for [MaxWait] gets [ErrExhausted], unless its queue is advancing.
 //
 // While the budget is full, it aborts holders whose clients make no progress, starting with the
 // largest account.

@@ -124,7 +124,7 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 	b.waiting[q] = struct{}{}
 	b.scheduleSweep()
 
-	for again := true; again; again = ctx.Err() == nil && q.waiters.Len() <= fewClients && b.advancing() {
+	for again := true; again; again = ctx.Err() == nil && b.advancing(q) {
 		b.mu.Unlock()
 		select {
 		case <-w.granted:
@@ -148,8 +148,16 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 	return nil, ErrExhausted
 }
 
-// advancing reports whether waiters can expect room: one was admitted lately, or a client is reading.
-func (b *Budget) advancing() bool {
+// advancing reports whether the waiters of q can expect room: their account has completed a transfer
+// lately. For a short queue it is enough that any waiter was admitted, or that any client is reading.
+func (b *Budget) advancing(q *queue) bool {
+	if time.Since(q.account.completed) < slowGrace {
+		return true
+	}
+	return q.waiters.Len() <= fewClients && b.progressing()
+}
+
+func (b *Budget) progressing() bool {
 	if time.Since(b.admitted) < slowGrace {
 		return true
 	}

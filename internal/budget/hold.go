@@ -10,7 +10,7 @@ import (
 
 // How long a client may make no progress while the budget is full.
 const (
-	slowGrace      = 8 * time.Second // few clients use the budget, and no other account needs room
+	slowGrace      = 8 * time.Second // few clients use the budget or none waits, and no other account needs room
 	grace          = 2 * time.Second
 	graceOverShare = 500 * time.Millisecond // its account has more than an equal share
 	sweepInterval  = 50 * time.Millisecond
@@ -25,6 +25,8 @@ type Hold struct {
 
 	bytes           int64 // guarded by budget.mu, as are the flags
 	aborted, closed bool
+	number          uint64 // orders holds by their first bytes
+	relayed         bool   // see OpenRelayed
 	turn            *queue // at budget.oversize; guarded by budget.mu
 }
 
@@ -38,6 +40,16 @@ func (b *Budget) Open(account string, abort func()) *Hold {
 		return nil
 	}
 	return &Hold{budget: b, name: account, abort: abort}
+}
+
+// OpenRelayed is Open for bytes on their way to a handler in this process. That handler's own hold
+// shows the progress of its client, so this one is reclaimed only after StallTime.
+func (b *Budget) OpenRelayed(account string, abort func()) *Hold {
+	h := b.Open(account, abort)
+	if h != nil {
+		h.relayed = true
+	}
+	return h
 }
 
 // Acquire waits for room and then counts n more bytes. It returns ErrExhausted or the error of ctx.
@@ -114,6 +126,8 @@ func (h *Hold) add(n int64) {
 	a, before := b.account(h.name), h.weight()
 	if h.bytes == 0 {
 		a.holds[h] = struct{}{}
+		b.grants++
+		h.number = b.grants
 		h.Progress()
 	}
 	h.bytes += n
@@ -125,6 +139,9 @@ func (h *Hold) add(n int64) {
 		h.endTurn()
 	}
 	if h.bytes == 0 {
+		if !h.aborted {
+			a.completed = time.Now()
+		}
 		delete(a.holds, h)
 		b.forgetIfIdle(a)
 	}
@@ -159,7 +176,7 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 	}
 	var candidates []candidate
 	now, used, starved := time.Now(), b.used, b.starved()
-	clients := 0
+	clients, oldest := 0, map[*account]*Hold{}
 	for q := range b.waiting {
 		clients += q.waiters.Len()
 	}
@@ -170,6 +187,9 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 				used -= h.weight()
 			} else if since != nil && h.abort != nil {
 				candidates = append(candidates, candidate{h, a, now.Sub(*since)})
+				if first := oldest[a]; !h.relayed && (first == nil || h.number < first.number) {
+					oldest[a] = h
+				}
 			}
 		}
 	}
@@ -180,15 +200,16 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		if used < b.limit && !c.hold.delaysOthers() {
 			continue
 		}
-		allowed := grace
-		switch over := c.account.used > b.share(); {
-		case over && starved && used >= b.ceiling() && len(c.account.holds) > 1:
+		allowed, over := grace, c.account.used > b.share()
+		spare := over && c.hold != oldest[c.account]
+		switch {
+		case c.hold.relayed:
+			allowed = StallTime
+		case spare && starved && used >= b.ceiling():
 			allowed = 0 // an account's slow clients must not keep another account from its first answer
-		case clients <= fewClients && (used < 2*b.limit || len(c.account.holds) == 1):
-			if !starved {
-				allowed = slowGrace
-			}
-		case over && (len(b.accounts) > 1 || used >= 2*b.limit):
+		case (clients <= fewClients || len(b.waiting) == 0) && !starved && used < 2*b.limit:
+			allowed = slowGrace
+		case spare && clients > fewClients && (len(b.accounts) > 1 || used >= 2*b.limit):
 			allowed = graceOverShare
 		}
 		if c.idle >= allowed {

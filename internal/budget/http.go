@@ -129,6 +129,23 @@ func NoteRefusal(ctx context.Context) {
 	}
 }
 
+// WaitsForRoom reports whether a read that has timed out should be repeated, because it has waited
+// behind clients that make progress. If the budget is full and they do not, it notes a refusal.
+func WaitsForRoom(ctx context.Context) bool {
+	x := exchangeOf(ctx)
+	if x == nil || ctx.Err() != nil {
+		return false
+	}
+	b := x.budget
+	b.mu.Lock()
+	full, progressing := b.used >= b.limit || len(b.waiting) > 0, b.progressing()
+	b.mu.Unlock()
+	if full && !progressing {
+		NoteRefusal(ctx)
+	}
+	return full && progressing
+}
+
 // Serving reports whether ctx belongs to a request within Serve.
 func Serving(ctx context.Context) bool { return exchangeOf(ctx) != nil }
 

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"maps"
 	"net"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,6 +46,8 @@ type conn struct {
 	resetting  atomic.Bool   // resets is not empty
 	wasReset   atomic.Bool   // a read may have been interrupted
 	inProgress atomic.Int32  // len(requests)
+
+	credited time.Time // owned by the goroutine that writes
 
 	// Owned by the goroutine that reads.
 	frames   frames
@@ -87,7 +91,29 @@ func streamID(ctx context.Context) uint32 {
 func (c *conn) Write(p []byte) (int, error) {
 	c.writes.Add(1)
 	defer c.writes.Add(1)
-	return c.Conn.Write(p)
+	n, err := c.Conn.Write(p)
+	if n >= bulkWrite && time.Since(c.credited) >= creditInterval {
+		c.creditSenders()
+	}
+	return n, err
+}
+
+const (
+	// bulkWrite is the size from which a write shows that the client reads large messages.
+	bulkWrite      = 16 << 10
+	creditInterval = 100 * time.Millisecond
+)
+
+// creditSenders reports progress for all streams: they divide the link, so that each by itself may
+// seem to stall.
+func (c *conn) creditSenders() {
+	c.credited = time.Now()
+	c.mu.Lock()
+	senders := slices.Collect(maps.Keys(c.senders))
+	c.mu.Unlock()
+	for _, s := range senders {
+		s.linkAdvanced()
+	}
 }
 
 // Read passes the client's frames on, and inserts those of reset between them.

@@ -37,6 +37,8 @@ type Receiver struct {
 	Exhausted error
 	// Waitlist, if set, bounds the large requests that wait for room.
 	Waitlist *Waitlist
+	// Relayed, if set, identifies further calls that a handler within the budget makes.
+	Relayed func(context.Context) bool
 }
 
 // copies is how many times a handler is assumed to hold the bytes of a request.
@@ -75,7 +77,12 @@ func (r *Receiver) Receive(ctx context.Context, m any, only bool) (*budget.Hold,
 	}
 	account := r.Account(ctx)
 	hold := r.Budget.Inbound().Open(account, func() { _ = stream.WriteStatus(status.Convert(r.Exhausted)) })
-	if err := r.Waitlist.Acquire(ctx, account, hold, copies*int(size)); err != nil {
+	if inProcess(ctx) || r.Relayed != nil && r.Relayed(ctx) {
+		// The handler that calls holds room for its own request. If it waited for more, handlers
+		// would wait for each other.
+		hold.Charge(copies * int(size))
+		hold.Busy()
+	} else if err := r.Waitlist.Acquire(ctx, account, hold, copies*int(size)); err != nil {
 		if errors.Is(err, budget.ErrExhausted) {
 			return nil, r.Exhausted
 		}

@@ -115,8 +115,10 @@ func (s *Sender) withCopies(n int) int {
 }
 
 // InProcess reports whether the client is in this process.
-func (s *Sender) InProcess() bool {
-	p, ok := peer.FromContext(s.ctx)
+func (s *Sender) InProcess() bool { return inProcess(s.ctx) }
+
+func inProcess(ctx context.Context) bool {
+	p, ok := peer.FromContext(ctx)
 	return ok && p.Addr != nil && p.Addr.Network() == "in-process"
 }
 
@@ -228,6 +230,16 @@ func (s *Sender) stepped() {
 	s.advance()
 }
 
+// linkAdvanced counts the progress of the connection for a stream that may be waiting for its part
+// of the link. A stream that gets none for budget.StallTime is blocked by its own window.
+func (s *Sender) linkAdvanced() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cost > 0 && !s.dropped && time.Since(s.progress) < budget.StallTime {
+		s.hold.Progress()
+	}
+}
+
 func (s *Sender) advance() {
 	if s.charged > 0 {
 		s.progress = time.Now()
@@ -237,7 +249,11 @@ func (s *Sender) advance() {
 
 func (s *Sender) open() *budget.Hold {
 	if s.hold == nil {
-		s.hold, s.conn = s.budget.Open(s.account(), s.abort), connOf(s.ctx)
+		open := s.budget.Open
+		if s.InProcess() {
+			open = s.budget.OpenRelayed
+		}
+		s.hold, s.conn = open(s.account(), s.abort), connOf(s.ctx)
 	}
 	return s.hold
 }

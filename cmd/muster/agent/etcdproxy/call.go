@@ -67,15 +67,23 @@ func (p *Proxy) userOf(c caller) string {
 	return ""
 }
 
+// fromGateway reports whether the JSON gateway makes a call.
+func fromGateway(ctx context.Context) bool {
+	from, ok := peer.FromContext(ctx)
+	if !ok {
+		return false
+	}
+	_, direct := from.Addr.(clientAddr)
+	return !direct
+}
+
 // reserve waits for room for n bytes of replies. The reservation lasts until the call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
-	if from, ok := peer.FromContext(c.Context()); ok { //nolint:contextcheck // the stream's context names the client
-		if _, direct := from.Addr.(clientAddr); !direct {
-			// The stacks of a JSON request that waits are as large as a window.
-			return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error { //nolint:contextcheck // the stream's context names the client
-				return c.sender.Reserve(ctx, jsonCopies*n)
-			}))
-		}
+	if fromGateway(c.Context()) { //nolint:contextcheck // the stream's context names the client
+		// The stacks of a JSON request that waits are as large as a window.
+		return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error { //nolint:contextcheck // the stream's context names the client
+			return c.sender.Reserve(ctx, jsonCopies*n)
+		}))
 	}
 	return budgetStatus(ctx, c.sender.Reserve(ctx, n))
 }

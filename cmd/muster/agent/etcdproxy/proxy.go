@@ -96,7 +96,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 	)
 	p.health = health.NewServer()
-	p.receiver = grpcbudget.Receiver{Budget: cfg.Budget, Codec: codec{}, MaxBytes: cfg.MaxRequestBytes, Account: p.account, Exhausted: errExhausted}
+	p.receiver = grpcbudget.Receiver{Budget: cfg.Budget, Codec: codec{}, MaxBytes: cfg.MaxRequestBytes, Account: p.account, Exhausted: errExhausted, Relayed: fromGateway}
 	p.receiver.Waitlist, p.watches.waitlist = grpcbudget.NewWaitlist(waitingRequests), grpcbudget.NewWaitlist(waitingFeeds)
 	if len(cfg.Prefixes) > 0 {
 		p.local, err = openLocal(ctx, p)

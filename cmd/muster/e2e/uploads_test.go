@@ -1,0 +1,29 @@
+package e2e
+
+import (
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+)
+
+func TestUploadsThatFillTheBudgetDoNotWaitForEachOther(t *testing.T) {
+	m := newMember(t, "uploads", "--unsafe-no-fsync")
+	m.Start(t)
+	t.Cleanup(http.DefaultClient.CloseIdleConnections)
+	user, value := httpUser{url: m.URL(m.Client)}, strings.Repeat("A", 1_000_000)
+	for route, body := range map[string]string{
+		"POST /v3/kv/put":         `{"key":"aw==","value":"` + value + `"}`,
+		"POST /v1/queues/q/items": value,
+	} {
+		var uploads sync.WaitGroup
+		for range 24 {
+			uploads.Go(func() {
+				if _, err := user.call(t, route, body); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		uploads.Wait()
+	}
+}

@@ -15,6 +15,9 @@ const mark = "…"
 var (
 	userInfo = regexp.MustCompile(`://[^\s"]*@`)
 	query    = regexp.MustCompile(`(/[^\s"?#]*[?#])[^\s"]+`)
+	// An address without a scheme or path needs more evidence, so that "check#1" is left alone.
+	bareQuery    = regexp.MustCompile(`(\?)[\w%&=][^\s"]*|(:\d+#)[^\s"]+|(#)[^\s"=]*=[^\s"]*`)
+	bareUserInfo = regexp.MustCompile(`[^\s"/:@]+:[^\s"/]+@([\w.-]+|\[[\w:.]+\])(:\d|/)`)
 )
 
 // URL returns one URL, path or address without its user information, query and fragment. The
@@ -38,9 +41,17 @@ func URL(s string) string {
 	return s
 }
 
-// Text removes the user information, queries and fragments of all URLs and paths in a message.
+// Text removes the user information, queries and fragments of all URLs, addresses and paths in a
+// message.
 func Text(s string) string {
-	return userInfo.ReplaceAllString(query.ReplaceAllString(s, "${1}"+mark), "://"+mark+"@")
+	s = bareQuery.ReplaceAllString(query.ReplaceAllString(s, "${1}"+mark), "${1}${2}${3}"+mark)
+	return bareUserInfo.ReplaceAllStringFunc(userInfo.ReplaceAllString(s, "://"+mark+"@"), func(match string) string {
+		at := strings.LastIndexByte(match, '@')
+		if id, ok := strings.CutPrefix(match[:at], "service:"); ok && !strings.Contains(id, ":") {
+			return match // Consul's default ID of a check
+		}
+		return mark + match[at:]
+	})
 }
 
 // minSecret is the length below which a value is too common to be removed from text.

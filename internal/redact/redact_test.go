@@ -35,3 +35,22 @@ func TestTextAndValuesLeaveTheRestOfAMessage(t *testing.T) {
 		t.Errorf("got %q; want %q", got, want)
 	}
 }
+
+func TestTextRedactsAddressesWithoutSchemeOrPath(t *testing.T) {
+	for in, want := range map[string]string{
+		"h:1?token=secret":      "h:1?…",
+		"h?secret":              "h?…",
+		"h:1#secret":            "h:1#…",
+		"h#token=secret":        "h#…",
+		"GET u:secret@h:1 fast": "GET …@h:1 fast",
+		"u:secret@h/p?t=1":      "…@h/p?…",
+		"check#1":               "check#1",
+		"(alive?)":              "(alive?)",
+		"service:web@h:1":       "service:web@h:1",
+		"mem:web@h":             "mem:web@h",
+	} {
+		if got := Text(in); got != want {
+			t.Errorf("Text(%q) = %q; want %q", in, got, want)
+		}
+	}
+}

@@ -63,6 +63,10 @@ func TestReleasedFieldsOfTheRegistrarsFileStay(t *testing.T) {
 		default:
 			for f := range of.Fields() {
 				name, _, _ := strings.Cut(f.Tag.Get("yaml"), ",")
+				// A field tagged "-" is not part of the file. The records list these two under that name.
+				if name == "-" && f.Name != "Zero" && f.Name != "Trust" {
+					continue
+				}
 				fields(path+" "+name+":", f.Type)
 			}
 		}

@@ -54,6 +54,9 @@ type CheckConfig struct {
 	Redirects bool                `yaml:"redirects"`
 	Expect    *ExpectConfig       `yaml:"expect"`
 	TLS       *discovery.CheckTLS `yaml:"tls"`
+
+	// Registrant is the user who defined the check. If it is empty, that of the service applies.
+	Registrant string `yaml:"-" json:",omitempty"`
 }
 
 // ExpectConfig describes the answer with which a check passes.

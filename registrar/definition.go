@@ -22,7 +22,8 @@ type definition struct {
 	order           []string // the ids of its checks as they were given
 	deregisterAfter time.Duration
 	registrant      string
-	heldBack        string // why it is not registered; see Registrar.HoldBack
+	definers        map[string]string // the registrants of its checks by id, where known
+	heldBack        string            // why it is not registered; see Registrar.HoldBack
 }
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
@@ -106,6 +107,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		return definition{}, err
 	}
 	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter, registrant: s.Registrant}
+	d.definers = map[string]string{}
 	for k := range s.Checks {
 		ch, err := s.Checks[k].check(&in)
 		if err == nil {
@@ -120,6 +122,9 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 			return definition{}, fmt.Errorf("checks[%d]: %w", k, err)
 		}
 		d.checks[ch.ID], d.order = ch, append(d.order, ch.ID)
+		if user := cmp.Or(s.Checks[k].Registrant, s.Registrant); user != "" {
+			d.definers[ch.ID] = user
+		}
 	}
 	return d, nil
 }

@@ -31,7 +31,7 @@ type Options struct {
 	// unless the host has rebooted since. It needs a lease file.
 	ResumeDrain bool
 	// MayFollow, if set, returns nil if a registrant may read a service, and sdk.ErrPermissionDenied if
-	// not. It is called before each probe of an alias check whose service has a registrant.
+	// not. It is called before each probe of an alias check that has a registrant.
 	MayFollow func(ctx context.Context, registrant string, service discovery.Ref) error
 }
 
@@ -79,7 +79,7 @@ type Registrar struct {
 		cfg  Config
 		defs map[discovery.Ref]definition
 		// registrants is replaced before the checks of new definitions start.
-		registrants map[discovery.Ref]string
+		registrants map[probe.Key]string
 		provided    map[discovery.CheckKind]probeFunc
 		draining    bool
 		away        bool // the drain was not stored: the store is silent

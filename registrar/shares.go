@@ -46,10 +46,10 @@ func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error
 }
 
 func (r *Registrar) setRegistrants(defs map[discovery.Ref]definition) {
-	registrants := map[discovery.Ref]string{}
+	registrants := map[probe.Key]string{}
 	for ref, d := range defs {
-		if d.registrant != "" {
-			registrants[ref] = d.registrant
+		for id, user := range d.definers {
+			registrants[probe.Key{Instance: ref, Check: id}] = user
 		}
 	}
 	r.mu.Lock()
@@ -60,5 +60,5 @@ func (r *Registrar) setRegistrants(defs map[discovery.Ref]definition) {
 func (r *Registrar) registrantOf(k probe.Key) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.registrants[k.Instance]
+	return r.mu.registrants[k]
 }

@@ -127,7 +127,7 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 
 // edit replaces the registration with an id by the result of change. nil stands for none on both sides. The caller needs permission for
 // both registrations, since the new one may belong to another service.
-func (a *API) edit(r *request, ns, id string, change func(old *registration) (*registration, error)) error {
+func (a *API) edit(r *request, ns, id string, defined definitions, change func(old *registration) (*registration, error)) error {
 	key := tableKey(ns, id)
 	own := (*a.registrations.table.Load())[key]
 	for _, s := range a.cfg.Registrar.Services() {
@@ -150,8 +150,8 @@ func (a *API) edit(r *request, ns, id string, change func(old *registration) (*r
 				ref, err = a.admit(r, *reg) // asks the cluster, so no lock is held
 			}
 		}
-		if err == nil && next != nil && next.Registrant == "" {
-			err = a.claim(r, old, next)
+		if err == nil && next != nil {
+			err = a.claim(r, old, next, defined)
 		}
 		if err == nil {
 			err = a.registrations.swap(key, old, next)
@@ -169,16 +169,35 @@ func otherSource(id, source string) error {
 	return badRequest("service ID %q comes from the agent's source %q: change it there, or use muster ctl service drain", id, source)
 }
 
-// claim makes the caller the registrant of next.
-func (a *API) claim(r *request, old, next *registration) error {
-	next.Registrant = share.User(r.Context())
-	if next.Registrant != "" || old != nil && old.Registrant == "" && reflect.DeepEqual(old.Service, next.Service) {
-		return nil
+// definitions lists the parts of a registration that a request defines.
+type definitions struct {
+	service bool
+	checks  []string // by CheckID
+}
+
+// claim attributes the defined parts of next to the caller. All other parts keep their users.
+func (a *API) claim(r *request, old, next *registration, defined definitions) error {
+	user := share.User(r.Context())
+	if defined.service {
+		next.Registrant = user
 	}
+	unchanged := old != nil && old.Registrant == "" && old.Definers == nil && reflect.DeepEqual(old.Service, next.Service)
+	definers := map[string]string{}
 	for _, c := range next.Service.Checks {
-		if err := aliases.Permit(r.Context(), a.cfg.MayRead, c.AliasService); err != nil {
-			return err
+		definer := user
+		if old != nil && !slices.Contains(defined.checks, c.CheckID) {
+			definer = cmp.Or(old.Definers[c.CheckID], old.Registrant)
+		} else if user == "" && !unchanged { // the probes cannot check an unknown user's permissions
+			if err := aliases.Permit(r.Context(), a.cfg.MayRead, c.AliasService); err != nil {
+				return err
+			}
 		}
+		if definer != "" && definer != next.Registrant {
+			definers[c.CheckID] = definer
+		}
+	}
+	if next.Definers = nil; len(definers) > 0 {
+		next.Definers = definers
 	}
 	return nil
 }
@@ -234,7 +253,11 @@ func (a *API) register(r *request) error {
 		return err
 	}
 	s.Namespace = strings.ToLower(cmp.Or(s.Namespace, r.namespace()))
-	return a.edit(r, s.Namespace, s.ID, func(old *registration) (*registration, error) {
+	defined := definitions{service: true}
+	for _, c := range s.Checks {
+		defined.checks = append(defined.checks, c.CheckID)
+	}
+	return a.edit(r, s.Namespace, s.ID, defined, func(old *registration) (*registration, error) {
 		next := &registration{Service: s}
 		if old == nil {
 			return next, nil
@@ -250,8 +273,8 @@ func (a *API) register(r *request) error {
 }
 
 // editKnown is edit for a registration that must exist.
-func (a *API) editKnown(r *request, id string, change func(registration) *registration) error {
-	return a.edit(r, r.namespace(), id, func(old *registration) (*registration, error) {
+func (a *API) editKnown(r *request, id string, defined definitions, change func(registration) *registration) error {
+	return a.edit(r, r.namespace(), id, defined, func(old *registration) (*registration, error) {
 		if old == nil {
 			return nil, a.unknown(r, "Unknown service ID %q: give the ID, not the name, and ask the agent that it was registered with", id)
 		}
@@ -267,7 +290,7 @@ func (a *API) deregister(r *request) error {
 		}
 		return a.registrations.forget(key)
 	}
-	return a.editKnown(r, r.name, func(registration) *registration { return nil })
+	return a.editKnown(r, r.name, definitions{}, func(registration) *registration { return nil })
 }
 
 func (a *API) maintenance(r *request) error {
@@ -275,7 +298,7 @@ func (a *API) maintenance(r *request) error {
 	if err != nil || !r.query.Has("enable") {
 		return badRequest("Missing value for enable: add ?enable=true or ?enable=false")
 	}
-	return a.editKnown(r, r.name, func(reg registration) *registration {
+	return a.editKnown(r, r.name, definitions{}, func(reg registration) *registration {
 		reg.Maintenance, reg.Reason = enable, probe.Clip(r.query.Get("reason"), discovery.MaxText)
 		return &reg
 	})

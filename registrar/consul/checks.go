@@ -46,7 +46,7 @@ func (a *API) localChecks(r *request) error {
 		for _, running := range s.Checks {
 			c, given := e.Check(running.Check.ID, running.State.Status, running.State.Output), reg.definition(running.Check.ID)
 			c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(given.CheckID, c.CheckID), cmp.Or(given.Name, c.Name), given.Notes, running.Check.Kind.String()
-			if s.Registrant != user { // a client may have named the check after its URL
+			if cmp.Or(reg.Definers[given.CheckID], s.Registrant) != user { // a client may have named the check after its URL
 				c.CheckID, c.Name, c.Notes = redact.Text(c.CheckID), redact.Text(c.Name), redact.Text(c.Notes)
 			}
 			if s.Source != Source {
@@ -116,7 +116,10 @@ func (a *API) findCheck(r *request) (service *registrar.Service, check registrar
 	}
 	if len(found) > 1 {
 		user := share.User(r.Context())
-		found = prefer(found, func(m match) bool { return m.service.Registrant == user })
+		found = prefer(found, func(m match) bool {
+			reg := a.registered(m.service)
+			return m.service.Registrant == user || user != "" && reg.Definers[reg.definition(m.check.Check.ID).CheckID] == user
+		})
 		found = prefer(found, func(m match) bool { return m.service.Registrant == "" })
 		found = prefer(found, func(m match) bool { return m.exact })
 		found = prefer(found, func(m match) bool { return isDefaultID(consulview.ServiceID(&m.service.Instance), r.name) })
@@ -177,8 +180,9 @@ func (a *API) registerCheck(r *request) error {
 	if c.ServiceID == "" {
 		return badRequest("checks of a whole node are not supported: give a ServiceID")
 	}
-	return a.editKnown(r, c.ServiceID, func(reg registration) *registration {
-		reg.Service, reg.Registrant = reg.Service.With(c), ""
+	defined := definitions{checks: []string{c.OwnID()}}
+	return a.editKnown(r, c.ServiceID, defined, func(reg registration) *registration {
+		reg.Service = reg.Service.With(c)
 		return &reg
 	})
 }
@@ -192,7 +196,7 @@ func (a *API) deregisterCheck(r *request) error {
 	if s.Source != Source {
 		return cmp.Or(a.mayChange(r, s.Instance.Ref()), otherSource(id, s.Source))
 	}
-	return a.editKnown(r, id, func(reg registration) *registration {
+	return a.editKnown(r, id, definitions{}, func(reg registration) *registration {
 		reg.Service = reg.Service.Without(reg.definition(c.Check.ID).CheckID)
 		return &reg
 	})

@@ -29,13 +29,18 @@ type registration struct {
 	Service     consuljson.Service `json:"service"`
 	Maintenance bool               `json:"maintenance,omitempty"`
 	Reason      string             `json:"reason,omitempty"`
-	// Registrant is the user who last defined the service or added a check, if known.
+	// Registrant is the user who last defined the service, if known.
 	Registrant string `json:"registrant,omitempty"`
+	// Definers has the user of each check that another than Registrant has defined, by CheckID.
+	Definers map[string]string `json:"definers,omitempty"`
 }
 
 func (r registration) config() (registrar.ServiceConfig, error) {
 	cfg, err := r.Service.Config()
 	cfg.Draining, cfg.Registrant = r.Maintenance, r.Registrant
+	for i := range cfg.Checks {
+		cfg.Checks[i].Registrant = r.Definers[r.Service.Checks[i].CheckID]
+	}
 	return cfg, err
 }
 

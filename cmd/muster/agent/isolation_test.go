@@ -182,3 +182,31 @@ func TestUsersCannotTakeEachOthersIDs(t *testing.T) {
 		t.Errorf("a check hides another: %s", seen)
 	}
 }
+
+func TestAnAliasCheckKeepsItsUserWhenAnotherChangesTheService(t *testing.T) {
+	f := newTenants(t)
+	settings := withBothAPIs + "services: [{name: pay}]\n"
+	f.start(settings)
+	f.awaitReady()
+	bob, root := f.newToken("bob"), f.newToken("root")
+	f.call("consul", bob, `PUT /v1/agent/service/register {"Name": "blog", "Check": {"CheckID": "first", "AliasService": "pay"}}`, http.StatusOK)
+	for _, line := range []string{
+		`check/register {"Name": "roots", "ServiceID": "blog", "AliasService": "pay"}`,
+		`check/register {"Name": "ops", "ServiceID": "blog", "TTL": "1h"}`,
+		"check/deregister/ops", "service/maintenance/blog?enable=false&reason=none",
+	} {
+		f.call("consul", root, "PUT /v1/agent/"+line, http.StatusOK)
+		for _, s := range f.agent.registrar.Services() {
+			if s.Instance.Svc == "blog" && s.Registrant != "bob" {
+				t.Errorf("after %s, the registrant is %q", line, s.Registrant)
+			}
+		}
+	}
+	f.call("consul", root, `PUT /v1/agent/service/register {"Name": "blog"}`, http.StatusOK) // keeps the checks
+	f.call("consul", bob, `PUT /v1/agent/check/register {"Name": "second", "ServiceID": "blog", "AliasService": "pay"}`, http.StatusOK)
+	f.start(settings) // so that all results are new
+	f.awaitCheck("default/blog/h1-blog/roots", "passing: pay is PASSING")
+	for _, id := range []string{"first", "second"} {
+		f.awaitCheck("default/blog/h1-blog/"+id, "critical: the user who registered this check may not read")
+	}
+}

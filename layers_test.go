@@ -118,7 +118,7 @@ var layers = []struct {
 	{"internal/waitkey", nil, "members, recipes and commands agree on the keys of waiters"},
 	{"internal/share", nil, "an agent's users share its tables and probes alike"},
 	{"internal/sharing", nil, "recipes learn from the SDK which calls may share work"},
-	{"internal/signin", nil, "the SDK and the agent log in alike"},
+	{"internal/signin", []string{"internal/share"}, "the SDK and the agent log in alike"},
 	{"internal/redact", nil, "credentials are removed from URLs alike on all floors"},
 	{"internal/historyid", nil, "members and clients share the identity of a history"},
 	{"internal/yamlfile", []string{"internal/textfile"}, "files with settings are read alike on all floors"},

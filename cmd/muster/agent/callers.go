@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net/http"
@@ -68,6 +69,7 @@ type callers struct {
 	attempts *lru.Cache[loginKey, *caller]
 	// registrants has the caller with which each user last changed a registration.
 	registrants *share.Table[string, *caller]
+	gate        *signin.Gate // for the logins of all ports
 }
 
 // loginKey is the hash of NAME:PASSWORD.
@@ -105,6 +107,11 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		}
 		cfg.Default, cfg.Usual = &c.fallback.Caller, permits.Question{Key: discovery.Prefix}
 	}
+	own := configuredUser{store.Username, store.Password, a.cfg.access.PasswordFile}
+	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
+	c.gate = signin.NewGate(func(name, password string) bool {
+		return own.matches(name, password) || fallback.matches(name, password)
+	})
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
 	if c.client, err = sdk.Open(ctx, store); err != nil {
 		return nil, err
@@ -112,6 +119,22 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	a.onStop(c.client.Close)
 	c.permits = permits.New(cfg)
 	return c, nil
+}
+
+// configuredUser is a user of the agent's configuration, with its password at the start.
+type configuredUser struct{ name, password, passwordFile string }
+
+// matches reports whether a name and password are the user's current ones.
+func (u configuredUser) matches(name, password string) bool {
+	if name != u.name || name == "" {
+		return false
+	}
+	if u.passwordFile != "" {
+		if current, err := connect.ReadPassword(u.passwordFile); err == nil {
+			u.password = current
+		}
+	}
+	return subtle.ConstantTimeCompare([]byte(password), []byte(u.password)) == 1
 }
 
 func (c *callers) newCaller(credentials permits.Caller) *caller {
@@ -184,6 +207,7 @@ func (c *callers) keep(who *caller) {
 	if who.key != (loginKey{}) && !c.logins.Contains(who.key) {
 		c.logins.Add(who.Name, who.key, who)
 		c.attempts.Remove(who.key)
+		c.gate.Accept(who.Name, who.Password)
 	}
 }
 
@@ -219,7 +243,11 @@ func (c *callers) logIn(ctx context.Context, who *caller) (string, error) {
 		Done:     func() bool { token = who.session.Load(); return token != nil },
 		Password: who.currentPassword,
 		Authenticate: func(ctx context.Context, password string) error {
-			r, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: password})
+			var r *pb.AuthenticateResponse
+			err := c.gate.Do(ctx, who.Name, password, func() (err error) {
+				r, err = auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: password})
+				return err
+			})
 			if err != nil && !isEtcdError(err, rpctypes.ErrGRPCAuthNotEnabled) {
 				return err
 			}

@@ -184,14 +184,21 @@ func (p *Proxy) listMembers(ctx context.Context, c caller, r *pb.MemberListReque
 
 // authenticate passes a login on and remembers whose the token is.
 func (p *Proxy) authenticate(ctx context.Context, c caller, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	asking, cancel := impatient(ctx, p.local != nil && p.local.access.down.Load())
-	defer cancel()
-	reply := new(pb.AuthenticateResponse)
-	if err := p.invoke(asking, c, pb.Auth_Authenticate_FullMethodName, r, reply); err != nil {
-		if p.local != nil && unreachable(ctx, err) {
-			return p.local.access.logIn(ctx, r)
+	reply, offline := new(pb.AuthenticateResponse), false
+	err := p.cfg.Logins.Do(ctx, r.Name, r.Password, func() error {
+		asking, cancel := impatient(ctx, p.local != nil && p.local.access.down.Load())
+		defer cancel()
+		err := p.invoke(asking, c, pb.Auth_Authenticate_FullMethodName, r, reply)
+		if offline = err != nil && p.local != nil && unreachable(ctx, err); offline {
+			reply, err = p.local.access.logIn(ctx, r)
 		}
+		return err
+	})
+	if err != nil {
 		return nil, err
+	}
+	if offline {
+		return reply, nil
 	}
 	in := p.logins.add(reply.Token, r.Name, r.Password)
 	if p.local != nil {

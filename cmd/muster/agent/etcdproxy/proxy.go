@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,6 +42,8 @@ type Config struct {
 	Metrics        *prometheus.Registry
 	// Budget, if set, bounds the memory for clients. Client should be opened with relaylimit.DialOptions.
 	Budget *budget.Budget
+	// Logins limits the logins that are passed on. If it is nil, the proxy has a gate of its own.
+	Logins *signin.Gate
 }
 
 // Proxy is an etcd endpoint. See the package comment.
@@ -77,6 +80,9 @@ var errStopping = status.Error(codes.Unavailable, "muster: the agent is stopping
 func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	if cfg.Metrics == nil {
 		cfg.Metrics = prometheus.NewRegistry()
+	}
+	if cfg.Logins == nil {
+		cfg.Logins = signin.NewGate(nil)
 	}
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]door.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}

@@ -1,0 +1,144 @@
+package signin
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/share"
+)
+
+const (
+	// unprovenAtOnce is less than the four attempts that a member handles for one user and address.
+	unprovenAtOnce = 2
+	// gatePatience exceeds the longest delay of a member's refusal.
+	gatePatience = 6 * time.Second
+	maxProven    = 4096
+)
+
+// Gate limits the logins that a proxy forwards. A member throttles by user and address, so one
+// client's guesses would otherwise lock the user out for all clients of the proxy. A password is
+// proven if it is configured or was accepted. Proven passwords pass at once, and the others take
+// turns by name. A Gate is safe for concurrent use.
+type Gate struct {
+	configured func(name, password string) bool
+	key        []byte
+	accepted   *share.Table[string, struct{}] // by digest
+
+	mu    sync.Mutex
+	lanes map[string]*lane // by name, while in use
+}
+
+type lane struct {
+	slots  chan struct{}
+	logins int   // running or waiting; guarded by Gate.mu
+	last   error // the result of the latest login; guarded by Gate.mu
+}
+
+// NewGate returns a gate. If configured is not nil, it reports whether a password is in the proxy's
+// own configuration.
+func NewGate(configured func(name, password string) bool) *Gate {
+	return &Gate{
+		configured: configured, key: []byte(rand.Text()),
+		accepted: share.NewTable[string, struct{}](maxProven), lanes: map[string]*lane{},
+	}
+}
+
+// Accept records that a password is right.
+func (g *Gate) Accept(name, password string) {
+	g.accepted.Add(name, g.digest(name, password), struct{}{})
+}
+
+// Do calls login when it is the password's turn, and returns its error. If the turn does not come
+// in time, Do returns [ErrDelayed], or the error of an earlier login that found no cluster.
+func (g *Gate) Do(ctx context.Context, name, password string, login func() error) error {
+	digest := g.digest(name, password)
+	run := func() error {
+		err := login()
+		if err == nil {
+			g.accepted.Add(name, digest, struct{}{})
+		} else if IsRefusal(err) {
+			g.accepted.Remove(digest)
+		}
+		return err
+	}
+	if g.accepted.Contains(digest) || g.configured != nil && g.configured(name, password) {
+		return run()
+	}
+	l := g.join(name)
+	defer g.leave(name, l)
+	if err := g.await(ctx, l); err != nil {
+		return err
+	}
+	if g.accepted.Contains(digest) { // by a login that was ahead in the lane
+		<-l.slots
+		return run()
+	}
+	err := run()
+	g.mu.Lock()
+	l.last = err
+	g.mu.Unlock()
+	<-l.slots
+	return err
+}
+
+// await takes a slot. It gives up before the deadline, because a timeout looks like an outage.
+func (g *Gate) await(ctx context.Context, l *lane) error {
+	select {
+	case l.slots <- struct{}{}:
+		return nil
+	default:
+	}
+	wait := gatePatience
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)*7/8)
+	}
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	select {
+	case l.slots <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	case <-timer.C:
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if status.Code(l.last) == codes.Unavailable {
+		return l.last
+	}
+	return ErrDelayed
+}
+
+func (g *Gate) join(name string) *lane {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	l := g.lanes[name]
+	if l == nil {
+		l = &lane{slots: make(chan struct{}, unprovenAtOnce)}
+		g.lanes[name] = l
+	}
+	l.logins++
+	return l
+}
+
+func (g *Gate) leave(name string, l *lane) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if l.logins--; l.logins == 0 {
+		delete(g.lanes, name)
+	}
+}
+
+func (g *Gate) digest(name, password string) string {
+	mac := hmac.New(sha256.New, g.key)
+	fmt.Fprintf(mac, "%d %s%s", len(name), name, password)
+	return string(mac.Sum(nil))
+}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"sync"
 	"time"
 
@@ -25,8 +26,8 @@ type inbox struct {
 
 	read *barrier // read barrier that callers may still join
 
-	lastSize int
-	nextID   uint64
+	scratch []byte // holds the open batch, so that a batch is allocated once and at its final size
+	nextID  uint64
 }
 
 // event is anything for the loop but client commands. Exactly one field is set.
@@ -56,7 +57,7 @@ const maxBatchBytes = 1 << 20 // an entry takes commands up to here
 
 func newInbox(firstID uint64, maxPending int) *inbox {
 	return &inbox{
-		wake: make(chan struct{}, 1), waiters: map[uint64]*waiter{}, maxPending: maxPending, lastSize: 4 << 10, nextID: firstID,
+		wake: make(chan struct{}, 1), waiters: map[uint64]*waiter{}, maxPending: maxPending, nextID: firstID,
 		spare: sync.Pool{New: func() any { return &waiter{ch: make(chan struct{}, 1)} }},
 	}
 }
@@ -80,13 +81,26 @@ func (b *inbox) enqueue(c *machine.Command, w *waiter) (uint64, error) {
 	c.ID = id
 	b.waiters[id] = w
 	if b.open == nil || (len(b.open.Data)+len(c.Body) > maxBatchBytes && len(b.open.IDs) > 0) {
-		b.open = NewBatch(max(b.lastSize, len(c.Body)+128), w.deadline)
+		b.seal()
+		b.open = &Batch{Data: machine.AppendEntryHeader(b.scratch[:0]), deadline: w.deadline}
 		b.batches = append(b.batches, b.open)
 	}
 	b.open.Add(c)
 	b.mu.Unlock()
 	b.signal()
 	return id, nil
+}
+
+// seal closes the open batch, if there is one, and takes the scratch buffer back from it.
+func (b *inbox) seal() {
+	if b.open == nil {
+		return
+	}
+	// A batch that one large command has filled keeps the buffer instead of being copied again.
+	if b.scratch = nil; len(b.open.Data) < maxBatchBytes || len(b.open.IDs) > 1 {
+		b.scratch, b.open.Data = b.open.Data, bytes.Clone(b.open.Data)
+	}
+	b.open = nil
 }
 
 // id draws an id that matches a waiter or a ticket.
@@ -145,11 +159,9 @@ func (b *inbox) take(busy bool, events []event) ([]*Batch, []event) {
 	if busy {
 		return nil, ev
 	}
+	b.seal()
 	batches := b.batches
-	b.batches, b.open = nil, nil
-	if n := len(batches); n > 0 {
-		b.lastSize = min(len(batches[n-1].Data)*5/4, maxBatchBytes)
-	}
+	b.batches = nil
 	return batches, ev
 }
 

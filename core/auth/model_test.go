@@ -290,7 +290,7 @@ func play(_ *testing.T, h *history.History) error {
 			state = again
 			for name, u := range m.users {
 				if u.added = 0; len(state.User(name).Password) == 0 {
-					u.added = m.revision
+					u.added = m.revision - min(m.revision, uint64(len(state.User(name).Roles))+1)
 				}
 			}
 		}

@@ -145,7 +145,8 @@ func (s *State) User(name string) *authpb.User {
 // unknown user. Members may differ in it, so no replicated decision may use it.
 //
 // Checkpoints don't record it. A restored user with a password has 0, because the salted hash tells
-// users of one name apart. One without a password has the checkpoint's revision, the latest possible.
+// users of one name apart. One without a password has the last revision at which an earlier user of
+// that name can have been deleted: adding the user and granting each role took one more.
 func (s *State) Added(name string) uint64 {
 	if i, ok := find(s.users, name); ok {
 		return s.added[i]
@@ -173,7 +174,7 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 			s.users[i] = u
 		}
 		if len(u.Password) == 0 {
-			s.added[i] = s.Revision
+			s.added[i] = s.Revision - min(s.Revision, uint64(len(u.Roles))+1)
 		}
 		s.sum += digest(s.users[i])
 	}

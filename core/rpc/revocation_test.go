@@ -70,7 +70,7 @@ func TestAUserWhoIsAddedAgainWithinASnapshotIsAnotherUser(t *testing.T) {
 		user     string
 		revision uint64
 		holds    bool
-	}{{"certificate", 5, true}, {"certificate", 7, false}, {"password", 7, true}} {
+	}{{"certificate", 5, true}, {"certificate", 6, true}, {"certificate", 7, false}, {"password", 7, true}} {
 		caller := door.Caller{User: c.user}
 		if got := proofOf(before, caller).holds(auth.Restore(true, c.revision, users, nil), caller); got != c.holds {
 			t.Errorf("%s after a snapshot at revision %d: the proof holds = %t, want %t", c.user, c.revision, got, c.holds)

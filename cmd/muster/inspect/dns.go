@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/miekg/dns"
@@ -55,6 +56,9 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 		if err != nil {
 			return nil, fmt.Errorf("DNS at %s: %w", addr, err)
 		}
+		if slices.ContainsFunc(m.Answer, func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeCNAME }) && !r.readsAllNames() {
+			m.Rcode, m.Truncated = dns.RcodeSuccess, false // they describe the CNAME's target
+		}
 		all.Answers = append(all.Answers, dnsAnswer{
 			name, dns.TypeToString[kind], dns.RcodeToString[m.Rcode], m.Truncated, zoneLines(m.Answer, visible), zoneLines(m.Extra, visible),
 		})
@@ -62,11 +66,16 @@ func (a *API) resolve(ctx context.Context, q *query) (any, error) {
 	return all, nil
 }
 
+// readsAllNames reports whether the caller may read everything that DNS answers from.
+func (r *reader) readsAllNames() bool {
+	return r.readable(prefix(discovery.Prefix)) && r.readable(prefix(far.Prefix)) && r.readable(prefix(records.Prefix))
+}
+
 // visibleRecords returns a filter for the answers about a service, whose DNS name is name. A policy
 // or a host name can lead to other services, other data centres and stored records. A caller who
 // may not read all of those sees only the records that repeat what the caller may read.
 func (r *reader) visibleRecords(ref discovery.Ref, name, zone string) func(dns.RR) bool {
-	if r.readable(prefix(discovery.Prefix)) && r.readable(prefix(far.Prefix)) && r.readable(prefix(records.Prefix)) {
+	if r.readsAllNames() {
 		return func(dns.RR) bool { return true }
 	}
 	known := map[string]bool{} // addresses and absolute names

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 		return discovery.Instance{NS: "default", Svc: svc, ID: "a", Endpoints: []discovery.Endpoint{{Addr: addr, Port: 80}}}
 	}
 	instances := []discovery.Instance{instance("web", "10.0.0.1"), instance("vault", "10.0.0.99"), instance("spy", "vault.svc.muster.internal")}
+	instances = append(instances, instance("guess", "none.svc.muster.internal"))
 	policy := discovery.Service{NS: "default", Name: "outside", ExternalName: "hidden.example"}
 	names := must(dnsserver.Open(t.Context(), dnsserver.Config{
 		Listen: "127.0.0.1:0", Source: fixedCatalog{catalog.NewSnapshot(7, instances...).WithPolicy(policy)},
@@ -37,7 +39,7 @@ func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 	}
 	m.put(discovery.ServiceKey(policy.NS, policy.Name), string(policy.Encode()))
 	grant := func(svc string) string { return discovery.Ref{NS: "default", Svc: svc}.InstanceKey() }
-	root, ann := m.enableUsers(grant("web"), grant("spy"), grant("outside"))
+	root, ann := m.enableUsers(grant("web"), grant("spy"), grant("outside"), grant("guess"))
 	for _, c := range []struct {
 		service, text string
 		forAnn        bool
@@ -47,12 +49,13 @@ func TestDNSShowsOnlyWhatTheCallerMayRead(t *testing.T) {
 		{"web", "a.web.default.svc.muster.internal.\t5\tIN\tA\t10.0.0.1", true},
 		{"spy", "CNAME\tvault.svc.muster.internal.", true},
 		{"spy", "10.0.0.99", false},
+		{"guess", "NXDOMAIN", false},
 		{"outside", "hidden.example", false},
 	} {
 		for caller, want := range map[*member]bool{root: true, ann: c.forAnn} {
 			var lines []string
 			for _, a := range get[dnsAnswers](caller, "dns?service="+c.service).Answers {
-				lines = append(append(lines, a.Records...), a.Additional...)
+				lines = slices.Concat(lines, a.Records, a.Additional, []string{a.Rcode})
 			}
 			if strings.Contains(strings.Join(lines, "\n"), c.text) != want {
 				t.Errorf("%s asks for %s: got %q; want %q shown: %t", caller.user, c.service, lines, c.text, want)

@@ -103,6 +103,16 @@ func (v *invocation) replace(ctx context.Context, p Printer, which, name, peerUR
 		}
 		return err
 	})
+	if err == nil {
+		// A member can catch up before it has published its name and client URLs.
+		err = v.insist(ctx, "see the new member started", func() error {
+			m, err := v.findMember(ctx, cluster, strconv.FormatUint(id, 16))
+			if err == nil && m.GetName() == "" {
+				return status.Error(codes.FailedPrecondition, "it has not published its name yet")
+			}
+			return err
+		})
+	}
 	if err == nil && stays {
 		err = remove()
 	}

@@ -185,7 +185,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	go lock.NewMutex(s, "/a/lock").Lock(ctx)
 	go rwlock.New(s, "/b/rw").Lock(ctx)
 	go semaphore.New(s, "/b/sem", 5).Acquire(ctx, 2)
-	for n := 0; n < 3; {
+	for n := 0; n < 6; { // each key is created, and then parked on the client's short lease
 		n += len((<-waiters).Events)
 	}
 	q := queue.New(c, "/b/mail")
@@ -202,6 +202,9 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	}
 	expect(t, "[/a/lock lock 1+1 true /b/leader election 1+0 false /b/rw rwlock 2+1 false /b/sem semaphore 2+1 false]", locks(m, ""))
 	expect(t, "[/b/rw rwlock 2+1 false]", locks(m, "?elections=none&from=/b&limit=1"))
+	if story := string(get[json.RawMessage](m, "explain/lock?name=/a/lock")); strings.Contains(story, fmt.Sprintf("/a/lock/%x-", s.Lease())) {
+		t.Errorf("a parked waiter is named by its key instead of its client: %s", story)
+	}
 	mail := get[queueList](m, "queues").Queues[1]
 	expect(t, "/b/mail 2 1 1 1", string(mail.Name), mail.Ready, mail.Claimed, mail.Delayed, mail.Consumers)
 	expect(t, fmt.Sprintf("%s %d %016x", item.ID, item.Token().Revision, s.Lease()), mail.Holders[0].Item, mail.Holders[0].Token, mail.Holders[0].Lease)
@@ -213,7 +216,7 @@ func TestTheRecipesAndEtcdsLocksAreRecognised(t *testing.T) {
 	root, ann := m.enableUsers("/a/")
 	expect(t, "[/a/lock lock 1+1 true]", locks(ann, ""))
 	leases := get[leaseList](ann, "leases")
-	expect(t, "1 true 6", leases.Count, *leases.Leases[0].Remaining > 0, get[leaseList](root, "leases").Count)
+	expect(t, "1 true 7", leases.Count, *leases.Leases[0].Remaining > 0, get[leaseList](root, "leases").Count)
 	expect(t, "1", get[queueList](ann, "queues").Count)
 	must(root.Delete(ctx, "/a/idle/", clientv3.WithPrefix()))
 	expect(t, "0", get[queueList](ann, "queues").Count)

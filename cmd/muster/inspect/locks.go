@@ -104,7 +104,7 @@ func (r *reader) lock(name string) lockEntry {
 	show := func(records []mvcc.Record) []*place {
 		places := []*place{}
 		for _, p := range records[:min(len(records), maxPlacesShown)] {
-			_, etcd, _ := explain.ParsePlace(string(p.Key()), p.Lease())
+			etcd, _ := explain.PlaceInLine(p)
 			places = append(places, &place{Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p), Mode: line.Mode(p), Etcd: etcd})
 		}
 		return places

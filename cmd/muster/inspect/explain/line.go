@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/waitkey"
 )
 
 const maxPlaces = 20000
@@ -36,6 +37,14 @@ func ParsePlace(key string, lease int64) (name string, etcd, ok bool) {
 		name = strings.TrimSuffix(name, "/write")
 	}
 	return name, false, len(rest) == 1+random && rest[0] == '-'
+}
+
+// PlaceInLine is [ParsePlace] for a record of a known line. It also recognises a waiter's key that
+// is parked on another lease than the one in its name.
+func PlaceInLine(r mvcc.Record) (etcd, ok bool) {
+	key := string(r.Key())
+	_, etcd, ok = ParsePlace(key, waitkey.Owner(key))
+	return etcd && r.Lease() != 0, ok && r.Lease() != 0
 }
 
 // Line is the holders and waiters of a lock, an election or a semaphore. Every key below the name counts, as it does for the recipes:

@@ -46,7 +46,7 @@ func Lock(src Source, name string) (Timeline, error) {
 
 // holder names the client behind a place. If that would not tell it from others on its host, it names the place's key.
 func (s *lockStory) holder(place mvcc.Record) string {
-	if _, _, ok := ParsePlace(string(place.Key()), place.Lease()); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
+	if _, ok := PlaceInLine(place); !ok || parseAddress(s.memory.Writes[place.CreateRevision()].Address).Port() == 0 {
 		return string(place.Key())
 	}
 	return cmp.Or(s.memory.Writer(place.CreateRevision()).Client(), string(place.Key()))
@@ -99,7 +99,7 @@ func (s *lockStory) replay(changes []change) {
 // departure tells how a holder's key went.
 func (s *lockStory) departure(c change) Event {
 	took, ended, holder := s.memory.Writes[c.old.CreateRevision()], s.memory.Writes[c.rev()], s.holder(c.old)
-	_, etcd, recipe := ParsePlace(c.key(), c.old.Lease())
+	etcd, recipe := PlaceInLine(c.old)
 	same, other := compareClients(took, ended)
 	// The Go recipes release by a transaction, so a plain delete of one of their keys is not a release.
 	foreignDelete := recipe && !etcd && ended.How == journal.Delete && parseAddress(took.Address).Port() != 0

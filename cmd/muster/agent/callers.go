@@ -107,11 +107,9 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		}
 		cfg.Default, cfg.Usual = &c.fallback.Caller, permits.Question{Key: discovery.Prefix}
 	}
-	own := configuredUser{store.Username, store.Password, a.cfg.access.PasswordFile}
+	// The agent's own logins don't pass the gate, so callers get no shortcut to guess its password.
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
-	c.gate = signin.NewGate(func(name, password string) bool {
-		return own.matches(name, password) || fallback.matches(name, password)
-	})
+	c.gate = signin.NewGate(fallback.matches)
 	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
 	if c.client, err = sdk.Open(ctx, store); err != nil {
 		return nil, err

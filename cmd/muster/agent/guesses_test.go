@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,6 +21,9 @@ func TestGuessesDoNotLockOutProvenPasswords(t *testing.T) {
 	conn, err := grpc.NewClient(f.address("etcd-listen"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	f.ok(err)
 	defer conn.Close()
+	member, err := grpc.NewClient(strings.TrimPrefix(f.agent.cfg.access.Endpoints[0], "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	f.ok(err)
+	defer member.Close()
 	logIn := func(ctx context.Context, name, password string) error {
 		_, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
 		return err
@@ -44,7 +48,11 @@ func TestGuessesDoNotLockOutProvenPasswords(t *testing.T) {
 			})
 		}
 		f.await("the member delays the guesses", func() bool { return answered.Load() >= 5 })
-		f.ok(logIn(f.ctx, name, name+"-1"))
+		if name == "host" { // the agent logs its own user in directly
+			f.done(pb.NewAuthClient(member).Authenticate(f.ctx, &pb.AuthenticateRequest{Name: name, Password: name + "-1"}))
+		} else {
+			f.ok(logIn(f.ctx, name, name+"-1"))
+		}
 		if n := answered.Load(); n >= 60 {
 			t.Errorf("%s logged in only after all guesses were answered", name)
 		}

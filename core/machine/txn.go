@@ -301,6 +301,17 @@ func ReadOnly(r *pb.TxnRequest) bool {
 	return true
 }
 
+// Succeeds reports whether the comparisons of a txn hold in a view.
+func Succeeds(v *View, r *pb.TxnRequest) bool {
+	t := txnRun{state: v.KV}
+	for _, c := range r.GetCompare() {
+		if c := comparisonOf(c); !t.holds(&c) {
+			return false
+		}
+	}
+	return true
+}
+
 // ReadTxn answers a txn for which ReadOnly holds and that passed CheckTxn from a
 // view: the wire bytes of its response without the header.
 func ReadTxn(v *View, r *pb.TxnRequest) ([]byte, error) { return ReadTxnSized(v, r, 0) }

@@ -22,7 +22,8 @@ type answer struct {
 	sender *grpcbudget.Sender // nil without a reservation
 	second *grpcbudget.Sender // counts a huge copy again; see reserveCopy
 
-	leaveSlow func() // nil unless the call has the turn of slowWrites
+	leaveQueue func() // nil unless the call is its account's next slow write
+	leaveSlow  func() // nil unless the call has the turn of slowWrites
 }
 
 // answer returns an empty answer, which the caller must close.
@@ -67,16 +68,27 @@ func (a *answer) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err
 	if size, _, err = a.measureTxn(view, r); err != nil {
 		return 0, err
 	}
-	return size, a.reserveCopy(size)
+	if err := a.reserveCopy(size); err != nil {
+		return 0, err
+	}
+	a.collect()
+	return size, nil
+}
+
+// mayRun reports whether the caller has the permissions for both branches of a txn.
+func mayRun(ctx context.Context, view *machine.View, r *pb.TxnRequest) bool {
+	if !view.Auth.Enabled {
+		return true
+	}
+	p, err := permit(ctx, view)
+	return err == nil && p.Txn(r) == nil
 }
 
 // measureTxn returns the expected size of the reply to a txn, and its work (see keyWork). It takes a
 // turn as needed.
 func (a *answer) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, work int64, err error) {
-	if view.Auth.Enabled {
-		if p, err := permit(a.ctx, view); err != nil || p.Txn(r) != nil {
-			return 0, 0, nil //nolint:nilerr // executing the txn reports it
-		}
+	if !mayRun(a.ctx, view, r) {
+		return 0, 0, nil // executing the txn reports it
 	}
 	keys := txnKeysExamined(view.KV, r)
 	if keys > fewKeys {
@@ -103,9 +115,16 @@ func (a *answer) reserveCopy(size int) error {
 	if huge && a.sender != nil {
 		a.second = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
 		a.second.ReserveNow(size)
-		runtime.GC() // lets the buffer take the place of the last one
 	}
 	return err
+}
+
+// collect lets a huge buffer take the place of earlier ones, once those add up to the budget.
+func (a *answer) collect() {
+	if l := a.limits; a.second != nil && l.copied.Load() >= l.budget.Stats().Limit {
+		l.copied.Store(0)
+		runtime.GC()
+	}
 }
 
 // prepareWrite is prepareTxn for a txn that goes through the log. It must come before the proposal:
@@ -121,17 +140,24 @@ func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Con
 	if err != nil {
 		return nil, err
 	}
-	begin := func() {}
 	if work >= slowWork && !a.limits.exempt(a.ctx) {
 		a.endTurn()
-		if begin, a.leaveSlow, err = a.limits.slowWrites.enter(a.ctx, a.limits.account(a.ctx)); err != nil {
+		if a.leaveQueue, err = a.limits.slowWrites.queue(a.ctx, a.limits.account(a.ctx)); err != nil {
 			return nil, budgetStatus(err)
 		}
 	}
+	// The wait for room comes before the member's turn, which other accounts need.
 	if err := a.reserveCopy(size); err != nil {
 		return nil, err
 	}
 	a.endTurn()
+	begin := func() {}
+	if a.leaveQueue != nil {
+		if begin, a.leaveSlow, err = a.limits.slowWrites.enter(a.ctx); err != nil {
+			return nil, budgetStatus(err)
+		}
+	}
+	a.collect()
 	begin()
 	ctx := node.WithWork(a.ctx, work)
 	if a.leaveSlow == nil && a.sender == nil {
@@ -147,6 +173,7 @@ func (a *answer) finish(e *encoded) *encoded {
 		grpcbudget.DisableCompression(a.ctx)
 		e.bufs = a.sender.Track(e.bufs)
 		if a.second != nil {
+			a.limits.copied.Add(int64(e.bufs.Len()))
 			e.bufs = a.second.Track(e.bufs)
 		}
 	case e.bufs.Len() > grpcbudget.Tiny && !a.limits.exempt(a.ctx):
@@ -173,6 +200,9 @@ func (a *answer) close() {
 	}
 	if a.leaveSlow != nil {
 		a.leaveSlow()
+	}
+	if a.leaveQueue != nil {
+		a.leaveQueue()
 	}
 	a.endTurn()
 }

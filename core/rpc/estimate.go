@@ -1,31 +1,28 @@
 package rpc
 
 import (
+	"bytes"
+	"slices"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// keysExamined returns about how many keys a range has to examine. It takes logarithmic time.
+// skipsPerKey is how many deleted keys a scan passes in the time that it takes to examine one key.
+const skipsPerKey = 16
+
+// keysExamined returns about how many keys a range has to examine in view, deleted ones included.
+// It takes logarithmic time.
 func keysExamined(view *mvcc.View, o mvcc.RangeOptions) int64 {
-	if len(o.End) == 0 {
-		return 1
+	if o.Rev == view.Rev() {
+		o.Rev = 0
 	}
-	current := o.Rev <= 0 || o.Rev == view.Rev()
-	page := current && o.Limit > 0 && o.SortBy == mvcc.SortKey && o.MinMod|o.MaxMod|o.MinCreate|o.MaxCreate == 0
-	switch {
-	case current && o.CountOnly:
-		return 0
-	case page && o.Limit <= fewKeys:
-		return o.Limit
-	}
-	all, _ := view.Range(mvcc.RangeOptions{Key: o.Key, End: o.End, CountOnly: true}) // cannot fail
-	if page {
-		return min(all.Count, o.Limit)
-	}
-	return all.Count
+	return asKeys(view.Visits(o))
 }
+
+func asKeys(examined, skipped int64) int64 { return examined + skipped/skipsPerKey }
 
 // readOf returns the range whose records the reply to op contains, if there is one.
 func readOf(op *pb.RequestOp) (o mvcc.RangeOptions, ok bool) {
@@ -48,18 +45,25 @@ func txnKeysExamined(view *mvcc.View, r *pb.TxnRequest) (most int64) {
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
 		var keys int64
 		for _, op := range ops {
-			if o, ok := readOf(op); ok {
-				keys += keysExamined(view, o)
+			if del := op.GetRequestDeleteRange(); len(del.GetRangeEnd()) > 0 {
+				keys += asKeys(view.Entries(del.Key, del.RangeEnd))
+			} else if o, ok := readOf(op); ok {
+				keys += asKeys(view.Visits(o)) // the view's revision may be old when the txn runs
 			} else if nested := op.GetRequestTxn(); nested != nil {
 				keys += txnKeysExamined(view, nested)
 			}
 		}
 		most = max(most, keys)
 	}
+	return most + comparedKeys(view, r)
+}
+
+// comparedKeys is keysExamined for the comparisons of a txn, without those of nested ones.
+func comparedKeys(view *mvcc.View, r *pb.TxnRequest) (keys int64) {
 	for _, c := range r.Compare {
-		most += keysExamined(view, mvcc.RangeOptions{Key: c.GetKey(), End: c.GetRangeEnd()})
+		keys += asKeys(view.Entries(c.GetKey(), c.GetRangeEnd()))
 	}
-	return most
+	return keys
 }
 
 // txnOps returns the number of operations and comparisons in both branches of a txn.
@@ -77,28 +81,62 @@ func txnOps(r *pb.TxnRequest) int64 {
 
 // txnReplySize returns about how large the reply to the larger branch of a txn is.
 func txnReplySize(view *machine.View, r *pb.TxnRequest) int {
-	return txnCost{}.add(view, r).size
+	var few [8]*pb.PutRequest
+	cost, _ := txnCost{}.add(view, r, few[:0])
+	return cost.size
 }
 
 // txnCost is the size of a reply, and its cost as the machine counts it to cut off a long txn.
 type txnCost struct{ size, reads int }
 
-func (before txnCost) add(view *machine.View, r *pb.TxnRequest) (most txnCost) {
+// add returns the cost after the more expensive branch of r. Its reads see the earlier puts, to
+// which it appends those of both branches.
+func (before txnCost) add(view *machine.View, r *pb.TxnRequest, earlier []*pb.PutRequest) (most txnCost, all []*pb.PutRequest) {
 	const longAnswer, lookCost, opOverhead = 64 << 20, 16, 64
+	all = earlier
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
-		c := before
+		c, puts := before, earlier
+		if len(all) > len(earlier) {
+			puts = slices.Clip(earlier) // the first branch has used the capacity
+		}
 		for _, op := range ops {
 			c.size += opOverhead
 			if o, ok := readOf(op); ok && c.reads <= max(longAnswer, int(view.Used)) {
 				size, seen := rangeSize(view.KV, o)
+				if own := putsSize(puts, o); len(o.End) == 0 {
+					size = max(size, own)
+				} else {
+					size += own
+				}
 				c.size, c.reads = c.size+size, c.reads+size+lookCost*seen
 			} else if nested := op.GetRequestTxn(); nested != nil {
-				c = c.add(view, nested)
+				c, puts = c.add(view, nested, puts)
+			}
+			if put := op.GetRequestPut(); put != nil {
+				puts = append(puts, put)
 			}
 		}
-		most = txnCost{max(most.size, c.size), max(most.reads, c.reads)}
+		most, all = txnCost{max(most.size, c.size), max(most.reads, c.reads)}, append(all, puts[len(earlier):]...)
 	}
-	return most
+	return most, all
+}
+
+// putsSize returns the size of the records that puts add to a later range of the same txn.
+func putsSize(puts []*pb.PutRequest, o mvcc.RangeOptions) (size int) {
+	const recordOverhead = 64
+	if o.CountOnly || o.Rev > 0 {
+		return 0
+	}
+	for _, p := range puts {
+		order := bytes.Compare(p.Key, o.Key)
+		if order == 0 || order > 0 && (string(o.End) == "\x00" || bytes.Compare(p.Key, o.End) < 0) {
+			size += recordOverhead + len(p.Key)
+			if !o.KeysOnly {
+				size += len(p.Value)
+			}
+		}
+	}
+	return size
 }
 
 // rangeSize returns the size of the records in a range, and how many keys it examined one by one.
@@ -106,6 +144,7 @@ func rangeSize(view *mvcc.View, o mvcc.RangeOptions) (size, seen int) {
 	if o.CountOnly {
 		return 0, 0
 	}
+	o.Rev = min(o.Rev, view.Rev()) // a future revision may exist when the txn runs
 	if len(o.End) == 0 && o.Rev <= 0 {
 		if rec, ok := view.Get(o.Key); ok {
 			return recordsSize([]mvcc.Record{rec}, o.KeysOnly), 0

@@ -210,7 +210,7 @@ func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error)
 	}
 	a := k.limits.answer(ctx)
 	defer a.close()
-	if r.PrevKv {
+	if r.PrevKv || len(r.RangeEnd) > 0 {
 		op := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}
 		var err error
 		if ctx, err = a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{op}}); err != nil {
@@ -231,15 +231,11 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	if err := cmp.Or(in.tooHeavy, machine.CheckTxn(r, in.maxOps)); err != nil {
 		return nil, toStatus(err)
 	}
+	if !machine.ReadOnly(r) {
+		return k.writeTxn(ctx, r)
+	}
 	a := k.limits.answer(ctx)
 	defer a.close()
-	if !machine.ReadOnly(r) {
-		ctx, err := a.prepareWrite(k.node.View(), r)
-		if err != nil {
-			return nil, err
-		}
-		return a.finishWrite(k.executeMessage(ctx, machine.Txn, r)) //nolint:contextcheck // prepareWrite derives it from ctx
-	}
 	if ranges, serializable := readsOf(r); ranges == 0 || !serializable {
 		if err := k.node.ReadBarrier(ctx); err != nil {
 			return nil, toStatus(err)

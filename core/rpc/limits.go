@@ -41,6 +41,7 @@ type limits struct {
 	receiver   grpcbudget.Receiver
 	requests   sync.Pool    // *unaryRequest
 	waiting    atomic.Int64 // bytes of stream messages that exist and wait for room
+	copied     atomic.Int64 // bytes of huge replies since the last forced collection
 }
 
 func newLimits(cfg Config, g *guard) *limits {

@@ -30,11 +30,21 @@ type member struct {
 // encoded anew rather than passed on as received, so that what was checked is
 // what is executed, however oddly the client encoded it.
 func (m *member) executeMessage(ctx context.Context, kind machine.Kind, r proto.Message) (any, error) {
+	res, err := m.submitMessage(ctx, kind, r)
+	if err != nil {
+		return nil, err
+	}
+	return m.id.splice(res.Rev, m.node.Term(), res.Body), nil
+}
+
+// submitMessage is submit for a message. Its error is a status.
+func (m *member) submitMessage(ctx context.Context, kind machine.Kind, r proto.Message) (machine.Result, error) {
 	body, err := proto.Marshal(r)
 	if err != nil {
-		return nil, status.Error(codes.Internal, err.Error())
+		return machine.Result{}, status.Error(codes.Internal, err.Error())
 	}
-	return m.execute(ctx, kind, body)
+	res, err := m.submit(ctx, kind, body, door.From(ctx))
+	return res, toStatus(err)
 }
 
 // execute takes an encoded request through the log and builds the reply from its result.
@@ -49,13 +59,9 @@ func (m *member) execute(ctx context.Context, kind machine.Kind, body []byte) (a
 // executeInto proposes r and decodes what applying it gave into resp, for the
 // replies that go through generated code.
 func (m *member) executeInto(ctx context.Context, kind machine.Kind, r, resp proto.Message) (*pb.ResponseHeader, error) {
-	body, err := proto.Marshal(r)
+	res, err := m.submitMessage(ctx, kind, r)
 	if err != nil {
-		return nil, status.Error(codes.Internal, err.Error())
-	}
-	res, err := m.submit(ctx, kind, body, door.From(ctx))
-	if err != nil {
-		return nil, toStatus(err)
+		return nil, err
 	}
 	if err := proto.Unmarshal(res.Body, resp); err != nil {
 		return nil, status.Errorf(codes.Internal, "muster: reply to %v is unreadable: %v", kind, err)

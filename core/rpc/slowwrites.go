@@ -40,19 +40,24 @@ func newSlowWrites(n Node) *slowWrites {
 	return &slowWrites{node: n, accounts: budget.NewTurns(1), running: make(chan struct{}, 1)}
 }
 
-// enter waits for the turn of a slow write. The caller calls begin when it proposes the write, and
-// leave in any case.
-func (s *slowWrites) enter(caller context.Context, account string) (begin, leave func(), err error) {
+// queue waits until the account's earlier slow writes have ended.
+func (s *slowWrites) queue(caller context.Context, account string) (leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
-	leaveAccount, err := s.accounts.Enter(ctx, account)
-	if err != nil {
-		return nil, nil, context.Cause(ctx)
+	if leave, err = s.accounts.Enter(ctx, account); err != nil {
+		return nil, context.Cause(ctx)
 	}
+	return leave, nil
+}
+
+// enter waits for the member's turn, for a write that has passed queue and has its room. The caller
+// calls begin when it proposes the write, and leave in any case.
+func (s *slowWrites) enter(caller context.Context) (begin, leave func(), err error) {
+	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
+	defer cancel()
 	select {
 	case s.running <- struct{}{}:
 	case <-ctx.Done():
-		leaveAccount()
 		return nil, nil, context.Cause(ctx)
 	}
 	var began time.Time
@@ -62,7 +67,6 @@ func (s *slowWrites) enter(caller context.Context, account string) (begin, leave
 			s.rested = s.ended.Add(min(restFactor*s.ended.Sub(began), longestRest))
 		}
 		<-s.running
-		leaveAccount()
 	}
 	if !s.rest(ctx) {
 		leave()

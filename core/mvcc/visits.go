@@ -1,0 +1,95 @@
+package mvcc
+
+import "bytes"
+
+// Visits estimates how many index entries Range visits, in logarithmic time. It has to look up a
+// version for the examined ones. The skipped ones are deleted keys that it passes at the current
+// revision, which is much cheaper. Any positive o.Rev counts as an old revision.
+func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
+	if len(o.End) == 0 {
+		return 1, 0
+	}
+	page := !o.filtered() && o.SortBy == SortKey
+	switch {
+	case o.Rev > 0:
+		live, deleted := v.Entries(o.Key, o.End)
+		return live + deleted, 0
+	case o.CountOnly:
+		return 0, 0
+	case page && o.Limit == 1:
+		return 1, 0
+	}
+	from, to := v.ranks(o.Key, o.End)
+	n := to - from
+	if n == 0 {
+		return 0, 0
+	}
+	if !page {
+		return n, max(0, v.span(o.Key, o.End)-n)
+	}
+	if o.Limit > 0 {
+		n = min(n, o.Limit)
+	}
+	if o.Order == OrderDescend {
+		from = to - n
+	}
+	var first, last iterator
+	first.seekRank(v.root, uint64(from))
+	last.seekRank(v.root, uint64(from+n-1))
+	return n, max(0, first.distance(&last)+1-n)
+}
+
+// Entries returns the number of keys in a range, and an estimate of the deleted keys that the index
+// still holds there. A comparison or deletion visits both. It takes logarithmic time.
+func (v *View) Entries(key, end []byte) (live, deleted int64) {
+	if len(end) == 0 {
+		return 1, 0
+	}
+	from, to := v.ranks(key, end)
+	return to - from, max(0, v.span(key, end)-(to-from))
+}
+
+// span estimates the number of index entries in a range with an end.
+func (v *View) span(key, end []byte) int64 {
+	var first, stop iterator
+	switch {
+	case openEnd(end):
+		stop.seekRank(v.root, v.root.live())
+	case bytes.Compare(key, end) >= 0:
+		return 0
+	default:
+		stop.seek(v.h, v.root, end)
+	}
+	first.seek(v.h, v.root, key)
+	return first.distance(&stop)
+}
+
+// distance estimates the number of items from it up to stop, which must not come before it.
+func (it *iterator) distance(stop *iterator) (n int64) {
+	for d := range it.depth {
+		a, b, height := it.path[d], stop.path[d], it.depth-d
+		if a.nd == b.nd {
+			n += a.nd.itemsBelow(a.i+1, b.i, height)
+		} else {
+			n += a.nd.itemsBelow(a.i+1, int(a.nd.n), height) + b.nd.itemsBelow(0, b.i, height)
+		}
+	}
+	a, b := it.path[it.depth], stop.path[it.depth]
+	if a.nd != b.nd {
+		n += int64(a.nd.n)
+	}
+	return n + int64(b.i-a.i)
+}
+
+// itemsBelow estimates the items below the children from <= i < to of a node that is height levels
+// above the leaves. The tree counts only live keys, so deeper nodes are taken to be 3/4 full.
+func (nd *node) itemsBelow(from, to, height int) (n int64) {
+	each := int64(1)
+	for range height - 1 {
+		each *= fan * 3 / 4
+	}
+	for i := from; i < to; i++ {
+		n += max(int64(nd.refs[i]), int64(nd.kids[i].n)*each)
+	}
+	return n
+}

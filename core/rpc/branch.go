@@ -43,7 +43,7 @@ func (k *kvServer) proposeTxn(ctx context.Context, r *pb.TxnRequest, accept func
 	if err != nil || !accept(bytes.HasPrefix(res.Body, []byte(succeeded))) {
 		return nil, err
 	}
-	return a.finishWrite(k.id.splice(res.Rev, k.node.Term(), res.Body), nil)
+	return a.finishWrite(k.id.splice(res.Rev, k.node.Term(), res.Body), nil) //nolint:contextcheck // the answer holds ctx
 }
 
 // withoutHeavyBranch returns r without the branch that the current state does not take, and the

@@ -53,8 +53,9 @@ var headers = sync.Pool{New: func() any { return new([headerSize]byte) }}
 // must send exactly one. Errors are io.EOF or status errors.
 //
 // A large request stays charged to the inbound budget until the caller closes the returned hold,
-// which is nil for a small request and after an error.
-func (r *Receiver) Receive(ctx context.Context, m any, only bool) (*budget.Hold, error) {
+// which is nil for a small request and after an error. A compressed request counts at its
+// uncompressed size.
+func (r *Receiver) Receive(ctx context.Context, m any, only bool) (_ *budget.Hold, err error) {
 	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream)
 	if !ok {
 		return nil, status.Error(codes.Internal, "the gRPC transport does not support reading within a budget")
@@ -72,88 +73,133 @@ func (r *Receiver) Receive(ctx context.Context, m any, only bool) (*budget.Hold,
 	if size > int64(r.MaxBytes) {
 		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, r.MaxBytes)
 	}
-	if size <= budget.Small {
-		return nil, r.read(stream, header, m, only)
+	compressed := header[0] != 0
+	if compressed && (header[0] != 1 || encoding.GetCompressor(stream.RecvCompress()) == nil) {
+		return nil, status.Errorf(codes.Internal, "grpc: unexpected payload format %d with encoding %q", header[0], stream.RecvCompress())
 	}
+	// A compressed message reserves room for the largest one until its size is known. To wait for
+	// more room while holding some could deadlock.
+	reserved := int(size)
+	if compressed {
+		reserved = r.MaxBytes
+	}
+	var hold *budget.Hold
+	if size > budget.Small {
+		if hold, err = r.reserve(ctx, stream, reserved); err != nil {
+			return nil, err
+		}
+	}
+	defer func() {
+		if hold.Busy(); err != nil {
+			hold.Close()
+		}
+	}()
+	data, err := readBody(ctx, stream, header, only, hold)
+	if err != nil {
+		return nil, err
+	}
+	defer data.Free()
+	if !compressed {
+		if err := r.Codec.Unmarshal(data, m); err != nil {
+			return nil, unmarshalError(err)
+		}
+		return hold, nil
+	}
+	limit := r.MaxBytes
+	if size <= budget.Small {
+		limit = min(limit, budget.Small)
+	}
+	plain, err := decompress(stream.RecvCompress(), data, limit)
+	if errors.Is(err, errTooLarge) && limit < r.MaxBytes {
+		if hold, err = r.reserve(ctx, stream, reserved); err != nil {
+			return nil, err
+		}
+		hold.Busy()
+		plain, err = decompress(stream.RecvCompress(), data, r.MaxBytes)
+	}
+	if errors.Is(err, errTooLarge) {
+		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", r.MaxBytes)
+	} else if err != nil {
+		return nil, status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
+	}
+	defer plain.Free()
+	hold.Release(copies * (reserved - plain.Len()))
+	if err := r.Codec.Unmarshal(plain, m); err != nil {
+		return nil, unmarshalError(err)
+	}
+	return hold, nil
+}
+
+// reserve waits for room for a request of the given size.
+func (r *Receiver) reserve(ctx context.Context, stream transportStream, size int) (*budget.Hold, error) {
 	account := r.Account(ctx)
 	hold := r.Budget.Inbound().Open(account, func() { _ = stream.WriteStatus(status.Convert(r.Exhausted)) })
 	if inProcess(ctx) || r.Relayed != nil && r.Relayed(ctx) {
 		// The handler that calls holds room for its own request. If it waited for more, handlers
 		// would wait for each other.
-		hold.Charge(copies * int(size))
+		hold.Charge(copies * size)
 		hold.Busy()
-	} else if err := r.Waitlist.Acquire(ctx, account, hold, copies*int(size)); err != nil {
+	} else if err := r.Waitlist.Acquire(ctx, account, hold, copies*size); err != nil {
 		if errors.Is(err, budget.ErrExhausted) {
 			return nil, r.Exhausted
 		}
 		return nil, readError(err)
 	}
-	defer hold.Busy()
-	if c := connOf(ctx); c != nil {
-		id := streamID(ctx)
-		c.observe(id, hold)
-		defer c.observe(id, nil)
-	}
-	if err := r.read(stream, header, m, only); err != nil {
-		hold.Close()
-		return nil, err
-	}
 	return hold, nil
 }
 
-// read reads and decodes the message that header announces.
-func (r *Receiver) read(stream transportStream, header []byte, m any, only bool) error {
-	format := header[0]
+// readBody reads the message that header announces, and reports the client's progress to hold.
+func readBody(ctx context.Context, stream transportStream, header []byte, only bool, hold *budget.Hold) (mem.BufferSlice, error) {
+	if hold != nil {
+		defer hold.Busy()
+		if c := connOf(ctx); c != nil {
+			id := streamID(ctx)
+			c.observe(id, hold)
+			defer c.observe(id, nil)
+		}
+	}
 	data, err := stream.Read(int(binary.BigEndian.Uint32(header[1:])))
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {
-		return readError(err)
+		return nil, readError(err)
 	}
-	defer data.Free()
 	if only {
-		if err := stream.ReadMessageHeader(header); err == nil {
-			return status.Error(codes.Internal, "cardinality violation: received multiple request messages for non-client-streaming RPC")
-		} else if !errors.Is(err, io.EOF) {
-			return readError(err)
+		if err = stream.ReadMessageHeader(header); err == nil {
+			err = status.Error(codes.Internal, "cardinality violation: received multiple request messages for non-client-streaming RPC")
+		}
+		if !errors.Is(err, io.EOF) {
+			data.Free()
+			return nil, readError(err)
 		}
 	}
-	plain := data
-	if format != 0 {
-		if plain, err = r.decompress(format, stream.RecvCompress(), data); err != nil {
-			return err
-		}
-		defer plain.Free()
-	}
-	if err := r.Codec.Unmarshal(plain, m); err != nil {
-		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
-	}
-	return nil
+	return data, nil
 }
 
-func (r *Receiver) decompress(format byte, name string, data mem.BufferSlice) (mem.BufferSlice, error) {
-	compressor := encoding.GetCompressor(name)
-	if format != 1 || compressor == nil {
-		return nil, status.Errorf(codes.Internal, "grpc: unexpected payload format %d with encoding %q", format, name)
-	}
+func unmarshalError(err error) error {
+	return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+}
+
+var errTooLarge = errors.New("the decompressed message exceeds the limit")
+
+// decompress returns errTooLarge if data expands to more than limit bytes.
+func decompress(name string, data mem.BufferSlice, limit int) (mem.BufferSlice, error) {
 	packed := data.Reader()
 	defer func() { _ = packed.Close() }() // it only frees buffers
-	var plain mem.BufferSlice
-	unpacked, err := compressor.Decompress(packed)
-	if err == nil {
-		plain, err = mem.ReadAll(io.LimitReader(unpacked, int64(r.MaxBytes)+1), mem.DefaultBufferPool())
+	unpacked, err := encoding.GetCompressor(name).Decompress(packed)
+	if err != nil {
+		return nil, err
 	}
-	switch {
-	case err != nil:
-		err = status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", err)
-	case plain.Len() > r.MaxBytes:
-		err = status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", r.MaxBytes)
-	default:
-		return plain, nil
+	plain, err := mem.ReadAll(io.LimitReader(unpacked, int64(limit)+1), mem.DefaultBufferPool())
+	if err == nil && plain.Len() > limit {
+		err = errTooLarge
 	}
-	plain.Free()
-	return nil, err
+	if err != nil {
+		plain.Free()
+		return nil, err
+	}
+	return plain, nil
 }
 
 func readError(err error) error {

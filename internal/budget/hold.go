@@ -10,7 +10,7 @@ import (
 
 // How long a client may make no progress while the budget is full.
 const (
-	slowGrace      = 8 * time.Second // few clients use the budget or none waits, and no other account needs room
+	slowGrace      = 8 * time.Second // no other account needs room, or few clients use the budget
 	grace          = 2 * time.Second
 	graceOverShare = 500 * time.Millisecond // its account has more than an equal share
 	sweepInterval  = 50 * time.Millisecond
@@ -207,7 +207,14 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 			allowed = StallTime
 		case spare && starved && used >= b.ceiling():
 			allowed = 0 // an account's slow clients must not keep another account from its first answer
-		case (clients <= fewClients || len(b.waiting) == 0) && !starved && used < 2*b.limit:
+		case !b.othersWait(c.account) && used < 2*b.limit:
+			// TCP pauses for seconds on a congested link. The account's own waiters are not
+			// refused while its transfers complete, so they do not need the room either.
+			allowed = slowGrace
+			if now.Sub(c.account.completed) < slowGrace {
+				allowed = StallTime
+			}
+		case clients <= fewClients && !starved && used < 2*b.limit:
 			allowed = slowGrace
 		case spare && clients > fewClients && (len(b.accounts) > 1 || used >= 2*b.limit):
 			allowed = graceOverShare
@@ -219,6 +226,16 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		}
 	}
 	return victims
+}
+
+// othersWait reports whether an account other than a waits for room or for a turn.
+func (b *Budget) othersWait(a *account) bool {
+	for q := range b.waiting {
+		if q.account != a {
+			return true
+		}
+	}
+	return false
 }
 
 // starved reports whether an account below its share has waited for some time.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,6 +76,63 @@ func TestALoginDoesNotWaitBehindAnotherUsersFlood(t *testing.T) {
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
+		}
+	})
+}
+
+func TestLoginsWaitAsLongAsTheirCallersAndAreBoundedInNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, s := cheapGuard(), stateWith(t, 1, "right")
+		g.slots = make(chan struct{}, 1)
+		g.slots <- struct{}{} // the processor is busy
+		start := func(n int, name string, timeout time.Duration) chan error {
+			results := make(chan error, n)
+			for range n {
+				go func() {
+					ctx, cancel := context.WithTimeout(t.Context(), timeout)
+					defer cancel()
+					results <- g.Check(ctx, s, Attempt{name, "right", "192.0.2.1"})
+				}()
+			}
+			synctest.Wait()
+			return results
+		}
+		expect := func(results chan error, want error) {
+			t.Helper()
+			for range cap(results) {
+				if err := <-results; !errors.Is(err, want) {
+					t.Fatalf("got %v, want %v", err, want)
+				}
+			}
+		}
+		began := time.Now()
+		patient := start(10, "ann", 90*time.Second)
+		hasty := start(mostPending-cap(patient), "ann", time.Minute)
+		expect(start(1, "ann", time.Hour), door.ErrThrottled)
+		other := start(1, "anna", 90*time.Second)
+		expect(hasty, door.ErrThrottled)
+		if waited := time.Since(began); waited != time.Minute-time.Second {
+			t.Errorf("logins with a minute's timeout were refused after %v", waited)
+		}
+		leave(g.slots)
+		expect(patient, nil)
+		expect(other, nil)
+		if g.pending != 0 || len(g.pendingOf) != 0 {
+			t.Errorf("%d logins of %d clients are still counted", g.pending, len(g.pendingOf))
+		}
+	})
+}
+
+func TestABurstOfGuessesWithoutDeadlinesDoesNotStayInLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, s := cheapGuard(), stateWith(t, 1, "right")
+		began := time.Now()
+		var guesses sync.WaitGroup
+		for range 100 {
+			guesses.Go(func() { timeOf(t, g, s, Attempt{Name: "ann"}) })
+		}
+		if guesses.Wait(); time.Since(began) > guesserPatience+longestDelay {
+			t.Errorf("the last guess was answered after %v", time.Since(began))
 		}
 	})
 }

@@ -1,10 +1,12 @@
 package login
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"runtime"
@@ -46,6 +48,9 @@ type Guard struct {
 	mu     sync.Mutex                            // guards the fields below and what is in them
 	lines  *simplelru.LRU[string, chan struct{}] // by guesser.name
 	misses *simplelru.LRU[guesser, *misses]
+
+	pending   int // logins that wait, are compared or are slowed down
+	pendingOf map[guesser]int
 }
 
 // Attempt is one try to log in.
@@ -75,8 +80,9 @@ const (
 	longestDelay = 5 * time.Second
 	triesAtOnce  = 4 // of one guesser
 	mostGuessers = 1 << 14
-	// How long a login waits in line before it is throttled: normally, and after freeMisses.
-	loginPatience   = 10 * time.Second
+	// mostPending is the number of pending logins beyond which each guesser has only triesAtOnce.
+	mostPending = 4096
+	// guesserPatience is how long a login waits in line after freeMisses.
 	guesserPatience = longestDelay + time.Second
 	// answerTime is the least time to leave for an answer to reach the client before its deadline.
 	answerTime = 10 * time.Millisecond
@@ -97,9 +103,10 @@ func NewGuard(cost int, log *slog.Logger) *Guard {
 			h, _ := bcrypt.GenerateFromPassword([]byte("nobody's"), cost) // cost and length are good
 			return h
 		}),
-		guessing: make(chan struct{}, 1),
-		lines:    lines,
-		misses:   known,
+		guessing:  make(chan struct{}, 1),
+		lines:     lines,
+		misses:    known,
+		pendingOf: map[guesser]int{},
 	}
 }
 
@@ -123,22 +130,18 @@ func enter(ctx context.Context, slots chan struct{}) error {
 
 func leave(slots chan struct{}) { <-slots }
 
-// enterBy is like enter, but returns door.ErrThrottled once limit has come.
-func enterBy(ctx context.Context, slots chan struct{}, limit time.Time) error {
+// enterBy is like enter, but returns door.ErrThrottled once giveUp is closed.
+func enterBy(ctx context.Context, slots chan struct{}, giveUp <-chan struct{}) error {
 	select {
 	case slots <- struct{}{}:
 		return nil
 	default:
 	}
-	timer := time.NewTimer(time.Until(limit))
-	defer timer.Stop()
 	select {
 	case slots <- struct{}{}:
 		return nil
-	case <-timer.C:
-		return door.ErrThrottled
-	case <-ctx.Done():
-		return ctx.Err()
+	case <-giveUp:
+		return cmp.Or(ctx.Err(), door.ErrThrottled)
 	}
 }
 
@@ -147,14 +150,52 @@ func enterBy(ctx context.Context, slots chan struct{}, limit time.Time) error {
 func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		if left := time.Until(deadline); left > answerTime {
-			return min(wait, left-max(left/4, answerTime))
+			return min(wait, left-max(min(left/4, time.Second), answerTime))
 		}
 	}
 	return wait
 }
 
+// patience returns a channel that is closed when a login should stop waiting in line: when ctx
+// ends or is about to, or after guesserPatience if its client is guessing. Other logins need no
+// time limit, because their lines advance with each comparison.
+func (g *Guard) patience(ctx context.Context, m *misses) (giveUp <-chan struct{}, stop func()) {
+	waiting, cancel := context.WithTimeout(ctx, beforeDeadline(ctx, math.MaxInt64))
+	var review func()
+	review = func() {
+		if g.isGuessing(m) {
+			cancel()
+		} else if waiting.Err() == nil {
+			time.AfterFunc(guesserPatience, review)
+		}
+	}
+	first := time.AfterFunc(guesserPatience, review)
+	return waiting.Done(), func() { first.Stop(); cancel() }
+}
+
+// admit counts a pending login, unless there are too many.
+func (g *Guard) admit(who guesser) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.pending >= mostPending && g.pendingOf[who] >= triesAtOnce {
+		return false
+	}
+	g.pending++
+	g.pendingOf[who]++
+	return true
+}
+
+func (g *Guard) finish(who guesser) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.pending--
+	if g.pendingOf[who]--; g.pendingOf[who] == 0 {
+		delete(g.pendingOf, who)
+	}
+}
+
 // Check returns nil if the password is the user's. It returns door.ErrThrottled if too many
-// attempts for the same user are waiting.
+// attempts are waiting, or if this one's turn has not come shortly before the deadline of ctx.
 func (g *Guard) Check(ctx context.Context, s *auth.State, a Attempt) error {
 	err := g.check(ctx, s, a)
 	if errors.Is(err, auth.ErrFailed) || errors.Is(err, ErrNoPassword) {
@@ -173,13 +214,14 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	} else {
 		hash = g.decoy()
 	}
-	m := g.missesOf(who)
-	patience := loginPatience
-	if g.isGuessing(m) {
-		patience = guesserPatience
+	if !g.admit(who) {
+		return door.ErrThrottled
 	}
-	limit := time.Now().Add(beforeDeadline(ctx, patience))
-	if err := enterBy(ctx, m.turns, limit); err != nil {
+	defer g.finish(who)
+	m := g.missesOf(who)
+	giveUp, stop := g.patience(ctx, m)
+	defer stop()
+	if err := enterBy(ctx, m.turns, giveUp); err != nil {
 		return err
 	}
 	defer leave(m.turns)
@@ -190,7 +232,7 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	if !g.isGuessing(m) {
 		line = g.lineOf(who.name)
 	}
-	if err := enterBy(ctx, line, limit); err != nil {
+	if err := enterBy(ctx, line, giveUp); err != nil {
 		return err
 	}
 	if err := enter(ctx, g.slots); err != nil {
@@ -201,7 +243,7 @@ func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	leave(g.slots)
 	leave(line)
 	if err == nil && u != nil {
-		g.forgive(who)
+		g.forgive(who, m)
 		return nil
 	}
 	return g.slowDown(ctx, m, auth.ErrFailed)
@@ -249,9 +291,10 @@ func (g *Guard) lineOf(name string) chan struct{} {
 	return line
 }
 
-func (g *Guard) forgive(who guesser) {
+func (g *Guard) forgive(who guesser, m *misses) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	m.count = 0 // for the logins that still wait for its turns
 	g.misses.Remove(who)
 }
 

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -18,9 +19,11 @@ import (
 const (
 	// unprovenAtOnce is less than the four attempts that a member handles for one user and address.
 	unprovenAtOnce = 2
-	// gatePatience exceeds the longest delay of a member's refusal.
+	// gatePatience is how long a login waits behind failing ones. It exceeds the longest delay of
+	// a member's refusal.
 	gatePatience = 6 * time.Second
 	maxProven    = 4096
+	maxWaiting   = 4096 // for each name
 )
 
 // Gate limits the logins that a proxy forwards. A member throttles by user and address, so one
@@ -73,6 +76,9 @@ func (g *Gate) Do(ctx context.Context, name, password string, login func() error
 		return run()
 	}
 	l := g.join(name)
+	if l == nil {
+		return ErrDelayed
+	}
 	defer g.leave(name, l)
 	if err := g.await(ctx, l); err != nil {
 		return err
@@ -89,25 +95,38 @@ func (g *Gate) Do(ctx context.Context, name, password string, login func() error
 	return err
 }
 
-// await takes a slot. It gives up before the deadline, because a timeout looks like an outage.
+// await takes a slot. It gives up if the logins ahead fail, and otherwise just before the deadline,
+// because a timeout looks like an outage.
 func (g *Gate) await(ctx context.Context, l *lane) error {
 	select {
 	case l.slots <- struct{}{}:
 		return nil
 	default:
 	}
-	wait := gatePatience
+	wait := time.Duration(math.MaxInt64)
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)*7/8)
+		left := time.Until(deadline)
+		wait = left - min(left/8, time.Second)
 	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
+	waiting, giveUp := context.WithTimeout(ctx, wait)
+	defer giveUp()
+	// A timer reviews the wait, because a new select would lose the place in the lane.
+	var review func()
+	review = func() {
+		if g.isFailing(l) {
+			giveUp()
+		} else if waiting.Err() == nil {
+			time.AfterFunc(gatePatience, review)
+		}
+	}
+	defer time.AfterFunc(gatePatience, review).Stop()
 	select {
 	case l.slots <- struct{}{}:
 		return nil
-	case <-ctx.Done():
-		return status.FromContextError(ctx.Err()).Err()
-	case <-timer.C:
+	case <-waiting.Done():
+	}
+	if err := ctx.Err(); err != nil {
+		return status.FromContextError(err).Err()
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -117,6 +136,15 @@ func (g *Gate) await(ctx context.Context, l *lane) error {
 	return ErrDelayed
 }
 
+// isFailing reports whether the lane's latest login was refused or throttled, or found no cluster.
+func (g *Gate) isFailing(l *lane) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	code := status.Code(l.last)
+	return IsRefusal(l.last) || code == codes.ResourceExhausted || code == codes.Unavailable
+}
+
+// join returns the name's lane, or nil if it is full.
 func (g *Gate) join(name string) *lane {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -124,6 +152,9 @@ func (g *Gate) join(name string) *lane {
 	if l == nil {
 		l = &lane{slots: make(chan struct{}, unprovenAtOnce)}
 		g.lanes[name] = l
+	}
+	if l.logins >= unprovenAtOnce+maxWaiting {
+		return nil
 	}
 	l.logins++
 	return l

@@ -46,3 +46,38 @@ func TestGateLimitsOnlyUnprovenPasswords(t *testing.T) {
 		}
 	})
 }
+
+func TestGateWaitsBehindSlowLoginsButNotBehindRefusedOnes(t *testing.T) {
+	for name, c := range map[string]struct {
+		result                 error
+		takes, timeout, within time.Duration
+		logins, delayed        int
+	}{
+		"busy member": {nil, 20 * time.Second, 90 * time.Second, 40 * time.Second, 50, 0},
+		"deadline":    {nil, time.Minute, 30 * time.Second, time.Minute, 50, 50 - unprovenAtOnce},
+		"full lane":   {nil, time.Second, time.Minute, 2 * time.Second, unprovenAtOnce + maxWaiting + 3, 3},
+		"guesses":     {rpctypes.ErrGRPCAuthFailed, 5 * time.Second, time.Hour, 10 * time.Second, 50, 50 - 2*unprovenAtOnce},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g, began, results := NewGate(nil), time.Now(), make(chan error)
+			ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+			defer cancel()
+			for range c.logins {
+				go func() {
+					results <- g.Do(ctx, "ann", "password", func() error { <-time.After(c.takes); return c.result })
+				}()
+			}
+			delayed := 0
+			for range c.logins {
+				if err := <-results; errors.Is(err, ErrDelayed) {
+					delayed++
+				} else if !errors.Is(err, c.result) {
+					t.Errorf("%s: %v", name, err)
+				}
+			}
+			if took := time.Since(began); delayed != c.delayed || took > c.within {
+				t.Errorf("%s: %d were turned away and all took %v; want %d and %v", name, delayed, took, c.delayed, c.within)
+			}
+		})
+	}
+}

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/core/door"
 )
 
-// Lasting returns a context for an HTTP request that makes calls over a long time. The calls have the caller's permissions as they are at
+// Lasting returns a context for a request that makes calls over a long time. The calls have the caller's permissions as they are at
 // each moment, instead of failing after the first change of users or roles. Once the user is deleted or has another password, they are
 // anonymous.
 func (s *Server) Lasting(ctx context.Context) context.Context {

@@ -27,6 +27,9 @@
 // stand in the same election and see the same leader. Campaign returns only after the quorum has confirmed that the own key
 // stands, so a candidate whose lease ran out while it waited never believes itself leader.
 //
+// A candidate that had to wait rewrites its key when it is elected. Observers that use etcd's client
+// or an earlier release may therefore report that leader twice, with the same key and value.
+//
 // # What it promises
 //
 // At most one candidate's key is first. A leader that is stopped for longer than its TTL may still act on what it

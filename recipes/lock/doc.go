@@ -25,10 +25,12 @@
 //
 // A key that has to wait moves to a 5 s lease until its turn comes, so a waiter that dies, is cut
 // off or loses its permission delays others by about 5 s. A waiter that comes back later rejoins the
-// line at its end; an outage of the whole cluster does not change the order. A waiter also gets its
-// turn while the store is full. A key stays on the session's lease if it is made with
-// [WithSessionKey], if the store is full when it starts to wait, and on etcd or a cluster that has
-// members of an earlier release.
+// line at its end. An outage of the whole cluster keeps the order only if it is shorter than the
+// sessions' TTL; after a longer one, [Do] joins the line again with a new session.
+//
+// A waiter also gets its turn while the store is full. A key stays on the session's lease if
+// it is made with [WithSessionKey], if the store is full when it starts to wait, and on etcd or a
+// cluster that has members of an earlier release.
 //
 // A user needs permission to read and write the prefix NAME/, and nothing else. Keep other keys out
 // of that prefix: they block the lock. If such a key has no lease, Lock fails at once and names it.

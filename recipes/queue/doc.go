@@ -35,7 +35,8 @@
 //     waiter's TTL, and applies its own [WithMaxAttempts] to expired claims. Upgrade all consumers to avoid both.
 //   - The answer to a Put is lost: the history of the store tells whether it was executed, so it is neither lost nor
 //     doubled. If that history is compacted already, the error is sdk.ErrUnknownOutcome; a [Message] with a DedupID can be put again
-//     without harm.
+//     without harm. To stop a late copy, such a Put can leave an empty key under items/ for about an
+//     hour. That key is not an item and is never delivered.
 //   - The answer to a claim or an ack is lost: it is asked for until it is known.
 //   - A consumer's session is lost: [Item.Context] ends before another can claim the item, and Ack returns [ErrNotHeld] if one did.
 //   - Members can't be reached: Work goes on trying until its ctx ends, and Claim until its ctx or the session ends;

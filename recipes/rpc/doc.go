@@ -11,6 +11,11 @@
 // The marks described below are written, and abandoned keys deleted, in the name of the waiter's user.
 // Members let only those who may write a key write or delete its marks.
 //
+// A call that waits at a member has its user's current permissions, so other changes of users and
+// roles do not affect it. It fails within about a second if its user loses the permission, is
+// deleted or gets another password. The member then withdraws the key that the call wrote, as root.
+// This is the only thing that the services do with permissions other than the caller's.
+//
 // # What it promises
 //
 // What etcd's services do: a lease stands in a line once, so to lock twice with it is to lock once; the lock lasts until Unlock or
@@ -23,16 +28,20 @@
 // The key of a waiting call is attached to the caller's lease. A member that stops withdraws its
 // waiters. A member also keeps a mark under /muster/waiting/ for each waiting call, on a 5 s lease.
 // If it is killed, frozen or cut off, [Sweep] on the other members deletes the keys whose marks
-// have expired.
+// have expired. The key of a call without a lease needs no mark: it waits on a 5 s lease, as in
+// package lock.
 //
 // Calls with the same lease share one key. Of two such calls, either keeps its place when the other
-// gives up. With more, the remaining calls may have to rejoin the line at its end.
+// gives up. With more, or if both arrive within moments of each other, the remaining calls may have
+// to rejoin the line at its end.
 //
 // etcd's client-side mutex and members of earlier releases adopt an existing key without writing
 // it, so a key at the front of the line may be held even though its call was abandoned. An abandoned
 // key therefore stays until its lease ends, or until its owner locks and unlocks, in these cases:
 //
 //   - It reaches the front before its mark has expired.
+//   - Its user lost the permission, and the key reached the front, or its member was killed, before
+//     it was withdrawn.
 //   - Its member was killed and the key has no mark: the store was full, or authentication is
 //     enabled and a member still runs an earlier release.
 //   - It is at the front when its member withdraws it, and another call has shared it, or the member

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/internal/settle"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
@@ -38,6 +39,9 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 func enter(
 	ctx context.Context, c *sdk.Client, grants *line.Grants, name []byte, lease int64, value []byte, campaign bool,
 ) (*line.Place, int64, error) {
+	if lease == 0 { // no other call knows the new lease, so the key can wait on a short one
+		ctx = line.WithParking(waitkey.WithPrivateSession(ctx))
+	}
 	for {
 		opt := sdk.WithSessionLease(lease)
 		if lease == 0 {

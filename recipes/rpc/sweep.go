@@ -12,7 +12,8 @@ import (
 // /muster/waiting/.
 //
 // userOf returns the user who makes a call, and actAs a context whose requests are that user's. If
-// both are nil, the client itself needs permission to write the waiters' keys.
+// both are nil, the client itself needs permission to write the waiters' keys. actAs is also
+// called for the user root, to withdraw the key of a waiting call that has lost its permission.
 func Sweep(
 	ctx context.Context, c *sdk.Client, userOf func(context.Context) string, actAs func(context.Context, string) context.Context,
 ) {

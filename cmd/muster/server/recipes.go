@@ -24,8 +24,24 @@ import (
 // through its own client port, in the name of whoever calls them.
 func mountRecipes(cfg *server.Config) {
 	ready := make(chan struct{})
-	var client *sdk.Client // set before ready is closed
-	waiters := newWaiters()
+	var ( // set before ready is closed
+		client *sdk.Client
+		member server.InProcess
+	)
+	await := func(ctx context.Context) (*sdk.Client, error) {
+		select {
+		case <-ready:
+			return client, nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	waiters := newWaiters(func(ctx context.Context) (context.Context, error) {
+		if _, err := await(ctx); err != nil {
+			return nil, err
+		}
+		return member.Lasting(ctx), nil
+	})
 	var api atomic.Pointer[httpapi.API]
 	// Waiting calls can give up their places only while the member still accepts writes.
 	cfg.BeforeClose = append(cfg.BeforeClose, func() {
@@ -37,14 +53,6 @@ func mountRecipes(cfg *server.Config) {
 		stopping.Wait()
 	})
 	cfg.Services = append(cfg.Services, func(r grpc.ServiceRegistrar) {
-		await := func(ctx context.Context) (*sdk.Client, error) {
-			select {
-			case <-ready:
-				return client, nil
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
-		}
 		rpc.Register(waiters.registrar(r), await)
 		dispatch.Register(r, dispatch.Config{Client: await, Caller: func(ctx context.Context) any { return door.From(ctx) }})
 	})
@@ -53,6 +61,7 @@ func mountRecipes(cfg *server.Config) {
 		if client, err = inProcess(ctx, local, door.Part{Name: "recipes", Reads: waitkey.MarksPrefix}); err != nil {
 			return err
 		}
+		member = local
 		close(ready)
 		sweeping, stop := context.WithCancel(ctx)
 		var sweeper sync.WaitGroup

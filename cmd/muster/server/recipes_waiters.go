@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 )
 
 // withdrawTimeout bounds how long a stopping member waits for its waiters to delete their keys.
@@ -15,14 +16,17 @@ const withdrawTimeout = 2 * time.Second
 
 // waiters tracks the Lock and Campaign calls of a member, so that it can end them before it stops.
 type waiters struct {
+	// lasting returns a context whose credentials survive changes of users and roles.
+	lasting func(context.Context) (context.Context, error)
+
 	life  context.Context
 	end   context.CancelFunc
 	mu    sync.Mutex // orders calls.Add before calls.Wait
 	calls sync.WaitGroup
 }
 
-func newWaiters() *waiters {
-	w := new(waiters)
+func newWaiters(lasting func(context.Context) (context.Context, error)) *waiters {
+	w := &waiters{lasting: lasting}
 	w.life, w.end = context.WithCancel(context.Background())
 	return w
 }
@@ -57,11 +61,24 @@ func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(w.life, cancel)() //nolint:contextcheck // the member's life, not the call's
-		reply, err := handler(srv, ctx, decode, interceptor)
+		reply, err := handler(srv, ctx, decode, w.withLasting(interceptor))
 		if err != nil && w.life.Err() != nil {
 			err = rpctypes.ErrGRPCStopped
 		}
 		return reply, err
+	}
+}
+
+// withLasting runs the handler with a lasting context, once next has identified the caller.
+func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		return next(ctx, req, info, func(ctx context.Context, req any) (any, error) {
+			ctx, err := w.lasting(ctx)
+			if err != nil {
+				return nil, status.FromContextError(err).Err()
+			}
+			return handler(ctx, req)
+		})
 	}
 }
 

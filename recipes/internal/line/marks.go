@@ -26,7 +26,8 @@ var sweepers sync.Map
 type Users struct {
 	// Of returns the user who makes a call, or "" without authentication.
 	Of func(context.Context) string
-	// As returns a context whose requests are made for a user.
+	// As returns a context whose requests are made for a user. It is also called for root, to
+	// withdraw the key of a waiting call that has lost its permission.
 	As func(ctx context.Context, user string) context.Context
 }
 
@@ -75,6 +76,15 @@ func (s *sweeper) sweep(ctx context.Context, c *sdk.Client) error {
 		}
 	}
 	return nil
+}
+
+// asRoot returns a context with root's permissions, if c belongs to a server that acts for users.
+func asRoot(ctx context.Context, c *sdk.Client) (context.Context, bool) {
+	running, ok := sweepers.Load(c)
+	if !ok || running.(*sweeper).users.As == nil {
+		return nil, false
+	}
+	return running.(*sweeper).users.As(ctx, "root"), true
 }
 
 // marks returns the prefix of the key's marks.
@@ -126,7 +136,7 @@ type marking struct {
 	key    string
 	lease  *shortLease
 	leases []int64 // that the mark may have been attached to
-	set    bool    // the mark is attached to lease, or none is wanted
+	set    bool    // the mark is attached to lease
 }
 
 // mark makes one attempt to attach the call's mark to a short lease that is being renewed. It
@@ -172,6 +182,11 @@ func (p *Place) putMark(ctx context.Context, user string) (err error) {
 			return err
 		}
 	}
+	return replaceIfDenied(ctx, &m.lease, func() error { return p.writeMark(ctx, user) })
+}
+
+func (p *Place) writeMark(ctx context.Context, user string) error {
+	c, m := p.cfg.Session.Client(), &p.marking
 	t := sdk.Txn{If: p.Guard()}
 	if m.key == "" {
 		m.key = fmt.Sprintf("%s%016x", p.marks(), rand.Uint64())
@@ -185,13 +200,13 @@ func (p *Place) putMark(ctx context.Context, user string) (err error) {
 	}
 	t.Then = []sdk.Op{sdk.OpPut(m.key, nil, sdk.WithLease(m.lease.id))}
 	r, err := c.Txn(ctx, t)
-	if (r.Succeeded || err != nil) && !slices.Contains(m.leases, m.lease.id) {
+	if (r.Succeeded || err != nil && !isRefusal(err)) && !slices.Contains(m.leases, m.lease.id) {
 		m.leases = append(m.leases, m.lease.id)
 	}
 	if errors.Is(err, sdk.ErrLeaseNotFound) {
 		m.lease.retire()
 	}
-	m.set = err == nil
+	m.set = err == nil && r.Succeeded
 	return err
 }
 

@@ -105,3 +105,26 @@ func TestAHolderWithoutItsGrantIsToldBeforeOrWhenItsKeyGoes(t *testing.T) {
 		})
 	}
 }
+
+func TestARetryKeepsThePlaceIfTheFirstCallGivesUpAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := membertest.Open(t).Client(t), t.Context()
+		go line.Sweep(ctx, c)
+		synctest.Wait()
+		holder := must(line.Enter(ctx, line.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		lease := longSession(t, c).Lease()
+		waiting, leave := context.WithCancel(ctx)
+		first := enterLater(waiting, borrowed(t, c, lease))
+		before := must(c.Get(ctx, "job/"))(t).Header.Revision
+		time.AfterFunc(10*time.Millisecond, leave)
+		retry := enterLater(ctx, borrowed(t, c, lease))
+		<-first
+		if r := must(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithMaxCreateRev(before)))(t); len(r.KVs) != 2 {
+			t.Errorf("got %+v; want the waiter in its place", r.KVs)
+		}
+		if err := errors.Join(holder.Leave(ctx), <-retry); err != nil {
+			t.Error(err)
+		}
+		synctest.Wait()
+	})
+}

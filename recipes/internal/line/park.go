@@ -124,6 +124,11 @@ func (p *Place) park(ctx context.Context) error {
 		}
 		k.lease = lease
 	}
+	return replaceIfDenied(ctx, &k.lease, func() error { return p.moveToShortLease(ctx) })
+}
+
+func (p *Place) moveToShortLease(ctx context.Context) error {
+	c, k := p.cfg.Session.Client(), &p.parking
 	ctx, cancel := context.WithTimeout(ctx, ParkTTL)
 	defer cancel()
 	for id := k.lease.id; p.lease != id; {

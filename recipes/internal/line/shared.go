@@ -67,6 +67,10 @@ func (p *Place) join(ctx context.Context) error {
 	if !p.cfg.Borrowed || !p.found || p.front {
 		return nil
 	}
+	// The mark comes first: once this call is counted, the other may leave and delete its own.
+	if p.cfg.Session.TTL() > ParkTTL {
+		_, _ = p.mark(ctx) // Block tries again
+	}
 	err := p.attach(ctx)
 	p.joined = err == nil
 	return err
@@ -80,7 +84,21 @@ type withdrawal struct {
 }
 
 // try makes one attempt. It returns nil if nothing more is to be done.
+//
+// If the caller has lost its permission, the server undoes the call's own write as root. It then
+// never deletes a key at the front, which may be held.
 func (w *withdrawal) try(ctx context.Context) error {
+	err := w.withdraw(ctx, true)
+	if !isRefusal(err) || !w.place.cfg.Borrowed {
+		return err
+	}
+	if root, ok := asRoot(ctx, w.place.cfg.Session.Client()); ok {
+		return w.withdraw(root, false)
+	}
+	return err
+}
+
+func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
 	p := w.place
 	c := p.cfg.Session.Client()
 	own := []sdk.Op{sdk.OpGet(p.Key)}
@@ -95,7 +113,7 @@ func (w *withdrawal) try(ctx context.Context) error {
 		}
 		t := sdk.Txn{If: []sdk.Cmp{sdk.CmpMod(p.Key, "=", kv.ModRevision)}, Then: []sdk.Op{sdk.OpDelete(p.Key)}}
 		switch first := r.Succeeded; {
-		case first && (kv.Version > 1 || !w.mayDeleteFirst()):
+		case first && (!evenFirst || kv.Version > 1 || !w.mayDeleteFirst()):
 			return nil
 		case first:
 		case p.cfg.Borrowed && kv.Version%2 == 0:

@@ -70,6 +70,27 @@ func useShortLease(ctx context.Context, u leaseUser, private bool) (*shortLease,
 	}
 }
 
+// replaceIfDenied calls attach, which puts a key on *lease. A lease refuses all keys while it has
+// one that the user may no longer write, so a denial is repeated with a new, private lease. If that
+// helps, the old lease is retired, and its other users move as well.
+func replaceIfDenied(ctx context.Context, lease **shortLease, attach func() error) error {
+	err := attach()
+	if !errors.Is(err, sdk.ErrPermissionDenied) {
+		return err
+	}
+	old := *lease
+	fresh, err := useShortLease(ctx, old.leaseUser, true)
+	if err != nil {
+		return err
+	}
+	*lease = fresh
+	if err = attach(); !isRefusal(err) {
+		old.retire()
+	}
+	old.release()
+	return err
+}
+
 func (l *shortLease) grant() {
 	defer close(l.ready)
 	lease, err := l.client.Grant(l.base, ParkTTL)

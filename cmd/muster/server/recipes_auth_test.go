@@ -1,0 +1,104 @@
+package server
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
+)
+
+func TestWaitingLockCalls(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	check := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg := server.Default()
+	cfg.DataDir, cfg.UnsafeNoFsync, cfg.Logger = t.TempDir(), true, slog.New(slog.DiscardHandler)
+	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
+	cfg.BcryptCost = 4
+	mountRecipes(&cfg)
+	s, err := server.Open(ctx, cfg)
+	check(s, err)
+	defer s.Close(context.WithoutCancel(ctx))
+	<-s.Ready()
+	login := func(user string) *clientv3.Client {
+		c, err := clientv3.New(clientv3.Config{Endpoints: s.ClientURLs(), Username: user, Password: user})
+		check(c, err)
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	setup := login("")
+	for _, user := range []string{"root", "kept", "revoked", "deleted"} {
+		check(setup.UserAdd(ctx, user, user))
+		check(setup.RoleAdd(ctx, user))
+		check(setup.UserGrantRole(ctx, user, user))
+		check(setup.RoleGrantPermission(ctx, user, user+"/", user+"0", clientv3.PermissionType(clientv3.PermReadWrite)))
+	}
+	check(setup.AuthEnable(ctx))
+	root := login("root")
+	await := func(prefix string, done func(*clientv3.GetResponse) bool) {
+		t.Helper()
+		for {
+			r, err := root.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend))
+			if check(r, err); done(r) {
+				return
+			}
+			<-time.After(5 * time.Millisecond)
+		}
+	}
+	// wait makes the user wait for the lock of the same name. It returns the holder's key.
+	wait := func(user string, withLease bool) (string, <-chan error) {
+		c, request := login(user), &v3lockpb.LockRequest{Name: []byte(user)}
+		held, err := v3lockpb.NewLockClient(root.ActiveConnection()).Lock(ctx, request)
+		check(held, err)
+		if withLease {
+			lease, err := c.Grant(ctx, 3600)
+			check(lease, err)
+			request.Lease = int64(lease.ID)
+		}
+		done := make(chan error, 1)
+		go func() {
+			_, err := v3lockpb.NewLockClient(c.ActiveConnection()).Lock(ctx, request)
+			done <- err
+		}()
+		await(user+"/", func(r *clientv3.GetResponse) bool { return r.Count == 2 })
+		return string(held.GetKey()), done
+	}
+
+	// A call without a lease waits on a short one, and holds on the one that its key names.
+	onOwnLease := func(r *clientv3.GetResponse) bool {
+		kv := r.Kvs[len(r.Kvs)-1]
+		return kv.Lease == waitkey.Owner(string(kv.Key))
+	}
+	holder, done := wait("root", false)
+	await("root/", func(r *clientv3.GetResponse) bool { return !onOwnLease(r) })
+	check(root.Delete(ctx, holder))
+	check(nil, <-done)
+	await("root/", onOwnLease)
+
+	// Calls that lose their permission leave the line, and others are not affected.
+	holder, kept := wait("kept", true)
+	_, revoked := wait("revoked", true)
+	_, deleted := wait("deleted", true)
+	await(waitkey.MarksPrefix, func(r *clientv3.GetResponse) bool { return r.Count == 3 })
+	check(root.UserRevokeRole(ctx, "revoked", "revoked"))
+	check(root.UserDelete(ctx, "deleted"))
+	for user, done := range map[string]<-chan error{"revoked": revoked, "deleted": deleted} {
+		if <-done == nil {
+			t.Errorf("user %s got the lock", user)
+		}
+		await(user+"/", func(r *clientv3.GetResponse) bool { return r.Count == 1 })
+	}
+	check(root.Delete(ctx, holder))
+	check(nil, <-kept)
+}

@@ -51,9 +51,12 @@ func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 		}
 	}
 	defer s.backlog.workers.Wait()
+	defer sweepers.Delete(c)
 	for {
+		sweepers.Store(c, s) // calls need marks even while the watch is being established
 		delay := renewInterval
 		if err := s.sweep(ctx, c); !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrCompacted) {
+			sweepers.Delete(c)
 			delay = sweepRetry
 		}
 		if !settle.Pause(ctx, delay) {
@@ -63,12 +66,10 @@ func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 }
 
 func (s *sweeper) sweep(ctx context.Context, c *sdk.Client) error {
-	defer sweepers.Delete(c)
-	for b, err := range c.Watch(ctx, waitkey.MarksPrefix, sdk.WithPrefix(), sdk.WithFilterPut(), sdk.WithCreatedNotify()) {
+	for b, err := range c.Watch(ctx, waitkey.MarksPrefix, sdk.WithPrefix(), sdk.WithFilterPut()) {
 		if err != nil {
 			return err
 		}
-		sweepers.Store(c, s)
 		for _, e := range b.Events {
 			if m, ok := waitkey.Marked(e.KV.Key); ok {
 				s.backlog.add(m)

@@ -148,6 +148,18 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 	return nil, ErrExhausted
 }
 
+// refuseIfQueued counts a refusal and reports true if n callers of an account wait for bytes.
+func (b *Budget) refuseIfQueued(name string, n int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	a := b.accounts[name]
+	if a == nil || a.queues[nil] == nil || a.queues[nil].waiters.Len() < n {
+		return false
+	}
+	b.refused++
+	return true
+}
+
 // advancing reports whether the waiters of q can expect room: their account has completed a transfer
 // lately. For a short queue it is enough that any waiter was admitted, or that any client is reading.
 func (b *Budget) advancing(q *queue) bool {

@@ -149,6 +149,14 @@ func WaitsForRoom(ctx context.Context) bool {
 // Serving reports whether ctx belongs to a request within Serve.
 func Serving(ctx context.Context) bool { return exchangeOf(ctx) != nil }
 
+// AccountOf returns the account of the request that ctx belongs to, or "" outside Serve.
+func AccountOf(ctx context.Context) string {
+	if x := exchangeOf(ctx); x != nil {
+		return x.account
+	}
+	return ""
+}
+
 type exchangeKey struct{}
 
 func exchangeOf(ctx context.Context) *exchange {

@@ -15,6 +15,9 @@ const (
 	firstReserve = 1 << 20
 	// maxReserve bounds what a declared length reserves. Later bytes are charged as they arrive.
 	maxReserve = 4 << 20
+	// maxUploads bounds the uploads of one account that wait for room. The departure of a client is
+	// not noticed while its body is unread, so an advancing queue could otherwise grow without end.
+	maxUploads = 1024
 )
 
 // Meter charges the messages that a handler reads from its client to the inbound budget.
@@ -68,6 +71,9 @@ func (m *Meter) Read(p []byte) (int, error) {
 }
 
 func (m *Meter) reserve(n int) error {
+	if m.x.budget.Inbound().refuseIfQueued(m.x.account, maxUploads) {
+		return m.x.note(ErrExhausted)
+	}
 	hold := m.x.budget.Inbound().Open(m.x.account, m.x.abort)
 	if err := hold.Acquire(m.ctx, copies*n); err != nil {
 		return m.x.note(err)

@@ -69,8 +69,8 @@ type batch struct {
 type feed struct {
 	hub     *watchHub
 	topic   topic
-	start   int64 // as requested
-	stream  grpc.ClientStream
+	start   int64             // as requested
+	stream  grpc.ClientStream // nil after dropStream
 	sending sync.Mutex
 	stop    context.CancelCauseFunc
 	room    chan struct{} // wakes a paused reader
@@ -159,10 +159,19 @@ func (p *Proxy) run(f *feed, w *watcher) {
 	p.wg.Go(func() {
 		defer h.open.Add(-1)
 		err := f.read(p.local)
+		defer f.dropStream()
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		f.endLocked(broken(err))
 	})
+}
+
+// dropStream releases the unread data of a stream that has ended. Watchers keep their feed until
+// there is room for another.
+func (f *feed) dropStream() {
+	f.sending.Lock()
+	defer f.sending.Unlock()
+	f.stream = nil
 }
 
 // read takes the member's responses until the stream ends.
@@ -301,6 +310,9 @@ func (f *feed) askLocked(delay time.Duration) {
 func (f *feed) ask() {
 	f.sending.Lock()
 	defer f.sending.Unlock()
+	if f.stream == nil {
+		return
+	}
 	// The reader reports a failure.
 	_ = f.stream.SendMsg(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
 	_ = f.stream.SendMsg(createRequest(&pb.WatchCreateRequest{Key: []byte{2}, RangeEnd: []byte{1}, StartRevision: -1}))

@@ -62,10 +62,11 @@ type Proxy struct {
 	renewals renewalHub
 	local    *local // nil without prefixes
 
-	writing, receiving *share.Gate // see writeWithRoom
-	probing            *share.Gate // see missedMuch
-	creating           *share.Gate // see openFeed
-	opening            *share.Gate // see renewer.alone
+	writing, receiving *share.Gate   // see writeWithRoom
+	probing            *share.Gate   // see missedMuch
+	creating           *share.Gate   // see openFeed
+	opening            *share.Gate   // see renewer.alone
+	sizing             *budget.Turns // see invokeWithRoom
 
 	forwarded, answered prometheus.Counter
 
@@ -89,6 +90,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
 	p.watches.budget, p.writing, p.receiving = cfg.Budget, share.NewGate(writesAtOnce), share.NewGate(receivesAtOnce)
 	p.probing, p.creating, p.opening = share.NewGate(probesAtOnce), share.NewGate(createsAtOnce), share.NewGate(lanesAtOnce)
+	p.sizing = budget.NewTurns(sizingsAtOnce)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range door.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape
@@ -98,7 +100,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(1<<14),
 		// Workers keep their grown stacks, and static windows save a ping for each round trip.
 		grpc.NumStreamWorkers(64), grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
-		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(16<<10), grpc.WaitForHandlers(true),
+		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(16<<10), grpc.WaitForHandlers(true), grpcbudget.ServerPool(),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
 	)
 	p.health = health.NewServer()

@@ -21,6 +21,10 @@ const (
 	writesAtOnce = 128
 	// receivesAtOnce bounds how many of their replies are being received.
 	receivesAtOnce = 2
+	// sizingsAtOnce bounds one account's first attempts at transactions that read manyRanges. A member
+	// builds each reply only for its size to be seen, and the calls that have room wait behind them.
+	sizingsAtOnce = 4
+	manyRanges    = 8
 )
 
 const leaderMethod, observeMethod = "/v3electionpb.Election/Leader", "/v3electionpb.Election/Observe"
@@ -100,7 +104,41 @@ func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, req
 	reserve := func(n int) error { //nolint:contextcheck // ctx may bound only the wait for the cluster
 		return c.call.reserve(c.call.Context(), n) //nolint:contextcheck // ctx may bound only the wait for the cluster
 	}
-	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error { return p.invoke(ctx, c, method, request, reply) })
+	wide := readsManyRanges(method, request)
+	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error {
+		if wide {
+			wide = false                                        // a repetition has room, and must not wait for first attempts
+			leave, err := p.sizing.Enter(ctx, c.call.account()) //nolint:contextcheck // the stream's context names the client
+			if err != nil {
+				return budgetStatus(ctx, err)
+			}
+			defer leave()
+		}
+		return p.invoke(ctx, c, method, request, reply)
+	})
+}
+
+// readsManyRanges reports whether a request is a transaction with at least manyRanges ranges of keys.
+func readsManyRanges(method string, request any) bool {
+	const txnSuccess, txnFailure, rangeEnd = 2, 3, 2
+	m, ok := request.(*raw)
+	if !ok || method != pb.KV_Txn_FullMethodName {
+		return false
+	}
+	n := 0
+	eachField(*m, func(branch wire.Field) {
+		if branch.Num != txnSuccess && branch.Num != txnFailure {
+			return
+		}
+		eachField(branch.Bytes, func(op wire.Field) {
+			eachField(op.Bytes, func(f wire.Field) {
+				if op.Num == opRange && f.Num == rangeEnd {
+					n++
+				}
+			})
+		})
+	})
+	return n >= manyRanges
 }
 
 // writeWithRoom finds room for a large reply before the write is executed, while it can still be

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/share"
 	"github.com/musterhq/muster/recipes/internal/line"
 	"github.com/musterhq/muster/recipes/queue"
@@ -41,9 +42,10 @@ type Config struct {
 
 // API serves the recipes. See the package comment.
 type API struct {
-	cfg    Config
-	topics *lru.Cache[topicKey, *topic.Topic] // publishers of one topic take turns instead of competing
-	joins  *share.Gate                        // by queue; see join
+	cfg     Config
+	topics  *lru.Cache[topicKey, *topic.Topic] // publishers of one topic take turns instead of competing
+	joins   *share.Gate                        // by queue; see join
+	waiters *budget.Turns                      // see awaitTurn
 
 	server   context.Context
 	life     context.Context
@@ -54,7 +56,7 @@ type API struct {
 
 // New makes an API. The end of ctx means that the server stops, as Close does.
 func New(ctx context.Context, cfg Config) *API {
-	a := &API{cfg: cfg, server: ctx, joins: share.NewGate(joinsAtOnce)}
+	a := &API{cfg: cfg, server: ctx, joins: share.NewGate(joinsAtOnce), waiters: budget.NewTurns(waitersAtOnce)}
 	a.topics, _ = lru.New[topicKey, *topic.Topic](256) // fails only for a size below 1
 	a.life, a.stop = context.WithCancel(ctx)
 	return a

@@ -57,6 +57,11 @@ func (c *call) waitDeadline() (deadline time.Time, limited bool) {
 }
 
 func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
+	endTurn := c.awaitTurn(ctx)
+	defer endTurn()
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
 	s, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(c.duration(ttl)))
 	if err != nil {
 		return err
@@ -70,6 +75,7 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 	if err != nil {
 		return err
 	}
+	endTurn()
 	// The wait has used up a part of the lease, and the answer promises all of it.
 	if _, err := c.cfg.Client.KeepAliveOnce(ctx, s.Lease()); err != nil {
 		return err

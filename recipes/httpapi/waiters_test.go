@@ -3,6 +3,7 @@ package httpapi_test
 import (
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -41,4 +42,23 @@ func TestAnUnrelatedKeyIsNamed(t *testing.T) {
 			t.Errorf("%s: %q does not name the key", request, got)
 		}
 	}
+}
+
+func TestACrowdWaitsOutsideTheStoreAndIsServed(t *testing.T) {
+	const inStore, crowd = 256, 270
+	r := newRig(t)
+	first := r.want(200, "POST locks/a?ttl=1h")
+	var waiters sync.WaitGroup
+	for range crowd {
+		waiters.Go(func() { r.want(204, "DELETE locks/a?lease="+r.want(200, "POST locks/a?ttl=1h").Lease) })
+	}
+	keys := func() int64 { return must(r.client.Get(r.ctx, "a/", sdk.WithPrefix(), sdk.WithCountOnly())).Count }
+	for keys() <= inStore {
+		<-time.After(5 * time.Millisecond)
+	}
+	r.want(409, "POST locks/a?wait=100ms")
+	r.want(200, "POST locks/b")
+	equal(t, "keys of the holder and the waiters", keys(), 1+inStore)
+	r.want(204, "DELETE locks/a?lease="+first.Lease)
+	waiters.Wait()
 }

@@ -72,10 +72,10 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 	a.process = startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", m.Client, "--user=root", "--password-file", password,
 		"--node-name=h1", "--node-addr=127.0.0.1", "--log-level=debug", "--etcd-prefixes=/big/", "--http-listen", a.http, "--consul-listen", a.consul,
 		"--etcd-listen", a.etcd, "--dns-listen", a.dns, "--gateway-listen", a.gateway, "--metrics-listen", a.metrics)
-	limit := peakResidentBytes(t, a.Cmd.Process.Pid) + 128<<20
 	a.heavy = loginGRPC(t, a.etcd, "heavy")
 	light := loginGRPC(t, a.etcd, "light")
 	lightHTTP, lightConsul := httpUser{"http://" + a.http, "light:secret"}, httpUser{"http://" + a.consul, "light:secret"}
+	limit := a.idleBytes(t, light, lightHTTP) + 128<<20
 	for i := range 10 {
 		lightConsul.must(t, fmt.Sprint("PUT /v1/kv/big/", i), strings.Repeat("x", 500_000))
 	}
@@ -100,6 +100,33 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 		t.Fatal(err)
 	}
 	return a, stalledTarget{pid: a.Cmd.Process.Pid, limit: limit, routes: a.routes, probe: probe}
+}
+
+// idleBytes returns the agent's resident memory once it has loaded its catalog and its copy, and
+// before it has built any large answer.
+func (a *stalledAgent) idleBytes(t *testing.T, overGRPC grpcUser, overHTTP httpUser) int64 {
+	eventually(t, "the agent has loaded its catalog", func() bool {
+		_, err := overHTTP.call(t, "GET /v1/services", "")
+		return err == nil
+	})
+	eventually(t, "the agent answers from its copy", func() bool {
+		overGRPC.must(t, "etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte("/big/1"), Serializable: true, CountOnly: true})
+		return a.metric(t, "muster_agent_etcd_local_reads_total") > 0
+	})
+	var level int64
+	var since time.Time
+	eventually(t, "the agent's memory is steady", func() bool {
+		if now := statusBytes(t, a.Cmd.Process.Pid, "VmRSS"); max(now-level, level-now) >= flatGrowth {
+			level, since = now, time.Now()
+		}
+		return time.Since(since) >= 300*time.Millisecond
+	})
+	t.Logf("the idle agent has %d MiB", level>>20)
+	return level
+}
+
+func (a *stalledAgent) metric(t *testing.T, name string) int64 {
+	return httpUser{url: "http://" + a.metrics}.metric(t, name)
 }
 
 func (a *stalledAgent) add(name string, quick bool, stall func(*testing.T) io.Closer) {
@@ -238,7 +265,11 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 	}))
 	for _, call := range append(largeCalls(), largeCall{method: "etcdserverpb.KV/Range", variant: "copy", request: fromCopy}) {
 		if strings.Contains(call.variant, "ranges") {
-			a.oversize = append(a.oversize, stalledRoute{name: call.variant, stall: stall(call, 0)})
+			witness := a.repliesReplaced
+			if call.variant == "128 ranges" {
+				witness = a.refusedAsTooLarge(call)
+			}
+			a.oversize = append(a.oversize, stalledRoute{name: call.variant, stall: stall(call, 0), witness: witness})
 			continue
 		}
 		name := "etcd " + strings.TrimSpace(call.method+" "+call.variant)
@@ -250,6 +281,23 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 		method := row.Service + "/" + row.Name
 		a.add("etcd "+method+" (generic)", false, stall(largeCall{method: method, request: new(emptypb.Empty)}, 0))
 		a.add("etcd "+method+" (upload)", false, stallUpload(a.etcd, method, a.heavy.token))
+	}
+}
+
+// repliesReplaced reports when two replies have arrived, stalled, and made way for the next.
+func (a *stalledAgent) repliesReplaced(t *testing.T) func() bool {
+	const reclaimed = `muster_budget_reclaimed_total{part="answers"}`
+	before := a.metric(t, reclaimed)
+	return func() bool { return a.metric(t, reclaimed) >= before+2 }
+}
+
+// refusedAsTooLarge makes the call to its end, which must be a refusal. The route's peak includes it.
+func (a *stalledAgent) refusedAsTooLarge(call largeCall) func(*testing.T) func() bool {
+	return func(t *testing.T) func() bool {
+		if err := a.heavy.call(t, call.method, call.request, new(emptypb.Empty)); !strings.Contains(fmt.Sprint(err), "ranges overlap") {
+			t.Fatalf("got %v, want the member's refusal", err)
+		}
+		return func() bool { return true }
 	}
 }
 

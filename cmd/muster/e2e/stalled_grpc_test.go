@@ -111,11 +111,11 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 		}
 		name, body := strings.TrimSpace(call.method+" "+call.variant), bytes.Repeat(grpcMessage(t, call.request), 1+call.repeat)
 		routes = append(routes,
-			stalledRoute{name + " (no window)", call.quick, stallGRPC(m.Client, call.method, user.token, 0, body, call.repeat == 0)})
+			stalledRoute{name: name + " (no window)", quick: call.quick, stall: stallGRPC(m.Client, call.method, user.token, 0, body, call.repeat == 0)})
 		if call.variant != "generic" {
 			routes = append(routes,
-				stalledRoute{name + " (socket not read)", false, stallGRPC(m.Client, call.method, user.token, 1<<30, body, call.repeat == 0)},
-				stalledRoute{name + " (one connection)", false, user.stallStream(call)})
+				stalledRoute{name: name + " (socket not read)", stall: stallGRPC(m.Client, call.method, user.token, 1<<30, body, call.repeat == 0)},
+				stalledRoute{name: name + " (one connection)", stall: user.stallStream(call)})
 		}
 	}
 	for _, call := range largeCalls() {
@@ -124,7 +124,7 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 	for _, row := range door.Methods() {
 		method := row.Service + "/" + row.Name
 		add(largeCall{method: method, variant: "generic", request: new(emptypb.Empty)})
-		routes = append(routes, stalledRoute{method + " (upload)", row.Name == "Put", stallUpload(m.Client, method, heavy.token)})
+		routes = append(routes, stalledRoute{name: method + " (upload)", quick: row.Name == "Put", stall: stallUpload(m.Client, method, heavy.token)})
 	}
 	routes = append(routes, heavy.crowds(t, m.Client)...)
 	// It comes last because its history adds to the data.
@@ -259,11 +259,11 @@ func (u grpcUser) crowds(t *testing.T, addr string) []stalledRoute {
 	}
 	conn := loginGRPC(t, addr, "heavy").conn
 	return []stalledRoute{
-		{"many watch streams", false, many(open(conn, "etcdserverpb.Watch/Watch", 1, watch))},
-		{"many watchers", false, open(conn, "etcdserverpb.Watch/Watch", watchers, watch)},
-		{"many idle keep-alive streams", false, many(open(conn, "etcdserverpb.Lease/LeaseKeepAlive", 0, nil))},
-		{"many calls without a request", false, many(open(conn, "etcdserverpb.KV/Range", 0, nil))},
-		{"many lock waiters", false, many(open(conn, "v3lockpb.Lock/Lock", 1, func() proto.Message { return named("/lock", 0, nil) }))},
+		{name: "many watch streams", stall: many(open(conn, "etcdserverpb.Watch/Watch", 1, watch))},
+		{name: "many watchers", stall: open(conn, "etcdserverpb.Watch/Watch", watchers, watch)},
+		{name: "many idle keep-alive streams", stall: many(open(conn, "etcdserverpb.Lease/LeaseKeepAlive", 0, nil))},
+		{name: "many calls without a request", stall: many(open(conn, "etcdserverpb.KV/Range", 0, nil))},
+		{name: "many lock waiters", stall: many(open(conn, "v3lockpb.Lock/Lock", 1, func() proto.Message { return named("/lock", 0, nil) }))},
 	}
 }
 

@@ -77,20 +77,9 @@ func startStalledHTTP(t *testing.T) stalledTarget {
 	light := loginHTTP(t, m, "light")
 	seedLargeAnswers(t, root)
 
-	metric := func(name string) int64 {
-		line := regexp.MustCompile(`(?m)^` + name + ` (\S+)`).FindStringSubmatch(light.must(t, "GET /metrics", ""))
-		if line == nil {
-			t.Fatalf("there is no metric %s", name)
-		}
-		value, err := strconv.ParseFloat(line[1], 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return int64(value)
-	}
-	limit, goroutines := 2*metric("etcd_mvcc_db_total_size_in_use_in_bytes")+256<<20, metric("go_goroutines")
+	limit, goroutines := 2*light.metric(t, "etcd_mvcc_db_total_size_in_use_in_bytes")+256<<20, light.metric(t, "go_goroutines")
 	// A few remain for the probe's connections.
-	idle := func() bool { return metric("go_goroutines") < goroutines+50 }
+	idle := func() bool { return light.metric(t, "go_goroutines") < goroutines+50 }
 	routes := append(stalledHTTPRoutes(t, m, root), stalledRoute{name: "metrics listener", stall: stallHTTP(metrics, "GET", "/metrics", nil, "")})
 	return stalledTarget{pid: m.Cmd.Process.Pid, limit: limit, idle: idle, routes: routes, probe: func() error {
 		for _, r := range [][2]string{
@@ -295,4 +284,16 @@ func (u httpUser) must(t *testing.T, route, body string) string {
 		t.Fatal(err)
 	}
 	return answer
+}
+
+func (u httpUser) metric(t *testing.T, name string) int64 {
+	line := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(name) + ` (\S+)`).FindStringSubmatch(u.must(t, "GET /metrics", ""))
+	if line == nil {
+		t.Fatalf("there is no metric %s", name)
+	}
+	value, err := strconv.ParseFloat(line[1], 64)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return int64(value)
 }

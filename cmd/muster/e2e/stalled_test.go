@@ -40,6 +40,9 @@ type stalledRoute struct {
 	quick bool // it is also part of the short run
 	// stall opens one client that makes no progress. It must not wait for an answer.
 	stall func(t *testing.T) io.Closer
+	// witness, if set, is called before the clients arrive. They stall at least until its result
+	// reports that the server has done the work that the route is about.
+	witness func(t *testing.T) func() bool
 }
 
 // generic reports whether the route is driven without knowledge of it, like many others.
@@ -62,6 +65,7 @@ var (
 const (
 	genericGrowth = 64 << 20
 	flatGrowth    = 2 << 20 // less growth counts as none
+	witnessTime   = 2 * time.Minute
 )
 
 func TestStalledClientsLeaveMemoryBoundedAndOthersServed(t *testing.T) {
@@ -101,6 +105,10 @@ func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int
 		defer eventually(t, "the work for clients that have left ends", target.idle)
 	}
 	before := peakResidentBytes(t, target.pid)
+	worked := func() bool { return true }
+	if route.witness != nil {
+		worked = route.witness(t)
+	}
 	for range clients {
 		client := route.stall(t)
 		defer client.Close()
@@ -116,6 +124,12 @@ func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int
 		slowest = max(slowest, time.Since(began))
 		if peak := peakResidentBytes(t, target.pid); peak >= level+flatGrowth {
 			level, grew = peak, time.Now()
+		}
+		if !worked() {
+			if time.Since(start) > witnessTime {
+				t.Fatal("the clients have got no replies, so the route tests nothing")
+			}
+			continue
 		}
 		wait := times
 		if route.generic() && level < before+genericGrowth {
@@ -134,11 +148,17 @@ func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int
 
 func peakResidentBytes(t *testing.T, pid int) int64 {
 	t.Helper()
+	return statusBytes(t, pid, "VmHWM")
+}
+
+// statusBytes returns a size from the kernel's status of a process.
+func statusBytes(t *testing.T, pid int, field string) int64 {
+	t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		t.Fatal(err)
 	}
-	match := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(status)
+	match := regexp.MustCompile(field + `:\s*(\d+) kB`).FindSubmatch(status)
 	if match == nil {
 		t.Fatalf("the process has ended:\n%s", status)
 	}

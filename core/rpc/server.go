@@ -220,6 +220,7 @@ func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 		grpc.MaxHeaderListSize(headerList),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.NumStreamWorkers(streamWorkers),
+		grpcbudget.ServerPool(),
 		grpc.WriteBufferSize(writeBuffer),
 		grpc.ReadBufferSize(0), // grpc would keep one for each connection; see socket.Buffered
 		grpc.InitialWindowSize(window),

@@ -153,7 +153,7 @@ func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Con
 	a.endTurn()
 	begin := func() {}
 	if a.leaveQueue != nil {
-		if begin, a.leaveSlow, err = a.limits.slowWrites.enter(a.ctx); err != nil {
+		if begin, a.leaveSlow, err = a.limits.slowWrites.enter(a.ctx, work); err != nil {
 			return nil, budgetStatus(err)
 		}
 	}

@@ -13,9 +13,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
 func putting(key string, size int) *pb.RequestOp {
@@ -203,5 +207,19 @@ func TestTheReplySizeIncludesATxnsOwnPuts(t *testing.T) {
 		if err != nil || got < len(res.Body) || got > len(res.Body)+4096 {
 			t.Errorf("%s: estimated %d bytes for a reply of %d: %v", name, got, len(res.Body), err)
 		}
+	}
+}
+
+func TestWaitingForAQuorumEarnsNoLongRest(t *testing.T) {
+	if rest := restAfter(7*time.Second, slowWork); rest > time.Second {
+		t.Errorf("the rest is %v", rest)
+	}
+}
+
+func TestAnAgentsSizeProbeIsNoFailedCall(t *testing.T) {
+	asked, _ := metadata.FromOutgoingContext(grpcbudget.AskForSmallReply(t.Context()))
+	err := grpcbudget.CheckReply(metadata.NewIncomingContext(t.Context(), asked), 1<<20)
+	if status.Code(err) != codes.FailedPrecondition || grpcbudget.RoomNeeded(err) != 1<<20 {
+		t.Errorf("got %v", err)
 	}
 }

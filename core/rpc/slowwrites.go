@@ -16,6 +16,9 @@ const (
 	slowWork = 8 << 20
 	// restFactor is the rest after a slow write, as a multiple of its time.
 	restFactor = 3
+	// workTime is the most time that a unit of work is taken to need. A write that takes longer has
+	// waited for a quorum or a disk, which holds up nobody else.
+	workTime = 16 * time.Nanosecond
 	// longestRest leaves the next slow write time to begin before it is refused.
 	longestRest = budget.MaxWait * 3 / 4
 	// companyMemory is how long other writers count as present after their last write.
@@ -52,7 +55,7 @@ func (s *slowWrites) queue(caller context.Context, account string) (leave func()
 
 // enter waits for the member's turn, for a write that has passed queue and has its room. The caller
 // calls begin when it proposes the write, and leave in any case.
-func (s *slowWrites) enter(caller context.Context) (begin, leave func(), err error) {
+func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
 	select {
@@ -64,7 +67,7 @@ func (s *slowWrites) enter(caller context.Context) (begin, leave func(), err err
 	leave = func() {
 		if !began.IsZero() {
 			s.ended = time.Now()
-			s.rested = s.ended.Add(min(restFactor*s.ended.Sub(began), longestRest))
+			s.rested = s.ended.Add(restAfter(s.ended.Sub(began), work))
 		}
 		<-s.running
 	}
@@ -73,6 +76,11 @@ func (s *slowWrites) enter(caller context.Context) (begin, leave func(), err err
 		return nil, nil, context.Cause(ctx)
 	}
 	return func() { began, s.index = time.Now(), s.node.View().Index }, leave, nil
+}
+
+// restAfter returns the rest after a write that was expected to be so much work.
+func restAfter(took time.Duration, work int64) time.Duration {
+	return min(restFactor*min(took, time.Duration(work)*workTime), longestRest)
 }
 
 // rest waits after the last slow write, unless that has been the only writer. The log shows the

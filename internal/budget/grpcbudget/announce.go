@@ -64,17 +64,17 @@ func AskForSmallReply(ctx context.Context) context.Context {
 }
 
 // CheckReply returns the refusal for a write with a reply of about size bytes, if that is large and
-// the client has asked for a small one.
+// the client has asked for a small one. Its code is not one that monitoring counts as a failure.
 func CheckReply(ctx context.Context, size int) error {
 	if size > budget.Small && len(metadata.ValueFromIncomingContext(ctx, smallKey)) > 0 {
-		return status.Errorf(codes.ResourceExhausted, needsRoom, size)
+		return status.Errorf(codes.FailedPrecondition, needsRoom, size)
 	}
 	return nil
 }
 
 // RoomNeeded returns the size in an error of CheckReply, or 0 for any other error.
 func RoomNeeded(err error) (size int) {
-	if s := status.Convert(err); s.Code() == codes.ResourceExhausted {
+	if s := status.Convert(err); s.Code() == codes.FailedPrecondition {
 		_, _ = fmt.Sscanf(s.Message(), needsRoom, &size) // leaves 0
 	}
 	return size

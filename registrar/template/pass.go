@@ -60,7 +60,7 @@ func (p *pass) render() ([]byte, error) {
 		*p = *newPass(p.ctx, p.w, p.snap)
 		return p.render()
 	}
-	return out, redactor{template: p.w.parsed, read: p.keys}.renderError(err)
+	return out, err
 }
 
 const maxDepth = 32

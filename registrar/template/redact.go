@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"text/template"
 
@@ -55,11 +53,6 @@ func (r redactor) secrets() map[string]bool {
 			words[string(w)] = true
 		}
 	}
-	remove := func(text string) {
-		for _, w := range word.FindAllString(text, -1) {
-			delete(words, w)
-		}
-	}
 	for _, kvs := range r.read {
 		for _, kv := range kvs {
 			add(kv.Value)
@@ -68,14 +61,23 @@ func (r redactor) secrets() map[string]bool {
 	if len(words) > 0 {
 		add(r.output)
 	}
+	for _, w := range word.FindAllString(r.source(), -1) {
+		delete(words, w)
+	}
+	return words
+}
+
+// source returns the names and the text of the template and of those that it defines.
+func (r redactor) source() string {
+	var b strings.Builder
 	if r.template != nil {
 		for _, t := range r.template.Templates() {
 			if t.Tree != nil {
-				remove(t.Root.String())
+				fmt.Fprintln(&b, t.Name(), t.Root)
 			}
 		}
 	}
-	return words
+	return b.String()
 }
 
 // renderError returns an error of the rendering without the values that it quotes.
@@ -84,20 +86,25 @@ func (r redactor) renderError(err error) error {
 	if _, failed := errors.AsType[template.ExecError](err); !failed && !waiting {
 		return err
 	}
-	secrets := r.secrets()
-	hide := func(message string) string {
-		return quoted.ReplaceAllStringFunc(message, func(q string) string {
-			text, _ := strconv.Unquote(q)
-			if slices.ContainsFunc(word.FindAllString(text, -1), func(w string) bool { return containsSecret(w, secrets) }) {
-				return hidden
-			}
-			return q
-		})
-	}
 	if waiting {
-		return unknownError(hide(string(unknown)))
+		return unknownError(r.hideQuoted(string(unknown)))
 	}
-	return errors.New(hide(quotesValue.ReplaceAllString(err.Error(), "$1 "+hidden)))
+	return errors.New(r.hideQuoted(quotesValue.ReplaceAllString(err.Error(), "$1 "+hidden)))
+}
+
+// hideQuoted hides the quoted strings of a message if values were read. A function can have changed
+// a value in any way, so only text of the template itself is safe.
+func (r redactor) hideQuoted(message string) string {
+	readValues := false
+	for _, kvs := range r.read {
+		readValues = readValues || len(kvs) > 0
+	}
+	return quoted.ReplaceAllStringFunc(message, func(q string) string {
+		if readValues && !strings.Contains(r.source(), strings.Trim(q, `"/`)) {
+			return hidden
+		}
+		return q
+	})
 }
 
 // commandOutput returns the start of a command's output without the words that come from values.

@@ -15,6 +15,7 @@ func TestErrorsDoNotQuoteValues(t *testing.T) {
 		r.start()
 		r.expect("good", "current")
 		r.put("text", "hunter2@(@")
+		r.put("encoded", "aHVudGVyMg==")
 		r.put("yaml", "a: *hunter2")
 		r.put("json", `{"a": {"b": "hunter2"}}`)
 		for _, text := range []string{
@@ -23,6 +24,7 @@ func TestErrorsDoNotQuoteValues(t *testing.T) {
 			`{{range key "text"}}{{end}}`, `{{range (key "json" | parseJSON).a.b}}{{end}}`, `{{$j := key "json" | parseJSON}}{{eq $j $j}}`,
 			`{{service (key "text")}}`, `{{key (key "text")}}`, `{{executeTemplate (key "text")}}`,
 			`{{key (printf "tok/%s_x" (key "text"))}}`, `{{safeLs (key "text" | trimSuffix "@")}}`,
+			`{{key (key "encoded" | base64Decode)}}`, `{{service (printf "a@%s" (key "encoded" | base64Decode))}}`,
 			`{{define "t"}}{{range .}}{{end}}{{end}}{{executeTemplate "t" (key "text")}}`,
 		} {
 			r.file.Contents = text

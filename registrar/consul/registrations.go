@@ -198,7 +198,8 @@ func (g *registrations) swap(key string, old, next *registration) error {
 			for _, c := range next.Service.Checks {
 				// Another user cannot block a service by taking the IDs that its checks get by default.
 				entitled := other.Registrant != next.Registrant && isDefaultID(next.Service.ID, c.CheckID) && !isDefaultID(other.Service.ID, c.CheckID)
-				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled {
+				kept := old != nil && old.Service.Has(c.CheckID) // nor by doing so later
+				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled && !kept {
 					return badRequest("CheckID %q belongs to another service of this agent: give each check its own ID", c.CheckID)
 				}
 			}

@@ -181,6 +181,8 @@ func TestUsersCannotTakeEachOthersIDs(t *testing.T) {
 	if seen := f.call("consul", wide, "GET /v1/agent/checks", http.StatusOK); strings.Count(seen, `"CheckID"`) != 4 {
 		t.Errorf("a check hides another: %s", seen)
 	}
+	// Ann's later registration has the ID of one of bob's checks, and must not freeze his service.
+	f.call("consul", bob, "PUT /v1/agent/service/maintenance/blog?enable=true", http.StatusOK)
 }
 
 func TestAnAliasCheckKeepsItsUserWhenAnotherChangesTheService(t *testing.T) {

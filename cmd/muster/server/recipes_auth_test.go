@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
@@ -91,14 +93,18 @@ func TestWaitingLockCalls(t *testing.T) {
 	_, revoked := wait("revoked", true)
 	_, deleted := wait("deleted", true)
 	await(waitkey.MarksPrefix, func(r *clientv3.GetResponse) bool { return r.Count == 3 })
+	observer, err := v3electionpb.NewElectionClient(login("kept").ActiveConnection()).Observe(ctx, &v3electionpb.LeaderRequest{Name: []byte("kept")})
+	check(observer, err)
+	check(observer.Recv())
 	check(root.UserRevokeRole(ctx, "revoked", "revoked"))
 	check(root.UserDelete(ctx, "deleted"))
 	for user, done := range map[string]<-chan error{"revoked": revoked, "deleted": deleted} {
-		if <-done == nil {
-			t.Errorf("user %s got the lock", user)
+		if err := <-done; err == nil || user == "deleted" && !strings.Contains(err.Error(), "was deleted") {
+			t.Errorf("user %s got %v", user, err)
 		}
 		await(user+"/", func(r *clientv3.GetResponse) bool { return r.Count == 1 })
 	}
 	check(root.Delete(ctx, holder))
 	check(nil, <-kept)
+	check(observer.Recv())
 }

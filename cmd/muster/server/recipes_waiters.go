@@ -8,7 +8,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/door"
 )
 
 // withdrawTimeout bounds how long a stopping member waits for its waiters to delete their keys.
@@ -73,14 +76,52 @@ func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
 func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 		return next(ctx, req, info, func(ctx context.Context, req any) (any, error) {
-			ctx, err := w.lasting(ctx)
+			ctx, err := w.begin(ctx)
 			if err != nil {
-				return nil, status.FromContextError(err).Err()
+				return nil, err
 			}
-			return handler(ctx, req)
+			reply, err := handler(ctx, req)
+			return reply, explainLostLogin(ctx, err)
 		})
 	}
 }
+
+// explainLostLogin replaces the error of a call that has become anonymous while it lasted.
+func explainLostLogin(ctx context.Context, err error) error {
+	if status.Convert(err).Message() != status.Convert(rpctypes.ErrGRPCUserEmpty).Message() {
+		return err
+	}
+	if user, _ := ctx.Value(loginKey{}).(string); user != "" {
+		return status.Errorf(codes.Unauthenticated, "muster: user %q was deleted or has another password: log in again", user)
+	}
+	return err
+}
+
+type loginKey struct{}
+
+// begin returns the lasting context of a call whose caller has been identified.
+func (w *waiters) begin(ctx context.Context) (context.Context, error) {
+	ctx, err := w.lasting(context.WithValue(ctx, loginKey{}, door.From(ctx).User))
+	return ctx, status.FromContextError(err).Err()
+}
+
+// observe wraps the handler of a stream, so that it too survives changes of users and roles.
+func (w *waiters) observe(handler grpc.StreamHandler) grpc.StreamHandler {
+	return func(srv any, stream grpc.ServerStream) error {
+		ctx, err := w.begin(stream.Context())
+		if err != nil {
+			return err
+		}
+		return explainLostLogin(ctx, handler(srv, lastingStream{stream, ctx}))
+	}
+}
+
+type lastingStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s lastingStream) Context() context.Context { return s.ctx }
 
 // registrar returns a registrar that adds services to r and tracks their waiting methods.
 func (w *waiters) registrar(r grpc.ServiceRegistrar) grpc.ServiceRegistrar {
@@ -98,6 +139,12 @@ func (r trackingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for i, m := range tracked.Methods {
 		if m.MethodName == "Lock" || m.MethodName == "Campaign" {
 			tracked.Methods[i].Handler = r.waiters.track(m.Handler)
+		}
+	}
+	tracked.Streams = slices.Clone(desc.Streams)
+	for i, s := range tracked.Streams {
+		if s.StreamName == "Observe" {
+			tracked.Streams[i].Handler = r.waiters.observe(s.Handler)
 		}
 	}
 	r.next.RegisterService(&tracked, impl)

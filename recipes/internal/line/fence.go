@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/settle"
@@ -19,15 +20,25 @@ const fenceTime = 4 * time.Second
 
 // narrowGrants remembers the clients and prefixes for which a fence was denied. Forgetting one
 // costs a denied request.
-var narrowGrants [1024]atomic.Uint64
+var narrowGrants [1024]atomic.Pointer[lineUser]
 
-func narrowSlot(c Config) (slot *atomic.Uint64, hash uint64) {
-	type user struct {
-		client *sdk.Client
-		prefix string
-	}
-	hash = maphash.Comparable(grantSeed, user{c.Session.Client(), c.Prefix})
-	return &narrowGrants[hash%uint64(len(narrowGrants))], hash
+// lineUser is a client of one line. The weak pointer differs from that of a later client at the
+// same address.
+type lineUser struct {
+	client weak.Pointer[sdk.Client]
+	prefix string
+}
+
+func narrowSlot(c Config) (*atomic.Pointer[lineUser], lineUser) {
+	user := lineUser{weak.Make(c.Session.Client()), c.Prefix}
+	return &narrowGrants[maphash.Comparable(grantSeed, user)%uint64(len(narrowGrants))], user
+}
+
+// hasNarrowGrant reports whether a fence is known to be denied.
+func hasNarrowGrant(c Config) bool {
+	slot, user := narrowSlot(c)
+	known := slot.Load()
+	return known != nil && *known == user
 }
 
 // besideLine returns the key NAME\x00suffix for the prefix NAME/. It cannot be under the prefix,
@@ -39,7 +50,7 @@ func besideLine(prefix, suffix string) string {
 // fenceKey returns the fence for the key with this name. It returns "" if the user may not read
 // it, or if the revocation of the session's lease will stop late requests anyway.
 func fenceKey(ctx context.Context, c Config, name string) string {
-	if slot, hash := narrowSlot(c); slot.Load() == hash || isRemote(ctx) || waitkey.HasPrivateSession(ctx) {
+	if hasNarrowGrant(c) || isRemote(ctx) || waitkey.HasPrivateSession(ctx) {
 		return ""
 	}
 	return besideLine(c.Prefix, name)
@@ -59,8 +70,8 @@ func (p *Place) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, erro
 	}
 	p.fence = ""
 	if r, err = p.write(ctx, t); err == nil {
-		slot, hash := narrowSlot(p.cfg)
-		slot.Store(hash)
+		slot, user := narrowSlot(p.cfg)
+		slot.Store(&user)
 	}
 	return r, err
 }

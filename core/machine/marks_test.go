@@ -16,7 +16,7 @@ import (
 )
 
 // newMarksRig returns a machine with the leases 1 and 2, on which the user "app" may write a/, and
-// "system" may write /muster/ and b/.
+// "system" may write _muster/ and b/.
 func newMarksRig(t *testing.T) *rig {
 	r := newRig(t, machine.Config{})
 	mustAll(t, r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(3)).Err)
@@ -24,7 +24,7 @@ func newMarksRig(t *testing.T) *rig {
 		mustAll(t, r.do(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: id, TTL: 60}, &pb.LeaseGrantResponse{}))
 	}
 	change := func(req *pb.InternalRaftRequest) { mustAll(t, r.apply(machine.AuthChange, marshal(t, req)).Err) }
-	for name, dirs := range map[string][]string{auth.Root: nil, "app": {"a"}, "system": {"/muster", "b"}} {
+	for name, dirs := range map[string][]string{auth.Root: nil, "app": {"a"}, "system": {"_muster", "b"}} {
 		change(&pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: name}})
 		change(&pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: name}})
 		change(&pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: name, Role: name}})
@@ -78,10 +78,10 @@ func TestWhoMayDeleteMarks(t *testing.T) {
 		{"app", a, b + "x", 0},
 		{"app", a, "\x00", 0},
 		{"system", a, "", 0},
-		{"system", "/muster/", "/muster0", 0},
-		{"system", "/muster/", a + "\x00", 0},
-		{"system", waitkey.MarksPrefix + "2/b", "/muster0", 1},
-		{auth.Root, "/muster/", "/muster0", 2},
+		{"system", "_muster/", "_muster0", 0},
+		{"system", "_muster/", a + "\x00", 0},
+		{"system", waitkey.MarksPrefix + "2/b", "_muster0", 1},
+		{auth.Root, "_muster/", "_muster0", 2},
 	} {
 		r := newMarksRig(t)
 		mustAll(t, r.put(a, "", 1), r.put(b, "", 2))

@@ -39,8 +39,8 @@ var quotaTestKeys = [][]string{
 		"/muster/v1/inst/b", "/muster/v1/ovr-node/n", "/muster/v1/ovr/a",
 	},
 	{
-		"/muster/waiting/v1/1//muster/v1/x/m", "/muster/waiting/v1/1/a/1/m", "/muster/waiting/v1/1/b/1/m",
-		"/muster/waiting/v1/2/a/" + strings.Repeat("x", 4095) + "/m", "/muster/waiting/v1/2/a/1/m", "/muster/waiting/v1/x/a/1/m", "a/1", "b/1",
+		"_muster/waiting/v1/1//muster/v1/x/m", "_muster/waiting/v1/1/a/1/m", "_muster/waiting/v1/1/b/1/m",
+		"_muster/waiting/v1/2/a/" + strings.Repeat("x", 4095) + "/m", "_muster/waiting/v1/2/a/1/m", "_muster/waiting/v1/x/a/1/m", "a/1", "b/1",
 	},
 }
 

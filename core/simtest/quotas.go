@@ -22,7 +22,7 @@ var quotaPrefixes = [...]string{"q", "q/a/", "q/b/", "t", "lease/", "lock/", "/m
 var quotaKeys = [...]string{
 	"q/a/1", "q/a/2", "q/a/3", "q/a/ready/1", "q/a/held/work/1", "q/b/1", "q/b/2", "q/c",
 	"/muster/v1/inst/a", "/muster/v1/inst/b", "/muster/v1/health/a", "/muster/v1/ovr/b",
-	"/muster/waiting/v1/2/q/a/1/m", "/muster/waiting/v1/2//muster/v1/x/m",
+	"_muster/waiting/v1/2/q/a/1/m", "_muster/waiting/v1/2//muster/v1/x/m",
 }
 
 // quotaOp changes a quota, or writes keys that may have one.

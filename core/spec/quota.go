@@ -55,8 +55,8 @@ func (s *State) RemoveQuota(prefix string) error {
 // Quotas returns the quotas by prefix. The caller must not modify them.
 func (s *State) Quotas() map[string]Quota { return s.quotas }
 
-// waiterMark matches /muster/waiting/v1/REVISION/KEY/NAME.
-var waiterMark = regexp.MustCompile(`(?s)^/muster/waiting/v1/([+-]?[0-9]+)/(.+)/([^/]*)$`)
+// waiterMark matches _muster/waiting/v1/REVISION/KEY/NAME.
+var waiterMark = regexp.MustCompile(`(?s)^_muster/waiting/v1/([+-]?[0-9]+)/(.+)/([^/]*)$`)
 
 // counts reports whether a key counts against the quota of a prefix. A waiter's mark counts where
 // the key that it names does.

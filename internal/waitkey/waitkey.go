@@ -31,7 +31,9 @@ func Owner(key string) int64 {
 // a member waits on KEY for a caller, and its removal lets members delete KEY. Writing a mark
 // therefore takes permission to write KEY, whatever the user may do under the prefix, and a
 // mark counts against the prefix quota of KEY.
-const MarksPrefix = "/muster/waiting/v1/"
+//
+// It has no leading slash, so that grants on / or /muster/ do not show the names of locks.
+const MarksPrefix = "_muster/waiting/v1/"
 
 // Bounds of the parts of a mark. A key that exceeds one is an ordinary key.
 const (

@@ -26,7 +26,7 @@
 // # Abandoned calls
 //
 // The key of a waiting call is attached to the caller's lease. A member that stops withdraws its
-// waiters. A member also keeps a mark under /muster/waiting/ for each waiting call, on a 5 s lease.
+// waiters. A member also keeps a mark under _muster/waiting/ for each waiting call, on a 5 s lease.
 // If it is killed, frozen or cut off, [Sweep] on the other members deletes the keys whose marks
 // have expired. The key of a call without a lease needs no mark: it waits on a 5 s lease, as in
 // package lock.
@@ -42,8 +42,9 @@
 //   - It reaches the front before its mark has expired.
 //   - Its user lost the permission, and the key reached the front, or its member was killed, before
 //     it was withdrawn.
-//   - Its member was killed and the key has no mark: the store was full, or authentication is
-//     enabled and a member still runs an earlier release.
+//   - The key has no mark, and its member was killed or its user lost the permission; the call then
+//     fails only at its turn. There is no mark if the store was full, the key is longer than 4 KiB,
+//     or authentication is enabled and a member still runs an earlier release.
 //   - It is at the front when its member withdraws it, and another call has shared it, or the member
 //     was suspended or needed more than a second (5 s if the key never waited).
 //

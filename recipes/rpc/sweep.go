@@ -9,7 +9,7 @@ import (
 
 // Sweep deletes the keys of waiting calls whose server has died, until ctx ends. Every server that
 // calls [Register] should run it with the same client. The client must be able to read
-// /muster/waiting/.
+// _muster/waiting/.
 //
 // userOf returns the user who makes a call, and actAs a context whose requests are that user's. If
 // both are nil, the client itself needs permission to write the waiters' keys. actAs is also

@@ -3,6 +3,7 @@ package ctl
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -125,6 +127,9 @@ func (m *mirror) run(ctx context.Context) error {
 				}
 				ops, rev = nil, ev.KV.ModRevision
 			}
+			if strings.HasPrefix(ev.KV.Key, waitkey.MarksPrefix) {
+				continue // a mark means nothing in another cluster
+			}
 			if ev.Type == sdk.Delete {
 				ops = append(ops, sdk.OpDelete(m.there(ev.KV.Key)))
 			} else {
@@ -156,7 +161,9 @@ func (m *mirror) copyAll(ctx context.Context) (rev int64, err error) {
 		}
 		var ops []sdk.Op
 		for _, kv := range page.KVs {
-			ops = append(ops, sdk.OpPut(m.there(kv.Key), kv.Value))
+			if !strings.HasPrefix(kv.Key, waitkey.MarksPrefix) {
+				ops = append(ops, sdk.OpPut(m.there(kv.Key), kv.Value))
+			}
 			key = kv.Key + "\x00"
 		}
 		if err := m.write(ctx, ops); err != nil || !page.More {

@@ -31,7 +31,7 @@ func TestMarksTakeThePermissionOfTheirKey(t *testing.T) {
 		root := m.EnableAuth(t, "app", "other")
 		membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job/")
 		membertest.Grant(t, root, "app", authpb.Permission_READ, waitkey.MarksPrefix)
-		membertest.Grant(t, root, "other", authpb.Permission_READWRITE, "/muster/")
+		membertest.Grant(t, root, "other", authpb.Permission_READWRITE, "_muster/")
 		server, other := m.Login(t, "app"), m.Login(t, "other")
 		go line.SweepFor(ctx, server, asApp)
 		synctest.Wait()
@@ -47,7 +47,7 @@ func TestMarksTakeThePermissionOfTheirKey(t *testing.T) {
 
 		_, forge := other.Put(ctx, mark.Key+"00", nil, sdk.WithLease(longSession(t, other).Lease()))
 		_, remove := other.Delete(ctx, mark.Key)
-		_, removeAll := other.Delete(ctx, "/muster/", sdk.WithPrefix())
+		_, removeAll := other.Delete(ctx, "_muster/", sdk.WithPrefix())
 		_, store := server.Put(ctx, mark.Key+"00", []byte("data"), sdk.WithLease(mark.Lease))
 		for i, err := range []error{forge, remove, removeAll, store, other.Revoke(ctx, mark.Lease)} {
 			if !errors.Is(err, sdk.ErrPermissionDenied) {

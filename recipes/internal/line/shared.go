@@ -118,7 +118,12 @@ func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
 		case first:
 		case p.cfg.Borrowed && kv.Version%2 == 0:
 			w.counted, t.Then = kv.ModRevision, []sdk.Op{p.moveTo(kv.Lease)}
-			if r, err = c.Txn(ctx, t); errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, sdk.ErrLeaseNotFound) {
+			if r, err = c.Txn(ctx, t); errors.Is(err, sdk.ErrNoSpace) && !evenFirst {
+				// No sweep can act for a user without permission, so the key goes now.
+				t.Then = []sdk.Op{sdk.OpDelete(p.Key)}
+				_, err = c.Txn(ctx, p.unlessFirst(t))
+				return err
+			} else if errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, sdk.ErrLeaseNotFound) {
 				return nil
 			} else if err != nil || r.Succeeded {
 				return err

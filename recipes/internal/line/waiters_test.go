@@ -258,7 +258,7 @@ func TestTheKeyOfADeadServerIsSweptOnlyWhileItWaits(t *testing.T) {
 				}
 				<-time.After(expiry)
 				wantKeys(t, c, "job/", 1)
-				wantKeys(t, c, "/muster/", 0)
+				wantKeys(t, c, "_muster/", 0)
 			})
 		})
 	}

@@ -235,7 +235,7 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 		return nil, a.unknown(q, "this host has no service %.80q: register it again", id)
 	}
 	// Sources may use the same id. Another user's service must not get in the way of the caller's.
-	found = slices.DeleteFunc(found, func(s registrar.Service) bool {
+	found = slices.DeleteFunc(found, func(s registrar.Service) bool { //nolint:contextcheck // it is the request's
 		err = a.cfg.MayWrite(q.Context(), s.Instance.Ref().HealthKey())
 		return err != nil
 	})

@@ -21,6 +21,7 @@ type answer struct {
 	leave  func()             // nil without a turn
 	sender *grpcbudget.Sender // nil without a reservation
 	second *grpcbudget.Sender // counts a huge copy again; see reserveCopy
+	unsent int                // the size of that copy, until it becomes a reply
 
 	leaveQueue func() // nil unless the call is its account's next slow write
 	leaveSlow  func() // nil unless the call has the turn of slowWrites
@@ -115,6 +116,7 @@ func (a *answer) reserveCopy(size int) error {
 	if huge && a.sender != nil {
 		a.second = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
 		a.second.ReserveNow(size)
+		a.unsent = size
 	}
 	return err
 }
@@ -174,6 +176,7 @@ func (a *answer) finish(e *encoded) *encoded {
 		e.bufs = a.sender.Track(e.bufs)
 		if a.second != nil {
 			a.limits.copied.Add(int64(e.bufs.Len()))
+			a.unsent = 0
 			e.bufs = a.second.Track(e.bufs)
 		}
 	case e.bufs.Len() > grpcbudget.Tiny && !a.limits.exempt(a.ctx):
@@ -192,6 +195,9 @@ func (a *answer) finishWrite(reply any, err error) (any, error) {
 }
 
 func (a *answer) close() {
+	if a.unsent > 0 { // a txn that was cut off has filled its buffer all the same
+		a.limits.copied.Add(int64(a.unsent))
+	}
 	if a.sender != nil {
 		a.sender.Close()
 	}

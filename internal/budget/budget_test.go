@@ -125,6 +125,7 @@ func TestAccountsGetEqualTurnsHoweverManyCallersTheyHave(t *testing.T) {
 			}
 		}
 		<-time.After(6 * time.Second)
+		synctest.Wait()
 		count := map[string]int{}
 		for len(turns) > 0 {
 			count[<-turns]++

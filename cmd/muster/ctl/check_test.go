@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -100,4 +101,14 @@ func testMirror(t *testing.T, client *sdk.Client, endpoint string) {
 	if code := r.ended(); code != exitError {
 		t.Errorf("interrupted, it exits with %d: %s", code, r.err)
 	}
+
+	// The marks of waiters are skipped, both in the first copy and as changes.
+	write(sdk.OpPut(waitkey.MarksPrefix+"2/job/a/m", nil), sdk.OpPut("_muster/x", []byte("1")))
+	r = start(t, endpoint, strings.NewReader(""), "make-mirror", endpoint, "--prefix", "_muster/", "--dest-prefix", "to/")
+	await("PUT to/x=1")
+	write(sdk.OpPut(waitkey.MarksPrefix+"2/job/b/m", nil), sdk.OpPut("_muster/x", []byte("2")))
+	await("PUT to/x=2")
+	r.interrupt()
+	r.ended()
+	write(sdk.OpDelete("_muster/", sdk.WithPrefix()))
 }

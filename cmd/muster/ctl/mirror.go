@@ -41,6 +41,7 @@ func makeMirrorCommand(g *globals) *cobra.Command {
 		Short: "Copy keys to another cluster, and follow their changes",
 		Long: `Copy keys to another cluster, and follow their changes until the command is ended. Each revision arrives as one, up to
 --max-txn-ops. Leases are not copied: a key goes there when it goes here. Keys that only the destination has are left alone.
+The marks of waiting lock calls, under _muster/waiting/, are not copied.
 
 Every 30 seconds it prints how many changes it has made. To go on after an interruption, give --rev the revision after the last one copied.`,
 		Example: `  muster ctl make-mirror https://standby:2379 --dest-cacert standby-ca.pem

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/core/server"
@@ -40,7 +41,7 @@ func TestWaitingLockCalls(t *testing.T) {
 		return c
 	}
 	setup := login("")
-	for _, user := range []string{"root", "kept", "revoked", "deleted"} {
+	for _, user := range []string{"root", "kept", "revoked", "deleted", "retrying"} {
 		check(setup.UserAdd(ctx, user, user))
 		check(setup.RoleAdd(ctx, user))
 		check(setup.UserGrantRole(ctx, user, user))
@@ -107,4 +108,23 @@ func TestWaitingLockCalls(t *testing.T) {
 	check(root.Delete(ctx, holder))
 	check(nil, <-kept)
 	check(observer.Recv())
+
+	// Two calls that share a key also leave when the store is full and refuses to count them out.
+	_, first := wait("retrying", true)
+	var shared int64
+	await("retrying/", func(r *clientv3.GetResponse) bool { shared = r.Kvs[1].Lease; return true })
+	retry, second := v3lockpb.NewLockClient(login("retrying").ActiveConnection()), make(chan error, 1)
+	go func() {
+		_, err := retry.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("retrying"), Lease: shared})
+		second <- err
+	}()
+	await("retrying/", func(r *clientv3.GetResponse) bool { return r.Kvs[1].Version == 2 })
+	await(waitkey.MarksPrefix, func(r *clientv3.GetResponse) bool { return r.Count == 2 })
+	full := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE}
+	check(pb.NewMaintenanceClient(root.ActiveConnection()).Alarm(ctx, full))
+	check(root.UserRevokeRole(ctx, "retrying", "retrying"))
+	if <-first == nil || <-second == nil {
+		t.Error("a call without permission got the lock")
+	}
+	await("retrying/", func(r *clientv3.GetResponse) bool { return r.Count == 1 })
 }

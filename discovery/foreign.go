@@ -38,7 +38,7 @@ func hashed(text, identity string) string {
 }
 
 // GivenName returns the service's name as it was given: OriginalName if Svc was derived from it,
-// and Svc otherwise. Whoever may register one service can't make it appear under another's name.
+// and Svc otherwise. A registrant therefore cannot make an instance appear under another service's name.
 func (i *Instance) GivenName() string {
 	if i.OriginalName != "" && Label(i.OriginalName) == i.Svc {
 		return i.OriginalName

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// squeezedMemory is what the runtime may use in any case while it is squeezed. With the
+	// squeezedMemory is the lowest memory limit that a squeeze sets for the runtime. With the
 	// program's code, it stays within the 256 MiB that a member needs besides its data.
 	squeezedMemory = 192 << 20
 	squeezeTime    = 5 * time.Second

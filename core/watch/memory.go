@@ -10,7 +10,7 @@ import (
 const (
 	// pausedBudget is the cost of the live events that all paused streams together may queue.
 	pausedBudget = 16 << 20
-	// pausedAllowance is what each of them may queue regardless.
+	// pausedAllowance is the cost that each paused stream may queue even if pausedBudget is used up.
 	pausedAllowance = 16 << 10
 	// freeHistory is the size up to which a batch of history needs no reservation.
 	freeHistory = 32 << 10

@@ -63,8 +63,8 @@ func (l *Ledger) add(account string, n int64) {
 	l.budget.crowded.Store(l.used > l.limit/2)
 }
 
-// Allowance is what one connection may hold before it draws on a Ledger. It lets a fleet of clients
-// grow beyond the ledger, and keeps ordinary clients away from its lock.
+// Allowance is the number of bytes that one connection may hold before it draws on a Ledger. A fleet
+// of clients can thus exceed the ledger, and ordinary clients never take its lock.
 type Allowance struct{ left atomic.Int64 }
 
 // NewAllowance returns an allowance of n bytes.

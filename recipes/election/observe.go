@@ -101,7 +101,7 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
-// summary is what an observer remembers of a leader's key. It has a hash in place of the value,
+// summary identifies the leader that an observer last reported. It holds a hash instead of the value,
 // because a server runs an observer for each of its clients.
 type summary struct {
 	key            string

@@ -154,7 +154,7 @@ func (c *crowd) run(d time.Duration) error {
 	}
 }
 
-// rates is what a load achieved: operations a second, and for each the clients' Txn calls, the
+// rates holds the results of a load: operations a second and, per operation, the clients' Txn calls, the
 // revisions, the watch events, and the microseconds of processor time of the member and the clients
 // together. Revisions include the transactions that the member makes for a queue's clients.
 type rates struct{ perSecond, txns, revisions, events, cpu float64 }

@@ -67,6 +67,7 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 		a.root.must(t, "POST /v3/auth/user/add", `{"name":"`+name+`","password":"secret"}`)
 		a.root.must(t, "POST /v3/auth/user/grant", `{"user":"`+name+`","role":"root"}`)
 	}
+	a.root.must(t, "POST /v3/auth/user/add", `{"name":"narrow","password":"secret"}`)
 	seedLargeAnswers(t, a.root)
 	seedLargeCalls(t, loginGRPC(t, m.Client, "root"))
 	a.process = startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", m.Client, "--user=root", "--password-file", password,
@@ -84,6 +85,9 @@ func startStalledAgent(t *testing.T) (*stalledAgent, stalledTarget) {
 	a.addGRPCRoutes(t)
 	a.addOtherListeners(t)
 	probe := func() error {
+		if status, err := a.root.call(t, "POST /v3/auth/status", "{}"); err != nil || !strings.Contains(status, `"enabled":true`) {
+			return fmt.Errorf("authentication is not enabled: %q, %w", status, err)
+		}
 		if err := light.call(t, "etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte("/light/k")}, new(pb.PutResponse)); err != nil {
 			return err
 		}
@@ -278,8 +282,12 @@ func (a *stalledAgent) addGRPCRoutes(t *testing.T) {
 		a.add(name+" (one connection)", false, a.heavy.stallStream(call))
 	}
 	for _, row := range door.Methods() {
-		method := row.Service + "/" + row.Name
-		a.add("etcd "+method+" (generic)", false, stall(largeCall{method: method, request: new(emptypb.Empty)}, 0))
+		method, token := row.Service+"/"+row.Name, a.heavy.token
+		if row.Name == "AuthDisable" {
+			// The heavy user is root. Without authentication, both users would share one address.
+			token = loginGRPC(t, a.etcd, "narrow").token
+		}
+		a.add("etcd "+method+" (generic)", false, stallGRPC(a.etcd, method, token, 0, grpcMessage(t, new(emptypb.Empty)), true))
 		a.add("etcd "+method+" (upload)", false, stallUpload(a.etcd, method, a.heavy.token))
 	}
 }
@@ -318,7 +326,11 @@ func (a *stalledAgent) addOtherListeners(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.add("dns", false, stallAfter(a.dns, strings.Repeat(string(append([]byte{0, byte(len(query))}, query...)), 2000)))
-	a.add("gateway", false, stallHTTP(a.gateway, "POST", "/v3/kv/range", a.header(a.etcd), `{"key":"L2JpZy8=","range_end":"L2JpZzA="}`))
+	// The gateway passes bytes on, so its clients need a token of the member.
+	const bigRange = `{"key":"L2JpZy8=","range_end":"L2JpZzA="}`
+	atMember := http.Header{"Authorization": {loginHTTP(t, a.member, "heavy").token}}
+	httpUser{url: "http://" + a.gateway}.requireAccepted(t, "POST", "/v3/kv/range", atMember, bigRange)
+	a.add("gateway", false, stallHTTP(a.gateway, "POST", "/v3/kv/range", atMember, bigRange))
 	a.add("metrics", false, stallAfter(a.metrics, strings.Repeat("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n", 100)))
 	for name, addr := range map[string]string{"http": a.http, "consul": a.consul, "etcd": a.etcd, "metrics": a.metrics} {
 		a.add(name+" unfinished header", false, stallAfter(addr, "GET /version HTTP/1.1\r\nX: ", strings.Repeat("x", 60_000)))

@@ -50,6 +50,7 @@ func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, e
 		noteRefusal(ctx)
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
+	ctx = withHeader(ctx, info.Header)
 	m := a.bounded[info.FullMethodName]
 	if m == nil {
 		return ctx, nil

@@ -80,7 +80,7 @@ func (g *guard) usable(ctx context.Context, m *method) (requireLeader bool, err 
 		return g.led(ctx, m)
 	}
 	version := versionUnknown
-	if v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey); len(v) > 0 {
+	if v := headerOf(ctx).apiVersion; len(v) > 0 {
 		version = v[0]
 		if !utf8.ValidString(version) {
 			return false, rpctypes.ErrGRPCInvalidClientAPIVersion
@@ -96,7 +96,7 @@ func (g *guard) usable(ctx context.Context, m *method) (requireLeader bool, err 
 
 // led refuses who insists on a leader while there is none.
 func (g *guard) led(ctx context.Context, m *method) (requireLeader bool, err error) {
-	if v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey); len(v) > 0 && v[0] == rpctypes.MetadataHasLeader {
+	if v := headerOf(ctx).requireLeader; len(v) > 0 && v[0] == rpctypes.MetadataHasLeader {
 		requireLeader = true
 		if g.node.Leader() == 0 {
 			return true, rpctypes.ErrGRPCNoLeader

@@ -19,7 +19,7 @@ import (
 // checkHistory implements the member's side of the protocol in package historyid. It runs before
 // authentication: a client of another history has no valid token, and must learn the real reason.
 func (g *guard) checkHistory(ctx context.Context, m *method) error {
-	values := metadata.ValueFromIncomingContext(ctx, historyid.Key)
+	values := headerOf(ctx).history
 	if len(values) == 0 {
 		return nil
 	}

@@ -39,7 +39,8 @@ type limits struct {
 	ledger     *budget.Ledger // see openTab
 	slowWrites *slowWrites
 	receiver   grpcbudget.Receiver
-	requests   sync.Pool    // *unaryRequest
+	requests   sync.Pool // *unaryRequest
+	large      largeRequests
 	waiting    atomic.Int64 // bytes of stream messages that exist and wait for room
 	copied     atomic.Int64 // bytes of huge replies since the last forced collection
 }
@@ -132,9 +133,7 @@ func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHa
 		}
 		r.ctx, r.mounted = ctx, mounted
 		reply, err := serve(srv, ctx, r.decode, in)
-		r.hold.Close()
-		r.ctx, r.hold = nil, nil
-		l.requests.Put(r)
+		l.large.release(ctx)
 		if err == nil && grpcbudget.Sampled() {
 			return countUnread(ctx, reply)
 		}
@@ -157,14 +156,41 @@ type unaryRequest struct {
 	decode  func(any) error // receive, bound once
 	ctx     context.Context
 	mounted bool
-	hold    *budget.Hold
 }
 
-func (r *unaryRequest) receive(m any) (err error) {
-	if r.hold, err = r.limits.receiver.Receive(r.ctx, m, true); r.mounted {
-		r.hold.Close()
+// receive returns r to the pool at once. By the end of a write, r has left the processor's cache.
+func (r *unaryRequest) receive(m any) error {
+	l, ctx, mounted := r.limits, r.ctx, r.mounted
+	r.ctx = nil
+	l.requests.Put(r)
+	hold, err := l.receiver.Receive(ctx, m, true)
+	if mounted {
+		hold.Close()
+	} else if hold != nil {
+		l.large.keep(ctx, hold)
 	}
 	return err
+}
+
+// largeRequests keeps large requests charged until their calls return.
+type largeRequests struct {
+	count atomic.Int32
+	holds sync.Map // *budget.Hold by the call's context
+}
+
+func (l *largeRequests) keep(ctx context.Context, hold *budget.Hold) {
+	l.count.Add(1)
+	l.holds.Store(ctx, hold)
+}
+
+func (l *largeRequests) release(ctx context.Context) {
+	if l.count.Load() == 0 {
+		return
+	}
+	if hold, ok := l.holds.LoadAndDelete(ctx); ok {
+		hold.(*budget.Hold).Close()
+		l.count.Add(-1)
+	}
 }
 
 // unary charges the replies of generated services, whose size is known only afterwards.

@@ -40,7 +40,7 @@ func Wrap(c net.Conn) net.Conn {
 type conn struct {
 	net.Conn
 	writes     atomic.Uint64 // incremented before and after each write, so odd during one
-	reads      atomic.Uint64 // incremented for each frame that the server begins to read
+	reads      atomic.Uint64 // incremented for each read in which a frame begins
 	unread     atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
 	sampled    atomic.Int64  // estimated memory of calls whose tiny replies are queued; see CountUnread
 	resetting  atomic.Bool   // resets is not empty
@@ -260,6 +260,7 @@ func (f *frames) untilBoundary() int {
 }
 
 func (f *frames) advance(p []byte, c *conn) {
+	counted := false
 	for len(p) > 0 {
 		if f.payload > 0 {
 			n := min(f.payload, len(p))
@@ -271,7 +272,10 @@ func (f *frames) advance(p []byte, c *conn) {
 			return
 		}
 		f.filled, f.payload = 0, int(binary.BigEndian.Uint32(f.header[:])>>8)
-		c.reads.Add(1)
+		if !counted {
+			counted = true
+			c.reads.Add(1)
+		}
 		switch http2.FrameType(f.header[3]) {
 		case http2.FrameHeaders, http2.FrameContinuation:
 			f.inHeader = !http2.Flags(f.header[4]).Has(http2.FlagHeadersEndHeaders)

@@ -88,9 +88,11 @@ func TestOneUsersStreamsAndWatchersAreBounded(t *testing.T) {
 				if got, err := watchers(a.as("light"), conn, 10); got != 10 {
 					t.Errorf("another user has %d watchers on the same connection: %v", got, err)
 				}
-				if got := fill(a.as("root")); got <= 2*c.most {
+				root, endRoot := context.WithCancel(a.as("root"))
+				if got := fill(root); got <= 2*c.most {
 					t.Errorf("root was limited to %d", got)
 				}
+				endRoot()
 				leave()
 				synctest.Wait()
 				if b.Pressed() {

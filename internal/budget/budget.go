@@ -40,7 +40,7 @@ type Budget struct {
 	converting *Gate        // see Convert
 	oversize   *Gate        // nil unless LimitOversize was called
 	serving    atomic.Int64 // requests within Serve
-	crowded    atomic.Bool  // half of the ledger is in use
+	ledger     atomic.Pointer[Ledger]
 
 	mu        sync.Mutex // guards the fields below, and all accounts, holds and gates
 	used      int64
@@ -107,11 +107,11 @@ func (b *Budget) Stats() Stats {
 // charged, take about as much memory as a budget.
 const manyRequests = 500
 
-// Pressed reports whether clients hold much memory: half of b or its ledger is in use, a caller waits, or many
-// HTTP requests are open.
+// Pressed reports whether clients hold much memory: half of b is in use, a caller waits, or many
+// streams or HTTP requests are open.
 func (b *Budget) Pressed() bool {
 	s := b.Stats()
-	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests || b.crowded.Load()
+	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests || b.ledger.Load().pressed()
 }
 
 func (b *Budget) account(name string) *account {

@@ -9,8 +9,8 @@ import (
 // Nothing waits for it and nothing is reclaimed. Once it is full, it admits only accounts below an
 // equal share, by a quarter more.
 type Ledger struct {
-	budget *Budget
-	limit  int64
+	limit int64
+	held  atomic.Int64 // by all tabs, whether or not it counts against limit
 
 	mu       sync.Mutex // guards the fields below
 	used     int64
@@ -20,10 +20,12 @@ type Ledger struct {
 // Unbounded is an account that a Ledger neither limits nor counts.
 const Unbounded = "\x00\x00"
 
-// NewLedger returns a ledger of limit bytes. While half of it is in use, b reports Pressed. A budget
-// has at most one ledger.
+// NewLedger returns a ledger of limit bytes. While its tabs hold more than a quarter of that,
+// including allowances and unbounded accounts, b reports Pressed. A budget has at most one ledger.
 func (b *Budget) NewLedger(limit int64) *Ledger {
-	return &Ledger{budget: b, limit: limit, accounts: map[string]int64{}}
+	l := &Ledger{limit: limit, accounts: map[string]int64{}}
+	b.ledger.Store(l)
+	return l
 }
 
 func (l *Ledger) take(account string, n int64) bool {
@@ -60,8 +62,9 @@ func (l *Ledger) add(account string, n int64) {
 	if l.accounts[account] += n; l.accounts[account] == 0 {
 		delete(l.accounts, account)
 	}
-	l.budget.crowded.Store(l.used > l.limit/2)
 }
+
+func (l *Ledger) pressed() bool { return l != nil && l.held.Load() > l.limit/4 }
 
 // Allowance is the number of bytes that one connection may hold before it draws on a Ledger. A fleet
 // of clients can thus exceed the ledger, and ordinary clients never take its lock.
@@ -105,6 +108,7 @@ func (t *Tab) Take(n int) bool {
 	size := int64(n)
 	if t.allowance.left.Add(-size) >= 0 {
 		t.allowed += size
+		t.ledger.held.Add(size)
 		return true
 	}
 	t.allowance.left.Add(size)
@@ -115,6 +119,7 @@ func (t *Tab) Take(n int) bool {
 		return false
 	}
 	t.drawn += size
+	t.ledger.held.Add(size)
 	return true
 }
 
@@ -140,6 +145,7 @@ func (t *Tab) Close() {
 }
 
 func (t *Tab) release(n int64) {
+	t.ledger.held.Add(-min(n, t.allowed+t.drawn))
 	if drawn := min(n, t.drawn); drawn > 0 {
 		t.ledger.give(t.name, drawn)
 		t.drawn, n = t.drawn-drawn, n-drawn

@@ -28,9 +28,9 @@ linters:
         - (*github.com/musterhq/muster/core/server.clientConn).Close
         - (*google.golang.org/grpc.ClientConn).Close
         - (*os.File).Close
-        - (github.com/musterhq/muster/core/vfs.File).Close
+        - (github.com/musterhq/muster/internal/vfs.File).Close
         - (io.ReadCloser).Close
-        - github.com/musterhq/muster/core/visible.Fprintf
+        - github.com/musterhq/muster/internal/termescape.Fprintf
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
@@ -48,7 +48,7 @@ linters:
   exclusions:
     rules:
       # The clock is forbidden in the pure packages only.
-      - path-except: ^core/(interval|mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|_test\.go$
+      - path-except: ^internal/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|_test\.go$
         linters: [forbidigo]
         text: time is an argument
       - path: _test\.go$
@@ -67,13 +67,13 @@ linters:
       - linters: [contextcheck]
         text: Function `(Close|stop|[^`]*Close->close)` should pass the context parameter
       # The router adds to its request's context, and checks end with the registrar, not with the request that defined them.
-      - path: ^(core/door/router|cmd/muster/agent/consul|registrar/consul/(api|registrations))\.go$
+      - path: ^(core/access/router|internal/agent/consul|registrar/consul/(api|registrations))\.go$
         linters: [contextcheck]
       # A history's epoch has a context of its own, and a relayed call's is derived in prepare.
       - path: ^sdk/(relay|watch)\.go$
         linters: [contextcheck]
       # The agent's parts implement these interface methods.
-      - path: ^cmd/muster/agent/
+      - path: ^internal/agent/
         linters: [unparam]
         text: \)\.(prepare|reload) - result
       # What contextcheck follows across packages differs from run to run.
@@ -86,16 +86,16 @@ linters:
       # synctest bubble sleeping is how time passes.
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
-      - path: ^(core/keysv2|core/transport|sdk|sdk/cache|internal/binding|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
+      - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/binding|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
       # Other processes tell nobody when they are ready: one has to look again.
-      - path: ^cmd/muster/(chaos|e2e|ecosystem)/.*_test\.go$
+      - path: ^internal/test/(chaos|platform|e2e|ecosystem)/.*_test\.go$
         linters: [forbidigo]
       # The simulator has no contexts: its members are given one, and its clock ends what waits.
       - path: ^core/simtest/
         linters: [contextcheck]
       # Programs of earlier releases use names that are deprecated now: that they work is the test.
-      - path: ^internal/released/
+      - path: ^internal/test/compat/
         linters: [staticcheck]
         text: SA1019
 formatters:

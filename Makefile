@@ -34,17 +34,17 @@ test: deps build ## every test, fixed simulation seeds and the quick half of the
 	$(GO) test -vet=off -count=1 -timeout 20m -tags simbugs -short -run 'TestMutants|TheModel' ./core/simtest $(MODELS)
 
 # Packages that only start the real binary have nothing for the race detector.
-RACE_PKGS = $(shell $(GO) list $(PKGS) | grep -vE 'muster/cmd/muster/(e2e|chaos|chaos/platform|differential|ecosystem|registrar|agent/hosts)$$|musterhq/muster(/docs)?$$')
+RACE_PKGS = $(shell $(GO) list $(PKGS) | grep -vE 'muster/internal/(test/(e2e|chaos|platform|differential|ecosystem|agent)|cli/registrar)$$|musterhq/muster(/docs)?$$')
 
 race: build ## the same under the race detector, fewer seeds
 	CGO_ENABLED=1 MUSTER_TEST_SERVER="$(CURDIR)/$(BIN)/muster server --dns-listen=" $(GO) test -vet=off -race -p $(AT_ONCE) -short -timeout 15m $(RACE_PKGS)
 
 # Whatever plays histories against a model.
-MODELS = $(shell grep -rl --include='*_test.go' muster/internal/history core discovery dnsserver recipes | xargs -n1 dirname | sort -u | sed 's|^|./|')
+MODELS = $(shell grep -rl --include='*_test.go' muster/internal/testutil/modeltest core discovery dnsserver recipes | xargs -n1 dirname | sort -u | sed 's|^|./|')
 
 models: ## fresh histories of everything that has a sequential model beside it; one that fails is shrunk: make models TIME=5m
 	$(GO) test $(MODELS) -run TheModel -count=1 -timeout 0 -args -models=$(TIME)
-	$(GO) test ./cmd/muster/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories 200
+	$(GO) test ./internal/agent/etcdproxy -run RandomHistories -count=1 -timeout 0 -args -histories 200
 
 sim: ## replay one simulation: make sim SEED=42 ARGS='-members=3 -without=pause'
 	$(GO) test ./core/simtest -run TestSeed -v -count=1 -args -seed=$(SEED) $(ARGS)
@@ -67,15 +67,15 @@ sim-soak: ## fresh seeds on all cores, and a report: make sim-soak TIME=8h ARGS=
 CHAOS_SEED = $(if $(filter-out file,$(origin SEED)),-seed=$(SEED))
 
 kills: ## kill -9 of any or all of three members, at any moment, under load: make kills KILLS=200 SEED=n
-	$(GO) test -c -o $(BIN)/chaos ./cmd/muster/chaos
+	$(GO) test -c -o $(BIN)/chaos ./internal/test/chaos
 	@$(BIN)/chaos -test.run '^TestKills' -test.v -test.timeout 0 -kills=$(KILLS) $(CHAOS_SEED) $(ARGS)
 
 chaos: ## three members in network namespaces, every kind of fault (needs root, or user namespaces): make chaos TIME=10m SEED=n ARGS='-faults=cut'
-	$(GO) test -c -o $(BIN)/chaos ./cmd/muster/chaos
+	$(GO) test -c -o $(BIN)/chaos ./internal/test/chaos
 	@$(BIN)/chaos -test.run '^TestStorm' -test.timeout 0 -chaos=$(TIME) $(CHAOS_SEED) $(ARGS)
 
 discovery-chaos: ## three members, twenty agents with 2,000 instances, everything maltreated: make discovery-chaos TIME=10m
-	$(GO) test ./cmd/muster/chaos -run TestRegistryUnder -v -count=1 -timeout 0 -args -registry=$(if $(filter-out file,$(origin TIME)),$(TIME),10m) $(CHAOS_SEED)
+	$(GO) test ./internal/test/chaos -run TestRegistryUnder -v -count=1 -timeout 0 -args -registry=$(if $(filter-out file,$(origin TIME)),$(TIME),10m) $(CHAOS_SEED)
 
 .PHONY: platform platform-mutants
 # The last release's binary, for the event "upgrade".
@@ -85,42 +85,42 @@ $(PREVIOUS):
 	  cd $$dir && $(GO) build -buildvcs=false -o $(CURDIR)/$@ ./cmd/muster
 
 platform: build $(PREVIOUS) ## members, agents and a link under random events, with every reader checked: make platform TIME=20m SEED=n EVENTS=restore,clone
-	$(GO) test -c -o $(BIN)/platform ./cmd/muster/chaos/platform
+	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
 	@MUSTER_E2E_BINARY=$(BIN)/muster $(BIN)/platform -test.run '^TestLookups' -test.v -test.timeout 0 -time=$(TIME) -events=$(EVENTS) -previous=$(PREVIOUS) $(CHAOS_SEED) $(ARGS)
 
 platform-mutants: ## each known bug of the registry, the agent and links is switched on in turn and must be found
 	$(GO) build -tags simbugs -o $(BIN)/muster-simbugs ./cmd/muster
-	$(GO) test -c -o $(BIN)/platform ./cmd/muster/chaos/platform
+	$(GO) test -c -o $(BIN)/platform ./internal/test/platform
 	@MUSTER_E2E_BINARY=$(BIN)/muster-simbugs $(BIN)/platform -test.run '^TestKnownBugs' -test.v -test.timeout 0 -mutants $(CHAOS_SEED) $(ARGS)
 
 fuzz: ## each fuzz target for ten seconds; make fuzz FUZZTIME=2m ONLY=FuzzConfig
 	@GO=$(GO) .ci/fuzz $(FUZZTIME) $(ONLY)
 
 recipes-chaos: ## the users of all recipes while members, clients and wires are maltreated: make recipes-chaos TIME=5m
-	$(GO) test ./cmd/muster/e2e -run TestRecipesUnderFaults -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
+	$(GO) test ./internal/test/e2e -run TestRecipesUnderFaults -v -count=1 -timeout 0 -args -recipes=$(TIME) $(ARGS)
 
 .PHONY: examples-outage
 examples-outage: ## every example, built in a module of its own, through a 40 s outage, a rolling restart and a restore: two minutes
-	$(GO) test ./cmd/muster/e2e -run TestExamplesSurvive -v -count=1 -timeout 0 -args -examples $(ARGS)
+	$(GO) test ./internal/test/e2e -run TestExamplesSurvive -v -count=1 -timeout 0 -args -examples $(ARGS)
 
 .PHONY: upgrades
 upgrades: ## one member and three are upgraded from every release, under load, beside old clients: make upgrades TIME=1m
-	$(GO) test ./cmd/muster/e2e -run TestClustersAreUpgraded -v -count=1 -timeout 0 -args -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
+	$(GO) test ./internal/test/e2e -run TestClustersAreUpgraded -v -count=1 -timeout 0 -args -upgrades=$(if $(filter-out file,$(origin TIME)),$(TIME),20s)
 
 ETCD := $(BIN)/bench-etcd-server
 
 .PHONY: light-user stalled-clients
 overload: light-user ## light-user, then ten times the writes that one member, and three, take on: make overload TIME=1m
-	$(GO) test ./cmd/muster/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(if $(filter-out file,$(origin TIME)),$(TIME),30s)
+	$(GO) test ./internal/test/e2e -run TestOverload -v -count=1 -timeout 0 -args -overload=$(if $(filter-out file,$(origin TIME)),$(TIME),30s)
 
 light-user: $(ETCD) ## a light user beside another's writes, reads, searches and logins, and on etcd: make light-user ONLY=reads/muster
-	$(GO) test ./cmd/muster/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd=$(abspath $(ETCD))
+	$(GO) test ./internal/test/e2e -run 'TestALightUser/$(ONLY)' -v -count=1 -timeout 0 -args -light-user=8s -light-user-etcd=$(abspath $(ETCD))
 
 stalled-clients: ## 1,000 stalled clients on every route; prints the peak memory for each
-	MUSTER_STALLED_CLIENTS=1000 $(GO) test ./cmd/muster/e2e -run TestStalledClients -v -count=1 -timeout 90m
+	MUSTER_STALLED_CLIENTS=1000 $(GO) test ./internal/test/e2e -run TestStalledClients -v -count=1 -timeout 90m
 
 compat: deps ## etcd's own client and command line against the binary
-	$(GO) test -count=1 -timeout 10m ./cmd/muster/e2e
+	$(GO) test -count=1 -timeout 10m ./internal/test/e2e
 
 # Needs Debian's protobuf-compiler. What it writes is committed.
 PROTO = recipes/rpc/v3lockpb/v3lock recipes/rpc/v3electionpb/v3election
@@ -133,45 +133,45 @@ proto: ## code from the .proto files
 	  --grpc-gateway_out=$$d/gw --grpc-gateway_opt=paths=source_relative,standalone=true,grpc_api_configuration=$$p.yaml $$p.proto || exit; done
 
 .PHONY: ecosystem
-ecosystem: deps $(BIN)/bench-coredns ## programs of others, unmodified, against real members: all that cmd/muster/ecosystem has
+ecosystem: deps $(BIN)/bench-coredns ## programs of others, unmodified, against real members: all that internal/test/ecosystem has
 	.ci/install ecosystem all
-	$(GO) test ./cmd/muster/ecosystem -run '$(ONLY)' -v -count=1 -timeout 0 -args -all
+	$(GO) test ./internal/test/ecosystem -run '$(ONLY)' -v -count=1 -timeout 0 -args -all
 	$(if $(filter .,$(ONLY)),$(MAKE) alerts)
 
 .PHONY: alerts
 alerts: ## members are broken in each way that an alert is for, under a real Prometheus: three minutes
 	.ci/install ecosystem
-	$(GO) test ./cmd/muster/e2e -run TestEveryAlert -v -count=1 -timeout 0 -parallel 6 -args -alerts
+	$(GO) test ./internal/test/e2e -run TestEveryAlert -v -count=1 -timeout 0 -parallel 6 -args -alerts
 
-$(ETCD): cmd/muster/bench/etcdserver/go.mod cmd/muster/bench/etcdserver/main.go
+$(ETCD): internal/bench/etcdserver/go.mod internal/bench/etcdserver/main.go
 	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .
 
 COREDNS := $(BIN)/bench-coredns
 
-$(COREDNS): cmd/muster/bench/corednsserver/go.mod cmd/muster/bench/corednsserver/main.go
+$(COREDNS): internal/bench/corednsserver/go.mod internal/bench/corednsserver/main.go
 	cd $(<D) && $(GO) build -o $(CURDIR)/$@ .
 
 differential: build $(ETCD) ## random requests to etcd v3.7 and to Muster, and each one's snapshots to the other: make differential TIME=5m SEED=7 ARGS=-tree=123
-	$(GO) test ./cmd/muster/differential -run "TestASnapshot|TestEtcdAndMusterAnswerAlike" -v -count=1 -timeout 0 -args \
+	$(GO) test ./internal/test/differential -run "TestASnapshot|TestEtcdAndMusterAnswerAlike" -v -count=1 -timeout 0 -args \
 	  -etcd=$(CURDIR)/$(ETCD) -muster=$(CURDIR)/$(BIN)/muster -seed=$(SEED) -time=$(TIME) $(ARGS)
 
 differential-record: $(ETCD) ## writes down what etcd answers, for make test
-	$(GO) test ./cmd/muster/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
-	  -etcd=$(CURDIR)/$(ETCD) -record=$(CURDIR)/cmd/muster/differential/testdata/etcd-3.7.3.txt
-	$(GO) test ./cmd/muster/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd=$(CURDIR)/$(ETCD) -rewrite
-	cd cmd/muster/bench/etcdserver && $(GO) run $(CURDIR)/cmd/muster/server/testdata/etcdmetrics.go > $(CURDIR)/cmd/muster/server/testdata/etcd-3.7.3-metrics.txt
+	$(GO) test ./internal/test/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
+	  -etcd=$(CURDIR)/$(ETCD) -record=$(CURDIR)/internal/test/differential/testdata/etcd-3.7.3.txt
+	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd=$(CURDIR)/$(ETCD) -rewrite
+	cd internal/bench/etcdserver && $(GO) run $(CURDIR)/internal/cli/server/testdata/etcdmetrics.go > $(CURDIR)/internal/cli/server/testdata/etcd-3.7.3-metrics.txt
 
 # The last of each earlier minor version, whose module has the same commands.
 EARLIER = 3.5.36 3.6.17
-$(BIN)/etcd-%: cmd/muster/bench/etcdserver/main.go
+$(BIN)/etcd-%: internal/bench/etcdserver/main.go
 	dir=$$(mktemp -d) && trap 'rm -rf '$$dir EXIT && cp $< $$dir && cd $$dir && $(GO) mod init example.com/etcd && \
 	  $(GO) get go.etcd.io/etcd/server/v3@v$* go.etcd.io/etcd/etcdutl/v3@v$* && $(GO) build -o $(CURDIR)/$@ .
 
 .PHONY: differential-snapshots
 differential-snapshots: build $(ETCD) $(EARLIER:%=$(BIN)/etcd-%) ## snapshots go to and from each etcd since 3.5; what etcd saved is kept for make test
 	cp $(ETCD) $(BIN)/etcd-3.7.3
-	for v in $(EARLIER) 3.7.3; do $(GO) test ./cmd/muster/differential -run TestASnapshot -v -count=1 -args -muster=$(CURDIR)/$(BIN)/muster \
-	  -etcd=$(CURDIR)/$(BIN)/etcd-$$v -saved=$(CURDIR)/cmd/muster/differential/testdata/saved-by-etcd-$$v || exit; done
+	for v in $(EARLIER) 3.7.3; do $(GO) test ./internal/test/differential -run TestASnapshot -v -count=1 -args -muster=$(CURDIR)/$(BIN)/muster \
+	  -etcd=$(CURDIR)/$(BIN)/etcd-$$v -saved=$(CURDIR)/internal/test/differential/testdata/saved-by-etcd-$$v || exit; done
 
 bench: ## micro-benchmarks beside the code
 	$(GO) test -run '^$$' -bench . -benchmem $(PKGS)
@@ -191,33 +191,33 @@ bench-discovery: build ## Muster's registry and Consul's, in turn: make bench-di
 
 .PHONY: bench-recipes
 bench-recipes: build ## queues, topics and locks against their goals, on a member of its own: about a minute
-	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./cmd/muster/bench/etcdrecipes
+	$(GO) test -c -o $(BIN)/bench-etcd-recipes ./internal/bench/etcdrecipes
 	$(BIN)/muster bench recipes --etcd-recipes $(BIN)/bench-etcd-recipes $(ARGS)
 
 .PHONY: agent-outage agent-restarts agent-footprint bench-proxy link-costs link-chaos
 agent-outage: ## agents through five minutes without the cluster, and 20 rounds of lost registrations
-	$(GO) test ./cmd/muster/agent/hosts -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage 5m -cycles 20
+	$(GO) test ./internal/test/agent -count 1 -v -timeout 20m -run 'ThroughAnOutage|NeverGivesUp' -outage 5m -cycles 20
 
 agent-restarts: ## rolling restarts of 20 agents under load
-	$(GO) test ./cmd/muster/agent/hosts -count 1 -v -run RollingRestart -agents 20
+	$(GO) test ./internal/test/agent -count 1 -v -run RollingRestart -agents 20
 
 agent-footprint: ## an agent's memory and processor time
-	$(GO) test ./cmd/muster/agent/hosts -count 1 -v -run Footprint -footprint 40s
+	$(GO) test ./internal/test/agent -count 1 -v -run Footprint -footprint 40s
 
 bench-proxy: $(ETCD) ## processor time of a put through the agent and through etcd grpc-proxy; 1,000 watching clients
-	$(GO) test ./cmd/muster/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy $(abspath $(ETCD))
+	$(GO) test ./internal/test/e2e -count=1 -v -run TestEtcdEndpointCosts -grpc-proxy $(abspath $(ETCD))
 
 link-costs: ## what a link to another data centre costs, at 80 ms over TLS (needs user namespaces)
-	$(GO) test ./cmd/muster/link -run TestWhatALinkCosts -v -count=1 -args -costs
+	$(GO) test ./internal/cli/link -run TestWhatALinkCosts -v -count=1 -args -costs
 
 link-chaos: ## three linked clusters in network namespaces are cut, frozen, restored and refounded
-	$(GO) test ./cmd/muster/link -run TestThreeLinked -v -count=1 -args -chaos
+	$(GO) test ./internal/cli/link -run TestThreeLinked -v -count=1 -args -chaos
 
 .PHONY: console-test console-matrix console-pictures console-scale
-CONSOLE := npm --prefix core/console/ui --silent
-CONSOLE_TOOLS := core/console/ui/node_modules/.package-lock.json
-$(CONSOLE_TOOLS): core/console/ui/package-lock.json
-	npm --prefix core/console/ui ci --ignore-scripts --no-audit --no-fund
+CONSOLE := npm --prefix internal/console/ui --silent
+CONSOLE_TOOLS := internal/console/ui/node_modules/.package-lock.json
+$(CONSOLE_TOOLS): internal/console/ui/package-lock.json
+	npm --prefix internal/console/ui ci --ignore-scripts --no-audit --no-fund
 
 console-test: build $(CONSOLE_TOOLS) ## the console's types, and its pages in a real browser (needs Node.js and chromium)
 	$(CONSOLE) run check
@@ -263,10 +263,10 @@ chart-test: build ## the Helm chart is rendered by Helm's engine, read by Kubern
 
 .PHONY: record-release
 record-release: ## writes down what this commit offers, and a small data directory, for all later ones to keep, as part of its release: make record-release NAME=v1.0.0
-	$(GO) test -count=1 -run Released ./internal/released ./cmd/muster ./cmd/muster/e2e -args -record=$(NAME)
+	$(GO) test -count=1 -run Released ./internal/test/compat ./internal/cli ./internal/test/e2e -args -record=$(NAME)
 
 # What people have on their laptops: ctl, the SDK, and a member to try things with.
-PORTABLE = ./cmd/muster ./cmd/muster/ctl ./sdk/... ./recipes/... ./discovery/...
+PORTABLE = ./cmd/muster ./internal/cli/ctl ./sdk/... ./recipes/... ./discovery/...
 .PHONY: vet-laptops
 vet-laptops: ## compile and vet, for macOS and Windows, what runs there
 	for os in darwin windows; do GOOS=$$os $(GO) vet $(PORTABLE) || exit; done

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/internal/ctxutil"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
@@ -370,7 +370,7 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 // otherwise is left alone. A lease of 0 removes whoever holds them, which is an operator's business. It is tried for a second at
 // least, also if ctx has ended: the session that holds them may live on.
 func (r *Registry) Deregister(ctx context.Context, lease int64, refs ...Ref) error {
-	ctx, cancel := outlast.Context(ctx, outlast.Grace)
+	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	for len(refs) > 0 {
 		n := min(len(refs), max(1, r.cfg.MaxOps/r.ops()))

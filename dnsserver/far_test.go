@@ -10,8 +10,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -43,9 +43,9 @@ func TestOnlyAnswersFromAStaleCopySaySo(t *testing.T) {
 		put(own.Ref().InstanceKey(), own.Encode())
 		answers("web.service.dc1", "10.1.0.0", false)
 		answers("web.service.eu", "NXDOMAIN", false)
-		put(far.NameKey, []byte("us"))
-		put(far.Key("eu", other.Ref().InstanceKey()), other.Encode())
-		put(far.CursorKey("eu"), far.Cursor{Heard: time.Now().Add(time.Hour)}.Encode()) // a clock that is ahead gains nothing
+		put(linkstate.NameKey, []byte("us"))
+		put(linkstate.Key("eu", other.Ref().InstanceKey()), other.Encode())
+		put(linkstate.CursorKey("eu"), linkstate.Cursor{Heard: time.Now().Add(time.Hour)}.Encode()) // a clock that is ahead gains nothing
 		answers("web.service.dc1", "NXDOMAIN", false)
 		answers("web.service.eu", "10.1.0.1", false)
 

@@ -10,9 +10,9 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/history"
-	"github.com/musterhq/muster/internal/registrytest"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
 
 const zone = ".muster.internal."
@@ -98,8 +98,8 @@ var asked = []string{
 	"blue.tag.web.svc", "tag.web.svc", "green.tag.api.shop.svc",
 }
 
-func playNames(store *registrytest.Store) history.Play {
-	return func(t *testing.T, h *history.History) error {
+func playNames(store *registrytest.Store) modeltest.Play {
+	return func(t *testing.T, h *modeltest.History) error {
 		cat := store.Begin(t, nil)
 		r := loop(t, cat, false)
 		m := &dnsModel{instances: map[discovery.Ref]listener{}, sick: map[discovery.Ref]bool{}, aliases: map[discovery.Ref]string{}}
@@ -200,5 +200,5 @@ func (m *dnsModel) check(name string, reply *dns.Msg) error {
 }
 
 func TestNamesComeAndGoWithWhatTheModelHas(t *testing.T) {
-	history.Check(t, history.Size{Steps: 150, Runs: 40}, playNames(registrytest.Open(t)), simbug.DenialStands, simbug.NamespaceDenied, simbug.LastAnswerStands)
+	modeltest.Check(t, modeltest.Size{Steps: 150, Runs: 40}, playNames(registrytest.Open(t)), simbug.DenialStands, simbug.NamespaceDenied, simbug.LastAnswerStands)
 }

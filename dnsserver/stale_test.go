@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 	watched "github.com/musterhq/muster/sdk/cache"
 )
@@ -49,7 +49,7 @@ func (s *replaceable) bootstrap(steps ...string) {
 	m := membertest.Open(s.T)
 	c := m.Client(s.T)
 	for _, step := range steps {
-		transcript.Write(s.T, c, step)
+		golden.Write(s.T, c, step)
 	}
 	s.network.Set("m:1", m)
 	<-time.After(15 * time.Second)
@@ -108,13 +108,13 @@ func TestNothingIsDeniedThatAnUnloadedCopyMayHave(t *testing.T) {
 		<-time.After(time.Second)
 		unloaded()
 		s.want(dns.TypeA, "ap", "NXDOMAIN")
-		transcript.Write(s.T, s.client, "heard eu 0s")
+		golden.Write(s.T, s.client, "heard eu 0s")
 		s.want(dns.TypeA, "x.tag.web.svc", "NOERROR 10.2.0.1")
 
-		transcript.Write(s.T, s.client, "health web/a CRITICAL")
-		transcript.Write(s.T, s.client, "heard eu 25h")
+		golden.Write(s.T, s.client, "health web/a CRITICAL")
+		golden.Write(s.T, s.client, "heard eu 25h")
 		s.want(dns.TypeA, "web.svc", "NOERROR, 3")
-		transcript.Write(s.T, s.client, "heard eu -")
+		golden.Write(s.T, s.client, "heard eu -")
 		s.want(dns.TypeA, "web.svc", "NOERROR")
 	})
 }

@@ -11,14 +11,14 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	watched "github.com/musterhq/muster/sdk/cache"
 )
 
 // A step "TYPE NAME…" asks one responder, and prints whether the answer had to be built. "away 5s" sets the store's staleness.
 func TestCachedAnswersAgeAsTheTranscriptSays(t *testing.T) {
-	transcript.Play(t, "testdata/ageing.txt", func(t *testing.T) func(string) string {
+	golden.Play(t, "testdata/ageing.txt", func(t *testing.T) func(string) string {
 		store, src := membertest.Open(t).Client(t), &fakeSource{}
 		cat, err := catalog.Open(t.Context(), catalog.Config{Client: store})
 		if err != nil {
@@ -52,7 +52,7 @@ func TestCachedAnswersAgeAsTheTranscriptSays(t *testing.T) {
 				t.Cleanup(feed.Close)
 				<-r.records.Known()
 			default:
-				transcript.Write(t, store, step)
+				golden.Write(t, store, step)
 			}
 			return out
 		}

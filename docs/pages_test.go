@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/cmd/muster/e2e/program"
+	"github.com/musterhq/muster/internal/testutil/program"
 )
 
 // tourStep is one command of a page with the output printed there.
@@ -111,7 +111,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 // leaveEtcd puts the data directory of an etcd that was killed where etcd has it.
 func leaveEtcd(t *testing.T, dir string) {
 	t.Helper()
-	packed, err := os.Open("../cmd/muster/e2e/testdata/etcd/killed-3.7.3.tar.bz2")
+	packed, err := os.Open("../internal/test/e2e/testdata/etcd/killed-3.7.3.tar.bz2")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/sdk"
 )
@@ -17,7 +17,7 @@ import (
 // Any user can choose any ID, so an ID that another user has chosen counts only if no service has
 // that name.
 func (r *Registrar) alias(ctx context.Context, c discovery.Check) probe.Result {
-	user := share.User(ctx)
+	user := fairshare.User(ctx)
 	var matches, others []definition
 	for _, d := range r.definitions() {
 		byName := names(c.Target, &d.instance)

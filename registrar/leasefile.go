@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/wholefile"
 	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
@@ -132,7 +132,7 @@ func (f *leaseFile) save(m memory) error {
 	if f.path == "" {
 		return nil
 	}
-	if err := wholefile.Replace(f.path, func(w io.Writer) error { return json.NewEncoder(w).Encode(m) }); err != nil {
+	if err := atomicfile.Replace(f.path, func(w io.Writer) error { return json.NewEncoder(w).Encode(m) }); err != nil {
 		return fmt.Errorf("%w: %w", ErrLeaseFile, err)
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/internal/ctxutil"
 )
 
 // Options are what a Registrar needs besides its Config. Store is needed.
@@ -365,7 +365,7 @@ func (r *Registrar) Close(ctx context.Context) error {
 		patience = awaySilence
 	}
 	r.mu.Unlock()
-	ctx, release := outlast.Context(ctx, outlast.Grace)
+	ctx, release := ctxutil.Context(ctx, ctxutil.Grace)
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 

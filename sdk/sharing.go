@@ -3,10 +3,10 @@ package sdk
 import (
 	"time"
 
-	"github.com/musterhq/muster/internal/sharing"
+	"github.com/musterhq/muster/internal/clientinfo"
 )
 
-var _ sharing.Conn = (*failover)(nil)
+var _ clientinfo.Conn = (*failover)(nil)
 
 // OneUser implements [sharing.Conn].
 func (f *failover) OneUser() bool {

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/choices"
+	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
 // FuzzWatchStreams delivers one history as members may: from any point at or before the one asked for, in fragments cut
@@ -36,7 +36,7 @@ func FuzzWatchStreams(f *testing.F) {
 		}
 		start = max(start%lastRev, 0)
 		var yielded []byte // keys, which number the events
-		d := choices.ScriptOf(script, 400)
+		d := fuzzrand.ScriptOf(script, 400)
 		w := &watcher{req: &request{progress: true, fragment: true}, next: start}
 		begun := -1       // the first event that is wanted
 		at, open := -1, 0 // what is sent next on this stream, and from where its fragments have come

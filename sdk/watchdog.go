@@ -5,11 +5,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/sharing"
+	"github.com/musterhq/muster/internal/clientinfo"
 )
 
 // errSilent is the cause of a stream's end by a watchdog: the member is to blame, not the caller.
-var errSilent = sharing.ErrSilent
+var errSilent = clientinfo.ErrSilent
 
 // watchdog watches over a stream while its reader waits: after quiet it asks, after patience without anything it
 // cancels the stream. While the reader is busy with the consumer it rests.

@@ -3,7 +3,7 @@ package auth
 import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 // Access is what one user may do. The zero Access may do nothing.

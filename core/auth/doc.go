@@ -1,5 +1,5 @@
 // Package auth holds users, roles and the key ranges that roles give access to. It is part of the replicated state, and
-// pure: no clock, no randomness, no I/O. Authentication is in core/login.
+// pure: no clock, no randomness, no I/O. Authentication is in core/authn.
 //
 // # Main types
 //

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/core/interval"
-	"github.com/musterhq/muster/internal/history"
+	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
 type span struct{ key, end string }
@@ -72,7 +72,7 @@ func (m *model) change(f func(), refusals ...error) error {
 }
 
 // step applies a step to the model and fills in the request that does the same.
-func (m *model) step(s history.Step, r *pb.InternalRaftRequest) error {
+func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 	name, role := one(s[1], names...), one(s[1]>>2, "dev", "dev", "dev", "web", "web", "root", "root", "")
 	u := m.users[name]
 	grants, isRole := m.roles[role]
@@ -260,7 +260,7 @@ func restored(s *auth.State) *auth.State {
 	return auth.Restore(s.Enabled, s.Revision, users, roles)
 }
 
-func play(_ *testing.T, h *history.History) error {
+func play(_ *testing.T, h *modeltest.History) error {
 	m, state := &model{revision: 1, users: map[string]*user{}, roles: map[string][]grant{}}, auth.New()
 	for s, more := h.Next(); more; s, more = h.Next() {
 		before, r := m.String(), new(pb.InternalRaftRequest)
@@ -304,7 +304,7 @@ func play(_ *testing.T, h *history.History) error {
 }
 
 func TestUsersAndRolesChangeAsInTheModel(t *testing.T) {
-	history.Check(t, history.Size{Steps: 500, Runs: 8}, play, simbug.AccessForgotten)
+	modeltest.Check(t, modeltest.Size{Steps: 500, Runs: 8}, play, simbug.AccessForgotten)
 }
 
 func TestAReaderOfAPrefixMayDoNothingElse(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 // Root is the name of the user and of the role that may do everything.
 const Root = "root"
 
-// The refusals. Their texts are etcd's; core/rpc has their codes.
+// The refusals. Their texts are etcd's; core/api/v3rpc has their codes.
 var (
 	ErrRootUserNotExist     = errors.New("root user does not exist")
 	ErrRootRoleNotExist     = errors.New("root user does not have root role")

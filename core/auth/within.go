@@ -1,6 +1,6 @@
 package auth
 
-import "github.com/musterhq/muster/core/interval"
+import "github.com/musterhq/muster/internal/interval"
 
 // Readable returns the parts of a range that ReadRange allows, in order.
 func (a *Access) Readable(r interval.Range) []interval.Range { return a.within(a.read, r) }

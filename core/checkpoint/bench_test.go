@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/checkpoint"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // synthetic is a key bucket that costs next to nothing to walk.

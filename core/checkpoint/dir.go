@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // Errors of a Dir.

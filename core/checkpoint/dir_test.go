@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/checkpoint"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // state is what a checkpoint at an index holds in these tests.

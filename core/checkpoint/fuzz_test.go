@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/checkpoint"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // FuzzReader gives the reader bytes that no digest protects: it must return, with

@@ -9,8 +9,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // ErrCorrupt says that a file isn't a whole bbolt database, or fails its digest.

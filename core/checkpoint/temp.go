@@ -7,8 +7,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // piece is how much is written between two syncs: small, so that the log's

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/lease"
-	"github.com/musterhq/muster/internal/choices"
+	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
 // FuzzTable hangs keys on leases, takes them off, and revokes: the table is a
@@ -19,7 +19,7 @@ func FuzzTable(f *testing.F) {
 	f.Add([]byte{grant, 2, 9, grant, 2, 8, note, 2, 4, attach, 3, 1, publish, 0, 0, note, 2, 0, revoke, 3, 0, revoke, 2, 0})
 	f.Add(slices.Repeat([]byte{grant, 0, 1, attach, 0, 7, attach, 0, 8, revoke, 0, 0}, 20))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		s := choices.ScriptOf(b, 3000)
+		s := fuzzrand.ScriptOf(b, 3000)
 		table := lease.NewTable()
 		leases, keys := map[int64]lease.Lease{}, map[int64]map[string]bool{}
 		type published struct {

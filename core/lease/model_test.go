@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/lease"
-	"github.com/musterhq/muster/internal/history"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
 // modelLease is what the naive lessor knows of a lease.
@@ -139,7 +139,7 @@ const (
 )
 
 // playLessor gives a lessor whatever a leader may tell it, in any order.
-func playLessor(_ *testing.T, h *history.History) error {
+func playLessor(_ *testing.T, h *modeltest.History) error {
 	var now time.Duration
 	l := lease.NewLessor(lease.Config{
 		ExpiryRate: 1 << 30, CheckpointInterval: lookEvery,
@@ -286,7 +286,7 @@ func playLessor(_ *testing.T, h *history.History) error {
 }
 
 // playBreaker has registrations go in groups, and asks each time whether more may.
-func playBreaker(_ *testing.T, h *history.History) error {
+func playBreaker(_ *testing.T, h *modeltest.History) error {
 	var now time.Duration
 	var lost []lease.Loss
 	b := lease.Breaker{Share: 0.3, Least: 5, Owners: 3}
@@ -321,7 +321,7 @@ func playBreaker(_ *testing.T, h *history.History) error {
 }
 
 func TestTheBreakerCountsAsTheModelDoes(t *testing.T) {
-	history.Check(t, history.Size{Steps: 40, Runs: 500}, playBreaker)
+	modeltest.Check(t, modeltest.Size{Steps: 40, Runs: 500}, playBreaker)
 }
 
 // agree holds what a lessor says of its leases against the model.
@@ -359,14 +359,14 @@ func agree(l *lease.Lessor, m *modelLessor, now time.Duration) error {
 }
 
 func TestLeasesEndWhenTheModelSays(t *testing.T) {
-	history.Check(t, history.Size{Steps: 120, Runs: 1200}, playLessor, simbug.TrustUntimed)
+	modeltest.Check(t, modeltest.Size{Steps: 120, Runs: 1200}, playLessor, simbug.TrustUntimed)
 }
 
 func FuzzLessor(f *testing.F) {
 	f.Add([]byte{promote, 0, 0, 0, grant, 0, 5, 0, wait, 5, 40, 0, expire, 0, 3, 0, undo, 0, 0, 0, renew, 0, 0, 0, revoke, 0, 0, 0})
 	f.Add([]byte{promote, 0, 0, 0, grant, 0, 9, 0, suspect, 0, 60, 0, trust, 0, 0, 0, wait, 5, 60, 0, expire, 0, 3, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		h := history.Of(b, 700)
+		h := modeltest.Of(b, 700)
 		if err := playLessor(t, h); err != nil {
 			t.Fatalf("%v\n%s", err, h.Said())
 		}

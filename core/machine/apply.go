@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -149,7 +149,7 @@ func (m *Machine) applyPut(body []byte, member uint64, want bool) ([]byte, error
 	prev := w.put(&p)
 	w.commit()
 	if want && p.prevKV && prev != nil {
-		return wire.AppendBytes(make([]byte, 0, len(prev)+8), 2, prev), nil
+		return pbwire.AppendBytes(make([]byte, 0, len(prev)+8), 2, prev), nil
 	}
 	return emptyReply(want), nil
 }
@@ -249,7 +249,7 @@ func (m *Machine) applyGrant(body []byte, member uint64, want bool) ([]byte, err
 	if !want {
 		return nil, nil
 	}
-	return wire.AppendInt(wire.AppendInt(make([]byte, 0, 24), 2, id), 3, ttl), nil
+	return pbwire.AppendInt(pbwire.AppendInt(make([]byte, 0, 24), 2, id), 3, ttl), nil
 }
 
 func (m *Machine) applyRevoke(body []byte, want bool) ([]byte, error) {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // Login says that a user has proved who he is, and may do so from now on by a token.
@@ -59,7 +59,7 @@ func (m *Machine) applyAuthenticate(c *Encoded, index uint64, want bool) ([]byte
 	if !want {
 		return nil, nil
 	}
-	return wire.AppendInt(nil, 1, int64(index)), nil
+	return pbwire.AppendInt(nil, 1, int64(index)), nil
 }
 
 // authPairs gives users and roles as etcd keeps them.

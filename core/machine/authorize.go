@@ -4,8 +4,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 // Permit is what one user may do, by one state's users, roles and leases. It is the
@@ -167,7 +167,7 @@ func (m *Machine) authorize(c *Encoded) error {
 	case Compact, AuthChange, SetQuota, RemoveQuota:
 		return m.auth.Admin(c.Decode().User)
 	}
-	return nil // members' own, or for core/rpc alone to check: nothing of these depends on keys
+	return nil // members' own, or for core/api/v3rpc alone to check: nothing of these depends on keys
 }
 
 // get reads a key between two commands.

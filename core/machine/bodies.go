@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // The bodies of the leader's own commands.
@@ -13,16 +13,16 @@ import (
 // EncodeLeaseExpire gives the body of a LeaseExpire: it takes effect only if
 // applied in the given term.
 func EncodeLeaseExpire(term uint64, ids []int64) []byte {
-	b := wire.AppendInt(nil, 1, int64(term))
+	b := pbwire.AppendInt(nil, 1, int64(term))
 	for _, id := range ids {
-		b = wire.AppendInt(b, 2, id)
+		b = pbwire.AppendInt(b, 2, id)
 	}
 	return b
 }
 
 func parseLeaseExpire(b []byte) (term uint64, ids []int64, err error) {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return 0, nil, err
 		}
@@ -42,15 +42,15 @@ func parseLeaseExpire(b []byte) (term uint64, ids []int64, err error) {
 // remaining seconds of one lease, or forgets them if 0.
 func EncodeLeaseCheckpoint(id, remaining int64) []byte {
 	b, at := open(nil, 1)
-	return shut(wire.AppendInt(wire.AppendInt(b, 1, id), 2, remaining), at)
+	return shut(pbwire.AppendInt(pbwire.AppendInt(b, 1, id), 2, remaining), at)
 }
 
 // EncodeHashCheck gives the body of a HashCheck: the hash that View reported
 // together with the index.
 func EncodeHashCheck(index, hash uint64) []byte {
-	b := wire.AppendInt[int64](nil, 1, stateVersion)
-	b = wire.AppendInt(b, 2, int64(index))
-	return wire.AppendInt(b, 3, int64(hash))
+	b := pbwire.AppendInt[int64](nil, 1, stateVersion)
+	b = pbwire.AppendInt(b, 2, int64(index))
+	return pbwire.AppendInt(b, 3, int64(hash))
 }
 
 // parseHashCheck reads the body of a HashCheck, and the same part of a verdict's.
@@ -79,9 +79,9 @@ type Verdict struct {
 func (v Verdict) Encode() []byte {
 	b := EncodeHashCheck(v.Index, v.Hash)
 	for _, id := range v.Diverged {
-		b = wire.AppendInt(b, 4, int64(id))
+		b = pbwire.AppendInt(b, 4, int64(id))
 	}
-	return wire.AppendBool(b, 5, v.Undecided)
+	return pbwire.AppendBool(b, 5, v.Undecided)
 }
 
 func parseVerdict(b []byte) (v Verdict, comparable bool, err error) {
@@ -89,7 +89,7 @@ func parseVerdict(b []byte) (v Verdict, comparable bool, err error) {
 		return v, false, err
 	}
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return v, false, err
 		}
@@ -106,15 +106,15 @@ func parseVerdict(b []byte) (v Verdict, comparable bool, err error) {
 }
 
 // EncodeClusterVersion gives the body of a ClusterVersion command.
-func EncodeClusterVersion(version string) []byte { return wire.AppendBytes(nil, 1, []byte(version)) }
+func EncodeClusterVersion(version string) []byte { return pbwire.AppendBytes(nil, 1, []byte(version)) }
 
 // EncodeMemberAttributes gives the body of a MemberAttributes command, by which
 // a member announces its name and client URLs.
 func EncodeMemberAttributes(id uint64, name string, clientURLs []string) []byte {
-	b, at := open(wire.AppendInt(nil, 1, int64(id)), 2)
-	b = wire.AppendBytes(b, 1, []byte(name))
+	b, at := open(pbwire.AppendInt(nil, 1, int64(id)), 2)
+	b = pbwire.AppendBytes(b, 1, []byte(name))
 	for _, u := range clientURLs {
-		b = wire.AppendBytes(b, 2, []byte(u))
+		b = pbwire.AppendBytes(b, 2, []byte(u))
 	}
 	return shut(b, at)
 }

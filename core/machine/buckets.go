@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -186,12 +186,12 @@ func (v *View) leasePairs(yield func(k, v []byte) bool) {
 		if simbug.On(simbug.RemainingLost) {
 			l.Remaining = 0
 		}
-		b := wire.AppendInt(wire.AppendInt(value[:0], 1, l.ID), 2, l.TTL)
-		b = wire.AppendInt(b, 3, l.Remaining)
+		b := pbwire.AppendInt(pbwire.AppendInt(value[:0], 1, l.ID), 2, l.TTL)
+		b = pbwire.AppendInt(b, 3, l.Remaining)
 		if simbug.On(simbug.SuspectForgotten) {
 			l.Suspect = 0
 		}
-		b = wire.AppendInt(b, 4, l.Suspect) // ours; etcd passes over it
+		b = pbwire.AppendInt(b, 4, l.Suspect) // ours; etcd passes over it
 		return yield(binary.BigEndian.AppendUint64(key, uint64(l.ID)), b)
 	})
 }

@@ -6,11 +6,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/interval"
 )
 
-// The checks of a request's form need no state. core/rpc makes them before it
+// The checks of a request's form need no state. core/api/v3rpc makes them before it
 // proposes, so that a bad request costs no log entry; Apply makes them again,
 // because what comes out of the log is not to be trusted to have passed there.
 

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // RaisedAlarm is one alarm that stands.
@@ -92,14 +92,14 @@ func (m *Machine) applyAlarm(body []byte, want bool) ([]byte, error) {
 	}
 	reply := emptyReply(true)
 	for _, a := range shown {
-		reply = wire.AppendBytes(reply, 2, a.encode())
+		reply = pbwire.AppendBytes(reply, 2, a.encode())
 	}
 	return reply, nil
 }
 
 // encode gives the alarm as an etcdserverpb.AlarmMember.
 func (a RaisedAlarm) encode() []byte {
-	return wire.AppendInt(wire.AppendInt(nil, 1, int64(a.Member)), 2, int64(a.Type))
+	return pbwire.AppendInt(pbwire.AppendInt(nil, 1, int64(a.Member)), 2, int64(a.Type))
 }
 
 // applyClusterVersion raises the version whose semantics all members follow. A
@@ -168,13 +168,13 @@ func (m *Machine) foldMember(id uint64) {
 		m.hash.fold(effectMember, id, 0)
 		return
 	}
-	b := wire.AppendBool(nil, 1, member.IsLearner)
-	b = wire.AppendBytes(b, 2, []byte(member.Name))
+	b := pbwire.AppendBool(nil, 1, member.IsLearner)
+	b = pbwire.AppendBytes(b, 2, []byte(member.Name))
 	for _, u := range member.PeerURLs {
-		b = wire.AppendBytes(b, 3, []byte(u))
+		b = pbwire.AppendBytes(b, 3, []byte(u))
 	}
 	for _, u := range member.ClientURLs {
-		b = wire.AppendBytes(b, 4, []byte(u))
+		b = pbwire.AppendBytes(b, 4, []byte(u))
 	}
 	m.hash.fold(effectMember, id, digest(b))
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/internal/choices"
+	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
 // rawChange is the operation whose entry is taken from the script as it stands.
@@ -21,7 +21,7 @@ const rawChange = 5
 
 // scriptedChange is a membership change made of bytes: an operation, an id, peer URLs;
 // or an entry as it may come from a log that something else has written.
-func scriptedChange(t testing.TB, s *choices.Script, index uint64) *raftpb.ConfChangeV2 {
+func scriptedChange(t testing.TB, s *fuzzrand.Script, index uint64) *raftpb.ConfChangeV2 {
 	t.Helper()
 	op := s.Next() % (rawChange + 1)
 	if op == rawChange {
@@ -92,7 +92,7 @@ func FuzzMembershipChanges(f *testing.F) {
 		}
 		always := newPair(t).m
 		restarted := newPair(t).m
-		s := choices.ScriptOf(script, 300)
+		s := fuzzrand.ScriptOf(script, 300)
 		for index := uint64(1); s.Left(); index++ {
 			cc := scriptedChange(t, s, index)
 			before := always.Publish().Members

@@ -20,7 +20,7 @@
 //     by its net effect before it is executed (prefixquota_check.go).
 //   - Permit is a user's permissions in a View. It checks every range that a request touches.
 //   - Origin records which v2 action a change was. It is stored with the key.
-//   - CheckDelete and CheckTxn are stateless checks that core/rpc makes before it proposes.
+//   - CheckDelete and CheckTxn are stateless checks that core/api/v3rpc makes before it proposes.
 //
 // # Adding a command
 //
@@ -32,7 +32,7 @@
 //  2. Add a case to execute (apply.go). New state goes into View, Buckets and Restore under its own keys, written only
 //     when present. Add it to the running hash as a new effect, and give new refusals new codes.
 //  3. Propose it with Node.Propose, or with proposeOwn in core/node if the leader issues it. Both check the level;
-//     Node.Propose returns an error that core/rpc passes on.
+//     Node.Propose returns an error that core/api/v3rpc passes on.
 //
 // Earlier releases skip a new field in an old command's body, and their state would diverge. Code that sends such a
 // field first calls Node.Allow(ctx, "what it is for", machine.Latest). Likewise, SetSettings leaves out a new setting
@@ -75,5 +75,5 @@
 //   - A range with a sort target but no order is sorted before it is cut to its limit. etcd cuts first.
 //   - The NOSPACE alarm clears itself. While it is raised, the registry's health reports and overrides use a reserve.
 //
-// cmd/muster/differential finds such differences, and lists them with those of the wire protocol.
+// internal/test/differential finds such differences, and lists them with those of the wire protocol.
 package machine

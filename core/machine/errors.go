@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // Refusals: the command was understood and changed nothing (but the alarm list,
@@ -22,7 +22,7 @@ var (
 	ErrInvalidSortOption = errors.New("invalid sort option")
 	ErrNoSpace           = errors.New("database space exceeded; delete or compact, or raise the quota")
 	ErrCorrupt           = errors.New("corrupt cluster: a CORRUPT alarm is raised")
-	ErrMalformed         = wire.ErrMalformed
+	ErrMalformed         = pbwire.ErrMalformed
 	ErrBadSettings       = errors.New("bad settings")
 	ErrBadVersion        = errors.New("bad cluster version")
 	// ErrStaleTerm means an expiry by a leader that had been replaced.

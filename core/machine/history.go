@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/core/wire"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/pbwire"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -34,7 +34,7 @@ type pendingAdvance struct {
 
 // EncodeBeginHistory returns the body of a BeginHistory command. Both parts of id must be nonzero.
 func EncodeBeginHistory(id historyid.ID) []byte {
-	return wire.AppendInt(wire.AppendInt(nil, 1, int64(id.Lineage)), 2, int64(id.History))
+	return pbwire.AppendInt(pbwire.AppendInt(nil, 1, int64(id.Lineage)), 2, int64(id.History))
 }
 
 // AdvanceAtBegin makes the first BeginHistory advance the revision beyond those of all earlier

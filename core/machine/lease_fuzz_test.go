@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/choices"
+	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
 // The steps of a script of lease commands: a byte says which, varints say for which
@@ -44,7 +44,7 @@ func FuzzLeaseRequests(f *testing.F) {
 		leaseStep(leaseRevoke, most), leaseStep(leaseRevoke, 0), leaseStep(leaseGrant, 0, 1), leaseStep(leaseNote, 9, -9), leaseStep(leaseRestart)))
 	f.Fuzz(func(t *testing.T, script []byte) {
 		p := newPair(t)
-		s := choices.ScriptOf(script, 600)
+		s := fuzzrand.ScriptOf(script, 600)
 		left := map[int64]int64{} // what was noted, where it was
 		own := func(kind machine.Kind, body []byte) error {
 			p.index++

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // Level says which commands are understood: those of the first release are level 1,
@@ -80,7 +80,7 @@ func (k Kind) String() string {
 var ErrMixedReleases = errors.New("all members have to run this release first: upgrade, start or remove those that the leader's log names as holding the feature level back")
 
 // EncodeRaiseLevel gives the body of a RaiseLevel command.
-func EncodeRaiseLevel(to Level) []byte { return wire.AppendInt(nil, 1, int64(to)) }
+func EncodeRaiseLevel(to Level) []byte { return pbwire.AppendInt(nil, 1, int64(to)) }
 
 // applyRaiseLevel lets in what the level brought. A member that doesn't speak it
 // stops; going back is refused, for the state may hold what lower ones don't know.

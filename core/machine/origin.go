@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // Origin says what a change was to clients of v2, who tell more kinds of them than v3 does. It is a
@@ -64,7 +64,7 @@ func OriginOf(kv *mvccpb.KeyValue) Origin { return originIn(kv, mvcc.OriginField
 // originIn reads it from a message's field that etcd's messages don't have.
 func originIn(m proto.Message, num protowire.Number) (o Origin) {
 	for b := []byte(m.ProtoReflect().GetUnknown()); len(b) > 0; {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return 0
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/reserve"
 	"github.com/musterhq/muster/internal/simbug"
 )

@@ -3,7 +3,7 @@ package machine
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // Commands, checkpoints and the gRPC service musterpb.Quota share two protobuf messages:
@@ -18,9 +18,9 @@ import (
 
 // Encode returns the message Quota, which is the body of SetQuota and RemoveQuota.
 func (q PrefixQuota) Encode() []byte {
-	b := wire.AppendBytes(nil, 1, []byte(q.Prefix))
+	b := pbwire.AppendBytes(nil, 1, []byte(q.Prefix))
 	for i, n := range q.numbers() {
-		b = wire.AppendInt(b, protowire.Number(i+2), *n)
+		b = pbwire.AppendInt(b, protowire.Number(i+2), *n)
 	}
 	return b
 }
@@ -34,8 +34,8 @@ func (q *PrefixQuota) numbers() []*int64 {
 func ParseQuota(b []byte) (q PrefixQuota, err error) {
 	numbers := q.numbers()
 	for len(b) > 0 {
-		var f wire.Field
-		if f, b, err = wire.Next(b); err != nil {
+		var f pbwire.Field
+		if f, b, err = pbwire.Next(b); err != nil {
 			return PrefixQuota{}, err
 		}
 		switch i := int(f.Num) - 2; {
@@ -51,7 +51,7 @@ func ParseQuota(b []byte) (q PrefixQuota, err error) {
 // EncodeQuotas returns the message Quotas, which is the reply to SetQuota and RemoveQuota.
 func EncodeQuotas(quotas ...PrefixQuota) (b []byte) {
 	for _, q := range quotas {
-		b = wire.AppendBytes(b, 2, q.Encode())
+		b = pbwire.AppendBytes(b, 2, q.Encode())
 	}
 	return b
 }
@@ -59,8 +59,8 @@ func EncodeQuotas(quotas ...PrefixQuota) (b []byte) {
 // ParseQuotas decodes the message Quotas.
 func ParseQuotas(b []byte) (quotas []PrefixQuota, err error) {
 	for len(b) > 0 {
-		var f wire.Field
-		if f, b, err = wire.Next(b); err != nil {
+		var f pbwire.Field
+		if f, b, err = pbwire.Next(b); err != nil {
 			return nil, err
 		}
 		if f.Num != 2 || f.Type != protowire.BytesType {

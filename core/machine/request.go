@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // txnRequest is an etcdserverpb.TxnRequest in a form that is cheap to read from
@@ -65,7 +65,7 @@ func (t *txnRequest) parse(b []byte, depth int) error {
 		return fmt.Errorf("%w: txns nested too deep", ErrMalformed)
 	}
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func (t *txnRequest) reset() {
 
 func (c *comparison) parse(b []byte) error {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ func (c *comparison) value() []byte {
 
 func (o *operation) parse(b []byte, depth int) error {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return err
 		}
@@ -193,7 +193,7 @@ func (o *operation) parse(b []byte, depth int) error {
 // parseRange reads an etcdserverpb.RangeRequest.
 func parseRange(o *mvcc.RangeOptions, b []byte) error {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return err
 		}

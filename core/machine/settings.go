@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // Settings are the limits that affect results, so they are part of the
@@ -69,7 +69,7 @@ func (s Settings) merge(b []byte) (Settings, error) {
 		1: &s.Quota, 2: &s.MaxTxnOps, 3: &s.MaxRequestBytes, 4: &s.MinLeaseTTL, 5: &s.MaxLearners, 6: &s.AutoCompaction,
 	}
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return s, err
 		}

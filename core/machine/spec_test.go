@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/spec"
-	"github.com/musterhq/muster/internal/choices"
+	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
 // sameRefusal says whether the machine refused for the reason the spec did.
@@ -246,7 +246,7 @@ func FuzzTxnTrees(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		src := choices.Of(b, 4000)
+		src := fuzzrand.Of(b, 4000)
 		p := newPair(t)
 		g := &gen{rng: rand.New(src), rev: p.s.Rev}
 		for src.Left() {

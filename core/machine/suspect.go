@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -38,14 +38,14 @@ type Suspicion struct {
 
 // Encode gives the body.
 func (s *Suspicion) Encode() []byte {
-	b := wire.AppendInt(nil, 1, int64(s.Term))
-	b = wire.AppendInt(b, 2, s.Until)
+	b := pbwire.AppendInt(nil, 1, int64(s.Term))
+	b = pbwire.AppendInt(b, 2, s.Until)
 	for _, p := range s.Below {
-		b = wire.AppendBytes(b, 3, []byte(p))
+		b = pbwire.AppendBytes(b, 3, []byte(p))
 	}
-	b = wire.AppendBytes(b, 4, []byte(s.Mark))
+	b = pbwire.AppendBytes(b, 4, []byte(s.Mark))
 	for _, id := range s.IDs {
-		b = wire.AppendInt(b, 5, id)
+		b = pbwire.AppendInt(b, 5, id)
 	}
 	return b
 }
@@ -53,7 +53,7 @@ func (s *Suspicion) Encode() []byte {
 // ParseSuspicion reads the body of a LeaseSuspect.
 func ParseSuspicion(b []byte) (s Suspicion, err error) {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return s, err
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 	"github.com/musterhq/muster/internal/simbug"
 )
 
@@ -196,7 +196,7 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 	if !want {
 		return nil, t.executeSilently(ops, w)
 	}
-	b = wire.AppendBool(b, 2, ok)
+	b = pbwire.AppendBool(b, 2, ok)
 	for i := range ops {
 		o := &ops[i]
 		if t.cut = t.cut || o.kind == opRange && t.overdrawn(); t.cut {
@@ -219,13 +219,13 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 			prev := w.put(&o.put)
 			b = appendRevision(b, w.Rev())
 			if o.put.prevKV && prev != nil {
-				b = wire.AppendBytes(b, 2, prev)
+				b = pbwire.AppendBytes(b, 2, prev)
 			}
 		case opDelete:
 			b = o.del.execute(b, w, true)
 		case opTxn:
 			var err error
-			b = wire.AppendBytes(b, 1, nil) // etcd leaves a nested txn's header empty
+			b = pbwire.AppendBytes(b, 1, nil) // etcd leaves a nested txn's header empty
 			if b, err = t.execute(b, o.txn, w, true); err != nil {
 				return nil, err
 			}
@@ -281,9 +281,9 @@ func (d *deleteRequest) execute(b []byte, w writer, nested bool) []byte {
 	if nested {
 		b = appendRevision(b, w.Rev())
 	}
-	b = wire.AppendInt(b, 2, n)
+	b = pbwire.AppendInt(b, 2, n)
 	for _, prev := range prevs {
-		b = wire.AppendBytes(b, 3, prev)
+		b = pbwire.AppendBytes(b, 3, prev)
 	}
 	return b
 }

@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/waitkey"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // What a txn costs grows with its bytes, or is refused. The members that apply it must agree on refusals, also with those of earlier
@@ -72,7 +72,7 @@ func (w *weight) scan(b []byte, end protowire.Number) {
 // eachMessage visits the length-delimited fields of a message until yield says false.
 func eachMessage(b []byte, yield func(protowire.Number, []byte) bool) {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil || f.Type == protowire.BytesType && !yield(f.Num, f.Bytes) {
 			return
 		}

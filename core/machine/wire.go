@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/wire"
+	"github.com/musterhq/muster/internal/pbwire"
 )
 
 // Requests on the hot path are read field by field from their bytes, and
@@ -22,7 +22,7 @@ type putRequest struct {
 
 func (p *putRequest) parse(b []byte) error {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ type deleteRequest struct {
 
 func (d *deleteRequest) parse(b []byte) error {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (d *deleteRequest) parse(b []byte) error {
 // ints reads the varint fields 1 to len(to) of a small message.
 func ints(b []byte, to ...*int64) error {
 	for len(b) > 0 {
-		f, rest, err := wire.Next(b)
+		f, rest, err := pbwire.Next(b)
 		if err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func shut(b []byte, at int) []byte {
 // carries the revision alone.
 func appendRevision(b []byte, rev int64) []byte {
 	b, at := open(b, 1)
-	return shut(wire.AppendInt(b, 3, rev), at)
+	return shut(pbwire.AppendInt(b, 3, rev), at)
 }
 
 // AppendRangeBody appends an etcdserverpb.RangeResponse without its header.
@@ -122,8 +122,8 @@ func AppendRangeBody(b []byte, res mvcc.RangeResult, keysOnly bool) []byte {
 		if keysOnly {
 			r = r.WithoutValue()
 		}
-		b = wire.AppendBytes(b, 2, r)
+		b = pbwire.AppendBytes(b, 2, r)
 	}
-	b = wire.AppendBool(b, 3, res.More)
-	return wire.AppendInt(b, 4, res.Count)
+	b = pbwire.AppendBool(b, 3, res.More)
+	return pbwire.AppendInt(b, 4, res.Count)
 }

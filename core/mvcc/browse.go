@@ -3,7 +3,7 @@ package mvcc
 import (
 	"iter"
 
-	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 // Moment reads a View as of one revision, for browsing: it counts large ranges in the past without reading their records, and it

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 func TestAMomentShowsWhatRangeAndEventsShow(t *testing.T) {

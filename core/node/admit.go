@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/transport"
 )
 
@@ -14,7 +14,7 @@ import (
 // asked again, and of several at once.
 func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) []byte {
 	n := (*Node)(p)
-	var a joining.Application
+	var a join.Application
 	err := json.Unmarshal(request, &a)
 	switch {
 	case err != nil:
@@ -26,7 +26,7 @@ func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) 
 	if err != nil {
 		n.cfg.Logger.Debug("a member that wants to join has to wait", "peer-urls", urls, "error", err)
 	}
-	return joining.Answer(err, joining.ErrNameTaken, joining.ErrOtherName, joining.ErrNotAdmitted, joining.ErrTakenBack)
+	return join.Answer(err, join.ErrNameTaken, join.ErrOtherName, join.ErrNotAdmitted, join.ErrTakenBack)
 }
 
 // Claimed answers a host that claims to be a member that was added.
@@ -37,9 +37,9 @@ func (m *Member) Claimed(request []byte) []byte {
 // maxAdmissionSteps is how often the members may change under one admission.
 const maxAdmissionSteps = 8
 
-func (n *Node) admit(ctx context.Context, urls []string, a joining.Application) error {
+func (n *Node) admit(ctx context.Context, urls []string, a join.Application) error {
 	if !n.cfg.Admits {
-		return joining.ErrNotAdmitted
+		return join.ErrNotAdmitted
 	}
 	if a.Name == "" || len(urls) == 0 {
 		return errors.New("a member that joins says its name and its peer URLs")
@@ -50,17 +50,17 @@ func (n *Node) admit(ctx context.Context, urls []string, a joining.Application) 
 		if err := n.ReadBarrier(ctx); err != nil {
 			return err
 		}
-		c, done, err := joining.Admission(n.View(), a.Name, urls, a.Visitor)
+		c, done, err := join.Admission(n.View(), a.Name, urls, a.Visitor)
 		if done || err != nil {
 			return err
 		}
-		if err := joining.Visited(ctx, n.cfg.Ask, urls, a.Visitor); err != nil { // after what was decided: see joining.Admission
+		if err := join.Visited(ctx, n.cfg.Ask, urls, a.Visitor); err != nil { // after what was decided: see joining.Admission
 			return err
 		}
 		_, err = n.changeMembers(ctx, c)
 		n.cfg.Logger.Info("taking a member in", "name", a.Name, "peer-urls", urls, "change", string(c.Op), "member-id", formatID(c.Member.ID), "error", err)
 		if c.Op == membership.AddLearner && errors.Is(err, membership.ErrIDRemoved) {
-			return joining.ErrTakenBack
+			return join.ErrTakenBack
 		}
 		if err != nil && !overtaken(err) {
 			return err

@@ -14,8 +14,8 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/joining"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 func TestAMemberJoinsByItselfAndReplacesItselfAfterLosingItsDisk(t *testing.T) {
@@ -43,9 +43,9 @@ func TestAnApplicantIsToldWhetherToAskAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newClusterOn(t, 1, func(c *Config) {
 			c.Admits = true
-			c.Ask = func(context.Context, string) ([]byte, error) { return joining.VisitorInfo("there", "") }
+			c.Ask = func(context.Context, string) ([]byte, error) { return join.VisitorInfo("there", "") }
 		})[0]
-		apply := func(to *member, a joining.Application, url, want string, final bool, members int) {
+		apply := func(to *member, a join.Application, url, want string, final bool, members int) {
 			t.Helper()
 			request, _ := json.Marshal(a)
 			var got struct {
@@ -58,31 +58,31 @@ func TestAnApplicantIsToldWhetherToAskAgain(t *testing.T) {
 			}
 		}
 		const url = "http://j.test:1"
-		j := joining.Application{Name: "j", Visitor: "there"}
-		apply(newCluster(t, 1)[0], j, url, joining.ErrNotAdmitted.Error(), true, 1)
+		j := join.Application{Name: "j", Visitor: "there"}
+		apply(newCluster(t, 1)[0], j, url, join.ErrNotAdmitted.Error(), true, 1)
 		apply(m, j, "", "says its name", false, 1)
-		apply(m, joining.Application{Visitor: "there"}, url, "says its name", false, 1)
-		apply(m, joining.Application{Name: "m0", Visitor: "there"}, url, joining.ErrNameTaken.Error(), true, 1)
-		apply(m, j, m.url(), joining.ErrOtherName.Error(), true, 1)
+		apply(m, join.Application{Visitor: "there"}, url, "says its name", false, 1)
+		apply(m, join.Application{Name: "m0", Visitor: "there"}, url, join.ErrNameTaken.Error(), true, 1)
+		apply(m, j, m.url(), join.ErrOtherName.Error(), true, 1)
 		apply(m, j, url, "", false, 2)
 		apply(m, j, url, "", false, 2)
-		apply(m, joining.Application{Name: "j", Visitor: "elsewhere"}, url, joining.ErrNotThere.Error(), false, 2)
-		apply(m, joining.Application{Name: "m0", Visitor: "there"}, m.url(), ErrNotEnoughStarted.Error(), false, 2)
+		apply(m, join.Application{Name: "j", Visitor: "elsewhere"}, url, join.ErrNotThere.Error(), false, 2)
+		apply(m, join.Application{Name: "m0", Visitor: "there"}, m.url(), ErrNotEnoughStarted.Error(), false, 2)
 		id := m.View().ConfState.GetLearners()[0]
 		if _, err := m.RemoveMember(soon(t), id); err != nil {
 			t.Fatal(err)
 		}
-		apply(m, j, url, joining.ErrTakenBack.Error(), true, 1)
-		apply(m, joining.Application{Claim: id}, url, "was removed", true, 1)
-		apply(m, joining.Application{Claim: m.ID()}, url, joining.ErrLostData.Error(), true, 1)
-		apply(m, joining.Application{Claim: 42}, url, "", false, 1) // its addition may not be applied here yet
+		apply(m, j, url, join.ErrTakenBack.Error(), true, 1)
+		apply(m, join.Application{Claim: id}, url, "was removed", true, 1)
+		apply(m, join.Application{Claim: m.ID()}, url, join.ErrLostData.Error(), true, 1)
+		apply(m, join.Application{Claim: 42}, url, "", false, 1) // its addition may not be applied here yet
 	})
 }
 
 func TestAnApplicantThatAsksAllMembersAtOnceIsAddedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		urls, a := []string{"http://j.test:1"}, joining.Application{Name: "j"}
+		urls, a := []string{"http://j.test:1"}, join.Application{Name: "j"}
 		var meanwhile *member
 		ms := newClusterOn(t, 2, func(c *Config) {
 			c.Admits = true
@@ -93,7 +93,7 @@ func TestAnApplicantThatAsksAllMembersAtOnceIsAddedOnce(t *testing.T) {
 						return nil, err
 					}
 				}
-				return joining.VisitorInfo(a.Visitor, "")
+				return join.VisitorInfo(a.Visitor, "")
 			}
 		})
 		for _, a.Visitor = range []string{"first life", "second life"} {
@@ -106,7 +106,7 @@ func TestAnApplicantThatAsksAllMembersAtOnceIsAddedOnce(t *testing.T) {
 }
 
 // openAs opens the founder a or the joiner b on a disk. The other one answers with info.
-func openAs(t *testing.T, name string, disk vfs.FS, info *joining.Info) (*Member, error) {
+func openAs(t *testing.T, name string, disk vfs.FS, info *join.Info) (*Member, error) {
 	return OpenMember(t.Context(), Config{
 		Name: name, Dir: "data", FS: disk, SegmentBytes: 64 << 10, Join: name == "b", Dial: dial,
 		InitialCluster: map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}},
@@ -116,18 +116,18 @@ func openAs(t *testing.T, name string, disk vfs.FS, info *joining.Info) (*Member
 
 func TestAJoinerThatWasNotBroughtUpAsksWhetherItIsStillWanted(t *testing.T) {
 	for name, tc := range map[string]struct {
-		change func(*joining.Info)
+		change func(*join.Info)
 		peers  int
 		want   error
 	}{
-		"it is":           {func(*joining.Info) {}, 2, nil},
-		"nobody knows":    {func(i *joining.Info) { i.Members = nil }, 0, nil},
-		"the peer lags":   {func(i *joining.Info) { i.Members = i.Members[:1] }, 0, nil},
-		"it was removed":  {func(i *joining.Info) { i.Members, i.Removed = i.Members[:1], []uint64{2} }, 0, ErrRemoved},
-		"another cluster": {func(i *joining.Info) { i.ClusterID++ }, 0, ErrForeignDir},
-		"a later release": {func(i *joining.Info) { i.Level = machine.Latest + 1 }, 0, joining.ErrTooOld},
+		"it is":           {func(*join.Info) {}, 2, nil},
+		"nobody knows":    {func(i *join.Info) { i.Members = nil }, 0, nil},
+		"the peer lags":   {func(i *join.Info) { i.Members = i.Members[:1] }, 0, nil},
+		"it was removed":  {func(i *join.Info) { i.Members, i.Removed = i.Members[:1], []uint64{2} }, 0, ErrRemoved},
+		"another cluster": {func(i *join.Info) { i.ClusterID++ }, 0, ErrForeignDir},
+		"a later release": {func(i *join.Info) { i.Level = machine.Latest + 1 }, 0, join.ErrTooOld},
 	} {
-		disk, info := vfs.NewMem(), &joining.Info{Version: joining.InfoVersion, ClusterID: 5, Self: 1, Members: []membership.Member{
+		disk, info := vfs.NewMem(), &join.Info{Version: join.InfoVersion, ClusterID: 5, Self: 1, Members: []membership.Member{
 			{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, {ID: 2, PeerURLs: []string{"http://b:1"}},
 		}}
 		m, err := openAs(t, "b", disk, info)
@@ -155,7 +155,7 @@ func TestAJoinerIsToldWhatTheLogHoldsBeyondTheList(t *testing.T) {
 	defer m.Release()
 	tells := func(when string, settled bool, ran ...uint64) {
 		t.Helper()
-		var info joining.Info
+		var info join.Info
 		b, err := m.Info()
 		if err := errors.Join(err, json.Unmarshal(b, &info)); err != nil || info.Settled != settled || !slices.Equal(info.Ran, ran) || info.Index != m.View().Index {
 			t.Errorf("%s: %s, %v", when, b, err)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // tightFS has room for the log, but not always for a checkpoint.

@@ -10,16 +10,16 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/checkpoint"
-	"github.com/musterhq/muster/core/doze"
 	"github.com/musterhq/muster/core/journal"
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/idleticker"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // Config of a Node. Name, Dir and, on a first start, InitialCluster are
@@ -37,7 +37,7 @@ type Config struct {
 	// running cluster of InitialCluster, instead of founding a new one.
 	Join bool
 	// JoinPeers are peer URLs of members, this one's own perhaps among them: on the first start it
-	// finds the cluster there and has itself taken in, or founds it. See core/node/joining. InitialCluster
+	// finds the cluster there and has itself taken in, or founds it. See core/node/join. InitialCluster
 	// is this member alone then; with Join it founds nothing.
 	JoinPeers []string
 	// Admits: others are taken in who come that way. Whoever reaches the peer port must have
@@ -66,7 +66,7 @@ type Config struct {
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10
 	// Ticker makes the ticks. Whoever reads clients' connections stirs it. Nil: one that never dozes.
-	Ticker *doze.Ticker
+	Ticker *idleticker.Ticker
 
 	Machine machine.Config
 	Watch   watch.Config
@@ -195,8 +195,8 @@ func (c *Config) setDefaults() error {
 }
 
 // joiner is this member as long as it has no data.
-func (c *Config) joiner() *joining.Config {
-	return &joining.Config{
+func (c *Config) joiner() *join.Config {
+	return &join.Config{
 		Name: c.Name, Dir: c.Dir, FS: c.FS, InitialCluster: c.InitialCluster, Join: c.Join, JoinPeers: c.JoinPeers, Visitor: c.Visitor, SeekOnce: c.SeekOnce,
 		WaitsFor: c.WaitsFor, Ask: c.Ask, Introduce: c.Introduce, PeerListeners: c.PeerListeners, Tokens: c.Tokens, Speaks: c.Machine.Speaks,
 		RequestTimeout: c.RequestTimeout, Logger: c.Logger,

@@ -8,7 +8,7 @@
 //   - [Member] is a member without goroutines: the state recovered from its directory, a Stepper and an Applier.
 //     core/simtest drives it from a seed exactly as [Node] does.
 //   - [Node] is the shell around a Member: the goroutines that own the log, the machine, the peer streams and the
-//     checkpoints, and the calls that core/rpc makes.
+//     checkpoints, and the calls that core/api/v3rpc makes.
 //
 // # The parts of a Stepper
 //
@@ -36,7 +36,7 @@
 //     the waiters, in that order.
 //   - checkpoint starts when a checkpoint is due and writes a published view. Each checkpoint that is being sent to a
 //     follower has another goroutine.
-//   - the ticker (core/doze) sends the loop its ticks.
+//   - the ticker (internal/idleticker) sends the loop its ticks.
 //   - publishSelf tells the cluster this member's name and URLs, and ends.
 //   - core/transport has goroutines of its own.
 //

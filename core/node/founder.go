@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/musterhq/muster/core/node/founding"
+	"github.com/musterhq/muster/core/node/bootstrap"
 )
 
 // Founding reports whether this member has founded a cluster alone and not begun to lead
@@ -29,7 +29,7 @@ func (n *Node) awaitPeers() bool {
 	select {
 	case <-n.ctx.Done():
 		return false
-	case <-time.After(founding.Time):
+	case <-time.After(bootstrap.Time):
 	}
 	n.sought <- struct{}{} // after who was asked back
 	<-n.sought

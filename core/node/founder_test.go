@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 )
 
 // again prepares a start with the flags that m was first started with, on an empty disk.
@@ -25,8 +25,8 @@ func TestAFounderThatLostItsDiskFoundsNothingWhereItsPeersAre(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		first := newCluster(t, 1)[0]
-		b := join(t, "b", first, first)
-		c := join(t, "c", b, first, b)
+		b := joinCluster(t, "b", first, first)
+		c := joinCluster(t, "c", b, first, b)
 		id := first.ID()
 		first.stop(t)
 		wiped := again(t, first)
@@ -38,7 +38,7 @@ func TestAFounderThatLostItsDiskFoundsNothingWhereItsPeersAre(t *testing.T) {
 			t.Fatal("a write was acknowledged that will be lost")
 		}
 		err := wiped.Err()
-		if !errors.Is(err, joining.ErrLostData) {
+		if !errors.Is(err, join.ErrLostData) {
 			t.Fatalf("it ended with %v, want ErrLostData", err)
 		}
 		for _, part := range []string{formatID(b.ClusterID()), "member remove " + formatID(id), "member add m0 --peer-urls=" + first.url()} {
@@ -52,7 +52,7 @@ func TestAFounderThatLostItsDiskFoundsNothingWhereItsPeersAre(t *testing.T) {
 		c.stop(t)
 		next := again(t, first)
 		next.cfg.Dir = dir
-		if _, err := Open(t.Context(), next.cfg); !errors.Is(err, joining.ErrLostData) || !strings.Contains(err.Error(), "member remove") {
+		if _, err := Open(t.Context(), next.cfg); !errors.Is(err, join.ErrLostData) || !strings.Contains(err.Error(), "member remove") {
 			t.Fatalf("the next start, with nobody there: %v, want ErrLostData and the remedy", err)
 		}
 	})

@@ -17,11 +17,11 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 func putBody(t testing.TB, key string) []byte {
@@ -107,16 +107,16 @@ func TestRaftMessagesThatNoPeerSendsAreRefused(t *testing.T) {
 func TestAJoinerDoesNotBelieveAnImpossibleCluster(t *testing.T) {
 	own := membership.Member{ID: 2, PeerURLs: []string{"http://new:1"}}
 	with := func(id uint64) membership.Member { m := own; m.ID = id; return m }
-	for name, info := range map[string]joining.Info{
-		"id 0":                   {Version: joining.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{with(0)}},
-		"the id of raft's disk":  {Version: joining.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{with(1<<64 - 1)}},
-		"an id given twice":      {Version: joining.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 2, Name: "x"}, own}},
-		"a member and removed":   {Version: joining.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{own}, Removed: []uint64{2}},
-		"another's URL as well":  {Version: joining.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{own, with(3)}},
+	for name, info := range map[string]join.Info{
+		"id 0":                   {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{with(0)}},
+		"the id of raft's disk":  {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{with(1<<64 - 1)}},
+		"an id given twice":      {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 2, Name: "x"}, own}},
+		"a member and removed":   {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{own}, Removed: []uint64{2}},
+		"another's URL as well":  {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{own, with(3)}},
 		"of another release":     {Version: 9, Members: []membership.Member{own}},
-		"members without URLs":   {Version: joining.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 1}}},
-		"nobody at all":          {Version: joining.InfoVersion},
-		"someone else by my URL": {Version: joining.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 2, Name: "else", PeerURLs: own.PeerURLs}}},
+		"members without URLs":   {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 1}}},
+		"nobody at all":          {Version: join.InfoVersion},
+		"someone else by my URL": {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 2, Name: "else", PeerURLs: own.PeerURLs}}},
 	} {
 		b, err := json.Marshal(info)
 		if err != nil {
@@ -214,20 +214,20 @@ func counting(first uint64) func() uint64 { return func() uint64 { first++; retu
 // FuzzClusterInfo: whatever a peer tells a joiner about the cluster, the joiner
 // either refuses it and leaves nothing behind, or becomes a member that starts again.
 func FuzzClusterInfo(f *testing.F) {
-	good := joining.Info{Version: joining.InfoVersion, ClusterID: 7, Self: 1, Settled: true, Members: []membership.Member{
+	good := join.Info{Version: join.InfoVersion, ClusterID: 7, Self: 1, Settled: true, Members: []membership.Member{
 		{ID: 1, Name: "old", PeerURLs: []string{"http://old:1"}}, {ID: 2, PeerURLs: []string{"http://new:1"}, IsLearner: true},
 	}, Removed: []uint64{3}}
-	for _, change := range []func(*joining.Info){
-		func(*joining.Info) {},
-		func(c *joining.Info) { c.Version = 9 },
-		func(c *joining.Info) { c.ClusterID = 0 },
-		func(c *joining.Info) { c.Self = 2 },
-		func(c *joining.Info) { c.Settled = false },
-		func(c *joining.Info) { c.Members = c.Members[1:] },
-		func(c *joining.Info) { c.Members[1].ID = 0 },
-		func(c *joining.Info) { c.Members[1].ID = 1 },
-		func(c *joining.Info) { c.Members[1].ID = 1<<64 - 1 },
-		func(c *joining.Info) { c.Removed = []uint64{2} },
+	for _, change := range []func(*join.Info){
+		func(*join.Info) {},
+		func(c *join.Info) { c.Version = 9 },
+		func(c *join.Info) { c.ClusterID = 0 },
+		func(c *join.Info) { c.Self = 2 },
+		func(c *join.Info) { c.Settled = false },
+		func(c *join.Info) { c.Members = c.Members[1:] },
+		func(c *join.Info) { c.Members[1].ID = 0 },
+		func(c *join.Info) { c.Members[1].ID = 1 },
+		func(c *join.Info) { c.Members[1].ID = 1<<64 - 1 },
+		func(c *join.Info) { c.Removed = []uint64{2} },
 	} {
 		info := good
 		info.Members = append([]membership.Member(nil), good.Members...)
@@ -242,11 +242,11 @@ func FuzzClusterInfo(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		disk := vfs.NewMem()
 		cfg := joinerConfig(disk, b)
-		info, err := joining.AskOne(t.Context(), cfg.joiner(), "http://old:1")
+		info, err := join.AskOne(t.Context(), cfg.joiner(), "http://old:1")
 		if err != nil {
 			return
 		}
-		if _, _, err := joining.FindSelf(cfg.joiner(), []joining.Info{info}); err != nil {
+		if _, _, err := join.FindSelf(cfg.joiner(), []join.Info{info}); err != nil {
 			return // it would be asked again
 		}
 		for range 2 {

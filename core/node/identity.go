@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/transport"
 )
 
@@ -108,15 +108,15 @@ func (m *Member) lookAround(ctx context.Context, cfg *Config) error {
 	if len(m.View().Members) == 0 || len(was) == 0 || len(own) == 0 { // it has yet to be brought up
 		return nil
 	}
-	var ask []joining.Peer
+	var ask []join.Peer
 	if !slices.ContainsFunc(own, func(u string) bool { return slices.Contains(was, u) }) {
 		m.movedTo = own
-		ask = append(ask, joining.Peer{Name: "this member", URLs: was})
+		ask = append(ask, join.Peer{Name: "this member", URLs: was})
 	}
 	strangers := slices.DeleteFunc(cfg.joiner().OtherURLs(), func(u string) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Values(peers)), func(urls []string) bool { return slices.Contains(urls, u) })
 	})
-	ask = append(ask, joining.EachURL(strangers)...)
+	ask = append(ask, join.EachURL(strangers)...)
 	m.strangers.unheard = slices.Clone(strangers)
 	if len(ask) == 0 {
 		m.tellApart(cfg, was, strangers)
@@ -147,15 +147,15 @@ func (m *Member) lookAround(ctx context.Context, cfg *Config) error {
 }
 
 // askWhileStarting asks members that may not be there. This one is known by a random name meanwhile, as it may be asked itself.
-func askWhileStarting(ctx context.Context, cfg *Config, start string, peers []joining.Peer) ([]joining.Info, error) {
-	own, err := json.Marshal(joining.Info{Version: joining.FirstInfoVersion, Start: start})
+func askWhileStarting(ctx context.Context, cfg *Config, start string, peers []join.Peer) ([]join.Info, error) {
+	own, err := json.Marshal(join.Info{Version: join.FirstInfoVersion, Start: start})
 	if err != nil {
 		return nil, err
 	}
 	defer transport.Answer(ctx, cfg.PeerListeners, cfg.Tokens, own)()
-	ctx, cancel := context.WithTimeout(ctx, joining.AskTime)
+	ctx, cancel := context.WithTimeout(ctx, join.AskTime)
 	defer cancel()
-	infos, _ := joining.AskAll(ctx, cfg.joiner(), peers)
+	infos, _ := join.AskAll(ctx, cfg.joiner(), peers)
 	return infos, nil
 }
 

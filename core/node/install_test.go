@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // Only two checkpoints are kept: a third one would push out the first, which raft has taken and the machine is yet to load.

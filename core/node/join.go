@@ -10,18 +10,18 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/wal"
 )
 
 // join makes the directory that of a member about to be brought up.
 func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) error {
 	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" { // a crash came before the log was there
-		if founds, err := joining.Seek(ctx, r.joiner); err != nil || founds {
+		if founds, err := join.Seek(ctx, r.joiner); err != nil || founds {
 			return cmp.Or(err, fmt.Errorf("%s: %w", cfg.Dir, ErrHalfFounded))
 		}
 	}
-	self, info, err := joining.LookUp(ctx, r.joiner)
+	self, info, err := join.LookUp(ctx, r.joiner)
 	if err != nil {
 		return err
 	}
@@ -32,22 +32,22 @@ func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) erro
 	}
 	r.log, r.id, r.clusterID, r.peers = log, self.ID, info.ClusterID, info.Members
 	r.hard = raisedTo(nil, wal.Position{})
-	return joining.Joined(r.joiner)
+	return join.Joined(r.joiner)
 }
 
 // rejoin asks the peers whether this member, which crashed before it was
 // brought up, is still wanted. If none answers, the leader will.
 func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
-	infos, _, err := joining.AskPeers(ctx, r.joiner)
-	if errors.Is(err, joining.ErrTooOld) {
+	infos, _, err := join.AskPeers(ctx, r.joiner)
+	if errors.Is(err, join.ErrTooOld) {
 		return err
 	}
 	if err != nil {
 		cfg.Logger.Info("waiting to be brought up by the leader; no peer could be asked", "reason", strings.ReplaceAll(err.Error(), "\n", "; "))
 		return nil
 	}
-	foreign := func(i joining.Info) bool { return i.ClusterID != r.clusterID }
-	if !slices.ContainsFunc(infos, func(i joining.Info) bool { return !foreign(i) }) {
+	foreign := func(i join.Info) bool { return i.ClusterID != r.clusterID }
+	if !slices.ContainsFunc(infos, func(i join.Info) bool { return !foreign(i) }) {
 		return fmt.Errorf("%w: %s holds member %s of cluster %s, the peers belong to %s", ErrForeignDir, cfg.Dir, formatID(r.id), formatID(r.clusterID), formatID(infos[0].ClusterID))
 	}
 	for _, info := range slices.DeleteFunc(infos, foreign) {

@@ -20,35 +20,35 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node/datadir"
-	"github.com/musterhq/muster/core/node/joining"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 func TestJoinIsRefusedWithTheRemedy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 1)
-		if _, err := Open(t.Context(), newJoiner(t, "j", ms...).cfg); !errors.Is(err, joining.ErrNotAdded) {
+		if _, err := Open(t.Context(), newJoiner(t, "j", ms...).cfg); !errors.Is(err, join.ErrNotAdded) {
 			t.Errorf("joining before 'member add': %v, want ErrNotAdded", err)
 		}
 		other := newCluster(t, 1)
 		both := newJoiner(t, "j", ms[0])
 		both.cfg.InitialCluster["other"] = []string{other[0].url()}
-		if _, err := Open(t.Context(), both.cfg); !errors.Is(err, joining.ErrTwoClusters) {
+		if _, err := Open(t.Context(), both.cfg); !errors.Is(err, join.ErrTwoClusters) {
 			t.Errorf("peers of two clusters: %v, want ErrTwoClusters", err)
 		}
 		alone := newJoiner(t, "j", ms...)
 		alone.cfg.RequestTimeout = 50 * time.Millisecond
 		alone.cfg.InitialCluster["m0"] = []string{"http://127.0.0.1:1"}
-		if _, err := Open(t.Context(), alone.cfg); !errors.Is(err, joining.ErrNoPeer) {
+		if _, err := Open(t.Context(), alone.cfg); !errors.Is(err, join.ErrNoPeer) {
 			t.Errorf("no peer answers: %v, want ErrNoPeer", err)
 		}
-		j := join(t, "j", ms[0], ms...)
+		j := joinCluster(t, "j", ms[0], ms...)
 		j.stop(t)
 		lost := *j
 		lost.cfg.Dir = t.TempDir()
-		if _, err := Open(t.Context(), lost.cfg); !errors.Is(err, joining.ErrLostData) {
+		if _, err := Open(t.Context(), lost.cfg); !errors.Is(err, join.ErrLostData) {
 			t.Errorf("joining again without the data: %v, want ErrLostData", err)
 		}
 		j.restart(t)
@@ -130,7 +130,7 @@ func TestJoinerThatLosesPowerAnywhereStartsAgainAsTheSameMember(t *testing.T) {
 func TestJoinerCrashingAtEveryIOBeforeItIsBroughtUpKeepsItsIdentity(t *testing.T) {
 	t.Parallel()
 	self := membership.Member{ID: 77, PeerURLs: []string{"http://j:1"}}
-	info, err := json.Marshal(joining.Info{Version: joining.InfoVersion, ClusterID: 5, Self: 1, Settled: true, Members: []membership.Member{{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, self}})
+	info, err := json.Marshal(join.Info{Version: join.InfoVersion, ClusterID: 5, Self: 1, Settled: true, Members: []membership.Member{{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, self}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func TestOneHostAloneTakesTheIDOfAMemberThatWasAdded(t *testing.T) {
 		}
 		second := j.cfg
 		second.Dir = t.TempDir()
-		if _, err := Open(t.Context(), second); !errors.Is(err, joining.ErrLostData) {
+		if _, err := Open(t.Context(), second); !errors.Is(err, join.ErrLostData) {
 			t.Fatalf("a second host, with an empty disk: %v, want ErrLostData", err)
 		}
 		j.open(t)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/history"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
 const (
@@ -151,7 +151,7 @@ func keepingAll(c *StepperConfig) {
 	c.Suspects = SuspectConfig{Below: []string{"instance/", "health/", "suspect/"}, Mark: "suspect/", Keep: shortKeep}
 }
 
-func playCountdowns(t *testing.T, h *history.History) error {
+func playCountdowns(t *testing.T, h *modeltest.History) error {
 	first, _ := h.Next()
 	m := &countdowns{trio: newGroup(t, min(1+uint64(first[0]%8), 3), keepingAll), leases: map[int64]*countdown{}}
 	m.now, m.epoch = 10*time.Minute, 1000*time.Hour
@@ -205,5 +205,5 @@ func playCountdowns(t *testing.T, h *history.History) error {
 }
 
 func TestLeasesLastToTheTickAsTheModelSays(t *testing.T) {
-	history.Check(t, history.Size{Steps: 120, Runs: 40}, playCountdowns)
+	modeltest.Check(t, modeltest.Size{Steps: 120, Runs: 40}, playCountdowns)
 }

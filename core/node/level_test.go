@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 )
 
 // The first release's members are played by ones that speak its level.
@@ -159,7 +159,7 @@ func TestAMemberThatIsTooOldToJoinIsToldSo(t *testing.T) {
 			t.Fatal(err)
 		}
 		ofTheFirstRelease(&joiner.cfg)
-		if n, err := Open(t.Context(), joiner.cfg); !errors.Is(err, joining.ErrTooOld) {
+		if n, err := Open(t.Context(), joiner.cfg); !errors.Is(err, join.ErrTooOld) {
 			t.Fatalf("got %v, %v; want ErrTooOld", n, err)
 		}
 	})

@@ -9,8 +9,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/musterhq/muster/internal/history"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
 // outages is a cluster of five, some of whom are away or have a disk that hangs. The model is one sentence: as long
@@ -39,7 +39,7 @@ func (o *outages) mayFall(id uint64) bool {
 }
 
 // toggle has a member leave, if the others can do without it, or come back.
-func (o *outages) toggle(h *history.History, id uint64) {
+func (o *outages) toggle(h *modeltest.History, id uint64) {
 	if !o.away[id] && !o.mayFall(id) {
 		return
 	}
@@ -53,7 +53,7 @@ func (o *outages) toggle(h *history.History, id uint64) {
 }
 
 // hang has a member's disk stop, if the others can do without it, or finish what it was asked for.
-func (o *outages) hang(h *history.History, id uint64) {
+func (o *outages) hang(h *modeltest.History, id uint64) {
 	switch {
 	case o.hung[id]:
 		h.Say("%v: the disk of %d goes on", o.now, id)
@@ -76,7 +76,7 @@ func (o *outages) pass(ticks byte) {
 	}
 }
 
-func (o *outages) write(h *history.History, at uint64) {
+func (o *outages) write(h *modeltest.History, at uint64) {
 	h.Say("%v: a write on %d", o.now, at)
 	o.put(at, nil)
 	o.settle()
@@ -120,7 +120,7 @@ func (o *outages) completed(id uint64) (over, good bool) {
 }
 
 // serve asks a member that is well, again if that came to nothing.
-func (o *outages) serve(h *history.History, s history.Step) error {
+func (o *outages) serve(h *modeltest.History, s modeltest.Step) error {
 	well := o.well()
 	at, ask := well[int(s[2])%len(well)], asks[int(s[3])%len(asks)]
 	h.Say("%v: %s is asked of %d", o.now, ask.what, at)
@@ -139,7 +139,7 @@ func (o *outages) serve(h *history.History, s history.Step) error {
 	return fmt.Errorf("%v are well, and %s asked of %d has no answer for %v; %d leads", well, ask.what, at, answered*100*time.Millisecond, o.leader())
 }
 
-func playOutages(t *testing.T, h *history.History) error {
+func playOutages(t *testing.T, h *modeltest.History) error {
 	cryptotest.SetGlobalRandom(t, 1) // raft's time-outs are drawn from it
 	o := &outages{newGroup(t, 5), map[uint64]bool{}}
 	o.grant(leased, 1<<20)
@@ -178,5 +178,5 @@ func playOutages(t *testing.T, h *history.History) error {
 }
 
 func TestAMajorityServesAsTheModelSays(t *testing.T) {
-	history.Check(t, history.Size{Steps: 14, Runs: 300}, playOutages, simbug.AbsentLeads, simbug.LeadsWithoutDisk)
+	modeltest.Check(t, modeltest.Size{Steps: 14, Runs: 300}, playOutages, simbug.AbsentLeads, simbug.LeadsWithoutDisk)
 }

@@ -76,8 +76,8 @@ func others(ms []*member, not *member) []*member {
 	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == not })
 }
 
-// join adds a member through via, starts it and waits until it serves.
-func join(t *testing.T, name string, via *member, ms ...*member) *member {
+// joinCluster adds a member through via, starts it and waits until it serves.
+func joinCluster(t *testing.T, name string, via *member, ms ...*member) *member {
 	t.Helper()
 	m := newJoiner(t, name, ms...)
 	eventually(t, func() error {
@@ -377,7 +377,7 @@ func TestMemberThatWasAwayWhileOthersWereReplacedIsReachedByALeaderItDoesNotKnow
 		away.stop(t)
 		now := slices.Clone(old)
 		for i, o := range old {
-			m := join(t, fmt.Sprint("new", i), now[len(now)-1], now...)
+			m := joinCluster(t, fmt.Sprint("new", i), now[len(now)-1], now...)
 			m.inbox.post(event{call: func(s *Stepper) { s.cfg.NoStrictReconfig = true }})
 			now = append(others(now, o), m)
 			removeLeading(t, m, o.ID())

@@ -13,8 +13,8 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/mvcc"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // request is a client's command.

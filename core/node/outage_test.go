@@ -17,7 +17,7 @@ import (
 // Asked of a leader that has just died, or between two, renewals and reads wait
 // for the next one. etcd's client takes a refused keep-alive for a reason to
 // pause for half a second; found when a lease was lost while ten leaders were
-// killed in a row (cmd/muster/e2e).
+// killed in a row (internal/test/e2e).
 func TestRenewalsAndReadsUnderWayWhenTheLeaderDiesAreAnsweredByTheNext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

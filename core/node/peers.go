@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/internal/simbug"
 )
@@ -87,8 +87,8 @@ func (m *Member) Info() ([]byte, error) {
 	}
 	changed := m.tail.changed.Load() // before the view: what comes between shows as not settled
 	v := m.View()
-	info := joining.Info{
-		Version: joining.FirstInfoVersion, Level: v.Level, ClusterID: m.ClusterID, Self: m.ID,
+	info := join.Info{
+		Version: join.FirstInfoVersion, Level: v.Level, ClusterID: m.ClusterID, Self: m.ID,
 		Index: v.Index, Settled: v.Index >= changed, Members: v.Members, Removed: v.RemovedMembers, Ran: m.tail.namedAfter(v.Index),
 		Admits: m.admits, Claims: true,
 	}
@@ -97,7 +97,7 @@ func (m *Member) Info() ([]byte, error) {
 		info.Ran = m.tail.namedAfter(v.Index)
 	}
 	if v.Level > machine.FirstLevel {
-		info.Version = joining.InfoVersion
+		info.Version = join.InfoVersion
 	}
 	if simbug.On(simbug.VouchEarly) {
 		info.Ran = nil

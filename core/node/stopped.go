@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/replica"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // ErrNoMember is for a directory in which no member has run.

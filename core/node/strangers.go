@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 )
 
 // A member's flags may lead to another cluster than its data; see identity.go. That one may also come up later than this
@@ -23,7 +23,7 @@ type strangers struct {
 }
 
 // heard takes the answer of a member at one of the URLs.
-func (s *strangers) heard(cfg *Config, clusterID uint64, info *joining.Info) {
+func (s *strangers) heard(cfg *Config, clusterID uint64, info *join.Info) {
 	s.unheard = slices.DeleteFunc(s.unheard, func(u string) bool { return u == info.At })
 	if info.ClusterID == clusterID {
 		return
@@ -45,10 +45,10 @@ func (n *Node) keepAsking() {
 			return
 		case <-time.After(wait):
 		}
-		ctx, cancel := context.WithTimeout(n.ctx, joining.AskTime)
-		infos, _ := joining.AskAll(ctx, n.cfg.joiner(), joining.EachURL(s.unheard))
+		ctx, cancel := context.WithTimeout(n.ctx, join.AskTime)
+		infos, _ := join.AskAll(ctx, n.cfg.joiner(), join.EachURL(s.unheard))
 		cancel()
-		for _, info := range joining.Knowing(infos) {
+		for _, info := range join.Knowing(infos) {
 			s.heard(&n.cfg, n.Member.ClusterID, &info)
 		}
 	}

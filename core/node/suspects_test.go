@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/core/lease"
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/internal/history"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
 const (
@@ -40,7 +40,7 @@ type host struct {
 // fleet is the model of suspicion as a whole cluster shows it. Each step of a history is one outage of some hosts.
 type fleet struct {
 	*trio
-	h     *history.History
+	h     *modeltest.History
 	hosts []*host
 	lost  []lease.Loss
 }
@@ -211,7 +211,7 @@ func (f *fleet) outage(rng *rand.Rand) error {
 	return f.agreeAfter(end + time.Second - f.now)
 }
 
-func playSuspects(t *testing.T, h *history.History) error {
+func playSuspects(t *testing.T, h *modeltest.History) error {
 	cryptotest.SetGlobalRandom(t, 1) // raft's time-outs are drawn from it
 	f := &fleet{h: h, trio: newGroup(t, 3, func(c *StepperConfig) {
 		c.Suspects = SuspectConfig{
@@ -228,5 +228,5 @@ func playSuspects(t *testing.T, h *history.History) error {
 }
 
 func TestSuspicionBeginsAndEndsAsTheModelSays(t *testing.T) {
-	history.Check(t, history.Size{Steps: 8, Runs: 10}, playSuspects, simbug.KeepsLocks, simbug.RenewSuspect, simbug.TrustStuck)
+	modeltest.Check(t, modeltest.Size{Steps: 8, Runs: 10}, playSuspects, simbug.KeepsLocks, simbug.RenewSuspect, simbug.TrustStuck)
 }

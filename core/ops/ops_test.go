@@ -142,7 +142,7 @@ func TestEveryMetricOfEtcdsIsThereFromTheFirstScrape(t *testing.T) {
 	}
 	have := strings.Split(body, "\n")
 	for _, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
-		// rpc registers grpc_server_*; the client counters of core/rpc likewise.
+		// rpc registers grpc_server_*; the client counters of core/api/v3rpc likewise.
 		if !strings.HasPrefix(line, "# TYPE grpc_server_") && !slices.Contains(have, line) {
 			t.Errorf("lacks %s", line)
 		}

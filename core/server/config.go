@@ -11,13 +11,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/core/doze"
-	"github.com/musterhq/muster/core/gateway"
-	"github.com/musterhq/muster/core/login"
+	"github.com/musterhq/muster/core/api/v3json"
+	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/idleticker"
 )
 
 // Config is all there is to say about a member. The flags, environment
@@ -87,7 +87,7 @@ type Config struct {
 	// AuthTokenTTL is how long a simple token lasts that isn't used, in seconds.
 	AuthTokenTTL        uint
 	LogLevel, LogFormat string
-	// EnableV2 serves etcd's v2 API, see core/keysv2.
+	// EnableV2 serves etcd's v2 API, see core/api/v2http.
 	EnableV2 bool
 	// EnableGRPCGateway serves the API as JSON, too.
 	EnableGRPCGateway bool
@@ -120,7 +120,7 @@ type Config struct {
 	// access table, see door.Methods.
 	Services []func(grpc.ServiceRegistrar)
 	// Gateway has the JSON routes of Services.
-	Gateway []gateway.Service
+	Gateway []v3json.Service
 	// Background runs once the client port is served, until Close. An error
 	// before that ends the server. HTTP is mounted from here, too.
 	// Each calls InProcess.Serving once it serves: the member says then that it is ready.
@@ -133,7 +133,7 @@ type Config struct {
 	OnTick func()
 	// OnMemoryPressure, if set, is called with OnTick while clients hold much of the memory budget.
 	OnMemoryPressure func()
-	ticker           *doze.Ticker // set by Open
+	ticker           *idleticker.Ticker // set by Open
 
 	Logger *slog.Logger // nil: no logs
 	// Registry is what /metrics shows. Default: a new one.
@@ -170,8 +170,8 @@ func Default() Config {
 		WarningUnaryRequestDuration: 300 * time.Millisecond,
 		Metrics:                     "basic",
 		AuthToken:                   "simple",
-		BcryptCost:                  login.DefaultCost,
-		AuthTokenTTL:                uint(login.DefaultTTL / time.Second),
+		BcryptCost:                  authn.DefaultCost,
+		AuthTokenTTL:                uint(authn.DefaultTTL / time.Second),
 		LogLevel:                    "info",
 		LogFormat:                   "json",
 		EnableV2:                    true,

@@ -17,8 +17,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// parse reads settings the way the command does.
-func parse(t *testing.T, args, environ []string) (Config, *Flags, []string, error) {
+// parseArgs reads settings the way the command does.
+func parseArgs(t *testing.T, args, environ []string) (Config, *Flags, []string, error) {
 	t.Helper()
 	cfg := Default()
 	fs := pflag.NewFlagSet("server", pflag.ContinueOnError)
@@ -44,7 +44,7 @@ snapshot-count: 5000
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg, f, warnings, err := parse(t,
+	cfg, f, warnings, err := parseArgs(t,
 		[]string{"--name=from-flag", "--config-file", file},
 		[]string{"MUSTER_NAME=from-env", "MUSTER_DATA_DIR=/env", "ETCD_DATA_DIR=/etcd", "ETCD_ELECTION_TIMEOUT=3000", "ETCD_LOG_LEVEL=", "ETCD_VERIFY=all", "HOME=/"})
 	if err != nil {
@@ -89,7 +89,7 @@ func TestDataIsFoundWhereAnEarlierReleaseReadANumber(t *testing.T) {
 		if err := os.WriteFile("muster.yml", []byte(c.file), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		cfg, _, warnings, err := parse(t, append(c.args, "--config-file=muster.yml"), nil)
+		cfg, _, warnings, err := parseArgs(t, append(c.args, "--config-file=muster.yml"), nil)
 		if kept := c.want != "" && c.args == nil; err != nil || cfg.DataDir != c.want || (len(warnings) == 1) != kept {
 			t.Errorf("%+v: %q, %q, %v", c, cfg.DataDir, warnings, err)
 		}
@@ -97,11 +97,11 @@ func TestDataIsFoundWhereAnEarlierReleaseReadANumber(t *testing.T) {
 }
 
 func TestFlagsTakeEtcdsForms(t *testing.T) {
-	cfg, _, _, err := parse(t, []string{"-name", "x", "-data-dir=/d", "--unsafe-no-fsync=false", "--snapshot-count", "100", "--max-wals", "3", "--logger", "zap", "--listen-client-urls", "http://127.0.0.1:1,http://127.0.0.1:2"}, nil)
+	cfg, _, _, err := parseArgs(t, []string{"-name", "x", "-data-dir=/d", "--unsafe-no-fsync=false", "--snapshot-count", "100", "--max-wals", "3", "--logger", "zap", "--listen-client-urls", "http://127.0.0.1:1,http://127.0.0.1:2"}, nil)
 	if err != nil || cfg.Name != "x" || cfg.DataDir != "/d" || len(cfg.ListenClientURLs) != 2 {
 		t.Errorf("%+v, %v", cfg, err)
 	}
-	if cfg, _, _, err = parse(t, []string{"--max-concurrent-streams=4294967295", "--unsafe-no-fsync", "--pre-vote"}, nil); err != nil || cfg.MaxConcurrentStreams != 1<<32-1 || !cfg.UnsafeNoFsync {
+	if cfg, _, _, err = parseArgs(t, []string{"--max-concurrent-streams=4294967295", "--unsafe-no-fsync", "--pre-vote"}, nil); err != nil || cfg.MaxConcurrentStreams != 1<<32-1 || !cfg.UnsafeNoFsync {
 		t.Errorf("%d, %v", cfg.MaxConcurrentStreams, err)
 	}
 }
@@ -122,7 +122,7 @@ func TestWrongSettingsNameTheirSource(t *testing.T) {
 		{[]string{"--config-file=" + file}, nil, []string{`"naem"`, `"heartbeat-interval"`, `"peer-colour"`, "remove it"}},
 		{[]string{"--config-file=/nowhere"}, nil, []string{"--config-file", "/nowhere"}},
 	} {
-		_, _, _, err := parse(t, c.args, c.env)
+		_, _, _, err := parseArgs(t, c.args, c.env)
 		for _, w := range c.want {
 			if err == nil || !strings.Contains(err.Error(), w) {
 				t.Errorf("%v %v: %v, want it to name %s", c.args, c.env, err, w)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
@@ -132,7 +132,7 @@ func typedAs(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 		}
 		return strings.Join(items, ","), nil
 	}
-	if digits, err := typed.Count(v.Text); err == nil {
+	if digits, err := parse.Count(v.Text); err == nil {
 		switch {
 		case fl.Value.Type() == "duration" && nanos.MatchString(digits):
 			return digits + "ns", nil // as in etcd's file

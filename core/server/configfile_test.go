@@ -14,7 +14,7 @@ func TestFileAcceptsNumbersAsHelmWritesThem(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cfg, _, _, err := parse(t, []string{"--config-file", file}, nil)
+	cfg, _, _, err := parseArgs(t, []string{"--config-file", file}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

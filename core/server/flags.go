@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/core/login"
+	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
 )
 
@@ -48,7 +48,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) *Flags {
 	fs.Var(word{&c.Metrics}, "metrics", "basic, or extensive to add latency histograms per method and all of Go's runtime")
 	fs.StringVar(&c.AuthToken, "auth-token", c.AuthToken, "what users get for their password: simple, or jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m; alike on all members")
 	fs.UintVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "seconds that a simple token lasts without being used")
-	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, fmt.Sprintf("how hard passwords are to guess from their hashes, %d to %d; one more takes twice the time at each login", login.MinCost, login.MaxCost))
+	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, fmt.Sprintf("how hard passwords are to guess from their hashes, %d to %d; one more takes twice the time at each login", authn.MinCost, authn.MaxCost))
 	fs.BoolVar(&c.EnableGRPCGateway, "enable-grpc-gateway", c.EnableGRPCGateway, "serve the API as JSON over HTTP under /v3/")
 	c.addLogFlags(fs)
 	fs.BoolVar(&c.EnablePprof, "enable-pprof", c.EnablePprof, "serve Go's profiles under /debug/pprof/ on the client port")

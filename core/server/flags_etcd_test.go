@@ -110,7 +110,7 @@ func TestASettingWithoutEffectIsWarnedOfOnceIfItAsksForSomething(t *testing.T) {
 		{args: []string{"--bootstrap-defrag-threshold-megabytes=1"}, want: []string{"Skipping defragmentation"}}, // etcd's words, looked for by its tests
 		{args: []string{"--feature-gates=SetMemberLocalAddr=true"}, want: []string{"--feature-gates: SetMemberLocalAddr is always false"}},
 	} {
-		cfg, _, warnings, err := parse(t, c.args, c.env)
+		cfg, _, warnings, err := parseArgs(t, c.args, c.env)
 		if err != nil || len(warnings) != len(c.want) {
 			t.Errorf("%v %v: %q, %v", c.args, c.env, warnings, err)
 			continue
@@ -125,7 +125,7 @@ func TestASettingWithoutEffectIsWarnedOfOnceIfItAsksForSomething(t *testing.T) {
 		}
 	}
 	for _, args := range [][]string{{"--discovery=https://discovery.etcd.io/x"}, {"--proxy=on"}, {"--feature-gates=Nonsense=true"}, {"--pre-vote=maybe"}} {
-		if _, _, _, err := parse(t, args, nil); err == nil {
+		if _, _, _, err := parseArgs(t, args, nil); err == nil {
 			t.Errorf("%v was taken", args)
 		}
 	}

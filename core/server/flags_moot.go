@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 )
 
 // moot is a setting of etcd's that changes nothing here: start scripts pass it, and
@@ -33,7 +33,7 @@ func (m *moot) Type() string { return "string" }
 
 func (m *moot) Set(s string) error {
 	if m.boolean {
-		b, err := typed.Bool(s)
+		b, err := parse.Bool(s)
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (g gates) Set(s string) error {
 		if _, known := featureGates()[name]; !known {
 			return fmt.Errorf("unrecognized feature gate: %s; etcd 3.7 has %s", name, strings.Join(slices.Sorted(maps.Keys(featureGates())), ", "))
 		}
-		open, err := typed.Bool(value)
+		open, err := parse.Bool(value)
 		if err != nil {
 			return fmt.Errorf("%q is not Gate=true or Gate=false", part)
 		}

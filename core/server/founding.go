@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -72,7 +72,7 @@ func (s *Server) letClientsIn(password string) {
 
 // foundUsers returns once users are on, whichever member turned them on: all try, and what one finds done another did.
 func (s *Server) foundUsers(password string) error {
-	conn, err := s.InProcess().Conn(door.Part{Name: "founding"})
+	conn, err := s.InProcess().Conn(access.Part{Name: "founding"})
 	if err != nil {
 		return err
 	}

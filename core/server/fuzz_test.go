@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // deafHub hears nothing.
@@ -94,7 +94,7 @@ func FuzzConfig(f *testing.F) {
 			}
 			list = append([]string{"--config-file=" + file}, list...)
 		}
-		cfg, _, _, err := parse(t, list, strings.Split(environ, "\n"))
+		cfg, _, _, err := parseArgs(t, list, strings.Split(environ, "\n"))
 		if err == nil {
 			err = cfg.Validate()
 		}

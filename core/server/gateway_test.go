@@ -143,7 +143,7 @@ func TestAStreamOverJSONAnswersEachRequestBeforeTheNext(t *testing.T) {
 	}
 }
 
-// What a WebSocket says is held against etcd in cmd/muster/differential.
+// What a WebSocket says is held against etcd in internal/test/differential.
 func TestAWebSocketIsOpenedByNoOtherSitesPage(t *testing.T) {
 	cfg, _ := testConfig(t)
 	cfg.CORS = []string{"https://console.example"}

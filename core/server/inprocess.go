@@ -12,23 +12,23 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/musterhq/muster/core/door"
-	"github.com/musterhq/muster/core/interval"
-	"github.com/musterhq/muster/core/rpc"
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/watch"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 // InProcess connects to this member's own client port without a network, and mounts what is served beside it.
 type InProcess struct {
 	queue  *connQueue
-	router *door.Router
+	router *access.Router
 	// forCaller makes a context whose calls are those of the request it belongs to.
 	forCaller func(context.Context) context.Context
 	ready     func(context.Context) error
 	serving   func()
 	hub       *watch.Hub
-	rpc       *rpc.Server
+	rpc       *v3rpc.Server
 	insight   *Insight
 }
 
@@ -61,7 +61,7 @@ func (p InProcess) Handle(pattern string, h http.Handler) error { return p.route
 
 // Conn is a gRPC connection as part; calls with the context of a request are made for its caller, whatever
 // metadata came along.
-func (p InProcess) Conn(part door.Part) (*grpc.ClientConn, error) {
+func (p InProcess) Conn(part access.Part) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///in-process", append(grpcbudget.ReplyMeter{Converts: true}.DialOptions(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), // as servers' replies are: as long as it takes
 		grpc.WithContextDialer(p.Dial(part)), grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -77,7 +77,7 @@ func (p InProcess) Conn(part door.Part) (*grpc.ClientConn, error) {
 // nothing else once users are on. A call that comes with the context of somebody's
 // request is made for him instead. The address is not looked at: the
 // function has the form that clients take a dialer in.
-func (p InProcess) Dial(part door.Part) func(ctx context.Context, addr string) (net.Conn, error) {
+func (p InProcess) Dial(part access.Part) func(ctx context.Context, addr string) (net.Conn, error) {
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
 		select {
@@ -94,7 +94,7 @@ func (p InProcess) Dial(part door.Part) func(ctx context.Context, addr string) (
 // inProcessConn says who is at the other end in its remote address.
 type inProcessConn struct {
 	net.Conn
-	part door.Part
+	part access.Part
 }
 
 func (c inProcessConn) RemoteAddr() net.Addr { return c.part }

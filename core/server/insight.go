@@ -11,11 +11,11 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/musterhq/muster/core/journal"
-	"github.com/musterhq/muster/core/load"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/core/reqstats"
 )
 
 // Insight gives a mounted part read access to the member's state and bookkeeping. It checks no permissions: the part must hold
@@ -55,7 +55,7 @@ func (in *Insight) Permit(ctx context.Context, v *machine.View) (machine.Permit,
 }
 
 // Load is rpc.Server.Load.
-func (in *Insight) Load() (load.Tally, time.Duration) { return in.server.rpc.Load() }
+func (in *Insight) Load() (reqstats.Tally, time.Duration) { return in.server.rpc.Load() }
 
 // Requests is rpc.Server.Requests.
 func (in *Insight) Requests() float64 { return in.server.rpc.Requests() }

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// How a member comes into its cluster without anybody adding it: core/node/joining.
+// How a member comes into its cluster without anybody adding it: core/node/join.
 
 func (c *Config) addJoinFlags(fs *pflag.FlagSet) {
 	fs.Var(list{&c.Join, "urls"}, "join", "peer URLs of the cluster's members: this one adds itself there, with an empty data directory also in place of its lost self, and votes once it has caught up. "+

@@ -7,11 +7,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/musterhq/muster/core/door"
-	"github.com/musterhq/muster/core/keysv2"
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/api/v2http"
+	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/core/rpc"
 )
 
 // mountV2 serves etcd's v2 API.
@@ -22,30 +22,30 @@ func (s *Server) mountV2() error {
 	}
 	// A call on this one is never made for a request's caller.
 	own, err := grpc.NewClient("passthrough:///in-process",
-		grpc.WithContextDialer(s.InProcess().Dial(door.Part{Name: "v2", Reads: "/"})), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		grpc.WithContextDialer(s.InProcess().Dial(access.Part{Name: "v2", Reads: "/"})), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err
 	}
 	s.inner = append(s.inner, own)
-	return keysv2.New(keysv2.Config{
+	return v2http.New(v2http.Config{
 		Conn: conn, Own: own, ClusterID: s.node.ClusterID(),
 		Status: s.statusV2, Followers: &s.followers,
 		Allow: func(ctx context.Context) error {
-			return rpc.Status(s.node.Allow(ctx, "to write by etcd's v2 API", machine.OriginsSince))
+			return v3rpc.Status(s.node.Allow(ctx, "to write by etcd's v2 API", machine.OriginsSince))
 		},
 	}).Register(s.router.Mount)
 }
 
-func (s *Server) statusV2() keysv2.Status {
+func (s *Server) statusV2() v2http.Status {
 	now := s.node.Status()
-	return keysv2.Status{
+	return v2http.Status{
 		ID: now.ID, Leader: now.Leader, Applied: now.AppliedIndex, Name: s.cfg.Name,
 		Removed: s.node.View().RemovedMembers, Expired: int64(now.LeasesExpired),
 	}
 }
 
 // timeFollowers has f hear of what m does.
-func timeFollowers(m *node.Metrics, f *keysv2.Followers) {
+func timeFollowers(m *node.Metrics, f *v2http.Followers) {
 	answered, lost := m.PeerRoundTrip, m.Peers.Lost
 	m.PeerRoundTrip = func(peer uint64, d time.Duration) {
 		answered(peer, d)

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/core/visible"
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/termescape"
 )
 
 // ParseLevel reads etcd's level names.
@@ -18,7 +18,7 @@ func ParseLevel(s string) (slog.Level, error) {
 	if s == "" {
 		return slog.LevelInfo, nil
 	}
-	l, err := typed.Level(s)
+	l, err := parse.Level(s)
 	if err != nil {
 		return 0, fmt.Errorf("%q: %w", s, err)
 	}
@@ -32,7 +32,7 @@ func NewLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	if err != nil {
 		return nil, err
 	}
-	w = visible.Log(w) // names and keys come from users, and a log is read in a terminal
+	w = termescape.Log(w) // names and keys come from users, and a log is read in a terminal
 	opts := &slog.HandlerOptions{Level: l, AddSource: true, ReplaceAttr: etcdForm}
 	if format == "console" {
 		return slog.New(slog.NewTextHandler(w, opts)), nil

@@ -8,18 +8,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/core/rpc"
 	"github.com/musterhq/muster/core/transport"
 	"github.com/musterhq/muster/core/watch"
 )
 
 // Node is the member as the server sees it; *node.Node is one.
 type Node interface {
-	rpc.Node
+	v3rpc.Node
 	ID() uint64
 	ClusterID() uint64
 	// Bootstrapping reports whether the member was opened as an initial member with an empty log.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/core/door"
-	"github.com/musterhq/muster/core/doze"
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/idleticker"
 )
 
 const (
@@ -38,8 +38,8 @@ type portMux struct {
 	log        *slog.Logger
 	tls        *tls.Config // nil: none
 	names      bool        // a client certificate's common name says who calls
-	turns      *door.Turnstile
-	ticker     *doze.Ticker
+	turns      *access.Turnstile
+	ticker     *idleticker.Ticker
 	slots      chan struct{} // one a connection
 	grpc, http *connQueue
 	admits     chan struct{} // closed once gRPC clients are let in; nil: they always are
@@ -63,7 +63,7 @@ type portMux struct {
 func newPortMux(log *slog.Logger, maxConns int, addr net.Addr, received, sent prometheus.Counter) *portMux {
 	m := &portMux{
 		log: log, slots: make(chan struct{}, maxConns), timeout: sniffTimeout,
-		turns: door.NewTurnstile(),
+		turns: access.NewTurnstile(),
 		grpc:  newConnQueue(addr), http: newConnQueue(addr), received: received, sent: sent,
 	}
 	m.mu.sniffing = map[net.Conn]struct{}{}
@@ -185,7 +185,7 @@ func (m *portMux) route(c *clientConn, as speaks) {
 		}
 		to = m.grpc
 	} else {
-		door.LimitUnsent(c.Conn)
+		access.LimitUnsent(c.Conn)
 	}
 	if !to.put(conn) {
 		c.Close()
@@ -244,7 +244,7 @@ func (m *portMux) greet(c *clientConn, as speaks) (conn net.Conn, isHTTP2 bool, 
 			}
 			return nil, false, errPlainText
 		}
-		return m.turns.Conn(c, door.Client{}), isHTTP2, nil
+		return m.turns.Conn(c, access.Client{}), isHTTP2, nil
 	}
 	t := tls.Server(c, m.tls)
 	if err := t.SetDeadline(time.Now().Add(m.timeout)); err != nil {
@@ -261,7 +261,7 @@ func (m *portMux) greet(c *clientConn, as speaks) (conn net.Conn, isHTTP2 bool, 
 	if isHTTP2, err = inner.sniff(m.timeout); err != nil {
 		return nil, false, err
 	}
-	who := door.Client{Secure: true}
+	who := access.Client{Secure: true}
 	if m.names {
 		who.CommonName = pki.CommonName(t.ConnectionState())
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/access"
 )
 
 // slicedConn is a connection whose peer has sent all it will, in pieces.
@@ -40,7 +40,7 @@ func (c *slicedConn) Write(b []byte) (int, error) {
 
 func (c *slicedConn) Close() error                    { c.closed = true; return nil }
 func (c *slicedConn) SetReadDeadline(time.Time) error { return nil }
-func (c *slicedConn) RemoteAddr() net.Addr            { return door.Part{Name: "test"} }
+func (c *slicedConn) RemoteAddr() net.Addr            { return access.Part{Name: "test"} }
 
 // tally is a counter that can be read.
 type tally struct {
@@ -70,7 +70,7 @@ func FuzzPortMux(f *testing.F) {
 			conn.pieces, rest = append(conn.pieces, bytes.Clone(rest[:n])), rest[n:]
 		}
 		received := new(tally)
-		m := newPortMux(slog.New(slog.DiscardHandler), 1, door.Part{Name: "port"}, received, new(tally))
+		m := newPortMux(slog.New(slog.DiscardHandler), 1, access.Part{Name: "port"}, received, new(tally))
 		m.slots <- struct{}{}
 		routed := make(chan struct{})
 		go func() { m.route(&clientConn{sniffed: sniffed{Conn: conn}, mux: m}, speaks{plain: true}); close(routed) }()

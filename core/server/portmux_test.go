@@ -14,7 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/access"
 )
 
 // muxFixture is a port whose gRPC side echoes lines and whose HTTP side says hello.
@@ -172,7 +172,7 @@ func TestClosingEndsConnectionsThatNeverSaidWhatTheyAre(t *testing.T) {
 	if _, err := c.Read(make([]byte, 1)); err == nil {
 		t.Error("still open")
 	}
-	if _, err := (InProcess{queue: m.grpc}).Dial(door.Part{Name: "x"})(t.Context(), ""); !errors.Is(err, io.ErrClosedPipe) {
+	if _, err := (InProcess{queue: m.grpc}).Dial(access.Part{Name: "x"})(t.Context(), ""); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("dialling in process after close: %v", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // forceNewCluster does what --force-new-cluster asks for, once: with the flag still there at a later start, the members that

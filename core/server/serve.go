@@ -9,14 +9,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/internal/budget"
 )
 
 // newRouter makes the one place for HTTP on a port.
-func (s *Server) newRouter() *door.Router {
-	return door.NewRouter(door.RouterConfig{
+func (s *Server) newRouter() *access.Router {
+	return access.NewRouter(access.RouterConfig{
 		Door: s.door, Room: s.node.Room, Carry: s.rpc.ForCaller, Basic: s.basic.Who,
 		Hosts: s.cfg.knownHosts(), Known: s.knows,
 		Message: int64(s.longestRequest()) + 512<<10,
@@ -67,7 +67,7 @@ func (s *Server) serveMetrics(operators *ops.Ops) {
 
 func (s *Server) listenForMetrics(h http.Handler) {
 	for i, lis := range s.listeners.metrics {
-		lis = door.MeterHeaders(s.ctx, lis, s.budget)
+		lis = access.MeterHeaders(s.ctx, lis, s.budget)
 		if secure(s.cfg.ListenMetricsURLs[i]) {
 			lis = tlsListener{lis, s.ids.client.Server("http/1.1")}
 		}
@@ -83,11 +83,11 @@ func (s *Server) serveHTTP(lis net.Listener, h http.Handler) {
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		WriteTimeout:      budget.StallTime, // for answers outside the budget, which sets its own deadlines
-		MaxHeaderBytes:    door.MaxHeaderBytes,
-		ConnState:         door.TrackHeaders,
+		MaxHeaderBytes:    access.MaxHeaderBytes,
+		ConnState:         access.TrackHeaders,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return s.ctx },
-		ConnContext:       door.ConnContext,
+		ConnContext:       access.ConnContext,
 	}
 	s.http = append(s.http, srv)
 	s.wg.Go(func() {

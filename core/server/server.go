@@ -16,18 +16,18 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/api/v2http"
+	"github.com/musterhq/muster/core/api/v3json"
+	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/core/auth"
-	"github.com/musterhq/muster/core/door"
-	"github.com/musterhq/muster/core/doze"
-	"github.com/musterhq/muster/core/gateway"
-	"github.com/musterhq/muster/core/keysv2"
-	"github.com/musterhq/muster/core/login"
+	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/core/rpc"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 	"github.com/musterhq/muster/internal/dialopt"
+	"github.com/musterhq/muster/internal/idleticker"
 )
 
 // What this release says it is on etcd's wire: clients parse it as a plain
@@ -47,23 +47,23 @@ type Server struct {
 	cfg       Config
 	log       *slog.Logger
 	node      Node
-	users     *login.Users
-	passwords *login.Guard
-	basic     *login.Basic
+	users     *authn.Users
+	passwords *authn.Guard
+	basic     *authn.Basic
 	listeners *listeners
 	ids       identities
 	machine   *machineName
-	door      *door.Door
+	door      *access.Door
 	budget    *budget.Budget // shared by all listeners
-	router    *door.Router
+	router    *access.Router
 	mux       *portMux
 	doorman   *doorman // who answers until clients are let in
-	rpc       *rpc.Server
+	rpc       *v3rpc.Server
 	inner     []*grpc.ClientConn // of what is mounted beside rpc and reaches it in process
 	insight   Insight
-	followers keysv2.Followers
-	gateway   *gateway.Gateway // nil: there is none
-	traces    *ops.Traces      // nil: none are made
+	followers v2http.Followers
+	gateway   *v3json.Gateway // nil: there is none
+	traces    *ops.Traces     // nil: none are made
 	http      []*http.Server
 	mounted   []<-chan struct{} // closed once what Config.Background started serves
 
@@ -93,7 +93,7 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if cfg.OpenNode == nil {
 		cfg.OpenNode = openNode
 	}
-	cfg.ticker = new(doze.Ticker)
+	cfg.ticker = new(idleticker.Ticker)
 	if err := cfg.checkFounding(); err != nil {
 		if !cfg.AllowInsecure || !errors.Is(err, errAnybody) {
 			return nil, err
@@ -182,16 +182,16 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	}
 
 	// What clients and operators talk to.
-	s.passwords = login.NewGuard(s.cfg.BcryptCost, s.log)
-	s.basic = login.NewBasic(s.users, s.passwords)
-	s.door = door.New(s.users)
+	s.passwords = authn.NewGuard(s.cfg.BcryptCost, s.log)
+	s.basic = authn.NewBasic(s.users, s.passwords)
+	s.door = access.New(s.users)
 	if s.cfg.EnableDistributedTracing {
 		s.cfg.Traces.Logger = s.log
 		if s.traces, err = ops.NewTraces(ctx, s.cfg.Traces); err != nil {
 			return nil, err
 		}
 	}
-	if s.rpc, err = rpc.NewServer(s.rpcConfig(registry)); err != nil {
+	if s.rpc, err = v3rpc.NewServer(s.rpcConfig(registry)); err != nil {
 		return nil, err
 	}
 	operators, err := ops.New(ops.Config{
@@ -248,8 +248,8 @@ func Open(ctx context.Context, cfg Config) (_ *Server, err error) {
 	return s, nil
 }
 
-func (s *Server) newUsers() (*login.Users, error) {
-	users, err := login.NewUsers(login.Config{
+func (s *Server) newUsers() (*authn.Users, error) {
+	users, err := authn.NewUsers(authn.Config{
 		State:     func() *auth.State { return s.node.View().Auth },
 		Index:     func() uint64 { return s.node.View().Index },
 		CatchUp:   func(ctx context.Context) error { return s.node.ReadBarrier(ctx) },
@@ -268,13 +268,13 @@ func (s *Server) longestRequest() int {
 	return max(int(s.cfg.MaxRequestBytes), int(s.node.View().Settings.MaxRequestBytes))
 }
 
-func (s *Server) rpcConfig(registry *prometheus.Registry) rpc.Config {
+func (s *Server) rpcConfig(registry *prometheus.Registry) v3rpc.Config {
 	longest := s.longestRequest()
 	var traces trace.TracerProvider
 	if s.traces != nil {
 		traces = s.traces.Provider()
 	}
-	return rpc.Config{
+	return v3rpc.Config{
 		Traces:    traces,
 		Node:      s.node,
 		Journal:   &s.insight.Journal,
@@ -282,7 +282,7 @@ func (s *Server) rpcConfig(registry *prometheus.Registry) rpc.Config {
 		Door:      s.door,
 		Users:     s.users,
 		ClusterID: s.node.ClusterID(), MemberID: s.node.ID(),
-		Watch: rpc.NewWatchServer(rpc.WatchConfig{
+		Watch: v3rpc.NewWatchServer(v3rpc.WatchConfig{
 			Hub: s.node.Hub(), ClusterID: s.node.ClusterID(), MemberID: s.node.ID(), Term: s.node.Term, View: s.node.View,
 			ProgressInterval: s.cfg.WatchProgressNotifyInterval,
 			MaxFragmentBytes: longest + 512<<10,

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/peer"
 
-	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/access"
 )
 
 // lines collects log output.
@@ -242,7 +242,7 @@ func TestBackgroundReachesTheServicesInItsOwnName(t *testing.T) {
 	ended := make(chan struct{})
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local InProcess) error {
 		defer close(ended)
-		c, err := grpc.NewClient("passthrough:///local", grpc.WithContextDialer(local.Dial(door.Part{Name: "dns"})), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		c, err := grpc.NewClient("passthrough:///local", grpc.WithContextDialer(local.Dial(access.Part{Name: "dns"})), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			return err
 		}
@@ -256,7 +256,7 @@ func TestBackgroundReachesTheServicesInItsOwnName(t *testing.T) {
 	s := open(t, cfg)
 	select {
 	case addr := <-w.seen:
-		if id, ok := addr.(door.Part); !ok || id.Name != "dns" {
+		if id, ok := addr.(access.Part); !ok || id.Name != "dns" {
 			t.Errorf("called by %v (%T)", addr, addr)
 		}
 	case <-s.Failed():

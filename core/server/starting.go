@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/ops"
 )
 
@@ -25,13 +25,13 @@ type doorman struct {
 
 // ServeHTTP implements http.Handler. A browser whose page isn't told that it may ask gives up, however short the start.
 func (d *doorman) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if door.Welcome(w, r, d.origins) && r.Method == http.MethodOptions {
+	if access.Welcome(w, r, d.origins) && r.Method == http.MethodOptions {
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
 	if strings.HasPrefix(r.URL.Path, "/v1/") {
 		w.Header().Set("Retry-After", "1")
-		door.Deny(w, r, d.Reason(), http.StatusServiceUnavailable)
+		access.Deny(w, r, d.Reason(), http.StatusServiceUnavailable)
 		return
 	}
 	d.Starting.ServeHTTP(w, r)
@@ -43,7 +43,7 @@ func (s *Server) answerWhileStarting(registry *prometheus.Registry, in *ops.Inst
 	s.doorman = d
 	s.mux = s.newMux(in)
 	s.mux.admits = make(chan struct{})
-	s.serveHTTP(door.MeterHeaders(s.ctx, s.mux.http, s.budget), &d.clients)
+	s.serveHTTP(access.MeterHeaders(s.ctx, s.mux.http, s.budget), &d.clients)
 	s.listenForMetrics(&d.metrics)
 	s.acceptClients()
 }

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/core/login"
+	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/ops"
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 )
 
 // Validate reports everything that can't work, each with the flag's name and
@@ -161,8 +161,8 @@ func (c *Config) validateLimits() []error {
 	if c.Metrics != "basic" && c.Metrics != "extensive" {
 		bad("metrics", "%q is neither \"basic\" nor \"extensive\"", c.Metrics)
 	}
-	if c.BcryptCost < login.MinCost || c.BcryptCost > login.MaxCost {
-		bad("bcrypt-cost", "%d is not between %d and %d", c.BcryptCost, login.MinCost, login.MaxCost)
+	if c.BcryptCost < authn.MinCost || c.BcryptCost > authn.MaxCost {
+		bad("bcrypt-cost", "%d is not between %d and %d", c.BcryptCost, authn.MinCost, authn.MaxCost)
 	}
 	if c.AuthTokenTTL == 0 || c.AuthTokenTTL > math.MaxInt32 {
 		bad("auth-token-ttl", "%d is not between 1 and %d seconds", c.AuthTokenTTL, math.MaxInt32)
@@ -217,7 +217,7 @@ func (c *Config) retention() (r Retention, err error) {
 				return r, fmt.Errorf("--auto-compaction-retention: %q hours cannot be counted: 0 keeps all history", text)
 			}
 			r.Period = time.Duration(n) * time.Hour
-		} else if r.Period, err = typed.Duration(text); err != nil || strings.Trim(text, ".0123456789") == "" {
+		} else if r.Period, err = parse.Duration(text); err != nil || strings.Trim(text, ".0123456789") == "" {
 			return r, fmt.Errorf("--auto-compaction-retention: %q is neither whole hours nor a duration such as 30m, nor auto", text)
 		}
 		if r.Period < 0 {

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 )
 
-// Kinds of values that this program's flags have beside pflag's. What they take is internal/typed's grammar, and what etcd takes. Their
+// Kinds of values that this program's flags have beside pflag's. What they take is internal/parse's grammar, and what etcd takes. Their
 // errors stand behind the flag's name and the value.
 
 // list has commas between its items; giving it replaces what was there.
@@ -34,7 +34,7 @@ func (l list) String() string {
 }
 
 func (l list) Set(s string) error {
-	items, err := typed.List(s)
+	items, err := parse.List(s)
 	if err != nil {
 		return err
 	}
@@ -92,9 +92,9 @@ func (m millis) String() string {
 }
 
 func (m millis) Set(s string) error {
-	digits, err := typed.Count(s)
+	digits, err := parse.Count(s)
 	if err != nil {
-		if d, err := typed.Duration(s); err == nil && d > 0 {
+		if d, err := parse.Duration(s); err == nil && d > 0 {
 			return fmt.Errorf("write it in milliseconds: %d", d.Milliseconds())
 		}
 		return errors.New("write milliseconds, such as 100")
@@ -110,7 +110,7 @@ func (m millis) Type() string { return "milliseconds" }
 
 // between reads a whole number within limits.
 func between(s string, low, high uint64) (uint64, error) {
-	digits, err := typed.Count(s)
+	digits, err := parse.Count(s)
 	if err != nil {
 		return 0, err
 	}

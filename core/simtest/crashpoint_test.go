@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // small is a cluster whose segments, window and budgets are so small that every

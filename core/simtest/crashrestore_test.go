@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // snapshotOfARun is what `muster ctl snapshot save` gets from a member that has

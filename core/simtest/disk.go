@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // crashMode is a vfs.CrashMode or killed.

@@ -53,7 +53,7 @@
 //
 // # Not simulated
 //
-//   - The goroutines of node.Node, the transport's connections and gRPC. They have their own tests, and cmd/muster/e2e.
+//   - The goroutines of node.Node, the transport's connections and gRPC. They have their own tests, and internal/test/e2e.
 //   - A member that loses its disk and returns under the same id, except in scripted tests. In random runs it is
 //     replaced or joins by itself.
 //   - Misdirected writes to the log; only checkpoints suffer them. At the log's end such a write looks like an unsynced

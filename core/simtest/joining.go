@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 )
 
 // How a host comes into the cluster and leaves it: what core/node's goroutines
@@ -43,7 +43,7 @@ func (m *member) ask(_ context.Context, url string) ([]byte, error) {
 	case r.up():
 		return r.n.Info()
 	case r.visits():
-		return joining.VisitorInfo(r.cfg.Visitor, r.cfg.JoinPeers[0])
+		return join.VisitorInfo(r.cfg.Visitor, r.cfg.JoinPeers[0])
 	}
 	return nil, errNobody
 }
@@ -51,7 +51,7 @@ func (m *member) ask(_ context.Context, url string) ([]byte, error) {
 // predecessor is what a member of an older cluster says, whose URLs are this host's.
 func (m *member) predecessor() ([]byte, error) {
 	const token = "older"
-	info := joining.Info{Version: 3, ClusterID: 1, Self: membership.MemberID(m.urls, token, 0), Index: 1000, Settled: true}
+	info := join.Info{Version: 3, ClusterID: 1, Self: membership.MemberID(m.urls, token, 0), Index: 1000, Settled: true}
 	for _, p := range m.w.members {
 		info.Members = append(info.Members, membership.Member{ID: membership.MemberID(p.urls, token, 0), Name: p.name, PeerURLs: p.urls})
 	}
@@ -80,10 +80,10 @@ func (m *member) notJoined(err error) bool {
 		m.startIn(w.between(100*time.Millisecond, 500*time.Millisecond))
 	case m.id != 0:
 		return false
-	case errors.Is(err, joining.ErrNoPeer), errors.Is(err, joining.ErrNotAdded), errors.Is(err, joining.ErrTooFewPeers), errors.Is(err, joining.ErrLostData):
+	case errors.Is(err, join.ErrNoPeer), errors.Is(err, join.ErrNotAdded), errors.Is(err, join.ErrTooFewPeers), errors.Is(err, join.ErrLostData):
 		// Cut off, or too early: the supervisor tries again.
 		w.stats.Seen["join refused"]++
-		if errors.Is(err, joining.ErrNoPeer) || w.calm { // who answers may have been removed, and not know
+		if errors.Is(err, join.ErrNoPeer) || w.calm { // who answers may have been removed, and not know
 			w.operator.correct(m)
 		}
 		m.mem.Kill()

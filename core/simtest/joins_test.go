@@ -6,7 +6,7 @@ import (
 
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // loseDisk has a host come back with its old flags and an empty disk, for a while.

@@ -17,12 +17,12 @@ import (
 	"github.com/musterhq/muster/core/membership"
 	"github.com/musterhq/muster/core/mvcc"
 	"github.com/musterhq/muster/core/node"
-	"github.com/musterhq/muster/core/node/founding"
+	"github.com/musterhq/muster/core/node/bootstrap"
 	"github.com/musterhq/muster/core/replica"
 	"github.com/musterhq/muster/core/transport"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 const (
@@ -185,7 +185,7 @@ func (m *member) start() {
 	switch {
 	case n.Founding():
 		life := m.life
-		m.w.after(founding.Time, func() { m.do(life, lead) })
+		m.w.after(bootstrap.Time, func() { m.do(life, lead) })
 	case len(n.View().Members) == 1:
 		lead()
 	}

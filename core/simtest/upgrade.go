@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/core/machine"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 	"github.com/musterhq/muster/core/replica"
 )
 
@@ -122,7 +122,7 @@ func (w *World) leaveBehind(term uint64) {
 // the last release behind, and has it upgraded.
 func (m *member) tooOld(err error) bool {
 	if !m.late || m.speaks() != m.w.lastRelease() ||
-		!errors.Is(err, machine.ErrNewerCheckpoint) && !errors.Is(err, machine.ErrUnknownCommand) && !errors.Is(err, joining.ErrTooOld) {
+		!errors.Is(err, machine.ErrNewerCheckpoint) && !errors.Is(err, machine.ErrUnknownCommand) && !errors.Is(err, join.ErrTooOld) {
 		return false
 	}
 	m.w.stats.Seen["last release refused"]++

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/membership"
-	"github.com/musterhq/muster/core/node/joining"
+	"github.com/musterhq/muster/core/node/join"
 )
 
 // How a host comes into the cluster that nobody adds: what Node.admit and Node.seekVote do
@@ -91,13 +91,13 @@ func (w *World) admit(via, host *member, life, steps int) {
 			if o.err != nil {
 				return
 			}
-			c, done, err := joining.Admission(via.n.View(), host.cfg.Name, urls, host.cfg.Visitor)
+			c, done, err := join.Admission(via.n.View(), host.cfg.Name, urls, host.cfg.Visitor)
 			if done || err != nil {
 				return
 			}
 			w.after(w.between(0, 20*time.Millisecond), func() {
 				via.do(life, func() {
-					if joining.Visited(context.Background(), via.ask, urls, host.cfg.Visitor) != nil {
+					if join.Visited(context.Background(), via.ask, urls, host.cfg.Visitor) != nil {
 						w.stats.Seen["visitor gone"]++
 						return
 					}

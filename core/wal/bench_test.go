@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 func TestAppendAndSyncDoNotAllocate(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // readFile and writeFile work on a file of a log as a whole.

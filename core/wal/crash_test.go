@@ -9,8 +9,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // model is what a log should hold.

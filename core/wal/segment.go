@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 const (

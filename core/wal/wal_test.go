@@ -14,8 +14,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 var md = wal.Metadata{NodeID: 0xabc, ClusterID: 0xdef}

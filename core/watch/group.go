@@ -1,6 +1,6 @@
 package watch
 
-import "github.com/musterhq/muster/core/interval"
+import "github.com/musterhq/muster/internal/interval"
 
 // group finds the watchers of a key: by map for those that watch exactly one,
 // by interval tree for ranges. Watchers of equal ranges share a bucket, so a

@@ -1,6 +1,6 @@
 package watch
 
-import "github.com/musterhq/muster/core/interval"
+import "github.com/musterhq/muster/internal/interval"
 
 // Debt is what one stream's client had yet to be sent when Owed was called.
 type Debt struct {

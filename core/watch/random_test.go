@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/choices"
+	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
 // fact is one event as it happened, kept by the test's own simple means.
@@ -381,7 +381,7 @@ func FuzzWatchers(f *testing.F) {
 		f.Add(b, uint8(0))
 	}
 	f.Fuzz(func(t *testing.T, b []byte, budget uint8) {
-		src := choices.Of(b, 3000)
+		src := fuzzrand.Of(b, 3000)
 		w := newWorld(t, rand.New(src), 4096<<(budget%4))
 		for src.Left() {
 			w.step()

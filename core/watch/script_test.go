@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/musterhq/muster/core/interval"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 // TestScripts runs the scenarios in testdata. A line of operations is one

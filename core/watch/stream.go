@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/interval"
 	"github.com/musterhq/muster/internal/simbug"
 )
 

@@ -1,8 +1,8 @@
 package watch
 
 import (
-	"github.com/musterhq/muster/core/interval"
 	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/interval"
 )
 
 // Request asks for a watcher.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,7 +22,7 @@ func TestABalancerReportsUnloadedAndStaleInstances(t *testing.T) {
 		}
 		defer client.Close()
 		for _, step := range []string{"key dc/name us", "inst api/a 10.0.0.1:80", `svc web {"failover_dcs":["eu"]}`, "inst eu:web/e 10.2.0.1:80", "heard eu never"} {
-			transcript.Write(t, client, step)
+			golden.Write(t, client, step)
 		}
 		b, err := Open(t.Context(), Config{Client: client})
 		if err != nil {
@@ -36,7 +36,7 @@ func TestABalancerReportsUnloadedAndStaleInstances(t *testing.T) {
 			t.Errorf("before the first copy: got %v and %v, want ErrNoCopy", picked, looked)
 		}
 		for step, want := range map[string]time.Duration{"heard eu 0s": 0, "heard eu 50s": 50 * time.Second} {
-			transcript.Write(t, client, step)
+			golden.Write(t, client, step)
 			if b.Staleness(web).Truncate(time.Second) != want || b.Staleness(named).Truncate(time.Second) != want || b.Staleness(api) != 0 {
 				t.Errorf("%s: staleness is %v, %v and %v", step, b.Staleness(web), b.Staleness(named), b.Staleness(api))
 			}

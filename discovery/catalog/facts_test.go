@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -98,7 +98,7 @@ func factsOf(s *Snapshot) facts {
 
 // factsOfKeys works the same out from the keys alone.
 func factsOfKeys(keys map[string]sdk.KV) facts {
-	f, services, instances := facts{"dc": string(keys[far.NameKey].Value)}, 0, 0
+	f, services, instances := facts{"dc": string(keys[linkstate.NameKey].Value)}, 0, 0
 	for _, n := range modelServices {
 		v, all := serviceOfKeys(keys, n)
 		if !v.HasPolicy && len(all) == 0 {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 )
 
 // The errors of [Snapshot.In].
@@ -31,7 +31,7 @@ type Link struct {
 	Error string
 
 	snap   *Snapshot
-	cursor *far.Cursor
+	cursor *linkstate.Cursor
 }
 
 // State returns the first of these that applies: "new" (the first copy is not complete), "expired",
@@ -48,8 +48,8 @@ func (l Link) State() string {
 func (l Link) Problems() []string { return l.reported().Problems() }
 
 // reported returns the cursor, with the values of l's exported fields.
-func (l Link) reported() far.Cursor {
-	var c far.Cursor
+func (l Link) reported() linkstate.Cursor {
+	var c linkstate.Cursor
 	if l.cursor != nil {
 		c = *l.cursor
 	}
@@ -92,7 +92,7 @@ func (s *Snapshot) In(dc string) (*Snapshot, error) {
 	l, linked := s.Link(dc)
 	switch {
 	case !s.LinksKnown():
-		return nil, fmt.Errorf("%w %.63q: %s has not been read yet; the reader needs read permission for that prefix", ErrNoCopy, dc, far.Prefix)
+		return nil, fmt.Errorf("%w %.63q: %s has not been read yet; the reader needs read permission for that prefix", ErrNoCopy, dc, linkstate.Prefix)
 	case !linked:
 		return nil, fmt.Errorf("%w %.63q: 'muster ctl dc list' shows the linked ones", ErrUnknownDC, dc)
 	case l.Heard.IsZero():
@@ -121,8 +121,8 @@ func aged(links []Link, now time.Time, maxAge time.Duration) (_ *linkSet, next t
 	}
 	for i := range links {
 		l := &links[i]
-		l.Stale = passed(l.Heard.Add(far.StaleAfter)) || l.reported().Diverges()
-		l.Expired = !l.Heard.IsZero() && passed(l.Heard.Add(max(maxAge, far.StaleAfter)))
+		l.Stale = passed(l.Heard.Add(linkstate.StaleAfter)) || l.reported().Diverges()
+		l.Expired = !l.Heard.IsZero() && passed(l.Heard.Add(max(maxAge, linkstate.StaleAfter)))
 	}
 	return &linkSet{links}, next
 }

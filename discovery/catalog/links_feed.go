@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/cache"
 )
@@ -43,7 +43,7 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 		return ctx.Err()
 	}
 	cfg := cache.Config{
-		Client: c.cfg.Client, Prefix: far.Prefix, Logger: c.logger,
+		Client: c.cfg.Client, Prefix: linkstate.Prefix, Logger: c.logger,
 		PingInterval: c.cfg.PingInterval, MinBackoff: c.cfg.MinBackoff, MaxBackoff: c.cfg.MaxBackoff, MaxAge: c.cfg.MaxAge,
 	}
 	if c.cfg.File != "" {
@@ -103,7 +103,7 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 // ReadLinks returns a snapshot that also has the cluster's name and the copies of the given data centres, read once from the store:
 // the keys of one service, or of all if svc is zero. It is for programs that ask once and keep no Catalog. s is not changed.
 func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName, dcs ...string) (*Snapshot, error) {
-	own, err := far.Identify(ctx, c)
+	own, err := linkstate.Identify(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -135,12 +135,12 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 // copyReads reads what a data centre's copy has of a service, or of all.
 func copyReads(dc string, svc ServiceName) []sdk.Op {
 	if svc == (ServiceName{}) {
-		return []sdk.Op{sdk.OpGet(far.Root(dc), sdk.WithPrefix())}
+		return []sdk.Op{sdk.OpGet(linkstate.Root(dc), sdk.WithPrefix())}
 	}
-	ops := []sdk.Op{sdk.OpGet(far.CursorKey(dc)), sdk.OpGet(far.Key(dc, discovery.ServiceKey(svc.NS, svc.Name)))}
+	ops := []sdk.Op{sdk.OpGet(linkstate.CursorKey(dc)), sdk.OpGet(linkstate.Key(dc, discovery.ServiceKey(svc.NS, svc.Name)))}
 	of := discovery.Ref{NS: svc.NS, Svc: svc.Name}
 	for _, prefix := range []string{of.InstanceKey(), of.HealthKey(), of.OverrideKey(), discovery.NodeOverrideKey("")} {
-		ops = append(ops, sdk.OpGet(far.Key(dc, prefix), sdk.WithPrefix()))
+		ops = append(ops, sdk.OpGet(linkstate.Key(dc, prefix), sdk.WithPrefix()))
 	}
 	return ops
 }

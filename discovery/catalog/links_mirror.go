@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -28,7 +28,7 @@ type linksMirror struct {
 // farCopy is the state of one data centre.
 type farCopy struct {
 	*mirror
-	cursor *far.Cursor // nil: not linked
+	cursor *linkstate.Cursor // nil: not linked
 	// stated is the time that the cursor gives; heard is the same, but not later than when it was first seen here.
 	stated, heard time.Time
 }
@@ -49,8 +49,8 @@ func (m *linksMirror) Begin(anew bool) {
 
 // Apply implements cache.Mirror.
 func (m *linksMirror) Apply(ev sdk.Event) {
-	dc, original, ok := far.Split(ev.KV.Key)
-	if !ok || original == far.NameKey {
+	dc, original, ok := linkstate.Split(ev.KV.Key)
+	if !ok || original == linkstate.NameKey {
 		return
 	}
 	c := m.copies[dc]
@@ -62,19 +62,19 @@ func (m *linksMirror) Apply(ev sdk.Event) {
 		m.copies[dc] = c
 	}
 	switch {
-	case ev.KV.Key != far.CursorKey(dc):
+	case ev.KV.Key != linkstate.CursorKey(dc):
 		ev.KV.Key = original
 		c.Apply(ev)
 	case ev.Type == sdk.Delete:
 		c.cursor = nil
 	default:
-		cursor, _ := far.DecodeCursor(ev.KV.Value) // the cursor carries the error
+		cursor, _ := linkstate.DecodeCursor(ev.KV.Value) // the cursor carries the error
 		c.setCursor(&cursor, time.Now())
 	}
 }
 
 // setCursor takes a new cursor. A copier whose clock is ahead must not make a copy look current for longer.
-func (c *farCopy) setCursor(cursor *far.Cursor, now time.Time) {
+func (c *farCopy) setCursor(cursor *linkstate.Cursor, now time.Time) {
 	c.cursor = cursor
 	if !cursor.Heard.Equal(c.stated) {
 		c.stated, c.heard = cursor.Heard, cursor.Heard

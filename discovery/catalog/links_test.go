@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -46,7 +46,7 @@ func dumpLinks(s *Snapshot) (out string) {
 
 // Each step prints what OnChange was told, and the copies if they have changed.
 func TestCopiesAreFollowedAsTheTranscriptSays(t *testing.T) {
-	transcript.Play(t, "testdata/links.txt", func(t *testing.T) func(string) string {
+	golden.Play(t, "testdata/links.txt", func(t *testing.T) func(string) string {
 		must := func(err error) {
 			if err != nil {
 				t.Fatal(err)
@@ -85,10 +85,10 @@ func TestCopiesAreFollowedAsTheTranscriptSays(t *testing.T) {
 				if len(words) == 1 {
 					return fmt.Sprint(c.Await(ctx, 1))
 				}
-				rev := transcript.Write(t, cfg.Client, "key /other x")
+				rev := golden.Write(t, cfg.Client, "key /other x")
 				return fmt.Sprint(c.Await(ctx, rev), ", then for the next revision: ", c.Await(ctx, rev+1))
 			default:
-				transcript.Write(t, cfg.Client, step)
+				golden.Write(t, cfg.Client, step)
 			}
 			synctest.Wait()
 			mu.Lock()
@@ -112,7 +112,7 @@ func TestAListingOfTheCopiesForgetsWhatItLacks(t *testing.T) {
 		}
 	})
 	key, value := inst("default", "web", "a", "h1")
-	web, cursor := sdk.KV{Key: far.Key("eu", key), Value: []byte(value)}, sdk.KV{Key: far.CursorKey("eu"), Value: far.Cursor{}.Encode()}
+	web, cursor := sdk.KV{Key: linkstate.Key("eu", key), Value: []byte(value)}, sdk.KV{Key: linkstate.CursorKey("eu"), Value: linkstate.Cursor{}.Encode()}
 	for rev, c := range []struct {
 		listed []sdk.KV
 		want   string
@@ -140,7 +140,7 @@ func TestLinksThatArriveWhileASnapshotIsBuiltAreKept(t *testing.T) {
 
 func TestACopyDoesNotExpireBeforeItIsStale(t *testing.T) {
 	now := time.Now()
-	if set, next := aged([]Link{{Heard: now.Add(-time.Second)}}, now, time.Second); set.all[0].Expired || next.Sub(now) != far.StaleAfter-time.Second {
+	if set, next := aged([]Link{{Heard: now.Add(-time.Second)}}, now, time.Second); set.all[0].Expired || next.Sub(now) != linkstate.StaleAfter-time.Second {
 		t.Errorf("got %+v until %v", set.all, next.Sub(now))
 	}
 }

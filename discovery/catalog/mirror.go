@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
@@ -159,7 +159,7 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 		m.suspect(lease, ev.Type != sdk.Delete, ev.KV.ModRevision)
 		return true
 	}
-	if ev.KV.Key == far.NameKey {
+	if ev.KV.Key == linkstate.NameKey {
 		b.snap.dc = string(ev.KV.Value)
 		return true
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/history"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -48,7 +48,7 @@ type catalogModel struct {
 }
 
 // playCatalog stores odd here and there, under keys of every kind.
-func playCatalog(h *history.History, odd []byte) error {
+func playCatalog(h *modeltest.History, odd []byte) error {
 	m := &catalogModel{touched: map[ServiceName]bool{}}
 	m.modelStore = modelStore{rev: 1, keys: map[string]sdk.KV{}, facts: factsOfKeys(nil), changed: map[ServiceName]int64{}}
 	m.restart()
@@ -86,7 +86,7 @@ func (m *catalogModel) restart() {
 }
 
 // fork undoes the last changes, and gives the first of their keys another value at the same revision.
-func (m *catalogModel) fork(h *history.History, undone int) error {
+func (m *catalogModel) fork(h *modeltest.History, undone int) error {
 	lost, n := m.keys, len(m.past)-undone
 	m.modelStore, m.past = m.past[n], m.past[:n]
 	for _, kv := range lost {
@@ -99,7 +99,7 @@ func (m *catalogModel) fork(h *history.History, undone int) error {
 	return m.publish(true, m.mirror.Commit)
 }
 
-func (m *catalogModel) write(h *history.History, s history.Step, odd []byte) {
+func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte) {
 	choices := int(s[2])<<8 | int(s[3])
 	pick := func(of ...string) string {
 		defer func() { choices /= len(of) }()
@@ -127,7 +127,7 @@ func (m *catalogModel) write(h *history.History, s history.Step, odd []byte) {
 	case op < 21:
 		key, value, concerned = discovery.NodeOverrideKey(pick("h1", "h2")), pick(`{"admin":"drain"}`, `{"admin":"maintenance"}`, "", ""), modelServices
 	default:
-		key, value, concerned = pick(far.NameKey, ref.NoteKey()), pick("us", "eu"), nil
+		key, value, concerned = pick(linkstate.NameKey, ref.NoteKey()), pick("us", "eu"), nil
 	}
 	ev := sdk.Event{KV: sdk.KV{Key: key, Value: []byte(value), ModRevision: m.rev + 1, Lease: 1 + int64(s[1]&1)}}
 	if value == "" || s[0]>>5 < 2 {
@@ -142,7 +142,7 @@ func (m *catalogModel) write(h *history.History, s history.Step, odd []byte) {
 }
 
 // wipe deletes the keys that contain a part.
-func (m *catalogModel) wipe(h *history.History, part string) {
+func (m *catalogModel) wipe(h *modeltest.History, part string) {
 	for _, key := range slices.Sorted(maps.Keys(m.keys)) {
 		if _, ref, _ := discovery.ParseKey(key); strings.Contains(key, part) {
 			m.touched[ServiceName{ref.NS, ref.Svc}] = true
@@ -151,7 +151,7 @@ func (m *catalogModel) wipe(h *history.History, part string) {
 	}
 }
 
-func (m *catalogModel) apply(h *history.History, ev sdk.Event) {
+func (m *catalogModel) apply(h *modeltest.History, ev sdk.Event) {
 	h.Say("%d: %s = %s, lease %d", ev.KV.ModRevision, ev.KV.Key, ev.KV.Value, ev.KV.Lease)
 	m.past, m.modelStore, m.unsent = append(m.past, m.modelStore), m.with(ev), append(m.unsent, ev)
 }
@@ -240,7 +240,7 @@ func (m *catalogModel) checkChange(old, now *Snapshot, anew bool) error {
 }
 
 func TestSnapshotsShowWhatTheModelHas(t *testing.T) {
-	history.Check(t, history.Size{Steps: 200, Runs: 28}, func(_ *testing.T, h *history.History) error { return playCatalog(h, []byte("bad")) })
+	modeltest.Check(t, modeltest.Size{Steps: 200, Runs: 28}, func(_ *testing.T, h *modeltest.History) error { return playCatalog(h, []byte("bad")) })
 }
 
 // FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every kind.
@@ -249,7 +249,7 @@ func FuzzChanges(f *testing.F) {
 	f.Add([]byte("some more of these choices"), []byte(`{"status":"STARTING","ns":"n1"}`))
 	f.Add([]byte{}, []byte("{"))
 	f.Fuzz(func(t *testing.T, script, value []byte) {
-		h := history.Of(script, 300)
+		h := modeltest.Of(script, 300)
 		if err := playCatalog(h, value); err != nil {
 			t.Fatalf("%v\n%s", err, h.Said())
 		}

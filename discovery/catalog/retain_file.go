@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/wholefile"
+	"github.com/musterhq/muster/internal/atomicfile"
 )
 
 const (
@@ -66,7 +66,7 @@ func (f *retainedFile) save() {
 	path := c.cfg.File + retainedSuffix
 	var err error
 	if len(retained) > 0 {
-		err = wholefile.Replace(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(encodeRetained(retained)) })
+		err = atomicfile.Replace(path, func(w io.Writer) error { return json.NewEncoder(w).Encode(encodeRetained(retained)) })
 	} else if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}

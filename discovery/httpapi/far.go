@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -44,7 +44,7 @@ func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
 	}
 	out := Datacenters{Name: s.DC(), Datacenters: []Datacenter{}}
 	for _, l := range s.Links() {
-		if a.cfg.Permit(q.Context(), far.Root(l.Name)) != nil {
+		if a.cfg.Permit(q.Context(), linkstate.Root(l.Name)) != nil {
 			continue
 		}
 		d := Datacenter{Name: l.Name, State: l.State(), Age: int64(time.Since(l.Heard) / time.Second), SourceRev: l.SourceRev, Error: l.Error, Problems: strings.Join(l.Problems(), "\n")}
@@ -63,7 +63,7 @@ func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-var errLinksUnread = refuse(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again; an agent needs read permission for %s", far.Prefix)
+var errLinksUnread = refuse(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again; an agent needs read permission for %s", linkstate.Prefix)
 
 type dcKey struct{}
 
@@ -106,9 +106,9 @@ func (a *API) permit(ctx context.Context, prefix string) error {
 	if dc == "" {
 		return a.cfg.Permit(ctx, prefix)
 	}
-	err := a.cfg.Permit(ctx, far.Key(dc, prefix))
+	err := a.cfg.Permit(ctx, linkstate.Key(dc, prefix))
 	if errors.Is(err, sdk.ErrPermissionDenied) {
-		return refuse(http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE read %s --prefix", far.Prefix)
+		return refuse(http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE read %s --prefix", linkstate.Prefix)
 	}
 	return err
 }
@@ -128,7 +128,7 @@ type site struct {
 // withLinks gives a snapshot that was read from the store the data centre's name and the catalog's
 // copies of other data centres, so that its services fail over like the catalog's.
 func (a *API) withLinks(ctx context.Context, s *catalog.Snapshot) (*catalog.Snapshot, error) {
-	r, err := a.cfg.Client.Get(asMember(ctx), far.NameKey, sdk.WithRev(s.Rev()))
+	r, err := a.cfg.Client.Get(asMember(ctx), linkstate.NameKey, sdk.WithRev(s.Rev()))
 	if err != nil {
 		return nil, err
 	}

@@ -20,9 +20,9 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/history"
-	"github.com/musterhq/muster/internal/registrytest"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
 
 // registered is an instance as the model has it.
@@ -362,8 +362,8 @@ func subsetOf(bits byte) (tags []string) {
 	return tags
 }
 
-func playRegistry(store *registrytest.Store) history.Play {
-	return func(t *testing.T, h *history.History) error {
+func playRegistry(store *registrytest.Store) modeltest.Play {
+	return func(t *testing.T, h *modeltest.History) error {
 		m := &registryModel{store: store, all: map[string]map[string]registered{"api": {}, "web": {}}, hosts: map[string]string{}, tags: map[string]string{}, mux: http.NewServeMux(), other: http.NewServeMux()}
 		defer func() {
 			for _, r := range m.readers {
@@ -410,7 +410,7 @@ func playRegistry(store *registrytest.Store) history.Play {
 	}
 }
 
-func (m *registryModel) step(t *testing.T, h *history.History, s history.Step) error {
+func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) error {
 	service, id := []string{"api", "web"}[s[1]&1], string('a'+rune(s[1]>>1&3))
 	ref := discovery.Ref{NS: discovery.DefaultNamespace, Svc: service, ID: id}
 	r, exists := m.all[service][id]
@@ -522,7 +522,7 @@ func (m *registryModel) step(t *testing.T, h *history.History, s history.Step) e
 }
 
 // toggle has a lease run out that is kept, or be heard of again.
-func (m *registryModel) toggle(h *history.History, lease int64) {
+func (m *registryModel) toggle(h *modeltest.History, lease int64) {
 	is := !m.suspect[lease]
 	m.suspect[lease] = is
 	for _, all := range m.all {
@@ -546,6 +546,6 @@ func override(admin string) []byte {
 }
 
 func TestReadersSeeTheRegistryThatTheModelHas(t *testing.T) {
-	history.Check(t, history.Size{Steps: 120, Runs: 24, BugRuns: 30}, playRegistry(registrytest.Open(t)), simbug.AnyTag, simbug.LastUntold, simbug.ResumedAsNew, simbug.RemovalUnmoved, simbug.HostStaysDrained,
+	modeltest.Check(t, modeltest.Size{Steps: 120, Runs: 24, BugRuns: 30}, playRegistry(registrytest.Open(t)), simbug.AnyTag, simbug.LastUntold, simbug.ResumedAsNew, simbug.RemovalUnmoved, simbug.HostStaysDrained,
 		simbug.SuspectForGood)
 }

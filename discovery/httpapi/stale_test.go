@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -75,7 +75,7 @@ func (r *remote) bootstrap(steps ...string) {
 func (r *remote) write(steps ...string) {
 	c := r.member.Client(r.T)
 	for _, step := range steps {
-		transcript.Write(r.T, c, step)
+		golden.Write(r.T, c, step)
 	}
 }
 

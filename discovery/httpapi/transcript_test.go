@@ -16,13 +16,13 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
 func TestRequestsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
-	transcript.Play(t, "testdata/*.txt", func(t *testing.T) func(string) string {
+	golden.Play(t, "testdata/*.txt", func(t *testing.T) func(string) string {
 		d := &dialogue{t: t, m: &member{Client: membertest.Open(t).Client(t)}, mux: http.NewServeMux(), open: map[string]*call{}}
 		d.m.api = New(d.m.config())
 		d.must(d.m.api.Mount(func(pattern string, h http.Handler) error { d.mux.Handle(pattern, h); return nil }))
@@ -83,7 +83,7 @@ func (d *dialogue) step(step string) (out string) {
 			out += fmt.Sprintf("%s rev %d lease %x %s\n", kv.Key, kv.ModRevision, kv.Lease, milliseconds.ReplaceAll(kv.Value, []byte("${1}…")))
 		}
 	default:
-		if rev := transcript.Write(d.t, d.m.Client, step); rev > 0 {
+		if rev := golden.Write(d.t, d.m.Client, step); rev > 0 {
 			d.must(d.m.cat.Await(ctx, rev))
 			out = fmt.Sprintln("rev", rev)
 		}

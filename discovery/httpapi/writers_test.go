@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/history"
-	"github.com/musterhq/muster/internal/registrytest"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
 
 // program is one that registers instances of the service web, all with one lease.
@@ -79,7 +79,7 @@ func (m *writersModel) ended(p *program) {
 	maps.DeleteFunc(m.all, func(_ string, s standing) bool { return s.of == p })
 }
 
-func (m *writersModel) register(t *testing.T, h *history.History, p *program, id, health string) error {
+func (m *writersModel) register(t *testing.T, h *modeltest.History, p *program, id, health string) error {
 	r := Registration{About: About{Endpoints: []Endpoint{{Addr: "10.0.0.7", Port: 80}}}, Condition: Condition{Status: health}}
 	if p == nil {
 		p = &program{has: map[string]bool{}, deleted: map[string]bool{}}
@@ -107,7 +107,7 @@ func (m *writersModel) register(t *testing.T, h *history.History, p *program, id
 	return nil
 }
 
-func (m *writersModel) report(t *testing.T, h *history.History, p *program, id, health string) error {
+func (m *writersModel) report(t *testing.T, h *modeltest.History, p *program, id, health string) error {
 	h.Say("%d reports %s, %s", slices.Index(m.programs, p), id, health)
 	body, err := json.Marshal(Report{Condition: Condition{Status: health}, Lease: p.lease})
 	if err != nil {
@@ -127,7 +127,7 @@ func (m *writersModel) report(t *testing.T, h *history.History, p *program, id, 
 }
 
 // renew wants to be told of what others have done to a program's registrations.
-func (m *writersModel) renew(t *testing.T, h *history.History, p *program) error {
+func (m *writersModel) renew(t *testing.T, h *modeltest.History, p *program) error {
 	h.Say("%d renews", slices.Index(m.programs, p))
 	var gone, taken []string
 	for _, id := range slices.Sorted(maps.Keys(p.has)) {
@@ -162,7 +162,7 @@ func (m *writersModel) renew(t *testing.T, h *history.History, p *program) error
 	return nil
 }
 
-func (m *writersModel) step(t *testing.T, h *history.History, s history.Step) error {
+func (m *writersModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) error {
 	id, health := string('a'+rune(s[1]%3)), []string{"", "PASSING", "WARNING", "CRITICAL"}[s[2]&3]
 	if len(m.programs) == 0 || s[0]%12 == 0 {
 		return m.register(t, h, nil, id, health)
@@ -206,8 +206,8 @@ func (m *writersModel) step(t *testing.T, h *history.History, s history.Step) er
 	}
 }
 
-func playWriters(store *registrytest.Store) history.Play {
-	return func(t *testing.T, h *history.History) error {
+func playWriters(store *registrytest.Store) modeltest.Play {
+	return func(t *testing.T, h *modeltest.History) error {
 		m := &writersModel{mux: http.NewServeMux(), store: store, all: map[string]standing{}}
 		api := New(Config{Source: store.Begin(t, func(catalog.Change) {}), Client: store.Client})
 		if err := api.Mount(func(pattern string, h http.Handler) error { m.mux.Handle(pattern, h); return nil }); err != nil {
@@ -226,5 +226,5 @@ func playWriters(store *registrytest.Store) history.Play {
 }
 
 func TestProgramsRegisterRenewAndLeaveAsTheModelHasIt(t *testing.T) {
-	history.Check(t, history.Size{Steps: 60, Runs: 30}, playWriters(registrytest.Open(t)), simbug.OldHealthStays)
+	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 30}, playWriters(registrytest.Open(t)), simbug.OldHealthStays)
 }

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -58,8 +58,8 @@ func (cfg Config) Validate() error {
 		return errors.New("the limits of a copy can't be negative")
 	case (cfg.From == "") != (cfg.To == ""), !utf8.ValidString(cfg.From + " " + cfg.To):
 		return errors.New("a copy of keys needs two prefixes in UTF-8, such as /config/ and /eu/config/")
-	case cfg.To != "" && (overlap(cfg.From, far.Reserved) || overlap(cfg.To, far.Reserved)):
-		return fmt.Errorf("%q=%q overlaps %s, which Muster keeps itself: choose narrower prefixes", cfg.From, cfg.To, far.Reserved)
+	case cfg.To != "" && (overlap(cfg.From, linkstate.Reserved) || overlap(cfg.To, linkstate.Reserved)):
+		return fmt.Errorf("%q=%q overlaps %s, which Muster keeps itself: choose narrower prefixes", cfg.From, cfg.To, linkstate.Reserved)
 	}
 	return cfg.Source.Validate()
 }
@@ -79,11 +79,11 @@ type layout struct {
 func (cfg Config) layout() layout {
 	if cfg.To == "" {
 		return layout{
-			registry: true, leased: true, from: discovery.Prefix, to: far.Key(cfg.DC, discovery.Prefix), counted: far.Key(cfg.DC, far.Instances),
-			cursorKey: far.CursorKey(cfg.DC), state: far.StateRoot(cfg.DC) + "registry/",
+			registry: true, leased: true, from: discovery.Prefix, to: linkstate.Key(cfg.DC, discovery.Prefix), counted: linkstate.Key(cfg.DC, linkstate.Instances),
+			cursorKey: linkstate.CursorKey(cfg.DC), state: linkstate.StateRoot(cfg.DC) + "registry/",
 		}
 	}
-	state := far.KeysState(cfg.DC, cfg.To)
+	state := linkstate.KeysState(cfg.DC, cfg.To)
 	return layout{leased: cfg.Leased, from: cfg.From, to: cfg.To, counted: cfg.To, cursorKey: state + "cursor", state: state}
 }
 

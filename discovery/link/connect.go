@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -40,7 +40,7 @@ func (c *copier) connect(ctx context.Context, anySuccessor bool) (*source, error
 	known := c.cursor.Source
 	answers := c.survey(ctx, endpoints)
 	candidates := answers
-	if known != (far.Identity{}) && !anySuccessor {
+	if known != (linkstate.Identity{}) && !anySuccessor {
 		if candidates, err = c.successors(ctx, endpoints, answers); err != nil {
 			return nil, err
 		}
@@ -87,7 +87,7 @@ func (c *copier) dialBound(ctx context.Context, endpoints []string, origin bindi
 }
 
 // noteEndpoints records in a cursor where its source answers.
-func (c *copier) noteEndpoints(cursor *far.Cursor) {
+func (c *copier) noteEndpoints(cursor *linkstate.Cursor) {
 	if c.conn == nil {
 		return
 	}
@@ -113,7 +113,7 @@ func (c *copier) strangerWarning() string {
 
 // endpointIdentity is the identity of the cluster at one endpoint.
 type endpointIdentity struct {
-	far.Identity
+	linkstate.Identity
 	err error
 	// successor is set if the cluster may replace the source.
 	successor bool
@@ -137,7 +137,7 @@ func (c *copier) survey(ctx context.Context, endpoints []string) []endpointIdent
 				a.Identity, err = src.identify(ctx, known)
 			}
 			isSource := a.Continues(known)
-			if known == (far.Identity{}) {
+			if known == (linkstate.Identity{}) {
 				isSource = a.Name != ""
 			}
 			if a.err = err; err == nil && isSource {
@@ -201,18 +201,18 @@ func whyNoSource(answers []endpointIdentity) error {
 	return err
 }
 
-func bindingIdentity(id far.Identity) binding.Identity {
+func bindingIdentity(id linkstate.Identity) binding.Identity {
 	return binding.Identity{Cluster: id.Cluster, History: id.History}
 }
 
-func sameCluster(a, b far.Identity) bool {
+func sameCluster(a, b linkstate.Identity) bool {
 	return a.Cluster == b.Cluster && a.ID == b.ID && !a.History.Conflicts(b.History)
 }
 
 // chooseSource returns the cluster to copy: the known one if it answers, otherwise one that has its
 // name or was restored from its backup, otherwise a successor or one that a majority of the
 // endpoints leads to.
-func chooseSource(answers []endpointIdentity, known far.Identity) (chosen far.Identity, found bool) {
+func chooseSource(answers []endpointIdentity, known linkstate.Identity) (chosen linkstate.Identity, found bool) {
 	best := 0
 	for _, a := range answers {
 		votes := 0
@@ -224,7 +224,7 @@ func chooseSource(answers []endpointIdentity, known far.Identity) (chosen far.Id
 		score := 0
 		switch {
 		case a.err != nil:
-		case known != far.Identity{} && a.Continues(known):
+		case known != linkstate.Identity{} && a.Continues(known):
 			return a.Identity, true
 		case a.Name != "" || sameLineage(a.History, known.History):
 			score = len(answers) + votes

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/linkstate"
 )
 
 // through gives a link the endpoints a:1 and b:1.
@@ -26,7 +26,7 @@ func through(a, b *centre) func(*Config) {
 func TestANewLinkPrefersTheNamedCluster(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, other := found(t, "us"), found(t, "eu"), found(t, "other")
-		other.del(far.NameKey)
+		other.del(linkstate.NameKey)
 		other.register("stranger", "10.9.0.1")
 		eu.register(1, "10.2.0.1")
 		eu.cut()
@@ -47,9 +47,9 @@ func TestALinkLeavesItsSourceForANamesakeOnlyIfAccepted(t *testing.T) {
 		namesake.cut()
 		eu.register(1, "10.2.0.1")
 		stop := us.link(eu, through(eu, namesake))
-		pass(far.Heartbeat)
+		pass(linkstate.Heartbeat)
 		namesake.heal()
-		pass(2 * far.Heartbeat)
+		pass(2 * linkstate.Heartbeat)
 		contains(t, us.cursor().Warnings, "another cluster answers at b:1")
 		eu.cut()
 		pass(time.Minute)
@@ -70,9 +70,9 @@ func TestALinkFollowsANewClusterAtItsKnownEndpoint(t *testing.T) {
 		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
 		down.cut()
 		us.link(eu, through(down, eu))
-		pass(far.Heartbeat)
+		pass(linkstate.Heartbeat)
 		eu.refound()
-		eu.ok(far.SetName(t.Context(), eu.Client, "eu", false))
+		eu.ok(linkstate.SetName(t.Context(), eu.Client, "eu", false))
 		eu.register(1, "10.2.0.1")
 		eu.heal()
 		pass(time.Minute)
@@ -85,7 +85,7 @@ func TestALinkFollowsAnUnnamedClusterAtItsKnownEndpoint(t *testing.T) {
 		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
 		down.cut()
 		us.link(eu, through(down, eu))
-		pass(far.Heartbeat)
+		pass(linkstate.Heartbeat)
 		eu.refound()
 		eu.register(1, "10.2.0.1")
 		eu.heal()
@@ -103,7 +103,7 @@ func TestALinkFollowsTheRestoreOfABackupWithoutALineage(t *testing.T) {
 		both := []string{"a:1", "b:1"}
 		cursor.Endpoints = binding.Endpoints{Known: both, Configured: both}
 		cursor.Source.History = historyid.ID{Lineage: 1, History: 1}
-		us.put(far.CursorKey("eu"), string(cursor.Encode()))
+		us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))
 		eu.register(1, "10.2.0.1")
 		us.link(eu, through(down, eu))
 		pass(time.Minute)
@@ -117,9 +117,9 @@ func TestACopyThatAnEarlierReleaseHoldsIsNotCurrent(t *testing.T) {
 		us.link(eu)()
 		cursor := us.cursor()
 		cursor.Replaced = time.Now()
-		equal(t, cursor.State(time.Now()), far.StateCurrent) // this release counts what it retains
+		equal(t, cursor.State(time.Now()), linkstate.StateCurrent) // this release counts what it retains
 		cursor.Sum = nil
-		us.put(far.CursorKey("eu"), string(cursor.Encode()))
+		us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))
 		pass(time.Second)
 		l, _ := us.seen()
 		equal(t, []any{l.State(), l.Stale}, "[holding true]")
@@ -141,7 +141,7 @@ func TestALinkThatStartsInAFullStoreRemovesFailuresAndSaysStuck(t *testing.T) {
 		contains(t, l.Error, "this cluster is full")
 
 		us.alarm(pb.AlarmRequest_DEACTIVATE)
-		pass(far.Heartbeat)
+		pass(linkstate.Heartbeat)
 		us.mirrors(eu)
 		l, _ = us.seen()
 		equal(t, []any{l.State(), l.Stale}, "[current false]")
@@ -172,7 +172,7 @@ func TestACursorWithoutEndpointsFollowsARestore(t *testing.T) {
 		cursor := us.cursor()
 		cursor.Endpoints, cursor.Source.History = binding.Endpoints{}, historyid.ID{}
 		cursor.Source.Cluster++ // a restore has another cluster ID, and the same ID key
-		us.put(far.CursorKey("eu"), string(cursor.Encode()))
+		us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))
 		eu.register(1, "10.2.0.1")
 		us.link(eu, through(down, eu))
 		pass(time.Minute)

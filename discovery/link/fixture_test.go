@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -47,7 +47,7 @@ type centre struct {
 func found(t *testing.T, name string) *centre {
 	c := &centre{t: t, name: name}
 	c.refound()
-	c.ok(far.SetName(t.Context(), c.Client, name, false))
+	c.ok(linkstate.SetName(t.Context(), c.Client, name, false))
 	c.heal()
 	return c
 }
@@ -128,7 +128,7 @@ func (c *centre) put(key, value string, opts ...sdk.Option) {
 func (c *centre) del(prefix string) { c.ok(c.Delete(c.t.Context(), prefix, sdk.WithPrefix())) }
 
 func (c *centre) rev() int64 {
-	id, err := far.Identify(c.t.Context(), c.Client)
+	id, err := linkstate.Identify(c.t.Context(), c.Client)
 	c.ok(id, err)
 	return id.Revision
 }
@@ -163,8 +163,8 @@ func (c *centre) under(prefix string, opts ...sdk.Option) map[string]string {
 }
 
 // cursor is that of the first copy.
-func (c *centre) cursor() far.Cursor {
-	copies, err := far.Copies(c.t.Context(), c.Client)
+func (c *centre) cursor() linkstate.Cursor {
+	copies, err := linkstate.Copies(c.t.Context(), c.Client)
 	c.ok(copies, err)
 	return copies[0].Cursor
 }
@@ -174,7 +174,7 @@ func (c *centre) mirrors(from *centre) {
 	c.t.Helper()
 	want := from.under(discovery.Prefix)
 	maps.DeleteFunc(want, func(key, _ string) bool { return strings.HasPrefix(key, "dc/") || strings.HasPrefix(key, "note/") })
-	equal(c.t, c.under(far.Key(from.name, discovery.Prefix)), want)
+	equal(c.t, c.under(linkstate.Key(from.name, discovery.Prefix)), want)
 }
 
 // equal compares what two values print as.

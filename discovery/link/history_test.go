@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -73,7 +73,7 @@ func TestHeldDeletesNeverKeepADrain(t *testing.T) {
 		us.link(eu)
 		l, serving := us.seen()
 		equal(t, []any{serving, l.State(), l.Stale, us.cursor().Count}, "[[a b new] holding true 4]")
-		equal(t, len(us.under(far.Key("eu", discovery.ServiceKey("default", "web")))), 1)
+		equal(t, len(us.under(linkstate.Key("eu", discovery.ServiceKey("default", "web")))), 1)
 
 		eu.register("failing", "10.2.0.1")
 		eu.register("new", "10.2.0.1")
@@ -130,10 +130,10 @@ func TestAReplacedSourceIsRecognisedWithoutAHistoryID(t *testing.T) {
 				us.link(eu, config)()
 				cursor := us.cursor()
 				cursor.Source.History = historyid.ID{}
-				us.put(far.KeysState("eu", cursor.To)+"cursor", string(cursor.Encode()))
+				us.put(linkstate.KeysState("eu", cursor.To)+"cursor", string(cursor.Encode()))
 				eu.refound()
-				eu.put(far.IDKey, cursor.Source.ID)
-				eu.put(far.NameKey, "eu")
+				eu.put(linkstate.IDKey, cursor.Source.ID)
+				eu.put(linkstate.NameKey, "eu")
 				history(eu)
 				eu.heal()
 				us.link(eu, config)
@@ -151,12 +151,12 @@ func TestACursorOfAnEarlierReleaseResumesAndGainsTheHistory(t *testing.T) {
 		c := us.cursor()
 		history := c.Source.History
 		c.Source.History, c.Sum = historyid.ID{}, nil
-		us.put(far.CursorKey("eu"), string(c.Encode()))
+		us.put(linkstate.CursorKey("eu"), string(c.Encode()))
 		eu.del(web(1).InstanceKey())
 		us.link(eu)
 		us.mirrors(eu)
 		equal(t, []any{history.Known(), us.cursor().Source.History}, []any{true, history})
-		contains(t, us.under(far.CursorKey("eu"))[""], `"v":1,`) // earlier readers refuse any other version
+		contains(t, us.under(linkstate.CursorKey("eu"))[""], `"v":1,`) // earlier readers refuse any other version
 	})
 }
 
@@ -164,9 +164,9 @@ func TestADamagedCursorIsRebuiltAndALaterOneRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := found(t, "us"), found(t, "eu")
 		eu.register(1, "10.2.0.1")
-		us.put(far.CursorKey("eu"), `{"v":2}`)
+		us.put(linkstate.CursorKey("eu"), `{"v":2}`)
 		contains(t, us.link(eu)(), "dc forget eu")
-		us.put(far.CursorKey("eu"), `{"v":`)
+		us.put(linkstate.CursorKey("eu"), `{"v":`)
 		us.link(eu)
 		us.mirrors(eu)
 		equal(t, us.state(), "current")
@@ -186,7 +186,7 @@ func TestARestoredDestinationIsNotTakenForForgotten(t *testing.T) {
 		pass(lockTTL + maxRetry)
 		us.mirrors(eu)
 
-		us.ok(far.Forget(t.Context(), us.Client, "eu"))
+		us.ok(linkstate.Forget(t.Context(), us.Client, "eu"))
 		pass(2 * maxRetry)
 		equal(t, stop(), ErrForgotten)
 	})
@@ -195,7 +195,7 @@ func TestARestoredDestinationIsNotTakenForForgotten(t *testing.T) {
 func TestAnEndpointOfAnotherClusterIsIgnoredAndReported(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, other := found(t, "us"), found(t, "eu"), found(t, "other")
-		other.del(far.NameKey)
+		other.del(linkstate.NameKey)
 		other.register("stranger", "10.9.0.1")
 		other.cut()
 		eu.register(1, "10.2.0.1")
@@ -206,7 +206,7 @@ func TestAnEndpointOfAnotherClusterIsIgnoredAndReported(t *testing.T) {
 			}
 		}
 		us.link(eu, both)
-		pass(far.Heartbeat)
+		pass(linkstate.Heartbeat)
 		us.mirrors(eu)
 		other.heal()
 		eu.cut()
@@ -215,7 +215,7 @@ func TestAnEndpointOfAnotherClusterIsIgnoredAndReported(t *testing.T) {
 		contains(t, us.cursor().Error, "correct --from")
 		eu.heal()
 		eu.register(2, "10.2.0.2")
-		pass(2 * far.Heartbeat)
+		pass(2 * linkstate.Heartbeat)
 		us.mirrors(eu)
 		equal(t, []any{us.state(), us.cursor().Holding()}, "[current ]")
 	})
@@ -223,7 +223,7 @@ func TestAnEndpointOfAnotherClusterIsIgnoredAndReported(t *testing.T) {
 
 func TestChooseSource(t *testing.T) {
 	at := func(lineage, history uint64, name string) endpointIdentity {
-		return endpointIdentity{Identity: far.Identity{Name: name, Cluster: 1, History: historyid.ID{Lineage: lineage, History: history}}}
+		return endpointIdentity{Identity: linkstate.Identity{Name: name, Cluster: 1, History: historyid.ID{Lineage: lineage, History: history}}}
 	}
 	known, drill, stranger, named := at(1, 1, "eu"), at(1, 2, ""), at(3, 3, ""), at(4, 4, "eu")
 	down := endpointIdentity{err: errors.New("down")}
@@ -250,10 +250,10 @@ func TestAnOverlapThatBeginsLaterIsReportedWithinAHeartbeat(t *testing.T) {
 		us.link(eu, config, func(cfg *Config) { cfg.Warnings = func() []string { return []string{"certificate expired"} } })
 		equal(t, []any{us.state(), us.cursor().Problems()}, "[current [certificate expired]]")
 		eu.link(us, keys("/shared/", "/config/us/"))
-		pass(far.Heartbeat)
+		pass(linkstate.Heartbeat)
 		equal(t, us.state(), "stuck")
 		contains(t, us.cursor().Error, "overlaps")
-		eu.ok(far.Forget(t.Context(), eu.Client, "us"))
+		eu.ok(linkstate.Forget(t.Context(), eu.Client, "us"))
 		pass(2 * maxRetry)
 		equal(t, us.state(), "current")
 	})
@@ -272,7 +272,7 @@ func TestAListingInSeveralTransactionsIsMarkedUntilItIsComplete(t *testing.T) {
 		us.link(eu, config)
 		partial := 0
 		for rev := first; rev <= us.rev(); rev++ {
-			copies, _, err := far.KeyCopies(t.Context(), us.Client, sdk.WithRev(rev))
+			copies, _, err := linkstate.KeyCopies(t.Context(), us.Client, sdk.WithRev(rev))
 			us.ok(copies, err)
 			if n := len(us.under("/eu/config/", sdk.WithRev(rev), sdk.WithKeysOnly())); n == 1 || n == 2 {
 				partial++

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,13 +21,13 @@ func (c *copier) readCursor(ctx context.Context) error {
 	if !found {
 		return errNoCursor
 	}
-	switch c.cursor, err = far.DecodeCursor(kv.Value); {
-	case errors.Is(err, far.ErrVersion):
+	switch c.cursor, err = linkstate.DecodeCursor(kv.Value); {
+	case errors.Is(err, linkstate.ErrVersion):
 		return refuse("%w: run the release that wrote it, or start over with 'muster ctl dc forget %s'", err, c.cfg.DC)
 	case err != nil:
 		// Nothing says that the source is still the one that was copied, so deletes are held back.
 		c.log.Warn("the cursor is damaged; the source is listed again", "error", err)
-		c.cursor = far.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true, Replaced: time.Now()}
+		c.cursor = linkstate.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true, Replaced: time.Now()}
 	}
 	if c.cursor.From != c.cfg.From {
 		return refuse("%q is already the copy of %q: choose another destination", c.to, c.cursor.From)
@@ -38,7 +38,7 @@ func (c *copier) readCursor(ctx context.Context) error {
 
 // join makes sure that the own cluster has a name and a cursor for this copy.
 func (c *copier) join(ctx context.Context) error {
-	own, err := far.Identify(ctx, c.cfg.Client)
+	own, err := linkstate.Identify(ctx, c.cfg.Client)
 	switch {
 	case err != nil:
 		return err
@@ -62,7 +62,7 @@ func (c *copier) join(ctx context.Context) error {
 
 // claim creates the cursor, which reserves the destination. A source that is out of reach doesn't prevent that; the wrong one does.
 func (c *copier) claim(ctx context.Context) error {
-	c.cursor = far.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true}
+	c.cursor = linkstate.Cursor{From: c.cfg.From, To: c.cfg.To, Leased: c.leased, Relist: true}
 	if _, _, err := c.inspect(ctx, false); errors.As(err, new(refusal)) {
 		return err
 	}
@@ -89,7 +89,7 @@ func (c *copier) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 	if c.registry {
 		return nil, nil
 	}
-	others, rev, err := far.KeyCopies(ctx, c.cfg.Client)
+	others, rev, err := linkstate.KeyCopies(ctx, c.cfg.Client)
 	if err != nil {
 		return nil, err
 	}
@@ -102,11 +102,11 @@ func (c *copier) destinationFree(ctx context.Context) ([]sdk.Cmp, error) {
 	if err == nil && r.Count > 0 {
 		err = refuse("%q is in use (keys: %d), and a link deletes what its source lacks: choose an empty prefix, or delete those keys", c.to, r.Count)
 	}
-	return []sdk.Cmp{sdk.CmpCreate(c.to, "=", 0).WithPrefix(), sdk.CmpCreate(far.StatePrefix, "<", rev+1).WithPrefix()}, err
+	return []sdk.Cmp{sdk.CmpCreate(c.to, "=", 0).WithPrefix(), sdk.CmpCreate(linkstate.StatePrefix, "<", rev+1).WithPrefix()}, err
 }
 
 // inspect connects to the source once and compares it with the cursor.
-func (c *copier) inspect(ctx context.Context, anySuccessor bool) (id far.Identity, replaced bool, err error) {
+func (c *copier) inspect(ctx context.Context, anySuccessor bool) (id linkstate.Identity, replaced bool, err error) {
 	src, err := c.connect(ctx, anySuccessor)
 	if err != nil {
 		return id, false, err

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -56,7 +56,7 @@ func TestEveryStateOfACopyIsTheModelsAtItsCursor(t *testing.T) {
 		equal(t, us.under("/eu/config/"), state)
 		var last int64
 		for rev, end := first, us.rev(); rev <= end; rev++ {
-			copies, _, err := far.KeyCopies(t.Context(), us.Client, sdk.WithRev(rev))
+			copies, _, err := linkstate.KeyCopies(t.Context(), us.Client, sdk.WithRev(rev))
 			us.ok(copies, err)
 			at := copies[0].Source.Revision
 			if at < last || copies[0].Holding() != "" {
@@ -81,15 +81,15 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				us, eu := found(t, "us"), found(t, "eu")
-				id := eu.under(far.IDKey)[""]
+				id := eu.under(linkstate.IDKey)[""]
 				if c.noID {
-					eu.del(far.IdentityPrefix)
+					eu.del(linkstate.IdentityPrefix)
 				}
 				eu.put("/config/old", "1")
 				us.link(eu, config, accepting) // given too early, it accepts nothing
 				eu.refound()
 				if c.sameID {
-					eu.put(far.IDKey, id)
+					eu.put(linkstate.IDKey, id)
 					eu.put("/config/new", "2")
 				}
 				for c.ahead && eu.rev() < 10 {
@@ -114,7 +114,7 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 				eu.heal()
 				pass(15 * time.Second)
 				if name == "restored" {
-					pass(far.HoldDeletes)
+					pass(linkstate.HoldDeletes)
 				}
 				equal(t, us.under("/eu/config/"), "map[new:2]")
 				contains(t, us.cursor().Holding(), "--accept-source")

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,7 +20,7 @@ func TestTransactionsShrinkToTheClustersLimits(t *testing.T) {
 		for i := range 500 {
 			b[fmt.Sprint("/eu/config/", i)] = change{value: []byte(oversized[:4<<10])}
 		}
-		us.ok(nil, c.write(t.Context(), b, far.Cursor{}))
+		us.ok(nil, c.write(t.Context(), b, linkstate.Cursor{}))
 		equal(t, []any{len(us.under("/eu/config/")), c.cursor.Count, c.cursor.Skipped}, "[500 500 0]")
 	})
 }
@@ -56,9 +56,9 @@ func TestACopierWhoseLockIsDeletedTakesItAgain(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu := found(t, "us"), found(t, "eu")
 		us.link(eu)
-		us.del(far.StateRoot("eu"))
+		us.del(linkstate.StateRoot("eu"))
 		pass(time.Second)
-		equal(t, len(us.under(far.StateRoot("eu"))), 1)
+		equal(t, len(us.under(linkstate.StateRoot("eu"))), 1)
 		eu.register(1, "10.2.0.1")
 		pass(time.Second)
 		us.mirrors(eu)

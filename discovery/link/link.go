@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -30,12 +30,12 @@ type copier struct {
 	layout
 	cfg Config
 	log *slog.Logger
-	own far.Identity // the own cluster, when the cursor was last found in it
+	own linkstate.Identity // the own cluster, when the cursor was last found in it
 
-	unstored *far.Identity // an accepted source that the full store had no room to record
+	unstored *linkstate.Identity // an accepted source that the full store had no room to record
 
-	guard     []sdk.Cmp  // holds while the lock is held
-	cursor    far.Cursor // as stored
+	guard     []sdk.Cmp        // holds while the lock is held
+	cursor    linkstate.Cursor // as stored
 	cursorRev int64
 	held      contents // what the copy holds
 	skipped   map[string]skippedKey
@@ -98,7 +98,7 @@ func (c *copier) takeTurn(ctx context.Context) error {
 		return err
 	}
 	defer func() {
-		ctx, cancel := outlast.Context(ctx, outlast.Grace)
+		ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 		defer cancel()
 		_ = session.Close(ctx) // otherwise the lease expires
 	}()
@@ -163,7 +163,7 @@ func (c *copier) report(ctx context.Context, cause error) {
 			next.Count = c.held.count
 		}
 	}
-	recent := next.Error == c.cursor.Error || (c.cursor.Error != "" || c.full) && time.Since(c.reported) < far.Heartbeat
+	recent := next.Error == c.cursor.Error || (c.cursor.Error != "" || c.full) && time.Since(c.reported) < linkstate.Heartbeat
 	if recent && next.Relist == c.cursor.Relist && next.Count == c.cursor.Count && !c.reported.IsZero() {
 		return
 	}

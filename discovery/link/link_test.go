@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -91,7 +91,7 @@ func TestTrapLostDeletes(t *testing.T) {
 		pass(10 * time.Second)
 		us.mirrors(eu)
 		equal(t, []any{us.cursor().Count, us.cursor().Source.Revision}, []any{1, eu.rev()})
-		equal(t, us.under(far.Key("eu", far.Instances), sdk.WithMinModRev(before+1)), "map[]") // the survivor was not written again
+		equal(t, us.under(linkstate.Key("eu", linkstate.Instances), sdk.WithMinModRev(before+1)), "map[]") // the survivor was not written again
 	})
 }
 
@@ -105,7 +105,7 @@ func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 
 		stop()
 		eu.behind(&faultyProxy{halfList: true})
-		us.put(far.CursorKey("eu"), string(far.Cursor{Source: us.cursor().Source, Witness: us.cursor().Witness, Relist: true}.Encode()))
+		us.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Source: us.cursor().Source, Witness: us.cursor().Witness, Relist: true}.Encode()))
 		stop = us.link(eu)
 		contains(t, us.cursor().Error, "killed")
 		us.mirrors(eu)
@@ -117,7 +117,7 @@ func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 		eu.register(3, "10.2.0.3")
 		pass(time.Second)
 		equal(t, us.cursor().Count, 3)
-		equal(t, us.under(far.Key("eu", web(2).HealthKey())), "map[]")
+		equal(t, us.under(linkstate.Key("eu", web(2).HealthKey())), "map[]")
 		pass(5 * time.Minute)
 		stop()
 		us.link(eu) // a successor neither ends the wait nor begins it anew
@@ -142,7 +142,7 @@ func TestTrapLoops(t *testing.T) {
 		equal(t, ring[0].rev()-before, 4) // the heartbeats
 		for i, c := range ring {
 			c.mirrors(ring[(i+1)%3])
-			equal(t, len(c.under(far.Prefix)), 2) // one instance and the cursor
+			equal(t, len(c.under(linkstate.Prefix)), 2) // one instance and the cursor
 		}
 	})
 }
@@ -163,7 +163,7 @@ func TestTrapTwoCopiers(t *testing.T) {
 		session.Orphan()
 		pass(lockTTL + 2*time.Second)
 		us.ok(nil, frozen.readCursor(t.Context()))
-		equal(t, frozen.commit(t.Context(), []sdk.Op{sdk.OpDelete(far.Key("eu", web(1).InstanceKey()))}, frozen.cursor), errFenced)
+		equal(t, frozen.commit(t.Context(), []sdk.Op{sdk.OpDelete(linkstate.Key("eu", web(1).InstanceKey()))}, frozen.cursor), errFenced)
 		us.mirrors(eu)
 	})
 }
@@ -176,7 +176,7 @@ func TestACopyStopsAtItsLimitAndGoesOnBelowIt(t *testing.T) {
 			eu.register(i, "10.2.0.1")
 			pass(time.Second)
 		}
-		pass(far.StaleAfter)
+		pass(linkstate.StaleAfter)
 		contains(t, us.cursor().Error, "--max-count")
 		equal(t, []any{us.cursor().Count, us.cursor().Stale(time.Now())}, "[2 true]")
 		eu.del(web(0).InstanceKey())
@@ -224,7 +224,7 @@ func TestWhatCantWorkIsRefusedAndLeavesNothing(t *testing.T) {
 			contains(t, us.link(eu, change)(), want)
 		}
 		equal(t, len(us.under("/")), before)
-		us.del(far.NameKey)
+		us.del(linkstate.NameKey)
 		contains(t, us.link(eu)(), "dc name")
 	})
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
 	"github.com/musterhq/muster/dnsserver/answer"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -251,7 +251,7 @@ func TestGRPCCallsReachANamedDataCentreAndFailOverAndBack(t *testing.T) {
 			t.Cleanup(func() { conn.Close() })
 			return func() string {
 				pass(time.Second)
-				r, err := pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte(far.NameKey)})
+				r, err := pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte(linkstate.NameKey)})
 				us.ok(r, err)
 				return string(r.Kvs[0].Value)
 			}
@@ -273,7 +273,7 @@ func TestTrapCantPart(t *testing.T) {
 		active, standby := us.link(eu), us.link(eu)
 		equal(t, r.a("web.svc.eu.dc"), "10.2.0.1")
 		eu.refound()
-		contains(t, r.stream("/v1/watch?service=web&dc=eu", func() { us.ok(far.Forget(t.Context(), us.Client, "eu")) }), `"removed":["e"]`)
+		contains(t, r.stream("/v1/watch?service=web&dc=eu", func() { us.ok(linkstate.Forget(t.Context(), us.Client, "eu")) }), `"removed":["e"]`)
 		equal(t, []error{active(), standby()}, []error{ErrForgotten, ErrForgotten})
 		equal(t, us.under("/"), before)
 		equal(t, []any{r.a("web.svc.eu.dc"), r.a("eu.dc"), r.get("/v1/services?dc=eu").Code}, "[NXDOMAIN NXDOMAIN 404]")
@@ -288,7 +288,7 @@ func TestTrapCantPart(t *testing.T) {
 func TestTrafficComesBackAsGraduallyAsItLeft(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
-		us.del(far.Instances)
+		us.del(linkstate.Instances)
 		for i := range 5 {
 			us.register(i, "10.1.0.1")
 		}
@@ -314,7 +314,7 @@ func TestAResumedStreamDropsFarInstancesAndACopyNeedsPermission(t *testing.T) {
 		us.link(eu)
 		us.fail("u")
 		us.failover(0, "eu")
-		r.closed = far.Prefix
+		r.closed = linkstate.Prefix
 		for _, path := range []string{"services", "services/web", "services/web/instances/e", "nodes", "sd/prometheus"} {
 			equal(t, r.get("/v1/"+path+"?dc=eu").Code, 403)
 		}
@@ -363,7 +363,7 @@ func TestAReaderThatStartsWithoutTheStoreHasTheCopiesAndTheirAge(t *testing.T) {
 			equal(t, []any{r.a("web.svc.eu.dc"), r.Snapshot().Links()[0].Stale}, []any{"10.2.0.1", stale})
 			r.Close()
 			us.cut()
-			pass(far.StaleAfter)
+			pass(linkstate.StaleAfter)
 		}
 	})
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -76,7 +76,7 @@ func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 			contains(t, us.cursor().Problems(), "--max-request-bytes")
 			stop()
 			stop = us.link(eu, config)
-			pass(far.StaleAfter)
+			pass(linkstate.StaleAfter)
 		}
 		eu.del("/config/a")
 		pass(time.Second)
@@ -95,7 +95,7 @@ func TestAHugeKeyDoesNotBloatTheCursor(t *testing.T) {
 		pass(time.Second)
 		eu.cut()
 		eu.heal()
-		pass(far.StaleAfter)
+		pass(linkstate.StaleAfter)
 		equal(t, []any{us.state(), us.cursor().Count, us.cursor().Holding()}, "[current 1 ]")
 	})
 }
@@ -109,7 +109,7 @@ func TestAnInstanceWhoseHealthOrDrainIsRejectedGetsNoTraffic(t *testing.T) {
 		us.link(eu)
 		eu.ok(eu.Put(t.Context(), web(0).HealthKey(), []byte(oversized)))
 		eu.ok(eu.Put(t.Context(), web(1).OverrideKey(), []byte(oversized)))
-		pass(2 * far.Heartbeat)
+		pass(2 * linkstate.Heartbeat)
 		l, serving := us.seen()
 		equal(t, []any{serving, l.State(), l.Stale, len(l.Problems())}, "[[2] partial false 2]")
 		eu.put(web(0).HealthKey(), `{"status":"PASSING"}`)
@@ -128,7 +128,7 @@ func TestForbiddenKeysAreSkippedUntilTheyAreGranted(t *testing.T) {
 		us.link(eu, config)()
 		client := us.restrict()
 		us.grant(authpb.Permission_READ, "/")
-		us.grant(authpb.Permission_READWRITE, far.StateRoot("eu"), "/eu/config/open/")
+		us.grant(authpb.Permission_READWRITE, linkstate.StateRoot("eu"), "/eu/config/open/")
 		eu.put("/config/closed/old", "2")
 		eu.del("/config/closed/gone")
 		for i := range 3 {
@@ -142,7 +142,7 @@ func TestForbiddenKeysAreSkippedUntilTheyAreGranted(t *testing.T) {
 		contains(t, us.cursor().Problems(), "2 more keys")
 
 		us.grant(authpb.Permission_READWRITE, "/eu/config/")
-		pass(far.Heartbeat + time.Second)
+		pass(linkstate.Heartbeat + time.Second)
 		equal(t, us.under("/eu/config/"), eu.under("/config/"))
 		equal(t, us.state(), "current")
 	})
@@ -156,7 +156,7 @@ func TestACopyThatIsForbiddenAltogetherStopsAndSaysWhy(t *testing.T) {
 		contains(t, us.link(eu, as)(), "dc admit eu --writer")
 
 		us.grant(authpb.Permission_READ, "/")
-		us.grant(authpb.Permission_READWRITE, far.StateRoot("eu"))
+		us.grant(authpb.Permission_READWRITE, linkstate.StateRoot("eu"))
 		us.link(eu, config, as)
 		for i := range maxSkipped + 1 {
 			eu.put(fmt.Sprint("/config/", i), "")
@@ -203,7 +203,7 @@ func TestFailuresAndDrainsReachAFullStore(t *testing.T) {
 		eu.put(discovery.NodeOverrideKey("h2"), `{"admin":"drain"}`)
 		eu.register(3, "10.2.0.1", func(in *discovery.Instance) { in.State = discovery.StateDraining })
 		eu.del(web(4).InstanceKey())
-		pass(far.StaleAfter)
+		pass(linkstate.StaleAfter)
 		equal(t, []any{us.serving(), us.state(), us.cursor().Skipped}, "[[5 6] stale 0]")
 
 		stop() // the successor must notice the deleted instances, although they have not changed

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -15,10 +15,10 @@ import (
 var errReleased = errors.New("the held deletes are released")
 
 // replace stores that the source has another history, before anything of that history is copied.
-func (c *copier) replace(ctx context.Context, id far.Identity) error {
+func (c *copier) replace(ctx context.Context, id linkstate.Identity) error {
 	next := c.cursor
 	id.Revision = 0
-	next.Source, next.Witness, next.Relist, next.Replaced = id, far.Witness{}, true, time.Now()
+	next.Source, next.Witness, next.Relist, next.Replaced = id, linkstate.Witness{}, true, time.Now()
 	c.log.Warn(next.Holding())
 	return c.commit(ctx, nil, next)
 }
@@ -71,23 +71,23 @@ func (c *copier) accept(ctx context.Context) error {
 }
 
 // released reports whether deletes are held back that may now be carried out for the source id.
-func (c *copier) released(ctx context.Context, id far.Identity) (bool, error) {
+func (c *copier) released(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.cursor.Replaced.IsZero() {
 		return false, nil
 	}
-	if c.registry && time.Since(c.cursor.Replaced) >= far.HoldDeletes {
+	if c.registry && time.Since(c.cursor.Replaced) >= linkstate.HoldDeletes {
 		return true, nil
 	}
 	return c.accepted(ctx, id)
 }
 
 // accepted reports whether an operator has accepted the source id.
-func (c *copier) accepted(ctx context.Context, id far.Identity) (bool, error) {
+func (c *copier) accepted(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.unstored != nil && id.Continues(*c.unstored) {
 		return true, nil
 	}
 	r, err := c.cfg.Client.Get(ctx, c.acceptKey())
 	kv, found := r.First()
-	var accepted far.Identity
+	var accepted linkstate.Identity
 	return found && json.Unmarshal(kv.Value, &accepted) == nil && id.Continues(accepted), err
 }

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
@@ -95,7 +95,7 @@ func (c *copier) skipReason(key string, ch change, cause error) string {
 }
 
 // describeGaps stores in the cursor where the copy differs from its source.
-func (c *copier) describeGaps(cursor *far.Cursor) {
+func (c *copier) describeGaps(cursor *linkstate.Cursor) {
 	cursor.Skipped, cursor.SkipReasons, cursor.Outdated = len(c.skipped), nil, 0
 	for _, key := range slices.Sorted(maps.Keys(c.skipped)) {
 		if len(cursor.SkipReasons) < namedSkips {

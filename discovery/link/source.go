@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -48,12 +48,12 @@ func (s *source) close() {
 }
 
 // identify asks the source's quorum for its identity and revision, and refuses the wrong cluster. known is its identity so far.
-func (s *source) identify(ctx context.Context, known far.Identity) (far.Identity, error) {
-	id, err := far.Identify(ctx, s.client)
+func (s *source) identify(ctx context.Context, known linkstate.Identity) (linkstate.Identity, error) {
+	id, err := linkstate.Identify(ctx, s.client)
 	if errors.Is(err, sdk.ErrPermissionDenied) && !s.registry && known.ID == "" { // the user may read the copied prefix only
 		var r sdk.GetResult
 		r, err = s.client.Get(ctx, s.from, sdk.WithCountOnly())
-		id = far.IdentityOf(s.client, r.Header)
+		id = linkstate.IdentityOf(s.client, r.Header)
 	}
 	switch {
 	case err != nil:
@@ -80,12 +80,12 @@ func (s *source) explain(err error) error {
 }
 
 // compare identifies the source, and reports whether its history is another than the one that the cursor points into.
-func (s *source) compare(ctx context.Context, cursor far.Cursor) (id far.Identity, replaced bool, err error) {
+func (s *source) compare(ctx context.Context, cursor linkstate.Cursor) (id linkstate.Identity, replaced bool, err error) {
 	if id, err = s.identify(ctx, cursor.Source); err == nil {
 		err = s.refuseCopies(ctx)
 	}
 	switch {
-	case err != nil || cursor.Source == far.Identity{}:
+	case err != nil || cursor.Source == linkstate.Identity{}:
 		return id, false, err
 	case !id.Continues(cursor.Source):
 		return id, true, nil
@@ -100,7 +100,7 @@ func (s *source) compare(ctx context.Context, cursor far.Cursor) (id far.Identit
 }
 
 // endsWith reports whether the witness is the last change under the prefix up to a revision.
-func (s *source) endsWith(ctx context.Context, w far.Witness, rev int64) (bool, error) {
+func (s *source) endsWith(ctx context.Context, w linkstate.Witness, rev int64) (bool, error) {
 	later, err := s.client.Get(ctx, s.from, sdk.WithPrefix(), sdk.WithRev(rev), sdk.WithMinModRev(w.Revision+1), sdk.WithLimit(1), sdk.WithKeysOnly())
 	if err != nil || len(later.KVs) > 0 || len(w.Key) == 0 {
 		return len(later.KVs) == 0, err
@@ -114,11 +114,11 @@ func (s *source) endsWith(ctx context.Context, w far.Witness, rev int64) (bool, 
 	return r.Count > 0, err
 }
 
-func witness(ev sdk.Event) far.Witness {
+func witness(ev sdk.Event) linkstate.Witness {
 	if len(ev.KV.Key) > maxWitnessKey {
-		return far.Witness{Revision: ev.KV.ModRevision}
+		return linkstate.Witness{Revision: ev.KV.ModRevision}
 	}
-	return far.Witness{Key: []byte(ev.KV.Key), Revision: ev.KV.ModRevision, Deleted: ev.Type == sdk.Delete, Sum: sum(ev.KV.Value)}
+	return linkstate.Witness{Key: []byte(ev.KV.Key), Revision: ev.KV.ModRevision, Deleted: ev.Type == sdk.Delete, Sum: sum(ev.KV.Value)}
 }
 
 func sum(value []byte) uint16 { return uint16(crc32.ChecksumIEEE(value)) }
@@ -128,7 +128,7 @@ func (s *source) refuseCopies(ctx context.Context) error {
 	if s.registry {
 		return nil
 	}
-	copies, _, err := far.KeyCopies(ctx, s.client)
+	copies, _, err := linkstate.KeyCopies(ctx, s.client)
 	for _, other := range copies {
 		if overlap(other.To, s.from) {
 			return refuse("%q overlaps %q, which %s copies from %s: a copy is not copied again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)

@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -45,7 +45,7 @@ func (l txnLimits) fit(ops, bytes int) bool { return ops <= l.width*l.width && b
 // write applies a batch to the copy and moves the cursor to next. Of several transactions only the
 // last moves the cursor, so a successor repeats the others. Keys that the cluster rejects are found
 // by bisection and skipped. After an error the copy has to be loaded again.
-func (c *copier) write(ctx context.Context, b batch, next far.Cursor) error {
+func (c *copier) write(ctx context.Context, b batch, next linkstate.Cursor) error {
 	for key, ch := range b {
 		delete(c.skipped, key)
 		if ch.deleted && !c.held.has(key) {
@@ -163,7 +163,7 @@ func (c *copier) nest(ops []sdk.Op) (nested []sdk.Op) {
 }
 
 // commit runs one transaction that also stores the cursor.
-func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor far.Cursor) error {
+func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.Cursor) error {
 	c.noteEndpoints(&cursor)
 	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
 	settled := cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard)

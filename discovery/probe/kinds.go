@@ -16,7 +16,7 @@ import (
 	health "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/rootcmd"
+	"github.com/musterhq/muster/internal/trustedexec"
 )
 
 func passed(output string) Result {
@@ -98,7 +98,7 @@ func (a *attempt) exec(ctx context.Context) Result {
 	if a.Confined {
 		return failed(errors.New("a confined check runs no command"))
 	}
-	out, err := rootcmd.Run(ctx, a.Options.Command)
+	out, err := trustedexec.Run(ctx, a.Options.Command)
 	if err == nil {
 		return passed(out)
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/fairshare"
 )
 
 // DefaultParallel is how many probes run at the same time unless told otherwise.
@@ -79,8 +79,8 @@ type Config struct {
 type Runner struct {
 	began time.Time
 	cfg   Config
-	slots map[bool]*share.Gate // by Check.Confined
-	ctx   context.Context      //nolint:containedctx // the owner's root, ended by Close
+	slots map[bool]*fairshare.Gate // by Check.Confined
+	ctx   context.Context          //nolint:containedctx // the owner's root, ended by Close
 	stop  context.CancelFunc
 	setMu sync.Mutex // serializes Set and Close; taken before mu
 
@@ -126,7 +126,7 @@ func Open(ctx context.Context, cfg Config) (*Runner, error) {
 		cfg.Random = rand.Float64
 	}
 	r := &Runner{began: time.Now(), cfg: cfg}
-	r.slots = map[bool]*share.Gate{false: share.NewGate(cfg.Parallel), true: share.NewGate(cfg.Parallel)}
+	r.slots = map[bool]*fairshare.Gate{false: fairshare.NewGate(cfg.Parallel), true: fairshare.NewGate(cfg.Parallel)}
 	r.ctx, r.stop = context.WithCancel(context.WithoutCancel(ctx))
 	r.mu.checks = map[Key]*running{}
 	return r, nil
@@ -263,7 +263,7 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 			return
 		}
 		pctx, cancel := context.WithTimeout(ctx, c.Timeout)
-		res := r.cfg.Probe(share.WithUser(pctx, func(context.Context) string { return owner }), c)
+		res := r.cfg.Probe(fairshare.WithUser(pctx, func(context.Context) string { return owner }), c)
 		cancel()
 		r.slots[c.Confined].Leave(owner)
 		if ctx.Err() != nil {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/dnsserver/records"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
@@ -37,7 +37,7 @@ func TestQuestionsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	transcript.Play(t, "testdata/transcripts/*.txt", func(t *testing.T) func(string) string {
+	golden.Play(t, "testdata/transcripts/*.txt", func(t *testing.T) func(string) string {
 		client, stored := membertest.Open(t).Client(t), records.NewFollower()
 		cat, err := catalog.Open(t.Context(), catalog.Config{Client: client, MaxAge: time.Hour})
 		if err != nil {
@@ -71,7 +71,7 @@ func TestQuestionsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
 			}
 			if step == "links" {
 				cat.FollowLinks()
-			} else if err := cat.Await(t.Context(), transcript.Write(t, client, step)); err != nil {
+			} else if err := cat.Await(t.Context(), golden.Write(t, client, step)); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()

@@ -9,7 +9,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/musterhq/muster/internal/wholefile"
+	"github.com/musterhq/muster/internal/atomicfile"
 )
 
 const (
@@ -63,7 +63,7 @@ func (b *Binding) saveLocked() {
 	}
 	data, err := json.Marshal(record{fileVersion, id, b.endpointsLocked(), b.mu.provisional})
 	if data = append(data, '\n'); err == nil && !bytes.Equal(data, b.mu.saved) {
-		err = wholefile.Replace(b.cfg.File, func(w io.Writer) error {
+		err = atomicfile.Replace(b.cfg.File, func(w io.Writer) error {
 			_, err := w.Write(data)
 			return err
 		})

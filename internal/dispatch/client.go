@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/musterhq/muster/internal/sharing"
+	"github.com/musterhq/muster/internal/clientinfo"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -76,7 +76,7 @@ func NewClient(store *sdk.Client, prefix string) *Client {
 // Do has the member execute r. The error is [ErrDeclined] or matches
 // sdk.ErrUnknownOutcome.
 func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
-	if ctx.Err() != nil || !r.valid() || !sharing.Allowed(ctx, c.store.Conn()) {
+	if ctx.Err() != nil || !r.valid() || !clientinfo.Allowed(ctx, c.store.Conn()) {
 		return Result{}, ErrDeclined
 	}
 	replies := c.enqueue(ctx, &r)
@@ -173,7 +173,7 @@ func (c *Client) run(ctx context.Context) error {
 	defer helpers.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	s := &stream{timeout: sharing.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), waiting: map[uint64]waiter{}}
+	s := &stream{timeout: clientinfo.Timeout(c.store.Conn()), wake: make(chan struct{}, 1), waiting: map[uint64]waiter{}}
 	helpers.Go(func() { cancel(c.supervise(ctx, s)) })
 	conn, err := c.store.Conn().NewStream(ctx, &streamDesc, method)
 	if err != nil {
@@ -217,7 +217,7 @@ func (c *Client) supervise(ctx context.Context, s *stream) error {
 		case <-due.C:
 			left := c.untilDue(s)
 			if left <= 0 {
-				return sharing.ErrSilent
+				return clientinfo.ErrSilent
 			}
 			due.Reset(left)
 			continue

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/fairshare"
 )
 
 const (
@@ -33,7 +33,7 @@ const (
 type Gate struct {
 	configured func(name, password string) bool
 	key        []byte
-	accepted   *share.Table[string, struct{}] // by digest
+	accepted   *fairshare.Table[string, struct{}] // by digest
 
 	mu    sync.Mutex
 	lanes map[string]*lane // by name, while in use
@@ -50,7 +50,7 @@ type lane struct {
 func NewGate(configured func(name, password string) bool) *Gate {
 	return &Gate{
 		configured: configured, key: []byte(rand.Text()),
-		accepted: share.NewTable[string, struct{}](maxProven), lanes: map[string]*lane{},
+		accepted: fairshare.NewTable[string, struct{}](maxProven), lanes: map[string]*lane{},
 	}
 }
 

@@ -12,7 +12,7 @@
 // Without the build tag simbugs On is a constant false, and the compiler drops
 // those lines: the shipped binary holds none of them. With it they are switched on one
 // at a time. core/simtest must notice each of [Simulated] within a stated number of
-// seeds (core/simtest/mutants_test.go), the models each that their tests name (internal/history).
+// seeds (core/simtest/mutants_test.go), the models each that their tests name (internal/testutil/modeltest).
 package simbug
 
 // Bug is the name of one.

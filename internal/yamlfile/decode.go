@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/redact"
-	"github.com/musterhq/muster/internal/typed"
 )
 
 // Decode puts v into what into points to. Fields that nothing is said of stay as they are. A type with a method
@@ -94,7 +94,7 @@ func (d *decoder) put(v Value, field string, to reflect.Value) {
 
 // listed reads one line of items as a list.
 func listed(v Value) Value {
-	items, err := typed.List(v.Text)
+	items, err := parse.List(v.Text)
 	if err != nil {
 		return v
 	}
@@ -128,7 +128,7 @@ func (d *decoder) fields(v Value, at string, to reflect.Value) {
 // scalar reads text as the kind of value that it is for.
 func scalar(text string, to reflect.Value) error {
 	if to.Type() == reflect.TypeFor[time.Duration]() {
-		n, err := typed.Duration(text)
+		n, err := parse.Duration(text)
 		to.SetInt(int64(n))
 		return err
 	}
@@ -136,15 +136,15 @@ func scalar(text string, to reflect.Value) error {
 	case reflect.String:
 		to.SetString(text)
 	case reflect.Bool:
-		b, err := typed.Bool(text)
+		b, err := parse.Bool(text)
 		to.SetBool(b)
 		return err
 	case reflect.Float32, reflect.Float64:
-		n, err := typed.Number(text)
+		n, err := parse.Number(text)
 		to.SetFloat(n)
 		return err
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
-		digits, err := typed.Count(text)
+		digits, err := parse.Count(text)
 		if err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func scalar(text string, to reflect.Value) error {
 		}
 		to.SetInt(n)
 	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		digits, err := typed.Count(text)
+		digits, err := parse.Count(text)
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@
 //   - Parse turns a file into a tree of Values. Text is what was typed: 1.10, 0123456 and +4930123 stay so, and NO is no boolean.
 //     Anchors and merges are resolved; a key that is there twice is refused.
 //   - Value.Decode puts a tree into a struct by its yaml tags. The type of a field says how its text is read, by the grammar of
-//     internal/typed. What is unknown or wrong is refused, all of it at once, each with its line, its field, what is there and what
+//     internal/parse. What is unknown or wrong is refused, all of it at once, each with its line, its field, what is there and what
 //     would be right.
 //
 // A program that has another table of its settings than a struct walks the Values itself.

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/musterhq/muster/internal/outlast"
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -18,7 +18,7 @@ var (
 	ErrReleased = errors.New("barrier: released")
 )
 
-var words = line.Words{Recipe: "barrier", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
+var words = waitqueue.Words{Recipe: "barrier", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
 
 // What a barrier's key says. No key is as good as a lowered one.
 const (
@@ -45,7 +45,7 @@ func (b *Barrier) Raise(ctx context.Context) error { return b.set(ctx, raised) }
 // Lower undoes Raise, also if ctx has ended: it tries for a second at least, since nothing else would ever lower the barrier.
 // Those who Hold it still keep it up.
 func (b *Barrier) Lower(ctx context.Context) error {
-	ctx, cancel := outlast.Context(ctx, outlast.Grace)
+	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	return b.set(ctx, lowered)
 }
@@ -60,7 +60,7 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 		if (ok && string(kv.Value) == raised) == (to == raised) {
 			return nil
 		}
-		t, doubt, err := settle.Txn(ctx, b.client, sdk.Txn{
+		t, doubt, err := outcome.Txn(ctx, b.client, sdk.Txn{
 			If:   []sdk.Cmp{sdk.CmpMod(b.name, "=", kv.ModRevision)},
 			Then: []sdk.Op{sdk.OpPut(b.name, []byte(to))},
 		})
@@ -76,7 +76,7 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 
 // Hold keeps the barrier up until Release, or until the session ends. Any number may hold it at once.
 func (b *Barrier) Hold(ctx context.Context, s *sdk.Session) (*Hold, error) {
-	p, err := line.Enter(ctx, line.Config{Session: s, Prefix: b.prefix, Wait: line.Anywhere})
+	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: s, Prefix: b.prefix, Wait: waitqueue.Anywhere})
 	h, err := words.Hold(p, err, b.name, 0)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (b *Barrier) Hold(ctx context.Context, s *sdk.Session) (*Hold, error) {
 // Wait returns nil once the barrier is open: neither raised nor held, at one revision. Else it tells why it can't wait.
 func (b *Barrier) Wait(ctx context.Context) error {
 	for {
-		r, _, err := settle.WaitTxn(ctx, b.client, sdk.Txn{Then: []sdk.Op{
+		r, _, err := outcome.WaitTxn(ctx, b.client, sdk.Txn{Then: []sdk.Op{
 			sdk.OpGet(b.name),
 			sdk.OpGet(b.prefix, sdk.WithPrefix(), sdk.WithLimit(1)),
 		}})
@@ -98,10 +98,10 @@ func (b *Barrier) Wait(ctx context.Context) error {
 		holder, held := r.Results[1].Get.First()
 		switch {
 		case string(state.Value) == raised:
-			err = line.Until(ctx, b.client, b.name, r.Header.Revision, nil)
+			err = waitqueue.Until(ctx, b.client, b.name, r.Header.Revision, nil)
 		case held:
-			if err = line.CheckLeased(holder); err == nil {
-				err = line.AwaitRelease(ctx, b.client, holder, r.Header.Revision)
+			if err = waitqueue.CheckLeased(holder); err == nil {
+				err = waitqueue.AwaitRelease(ctx, b.client, holder, r.Header.Revision)
 			}
 		default:
 			return nil
@@ -113,7 +113,7 @@ func (b *Barrier) Wait(ctx context.Context) error {
 }
 
 // Hold keeps a barrier up.
-type Hold struct{ held *line.Held }
+type Hold struct{ held *waitqueue.Held }
 
 // Context ends when the barrier may no longer be up: at the session's local deadline (cause sdk.ErrSessionLost), or with
 // Release (cause ErrReleased).

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -57,7 +57,7 @@ type party struct {
 }
 
 func (d *Double) look(ctx context.Context) (party, error) {
-	r, _, err := settle.WaitTxn(ctx, d.session.Client(), sdk.Txn{Then: []sdk.Op{
+	r, _, err := outcome.WaitTxn(ctx, d.session.Client(), sdk.Txn{Then: []sdk.Op{
 		sdk.OpGet(d.name),
 		sdk.OpGet(d.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)),
 	}})
@@ -76,7 +76,7 @@ func (d *Double) look(ctx context.Context) (party, error) {
 
 // become writes the party's next state, unless somebody else has written one.
 func (d *Double) become(ctx context.Context, p party, state string, last int64) error {
-	_, _, err := settle.WaitTxn(ctx, d.session.Client(), sdk.Txn{
+	_, _, err := outcome.WaitTxn(ctx, d.session.Client(), sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(d.name, "=", p.mod)},
 		Then: []sdk.Op{sdk.OpPut(d.name, fmt.Appendf(nil, "%s %d", state, last))},
 	})
@@ -90,9 +90,9 @@ func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 		return nil, fmt.Errorf("%w: %s: %d; it takes at least one", ErrSize, d.name, d.n)
 	}
 	var last int64
-	p, err := line.Enter(ctx, line.Config{
+	p, err := waitqueue.Enter(ctx, waitqueue.Config{
 		Session: d.session, Prefix: d.prefix, Value: []byte(strconv.Itoa(d.n)), Park: true,
-		Wait: func(ctx context.Context, own *line.Place) (err error) {
+		Wait: func(ctx context.Context, own *waitqueue.Place) (err error) {
 			last, err = d.wait(ctx, own)
 			return err
 		},
@@ -105,14 +105,14 @@ func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 }
 
 // wait returns once the place is inside, and who is the last one there.
-func (d *Double) wait(ctx context.Context, own *line.Place) (last int64, err error) {
+func (d *Double) wait(ctx context.Context, own *waitqueue.Place) (last int64, err error) {
 	for {
 		p, err := d.look(ctx)
 		switch {
 		case err != nil:
 			return 0, err
 		case !slices.ContainsFunc(p.all, func(kv sdk.KV) bool { return kv.Key == own.Key }):
-			return 0, line.ErrGone
+			return 0, waitqueue.ErrGone
 		case own.Rev <= p.last && p.state == open:
 			return p.last, nil
 		case own.Rev <= p.last:
@@ -121,7 +121,7 @@ func (d *Double) wait(ctx context.Context, own *line.Place) (last int64, err err
 		arrived := p.all[slices.IndexFunc(p.all, func(kv sdk.KV) bool { return kv.CreateRevision > p.last }):]
 		// Only the previous party and the next one can keep the barrier closed.
 		for _, kv := range p.all[:len(p.all)-max(len(arrived)-d.n, 0)] {
-			if err := line.CheckLeased(kv); err != nil {
+			if err := waitqueue.CheckLeased(kv); err != nil {
 				return 0, err
 			}
 		}
@@ -132,7 +132,7 @@ func (d *Double) wait(ctx context.Context, own *line.Place) (last int64, err err
 			err = d.admit(ctx, p, arrived[:d.n])
 		} else {
 			err = own.Block(ctx, func(ctx context.Context) error {
-				return line.UntilNamed(ctx, d.session.Client(), d.name, p.rev, d.opener(p, own))
+				return waitqueue.UntilNamed(ctx, d.session.Client(), d.name, p.rev, d.opener(p, own))
 			})
 		}
 		if err != nil {
@@ -146,16 +146,16 @@ func (d *Double) wait(ctx context.Context, own *line.Place) (last int64, err err
 func (d *Double) admit(ctx context.Context, p party, participants []sdk.KV) error {
 	c := d.session.Client()
 	for _, kv := range participants {
-		lease := line.SessionLease(kv)
+		lease := waitqueue.SessionLease(kv)
 		if lease == kv.Lease {
 			continue
 		}
-		_, err := settle.Retry(ctx, func() (sdk.LeaseInfo, error) { return c.TimeToLive(ctx, lease, false) })
+		_, err := outcome.Retry(ctx, func() (sdk.LeaseInfo, error) { return c.TimeToLive(ctx, lease, false) })
 		if errors.Is(err, sdk.ErrLeaseNotFound) {
 			if lease == d.session.Lease() {
 				return err
 			}
-			_, _, err = settle.WaitTxn(ctx, c, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}})
+			_, _, err = outcome.WaitTxn(ctx, c, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}})
 			return err
 		}
 	}
@@ -165,7 +165,7 @@ func (d *Double) admit(ctx context.Context, p party, participants []sdk.KV) erro
 // opener follows who comes and goes, and tells when there is something to do for own: the state has changed, or
 // the barrier is to be opened and it is the first in line. Others would only do the same beside it; and who comes
 // last looks by itself.
-func (d *Double) opener(p party, own *line.Place) func(sdk.Event) bool {
+func (d *Double) opener(p party, own *waitqueue.Place) func(sdk.Event) bool {
 	standing := make(map[string]int64, len(p.all))
 	for _, kv := range p.all {
 		standing[kv.Key] = kv.CreateRevision
@@ -195,11 +195,11 @@ func (d *Double) opener(p party, own *line.Place) func(sdk.Event) bool {
 
 // Inside is one participant between Enter and Leave.
 type Inside struct {
-	held *line.Held
+	held *waitqueue.Held
 	of   *Double
 	last int64 // create revision of the party's last participant
 
-	leaving settle.Duty
+	leaving outcome.Duty
 }
 
 // Context ends when the others may take this participant for lost: at the session's local deadline (cause
@@ -235,7 +235,7 @@ func (i *Inside) leave(ctx context.Context) error {
 	if err := i.held.Update(ctx, fmt.Appendf(nil, "%d %s", d.n, done)); err != nil {
 		return err
 	}
-	waiting, cancel := line.Join(ctx, d.session)
+	waiting, cancel := waitqueue.Join(ctx, d.session)
 	defer cancel()
 	for {
 		p, err := d.look(waiting)
@@ -246,7 +246,7 @@ func (i *Inside) leave(ctx context.Context) error {
 		switch {
 		case p.last != i.last:
 			// The next party is inside already, so this participant was lost. How its own party ended nobody can say.
-			return errors.Join(words.Describe(d.name, line.ErrGone), i.held.Leave(ctx))
+			return errors.Join(words.Describe(d.name, waitqueue.ErrGone), i.held.Leave(ctx))
 		case p.state == done:
 			return i.held.Leave(ctx)
 		case p.state == broken:
@@ -257,7 +257,7 @@ func (i *Inside) leave(ctx context.Context) error {
 			err = d.become(waiting, p, done, p.last)
 		default:
 			// Who comes last to leave finds that all have, and says so in NAME.
-			err = line.UntilNamed(waiting, d.session.Client(), d.name, p.rev, d.ends)
+			err = waitqueue.UntilNamed(waiting, d.session.Client(), d.name, p.rev, d.ends)
 		}
 		if err != nil {
 			return cmp.Or(i.held.Over(), words.Describe(d.name, err))

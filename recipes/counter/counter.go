@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -32,7 +32,7 @@ type Counter struct {
 func New(s *sdk.Session, name string) *Counter {
 	name = strings.TrimSuffix(name, "/")
 	id := identity{s, name}
-	c, exists := counters.LoadOrStore(id, &Counter{session: s, name: name, note: name + "/" + line.Nonce(s), turn: make(chan struct{}, 1)})
+	c, exists := counters.LoadOrStore(id, &Counter{session: s, name: name, note: name + "/" + waitqueue.Nonce(s), turn: make(chan struct{}, 1)})
 	if !exists {
 		context.AfterFunc(s.Context(), func() { counters.Delete(id) })
 	}
@@ -71,7 +71,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 		return 0, c.failed(context.Cause(ctx))
 	}
 	c.additions++
-	ctx, cancel := line.Join(ctx, c.session)
+	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
 	maybe := false                       // added, by a try of an earlier round
 	for fresh := false; ; fresh = true { // what is known of the number is of this call
@@ -83,7 +83,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			sum = c.value // changes nothing, and the next round knows
 			c.mod = -1
 		}
-		r, doubt, err := settle.WaitTxn(ctx, c.session.Client(), sdk.Txn{
+		r, doubt, err := outcome.WaitTxn(ctx, c.session.Client(), sdk.Txn{
 			If: []sdk.Cmp{sdk.CmpMod(c.name, "=", c.mod)},
 			Then: []sdk.Op{
 				sdk.OpPut(c.name, strconv.AppendInt(nil, sum, 10)),
@@ -135,5 +135,5 @@ func (c *Counter) number(kv sdk.KV) (int64, error) {
 }
 
 func (c *Counter) failed(err error) error {
-	return line.Words{Recipe: "counter", UsesName: true}.Describe(c.name, err)
+	return waitqueue.Words{Recipe: "counter", UsesName: true}.Describe(c.name, err)
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -17,7 +17,7 @@ var (
 	ErrResigned = errors.New("election: resigned")
 )
 
-var words = line.Words{Recipe: "election", Lost: ErrNotLeader, Left: ErrResigned}
+var words = waitqueue.Words{Recipe: "election", Lost: ErrNotLeader, Left: ErrResigned}
 
 // Token fences: see sdk.Token.
 type Token = sdk.Token
@@ -67,7 +67,7 @@ func prefix(name string) string { return strings.TrimSuffix(name, "/") + "/" }
 // withdraws and returns the reason; if no member takes that for 5 s, withdrawing goes on in the background until the
 // session ends.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	p, err := line.Enter(ctx, line.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared, Strict: true, Park: true})
+	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared, Strict: true, Park: true})
 	h, err := words.Hold(p, err, e.prefix, e.epoch)
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 }
 
 // Leadership is won and not yet resigned.
-type Leadership struct{ held *line.Held }
+type Leadership struct{ held *waitqueue.Held }
 
 // Context ends when the leadership can no longer be relied on: at the session's local deadline, before the lease can
 // end (cause sdk.ErrSessionLost), or with Resign (cause ErrResigned). Lead under it.

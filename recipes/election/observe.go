@@ -7,8 +7,8 @@ import (
 	"hash/maphash"
 	"iter"
 
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -60,7 +60,7 @@ func (o *Observer) read(ctx context.Context) (sdk.GetResult, error) {
 
 func (o *Observer) leader(kv sdk.KV, rev int64) *Leader {
 	return &Leader{
-		Key: kv.Key, Value: kv.Value, Lease: line.SessionLease(kv),
+		Key: kv.Key, Value: kv.Value, Lease: waitqueue.SessionLease(kv),
 		Token: Token{Epoch: o.epoch, Revision: kv.CreateRevision}, Revision: rev,
 	}
 }
@@ -71,7 +71,7 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		var last summary
 		for first := true; ; first = false {
-			r, err := settle.Retry(ctx, func() (sdk.GetResult, error) { return o.read(ctx) })
+			r, err := outcome.Retry(ctx, func() (sdk.GetResult, error) { return o.read(ctx) })
 			if err != nil {
 				yield(Event{}, err)
 				return
@@ -86,7 +86,7 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 				return
 			}
 			if !led {
-				err = line.Until(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
+				err = waitqueue.Until(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
 			} else {
 				var left bool
 				if left, err = o.follow(ctx, &last, rev, yield); left {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -24,16 +24,16 @@ func WithTTL(ttl time.Duration) Option { return Option{func(c *config) { c.ttl =
 // While campaigning, Run waits through outages. It returns the context's error when ctx ends, and
 // a permanent error, such as a wrong password or a missing permission, at once.
 func Run(ctx context.Context, c *sdk.Client, name string, value []byte, lead func(context.Context, *Leadership) error, opts ...Option) error {
-	task := line.Task{
+	task := waitqueue.Task{
 		Client: c, Words: words, Name: prefix(name), TTL: configure(opts).ttl,
-		Acquire: func(ctx context.Context, s *sdk.Session) (*line.Held, error) {
+		Acquire: func(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
 			l, err := New(s, name, opts...).Campaign(ctx, value)
 			if err != nil {
 				return nil, err
 			}
 			return l.held, nil
 		},
-		Work: func(ctx context.Context, h *line.Held) error { return lead(ctx, &Leadership{h}) },
+		Work: func(ctx context.Context, h *waitqueue.Held) error { return lead(ctx, &Leadership{h}) },
 	}
 	for {
 		lost, err := task.Run(ctx)

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,7 +20,7 @@ var (
 	ErrLeft = errors.New("group: left")
 )
 
-var words = line.Words{Recipe: "group", Lost: ErrNotMember, Left: ErrLeft}
+var words = waitqueue.Words{Recipe: "group", Lost: ErrNotMember, Left: ErrLeft}
 
 // Group is who is here, by name.
 type Group struct {
@@ -92,7 +92,7 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[View, error] {
 	return func(yield func(View, error) bool) {
 		var last View
 		for first := true; ; first = false {
-			v, err := settle.Retry(ctx, func() (View, error) { return g.Members(ctx) })
+			v, err := outcome.Retry(ctx, func() (View, error) { return g.Members(ctx) })
 			if err != nil {
 				yield(View{}, err)
 				return
@@ -147,7 +147,7 @@ func (v View) next(events []sdk.Event) (View, []sdk.Event) {
 
 // Join makes the caller a member, with a value that everybody sees, until Leave or until the session ends.
 func (g *Group) Join(ctx context.Context, s *sdk.Session, value []byte) (*Membership, error) {
-	p, err := line.Enter(ctx, line.Config{Session: s, Prefix: g.prefix, Value: value, Wait: line.Anywhere})
+	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: s, Prefix: g.prefix, Value: value, Wait: waitqueue.Anywhere})
 	h, err := words.Hold(p, err, g.prefix, 0)
 	if err != nil {
 		return nil, err
@@ -156,7 +156,7 @@ func (g *Group) Join(ctx context.Context, s *sdk.Session, value []byte) (*Member
 }
 
 // Membership is that of the caller.
-type Membership struct{ held *line.Held }
+type Membership struct{ held *waitqueue.Held }
 
 // Context ends when others may see the member leave: at the session's local deadline (cause sdk.ErrSessionLost), or with
 // Leave (cause ErrLeft).

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/share"
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/recipes/topic"
@@ -44,7 +44,7 @@ type Config struct {
 type API struct {
 	cfg     Config
 	topics  *lru.Cache[topicKey, *topic.Topic] // publishers of one topic take turns instead of competing
-	joins   *share.Gate                        // by queue; see join
+	joins   *fairshare.Gate                    // by queue; see join
 	waiters *budget.Turns                      // see awaitTurn
 
 	server   context.Context
@@ -56,7 +56,7 @@ type API struct {
 
 // New makes an API. The end of ctx means that the server stops, as Close does.
 func New(ctx context.Context, cfg Config) *API {
-	a := &API{cfg: cfg, server: ctx, joins: share.NewGate(joinsAtOnce), waiters: budget.NewTurns(waitersAtOnce)}
+	a := &API{cfg: cfg, server: ctx, joins: fairshare.NewGate(joinsAtOnce), waiters: budget.NewTurns(waitersAtOnce)}
 	a.topics, _ = lru.New[topicKey, *topic.Topic](256) // fails only for a size below 1
 	a.life, a.stop = context.WithCancel(ctx)
 	return a
@@ -193,9 +193,9 @@ func explain(err error) (r refusal) {
 		return refusal{http.StatusUnauthorized, "not authenticated: send a user's name and password, or a valid token"}
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		return refusal{http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE readwrite NAME --prefix"}
-	case errors.Is(err, sdk.ErrLeaseNotFound), errors.Is(err, queue.ErrNotHeld), errors.Is(err, semaphore.ErrNotHeld), errors.Is(err, line.ErrGone):
+	case errors.Is(err, sdk.ErrLeaseNotFound), errors.Is(err, queue.ErrNotHeld), errors.Is(err, semaphore.ErrNotHeld), errors.Is(err, waitqueue.ErrGone):
 		return errNotHeld
-	case errors.Is(err, line.ErrUnrelated):
+	case errors.Is(err, waitqueue.ErrUnrelated):
 		r.code = http.StatusConflict
 	case errors.Is(err, semaphore.ErrLimit):
 		r.code = http.StatusBadRequest

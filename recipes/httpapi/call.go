@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 )
 
 const (
@@ -52,7 +52,7 @@ func (p *param) parse(s string) (n int64, err error) {
 			return 0, fmt.Errorf("write a whole number from %d to %d", p.least, p.most)
 		}
 	case duration:
-		d, err := typed.Duration(s)
+		d, err := parse.Duration(s)
 		if n = int64(d); err != nil || n < p.least || n > p.most {
 			return 0, fmt.Errorf("write a duration such as 30 or 30s, from %v to %v", time.Duration(p.least), time.Duration(p.most))
 		}

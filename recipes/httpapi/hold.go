@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -45,7 +45,7 @@ func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, 
 		err := c.grantOnce(ctx, acquire)
 		outage := sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost)
 		deadline, limited := c.waitDeadline()
-		if !outage || c.streaming || limited && time.Until(deadline) <= 0 || !settle.Pause(ctx, retryDelay) {
+		if !outage || c.streaming || limited && time.Until(deadline) <= 0 || !outcome.Pause(ctx, retryDelay) {
 			return err
 		}
 	}
@@ -93,11 +93,11 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 
 // keep holds for as long as the connection, the session and the key last.
 func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
-	ctx, cancel := line.Join(ctx, s)
+	ctx, cancel := waitqueue.Join(ctx, s)
 	defer cancel()
 	deleted := make(chan error, 1)
 	if h, ok := got.answer.(hold); ok {
-		go func() { deleted <- line.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
+		go func() { deleted <- waitqueue.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
 	}
 	err := c.event("acquired", "", got.answer)
 	got.answer = nil // a claim's is large, and the holder may stay for long
@@ -121,7 +121,7 @@ func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 
 // await calls try as the request's wait parameter says. try returns errBusy if it would have to wait and may not.
 func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wait bool) (T, error)) (T, error) {
-	ctx = line.WithParking(ctx)
+	ctx = waitqueue.WithParking(ctx)
 	deadline, limited := c.waitDeadline()
 	if !limited {
 		return try(ctx, true)

@@ -8,10 +8,10 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/internal/ctxutil"
 	"github.com/musterhq/muster/recipes/election"
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/sdk"
 )
@@ -19,13 +19,13 @@ import (
 // lock serves locks and elections: a leader holds a lock whose key has a value.
 func (c *call) lock(ctx context.Context) error {
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
-		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*line.Place, error) {
-			enter := line.EnterIfEmpty
+		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Place, error) {
+			enter := waitqueue.EnterIfEmpty
 			if wait {
-				enter = line.Enter
+				enter = waitqueue.Enter
 			}
-			place, err := enter(ctx, line.Config{Session: s, Prefix: c.name + "/", Value: c.body, Strict: true})
-			return place, c.busyIf(err, line.ErrTaken)
+			place, err := enter(ctx, waitqueue.Config{Session: s, Prefix: c.name + "/", Value: c.body, Strict: true})
+			return place, c.busyIf(err, waitqueue.ErrTaken)
 		})
 		if err != nil {
 			return acquired{}, err
@@ -39,11 +39,11 @@ var waiterName = regexp.MustCompile(`^[0-9a-f]{1,16}(-[0-9a-f]{16})?$`)
 
 // busyIf returns errBusy if err is busy. It names a blocking key that no client of the recipe made.
 func (c *call) busyIf(err, busy error) error {
-	if !errors.Is(err, busy) || errors.Is(err, line.ErrUnrelated) {
+	if !errors.Is(err, busy) || errors.Is(err, waitqueue.ErrUnrelated) {
 		return err
 	}
-	if b, ok := errors.AsType[*line.Blocked](err); ok && !waiterName.MatchString(strings.TrimPrefix(b.Key, c.name+"/")) {
-		return &line.Blocked{Key: b.Key, Err: errBusy}
+	if b, ok := errors.AsType[*waitqueue.Blocked](err); ok && !waiterName.MatchString(strings.TrimPrefix(b.Key, c.name+"/")) {
+		return &waitqueue.Blocked{Key: b.Key, Err: errBusy}
 	}
 	return errBusy
 }
@@ -59,7 +59,7 @@ func (c *call) acquirePermits(ctx context.Context) error {
 			return permit, c.busyIf(err, semaphore.ErrBusy)
 		})
 		if errors.Is(err, sdk.ErrPermissionDenied) {
-			err = errors.Join(refuse(http.StatusForbidden, "permission denied: %s", line.GrantsFor(c.name)), err)
+			err = errors.Join(refuse(http.StatusForbidden, "permission denied: %s", waitqueue.GrantsFor(c.name)), err)
 		}
 		if err != nil {
 			return acquired{}, err
@@ -97,10 +97,10 @@ func (c *call) release(ctx context.Context) error {
 
 // remove deletes a holder's key, and revokes its lease unless other keys are attached to it.
 func (c *call) remove(ctx context.Context, kv sdk.KV) error {
-	ctx, cancel := outlast.Context(ctx, closeTimeout) // the client may not wait for the answer
+	ctx, cancel := ctxutil.Context(ctx, closeTimeout) // the client may not wait for the answer
 	defer cancel()
 	client := c.cfg.Client
-	if _, _, err := settle.Txn(ctx, client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}}); err != nil {
+	if _, _, err := outcome.Txn(ctx, client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}}); err != nil {
 		return err
 	}
 	if info, err := client.TimeToLive(ctx, kv.Lease, true); err == nil && len(info.Keys) == 0 {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/recipes/httpapi"
 	"github.com/musterhq/muster/sdk"
@@ -41,7 +41,7 @@ func newRig(t *testing.T) rig {
 	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost, cfg.Logger = t.TempDir(), true, 4, slog.New(slog.DiscardHandler)
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
 	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
-		client := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{"in-process:0"}, Dial: local.Dial(door.Part{Name: "recipes"})}))
+		client := must(sdk.Open(ctx, sdk.Config{Endpoints: []string{"in-process:0"}, Dial: local.Dial(access.Part{Name: "recipes"})}))
 		defer client.Close()
 		api := httpapi.New(ctx, httpapi.Config{Client: client, Lasting: local.Lasting})
 		defer api.Close()

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -20,7 +20,7 @@ func TestAWaiterUsesAShortLeaseAndReleasesLeaveNoLease(t *testing.T) {
 			last := must(r.client.Get(r.ctx, "a/", sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Descending))).KVs[0]
 			return must(r.client.TimeToLive(r.ctx, last.Lease, false)).Granted
 		}
-		for lastTTL() != line.ParkTTL {
+		for lastTTL() != waitqueue.ParkTTL {
 			<-time.After(5 * time.Millisecond)
 		}
 		r.want(204, "DELETE "+c.path+"?lease="+first.Lease)

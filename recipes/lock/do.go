@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,16 +23,16 @@ func WithTTL(ttl time.Duration) Option { return Option{func(m *Mutex) { m.ttl = 
 // If the lock was lost before fn returned, Do's error wraps [ErrNotHeld] as well as fn's error.
 func Do(ctx context.Context, c *sdk.Client, name string, fn func(context.Context, *Lock) error, opts ...Option) error {
 	m := NewMutex(nil, name, opts...)
-	lost, err := line.Task{
+	lost, err := waitqueue.Task{
 		Client: c, Words: words, Name: m.prefix, TTL: m.ttl,
-		Acquire: func(ctx context.Context, s *sdk.Session) (*line.Held, error) {
+		Acquire: func(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
 			l, err := NewMutex(s, name, opts...).Lock(ctx)
 			if err != nil {
 				return nil, err
 			}
 			return l.held, nil
 		},
-		Work: func(ctx context.Context, h *line.Held) error { return fn(ctx, &Lock{h}) },
+		Work: func(ctx context.Context, h *waitqueue.Held) error { return fn(ctx, &Lock{h}) },
 	}.Run(ctx)
 	if lost == nil || errors.Is(err, ErrNotHeld) {
 		return err

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -19,7 +19,7 @@ var (
 	ErrUnlocked = errors.New("lock: unlocked")
 )
 
-var words = line.Words{Recipe: "lock", Lost: ErrNotHeld, Left: ErrUnlocked}
+var words = waitqueue.Words{Recipe: "lock", Lost: ErrNotHeld, Left: ErrUnlocked}
 
 // Token fences: see sdk.Token.
 type Token = sdk.Token
@@ -57,24 +57,24 @@ func NewMutex(s *sdk.Session, name string, opts ...Option) *Mutex {
 // Lock waits for its turn, first come first served. When ctx or the session ends first, it leaves the queue and
 // returns the reason; if no member takes that for 5 s, leaving goes on in the background until the session ends.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
-	p, err := line.Enter(ctx, m.line())
+	p, err := waitqueue.Enter(ctx, m.line())
 	return m.held(p, err)
 }
 
 // TryLock takes the lock if nobody holds it or waits for it, and returns ErrLocked otherwise.
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
-	p, err := line.EnterIfEmpty(ctx, m.line())
-	if errors.Is(err, line.ErrTaken) {
-		return nil, line.Busy(ErrLocked, m.prefix, err)
+	p, err := waitqueue.EnterIfEmpty(ctx, m.line())
+	if errors.Is(err, waitqueue.ErrTaken) {
+		return nil, waitqueue.Busy(ErrLocked, m.prefix, err)
 	}
 	return m.held(p, err)
 }
 
-func (m *Mutex) line() line.Config {
-	return line.Config{Session: m.session, Prefix: m.prefix, Shared: m.shared, Strict: true, Park: true}
+func (m *Mutex) line() waitqueue.Config {
+	return waitqueue.Config{Session: m.session, Prefix: m.prefix, Shared: m.shared, Strict: true, Park: true}
 }
 
-func (m *Mutex) held(p *line.Place, err error) (*Lock, error) {
+func (m *Mutex) held(p *waitqueue.Place, err error) (*Lock, error) {
 	h, err := words.Hold(p, err, m.prefix, m.epoch)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (m *Mutex) held(p *line.Place, err error) (*Lock, error) {
 }
 
 // Lock is a held lock.
-type Lock struct{ held *line.Held }
+type Lock struct{ held *waitqueue.Held }
 
 // Context ends when the lock can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Unlock (cause ErrUnlocked). Do the protected work under it.

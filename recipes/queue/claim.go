@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -295,8 +295,8 @@ func (c *Consumer) found(lanes [][]sdk.KV) (some []*Item) {
 					If: []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)}, Then: []sdk.Op{sdk.OpPut(kv.Key, kv.Value)},
 				})},
 			}
-			r, _, err := settle.Txn(c.ctx, c.q.client, ask)
-			for ; unresolved(err) && settle.Pause(c.ctx, 50*time.Millisecond); r, _, err = settle.Txn(c.ctx, c.q.client, ask) {
+			r, _, err := outcome.Txn(c.ctx, c.q.client, ask)
+			for ; unresolved(err) && outcome.Pause(c.ctx, 50*time.Millisecond); r, _, err = outcome.Txn(c.ctx, c.q.client, ask) {
 			}
 			if err == nil && r.Succeeded {
 				mine, _ := r.Results[0].Get.First()

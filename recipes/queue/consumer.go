@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -49,7 +49,7 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	c := &Consumer{q: q, session: s, limit: q.maxAttempts}
 	c.mark = fmt.Sprintf("%s%x-%016x%s%d", working, s.Lease(), rand.Uint64(), limitTag, c.limit)
 	key := q.at(marks, c.mark)
-	r, _, err := settle.Txn(ctx, q.client, sdk.Txn{
+	r, _, err := outcome.Txn(ctx, q.client, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(key, "=", 0)},
 		Then: []sdk.Op{sdk.OpPut(key, nil, sdk.WithLease(s.Lease())), sdk.OpGet(key), count(q.at(present)), count(q.at(held))},
 		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key), count(q.at(present)), count(q.at(held))},
@@ -79,7 +79,7 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 
 // discard deletes the mark of a Join that failed with an unknown outcome.
 func (q *Queue) discard(s *sdk.Session, key string) {
-	_, _, _ = settle.WaitTxn(s.Context(), q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(key)}}) // else it ends with the session
+	_, _, _ = outcome.WaitTxn(s.Context(), q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(key)}}) // else it ends with the session
 }
 
 // spawn runs what Close waits for; false if it is too late.
@@ -150,7 +150,7 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	if c.dispatched.Load() || kept != "" && c.unanswered.Load() > 0 {
 		t.Then = append(t.Then, c.fence())
 	}
-	r, _, err := settle.WaitTxn(ctx, c.q.client, t)
+	r, _, err := outcome.WaitTxn(ctx, c.q.client, t)
 	released := err == nil && c.releaseAll(ctx, r.Results[1].Get.KVs, kept)
 	if kept != "" {
 		return
@@ -160,12 +160,12 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	remove := []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}
 	t = sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(claims, "=", 0).WithPrefix()}, Then: remove, Else: t.Then[:2]}
 	for released {
-		if r, _, err = settle.WaitTxn(ctx, c.q.client, t); err == nil && r.Succeeded {
+		if r, _, err = outcome.WaitTxn(ctx, c.q.client, t); err == nil && r.Succeeded {
 			return
 		}
 		released = err == nil && c.releaseAll(ctx, r.Results[1].Get.KVs, "")
 	}
-	_, _, _ = settle.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove}) // the keeper returns the rest
+	_, _, _ = outcome.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove}) // the keeper returns the rest
 }
 
 // releaseAll gives back the claims other than kept, and reports whether it succeeded.
@@ -213,7 +213,7 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 			return nil, over
 		}
 		if err != nil {
-			settle.Pause(ctx, 50*time.Millisecond)
+			outcome.Pause(ctx, 50*time.Millisecond)
 		}
 	}
 }
@@ -278,7 +278,7 @@ func (c *Consumer) over(ctx context.Context, err error) error {
 		return c.q.describe(context.Cause(c.ctx))
 	case ctx.Err() != nil:
 		return c.q.describe(context.Cause(ctx))
-	case err == nil, settle.Passing(err), errors.Is(err, sdk.ErrCompacted), errors.Is(err, errRetry):
+	case err == nil, outcome.Passing(err), errors.Is(err, sdk.ErrCompacted), errors.Is(err, errRetry):
 		return nil
 	}
 	return c.q.describe(err)

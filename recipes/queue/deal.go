@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -121,7 +121,7 @@ func (d *dealer) batchLimit() int { return max(dealLen>>d.dealHalvings.Load(), 1
 // send runs t. If that is too large for the member, it lowers the limit and returns errRetry.
 func (d *dealer) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	r, err := d.client.Txn(ctx, t)
-	if settle.TooLarge(err) && d.batchLimit() > 1 {
+	if outcome.TooLarge(err) && d.batchLimit() > 1 {
 		d.dealHalvings.Add(1)
 		return r, errRetry
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/dispatch"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -86,7 +86,7 @@ func (c *Consumer) fence() sdk.Op {
 // resolveWait returns the item that was claimed for a wait whose reply was lost, or errRetry.
 func (c *Consumer) resolveWait(seat string) handover {
 	t := sdk.Txn{Then: []sdk.Op{c.fence(), sdk.OpGet(c.claimedAt(seat), sdk.WithPrefix())}}
-	r, _, err := settle.WaitTxn(c.ctx, c.q.client, t)
+	r, _, err := outcome.WaitTxn(c.ctx, c.q.client, t)
 	if err != nil {
 		return handover{err: err}
 	}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/internal/dispatch"
-	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"

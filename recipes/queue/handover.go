@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/outlast"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -23,7 +23,7 @@ func (c *Consumer) received(ctx context.Context, claim sdk.KV) (*Item, error) {
 		r, err := c.q.client.Get(ctx, c.q.at(items, item.ID))
 		if kv, _ := r.First(); err == nil {
 			item.Value, far = kv.Value, false
-		} else if !settle.Passing(err) || !settle.Pause(ctx, 50*time.Millisecond) {
+		} else if !outcome.Passing(err) || !outcome.Pause(ctx, 50*time.Millisecond) {
 			c.returned(item)
 			return nil, err
 		}
@@ -68,7 +68,7 @@ func (c *Consumer) listen(heard int64) {
 			c.deaf(heard, over)
 			return
 		}
-		settle.Pause(c.ctx, 50*time.Millisecond)
+		outcome.Pause(c.ctx, 50*time.Millisecond)
 	}
 }
 
@@ -121,9 +121,9 @@ func (c *Consumer) accept(seat string, offer sdk.KV) handover {
 		Then: []sdk.Op{sdk.OpPut(key, offer.Value), sdk.OpDelete(offer.Key)},
 		Else: []sdk.Op{sdk.OpGet(key)},
 	}
-	ctx, cancel := outlast.Context(c.ctx, outlast.Grace) // Close must find the item under its final name
+	ctx, cancel := ctxutil.Context(c.ctx, ctxutil.Grace) // Close must find the item under its final name
 	defer cancel()
-	r, err := settle.Retry(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) })
+	r, err := outcome.Retry(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) })
 	switch {
 	case err != nil:
 		c.unseen(offer)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -30,7 +30,7 @@ type Item struct {
 	cancel context.CancelCauseFunc
 	timer  *time.Timer // ends the time for work; nil if there is no end
 
-	acking, nacking settle.Duty
+	acking, nacking outcome.Duty
 
 	ackMu        sync.Mutex // held during an attempt to ack
 	acked, doubt bool       // an attempt succeeded, or may have
@@ -137,7 +137,7 @@ func (i *Item) overdue() {
 		}
 		for {
 			err := i.giveBack(i.c.ctx, 0, "time for work was over", true)
-			if !unresolved(err) || !settle.Pause(i.c.ctx, 50*time.Millisecond) {
+			if !unresolved(err) || !outcome.Pause(i.c.ctx, 50*time.Millisecond) {
 				return
 			}
 		}
@@ -176,8 +176,8 @@ func (i *Item) Ack(ctx context.Context) error {
 }
 
 // settle has the item's fate decided, which Close waits for.
-func (i *Item) settle(ctx context.Context, d *settle.Duty, how func(context.Context) error) error {
-	ctx, cancel := settle.Patient(ctx)
+func (i *Item) settle(ctx context.Context, d *outcome.Duty, how func(context.Context) error) error {
+	ctx, cancel := outcome.Patient(ctx)
 	defer cancel()
 	err := d.Do(ctx, i.c.ctx.Done(), func(ctx context.Context) error {
 		defer i.c.awaited()()
@@ -217,7 +217,7 @@ func (i *Item) ack(ctx context.Context) error {
 	}
 	if gone := r.Results[0].Get.Count == 0; gone && i.doubt {
 		if r.Results[1].Get.Count == 0 { // the claim's lease is over: others could have the item
-			return settle.Final(fmt.Errorf("%w: %s is done, by this consumer or another", sdk.ErrUnknownOutcome, i.ID))
+			return outcome.Final(fmt.Errorf("%w: %s is done, by this consumer or another", sdk.ErrUnknownOutcome, i.ID))
 		}
 		i.acked = true
 		return nil
@@ -238,7 +238,7 @@ func (i *Item) release(ctx context.Context) error { return i.giveBack(ctx, 0, i.
 // insistOnRelease is like release, but waits through an outage.
 func (i *Item) insistOnRelease(ctx context.Context) error {
 	for {
-		if err := i.release(ctx); !unresolved(err) || !settle.Pause(ctx, 50*time.Millisecond) {
+		if err := i.release(ctx); !unresolved(err) || !outcome.Pause(ctx, 50*time.Millisecond) {
 			return err
 		}
 	}
@@ -266,7 +266,7 @@ func (i *Item) giveBack(ctx context.Context, delay time.Duration, reason string,
 		default:
 			t.Then = append(t.Then, sdk.OpPut(q.at(place, i.ID), s.encode()))
 		}
-		_, _, err := settle.Txn(ctx, q.client, t)
+		_, _, err := outcome.Txn(ctx, q.client, t)
 		if errors.Is(err, sdk.ErrLeaseNotFound) {
 			continue // the delay's time was over: take another
 		}

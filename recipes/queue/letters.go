@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -140,7 +140,7 @@ func (q *Queue) bury(ctx context.Context, ids []string, then func(string, state)
 			return n, err
 		}
 		t := sdk.Txn{If: []sdk.Cmp{sdk.CmpMod(key, "=", kv.ModRevision)}, Then: []sdk.Op{sdk.OpDelete(key), then(id, s)}}
-		done, doubt, err := settle.Txn(ctx, q.client, t)
+		done, doubt, err := outcome.Txn(ctx, q.client, t)
 		if err != nil {
 			return n, q.describe(err)
 		}

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/sharing"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/internal/clientinfo"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -45,7 +45,7 @@ type merged struct {
 
 // txn runs t as Client.Txn does.
 func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
-	if ctx.Err() != nil || !sharing.Allowed(ctx, m.client.Conn()) {
+	if ctx.Err() != nil || !clientinfo.Allowed(ctx, m.client.Conn()) {
 		return m.client.Txn(ctx, t)
 	}
 	b, i := m.add(ctx, t)
@@ -80,7 +80,7 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 
 // settleMerged is like settle.Txn, but t may share its request with others.
 func (q *Queue) settleMerged(ctx context.Context, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
-	return settle.Do(ctx, func() (sdk.TxnResult, error) { return q.merger.txn(ctx, t) })
+	return outcome.Do(ctx, func() (sdk.TxnResult, error) { return q.merger.txn(ctx, t) })
 }
 
 // add appends t to the open request, and returns that request and the position in it.

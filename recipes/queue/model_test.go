@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/history"
-	"github.com/musterhq/muster/internal/membertest"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/recipes/internal/recipetest"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -65,7 +65,7 @@ type firstPut struct {
 // model is a queue and what it should hold.
 type model struct {
 	t       *testing.T
-	h       *history.History
+	h       *modeltest.History
 	client  *sdk.Client
 	wire    *recipetest.Wire
 	queue   *queue.Queue // behind the wire
@@ -105,7 +105,7 @@ func (m *model) join(i int) {
 	m.workers[i] = &worker{Consumer: join(m.t, m.queue, s), session: s}
 }
 
-func (m *model) put(s history.Step) error {
+func (m *model) put(s modeltest.Step) error {
 	j := &job{put: time.Now(), value: fmt.Sprint(len(m.jobs), strings.Repeat(" ", int(s[1]/200)*2000)), priority: int8(s[1]%3) - 1}
 	msg := queue.Message{Value: []byte(j.value), Priority: j.priority, Delay: time.Duration(s[2]/192) * delayTime, DedupID: []string{"", "", "a", "b"}[s[3]%4]}
 	first := m.dedup[msg.DedupID]
@@ -163,7 +163,7 @@ func (m *model) tryClaim(w *worker, n int) error {
 }
 
 // settle acks, nacks or extends a claim, which may have ended long ago.
-func (m *model) settle(s history.Step) error {
+func (m *model) settle(s modeltest.Step) error {
 	i := len(m.claims) - 1 - int(s[1])%min(3, len(m.claims))
 	c, ctx, want := m.claims[i], m.t.Context(), queue.ErrNotHeld
 	j := &job{} // a claim that has ended changes nothing
@@ -232,7 +232,7 @@ func (m *model) bury(replay, all bool) error {
 	return errors.Join(err, same("the number of dead letters", n, len(dead)))
 }
 
-func (m *model) step(s history.Step) error {
+func (m *model) step(s modeltest.Step) error {
 	if fault := s[0] / 16; fault < 6 {
 		m.h.Say("the next write loses its %s", []string{"request", "answer"}[fault%2])
 		m.wire.At(" (put|del) ", []recipetest.Fault{recipetest.LoseRequest, recipetest.LoseAnswer}[fault%2])
@@ -359,7 +359,7 @@ func is(what string, got, want error) error {
 	return same(what, got, want)
 }
 
-func playQueue(t *testing.T, h *history.History) (err error) {
+func playQueue(t *testing.T, h *modeltest.History) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		first, _ := h.Next()
@@ -386,7 +386,7 @@ func playQueue(t *testing.T, h *history.History) (err error) {
 }
 
 func TestItemsGoWhereTheModelSays(t *testing.T) {
-	history.Check(t, history.Size{Steps: 70, Runs: 8, BugRuns: 12}, playQueue, simbug.NeverDead, simbug.LateAck, simbug.BackAtOnce, simbug.ReplayedWorn, simbug.DedupShort)
+	modeltest.Check(t, modeltest.Size{Steps: 70, Runs: 8, BugRuns: 12}, playQueue, simbug.NeverDead, simbug.LateAck, simbug.BackAtOnce, simbug.ReplayedWorn, simbug.DedupShort)
 }
 
 func TestARepeatedPutNeedsNoRoom(t *testing.T) {

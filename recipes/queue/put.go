@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -258,7 +258,7 @@ func (q *Queue) executed(ctx context.Context, b *batch) (bool, error) {
 		return false, err
 	}
 	void := sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(b.first, "=", 0)}, Then: []sdk.Op{sdk.OpPut(b.first, nil, sdk.WithLease(lease))}}
-	r, _, err := settle.Txn(ctx, q.client, void)
+	r, _, err := outcome.Txn(ctx, q.client, void)
 	if err != nil {
 		return false, err
 	}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -208,10 +208,10 @@ func (c *Consumer) rise(w wait) {
 //nolint:contextcheck // it lasts as long as the consumer
 func (c *Consumer) clear(w wait) {
 	c.spawn(func() { // else Close does it
-		ctx, cancel := line.Join(c.ctx, w.presence)
+		ctx, cancel := waitqueue.Join(c.ctx, w.presence)
 		defer cancel()
 		t := sdk.Txn{Then: []sdk.Op{sdk.OpDelete(c.q.at(waiting, c.mark, "/", w.seat))}}
-		if _, err := settle.Retry(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) }); err != nil && ctx.Err() == nil {
+		if _, err := outcome.Retry(ctx, func() (sdk.TxnResult, error) { return c.q.merger.txn(ctx, t) }); err != nil && ctx.Err() == nil {
 			c.dropPresence()
 		}
 	})

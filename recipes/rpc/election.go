@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/outlast"
+	"github.com/musterhq/muster/internal/ctxutil"
 	"github.com/musterhq/muster/recipes/election"
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/sdk"
 )
@@ -25,7 +25,7 @@ var (
 type electionServer struct {
 	v3electionpb.UnimplementedElectionServer
 	client func(context.Context) (*sdk.Client, error)
-	grants line.Grants
+	grants waitqueue.Grants
 }
 
 func (s *electionServer) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
@@ -34,7 +34,7 @@ func (s *electionServer) Campaign(ctx context.Context, r *v3electionpb.CampaignR
 		return nil, answer(err)
 	}
 	p, lease, err := enter(ctx, c, &s.grants, r.GetName(), r.GetLease(), r.GetValue(), true)
-	if errors.Is(err, line.ErrGone) {
+	if errors.Is(err, waitqueue.ErrGone) {
 		return nil, status.Error(codes.Unknown, "election: session expired")
 	}
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *electionServer) Proclaim(ctx context.Context, r *v3electionpb.ProclaimR
 }
 
 func (s *electionServer) Resign(ctx context.Context, r *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {
-	ctx, cancel := outlast.Context(ctx, releaseTime)
+	ctx, cancel := ctxutil.Context(ctx, releaseTime)
 	defer cancel()
 	done, err := s.asLeader(ctx, r.GetLeader(), func(key string) sdk.Op { return sdk.OpDelete(key) })
 	if err != nil {
@@ -139,6 +139,6 @@ func describe(ctx context.Context, c *sdk.Client, l election.Leader) (*v3electio
 	if !ok {
 		return nil, errNoLeader
 	}
-	kv.Lease = line.SessionLease(kv)
+	kv.Lease = waitqueue.SessionLease(kv)
 	return &v3electionpb.LeaderResponse{Header: header(r.Header), Kv: keyValue(kv)}, nil
 }

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/outlast"
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 	"github.com/musterhq/muster/sdk"
 )
@@ -17,7 +17,7 @@ import (
 type lockServer struct {
 	v3lockpb.UnimplementedLockServer
 	client func(context.Context) (*sdk.Client, error)
-	grants line.Grants
+	grants waitqueue.Grants
 }
 
 func (s *lockServer) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
@@ -26,7 +26,7 @@ func (s *lockServer) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lock
 		return nil, answer(err)
 	}
 	p, _, err := enter(ctx, c, &s.grants, r.GetName(), r.GetLease(), nil, false)
-	if errors.Is(err, line.ErrGone) {
+	if errors.Is(err, waitqueue.ErrGone) {
 		return nil, status.Error(codes.Unknown, "mutex: session is expired")
 	}
 	if err != nil {
@@ -43,7 +43,7 @@ func (s *lockServer) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (*v3
 	if err != nil {
 		return nil, answer(err)
 	}
-	ctx, cancel := outlast.Context(ctx, releaseTime)
+	ctx, cancel := ctxutil.Context(ctx, releaseTime)
 	defer cancel()
 	gone, err := c.Delete(ctx, string(r.GetKey()))
 	if err != nil {

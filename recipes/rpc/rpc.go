@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/waitkey"
-	"github.com/musterhq/muster/recipes/internal/line"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 	"github.com/musterhq/muster/sdk"
@@ -37,21 +37,21 @@ func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client
 // enter waits for the front of the line for a remote caller. It keeps the caller's lease alive
 // meanwhile, or grants one if lease is zero. A failed call leaves neither a key nor a new lease.
 func enter(
-	ctx context.Context, c *sdk.Client, grants *line.Grants, name []byte, lease int64, value []byte, campaign bool,
-) (*line.Place, int64, error) {
+	ctx context.Context, c *sdk.Client, grants *waitqueue.Grants, name []byte, lease int64, value []byte, campaign bool,
+) (*waitqueue.Place, int64, error) {
 	if lease == 0 { // no other call knows the new lease, so the key can wait on a short one
-		ctx = line.WithParking(waitkey.WithPrivateSession(ctx))
+		ctx = waitqueue.WithParking(waitkey.WithPrivateSession(ctx))
 	}
 	for {
 		opt := sdk.WithSessionLease(lease)
 		if lease == 0 {
 			opt = sdk.WithTTL(defaultTTL)
 		}
-		s, err := settle.NewSession(ctx, c, opt)
+		s, err := outcome.NewSession(ctx, c, opt)
 		if err != nil {
 			return nil, 0, err
 		}
-		p, err := line.Enter(ctx, line.Config{
+		p, err := waitqueue.Enter(ctx, waitqueue.Config{
 			Session: s, Prefix: strings.TrimSuffix(string(name), "/") + "/", Value: value,
 			Shared: true, Borrowed: lease != 0, Strict: true, Grants: grants,
 		})
@@ -81,7 +81,7 @@ func answer(err error) error {
 		return rpctypes.ErrGRPCStopped
 	case errors.Is(err, sdk.ErrSessionLost), errors.Is(err, sdk.ErrLeaseNotFound):
 		return rpctypes.ErrGRPCLeaseNotFound
-	case errors.Is(err, line.ErrUnrelated):
+	case errors.Is(err, waitqueue.ErrUnrelated):
 		return status.Error(codes.FailedPrecondition, err.Error())
 	case errors.As(err, &known):
 		return known.GRPCStatus().Err()

@@ -3,7 +3,7 @@ package rpc
 import (
 	"context"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -17,5 +17,5 @@ import (
 func Sweep(
 	ctx context.Context, c *sdk.Client, userOf func(context.Context) string, actAs func(context.Context, string) context.Context,
 ) {
-	line.SweepFor(ctx, c, line.Users{Of: userOf, As: actAs})
+	waitqueue.SweepFor(ctx, c, waitqueue.Users{Of: userOf, As: actAs})
 }

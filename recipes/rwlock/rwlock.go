@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -18,7 +18,7 @@ var (
 	ErrUnlocked = errors.New("rwlock: unlocked")
 )
 
-var words = line.Words{Recipe: "rwlock", Lost: ErrNotHeld, Left: ErrUnlocked}
+var words = waitqueue.Words{Recipe: "rwlock", Lost: ErrNotHeld, Left: ErrUnlocked}
 
 // Option changes a Mutex.
 type Option struct{ apply func(*Mutex) }
@@ -52,30 +52,30 @@ const (
 // Lock waits until it holds the lock alone, first come first served. When ctx or the session ends first, it leaves the line
 // and returns the reason.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
-	return m.enter(ctx, line.Enter, writers, "")
+	return m.enter(ctx, waitqueue.Enter, writers, "")
 }
 
 // RLock waits until the writers that came before it are done. It ends early as Lock does.
 func (m *Mutex) RLock(ctx context.Context) (*Lock, error) {
-	return m.enter(ctx, line.Enter, readers, writers)
+	return m.enter(ctx, waitqueue.Enter, readers, writers)
 }
 
 // TryLock takes the lock alone if nobody holds it or waits for it, and returns ErrLocked otherwise.
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
-	return m.enter(ctx, line.EnterIfEmpty, writers, "")
+	return m.enter(ctx, waitqueue.EnterIfEmpty, writers, "")
 }
 
 // TryRLock takes the lock to read if no writer holds it or waits for it, and returns ErrLocked otherwise.
 func (m *Mutex) TryRLock(ctx context.Context) (*Lock, error) {
-	return m.enter(ctx, line.EnterIfEmpty, readers, writers)
+	return m.enter(ctx, waitqueue.EnterIfEmpty, readers, writers)
 }
 
 func (m *Mutex) enter(
-	ctx context.Context, how func(context.Context, line.Config) (*line.Place, error), lane, behind string,
+	ctx context.Context, how func(context.Context, waitqueue.Config) (*waitqueue.Place, error), lane, behind string,
 ) (*Lock, error) {
-	p, err := how(ctx, line.Config{Session: m.session, Prefix: m.prefix, Lane: lane, Behind: behind, Strict: true, Park: true})
-	if errors.Is(err, line.ErrTaken) {
-		return nil, line.Busy(ErrLocked, m.prefix, err)
+	p, err := how(ctx, waitqueue.Config{Session: m.session, Prefix: m.prefix, Lane: lane, Behind: behind, Strict: true, Park: true})
+	if errors.Is(err, waitqueue.ErrTaken) {
+		return nil, waitqueue.Busy(ErrLocked, m.prefix, err)
 	}
 	h, err := words.Hold(p, err, m.prefix, m.epoch)
 	if err != nil {
@@ -85,7 +85,7 @@ func (m *Mutex) enter(
 }
 
 // Lock is a held lock, a reader's or a writer's.
-type Lock struct{ held *line.Held }
+type Lock struct{ held *waitqueue.Held }
 
 // Context ends when the lock can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Unlock (cause ErrUnlocked). Do the protected work under it.

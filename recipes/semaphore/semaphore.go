@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/recipes/internal/line"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -22,7 +22,7 @@ var (
 	ErrReleased = errors.New("semaphore: permits released")
 )
 
-var words = line.Words{Recipe: "semaphore", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
+var words = waitqueue.Words{Recipe: "semaphore", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
 
 // Semaphore is a number of permits by name.
 type Semaphore struct {
@@ -55,11 +55,11 @@ func (s *Semaphore) enter(ctx context.Context, n int, patient bool) (*Permit, er
 		return nil, fmt.Errorf("%w: %s: %d of %d permits; ask for at least one", ErrLimit, s.name, n, s.limit)
 	}
 	value := []byte(strconv.Itoa(n))
-	p, err := line.Enter(ctx, line.Config{
+	p, err := waitqueue.Enter(ctx, waitqueue.Config{
 		Session: s.session, Prefix: s.prefix, Value: value, NoWait: !patient, Park: true,
-		Wait: func(ctx context.Context, p *line.Place) error { return s.wait(ctx, p, value, n, patient) },
+		Wait: func(ctx context.Context, p *waitqueue.Place) error { return s.wait(ctx, p, value, n, patient) },
 	})
-	if errors.Is(err, line.ErrTaken) {
+	if errors.Is(err, waitqueue.ErrTaken) {
 		return nil, fmt.Errorf("%w: %s", ErrBusy, s.name)
 	}
 	h, err := words.Hold(p, err, s.name, 0)
@@ -70,7 +70,7 @@ func (s *Semaphore) enter(ctx context.Context, n int, patient bool) (*Permit, er
 }
 
 // wait returns once the place is served.
-func (s *Semaphore) wait(ctx context.Context, p *line.Place, value []byte, n int, patient bool) error {
+func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Place, value []byte, n int, patient bool) error {
 	for first := true; ; first = false {
 		v, err := s.look(ctx, p, n)
 		if err != nil {
@@ -88,16 +88,16 @@ func (s *Semaphore) wait(ctx context.Context, p *line.Place, value []byte, n int
 			// Who stands behind may have seen a waiter here: the change of its key says that it is one no more.
 			return p.Update(ctx, value)
 		case !patient:
-			return line.ErrTaken
+			return waitqueue.ErrTaken
 		}
 		err = p.Block(ctx, func(ctx context.Context) error {
 			if v.next {
-				return line.UntilNamed(ctx, s.session.Client(), s.name, v.rev, s.matters)
+				return waitqueue.UntilNamed(ctx, s.session.Client(), s.name, v.rev, s.matters)
 			}
-			return line.Until(ctx, s.session.Client(), v.ahead, v.rev, nil)
+			return waitqueue.Until(ctx, s.session.Client(), v.ahead, v.rev, nil)
 		})
 		if err != nil {
-			return &line.Blocked{Key: v.ahead, Err: err}
+			return &waitqueue.Blocked{Key: v.ahead, Err: err}
 		}
 	}
 }
@@ -119,7 +119,7 @@ type view struct {
 }
 
 // look reads limit and line at one revision.
-func (s *Semaphore) look(ctx context.Context, p *line.Place, n int) (view, error) {
+func (s *Semaphore) look(ctx context.Context, p *waitqueue.Place, n int) (view, error) {
 	for window := max(s.limit, 8); ; {
 		r, err := p.Read(ctx, sdk.Txn{Then: []sdk.Op{
 			sdk.OpGet(s.name),
@@ -147,7 +147,7 @@ func (s *Semaphore) look(ctx context.Context, p *line.Place, n int) (view, error
 			continue
 		}
 		if len(r.Results[1].Get.KVs) == 0 {
-			return view{}, line.ErrGone
+			return view{}, waitqueue.ErrGone
 		}
 		if ahead, ok := r.Results[3].Get.First(); ok {
 			// A key without a lease has no owner who would rewrite it when it is served.
@@ -177,7 +177,7 @@ func (v *view) serve(front []sdk.KV, own string, want int) error {
 		v.next = v.next || left >= 0 && kv.Key == v.ahead
 		if kv.Lease == 0 {
 			if attainable -= n; attainable < want && want <= v.limit {
-				return line.CheckLeased(kv)
+				return waitqueue.CheckLeased(kv)
 			}
 		}
 	}
@@ -208,7 +208,7 @@ func (s *Semaphore) establish(ctx context.Context) error {
 }
 
 // Permit is what was acquired at once: one permit, or several.
-type Permit struct{ held *line.Held }
+type Permit struct{ held *waitqueue.Held }
 
 // Context ends when the permits can no longer be relied on: at the session's local deadline, before the lease can end
 // (cause sdk.ErrSessionLost), or with Release (cause ErrReleased). Work under it.

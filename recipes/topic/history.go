@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -41,7 +41,7 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 	if s.seq <= 0 {
 		return nil
 	}
-	r, err := settle.Get(ctx, s.client, s.log(s.seq), sdk.WithRange(s.log(s.seq+2)), sdk.WithRev(rev), sdk.WithKeysOnly())
+	r, err := outcome.Get(ctx, s.client, s.log(s.seq), sdk.WithRange(s.log(s.seq+2)), sdk.WithRev(rev), sdk.WithKeysOnly())
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 // revisions. If the revisions are not comparable either, it continues with the oldest message.
 func (s *subscription) rejoin(ctx context.Context) error {
 	history := s.client.History()
-	r, err := settle.Get(ctx, s.client, s.prefix+"tail")
+	r, err := outcome.Get(ctx, s.client, s.prefix+"tail")
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (s *subscription) rejoin(ctx context.Context) error {
 			return err
 		}
 	}
-	r, err = settle.Get(ctx, s.client, s.all(), sdk.WithPrefix(), sdk.WithMinCreateRev(since), sdk.WithLimit(1), sdk.WithRev(rev), sdk.WithKeysOnly())
+	r, err = outcome.Get(ctx, s.client, s.all(), sdk.WithPrefix(), sdk.WithMinCreateRev(since), sdk.WithLimit(1), sdk.WithRev(rev), sdk.WithKeysOnly())
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/recipes/topic"
 )
 

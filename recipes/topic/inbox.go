@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/outlast"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -75,7 +75,7 @@ func (t *Topic) receipt(id string) string { return t.prefix + "receipts/" + id }
 func (t *Topic) entryLease(ctx context.Context) (int64, error) {
 	if t.lease == 0 || time.Since(t.granted) > entryTTL/2 {
 		began := time.Now()
-		l, _, err := settle.Do(ctx, func() (sdk.Lease, error) { return t.client.Grant(ctx, entryTTL) })
+		l, _, err := outcome.Do(ctx, func() (sdk.Lease, error) { return t.client.Grant(ctx, entryTTL) })
 		if err != nil {
 			return 0, err
 		}
@@ -110,7 +110,7 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	case errors.Is(err, sdk.ErrLeaseNotFound):
 		t.lease = 0
 		return 0, nil
-	case errors.Is(err, sdk.ErrTooManyRequests) && settle.Pause(ctx, 50*time.Millisecond):
+	case errors.Is(err, sdk.ErrTooManyRequests) && outcome.Pause(ctx, 50*time.Millisecond):
 		return 0, nil
 	case !errors.Is(err, sdk.ErrUnknownOutcome):
 		return 0, err
@@ -182,14 +182,14 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 // withdraw makes sure that the entry id is not published from now on, and returns its number if it
 // has been published after the revision since.
 func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, error) {
-	ctx, cancel := outlast.Context(ctx, outlast.Grace)
+	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	ctx, cancel = context.WithTimeout(ctx, withdrawTime)
 	defer cancel()
 	// Without its lease the entry is deleted, and a request that is still under way fails.
 	lease := t.lease
 	t.lease = 0
-	_, err := settle.Retry(ctx, func() (struct{}, error) { return struct{}{}, t.client.Revoke(ctx, lease) })
+	_, err := outcome.Retry(ctx, func() (struct{}, error) { return struct{}{}, t.client.Revoke(ctx, lease) })
 	if err != nil && !errors.Is(err, sdk.ErrLeaseNotFound) {
 		return 0, err
 	}
@@ -202,7 +202,7 @@ func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, er
 		_ = t.client.Revoke(ctx, lease) // else it runs out
 	}()
 	end := sdk.OpPut(t.receipt(id), []byte(withdrawn), sdk.WithLease(lease))
-	if _, _, err := settle.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{end}}); err != nil {
+	if _, _, err := outcome.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{end}}); err != nil {
 		return 0, err
 	}
 	for b, err := range t.client.Watch(ctx, t.receipt(id), sdk.WithRev(since+1), sdk.WithFilterDelete()) {

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/history"
-	"github.com/musterhq/muster/internal/membertest"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
@@ -112,7 +112,7 @@ func (f *feed) check(s *subscriber) error {
 	return nil
 }
 
-func (f *feed) publish(t *testing.T, h *history.History, n int) error {
+func (f *feed) publish(t *testing.T, h *modeltest.History, n int) error {
 	var values [][]byte
 	for range n {
 		values = append(values, fmt.Append(nil, int(f.last())+len(values)+1))
@@ -134,7 +134,7 @@ func (f *feed) rev(t *testing.T) (int64, error) {
 	return r.Header.Revision, err
 }
 
-func (f *feed) join(t *testing.T, h *history.History, s history.Step) error {
+func (f *feed) join(t *testing.T, h *modeltest.History, s modeltest.Step) error {
 	from, start, first := "now", topic.FromNow(), f.last()+1
 	switch s[2] % 4 {
 	case 0:
@@ -162,7 +162,7 @@ func (f *feed) join(t *testing.T, h *history.History, s history.Step) error {
 	return nil
 }
 
-func (f *feed) step(t *testing.T, h *history.History, s history.Step) error {
+func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error {
 	who := f.all[s[1]%4]
 	switch op := s[0] % 8; {
 	case op < 3:
@@ -199,7 +199,7 @@ func (f *feed) step(t *testing.T, h *history.History, s history.Step) error {
 	return nil
 }
 
-func playTopic(t *testing.T, h *history.History) (err error) {
+func playTopic(t *testing.T, h *modeltest.History) (err error) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := membertest.Open(t).Client(t)
@@ -225,5 +225,5 @@ func playTopic(t *testing.T, h *history.History) (err error) {
 }
 
 func TestSubscribersAreToldWhatTheModelHas(t *testing.T) {
-	history.Check(t, history.Size{Steps: 60, Runs: 15}, playTopic, simbug.GapUntold, simbug.CursorCutsBatch)
+	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, playTopic, simbug.GapUntold, simbug.CursorCutsBatch)
 }

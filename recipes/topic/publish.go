@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -84,7 +84,7 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 		}
 		if e.fitsInbox() && time.Since(t.crowded) < crowdedTime {
 			seq, err = t.submit(ctx, e)
-			if conflicts = 0; settle.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
+			if conflicts = 0; outcome.TooLarge(err) && !errors.Is(err, sdk.ErrUnknownOutcome) {
 				e.direct, err = true, nil
 			}
 		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
@@ -158,7 +158,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 	for i, v := range e.Values {
 		txn.Then = append(txn.Then, sdk.OpPut(t.key(before+1+int64(i), nonce), v, sdk.WithLease(e.Lease)))
 	}
-	r, doubt, err := settle.Txn(ctx, t.client, txn)
+	r, doubt, err := outcome.Txn(ctx, t.client, txn)
 	if err != nil {
 		return 0, err
 	}

@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/internal/outlast"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -62,7 +62,7 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 			r, err, alone = last, nil, true // the lease of another publisher's messages has ended
 			continue
 		}
-		if settle.TooLarge(err) && len(next.receipts) > 1 {
+		if outcome.TooLarge(err) && len(next.receipts) > 1 {
 			r, err, t.halvings = last, nil, t.halvings+1
 			continue
 		}
@@ -133,7 +133,7 @@ func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.K
 			Then: []sdk.Op{sdk.OpPut(t.receipt(kv.Key[len(t.inbox()):]), []byte(yourTurn), sdk.WithLease(kv.Lease))},
 		}))
 	}
-	ctx, cancel := outlast.Context(ctx, outlast.Grace)
+	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	_, _ = t.client.Txn(ctx, txn) // else the receipts end with their leases, and the successor's patience ends
 }

@@ -7,7 +7,7 @@ import (
 	"iter"
 
 	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -78,7 +78,7 @@ func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, er
 
 func (s *subscription) start(ctx context.Context, from Start) error {
 	if from.cursor != "" {
-		r, err := settle.Get(ctx, s.client, s.cursor(from.cursor))
+		r, err := outcome.Get(ctx, s.client, s.cursor(from.cursor))
 		if err != nil {
 			return err
 		}
@@ -184,7 +184,7 @@ const page = 32
 // read yields what is kept of the messages that the history doesn't have any more, as of one revision, and goes on
 // behind that.
 func (s *subscription) read(ctx context.Context, oldest bool) error {
-	r, err := settle.Get(ctx, s.client, s.prefix+"tail")
+	r, err := outcome.Get(ctx, s.client, s.prefix+"tail")
 	if err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 		if s.seq < 0 && !oldest {
 			opts = append(opts, sdk.WithMinCreateRev(s.next))
 		}
-		r, err := settle.Get(ctx, s.client, from, opts...)
+		r, err := outcome.Get(ctx, s.client, from, opts...)
 		if err != nil {
 			return err
 		}
@@ -257,7 +257,7 @@ func (s *subscription) behind(ctx context.Context, kept []sdk.KV, last, rev int6
 	if err != nil || m.Seq == 1 {
 		return err
 	}
-	before, err := settle.Get(ctx, s.client, s.log(m.Seq-1), sdk.WithRange(s.log(m.Seq)), sdk.WithRev(rev), sdk.WithCountOnly())
+	before, err := outcome.Get(ctx, s.client, s.log(m.Seq-1), sdk.WithRange(s.log(m.Seq)), sdk.WithRev(rev), sdk.WithCountOnly())
 	if err != nil || before.Count > 0 {
 		return err
 	}

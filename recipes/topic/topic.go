@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/recipes/internal/expiry"
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -95,12 +95,12 @@ func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 	if t.isForeign(m.History) {
 		return nil
 	}
-	_, _, err := settle.Do(ctx, func() (sdk.PutResult, error) {
+	_, _, err := outcome.Do(ctx, func() (sdk.PutResult, error) {
 		return t.client.Put(ctx, t.cursor(cursor), fmt.Appendf(nil, "%d %d", m.Seq, m.Revision))
 	})
 	if err == nil && t.isForeign(m.History) {
 		// The write itself revealed the restore. Without a cursor the next start misses nothing.
-		_, _, err = settle.Do(ctx, func() (sdk.DeleteResult, error) { return t.client.Delete(ctx, t.cursor(cursor)) })
+		_, _, err = outcome.Do(ctx, func() (sdk.DeleteResult, error) { return t.client.Delete(ctx, t.cursor(cursor)) })
 	}
 	return t.describe(err)
 }

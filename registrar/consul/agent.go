@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
@@ -177,7 +177,7 @@ type definitions struct {
 
 // claim attributes the defined parts of next to the caller. All other parts keep their users.
 func (a *API) claim(r *request, old, next *registration, defined definitions) error {
-	user := share.User(r.Context())
+	user := fairshare.User(r.Context())
 	if defined.service {
 		next.Registrant = user
 	}

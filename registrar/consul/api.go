@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -202,7 +202,7 @@ func (r *request) flag(name string) (bool, error) {
 	if r.query.Get(name) == "" {
 		return r.query.Has(name), nil
 	}
-	on, err := typed.Bool(r.query.Get(name))
+	on, err := parse.Bool(r.query.Get(name))
 	if err != nil {
 		return false, badRequest("%s: %v", name, err)
 	}

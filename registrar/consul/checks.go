@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/redact"
-	"github.com/musterhq/muster/internal/share"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -40,7 +40,7 @@ func (a *API) localChecks(r *request) error {
 		return err
 	}
 	var checks []consulview.Check
-	user := share.User(r.Context())
+	user := fairshare.User(r.Context())
 	for _, s := range local {
 		e, reg := entryOf(&s), a.registered(&s)
 		for _, running := range s.Checks {
@@ -115,7 +115,7 @@ func (a *API) findCheck(r *request) (service *registrar.Service, check registrar
 		return nil, check, err
 	}
 	if len(found) > 1 {
-		user := share.User(r.Context())
+		user := fairshare.User(r.Context())
 		found = prefer(found, func(m match) bool {
 			reg := a.registered(m.service)
 			return m.service.Registrant == user || user != "" && reg.Definers[reg.definition(m.check.Check.ID).CheckID] == user

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/historyid"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
 // populate writes one instance and one key, after so many other writes.
@@ -20,8 +20,8 @@ func (r *rig) populate(m *membertest.Member, others int, value string) {
 		must(c.Put(r.Context(), "/other", nil))
 	}
 	must(c.Put(r.Context(), "app/a", []byte(value)))
-	transcript.Write(r.T, c, "inst "+value+"/a 10.0.0.1:80")
-	transcript.Write(r.T, c, "inst web/a 10.0.0.1:80 tags="+value)
+	golden.Write(r.T, c, "inst "+value+"/a 10.0.0.1:80")
+	golden.Write(r.T, c, "inst web/a 10.0.0.1:80 tags="+value)
 }
 
 // immediately sends a request that must not block.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/far"
+	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
 )
@@ -184,13 +184,13 @@ func (a *API) datacenters(r *request) error {
 	snap := a.cfg.Catalog.Snapshot()
 	names := consulview.Datacenters(snap)
 	if len(names) > 1 || !snap.LinksKnown() {
-		switch err := a.cfg.MayRead(r.Context(), far.Prefix); {
+		switch err := a.cfg.MayRead(r.Context(), linkstate.Prefix); {
 		case errors.Is(err, sdk.ErrPermissionDenied), errors.Is(err, sdk.ErrUnauthenticated):
 			names = names[:1]
 		case err != nil:
 			return err
 		case !snap.LinksKnown():
-			return noPath(fmt.Errorf("the linked data centres have not been read yet: try again; the agent needs read permission for %s", far.Prefix))
+			return noPath(fmt.Errorf("the linked data centres have not been read yet: try again; the agent needs read permission for %s", linkstate.Prefix))
 		}
 	}
 	age := a.cfg.Catalog.Staleness()

@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/membertest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -83,13 +83,13 @@ func (r *rig) connect(m *membertest.Member) {
 func (r *rig) write(steps ...string) {
 	r.Helper()
 	for _, step := range steps {
-		transcript.Write(r.T, r.direct, step)
+		golden.Write(r.T, r.direct, step)
 	}
 }
 
 func (r *rig) permit(ctx context.Context, key string) error {
 	token := ctx.Value(tokenKey{}).(string)
-	if token == "unverifiable" && strings.HasPrefix(key, far.Prefix) {
+	if token == "unverifiable" && strings.HasPrefix(key, linkstate.Prefix) {
 		return sdk.ErrUnavailable
 	} else if token == "unverifiable" {
 		return nil

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/fairshare"
 )
 
 // reservedRequests is how many requests a known user may have under way although others have used
@@ -32,7 +32,7 @@ func (u *userRequests) add(user string, n int) int {
 
 // takeRoom counts a request until leave is called, and reports whether there is room for it.
 func (a *API) takeRoom(ctx context.Context) (leave func(), ok bool) {
-	user := share.User(ctx)
+	user := fairshare.User(ctx)
 	free, own := a.room.Add(-1), a.users.add(user, 1)
 	return func() {
 		a.room.Add(1)

@@ -4,14 +4,14 @@ import (
 	"context"
 	"testing"
 
-	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/fairshare"
 )
 
 func TestOneUsersRequestsLeaveRoomForAnother(t *testing.T) {
 	a := new(API)
 	a.room.Store(maxRequests)
 	takeRoom := func(user string) bool {
-		_, ok := a.takeRoom(share.WithUser(t.Context(), func(context.Context) string { return user }))
+		_, ok := a.takeRoom(fairshare.WithUser(t.Context(), func(context.Context) string { return user }))
 		return ok
 	}
 	for i := range maxRequests {

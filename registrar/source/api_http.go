@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/share"
+	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/sdk"
@@ -158,7 +158,7 @@ func (a *API) claim(q *http.Request, e *entry) error {
 			}
 		}
 	}
-	if e.user = share.User(q.Context()); e.user != "" {
+	if e.user = fairshare.User(q.Context()); e.user != "" {
 		return nil
 	}
 	for _, c := range e.service.Checks {
@@ -240,7 +240,7 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 		return err != nil
 	})
 	if len(found) > 1 {
-		for _, user := range []string{share.User(q.Context()), ""} { // the caller's own, and then the host's
+		for _, user := range []string{fairshare.User(q.Context()), ""} { // the caller's own, and then the host's
 			if own := slices.DeleteFunc(slices.Clone(found), func(s registrar.Service) bool { return s.Registrant != user }); len(own) > 0 {
 				found = own
 			}

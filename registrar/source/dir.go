@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/rootcmd"
+	"github.com/musterhq/muster/internal/trustedexec"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/statefile"
@@ -56,7 +56,7 @@ func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logge
 	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{Path: stateFile, Field: "files", Version: 1}}
 	saved := d.state.Load(log)
 	d.mu.good = make(map[string]serviceFile, len(saved))
-	state, err := rootcmd.ReadFile(stateFile)
+	state, err := trustedexec.ReadFile(stateFile)
 	trusted := err == nil && state.Untrusted == nil
 	for name, file := range saved {
 		if file.Trusted = file.Trusted && trusted; file.parse(name) != nil {
@@ -275,7 +275,7 @@ func (d *Dir) vetChecksLocked(files *folder, s registrar.ServiceConfig, home str
 
 // readFile returns a file's data even if it is invalid.
 func (d *Dir) readFile(path string) (serviceFile, error) {
-	read, err := rootcmd.ReadFile(path)
+	read, err := trustedexec.ReadFile(path)
 	if err != nil {
 		return serviceFile{}, err
 	}

@@ -13,8 +13,8 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/musterhq/muster/internal/rootcmd"
 	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/trustedexec"
 )
 
 // File describes one file to keep up to date, in the shape of the agent's configuration.
@@ -183,7 +183,7 @@ func (j *job) parseTemplate() (err error) {
 }
 
 func (j *job) readSource() ([]byte, error) {
-	source, err := rootcmd.ReadFile(j.Source)
+	source, err := trustedexec.ReadFile(j.Source)
 	if err != nil {
 		return nil, err
 	}

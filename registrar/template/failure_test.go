@@ -15,7 +15,7 @@ import (
 
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/membertest"
+	"github.com/musterhq/muster/internal/testutil/membertest"
 	"github.com/musterhq/muster/sdk"
 )
 

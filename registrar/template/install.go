@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/probe"
-	"github.com/musterhq/muster/internal/rootcmd"
+	"github.com/musterhq/muster/internal/trustedexec"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -104,7 +104,7 @@ func (c Command) run(ctx context.Context, timeout time.Duration, path string, re
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	out, err := rootcmd.Run(ctx, argv)
+	out, err := trustedexec.Run(ctx, argv)
 	if err == nil {
 		return nil
 	}

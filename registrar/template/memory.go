@@ -12,7 +12,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/musterhq/muster/internal/wholefile"
+	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -73,7 +73,7 @@ func (m *memory) save() {
 	}
 	data, err := json.Marshal(m.record)
 	if err == nil && !bytes.Equal(data, m.saved) {
-		err = wholefile.Replace(m.path, func(w io.Writer) error {
+		err = atomicfile.Replace(m.path, func(w io.Writer) error {
 			_, err := w.Write(data)
 			return err
 		})

@@ -8,30 +8,30 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/far"
-	"github.com/musterhq/muster/internal/registrytest"
-	"github.com/musterhq/muster/internal/transcript"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/testutil/golden"
+	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
 
 const listBoth = listWeb + `[{{range service "web@eu"}}{{.ID}}{{end}}]`
 
 // link names the cluster, and gives it a copy of eu with the instance web9.
 func (r *rig) link() {
-	r.put(far.NameKey, "us")
+	r.put(linkstate.NameKey, "us")
 	r.registerFar("web9")
 	r.heard(0)
 	r.catalog.FollowLinks()
 }
 
 func (r *rig) heard(ago time.Duration) {
-	r.put(far.CursorKey("eu"), string(far.Cursor{Heard: time.Now().Add(-ago)}.Encode()))
+	r.put(linkstate.CursorKey("eu"), string(linkstate.Cursor{Heard: time.Now().Add(-ago)}.Encode()))
 }
 
 func (r *rig) registerFar(id string) {
 	key, value := registrytest.Registered(discovery.Instance{
 		NS: "default", Svc: "web", ID: id, Node: "e1", Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.2.0.7", Port: 80}},
 	})
-	r.put(far.Key("eu", key), string(value))
+	r.put(linkstate.Key("eu", key), string(value))
 }
 
 func TestLocalBackendsAreFollowedWhateverHappensToACopy(t *testing.T) {
@@ -56,7 +56,7 @@ func TestLocalBackendsAreFollowedWhateverHappensToACopy(t *testing.T) {
 		r.heard(0)
 		r.expect("[web2][web8web9]", "current")
 
-		must(far.Forget(r.Context(), r.client, "eu"))
+		must(linkstate.Forget(r.Context(), r.client, "eu"))
 		r.register("web3", 0, up)
 		r.expect("[web2web3][web8web9]", "stale: unknown data centre")
 		r.file.OnEmpty = "render"
@@ -87,7 +87,7 @@ func TestACopyThatIsNotLoadedYetIsAwaited(t *testing.T) {
 	} {
 		t.Run(text, func(t *testing.T) {
 			inBubble(t, text, func(r *rig) {
-				r.put(far.NameKey, "us")
+				r.put(linkstate.NameKey, "us")
 				r.register("web1", 0, up)
 				r.start()
 				r.expect("", "waiting")
@@ -130,7 +130,7 @@ func TestFailoverIsFollowedOnRequest(t *testing.T) {
 		r.start()
 		r.expect("[web9eu][web1][]", "kept")
 		r.catalog.FollowLinks()
-		r.put(far.Key("eu", refOf("web9").OverrideKey()), `{"admin":"drain"}`)
+		r.put(linkstate.Key("eu", refOf("web9").OverrideKey()), `{"admin":"drain"}`)
 		r.expect("[][web1][]", "stale: web can't fail over")
 
 		r.openCatalog()
@@ -150,9 +150,9 @@ func TestFailoverSkipsASiteWithoutTheRequestedStatus(t *testing.T) {
 		r.file.Failover = true
 		r.start()
 		r.expect("[web1][web1]", "current")
-		transcript.Write(r.T, r.client, "health web/web1 WARNING")
+		golden.Write(r.T, r.client, "health web/web1 WARNING")
 		r.expect("[web9][web1]", "current")
-		transcript.Write(r.T, r.client, "health web/web1 -")
+		golden.Write(r.T, r.client, "health web/web1 -")
 		r.expect("[web1][web1]", "current")
 	})
 }

@@ -10,9 +10,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
 	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // What stands in a data directory.

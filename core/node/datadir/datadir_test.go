@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // Counting from 1 again would give command ids out a second time.

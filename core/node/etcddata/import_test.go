@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/node/etcddata"
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // log is a file of etcd's log with a put for each index.

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/recovery"
 	"github.com/musterhq/muster/core/node/restore"
-	"github.com/musterhq/muster/core/vfs"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // thrifty reserves little: a recovered log has segments of 64 MiB, and each look at it reads all their zeros.

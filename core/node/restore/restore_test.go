@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/core/node/nodetest"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
-	"github.com/musterhq/muster/core/vfs"
 	"github.com/musterhq/muster/core/wal"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 func begin(t *testing.T, fs vfs.FS, opts restore.Options) error {

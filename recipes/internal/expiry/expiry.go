@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/recipes/internal/settle"
+	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -55,7 +55,7 @@ func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, erro
 		}
 	}
 	// A grant whose answer was lost leaves a lease that ends unused.
-	granted, _, err := settle.Do(ctx, func() (sdk.Lease, error) { return l.client.Grant(ctx, s.end-now) })
+	granted, _, err := outcome.Do(ctx, func() (sdk.Lease, error) { return l.client.Grant(ctx, s.end-now) })
 	if err != nil {
 		return 0, err
 	}

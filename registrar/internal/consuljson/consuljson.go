@@ -17,9 +17,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/redact"
 	"github.com/musterhq/muster/internal/textfile"
-	"github.com/musterhq/muster/internal/typed"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -166,7 +166,7 @@ func (d *duration) UnmarshalJSON(data []byte) error {
 		if err := Unmarshal(data, &text); err != nil {
 			return err
 		}
-		v, err := typed.Duration(text)
+		v, err := parse.Duration(text)
 		if err != nil {
 			return err
 		}

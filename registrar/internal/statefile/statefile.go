@@ -12,7 +12,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/musterhq/muster/internal/wholefile"
+	"github.com/musterhq/muster/internal/atomicfile"
 )
 
 const damagedSuffix = ".damaged"
@@ -153,7 +153,7 @@ func (t Table[V]) SaveWithUsers(entries map[string]V, users map[string]string) e
 		names, _ := json.Marshal(users) // strings always marshal
 		head = fmt.Sprintf("%q:%s,", usersField, names)
 	}
-	return wholefile.Replace(t.Path, func(w io.Writer) error {
+	return atomicfile.Replace(t.Path, func(w io.Writer) error {
 		_, err := fmt.Fprintf(w, "{\"version\":%d,%s%q:%s}\n", t.Version, head, t.Field, data)
 		return err
 	})

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/yamlfile"
 	"github.com/musterhq/muster/registrar"
 )
@@ -94,7 +94,7 @@ func looksLikeCheck(keys map[string]string) bool {
 }
 
 func enabled(keys map[string]string) (bool, error) {
-	on, err := typed.Bool(cmp.Or(keys["enable"], "true"))
+	on, err := parse.Bool(cmp.Or(keys["enable"], "true"))
 	if err != nil {
 		return false, fmt.Errorf("enable: %w", err)
 	}
@@ -184,7 +184,7 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 		return c, errors.New("a label's check may only reach the service's own ports: write a path such as /healthz, a port's name, or true")
 	}
 	for kind, port := range map[string]*string{"tcp": &c.TCP, "udp": &c.UDP, "grpc": &c.GRPC} {
-		if yes, _ := typed.Bool(*port); yes {
+		if yes, _ := parse.Bool(*port); yes {
 			*port = kind // the port of that name, or the only one
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/typed"
+	"github.com/musterhq/muster/internal/parse"
 )
 
 // attributes maps registrator's attributes to our labels.
@@ -93,7 +93,7 @@ func translate(said map[string]string) map[string]string {
 			keys[key] = value
 		}
 	}
-	if secure, _ := typed.Bool(said["check_grpc_use_tls"]); secure || said["check_https"] != "" {
+	if secure, _ := parse.Bool(said["check_grpc_use_tls"]); secure || said["check_https"] != "" {
 		keys["check.http"] = said["check_https"]
 		keys["check.tls.skip_verify"] = cmp.Or(said["check_tls_skip_verify"], "false")
 	}

@@ -1,5 +1,0 @@
-// Package hosts holds tests only. They run real agents beside a real cluster on Linux, and play systemd's part in a restart.
-//
-// Flags lengthen them: -outage for the time without a cluster, -agents for the rolling restart, and -footprint to measure memory and
-// processor time.
-package hosts

@@ -1,0 +1,43 @@
+package access
+
+import (
+	"net/http"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// Cost says when the requests of a route take a turn to build their answers. The bytes that they
+// read and write count against the budget in any case.
+type Cost uint8
+
+const (
+	// Large is the default: a GET waits for a turn before its handler runs. A handler that blocks
+	// must call budget.Yield first.
+	Large Cost = iota
+	// Varied routes start at once. Their answers are small, or come from in-process calls, or the
+	// handler calls budget.Build before it builds a large one.
+	Varied
+	// Alias routes pass each request to the router again under another path.
+	Alias
+)
+
+// serve runs a handler within the budget, on the caller's account.
+func (r *Router) serve(w http.ResponseWriter, q *http.Request, row *Route, h http.Handler) {
+	if r.cfg.Budget == nil || row.Cost == Alias {
+		h.ServeHTTP(w, q)
+		return
+	}
+	p := budget.Policy{
+		Account: budget.Account(From(q.Context()).User, q.RemoteAddr),
+		Gate:    r.gates[row],
+		Eager:   row.Cost == Large && (q.Method == http.MethodGet || q.Method == http.MethodHead),
+		Stream:  row.Body == Stream,
+	}
+	if row.Access == Public {
+		p.Account += "\x00public" // monitoring goes on while other clients on its host stall
+	}
+	if own, ok := h.(Refuser); ok {
+		p.Refuser = own
+	}
+	r.cfg.Budget.Serve(w, q, p, h)
+}

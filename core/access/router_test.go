@@ -1,0 +1,243 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// users is anne's and root's: their tokens are their names.
+type users struct{ on bool }
+
+func (u users) On() bool { return u.on }
+
+func (users) Who(_ context.Context, c Credentials) (Caller, error) {
+	switch c.Token + c.CommonName {
+	case "":
+		return Caller{}, nil
+	case "anne", "root":
+		return Caller{User: c.Token + c.CommonName}, nil
+	}
+	if c.Token == "new" {
+		return Caller{}, ErrUnsure
+	}
+	return Caller{}, errors.New("invalid auth token")
+}
+
+func (users) Admin(c Caller) error {
+	if c.User != "root" {
+		return ErrForbidden
+	}
+	return nil
+}
+
+// Each row is asked by nobody, with a wrong token, by anne and by root; with users on and off.
+func TestEveryRouteIsForWhomTheAccessTableSays(t *testing.T) {
+	for _, row := range Routes() {
+		want := map[Access][4]int{
+			Public:  {200, 200, 200, 200},
+			Mounted: {200, 401, 200, 200},
+			User:    {401, 401, 200, 200},
+			Admin:   {401, 401, 403, 200},
+		}[row.Access]
+		if want == [4]int{} {
+			t.Errorf("%s has access %s, which is none of a route's", row.Path, row.Access)
+		}
+		for _, on := range []bool{true, false} {
+			r := NewRouter(RouterConfig{Door: New(users{on})})
+			r.Handle(row.Path, http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
+				if who := From(q.Context()).User; on && row.Access != Public && q.Header.Get("Authorization") != "Bearer "+who && who != "" {
+					t.Errorf("%s: called by %q", row.Path, who)
+				}
+			}))
+			if !on {
+				want = [4]int{200, 200, 200, 200}
+			}
+			for i, token := range []string{"", "x", "anne", "root"} {
+				q := httptest.NewRequest("GET", row.Path, nil)
+				q.Host = "127.0.0.1:2379"
+				if token != "" {
+					q.Header.Set("Authorization", "Bearer "+token)
+				}
+				if w := httptest.NewRecorder(); true {
+					r.ServeHTTP(w, q)
+					if w.Code != want[i] {
+						t.Errorf("%s with token %q, users on: %t: %d, want %d", row.Path, token, on, w.Code, want[i])
+					}
+				}
+			}
+		}
+	}
+}
+
+// inJSON has its own form for errors.
+type inJSON struct{ http.Handler }
+
+func (inJSON) Refuse(w http.ResponseWriter, _ *http.Request, code int, err error) {
+	w.WriteHeader(code)
+	fmt.Fprintf(w, "{%q}", err)
+}
+
+func TestWhoCannotBeLookedUpIsAskedToComeAgain(t *testing.T) {
+	for body, h := range map[string]http.Handler{ErrUnsure.Error() + "\n": http.NotFoundHandler(), fmt.Sprintf("{%q}", ErrUnsure): inJSON{}} {
+		r := NewRouter(RouterConfig{Door: New(users{true})})
+		r.Handle("/v2/keys", h)
+		q, w := httptest.NewRequest("GET", "/v2/keys", nil), httptest.NewRecorder()
+		q.Host = "127.0.0.1:2379"
+		q.Header.Set("Authorization", "Bearer new")
+		if r.ServeHTTP(w, q); w.Code != 503 || w.Header().Get("Retry-After") == "" || w.Body.String() != body {
+			t.Errorf("%d, %v, %q; want %q", w.Code, w.Header(), w.Body, body)
+		}
+	}
+}
+
+// The registry's clients read JSON, etcd's read text. A browser's EventSource comes back after a stream alone.
+func TestRefusalsHaveTheirRoutesForm(t *testing.T) {
+	r := NewRouter(RouterConfig{Door: New(nil), Room: func() (int, int) { return 0, 1 }})
+	r.Partial(true)
+	r.Handle("PUT /v1/services/{service}", http.NotFoundHandler())
+	for _, c := range []struct {
+		method, path, host, origin, accept string
+		code                               int
+		form, text                         string
+	}{
+		{"GET", "/v1/services", "127.0.0.1", "", "", 503, "application/json", `{"error":"this member is still starting"}`},
+		{"GET", "/v1/services", "127.0.0.1", "", "text/event-stream", 200, "text/event-stream", "retry: 1000\n: this member is still starting"},
+		{"PUT", "/v1/services/web", "127.0.0.1", "", "", 429, "application/json", `{"error":"etcdserver: too many requests"}`},
+		{"GET", "/v1/services", "evil.example", "", "text/event-stream", 421, "application/json", `{"error":"this member is not known as`},
+		{"PUT", "/v1/services/web", "127.0.0.1", "http://evil.example", "", 403, "application/json", `{"error":"refused: another web site`},
+		{"GET", "/v2/keys", "127.0.0.1", "", "text/event-stream", 503, "text/plain; charset=utf-8", "this member is still starting"},
+	} {
+		q, w := httptest.NewRequest(c.method, c.path, nil), httptest.NewRecorder()
+		q.Host = c.host
+		q.Header.Set("Origin", c.origin)
+		q.Header.Set("Accept", c.accept)
+		if r.ServeHTTP(w, q); w.Code != c.code || w.Header().Get("Content-Type") != c.form || !strings.HasPrefix(w.Body.String(), c.text) {
+			t.Errorf("%s %s: %d, %v, %s", c.method, c.path, w.Code, w.Header(), w.Body)
+		}
+	}
+}
+
+func TestARouteWithoutARowIsRefusedByName(t *testing.T) {
+	r := NewRouter(RouterConfig{Door: New(nil)})
+	r.Handle("GET /backdoor", http.NotFoundHandler())
+	if err := r.Err(); err == nil || !strings.Contains(err.Error(), "/backdoor is not in the access table") {
+		t.Error(err)
+	}
+	if err := r.Mount("/health", http.NotFoundHandler()); err != nil {
+		t.Error(err)
+	}
+	if err := r.Mount("/health", http.NotFoundHandler()); err == nil {
+		t.Error("one route has two handlers")
+	}
+}
+
+// What a web site can have its visitors' browsers send must not get through: requests from another origin, and
+// those under a name that was made to lead here.
+func TestOtherWebSitesAndForeignNamesAreRefusedOnEveryRoute(t *testing.T) {
+	r := NewRouter(RouterConfig{Door: New(nil), Hosts: []string{"m1.example.com"}, Known: func(_ context.Context, host string) bool { return host == "db1" }})
+	for _, row := range Routes() {
+		foreign := 421
+		if slices.Contains([]string{"/metrics", "/health", "/livez", "/readyz", "/version"}, row.Path) {
+			foreign = 200
+		}
+		r.Handle(row.Path, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+		for _, c := range []struct {
+			method, host, origin string
+			want                 int
+		}{
+			{"GET", "127.0.0.1:2379", "", 200},
+			{"GET", "[::1]", "", 200},
+			{"POST", "localhost:2379", "", 200},
+			{"GET", "M1.example.com:2379", "", 200},
+			{"POST", "m1.example.com:2379", "https://m1.example.com:2379", 200},
+			{"POST", "m1.example.com:2379", "https://evil.example", 403},
+			{"POST", "127.0.0.1:2379", "null", 403},
+			{"GET", "M1.example.com.:2379", "", 200},
+			{"POST", "db1:2379", "", 200},
+			{"GET", "[fe80::1%eth0]:2379", "", 200},
+			{"GET", "evil.example:2379", "", foreign},
+			{"POST", "evil.example", "http://evil.example", foreign},
+		} {
+			q := httptest.NewRequest(c.method, row.Path, nil)
+			q.Host = c.host
+			if c.origin != "" {
+				q.Header.Set("Origin", c.origin)
+			}
+			w := httptest.NewRecorder()
+			r.ServeHTTP(w, q)
+			if w.Code != c.want {
+				t.Errorf("%s %s at %s from %q: %d, want %d", c.method, row.Path, c.host, c.origin, w.Code, c.want)
+			}
+		}
+	}
+}
+
+func TestAForeignNameDoesntGetPastTheProbesToOtherRoutes(t *testing.T) {
+	r := NewRouter(RouterConfig{Door: New(nil)})
+	r.Handle("/health/", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	r.Handle("/v3/", http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { t.Errorf("%s %s got through", q.Method, q.URL) }))
+	for _, path := range []string{"/v3/x", "/health/../v3/x", "/health/%2e%2e/v3/x", "//v3/x", "/health/..%2fv3/x"} {
+		for _, method := range []string{"GET", "POST", "CONNECT"} {
+			q := httptest.NewRequest(method, "http://evil.example"+path, nil)
+			q.Host = "evil.example"
+			r.ServeHTTP(httptest.NewRecorder(), q)
+		}
+	}
+}
+
+func TestABodyIsBoundedAndWritesNeedRoom(t *testing.T) {
+	free := 1
+	r := NewRouter(RouterConfig{Door: New(nil), Room: func() (int, int) { return free, 1 }})
+	r.routes = []Route{{Path: "/keys", Access: Mounted, Body: 4, Writes: true}}
+	r.Handle("/keys", http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if _, err := io.ReadAll(q.Body); err != nil {
+			http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
+		}
+	}))
+	ask := func(method, body string) int {
+		q := httptest.NewRequest(method, "/keys", strings.NewReader(body))
+		q.Host = "localhost"
+		w := httptest.NewRecorder()
+		r.ServeHTTP(w, q)
+		return w.Code
+	}
+	if got := ask("PUT", "1234"); got != 200 {
+		t.Errorf("as much as allowed: %d", got)
+	}
+	if got := ask("PUT", "12345"); got != 413 {
+		t.Errorf("more than allowed: %d", got)
+	}
+	free = 0
+	if got := ask("PUT", "1"); got != 429 {
+		t.Errorf("a write without room: %d", got)
+	}
+	if got := ask("GET", ""); got != 200 {
+		t.Errorf("a read without room: %d", got)
+	}
+}
+
+func TestWhatIsStillToBeMountedIsNotCalledMissing(t *testing.T) {
+	r := NewRouter(RouterConfig{Door: New(users{})})
+	ask := func(path string) int {
+		q := httptest.NewRequest("GET", path, nil)
+		q.Host = "127.0.0.1:2379"
+		w := httptest.NewRecorder()
+		r.ServeHTTP(w, q)
+		return w.Code
+	}
+	r.Partial(true)
+	if early, never := ask("/v1/services/web"), ask("/nonesuch"); early != http.StatusServiceUnavailable || never != http.StatusNotFound {
+		t.Errorf("got %d for a route to come, %d for none", early, never)
+	}
+	r.Partial(false)
+	if got := ask("/v1/services/web"); got != http.StatusNotFound {
+		t.Errorf("got %d once all is mounted", got)
+	}
+}

@@ -1,0 +1,143 @@
+package access
+
+// Access says who may make a call once users are on. It is declared for every
+// method and route from the first release, so that turning users on never meets
+// a call nobody thought about.
+type Access uint8
+
+const (
+	// Closed is what a call outside the table has: it is refused.
+	Closed Access = iota
+	// Public calls are answered before anyone is known.
+	Public
+	// User calls need somebody, whoever it is. Some of them do more for root.
+	User
+	// Keys calls are checked against the caller's permissions on keys.
+	Keys
+	// Lease calls are checked against the keys attached to the lease.
+	Lease
+	// Admin calls need the root role.
+	Admin
+	// Requests calls are streams that anybody may open: each request on it is checked
+	// as a Keys call by itself, and refused by itself.
+	Requests
+	// Mounted calls do nothing themselves: they act through other calls in their
+	// caller's name and are checked there.
+	Mounted
+)
+
+func (a Access) String() string {
+	return [...]string{"closed", "public", "user", "keys", "lease", "admin", "requests", "mounted"}[a]
+}
+
+// Request is the access of each request on a stream of Requests, Closed for all others.
+func (a Access) Request() Access {
+	if a == Requests {
+		return Keys
+	}
+	return Closed
+}
+
+// Shape is a method's streaming form, as the metrics label names it.
+type Shape string
+
+// The four shapes.
+const (
+	Unary        Shape = "unary"
+	ClientStream Shape = "client_stream"
+	ServerStream Shape = "server_stream"
+	BidiStream   Shape = "bidi_stream"
+)
+
+// Method is a gRPC method's line in the access table.
+type Method struct {
+	Service, Name string
+	Access        Access
+	Shape         Shape
+	// Learner tells that a learner, whose data may lag without bound, answers
+	// it. Range is allowed here and narrowed to serializable ones by its handler.
+	Learner bool
+}
+
+// Methods lists every method of every service this server may carry. A
+// method that isn't listed is refused, whoever registered it.
+func Methods() []Method {
+	const (
+		kv          = "etcdserverpb.KV"
+		watch       = "etcdserverpb.Watch"
+		lease       = "etcdserverpb.Lease"
+		cluster     = "etcdserverpb.Cluster"
+		maintenance = "etcdserverpb.Maintenance"
+		auth        = "etcdserverpb.Auth"
+		health      = "grpc.health.v1.Health"
+		lock        = "v3lockpb.Lock"
+		election    = "v3electionpb.Election"
+		quota       = "musterpb.Quota"
+	)
+	return []Method{
+		{kv, "Range", Keys, Unary, true},
+		{kv, "RangeStream", Keys, ServerStream, false},
+		{kv, "Put", Keys, Unary, false},
+		{kv, "DeleteRange", Keys, Unary, false},
+		{kv, "Txn", Keys, Unary, false},
+		{kv, "Compact", Admin, Unary, false},
+
+		{watch, "Watch", Requests, BidiStream, false},
+
+		{lease, "LeaseGrant", User, Unary, false},
+		{lease, "LeaseRevoke", Lease, Unary, false},
+		{lease, "LeaseKeepAlive", Lease, BidiStream, false},
+		{lease, "LeaseTimeToLive", Lease, Unary, false},
+		{lease, "LeaseLeases", User, Unary, false},
+
+		{cluster, "MemberAdd", Admin, Unary, false},
+		{cluster, "MemberRemove", Admin, Unary, false},
+		{cluster, "MemberUpdate", Admin, Unary, false},
+		{cluster, "MemberList", User, Unary, false},
+		{cluster, "MemberPromote", Admin, Unary, false},
+
+		{maintenance, "Alarm", User, Unary, false},
+		{maintenance, "Status", User, Unary, true},
+		{maintenance, "Defragment", Admin, Unary, false},
+		{maintenance, "Hash", Admin, Unary, false},
+		{maintenance, "HashKV", Admin, Unary, false},
+		{maintenance, "Snapshot", Admin, ServerStream, true},
+		{maintenance, "MoveLeader", Admin, Unary, false},
+		{maintenance, "Downgrade", Admin, Unary, false},
+
+		{auth, "AuthEnable", Admin, Unary, false},
+		{auth, "AuthDisable", Admin, Unary, false},
+		{auth, "AuthStatus", Public, Unary, false},
+		{auth, "Authenticate", Public, Unary, false},
+		{auth, "UserAdd", Admin, Unary, false},
+		{auth, "UserGet", User, Unary, false},
+		{auth, "UserList", Admin, Unary, false},
+		{auth, "UserDelete", Admin, Unary, false},
+		{auth, "UserChangePassword", Admin, Unary, false},
+		{auth, "UserGrantRole", Admin, Unary, false},
+		{auth, "UserRevokeRole", Admin, Unary, false},
+		{auth, "RoleAdd", Admin, Unary, false},
+		{auth, "RoleGet", User, Unary, false},
+		{auth, "RoleList", Admin, Unary, false},
+		{auth, "RoleDelete", Admin, Unary, false},
+		{auth, "RoleGrantPermission", Admin, Unary, false},
+		{auth, "RoleRevokePermission", Admin, Unary, false},
+
+		{quota, "QuotaSet", Admin, Unary, false},
+		{quota, "QuotaRemove", Admin, Unary, false},
+		{quota, "QuotaList", User, Unary, false},
+
+		{health, "Check", Public, Unary, true},
+		{health, "List", Public, Unary, true},
+		{health, "Watch", Public, ServerStream, true},
+
+		{lock, "Lock", Mounted, Unary, false},
+		{lock, "Unlock", Mounted, Unary, false},
+		{election, "Campaign", Mounted, Unary, false},
+		{election, "Proclaim", Mounted, Unary, false},
+		{election, "Leader", Mounted, Unary, false},
+		{election, "Observe", Mounted, ServerStream, false},
+		{election, "Resign", Mounted, Unary, false},
+		{"musterpb.Queue", "Dispatch", Mounted, BidiStream, false},
+	}
+}

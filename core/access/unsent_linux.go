@@ -1,0 +1,22 @@
+package access
+
+import (
+	"net"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// LimitUnsent bounds what the kernel queues for a client beyond the data in flight. By default it
+// queues megabytes, which count against a container's memory and hide a slow client's progress.
+func LimitUnsent(c net.Conn) {
+	const maxUnsent = 256 << 10
+	if c, ok := c.(syscall.Conn); ok {
+		if raw, err := c.SyscallConn(); err == nil {
+			// Errors are ignored: a Unix socket lacks the option, and queues little.
+			_ = raw.Control(func(fd uintptr) {
+				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent)
+			})
+		}
+	}
+}

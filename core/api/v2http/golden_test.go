@@ -1,0 +1,371 @@
+package v2http_test
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// exchange is a line of testdata: a request and what etcd 3.4.23 answered, or something to do in between.
+type exchange struct {
+	ID, Method, Path, Type, Authorization string
+	Form                                  *string
+	Background                            string // it is answered while others go on
+	Await                                 bool   // the answer becomes this one within seconds
+	Hangs                                 bool   // there is no answer
+	Status                                int
+	Headers                               map[string]string
+	Body                                  string
+
+	Join    string // take the answer of a background request
+	Compact bool   // history is dropped: etcd did so by itself after a thousand more writes
+	Member  string // of three: the leader or a follower
+	Stop    bool   // both followers end
+
+	After, Skipped int // so many of etcd's indices after that one were for users and roles, or for what is refused here
+}
+
+// differences are those that are meant, with the reason.
+var differences = map[string]string{
+	"updatedir-rm-ttl": "a new TTL of a directory changes its modifiedIndex for good, and not in that answer alone",
+	"delete-empty-dir": "likewise",
+	"version":          "that of etcd 3.7, whose v3 API this is",
+	"health":           "likewise, it has a reason",
+	"config-local-log": "/config/local/log was deprecated in etcd 3.4 and is gone in 3.5",
+	"debug-vars":       "each process has its own",
+	"stats-self":       "there is no count of raft's appends and no time since when there is this leader: both are in /metrics",
+
+	"auth-user-grant-missing-role": "a role that isn't there can't be granted",
+	"auth-user-get":                "hence the user can still be shown",
+	"auth-user-revoke-200":         "hence he has no role left",
+	"auth-guest-get":               "nobody is a guest",
+	"auth-guest-put":               "nobody is a guest",
+	"auth-guest-members-get":       "nobody is a guest",
+
+	"leader GET /v2/stats/self":                     "as for one member",
+	"follower GET /v2/stats/self":                   "as for one member",
+	"follower GET /health":                          "it has a reason",
+	"leader GET /health":                            "likewise",
+	"leader POST /v2/members of another's peer URL": "etcd doesn't see that the URL is taken, and fails",
+}
+
+// TestRequestsAreAnsweredAsEtcdAnswersThem replays what was asked of a fresh etcd.
+func TestRequestsAreAnsweredAsEtcdAnswersThem(t *testing.T) {
+	t.Parallel()
+	m := start(t)
+	r := &replay{member: m, t: t, background: map[string]*answer{}}
+	r.ours.first = index(t, m.do(t, exchange{Method: "GET", Path: "/v2/keys"}))
+	r.etcds.first = 3
+	for _, x := range recorded(t, "testdata/etcd-3.4.23.jsonl") {
+		r.step(x)
+	}
+}
+
+func recorded(t testing.TB, file string) (all []exchange) {
+	t.Helper()
+	f, err := os.Open(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for lines := json.NewDecoder(f); lines.More(); {
+		var x exchange
+		if err := lines.Decode(&x); err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, x)
+	}
+	return all
+}
+
+// replay keeps what the steps have in common.
+type replay struct {
+	*member
+	t           *testing.T
+	background  map[string]*answer
+	ours, etcds indices
+	written     string // where the last write was, and its index, to see whether watchers have heard of it
+	at          int
+}
+
+func (r *replay) step(x exchange) {
+	r.t.Helper()
+	switch {
+	case x.Skipped > 0:
+		r.etcds.skipped = append(r.etcds.skipped, gap{x.After, x.Skipped})
+		return
+	case x.Compact:
+		kv := pb.NewKVClient(r.conn)
+		if _, err := kv.Compact(r.t.Context(), &pb.CompactionRequest{Revision: int64(r.at)}); err != nil {
+			r.t.Fatal(err)
+		}
+		r.etcds.skipped = append(r.etcds.skipped, gap{73, 1100})
+		return
+	case x.Join != "":
+		a := r.background[x.Join]
+		if a.of.Hangs {
+			r.do(r.t, exchange{Method: "GET", Path: fmt.Sprintf("%s?wait=true&waitIndex=%d", r.written, r.at)}).read()
+			select {
+			case <-a.done:
+				r.t.Errorf("%s: an answer that should not be: %s", a.of.ID, a.body.String())
+			default:
+			}
+			a.cancel()
+			return
+		}
+		r.compare(a)
+		return
+	}
+	// The recorded member's id and URL are this one's.
+	x.Path = strings.Replace(x.Path, "1dfbd9657bc5d177", fmt.Sprintf("%x", r.node.ID()), 1)
+	if x.Form != nil {
+		form := strings.Replace(*x.Form, "http://127.0.0.1:22380", r.node.View().Members[0].PeerURLs[0], 1)
+		x.Form = &form
+	}
+	x.Path = regexp.MustCompile(`(prevIndex|waitIndex)=\d+`).ReplaceAllStringFunc(x.Path, func(s string) string {
+		name, n, _ := strings.Cut(s, "=")
+		if i := r.etcds.relative(n); i > 0 {
+			return fmt.Sprintf("%s=%d", name, i+r.ours.first)
+		}
+		return s
+	})
+	if x.Background != "" {
+		r.background[x.Background] = r.do(r.t, x)
+		return
+	}
+	a := r.await(r.t, x)
+	r.compare(a)
+	if x.Method == "PUT" && a.status < 300 && strings.HasPrefix(x.Path, "/v2/keys") {
+		r.written, _, _ = strings.Cut(x.Path, "?")
+		r.at = index(r.t, a)
+	}
+}
+
+func (r *replay) compare(a *answer) {
+	r.t.Helper()
+	a.read()
+	want := normal(a.of.Status, a.of.Headers, a.of.Body, &r.etcds)
+	headers := map[string]string{}
+	for name := range a.header {
+		switch lower := strings.ToLower(name); lower {
+		case "content-type", "x-etcd-cluster-id", "x-etcd-index", "x-raft-index", "x-raft-term", "allow", "location":
+			headers[lower] = a.header.Get(name)
+		}
+	}
+	got := normal(a.status, headers, a.body.String(), &r.ours)
+	same := reflect.DeepEqual(got, want)
+	if why, meant := differences[a.of.ID]; meant && same {
+		r.t.Errorf("%s is answered as by etcd: it is no difference any more (%s)", a.of.ID, why)
+	} else if !meant && !same {
+		r.t.Errorf("%s: %s %s\n got %s\nwant %s", a.of.ID, a.of.Method, a.of.Path, text(got), text(want))
+	}
+}
+
+// indices makes the two servers' comparable: they count from the first write on.
+type indices struct {
+	first   int
+	skipped []gap
+}
+
+type gap struct{ after, n int }
+
+func (i *indices) relative(s string) int {
+	n, _ := strconv.Atoi(s)
+	for _, g := range slices.Backward(i.skipped) {
+		if n > g.after {
+			n = max(n-g.n, g.after)
+		}
+	}
+	if n <= i.first {
+		return 0
+	}
+	return n - i.first
+}
+
+// reply is an answer without what may differ between two runs of one server.
+type reply struct {
+	Status  int
+	Headers map[string]string
+	Body    []any
+	Text    string
+}
+
+func text(r reply) string {
+	b, _ := json.Marshal(r) // nothing but what came as JSON
+	return string(b)
+}
+
+func normal(status int, headers map[string]string, body string, i *indices) reply {
+	r := reply{Status: status, Headers: map[string]string{}}
+	if status == http.StatusMovedPermanently {
+		status = http.StatusTemporaryRedirect // what Go's ServeMux sends since 1.26
+	}
+	if status == http.StatusTemporaryRedirect {
+		return reply{Status: status, Headers: map[string]string{"location": headers["location"]}}
+	}
+	for name, v := range headers {
+		switch name {
+		case "x-etcd-index":
+			v = fmt.Sprint(i.relative(v))
+		case "x-etcd-cluster-id", "x-raft-index", "x-raft-term":
+			v = "some"
+		}
+		r.Headers[name] = v
+	}
+	body = regexp.MustCompile(`\[([^ \]]+) != (\d{2,})\]`).ReplaceAllStringFunc(body, func(s string) string {
+		left, n, _ := strings.Cut(strings.Trim(s, "[]"), " != ")
+		return fmt.Sprintf("[%s != %d]", left, i.relative(n))
+	})
+	body = regexp.MustCompile(`/\d{20}`).ReplaceAllStringFunc(body, func(s string) string {
+		return fmt.Sprintf("/#%d", i.relative(s[1:]))
+	})
+	if strings.HasPrefix(body, "http://") {
+		body = regexp.MustCompile(`http://[0-9.:]+`).ReplaceAllString(body, "http://some")
+	}
+	body = regexp.MustCompile(`cleared \[\d+/`).ReplaceAllString(body, "cleared [some/")
+	var before string
+	for line := range strings.Lines(body) {
+		if line == before {
+			continue // etcd tells a stream twice of a directory that is deleted
+		}
+		before = line
+		var v any
+		if err := json.Unmarshal([]byte(line), &v); err != nil {
+			r.Text = body
+			return r
+		}
+		r.Body = append(r.Body, masked(v, "", i))
+	}
+	return r
+}
+
+func masked(v any, name string, i *indices) any {
+	switch v := v.(type) {
+	case map[string]any:
+		for k, e := range v {
+			v[k] = masked(e, k, i)
+		}
+		if name == "followers" { // by id
+			return slices.Collect(maps.Values(v))
+		}
+	case []any:
+		for k, e := range v {
+			v[k] = masked(e, name, i)
+		}
+		if name == "members" { // by id
+			slices.SortFunc(v, func(a, b any) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+		}
+	case float64:
+		if strings.HasSuffix(name, "Success") || strings.HasSuffix(name, "Fail") {
+			return "some"
+		}
+		switch name {
+		case "watchers", "expireCount", "success", "fail", "current", "average", "standardDeviation", "minimum", "maximum":
+			return "some"
+		case "modifiedIndex", "createdIndex", "index":
+			return i.relative(fmt.Sprint(int(v)))
+		case "ttl":
+			return int(v+5) / 10 // a slow machine takes a second or two
+		}
+	case string:
+		switch name {
+		case "expiration", "id", "name", "leader", "startTime", "peerURLs", "clientURLs":
+			return "some"
+		}
+	}
+	return v
+}
+
+// answer is one that is perhaps still coming.
+type answer struct {
+	of     exchange
+	status int
+	header http.Header
+	body   bytes.Buffer
+	done   chan struct{}
+	cancel context.CancelFunc
+}
+
+// read waits for the end, or for as many lines as etcd had if the answer is a stream.
+func (a *answer) read() {
+	<-a.done
+	a.cancel()
+}
+
+func index(t *testing.T, a *answer) int {
+	t.Helper()
+	n, err := strconv.Atoi(a.header.Get("X-Etcd-Index"))
+	if err != nil {
+		t.Fatalf("%s: X-Etcd-Index: %v", a.of.Path, err)
+	}
+	return n
+}
+
+// await is do, again and again if the answer may need some seconds to become the expected one.
+func (m *member) await(t *testing.T, x exchange) *answer {
+	t.Helper()
+	a := m.do(t, x)
+	for end := time.Now().Add(20 * time.Second); x.Await && a.status != x.Status && time.Now().Before(end); {
+		a.read()
+		time.Sleep(10 * time.Millisecond)
+		a = m.do(t, x)
+	}
+	return a
+}
+
+// do sends a request and returns once the answer has begun.
+func (m *member) do(t *testing.T, x exchange) *answer {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var form io.Reader
+	if x.Form != nil {
+		form = strings.NewReader(*x.Form)
+	}
+	q, err := http.NewRequestWithContext(ctx, x.Method, m.url+x.Path, form)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if x.Type != "" {
+		q.Header.Set("Content-Type", x.Type)
+	}
+	if m.user != "" {
+		q.Header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(m.user)))
+	}
+	if x.Authorization != "" {
+		q.Header.Set("Authorization", x.Authorization)
+	}
+	resp, err := m.http.Do(q)
+	if err != nil {
+		t.Fatalf("%s: %v", x.ID, err)
+	}
+	a := &answer{of: x, status: resp.StatusCode, header: resp.Header, done: make(chan struct{}), cancel: cancel}
+	go func() {
+		defer close(a.done)
+		defer resp.Body.Close()
+		stream := bufio.NewReader(resp.Body)
+		for {
+			line, err := stream.ReadString('\n')
+			a.body.WriteString(line)
+			if err != nil || strings.Contains(x.Path, "stream=true") && strings.Contains(line, `"delete"`) {
+				return
+			}
+		}
+	}()
+	return a
+}

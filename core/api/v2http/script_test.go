@@ -1,0 +1,83 @@
+package v2http_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/musterhq/muster/core/api/v2http"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+)
+
+// scripted is a handler on a member in memory, whose calls a test can fail or overtake.
+type scripted struct {
+	*testing.T
+	*grpc.ClientConn
+	mux    http.ServeMux
+	before func(request any) error // each unary call in the caller's name
+}
+
+func (s *scripted) Invoke(ctx context.Context, method string, request, reply any, o ...grpc.CallOption) error {
+	if s.before != nil {
+		if err := s.before(request); err != nil {
+			return err
+		}
+	}
+	return s.ClientConn.Invoke(ctx, method, request, reply, o...)
+}
+
+func withScript(t *testing.T, test func(*scripted)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		conn, err := grpc.NewClient("passthrough:///in-memory", grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(membertest.Open(t).Dial))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		s := &scripted{T: t, ClientConn: conn}
+		h := v2http.New(v2http.Config{Conn: s, Own: conn, Status: func() v2http.Status { return v2http.Status{} }})
+		s.must(nil, h.Register(func(pattern string, h http.Handler) error { s.mux.Handle(pattern, h); return nil }))
+		test(s)
+	})
+}
+
+func (s *scripted) must(_ any, err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s *scripted) kv() pb.KVClient { return pb.NewKVClient(s.ClientConn) }
+
+// ask serves "METHOD PATH [BODY]" for at most a second, and returns the status and the body without quotes.
+func (s *scripted) ask(request string) string {
+	ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+	defer cancel()
+	parts, w := append(strings.Fields(request), ""), httptest.NewRecorder()
+	s.mux.ServeHTTP(w, httptest.NewRequestWithContext(ctx, parts[0], "/v2/"+parts[1], strings.NewReader(parts[2])))
+	return strings.ReplaceAll(strings.TrimSpace(fmt.Sprint(w.Code, " ", w.Body)), `"`, "")
+}
+
+// play runs lines of the form "REQUEST => ANSWER". In an answer, … stands for any text.
+func (s *scripted) play(script string) {
+	s.Helper()
+	for line := range strings.Lines(strings.TrimSpace(script)) {
+		request, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
+		pattern := regexp.MustCompile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(want), "…", ".*") + "$")
+		if got := s.ask(request); !pattern.MatchString(got) {
+			s.Errorf("%.200s\n got %s\nwant %s", request, got, want)
+		}
+	}
+}

@@ -1,0 +1,184 @@
+package v2http
+
+import (
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const statsPath = "/v2/stats"
+
+// Status is how a member is, as its server knows it.
+type Status struct {
+	ID, Leader, Applied uint64
+	Name                string
+	Removed             []uint64 // ids of members that were removed
+	Expired             int64    // leases that have ended
+}
+
+// counts are what /v2/stats/store tells: the requests for keys that this member has answered.
+type counts struct {
+	done     [7]struct{ success, fail atomic.Int64 } // by operation
+	watchers atomic.Int64
+}
+
+// The places in counts.done, and how etcd calls them.
+const (
+	countGets = iota
+	countSets
+	countDeletes
+	countUpdates
+	countCreates
+	countSwaps
+	countDeletesIf
+)
+
+var countNames = [...]string{"gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete"}
+
+// count notes what became of a request.
+func (c *counts) count(method string, r *request, err error) {
+	conditional := r.prevValue != "" || r.prevIndex != 0
+	op := countSets
+	switch {
+	case method == http.MethodGet || method == http.MethodHead:
+		op = countGets
+	case method == http.MethodDelete && conditional:
+		op = countDeletesIf
+	case method == http.MethodDelete:
+		op = countDeletes
+	case method == http.MethodPost || r.prevExist != nil && !*r.prevExist:
+		op = countCreates
+	case conditional:
+		op = countSwaps
+	case r.prevExist != nil:
+		op = countUpdates
+	}
+	if err != nil {
+		c.done[op].fail.Add(1)
+	} else {
+		c.done[op].success.Add(1)
+	}
+}
+
+// stats answers requests for /v2/stats.
+func (h *Handler) stats(w http.ResponseWriter, q *http.Request) {
+	what := q.URL.Path[len(statsPath):]
+	if what != "/store" && what != "/self" && what != "/leader" {
+		http.NotFound(w, q)
+		return
+	}
+	if q.Method != http.MethodGet {
+		notAllowed(w, "GET")
+		return
+	}
+	now := h.cfg.Status()
+	switch what {
+	case "/store":
+		all := map[string]int64{"watchers": h.counts.watchers.Load(), "expireCount": now.Expired}
+		for i, name := range countNames {
+			all[name+"Success"], all[name+"Fail"] = h.counts.done[i].success.Load(), h.counts.done[i].fail.Load()
+		}
+		answer(w, http.StatusOK, all)
+	case "/self":
+		answer(w, http.StatusOK, h.self(now))
+	case "/leader":
+		if now.Leader != now.ID {
+			refuse(w, http.StatusForbidden, "not current leader")
+			return
+		}
+		answer(w, http.StatusOK, map[string]any{"leader": fmt.Sprintf("%x", now.ID), "followers": h.cfg.Followers.stats(now.Removed)})
+	}
+}
+
+// self is what /v2/stats/self tells. etcd counts append requests there, too; /metrics has the traffic with each member.
+func (h *Handler) self(now Status) any {
+	state := "StateFollower"
+	if now.Leader == now.ID {
+		state = "StateLeader"
+	}
+	return struct {
+		Name   string    `json:"name"`
+		ID     string    `json:"id"`
+		State  string    `json:"state"`
+		Start  time.Time `json:"startTime"`
+		Leader any       `json:"leaderInfo"`
+	}{now.Name, fmt.Sprintf("%x", now.ID), state, h.start.UTC(), map[string]string{"leader": fmt.Sprintf("%x", now.Leader)}}
+}
+
+// Followers collects how long a leader's followers take to answer. It may be used from any goroutine.
+type Followers struct {
+	mu  sync.Mutex // guards the field below
+	all map[uint64]*follower
+}
+
+// follower has the seconds that one member took, as Welford's running mean and squared deviation.
+type follower struct {
+	current, mean, deviation, least, most float64
+	success, fail                         int64
+}
+
+func (f *Followers) note(id uint64, change func(*follower)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.all == nil {
+		f.all = map[uint64]*follower{}
+	}
+	if f.all[id] == nil {
+		f.all[id] = &follower{least: math.Inf(1)}
+	}
+	change(f.all[id])
+}
+
+// Answered notes an answer and how long it took.
+func (f *Followers) Answered(id uint64, took time.Duration) {
+	f.note(id, func(one *follower) {
+		d := took.Seconds()
+		one.success++
+		off := d - one.mean
+		one.mean += off / float64(one.success)
+		one.deviation += off * (d - one.mean)
+		one.current, one.least, one.most = d, min(one.least, d), max(one.most, d)
+	})
+}
+
+// Lost notes a message that found no way.
+func (f *Followers) Lost(id uint64) { f.note(id, func(one *follower) { one.fail++ }) }
+
+type followerStats struct {
+	Latency struct {
+		Current   float64 `json:"current"`
+		Average   float64 `json:"average"`
+		Deviation float64 `json:"standardDeviation"`
+		Minimum   float64 `json:"minimum"`
+		Maximum   float64 `json:"maximum"`
+	} `json:"latency"`
+	Counts struct {
+		Fail    int64 `json:"fail"`
+		Success int64 `json:"success"`
+	} `json:"counts"`
+}
+
+// stats are those of all members that were not removed.
+func (f *Followers) stats(removed []uint64) map[string]followerStats {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	out := map[string]followerStats{}
+	for id, one := range f.all {
+		if slices.Contains(removed, id) {
+			continue
+		}
+		var s followerStats
+		s.Counts.Fail, s.Counts.Success = one.fail, one.success
+		if one.success > 0 {
+			l := &s.Latency
+			l.Current, l.Average, l.Minimum, l.Maximum = one.current, one.mean, one.least, one.most
+			l.Deviation = math.Sqrt(one.deviation / float64(one.success))
+		}
+		out[fmt.Sprintf("%x", id)] = s
+	}
+	return out
+}

@@ -1,0 +1,86 @@
+package v3json
+
+import (
+	"errors"
+	"path"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+	"google.golang.org/protobuf/types/dynamicpb"
+)
+
+// twins makes, for a message, one that has strings where it has bytes. On the wire the two are the same.
+// They are made when somebody first asks for text.
+type twins struct {
+	mu    sync.Mutex
+	files protoregistry.Files // guarded by mu
+}
+
+// of returns an empty twin, or nil for a message of Google's, which all have text.
+func (t *twins) of(d protoreflect.MessageDescriptor) (proto.Message, error) {
+	if foreign(d.ParentFile()) {
+		return nil, nil //nolint:nilnil // there is none, and that is no error
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.add(d.ParentFile()); err != nil {
+		return nil, err
+	}
+	twin, err := t.files.FindDescriptorByName(d.FullName())
+	if err != nil {
+		return nil, err
+	}
+	return dynamicpb.NewMessage(twin.(protoreflect.MessageDescriptor)), nil //nolint:forcetypeassert // a name keeps its kind
+}
+
+func foreign(f protoreflect.FileDescriptor) bool {
+	return strings.HasPrefix(string(f.Package()), "google.") || strings.HasPrefix(string(f.Package()), "grpc.")
+}
+
+// add puts a file's twin among the others, after those that it imports.
+func (t *twins) add(f protoreflect.FileDescriptor) error {
+	if _, err := t.files.FindFileByPath(f.Path()); !errors.Is(err, protoregistry.NotFound) {
+		return err
+	}
+	needs := make([]string, f.Imports().Len())
+	for i := range needs {
+		var err error
+		need := f.Imports().Get(i).FileDescriptor
+		if need.IsPlaceholder() {
+			// etcd's files import each other by longer names than they are registered under.
+			if need, err = protoregistry.GlobalFiles.FindFileByPath(path.Base(need.Path())); err != nil {
+				return err
+			}
+		}
+		if err = t.add(need); err != nil {
+			return err
+		}
+		needs[i] = need.Path()
+	}
+	if !foreign(f) {
+		p := protodesc.ToFileDescriptorProto(f)
+		p.Dependency = needs
+		bytesToStrings(p.MessageType)
+		var err error
+		if f, err = protodesc.NewFile(p, &t.files); err != nil {
+			return err
+		}
+	}
+	return t.files.RegisterFile(f)
+}
+
+func bytesToStrings(messages []*descriptorpb.DescriptorProto) {
+	for _, m := range messages {
+		for _, f := range m.Field {
+			if f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_BYTES {
+				f.Type = descriptorpb.FieldDescriptorProto_TYPE_STRING.Enum()
+			}
+		}
+		bytesToStrings(m.NestedType)
+	}
+}

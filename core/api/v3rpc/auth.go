@@ -1,0 +1,252 @@
+package v3rpc
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"log/slog"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/pbwire"
+)
+
+// authServer is etcd's Auth service. Changes go through the log; what is asked is
+// answered from the view, once that shows all that was acknowledged before.
+//
+// A password ends here: it is hashed, or compared, and not passed on.
+type authServer struct {
+	pb.UnimplementedAuthServer
+	*member
+	users     *authn.Users
+	passwords *authn.Guard
+	log       *slog.Logger
+	remote    func(context.Context) string // the client's address
+}
+
+// change proposes one change of users or roles, and logs who made it.
+func change[Resp proto.Message](ctx context.Context, a *authServer, r *pb.InternalRaftRequest, answer func(*pb.ResponseHeader) Resp) (none Resp, _ error) {
+	if err := roomFor(a.node.View().Auth, r); err != nil {
+		return none, err
+	}
+	hdr, err := a.executeInto(ctx, machine.AuthChange, r, new(pb.AuthEnableResponse)) // none has more than a header
+	a.record(ctx, r, err)
+	if err != nil {
+		return none, err
+	}
+	return answer(hdr), nil
+}
+
+func (a *authServer) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthEnable: r}, func(h *pb.ResponseHeader) *pb.AuthEnableResponse {
+		return &pb.AuthEnableResponse{Header: h}
+	})
+}
+
+func (a *authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) (*pb.AuthDisableResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthDisable: r}, func(h *pb.ResponseHeader) *pb.AuthDisableResponse {
+		return &pb.AuthDisableResponse{Header: h}
+	})
+}
+
+// errHashSent refuses what etcd would store as it is: whoever sends a hash alone would have a user without a password here.
+var errHashSent = status.Error(codes.InvalidArgument, "hashedPassword is not taken from clients: send the password, which is hashed here")
+
+func (a *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {
+	if r.HashedPassword != "" {
+		return nil, errHashSent
+	}
+	stored := &pb.AuthUserAddRequest{Name: r.Name, Options: r.Options}
+	// etcd's clients may add a user without a password, and don't log in with an empty one: nor can anybody else.
+	if !r.GetOptions().GetNoPassword() && r.Password != "" {
+		hash, err := a.passwords.Hash(ctx, r.Password)
+		if err != nil {
+			return nil, toStatus(err)
+		}
+		stored.HashedPassword = base64.StdEncoding.EncodeToString(hash)
+	}
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserAdd: stored}, func(h *pb.ResponseHeader) *pb.AuthUserAddResponse {
+		return &pb.AuthUserAddResponse{Header: h}
+	})
+}
+
+func (a *authServer) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserDelete: r}, func(h *pb.ResponseHeader) *pb.AuthUserDeleteResponse {
+		return &pb.AuthUserDeleteResponse{Header: h}
+	})
+}
+
+func (a *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {
+	if r.HashedPassword != "" {
+		return nil, errHashSent
+	}
+	stored := &pb.AuthUserChangePasswordRequest{Name: r.Name}
+	if r.Password != "" { // as for a new user
+		hash, err := a.passwords.Hash(ctx, r.Password)
+		if err != nil {
+			return nil, toStatus(err)
+		}
+		stored.HashedPassword = base64.StdEncoding.EncodeToString(hash)
+	}
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserChangePassword: stored}, func(h *pb.ResponseHeader) *pb.AuthUserChangePasswordResponse {
+		return &pb.AuthUserChangePasswordResponse{Header: h}
+	})
+}
+
+func (a *authServer) UserGrantRole(ctx context.Context, r *pb.AuthUserGrantRoleRequest) (*pb.AuthUserGrantRoleResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserGrantRole: r}, func(h *pb.ResponseHeader) *pb.AuthUserGrantRoleResponse {
+		return &pb.AuthUserGrantRoleResponse{Header: h}
+	})
+}
+
+func (a *authServer) UserRevokeRole(ctx context.Context, r *pb.AuthUserRevokeRoleRequest) (*pb.AuthUserRevokeRoleResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthUserRevokeRole: r}, func(h *pb.ResponseHeader) *pb.AuthUserRevokeRoleResponse {
+		return &pb.AuthUserRevokeRoleResponse{Header: h}
+	})
+}
+
+func (a *authServer) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (*pb.AuthRoleAddResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleAdd: r}, func(h *pb.ResponseHeader) *pb.AuthRoleAddResponse {
+		return &pb.AuthRoleAddResponse{Header: h}
+	})
+}
+
+func (a *authServer) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteRequest) (*pb.AuthRoleDeleteResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleDelete: r}, func(h *pb.ResponseHeader) *pb.AuthRoleDeleteResponse {
+		return &pb.AuthRoleDeleteResponse{Header: h}
+	})
+}
+
+func (a *authServer) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGrantPermissionRequest) (*pb.AuthRoleGrantPermissionResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleGrantPermission: r}, func(h *pb.ResponseHeader) *pb.AuthRoleGrantPermissionResponse {
+		return &pb.AuthRoleGrantPermissionResponse{Header: h}
+	})
+}
+
+func (a *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevokePermissionRequest) (*pb.AuthRoleRevokePermissionResponse, error) {
+	return change(ctx, a, &pb.InternalRaftRequest{AuthRoleRevokePermission: r}, func(h *pb.ResponseHeader) *pb.AuthRoleRevokePermissionResponse {
+		return &pb.AuthRoleRevokePermissionResponse{Header: h}
+	})
+}
+
+// read gives users and roles after all that was acknowledged before. But for his own
+// affairs (own), they are root's to see.
+func (a *authServer) read(ctx context.Context, own func(s *auth.State, caller string) bool) (*auth.State, error) {
+	if err := a.node.ReadBarrier(ctx); err != nil {
+		return nil, toStatus(err)
+	}
+	s, caller := a.node.View().Auth, access.From(ctx).User
+	if err := s.Admin(caller); err != nil && !own(s, caller) {
+		return nil, toStatus(err)
+	}
+	return s, nil
+}
+
+func nobodys(*auth.State, string) bool   { return false }
+func everybody(*auth.State, string) bool { return true }
+
+// AuthStatus answers anybody, as in etcd: a client asks it before it has logged in.
+func (a *authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
+	s, err := a.read(ctx, everybody)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.AuthStatusResponse{Header: a.header(), Enabled: s.Enabled, AuthRevision: s.Revision}, nil
+}
+
+func (a *authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb.AuthUserGetResponse, error) {
+	a.answerAgent(ctx, r.Name)
+	s, err := a.read(ctx, func(_ *auth.State, caller string) bool { return caller == r.Name })
+	if err != nil {
+		return nil, err
+	}
+	u := s.User(r.Name)
+	if u == nil {
+		return nil, toStatus(auth.ErrUserNotFound)
+	}
+	return &pb.AuthUserGetResponse{Header: a.header(), Roles: u.Roles}, nil
+}
+
+func (a *authServer) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (*pb.AuthUserListResponse, error) {
+	s, err := a.read(ctx, nobodys)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.AuthUserListResponse{Header: a.header()}
+	for _, u := range s.Users() {
+		resp.Users = append(resp.Users, string(u.Name))
+	}
+	return resp, nil
+}
+
+func (a *authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.AuthRoleGetResponse, error) {
+	s, err := a.read(ctx, func(s *auth.State, caller string) bool { return slices.Contains(s.User(caller).GetRoles(), r.Role) })
+	if err != nil {
+		return nil, err
+	}
+	role := s.Role(r.Role)
+	if role == nil {
+		return nil, toStatus(auth.ErrRoleNotFound)
+	}
+	resp := &pb.AuthRoleGetResponse{Header: a.header(), Perm: role.KeyPermission}
+	if r.Role == auth.Root {
+		resp.Perm = []*authpb.Permission{{PermType: authpb.Permission_READWRITE, RangeEnd: []byte{0}}}
+	}
+	return resp, nil
+}
+
+func (a *authServer) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*pb.AuthRoleListResponse, error) {
+	s, err := a.read(ctx, nobodys)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.AuthRoleListResponse{Header: a.header()}
+	for _, r := range s.Roles() {
+		resp.Roles = append(resp.Roles, string(r.Name))
+	}
+	return resp, nil
+}
+
+// Authenticate gives a token for a password. If users or roles change while that is
+// compared, it is compared again: the change may have been one of the password.
+func (a *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	for {
+		if err := a.node.ReadBarrier(ctx); err != nil {
+			return nil, toStatus(err)
+		}
+		s := a.node.View().Auth
+		if !s.Enabled {
+			return nil, toStatus(auth.ErrNotEnabled)
+		}
+		if err := a.passwords.Check(ctx, s, authn.Attempt{Name: r.Name, Password: r.Password, From: a.remote(ctx)}); errors.Is(err, access.ErrThrottled) {
+			return nil, rpctypes.ErrGRPCRequestTooManyRequests
+		} else if err != nil {
+			return nil, toStatus(err)
+		}
+		token, err := a.users.Issue(r.Name, s, func(digest []byte) (uint64, error) {
+			res, err := a.submit(ctx, machine.Authenticate, digest, access.Caller{User: r.Name, Revision: s.Revision})
+			if err != nil {
+				return 0, err
+			}
+			f, _, err := pbwire.Next(res.Body)
+			return f.Uint, err
+		})
+		if errors.Is(err, auth.ErrOldRevision) {
+			continue
+		}
+		if err != nil {
+			return nil, toStatus(err)
+		}
+		return &pb.AuthenticateResponse{Header: a.header(), Token: token}, nil
+	}
+}

@@ -1,0 +1,440 @@
+package v3rpc
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/machine"
+)
+
+// authority is a server with users: root, alice who may read and write a/…, and bob
+// who may do nothing. Lease 1 has a key of root's, lease 2 one of alice's.
+type authority struct {
+	*testing.T
+	conn *grpc.ClientConn
+	auth pb.AuthClient
+	kv   pb.KVClient
+
+	node   *fakeNode
+	server *Server
+}
+
+func newAuthority(t *testing.T) *authority {
+	t.Helper()
+	n := newFakeNode(t, machine.Config{})
+	conn, s := serve(t, n, nil)
+	a := &authority{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}
+	leases := pb.NewLeaseClient(conn)
+	ctx := t.Context()
+	for _, name := range []string{"root", "alice", "bob"} {
+		must(t, a.auth.UserAdd, ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
+	}
+	must(t, a.auth.UserGrantRole, ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	must(t, a.auth.RoleAdd, ctx, &pb.AuthRoleAddRequest{Name: "app"})
+	a.grant(ctx, "a/", "a0")
+	must(t, a.auth.UserGrantRole, ctx, &pb.AuthUserGrantRoleRequest{User: "alice", Role: "app"})
+	for id, key := range map[int64]string{1: "z", 2: "a/leased"} {
+		must(t, leases.LeaseGrant, ctx, &pb.LeaseGrantRequest{ID: id, TTL: 600})
+		must(t, a.kv.Put, ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("v"), Lease: id})
+	}
+	return a
+}
+
+func (a *authority) grant(ctx context.Context, from, to string) {
+	a.Helper()
+	must(a.T, a.auth.RoleGrantPermission, ctx, &pb.AuthRoleGrantPermissionRequest{
+		Name: "app", Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(from), RangeEnd: []byte(to)},
+	})
+}
+
+func (a *authority) enable() {
+	a.Helper()
+	must(a.T, a.auth.AuthEnable, a.Context(), &pb.AuthEnableRequest{})
+}
+
+// as gives the context of a user who has logged in.
+func (a *authority) as(name string) context.Context {
+	a.Helper()
+	if name == "" {
+		return a.Context()
+	}
+	r := must(a.T, a.auth.Authenticate, a.Context(), &pb.AuthenticateRequest{Name: name, Password: name + "'s"})
+	return byToken(a.Context(), r.Token)
+}
+
+func must[Req, Resp any](t *testing.T, method func(context.Context, Req, ...grpc.CallOption) (Resp, error), ctx context.Context, r Req) Resp {
+	t.Helper()
+	resp, err := method(ctx, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp
+}
+
+// accessRows says for every call what becomes of it for nobody, bob, alice and root
+// while users are on: "-" user name is empty, "x" permission denied, "o" it is served.
+func accessRows() map[string]struct {
+	want string
+	req  proto.Message
+} {
+	z, a := []byte("z"), []byte("a/1")
+	put := func(k []byte) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: k}}}
+	}
+	type rows = map[string]struct {
+		want string
+		req  proto.Message
+	}
+	return rows{
+		"KV/Range":       {"-xoo", &pb.RangeRequest{Key: a}},
+		"KV/RangeStream": {"-xoo", &pb.RangeRequest{Key: a}},
+		"KV/Put":         {"-xoo", &pb.PutRequest{Key: a}},
+		"KV/DeleteRange": {"-xoo", &pb.DeleteRangeRequest{Key: a}},
+		"KV/Txn":         {"-xoo", &pb.TxnRequest{Success: []*pb.RequestOp{put(a)}}},
+		"KV/Compact":     {"-xxo", &pb.CompactionRequest{Revision: 1}},
+
+		"Watch/Watch": {"-xoo", &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: a}}}},
+
+		"Lease/LeaseGrant":      {"-ooo", &pb.LeaseGrantRequest{TTL: 60}},
+		"Lease/LeaseRevoke":     {"-xxo", &pb.LeaseRevokeRequest{ID: 1}},
+		"Lease/LeaseKeepAlive":  {"-xoo", &pb.LeaseKeepAliveRequest{ID: 2}},
+		"Lease/LeaseTimeToLive": {"-xoo", &pb.LeaseTimeToLiveRequest{ID: 2, Keys: true}},
+		"Lease/LeaseLeases":     {"-xxo", &pb.LeaseLeasesRequest{}},
+
+		"Cluster/MemberAdd":     {"-xxo", &pb.MemberAddRequest{PeerURLs: []string{"http://b:1"}, IsLearner: true}},
+		"Cluster/MemberRemove":  {"-xxo", &pb.MemberRemoveRequest{ID: 5}},
+		"Cluster/MemberUpdate":  {"-xxo", &pb.MemberUpdateRequest{ID: 5, PeerURLs: []string{"http://b:1"}}},
+		"Cluster/MemberList":    {"-ooo", &pb.MemberListRequest{}},
+		"Cluster/MemberPromote": {"-xxo", &pb.MemberPromoteRequest{ID: 5}},
+
+		"Maintenance/Alarm":      {"-xxo", &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE}},
+		"Maintenance/Status":     {"-ooo", &pb.StatusRequest{}},
+		"Maintenance/Defragment": {"-xxo", &pb.DefragmentRequest{}},
+		"Maintenance/Hash":       {"-xxo", &pb.HashRequest{}},
+		"Maintenance/HashKV":     {"-xxo", &pb.HashKVRequest{}},
+		"Maintenance/Snapshot":   {"-xxo", &pb.SnapshotRequest{}},
+		"Maintenance/MoveLeader": {"-xxo", &pb.MoveLeaderRequest{TargetID: fakeID}},
+		"Maintenance/Downgrade":  {"-xxo", &pb.DowngradeRequest{}},
+
+		"Auth/AuthEnable":           {"-xxo", &pb.AuthEnableRequest{}},
+		"Auth/AuthDisable":          {"-xx ", &pb.AuthDisableRequest{}}, // root's turn comes last of all
+		"Auth/AuthStatus":           {"oooo", &pb.AuthStatusRequest{}},
+		"Auth/Authenticate":         {"oooo", &pb.AuthenticateRequest{Name: "alice", Password: "alice's"}},
+		"Auth/UserAdd":              {"-xxo", &pb.AuthUserAddRequest{Name: "eve"}},
+		"Auth/UserGet":              {"-xoo", &pb.AuthUserGetRequest{Name: "alice"}},
+		"Auth/UserList":             {"-xxo", &pb.AuthUserListRequest{}},
+		"Auth/UserDelete":           {"-xxo", &pb.AuthUserDeleteRequest{Name: "eve"}},
+		"Auth/UserChangePassword":   {"-xxo", &pb.AuthUserChangePasswordRequest{Name: "eve"}},
+		"Auth/UserGrantRole":        {"-xxo", &pb.AuthUserGrantRoleRequest{User: "bob", Role: "none"}},
+		"Auth/UserRevokeRole":       {"-xxo", &pb.AuthUserRevokeRoleRequest{Name: "bob", Role: "none"}},
+		"Auth/RoleAdd":              {"-xxo", &pb.AuthRoleAddRequest{Name: "other"}},
+		"Auth/RoleGet":              {"-xoo", &pb.AuthRoleGetRequest{Role: "app"}},
+		"Auth/RoleList":             {"-xxo", &pb.AuthRoleListRequest{}},
+		"Auth/RoleDelete":           {"-xxo", &pb.AuthRoleDeleteRequest{Role: "none"}},
+		"Auth/RoleGrantPermission":  {"-xxo", &pb.AuthRoleGrantPermissionRequest{Name: "none", Perm: &authpb.Permission{Key: z}}},
+		"Auth/RoleRevokePermission": {"-xxo", &pb.AuthRoleRevokePermissionRequest{Role: "none", Key: z}},
+
+		"Quota/QuotaSet":    {"-xxo", &emptypb.Empty{}},
+		"Quota/QuotaRemove": {"-xxo", &emptypb.Empty{}},
+		"Quota/QuotaList":   {"-ooo", &emptypb.Empty{}},
+
+		"Health/Check": {"oooo", &healthpb.HealthCheckRequest{}},
+		"Health/List":  {"oooo", &healthpb.HealthListRequest{}},
+		"Health/Watch": {"oooo", &healthpb.HealthCheckRequest{}},
+	}
+}
+
+// outcome makes one call and tells in a letter what came of it.
+func (a *authority) outcome(ctx context.Context, full string, req proto.Message) byte {
+	a.Helper()
+	described := full
+	if strings.HasPrefix(full, "/"+quotaService+"/") { // it has no descriptor: any unary method's will do
+		described = pb.Auth_AuthDisable_FullMethodName
+	}
+	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(described, "/"), "/", ".")))
+	if err != nil {
+		a.Fatal(err)
+	}
+	method := d.(protoreflect.MethodDescriptor)
+	kind, err := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
+	if err != nil {
+		a.Fatal(err)
+	}
+	resp := kind.New().Interface()
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	s, err := a.conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, full)
+	if err != nil {
+		a.Fatal(err)
+	}
+	if err := s.SendMsg(req); err != nil && !errors.Is(err, io.EOF) {
+		a.Fatal(err)
+	}
+	if !method.IsStreamingClient() {
+		_ = s.CloseSend()
+	}
+	err = s.RecvMsg(resp)
+	said := status.Convert(err).Message()
+	if w, ok := resp.(*pb.WatchResponse); ok {
+		said += w.CancelReason
+	}
+	switch {
+	case strings.Contains(said, "user name is empty"):
+		return '-'
+	case strings.Contains(said, "permission denied"):
+		return 'x'
+	case status.Code(err) == codes.Unauthenticated:
+		return '?'
+	}
+	return 'o'
+}
+
+// A call that is served and has no row here fails the test: somebody has to decide.
+func TestEveryCallIsServedToWhomItIsFor(t *testing.T) {
+	a := newAuthority(t)
+	rows := accessRows()
+	var calls []string
+	for service, info := range a.server.grpc.GetServiceInfo() {
+		for _, m := range info.Methods {
+			short := service[strings.LastIndex(service, ".")+1:] + "/" + m.Name
+			if _, ok := rows[short]; !ok {
+				t.Errorf("%s has no row: who may call it?", short)
+				continue
+			}
+			calls = append(calls, "/"+service+"/"+m.Name)
+		}
+	}
+	row := func(full string) string { return full[strings.LastIndex(full, ".")+1:] }
+	for _, full := range calls {
+		if r := rows[row(full)]; !strings.Contains(full, "Auth/") && !strings.Contains(full, "LeaseRevoke") {
+			if got := a.outcome(t.Context(), full, r.req); got != 'o' {
+				t.Errorf("%s by nobody while users are off: %c", full, got)
+			}
+		}
+	}
+	a.enable()
+	for i, name := range []string{"", "bob", "alice", "root"} {
+		ctx := a.as(name)
+		for _, full := range calls {
+			r := rows[row(full)]
+			if r.want[i] == ' ' {
+				continue
+			}
+			if got := a.outcome(ctx, full, r.req); got != r.want[i] {
+				t.Errorf("%s by %q: %c, want %c", full, name, got, r.want[i])
+			}
+		}
+	}
+	if got := a.outcome(a.as("root"), "/etcdserverpb.Auth/AuthDisable", &pb.AuthDisableRequest{}); got != 'o' {
+		t.Errorf("AuthDisable by root: %c", got)
+	}
+}
+
+func TestWatchEndsWhenItsKeysAreClosedAndOthersGoOn(t *testing.T) {
+	a := newAuthority(t)
+	a.grant(t.Context(), "b", "")
+	a.enable()
+	root := a.as("root")
+	stream := must(t, func(ctx context.Context, _ int, o ...grpc.CallOption) (pb.Watch_WatchClient, error) {
+		return pb.NewWatchClient(a.conn).Watch(ctx, o...)
+	}, a.as("alice"), 0)
+	create := func(key, end string) *pb.WatchResponse {
+		t.Helper()
+		err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end)}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := stream.Recv()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return r
+	}
+	if r := create("", "\x00"); !r.Canceled || r.WatchId != -1 || r.CancelReason != rpctypes.ErrGRPCPermissionDenied.Error() {
+		t.Errorf("everything: %v", r)
+	}
+	closed, open := create("a/", "a0"), create("b", "")
+	must(t, a.auth.RoleRevokePermission, root, &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0")})
+	must(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("a/secret")})
+	must(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("b")})
+	for range 2 {
+		r, err := stream.Recv()
+		switch {
+		case err != nil:
+			t.Fatal(err)
+		case r.WatchId == closed.WatchId && (!r.Canceled || len(r.Events) > 0 || !strings.Contains(r.CancelReason, "permission denied")):
+			t.Errorf("the closed one: %v", r)
+		case r.WatchId == open.WatchId && len(r.Events) != 1:
+			t.Errorf("the open one: %v", r)
+		}
+	}
+	must(t, a.auth.UserDelete, root, &pb.AuthUserDeleteRequest{Name: "alice"})
+	must(t, a.kv.Put, root, &pb.PutRequest{Key: []byte("b")})
+	if r, err := stream.Recv(); err == nil && len(r.Events) > 0 {
+		t.Errorf("a deleted user got %v", r)
+	}
+}
+
+// witness keeps what is proposed.
+type witness struct {
+	*fakeNode
+	proposed [][]byte
+}
+
+func (w *witness) Propose(ctx context.Context, kind machine.Kind, body []byte, user string, revision uint64) (machine.Result, error) {
+	w.proposed = append(w.proposed, slices.Clone(body))
+	return w.fakeNode.Propose(ctx, kind, body, user, revision)
+}
+
+// transcript is a log that may be read while others write.
+type transcript struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *transcript) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
+}
+
+func (l *transcript) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// GHSA-528j-9r78-wffx, CVE-2021-28235.
+func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
+	w, log := &witness{fakeNode: newFakeNode(t, machine.Config{})}, new(transcript)
+	conn, _ := serve(t, w.fakeNode, func(cfg *Config) {
+		cfg.Node, cfg.Logger = w, slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		cfg.Passwords = authn.NewGuard(authn.MinCost, cfg.Logger)
+	})
+	c := pb.NewAuthClient(conn)
+	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "hunter2"})
+	must(t, c.UserChangePassword, t.Context(), &pb.AuthUserChangePasswordRequest{Name: "root", Password: "hunter22"})
+	must(t, c.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	must(t, c.AuthEnable, t.Context(), &pb.AuthEnableRequest{})
+	token := must(t, c.Authenticate, t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "hunter22"}).Token
+	_, err := c.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "hunter2"})
+	if status.Convert(err).Message() != "etcdserver: authentication failed, invalid user ID or password" {
+		t.Errorf("a wrong password: %v", err)
+	}
+	secret, _, _ := strings.Cut(token, ".")
+	for _, s := range []string{"hunter2", secret} {
+		for _, body := range w.proposed {
+			if strings.Contains(string(body), s) {
+				t.Errorf("%q stands in a log entry: %q", s, body)
+			}
+		}
+		if strings.Contains(log.String(), s) || strings.Contains(err.Error(), s) {
+			t.Errorf("%q was told: %s %v", s, log, err)
+		}
+	}
+	if !strings.Contains(log.String(), "a login was refused") {
+		t.Errorf("the refusal wasn't logged: %s", log)
+	}
+}
+
+func TestChangesOfUsersAndRolesAreLoggedWithWhoMadeThem(t *testing.T) {
+	log := new(transcript)
+	conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(log, nil)) })
+	a := &authority{T: t, auth: pb.NewAuthClient(conn)}
+	must(t, a.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "root's"})
+	must(t, a.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	a.enable()
+	root := a.as("root")
+	must(t, a.auth.RoleAdd, root, &pb.AuthRoleAddRequest{Name: "app"})
+	a.grant(root, "a/", "a0")
+	must(t, a.auth.RoleRevokePermission, root, &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("a/"), RangeEnd: []byte("a0")})
+	if _, err := a.auth.UserGrantRole(root, &pb.AuthUserGrantRoleRequest{User: "bob", Role: "app"}); err == nil {
+		t.Error("there is no bob")
+	}
+	must(t, a.auth.UserAdd, root, &pb.AuthUserAddRequest{Name: "eve", Password: "eve's"})
+	if _, err := a.auth.UserGrantRole(a.as("eve"), &pb.AuthUserGrantRoleRequest{User: "eve", Role: "root"}); err == nil {
+		t.Error("eve made herself root")
+	}
+	for _, want := range []string{
+		`level=INFO msg="users and roles changed" by="" from=bufconn change=auth_user_add name=root`,
+		`level=INFO msg="users and roles changed" by=root from=bufconn change=auth_role_grant_permission name=app permission=READWRITE key=a/ range-end=a0`,
+		`level=INFO msg="users and roles changed" by=root from=bufconn change=auth_role_revoke_permission role=app key=a/ range-end=a0`,
+		`level=WARN msg="a change of users and roles failed" by=root from=bufconn change=auth_user_grant_role user=bob role=app error=`,
+		`level=WARN msg="a call for administrators was refused" call=/etcdserverpb.Auth/UserGrantRole by=eve from=bufconn error=`,
+	} {
+		if !strings.Contains(log.String(), want) {
+			t.Errorf("%s is missing:\n%s", want, log)
+		}
+	}
+	_, _ = a.auth.UserGet(t.Context(), &pb.AuthUserGetRequest{Name: "eve"}) // refused, but not for administrators only
+	if text := log.String(); strings.Count(text, "was refused") != 1 || strings.Count(text, "user=bob") != 1 {
+		t.Errorf("too much is logged:\n%s", text)
+	}
+}
+
+func TestRefusedAdministrationIsLoggedUpToABudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := new(transcript)
+		conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) {
+			cfg.Door, cfg.Logger = access.New(&fakeUsers{}), slog.New(slog.NewTextHandler(log, nil))
+		})
+		for range slowLogged + 1 {
+			_, err := pb.NewMaintenanceClient(conn).Hash(t.Context(), &pb.HashRequest{})
+			sameStatus(t, err, rpctypes.ErrGRPCUserEmpty)
+		}
+		if n := strings.Count(log.String(), "was refused"); n != slowLogged {
+			t.Errorf("%d refusals are logged", n)
+		}
+	})
+}
+
+// etcd's clients may ask for one, and whoever left a variable empty does: it must not be a way in.
+func TestNobodyLogsInWithAnEmptyPassword(t *testing.T) {
+	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
+	c := pb.NewAuthClient(conn)
+	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "x"})
+	must(t, c.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "carl"})
+	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "anne", Password: "x"})
+	must(t, c.UserChangePassword, t.Context(), &pb.AuthUserChangePasswordRequest{Name: "anne"})
+	must(t, c.AuthEnable, t.Context(), &pb.AuthEnableRequest{})
+	for _, name := range []string{"carl", "anne"} {
+		if _, err := c.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: name}); !strings.Contains(status.Convert(err).Message(), "authentication failed") {
+			t.Errorf("%s logs in: %v", name, err)
+		}
+	}
+}
+
+// etcd stores it. Dropped, it would leave a user whose password nobody knows.
+func TestAHashInPlaceOfAPasswordIsRefused(t *testing.T) {
+	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
+	c := pb.NewAuthClient(conn)
+	_, added := c.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: "anne", HashedPassword: "aGFzaA=="})
+	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "anne", Password: "x"})
+	_, changed := c.UserChangePassword(t.Context(), &pb.AuthUserChangePasswordRequest{Name: "anne", HashedPassword: "aGFzaA=="})
+	if status.Code(added) != codes.InvalidArgument || status.Code(changed) != codes.InvalidArgument {
+		t.Errorf("got %v, %v", added, changed)
+	}
+}

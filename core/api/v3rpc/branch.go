@@ -1,0 +1,95 @@
+package v3rpc
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/machine"
+)
+
+// heavyBranch is the work from which a branch that is unlikely to be taken is left out of a txn.
+const heavyBranch = 1 << 20
+
+// writeTxn takes a txn through the log.
+//
+// A txn has to wait and reserve for its more expensive branch, because its comparisons can change
+// until it is applied. So if the current state takes the cheap branch, the txn is first proposed
+// with the other one empty. If it then takes the empty branch, it has had no effect, and is
+// proposed again in full.
+func (k *kvServer) writeTxn(ctx context.Context, r *pb.TxnRequest) (any, error) {
+	if lean, succeeds := k.withoutHeavyBranch(ctx, r); lean != nil {
+		reply, err := k.proposeTxn(ctx, lean, func(succeeded bool) bool { return succeeded == succeeds })
+		if reply != nil || err != nil {
+			return reply, err
+		}
+	}
+	return k.proposeTxn(ctx, r, func(bool) bool { return true })
+}
+
+// proposeTxn returns the reply to a txn, or nil if accept rejects the outcome of its comparisons.
+func (k *kvServer) proposeTxn(ctx context.Context, r *pb.TxnRequest, accept func(succeeded bool) bool) (any, error) {
+	a := k.limits.answer(ctx)
+	defer a.close()
+	ctx, err := a.prepareWrite(k.node.View(), r)
+	if err != nil {
+		return nil, err
+	}
+	res, err := k.submitMessage(ctx, machine.Txn, r) //nolint:contextcheck // prepareWrite derives it from ctx
+	const succeeded = "\x10\x01"                     // field 2, which comes first
+	if err != nil || !accept(bytes.HasPrefix(res.Body, []byte(succeeded))) {
+		return nil, err
+	}
+	return a.finishWrite(k.id.splice(res.Rev, k.node.Term(), res.Body), nil) //nolint:contextcheck // the answer holds ctx
+}
+
+// withoutHeavyBranch returns r without the branch that the current state does not take, and the
+// outcome of its comparisons. It returns nil unless that branch is by far the more expensive.
+func (k *kvServer) withoutHeavyBranch(ctx context.Context, r *pb.TxnRequest) (lean *pb.TxnRequest, succeeds bool) {
+	view := k.node.View()
+	if !mayBeHeavy(r.Success) && !mayBeHeavy(r.Failure) || comparedKeys(view.KV, r) > fewKeys {
+		return nil, false
+	}
+	lean = &pb.TxnRequest{Compare: r.Compare}
+	taken, other := r.Failure, r.Success
+	if succeeds = machine.Succeeds(view, r); succeeds {
+		taken, other = other, taken
+		lean.Success = taken
+	} else {
+		lean.Failure = taken
+	}
+	if work := branchWork(view, other); work < heavyBranch || work < 2*branchWork(view, taken) {
+		return nil, false
+	}
+	// These refusals depend on both branches.
+	if view.HasAlarm(pb.AlarmType_NOSPACE) || k.fits(proto.Size(r)) != nil || !mayRun(ctx, view, r) {
+		return nil, false
+	}
+	return lean, succeeds
+}
+
+// mayBeHeavy reports whether a branch reads more than one key. It does not look at the state.
+func mayBeHeavy(ops []*pb.RequestOp) bool {
+	reads := 0
+	return slices.ContainsFunc(ops, func(op *pb.RequestOp) bool {
+		if op.GetRequestRange() != nil || op.GetRequestPut().GetPrevKv() || op.GetRequestDeleteRange().GetPrevKv() {
+			reads++
+		}
+		return reads > 1 || op.GetRequestTxn() != nil ||
+			len(op.GetRequestRange().GetRangeEnd()) > 0 || len(op.GetRequestDeleteRange().GetRangeEnd()) > 0
+	})
+}
+
+// branchWork returns the work of a branch's reads. It needs no turn, because it leaves out the size
+// of the reply if there are many keys.
+func branchWork(view *machine.View, ops []*pb.RequestOp) int64 {
+	r := &pb.TxnRequest{Success: ops}
+	keys := txnKeysExamined(view.KV, r)
+	if keys > fewKeys {
+		return max(keyWork*keys, heavyBranch)
+	}
+	return keyWork*keys + int64(txnReplySize(view, r))
+}

@@ -1,0 +1,48 @@
+package v3rpc
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/interval"
+)
+
+const (
+	leaderMethod  = "/v3electionpb.Election/Leader"
+	observeMethod = "/v3electionpb.Election/Observe"
+
+	// electionTurnTime ends the turn of an observer that has no leader to report.
+	electionTurnTime = time.Second
+)
+
+// electionTurn waits for a turn if a request reads an election with large values. The mounted
+// service holds a copy of the leader's value between its own calls, where nothing charges it. The
+// caller calls leave once it has charged the reply.
+func (l *limits) electionTurn(ctx context.Context, request any) (leave func(), err error) {
+	r, ok := request.(interface{ GetName() []byte })
+	if !ok || !hasLargeValue(l.guard.node.View().KV, string(r.GetName())+"/") {
+		return func() {}, nil
+	}
+	end, err := l.elections.Enter(ctx, l.account(ctx))
+	if err != nil {
+		return nil, budgetStatus(err)
+	}
+	timer := time.AfterFunc(electionTurnTime, end)
+	return func() {
+		timer.Stop()
+		end()
+	}, nil
+}
+
+// hasLargeValue reports whether one of the first keys under prefix has a large value.
+func hasLargeValue(view *mvcc.View, prefix string) (large bool) {
+	end, _ := interval.Prefix([]byte(prefix)).End() // a prefix that ends in a slash has one
+	// Reading the current revision cannot fail.
+	_ = view.RangeEach(mvcc.RangeOptions{Key: []byte(prefix), End: []byte(end), Limit: fewKeys}, func(r mvcc.Record) bool {
+		large = len(r) > budget.Small
+		return !large
+	})
+	return large
+}

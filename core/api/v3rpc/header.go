@@ -1,0 +1,46 @@
+package v3rpc
+
+import (
+	"context"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/historyid"
+)
+
+// callHeader holds the metadata that the guard checks for every call. The tap extracts it, because
+// the tap can index the header, whereas grpc's lookup of an absent key scans all of it.
+type callHeader struct {
+	history, apiVersion, requireLeader []string
+}
+
+type headerKey struct{}
+
+type headerContext struct {
+	context.Context
+	header callHeader
+}
+
+func (c *headerContext) Value(key any) any {
+	if key == (headerKey{}) {
+		return &c.header
+	}
+	return c.Context.Value(key)
+}
+
+// withHeader returns a context from which headerOf reads the values in md.
+func withHeader(ctx context.Context, md metadata.MD) context.Context {
+	h := callHeader{md[historyid.Key], md[rpctypes.MetadataClientAPIVersionKey], md[rpctypes.MetadataRequireLeaderKey]}
+	if h.history == nil && h.apiVersion == nil && h.requireLeader == nil {
+		return ctx
+	}
+	return &headerContext{ctx, h}
+}
+
+func headerOf(ctx context.Context) callHeader {
+	if h, ok := ctx.Value(headerKey{}).(*callHeader); ok {
+		return *h
+	}
+	return callHeader{}
+}

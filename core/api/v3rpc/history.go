@@ -1,0 +1,83 @@
+package v3rpc
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// checkHistory implements the member's side of the protocol in package historyid. It runs before
+// authentication: a client of another history has no valid token, and must learn the real reason.
+func (g *guard) checkHistory(ctx context.Context, m *method) error {
+	values := headerOf(ctx).history
+	if len(values) == 0 {
+		return nil
+	}
+	if simbug.On(simbug.HistoryIgnored) {
+		return nil
+	}
+	own, err := g.ownHistory(ctx, m)
+	if err != nil || !own.Known() {
+		return err
+	}
+	// The calls below fail only if the client has gone, which the handler notices.
+	md := metadata.MD{historyid.Key: {own.String()}}
+	_ = grpc.SetHeader(ctx, md)
+	for _, value := range values {
+		if value == historyid.Query {
+			continue
+		}
+		expected, err := historyid.Parse(value)
+		if err != nil {
+			return status.Errorf(codes.InvalidArgument, "muster: metadata %s: %v", historyid.Key, err)
+		}
+		if expected.Conflicts(own) {
+			_ = grpc.SetTrailer(ctx, md)
+			return status.Errorf(codes.FailedPrecondition,
+				"muster: the client expects history %s, but this member has %s: the cluster was restored or replaced, or the endpoint belongs to another cluster", expected, own)
+		}
+	}
+	if m.Shape != access.Unary {
+		_ = grpc.SendHeader(ctx, nil) // a stream's first message may be far off
+	}
+	return nil
+}
+
+// ownHistory returns the member's history ID. A member that has just started may not have applied
+// it yet and catches up first; otherwise the call could be executed in a history that nobody checked.
+func (g *guard) ownHistory(ctx context.Context, m *method) (historyid.ID, error) {
+	if own := g.node.View().History; own.Known() || describesMember(m.full) {
+		return own, nil
+	}
+	if _, err := g.led(ctx, m); err != nil {
+		return historyid.ID{}, err
+	}
+	if err := g.node.CatchUp(ctx); err != nil {
+		if ctx.Err() == nil && g.node.Leader() == 0 {
+			return historyid.ID{}, rpctypes.ErrGRPCNoLeader // tells a writer that nothing was proposed
+		}
+		return historyid.ID{}, toStatus(err)
+	}
+	return g.node.View().History, nil
+}
+
+// describesMember reports whether a method is used to diagnose a member, and so must not wait for a
+// quorum.
+func describesMember(full string) bool {
+	switch full {
+	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Cluster_MemberList_FullMethodName,
+		healthpb.Health_Check_FullMethodName, healthpb.Health_List_FullMethodName, healthpb.Health_Watch_FullMethodName:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,302 @@
+package v3rpc
+
+import (
+	"cmp"
+	"context"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/mvcc"
+)
+
+// kvServer is etcd's KV service. It isn't registered through the generated
+// code: its requests and replies are the lean ones of request.go and reply.go.
+type kvServer struct {
+	*member
+	puts   sync.Pool // *putRequest
+	ranges sync.Pool // *rangeRequest
+
+	limits  *limits
+	seekers *seekers
+}
+
+// register puts the service on s under etcd's name and descriptor.
+func (k *kvServer) register(g *guard, s grpc.ServiceRegistrar) error {
+	desc := grpc.ServiceDesc{
+		ServiceName: pb.KV_ServiceDesc.ServiceName,
+		HandlerType: (*any)(nil), // the handlers below know their server
+		Metadata:    pb.KV_ServiceDesc.Metadata,
+		Streams: []grpc.StreamDesc{{
+			StreamName:    "RangeStream",
+			ServerStreams: true,
+			Handler:       k.rangeStream,
+		}},
+	}
+	for name, serve := range map[string]hotHandler{
+		"Range":       k.serveRange,
+		"Put":         k.servePut,
+		"DeleteRange": k.serveDeleteRange,
+		"Txn":         k.serveTxn,
+		"Compact":     k.serveCompact,
+	} {
+		h, err := g.hot("/"+desc.ServiceName+"/"+name, serve)
+		if err != nil {
+			return err
+		}
+		desc.Methods = append(desc.Methods, grpc.MethodDesc{MethodName: name, Handler: h})
+	}
+	s.RegisterService(&desc, k)
+	return nil
+}
+
+func (k *kvServer) servePut(ctx context.Context, decode func(any) error) (any, error) {
+	r, _ := k.puts.Get().(*putRequest)
+	if r == nil {
+		r = new(putRequest)
+	}
+	if err := receive(ctx, decode, r); err != nil {
+		return nil, err
+	}
+	err := r.check()
+	var reply any
+	if err == nil {
+		reply, err = k.put(ctx, r)
+	}
+	r.release()
+	k.puts.Put(r)
+	return reply, err
+}
+
+func (k *kvServer) put(ctx context.Context, r *putRequest) (any, error) {
+	if !r.prevKV {
+		return k.execute(ctx, machine.Put, r.body)
+	}
+	a := k.limits.answer(ctx)
+	defer a.close()
+	put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: r.key, PrevKv: true}}
+	ctx, err := a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: put}}})
+	if err != nil {
+		return nil, err
+	}
+	return a.finishWrite(k.execute(ctx, machine.Put, r.body)) //nolint:contextcheck // prepareWrite derives it from ctx
+}
+
+func (r *putRequest) check() error {
+	switch {
+	case len(r.key) == 0:
+		return rpctypes.ErrGRPCEmptyKey
+	case r.ignoreValue && r.valueLen != 0:
+		return rpctypes.ErrGRPCValueProvided
+	case r.ignoreLease && r.lease != 0:
+		return rpctypes.ErrGRPCLeaseProvided
+	}
+	return nil
+}
+
+func (k *kvServer) serveRange(ctx context.Context, decode func(any) error) (any, error) {
+	r, _ := k.ranges.Get().(*rangeRequest)
+	if r == nil {
+		r = new(rangeRequest)
+	}
+	if err := receive(ctx, decode, r); err != nil {
+		return nil, err
+	}
+	reply, err := k.rangeNow(ctx, r)
+	r.release()
+	k.ranges.Put(r)
+	if err != nil {
+		return nil, err
+	}
+	return reply, nil
+}
+
+func (r *rangeRequest) check() error {
+	switch {
+	case len(r.key) == 0:
+		return rpctypes.ErrGRPCEmptyKey
+	case r.order < int32(mvcc.OrderNone) || r.order > int32(mvcc.OrderDescend) ||
+		r.target < int32(mvcc.SortKey) || r.target > int32(mvcc.SortValue):
+		return rpctypes.ErrGRPCInvalidSortOption
+	}
+	return nil
+}
+
+// readable is the state to answer a range from, if its caller may read it.
+func (k *kvServer) readable(ctx context.Context, r *rangeRequest) (*machine.View, error) {
+	if !r.serializable {
+		if k.node.IsLearner() {
+			return nil, rpctypes.ErrGRPCNotSupportedForLearner
+		}
+		if err := k.node.ReadBarrier(ctx); err != nil {
+			return nil, toStatus(err)
+		}
+	}
+	return k.permitted(ctx, r)
+}
+
+// permitted returns the newest state, if the caller may read the range in it.
+func (k *kvServer) permitted(ctx context.Context, r *rangeRequest) (*machine.View, error) {
+	state := k.node.View()
+	if state.HasAlarm(pb.AlarmType_CORRUPT) {
+		return nil, rpctypes.ErrGRPCCorrupt
+	}
+	if state.Auth.Enabled {
+		p, err := permit(ctx, state)
+		if err == nil {
+			err = p.Read(r.key, r.end)
+		}
+		if err != nil {
+			return nil, toStatus(err)
+		}
+	}
+	return state, nil
+}
+
+func (k *kvServer) rangeNow(ctx context.Context, r *rangeRequest) (*encoded, error) {
+	if err := r.check(); err != nil {
+		return nil, err
+	}
+	state, err := k.readable(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	a := k.limits.answer(ctx)
+	defer a.close()
+	if r.simple() {
+		if rec, ok := state.KV.Get(r.key); ok {
+			return k.recordsReply(&a, state.KV, []mvcc.Record{rec}, false, 1, r.keysOnly) //nolint:contextcheck // the answer holds ctx
+		}
+		k.seekers.note(ctx, r.key)
+		return k.recordsReply(&a, state.KV, nil, false, 0, false) //nolint:contextcheck // the answer holds ctx
+	}
+	if keys := keysExamined(state.KV, r.options()); keys > fewKeys {
+		// The view is taken anew so that waiting calls do not keep old ones in memory.
+		if err := a.takeTurn(keys); err != nil {
+			return nil, err
+		}
+		if state, err = k.permitted(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	res, err := state.KV.Range(r.options())
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	return k.recordsReply(&a, state.KV, res.KVs, res.More, res.Count, r.keysOnly) //nolint:contextcheck // the answer holds ctx
+}
+
+// recordsReply encodes a RangeResponse once there is room for it.
+func (k *kvServer) recordsReply(a *answer, view *mvcc.View, kvs []mvcc.Record, more bool, count int64, keysOnly bool) (*encoded, error) {
+	rev := view.Rev()
+	if err := a.reserve(recordsSize(kvs, keysOnly)); err != nil {
+		return nil, err
+	}
+	return a.finish(k.id.rangeReply(rev, k.node.Term(), kvs, more, count, keysOnly)), nil
+}
+
+func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error) (any, error) { //nolint:contextcheck // prepareWrite derives it from ctx
+	r := new(pb.DeleteRangeRequest)
+	if err := receive(ctx, decode, r); err != nil {
+		return nil, err
+	}
+	if err := machine.CheckDelete(r); err != nil {
+		return nil, toStatus(err)
+	}
+	a := k.limits.answer(ctx)
+	defer a.close()
+	if r.PrevKv || len(r.RangeEnd) > 0 {
+		op := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}
+		var err error
+		if ctx, err = a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{op}}); err != nil {
+			return nil, err
+		}
+	}
+	return a.finishWrite(k.executeMessage(ctx, machine.DeleteRange, r))
+}
+
+// serveTxn takes a txn through the log, unless it only reads: then it is
+// answered from the view, like a range.
+func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, error) {
+	in := txnRequest{maxOps: int(k.node.View().Settings.MaxTxnOps)}
+	if err := receive(ctx, decode, &in); err != nil {
+		return nil, err
+	}
+	r := &in.TxnRequest
+	if err := cmp.Or(in.tooHeavy, machine.CheckTxn(r, in.maxOps)); err != nil {
+		return nil, toStatus(err)
+	}
+	if !machine.ReadOnly(r) {
+		return k.writeTxn(ctx, r)
+	}
+	a := k.limits.answer(ctx)
+	defer a.close()
+	if ranges, serializable := readsOf(r); ranges == 0 || !serializable {
+		if err := k.node.ReadBarrier(ctx); err != nil {
+			return nil, toStatus(err)
+		}
+	}
+	size, err := a.prepareTxn(k.node.View(), r) //nolint:contextcheck // the answer holds ctx
+	if err != nil {
+		return nil, err
+	}
+	view := k.node.View()
+	if view.HasAlarm(pb.AlarmType_CORRUPT) {
+		return nil, rpctypes.ErrGRPCCorrupt
+	}
+	if view.Auth.Enabled {
+		p, err := permit(ctx, view)
+		if err == nil {
+			err = p.Txn(r)
+		}
+		if err != nil {
+			return nil, toStatus(err)
+		}
+	}
+	body, err := machine.ReadTxnSized(view, r, size)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil //nolint:contextcheck // the answer holds ctx
+}
+
+// readsOf counts the ranges of a txn that only reads, and tells whether all of
+// them may be stale. A txn that compares and reads nothing is not serializable
+// for that: etcd takes it so and can answer it stale.
+func readsOf(r *pb.TxnRequest) (ranges int, serializable bool) {
+	serializable = true
+	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
+		for _, op := range ops {
+			if rng := op.GetRequestRange(); rng != nil {
+				ranges++
+				serializable = serializable && rng.Serializable
+				continue
+			}
+			n, s := readsOf(op.GetRequestTxn())
+			ranges += n
+			serializable = serializable && s
+		}
+	}
+	return ranges, serializable
+}
+
+// serveCompact answers once the compaction holds for every reader. Freeing the
+// memory goes on in the background whether "physical" was asked for or not:
+// no result ever depends on it.
+func (k *kvServer) serveCompact(ctx context.Context, decode func(any) error) (any, error) {
+	r := new(pb.CompactionRequest)
+	if err := receive(ctx, decode, r); err != nil {
+		return nil, err
+	}
+	return k.executeMessage(ctx, machine.Compact, r)
+}
+
+// unsupported names what isn't there.
+func unsupported(what string) error {
+	return status.Errorf(codes.Unimplemented, "muster: %s is not supported yet", what)
+}

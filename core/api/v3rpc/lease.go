@@ -1,0 +1,141 @@
+package v3rpc
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/core/lease"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/internal/budget"
+)
+
+// leaseServer is etcd's Lease service. Its unary methods go through the
+// generated code, the keep-alive stream through lean messages.
+type leaseServer struct {
+	pb.UnimplementedLeaseServer
+	*member
+	limits *limits
+	nextID func() int64
+
+	asked    atomic.Int64 // questions to the leader that are under way or wait; see askTurn
+	asking   *budget.Turns
+	checking *budget.Turns // see mayRenew
+}
+
+func (l *leaseServer) register(s grpc.ServiceRegistrar) {
+	desc := pb.Lease_ServiceDesc
+	desc.Streams = slices.Clone(desc.Streams)
+	for i := range desc.Streams {
+		if desc.Streams[i].StreamName == "LeaseKeepAlive" {
+			desc.Streams[i].Handler = func(_ any, ss grpc.ServerStream) error { return l.keepAlive(ss) }
+		}
+	}
+	s.RegisterService(&desc, l)
+}
+
+// LeaseGrant picks an id if the client left it open, before the command is proposed: applying it must give the same on
+// every member. A TTL that is too short to be kept alive across an election is raised there, by the cluster's own setting.
+func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	if r.TTL > lease.MaxTTL {
+		return nil, toStatus(lease.ErrTTLTooLarge)
+	}
+	for r.ID == 0 {
+		r.ID = l.nextID()
+	}
+	resp := new(pb.LeaseGrantResponse)
+	hdr, err := l.executeInto(ctx, machine.LeaseGrant, r, resp)
+	if err != nil {
+		return nil, err
+	}
+	resp.Header = hdr
+	return resp, nil
+}
+
+func (l *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	resp := new(pb.LeaseRevokeResponse)
+	hdr, err := l.executeInto(ctx, machine.LeaseRevoke, r, resp)
+	if err != nil {
+		return nil, err
+	}
+	resp.Header = hdr
+	return resp, nil
+}
+
+// LeaseTimeToLive answers an unknown lease with TTL -1 and no error, as etcd.
+// The keys come from this member's view, which has to hold what was
+// acknowledged by others first.
+func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	leave, err := l.askTurn(ctx)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	left, granted, err := l.node.LeaseRemaining(ctx, r.ID)
+	l.endAsk(leave)
+	resp := &pb.LeaseTimeToLiveResponse{ID: r.ID, TTL: left, GrantedTTL: granted}
+	switch {
+	case leaseGone(err):
+		resp.TTL, resp.GrantedTTL = -1, 0
+	case err != nil:
+		return nil, toStatus(err)
+	case r.Keys:
+		if err := l.node.ReadBarrier(ctx); err != nil {
+			return nil, toStatus(err)
+		}
+		if l.node.View().Leases.KeysExceed(r.ID, budget.Small) {
+			if err := takeListTurn(ctx, math.MaxInt64); err != nil {
+				return nil, err
+			}
+		}
+		view := l.node.View()
+		p, err := permit(ctx, view)
+		if err == nil {
+			err = p.ReadLease(r.ID)
+		}
+		if err != nil {
+			return nil, toStatus(err)
+		}
+		resp.Keys = view.Leases.Keys(r.ID)
+	}
+	resp.Header = l.header()
+	return resp, nil
+}
+
+// LeaseLeases lists what this member has applied, by expiry, as etcd, for who may read
+// the keys of all leases.
+func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	items := int64(l.node.View().Leases.Len())
+	if l.node.View().Auth.Enabled {
+		items = math.MaxInt64 // the permission to each key of each lease is checked
+	}
+	if err := takeListTurn(ctx, items); err != nil {
+		return nil, err
+	}
+	header := l.header() // the list may be newer, never older
+	ids, err := l.node.LeasesByExpiry(ctx)
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	p, err := permit(ctx, l.node.View())
+	resp := &pb.LeaseLeasesResponse{Header: header, Leases: make([]*pb.LeaseStatus, len(ids))}
+	for i, id := range ids {
+		if err == nil {
+			err = p.ReadLease(id)
+		}
+		resp.Leases[i] = &pb.LeaseStatus{ID: id}
+	}
+	if err != nil {
+		return nil, toStatus(err)
+	}
+	return resp, nil
+}
+
+func leaseGone(err error) bool {
+	return errors.Is(err, lease.ErrNotFound) || errors.Is(err, node.ErrLeaseNotFound)
+}

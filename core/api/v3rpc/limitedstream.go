@@ -1,0 +1,207 @@
+package v3rpc
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/watch"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+)
+
+// maxWaiting bounds the bytes of stream messages that were built without a reservation and now wait
+// for one.
+const maxWaiting = 32 << 20
+
+// limitedStream sends and receives within the budget. It lies beneath the guard's stream.
+type limitedStream struct {
+	grpc.ServerStream
+	limits   *limits
+	sender   *grpcbudget.Sender
+	tab      *budget.Tab
+	ctx      context.Context // leads to the stream; see senderOf
+	admitted context.Context // the guard's, which names the caller
+	only     bool            // the client sends a single request
+	observes bool            // it is an Observe call
+	leave    func()          // ends its turn
+}
+
+type limitedKey struct{}
+
+// stream puts a limitedStream beneath the guard.
+func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	ctx := ss.Context()
+	if l.exempt(ctx) {
+		return l.guard.stream(srv, ss, info, handler)
+	}
+	s := &limitedStream{ServerStream: ss, limits: l, only: !info.IsClientStream, observes: info.FullMethod == observeMethod}
+	cost := streamCost
+	if m := l.guard.methods[info.FullMethod]; m != nil && m.Access == access.Mounted {
+		cost = mountedCost
+	}
+	tab, err := l.openTab(ctx, cost, func() string {
+		if s.admitted == nil {
+			return l.bounded(l.accountOfRequest(ctx))
+		}
+		return l.bounded(l.account(s.admitted)) //nolint:contextcheck // it derives from ctx; unlike accountOfRequest, this never blocks
+	})
+	if err != nil {
+		return l.guard.stream(srv, ss, info, func(any, grpc.ServerStream) error { return err }) // counts the refusal
+	}
+	s.tab = tab
+	defer tab.Close()
+	grpcbudget.DisableCompression(ctx)
+	s.ctx = context.WithValue(ctx, limitedKey{}, s)
+	s.sender = grpcbudget.NewSender(ctx, l.budget, func() string { return l.account(s.admitted) })
+	defer s.sender.Close()
+	defer s.endTurn()
+	return l.guard.stream(srv, s, info, handler)
+}
+
+// admitted runs between the guard and the handler.
+func (*limits) admitted(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if s, ok := ss.Context().Value(limitedKey{}).(*limitedStream); ok {
+		s.admitted = ss.Context()
+	}
+	return handler(srv, ss)
+}
+
+// senderOf returns the sender of a stream, or nil if the stream is exempt.
+func senderOf(ctx context.Context) *grpcbudget.Sender {
+	if s, ok := ctx.Value(limitedKey{}).(*limitedStream); ok {
+		return s.sender
+	}
+	return nil
+}
+
+// reserveForStream waits for room for n bytes, which a stream then holds until it ends.
+func reserveForStream(ctx context.Context, n int) error {
+	if sender := senderOf(ctx); sender != nil {
+		return budgetStatus(sender.Reserve(ctx, n))
+	}
+	return nil
+}
+
+func (s *limitedStream) Context() context.Context { return s.ctx }
+
+func (s *limitedStream) RecvMsg(m any) error {
+	hold, err := s.limits.receiver.Receive(s.ctx, m, s.only)
+	hold.Close()
+	if err == nil && s.observes {
+		s.leave, err = s.limits.electionTurn(s.admitted, m)
+	}
+	return err
+}
+
+func (s *limitedStream) endTurn() {
+	if s.leave != nil {
+		s.leave()
+	}
+}
+
+// SendMsg waits until the client has read most of the earlier messages.
+func (s *limitedStream) SendMsg(m any) error {
+	if err := s.sender.Wait(s.admitted); err != nil {
+		return err
+	}
+	switch m := m.(type) {
+	case *watchMessage:
+		m.bufs = s.sender.TrackShared(m.bufs, m.shared)
+		return s.ServerStream.SendMsg(m)
+	case *encoded:
+		m.bufs = s.sender.Track(m.bufs)
+		return s.ServerStream.SendMsg(m)
+	}
+	defer s.endTurn()
+	if size := int(messageSize(m)); size > budget.Small && !s.sender.Reserved() {
+		if err := s.reserveBuilt(size); err != nil {
+			return err
+		}
+		defer s.sender.Release()
+	}
+	bufs, err := marshal(m)
+	if err != nil {
+		return err
+	}
+	return s.ServerStream.SendMsg(&encoded{bufs: s.sender.Track(bufs)})
+}
+
+// reserveBuilt waits for room for a message that the handler holds already.
+func (s *limitedStream) reserveBuilt(size int) error {
+	defer s.limits.waiting.Add(-int64(size))
+	if s.limits.waiting.Add(int64(size)) > maxWaiting {
+		// Only a call that gets room at once goes on, such as that of an account below its share.
+		ctx, cancel := context.WithTimeout(s.admitted, time.Millisecond)
+		defer cancel()
+		if s.sender.Reserve(ctx, size) != nil {
+			return rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		return nil
+	}
+	return budgetStatus(s.sender.Reserve(s.admitted, size))
+}
+
+// pauseTime is how long a watch stream waits before it counts as paused.
+const pauseTime = 100 * time.Millisecond
+
+// watchPacer pulls responses from a watch stream no faster than its client reads them. It is also
+// the stream's watch.Memory.
+type watchPacer struct {
+	stream *watch.Stream
+	sender *grpcbudget.Sender // nil if the stream is exempt
+
+	inProcess, copying bool // see reserveCopies
+}
+
+func newWatchPacer(ctx context.Context, st *watch.Stream) *watchPacer {
+	p := &watchPacer{stream: st, sender: senderOf(ctx)}
+	p.inProcess = p.sender != nil && p.sender.InProcess()
+	if p.sender != nil {
+		p.sender.AllowPauses()
+		st.Memory, st.Room = p, tabOf(ctx)
+	}
+	return p
+}
+
+func (p *watchPacer) next(ctx context.Context) (watch.Response, error) {
+	p.stream.Sent()
+	if p.sender != nil && !p.sender.Ready() {
+		if err := p.wait(ctx, p.sender.Wait); err != nil {
+			return watch.Response{}, err
+		}
+	}
+	p.releaseCopies()
+	r, err := p.stream.Next(ctx)
+	if err == nil {
+		err = p.reserveCopies(ctx, &r)
+	}
+	return r, err
+}
+
+// Reserve waits for as long as it takes: a watcher is delayed, never refused.
+func (p *watchPacer) Reserve(ctx context.Context, n int) error {
+	return p.wait(ctx, func(ctx context.Context) error { return p.sender.Reserve(ctx, n) })
+}
+
+func (p *watchPacer) Release() { p.sender.Release() }
+
+// wait calls try until it succeeds, and pauses the stream if that takes long.
+func (p *watchPacer) wait(ctx context.Context, try func(context.Context) error) error {
+	brief, cancel := context.WithTimeout(ctx, pauseTime)
+	defer cancel()
+	if try(brief) == nil {
+		return nil
+	}
+	p.stream.Pause()
+	defer p.stream.Resume()
+	for {
+		if err := try(ctx); !errors.Is(err, budget.ErrExhausted) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,268 @@
+package v3rpc
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+)
+
+const (
+	defaultBudget = 64 << 20
+	// fewKeys is how many keys a call may examine without a turn.
+	fewKeys = 1024
+)
+
+// limits applies the member's budget to calls. The program's own calls are exempt; those that it
+// makes for a client count for that client.
+type limits struct {
+	guard      *guard
+	budget     *budget.Budget
+	scans      *budget.Gate
+	elections  *budget.Gate   // see electionTurn
+	ledger     *budget.Ledger // see openTab
+	slowWrites *slowWrites
+	receiver   grpcbudget.Receiver
+	requests   sync.Pool // *unaryRequest
+	large      largeRequests
+	waiting    atomic.Int64 // bytes of stream messages that exist and wait for room
+	copied     atomic.Int64 // bytes of huge replies since the last forced collection
+}
+
+func newLimits(cfg Config, g *guard) *limits {
+	l := &limits{guard: g, budget: cfg.Budget, scans: cfg.Budget.NewGate(), elections: cfg.Budget.NewGate()}
+	l.ledger, l.slowWrites = cfg.Budget.NewLedger(ledgerBytes), newSlowWrites(cfg.Node)
+	l.receiver = grpcbudget.Receiver{
+		Budget: cfg.Budget, Codec: newCodec(), MaxBytes: cfg.MaxMessageBytes,
+		Account: l.accountOfRequest, Exhausted: rpctypes.ErrGRPCRequestTooManyRequests,
+	}
+	return l
+}
+
+// exempt reports whether the program makes a call for itself.
+func (l *limits) exempt(ctx context.Context) bool {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return true
+	}
+	if _, inside := p.Addr.(access.Part); !inside {
+		return false
+	}
+	c := l.guard.carrier
+	return len(metadata.ValueFromIncomingContext(ctx, c.from)) == 0 && len(metadata.ValueFromIncomingContext(ctx, c.via)) == 0
+}
+
+// account returns the account of a call that the guard has admitted.
+func (l *limits) account(ctx context.Context) string { return budget.Account(l.guard.client(ctx)) }
+
+// accountOfRequest is account for a call that the guard may not have seen yet.
+func (l *limits) accountOfRequest(ctx context.Context) string {
+	if entered, err := l.guard.enterFor(ctx, access.Keys); err == nil {
+		ctx = entered
+	}
+	return l.account(ctx)
+}
+
+// budgetStatus converts an error of a wait for the budget. Clients retry etcd's "too many requests".
+func budgetStatus(err error) error {
+	if errors.Is(err, budget.ErrExhausted) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return toStatus(err)
+}
+
+// turn waits until the call may examine so many keys.
+func (l *limits) turn(ctx context.Context, keys int64) (leave func(), err error) {
+	if keys <= fewKeys || l.exempt(ctx) {
+		return func() {}, nil
+	}
+	leave, err = l.scans.Enter(ctx, l.account(ctx))
+	return leave, budgetStatus(err)
+}
+
+// limitedRegistrar makes unary calls read their requests within the budget.
+type limitedRegistrar struct {
+	grpc.ServiceRegistrar
+	limits *limits
+}
+
+func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	own := *desc
+	own.Methods = slices.Clone(own.Methods)
+	for i, m := range own.Methods {
+		row := r.limits.guard.methods["/"+own.ServiceName+"/"+m.MethodName]
+		own.Methods[i].Handler = r.limits.receiving(m.Handler, row != nil && row.Access == access.Mounted)
+	}
+	r.ServiceRegistrar.RegisterService(&own, impl)
+}
+
+// receiving keeps a large request charged until its handler returns. A mounted call, which may wait
+// for ever and makes calls that are charged themselves, pays only while its request is read.
+func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
+	return func(srv any, ctx context.Context, decode func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
+		if l.exempt(ctx) {
+			return serve(srv, ctx, decode, in)
+		}
+		if mounted {
+			tab, err := l.openCallTab(ctx, mountedCost)
+			if err != nil {
+				return nil, err
+			}
+			defer tab.Close()
+		}
+		r, _ := l.requests.Get().(*unaryRequest)
+		if r == nil {
+			r = &unaryRequest{limits: l}
+			r.decode = r.receive
+		}
+		r.ctx, r.mounted = ctx, mounted
+		reply, err := serve(srv, ctx, r.decode, in)
+		l.large.release(ctx)
+		if err == nil && grpcbudget.Sampled() {
+			return countUnread(ctx, reply)
+		}
+		return reply, err
+	}
+}
+
+// countUnread makes a sampled reply count until the transport has written it.
+func countUnread(ctx context.Context, reply any) (any, error) {
+	bufs, err := marshal(reply)
+	if err != nil {
+		return nil, err
+	}
+	return &encoded{bufs: grpcbudget.CountUnread(ctx, bufs)}, nil
+}
+
+// unaryRequest reads the request of one call. It is pooled so that a small call allocates nothing.
+type unaryRequest struct {
+	limits  *limits
+	decode  func(any) error // receive, bound once
+	ctx     context.Context
+	mounted bool
+}
+
+// receive returns r to the pool at once. By the end of a write, r has left the processor's cache.
+func (r *unaryRequest) receive(m any) error {
+	l, ctx, mounted := r.limits, r.ctx, r.mounted
+	r.ctx = nil
+	l.requests.Put(r)
+	hold, err := l.receiver.Receive(ctx, m, true)
+	if mounted {
+		hold.Close()
+	} else if hold != nil {
+		l.large.keep(ctx, hold)
+	}
+	return err
+}
+
+// largeRequests keeps large requests charged until their calls return.
+type largeRequests struct {
+	count atomic.Int32
+	holds sync.Map // *budget.Hold by the call's context
+}
+
+func (l *largeRequests) keep(ctx context.Context, hold *budget.Hold) {
+	l.count.Add(1)
+	l.holds.Store(ctx, hold)
+}
+
+func (l *largeRequests) release(ctx context.Context) {
+	if l.count.Load() == 0 {
+		return
+	}
+	if hold, ok := l.holds.LoadAndDelete(ctx); ok {
+		hold.(*budget.Hold).Close()
+		l.count.Add(-1)
+	}
+}
+
+// unary charges the replies of generated services, whose size is known only afterwards.
+func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	a := new(l.answer(ctx))
+	defer a.close()
+	if info.FullMethod == leaderMethod {
+		leave, err := l.electionTurn(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+	}
+	list := isList(info.FullMethod)
+	if list {
+		ctx = context.WithValue(ctx, listKey{}, a)
+	}
+	reply, err := handler(ctx, req)
+	size := int(messageSize(reply))
+	if err != nil || size <= grpcbudget.Tiny {
+		return reply, err
+	}
+	if list && a.leave == nil && size > budget.Small {
+		// The list is dropped while the call waits, and then made again.
+		if err := a.takeTurn(math.MaxInt64); err != nil {
+			return nil, err
+		}
+		if reply, err = handler(ctx, req); err != nil {
+			return nil, err
+		}
+	}
+	bufs, err := marshal(reply)
+	if err != nil {
+		return nil, err
+	}
+	return a.finish(&encoded{bufs: bufs}), nil //nolint:contextcheck // the answer holds ctx
+}
+
+// isList reports whether a method changes nothing and may have a large reply.
+func isList(full string) bool {
+	switch full {
+	case pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Cluster_MemberList_FullMethodName,
+		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName, pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName,
+		"/" + quotaService + "/QuotaList":
+		return true
+	}
+	return false
+}
+
+type listKey struct{}
+
+// takeListTurn waits until a method for which isList holds may make a list of so many items. The
+// turn ends when the reply has been charged.
+func takeListTurn(ctx context.Context, items int64) error {
+	if a, ok := ctx.Value(listKey{}).(*answer); ok {
+		return a.takeTurn(items)
+	}
+	return nil
+}
+
+// marshal encodes a message like the codec, but not into a pooled buffer, which may be thirty times
+// as large.
+func marshal(message any) (bufs mem.BufferSlice, err error) {
+	if m, ok := message.(proto.Message); ok {
+		var b []byte
+		b, err = proto.Marshal(m)
+		bufs = mem.BufferSlice{mem.SliceBuffer(b)}
+	} else {
+		bufs, err = newCodec().Marshal(message)
+	}
+	if err != nil {
+		return nil, status.Errorf(codes.Internal, "grpc: error while marshaling: %v", err)
+	}
+	return bufs, nil
+}

@@ -1,0 +1,56 @@
+package v3rpc
+
+import (
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/core/machine"
+)
+
+// quotaCollector reports the use and limits of prefix quotas. A limit that is not set has no series.
+type quotaCollector struct {
+	node                                       Node
+	usedBytes, usedKeys, limitBytes, limitKeys *prometheus.Desc
+}
+
+func newQuotaCollector(n Node) *quotaCollector {
+	desc := func(name, help string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, []string{"prefix"}, nil)
+	}
+	return &quotaCollector{
+		node:       n,
+		usedBytes:  desc("muster_quota_used_bytes", "Total length of the live keys and values under a prefix with a quota."),
+		usedKeys:   desc("muster_quota_used_keys", "Number of live keys under a prefix with a quota."),
+		limitBytes: desc("muster_quota_limit_bytes", "The limit on the bytes under a prefix."),
+		limitKeys:  desc("muster_quota_limit_keys", "The limit on the number of keys under a prefix."),
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (c *quotaCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range [...]*prometheus.Desc{c.usedBytes, c.usedKeys, c.limitBytes, c.limitKeys} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *quotaCollector) Collect(ch chan<- prometheus.Metric) {
+	for _, q := range c.node.View().Quotas {
+		label := q.Prefix
+		if !utf8.ValidString(label) || strings.HasPrefix(label, `"`) { // labels must be valid and distinct
+			label = strconv.Quote(label)
+		}
+		gauge := func(d *prometheus.Desc, n int64) {
+			if n != machine.Unlimited {
+				ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(n), label)
+			}
+		}
+		gauge(c.usedBytes, q.Used.Bytes)
+		gauge(c.usedKeys, q.Used.Keys)
+		gauge(c.limitBytes, q.Limit.Bytes)
+		gauge(c.limitKeys, q.Limit.Keys)
+	}
+}

@@ -1,0 +1,156 @@
+package v3rpc
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/pbwire"
+)
+
+// streamedPart is how many bytes of records a message of a streamed range has, or a little more.
+const streamedPart = 256 << 10
+
+// compactedTime is how long a streamed range may go on after its revision has been compacted.
+const compactedTime = time.Minute
+
+// What etcd doesn't stream either: clients fall back to Range on Unimplemented, and on nothing else.
+var (
+	errStreamSorted   = status.Error(codes.Unimplemented, "RangeStream does not support custom sort orders")
+	errStreamFiltered = status.Error(codes.Unimplemented, "RangeStream does not support revision filters")
+)
+
+// rangeStream is Range in parts, merged by the client. Whatever the length, the server holds one part at a time, and
+// large values not even there. All parts are of one state, however slowly they are read: what that state
+// alone still needs stays in memory meanwhile, but at most for compactedTime after a compaction.
+func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
+	r := new(rangeRequest)
+	if err := s.RecvMsg(r); err != nil {
+		return err
+	}
+	defer r.release()
+	if err := r.check(); err != nil {
+		return err
+	}
+	switch o := r.options(); {
+	case o.Order == mvcc.OrderDescend || o.Order == mvcc.OrderAscend && o.SortBy != mvcc.SortKey:
+		return errStreamSorted
+	case r.minMod != 0 || r.maxMod != 0 || r.minCreate != 0 || r.maxCreate != 0:
+		return errStreamFiltered
+	case o.SortBy != mvcc.SortKey: // etcd sorts each part by itself and goes on after its last key, so that some are lost
+		return errStreamSorted
+	}
+	state, err := k.readable(s.Context(), r)
+	if err != nil {
+		return err
+	}
+	out := &rangeParts{stream: s, node: k.node, rev: state.KV.Rev(), keysOnly: r.keysOnly}
+	total, err := k.streamRecords(s.Context(), state.KV, r, out)
+	if err != nil {
+		return toStatus(err)
+	}
+	last := k.id.appendHeader(nil, state.KV.Rev(), k.node.Term())
+	rest := pbwire.AppendBool(nil, 3, !r.countOnly && out.sent < total)
+	return out.send(last, pbwire.AppendInt(rest, 4, total))
+}
+
+// streamRecords sends all but the last part, and counts the keys of the whole range.
+func (k *kvServer) streamRecords(ctx context.Context, view *mvcc.View, r *rangeRequest, out *rangeParts) (total int64, err error) {
+	o := r.options()
+	if r.countOnly || o.Limit > 0 {
+		if total, err = k.countKeys(ctx, view, o); err != nil || r.countOnly {
+			return total, err
+		}
+	}
+	var broken error
+	err = view.RangeEach(o, func(rec mvcc.Record) bool { //nolint:contextcheck // it uses the stream's context
+		broken = out.add(rec)
+		return broken == nil
+	})
+	return max(total, out.sent), cmp.Or(err, broken)
+}
+
+func (k *kvServer) countKeys(ctx context.Context, view *mvcc.View, o mvcc.RangeOptions) (int64, error) {
+	o.CountOnly = true
+	leave, err := k.limits.turn(ctx, keysExamined(view, o))
+	if err != nil {
+		return 0, err
+	}
+	defer leave()
+	res, err := view.Range(o)
+	return res.Count, err
+}
+
+// rangeParts makes messages of records as they come.
+type rangeParts struct {
+	stream   grpc.ServerStream
+	node     Node
+	rev      int64     // of the view
+	expiry   time.Time // zero until rev is compacted
+	reserved bool
+	keysOnly bool
+	records  []mvcc.Record // of the part under way: stored bytes, not copies
+	size     int           // of the records as fields
+	sent     int64
+}
+
+func (p *rangeParts) add(r mvcc.Record) error {
+	// A full part goes once there is a next record: the last one belongs to the last message.
+	if p.size >= streamedPart {
+		if p.expired() {
+			return mvcc.ErrCompacted
+		}
+		if err := p.send(nil, nil); err != nil {
+			return err
+		}
+	}
+	if p.keysOnly {
+		r = r.WithoutValue()
+	}
+	p.records = append(p.records, r)
+	p.size += 1 + protowire.SizeBytes(len(r))
+	p.sent++
+	if p.size <= budget.Small || p.reserved {
+		return nil
+	}
+	p.reserved = true
+	// One part in the transport, the next one, and its list of records.
+	return reserveForStream(p.stream.Context(), 3*streamedPart)
+}
+
+func (p *rangeParts) expired() bool {
+	if p.expiry.IsZero() && p.node.View().KV.CompactRev() > p.rev {
+		p.expiry = time.Now().Add(compactedTime)
+	}
+	return !p.expiry.IsZero() && time.Now().After(p.expiry)
+}
+
+// send puts the records between the fields that come before and after them.
+func (p *rangeParts) send(before, after []byte) error {
+	inner := len(before) + p.size + len(after)
+	start := protowire.AppendVarint([]byte{1<<3 | byte(protowire.BytesType)}, uint64(inner))
+	start = append(start, before...)
+	e := new(encoded)
+	if !p.keysOnly && areLarge(p.size, len(p.records)) {
+		e.bufs = references(start, p.records, after)
+	} else {
+		w := newChunks(len(start) + p.size + len(after))
+		w.b = append(w.b, start...)
+		for _, r := range p.records {
+			w.record(2, r)
+		}
+		w.room(len(after))
+		w.b = append(w.b, after...)
+		w.finish(e)
+	}
+	clear(p.records)
+	p.records, p.size = p.records[:0], 0
+	return p.stream.SendMsg(e)
+}

@@ -1,0 +1,163 @@
+package v3rpc
+
+import (
+	"context"
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/peer"
+)
+
+const (
+	// refusalGap is the time between two refusals of small writes.
+	refusalGap = 250 * time.Microsecond
+	// refusalBytes is the size of a write whose refusal takes one refusalGap.
+	refusalBytes = 2 << 10
+	// longestRefusal bounds the delay of one refusal.
+	longestRefusal = 2 * time.Second
+)
+
+// pacer spaces out refusals. Clients that repeat a refused write at once then wait in the member
+// at no cost, instead of using its processors and filling a connection that others may share.
+type pacer struct {
+	held atomic.Int64 // refusals being delayed, weighted by size
+
+	mu   sync.Mutex
+	next time.Time
+}
+
+// delay waits until the refusal of a write of size bytes is due. It returns at once if limit
+// refusals are being delayed already.
+func (p *pacer) delay(ctx context.Context, size int, limit int64) {
+	if p.held.Load() >= limit {
+		return
+	}
+	weight := int64(1 + size/refusalBytes)
+	p.held.Add(weight)
+	defer p.held.Add(-weight)
+	now := time.Now()
+	p.mu.Lock()
+	wait := min(max(p.next.Sub(now), 0), longestRefusal)
+	p.next = now.Add(wait + time.Duration(weight)*refusalGap)
+	p.mu.Unlock()
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, deadline.Sub(now)/2) // unlike a timeout, a refusal tells that nothing was written
+	}
+	if wait <= 0 {
+		return
+	}
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
+
+const (
+	// refusalMemory is how long a connection remembers that a caller was above its share.
+	refusalMemory = 100 * time.Millisecond
+	// sharingMemory is how long a connection remembers that it carries a second user.
+	sharingMemory = time.Minute
+	// maxRefused bounds the callers that one connection remembers.
+	maxRefused = 256
+	// graceCalls is how many writes per refusalMemory reach their handler however busy the member
+	// is, from a caller that is not known to be above its share.
+	graceCalls = 16
+)
+
+// refusals records which callers on one connection are above their share. The tap runs before
+// authentication and uses the record only to refuse, so naming another user gains nothing.
+type refusals struct {
+	active atomic.Bool // a write was refused at some time
+
+	mu          sync.Mutex // guards the fields below
+	last        map[refusedCall]*callHistory
+	user        string // of the latest refusal
+	sharedUntil time.Time
+}
+
+// refusedCall identifies a caller's writes by their headers. The method keeps a flood of puts from
+// shutting out the same user's health changes, which are transactions.
+type refusedCall struct {
+	token  uint64 // a hash, since anybody can send long tokens
+	method string
+}
+
+var tokenSeed = maphash.MakeSeed()
+
+func callOf(ctx context.Context, method string) refusedCall {
+	return refusedCall{maphash.String(tokenSeed, token(ctx)), method}
+}
+
+// callHistory is what a connection remembers of one caller's writes.
+type callHistory struct {
+	refused    time.Time
+	graceSince time.Time
+	graceUsed  int
+}
+
+// originOf returns the client connection of a call. A call made in process has none.
+func originOf(ctx context.Context) (o origin, ok bool) {
+	if p, found := peer.FromContext(ctx); found {
+		o, ok = p.Addr.(origin)
+	}
+	return o, ok
+}
+
+// add records the refusal of an authenticated user's call.
+func (r *refusals) add(call refusedCall, user string, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.historyOf(call).refused, r.user = now, user
+	r.active.Store(true)
+}
+
+// blocks reports whether the tap of a full member refuses a call: because the same call was refused
+// a moment ago, or because the member is swamped and the caller has used up its grace.
+func (r *refusals) blocks(call refusedCall, swamped bool, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	h := r.historyOf(call)
+	if now.Sub(h.refused) < refusalMemory {
+		return true
+	}
+	if !swamped {
+		return false
+	}
+	if now.Sub(h.graceSince) >= refusalMemory {
+		h.graceSince, h.graceUsed = now, 0
+	}
+	h.graceUsed++
+	return h.graceUsed > graceCalls
+}
+
+func (r *refusals) historyOf(call refusedCall) *callHistory {
+	h := r.last[call]
+	if h == nil {
+		if r.last == nil || len(r.last) >= maxRefused {
+			r.last = map[refusedCall]*callHistory{}
+		}
+		h = new(callHistory)
+		r.last[call] = h
+	}
+	return h
+}
+
+// noteUser records a call of an authenticated user on a connection that has had refusals.
+func (r *refusals) noteUser(user string, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if user != "" && user != r.user {
+		r.sharedUntil = now.Add(sharingMemory)
+	}
+}
+
+// shared reports whether slowing the connection down would harm another user than the refused one.
+func (r *refusals) shared(now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return now.Before(r.sharedUntil)
+}

@@ -1,0 +1,133 @@
+package v3rpc
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
+)
+
+// A renewal takes a round between the members. A client with very many leases on its one
+// stream would lose them if the next had to wait for that.
+func TestSlowRenewalsOfOneStreamAreUnderWayTogetherAndAnsweredInOrder(t *testing.T) {
+	const leases = 200
+	n := newFakeNode(t, machine.Config{})
+	var done [leases + 2]chan struct{}
+	for i := range done {
+		done[i] = make(chan struct{})
+	}
+	close(done[leases+1])
+	n.renewing = func(id int64) {
+		if id == 0 { // shows that a round takes long here
+			<-time.After(2 * slowRenewal)
+			return
+		}
+		<-done[id+1] // the last one asked for is done first
+		close(done[id])
+	}
+	conn, _ := serve(t, n, nil)
+	ka, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for id := range int64(leases + 1) {
+		if err := ka.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := ka.CloseSend(); err != nil {
+		t.Fatal(err)
+	}
+	for id := range int64(leases + 1) {
+		if r, err := ka.Recv(); err != nil || r.ID != id {
+			t.Fatalf("renewal %d: %v, %v", id, r, err)
+		}
+	}
+	if r, err := ka.Recv(); !errors.Is(err, io.EOF) {
+		t.Errorf("after the last one: %v, %v", r, err)
+	}
+}
+
+func TestSlowRenewalsAreBoundedAndARefusalComesInItsTurn(t *testing.T) {
+	inBubble(t, "a second each", func(a *authority) {
+		a.enable()
+		a.node.renewing = func(int64) { <-time.After(time.Second) }
+		ka, err := pb.NewLeaseClient(a.conn).LeaseKeepAlive(a.as("alice"))
+		if err != nil {
+			a.Fatal(err)
+		}
+		const renewals = 2*renewalsAtOnce + 2
+		began := time.Now()
+		for i := range int64(renewals) {
+			a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 2 + min(i, 1)}), nil)
+		}
+		a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+		for i := range time.Duration(renewals) {
+			want := (1 + (i+renewalsAtOnce-1)/renewalsAtOnce) * time.Second // the first one alone, then in batches
+			if _, err := ka.Recv(); err != nil || time.Since(began) != want {
+				a.Fatalf("renewal %d: %v after %v, want %v", i, err, time.Since(began), want)
+			}
+		}
+		a.expect("root's lease", errorOf(ka.Recv()), rpctypes.ErrGRPCPermissionDenied)
+	})
+}
+
+func TestARenewalCarriesTheRevisionFromBeforeIt(t *testing.T) {
+	a := newAuthority(t)
+	before := a.node.View().KV.Rev()
+	a.node.renewing = func(int64) { a.write("k") }
+	ka, err := pb.NewLeaseClient(a.conn).LeaseKeepAlive(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range int64(2) {
+		a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+		if r, err := ka.Recv(); r.GetHeader().GetRevision() != before+i {
+			t.Errorf("%v, %v; want revision %d", r, err, before+i)
+		}
+	}
+}
+
+// failingRenewals is a member on which renewals are slow, and that of lease 2 times out.
+type failingRenewals struct {
+	*fakeNode
+	breakable atomic.Bool
+}
+
+func (n *failingRenewals) RenewLease(ctx context.Context, id int64) (int64, error) {
+	n.breakable.Store(breakerOf(ctx) != nil)
+	if <-time.After(2 * slowRenewal); id == 2 {
+		return 0, node.ErrTimeout
+	}
+	return 5, nil
+}
+
+func TestARenewalThatFailsBesideOthersEndsASilentClientsStream(t *testing.T) {
+	n := &failingRenewals{fakeNode: newFakeNode(t, machine.Config{})}
+	conn, _ := serve(t, n.fakeNode, func(c *Config) { c.Node = n })
+	ka, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for id := range int64(3) {
+		if err := ka.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for id, want := range []error{nil, nil, rpctypes.ErrGRPCTimeout} {
+		if _, err := ka.Recv(); !errors.Is(err, want) {
+			t.Fatalf("renewal %d: %v; want %v", id, err, want)
+		}
+	}
+	if !n.breakable.Load() {
+		t.Error("this release of grpc has no WriteStatus, so each keep-alive stream costs a second goroutine")
+	}
+}

@@ -1,0 +1,182 @@
+package v3rpc
+
+import (
+	"context"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/core/machine"
+)
+
+// traces makes spans of calls: one of each as OpenTelemetry has it for gRPC, in the caller's trace, and in that one
+// etcd's own, with etcd's names and attributes. Keys are among these, values aren't.
+//
+// All of it stands around the services. So a server without traces has nothing of it, not even a question
+// whether there are any.
+type traces struct{ trace.Tracer }
+
+// newTraces returns nil if there is nobody to make spans.
+func newTraces(p trace.TracerProvider) *traces {
+	if p == nil {
+		return nil
+	}
+	return &traces{p.Tracer("go.etcd.io/etcd")} // etcd's, too: by it, dashboards find them
+}
+
+// options are those of a server whose calls are traced.
+func (t *traces) options(p trace.TracerProvider) []grpc.ServerOption {
+	return []grpc.ServerOption{
+		grpc.StatsHandler(otelgrpc.NewServerHandler(otelgrpc.WithTracerProvider(p),
+			otelgrpc.WithPropagators(propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})))),
+		grpc.ChainUnaryInterceptor(t.unary),
+		grpc.ChainStreamInterceptor(t.stream),
+	}
+}
+
+// spanNames are etcd's. Of other calls it has no spans of its own.
+var spanNames = map[string]string{
+	pb.KV_Range_FullMethodName:             "range",
+	pb.KV_RangeStream_FullMethodName:       "range_streaming",
+	pb.KV_Put_FullMethodName:               "put",
+	pb.KV_DeleteRange_FullMethodName:       "delete_range",
+	pb.KV_Txn_FullMethodName:               "txn",
+	pb.KV_Compact_FullMethodName:           "compact",
+	pb.Lease_LeaseGrant_FullMethodName:     "lease_grant",
+	pb.Lease_LeaseRevoke_FullMethodName:    "lease_revoke",
+	pb.Lease_LeaseKeepAlive_FullMethodName: "lease_renew",
+	pb.Watch_Watch_FullMethodName:          "watch",
+}
+
+// hot puts a span around a handler that decodes its own request.
+func (t *traces) hot(full string, serve hotHandler) hotHandler {
+	return func(ctx context.Context, decode func(any) error) (any, error) {
+		ctx, span := t.Start(ctx, spanNames[full])
+		defer span.End()
+		return serve(ctx, func(r any) error {
+			err := decode(r)
+			if err == nil && span.IsRecording() {
+				span.SetAttributes(attributesOf(r)...)
+			}
+			return err
+		})
+	}
+}
+
+func (t *traces) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	if name := spanNames[info.FullMethod]; name != "" {
+		var span trace.Span
+		ctx, span = t.Start(ctx, name, trace.WithAttributes(attributesOf(req)...))
+		defer span.End()
+	}
+	return handler(ctx, req)
+}
+
+func (t *traces) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	name := spanNames[info.FullMethod]
+	if name == "" {
+		return handler(srv, ss)
+	}
+	s := &tracedStream{ServerStream: ss, traces: t, name: name}
+	defer s.next(nil)
+	return handler(srv, s)
+}
+
+// tracedStream makes a span of each request on a stream, which lasts until the handler asks for the next one. That of a
+// watcher thus says how long it took to set up: in etcd it lasts as long as the watcher and is seen only after that.
+type tracedStream struct {
+	grpc.ServerStream
+	*traces
+	name string
+
+	mu   sync.Mutex // guards span: who receives may outlive the handler
+	span trace.Span
+}
+
+func (s *tracedStream) RecvMsg(m any) error {
+	s.next(nil)
+	if err := s.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	if w, ok := m.(*pb.WatchRequest); !ok || w.GetCreateRequest() != nil {
+		_, span := s.Start(s.Context(), s.name, trace.WithAttributes(attributesOf(m)...))
+		s.next(span)
+	}
+	return nil
+}
+
+// next ends the span before.
+func (s *tracedStream) next(span trace.Span) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.span != nil {
+		s.span.End()
+	}
+	s.span = span
+}
+
+// attributesOf says of a request what etcd says.
+func attributesOf(request any) []attribute.KeyValue {
+	text := func(name string, b []byte) attribute.KeyValue { return attribute.String(name, string(b)) }
+	switch r := request.(type) {
+	case *putRequest:
+		return []attribute.KeyValue{text("key", r.key)}
+	case *rangeRequest:
+		return []attribute.KeyValue{
+			text("range_begin", r.key), text("range_end", r.end), attribute.Int64("rev", r.rev), attribute.Int64("limit", r.limit),
+			attribute.Bool("count_only", r.countOnly), attribute.Bool("keys_only", r.keysOnly),
+		}
+	case *pb.DeleteRangeRequest:
+		return []attribute.KeyValue{text("range_begin", r.Key), text("range_end", r.RangeEnd)}
+	case *txnRequest:
+		all := []attribute.KeyValue{
+			attribute.Int("compare_len", len(r.Compare)), attribute.Int("success_len", len(r.Success)), attribute.Int("failure_len", len(r.Failure)),
+			attribute.Bool("read_only", machine.ReadOnly(&r.TxnRequest)),
+		}
+		if len(r.Compare) > 0 {
+			all = append(all, text("compare_first_key", r.Compare[0].GetKey()))
+		}
+		if len(r.Success) > 0 {
+			all = append(all, firstOf(r.Success[0])...)
+		}
+		return all
+	case *pb.CompactionRequest:
+		return []attribute.KeyValue{attribute.Bool("is_physical", r.Physical), attribute.Int64("rev", r.Revision)}
+	case *pb.LeaseGrantRequest:
+		return []attribute.KeyValue{attribute.Int64("id", r.ID), attribute.Int64("ttl", r.TTL)}
+	case *pb.LeaseRevokeRequest:
+		return []attribute.KeyValue{attribute.Int64("id", r.ID)}
+	case *keepAliveRequest:
+		return []attribute.KeyValue{attribute.Int64("id", r.id)}
+	case *pb.WatchRequest:
+		w := r.GetCreateRequest()
+		return []attribute.KeyValue{
+			text("key", w.GetKey()), text("range_end", w.GetRangeEnd()), attribute.Int64("start_rev", w.GetStartRevision()),
+			attribute.Bool("progress_notify", w.GetProgressNotify()), attribute.Bool("prev_kv", w.GetPrevKv()), attribute.Bool("fragment", w.GetFragment()),
+		}
+	}
+	return nil
+}
+
+// firstOf is about the first operation of a txn's success branch.
+func firstOf(op *pb.RequestOp) []attribute.KeyValue {
+	about := func(kind string, key []byte) []attribute.KeyValue {
+		return []attribute.KeyValue{attribute.String("success_first_type", kind), attribute.String("success_first_key", string(key))}
+	}
+	switch r := op.GetRequest().(type) {
+	case *pb.RequestOp_RequestRange:
+		return about("range", r.RequestRange.GetKey())
+	case *pb.RequestOp_RequestPut:
+		return append(about("put", r.RequestPut.GetKey()), attribute.Int64("success_first_lease", r.RequestPut.GetLease()))
+	case *pb.RequestOp_RequestDeleteRange:
+		return about("delete_range", r.RequestDeleteRange.GetKey())
+	case *pb.RequestOp_RequestTxn:
+		return about("txn", nil)
+	}
+	return nil
+}

@@ -1,0 +1,168 @@
+package authn
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/rsa"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// signer makes signed tokens and reads them.
+type signer struct {
+	method jwt.SigningMethod
+	ttl    time.Duration
+	sign   any // nil: tokens come from elsewhere
+	verify any
+	parser *jwt.Parser
+	now    func() time.Time
+}
+
+// claims are etcd's.
+type claims struct {
+	User     string `json:"username"`
+	Revision uint64 `json:"revision"`
+	jwt.RegisteredClaims
+}
+
+// errNoSigning says what is missing where tokens can be read only.
+var errNoSigning = errors.New("auth: token signing attempted with verify-only key")
+
+func newSigner(o map[string]string, now func() time.Time) (*signer, error) {
+	s := &signer{ttl: DefaultTTL, now: now}
+	for name, value := range o {
+		var err error
+		switch name {
+		case "sign-method":
+			s.method = jwt.GetSigningMethod(value)
+		case "ttl":
+			if s.ttl, err = time.ParseDuration(value); err == nil && s.ttl <= 0 {
+				err = errors.New("it must be positive")
+			}
+		case "pub-key", "priv-key":
+		default:
+			err = errors.New("there is no such option; there are sign-method, pub-key, priv-key and ttl")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s=%s: %w", name, value, err)
+		}
+	}
+	if s.method == nil || s.method.Alg() == "none" {
+		return nil, fmt.Errorf("sign-method=%s: give one of RS256, ES256, EdDSA, HS256 or their longer kin", o["sign-method"])
+	}
+	if err := s.readKeys(o["priv-key"], o["pub-key"]); err != nil {
+		return nil, err
+	}
+	s.parser = jwt.NewParser(jwt.WithValidMethods([]string{s.method.Alg()}), jwt.WithTimeFunc(now))
+	return s, nil
+}
+
+// readKeys reads the private key, the public one, or both, which then must match.
+func (s *signer) readKeys(private, public string) error {
+	var pem [2][]byte
+	for i, file := range [...]string{private, public} {
+		if file == "" {
+			continue
+		}
+		var err error
+		if pem[i], err = os.ReadFile(file); err != nil {
+			return err
+		}
+	}
+	if _, ok := s.method.(*jwt.SigningMethodHMAC); ok {
+		if len(pem[0]) == 0 {
+			return errors.New("priv-key is missing: it holds the secret that " + s.method.Alg() + " signs with")
+		}
+		s.sign, s.verify = pem[0], pem[0]
+		return nil
+	}
+	for i, file := range [...]string{private, public} {
+		var err error
+		if pem[i], err = textfile.Unmark(pem[i]); err != nil {
+			return fmt.Errorf("%s: %w", file, err)
+		}
+	}
+	if pem[0] != nil {
+		key, err := s.parsePrivate(pem[0])
+		if err != nil {
+			return fmt.Errorf("priv-key=%s: %w", private, err)
+		}
+		s.sign, s.verify = key, key.Public()
+	}
+	if pem[1] != nil {
+		key, err := s.parsePublic(pem[1])
+		if err != nil {
+			return fmt.Errorf("pub-key=%s: %w", public, err)
+		}
+		if s.verify != nil && !key.Equal(s.verify) {
+			return fmt.Errorf("pub-key=%s and priv-key=%s are not of one pair", public, private)
+		}
+		s.verify = key
+	}
+	if s.verify == nil {
+		return errors.New("priv-key is missing, and pub-key too: give the first, or the second alone to take tokens that others sign")
+	}
+	return nil
+}
+
+func (s *signer) parsePrivate(pem []byte) (crypto.Signer, error) {
+	switch s.method.(type) {
+	case *jwt.SigningMethodECDSA:
+		return jwt.ParseECPrivateKeyFromPEM(pem)
+	case *jwt.SigningMethodEd25519:
+		key, err := jwt.ParseEdPrivateKeyFromPEM(pem)
+		if err != nil {
+			return nil, err
+		}
+		return key.(ed25519.PrivateKey), nil
+	}
+	return jwt.ParseRSAPrivateKeyFromPEM(pem)
+}
+
+// publicKey is what all of the standard library's are.
+type publicKey interface{ Equal(crypto.PublicKey) bool }
+
+var (
+	_ publicKey = (*rsa.PublicKey)(nil)
+	_ publicKey = (*ecdsa.PublicKey)(nil)
+	_ publicKey = ed25519.PublicKey(nil)
+)
+
+func (s *signer) parsePublic(pem []byte) (publicKey, error) {
+	switch s.method.(type) {
+	case *jwt.SigningMethodECDSA:
+		return jwt.ParseECPublicKeyFromPEM(pem)
+	case *jwt.SigningMethodEd25519:
+		key, err := jwt.ParseEdPublicKeyFromPEM(pem)
+		if err != nil {
+			return nil, err
+		}
+		return key.(ed25519.PublicKey), nil
+	}
+	return jwt.ParseRSAPublicKeyFromPEM(pem)
+}
+
+func (s *signer) issue(user string, revision uint64) (string, error) {
+	if s.sign == nil {
+		return "", errNoSigning
+	}
+	return jwt.NewWithClaims(s.method, claims{
+		User: user, Revision: revision,
+		RegisteredClaims: jwt.RegisteredClaims{ExpiresAt: jwt.NewNumericDate(s.now().Add(s.ttl))},
+	}).SignedString(s.sign)
+}
+
+// read returns nothing for a token that is not good, for whatever reason.
+func (s *signer) read(token string) (user string, revision uint64, ok bool) {
+	var c claims
+	_, err := s.parser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return s.verify, nil })
+	return c.User, c.Revision, err == nil && c.User != "" && c.Revision < math.MaxInt64
+}

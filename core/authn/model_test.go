@@ -1,0 +1,514 @@
+package authn_test
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
+)
+
+// gate is a real member, and the ways in.
+type gate struct {
+	url   string
+	plain *grpc.ClientConn
+	certs map[string]*grpc.ClientConn // by common name
+	dials int
+	log   string // the file that has its warnings
+}
+
+func openGate(t *testing.T) *gate {
+	t.Helper()
+	dir := t.TempDir()
+	a, err := pki.NewAuthority("test", time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca := filepath.Join(dir, "ca.crt")
+	if err := a.Save(ca, filepath.Join(dir, "ca.key")); err != nil {
+		t.Fatal(err)
+	}
+	issue := func(name string) pki.Config {
+		i, err := a.Issue(pki.Request{CommonName: name, Hosts: []string{"127.0.0.1"}, Valid: time.Hour})
+		c := pki.Config{Cert: filepath.Join(dir, name+".crt"), Key: filepath.Join(dir, name+".key"), CA: ca, ClientAuth: true}
+		if err == nil {
+			err = i.Save(c.Cert, c.Key)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	cfg := server.Default()
+	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost, cfg.EnableV2 = t.TempDir(), true, authn.MinCost, true
+	cfg.TLS = issue("m1")
+	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0", "https://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
+	log, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { log.Close() })
+	cfg.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	s, err := server.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := s.Close(context.WithoutCancel(t.Context())); err != nil {
+			t.Error(err)
+		}
+	})
+	<-s.Ready()
+	g := &gate{url: s.ClientURLs()[0], log: log.Name(), certs: map[string]*grpc.ClientConn{}}
+	dial := func(url string, c credentials.TransportCredentials) *grpc.ClientConn {
+		_, addr, _ := strings.Cut(url, "://")
+		conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(c))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		return conn
+	}
+	g.plain = dial(g.url, insecure.NewCredentials())
+	for _, name := range people {
+		id, err := pki.Open(issue(name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.certs[name] = dial(s.ClientURLs()[1], credentials.NewTLS(id.Client("127.0.0.1")))
+	}
+	return g
+}
+
+// post makes an HTTP request from an address of its own: who guesses passwords from one is slowed down.
+func (g *gate) post(ctx context.Context, method, path, authorization, body string) (string, error) {
+	g.dials++
+	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(g.dials>>8), byte(g.dials))}}
+	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: from.DialContext}}
+	q, err := http.NewRequestWithContext(ctx, method, g.url+path, strings.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	if authorization != "" {
+		q.Header.Set("Authorization", authorization)
+	}
+	a, err := c.Do(q)
+	if err != nil {
+		return "", err
+	}
+	defer a.Body.Close()
+	said, err := io.ReadAll(a.Body)
+	if err == nil && a.StatusCode != http.StatusOK {
+		err = errors.New(a.Status + " " + string(said))
+	}
+	return string(said), err
+}
+
+func basic(name, password string) string {
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(name+":"+password))
+}
+
+var (
+	people = []string{"ann", "bob"}
+	groups = []string{"dev", "ops"}
+	keys   = []string{"/a", "/b"}
+)
+
+// pass is a token that somebody was given, or a watch that somebody opened, with what he was then.
+type pass struct {
+	name, token string
+	life        int
+	key         string
+	events      pb.Watch_WatchClient
+	end         func()
+	over        bool // it has been closed to him since
+}
+
+// loginModel is who may do what.
+type loginModel struct {
+	*gate
+	on        bool
+	password  map[string]string          // of the users that exist; "" for one that has only a certificate
+	life      map[string]int             // counts when somebody is added and when he has another password
+	former    []string                   // NAME:PASSWORD that were right once
+	has       map[string]map[string]bool // users' roles
+	opens     map[string]map[string]bool // roles' keys
+	passes    []pass
+	watches   []*pass
+	root      context.Context //nolint:containedctx // root's token, for one history
+	passwords int
+}
+
+func (m *loginModel) may(name, key string) bool {
+	for role := range m.has[name] {
+		if m.opens[role][key] {
+			return true
+		}
+	}
+	return !m.on
+}
+
+// is tells whether somebody is still who he was.
+func (m *loginModel) is(p pass) bool {
+	_, there := m.password[p.name]
+	return there && m.life[p.name] == p.life
+}
+
+func withToken(ctx context.Context, token string) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+}
+
+// begin has a cluster without users but root, whose login stays good.
+func (m *loginModel) begin(t *testing.T) error {
+	c := pb.NewAuthClient(m.plain)
+	ctx := t.Context()
+	if r, err := c.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"}); err == nil {
+		ctx = withToken(ctx, r.Token)
+	}
+	_, _ = c.AuthDisable(ctx, &pb.AuthDisableRequest{})
+	for _, name := range people {
+		_, _ = c.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: name})
+	}
+	for _, name := range groups {
+		_, _ = c.RoleDelete(ctx, &pb.AuthRoleDeleteRequest{Role: name})
+	}
+	_, _ = c.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "root"})
+	_, _ = c.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"})
+	_, _ = c.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	for _, name := range groups {
+		if _, err := c.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name}); err != nil {
+			return err
+		}
+	}
+	return m.turnOn(t)
+}
+
+func (m *loginModel) turnOn(t *testing.T) error {
+	c := pb.NewAuthClient(m.plain)
+	if _, err := c.AuthEnable(t.Context(), &pb.AuthEnableRequest{}); err != nil {
+		return err
+	}
+	r, err := c.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "root"})
+	m.on, m.root = true, withToken(t.Context(), r.GetToken())
+	return err
+}
+
+// read reads a key by one of the ways in.
+func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, who, key string, p pass) error {
+	const ways = 6
+	get := &pb.RangeRequest{Key: []byte(key)}
+	asJSON := fmt.Sprintf(`{"key":%q}`, base64.StdEncoding.EncodeToString([]byte(key)))
+	name, password, _ := strings.Cut(who, ":")
+	known := m.password[name] == password && password != ""
+	var how string
+	var err error
+	switch way % ways {
+	case 0:
+		name, known, how = p.name, m.is(p), "a token over gRPC"
+		conn := m.plain
+		if other := people[way>>6&1]; way>>7 != 0 { // the token counts
+			conn, how = m.certs[other], how+" and the certificate of "+other
+		}
+		_, err = pb.NewKVClient(conn).Range(withToken(ctx, p.token), get)
+	case 1:
+		name, known, how = p.name, m.is(p), "a token over HTTP"
+		_, err = m.post(ctx, http.MethodPost, "/v3/kv/range", "Bearer "+p.token, asJSON)
+	case 2:
+		how = "password " + password + " over HTTP"
+		_, err = m.post(ctx, http.MethodPost, "/v3/kv/range", basic(name, password), asJSON)
+	case 3:
+		how = "password " + password + " over v2"
+		_, err = m.post(ctx, http.MethodGet, "/v2/keys"+key, basic(name, password), "")
+	case 4:
+		_, known = m.password[name]
+		how = "a certificate"
+		_, err = pb.NewKVClient(m.certs[name]).Range(ctx, get)
+	case 5:
+		how = "password " + password + " to log in"
+		var said string
+		said, err = m.post(ctx, http.MethodPost, "/v3/auth/authenticate", "", fmt.Sprintf(`{"name":%q,"password":%q}`, name, password))
+		h.Say("%s shows %s: %.80v", name, how, err)
+		if (err == nil) != (known && m.on) {
+			return fmt.Errorf("he is let in: %v", err == nil)
+		}
+		var r struct{ Token string }
+		if err == nil && json.Unmarshal([]byte(said), &r) == nil {
+			m.passes = append(m.passes, pass{name: name, token: r.Token, life: m.life[name]})
+		}
+		return nil
+	}
+	h.Say("%s reads %s with %s: %.80v", name, key, how, err)
+	if want := !m.on || known && m.may(name, key); (err == nil) != want {
+		return fmt.Errorf("he may: %v", want)
+	}
+	return nil
+}
+
+// watch opens a stream with a token, or with a certificate if the pass has no token.
+func (m *loginModel) watch(ctx context.Context, h *modeltest.History, p pass, key string) error {
+	if !m.on || !m.is(p) {
+		return nil
+	}
+	conn := m.certs[p.name]
+	if p.token != "" {
+		conn, ctx = m.plain, withToken(ctx, p.token)
+	}
+	ctx, p.end = context.WithCancel(ctx)
+	w, err := pb.NewWatchClient(conn).Watch(ctx)
+	if err == nil {
+		err = w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}})
+	}
+	var r *pb.WatchResponse
+	if err == nil {
+		r, err = w.Recv()
+	}
+	h.Say("%s watches %s: %s %v", p.name, key, r.GetCancelReason(), err)
+	if err != nil || r.Canceled == m.may(p.name, key) {
+		p.end()
+		return fmt.Errorf("he may: %v", m.may(p.name, key))
+	}
+	if p.events, p.key = w, key; r.Canceled {
+		p.end()
+		return nil
+	}
+	m.watches = append(m.watches, &p)
+	return nil
+}
+
+// write changes a key: whoever watches it hears that, or that he may not.
+func (m *loginModel) write(h *modeltest.History, key string) error {
+	h.Say("root writes %s", key)
+	if _, err := pb.NewKVClient(m.plain).Put(m.root, &pb.PutRequest{Key: []byte(key)}); err != nil {
+		return err
+	}
+	var err error
+	m.watches = slices.DeleteFunc(m.watches, func(w *pass) bool {
+		if w.key != key || err != nil {
+			return false
+		}
+		r, ended := w.events.Recv()
+		if got := ended == nil && !r.Canceled; got == w.over {
+			err = fmt.Errorf("%s, who watches it, is sent %v %w; permitted: %v", w.name, r, ended, !w.over)
+		} else if (ended == nil) != m.is(*w) { // a lost permission ends one watcher, a lost identity the whole stream
+			err = fmt.Errorf("the stream of %s goes on: %t, want %t", w.name, ended == nil, m.is(*w))
+		}
+		if w.over {
+			w.end()
+		}
+		return w.over
+	})
+	return err
+}
+
+// closed notes the streams that a change has ended. One whose key is open again may have lived through it, or not.
+func (m *loginModel) closed() {
+	m.watches = slices.DeleteFunc(m.watches, func(w *pass) bool {
+		over := m.on && (!m.is(*w) || !m.may(w.name, w.key))
+		if w.over && !over {
+			w.end()
+			return true
+		}
+		w.over = over
+		return false
+	})
+}
+
+func playLogins(g *gate) modeltest.Play {
+	return func(t *testing.T, h *modeltest.History) error {
+		m := &loginModel{
+			gate: g, password: map[string]string{}, life: map[string]int{}, former: []string{"ann:none"},
+			has: map[string]map[string]bool{"ann": {}, "bob": {}}, opens: map[string]map[string]bool{"dev": {}, "ops": {}}, passes: []pass{{name: "ann", token: "none.1"}},
+		}
+		defer func() {
+			for _, w := range m.watches {
+				w.end()
+			}
+		}()
+		if err := m.begin(t); err != nil {
+			return err
+		}
+		// Both users begin with a role, a key and a watch, so that there is something to lose.
+		for _, s := range []modeltest.Step{{0, 0}, {3, 0}, {5, 0}, {0, 7, 0, 1}, {3, 7}, {5, 7}, {10, 0}, {10, 7}} {
+			if err := m.step(t, h, s); err != nil {
+				return err
+			}
+		}
+		for s, more := h.Next(); more; s, more = h.Next() {
+			if err := m.step(t, h, s); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) error {
+	c := pb.NewAuthClient(m.plain)
+	name, role, key := people[s[1]&1], groups[s[1]>>1&1], keys[s[1]>>2&1]
+	_, there := m.password[name]
+	p, password := latest(m.passes, s[2]), latest(m.former, s[2])
+	m.passwords++
+	next := fmt.Sprint("pw", m.passwords)
+	var err error
+	switch s[0] % 20 {
+	case 0, 1:
+		if there && m.password[name] == "" {
+			return nil
+		}
+		if !there && s[3]%3 == 1 {
+			next = ""
+		}
+		if there {
+			h.Say("%s has the new password %s", name, next)
+			_, err = c.UserChangePassword(m.root, &pb.AuthUserChangePasswordRequest{Name: name, Password: next})
+		} else {
+			h.Say("%s is added, password %q", name, next)
+			_, err = c.UserAdd(m.root, &pb.AuthUserAddRequest{Name: name, Password: next, Options: &authpb.UserAddOptions{NoPassword: next == ""}})
+		}
+		m.password[name] = next
+		m.life[name]++
+		m.former = append(m.former, name+":"+next)
+	case 2:
+		if !there {
+			return nil
+		}
+		h.Say("%s is deleted", name)
+		_, err = c.UserDelete(m.root, &pb.AuthUserDeleteRequest{Name: name})
+		delete(m.password, name)
+		clear(m.has[name])
+	case 3, 4:
+		if !there {
+			return nil
+		}
+		if m.has[name][role] && s[3]&1 == 0 {
+			h.Say("%s is no longer of %s", name, role)
+			_, err = c.UserRevokeRole(m.root, &pb.AuthUserRevokeRoleRequest{Name: name, Role: role})
+			delete(m.has[name], role)
+		} else {
+			h.Say("%s is of %s", name, role)
+			_, err = c.UserGrantRole(m.root, &pb.AuthUserGrantRoleRequest{User: name, Role: role})
+			m.has[name][role] = true
+		}
+	case 5, 6:
+		if m.opens[role][key] && s[3]&1 == 0 {
+			h.Say("%s is closed to %s", key, role)
+			_, err = c.RoleRevokePermission(m.root, &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(key)})
+			delete(m.opens[role], key)
+		} else if s[3]&7 == 7 {
+			h.Say("%s may only write %s", role, key)
+			_, err = c.RoleGrantPermission(m.root, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{Key: []byte(key), PermType: authpb.WRITE}})
+			delete(m.opens[role], key)
+		} else {
+			h.Say("%s is open to %s", key, role)
+			_, err = c.RoleGrantPermission(m.root, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{Key: []byte(key), PermType: authpb.READ}})
+			m.opens[role][key] = true
+		}
+	case 7:
+		h.Say("users are off, and on again")
+		if _, err = c.AuthDisable(m.root, &pb.AuthDisableRequest{}); err == nil {
+			m.on = false
+			if s[2]&1 != 0 {
+				err = m.renewRole(h, role)
+			}
+		}
+		if err == nil {
+			if err = m.read(t.Context(), h, s[3], password, key, p); err == nil {
+				err = m.turnOn(t)
+			}
+		}
+	case 8:
+		err = m.renewRole(h, role)
+	case 9:
+		return m.write(h, key)
+	case 10, 11, 12:
+		if s[3]&1 == 0 {
+			p = pass{name: name, life: m.life[name]}
+		}
+		return m.watch(t.Context(), h, p, key)
+	case 13, 14:
+		if there {
+			return m.read(t.Context(), h, 5, name+":"+m.password[name], key, pass{})
+		}
+	default:
+		return m.read(t.Context(), h, s[3], password, key, p)
+	}
+	m.closed()
+	// Streams notice a change with their next event. That comes at once or later.
+	for _, k := range keys {
+		if err == nil && s[2]>>3&1 == 0 {
+			err = m.write(h, k)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return m.everybody(t.Context())
+}
+
+// everybody reads every key with a certificate, after each change.
+func (m *loginModel) everybody(ctx context.Context) error {
+	for _, name := range people {
+		for _, key := range keys {
+			_, err := pb.NewKVClient(m.certs[name]).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
+			_, there := m.password[name]
+			if want := !m.on || there && m.may(name, key); (err == nil) != want {
+				return fmt.Errorf("%s reads %s with a certificate: %s; he may: %v", name, key, fmt.Sprint(err), want)
+			}
+		}
+	}
+	return nil
+}
+
+// renewRole deletes a role and adds another of that name, which opens the same and which nobody has.
+func (m *loginModel) renewRole(h *modeltest.History, role string) error {
+	h.Say("role %s is deleted, and added anew", role)
+	c := pb.NewAuthClient(m.plain)
+	if _, err := c.RoleDelete(m.root, &pb.AuthRoleDeleteRequest{Role: role}); err != nil {
+		return err
+	}
+	for _, of := range m.has {
+		delete(of, role)
+	}
+	_, err := c.RoleAdd(m.root, &pb.AuthRoleAddRequest{Name: role})
+	for key := range m.opens[role] {
+		if err == nil {
+			_, err = c.RoleGrantPermission(m.root, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{Key: []byte(key), PermType: authpb.READ}})
+		}
+	}
+	return err
+}
+
+// latest chooses one of the last four, most often the last.
+func latest[T any](all []T, by byte) T {
+	back := []int{0, 0, 0, 0, 1, 1, 2, 3}[by&7]
+	return all[max(len(all)-1-back, 0)]
+}
+
+func TestWhoMayDoWhatFollowsEachChangeAsInTheModel(t *testing.T) {
+	t.Parallel()
+	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 8, BugRuns: 30}, playLogins(openGate(t)), simbug.OldPassword, simbug.OldToken, simbug.WatchUnrevoked, simbug.StreamUnproven)
+}

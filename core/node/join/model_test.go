@@ -1,0 +1,83 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"testing"
+
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/modeltest"
+	"github.com/musterhq/muster/internal/vfs"
+)
+
+func emptyDisk(t *testing.T) vfs.FS {
+	t.Helper()
+	disk := vfs.NewMem()
+	if err := vfs.EnsureDir(disk, "data"); err != nil {
+		t.Fatal(err)
+	}
+	return disk
+}
+
+// playClaims has two hosts claim one id while any of the members are away. In the model each voter remembers the first
+// host that reached it. A host gets the id if it reaches a majority of the voters and none of them remembers the other.
+func playClaims(t *testing.T, h *modeltest.History) error {
+	const added = 77
+	first, _ := h.Next()
+	voters := 1 + int(first[0])%5
+	h.Say("%d voters and a learner", voters)
+	members := []membership.Member{{ID: added, IsLearner: first[1]%2 == 0}}
+	claims, remembers := map[string]*Claims{}, map[string]vfs.FS{}
+	for i := range voters + 1 {
+		members = append(members, membership.Member{ID: uint64(i + 1), Name: strconv.Itoa(i), IsLearner: i == voters})
+		claims[strconv.Itoa(i)] = NewClaims(emptyDisk(t), "data")
+	}
+	hosts := []vfs.FS{emptyDisk(t), emptyDisk(t)}
+	for s, more := h.Next(); more; s, more = h.Next() {
+		host, reached, noted, taken := hosts[s[0]%2], map[string]bool{}, 0, false
+		var infos []Info
+		for i, m := range members[1:] {
+			if s[1]>>i&1 == 0 {
+				continue
+			}
+			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true, Index: 9})
+			reached[m.Name] = (s[2]|s[3])>>i&1 != 0 // or it goes away between the list and the claim
+			if reached[m.Name] && !m.IsLearner && !taken {
+				if taken = remembers[m.Name] != nil && remembers[m.Name] != host; !taken {
+					remembers[m.Name] = host
+					noted++
+				}
+			}
+		}
+		if len(infos) == 0 {
+			continue
+		}
+		var want error
+		if taken {
+			want = ErrLostData
+		} else if 2*noted <= voters {
+			want = ErrTooFewPeers
+		}
+		cfg := &Config{FS: host, Dir: "data", Introduce: func(_ context.Context, at string, request []byte) ([]byte, error) {
+			if !reached[at] {
+				return nil, errors.New("no answer")
+			}
+			return claims[at].Answer(request, members, func(uint64) bool { return false }), nil
+		}}
+		lagging := infos[0] // one member answers at two URLs, at first with an older list
+		lagging.Index, lagging.Members = 5, members[:2]
+		err := claim(t.Context(), cfg, append([]Info{lagging}, infos...), added)
+		h.Say("host %d reaches %v: %v", s[0]%2, reached, err)
+		if !errors.Is(err, want) {
+			return fmt.Errorf("want %s", fmt.Sprint(want))
+		}
+	}
+	return nil
+}
+
+func TestOneHostGetsAnIDAsTheModelSays(t *testing.T) {
+	modeltest.Check(t, modeltest.Size{Steps: 6, Runs: 300}, playClaims, simbug.ClaimForgotten, simbug.JoinUnvouched)
+}

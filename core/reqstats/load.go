@@ -1,0 +1,143 @@
+// Package reqstats counts a member's requests by user, client host and key prefix.
+//
+// A [Meter] counts only while somebody reads it. At other times a request costs one atomic load. Its tables are bounded: names that
+// find no room are counted in the total alone.
+package reqstats
+
+import (
+	"bytes"
+	"maps"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// MaxDepth is the most path segments that a prefix has.
+	MaxDepth = 5
+	// Linger is how long a Meter goes on counting after it was last read.
+	Linger = time.Minute
+	// Window is the shortest time that a Meter reports on.
+	Window = 900 * time.Millisecond
+
+	maxRows   = 4096
+	maxPrefix = 200 // bytes
+)
+
+// Counts is what some requests cost.
+type Counts struct {
+	Requests   float64 `json:"requests"`
+	Writes     float64 `json:"writes"`
+	BytesIn    float64 `json:"bytes_in"`
+	BytesOut   float64 `json:"bytes_out"`
+	KeepAlives float64 `json:"keep_alives"`
+	Watches    float64 `json:"watches"`
+}
+
+// Plus returns c + factor × d.
+func (c Counts) Plus(d Counts, factor float64) Counts {
+	return Counts{
+		c.Requests + factor*d.Requests, c.Writes + factor*d.Writes, c.BytesIn + factor*d.BytesIn,
+		c.BytesOut + factor*d.BytesOut, c.KeepAlives + factor*d.KeepAlives, c.Watches + factor*d.Watches,
+	}
+}
+
+// Table holds counts by name.
+type Table map[string]Counts
+
+func (t *Table) add(name string, c Counts) {
+	if *t == nil {
+		*t = Table{}
+	}
+	if old, ok := (*t)[name]; ok || len(*t) < maxRows {
+		(*t)[name] = old.Plus(c, 1)
+	}
+}
+
+// Tally is the same load, divided in several ways. The zero value is empty.
+type Tally struct {
+	Total          Counts
+	Users, Clients Table
+	Prefixes       [MaxDepth]Table // by depth, from 1
+}
+
+// Add counts c for a user, the host of an address and the prefixes of a key.
+func (t *Tally) Add(user, address string, key []byte, c Counts) {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		address = host
+	}
+	t.Total = t.Total.Plus(c, 1)
+	t.Users.add(user, c)
+	t.Clients.add(address, c)
+	key = key[:min(len(key), maxPrefix)]
+	name, end := string(key), min(1, len(key)) // a leading slash ends no segment
+	for depth := range t.Prefixes {
+		if i := bytes.IndexByte(key[end:], '/'); i >= 0 {
+			end += i + 1
+		} else if depth == 0 {
+			end = len(key) // a key outside any folder stands for itself
+		}
+		t.Prefixes[depth].add(name[:end], c)
+	}
+}
+
+// scaled returns a copy with every count multiplied.
+func (t Tally) scaled(factor float64) Tally {
+	scale := func(table *Table) {
+		*table = maps.Clone(*table)
+		for name, c := range *table {
+			(*table)[name] = Counts{}.Plus(c, factor)
+		}
+	}
+	t.Total = Counts{}.Plus(t.Total, factor)
+	scale(&t.Users)
+	scale(&t.Clients)
+	for i := range t.Prefixes {
+		scale(&t.Prefixes[i])
+	}
+	return t
+}
+
+// Meter measures load. The zero value is off and ready to use. It is safe for concurrent use.
+type Meter struct {
+	on atomic.Bool
+
+	mu            sync.Mutex // guards the fields below
+	current, last Tally
+	began         time.Time     // of current
+	length        time.Duration // of last
+}
+
+// On reports whether requests are to be passed to Add.
+func (m *Meter) On() bool { return m.on.Load() }
+
+// Add counts as Tally.Add does. It turns the meter off once nobody reads it any more.
+func (m *Meter) Add(now time.Time, user, address string, key []byte, c Counts) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if now.Sub(m.began) > Linger {
+		m.on.Store(false)
+		m.current, m.last = Tally{}, Tally{}
+		return
+	}
+	m.current.Add(user, address, key, c)
+}
+
+// Read turns the meter on. It returns the load per second in the last complete window, and that window's length: 0 if there is none
+// yet. A window ends at the first Read after it has lasted for Window, so several readers do not disturb each other.
+func (m *Meter) Read(now time.Time) (Tally, time.Duration) {
+	m.mu.Lock()
+	switch age := now.Sub(m.began); {
+	case !m.on.Swap(true) || age > Linger:
+		m.current, m.last, m.began, m.length = Tally{}, Tally{}, now, 0
+	case age >= Window:
+		m.current, m.last, m.began, m.length = Tally{}, m.current, now, age
+	}
+	last, length := m.last, m.length
+	m.mu.Unlock()
+	if length == 0 {
+		return Tally{}, 0
+	}
+	return last.scaled(1 / length.Seconds()), length
+}

@@ -1,0 +1,182 @@
+package agent
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/agent/permits"
+	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// loginTimeout leaves part of a confirmation's time for a call without a login.
+	loginTimeout = 3 * time.Second
+	// refusedAfter is how many consecutive logins must time out to count as a refusal.
+	refusedAfter = 3
+)
+
+// credentialState is what the agent knows about its own credentials.
+type credentialState struct {
+	failures atomic.Int64 // consecutive logins that failed although the cluster was reachable
+	tlsFiles string       // tlsDigest at the start or the last reload; guarded by agent.reloading
+}
+
+// tlsDigest returns a value that changes with the contents of the client's TLS files.
+func (c *settings) tlsDigest() (digest string) {
+	for _, file := range []string{c.access.CA, c.access.Cert, c.access.Key} {
+		data, _ := os.ReadFile(file) // connect.Access reports unreadable files
+		digest += fmt.Sprintf("%x", sha256.Sum256(data))
+	}
+	return digest
+}
+
+// reloadCredentials checks the credential files, and returns a function that applies them. Each
+// login reads its password file anyway, but an open connection would keep its old certificate.
+func (a *agent) reloadCredentials() (apply func(), err error) {
+	digest := a.cfg.tlsDigest()
+	if _, err := a.cfg.access.Config(); err != nil {
+		return nil, err
+	}
+	if err := a.cfg.callers.checkPasswordFile(); err != nil {
+		return nil, err
+	}
+	changed := digest != a.credentials.tlsFiles
+	if err := connect.CheckCertificate(a.cfg.access.Cert, time.Now()); err != nil && changed {
+		return nil, err // keep the connections, which may still work
+	}
+	return func() {
+		if changed {
+			a.credentials.tlsFiles = digest
+			a.client.RenewTLS()
+			a.callers.client.RenewTLS()
+		}
+		a.callers.permits.RecheckDefault()
+	}, nil
+}
+
+func (c *callerConfig) checkPasswordFile() error {
+	if c.passwordFile == "" {
+		return nil
+	}
+	if _, err := connect.ReadPassword(c.passwordFile); err != nil {
+		return fmt.Errorf("--default-password-file: %w", err)
+	}
+	return nil
+}
+
+// history returns the history that the agent is bound to. Any goroutine may call it.
+func (a *agent) history() historyid.ID {
+	id, _ := historyid.Parse(a.client.History()) // the client returns only valid IDs
+	return id
+}
+
+// authEpoch returns the cluster's version of users and roles. It first asks on the connection that
+// feeds the copy, so that the copy cannot be back from an outage before the permissions are.
+func (a *agent) authEpoch(ctx context.Context) (permits.Epoch, error) {
+	for {
+		history := a.history()
+		r, err := a.authStatus(ctx)
+		if status.Code(err) == codes.Unimplemented { // a release without users
+			return permits.Epoch{}, nil
+		}
+		if err != nil || history == a.history() { // otherwise the answer may be from either history
+			return permits.Epoch{Cluster: r.GetHeader().GetClusterId(), UsersOn: r.GetEnabled(), Revision: r.GetAuthRevision(), History: history}, err
+		}
+	}
+}
+
+// authStatus calls AuthStatus, and notes whether the agent can log in.
+func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) {
+	own, cancel := context.WithTimeout(ctx, loginTimeout)
+	defer cancel()
+	r, err := pb.NewAuthClient(a.client.Conn()).AuthStatus(own, &pb.AuthStatusRequest{})
+	if err == nil {
+		a.credentials.failures.Store(0)
+		return r, nil
+	}
+	refused := errors.Is(err, sdk.ErrUnauthenticated)
+	if refused {
+		a.credentials.failures.Store(refusedAfter)
+	}
+	// The call needs no login. If it succeeds without one, the login was at fault: members delay
+	// the logins of a user whose password has been wrong, until they time out.
+	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
+	if err == nil && !refused && r.Enabled && a.cfg.access.User != "" {
+		a.credentials.failures.Add(1)
+	}
+	return r, err
+}
+
+// reportAccess adds the status of the agent's credentials and of its callers' permissions. It runs
+// after the parts have started.
+func (a *agent) reportAccess() {
+	a.report(a.accessStatus)
+	if slices.ContainsFunc(a.listeners, func(l listener) bool { return l.Flag == "http-listen" || l.Flag == "consul-listen" }) {
+		a.report(a.permissionStatus)
+	}
+}
+
+func (a *agent) accessStatus() partStatus {
+	own, cluster := a.cfg.access, a.callers.permits.Status()
+	user, _, _ := strings.Cut(own.User, ":")
+	s := partStatus{Name: "access", Summary: "no user"}
+	switch {
+	case user != "":
+		s.Summary = "user " + user
+	case own.Cert != "":
+		s.Summary = "certificate " + own.Cert
+	case cluster.UsersOn && (a.copy.catalog.Load() != nil || a.registrar != nil && len(a.registrar.Services()) > 0):
+		s.addProblem(true, "the cluster has authentication enabled, and the agent has no user: set --user and --password-file, or --cert and --key")
+	}
+	if a.credentials.failures.Load() >= refusedAfter {
+		remedy := "correct --user and restart the agent"
+		if own.PasswordFile != "" {
+			remedy = "write the current password to " + own.PasswordFile
+		}
+		s.addProblem(true, "the cluster refuses the login of user %q, so services expire and answers go stale: %s", user, remedy)
+	}
+	// An open connection outlives its certificate, so bad files matter only once it is lost.
+	for _, problem := range own.Problems(time.Now()) {
+		s.addProblem(cluster.ConfirmErr != nil, "%s", problem)
+	}
+	if cluster.ConfirmErr != nil {
+		s.addProblem(false, "the cluster does not answer: %v", cluster.ConfirmErr)
+	}
+	return s
+}
+
+func (a *agent) permissionStatus() partStatus {
+	cache := a.callers.permits.Status()
+	s := partStatus{Name: "permissions", Summary: "confirmed"}
+	switch {
+	case !cache.Usable:
+		s.Summary = "unknown"
+		s.addProblem(true, "the cluster has not confirmed its users and roles: HTTP lookups fail until it answers")
+	case cache.ConfirmErr != nil:
+		s.Summary = "stale"
+		s.addProblem(false, "users and roles cannot be confirmed: stored verdicts apply, and new callers get 503")
+	}
+	if cache.DefaultRefused {
+		s.addProblem(true, "the cluster refuses the login of --default-user %q: write the current password to %s", a.cfg.callers.user, a.cfg.callers.passwordFile)
+	}
+	if err := a.cfg.callers.checkPasswordFile(); err != nil {
+		s.addProblem(false, "%v; the previous password stays in use until a restart", err)
+	}
+	if cache.SaveErr != nil {
+		s.addProblem(false, "verdicts cannot be saved, so HTTP lookups need the cluster after a restart: %v", cache.SaveErr)
+	}
+	return s
+}

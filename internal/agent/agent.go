@@ -1,0 +1,132 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/systemd"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+// agent is what the parts share. Parts call its methods from prepare and start only, unless a method says otherwise.
+type agent struct {
+	cfg     *settings // as it was at the start
+	log     *slog.Logger
+	metrics *prometheus.Registry
+	budget  *budget.Budget // shared by all listeners
+	// client acts as the agent's own user. It must never carry out a caller's request: callers.client does that.
+	client  *sdk.Client
+	callers *callers
+	// registrarOptions may be changed in prepare; registrar is there from start on.
+	registrarOptions registrar.Options
+	registrar        *registrar.Registrar
+	// router serves --http-listen. It is nil without that flag.
+	router *access.Router
+	// control serves the socket in the data directory, which only the agent's own account and root can open.
+	control *http.ServeMux
+
+	copy        registryCopy
+	credentials credentialState
+	sockets     systemd.Store
+	listeners   []listener
+	reporters   []func() partStatus
+	serving     []func() // run once all parts have started
+	stops       []func() error
+	failed      chan error
+	reloading   sync.Mutex
+	unapplied   error                      // of the reload in progress; guarded by reloading
+	reloaded    atomic.Pointer[partStatus] // nil unless the last reload failed
+}
+
+// open starts the parts of a validated configuration. The agent runs until close, whatever happens to ctx.
+func open(ctx context.Context, cfg *settings, log *slog.Logger) (*agent, error) {
+	a := &agent{cfg: cfg, log: log, metrics: prometheus.NewRegistry(), control: http.NewServeMux(), failed: make(chan error, 1)}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	a.onStop(func() error { cancel(); return nil })
+	if err := a.start(ctx); err != nil {
+		return nil, errors.Join(err, a.close())
+	}
+	return a, nil
+}
+
+func (a *agent) start(ctx context.Context) error {
+	if a.cfg.dataDir != "" {
+		if err := a.openDataDir(); err != nil {
+			return fmt.Errorf("--data-dir: %w", err)
+		}
+		a.sockets = systemd.Inherit(a.log)
+	}
+	a.credentials.tlsFiles = a.cfg.tlsDigest()
+	if err := a.connect(a.openBudget(ctx)); err != nil {
+		return err
+	}
+	a.spawn(ctx, func(ctx context.Context) error { a.callers.permits.Run(ctx); return nil })
+	a.registrarOptions = registrar.Options{Store: registrar.NewStore(a.client), Logger: a.log}
+	for _, p := range a.cfg.parts {
+		if p, ok := p.(preparer); ok {
+			if err := p.prepare(ctx, a); err != nil {
+				return err
+			}
+		}
+	}
+	for _, p := range a.cfg.parts {
+		if err := p.start(ctx, a); err != nil {
+			return err
+		}
+	}
+	if a.router != nil && a.router.Err() != nil {
+		return a.router.Err()
+	}
+	if a.router != nil {
+		a.log.Debug("mounted HTTP routes", "patterns", strings.Join(a.router.Patterns(), ","))
+	}
+	a.reportAccess()
+	a.sockets.ReleaseUnused()
+	for _, serve := range a.serving {
+		serve()
+	}
+	return nil
+}
+
+// onStop adds a step to the shutdown. The steps run in reverse order.
+func (a *agent) onStop(stop func() error) { a.stops = append(a.stops, stop) }
+
+// spawn runs a goroutine, which the shutdown cancels and awaits in its turn. An earlier error ends the agent.
+func (a *agent) spawn(ctx context.Context, run func(context.Context) error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := run(ctx); err != nil && ctx.Err() == nil {
+			a.fail(err)
+		}
+	})
+	a.onStop(func() error { cancel(); wg.Wait(); return nil })
+}
+
+// fail ends the agent with an error. Any goroutine may call it.
+func (a *agent) fail(err error) {
+	select {
+	case a.failed <- err:
+	default:
+	}
+}
+
+func (a *agent) close() (err error) {
+	for _, stop := range slices.Backward(a.stops) {
+		err = errors.Join(err, stop())
+	}
+	a.stops = nil
+	return err
+}

@@ -1,0 +1,325 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"unicode/utf8"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/spf13/pflag"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/agent/permits"
+	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/signin"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// noToken is sent for an anonymous caller. A call without any token would count as the user of the agent's client certificate.
+	noToken   = "anonymous"
+	maxLogins = 256
+	// maxCredentials is more than any token or password needs, and less than a member accepts.
+	maxCredentials = 16 << 10
+)
+
+// callerConfig says how the agent's HTTP ports treat their callers.
+type callerConfig struct {
+	hosts, origins     []string
+	user, passwordFile string
+}
+
+func (c *callerConfig) declare(f *pflag.FlagSet) {
+	f.StringSliceVar(&c.hosts, "host-whitelist", nil, "host names that HTTP requests may use, besides localhost and addresses")
+	f.StringSliceVar(&c.origins, "cors", nil, "web sites, as scheme://host:port, whose pages may call the HTTP API")
+	f.StringVar(&c.user, "default-user", "", "user for HTTP requests without credentials; it must differ from --user")
+	f.StringVar(&c.passwordFile, "default-password-file", "", "file with the password of --default-user")
+}
+
+func (c *callerConfig) validate(own connect.Access) error {
+	if (c.user == "") != (c.passwordFile == "") {
+		return errors.New("--default-user and --default-password-file belong together: give both or neither")
+	}
+	if name, _, _ := strings.Cut(own.User, ":"); c.user != "" && c.user == name {
+		return fmt.Errorf("--default-user %q is the agent's own user, which every program on this host could then use: add another user", name)
+	}
+	return nil
+}
+
+// callers makes calls to the cluster in the name of the programs that call the agent. Any goroutine may use it.
+type callers struct {
+	// client acts as the caller that a call's context carries, and as nobody if there is none.
+	client   *sdk.Client
+	permits  *permits.Cache
+	fallback *caller // for requests without credentials
+	// logins has the names and passwords that the cluster has accepted, and attempts all others.
+	logins   *fairshare.Table[loginKey, *caller]
+	attempts *lru.Cache[loginKey, *caller]
+	// registrants has the caller with which each user last changed a registration.
+	registrants *fairshare.Table[string, *caller]
+	gate        *signin.Gate // for the logins of all ports
+}
+
+// loginKey is the hash of NAME:PASSWORD.
+type loginKey [sha256.Size]byte
+
+type caller struct {
+	permits.Caller
+	session atomic.Pointer[string] // the token that the password was exchanged for
+	account *signin.Account        // nil without a name
+	key     loginKey               // zero for the default user
+	// The default user's password is read from passwordFile for each login. account guards
+	// password, the last one that could be read.
+	passwordFile, password string
+}
+
+type callerKey struct{}
+
+// callerOf returns nil for a context that belongs to no request.
+func callerOf(ctx context.Context) *caller {
+	who, _ := ctx.Value(callerKey{}).(*caller)
+	return who
+}
+
+func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, err error) {
+	c = &callers{logins: fairshare.NewTable[loginKey, *caller](maxLogins), registrants: fairshare.NewTable[string, *caller](maxLogins)}
+	if c.attempts, err = lru.New[loginKey, *caller](maxLogins); err != nil {
+		return nil, err
+	}
+	cfg := permits.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.copy.revision, History: a.history, Logger: a.log}
+	c.fallback = c.newCaller(permits.Caller{Name: a.cfg.callers.user, Configured: true})
+	if c.fallback.Name != "" {
+		c.fallback.passwordFile = a.cfg.callers.passwordFile
+		if c.fallback.password, err = connect.ReadPassword(c.fallback.passwordFile); err != nil {
+			return nil, fmt.Errorf("--default-password-file: %w", err)
+		}
+		cfg.Default, cfg.Usual = &c.fallback.Caller, permits.Question{Key: discovery.Prefix}
+	}
+	// The agent's own logins don't pass the gate, so callers get no shortcut to guess its password.
+	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
+	c.gate = signin.NewGate(fallback.matches)
+	store.Username, store.Password, store.PasswordFrom, store.Tokens = "", "", nil, c
+	if c.client, err = sdk.Open(ctx, store); err != nil {
+		return nil, err
+	}
+	a.onStop(c.client.Close)
+	c.permits = permits.New(cfg)
+	return c, nil
+}
+
+// configuredUser is a user of the agent's configuration, with its password at the start.
+type configuredUser struct{ name, password, passwordFile string }
+
+// matches reports whether a name and password are the user's current ones.
+func (u configuredUser) matches(name, password string) bool {
+	if name != u.name || name == "" {
+		return false
+	}
+	if u.passwordFile != "" {
+		if current, err := connect.ReadPassword(u.passwordFile); err == nil {
+			u.password = current
+		}
+	}
+	return subtle.ConstantTimeCompare([]byte(password), []byte(u.password)) == 1
+}
+
+func (c *callers) newCaller(credentials permits.Caller) *caller {
+	who := &caller{Caller: credentials, password: credentials.Password}
+	if who.Name != "" {
+		who.account = signin.NewAccount()
+	}
+	if who.Token != "" {
+		who.Whose = func(ctx context.Context) string { return c.askWhose(ctx, who) }
+	}
+	who.Ask = func(ctx context.Context, q permits.Question) (err error) {
+		ctx = context.WithValue(ctx, callerKey{}, who)
+		if q.Write { // the branch never runs, but the cluster checks its permission
+			_, err = c.client.Txn(ctx, sdk.Txn{Else: []sdk.Op{sdk.OpDelete(q.Key)}})
+		} else {
+			_, err = c.client.Get(ctx, q.Key, sdk.WithPrefix(), sdk.WithCountOnly())
+		}
+		if isEtcdError(err, rpctypes.ErrGRPCAuthOldRevision) {
+			return sdk.ErrUnauthenticated
+		}
+		return err
+	}
+	return who
+}
+
+func isEtcdError(err, want error) bool {
+	return err != nil && status.Convert(err).Message() == rpctypes.ErrorDesc(want)
+}
+
+// enter returns a request's context with the caller that its Authorization header names.
+func (c *callers) enter(q *http.Request) context.Context {
+	if name, password, ok := q.BasicAuth(); ok {
+		return c.withToken(q.Context(), name+":"+password)
+	}
+	return c.withToken(q.Context(), strings.TrimPrefix(q.Header.Get("Authorization"), "Bearer "))
+}
+
+// withToken returns a context whose caller is given by a token or by NAME:PASSWORD. An empty token means the default user.
+func (c *callers) withToken(ctx context.Context, token string) context.Context {
+	who := c.fallback
+	switch name, password, isLogin := strings.Cut(token, ":"); {
+	case len(token) > maxCredentials || !utf8.ValidString(token): // no member would take it
+		who = c.newCaller(permits.Caller{})
+	case isLogin:
+		who = c.withPassword(sha256.Sum256([]byte(token)), name, password)
+	case strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }): // gRPC can't carry it, so it is nobody's
+		who = c.newCaller(permits.Caller{})
+	case token != "":
+		who = c.newCaller(permits.Caller{Token: token})
+	}
+	return fairshare.WithUser(context.WithValue(ctx, callerKey{}, who), c.registrant)
+}
+
+// withPassword returns the caller that all requests with this name and password share.
+func (c *callers) withPassword(key loginKey, name, password string) *caller {
+	if who, ok := c.logins.Get(key); ok {
+		return who
+	}
+	who := c.newCaller(permits.Caller{Name: name, Password: password})
+	who.key = key
+	c.attempts.ContainsOrAdd(key, who)
+	if shared, ok := c.attempts.Get(key); ok {
+		return shared
+	}
+	return who
+}
+
+// keep protects a caller whose password has proved right from other users' attempts.
+func (c *callers) keep(who *caller) {
+	if who.key != (loginKey{}) && !c.logins.Contains(who.key) {
+		c.logins.Add(who.Name, who.key, who)
+		c.attempts.Remove(who.key)
+		c.gate.Accept(who.Name, who.Password)
+	}
+}
+
+// verifiedUser returns the user of a context's caller, or "" while the credentials are unproven.
+func (c *callers) verifiedUser(ctx context.Context) string {
+	who := callerOf(ctx)
+	if who == nil || who.key != (loginKey{}) && !c.logins.Contains(who.key) {
+		return ""
+	}
+	return c.permits.User(&who.Caller)
+}
+
+// Token implements sdk.TokenSource.
+func (c *callers) Token(ctx context.Context) (string, error) {
+	who := callerOf(ctx)
+	if who == nil {
+		return noToken, nil
+	}
+	if who.Name == "" {
+		return cmp.Or(who.Token, noToken), nil
+	}
+	if token := who.session.Load(); token != nil {
+		return *token, nil
+	}
+	return c.logIn(ctx, who)
+}
+
+// logIn exchanges a caller's password for a token.
+func (c *callers) logIn(ctx context.Context, who *caller) (string, error) {
+	auth := pb.NewAuthClient(c.client.Conn())
+	var token *string
+	err := who.account.LogIn(ctx, signin.Login{
+		Done:     func() bool { token = who.session.Load(); return token != nil },
+		Password: who.currentPassword,
+		Authenticate: func(ctx context.Context, password string) error {
+			var r *pb.AuthenticateResponse
+			err := c.gate.Do(ctx, who.Name, password, func() (err error) {
+				r, err = auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: who.Name, Password: password})
+				return err
+			})
+			if err != nil && !isEtcdError(err, rpctypes.ErrGRPCAuthNotEnabled) {
+				return err
+			}
+			if err == nil {
+				c.keep(who)
+			}
+			token = new(cmp.Or(r.GetToken(), noToken))
+			who.session.Store(token)
+			return nil
+		},
+		Status: func(ctx context.Context) (*pb.AuthStatusResponse, error) {
+			return auth.AuthStatus(context.WithValue(ctx, callerKey{}, (*caller)(nil)), &pb.AuthStatusRequest{})
+		},
+	})
+	switch {
+	case err == nil:
+		return *token, nil
+	case signin.IsRefusal(err) && !errors.Is(err, sdk.ErrUnauthenticated):
+		return "", fmt.Errorf("%w: %w", sdk.ErrUnauthenticated, err)
+	case errors.Is(err, signin.ErrDelayed):
+		return "", fmt.Errorf("%w: %w", sdk.ErrTooManyRequests, err)
+	case ctx.Err() != nil && !signin.IsRefusal(err) && !errors.Is(err, sdk.ErrUnavailable):
+		return "", fmt.Errorf("%w: %w", sdk.ErrUnavailable, err)
+	}
+	return "", err
+}
+
+func (who *caller) currentPassword() string {
+	if who.passwordFile != "" {
+		if password, err := connect.ReadPassword(who.passwordFile); err == nil { // the status reports a failure
+			who.password = password
+		}
+	}
+	return who.password
+}
+
+// Refused implements sdk.TokenSource. Only a caller with a password can get another token.
+func (c *callers) Refused(ctx context.Context, token string) bool {
+	who := callerOf(ctx)
+	if who == nil || who.Name == "" {
+		return false
+	}
+	if current := who.session.Load(); current != nil && (token == "" || token == *current) {
+		who.session.CompareAndSwap(current, nil)
+	}
+	return true
+}
+
+// mayRead returns nil if the context's caller may read the keys with a prefix. Call it after taking the snapshot to be shown.
+func (c *callers) mayRead(ctx context.Context, prefix string) error {
+	return c.check(ctx, permits.Question{Key: prefix})
+}
+
+// mayWrite returns nil if the context's caller may write a key.
+func (c *callers) mayWrite(ctx context.Context, key string) error {
+	return c.check(ctx, permits.Question{Key: key, Write: true})
+}
+
+func (c *callers) check(ctx context.Context, q permits.Question) error {
+	who := callerOf(ctx)
+	if who == nil {
+		return c.permits.Check(ctx, &permits.Caller{}, q)
+	}
+	err := c.permits.Check(ctx, &who.Caller, q)
+	if err == nil && who.key != (loginKey{}) && who.session.Load() == nil && c.permits.Status().UsersOn {
+		c.keep(who) // a stored verdict has proved the password
+	}
+	return err
+}
+
+// newRouter returns a router with the members' guards against web pages. Its handlers find the caller in the request's context.
+func (a *agent) newRouter(routes []access.Route) *access.Router {
+	return access.NewRouter(access.RouterConfig{
+		Door: access.New(nil), Routes: routes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Message: 2 << 20, Budget: a.budget,
+		Identify: func(q *http.Request) context.Context { return a.withAccount(a.callers.enter(q), q) },
+	})
+}

@@ -1,0 +1,58 @@
+package agent
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// Command is `muster agent`.
+func Command() *cobra.Command {
+	commandLine := assignments{}
+	cmd := &cobra.Command{
+		Use:   "agent",
+		Short: "Register this host's services and answer its lookups, also while the cluster is down",
+		Long: `Runs on every host. It keeps the host's services registered, and serves DNS, HTTP and etcd clients on the addresses that you
+give it. It keeps a copy of the registry on disk, so lookups go on without the cluster, also after a reboot.
+
+Every flag is also a variable and a key of the file: --dns-listen, MUSTER_DNS_LISTEN, dns-listen. A flag overrides a variable,
+and a variable the file. Services are listed in the file.
+
+SIGTERM leaves the services registered, and the next process takes them over. Run 'muster agent drain --wait' before the host
+shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server'.`,
+		Example: `  muster agent --endpoints 10.0.0.1:2379 --dns-listen 127.0.0.1:8600 --http-listen 127.0.0.1:8521
+  muster agent --config agent.yaml
+
+  # agent.yaml
+  endpoints: [10.0.0.1:2379, 10.0.0.2:2379, 10.0.0.3:2379]
+  dns-listen: 127.0.0.1:8600
+  services:
+    - {name: web, ports: {http: 8080}, checks: [{http: /healthz}]}`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return run(cmd, func() (*settings, error) { return read(commandLine, os.Getenv) })
+		},
+	}
+	newConfig(allParts()...).schema.flags.VisitAll(func(f *pflag.Flag) {
+		f.Value = recorded{f.Value, f.Name, commandLine}
+		if f.DefValue == "[]" {
+			f.DefValue = ""
+		}
+		cmd.Flags().AddFlag(f)
+	})
+	cmd.AddCommand(statusCommand(), checksCommand(), drainCommand(), reloadCommand(), maintenanceCommand(), acceptClusterCommand())
+	return cmd
+}
+
+// recorded notes what the command line gives a flag, so that each reload can apply it again.
+type recorded struct {
+	pflag.Value
+	name string
+	into assignments
+}
+
+func (r recorded) Set(v string) error {
+	r.into[r.name] = assignment{"--" + r.name, append(r.into[r.name].values, v)}
+	return r.Value.Set(v)
+}

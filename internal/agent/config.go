@@ -1,0 +1,154 @@
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/trustedexec"
+	"github.com/musterhq/muster/internal/yamlfile"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/sdk"
+)
+
+const systemDataDir = "/var/lib/muster-agent"
+
+// settings holds the settings that parts share, and the parts with their own.
+type settings struct {
+	file     string // empty: none
+	dataDir  string // empty in the single-part commands: nothing is kept on disk
+	logLevel string
+	zone     string
+	maxStale time.Duration
+	access   connect.Access
+	store    registrar.StoreConfig // the registrar's way to write access
+	callers  callerConfig
+	parts    []part
+	schema   *schema
+
+	untrusted error                     // why the file may not name commands; nil if only root can change it
+	level     slog.LevelVar             // logLevel, after validate
+	log       *slog.Logger              // replaces the usual logger
+	load      func() (*settings, error) // reads the configuration again
+}
+
+// newConfig returns the defaults for an agent with these parts.
+func newConfig(parts ...part) *settings {
+	c := &settings{parts: parts, schema: newSchema(), untrusted: errors.New("there is no configuration file")}
+	f := c.schema.flags
+	f.StringVar(&c.file, "config", "", "configuration file (YAML)")
+	f.StringVar(&c.dataDir, "data-dir", "", "directory for the registry's copy, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
+	f.StringVar(&c.logLevel, "log-level", "info", "debug, info, warn or error; the log goes to stderr")
+	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")
+	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the copy while the cluster is unreachable")
+	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default "+registrar.DefaultEndpoint+")")
+	c.access.AddFlags(f)
+	c.access.Said = "--cacert, --cert and --key"
+	c.callers.declare(f)
+	c.schema.section("store", &c.store)
+	c.schema.reloadable("log-level")
+	for _, p := range parts {
+		c.schema.owner = p
+		p.declare(c.schema)
+	}
+	config.Set(f)
+	return c
+}
+
+// read builds a configuration from the command line, the variables and the file, in that order of precedence.
+func read(commandLine assignments, getenv func(string) string) (*settings, error) {
+	c := newConfig(allParts()...)
+	given := c.schema.variables(getenv)
+	maps.Copy(given, commandLine)
+	if files := given["config"].values; len(files) > 0 && files[len(files)-1] != "" {
+		name := files[len(files)-1]
+		inFile, err := c.readFile(name)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		maps.Copy(inFile, given)
+		given = inFile
+	}
+	if err := c.schema.assign(given); err != nil {
+		return nil, err
+	}
+	c.useStore(c.store)
+	if len(c.access.Endpoints) == 0 {
+		c.access.Endpoints = []string{cmp.Or(connect.Endpoints(getenv), registrar.DefaultEndpoint)}
+	}
+	c.dataDir = cmp.Or(c.dataDir, defaultDataDir(getenv))
+	return c, nil
+}
+
+func (c *settings) readFile(name string) (assignments, error) {
+	f, err := trustedexec.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	c.untrusted = f.Untrusted
+	file, err := yamlfile.Parse(f.Data)
+	if err != nil {
+		return nil, err
+	}
+	return c.schema.readFile(name, file)
+}
+
+// useStore fills in what the flags leave open from a registrar's store section.
+func (c *settings) useStore(s registrar.StoreConfig) {
+	a := &c.access
+	if len(a.Endpoints) == 0 {
+		a.Endpoints = s.Endpoints
+	}
+	a.CA, a.Cert, a.Key = cmp.Or(a.CA, s.TLS.CA), cmp.Or(a.Cert, s.TLS.Cert), cmp.Or(a.Key, s.TLS.Key)
+	a.User, a.PasswordFile = cmp.Or(a.User, s.User), cmp.Or(a.PasswordFile, s.PasswordFile)
+}
+
+func defaultDataDir(getenv func(string) string) string {
+	home := cmp.Or(getenv("HOME"), getenv("USERPROFILE"))
+	if os.Geteuid() == 0 || home == "" {
+		return systemDataDir
+	}
+	return filepath.Join(cmp.Or(getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-agent")
+}
+
+// path names a file in the data directory. It is empty if there is no such directory.
+func (c *settings) path(name string) string {
+	if c.dataDir == "" {
+		return ""
+	}
+	return filepath.Join(c.dataDir, name)
+}
+
+// validate reports every mistake that shows without starting.
+func (c *settings) validate() error {
+	endpoints, err := sdk.ParseEndpoints(c.access.Endpoints...)
+	if err != nil {
+		return fmt.Errorf("--endpoints: %w", err)
+	}
+	if c.access.Endpoints = endpoints; len(endpoints) == 0 {
+		return errors.New("--endpoints: is empty: name the members")
+	}
+	errs := []error{c.callers.validate(c.access)}
+	level, err := parse.Level(c.logLevel)
+	if c.level.Set(level); err != nil {
+		errs = append(errs, fmt.Errorf("--log-level %q: %w", c.logLevel, err))
+	}
+	if c.maxStale < time.Second {
+		errs = append(errs, fmt.Errorf("--max-stale is %v: use at least 1s", c.maxStale))
+	}
+	for _, p := range c.parts {
+		if v, ok := p.(validator); ok {
+			errs = append(errs, v.validate(c))
+		}
+	}
+	return errors.Join(errs...)
+}

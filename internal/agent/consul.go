@@ -1,0 +1,109 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/registrar/consul"
+	"github.com/musterhq/muster/sdk"
+)
+
+// consulPart serves Consul's HTTP API.
+type consulPart struct {
+	listen  []string
+	changes changeQueue
+}
+
+// changeQueue holds the catalog's changes until their receiver exists.
+type changeQueue struct {
+	mu      sync.Mutex // guards the fields below, and orders the calls of deliver
+	queued  []catalog.Change
+	deliver func(catalog.Change)
+}
+
+func (q *changeQueue) add(change catalog.Change) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.deliver == nil {
+		q.queued = append(q.queued, change)
+		return
+	}
+	q.deliver(change)
+}
+
+// deliverTo passes the queued changes and all later ones to deliver.
+func (q *changeQueue) deliverTo(deliver func(catalog.Change)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, change := range q.queued {
+		deliver(change)
+	}
+	q.queued, q.deliver = nil, deliver
+}
+
+func (p *consulPart) declare(s *schema) {
+	s.flags.StringSliceVar(&p.listen, "consul-listen", nil, "serve Consul's HTTP API here: a loopback host:port (clients expect 127.0.0.1:8500), unix:PATH, or several")
+}
+
+func (p *consulPart) validate(*settings) (err error) {
+	for _, address := range p.listen {
+		err = errors.Join(err, checkLocal("consul-listen", address))
+	}
+	return err
+}
+
+// prepare subscribes before any part opens the catalog. The API must see the copy from disk, to
+// notice a history that began while the agent was down.
+func (p *consulPart) prepare(_ context.Context, a *agent) error {
+	if len(p.listen) > 0 {
+		a.onChange(p.changes.add)
+	}
+	return nil
+}
+
+func (p *consulPart) start(ctx context.Context, a *agent) error {
+	if len(p.listen) == 0 {
+		// An earlier process may have had the port, and registered its clients' services.
+		return a.registrar.Set(consul.Source, nil)
+	}
+	services, err := a.catalog(ctx)
+	if err != nil {
+		return err
+	}
+	identify := func(q *http.Request, token string) context.Context {
+		if token == "" {
+			return a.callers.enter(q)
+		}
+		return a.callers.withToken(q.Context(), token)
+	}
+	api, err := consul.Open(ctx, consul.Config{
+		Catalog: services, Registrar: a.registrar, Client: a.callers.client, MayRead: a.callers.mayRead, MayWrite: a.callers.mayWrite,
+		File: a.cfg.path("consul-services.json"), Hosts: a.cfg.callers.hosts, MaxStale: a.cfg.maxStale, Logger: a.log,
+		Identify: identify,
+		Revision: func(ctx context.Context) (int64, error) {
+			r, err := a.client.Get(ctx, discovery.Prefix, sdk.WithCountOnly())
+			return r.Header.Revision, err
+		},
+	})
+	if err != nil {
+		return err
+	}
+	a.onStop(func() error { api.Close(); return nil })
+	p.changes.deliverTo(api.Changed)
+	a.reportSource(consul.Source, "Consul's API", api.Problems)
+	for _, address := range p.listen {
+		l, err := a.listen("consul-listen", address)
+		if err != nil {
+			return err
+		}
+		a.serveHTTP(ctx, l, identified{api, func(q *http.Request) context.Context {
+			return identify(q, cmp.Or(q.URL.Query().Get("token"), q.Header.Get("X-Consul-Token")))
+		}})
+	}
+	return nil
+}

@@ -1,0 +1,184 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/linkstate"
+)
+
+var (
+	errNotSynced = errors.New("the service index is not synced yet")
+	errTooOld    = errors.New("the service index is too old")
+)
+
+// registryCopy is the catalog that all parts share.
+type registryCopy struct {
+	catalog  atomic.Pointer[catalog.Catalog] // nil while no part needs it
+	maxStale time.Duration
+
+	mu        sync.Mutex
+	listeners []func(catalog.Change)
+}
+
+// catalog returns the copy of the registry, and opens it on the first call. A part must refuse to answer from it once its Staleness
+// exceeds config.maxStale.
+func (a *agent) catalog(ctx context.Context) (*catalog.Catalog, error) {
+	if c := a.copy.catalog.Load(); c != nil {
+		return c, nil
+	}
+	c, err := catalog.Open(ctx, catalog.Config{
+		Client: a.client, Logger: a.log, OnChange: a.copy.changed, File: a.cfg.path("registry.copy"), MaxAge: a.cfg.maxStale,
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.FollowLinks()
+	a.copy.maxStale = a.cfg.maxStale
+	a.copy.catalog.Store(c)
+	a.onStop(c.Close)
+	a.report(a.copy.status)
+	a.gauge("copy_age_seconds", "Age of the registry's copy; 0 while it is current.", func() float64 { return c.Staleness().Seconds() })
+	a.gauge("copy_revision", "Revision of the registry's copy; 0 while there is none.", func() float64 { return float64(a.copy.revision()) })
+	return c, nil
+}
+
+func (a *agent) gauge(name, help string, value func() float64) {
+	a.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "muster_agent_" + name, Help: help}, value))
+}
+
+// onChange calls listener after each later change of the catalog. The listener must not block.
+func (a *agent) onChange(listener func(catalog.Change)) {
+	a.copy.mu.Lock()
+	defer a.copy.mu.Unlock()
+	a.copy.listeners = append(a.copy.listeners, listener)
+}
+
+func (c *registryCopy) changed(change catalog.Change) {
+	c.mu.Lock()
+	listeners := c.listeners
+	c.mu.Unlock()
+	for _, listener := range listeners {
+		listener(change)
+	}
+}
+
+func (c *registryCopy) revision() int64 {
+	if services := c.catalog.Load(); services != nil && services.Snapshot() != nil {
+		return services.Snapshot().Rev()
+	}
+	return 0
+}
+
+// usable says why lookups can't be answered, if a part answers any.
+func (c *registryCopy) usable() error {
+	switch services := c.catalog.Load(); {
+	case services == nil:
+	case services.Snapshot() == nil:
+		return errNotSynced
+	case services.Staleness() > c.maxStale:
+		return errTooOld
+	}
+	return nil
+}
+
+type copyStatus struct {
+	Revision   int64   `json:"revision"`
+	History    string  `json:"history,omitempty"`
+	Services   int     `json:"services"`
+	Instances  int     `json:"instances"`
+	AgeSeconds float64 `json:"age_seconds"`
+}
+
+func (c *registryCopy) status() partStatus {
+	services := c.catalog.Load()
+	snapshot, age := services.Snapshot(), services.Staleness()
+	s := partStatus{Name: "copy", Summary: "none yet"}
+	cause := ""
+	if err := services.Err(); err != nil {
+		cause = fmt.Sprintf(" (%v)", err)
+	}
+	switch {
+	case snapshot == nil:
+		s.addProblem(false, "the registry has not been read: check --endpoints and --user%s", cause)
+	case age > c.maxStale:
+		s.addProblem(false, "the copy is %v old, more than --max-stale: lookups fail%s", age.Round(time.Second), cause)
+	case age > 0:
+		s.addProblem(false, "the cluster can't be read: answers are %v old%s", age.Round(time.Second), cause)
+	}
+	if err := services.FileError(); err != nil {
+		s.Problems = append(s.Problems, strings.Split(err.Error(), "\n")...)
+	}
+	if snapshot == nil {
+		return s
+	}
+	d := copyStatus{Revision: snapshot.Rev(), History: snapshot.History(), AgeSeconds: age.Seconds()}
+	d.Services, d.Instances = snapshot.Len()
+	s.Summary, s.Details = fmt.Sprintf("revision %d, services: %d, instances: %d", d.Revision, d.Services, d.Instances), d
+	if names := retainedServices(snapshot); len(names) > 0 {
+		s.addProblem(false, "the cluster was restored or replaced, and these services have not been registered again: %s; "+
+			"their earlier instances are served as stale for up to ten minutes", abbreviate(names))
+	}
+	if keys := snapshot.Undecodable(); len(keys) > 0 {
+		s.addProblem(false, "these registry values cannot be decoded: %s; correct or delete them", abbreviate(keys))
+	}
+	addLinkProblems(&s, snapshot, age > 0)
+	return s
+}
+
+// retainedServices returns the sorted names of the services with instances of an earlier history.
+func retainedServices(snapshot *catalog.Snapshot) (names []string) {
+	for v := range snapshot.Services("") {
+		if !v.RetainedSince.IsZero() {
+			names = append(names, v.NS+"/"+v.Name)
+		}
+	}
+	return names
+}
+
+// addLinkProblems reports the copies of other data centres that are not current.
+func addLinkProblems(s *partStatus, snapshot *catalog.Snapshot, unreachable bool) {
+	const remedy = "see 'muster ctl dc list'"
+	for _, l := range snapshot.Links() {
+		switch age := time.Since(l.Heard).Round(time.Second); {
+		case l.Heard.IsZero():
+			s.addProblem(false, "the first copy of data centre %s is not complete: %s", l.Name, remedy)
+		case l.Expired:
+			s.addProblem(false, "the copy of data centre %s is %v old, more than --max-stale, and is not used: %s", l.Name, age, remedy)
+		case l.Stale:
+			s.addProblem(false, "the copy of data centre %s is stale, last confirmed %v ago: %s", l.Name, age, remedy)
+		}
+		for _, problem := range l.Problems() {
+			s.addProblem(false, "the link to data centre %s reports: %s", l.Name, problem)
+		}
+		if remote, err := snapshot.In(l.Name); err == nil && remote != snapshot {
+			if keys := remote.Undecodable(); len(keys) > 0 {
+				s.addProblem(false, "these registry values of data centre %s cannot be decoded: %s; correct or delete them there", l.Name, abbreviate(keys))
+			}
+		}
+	}
+	if !snapshot.LinksKnown() && !unreachable {
+		s.addProblem(false, "the copies of other data centres have not been read, so lookups cannot fail over: the agent's user needs read permission for %s", linkstate.Prefix)
+	}
+}
+
+// abbreviate quotes the first few names and counts the others.
+func abbreviate(names []string) string {
+	const shown = 3
+	var quoted []string
+	for _, name := range names[:min(shown, len(names))] {
+		quoted = append(quoted, fmt.Sprintf("%.200q", name))
+	}
+	if len(names) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(quoted, ", "), len(names)-shown)
+	}
+	return strings.Join(quoted, ", ")
+}

@@ -1,0 +1,93 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/musterhq/muster/internal/vfs"
+)
+
+const lockFile = "lock"
+
+// stateFiles are patterns for the regular files in the data directory.
+var stateFiles = []string{"permits", "etcd-accounts", "*.copy", "*.copy.far", "lease.json", "*-services.json"}
+
+// openDataDir creates and locks the data directory, and clears the names of the state files.
+func (a *agent) openDataDir() error {
+	if err := os.MkdirAll(a.cfg.dataDir, 0o700); err != nil {
+		return err
+	}
+	a.setAsideUnless(0, lockFile)
+	lock, err := vfs.OS().Lock(a.cfg.path(lockFile))
+	if errors.Is(err, vfs.ErrLocked) {
+		return fmt.Errorf("another agent or a member is using %s: stop it, or choose another directory", a.cfg.dataDir)
+	}
+	if err != nil {
+		return err
+	}
+	a.onStop(lock.Close)
+	a.setAsideUnless(fs.ModeSocket, controlSocket)
+	entries, _ := os.ReadDir(a.cfg.dataDir) // the status reports an unusable directory
+	for _, e := range entries {
+		if slices.ContainsFunc(stateFiles, func(pattern string) bool {
+			matches, _ := filepath.Match(pattern, strings.TrimSuffix(e.Name(), ".tmp"))
+			return matches
+		}) {
+			a.setAsideUnless(0, e.Name())
+		}
+	}
+	a.report((&diskProbe{dir: a.cfg.dataDir}).status)
+	return nil
+}
+
+// setAsideUnless renames an entry of the data directory that is not of the wanted type, such as a
+// directory in place of a file. Such an entry could be neither read nor replaced.
+func (a *agent) setAsideUnless(want fs.FileMode, name string) {
+	path := a.cfg.path(name)
+	if info, err := os.Stat(path); err != nil || info.Mode().Type() == want {
+		return
+	}
+	aside := path + ".unusable"
+	for n := 2; pathExists(aside); n++ {
+		aside = fmt.Sprintf("%s.unusable%d", path, n)
+	}
+	if err := os.Rename(path, aside); err != nil {
+		a.log.Warn("a state file has the wrong type and cannot be set aside", "file", path, "error", err)
+		return
+	}
+	a.log.Warn("a state file has the wrong type and was set aside", "file", path, "now", aside)
+}
+
+// diskProbe tests whether the data directory accepts writes. State files are written only when they
+// change, so their own errors would show a full disk late.
+type diskProbe struct {
+	dir string
+	mu  sync.Mutex // held while the probe's file exists
+}
+
+func (p *diskProbe) status() partStatus {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := partStatus{Name: "data-dir", Summary: p.dir}
+	path := filepath.Join(p.dir, "probe.tmp")
+	err := os.WriteFile(path, make([]byte, 4<<10), 0o600)
+	_ = os.Remove(path) // the next probe overwrites a leftover
+	if err != nil {
+		s.addProblem(false, "state cannot be saved, so a restart would use old files or none: %v: free some space or correct the permissions", err)
+	}
+	entries, _ := os.ReadDir(p.dir) // the probe reports an unusable directory
+	for _, e := range entries {
+		// A regular file was set aside for its contents, and its owner reports it.
+		if name, _, ok := strings.Cut(e.Name(), ".unusable"); ok && (!e.Type().IsRegular() || name == controlSocket) {
+			s.addProblem(false, "%s had the wrong file type and was set aside, so any state in it is lost: delete %s to clear this message",
+				name, filepath.Join(p.dir, e.Name()))
+		}
+	}
+	return s
+}

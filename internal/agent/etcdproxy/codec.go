@@ -1,0 +1,80 @@
+package etcdproxy
+
+import (
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/proto"
+	"google.golang.org/grpc/mem"
+
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/pbwire"
+)
+
+// raw is a message that stays encoded.
+type raw []byte
+
+// relayed is a reply that stays in the buffers in which it arrived. Sending it frees them.
+type relayed struct{ data mem.BufferSlice }
+
+// head returns the first bytes of the reply, which contain its header.
+func (m *relayed) head() raw {
+	const enough = 128
+	if len(m.data) == 1 {
+		return m.data[0].ReadOnlyData()
+	}
+	head := make([]byte, enough)
+	return head[:m.data.CopyTo(head)]
+}
+
+// codec passes *raw, *relayed and mem.BufferSlice through, and treats other messages as protobuf.
+type codec struct{}
+
+var withCodec = grpc.ForceCodecV2(codec{})
+
+func (codec) Name() string { return proto.Name }
+
+func (codec) Marshal(v any) (mem.BufferSlice, error) {
+	switch m := v.(type) {
+	case *raw:
+		return mem.BufferSlice{mem.SliceBuffer(*m)}, nil
+	case *relayed:
+		return m.data, nil
+	case mem.BufferSlice:
+		return m, nil
+	}
+	return encoding.GetCodecV2(proto.Name).Marshal(v)
+}
+
+func (codec) Unmarshal(data mem.BufferSlice, v any) error {
+	switch m := v.(type) {
+	case *raw:
+		*m = data.Materialize()
+		return nil
+	case *relayed:
+		if data.Len() <= budget.Small { // its buffers may be much larger
+			m.data = mem.BufferSlice{mem.SliceBuffer(data.Materialize())}
+			return nil
+		}
+		data.Ref()
+		m.data = slices.Clone(data)
+		return nil
+	}
+	return encoding.GetCodecV2(proto.Name).Unmarshal(data, v)
+}
+
+// revision reads the revision in a reply's header, which is field 1 of all of etcd's replies. It is 0 if there is none.
+func (m raw) revision() int64 {
+	field := func(msg []byte, number int) pbwire.Field {
+		for len(msg) > 0 {
+			f, rest, err := pbwire.Next(msg)
+			if err != nil || int(f.Num) == number {
+				return f
+			}
+			msg = rest
+		}
+		return pbwire.Field{}
+	}
+	return int64(field(field(m, 1).Bytes, 3).Uint)
+}

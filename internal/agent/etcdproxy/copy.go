@@ -1,0 +1,161 @@
+package etcdproxy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidwall/btree"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/sdk"
+	"github.com/musterhq/muster/sdk/cache"
+)
+
+// catchUpTime is how long a read waits for the copy before it goes to the cluster instead.
+const catchUpTime = 250 * time.Millisecond
+
+type keyTree = btree.Map[string, *mvccpb.KeyValue]
+
+// prefixCopy is a cache.Mirror that keeps one prefix in the form of etcd's replies.
+type prefixCopy struct {
+	prefix  string
+	span    interval.Range
+	feed    *cache.Feed
+	view    atomic.Pointer[view]
+	changed chan struct{} // signaled when keys have changed
+
+	binding *binding.Binding
+	// forbidden means that the cluster refused the agent's user since the last listing.
+	forbidden atomic.Bool
+
+	// Owned by the feed.
+	keys   *keyTree
+	dirty  bool
+	origin origin
+}
+
+// origin is the history that a listing was read from.
+type origin struct {
+	id   historyid.ID
+	life context.Context // see Proxy.history; it also covers members without history IDs
+}
+
+// view is a prefix at one revision. It never changes.
+type view struct {
+	rev      int64 // 0: nothing has been read yet
+	written  int64 // no key has changed after this revision
+	keys     *keyTree
+	origin   origin
+	outdated chan struct{} // closed when there is a newer view
+}
+
+func (c *prefixCopy) Begin(anew bool) {
+	if anew {
+		c.keys, c.dirty = new(keyTree), true
+	}
+}
+
+func (c *prefixCopy) Apply(ev sdk.Event) {
+	c.dirty = true
+	if kv := ev.KV; ev.Type == sdk.Delete {
+		c.keys.Delete(kv.Key)
+	} else {
+		c.keys.Set(kv.Key, &mvccpb.KeyValue{
+			Key: []byte(kv.Key), Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease,
+		})
+	}
+}
+
+func (c *prefixCopy) Commit(rev int64) {
+	old := c.view.Load()
+	v := &view{rev: rev, written: old.written, keys: old.keys, origin: c.origin, outdated: make(chan struct{})}
+	if c.dirty {
+		v.keys, v.written, c.dirty = c.keys.Copy(), rev, false
+		signal(c.changed)
+	}
+	c.view.Store(v)
+	close(old.outdated)
+}
+
+// ObserveHistory implements cache.HistoryObserver.
+func (c *prefixCopy) ObserveHistory(history string, _ bool) {
+	id, _ := historyid.Parse(history) // the feed passes only valid IDs
+	c.origin = origin{id, c.binding.Current().Context()}
+	c.forbidden.Store(false)
+}
+
+// Refused implements cache.Optional.
+func (c *prefixCopy) Refused() { c.forbidden.Store(true) }
+
+// obsolete reports whether a view belongs to another history than the agent's.
+func (c *prefixCopy) obsolete(v *view) bool {
+	return v.origin.life != nil && v.origin.life.Err() != nil || v.origin.id.Conflicts(c.binding.Current().History)
+}
+
+// await returns a view at a revision or later, or nil if that takes too long.
+func (c *prefixCopy) await(ctx context.Context, rev int64) *view {
+	v := c.view.Load()
+	if v.rev >= rev {
+		return v
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpTime)
+	defer cancel()
+	for ; v.rev < rev; v = c.view.Load() {
+		c.feed.Ask()
+		select {
+		case <-v.outdated:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return v
+}
+
+// orders compares keys by each sort target.
+var orders = map[pb.RangeRequest_SortTarget]func(a, b *mvccpb.KeyValue) int{
+	pb.RangeRequest_KEY:     func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) },
+	pb.RangeRequest_VALUE:   func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Value, b.Value) },
+	pb.RangeRequest_VERSION: func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.Version, b.Version) },
+	pb.RangeRequest_CREATE:  func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) },
+	pb.RangeRequest_MOD:     func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) },
+}
+
+// answer evaluates a valid request as a member would.
+func (v *view) answer(r *pb.RangeRequest, header *pb.ResponseHeader) *pb.RangeResponse {
+	within := func(rev, low, high int64) bool { return (low == 0 || rev >= low) && (high == 0 || rev <= high) }
+	span, out := interval.Of(r.Key, r.RangeEnd), &pb.RangeResponse{Header: headerAt(header, v.rev)}
+	v.keys.Ascend(span.Begin(), func(_ string, kv *mvccpb.KeyValue) bool {
+		if !span.Contains(kv.Key) {
+			return false
+		}
+		out.Count++
+		if !r.CountOnly && within(kv.ModRevision, r.MinModRevision, r.MaxModRevision) && within(kv.CreateRevision, r.MinCreateRevision, r.MaxCreateRevision) {
+			out.Kvs = append(out.Kvs, kv)
+		}
+		return true
+	})
+	if order := orders[r.SortTarget]; r.SortOrder == pb.RangeRequest_DESCEND {
+		slices.SortStableFunc(out.Kvs, func(a, b *mvccpb.KeyValue) int { return order(b, a) })
+	} else if r.SortTarget != pb.RangeRequest_KEY {
+		slices.SortStableFunc(out.Kvs, order)
+	}
+	if out.More = r.Limit > 0 && int64(len(out.Kvs)) > r.Limit; out.More {
+		out.Kvs = out.Kvs[:r.Limit]
+	}
+	if r.KeysOnly {
+		for i, kv := range out.Kvs {
+			out.Kvs[i] = proto.CloneOf(kv)
+			out.Kvs[i].Value = nil
+		}
+	}
+	return out
+}

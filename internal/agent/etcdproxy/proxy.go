@@ -1,0 +1,222 @@
+package etcdproxy
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/signin"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Config says what a Proxy serves. Client, MaxRequestBytes and Logger are required.
+type Config struct {
+	// Client reaches the cluster. Its own user reads the Prefixes and does nothing else.
+	Client *sdk.Client
+	// Prefixes are kept in a copy that answers serializable reads.
+	Prefixes []string
+	// Dir holds the copies and the permissions on them. If it is empty, both stay in memory.
+	Dir string
+	// MaxStale is how long a copy answers without the cluster.
+	MaxStale time.Duration
+	// AdvertiseURL, if set, replaces the client URLs in member lists.
+	AdvertiseURL    string
+	MaxRequestBytes int
+	// Hosts and Origins are the names and web sites that HTTP requests may have, as in door.RouterConfig.
+	Hosts, Origins []string
+	Logger         *slog.Logger
+	Metrics        *prometheus.Registry
+	// Budget, if set, bounds the memory for clients. Client should be opened with relaylimit.DialOptions.
+	Budget *budget.Budget
+	// Logins limits the logins that are passed on. If it is nil, the proxy has a gate of its own.
+	Logins *signin.Gate
+}
+
+// Proxy is an etcd endpoint. See the package comment.
+type Proxy struct {
+	cfg      Config
+	cluster  grpc.ClientConnInterface
+	binding  *binding.Binding
+	shapes   map[string]access.Shape // by full method name
+	grpc     *grpc.Server
+	receiver grpcbudget.Receiver
+	health   *health.Server
+	web      *web
+	logins   *logins
+	watches  watchHub
+	dropped  *droppedWatches
+	renewals renewalHub
+	local    *local // nil without prefixes
+
+	writing, receiving *fairshare.Gate // see writeWithRoom
+	probing            *fairshare.Gate // see missedMuch
+	creating           *fairshare.Gate // see openFeed
+	opening            *fairshare.Gate // see renewer.alone
+	sizing             *budget.Turns   // see invokeWithRoom
+
+	forwarded, answered prometheus.Counter
+
+	ctx  context.Context // ends at Close
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+}
+
+var errStopping = status.Error(codes.Unavailable, "muster: the agent is stopping")
+
+// Open starts a proxy without waiting for the cluster. It runs until Close, whatever happens to ctx.
+func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
+	if cfg.Metrics == nil {
+		cfg.Metrics = prometheus.NewRegistry()
+	}
+	if cfg.Logins == nil {
+		cfg.Logins = signin.NewGate(nil)
+	}
+	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]access.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
+	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
+	p.watches.budget, p.writing, p.receiving = cfg.Budget, fairshare.NewGate(writesAtOnce), fairshare.NewGate(receivesAtOnce)
+	p.probing, p.creating, p.opening = fairshare.NewGate(probesAtOnce), fairshare.NewGate(createsAtOnce), fairshare.NewGate(lanesAtOnce)
+	p.sizing = budget.NewTurns(sizingsAtOnce)
+	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
+	for _, m := range access.Methods() {
+		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape
+	}
+	p.grpc = grpc.NewServer(
+		grpc.ForceServerCodecV2(codec{}), grpc.UnknownServiceHandler(p.handle),
+		grpc.MaxRecvMsgSize(cfg.MaxRequestBytes), grpc.MaxHeaderListSize(64<<10), grpc.MaxConcurrentStreams(1<<14),
+		// Workers keep their grown stacks, and static windows save a ping for each round trip.
+		grpc.NumStreamWorkers(64), grpc.StaticStreamWindowSize(64<<10), grpc.StaticConnWindowSize(1<<20),
+		grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(16<<10), grpc.WaitForHandlers(true), grpcbudget.ServerPool(),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}),
+	)
+	p.health = health.NewServer()
+	p.receiver = grpcbudget.Receiver{Budget: cfg.Budget, Codec: codec{}, MaxBytes: cfg.MaxRequestBytes, Account: p.account, Exhausted: errExhausted, Relayed: fromGateway}
+	p.receiver.Waitlist, p.watches.waitlist = grpcbudget.NewWaitlist(waitingRequests), grpcbudget.NewWaitlist(waitingFeeds)
+	if len(cfg.Prefixes) > 0 {
+		p.local, err = openLocal(ctx, p)
+	}
+	if err == nil {
+		p.registerMetrics()
+		p.web, err = openWeb(p) //nolint:contextcheck // it has ctx through p
+	}
+	if err != nil {
+		p.Close()
+		return nil, err
+	}
+	return p, nil
+}
+
+// Close ends watches and keep-alive streams at once, and gives other calls two seconds to finish.
+func (p *Proxy) Close() {
+	p.stop()
+	defer time.AfterFunc(2*time.Second, p.grpc.Stop).Stop()
+	p.grpc.GracefulStop()
+	if p.web != nil {
+		p.web.close()
+	}
+	p.wg.Wait()
+	if p.local != nil {
+		p.local.close()
+	}
+}
+
+// Status is what a proxy is doing.
+type Status struct {
+	Watchers       int          `json:"watchers"`
+	ClusterWatches int          `json:"cluster_watches"`
+	Copies         []CopyStatus `json:"copies,omitempty"`
+	// SaveError is why the accounts could not be written to disk.
+	SaveError string `json:"save_error,omitempty"`
+}
+
+// CopyStatus describes the copy of one prefix. Revision is 0 until the prefix has been read.
+type CopyStatus struct {
+	Prefix     string  `json:"prefix"`
+	Keys       int     `json:"keys"`
+	Revision   int64   `json:"revision"`
+	AgeSeconds float64 `json:"age_seconds"`
+	// Forbidden means that the agent's user may not read the prefix.
+	Forbidden bool `json:"forbidden,omitempty"`
+	// Obsolete means that the copy belongs to a history that has been replaced.
+	Obsolete bool `json:"obsolete,omitempty"`
+	// Error is why the copy cannot follow the cluster.
+	Error string `json:"error,omitempty"`
+	// SaveError is the problem with the copy's file.
+	SaveError string `json:"save_error,omitempty"`
+}
+
+// Status reports the present state.
+func (p *Proxy) Status() Status {
+	s := Status{Watchers: int(p.watches.watchers.Load()), ClusterWatches: int(p.watches.open.Load())}
+	if p.local != nil {
+		for _, c := range p.local.copies {
+			v := c.view.Load()
+			s.Copies = append(s.Copies, CopyStatus{
+				Prefix: c.prefix, Keys: v.keys.Len(), Revision: v.rev, AgeSeconds: p.local.age(c).Seconds(),
+				Forbidden: c.forbidden.Load(), Obsolete: c.obsolete(v), Error: errorText(c.feed.Err()), SaveError: errorText(c.feed.FileError()),
+			})
+		}
+		if err := p.local.access.saveErr.Load(); err != nil {
+			s.SaveError = errorText(*err)
+		}
+	}
+	return s
+}
+
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+func (p *Proxy) registerMetrics() {
+	const prefix = "muster_agent_etcd_"
+	in := promauto.With(p.cfg.Metrics)
+	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
+		in.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help, ConstLabels: labels}, value)
+	}
+	p.forwarded = in.NewCounter(prometheus.CounterOpts{Name: prefix + "forwarded_calls_total", Help: "Unary calls passed on to the cluster."})
+	p.answered = in.NewCounter(prometheus.CounterOpts{Name: prefix + "local_reads_total", Help: "Reads answered from a copy."})
+	gauge("watchers", "Watches that clients have at the etcd endpoint.", nil, func() float64 { return float64(p.watches.watchers.Load()) })
+	gauge("cluster_watches", "Watches that the etcd endpoint has at the cluster.", nil, func() float64 { return float64(p.watches.open.Load()) })
+	gauge("cluster_keepalive_streams", "Keep-alive streams that the etcd endpoint has at the cluster.", nil, func() float64 { return float64(p.renewals.open.Load()) })
+	if p.local != nil {
+		for _, c := range p.local.copies {
+			gauge("copy_age_seconds", "Age of a prefix's copy; 0 while the cluster is reachable.", prometheus.Labels{"prefix": c.prefix},
+				func() float64 { return p.local.age(c).Seconds() })
+		}
+	}
+}
+
+// signal leaves a token in a channel of capacity one.
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// pause waits for d, and reports false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

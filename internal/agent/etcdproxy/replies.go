@@ -1,0 +1,221 @@
+package etcdproxy
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/pbwire"
+	"github.com/musterhq/muster/internal/relaylimit"
+)
+
+// This file finds room for the replies to unary calls, whose size is unknown until they arrive.
+
+const (
+	// writesAtOnce bounds the writes in flight that may return values. Each may have a flow-control
+	// window of its reply waiting.
+	writesAtOnce = 128
+	// receivesAtOnce bounds how many of their replies are being received.
+	receivesAtOnce = 2
+	// sizingsAtOnce bounds one account's first attempts at transactions that read manyRanges. A member
+	// builds each reply only for its size to be seen, and the calls that have room wait behind them.
+	sizingsAtOnce = 4
+	manyRanges    = 8
+)
+
+const leaderMethod, observeMethod = "/v3electionpb.Election/Leader", "/v3electionpb.Election/Observe"
+
+// effects describes a request.
+type effects struct{ writes, returnsValues bool }
+
+func effectsOf(method string, request any) effects {
+	var m raw
+	if encoded, ok := request.(*raw); ok {
+		m = *encoded
+	}
+	switch method {
+	case pb.KV_Range_FullMethodName, pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName,
+		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName, pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName,
+		leaderMethod:
+		return effects{returnsValues: true}
+	case pb.KV_Put_FullMethodName:
+		return operationEffects(opPut, m, 0)
+	case pb.KV_DeleteRange_FullMethodName:
+		return operationEffects(opDelete, m, 0)
+	case pb.KV_Txn_FullMethodName:
+		return operationEffects(opTxn, m, 0)
+	}
+	return effects{writes: true}
+}
+
+// The fields of a RequestOp.
+const (
+	opRange = iota + 1
+	opPut
+	opDelete
+	opTxn
+)
+
+// operationEffects reads an encoded operation. A member refuses one that is malformed.
+func operationEffects(kind int, m []byte, depth int) effects {
+	const putPrevKV, deletePrevKV, txnSuccess, txnFailure, maxDepth = 4, 3, 2, 3, 16
+	if kind == opRange || depth > maxDepth {
+		return effects{writes: kind != opRange, returnsValues: true}
+	}
+	e := effects{writes: kind != opTxn}
+	eachField(m, func(f pbwire.Field) {
+		switch {
+		case kind == opPut && f.Num == putPrevKV, kind == opDelete && f.Num == deletePrevKV:
+			e.returnsValues = true
+		case kind == opTxn && (f.Num == txnSuccess || f.Num == txnFailure):
+			eachField(f.Bytes, func(op pbwire.Field) {
+				inner := operationEffects(int(op.Num), op.Bytes, depth+1)
+				e = effects{e.writes || inner.writes, e.returnsValues || inner.returnsValues}
+			})
+		}
+	})
+	return e
+}
+
+func eachField(m []byte, visit func(pbwire.Field)) {
+	for len(m) > 0 {
+		f, rest, err := pbwire.Next(m)
+		if err != nil {
+			return
+		}
+		visit(f)
+		m = rest
+	}
+}
+
+// invokeWithRoom makes a unary call, and reserves room for a large reply.
+func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
+	e := effectsOf(method, request)
+	switch {
+	case !e.returnsValues:
+		return p.invoke(ctx, c, method, request, reply)
+	case e.writes:
+		return p.writeWithRoom(ctx, c, method, request, reply)
+	}
+	reserve := func(n int) error { //nolint:contextcheck // ctx may bound only the wait for the cluster
+		return c.call.reserve(c.call.Context(), n) //nolint:contextcheck // ctx may bound only the wait for the cluster
+	}
+	wide := readsManyRanges(method, request)
+	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error {
+		if wide {
+			wide = false                                        // a repetition has room, and must not wait for first attempts
+			leave, err := p.sizing.Enter(ctx, c.call.account()) //nolint:contextcheck // the stream's context names the client
+			if err != nil {
+				return budgetStatus(ctx, err)
+			}
+			defer leave()
+		}
+		return p.invoke(ctx, c, method, request, reply)
+	})
+}
+
+// readsManyRanges reports whether a request is a transaction with at least manyRanges ranges of keys.
+func readsManyRanges(method string, request any) bool {
+	const txnSuccess, txnFailure, rangeEnd = 2, 3, 2
+	m, ok := request.(*raw)
+	if !ok || method != pb.KV_Txn_FullMethodName {
+		return false
+	}
+	n := 0
+	eachField(*m, func(branch pbwire.Field) {
+		if branch.Num != txnSuccess && branch.Num != txnFailure {
+			return
+		}
+		eachField(branch.Bytes, func(op pbwire.Field) {
+			eachField(op.Bytes, func(f pbwire.Field) {
+				if op.Num == opRange && f.Num == rangeEnd {
+					n++
+				}
+			})
+		})
+	})
+	return n >= manyRanges
+}
+
+// writeWithRoom finds room for a large reply before the write is executed, while it can still be
+// refused.
+func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
+	err := p.writeWithoutRoom(ctx, c, method, request, reply)
+	size := grpcbudget.RoomNeeded(err)
+	if size == 0 {
+		return err
+	}
+	if err := c.call.reserve(ctx, size); err != nil {
+		return err
+	}
+	return p.invoke(ctx, c, method, request, reply)
+}
+
+// writeWithoutRoom has the member refuse a write with a large reply. The reply can still be large:
+// the data may have changed, or the member is of an older release. If its size is announced, it is
+// received once it has room, and otherwise in the caller's turn, which lasts until it has.
+func (p *Proxy) writeWithoutRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
+	account := c.call.account() //nolint:contextcheck // the stream's context names the client
+	if err := p.writing.Enter(ctx, account); err != nil {
+		return budgetStatus(ctx, err)
+	}
+	defer p.writing.Leave(account)
+	inTurn := false
+	await := func(size int) error {
+		switch {
+		case inTurn:
+		case size > 0:
+			return c.call.awaitRoom(ctx, size)
+		default:
+			inTurn = p.receiving.Enter(ctx, account) == nil // otherwise the call fails too
+		}
+		return nil
+	}
+	err := p.invoke(relaylimit.Write(ctx, method, await), c, method, request, reply)
+	if inTurn {
+		defer p.receiving.Leave(account)
+	}
+	if err != nil || !inTurn || reply.data.Len() <= budget.Small {
+		return err
+	}
+	return c.call.awaitRoom(ctx, reply.data.Len())
+}
+
+// awaitRoom is reserve for the reply to an executed write, which must not be refused. The wait ends
+// because the budget cuts off stalled clients.
+func (c *call) awaitRoom(ctx context.Context, size int) error {
+	for {
+		if err := c.reserve(ctx, size); !errors.Is(err, errExhausted) {
+			return err
+		}
+	}
+}
+
+// reserveForObserver reserves room for the first reply of an Observe call, which is that of Leader.
+func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) error {
+	var reply relayed
+	err := p.invokeWithRoom(ctx, c, leaderMethod, request, &reply)
+	reply.data.Free()
+	if errors.Is(err, errExhausted) {
+		return err
+	}
+	return nil // the stream reports any other problem
+}
+
+// answerWithRoom answers a read from a copy. A large answer is built again once there is room for
+// it, so that a waiting caller holds nothing.
+func answerWithRoom(ctx context.Context, c caller, build func() *pb.RangeResponse) (*pb.RangeResponse, error) {
+	answer := build()
+	size := proto.Size(answer)
+	if size <= budget.Small {
+		return answer, nil
+	}
+	if err := c.call.reserve(ctx, size); err != nil {
+		return nil, err
+	}
+	return build(), nil
+}

@@ -1,0 +1,167 @@
+package etcdproxy
+
+import (
+	"context"
+	"slices"
+	"sort"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/pbwire"
+)
+
+// watcher is one watch of a client: a position in a feed. The client's stream pulls from there at its own pace.
+type watcher struct {
+	stream *watchStream
+	id     int64
+	topic  topic
+	start  int64 // as requested
+	began  int64 // the first revision that the watch covers
+	notify bool  // the client wants periodic progress notifications
+	// stranded is set while the watcher waits for a new feed. Only the stream's goroutine uses it.
+	stranded bool
+
+	// Guarded by watchHub.mu, and written only by the stream's goroutine, except for woken.
+	feed  *feed // nil once the watcher has ended
+	next  int64 // every event before this revision has been taken
+	ticks int   // of feed, as far as they were passed on
+	woken bool  // in stream.woken
+}
+
+func (w *watcher) wakeLocked() {
+	if !w.woken {
+		w.woken, w.stream.woken = true, append(w.stream.woken, w)
+		signal(w.stream.wake)
+	}
+}
+
+// moveLocked puts the watcher on another feed, or on none. A feed ends when its last watcher leaves.
+func (w *watcher) moveLocked(to *feed) {
+	if from := w.feed; from != nil {
+		if delete(from.watchers, w); len(from.watchers) == 0 {
+			from.endLocked(context.Canceled)
+			from.chargeLocked(0)
+		}
+	}
+	if w.feed = to; to != nil {
+		to.watchers[w], w.ticks = struct{}{}, to.ticks
+		w.wakeLocked()
+	}
+}
+
+// mergeLocked moves the watcher to an older feed that covers its position. Otherwise it has whichever of the two is behind catch up.
+func (w *watcher) mergeLocked() {
+	own := w.feed
+	if !own.listed {
+		return
+	}
+	var behind *feed
+	for _, f := range own.hub.feeds[w.topic] {
+		if f == own {
+			break
+		}
+		switch {
+		case w.notify && f.start > f.now() && w.start != f.start:
+			// A member sends no progress notifications to a watch that starts in the future.
+		case w.next < f.base:
+			if f.base-1 <= f.now() {
+				own.reachLocked(f.base - 1)
+			}
+		case w.next <= f.upto+1:
+			w.moveLocked(f)
+			return
+		case behind == nil && !f.paused && w.next-1 <= own.now():
+			behind = f
+		}
+	}
+	if behind != nil {
+		behind.waiting[w] = struct{}{}
+		behind.reachLocked(w.next - 1)
+	}
+}
+
+// maxDelivery bounds the bytes of a delivery with several batches.
+const maxDelivery = 16 << 10
+
+// delivery is what a watcher owes its client.
+type delivery struct {
+	batches  []*batch
+	from, to int64              // only these revisions of the batches
+	progress *pb.ResponseHeader // a periodic notification follows
+	canceled *pb.WatchResponse  // the member has ended the watch
+	stranded bool               // the watcher needs a new feed
+}
+
+// takeLocked advances the watcher as far as its feed and the limit allow.
+func (w *watcher) takeLocked(limit int64) (d delivery) {
+	f := w.feed
+	if f == nil {
+		return d
+	}
+	if w.next < f.base {
+		return delivery{canceled: f.canceled, stranded: true}
+	}
+	if d.from, d.to = w.next, min(limit, f.upto); d.from <= d.to {
+		first := sort.Search(len(f.log), func(i int) bool { return f.log[i].last >= d.from })
+		end := sort.Search(len(f.log), func(i int) bool { return f.log[i].first > d.to })
+		// A stalled client keeps its delivery in memory, so that has one batch or a few small ones.
+		for i, size := first, 0; i < end; i++ {
+			if size += f.log[i].size; size > maxDelivery && i > first {
+				end, d.to = i, f.log[i-1].last
+				w.wakeLocked()
+			}
+		}
+		d.batches, w.next = slices.Clone(f.log[first:end]), d.to+1
+		if f.charged > 0 && first < end {
+			f.hold.Progress()
+		}
+	}
+	if f.paused {
+		signal(f.room)
+	}
+	if w.next > f.upto {
+		if w.notify && w.ticks != f.ticks && w.start <= f.upto && f.upto <= limit {
+			d.progress = headerAt(f.header, f.upto)
+		}
+		w.ticks, d.canceled, d.stranded = f.ticks, f.canceled, f.err != nil
+	}
+	w.mergeLocked()
+	return d
+}
+
+func headerAt(h *pb.ResponseHeader, rev int64) *pb.ResponseHeader {
+	return &pb.ResponseHeader{ClusterId: h.GetClusterId(), MemberId: h.GetMemberId(), RaftTerm: h.GetRaftTerm(), Revision: rev}
+}
+
+// messages returns the responses that give a watcher the revisions from..to. A whole batch shares its bytes with all other watchers.
+func (b *batch) messages(id, from, to int64) (out []any) {
+	if from <= b.first && b.last <= to {
+		const watchIDField = 2
+		paid := b.paid.Swap(true)
+		for _, part := range b.parts {
+			m := events{data: mem.BufferSlice{mem.SliceBuffer(part), mem.SliceBuffer(pbwire.AppendInt(nil, watchIDField, id))}}
+			if paid {
+				m.shared = len(part)
+			}
+			out = append(out, m)
+		}
+		return out
+	}
+	var last *pb.WatchResponse
+	for _, part := range b.parts {
+		r := new(pb.WatchResponse)
+		_ = proto.Unmarshal(part, r) // the feed has decoded it before
+		r.Events = slices.DeleteFunc(r.Events, func(e *mvccpb.Event) bool { return e.Kv.GetModRevision() < from || e.Kv.GetModRevision() > to })
+		if len(r.Events) > 0 {
+			r.WatchId, r.Header = id, headerAt(r.Header, min(to, b.last))
+			out, last = append(out, r), r
+		}
+	}
+	if last != nil {
+		last.Fragment = false
+	}
+	return out
+}

@@ -1,0 +1,122 @@
+package etcdproxy
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"log/slog"
+	"math"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/version"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/api/v3json"
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
+	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
+)
+
+// web is the HTTP side of the endpoint. It turns JSON into calls to the proxy's own gRPC server.
+type web struct {
+	server  *http.Server
+	conn    *grpc.ClientConn
+	gateway *v3json.Gateway
+}
+
+type secureKey struct{}
+
+func openWeb(p *Proxy) (*web, error) {
+	inside := p.newHandoff(access.Part{Name: "gateway"})
+	p.wg.Go(func() { _ = p.grpc.Serve(inside) })
+	conn, err := grpc.NewClient("passthrough:///gateway", append(grpcbudget.ReplyMeter{Converts: true}.DialOptions(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			return ours, inside.give(ctx, theirs)
+		}))...)
+	if err != nil {
+		return nil, err
+	}
+	router := access.NewRouter(access.RouterConfig{
+		Door: access.New(nil), Hosts: p.cfg.Hosts, Origins: p.cfg.Origins, Message: int64(p.cfg.MaxRequestBytes), Identify: p.basicToToken,
+		Budget: p.cfg.Budget,
+	})
+	g, err := v3json.New(v3json.Config{
+		Conn: conn, Longest: router.Longest(), Services: []v3json.Service{lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler},
+	})
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	g.Register(router)
+	for _, path := range []string{"/version", "/health", "/metrics"} {
+		router.Handle(path, p.Monitoring())
+	}
+	router.Handle("/v2/keys/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "the agent does not serve etcd's v2 API: connect to a member", http.StatusNotImplemented)
+	}))
+	return &web{conn: conn, gateway: g, server: &http.Server{
+		ReadHeaderTimeout: greetTimeout, IdleTimeout: 5 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes, ConnState: access.TrackHeaders,
+		WriteTimeout: budget.StallTime, ErrorLog: slog.NewLogLogger(p.cfg.Logger.Handler(), slog.LevelWarn),
+		BaseContext: func(net.Listener) context.Context { return p.ctx },
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			if t := c.RemoteAddr().(clientAddr).tls; t != nil {
+				return context.WithValue(ctx, secureKey{}, new(t.ConnectionState()))
+			}
+			return ctx
+		},
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			q.TLS, _ = q.Context().Value(secureKey{}).(*tls.ConnectionState) // the router checks host names only without TLS
+			router.ServeHTTP(w, q)
+		}),
+	}}, router.Err()
+}
+
+// basicToToken logs in for a request that brings a name and password. If that fails, the request goes on with a token that no member accepts.
+func (p *Proxy) basicToToken(q *http.Request) context.Context {
+	if name, password, ok := q.BasicAuth(); ok {
+		q.Header.Set("Authorization", tokenAfter(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})))
+	}
+	token := strings.TrimPrefix(q.Header.Get("Authorization"), "Bearer ")
+	return access.With(q.Context(), access.Caller{User: p.userOf(caller{token: token})}) // chooses the budget's account
+}
+
+func (w *web) close() {
+	w.server.Close()
+	w.conn.Close()
+	w.gateway.Wait()
+}
+
+// Monitoring serves /version, /metrics and /health. The endpoint is healthy while it reaches a quorum.
+func (p *Proxy) Monitoring() http.Handler {
+	reply := func(w http.ResponseWriter, code int, body any) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(code)
+		_ = json.NewEncoder(w).Encode(body) // fails only if the client has gone
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(p.cfg.Metrics, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
+		minor := version.Cluster(version.Version) + ".0"
+		reply(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: minor, Storage: minor})
+	})
+	mux.HandleFunc("GET /health", func(w http.ResponseWriter, q *http.Request) {
+		if _, err := p.ping(q.Context()); err != nil {
+			reply(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": status.Convert(err).Message()})
+			return
+		}
+		reply(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
+	})
+	return mux
+}

@@ -1,0 +1,116 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/agent/tcpproxy"
+	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/registrar"
+)
+
+// gatewayPart passes TCP connections on to the members. TLS ends at the members, so client certificates work through it.
+type gatewayPart struct {
+	alone          bool // in `muster gateway start`: always on
+	listen         string
+	retry          time.Duration
+	domain, suffix string
+	insecure       bool
+}
+
+func (p *gatewayPart) declare(s *schema) {
+	s.flags.StringVar(&p.listen, "gateway-listen", "", "pass TCP connections from this address on to the members")
+	p.addFlags(s.flags, "gateway-")
+}
+
+func (p *gatewayPart) addFlags(f *pflag.FlagSet, prefix string) {
+	f.DurationVar(&p.retry, prefix+"retry-delay", time.Minute, "how long a member that can't be reached is asked last")
+	f.StringVar(&p.domain, prefix+"discovery-srv", "", "a domain whose SRV records _etcd-client-ssl._tcp name the members, instead of --endpoints")
+	f.StringVar(&p.suffix, prefix+"discovery-srv-name", "", "a suffix to that name: x for _etcd-client-ssl-x._tcp")
+	f.BoolVar(&p.insecure, prefix+"insecure-discovery", false, "take members without TLS, too: _etcd-client._tcp")
+}
+
+func (p *gatewayPart) start(ctx context.Context, a *agent) error {
+	flag := "gateway-listen"
+	if p.alone {
+		flag = "listen-addr"
+	} else if p.listen == "" {
+		return nil
+	}
+	members, err := p.members(ctx, a.cfg.access.Endpoints)
+	if err != nil {
+		return err
+	}
+	l, err := a.listen(flag, p.listen)
+	if err != nil {
+		return err
+	}
+	proxy := &tcpproxy.Proxy{Endpoints: members, RetryDelay: p.retry, Logger: a.log}
+	a.spawn(ctx, func(ctx context.Context) error { return proxy.Serve(ctx, l) })
+	a.spawn(ctx, func(ctx context.Context) error {
+		if err := proxy.Check(ctx); err != nil {
+			return fmt.Errorf("--endpoints: %w", err)
+		}
+		a.log.Info("ready to proxy client requests", "address", l.Addr().String(), "endpoints", members)
+		return nil
+	})
+	return nil
+}
+
+// members returns the members as host:port.
+func (p *gatewayPart) members(ctx context.Context, endpoints []string) (members []string, err error) {
+	if p.domain != "" {
+		if endpoints, err = connect.Discover(ctx, p.domain, p.suffix, p.insecure, io.Discard); err != nil {
+			return nil, fmt.Errorf("--discovery-srv: %s has no records of members with TLS (--insecure-discovery accepts others): %w", p.domain, err)
+		}
+	}
+	for _, e := range endpoints {
+		if _, rest, ok := strings.Cut(e, "://"); ok {
+			e = strings.TrimSuffix(rest, "/")
+		}
+		if _, _, err := net.SplitHostPort(e); err != nil {
+			return nil, fmt.Errorf("--endpoints: %q is not host:port", e)
+		}
+		members = append(members, e)
+	}
+	return members, nil
+}
+
+// GatewayCommand is `muster gateway`: the agent with only the gateway on.
+func GatewayCommand() *cobra.Command {
+	p := &gatewayPart{alone: true}
+	c := newConfig(p)
+	start := &cobra.Command{
+		Use:   "start",
+		Short: "Run the gateway until a signal",
+		Long: `Pass each TCP connection on to one of the members, in turn, and on to the next one if it can't be reached. TLS ends at
+the members: their certificates have to be good for the gateway's name. Clients of etcd's and the SDK don't need it: they
+know all members.`,
+		Example: `  muster gateway start --listen-addr 127.0.0.1:23790 --endpoints a:2379,b:2379,c:2379`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if c.log, err = server.NewLogger(cmd.ErrOrStderr(), "info", "json"); err != nil {
+				return err
+			}
+			if p.domain != "" { // --endpoints means nothing then, and may be empty
+				c.access.Endpoints = []string{registrar.DefaultEndpoint}
+			}
+			return run(cmd, func() (*settings, error) { return c, nil })
+		},
+	}
+	f := start.Flags()
+	f.StringVar(&p.listen, "listen-addr", "127.0.0.1:23790", "where programs connect")
+	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the members' client addresses")
+	p.addFlags(f, "")
+	cmd := &cobra.Command{Use: "gateway", Short: "Pass connections on to the members, for programs that know one address"}
+	cmd.AddCommand(start)
+	return cmd
+}

@@ -1,0 +1,93 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/discovery/httpapi"
+	recipeapi "github.com/musterhq/muster/recipes/httpapi"
+	"github.com/musterhq/muster/sdk"
+)
+
+// httpPart serves the registry's HTTP API with the handler that members use.
+type httpPart struct{ listen []string }
+
+func (p *httpPart) declare(s *schema) {
+	s.flags.StringSliceVar(&p.listen, "http-listen", nil, "serve the HTTP API here: a loopback host:port, unix:PATH, or several")
+}
+
+func (p *httpPart) validate(*settings) (err error) {
+	for _, address := range p.listen {
+		err = errors.Join(err, checkLocal("http-listen", address))
+	}
+	return err
+}
+
+func (p *httpPart) start(ctx context.Context, a *agent) error {
+	if len(p.listen) == 0 {
+		return nil
+	}
+	services, err := a.catalog(ctx)
+	if err != nil {
+		return err
+	}
+	a.router = a.newRouter(append(access.Routes(), access.Route{Path: "/v1/agent", Access: access.Mounted, Body: 1 << 20}))
+	api := httpapi.New(httpapi.Config{
+		Source: services, Client: registryClient{a.callers.client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
+		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale,
+	})
+	if err := api.Include(recipeapi.OpenAPI()); err != nil {
+		return err
+	}
+	a.onChange(api.Changed)
+	for _, address := range p.listen {
+		l, err := a.listen("http-listen", address)
+		if err != nil {
+			return err
+		}
+		a.serveHTTP(ctx, l, a.router)
+	}
+	return api.Mount(a.router.Mount)
+}
+
+// mayLookUp decides on each answer and each event that comes from the copy.
+func (a *agent) mayLookUp(ctx context.Context, prefix string) error {
+	if err := a.copy.usable(); errors.Is(err, errTooOld) {
+		return fmt.Errorf("%w: the cluster has been unreachable for more than --max-stale (%v)", err, a.cfg.maxStale)
+	}
+	return a.callers.mayRead(ctx, prefix)
+}
+
+// registryClient acts as the request's caller. The API also reads without a caller, for revisions that the copy lacks, and filters the
+// result as it filters the copy. Those reads use the agent's own user.
+type registryClient struct {
+	*sdk.Client
+	own      *sdk.Client
+	services *catalog.Catalog
+}
+
+func (c registryClient) Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error) {
+	switch {
+	case callerOf(ctx) != nil:
+		return c.Client.Get(ctx, key, opts...)
+	case c.services.Staleness() > 0 && c.services.Snapshot() != nil:
+		return sdk.GetResult{}, noHistoryError{}
+	}
+	return c.own.Get(ctx, key, opts...)
+}
+
+// History returns the history that the reads without a caller belong to.
+func (c registryClient) History() string { return c.own.History() }
+
+// noHistoryError counts as a compaction, so that a stream resumed during an outage begins with a new snapshot instead of failing.
+type noHistoryError struct{}
+
+func (noHistoryError) Error() string {
+	return "the agent's copy doesn't have that revision, and the cluster is unreachable"
+}
+
+func (noHistoryError) Is(target error) bool { return target == sdk.ErrCompacted }

@@ -1,0 +1,97 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/budget"
+)
+
+const (
+	// requestGrace is how old a request may get before a stopping agent cuts it off. Streams and long polls are usually older already.
+	requestGrace = 2 * time.Second
+	// cleanupGrace is how long the handlers of cut requests may take to give back what they hold.
+	cleanupGrace = 3 * time.Second
+)
+
+// httpServer answers the requests that it has accepted before it stops. http.Server.Shutdown would drop those that it hasn't read yet,
+// and wait for streams without end.
+type httpServer struct {
+	http.Server
+	changed chan struct{}
+
+	mu   sync.Mutex
+	busy map[net.Conn]time.Time
+}
+
+// serveHTTP serves a listener within the budget from the moment that all parts have started, and stops before they do.
+func (a *agent) serveHTTP(ctx context.Context, l net.Listener, h http.Handler) {
+	s := &httpServer{changed: make(chan struct{}, 1), busy: map[net.Conn]time.Time{}}
+	s.Server = http.Server{
+		Handler: a.withinBudget(h), ConnState: s.track, BaseContext: func(net.Listener) context.Context { return ctx },
+		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes,
+		WriteTimeout: budget.StallTime, // for answers outside the budget, which sets its own deadlines
+		ErrorLog:     slog.NewLogLogger(a.log.Handler(), slog.LevelWarn),
+	}
+	a.serving = append(a.serving, func() {
+		var accepting sync.WaitGroup
+		accepting.Go(func() {
+			if err := s.Serve(access.MeterHeaders(ctx, l, a.budget)); !errors.Is(err, net.ErrClosed) {
+				a.fail(err)
+			}
+		})
+		a.onStop(func() error {
+			l.Close()
+			accepting.Wait()
+			s.SetKeepAlivesEnabled(false)
+			s.awaitIdle(func(newest time.Time) time.Time { return newest.Add(requestGrace) })
+			err := s.Close()
+			limit := time.Now().Add(cleanupGrace)
+			s.awaitIdle(func(time.Time) time.Time { return limit })
+			return err
+		})
+	})
+}
+
+func (s *httpServer) track(c net.Conn, state http.ConnState) {
+	access.TrackHeaders(c, state)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if state == http.StateNew || state == http.StateActive {
+		s.busy[c] = time.Now()
+		return
+	}
+	delete(s.busy, c)
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
+}
+
+// awaitIdle waits until no request is under way, or until a deadline that depends on when the newest one began.
+func (s *httpServer) awaitIdle(deadline func(newest time.Time) time.Time) {
+	for {
+		var newest time.Time
+		s.mu.Lock()
+		for _, since := range s.busy {
+			if since.After(newest) {
+				newest = since
+			}
+		}
+		s.mu.Unlock()
+		if newest.IsZero() {
+			return
+		}
+		select {
+		case <-s.changed:
+		case <-time.After(time.Until(deadline(newest))):
+			return
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package agent
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+
+	"github.com/musterhq/muster/core/access"
+)
+
+// splitAddress reads host:port, unix:PATH, unix://PATH or an absolute path.
+func splitAddress(address string) (network, rest string) {
+	if path, ok := strings.CutPrefix(address, "unix:"); ok {
+		return "unix", strings.TrimPrefix(path, "//")
+	}
+	if strings.HasPrefix(address, "/") {
+		return "unix", address
+	}
+	return "tcp", strings.TrimPrefix(address, "http://")
+}
+
+// checkLocal refuses an address that other hosts could reach.
+func checkLocal(flag, address string) error {
+	network, rest := splitAddress(address)
+	host, _, _ := net.SplitHostPort(rest)
+	if ip, _ := netip.ParseAddr(host); network == "unix" || host == "localhost" || ip.IsLoopback() {
+		return nil
+	}
+	return fmt.Errorf("--%s %q is not a loopback address: write 127.0.0.1:PORT or unix:PATH", flag, address)
+}
+
+// listener is an address in `muster agent status`.
+type listener struct {
+	Flag    string `json:"flag"`
+	Address string `json:"address"`
+}
+
+// listen binds the address that a flag names. A socket file is open to the agent's group. The shutdown closes the listener.
+func (a *agent) listen(flag, address string) (net.Listener, error) {
+	network, address := splitAddress(address)
+	l, err := a.sockets.Listen(flag, network, address, 0o660)
+	if err != nil {
+		return nil, fmt.Errorf("--%s: %w", flag, err)
+	}
+	if network == "tcp" {
+		address = l.Addr().String()
+	}
+	a.listening(flag, address)
+	a.onStop(func() error { l.Close(); return nil })
+	return shortQueueListener{l}, nil
+}
+
+// shortQueueListener keeps the kernel from queueing megabytes for a client that does not read.
+type shortQueueListener struct{ net.Listener }
+
+func (l shortQueueListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err == nil {
+		access.LimitUnsent(c)
+	}
+	return c, err
+}
+
+func (a *agent) listening(flag, address string) {
+	a.log.Info("listening", "for", flag, "address", address)
+	a.listeners = append(a.listeners, listener{flag, address})
+}

@@ -1,0 +1,79 @@
+package agent
+
+import (
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"slices"
+
+	"github.com/musterhq/muster/internal/budget"
+)
+
+const (
+	// thriftyGCPercent lets the heap grow by a quarter between collections. Go's default lets it double.
+	thriftyGCPercent = 25
+	// maxHeadroom is the most garbage that is allowed beyond that quarter.
+	maxHeadroom = 12 << 20
+	// minMemoryLimit is the size from which the runtime returns free memory at once.
+	minMemoryLimit = 96 << 20
+)
+
+// saveMemory trades processor time for memory, unless GOGC is set. The single-part commands may
+// serve a whole network, and each call to an etcd endpoint makes garbage, so these keep Go's default
+// while their heap is small.
+func saveMemory(c *settings) {
+	proxies := slices.ContainsFunc(c.parts, func(p part) bool {
+		etcd, ok := p.(*etcdPart)
+		return ok && len(etcd.listen) > 0
+	})
+	switch {
+	case os.Getenv("GOGC") != "":
+	case c.dataDir != "" && !proxies:
+		debug.SetGCPercent(thriftyGCPercent)
+	default:
+		limitHeadroom(100)
+	}
+}
+
+// limitMemory keeps the runtime's soft limit, which is now limit, a little above the memory in use,
+// and runs again after the next collection. Without a limit, the pages that a burst of large answers
+// has freed stay resident for minutes.
+func limitMemory(b *budget.Budget, limit int64) {
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
+	metrics.Read(samples)
+	live, fixed := int64(samples[0].Value.Uint64()), int64(samples[1].Value.Uint64()+samples[2].Value.Uint64())
+	if want := memoryLimit(live, fixed, b.Pressed() || b.Inbound().Pressed()); want != limit {
+		limit = want
+		debug.SetMemoryLimit(limit)
+	}
+	runtime.AddCleanup(new([16]byte), func(limit int64) { limitMemory(b, limit) }, limit)
+}
+
+// memoryLimit returns the soft limit for a live heap and the memory that no collection frees. While
+// clients hold much memory, it allows less garbage.
+func memoryLimit(live, fixed int64, pressed bool) int64 {
+	const step, runtimeOwn = 2 << 20, 12 << 20
+	garbage := live / 4
+	if pressed {
+		garbage = live / 12
+	}
+	return max(minMemoryLimit, (live+garbage+fixed+runtimeOwn)/step*step)
+}
+
+// limitHeadroom adjusts GOGC, which is now percent, and runs again after the next collection.
+func limitHeadroom(percent int) {
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
+	metrics.Read(samples)
+	if want := gcPercent(samples[0].Value.Uint64() + samples[1].Value.Uint64()); want != percent {
+		percent = want
+		debug.SetGCPercent(percent)
+	}
+	runtime.AddCleanup(new([16]byte), limitHeadroom, percent)
+}
+
+// gcPercent returns GOGC for a live size. It moves in steps, because each change stops the world.
+func gcPercent(live uint64) int {
+	const step = 5
+	return max(thriftyGCPercent, int(min(100, maxHeadroom*100/max(live, 1)))/step*step)
+}

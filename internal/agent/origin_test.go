@@ -1,0 +1,78 @@
+package agent
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/cachefile"
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestAgentWithoutABindingFindsItsClusterInStoredData(t *testing.T) {
+	f := newFixture(t)
+	own, history := f.endpoint, f.root.History
+	wrong, stranger := startStranger(f)
+	key := discovery.Ref{NS: "default", Svc: "db", ID: "1"}.InstanceKey()
+	f.done(f.root.Put(f.ctx, key, []byte(`{"endpoints":[{"addr":"10.0.0.9","port":80}]}`)))
+	lease, err := f.root.Grant(f.ctx, time.Hour)
+	f.ok(err)
+	f.start(withHTTP)
+	f.awaitCode("/v1/services/db", "", http.StatusOK)
+	f.stop()
+	path := f.path("data/registry.copy")
+	head, keys, err := cachefile.ReadAny(path)
+	f.ok(err)
+	oldHead := head
+	oldHead.Identity = binding.Identity{}
+
+	f.endpoint = wrong + "," + own
+	for name, store := range map[string]func(){
+		"copy":      func() { f.done(cachefile.Write(path, head, slices.Values(keys))) },
+		"old copy":  func() { f.done(cachefile.Write(path, oldHead, slices.Values(keys))) },
+		"lease":     func() { f.write("data/lease.json", fmt.Sprintf(`{"history":%q}`, history())) },
+		"old lease": func() { f.write("data/lease.json", fmt.Sprintf(`{"lease":"%x"}`, lease.ID)) },
+	} {
+		f.ok(os.RemoveAll(f.path("data")))
+		f.ok(os.Mkdir(f.path("data"), 0o700))
+		store()
+		f.start(withHTTP)
+		f.done(f.agent.client.Put(f.ctx, "k", nil))
+		if n := countKeys(f, stranger); n != 0 {
+			t.Fatalf("%s: the agent wrote to the other cluster", name)
+		}
+		f.stop()
+	}
+}
+
+func TestCompareStoredDataWithACluster(t *testing.T) {
+	f := newFixture(t)
+	f.done(f.root.Put(f.ctx, "k", []byte("production")))
+	r, err := f.root.Get(f.ctx, "k")
+	f.ok(err)
+	kv, rev := r.KVs[0], r.Header.Revision
+	other := kv
+	other.Value = []byte("staging")
+	check := func(name string, want binding.Evidence, revision int64, sample ...sdk.KV) {
+		t.Helper()
+		if got := (storedData{revision: revision, sample: sample}).compare(f.ctx, f.root, binding.Plausible); got != want {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+	check("same key", binding.Match, rev, kv)
+	check("other value", binding.NoMatch, rev, other)
+	check("some keys", binding.Plausible, rev, kv, other)
+	check("empty copy", binding.Plausible, rev)
+	check("empty copy ahead of the cluster", binding.NoMatch, rev+100)
+	f.done(f.root.Put(f.ctx, "k", []byte("changed")))
+	check("changed key", binding.Match, rev, kv)
+	f.done(pb.NewKVClient(f.root.Conn()).Compact(f.ctx, &pb.CompactionRequest{Revision: rev + 1}))
+	check("changed and compacted key", binding.Plausible, rev, kv)
+}

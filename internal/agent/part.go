@@ -1,0 +1,37 @@
+package agent
+
+import "context"
+
+// A part is one feature of the agent. Its zero value is switched off. A part may also implement validator, preparer and reloader.
+type part interface {
+	// declare binds the part's fields to flags and to sections of the file.
+	declare(s *schema)
+	// start runs the part if its settings turn it on. It must not wait for the cluster. ctx ends after all parts have stopped;
+	// the part stops through agent.onStop or agent.spawn.
+	start(ctx context.Context, a *agent) error
+}
+
+// A validator checks a part's settings without side effects, before a start and before a reload.
+type validator interface {
+	validate(c *settings) error
+}
+
+// A preparer runs before any part starts, and so before the registrar's first write.
+type preparer interface {
+	prepare(ctx context.Context, a *agent) error
+}
+
+// A reloader takes over the settings of next, a validated part of the same type that is never started. The agent calls apply only if
+// no part returned an error. A reload that changes the sections of any other part is refused.
+type reloader interface {
+	reload(next part) (apply func(), err error)
+}
+
+// allParts returns new parts in starting order. They stop in reverse order.
+func allParts() []part {
+	return []part{
+		new(dnsPart), new(registrarPart), new(httpPart), new(metricsPart), new(gatewayPart), new(controlPart),
+		new(aliasPart), new(flagsPart), new(dirPart), new(podPart), new(serviceAPIPart), new(dockerPart),
+		new(etcdPart), new(recipesPart), new(consulPart), new(templatePart),
+	}
+}

@@ -1,0 +1,75 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/core/api/v3rpc"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/agent/permits"
+	"github.com/musterhq/muster/sdk"
+)
+
+var errNoRegistrant = errors.New("the permissions of the user who registered this check cannot be confirmed: register the service again")
+
+// askWhose asks the cluster for the user of a caller's token. It returns "" if there is no answer.
+func (c *callers) askWhose(ctx context.Context, who *caller) string {
+	ctx = metadata.AppendToOutgoingContext(context.WithValue(ctx, callerKey{}, who), v3rpc.WhoAmIKey, "1")
+	var trailer metadata.MD
+	_, _ = pb.NewAuthClient(c.client.Conn()).UserGet(ctx, &pb.AuthUserGetRequest{}, grpc.Trailer(&trailer)) // only the trailer matters
+	return cmp.Or(trailer.Get(v3rpc.WhoAmIKey)...)
+}
+
+// registrant returns the user that a registration by the context's caller belongs to, or "" if
+// authentication is disabled. Call it after a permission check has succeeded.
+func (c *callers) registrant(ctx context.Context) string {
+	user := c.verifiedUser(ctx)
+	if user == "" || !c.permits.Status().UsersOn {
+		return ""
+	}
+	c.registrants.Add(user, user, callerOf(ctx))
+	return user
+}
+
+// mayFollow returns nil if a user may read the service that one of its alias checks follows.
+func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Ref) error {
+	who := &permits.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q permits.Question) error {
+		return a.askForRegistrant(ctx, user, q)
+	}}
+	for _, prefix := range []string{service.InstanceKey(), service.HealthKey()} {
+		if err := a.callers.permits.Check(ctx, who, permits.Question{Key: prefix}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// askForRegistrant asks whether a user may read a prefix. It needs that user's credentials only if
+// the member is of an earlier release, or if the agent's own user may not write the prefix.
+func (a *agent) askForRegistrant(ctx context.Context, user string, q permits.Question) error {
+	var trailer metadata.MD
+	asking := metadata.AppendToOutgoingContext(ctx, v3rpc.MayReadKey, q.Key, v3rpc.MayReadKey, sdk.PrefixEnd(q.Key))
+	_, err := pb.NewAuthClient(a.client.Conn()).UserGet(asking, &pb.AuthUserGetRequest{Name: user}, grpc.Trailer(&trailer))
+	switch answer := cmp.Or(trailer.Get(v3rpc.MayReadKey)...); {
+	case answer == "true":
+		return nil
+	case answer == "false":
+		return sdk.ErrPermissionDenied
+	case sdk.IsTransient(err):
+		return err
+	}
+	who, ok := a.callers.registrants.Get(user)
+	if !ok {
+		return errNoRegistrant
+	}
+	if err = who.Ask(ctx, q); errors.Is(err, sdk.ErrUnauthenticated) {
+		a.callers.registrants.Remove(user)
+		return errNoRegistrant
+	}
+	return err
+}

@@ -1,0 +1,208 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/registrar"
+)
+
+// deregisterTimeout bounds the last write of a drained agent.
+const deregisterTimeout = 5 * time.Second
+
+// registrarPart keeps the host's services registered. Its sections are those of the registrar's own file.
+type registrarPart struct {
+	cfg   registrar.Config
+	agent *agent
+	clash clashDetector
+	// before, if set, runs once the API listens and before anything is registered.
+	before func(apiURL string) error
+}
+
+func (p *registrarPart) declare(s *schema) {
+	s.section("node", &p.cfg.Node)
+	s.section("drain", &p.cfg.Drain)
+	s.section("services", &p.cfg.Services)
+	f := s.flags
+	f.StringVar(&p.cfg.Node.Name, "node-name", "", "this host's name in the registry (default the first label of its host name, or the pod's name)")
+	f.StringVar(&p.cfg.Node.Addr, "node-addr", "", "address of this host's services: IP, host name, iface:NAME or cidr:PREFIX (default the one that reaches the cluster)")
+	f.DurationVar(&p.cfg.Lease.TTL, "lease-ttl", registrar.DefaultTTL, "how long services stay registered after the agent stops")
+	f.StringVar(&p.cfg.Lease.File, "lease-file", "", "file that passes the lease to the next process (default lease.json in --data-dir)")
+	f.StringVar(&p.cfg.API.HTTP, "api-http", "", "loopback host:port where services report to their ttl checks")
+	f.StringVar(&p.cfg.API.Unix, "api-unix", "", "socket file where services report to their ttl checks")
+	s.reloadable("node-addr")
+}
+
+func (p *registrarPart) validate(c *settings) error {
+	if own := c.access; own.User != "" && own.PasswordFile == "" && !strings.Contains(own.User, ":") {
+		return fmt.Errorf("--user %s has no password: give --password-file", own.User)
+	}
+	p.cfg.Store.Endpoints = c.access.Endpoints
+	p.cfg.Lease.File = cmp.Or(p.cfg.Lease.File, c.path("lease.json"))
+	if isSidecar(c) { // the host name may be cut short, or be that of the Kubernetes node
+		p.cfg.Node.Name = cmp.Or(p.cfg.Node.Name, podNodeName(os.Getenv("POD_NAME")))
+	}
+	if err := p.cfg.Normalize(); err != nil {
+		return err
+	}
+	TrustFile(&p.cfg, c.untrusted)
+	err := p.cfg.Validate()
+	if errors.Is(err, registrar.ErrForbidden) {
+		return errors.Join(err, c.untrusted)
+	}
+	return err
+}
+
+// TrustFile lets the services of a file run commands, unless rootcmd found a reason against it.
+func TrustFile(cfg *registrar.Config, untrusted error) {
+	if untrusted != nil {
+		return
+	}
+	for i := range cfg.Services {
+		cfg.Services[i].Trust = registrar.TrustRoot
+	}
+}
+
+func (p *registrarPart) start(ctx context.Context, a *agent) error {
+	p.agent = a
+	listeners, url, err := p.listen()
+	if err == nil && p.before != nil {
+		err = p.before(url)
+	}
+	if err != nil {
+		return err
+	}
+	options := a.registrarOptions
+	options.MayFollow = a.mayFollow
+	options.ResumeDrain = a.cfg.dataDir != "" // without a control socket, nothing could cancel it
+	if a.registrar, err = registrar.Open(ctx, p.cfg, options); err != nil {
+		return err
+	}
+	a.serving = append(a.serving, a.registrar.Batch()) // a service may have moved between sources
+	a.onStop(func() error { p.leave(ctx); return nil })
+	for _, l := range listeners {
+		a.serveHTTP(ctx, l, a.registrar.API())
+	}
+	if a.cfg.dataDir != "" {
+		p.clash = clashDetector{registrar: a.registrar, client: a.client, catalog: &a.copy.catalog, log: a.log, mayScan: !isSidecar(a.cfg)}
+		a.spawn(ctx, p.clash.run)
+	}
+	a.report(p.status)
+	a.gauge("rejected_instances", "Instances that the cluster refuses to store.", func() float64 { return float64(len(a.registrar.Status().Rejected)) })
+	a.gauge("registered_instances", "Instances that this agent has registered.", func() float64 { return float64(len(a.registrar.Status().Registered)) })
+	return nil
+}
+
+// listen opens the listeners for ttl checks, and returns the URL of the one on loopback.
+func (p *registrarPart) listen() (listeners []net.Listener, url string, err error) {
+	if p.cfg.API.HTTP != "" {
+		l, err := p.agent.listen("api-http", p.cfg.API.HTTP)
+		if err != nil {
+			return nil, "", fmt.Errorf("api.http: %w", errors.Unwrap(err))
+		}
+		listeners, url = append(listeners, l), "http://"+l.Addr().String()
+	}
+	if p.cfg.API.Unix != "" {
+		l, err := p.agent.listen("api-unix", "unix://"+p.cfg.API.Unix)
+		if err != nil {
+			return nil, "", fmt.Errorf("api.unix: %w", errors.Unwrap(err))
+		}
+		listeners = append(listeners, l)
+	}
+	return listeners, url, nil
+}
+
+// leave lets the services stay registered under the lease, for the next process. Only after a drain does it deregister them.
+func (p *registrarPart) leave(ctx context.Context) {
+	r := p.agent.registrar
+	if !r.Status().Draining {
+		r.Abandon()
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
+	defer cancel()
+	if err := r.Close(ctx); err != nil && !errors.Is(err, registrar.ErrClosed) {
+		p.agent.log.Warn("not deregistered; the lease will expire", "error", err)
+	}
+}
+
+func (p *registrarPart) status() partStatus {
+	r := p.agent.registrar
+	s := r.Status()
+	out := partStatus{Name: "services", Summary: fmt.Sprintf("%d registered", len(s.Registered)), Details: s}
+	if s.Draining {
+		out.Summary += ", draining"
+	}
+	for _, name := range s.Pending {
+		out.Problems = append(out.Problems, name+" waits for the cluster, an address or its first passing check")
+	}
+	for _, name := range s.Blocked {
+		out.Problems = append(out.Problems, name+" is registered by another program or host: stop one of the two, or give each its own node name or id")
+	}
+	for key, check := range r.Checks() {
+		if check.Decided && !check.Status.Serving() {
+			out.Problems = append(out.Problems, key.String()+" fails: see 'muster agent checks'")
+		}
+	}
+	if services := p.agent.copy.catalog.Load(); services != nil && services.Snapshot() != nil {
+		for _, v := range services.Snapshot().Node(p.cfg.Node.Name) {
+			if v.Override != nil && v.Override.Admin != "" {
+				out.Problems = append(out.Problems, v.Instance.Ref().String()+": "+describeOverride(v.Override))
+			}
+		}
+	}
+	if clash := p.clash.problem.Load(); clash != nil && *clash != "" {
+		out.Problems = append(out.Problems, *clash)
+	}
+	out.Problems = append(out.Problems, s.Problems...)
+	if slices.Sort(out.Problems); s.Error != "" {
+		out.Problems = append(out.Problems, s.Error)
+	}
+	return out
+}
+
+func (p *registrarPart) reload(next part) (func(), error) {
+	cfg, running := next.(*registrarPart).cfg, p.agent.registrar
+	if cfg.Services == nil && len(running.Config().Services) > 0 { // the file may be half written
+		return nil, errors.New("the file names no services: write services: [] to deregister all")
+	}
+	cfg.Store = running.Config().Store // the agent's client decides which of these changes it accepts
+	return func() {
+		if err := running.Reload(cfg); err != nil {
+			p.agent.notApplied(fmt.Errorf("services: %w", err))
+		}
+	}, nil
+}
+
+// OpenRegistrar starts the agent with only the registrar on, for `muster registrar`, which handles signals its own way. cfg must be
+// valid. before runs once the API listens and before anything is registered.
+func OpenRegistrar(ctx context.Context, cfg registrar.Config, log *slog.Logger, before func(apiURL string) error) (r *registrar.Registrar, stop func() error, err error) {
+	p := &registrarPart{before: before}
+	c := newConfig(p)
+	p.cfg = cfg
+	c.useStore(cfg.Store)
+	c.access.Said = "store.tls"
+	if file := cfg.Store.PasswordFile; file != "" {
+		password, err := textfile.FirstLine(file)
+		if err != nil {
+			return nil, nil, fmt.Errorf("store.password_file: %w", err)
+		}
+		if password == "" {
+			return nil, nil, fmt.Errorf("store.password_file %s: the first line is empty: write the password there", file)
+		}
+	}
+	a, err := open(ctx, c, log)
+	if err != nil {
+		return nil, nil, err
+	}
+	return a.registrar, a.close, nil
+}

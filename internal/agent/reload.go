@@ -1,0 +1,112 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// reloadPart names the status entry of a failed reload.
+const reloadPart = "reload"
+
+// reloadAndLog reads the configuration again. Any goroutine may call it.
+func (a *agent) reloadAndLog() error {
+	a.reloading.Lock()
+	defer a.reloading.Unlock()
+	a.unapplied = nil
+	next, err := validated(a.cfg.load)
+	if err == nil {
+		err = a.reload(next)
+	}
+	summary := "refused"
+	switch {
+	case err != nil:
+		a.log.Error("configuration not reloaded; the old one stays in force", "error", err)
+	case a.unapplied != nil:
+		summary, err = "incomplete", fmt.Errorf("the configuration was reloaded only in part: %w", a.unapplied)
+		a.log.Error("configuration reloaded only in part", "error", a.unapplied)
+	default:
+		a.reloaded.Store(nil)
+		a.log.Info("configuration reloaded")
+		return nil
+	}
+	a.reloaded.Store(&partStatus{Name: reloadPart, Summary: summary, Problems: strings.Split(err.Error(), "\n")})
+	return err
+}
+
+// notApplied makes the reload in progress fail with err. Only a reloader's apply may call it.
+func (a *agent) notApplied(err error) { a.unapplied = errors.Join(a.unapplied, err) }
+
+// reload applies a validated configuration. If it returns an error, it has changed nothing.
+func (a *agent) reload(next *settings) error {
+	if names := a.cfg.schema.needRestart(next.schema); len(names) > 0 {
+		return fmt.Errorf("a reload cannot change %s: restart the agent, which takes nothing out of traffic", strings.Join(names, ", "))
+	}
+	if err := a.checkRemovals(next); err != nil {
+		return err
+	}
+	renew, err := a.reloadCredentials()
+	if err != nil {
+		return err
+	}
+	steps := []func(){renew}
+	for i, p := range a.cfg.parts {
+		if p, ok := p.(reloader); ok {
+			apply, err := p.reload(next.parts[i])
+			if err != nil {
+				return err
+			}
+			if apply != nil {
+				steps = append(steps, apply)
+			}
+		}
+	}
+	if a.registrar != nil {
+		defer a.registrar.Batch()() // a service may move between sources
+	}
+	for _, apply := range steps {
+		apply()
+	}
+	a.cfg.level.Set(next.level.Level())
+	return nil
+}
+
+// checkRemovals refuses to remove a service from the configuration while it may be moving to a file
+// of the services folder that cannot be loaded.
+func (a *agent) checkRemovals(next *settings) error {
+	var dir *dirPart
+	var services *registrarPart
+	for i, p := range a.cfg.parts {
+		switch p := p.(type) {
+		case *dirPart:
+			dir = p
+		case *registrarPart:
+			services = next.parts[i].(*registrarPart)
+		}
+	}
+	if dir == nil || dir.dir == nil || services == nil {
+		return nil
+	}
+	kept := map[discovery.Ref]bool{}
+	for _, s := range services.cfg.Services {
+		ref, _ := a.registrar.Vet("", s) // only the name is needed
+		kept[ref] = true
+	}
+	for _, s := range a.registrar.Config().Services {
+		ref, _ := a.registrar.Vet("", s)
+		if kept[ref] {
+			continue
+		}
+		for _, bad := range neverLoaded(dir.dir.Check()) {
+			if !slices.ContainsFunc(dir.knownBad, func(known *fs.PathError) bool { return known.Path == bad.Path }) {
+				return fmt.Errorf("%s would be removed while a new file of --services-dir has a mistake: correct or remove that file: %w", ref, bad)
+			}
+		}
+		break
+	}
+	return nil
+}

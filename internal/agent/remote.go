@@ -1,0 +1,115 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/systemd"
+	"github.com/musterhq/muster/internal/termescape"
+)
+
+// remote reaches a running agent through its control socket.
+type remote struct {
+	dataDir, file string
+	timeout       time.Duration
+}
+
+func (r *remote) addFlags(cmd *cobra.Command, timeout time.Duration) {
+	f := cmd.Flags()
+	f.StringVar(&r.dataDir, "data-dir", "", "the running agent's data directory; also from MUSTER_DATA_DIR (default the agent's default, then "+systemDataDir+")")
+	f.StringVar(&r.file, "config", "", "take the data directory from this configuration file; also from MUSTER_CONFIG")
+	f.DurationVar(&r.timeout, "timeout", timeout, "how long to wait for the agent")
+}
+
+// socket finds the data directory by the agent's own rules.
+func (r *remote) socket() (string, error) {
+	dir := r.dataDir
+	if dir == "" {
+		dir = os.Getenv(variableOf("data-dir"))
+	}
+	if r.file == "" {
+		r.file = os.Getenv(variableOf("config"))
+	}
+	if dir == "" && r.file != "" {
+		// Mistakes elsewhere in the file must not get in the way of a drain.
+		inFile, err := newConfig(allParts()...).readFile(r.file)
+		if inFile == nil {
+			return "", fmt.Errorf("%s: %w", r.file, err)
+		}
+		dir = strings.Join(inFile["data-dir"].values, "")
+	}
+	if dir == "" {
+		dir = defaultDataDir(os.Getenv)
+		if !pathExists(filepath.Join(dir, controlSocket)) && pathExists(systemDataDir) {
+			dir = systemDataDir
+		}
+	}
+	return filepath.Join(dir, controlSocket), nil
+}
+
+func pathExists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// call runs one procedure of controlPart.
+func (r *remote) call(ctx context.Context, name string, in, out any) error {
+	path, err := r.socket()
+	if err != nil {
+		return err
+	}
+	conn, err := systemd.Dial(path)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%s is open only to the agent's account and root: use sudo", path)
+	case err != nil:
+		return fmt.Errorf("no agent answers at %s (%w): start 'muster agent', or give its --data-dir or --config", path, errors.Unwrap(err))
+	}
+	defer conn.Close()
+	body, err := json.Marshal(in)
+	if err != nil {
+		return err
+	}
+	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://agent/"+name, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	client := http.Client{Timeout: r.timeout, Transport: &http.Transport{
+		DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+	}}
+	reply, err := client.Do(q)
+	if err != nil {
+		return fmt.Errorf("the agent at %s didn't answer: %w", path, errors.Unwrap(err))
+	}
+	defer reply.Body.Close()
+	if reply.StatusCode != http.StatusOK {
+		text, err := io.ReadAll(reply.Body)
+		return errors.Join(errors.New(strings.TrimSpace(string(text))), err)
+	}
+	answer := json.NewDecoder(reply.Body)
+	answer.UseNumber() // a lease's id doesn't fit a float
+	return answer.Decode(out)
+}
+
+// print runs a procedure that answers with one line.
+func (r *remote) print(cmd *cobra.Command, name string, in any) error {
+	var line string
+	if err := r.call(cmd.Context(), name, in, &line); err != nil {
+		return err
+	}
+	_, err := termescape.Fprintf(cmd.OutOrStdout(), "%s\n", line)
+	return err
+}

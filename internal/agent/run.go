@@ -1,0 +1,71 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/systemd"
+)
+
+// settleTime is how long after its start the agent gives back the memory that only the start needed.
+const settleTime = 5 * time.Second
+
+// run runs an agent until a signal stops it. It calls load at the start and, if there is a data directory, for each reload.
+func run(cmd *cobra.Command, load func() (*settings, error)) error {
+	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	cfg, err := validated(load)
+	if err != nil {
+		return err
+	}
+	hangups := make(chan os.Signal, 1)
+	if cfg.dataDir != "" {
+		signal.Notify(hangups, syscall.SIGHUP)
+		defer signal.Stop(hangups)
+	}
+	log := cmp.Or(cfg.log, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: &cfg.level})))
+	saveMemory(cfg)
+	a, err := open(ctx, cfg, log)
+	if err != nil {
+		return err
+	}
+	if os.Getenv("GOGC")+os.Getenv("GOMEMLIMIT") == "" {
+		limitMemory(a.budget, 0)
+	}
+	log.Info("agent is ready")
+	systemd.Tell(log, systemd.Ready)
+	settled := time.After(settleTime)
+	for {
+		select {
+		case <-settled:
+			debug.FreeOSMemory()
+		case <-hangups:
+			_ = a.reloadAndLog() // the log and the status have the error
+		case err := <-a.failed:
+			return errors.Join(err, a.close())
+		case <-ctx.Done():
+			log.Info("stopping", "cause", context.Cause(ctx))
+			stop() // a second signal ends the process at once
+			systemd.Tell(log, systemd.Stopping)
+			return a.close()
+		}
+	}
+}
+
+func validated(load func() (*settings, error)) (*settings, error) {
+	cfg, err := load()
+	if err != nil {
+		return nil, err
+	}
+	cfg.load = load
+	return cfg, cfg.validate()
+}

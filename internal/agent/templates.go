@@ -1,0 +1,85 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/musterhq/muster/registrar/template"
+)
+
+// templatePart keeps files up to date from templates.
+type templatePart struct {
+	files   []template.File
+	replace func([]template.File) // nil unless the part runs
+}
+
+func (p *templatePart) declare(s *schema) { s.section("templates", &p.files) }
+
+func (p *templatePart) validate(c *settings) error {
+	dir, err := filepath.Abs(filepath.Dir(c.file))
+	if err != nil && len(p.files) > 0 {
+		return err
+	}
+	for i := range p.files {
+		f := &p.files[i]
+		if len(f.Check)+len(f.Command) > 0 && c.untrusted != nil {
+			return fmt.Errorf("templates[%d]: %w: check and command may only come from a file that root alone can change", i, c.untrusted)
+		}
+		for _, path := range []*string{&f.Source, &f.Dest} {
+			if *path != "" && !filepath.IsAbs(*path) {
+				*path = filepath.Join(dir, *path)
+			}
+		}
+	}
+	return template.ValidateSettings(p.files) // a broken template or an unknown owner fails only its own file
+}
+
+func (p *templatePart) start(ctx context.Context, a *agent) error {
+	if p.files == nil {
+		return nil
+	}
+	services, err := a.catalog(ctx)
+	if err != nil {
+		return err
+	}
+	r, err := template.New(template.Config{
+		Catalog: services, Client: a.client, Node: a.registrar.Config().Node.Name, StateDir: a.cfg.dataDir, Logger: a.log,
+	})
+	if err != nil {
+		return err
+	}
+	a.onStop(func() error { r.Close(); return nil })
+	a.onChange(r.Changed)
+	a.report(func() partStatus { return templateStatus(r.Status()) })
+	p.replace = func(files []template.File) {
+		if err := errors.Join(r.Update(ctx, files)); err != nil {
+			a.notApplied(err)
+		}
+	}
+	_, err = r.Update(ctx, p.files) // the status and the log name the skipped files
+	return err
+}
+
+func (p *templatePart) reload(next part) (func(), error) {
+	files := next.(*templatePart).files
+	if p.replace != nil {
+		return func() { p.replace(files) }, nil
+	}
+	if len(files) > 0 {
+		return nil, errors.New("a reload cannot add the section templates: restart the agent, which takes nothing out of traffic")
+	}
+	return nil, nil
+}
+
+func templateStatus(files []template.Status) partStatus {
+	s := partStatus{Name: "templates", Details: files}
+	for _, f := range files {
+		if f.Reason != "" {
+			s.Problems = append(s.Problems, fmt.Sprintf("%s: %s: %s", f.Dest, f.State, f.Reason))
+		}
+	}
+	s.Summary = fmt.Sprintf("%d of %d files current", len(files)-len(s.Problems), len(files))
+	return s
+}

@@ -1,0 +1,459 @@
+package bench
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miekg/dns"
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/bench/histogram"
+)
+
+// registryComparison is `bench compare-discovery`.
+type registryComparison struct {
+	comparison
+	instances, registrations, questions, watchers, changes int
+}
+
+const kindConsul = "consul"
+
+func compareDiscoveryCommand() *cobra.Command {
+	c := registryComparison{comparison: comparison{binaries: map[string]string{}, found: findings{}, mayFail: 0.01}}
+	var consul string
+	cmd := &cobra.Command{
+		Use:   "compare-discovery --consul PATH",
+		Short: "What people do with a registry, on a Consul server and on a member, in turn",
+		Long: `What people do with a registry, on a Consul server and on a member, in turn, with medians and ratios: register an instance over
+HTTP until DNS answers with it, ask DNS, follow a service over HTTP from many places, and keep many instances.
+
+Each server runs alone on the first core, with its data on disk. All is measured beside --instances that are there already.`,
+		Example: "  muster bench compare-discovery --consul $(command -v consul) -w markdown",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if min(c.rounds, c.instances, c.registrations, c.questions, c.watchers, c.changes) < 1 {
+				return usagef("--rounds, --instances, --registrations, --questions, --watchers and --changes are 1 or more")
+			}
+			return c.run(cmd, consul, fmt.Sprintf("beside %d instances", c.instances), c.measure)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&consul, "consul", "", "Consul's program")
+	c.addTo(f)
+	f.IntVar(&c.instances, "instances", 10_000, "instances that are there already")
+	f.IntVar(&c.registrations, "registrations", 500, "registrations that are followed until DNS answers, one after the other")
+	f.IntVar(&c.questions, "questions", 100_000, "questions to DNS")
+	f.IntVar(&c.watchers, "watchers", 1000, "connections that follow one service")
+	f.IntVar(&c.changes, "changes", 10, "changes of that service")
+	f.StringVarP(&c.output, "write-out", "w", "simple", "simple or markdown")
+	return cmd
+}
+
+// run measures Consul and Muster in turn, and prints the medians below a heading.
+func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, measure func(ctx context.Context, kind string) error) error {
+	if err := c.prepare(cmd); err != nil {
+		return err
+	}
+	if c.output != "simple" && c.output != "markdown" {
+		return usagef("-w %s: use simple or markdown", c.output)
+	}
+	consul, err := exec.LookPath(consul)
+	if err != nil {
+		return usagef("--consul: %w: give Consul's program; conda-forge has one that is built from source", err)
+	}
+	c.binaries[kindConsul], c.binaries[kindMuster] = consul, c.muster
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	for round := 1; round <= c.rounds; round++ {
+		for _, kind := range []string{kindConsul, kindMuster} {
+			fmt.Fprintf(c.log, "round %d/%d %s\n", round, c.rounds, kind)
+			if err := measure(ctx, kind); err != nil {
+				return fmt.Errorf("bench %s: round %d, %s: %w", cmd.Name(), round, kind, err)
+			}
+		}
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s; medians of %d rounds\n\n", heading, c.rounds)
+	t := newTable(&b, c.output, "what", "figure", "Consul", "Muster", "Muster / Consul")
+	for _, r := range c.found.rows(kindConsul) {
+		t.row(r.Load, r.Figure+", "+r.Unit, figure(r.Other), figure(r.Muster), fmt.Sprintf("%.3f", r.Ratio))
+	}
+	t.end()
+	_, err = io.WriteString(cmd.OutOrStdout(), b.String())
+	return err
+}
+
+// directory is a server as services see it.
+type directory struct {
+	*serverProcess
+	client *http.Client
+	domain string // what follows a service's name in DNS
+	lease  string // Muster's, of what is there already
+	// consulAPI is set for Consul, and for the Consul port of Muster's agent.
+	consulAPI bool
+}
+
+// measure starts one server, does everything once, and takes it away.
+func (c *registryComparison) measure(ctx context.Context, kind string) (err error) {
+	dir, err := os.MkdirTemp("", "muster-bench-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	transport := &http.Transport{MaxIdleConnsPerHost: c.watchers}
+	defer transport.CloseIdleConnections()
+	d := &directory{client: &http.Client{Transport: transport}, domain: ".svc.muster.internal"}
+	if kind == kindMuster {
+		d.serverProcess, err = newServer(kind, c.binaries[kind], dir, c.cores.server)
+		if err == nil {
+			d.args = append(d.args, "--enable-pprof")
+		}
+	} else {
+		d.domain, d.consulAPI = ".service.consul", true
+		d.serverProcess, err = newConsul(c.binaries[kind], dir, c.cores.server)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, d.remove()) }()
+	if kind == kindConsul {
+		d.ready = d.leads
+	}
+	if _, err := d.start(ctx); err != nil {
+		return err
+	}
+	if err := d.register(ctx, "web", "a", 1); err != nil {
+		return err
+	}
+	if err := d.awaitAnswer(ctx, "web"); err != nil {
+		return err
+	}
+	for _, part := range []func(context.Context, *directory) error{c.keep, c.ask, c.follow, c.announce} {
+		if err := part(ctx, d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// newConsul prepares a server of one, with its state on disk and quick elections, as its makers advise for production.
+func newConsul(binary, dir string, core int) (*serverProcess, error) {
+	addrs, err := freeAddrs(4)
+	if err != nil {
+		return nil, err
+	}
+	var ports [4]int
+	for i, a := range addrs {
+		_, port, err := net.SplitHostPort(a)
+		if err != nil {
+			return nil, err
+		}
+		if ports[i], err = strconv.Atoi(port); err != nil {
+			return nil, err
+		}
+	}
+	config, err := json.Marshal(map[string]any{
+		"server": true, "bootstrap": true, "node_name": "bench", "bind_addr": "127.0.0.1", "client_addr": "127.0.0.1", "data_dir": filepath.Join(dir, "data"),
+		"ports":       map[string]int{"http": ports[0], "dns": ports[1], "server": ports[2], "serf_lan": ports[3], "serf_wan": -1, "grpc": -1},
+		"performance": map[string]int{"raft_multiplier": 1}, "limits": map[string]int{"http_max_conns_per_client": 100_000},
+		"enable_debug": true, "disable_update_check": true, "log_level": "warn",
+	})
+	if err != nil {
+		return nil, err
+	}
+	file := filepath.Join(dir, "consul.json")
+	if err := os.WriteFile(file, config, 0o600); err != nil {
+		return nil, err
+	}
+	return &serverProcess{kind: kindConsul, args: []string{binary, "agent", "-config-file", file}, addr: addrs[0], dns: addrs[1], dir: dir, core: core}, nil
+}
+
+func (d *directory) leads(ctx context.Context) error {
+	leader, err := d.do(ctx, http.MethodGet, "/v1/status/leader", nil)
+	if err == nil && len(leader) <= len(`""`) {
+		err = errors.New("there is no leader yet")
+	}
+	return err
+}
+
+func (d *directory) do(ctx context.Context, method, path string, body any) ([]byte, error) {
+	b, err := json.Marshal(body)
+	if err != nil {
+		return nil, err
+	}
+	q, err := http.NewRequestWithContext(ctx, method, "http://"+d.addr+path, bytes.NewReader(b))
+	if err != nil {
+		return nil, err
+	}
+	r, err := d.client.Do(q)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Body.Close()
+	answer, err := io.ReadAll(r.Body)
+	if err == nil && r.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s %s: %s: %s", method, path, r.Status, bytes.TrimSpace(answer))
+	}
+	return answer, err
+}
+
+// register is what a service does when it starts.
+func (d *directory) register(ctx context.Context, svc, id string, port int) error {
+	var err error
+	if d.consulAPI {
+		_, err = d.do(ctx, http.MethodPut, "/v1/agent/service/register", map[string]any{
+			"Name": svc, "ID": svc + "-" + id, "Address": "10.0.0.1", "Port": port, "Tags": []string{"v2"},
+		})
+		return err
+	}
+	_, err = d.do(ctx, http.MethodPut, "/v1/services/"+svc+"/instances/"+id, map[string]any{
+		"endpoints": []any{map[string]any{"name": "http", "addr": "10.0.0.1", "port": port}}, "tags": []string{"v2"}, "ttl": 3600,
+	})
+	return err
+}
+
+// fill registers the n-th instance of many, as its host's agent would.
+func (d *directory) fill(ctx context.Context, n int) error {
+	const aService, aHost = 50, 50
+	svc, id, host, port := fmt.Sprintf("svc-%d", n/aService), fmt.Sprintf("i-%d", n), n/aHost, 1+n%65535
+	ip := fmt.Sprintf("10.1.%d.%d", host/250, 1+host%250)
+	var err error
+	if d.consulAPI {
+		_, err = d.do(ctx, http.MethodPut, "/v1/catalog/register", map[string]any{
+			"Node": fmt.Sprintf("h-%d", host), "Address": ip,
+			"Service": map[string]any{"Service": svc, "ID": id, "Address": ip, "Port": port, "Tags": []string{"v2"}},
+		})
+		return err
+	}
+	_, err = d.do(ctx, http.MethodPut, "/v1/services/"+svc+"/instances/"+id, map[string]any{
+		"endpoints": []any{map[string]any{"name": "http", "addr": ip, "port": port}}, "tags": []string{"v2"}, "node": fmt.Sprintf("h-%d", host), "lease": d.lease,
+	})
+	return err
+}
+
+// keep measures what many instances take.
+func (c *registryComparison) keep(ctx context.Context, d *directory) error {
+	if d.kind == kindMuster {
+		b, err := d.do(ctx, http.MethodPut, "/v1/services/first/instances/one", map[string]any{"endpoints": []any{map[string]any{"addr": "10.0.0.1", "port": 1}}, "ttl": 3600})
+		var grant struct{ Lease string }
+		if err = errors.Join(err, json.Unmarshal(b, &grant)); err != nil {
+			return err
+		}
+		d.lease = grant.Lease
+	}
+	before, err := d.heap(ctx)
+	if err != nil {
+		return err
+	}
+	const atOnce = 32
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	errs := make([]error, atOnce)
+	for k := range atOnce {
+		wg.Go(func() {
+			for n := next.Add(1) - 1; n < int64(c.instances) && errs[k] == nil; n = next.Add(1) - 1 {
+				errs[k] = d.fill(ctx, int(n))
+			}
+		})
+	}
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	if err := d.awaitAnswer(ctx, fmt.Sprintf("svc-%d", (c.instances-1)/50)); err != nil {
+		return err
+	}
+	after, err := d.heap(ctx)
+	if err != nil {
+		return err
+	}
+	c.found.add(metric{name: "keep instances", what: "heap an instance", unit: "bytes"}, d.kind, (after-before)/float64(c.instances))
+	return nil
+}
+
+// heap is what the server's heap holds after a collection.
+func (d *directory) heap(ctx context.Context) (float64, error) {
+	b, err := d.do(ctx, http.MethodGet, "/debug/pprof/heap?gc=1&debug=1", nil)
+	if err != nil {
+		return 0, err
+	}
+	_, rest, found := strings.Cut(string(b), "# HeapAlloc = ")
+	if !found {
+		return 0, errors.New("the heap's profile has no HeapAlloc")
+	}
+	n, _, _ := strings.Cut(rest, "\n")
+	return strconv.ParseFloat(n, 64)
+}
+
+// ask measures what a question to DNS costs.
+func (c *registryComparison) ask(ctx context.Context, d *directory) error {
+	args := []string{"dns", "web" + d.domain, "--server", d.dns, "--server-pid", strconv.Itoa(d.pid()), "--total"}
+	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.questions/10, 1)))...); err != nil { // a warm-up
+		return err
+	}
+	res, err := c.generate(ctx, append(args, strconv.Itoa(c.questions))...)
+	if err != nil {
+		return err
+	}
+	c.found.add(metric{name: "ask DNS", what: "server CPU a question", unit: "µs"}, d.kind, res.ServerMicros)
+	return nil
+}
+
+func (c *registryComparison) note(name, kind string, h *histogram.Histogram) {
+	c.found.add(metric{name: name, what: "p50", unit: "ms"}, kind, millis(h.Quantile(0.5)))
+	c.found.add(metric{name: name, what: "p99", unit: "ms"}, kind, millis(h.Quantile(0.99)))
+}
+
+// announce measures how long it takes from registering until DNS answers.
+func (c *registryComparison) announce(ctx context.Context, d *directory) error {
+	var h histogram.Histogram
+	for n := range c.registrations {
+		svc := fmt.Sprintf("new-%d", n)
+		began := time.Now()
+		if err := d.register(ctx, svc, "one", 80); err != nil {
+			return err
+		}
+		if err := d.awaitAnswer(ctx, svc); err != nil {
+			return err
+		}
+		h.Add(time.Since(began))
+	}
+	c.note("register until DNS answers", d.kind, &h)
+	return nil
+}
+
+// awaitAnswer asks DNS for a service until it has an address.
+func (d *directory) awaitAnswer(ctx context.Context, svc string) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	client := dns.Client{Timeout: time.Second}
+	for {
+		m, _, err := client.ExchangeContext(ctx, new(dns.Msg).SetQuestion(svc+d.domain+".", dns.TypeA), d.dns)
+		if err == nil && len(m.Answer) > 0 {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("DNS doesn't answer for %s: %w", svc, errors.Join(err, ctx.Err()))
+		}
+	}
+}
+
+// news is one change that all followers wait for; the port tells it from the others.
+type news struct {
+	port  string
+	began time.Time
+	left  atomic.Int64
+	all   chan struct{}
+}
+
+// follow measures how long it takes until all who follow a service have been told that it has changed.
+func (c *registryComparison) follow(ctx context.Context, d *directory) error {
+	if err := d.register(ctx, "watched", "one", 1000); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel(nil)
+	var now atomic.Pointer[news]
+	var mu sync.Mutex
+	var h histogram.Histogram
+	var ready sync.WaitGroup
+	ready.Add(c.watchers)
+	for range c.watchers {
+		wg.Go(func() {
+			var last *news
+			first := true
+			err := d.watch(ctx, "watched", func(text []byte) {
+				if first {
+					first = false
+					ready.Done()
+				}
+				if n := now.Load(); n != last && bytes.Contains(bytes.ToLower(text), []byte(n.port)) {
+					last = n
+					mu.Lock()
+					h.Add(time.Since(n.began))
+					mu.Unlock()
+					if n.left.Add(-1) == 0 {
+						close(n.all)
+					}
+				}
+			})
+			if first {
+				ready.Done()
+			}
+			cancel(err)
+		})
+	}
+	ready.Wait()
+	for k := range c.changes {
+		port := 1001 + k
+		n := &news{port: fmt.Sprintf(`"port":%d`, port), began: time.Now(), all: make(chan struct{})}
+		n.left.Store(int64(c.watchers))
+		now.Store(n)
+		if err := d.register(ctx, "watched", "one", port); err != nil {
+			return errors.Join(err, context.Cause(ctx))
+		}
+		select {
+		case <-n.all:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	c.note(fmt.Sprintf("tell %d that follow a service", c.watchers), d.kind, &h)
+	return nil
+}
+
+// watch hands over what the server says of a service, at first and then at each change, until ctx ends.
+func (d *directory) watch(ctx context.Context, svc string, saw func([]byte)) error {
+	path := "/v1/services/" + svc
+	for index := ""; ; {
+		if d.consulAPI {
+			path = "/v1/health/service/" + svc + "?wait=300s&index=" + index
+		}
+		q, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.addr+path, nil)
+		if err != nil {
+			return err
+		}
+		q.Header.Set("Accept", "text/event-stream") // Consul has one answer a request
+		r, err := d.client.Do(q)
+		if err != nil {
+			return err
+		}
+		if r.StatusCode != http.StatusOK {
+			r.Body.Close()
+			return fmt.Errorf("follow %s: %s", svc, r.Status)
+		}
+		lines := bufio.NewScanner(r.Body)
+		lines.Buffer(nil, 1<<20)
+		for lines.Scan() {
+			if len(lines.Bytes()) > 0 {
+				saw(lines.Bytes())
+			}
+		}
+		err = lines.Err()
+		r.Body.Close()
+		if err == nil && !d.consulAPI {
+			err = io.ErrUnexpectedEOF
+		}
+		if err != nil {
+			return err
+		}
+		index = r.Header.Get("X-Consul-Index")
+	}
+}

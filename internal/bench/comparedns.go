@@ -1,0 +1,252 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/miekg/dns"
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/sdk"
+)
+
+// dnsComparison is `bench compare-dns`.
+type dnsComparison struct {
+	comparison
+	total int
+}
+
+// The servers, in the order of the table's columns.
+const (
+	coreDNSFile  = "CoreDNS, file"
+	coreDNSCache = "CoreDNS, cache"
+	musterDNS    = "Muster"
+)
+
+// dnsTarget is what a query may cost Muster, as a share of what it costs CoreDNS' cache.
+const dnsTarget = 0.15
+
+func compareDNSCommand() *cobra.Command {
+	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, mayFail: 0.01}} // datagrams get lost
+	var coredns string
+	cmd := &cobra.Command{
+		Use:   "compare-dns --coredns PATH",
+		Short: "The same questions to CoreDNS and to Muster, in turn, with medians and ratios",
+		Long: `The same questions to CoreDNS and to Muster, in turn, with medians and ratios.
+
+The service has three instances. CoreDNS answers from a zone file, without and with its cache.
+Each server runs alone on the first core; the generator, this program, on the second.`,
+		Example: "  make bench-dns\n  muster bench compare-dns --coredns bin/bench-coredns -w markdown",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := c.prepare(cmd); err != nil {
+				return err
+			}
+			switch {
+			case c.output != "simple" && c.output != "markdown":
+				return usagef("-w %s: use simple or markdown", c.output)
+			case c.rounds < 1 || c.total < 1:
+				return usagef("--rounds %d and --total %d: use 1 or more", c.rounds, c.total)
+			case coredns == "":
+				return usagef("--coredns is missing: give CoreDNS (make bench-dns builds and gives it)")
+			}
+			c.binaries[coreDNSFile], c.binaries[coreDNSCache], c.binaries[musterDNS] = coredns, coredns, c.muster
+			return c.run(cmd)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&coredns, "coredns", "", "CoreDNS, as built from internal/bench/corednsserver")
+	c.addTo(f)
+	f.IntVar(&c.total, "total", 500000, "questions of each type a round")
+	f.StringVarP(&c.output, "write-out", "w", "simple", "simple or markdown")
+	return cmd
+}
+
+// dnsCosts are what a query cost each server, in each round.
+type dnsCosts map[dnsCost][]float64
+
+type dnsCost struct {
+	question, kind string
+	own            bool // outside the kernel alone
+}
+
+// medians are those of the servers, in the order of the table's columns.
+func (c dnsCosts) medians(question string, own bool) (all [3]float64) {
+	for i, kind := range []string{coreDNSFile, coreDNSCache, musterDNS} {
+		all[i] = median(c[dnsCost{question, kind, own}])
+	}
+	return all
+}
+
+// questions are the loads: what is asked for by whom.
+var questions = []struct{ name, qtype string }{
+	{"web.svc.muster.internal", "A"},
+	{"_http._tcp.web.svc.muster.internal", "SRV"},
+	{"nope.svc.muster.internal", "A"},
+}
+
+func (c *dnsComparison) run(cmd *cobra.Command) error {
+	ctx, stop := interruptible(cmd)
+	defer stop()
+	costs := dnsCosts{}
+	for round := 1; round <= c.rounds; round++ {
+		for _, kind := range []string{coreDNSFile, coreDNSCache, musterDNS} {
+			fmt.Fprintf(c.log, "round %d/%d %s\n", round, c.rounds, kind)
+			if err := c.measure(ctx, kind, costs); err != nil {
+				return fmt.Errorf("bench compare-dns: round %d, %s: %w", round, kind, err)
+			}
+		}
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "server CPU a query, µs, and outside the kernel alone; medians of %d rounds\n\n", c.rounds)
+	t := newTable(&b, c.output, "question", coreDNSFile, coreDNSCache, musterDNS, "Muster / cache", "target", "")
+	for _, q := range questions {
+		all, own := costs.medians(q.name, false), costs.medians(q.name, true)
+		verdict := "ok"
+		if all[2] > dnsTarget*all[1] {
+			verdict = "MISSED"
+		}
+		t.row(q.qtype+" "+q.name, figure(all[0]), figure(all[1]), figure(all[2]), fmt.Sprintf("%.3f", all[2]/all[1]), fmt.Sprintf("≤ %.2f", dnsTarget), verdict)
+		t.row("… outside the kernel", figure(own[0]), figure(own[1]), figure(own[2]), fmt.Sprintf("%.3f", own[2]/own[1]), "", "")
+	}
+	t.end()
+	_, err := cmd.OutOrStdout().Write([]byte(b.String()))
+	return err
+}
+
+// measure starts one server, asks it everything, and takes it away.
+func (c *dnsComparison) measure(ctx context.Context, kind string, costs dnsCosts) (err error) {
+	dir, err := os.MkdirTemp("", "muster-bench-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	var s *serverProcess
+	if kind == musterDNS {
+		s, err = newServer(kindMuster, c.binaries[kind], dir, c.cores.server)
+	} else {
+		s, err = newCoreDNS(c.binaries[kind], dir, c.cores.server, kind == coreDNSCache)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.remove()) }()
+	if _, err := s.start(ctx); err != nil {
+		return err
+	}
+	if kind == musterDNS {
+		if err := registerWeb(ctx, s.addr); err != nil {
+			return err
+		}
+	}
+	if err := s.awaitWeb(ctx); err != nil {
+		return err
+	}
+	for _, q := range questions {
+		args := []string{"dns", q.name, "--type", q.qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
+		if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.total/10, 1)))...); err != nil { // a warm-up
+			return err
+		}
+		res, err := c.generate(ctx, append(args, strconv.Itoa(c.total))...)
+		if err != nil {
+			return err
+		}
+		for own, share := range map[bool]float64{false: 0, true: res.KernelShare} {
+			k := dnsCost{q.name, kind, own}
+			costs[k] = append(costs[k], res.ServerMicros*(1-share))
+		}
+	}
+	return nil
+}
+
+// webInstances are the addresses of the service that is asked for.
+var webInstances = []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
+
+func registerWeb(ctx context.Context, endpoint string) (err error) {
+	client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{endpoint}})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, client.Close()) }()
+	var all []discovery.Registration
+	for i, ip := range webInstances {
+		all = append(all, discovery.Registration{Instance: discovery.Instance{
+			NS: discovery.DefaultNamespace, Svc: "web", ID: fmt.Sprintf("web-%d", i), Endpoints: []discovery.Endpoint{{Name: "http", Addr: ip, Port: 80}},
+		}})
+	}
+	return discovery.NewRegistry(discovery.RegistryConfig{Store: client}).Register(ctx, 0, all...)
+}
+
+// newCoreDNS prepares one that answers what Muster would, from a zone file.
+func newCoreDNS(binary, dir string, core int, cached bool) (*serverProcess, error) {
+	path, err := exec.LookPath(binary)
+	if err != nil {
+		return nil, usagef("--coredns: %w", err)
+	}
+	if path, err = filepath.Abs(path); err != nil {
+		return nil, err
+	}
+	addrs, err := freeAddrs(1)
+	if err != nil {
+		return nil, err
+	}
+	var zone strings.Builder
+	zone.WriteString("@ 5 IN SOA ns.dns hostmaster 1 7200 1800 86400 5\n@ 5 IN NS ns.dns\nns.dns 5 IN A 127.0.0.1\n")
+	for i, ip := range webInstances {
+		fmt.Fprintf(&zone, "web.svc 5 IN A %s\n_http._tcp.web.svc 5 IN SRV 10 100 80 web-%d.web.default.svc\nweb-%d.web.default.svc 5 IN A %s\n", ip, i, i, ip)
+	}
+	cache := ""
+	if cached {
+		cache = "  cache 3600\n"
+	}
+	_, port, err := net.SplitHostPort(addrs[0])
+	if err != nil {
+		return nil, err
+	}
+	for name, text := range map[string]string{
+		"zone":     zone.String(),
+		"Corefile": fmt.Sprintf("muster.internal:%s {\n  bind 127.0.0.1\n%s  file %s\n}\n", port, cache, filepath.Join(dir, "zone")),
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			return nil, err
+		}
+	}
+	s := &serverProcess{kind: "coredns", args: []string{path, "-conf", filepath.Join(dir, "Corefile")}, dns: addrs[0], dir: dir, core: core}
+	s.ready = func(ctx context.Context) error {
+		_, err := s.countWeb(ctx)
+		return err
+	}
+	return s, nil
+}
+
+// countWeb asks for the service's addresses.
+func (s *serverProcess) countWeb(ctx context.Context) (int, error) {
+	client := dns.Client{Timeout: time.Second}
+	m, _, err := client.ExchangeContext(ctx, new(dns.Msg).SetQuestion("web.svc.muster.internal.", dns.TypeA), s.dns)
+	if err != nil {
+		return 0, err
+	}
+	return len(m.Answer), nil
+}
+
+func (s *serverProcess) awaitWeb(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for {
+		if n, err := s.countWeb(ctx); err == nil && n == len(webInstances) {
+			return nil
+		}
+		if err := pause(ctx, 10*time.Millisecond); err != nil {
+			return fmt.Errorf("%s doesn't know the service: %w", s.kind, err)
+		}
+	}
+}

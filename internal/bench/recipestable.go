@@ -1,0 +1,312 @@
+package bench
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/bench/process"
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/recipes/topic"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	tableProducers  = 10
+	tableWorkers    = 50
+	tablePublishers = 50
+	tableClients    = tableProducers + tableWorkers
+	tableStall      = 2 * time.Second
+	tableRow        = "%-58s %10s %14s %14s %12s %12s  %-28s %s\n"
+)
+
+// recipesTable measures the recipes against their goals on a member of its own.
+type recipesTable struct {
+	duration time.Duration
+	parts    []string
+	theirs   string
+
+	out     io.Writer
+	member  *serverProcess
+	metrics *scraper
+	clients []*sdk.Client
+	value   []byte
+}
+
+func recipesCommand() *cobra.Command {
+	var t recipesTable
+	cmd := &cobra.Command{
+		Use:   "recipes",
+		Short: "Measure queues, topics and locks against their goals",
+		Long: `Start a member in a temporary folder, and measure queues, topics and locks on it.
+
+Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. The part "queue" gives
+each producer, each fiftieth of the workers and each goroutine of the baseline its own client; in "shared" all use one. The lock is
+compared with etcd's concurrency package by the program of --etcd-recipes, which 'make bench-recipes' builds.
+
+"Txn calls" counts the clients' calls, including those that write nothing. "Revisions" counts all writes, including the transactions
+in which the member batches the requests of a busy queue.`,
+		Example: "  muster bench recipes --parts queue,topic --duration 5s",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, stop := interruptible(cmd)
+			defer stop()
+			t.out = cmd.OutOrStdout()
+			return t.run(ctx)
+		},
+	}
+	f := cmd.Flags()
+	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long each row is measured")
+	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"}, "what to measure")
+	f.StringVar(&t.theirs, "etcd-recipes", "", "program that compares the lock with etcd's; without it that row is left out")
+	return cmd
+}
+
+func (t *recipesTable) run(ctx context.Context) error {
+	parts := map[string]func(context.Context) error{
+		"queue":  func(ctx context.Context) error { return t.queues(ctx, "separate clients", t.clients) },
+		"shared": func(ctx context.Context) error { return t.queues(ctx, "one client", t.clients[:1]) },
+		"topic":  t.topic,
+		"lock":   t.lock,
+	}
+	if t.duration <= 0 || slices.ContainsFunc(t.parts, func(name string) bool { return parts[name] == nil }) {
+		return usagef("--duration is more than 0, and --parts are some of queue, shared, topic and lock")
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "muster-bench-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir) //nolint:errcheck // a temporary folder
+	if t.member, err = newServer(kindMuster, self, dir, -1); err != nil {
+		return err
+	}
+	defer t.member.remove() //nolint:errcheck // the results are printed already
+	if _, err := t.member.start(ctx); err != nil {
+		return err
+	}
+	load := recipeLoad{o: options{conns: tableClients, addrs: []string{t.member.addr}}}
+	closeAll, err := load.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	t.clients, t.metrics, t.value = load.clients, newScraper(t.member.addr), randomValue(256, 1)
+	defer t.metrics.close()
+	fmt.Fprintf(t.out, tableRow, "load", "per second", "Txn calls each", "revisions each", "events each", "CPU µs each", "result", "goal")
+	for _, name := range t.parts {
+		if err := parts[name](ctx); err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// crowd is the goroutines of one load.
+type crowd struct {
+	ctx  context.Context
+	stop context.CancelCauseFunc
+	wg   sync.WaitGroup
+	done atomic.Int64 // operations
+}
+
+func newCrowd(ctx context.Context) *crowd {
+	c := &crowd{}
+	c.ctx, c.stop = context.WithCancelCause(ctx)
+	return c
+}
+
+// repeat calls op in a new goroutine until the load ends. An error ends the load.
+func (c *crowd) repeat(op func(context.Context) error) {
+	c.wg.Go(func() {
+		for c.ctx.Err() == nil {
+			if err := op(c.ctx); err != nil {
+				c.stop(err)
+			}
+		}
+	})
+}
+
+func (c *crowd) close() {
+	c.stop(nil)
+	c.wg.Wait()
+}
+
+// run lets the load run for d, and returns its error if it ends earlier.
+func (c *crowd) run(d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-c.ctx.Done():
+		return context.Cause(c.ctx)
+	}
+}
+
+// rates holds the results of a load: operations a second and, per operation, the clients' Txn calls, the
+// revisions, the watch events, and the microseconds of processor time of the member and the clients
+// together. Revisions include the transactions that the member makes for a queue's clients.
+type rates struct{ perSecond, txns, revisions, events, cpu float64 }
+
+// sample measures a running load after a warm-up.
+func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
+	const txns, events = `grpc_server_started_total{grpc_method="Txn"`, "etcd_debugging_mvcc_events_total"
+	const revision = "etcd_debugging_mvcc_current_revision"
+	var total [2]struct{ done, txns, revisions, events, cpu float64 }
+	var at [2]time.Time
+	for i, d := range []time.Duration{t.duration / 3, t.duration} {
+		if err := c.run(d); err != nil {
+			return rates{}, err
+		}
+		m, err := t.metrics.read(ctx, txns, events, revision)
+		if err != nil {
+			return rates{}, err
+		}
+		at[i], total[i].done, total[i].events = time.Now(), float64(c.done.Load()), m[events]
+		for _, pid := range []int{t.member.pid(), os.Getpid()} {
+			used, _ := process.CPU(pid) // 0 where it is unknown
+			total[i].cpu += float64(used.Microseconds())
+		}
+		total[i].revisions = m[revision]
+		delete(m, events)
+		delete(m, revision)
+		for _, n := range m {
+			total[i].txns += n
+		}
+	}
+	done := total[1].done - total[0].done
+	return rates{
+		perSecond: done / at[1].Sub(at[0]).Seconds(),
+		txns:      (total[1].txns - total[0].txns) / done,
+		revisions: (total[1].revisions - total[0].revisions) / done,
+		events:    (total[1].events - total[0].events) / done,
+		cpu:       (total[1].cpu - total[0].cpu) / done,
+	}, nil
+}
+
+func (t *recipesTable) print(load string, r rates, result, goal string) {
+	fmt.Fprintf(t.out, tableRow, load, fmt.Sprintf("%.0f", r.perSecond), fmt.Sprintf("%.2f", r.txns), fmt.Sprintf("%.2f", r.revisions),
+		fmt.Sprintf("%.2f", r.events), fmt.Sprintf("%.0f", r.cpu), result, goal)
+}
+
+func (t *recipesTable) puts(ctx context.Context, clients []*sdk.Client) (rates, error) {
+	c := newCrowd(ctx)
+	defer c.close()
+	for i := range tableClients {
+		key := fmt.Sprint("bench/put/", i)
+		c.repeat(func(ctx context.Context) error {
+			defer c.done.Add(1)
+			_, err := clients[i%len(clients)].Put(ctx, key, t.value)
+			return err
+		})
+	}
+	return t.sample(ctx, c)
+}
+
+func (t *recipesTable) queues(ctx context.Context, label string, clients []*sdk.Client) error {
+	puts, err := t.puts(ctx, clients)
+	if err != nil {
+		return err
+	}
+	t.print("puts, "+label, puts, "", "")
+	var few rates
+	for _, workers := range []int{tableWorkers, 500, 2000} {
+		steady, stalled, err := t.queue(ctx, clients, workers)
+		if err != nil {
+			return err
+		}
+		load := fmt.Sprintf("queue, %d workers, %s", workers, label)
+		if workers == tableWorkers {
+			few = steady
+			t.print(load, few, fmt.Sprintf("%.2f × the put rate", few.perSecond/puts.perSecond), "≥ 0.25")
+			continue
+		}
+		const ratio = "%.2f × the rate with 50"
+		t.print(load, steady, fmt.Sprintf(ratio, steady.perSecond/few.perSecond), "≥ 0.8")
+		t.print(fmt.Sprintf("%s, after a %v stall", load, tableStall), stalled, fmt.Sprintf(ratio, stalled.perSecond/few.perSecond), "≥ 0.8")
+	}
+	return nil
+}
+
+// queue measures one queue. If it has many workers, it is measured again after the member stalled.
+func (t *recipesTable) queue(ctx context.Context, clients []*sdk.Client, workers int) (steady, stalled rates, err error) {
+	c := newCrowd(ctx)
+	defer c.close()
+	name := fmt.Sprintf("bench/queue-%d-%d", len(clients), workers)
+	var queues []*queue.Queue
+	for _, client := range clients {
+		queues = append(queues, queue.New(client, name))
+	}
+	for i := range tableProducers {
+		c.repeat(func(ctx context.Context) error {
+			_, err := queues[(tableWorkers+i)%len(queues)].Put(ctx, queue.Message{Value: t.value})
+			return err
+		})
+	}
+	pools := queues[:min(len(queues), tableWorkers)]
+	for _, q := range pools {
+		c.repeat(func(ctx context.Context) error {
+			return queue.Work(ctx, q, workers/len(pools), func(context.Context, *queue.Item) error {
+				c.done.Add(1)
+				return nil
+			}, queue.WithErrorHandler(c.stop))
+		})
+	}
+	if steady, err = t.sample(ctx, c); err != nil || workers == tableWorkers {
+		return steady, stalled, err
+	}
+	if err = freeze(t.member.cmd.Process, tableStall); err == nil {
+		stalled, err = t.sample(ctx, c)
+	}
+	return steady, stalled, err
+}
+
+func (t *recipesTable) topic(ctx context.Context) error {
+	c := newCrowd(ctx)
+	defer c.close()
+	for _, client := range t.clients[:tablePublishers] {
+		to := topic.New(client, "bench/topic", topic.WithMaxCount(10_000))
+		c.repeat(func(ctx context.Context) error {
+			defer c.done.Add(1)
+			_, err := to.Publish(ctx, t.value)
+			return err
+		})
+	}
+	r, err := t.sample(ctx, c)
+	if err == nil {
+		// The member makes no transactions for a topic, so the calls are all of them, including those
+		// that only read or whose conditions fail.
+		t.print("topic, 50 publishers, separate clients", r, fmt.Sprintf("%.2f transactions a message", r.txns), "≤ 2")
+	}
+	return err
+}
+
+func (t *recipesTable) lock(ctx context.Context) error {
+	if t.theirs == "" {
+		return nil
+	}
+	cmd := exec.CommandContext(ctx, t.theirs, "-locks", "-endpoints", t.member.addr, "-duration", (2 * t.duration).String())
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return fmt.Errorf("%s: %w", t.theirs, err)
+	}
+	var median struct{ Ours, Theirs time.Duration }
+	if err := json.Unmarshal(out, &median); err != nil {
+		return fmt.Errorf("%s printed %q: %w", t.theirs, out, err)
+	}
+	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "", "", "",
+		fmt.Sprintf("%.2f × the time of etcd's", float64(median.Ours)/float64(median.Theirs)), "≤ 1.1")
+	return err
+}

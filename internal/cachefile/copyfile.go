@@ -1,0 +1,153 @@
+// Package cachefile is the form in which keys of the store lie on a host's disk, for programs that start while the store is
+// out of reach.
+//
+//	{"copy":1,"prefix":"/muster/v1/","revision":4711,"time":"2026-12-01T09:30:00Z","keys":2}      one line: [Head]
+//	<length><mvccpb.KeyValue> <length><mvccpb.KeyValue>                                           the keys, in order
+//	<SHA-256 of all before it>
+//
+// The keys are as the store has them, so a field that a later release puts into a value needs no new version. A file that isn't
+// exactly what [Write] made is refused as a whole.
+//
+// All functions may be called from any goroutine.
+package cachefile
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/sdk"
+)
+
+// version is that of the form.
+const version = 1
+
+// maxSize bounds what is read: a million instances have room in it.
+const maxSize = 1 << 30
+
+// Head says what a copy is of.
+type Head struct {
+	Version  int       `json:"copy"`
+	Prefix   string    `json:"prefix"`
+	Revision int64     `json:"revision"`
+	Time     time.Time `json:"time"` // when the store was last known to be so
+	Keys     int       `json:"keys"`
+	// Identity is the cluster and history of Revision. Earlier releases omit and ignore it.
+	binding.Identity
+}
+
+// ErrUnusable is a file that isn't a copy of these keys which this program can read, or no longer is one.
+var ErrUnusable = errors.New("no usable copy")
+
+func unusable(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrUnusable, fmt.Sprintf(format, args...))
+}
+
+// Write replaces the file at path, and returns its size. The head's version is set by it.
+func Write(path string, head Head, keys iter.Seq[sdk.KV]) (size int64, err error) {
+	head.Version = version
+	err = atomicfile.Replace(path, func(file io.Writer) error {
+		sum := sha256.New()
+		w := io.MultiWriter(file, sum)
+		put := func(b []byte) error {
+			n, err := w.Write(b)
+			size += int64(n)
+			return err
+		}
+		first, err := json.Marshal(head)
+		if err != nil {
+			return err
+		}
+		if err := put(append(first, '\n')); err != nil {
+			return err
+		}
+		var record []byte
+		for kv := range keys {
+			m := mvccpb.KeyValue{
+				Key: []byte(kv.Key), Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease,
+			}
+			record = binary.AppendUvarint(record[:0], uint64(proto.Size(&m)))
+			if record, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(record, &m); err != nil {
+				return err
+			}
+			if err := put(record); err != nil {
+				return err
+			}
+		}
+		_, err = file.Write(sum.Sum(nil))
+		return err
+	})
+	return size, err
+}
+
+// Read returns the copy at path, which has to be one of the keys that begin with prefix.
+func Read(path, prefix string) (Head, []sdk.KV, error) {
+	head, keys, err := ReadAny(path)
+	if err == nil && head.Prefix != prefix {
+		return head, nil, unusable("it has the keys that begin with %q", head.Prefix)
+	}
+	return head, keys, err
+}
+
+// ReadAny returns the copy at path, whatever its prefix.
+func ReadAny(path string) (Head, []sdk.KV, error) {
+	var head Head
+	info, err := os.Stat(path)
+	if err != nil {
+		return head, nil, err
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxSize {
+		return head, nil, unusable("it is no file of this program's")
+	}
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return head, nil, err
+	}
+	first, _, found := bytes.Cut(data, []byte("\n"))
+	if !found || json.Unmarshal(first, &head) != nil || head.Version == 0 {
+		return head, nil, unusable("it is damaged, or no file of this program's")
+	}
+	if head.Version != version {
+		return head, nil, unusable("another release wrote it, in version %d", head.Version)
+	}
+	end := len(data) - sha256.Size
+	if end <= len(first) || sha256.Sum256(data[:end]) != [sha256.Size]byte(data[end:]) {
+		return head, nil, unusable("it is damaged: its checksum is wrong")
+	}
+	keys, err := records(data[len(first)+1:end], head.Keys)
+	return head, keys, err
+}
+
+func records(data []byte, n int) ([]sdk.KV, error) {
+	var keys []sdk.KV
+	for len(data) > 0 {
+		size, skip := binary.Uvarint(data)
+		if skip <= 0 || size > uint64(len(data)-skip) {
+			return nil, unusable("a key is cut off")
+		}
+		var m mvccpb.KeyValue
+		if err := proto.Unmarshal(data[skip:skip+int(size)], &m); err != nil {
+			return nil, unusable("a key can't be read: %v", err)
+		}
+		data = data[skip+int(size):]
+		keys = append(keys, sdk.KV{
+			Key: string(m.GetKey()), Value: m.GetValue(), CreateRevision: m.GetCreateRevision(), ModRevision: m.GetModRevision(), Version: m.GetVersion(), Lease: m.GetLease(),
+		})
+	}
+	if len(keys) != n {
+		return nil, unusable("it has %d keys and should have %d", len(keys), n)
+	}
+	return keys, nil
+}

@@ -1,0 +1,149 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/sdk"
+)
+
+func dcCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "dc",
+		Short: "This data centre's name, and its links to others",
+		Long:  "Name this cluster's data centre, and manage its links to others. 'muster link' keeps the copies.",
+		Example: `  muster ctl dc name us
+  muster ctl dc admit eu
+  muster ctl dc list`,
+	}
+	cmd.AddCommand(dcNameCommand(g), dcAdmitCommand(g), dcListCommand(g), dcForgetCommand(g))
+	return cmd
+}
+
+// onDC makes a command's function of one that takes a data centre's name, which may be optional, and returns what is printed.
+func (g *globals) onDC(shape result, optional bool, fn func(context.Context, *sdk.Client, string) (result, error)) func(*cobra.Command, []string) error {
+	return g.printing(shape, func(ctx context.Context, v *invocation, p Printer, args []string) (err error) {
+		var dc string
+		if len(args) > 1 || len(args) == 0 && !optional {
+			return badArgs("dc %s takes one argument, a data centre's name", v.cmd.Name())
+		}
+		if len(args) == 1 {
+			if dc, err = discovery.ParseDC(args[0]); err != nil {
+				return badArgs("%v", err)
+			}
+		}
+		client, err := v.open(ctx)
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, g.commandTimeout)
+		defer cancel()
+		r, err := fn(ctx, client, dc)
+		if err != nil {
+			return err
+		}
+		return p.Print(r)
+	})
+}
+
+func dcNameCommand(g *globals) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "name [NAME]",
+		Short: "Name this cluster's data centre, or print its name",
+		Long:  "Name this cluster's data centre, or print its name. A name is one DNS label, and each linked cluster needs its own.",
+		Example: `  muster ctl dc name us
+  muster ctl dc name`,
+		RunE: g.onDC(dcResult{}, true, func(ctx context.Context, client *sdk.Client, name string) (result, error) {
+			if name == "" {
+				own, err := linkstate.Identify(ctx, client)
+				if err == nil && own.Name == "" {
+					err = &failure{code: exitError, text: "this cluster has no data centre name", hint: "give it one with 'dc name NAME'"}
+				}
+				return dcResult{Name: own.Name}, err
+			}
+			copies, err := linkstate.Copies(ctx, client)
+			if err != nil {
+				return nil, err
+			}
+			if slices.ContainsFunc(copies, func(c linkstate.Copy) bool { return c.DC == name }) {
+				return nil, &failure{code: exitError, text: fmt.Sprintf("%q is the name of a linked data centre", name), hint: "choose another"}
+			}
+			has, err := linkstate.SetName(ctx, client, name, force)
+			if err == nil && has != name {
+				err = &failure{
+					code: exitError, text: fmt.Sprintf("this data centre is already named %q", has),
+					hint: "--force renames it; links that other clusters have to it then stop until they use the new name",
+				}
+			}
+			return dcResult{Name: name}, err
+		}),
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "replace the name that the cluster has")
+	return cmd
+}
+
+func dcListCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the linked data centres and the age of their copies",
+		Long: `List the copies that this cluster has of other data centres: name, state, the source's revision, contents, and any problem. A copy
+is current unless it has gone unconfirmed for 45 s, its link reports an error (stuck), some keys could not be copied (partial), or
+it retains what a restored source lacks (holding). Only this cluster is asked.`,
+		Example: `  muster ctl dc list
+  muster ctl dc list -w json`,
+		Args: noArgs(g),
+		RunE: g.onDC(linksResult{}, true, func(ctx context.Context, client *sdk.Client, _ string) (result, error) {
+			copies, err := linkstate.Copies(ctx, client)
+			if len(copies) > 0 && storeIsFull(ctx, client) {
+				for i := range copies {
+					// The alarm is still listed for a minute after it ends, so a heartbeat must be overdue too.
+					if c := &copies[i]; time.Since(c.Heard) > linkstate.Heartbeat+time.Second {
+						c.Error = "this cluster is full, so the link can't write: compact its history, delete keys or raise --quota-backend-bytes"
+					}
+				}
+			}
+			return newLinksResult(copies, time.Now()), err
+		}),
+	}
+}
+
+// storeIsFull reports whether the NOSPACE alarm is raised. A link can't store that error itself.
+func storeIsFull(ctx context.Context, client *sdk.Client) bool {
+	r, _ := pb.NewMaintenanceClient(client.Conn()).Alarm(ctx, &pb.AlarmRequest{}) // the copies' age shows it too
+	return slices.ContainsFunc(r.GetAlarms(), func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_NOSPACE })
+}
+
+func dcForgetCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "forget DC",
+		Short: "Remove the copy of a data centre, and end its link",
+		Long: `Remove the copy of a data centre's registry. Running 'muster link' processes for it end, and failover policies skip it. The other
+cluster is not asked. Plain keys that were copied stay, as ordinary keys: 'del PREFIX --prefix' deletes them.`,
+		Example: `  muster ctl dc forget eu`,
+		RunE: g.onDC(dcResult{}, false, func(ctx context.Context, client *sdk.Client, dc string) (result, error) {
+			copies, _, err := linkstate.KeyCopies(ctx, client)
+			if err != nil {
+				return nil, err
+			}
+			r := dcResult{Name: dc, Changes: []string{"forgotten"}}
+			for _, c := range copies {
+				if c.DC == dc {
+					r.Changes = append(r.Changes, "the keys under "+c.To+" stay until you delete them")
+				}
+			}
+			deleted, err := linkstate.Forget(ctx, client, dc)
+			if err == nil && deleted == 0 {
+				err = &failure{code: exitError, text: fmt.Sprintf("data centre %q isn't linked", dc), hint: "'dc list' shows those that are"}
+			}
+			return r, err
+		}),
+	}
+}

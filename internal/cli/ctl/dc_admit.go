@@ -1,0 +1,116 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/sdk"
+)
+
+func dcAdmitCommand(g *globals) *cobra.Command {
+	var writer bool
+	var keys []string
+	var passwordFile string
+	cmd := &cobra.Command{
+		Use:   "admit DC",
+		Short: "Let another data centre read this cluster's registry",
+		Long: `Create the user and role link-DC, which may read this cluster's registry. The other data centre's 'muster link' logs in as that
+user, with a certificate from 'muster pki issue client link-DC' or with a password. 'user delete link-DC' ends its access.
+
+With --writer, create copy-DC instead: the user that this cluster's own 'muster link DC' writes as. It may write its copy and its
+lock, and nothing else. The command may be repeated to add --keys.`,
+		Example: `  muster ctl dc admit us
+  muster ctl dc admit us --keys /config/
+  muster ctl dc admit eu --writer --keys /eu/config/`,
+		RunE: g.onDC(dcResult{}, false, func(ctx context.Context, client *sdk.Client, dc string) (_ result, err error) {
+			if slices.Contains(keys, "") || slices.ContainsFunc(keys, func(k string) bool { return strings.Contains(k, "=") }) {
+				return nil, badArgs("--keys takes one prefix of this cluster, such as /config/")
+			}
+			account := linkAccount(dc, writer, keys)
+			if passwordFile != "" {
+				if account.password, err = connect.ReadPassword(passwordFile); err != nil {
+					return nil, badArgs("%v", err)
+				}
+			}
+			own, err := linkstate.Identify(ctx, client)
+			if err != nil {
+				return nil, err
+			}
+			if own.Name == dc {
+				return nil, &failure{code: exitError, text: fmt.Sprintf("%q is this cluster's own name", dc), hint: "run the command in the other data centre"}
+			}
+			if err := linkstate.Mark(ctx, client); err != nil {
+				return nil, err
+			}
+			changes, err := account.create(ctx, pb.NewAuthClient(client.Conn()))
+			return dcResult{Name: dc, Changes: changes}, err
+		}),
+	}
+	cmd.Flags().BoolVar(&writer, "writer", false, "create the user that writes this cluster's copy of DC")
+	cmd.Flags().StringArrayVar(&keys, "keys", nil, "a `prefix` of plain keys that the user may also read, or with --writer write; may be repeated")
+	cmd.Flags().StringVar(&passwordFile, "new-password-file", "", "file with the user's password (default: none, the user needs a certificate)")
+	return cmd
+}
+
+// dcAccount is a user and a role of the same name, with the prefixes that it may read and write.
+type dcAccount struct {
+	name, password string
+	read, write    []string
+}
+
+func linkAccount(dc string, writer bool, keys []string) dcAccount {
+	a := dcAccount{name: "link-" + dc, read: append([]string{discovery.Prefix}, keys...)}
+	if writer {
+		a = dcAccount{name: "copy-" + dc, read: []string{linkstate.IdentityPrefix}, write: append([]string{linkstate.Root(dc), linkstate.StateRoot(dc)}, keys...)}
+	}
+	if len(keys) > 0 {
+		a.read = append(a.read, linkstate.StatePrefix) // to refuse copies that overlap or loop
+	}
+	return a
+}
+
+// create adds what is missing of the account, and describes it.
+func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []string, err error) {
+	exists := func(err, what error) bool {
+		return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(what))
+	}
+	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: a.name}); err != nil && !exists(err, rpctypes.ErrGRPCRoleAlreadyExist) {
+		return nil, err
+	}
+	for _, prefix := range slices.Concat(a.read, a.write) {
+		perm, verb := &authpb.Permission{Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix))}, "read"
+		if slices.Contains(a.write, prefix) {
+			perm.PermType, verb = authpb.Permission_READWRITE, "write"
+		}
+		if _, err := auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: a.name, Perm: perm}); err != nil {
+			return nil, err
+		}
+		changes = append(changes, fmt.Sprintf("user %s may %s %s", a.name, verb, prefix))
+	}
+	_, err = auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: a.name, Password: a.password, Options: &authpb.UserAddOptions{NoPassword: a.password == ""}})
+	if exists(err, rpctypes.ErrGRPCUserAlreadyExist) {
+		if a.password != "" {
+			changes = append(changes, fmt.Sprintf("user %s exists and keeps its login: to replace that, delete the user first", a.name))
+		}
+	} else if err != nil {
+		return nil, err
+	}
+	if _, err := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: a.name, Role: a.name}); err != nil {
+		return nil, err
+	}
+	status, err := auth.AuthStatus(ctx, &pb.AuthStatusRequest{})
+	if !status.GetEnabled() {
+		changes = append(changes, "authentication is off here, so every client may do everything")
+	}
+	return changes, err
+}

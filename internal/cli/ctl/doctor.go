@@ -1,0 +1,256 @@
+package ctl
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/inspect/doctor"
+)
+
+func doctorCommand(g *globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "doctor",
+		Short: "Say in words what is wrong with the cluster, and what to do",
+		Long: `Say in words what is wrong with the cluster, and what to do. It asks every member that one of --endpoints knows, reads their metrics twice, a
+second and a half apart, and looks at their certificates. It changes nothing. The exit code is 1 if something is wrong.`,
+		Example: `  muster ctl doctor
+  muster ctl --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key doctor -w json`,
+		Args: noArgs(g),
+		RunE: g.printing(diagnosis{}, func(ctx context.Context, v *invocation, p Printer, _ []string) error {
+			e, err := v.examine(ctx)
+			if err != nil {
+				return err
+			}
+			found := diagnose(e)
+			found.Findings = append(found.Findings, v.linkFindings(ctx)...)
+			found.Quotas = v.quotaNotes(ctx)
+			found.QuotaHistory = quotaHistory(found.Quotas, found.Retention)
+			if err := p.Print(found); err != nil {
+				return err
+			}
+			if len(found.Findings) > 0 {
+				return reported{errors.New("something is wrong"), exitError}
+			}
+			return nil
+		}),
+	}
+}
+
+// pulse is how long the metrics are watched.
+const pulse = 1500 * time.Millisecond
+
+func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
+	client, err := v.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	list, err := call(ctx, v, pb.NewClusterClient(client.Conn()).MemberList, &pb.MemberListRequest{}) // there may be no quorum
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(list.GetMembers(), func(a, b *pb.Member) int { return strings.Compare(a.GetName(), b.GetName()) })
+	e := &doctor.Exam{Now: time.Now()}
+	web, err := v.web()
+	if err != nil {
+		return nil, err
+	}
+	writing, stop := context.WithCancel(ctx)
+	var wg, writer sync.WaitGroup
+	writer.Go(func() { haveWritten(writing, pb.NewLeaseClient(client.Conn())) })
+	for _, m := range list.GetMembers() {
+		p := &doctor.Member{Member: m}
+		e.Members = append(e.Members, p)
+		wg.Go(func() { v.visit(ctx, web, p) })
+	}
+	strays := make([]doctor.Stray, len(v.g.endpoints))
+	for i, endpoint := range v.g.endpoints {
+		known := func(m *pb.Member) bool {
+			return slices.Contains(m.ClientURLs, "http://"+strings.TrimPrefix(endpoint, "http://")) || slices.Contains(m.ClientURLs, endpoint)
+		}
+		wg.Go(func() {
+			switch st, err := v.status(ctx, client, endpoint); {
+			case err == nil && st.GetHeader().GetClusterId() != list.GetHeader().GetClusterId():
+				strays[i] = doctor.Stray{Endpoint: endpoint}
+			case err != nil && !slices.ContainsFunc(list.GetMembers(), known):
+				strays[i] = doctor.Stray{Endpoint: endpoint, Error: reason(err), Waits: v.g.startingAt(ctx, endpoint)}
+			}
+		})
+	}
+	wg.Wait()
+	stop()
+	writer.Wait()
+	e.Strays = slices.DeleteFunc(strays, func(s doctor.Stray) bool { return s.Endpoint == "" })
+	return e, nil
+}
+
+// haveWritten makes all members write to their logs, which says how fast they do: members that nobody uses write
+// nothing. To end a lease that there isn't changes nothing else.
+func haveWritten(ctx context.Context, leases pb.LeaseClient) {
+	for ctx.Err() == nil {
+		_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: rand.Int64()})
+		select {
+		case <-ctx.Done():
+		case <-time.After(pulse / 8):
+		}
+	}
+}
+
+// visit examines one member at its client URLs.
+func (v *invocation) visit(ctx context.Context, web *http.Client, p *doctor.Member) {
+	p.Error = "it has told no client URL"
+	for _, u := range p.ClientURLs {
+		st, err := v.status(ctx, v.client, u)
+		switch {
+		case err != nil:
+			p.Error, p.Waits = reason(err), v.g.startingAt(ctx, u)
+			continue
+		case st.GetHeader().GetMemberId() != p.ID:
+			p.Error, p.Elsewhere = "another member answers there", st.GetHeader().GetMemberId()
+			continue
+		}
+		before, ahead := v.read(ctx, web, u)
+		time.Sleep(pulse)
+		then, _ := v.read(ctx, web, u)
+		p.Status, p.Error, p.Ahead, p.Vitals = st, "", ahead, vitals(before, then)
+		break
+	}
+	for _, u := range slices.Concat(p.ClientURLs, p.PeerURLs) {
+		if leaf := shown(ctx, u); leaf != nil {
+			p.Certificates = append(p.Certificates, doctor.Certificate{URL: u, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter})
+		}
+	}
+}
+
+// web is for what members serve beside gRPC.
+func (v *invocation) web() (*http.Client, error) {
+	config, err := v.g.tlsConfig()
+	if err != nil {
+		return nil, failed(exitArgs, "", err)
+	}
+	return &http.Client{Timeout: v.g.commandTimeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}, nil
+}
+
+// read gives a member's metrics and how far its clock is ahead, to the second.
+func (v *invocation) read(ctx context.Context, web *http.Client, endpoint string) (metrics, time.Duration) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/metrics", http.NoBody)
+	if err != nil {
+		return nil, 0
+	}
+	resp, err := web.Do(req)
+	if err != nil {
+		return nil, 0
+	}
+	defer resp.Body.Close()
+	ahead := time.Duration(0)
+	if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
+		ahead = date.Sub(time.Now().Truncate(time.Second))
+	}
+	parser := expfmt.NewTextParser(model.LegacyValidation)
+	families, err := parser.TextToMetricFamilies(resp.Body)
+	if err != nil || resp.StatusCode != http.StatusOK {
+		return nil, ahead
+	}
+	return families, ahead
+}
+
+// shown is the certificate that whoever listens at a URL shows, trusted or not; nil without TLS.
+func shown(ctx context.Context, raw string) *x509.Certificate {
+	u, err := url.Parse(raw)
+	if err != nil || u.Scheme != "https" {
+		return nil
+	}
+	var leaf *x509.Certificate
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: 2 * time.Second}, Config: &tls.Config{
+		InsecureSkipVerify: true, // nothing is told or believed: it is looked at
+		VerifyConnection: func(s tls.ConnectionState) error {
+			leaf = s.PeerCertificates[0]
+			return nil
+		},
+	}}
+	if conn, err := d.DialContext(ctx, "tcp", u.Host); err == nil {
+		conn.Close()
+	}
+	return leaf
+}
+
+type metrics map[string]*dto.MetricFamily
+
+// value is that of a gauge or counter without labels.
+func (m metrics) value(name string) float64 {
+	for _, metric := range m[name].GetMetric() {
+		return metric.GetGauge().GetValue() + metric.GetCounter().GetValue() + metric.GetUntyped().GetValue()
+	}
+	return 0
+}
+
+// label returns the value of a label of a metric with one series, or "".
+func (m metrics) label(name, label string) string {
+	for _, metric := range m[name].GetMetric() {
+		for _, l := range metric.GetLabel() {
+			if l.GetName() == label {
+				return l.GetValue()
+			}
+		}
+	}
+	return ""
+}
+
+// labelled are the member ids in a label of a metric.
+func (m metrics) labelled(name, label string) (ids []uint64) {
+	for _, metric := range m[name].GetMetric() {
+		for _, l := range metric.GetLabel() {
+			if id, err := strconv.ParseUint(l.GetValue(), 16, 64); l.GetName() == label && err == nil {
+				ids = append(ids, id)
+			}
+		}
+	}
+	return ids
+}
+
+// syncs are the number of log syncs and how long they took together.
+func (m metrics) syncs() (n uint64, took float64) {
+	for _, metric := range m["etcd_disk_wal_fsync_duration_seconds"].GetMetric() {
+		return metric.GetHistogram().GetSampleCount(), metric.GetHistogram().GetSampleSum()
+	}
+	return 0, 0
+}
+
+// vitals reads two scrapes of one member. It returns nil if either failed.
+func vitals(before, then metrics) *doctor.Vitals {
+	if before == nil || then == nil {
+		return nil
+	}
+	n0, took0 := before.syncs()
+	n, took := then.syncs()
+	if n < n0 { // the member has restarted in between
+		n0, took0 = 0, 0
+	}
+	return &doctor.Vitals{
+		Connected: then.labelled("etcd_network_active_peers", "Remote"),
+		Diverged:  then.labelled("muster_server_diverged", "Member"),
+		Sync:      time.Duration((took - took0) / float64(max(1, n-n0)) * float64(time.Second)),
+		DiskFree:  int64(then.value("muster_disk_free_bytes")),
+		DiskSize:  int64(then.value("muster_disk_size_bytes")),
+		Level:     int(then.value("muster_server_feature_level")),
+		Suspects:  int(then.value("muster_leases_suspect")),
+		History:   int64(then.value("muster_mvcc_history_bytes")),
+		Retention: then.label("muster_server_auto_compaction", "retention"),
+	}
+}

@@ -1,0 +1,77 @@
+package ctl
+
+import (
+	"strings"
+
+	"github.com/musterhq/muster/internal/inspect/doctor"
+)
+
+// finding is something that is wrong, and what to do about it.
+type finding struct {
+	Problem string `json:"problem"`
+	Remedy  string `json:"remedy"`
+}
+
+// diagnosis has the worst first.
+type diagnosis struct {
+	Findings []finding `json:"findings"`
+	// Retention has each --auto-compaction-retention that is in force on some member.
+	Retention []string    `json:"auto_compaction_retention,omitempty"`
+	Quotas    []quotaNote `json:"quotas,omitempty"`
+	// QuotaHistory warns that history can fill the store in spite of the quotas.
+	QuotaHistory *finding `json:"quota_history,omitempty"`
+	summary      string
+}
+
+func diagnose(e *doctor.Exam) diagnosis {
+	summary, troubles := e.Diagnose()
+	d := diagnosis{Findings: []finding{}, Retention: e.Retentions(), summary: summary.Text}
+	for _, t := range troubles {
+		d.Findings = append(d.Findings, finding{t.Problem.Text, t.Remedy.Text})
+	}
+	return d
+}
+
+func (d diagnosis) simple(t *text) {
+	for _, f := range d.Findings {
+		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+	}
+	if len(d.Findings) == 0 {
+		t.printf("%s\n", d.summary)
+		switch retention := strings.Join(d.Retention, ", "); retention {
+		case "":
+		case "0":
+			t.printf("All history is kept; --auto-compaction-retention auto would keep it from filling the quota.\n")
+		default:
+			t.printf("History is compacted with --auto-compaction-retention %s.\n", retention)
+		}
+	}
+	printQuotas(t, d.Quotas)
+	if f := d.QuotaHistory; f != nil {
+		t.printf("%s\n  %s\n", f.Problem, f.Remedy)
+	}
+}
+
+func (d diagnosis) fields(t *text) {
+	for _, f := range d.Findings {
+		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+	}
+	if f := d.QuotaHistory; f != nil {
+		t.printf("\"Problem\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+	}
+	for _, n := range d.Quotas {
+		if f, warn := n.finding(); warn {
+			t.printf("\"Warning\" : %q\n\"Remedy\" : %q\n\n", f.Problem, f.Remedy)
+		}
+	}
+}
+func (d diagnosis) json(bool) any { return d }
+
+// reason is the end of an error's text, which says most.
+func reason(err error) string {
+	text := message(err)
+	if cause := strings.Trim(lastCause(text), " ()"); cause != "" {
+		return cause
+	}
+	return text
+}

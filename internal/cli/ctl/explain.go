@@ -1,0 +1,127 @@
+package ctl
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/inspect"
+	"github.com/musterhq/muster/internal/inspect/explain"
+)
+
+func explainCommand(g *globals) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "explain",
+		Short: "Tell what happened to a service, a key or a lock, who did it and why",
+		Long: `Tell what happened to a service, a key or a lock, who did it and why. The answer has the state and its cause, then a timeline, then
+whatever limits the view: compaction, the end of the members' journal of writers, or a member that did not answer.`,
+		Example: `  muster ctl explain service web
+  muster ctl explain key /app/config --at 14:05
+  muster ctl explain lock nightly`,
+	}
+	cmd.AddCommand(
+		explainSubject(g, "service", "SERVICE[/INSTANCE]", "web.shop/web-1", "Tell why a service's instances get traffic or not"),
+		explainSubject(g, "key", "KEY", "/app/config", "Tell who wrote or deleted a key"),
+		explainSubject(g, "lock", "NAME", "nightly", "Tell who held a lock, an election or a semaphore, and how each holder lost it"),
+	)
+	return cmd
+}
+
+func explainSubject(g *globals, subject, argument, example, short string) *cobra.Command {
+	var at string
+	var rev, limit int64
+	example = "  muster ctl explain " + subject + " " + example
+	cmd := &cobra.Command{
+		Use: subject + " " + argument, Short: short, Example: example + "\n" + example + " --at 10m",
+		RunE: g.printing(explanation{}, func(ctx context.Context, v *invocation, p Printer, args []string) error {
+			if len(args) != 1 || args[0] == "" {
+				return badArgs("explain %s needs one argument, %s", subject, argument)
+			}
+			query := url.Values{"name": args, "rev": {strconv.FormatInt(rev, 10)}, "limit": {strconv.FormatInt(limit, 10)}}
+			if v.cmd.Flags().Changed("at") {
+				t, err := inspect.ParseTime(at, time.Now())
+				if err != nil {
+					return badArgs("--at: %v", err)
+				}
+				query.Set("at", t.Format(time.RFC3339Nano))
+			}
+			in, err := v.inspector(ctx)
+			if err != nil {
+				return err
+			}
+			var e explanation
+			if err := in.get(ctx, "explain/"+subject, query, &e); err != nil {
+				return err
+			}
+			return p.Print(e)
+		}),
+	}
+	cmd.Flags().StringVar(&at, "at", "", "explain the state at this `time`: 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago")
+	cmd.Flags().Int64Var(&rev, "rev", 0, "explain the state at this revision")
+	cmd.Flags().Int64Var(&limit, "limit", 20, "how many revisions the timeline shows")
+	return cmd
+}
+
+type explanation inspect.Explanation
+
+func (e explanation) json(bool) any { return e }
+
+func (e explanation) simple(t *text) {
+	if e.Rev != e.NewestRev {
+		t.printf("As of revision %d:\n", e.Rev)
+	}
+	for _, f := range e.Summary {
+		t.printf("%s\n", f.Text)
+		if f.Cause != nil {
+			printEvent(t, f.Cause)
+		}
+	}
+	if len(e.Events) > 0 {
+		t.printf("\nTimeline:\n")
+	}
+	for i := range e.Events {
+		printEvent(t, &e.Events[i])
+	}
+	if len(e.Bounds) > 0 {
+		t.printf("\nLimits of this view:\n")
+	}
+	for _, b := range e.Bounds {
+		t.printf("  %s\n", b.Text)
+	}
+}
+
+func printEvent(t *text, e *explain.Event) {
+	when, origin := "(time unknown)", ""
+	if !e.Time.IsZero() {
+		when = e.Time.Local().Format(time.DateTime)
+	}
+	if e.Rev != 0 {
+		origin = " [rev " + strconv.FormatInt(e.Rev, 10) + strings.TrimSuffix(", by "+e.By.Client(), ", by ") + "]"
+	}
+	t.printf("  %-19s  %s%s\n", when, e.Text, origin)
+	for _, n := range e.Notes {
+		t.printf("  %-19s  %s\n", "", n.Text)
+	}
+}
+
+func (e explanation) fields(t *text) {
+	for _, f := range e.Summary {
+		t.printf("\"Summary\" : %q\n", f.Text)
+	}
+	for _, b := range e.Bounds {
+		t.printf("\"Bound\" : %q\n", b.Text)
+	}
+	for _, ev := range e.Events {
+		t.printf("\n\"Revision\" : %d\n\"Kind\" : %q\n\"Text\" : %q\n\"By\" : %q\n", ev.Rev, ev.Kind, ev.Text, ev.By.Client())
+		if !ev.Time.IsZero() {
+			t.printf("\"Time\" : %q\n", ev.Time.Format(time.RFC3339Nano))
+		}
+		for _, n := range ev.Notes {
+			t.printf("\"Note\" : %q\n", n.Text)
+		}
+	}
+}

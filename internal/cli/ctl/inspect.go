@@ -1,0 +1,105 @@
+package ctl
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/musterhq/muster/internal/inspect"
+	"github.com/musterhq/muster/sdk"
+)
+
+// inspector calls the members' /v1/inspect routes.
+type inspector struct {
+	g    *globals
+	cfg  sdk.Config
+	tls  *tls.Config
+	next int // the endpoint that is tried first: the last one that answered
+}
+
+func (v *invocation) inspector(ctx context.Context) (*inspector, error) {
+	cfg, err := v.g.config(ctx, v)
+	if err != nil {
+		return nil, err
+	}
+	security, err := v.g.tlsConfig()
+	return &inspector{g: v.g, cfg: cfg, tls: security}, err
+}
+
+// get asks one endpoint after the other, until one answers or refuses for good.
+func (in *inspector) get(ctx context.Context, route string, query url.Values, answer any) error {
+	var problems []string
+	for range in.g.endpoints {
+		endpoint := in.g.endpoints[in.next]
+		err := in.getFrom(ctx, endpoint, inspect.Path+route+"?"+query.Encode(), answer)
+		if refused := (*failure)(nil); err == nil || errors.As(err, &refused) {
+			return err
+		}
+		problems = append(problems, endpoint+": "+err.Error())
+		in.next = (in.next + 1) % len(in.g.endpoints)
+	}
+	return &failure{
+		code: exitConnection, text: "no member answers: " + strings.Join(problems, "; "),
+		hint: "check --endpoints and the TLS flags; this command uses HTTP, so name a member's --listen-client-http-urls if it has any",
+	}
+}
+
+// route returns the URL that an endpoint stands for, and the transport that leads there.
+func (in *inspector) route(endpoint string) (string, *http.Transport) {
+	t := &http.Transport{TLSClientConfig: in.tls, DisableKeepAlives: true}
+	dialer := &net.Dialer{Timeout: in.g.dialTimeout}
+	t.DialContext = dialer.DialContext
+	switch scheme, path, found := strings.Cut(endpoint, "://"); {
+	case !found && in.tls != nil:
+		endpoint = "https://" + endpoint
+	case !found:
+		endpoint = "http://" + endpoint
+	case strings.HasPrefix(scheme, "unix"):
+		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.DialContext(ctx, "unix", path) }
+		endpoint = strings.Replace(scheme, "unix", "http", 1) + "://localhost"
+	}
+	return strings.TrimSuffix(endpoint, "/"), t
+}
+
+// getFrom returns a *failure if another member would refuse too.
+func (in *inspector) getFrom(ctx context.Context, endpoint, path string, answer any) error {
+	ctx, cancel := context.WithTimeout(ctx, in.g.commandTimeout+inspect.Wait)
+	defer cancel()
+	base, transport := in.route(endpoint)
+	q, err := http.NewRequestWithContext(ctx, http.MethodGet, base+path, http.NoBody)
+	if err != nil {
+		return err
+	}
+	if in.g.token != "" {
+		q.Header.Set("Authorization", in.g.token)
+	} else if in.cfg.Username != "" {
+		q.SetBasicAuth(in.cfg.Username, in.cfg.Password)
+	}
+	r, err := transport.RoundTrip(q)
+	if err != nil {
+		return err
+	}
+	defer r.Body.Close()
+	if r.StatusCode == http.StatusOK {
+		return json.NewDecoder(r.Body).Decode(answer)
+	}
+	refusal := &inspect.Refusal{Text: r.Status}
+	_ = json.NewDecoder(r.Body).Decode(refusal) // another server's answer leaves the status
+	switch {
+	case r.StatusCode == http.StatusNotFound && refusal.Kind == "":
+		return fmt.Errorf("it has no %s, so it is etcd or an older release", inspect.Path)
+	case refusal.Kind == "" || r.StatusCode >= http.StatusInternalServerError:
+		return refusal
+	case r.StatusCode == http.StatusUnauthorized:
+		return &failure{code: exitError, text: refusal.Text, hint: "give --user with the right password, or --cert and --key"}
+	case r.StatusCode == http.StatusBadRequest:
+		return &failure{code: exitArgs, text: refusal.Text}
+	}
+	return &failure{code: exitError, text: refusal.Text}
+}

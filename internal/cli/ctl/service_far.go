@@ -1,0 +1,142 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/sdk"
+)
+
+const dcUsage = "read this cluster's copy of a linked data centre"
+
+// readCopy reads a service, or all, from the copy that --dc names, and warns if that is stale. It returns nil for the own data centre.
+func (v *invocation) readCopy(ctx context.Context, dc string, svc catalog.ServiceName) (*catalog.Snapshot, error) {
+	if dc == "" {
+		return nil, nil
+	}
+	dc, err := discovery.ParseDC(dc)
+	if err != nil {
+		return nil, badArgs("--dc: %v", err)
+	}
+	s, err := catalog.NewSnapshot(0).ReadLinks(ctx, v.client, svc, dc)
+	if err != nil || s.DC() == dc {
+		return nil, err
+	}
+	there, err := s.In(dc)
+	if l, _ := s.Link(dc); err == nil && l.Stale {
+		fmt.Fprintf(v.err, "Warning: %s is unheard for %s; this is its last known state\n", dc, time.Since(l.Heard).Truncate(time.Second))
+	}
+	return there, err
+}
+
+// farInstances describes the instances of a service in a copy.
+func farInstances(s *catalog.ServiceView, workers bool) []instanceLine {
+	lines := []instanceLine{}
+	for _, i := range s.WithWorkers() {
+		if workers || !i.Instance.Worker {
+			lines = append(lines, newInstanceLine(discovery.Record{Ref: i.Instance.Ref(), Instance: i.Instance, Health: i.Health, Override: i.Override, Suspect: i.Suspect, Rev: i.Rev}))
+		}
+	}
+	return lines
+}
+
+// listServicesIn is listServices for the data centre that --dc names.
+func (v *invocation) listServicesIn(ctx context.Context, dc, namespace string, workers bool) (servicesResult, error) {
+	there, err := v.readCopy(ctx, dc, catalog.ServiceName{})
+	if err != nil {
+		return servicesResult{}, err
+	}
+	if there == nil {
+		return listServices(ctx, v.client, namespace, workers)
+	}
+	r := servicesResult{Revision: there.Rev(), Services: []serviceLine{}}
+	for s := range there.Services(namespace) {
+		line := serviceLine{Namespace: s.NS, Name: s.Name}
+		for _, i := range farInstances(s, workers) {
+			line.count(i)
+		}
+		if line.Instances > 0 || s.HasPolicy {
+			r.Services = append(r.Services, line)
+		}
+	}
+	return r, nil
+}
+
+// showServiceIn is showService for the data centre that --dc names.
+func (v *invocation) showServiceIn(ctx context.Context, dc, namespace, name string, workers bool) (serviceResult, error) {
+	there, err := v.readCopy(ctx, dc, catalog.ServiceName{NS: namespace, Name: name})
+	if err != nil {
+		return serviceResult{}, err
+	}
+	if there == nil {
+		r, err := showService(ctx, v.client, namespace, name, workers)
+		if err == nil && dc == "" && r.Policy != nil && len(r.Policy.Failover) > 0 {
+			v.noteFailover(ctx, *r.Policy)
+		}
+		return r, err
+	}
+	s := there.Service(namespace, name)
+	if s == nil {
+		return serviceResult{}, &failure{
+			code: exitError, text: fmt.Sprintf("service %q isn't registered in namespace %q of %s", name, namespace, there.DC()),
+			hint: fmt.Sprintf("'service list --dc %s' shows those there are", there.DC()),
+		}
+	}
+	r := serviceResult{Revision: there.Rev(), Namespace: namespace, Name: name, Instances: farInstances(s, workers)}
+	if s.HasPolicy {
+		r.Policy = &s.Policy
+	}
+	return r, nil
+}
+
+// noteFailover says where lookups send a service's traffic, if not to the local instances.
+func (v *invocation) noteFailover(ctx context.Context, policy discovery.Service) {
+	route, err := v.readRoute(ctx, policy)
+	switch dc := route.Whole.DC; {
+	case err != nil:
+		fmt.Fprintf(v.err, "Warning: cannot tell where the service fails over to: %v\n", err)
+	case dc != "":
+		stale := ""
+		if !route.StaleSince.IsZero() {
+			stale = ", whose copy is stale"
+		}
+		fmt.Fprintf(v.err, "Note: lookups fail over to %s%s; --dc %[1]s shows its instances\n", dc, stale)
+	}
+}
+
+// readRoute reads a service and its copies from the store, and applies its failover policy.
+func (v *invocation) readRoute(ctx context.Context, policy discovery.Service) (catalog.Route, error) {
+	records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: v.client}).List(ctx, policy.NS, policy.Name)
+	if err != nil {
+		return catalog.Route{}, err
+	}
+	s := catalog.FromRecords(rev, records).WithPolicy(policy)
+	all := func(*catalog.InstanceView) bool { return true }
+	linked, err := s.ReadLinks(ctx, v.client, catalog.ServiceName{NS: policy.NS, Name: policy.Name}, policy.Failover...)
+	if errors.Is(err, sdk.ErrPermissionDenied) && s.Service(policy.NS, policy.Name).Serving > 0 {
+		return s.Route(policy.NS, policy.Name, all), nil
+	} else if err != nil {
+		return catalog.Route{}, err
+	}
+	route := linked.Route(policy.NS, policy.Name, all)
+	return route, route.Err
+}
+
+// warnUnlinked warns of data centres in a failover list that have no copy here: a typing mistake would otherwise show in an outage.
+func (v *invocation) warnUnlinked(ctx context.Context, dcs []string) {
+	if len(dcs) == 0 {
+		return
+	}
+	copies, err := linkstate.Copies(ctx, v.client)
+	for _, dc := range dcs {
+		if err == nil && !slices.ContainsFunc(copies, func(c linkstate.Copy) bool { return c.DC == dc && c.To == "" }) {
+			fmt.Fprintf(v.err, "Warning: %s is not a linked data centre, and is skipped until it is: see 'dc list'\n", dc)
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package ctlv2
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/cli/ctl"
+	"github.com/musterhq/muster/internal/cli/ctlv2/client"
+	"github.com/musterhq/muster/sdk"
+)
+
+// globals are the flags of all commands.
+type globals struct {
+	endpoints, endpoint, peers string
+	discoveryDomain            string
+	discoveryName              string
+	insecureDiscovery          bool
+	noSync, debug              bool
+	output                     string
+	cert, key, ca              string
+	user                       string
+	timeout, totalTimeout      time.Duration
+
+	flags *pflag.FlagSet
+}
+
+// defaultEndpoints has etcd's port from before it had a registered one, as etcdctl does.
+const defaultEndpoints = "http://127.0.0.1:2379,http://127.0.0.1:4001"
+
+var outputs = []string{"simple", "extended", "json"}
+
+func (g *globals) register(f *pflag.FlagSet) {
+	g.flags = f
+	f.StringVar(&g.endpoints, "endpoints", "", "members to talk to, separated by commas (default "+defaultEndpoints+")")
+	f.StringVar(&g.endpoint, "endpoint", "", "as --endpoints")
+	f.StringVarP(&g.peers, "peers", "C", "", "as --endpoints")
+	f.StringVarP(&g.discoveryDomain, "discovery-srv", "D", "", "domain whose SRV records name the members")
+	f.StringVar(&g.discoveryName, "discovery-srv-name", "", "suffix of the SRV service name")
+	f.BoolVar(&g.insecureDiscovery, "insecure-discovery", false, "accept plain-text members from --discovery-srv")
+	f.BoolVar(&g.noSync, "no-sync", false, "ask the endpoints given, not those that the cluster publishes")
+	f.BoolVar(&g.debug, "debug", false, "write each request to stderr as a curl command")
+	f.StringVarP(&g.output, "output", "o", "simple", "output format: simple, extended or json")
+	f.StringVar(&g.cert, "cert-file", "", "client certificate file")
+	f.StringVar(&g.key, "key-file", "", "client key file")
+	f.StringVar(&g.ca, "ca-file", "", "certificates of the authorities to trust for servers")
+	f.StringVarP(&g.user, "username", "u", "", "NAME[:PASSWORD]; asks for a password that isn't given")
+	f.DurationVar(&g.timeout, "timeout", 2*time.Second, "how long a member may take to begin its answer")
+	f.DurationVar(&g.totalTimeout, "total-timeout", 5*time.Second, "how long a command may take, but for watches")
+	f.String("api", "2", "the grammar to speak: 3 for all that a cluster does")
+}
+
+// resolve takes flags that weren't given from the environment.
+func (g *globals) resolve() error {
+	var err error
+	g.flags.VisitAll(func(f *pflag.Flag) {
+		name := strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+		value := cmp.Or(os.Getenv("MUSTERCTL_"+name), os.Getenv("ETCDCTL_"+name))
+		if f.Changed || value == "" || err != nil {
+			return
+		}
+		if err = f.Value.Set(value); err != nil {
+			err = badArgs("ETCDCTL_%s=%q: %v", name, value, err)
+		}
+	})
+	if err == nil && !slices.Contains(outputs, g.output) {
+		err = badArgs("Unsupported output format: %s; choose %s", g.output, strings.Join(outputs, ", "))
+	}
+	return err
+}
+
+// members lists the endpoints as URLs.
+func (g *globals) members(ctx context.Context, warnings io.Writer) ([]string, error) {
+	all := strings.Split(cmp.Or(g.endpoints, g.endpoint, g.peers, defaultEndpoints), ",")
+	if g.discoveryDomain != "" {
+		var err error
+		if all, err = ctl.Discover(ctx, g.discoveryDomain, g.discoveryName, g.insecureDiscovery, warnings); err != nil {
+			return nil, err
+		}
+	}
+	for i, e := range all {
+		if all[i] = strings.TrimSpace(e); !strings.Contains(e, "://") {
+			all[i] = "http://" + all[i]
+		}
+	}
+	return all, nil
+}
+
+// config is what the flags say about how to connect.
+func (g *globals) config(ctx context.Context, v *invocation) (client.Config, error) {
+	cfg := client.Config{Timeout: g.timeout, DialTimeout: g.totalTimeout}
+	if g.debug {
+		cfg.Debug = v.err
+	}
+	var err error
+	if cfg.Endpoints, err = g.members(ctx, v.err); err != nil {
+		return cfg, err
+	}
+	if cfg.TLS, err = sdk.LoadTLS(g.ca, g.cert, g.key); err != nil {
+		return cfg, fmt.Errorf("--ca-file, --cert-file and --key-file: %w", err)
+	}
+	if g.discoveryDomain != "" && !g.insecureDiscovery {
+		cfg.TLS.ServerName = g.discoveryDomain
+	}
+	if g.user != "" {
+		cfg.Username, cfg.Password, err = v.credentials("Password: ", g.user)
+	}
+	return cfg, err
+}

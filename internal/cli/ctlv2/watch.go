@@ -1,0 +1,95 @@
+package ctlv2
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/cli/ctlv2/client"
+)
+
+// watch hands changes of a key to fn until that has enough.
+func (v *invocation) watch(ctx context.Context, key string, after uint64, recursive bool, fn func(*client.Response) (more bool, err error)) error {
+	_, c, err := v.open(ctx) // --total-timeout is not for what follows
+	if err != nil {
+		return err
+	}
+	var ours error
+	err = c.Watch(ctx, key, after, recursive, func(r *client.Response) (more bool, err error) {
+		more, ours = fn(r)
+		return more, ours
+	})
+	if err == nil || ours != nil || ctx.Err() != nil {
+		return err
+	}
+	return refused(exitServer, err)
+}
+
+func watchCommand(g *globals) *cobra.Command {
+	var forever, recursive bool
+	var after uint64
+	cmd := &cobra.Command{Use: "watch <key>", Short: "Wait for the next change of a key and print it"}
+	f := cmd.Flags()
+	f.BoolVarP(&forever, "forever", "f", false, "print all changes, until CTRL+C")
+	f.Uint64Var(&after, "after-index", 0, "begin after this index instead of now")
+	f.BoolVarP(&recursive, "recursive", "r", false, "also changes of what is below the key")
+	cmd.RunE = g.run(func(ctx context.Context, v *invocation, args []string) error {
+		if len(args) == 0 {
+			return errNoKey
+		}
+		return v.watch(ctx, args[0], after, recursive, func(r *client.Response) (bool, error) {
+			if r.Node.Dir {
+				return true, nil
+			}
+			if recursive {
+				if _, err := fmt.Fprintf(v.out, "[%s] %s\n", r.Action, r.Node.Key); err != nil {
+					return false, err
+				}
+			}
+			return forever, v.show(r)
+		})
+	})
+	return cmd
+}
+
+func execWatchCommand(g *globals) *cobra.Command {
+	var recursive bool
+	var after uint64
+	cmd := &cobra.Command{
+		Use:   "exec-watch <key> -- <command> [args...]",
+		Short: "Run a command for each change of a key",
+		Long: `Run a command for each change of a key, until CTRL+C. It finds the change in its environment: ETCD_WATCH_ACTION,
+ETCD_WATCH_KEY, ETCD_WATCH_VALUE and ETCD_WATCH_MODIFIED_INDEX. A change doesn't wait for the command of the one before.`,
+	}
+	f := cmd.Flags()
+	f.Uint64Var(&after, "after-index", 0, "begin after this index instead of now")
+	f.BoolVarP(&recursive, "recursive", "r", false, "also changes of what is below the key")
+	cmd.RunE = g.run(func(ctx context.Context, v *invocation, args []string) error {
+		if len(args) < 2 {
+			return badArgs("key and command to exec required")
+		}
+		var running sync.WaitGroup
+		defer running.Wait()
+		return v.watch(ctx, args[0], after, recursive, func(r *client.Response) (bool, error) {
+			if r.Node.Dir {
+				_, err := fmt.Fprintf(v.err, "Ignored dir %s change\n", r.Node.Key)
+				return true, err
+			}
+			child := exec.Command(args[1], args[2:]...)
+			child.Stdout, child.Stderr = v.out, v.err
+			child.Env = append(os.Environ(),
+				"ETCD_WATCH_ACTION="+r.Action, "ETCD_WATCH_KEY="+r.Node.Key, "ETCD_WATCH_VALUE="+r.Node.Value,
+				fmt.Sprintf("ETCD_WATCH_MODIFIED_INDEX=%d", r.Node.ModifiedIndex))
+			if err := child.Start(); err != nil {
+				return false, plain("%v", err)
+			}
+			running.Go(func() { _ = child.Wait() }) // how it ended is its own affair
+			return true, nil
+		})
+	})
+	return cmd
+}

@@ -1,0 +1,193 @@
+// Package link is the command `muster link`: the flags around discovery/link, and one copier for each copy that they ask for.
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/discovery/link"
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/parse"
+	"github.com/musterhq/muster/internal/systemd"
+	"github.com/musterhq/muster/sdk"
+)
+
+// options are the flags.
+type options struct {
+	own, from connect.Access
+	fromTLS   string
+	keys      []string
+	keysOnly  bool
+	maxBytes  string
+	each      link.Config // what all copies share
+}
+
+// mistake is one in the flags: exit code 2.
+type mistake struct{ error }
+
+func (mistake) ExitCode() int { return 2 }
+
+// Command is "muster link".
+func Command() *cobra.Command {
+	o := options{own: connect.Access{Said: "--cacert, --cert and --key"}, from: connect.Access{Said: "--from-tls, --from-cacert, --from-cert and --from-key"}}
+	cmd := &cobra.Command{
+		Use:   "link DC",
+		Short: "Keep a copy of another data centre's services, or keys, in this cluster",
+		Long: `Keep a copy of another data centre's registry in this cluster. Its services are then found as web.svc.DC.dc.muster.internal and with
+?dc=DC, and 'muster ctl service set --failover' can send traffic there. Lookups never leave this data centre.
+
+First name this cluster with 'muster ctl dc name', and run 'muster ctl dc admit' in the other one. Run the link on two hosts: one
+copies and the other stands by. 'muster ctl dc list' shows the copy's age, and 'muster ctl dc forget' ends the link.`,
+		Example: `  muster link eu --from https://10.2.0.1:2379,https://10.2.0.2:2379 --from-tls link-us/
+  muster link eu --from 10.2.0.1:2379 --keys /config/=/eu/config/`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+			defer stop()
+			o.each.DC, o.each.Logger = args[0], slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
+			return o.run(ctx)
+		},
+	}
+	f := cmd.Flags()
+	f.StringSliceVar(&o.own.Endpoints, "endpoints", nil, "members of this cluster (default: MUSTER_ENDPOINTS, else 127.0.0.1:2379)")
+	o.own.AddFlags(f)
+	f.StringSliceVar(&o.from.Endpoints, "from", nil, "members of the other cluster")
+	f.StringVar(&o.fromTLS, "from-tls", "", "folder with ca.crt, client.crt and client.key for the other cluster, as 'muster pki issue client' makes it")
+	f.StringVar(&o.from.CA, "from-cacert", "", "certificates to verify the other cluster's members with")
+	f.StringVar(&o.from.Cert, "from-cert", "", "client certificate for the other cluster")
+	f.StringVar(&o.from.Key, "from-key", "", "that certificate's key")
+	f.StringVar(&o.from.User, "from-user", "", "user in the other cluster: NAME with --from-password-file, or NAME:PASSWORD")
+	f.StringVar(&o.from.PasswordFile, "from-password-file", "", "file with that user's password in its first line")
+	f.StringArrayVar(&o.keys, "keys", nil, "also copy plain keys, as `FROM=TO`: a prefix there and an unused prefix here; may be repeated")
+	f.BoolVar(&o.keysOnly, "keys-only", false, "copy --keys and not the registry")
+	f.BoolVar(&o.each.Leased, "leased", false, "with --keys: also copy keys that have a lease; their copies stay while the source is out of reach")
+	f.BoolVar(&o.each.AcceptSource, "accept-source", false, "carry out the deletes that wait since the source was restored or founded anew; give it for one start only")
+	f.IntVar(&o.each.MaxCount, "max-count", link.DefaultMaxCount, "most instances, or plain keys, in a copy")
+	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "largest `size` of a copy")
+	return cmd
+}
+
+// run keeps all copies until ctx or one of them ends.
+func (o *options) run(ctx context.Context) error {
+	copies, err := o.copies()
+	if err != nil {
+		return mistake{err}
+	}
+	if len(o.own.Endpoints) == 0 {
+		o.own.Endpoints = []string{cmp.Or(connect.Endpoints(os.Getenv), "127.0.0.1:2379")}
+	}
+	own, err := reach("--endpoints", o.own)
+	if err != nil {
+		return mistake{err}
+	}
+	own.Logger = o.each.Logger
+	client, err := openOwn(ctx, own)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	log := o.each.Logger
+	systemd.Tell(log, systemd.Ready)
+	defer systemd.Tell(log, systemd.Stopping)
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	conn := client.Conn().(binding.Conn)
+	wg.Go(func() { conn.Binding().Monitor(ctx, conn) })
+	errs := make([]error, len(copies))
+	for i, cfg := range copies {
+		faults := cfg.Warnings
+		cfg.Client, cfg.Warnings = client, func() []string { return append(faults(), strangers(conn)...) }
+		wg.Go(func() {
+			defer cancel()
+			errs[i] = link.Run(ctx, cfg)
+		})
+	}
+	wg.Wait()
+	if err = cmp.Or(errs...); errors.Is(err, link.ErrForgotten) {
+		log.Info("the data centre was forgotten; the link ends", "dc", o.each.DC)
+		return nil
+	}
+	return err
+}
+
+// openOwn opens a client that stays with its cluster through an outage of any length.
+func openOwn(ctx context.Context, cfg sdk.Config) (*sdk.Client, error) {
+	b := binding.New(binding.Config{Policy: binding.Strict, Logger: cfg.Logger})
+	return sdk.Open(binding.NewContext(ctx, b), cfg)
+}
+
+// strangers returns a warning for each of --endpoints that leads to another cluster.
+func strangers(conn binding.Conn) (lines []string) {
+	for _, endpoint := range slices.Sorted(maps.Keys(conn.Binding().Status(conn).Strangers)) {
+		lines = append(lines, fmt.Sprintf("another cluster answers at %s and is ignored: correct --endpoints", endpoint))
+	}
+	return lines
+}
+
+// copies checks the flags and returns the copies that they ask for.
+func (o *options) copies() (copies []link.Config, err error) {
+	cfg := o.each
+	if cfg.MaxBytes, err = parse.Size(o.maxBytes); err != nil {
+		return nil, fmt.Errorf("--max-bytes: %w", err)
+	}
+	switch {
+	case cfg.MaxCount < 1 || cfg.MaxBytes < 1:
+		return nil, errors.New("--max-count and --max-bytes must be positive")
+	case len(o.keys) == 0 && (o.keysOnly || cfg.Leased):
+		return nil, errors.New("--keys-only and --leased need --keys, such as --keys /config/=/eu/config/")
+	}
+	from := o.from
+	if o.fromTLS != "" {
+		from.CA = cmp.Or(from.CA, filepath.Join(o.fromTLS, "ca.crt"))
+		from.Cert = cmp.Or(from.Cert, filepath.Join(o.fromTLS, "client.crt"))
+		from.Key = cmp.Or(from.Key, filepath.Join(o.fromTLS, "client.key"))
+	}
+	if cfg.Source, err = reach("--from", from); err != nil {
+		return nil, err
+	}
+	cfg.Warnings = func() []string { return append(o.own.Problems(time.Now()), from.Problems(time.Now())...) }
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	if !o.keysOnly {
+		copies = append(copies, cfg)
+	}
+	for _, pair := range o.keys {
+		if cfg.From, cfg.To, _ = strings.Cut(pair, "="); cfg.From == "" || cfg.To == "" || strings.Contains(cfg.To, "=") {
+			return nil, fmt.Errorf("--keys %q: write one FROM=TO, such as /config/=/eu/config/, and repeat the flag for more", pair)
+		}
+		if err := cfg.Validate(); err != nil {
+			return nil, fmt.Errorf("--keys: %w", err)
+		}
+		copies = append(copies, cfg)
+	}
+	return copies, nil
+}
+
+// reach makes the SDK's configuration for the cluster that a flag names.
+func reach(flag string, a connect.Access) (cfg sdk.Config, err error) {
+	if a.Endpoints, err = sdk.ParseEndpoints(a.Endpoints...); err != nil {
+		return cfg, fmt.Errorf("%s: %w", flag, err)
+	}
+	if len(a.Endpoints) == 0 {
+		return cfg, fmt.Errorf("%s is missing: name members, such as https://10.2.0.1:2379", flag)
+	}
+	return a.Config()
+}

@@ -1,0 +1,158 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/sdk"
+)
+
+// insideEnv holds the path of the program once the test runs in its own namespaces.
+const insideEnv = "MUSTER_LINK_TEST_PROGRAM"
+
+// world is two networks: 10.9.0.0/24 is the WAN, and over 10.8.0.0/24 the test reaches each cluster whatever happens to the WAN.
+type world struct {
+	*testing.T
+	dir, muster string
+	sites       int
+}
+
+// enter runs the test again in new network, mount and process namespaces. It returns the world there, and nil outside.
+func enter(t *testing.T, flag string) *world {
+	w := &world{T: t, dir: t.TempDir(), muster: os.Getenv(insideEnv)}
+	if w.muster == "" {
+		muster, err := program.Build(w.dir)
+		w.ok(muster, err)
+		cmd := exec.Command("unshare", "-rnm", "--pid", "--fork", "--kill-child", "--mount-proc", os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", flag)
+		cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), insideEnv+"="+muster), os.Stdout, os.Stderr, program.WithParent()
+		w.ok(nil, cmd.Run())
+		return nil
+	}
+	w.sh(`mount -t tmpfs none /run; ip link set lo up
+		for n in 8 9; do ip link add br$n type bridge; ip addr add 10.$n.0.100/24 dev br$n; ip link set br$n up; done`)
+	return w
+}
+
+func (w *world) ok(_ any, err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatal(err)
+	}
+}
+
+// sh runs a script in which muster is the program under test.
+func (w *world) sh(format string, args ...any) string {
+	w.Helper()
+	cmd := exec.Command("bash", "-ec", fmt.Sprintf(format, args...))
+	cmd.Dir, cmd.Env = w.dir, []string{"PATH=" + filepath.Dir(w.muster) + ":" + os.Getenv("PATH")}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		w.Fatalf("%s: %v\n%s", cmd, err, out)
+	}
+	return string(out)
+}
+
+func (w *world) eventually(what string, is func() bool) time.Duration {
+	w.Helper()
+	begun := time.Now()
+	for !is() {
+		if time.Since(begun) > 90*time.Second {
+			w.Fatal("waited in vain until " + what)
+		}
+		<-time.After(50 * time.Millisecond)
+	}
+	return time.Since(begun)
+}
+
+func (w *world) await(p *program.Process, line string) {
+	w.Helper()
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+	defer cancel()
+	w.ok(nil, p.AwaitLine(ctx, line))
+}
+
+// site is a cluster of one member in a network namespace. Its WAN port speaks TLS.
+type site struct {
+	*world
+	name, near, wan string
+	member          *program.Process
+	client          *sdk.Client
+}
+
+func (w *world) site(name string) *site {
+	w.sites++
+	s := &site{world: w, name: name, near: fmt.Sprint("10.8.0.", w.sites), wan: fmt.Sprint("10.9.0.", w.sites)}
+	w.sh(`d=%s i=%d; ip netns add $d; ip -n $d link set lo up
+		for n in 8 9; do
+			ip link add $d$n type veth peer name eth$n netns $d; ip link set $d$n master br$n up
+			ip -n $d addr add 10.$n.0.$i/24 dev eth$n; ip -n $d link set eth$n up
+		done
+		test -d pki || muster pki init; muster pki issue member $d 10.9.0.$i 10.8.0.100`, name, w.sites)
+	var err error
+	s.client, err = sdk.Open(w.Context(), sdk.Config{Endpoints: []string{s.near + ":2379"}, AnyCluster: true})
+	w.ok(nil, err)
+	w.Cleanup(func() { s.client.Close() })
+	s.serve()
+	return s
+}
+
+// start runs the program in the site's namespace.
+func (s *site) start(args string) *program.Process {
+	p, err := program.Start(program.NewOutput(), s.dir, nil, "ip", append([]string{"netns", "exec", s.name, s.muster}, strings.Fields(args)...)...)
+	s.ok(p, err)
+	s.Cleanup(func() {
+		if p.Kill(); s.Failed() {
+			s.Logf("%s: %s\n%s", s.name, args, program.Tail(p.Log()))
+		}
+	})
+	return p
+}
+
+func (s *site) serve() {
+	s.member = s.start(fmt.Sprintf(`server --allow-insecure --data-dir %s --cert-file pki/%[1]s/server.crt --key-file pki/%[1]s/server.key
+		--dns-listen %[2]s:8600 --listen-client-urls http://127.0.0.1:2379,http://%[2]s:2379,https://%[3]s:2379`, s.name, s.near, s.wan))
+	s.await(s.member, "ready to serve client requests")
+}
+
+func (s *site) ctl(args string) string {
+	s.Helper()
+	return s.sh("muster ctl --endpoints %s:2379 %s", s.near, args)
+}
+
+// dig returns the answer to a question for a name's addresses as text, or the error.
+func (s *site) dig(name string) string {
+	r, err := dns.Exchange(new(dns.Msg).SetQuestion(name+".muster.internal.", dns.TypeA).SetEdns0(1232, false), s.near+":8600")
+	return fmt.Sprint(r, err)
+}
+
+// registration writes an instance and its health, as a registrar does.
+func registration(svc string, n int, addr string) []sdk.Op {
+	in := discovery.Instance{
+		Svc: svc, ID: fmt.Sprint(svc, "-", n), Node: fmt.Sprint("host-", n/20), Tags: []string{"v2"}, Owner: fmt.Sprint("host-", n/20), Epoch: 1,
+		StartUnixMS: time.Now().UnixMilli(), Endpoints: []discovery.Endpoint{{Name: "http", Addr: addr, Port: 8080}},
+	}
+	in.Normalize()
+	health := discovery.Health{Status: discovery.StatusPassing, SinceUnixMS: in.StartUnixMS, Checks: map[string]discovery.Status{"http": discovery.StatusPassing}}
+	return []sdk.Op{sdk.OpPut(in.Ref().InstanceKey(), in.Encode()), sdk.OpPut(in.Ref().HealthKey(), health.Encode())}
+}
+
+func (s *site) write(ops []sdk.Op) {
+	s.Helper()
+	s.ok(s.client.Txn(s.Context(), sdk.Txn{Then: ops}))
+}
+
+func p99(times []time.Duration) time.Duration {
+	slices.Sort(times)
+	return times[len(times)*99/100]
+}

@@ -1,0 +1,19 @@
+package cli
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+)
+
+// registrarCommand says why there is none: it ends and looks after commands by signals and process groups.
+func registrarCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:                "registrar",
+		Short:              "Keep this host's services registered (not on Windows)",
+		DisableFlagParsing: true,
+		RunE: func(*cobra.Command, []string) error {
+			return mistake{errors.New("registrar doesn't run on Windows: register over HTTP (PUT /v1/services/...), or by the SDK's discovery.Announce")}
+		},
+	}
+}

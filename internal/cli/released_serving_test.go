@@ -1,0 +1,268 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"mime"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// serving is a member, and what its answers offer.
+type serving struct {
+	program       string
+	endpoint      string
+	http, metrics compat.Offer
+	refused       [][2]string // requests, and what they were answered
+}
+
+// TestReleasedAnswersStay asks a real member, a registrar and a DNS server all that earlier releases could be asked.
+func TestReleasedAnswersStay(t *testing.T) {
+	if os.Getenv("MUSTER_TEST_SERVER") == "" { // an earlier release, to record what it offered
+		self, err := os.Executable()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("MUSTER_TEST_SERVER", self+" server --dns-listen=")
+		t.Setenv(asProgram, "1")
+	}
+	s := &serving{program: strings.Fields(os.Getenv("MUSTER_TEST_SERVER"))[0], http: compat.Offer{}, metrics: compat.Offer{}}
+	s.endpoint = mustertest.Start(t, 1).Endpoints()[0]
+	requests, err := os.ReadFile("testdata/released-requests.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(requests)) {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		method, rest, _ := strings.Cut(line, " ")
+		path, body, _ := strings.Cut(rest, " ")
+		s.ask(t, "", s.endpoint, method, path, body)
+	}
+	s.ask(t, "", s.endpoint, "GET", "/metrics", "")
+
+	api, metrics := freeAddress(t), freeAddress(t)
+	await := s.start(t, "registrar", "run", "--endpoints", s.endpoint, "--node=h1", "--name=web", "--port=http=80", "--check=ttl:10m", "--drain-delay=0s", "--api-http", api, "--", "sleep", "1000")
+	await("PUT", "http://"+api+"/v1/pass/h1-web/ttl")
+	await("GET", "http://"+api+"/ready")
+	s.ask(t, "muster registrar: ", "http://"+api, "PUT", "/v1/pass/h1-web/ttl", "")
+	s.ask(t, "muster registrar: ", "http://"+api, "GET", "/v1/status", "")
+	await = s.start(t, "dns", "--endpoints", s.endpoint, "--listen=127.0.0.1:0", "--metrics-listen", metrics)
+	await("GET", "http://"+metrics+"/readyz")
+	s.ask(t, "muster dns: ", "http://"+metrics, "GET", "/metrics", "")
+	s.askAgent(t)
+
+	t.Run("HTTP", func(t *testing.T) {
+		var served map[string]bool
+		if compat.Recording() == "" { // the new release's folder is incomplete
+			served = compat.Names(t, compat.HTTP, "")
+		}
+		for _, r := range s.refused {
+			if served[r[0]] {
+				t.Errorf("%s is refused, which earlier releases served: %s.\n\t%s", r[0], compat.HTTP.Breaks, r[1])
+			}
+		}
+		if !t.Failed() { // later answers lack what a refused request would have written
+			compat.Hold(t, compat.HTTP, s.http, nil)
+		}
+	})
+	t.Run("metrics", func(t *testing.T) { compat.Hold(t, compat.Metrics, s.metrics, nil) })
+}
+
+// askAgent records the routes and metrics that only an agent serves.
+func (s *serving) askAgent(t *testing.T) {
+	t.Helper()
+	const who = "muster agent: "
+	api, consul := freeAddress(t), freeAddress(t)
+	await := s.start(t, "agent", "--endpoints", s.endpoint, "--data-dir", t.TempDir(), "--node-name=h2", "--node-addr=10.0.0.2",
+		"--http-listen", api, "--consul-listen", consul, "--dns-listen=127.0.0.1:0", "--etcd-listen=127.0.0.1:0", "--etcd-prefixes=config/")
+	api, consul = "http://"+api, "http://"+consul
+	await("GET", api+"/readyz")
+	s.ask(t, who, api, "PUT", "/v1/agent/services/mailer", `{"ports": {"smtp": 25}, "tags": ["v1"], "checks": [{"ttl": "5m"}]}`)
+	s.ask(t, who, api, "PUT", "/v1/agent/services/mailer/checks/ttl", "")
+	s.ask(t, who, consul, "PUT", "/v1/kv/config/a", "1")
+	await("GET", api+"/v1/services/mailer/instances/h2-mailer")
+	s.ask(t, who, api, "GET", "/v1/agent/services", "")
+	for _, path := range []string{"agent/services", "agent/checks", "catalog/service/mailer", "health/service/mailer", "kv/config/a"} {
+		s.ask(t, who+"Consul: ", consul, "GET", "/v1/"+path, "")
+	}
+	s.ask(t, who, api, "GET", "/metrics", "")
+}
+
+func freeAddress(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return l.Addr().String()
+}
+
+// start runs another of the program's commands until the test ends. What it returns waits until a request succeeds.
+func (s *serving) start(t *testing.T, args ...string) (await func(method, url string)) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	cmd := exec.CommandContext(ctx, s.program, args...)
+	var output strings.Builder
+	cmd.Stderr = &output
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, 10*time.Second // it ends its command first
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		defer cancel()
+		_ = cmd.Wait() // the test kills it, or else it says why it ended
+	}()
+	t.Cleanup(func() {
+		cancel()
+		<-ended
+	})
+	return func(method, url string) {
+		t.Helper()
+		for tick := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-tick.C {
+			q, err := http.NewRequestWithContext(ctx, method, url, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if a, err := http.DefaultClient.Do(q); err == nil {
+				a.Body.Close()
+				if a.StatusCode < 300 {
+					return
+				}
+			}
+		}
+		<-ended
+		t.Fatalf("%s %s never succeeds; %s %v said:\n%s", method, url, s.program, args, output.String())
+	}
+}
+
+// ask notes what a request offers, if it is served: its code, each field of its answer, each metric.
+func (s *serving) ask(t *testing.T, who, server, method, path, body string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	method, stream := strings.CutPrefix(method, "sse:")
+	q, err := http.NewRequestWithContext(ctx, method, server+path, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if stream {
+		q.Header.Set("Accept", "text/event-stream")
+	}
+	a, err := http.DefaultClient.Do(q)
+	if err != nil {
+		t.Fatalf("%s %s: %v", method, path, err)
+	}
+	defer a.Body.Close()
+	if a.StatusCode >= 300 {
+		text, _ := io.ReadAll(a.Body)
+		s.refused = append(s.refused, [2]string{who + method + " " + path, fmt.Sprintf("%s: %.200s", a.Status, text)})
+		return
+	}
+	kind, _, _ := mime.ParseMediaType(a.Header.Get("Content-Type"))
+	name := who + method + " " + path
+	s.http[name] = fmt.Sprint(a.StatusCode, " ", kind)
+	from := io.Reader(a.Body) // of a stream the first answer will do
+	switch kind {
+	case "text/plain":
+		if strings.HasPrefix(path, "/metrics") {
+			s.addMetrics(t, who, a.Body)
+		}
+		return
+	case "text/event-stream":
+		r := bufio.NewReader(a.Body)
+		for line := ""; !strings.HasPrefix(line, "data:"); {
+			if line, err = r.ReadString('\n'); err != nil {
+				t.Fatal(err)
+			}
+			from = strings.NewReader(strings.TrimPrefix(line, "data:"))
+		}
+	}
+	var answer any
+	switch err := json.NewDecoder(from).Decode(&answer); {
+	case err != nil: // it isn't JSON
+	case path == "/v1/openapi.json":
+		doc := answer.(map[string]any)
+		s.addDescribed("openapi", doc["paths"], doc["components"].(map[string]any)["schemas"].(map[string]any))
+	default:
+		s.addFields(name+" ", answer)
+	}
+}
+
+// addDescribed notes the routes, parameters and types of an OpenAPI document. What a type is called there is nobody's concern.
+func (s *serving) addDescribed(path string, v any, types map[string]any) {
+	switch v := v.(type) {
+	case map[string]any:
+		for name, field := range v {
+			is, isText := field.(string)
+			switch {
+			case !isText:
+				s.addDescribed(path+"."+name, field, types)
+			case name == "$ref":
+				s.addDescribed(path, types[is[strings.LastIndexByte(is, '/')+1:]], types)
+			case name == "type":
+				s.http[path] = is
+			case name == "name":
+				s.http[path+" "+is] = "parameter"
+			}
+		}
+	case []any:
+		for _, e := range v {
+			s.addDescribed(path, e, types)
+		}
+	}
+}
+
+func (s *serving) addFields(path string, v any) {
+	switch v := v.(type) {
+	case map[string]any:
+		for name, field := range v {
+			if name != "memstats" { // Go's own
+				s.addFields(path+"."+name, field)
+			}
+		}
+	case []any:
+		for _, e := range v {
+			s.addFields(path+"[]", e)
+		}
+	case nil:
+	default:
+		s.http[path] = fmt.Sprintf("%T", v)
+	}
+}
+
+func (s *serving) addMetrics(t *testing.T, who string, text io.Reader) {
+	t.Helper()
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, f := range families {
+		s.metrics[who+name] = strings.ToLower(f.GetType().String())
+		for _, m := range f.GetMetric() {
+			for _, l := range m.GetLabel() {
+				s.metrics[who+name+" "+l.GetName()] = "label"
+			}
+		}
+	}
+}

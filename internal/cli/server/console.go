@@ -1,0 +1,67 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/console"
+)
+
+// consolePart is the settings of the web console.
+type consolePart struct{ mode console.Mode }
+
+func (c *consolePart) addFlags(fs *pflag.FlagSet) {
+	fs.Var(&c.mode, "console", "the web console at /console/: full, read-only, off, or auto (full, but read-only for other hosts while authentication is off)")
+}
+
+func (c *consolePart) mount(cfg *server.Config) error {
+	if !cfg.EnableGRPCGateway {
+		if c.mode == console.Full || c.mode == console.ReadOnly {
+			return fmt.Errorf("--console=%s needs the JSON API: leave out --enable-grpc-gateway=false", c.mode)
+		}
+		c.mode = console.Off
+	}
+	cfg.Logged = append(cfg.Logged, "console", c.mode.String())
+	cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
+		return errors.Join(local.Handle(console.Path, console.Handler(c.mode)), local.Handle("/{$}", http.HandlerFunc(c.serveRoot)))
+	})
+	return nil
+}
+
+// serveRoot leads a browser from the member's bare address to the console. Programs get a 404, as from etcd.
+func (c *consolePart) serveRoot(w http.ResponseWriter, q *http.Request) {
+	if c.mode == console.Off || q.Method != http.MethodGet || !strings.Contains(q.Header.Get("Accept"), "text/html") {
+		http.NotFound(w, q)
+		return
+	}
+	w.Header().Set("Location", "."+console.Path) // relative, for proxies that serve the member below a path
+	w.WriteHeader(http.StatusFound)
+}
+
+// announce logs the console's address on the first of the listeners that a browser can reach.
+func (c *consolePart) announce(log *slog.Logger, listeners []string) {
+	if c.mode == console.Off {
+		return
+	}
+	for _, listener := range listeners {
+		u, err := url.Parse(listener)
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" {
+			continue
+		}
+		if u.Hostname() == "" || net.ParseIP(u.Hostname()).IsUnspecified() {
+			u.Host = net.JoinHostPort("localhost", u.Port())
+		}
+		u.Path = console.Path
+		log.Info("serving the web console", "url", u.String())
+		return
+	}
+}

@@ -1,0 +1,114 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/dnsserver"
+	"github.com/musterhq/muster/dnsserver/records"
+	"github.com/musterhq/muster/sdk/cache"
+)
+
+// dnsPart is the settings of the member's DNS server.
+type dnsPart struct {
+	index *lateIndex // set by mount
+
+	listen, zone      string
+	forward, networks []string
+	// required makes a taken port an error. With the default address it is a warning, so that several members start on one machine.
+	required bool
+}
+
+func (d *dnsPart) addFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&d.listen, "dns-listen", d.listen, "where DNS is answered, UDP and TCP (empty: nowhere)")
+	fs.StringVar(&d.zone, "dns-zone", d.zone, "the zone DNS answers for")
+	fs.Var(server.List(&d.forward, "addresses"), "dns-forward", "resolvers that DNS asks about names outside its zone (default: such names are refused)")
+	fs.Var(server.List(&d.networks, "networks"), "dns-networks", "your own networks: they may use --dns-forward, and are answered without a rate limit (default: loopback and private ones)")
+}
+
+func (d *dnsPart) validate() error {
+	if _, _, err := net.SplitHostPort(d.listen); err != nil && d.listen != "" {
+		return fmt.Errorf("--dns-listen: %q is not host:port, such as 127.0.0.1:8600", d.listen)
+	}
+	return nil
+}
+
+// answered is the number of questions that the member has answered.
+func (d *dnsPart) answered() uint64 {
+	if s := d.index.dns.Load(); s != nil {
+		return s.Answered()
+	}
+	return 0
+}
+
+// mount makes the member answer DNS from its catalog.
+func (d *dnsPart) mount(cfg *server.Config, index *lateIndex) error {
+	d.index = index
+	cfg.Logged = append(cfg.Logged, "dns-listen", d.listen, "dns-zone", d.zone, "dns-forward", d.forward, "dns-networks", d.networks)
+	if d.listen == "" {
+		return nil
+	}
+	if d.zone == "." && !cfg.FoundsNow() {
+		cfg.Logger.Warn("DNS is not served: --dns-zone is the root, which is not answered any more: name a zone such as muster.internal.")
+		return nil
+	}
+	forward, err := dnsserver.ParseForward(d.forward)
+	if err != nil {
+		return fmt.Errorf("--dns-forward: %w", err)
+	}
+	networks, err := dnsserver.ParseNetworks(d.networks)
+	if err != nil {
+		return fmt.Errorf("--dns-networks: %w", err)
+	}
+	dns := dnsserver.Config{
+		Listen: d.listen, Zone: d.zone, Forward: forward, Networks: networks, Logger: cfg.Logger, Registerer: cfg.Registry, Source: index,
+	}
+	cfg.Background = append(cfg.Background, func(ctx context.Context, local server.InProcess) error {
+		err := serveDNS(ctx, local, dns, index)
+		if err == nil || d.required || ctx.Err() != nil || errors.Is(err, dnsserver.ErrConfig) {
+			return err
+		}
+		dns.Logger.Warn("DNS is not served; choose another --dns-listen, or an empty one for none", "error", err)
+		return nil
+	})
+	return nil
+}
+
+// serveDNS listens at once, so that a taken port is told at once.
+func serveDNS(ctx context.Context, local server.InProcess, cfg dnsserver.Config, index *lateIndex) (err error) {
+	client, err := inProcess(ctx, local, access.Part{Name: "dns", Reads: records.Prefix})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	cfg.Records = records.NewFollower()
+	s, err := dnsserver.Open(ctx, cfg)
+	if err != nil {
+		return fmt.Errorf("DNS on --dns-listen %s: %w", cfg.Listen, err)
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	index.dns.Store(s)
+	if index.WaitSynced(ctx) != nil {
+		return nil // the member has ended
+	}
+	// The catalog tells how stale the member is, so this feed need not ask.
+	feed, err := cfg.Records.Follow(context.WithoutCancel(ctx), cache.Config{Client: client, Logger: cfg.Logger, PingInterval: time.Hour})
+	if err != nil {
+		return err
+	}
+	defer feed.Close()
+	select {
+	case <-cfg.Records.Known():
+		local.Serving()
+	case <-ctx.Done():
+	}
+	<-ctx.Done()
+	return nil
+}

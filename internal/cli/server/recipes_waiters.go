@@ -1,0 +1,151 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/core/access"
+)
+
+// withdrawTimeout bounds how long a stopping member waits for its waiters to delete their keys.
+const withdrawTimeout = 2 * time.Second
+
+// waiters tracks the Lock and Campaign calls of a member, so that it can end them before it stops.
+type waiters struct {
+	// lasting returns a context whose credentials survive changes of users and roles.
+	lasting func(context.Context) (context.Context, error)
+
+	life  context.Context
+	end   context.CancelFunc
+	mu    sync.Mutex // orders calls.Add before calls.Wait
+	calls sync.WaitGroup
+}
+
+func newWaiters(lasting func(context.Context) (context.Context, error)) *waiters {
+	w := &waiters{lasting: lasting}
+	w.life, w.end = context.WithCancel(context.Background())
+	return w
+}
+
+// stop cancels the calls, rejects new ones, and waits until they have returned.
+func (w *waiters) stop() {
+	w.mu.Lock()
+	w.end()
+	w.mu.Unlock()
+	done := make(chan struct{})
+	go func() {
+		w.calls.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(withdrawTimeout):
+	}
+}
+
+// track wraps the handler of a waiting method.
+func (w *waiters) track(handler grpc.MethodHandler) grpc.MethodHandler {
+	return func(srv any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+		w.mu.Lock()
+		if w.life.Err() != nil {
+			w.mu.Unlock()
+			return nil, rpctypes.ErrGRPCStopped
+		}
+		w.calls.Add(1)
+		w.mu.Unlock()
+		defer w.calls.Done()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(w.life, cancel)() //nolint:contextcheck // the member's life, not the call's
+		reply, err := handler(srv, ctx, decode, w.withLasting(interceptor))
+		if err != nil && w.life.Err() != nil {
+			err = rpctypes.ErrGRPCStopped
+		}
+		return reply, err
+	}
+}
+
+// withLasting runs the handler with a lasting context, once next has identified the caller.
+func (w *waiters) withLasting(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		return next(ctx, req, info, func(ctx context.Context, req any) (any, error) {
+			ctx, err := w.begin(ctx)
+			if err != nil {
+				return nil, err
+			}
+			reply, err := handler(ctx, req)
+			return reply, explainLostLogin(ctx, err)
+		})
+	}
+}
+
+// explainLostLogin replaces the error of a call that has become anonymous while it lasted.
+func explainLostLogin(ctx context.Context, err error) error {
+	if status.Convert(err).Message() != status.Convert(rpctypes.ErrGRPCUserEmpty).Message() {
+		return err
+	}
+	if user, _ := ctx.Value(loginKey{}).(string); user != "" {
+		return status.Errorf(codes.Unauthenticated, "muster: user %q was deleted or has another password: log in again", user)
+	}
+	return err
+}
+
+type loginKey struct{}
+
+// begin returns the lasting context of a call whose caller has been identified.
+func (w *waiters) begin(ctx context.Context) (context.Context, error) {
+	ctx, err := w.lasting(context.WithValue(ctx, loginKey{}, access.From(ctx).User))
+	return ctx, status.FromContextError(err).Err()
+}
+
+// observe wraps the handler of a stream, so that it too survives changes of users and roles.
+func (w *waiters) observe(handler grpc.StreamHandler) grpc.StreamHandler {
+	return func(srv any, stream grpc.ServerStream) error {
+		ctx, err := w.begin(stream.Context())
+		if err != nil {
+			return err
+		}
+		return explainLostLogin(ctx, handler(srv, lastingStream{stream, ctx}))
+	}
+}
+
+type lastingStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s lastingStream) Context() context.Context { return s.ctx }
+
+// registrar returns a registrar that adds services to r and tracks their waiting methods.
+func (w *waiters) registrar(r grpc.ServiceRegistrar) grpc.ServiceRegistrar {
+	return trackingRegistrar{r, w}
+}
+
+type trackingRegistrar struct {
+	next    grpc.ServiceRegistrar
+	waiters *waiters
+}
+
+func (r trackingRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
+	tracked := *desc
+	tracked.Methods = slices.Clone(desc.Methods)
+	for i, m := range tracked.Methods {
+		if m.MethodName == "Lock" || m.MethodName == "Campaign" {
+			tracked.Methods[i].Handler = r.waiters.track(m.Handler)
+		}
+	}
+	tracked.Streams = slices.Clone(desc.Streams)
+	for i, s := range tracked.Streams {
+		if s.StreamName == "Observe" {
+			tracked.Streams[i].Handler = r.waiters.observe(s.Handler)
+		}
+	}
+	r.next.RegisterService(&tracked, impl)
+}

@@ -1,0 +1,38 @@
+// Package clientinfo gives code that combines the work of several calls what it must know about an SDK
+// client, without exporting that from the SDK. The conn of each function is the client's Conn.
+package clientinfo
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+)
+
+// ErrSilent is the cause with which to cancel a stream whose member does not answer. The client
+// then prefers another member.
+var ErrSilent = errors.New("sdk: the member has stopped answering")
+
+// Conn is implemented by the SDK's connection.
+type Conn interface {
+	// OneUser reports whether the client's token is independent of a call's context.
+	OneUser() bool
+	// CallTimeout returns the time limit of a call whose context has no deadline.
+	CallTimeout() time.Duration
+}
+
+// Allowed reports whether a call with ctx may share a request, a stream or a lease with other calls
+// for which it is true. It is false if the context may select the user: through a token source, or
+// through metadata, as for a member's calls on behalf of its clients.
+func Allowed(ctx context.Context, conn grpc.ClientConnInterface) bool {
+	if c, ok := conn.(Conn); !ok || !c.OneUser() {
+		return false
+	}
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return len(md) == 0
+}
+
+// Timeout returns the time limit of a call whose context has no deadline.
+func Timeout(conn grpc.ClientConnInterface) time.Duration { return conn.(Conn).CallTimeout() }

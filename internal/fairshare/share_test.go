@@ -1,0 +1,71 @@
+package fairshare
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+func TestATableEvictsFromItsLargestUser(t *testing.T) {
+	table := NewTable[int, int](4)
+	for i := range 4 {
+		table.Add("bob", i, i)
+	}
+	table.Get(0)
+	table.Add("ann", -1, 7)
+	if !table.Contains(0) || table.Contains(1) || !table.Contains(2) {
+		t.Error("the least recently used entry was not the one evicted")
+	}
+	for i := range 100 {
+		table.Add("bob", 10+i, i)
+	}
+	if v, _ := table.Get(-1); v != 7 || len(table.entries) != 4 {
+		t.Errorf("ann's value is %d among %d entries", v, len(table.entries))
+	}
+	if table.Remove(-1); table.Contains(-1) || len(table.users) != 1 {
+		t.Error("a removed entry left something behind")
+	}
+}
+
+func TestUsersTakeTurnsAtAGate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewGate(1)
+		_ = g.Enter(t.Context(), "bob")
+		var order []string
+		for _, user := range []string{"bob", "bob", "ann"} {
+			go func() {
+				_ = g.Enter(t.Context(), user)
+				order = append(order, user)
+				g.Leave(user)
+			}()
+			synctest.Wait()
+		}
+		g.Leave("bob")
+		if synctest.Wait(); !slices.Equal(order, []string{"ann", "bob", "bob"}) || len(g.users) != 0 {
+			t.Errorf("got the order %q, and %d users are left", order, len(g.users))
+		}
+	})
+}
+
+func TestASecondUserEntersAFullGateUpToAnEqualShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewGate(8)
+		ctx, cancel := context.WithCancel(t.Context())
+		for _, step := range []struct {
+			user string
+			held int
+		}{{"bob", 8}, {"ann", 12}} {
+			for range 20 {
+				go func() { _ = g.Enter(ctx, step.user) }()
+			}
+			if synctest.Wait(); g.Held() != step.held {
+				t.Errorf("after %s, %d slots are held; want %d", step.user, g.Held(), step.held)
+			}
+		}
+		cancel()
+		if synctest.Wait(); g.Held() != 12 || len(g.users["bob"].waiting) != 0 {
+			t.Errorf("after the waiters gave up, %d slots are held", g.Held())
+		}
+	})
+}

@@ -1,0 +1,60 @@
+package idleticker
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+)
+
+func run(t *testing.T, ticker *Ticker, period time.Duration) <-chan time.Time {
+	t.Helper()
+	ticks := make(chan time.Time, 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { ticker.Run(ctx, period, ticks) })
+	t.Cleanup(func() { cancel(); running.Wait() })
+	return ticks
+}
+
+func TestNoTickComesEarlyAwakeOrDozing(t *testing.T) {
+	const period = 2 * time.Millisecond
+	var ticker Ticker
+	began := time.Now()
+	ticks := run(t, &ticker, period)
+	for n := time.Duration(1); n < 20*patience; n++ {
+		if at := (<-ticks).Sub(began); at < n*period {
+			t.Fatalf("tick %d came after %v", n, at)
+		}
+		if n%(3*patience) == 0 {
+			ticker.Stir()
+		}
+	}
+}
+
+func TestWorkAfterAStirIsPreemptedForTicks(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	var ticker Ticker
+	ticks := run(t, &ticker, 20*time.Millisecond)
+	for range 3 * patience {
+		<-ticks
+	}
+	ticker.Stir()
+	for began := time.Now(); len(ticks) == 0; {
+		if time.Since(began) > 20*time.Second { // a monitor without a timer sleeps for a minute
+			t.Fatal("no tick beside a goroutine that computes")
+		}
+	}
+}
+
+func TestAnAlarmSleepsUntilItRingsOrIsClosed(t *testing.T) {
+	a := openAlarm()
+	if !a.sleep(time.Nanosecond) {
+		t.Error("it didn't ring")
+	}
+	time.AfterFunc(time.Millisecond, a.close)
+	if a.sleep(time.Hour) || (alarm{}).sleep(time.Hour) {
+		t.Error("a closed or missing alarm rang")
+	}
+}

@@ -1,0 +1,80 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/inspect/explain"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/interval"
+)
+
+type identity struct {
+	UsersOn bool     `json:"users_on"`
+	User    string   `json:"user"`
+	Root    bool     `json:"root"`
+	Roles   []string `json:"roles"`
+	Member  string   `json:"member"`
+}
+
+func (a *API) whoami(ctx context.Context, _ *query) (any, error) {
+	v, user := a.node.View(), access.From(ctx).User
+	me := identity{UsersOn: v.Auth.Enabled, User: user, Root: v.Auth.Admin(user) == nil, Roles: append([]string{}, v.Auth.User(user).GetRoles()...)}
+	if user != "" || !me.UsersOn {
+		me.Member = explain.MemberName(v.Members, a.node.ID())
+	}
+	return me, nil
+}
+
+type verdict struct {
+	Allowed bool          `json:"allowed"`
+	Why     phrase.Phrase `json:"why"`
+	Roles   []string      `json:"roles"`
+}
+
+func (a *API) may(ctx context.Context, q *query) (any, error) {
+	action, keys := q.choice("action", "read", "write", "admin"), prefix(q.Get("key"))
+	if !q.flag("prefix") && action != "admin" {
+		keys = point(q.required("key"))
+	}
+	r, err := a.read(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	state, user := r.view.Auth, cmp.Or(q.Get("user"), r.user)
+	if user != r.user && !r.root {
+		return nil, refuse(http.StatusForbidden, "root")
+	}
+	access, err := state.Access(user, state.Revision)
+	if err != nil {
+		return nil, refuse(http.StatusNotFound, "no_user", "user", user)
+	}
+	v, kind := verdict{Roles: []string{}}, "may.denied"
+	switch {
+	case !state.Enabled:
+		v.Allowed, kind = true, "may.users_off"
+	case state.Admin(user) == nil:
+		v.Allowed, v.Roles, kind = true, []string{"root"}, "may.root"
+	case action == "admin":
+		kind = "may.not_root"
+	default:
+		keys = keys.Intersect(interval.From([]byte{0})) // there is no empty key
+		open := (*auth.Access).Readable
+		if action == "write" {
+			open = (*auth.Access).Writable
+		}
+		for _, role := range state.User(user).GetRoles() {
+			if len(open(auth.Granted(state.Role(role).GetKeyPermission()...), keys)) > 0 {
+				v.Roles, kind = append(v.Roles, role), "may.partly"
+			}
+		}
+		if v.Allowed = interval.Union(open(access, keys)...).Covers(keys); v.Allowed {
+			kind = "may.granted"
+		}
+	}
+	v.Why = phrase.New(kind, "user", user, "roles", v.Roles)
+	return v, nil
+}

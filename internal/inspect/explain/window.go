@@ -1,0 +1,80 @@
+package explain
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/interval"
+)
+
+// change is one write or deletion of a key.
+type change struct {
+	now mvcc.Record // a tombstone for a deletion
+	old mvcc.Record // nil: the key did not exist, or its earlier version is compacted
+}
+
+func (c change) rev() int64    { return c.now.ModRevision() }
+func (c change) key() string   { return string(c.now.Key()) }
+func (c change) deleted() bool { return c.now.Version() == 0 }
+
+// window collects the changes of the newest revisions of some keys.
+//
+// Invariant: it has every change of those keys above floor.
+type window struct {
+	changes []change // oldest first, once trimmed
+	size    int      // in revisions
+	floor   int64
+	cut     bool // changes at or below floor were dropped for want of room
+	trimmed int  // len(changes) after the last trim
+}
+
+// collect adds the changes of the keys in a range that wanted accepts; nil accepts all.
+func (w *window) collect(at *mvcc.Moment, keys interval.Range, wanted func(key string) bool) {
+	for _, records := range []iter.Seq[mvcc.Record]{at.Live(keys), at.Deleted(keys)} {
+		for r := range records {
+			if r.ModRevision() > w.floor && (wanted == nil || wanted(string(r.Key()))) {
+				w.collectKey(at, r.Key())
+			}
+		}
+	}
+	w.trim()
+}
+
+func (w *window) collectKey(at *mvcc.Moment, key []byte) {
+	taken := 0
+	for r := range at.Versions(key) {
+		if taken > 0 && r.Version() != 0 {
+			w.changes[len(w.changes)-1].old = r
+		}
+		if r.ModRevision() <= w.floor || taken > w.size {
+			break
+		}
+		w.changes = append(w.changes, change{now: r})
+		taken++
+	}
+	if len(w.changes) > 2*(w.trimmed+w.size) {
+		w.trim()
+	}
+}
+
+func (w *window) trim() {
+	slices.SortStableFunc(w.changes, func(a, b change) int { return cmp.Compare(a.rev(), b.rev()) })
+	if revs := w.revisions(); len(revs) > w.size {
+		w.floor, w.cut = revs[len(revs)-w.size-1][0].rev(), true
+		w.changes = slices.DeleteFunc(w.changes, func(c change) bool { return c.rev() <= w.floor })
+	}
+	w.trimmed = len(w.changes)
+}
+
+// revisions groups the changes by revision.
+func (w *window) revisions() (groups [][]change) {
+	first := 0
+	for i, c := range w.changes {
+		if i+1 == len(w.changes) || w.changes[i+1].rev() != c.rev() {
+			groups, first = append(groups, w.changes[first:i+1]), i+1
+		}
+	}
+	return groups
+}

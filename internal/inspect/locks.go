@@ -1,0 +1,121 @@
+package inspect
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/inspect/explain"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+)
+
+const maxPlacesShown = 50
+
+type lockList struct {
+	Head
+	Count   int             `json:"count"`
+	Locks   []lockEntry     `json:"locks"`
+	Next    []byte          `json:"next,omitempty"`
+	Missing []phrase.Phrase `json:"missing"`
+}
+
+type lockEntry struct {
+	Name        []byte   `json:"name"`
+	Kind        string   `json:"kind"`
+	Limit       int      `json:"limit,omitempty"`
+	HolderCount int      `json:"holder_count"`
+	WaiterCount int      `json:"waiter_count"`
+	Holders     []*place `json:"holders"`
+	Waiters     []*place `json:"waiters"`
+}
+
+type place struct {
+	Key   []byte          `json:"key"`
+	Lease string          `json:"lease"`
+	Token int64           `json:"token"`
+	Value []byte          `json:"value,omitempty"`
+	Mode  string          `json:"mode,omitempty"`
+	Item  string          `json:"item,omitempty"` // in a queue
+	Etcd  bool            `json:"etcd,omitempty"`
+	By    *explain.Writer `json:"by,omitempty"`
+}
+
+// pageOfNames picks a page from the names of locks or queues. It counts only those whose keys the caller may all read.
+func (r *reader) pageOfNames(q *query, names []string, limit int) (page []string, count int, next []byte) {
+	below := q.Get("prefix")
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, below) || !r.readable(prefix(name+"/")) })
+	slices.Sort(names)
+	first, _ := slices.BinarySearch(names, q.Get("from"))
+	if page = names[first:]; len(page) > limit {
+		page, next = page[:limit], []byte(page[limit])
+	}
+	return page, len(names), next
+}
+
+// lockNames finds locks among the keys that have leases. The registry and queues name some of their keys in the same way.
+func (r *reader) lockNames() []string {
+	names := map[string]bool{}
+	for lease, key := range r.view.Leases.Attached {
+		name, _, ok := explain.ParsePlace(key, lease)
+		if ok && !strings.HasPrefix(key, discovery.Prefix) && !partOfQueue(name) {
+			names[name] = true
+		}
+	}
+	return slices.Collect(maps.Keys(names))
+}
+
+func (a *API) locks(ctx context.Context, q *query) (any, error) {
+	limit, elections := q.limit(100), q.choice("elections", "too", "only", "none")
+	r, err := a.read(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	names := slices.DeleteFunc(r.lockNames(), func(name string) bool {
+		if elections == "too" || ctx.Err() != nil {
+			return false
+		}
+		line, _ := explain.ReadLine(r.at, name, r.readable) // one that is too long counts as a lock
+		return (line.Kind() == "election") != (elections == "only")
+	})
+	names, count, next := r.pageOfNames(q, names, limit)
+	list := lockList{Head: r.Head, Count: count, Next: next, Locks: []lockEntry{}}
+	var shown []*place
+	for _, name := range names {
+		l := r.lock(name)
+		list.Locks, shown = append(list.Locks, l), append(append(shown, l.Holders...), l.Waiters...)
+	}
+	var revs []int64
+	for _, p := range shown {
+		revs = append(revs, p.Token)
+	}
+	memory := a.recall(ctx, r, revs)
+	for _, p := range shown {
+		p.By = memory.Writer(p.Token)
+	}
+	list.Missing = memory.Missing
+	return list, nil
+}
+
+func (r *reader) lock(name string) lockEntry {
+	line, _ := explain.ReadLine(r.at, name, r.readable) // one that is too long has no places, and is shown with its count alone
+	show := func(records []mvcc.Record) []*place {
+		places := []*place{}
+		for _, p := range records[:min(len(records), maxPlacesShown)] {
+			etcd, _ := explain.PlaceInLine(p)
+			places = append(places, &place{Key: p.Key(), Lease: explain.LeaseID(p.Lease()), Token: p.CreateRevision(), Value: preview(p), Mode: line.Mode(p), Etcd: etcd})
+		}
+		return places
+	}
+	n := line.Holders()
+	l := lockEntry{
+		Name: []byte(name), Kind: line.Kind(), HolderCount: n, WaiterCount: int(r.count(explain.LineKeys(name))) - n,
+		Holders: show(line.Places[:n]), Waiters: show(line.Places[n:]),
+	}
+	if l.Kind == "semaphore" {
+		l.Limit = line.Limit
+	}
+	return l
+}

@@ -1,0 +1,76 @@
+package inspect
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/interval"
+)
+
+// countOrphans corrects a queue's counts for the held items whose owner is gone. As in queue.Stats,
+// they count as ready or dead even if no consumer has moved them yet.
+func (r *reader) countOrphans(e *queueEntry) {
+	if e.Claimed+e.Delayed == 0 {
+		return
+	}
+	name := string(e.Name)
+	for _, span := range r.orphanSpans(name) {
+		for _, part := range r.permit.Readable(span) {
+			for rec := range r.at.Live(part) {
+				key := string(rec.Key()[len(name+"/held/"):])
+				switch {
+				case strings.HasPrefix(key, "time/"):
+					e.Delayed--
+					e.Ready++
+				case !strings.HasPrefix(key, "work/"): // not an item
+				case isLastAttempt(key, rec):
+					e.Claimed--
+					e.Dead++
+				default:
+					e.Claimed--
+					e.Ready++
+				}
+			}
+		}
+	}
+}
+
+// offerPrefix begins the last part of the key of an item that a consumer has yet to accept.
+const offerPrefix = "+?"
+
+// orphanSpans returns the parts of held/ that belong to no mark, or are offers to absent consumers.
+func (r *reader) orphanSpans(queue string) (spans []interval.Range) {
+	var folders []string
+	for rec := range r.at.Live(prefix(queue + "/marks/")) {
+		mark := string(rec.Key()[len(queue+"/marks/"):])
+		folder := queue + "/held/" + mark + "/"
+		folders = append(folders, folder)
+		if strings.HasPrefix(mark, "work/") && r.at.Count(point(queue+"/present/"+mark)) == 0 {
+			spans = append(spans, prefix(folder+offerPrefix))
+		}
+	}
+	slices.Sort(folders)
+	start := queue + "/held/"
+	for _, folder := range folders {
+		spans = append(spans, interval.Span([]byte(start), []byte(folder)))
+		start, _ = prefix(folder).End()
+	}
+	return append(spans, page(queue+"/held/", start))
+}
+
+// isLastAttempt reports whether the claim at held/KEY has reached the limit of attempts in its mark.
+// An offer is not an attempt, and the marks of earlier releases have no limit.
+func isLastAttempt(key string, claim mvcc.Record) bool {
+	mark, item, _ := strings.Cut(strings.TrimPrefix(key, "work/"), "/")
+	_, tag, _ := strings.Cut(mark, "-max")
+	limit, err := strconv.Atoi(tag)
+	if err != nil || limit <= 0 || strings.HasPrefix(item, offerPrefix) {
+		return false
+	}
+	var attempts int
+	_, err = fmt.Sscanf(string(claim.Value()), "1 %d", &attempts)
+	return err == nil && attempts >= limit
+}

@@ -1,0 +1,151 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/inspect/doctor"
+	"github.com/musterhq/muster/internal/inspect/explain"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+)
+
+type overview struct {
+	Summary   phrase.Phrase    `json:"summary"`
+	Troubles  []doctor.Trouble `json:"troubles"`
+	ClusterID string           `json:"cluster_id"`
+	Member    string           `json:"member"`
+	Leader    string           `json:"leader"`
+	Term      uint64           `json:"term"`
+	Rev       int64            `json:"rev"`
+	OldestRev int64            `json:"oldest_rev"`
+	Keys      int64            `json:"keys"`
+	Leases    int              `json:"leases"`
+	Used      int64            `json:"used_bytes"`
+	Quota     int64            `json:"quota_bytes"`
+	Alarms    []string         `json:"alarms"`
+	Members   []memberEntry    `json:"members"`
+	Missing   []phrase.Phrase  `json:"missing"`
+}
+
+type memberEntry struct {
+	ID         string   `json:"id"`
+	Name       string   `json:"name"`
+	Leader     bool     `json:"leader"`
+	Learner    bool     `json:"learner"`
+	Reachable  bool     `json:"reachable"`
+	PeerURLs   []string `json:"peer_urls"`
+	ClientURLs []string `json:"client_urls"`
+	Lag        uint64   `json:"lag"`
+	progress
+}
+
+// progress is the part of a member's health that the overview shows as it is.
+type progress struct {
+	Version  string    `json:"version,omitempty"`
+	Started  time.Time `json:"started,omitzero"`
+	Term     uint64    `json:"term"`
+	Applied  uint64    `json:"applied"`
+	Rev      int64     `json:"rev"`
+	Used     int64     `json:"used_bytes"`
+	Watchers int64     `json:"watchers"`
+	SyncMS   float64   `json:"sync_ms"`
+}
+
+// health is what a member tells another about itself.
+type health struct {
+	progress
+	Now          time.Time            `json:"now"`
+	Leader       uint64               `json:"leader"`
+	Quota        int64                `json:"quota"`
+	Errors       []string             `json:"errors"`
+	Vitals       doctor.Vitals        `json:"vitals"`
+	Certificates []doctor.Certificate `json:"certificates"`
+}
+
+func (a *API) ownHealth() *health {
+	st, v, samples := a.node.Status(), a.node.View(), a.sample()
+	last := samples[len(samples)-1]
+	sync := meanSync(samples[max(0, len(samples)-2)], last)
+	h := &health{
+		progress: progress{
+			Version: server.EtcdVersion, Started: a.started, Term: st.Term, Applied: st.AppliedIndex, Rev: st.Revision, Used: st.InUse,
+			Watchers: last.watchers, SyncMS: milliseconds(sync),
+		},
+		Now: time.Now(), Leader: st.Leader, Quota: st.Quota, Errors: slices.Concat(st.Errors, alarms(v)),
+		Vitals: doctor.Vitals{Connected: st.ConnectedPeers, Diverged: v.Diverged, Sync: sync, Level: int(machine.Latest), Suspects: v.Suspects},
+	}
+	h.Vitals.History, h.Vitals.Retention = v.KV.HistoryBytes(), a.member.Retention()
+	h.Vitals.DiskFree, h.Vitals.DiskSize = a.member.Disk()
+	for url, c := range a.member.Certificates() {
+		h.Certificates = append(h.Certificates, doctor.Certificate{URL: url, NotBefore: c.NotBefore, NotAfter: c.NotAfter})
+	}
+	slices.SortFunc(h.Certificates, func(a, b doctor.Certificate) int { return cmp.Compare(a.URL, b.URL) })
+	return h
+}
+
+func alarms(v *machine.View) []string {
+	names := []string{}
+	for _, alarm := range v.Told(time.Now()) {
+		if alarm.Type == machine.AlarmSuspect {
+			names = append(names, "SUSPECT")
+		} else {
+			names = append(names, alarm.Type.String())
+		}
+	}
+	return slices.Compact(names)
+}
+
+// overview needs no quorum. It tells a user nothing that MemberList, Status and /metrics do not.
+func (a *API) overview(ctx context.Context, _ *query) (any, error) {
+	v, st := a.node.View(), a.node.Status()
+	members := slices.SortedFunc(slices.Values(v.Members), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
+	replies, missing := a.askAll(ctx, members, question{Health: true})
+	o := overview{
+		ClusterID: membership.FormatID(st.ClusterID), Member: explain.MemberName(members, st.ID), Leader: explain.MemberName(members, st.Leader),
+		Term: st.Term, Rev: v.KV.Rev(), OldestRev: max(v.KV.CompactRev(), 1), Keys: v.KV.Keys(), Leases: v.Leases.Len(),
+		Used: st.InUse, Quota: st.Quota, Alarms: alarms(v), Members: []memberEntry{}, Missing: missing,
+	}
+	var furthest uint64
+	for _, r := range replies {
+		if r.Health != nil {
+			furthest = max(furthest, r.Health.Applied)
+		}
+	}
+	exam := doctor.Exam{Now: time.Now(), Inside: true}
+	for i, m := range members {
+		examined := examine(m, replies[i])
+		entry := memberEntry{
+			ID: membership.FormatID(m.ID), Name: explain.MemberName(members, m.ID), Leader: m.ID == st.Leader, Learner: m.IsLearner,
+			Reachable: examined.Older, PeerURLs: m.PeerURLs, ClientURLs: append([]string{}, m.ClientURLs...),
+		}
+		if h := replies[i].Health; h != nil {
+			entry.Reachable, entry.progress, entry.Lag = true, h.progress, furthest-h.Applied
+		}
+		o.Members, exam.Members = append(o.Members, entry), append(exam.Members, examined)
+	}
+	o.Summary, o.Troubles = exam.Diagnose()
+	return o, nil
+}
+
+// examine puts a member's reply into the form that the doctor's rules read.
+func examine(m membership.Member, r reply) *doctor.Member {
+	e := &doctor.Member{Member: &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner}}
+	if r.err != nil {
+		e.Error, e.Older = r.err.Error(), errors.Is(r.err, transport.ErrNoQueries)
+	} else if h := r.Health; h != nil {
+		e.Status = &pb.StatusResponse{
+			Header: &pb.ResponseHeader{Revision: h.Rev}, Version: h.Version, Leader: h.Leader, Errors: h.Errors, DbSizeInUse: h.Used, DbSizeQuota: h.Quota,
+		}
+		e.Vitals, e.Certificates, e.Ahead = &h.Vitals, h.Certificates, h.Now.Sub(r.received).Round(time.Second)
+	}
+	return e
+}

@@ -1,0 +1,156 @@
+package inspect
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/core/journal"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/inspect/explain"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+)
+
+// question and reply travel between members as JSON. Releases ignore the fields that they do not know: add fields, and change none.
+type question struct {
+	Revs   []int64   `json:"revs,omitempty"`  // asks for Writes and Absences
+	Before time.Time `json:"before,omitzero"` // asks for Rev
+	Depth  int       `json:"depth,omitempty"` // asks for Load
+	Health bool      `json:"health,omitempty"`
+}
+
+type reply struct {
+	Writes   []journal.Write   `json:"writes,omitempty"`
+	Absences []journal.Absence `json:"absences,omitempty"`
+	Rev      int64             `json:"rev,omitempty"`
+	Load     memberLoad        `json:"load,omitzero"`
+	Health   *health           `json:"health,omitempty"`
+
+	err      error // why there is no reply
+	received time.Time
+}
+
+// maxRevs keeps a question within the transport's limit.
+const maxRevs = 40000
+
+func (a *API) answer(q question) (r reply) {
+	j := &a.member.Journal
+	for _, rev := range q.Revs {
+		if w, ok := j.Lookup(rev); ok {
+			r.Writes = append(r.Writes, w)
+		}
+	}
+	if len(q.Revs) > 0 {
+		r.Absences = j.Absences()
+	}
+	if !q.Before.IsZero() {
+		r.Rev = j.Before(q.Before)
+	}
+	if q.Depth > 0 {
+		r.Load = a.ownLoad(q.Depth)
+	}
+	if q.Health {
+		r.Health = a.ownHealth()
+	}
+	return r
+}
+
+// answerPeer answers an unreadable question with nothing.
+func (a *API) answerPeer(encoded []byte) []byte {
+	var q question
+	if json.Unmarshal(encoded, &q) != nil {
+		return nil
+	}
+	answer, _ := json.Marshal(a.answer(q))
+	return answer
+}
+
+func (a *API) ask(ctx context.Context, member uint64, q question) (r reply, err error) {
+	if member == a.node.ID() {
+		return a.answer(q), nil //nolint:contextcheck // the load reads who is behind each stream from that stream's context
+	}
+	encoded, err := json.Marshal(q)
+	if err != nil {
+		return r, err
+	}
+	switch encoded, err = a.node.Query(ctx, member, encoded); {
+	case err != nil && ctx.Err() != nil:
+		return r, errors.New("timed out")
+	case err != nil:
+		return r, err
+	case len(encoded) == 0:
+		return r, errors.New("still starting")
+	}
+	err = json.Unmarshal(encoded, &r)
+	return r, err
+}
+
+// askAll asks members at once. The replies are in the members' order.
+func (a *API) askAll(ctx context.Context, members []membership.Member, q question) (replies []reply, missing []phrase.Phrase) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	defer yieldIfSlow(ctx)()
+	replies, missing = make([]reply, len(members)), []phrase.Phrase{}
+	var wg sync.WaitGroup
+	for i := range members {
+		wg.Go(func() {
+			r, err := a.ask(ctx, members[i].ID, q)
+			r.err, r.received = err, time.Now()
+			replies[i] = r
+		})
+	}
+	wg.Wait()
+	for i, r := range replies {
+		if name := explain.MemberName(members, members[i].ID); errors.Is(r.err, transport.ErrNoQueries) {
+			missing = append(missing, phrase.New("missing.old", "member", name))
+		} else if r.err != nil {
+			missing = append(missing, phrase.New("missing.unreachable", "member", name))
+		}
+	}
+	return replies, missing
+}
+
+// recall merges what all journals know of some revisions.
+func (a *API) recall(ctx context.Context, r *reader, revs []int64) *explain.Memory {
+	m := &explain.Memory{Writes: map[int64]journal.Write{}, Missing: []phrase.Phrase{}, Members: r.view.Members, Root: r.root, Reader: r.user}
+	if len(revs) == 0 {
+		return m
+	}
+	revs = slices.Compact(slices.Sorted(slices.Values(revs)))
+	var replies []reply
+	replies, m.Missing = a.askAll(ctx, m.Members, question{Revs: revs[max(0, len(revs)-maxRevs):]})
+	for _, reply := range replies {
+		m.Absences = append(m.Absences, reply.Absences...)
+		for _, w := range reply.Writes {
+			if m.Writes[w.Rev].Address == "" {
+				m.Writes[w.Rev] = w
+			}
+		}
+	}
+	slices.SortFunc(m.Absences, func(a, b journal.Absence) int { return a.From.Compare(b.From) })
+	return m
+}
+
+// revisionAt finds the revision that the store had at a time. It refuses rather than guess across a gap in the journals.
+func (a *API) revisionAt(ctx context.Context, r *reader, t time.Time) (int64, error) {
+	rev := int64(1) // of an empty store
+	replies, _ := a.askAll(ctx, r.view.Members, question{Before: t})
+	for _, reply := range replies {
+		rev = max(rev, reply.Rev)
+	}
+	if t.After(a.started) { // what the member read from its disk is older than that
+		rev = max(rev, a.startRev)
+	}
+	if rev >= r.NewestRev {
+		return r.NewestRev, nil
+	}
+	if a.recall(ctx, r, []int64{rev + 1}).Writer(rev+1) == nil {
+		return 0, refuse(http.StatusGone, "time", "time", t)
+	}
+	return rev, nil
+}

@@ -1,0 +1,118 @@
+package inspect
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/parse"
+)
+
+// MaxLimit is the most entries that one answer lists.
+const MaxLimit = 1000
+
+// query reads a request's parameters, and keeps the first mistake.
+type query struct {
+	url.Values
+	err error
+}
+
+func parseQuery(raw string, known []string) *query {
+	values, err := url.ParseQuery(raw)
+	q := &query{Values: values}
+	q.check("list", err)
+	for name, given := range values {
+		if !slices.Contains(known, name) {
+			q.wrong(name, "this route takes "+cmp.Or(strings.Join(known, ", "), "none"))
+		} else if len(given) > 1 {
+			q.wrong(name, "give it once")
+		}
+	}
+	return q
+}
+
+func (q *query) wrong(name, problem string) {
+	if q.err == nil {
+		q.err = refuse(http.StatusBadRequest, "parameter", "name", name, "problem", problem)
+	}
+}
+
+func (q *query) check(name string, err error) {
+	if err != nil {
+		q.wrong(name, err.Error())
+	}
+}
+
+func (q *query) required(name string) string {
+	if q.Get(name) == "" {
+		q.wrong(name, "it is missing")
+	}
+	return q.Get(name)
+}
+
+func (q *query) number(name string, fallback, least, most int64) int64 {
+	if q.Get(name) == "" {
+		return fallback
+	}
+	n, err := strconv.ParseInt(q.Get(name), 10, 64)
+	if err != nil || n < least || n > most {
+		q.wrong(name, fmt.Sprintf("give a whole number from %d to %d", least, most))
+	}
+	return n
+}
+
+func (q *query) limit(fallback int64) int { return int(q.number("limit", fallback, 1, MaxLimit)) }
+
+func (q *query) flag(name string) bool {
+	on, err := parse.Bool(cmp.Or(q.Get(name), "false"))
+	q.check(name, err)
+	return on
+}
+
+// choice returns the first of the choices if the parameter is left out.
+func (q *query) choice(name string, choices ...string) string {
+	chosen := cmp.Or(q.Get(name), choices[0])
+	if !slices.Contains(choices, chosen) {
+		q.wrong(name, "give one of "+strings.Join(choices, ", "))
+	}
+	return chosen
+}
+
+func (q *query) lease(name string) int64 {
+	id, err := strconv.ParseUint(cmp.Or(q.Get(name), "0"), 16, 64)
+	if err != nil {
+		q.wrong(name, "give a lease's id in hexadecimal")
+	}
+	return int64(id)
+}
+
+func (q *query) service(name string) discovery.Ref {
+	ns, svc, err := discovery.ParseService(q.required(name))
+	q.check(name, err)
+	return discovery.Ref{NS: ns, Svc: svc}
+}
+
+// ParseTime reads a point in the past: RFC 3339, a date or a time of day in now's zone, or how long ago it was.
+func ParseTime(s string, now time.Time) (time.Time, error) {
+	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04:05", "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
+		if t, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
+			return t, nil
+		}
+		if t, err := time.ParseInLocation(layout, now.Format(time.DateOnly)+" "+s, now.Location()); err == nil && strings.Contains(s, ":") {
+			if t.After(now) {
+				t = t.AddDate(0, 0, -1)
+			}
+			return t, nil
+		}
+	}
+	if ago, err := parse.Duration(strings.TrimPrefix(strings.TrimSuffix(s, " ago"), "-")); err == nil {
+		return now.Add(-ago), nil
+	}
+	return time.Time{}, fmt.Errorf("%q is not a time: write 14:05, 2026-03-01T14:05:00Z, or 10m for ten minutes ago", s)
+}

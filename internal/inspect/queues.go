@@ -1,0 +1,134 @@
+package inspect
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/musterhq/muster/core/mvcc"
+	"github.com/musterhq/muster/internal/inspect/explain"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+)
+
+// The layout of a queue's keys is documented in recipes/queue.
+
+type queueList struct {
+	Head
+	Count   int             `json:"count"`
+	Queues  []queueEntry    `json:"queues"`
+	Next    []byte          `json:"next,omitempty"`
+	Missing []phrase.Phrase `json:"missing"`
+}
+
+type queueEntry struct {
+	Name      []byte   `json:"name"`
+	Ready     int64    `json:"ready"`
+	Claimed   int64    `json:"claimed"`
+	Delayed   int64    `json:"delayed"`
+	Dead      int64    `json:"dead"`
+	Consumers int64    `json:"consumers"`
+	Waiting   int64    `json:"waiting"`
+	Holders   []*place `json:"holders"`
+	Waiters   []*place `json:"waiters"`
+}
+
+func (a *API) listQueues(ctx context.Context, q *query) (any, error) {
+	limit := q.limit(100)
+	r, err := a.read(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	names, count, next := r.pageOfNames(q, a.queues.update(r.view.KV, r.at), limit)
+	list := queueList{Head: r.Head, Count: count, Next: next, Queues: []queueEntry{}}
+	joined := map[*place]int64{}
+	for _, name := range names {
+		n := func(folder string) int64 { return r.count(prefix(name + folder)) }
+		e := queueEntry{
+			Name: []byte(name), Ready: n("/ready/"), Claimed: n("/held/work/"), Delayed: n("/held/time/"), Dead: n("/dead/"),
+			Consumers: n("/marks/work/"), Waiting: n("/waiting/"),
+			Holders: r.consumers(name, "/held/work/", joined), Waiters: r.consumers(name, "/waiting/work/", joined),
+		}
+		r.countOrphans(&e)
+		list.Queues = append(list.Queues, e)
+	}
+	var revs []int64
+	for p, rev := range joined {
+		revs = append(revs, rev, p.Token)
+	}
+	memory := a.recall(ctx, r, revs)
+	for p, rev := range joined {
+		// Another consumer may have handed the item over, so the claim gives the time but not the client.
+		if p.By = memory.Writer(rev); p.By != nil {
+			p.By.Time = cmp.Or(memory.Writes[p.Token].Time, p.By.Time)
+		}
+	}
+	list.Missing = memory.Missing
+	return list, nil
+}
+
+// consumers lists the claims or the waiting consumers of a queue, and adds to joined the revision at which each one's consumer joined.
+func (r *reader) consumers(queue, folder string, joined map[*place]int64) []*place {
+	places := []*place{}
+	for rec := range r.at.Live(prefix(queue + folder)) {
+		consumer, item, _ := strings.Cut(string(rec.Key()[len(queue)+len(folder):]), "/")
+		mark := r.at.Get([]byte(queue + "/marks/work/" + consumer))
+		if mark == nil || strings.HasPrefix(item, offerPrefix) && r.at.Count(point(queue+"/present/work/"+consumer)) == 0 {
+			continue // its owner is gone
+		}
+		p := &place{Key: rec.Key(), Lease: explain.LeaseID(mark.Lease()), Token: rec.ModRevision()}
+		if strings.HasPrefix(folder, "/held/") {
+			p.Item = item[strings.LastIndexByte(item, '+')+1:]
+		}
+		if places, joined[p] = append(places, p), mark.CreateRevision(); len(places) == maxPlacesShown {
+			break
+		}
+	}
+	return places
+}
+
+// queueIndex finds queues, which can be anywhere in the key space. Each request looks only at what was written since the last one.
+type queueIndex struct {
+	mu    sync.Mutex
+	rev   int64
+	names map[string]bool
+}
+
+// update returns the names of the queues that have items or consumers. now is the store's current Moment.
+func (x *queueIndex) update(store *mvcc.View, now *mvcc.Moment) []string {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.names == nil {
+		x.names = map[string]bool{}
+	}
+	if store.Rev() > x.rev {
+		for key := range store.WrittenSince(x.rev + 1) {
+			if name, ok := queueOf(key); ok && !x.names[string(name)] {
+				x.names[string(name)] = true
+			}
+		}
+		x.rev = store.Rev()
+		maps.DeleteFunc(x.names, func(name string, _ bool) bool {
+			return now.Count(prefix(name+"/items/"))+now.Count(prefix(name+"/marks/work/")) == 0
+		})
+	}
+	return slices.Collect(maps.Keys(x.names))
+}
+
+// queueOf recognises the key of an item or of a consumer, and returns the queue's name.
+func queueOf(key []byte) (name []byte, ok bool) {
+	const itemID = len("7f-0000000000000-000000000000")
+	slash := bytes.LastIndexByte(key, '/') + 1
+	if id := key[slash:]; len(id) >= itemID && id[2] == '-' && id[16] == '-' {
+		return bytes.CutSuffix(key[:slash], []byte("/items/"))
+	}
+	return bytes.CutSuffix(key[:slash], []byte("/marks/work/"))
+}
+
+// partOfQueue reports whether what looks like a lock's name is one of a queue's folders.
+func partOfQueue(name string) bool {
+	return strings.HasSuffix(name, "/keepers") || strings.HasSuffix(name, "/marks/work") || strings.HasSuffix(name, "/marks/time")
+}

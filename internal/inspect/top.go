@@ -1,0 +1,112 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/musterhq/muster/core/reqstats"
+	"github.com/musterhq/muster/internal/inspect/phrase"
+	"github.com/musterhq/muster/internal/termescape"
+)
+
+// Top is the load of the whole cluster.
+type Top struct {
+	// Seconds is the shortest time over which a member has measured. 0: a member has only just begun.
+	Seconds  float64         `json:"seconds"`
+	Total    Row             `json:"total"`
+	Users    []Row           `json:"users"`
+	Clients  []Row           `json:"clients"`
+	Prefixes []Row           `json:"prefixes"`
+	Missing  []phrase.Phrase `json:"missing"`
+}
+
+// Row is the load of one user, host or prefix: per second, except for the watches that are open.
+type Row struct {
+	Name  string `json:"name"`
+	Other bool   `json:"other,omitempty"` // the sum of all that are not listed
+	reqstats.Counts
+}
+
+type memberLoad struct {
+	Seconds  float64         `json:"seconds"`
+	Total    reqstats.Counts `json:"total"`
+	Users    reqstats.Table  `json:"users"`
+	Clients  reqstats.Table  `json:"clients"`
+	Prefixes reqstats.Table  `json:"prefixes"`
+}
+
+func (a *API) ownLoad(depth int) memberLoad {
+	t, over := a.member.Load()
+	prefixes := reqstats.Table{}
+	for name, c := range t.Prefixes[min(depth, reqstats.MaxDepth)-1] {
+		name = termescape.Text(name) // JSON cannot carry a key's bytes as text
+		prefixes[name] = prefixes[name].Plus(c, 1)
+	}
+	return memberLoad{over.Seconds(), t.Total, t.Users, t.Clients, prefixes}
+}
+
+// top is for root alone, by its row in the access table.
+func (a *API) top(ctx context.Context, q *query) (any, error) {
+	limit, depth := q.limit(20), q.number("depth", 2, 1, reqstats.MaxDepth)
+	order := q.choice("sort", "requests", "writes", "bytes", "watches", "keep_alives")
+	if q.err != nil {
+		return nil, q.err
+	}
+	replies, missing := a.askAll(ctx, a.node.View().Members, question{Depth: int(depth)})
+	top := Top{Missing: missing, Seconds: reqstats.Linger.Seconds()}
+	var users, clients, prefixes []reqstats.Table
+	for _, r := range replies {
+		if l := r.Load; r.err == nil {
+			top.Seconds, top.Total.Counts = min(top.Seconds, l.Seconds), top.Total.Plus(l.Total, 1)
+			users, clients, prefixes = append(users, l.Users), append(clients, l.Clients), append(prefixes, l.Prefixes)
+		}
+	}
+	top.Users, top.Clients, top.Prefixes = top.rank(users, order, limit), top.rank(clients, order, limit), top.rank(prefixes, order, limit)
+	return top, nil
+}
+
+// rank adds the members' tables up, and returns the heaviest rows and one for the rest.
+func (t *Top) rank(tables []reqstats.Table, order string, limit int) []Row {
+	sum := reqstats.Table{}
+	for _, table := range tables {
+		for name, c := range table {
+			sum[name] = sum[name].Plus(c, 1)
+		}
+	}
+	rows := make([]Row, 0, len(sum))
+	for name, c := range sum {
+		rows = append(rows, Row{Name: name, Counts: c})
+	}
+	slices.SortFunc(rows, func(a, b Row) int {
+		return cmp.Or(cmp.Compare(b.weight(order), a.weight(order)), cmp.Compare(a.Name, b.Name))
+	})
+	rows = rows[:min(limit, len(rows))]
+	rest := t.Total.Counts
+	for _, r := range rows {
+		rest = rest.Plus(r.Counts, -1)
+	}
+	for _, n := range []*float64{&rest.Requests, &rest.Writes, &rest.BytesIn, &rest.BytesOut, &rest.KeepAlives} {
+		if *n < 1e-3 { // left by rounding
+			*n = 0
+		}
+	}
+	if rest != (reqstats.Counts{}) {
+		rows = append(rows, Row{Other: true, Counts: rest})
+	}
+	return rows
+}
+
+func (r Row) weight(order string) float64 {
+	switch order {
+	case "writes":
+		return r.Writes
+	case "bytes":
+		return r.BytesIn + r.BytesOut
+	case "watches":
+		return r.Watches
+	case "keep_alives":
+		return r.KeepAlives
+	}
+	return r.Requests
+}

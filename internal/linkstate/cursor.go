@@ -1,0 +1,154 @@
+package linkstate
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// Heartbeat is how often a copier confirms that its copy is current.
+	Heartbeat = 15 * time.Second
+	// StaleAfter is how long a copy counts as current after the last confirmation.
+	StaleAfter = 3 * Heartbeat
+	// HoldDeletes is how long a registry's copy keeps what a replaced source lacks, so that registrars can register again.
+	HoldDeletes = 10 * time.Minute
+
+	version = 1
+)
+
+// Cursor says how far a copy is. The copier writes it in each transaction that changes the copy.
+type Cursor struct {
+	Version int `json:"v"`
+	// From and To are the prefixes of a copy of plain keys, and empty for the registry. Leased says that keys with leases are copied.
+	From   string `json:"from,omitempty"`
+	To     string `json:"to,omitempty"`
+	Leased bool   `json:"leased,omitempty"`
+	// Source is the cluster that is copied. The copy has every change up to Source.Revision.
+	Source Identity `json:"source,omitzero"`
+	// Witness is the last change under the copied prefix up to that revision.
+	Witness Witness `json:"witness,omitzero"`
+	// Relist says that the source has to be listed before it is watched again.
+	Relist bool `json:"relist,omitempty"`
+	// Count is the number of instances, or of plain keys, in the copy.
+	Count int `json:"count"`
+	// Heard is when the copy was last known to be current. It is zero until the first listing is complete.
+	Heard time.Time `json:"heard,omitzero"`
+	// Replaced is when the source was found restored or founded anew. Deletes are held back while it is set.
+	Replaced time.Time `json:"replaced,omitzero"`
+	// Error says why the copier makes no progress.
+	Error string `json:"error,omitempty"`
+
+	// The fields below are missing from the cursors of earlier releases, which ignore them.
+
+	// Sum is a checksum of the copy as the copier wrote it, too short to give a value away.
+	Sum *uint16 `json:"sum,omitempty"`
+	// Skipped counts the keys that this cluster rejected. SkipReasons explains the first few.
+	Skipped     int      `json:"skipped,omitempty"`
+	SkipReasons []string `json:"skip_reasons,omitempty"`
+	// Outdated counts the records that are known to differ from the source: instances or plain keys
+	// whose delete is held back, and skipped keys whose previous value could not be removed.
+	Outdated int `json:"outdated,omitempty"`
+	// Endpoints says where the copier last saw Source. It decides which cluster may replace Source.
+	Endpoints binding.Endpoints `json:"endpoints,omitzero"`
+	// Warnings are faults that don't affect the copy yet.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// Witness is a change in the source's history. A source that lacks it has another history, whatever its ids say.
+type Witness struct {
+	// Key is empty if it is too long to be stored with each write.
+	Key      []byte `json:"key"`
+	Revision int64  `json:"revision"`
+	Deleted  bool   `json:"deleted,omitempty"`
+	// Sum is a checksum of the value, too short to give the value away.
+	Sum uint16 `json:"sum"`
+}
+
+// Encode returns the stored form.
+func (c Cursor) Encode() []byte {
+	c.Version = version
+	b, _ := json.Marshal(c) // plain values always marshal
+	return b
+}
+
+// ErrVersion means that a cursor was written by a later release.
+var ErrVersion = errors.New("unknown format")
+
+// DecodeCursor reads the stored form. After an error the cursor has only Error set.
+func DecodeCursor(value []byte) (Cursor, error) {
+	var c Cursor
+	err := json.Unmarshal(value, &c)
+	switch {
+	case c.Version > version:
+		err = fmt.Errorf("%w: it has version %d, this release reads version %d", ErrVersion, c.Version, version)
+	case err == nil && c.Version != version:
+		err = fmt.Errorf("it has version %d, this release reads version %d", c.Version, version)
+	}
+	if err != nil {
+		err = fmt.Errorf("the link's cursor can't be read: %w", err)
+		return Cursor{Error: err.Error()}, err
+	}
+	return c, nil
+}
+
+// Copy is one copy of another data centre's registry or keys.
+type Copy struct {
+	DC string
+	Cursor
+}
+
+// Copies reads the cursors of all copies, sorted by data centre, the registry first.
+func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, error) {
+	copies, _, err := KeyCopies(ctx, c, opts...)
+	if err != nil {
+		return nil, err
+	}
+	// The cursor is the first key of each data centre, so one key of each is read.
+	for from := Prefix; ; {
+		r, err := c.Get(ctx, from, append([]sdk.Option{sdk.WithRange(sdk.PrefixEnd(Prefix)), sdk.WithLimit(1)}, opts...)...)
+		if err != nil {
+			return nil, err
+		}
+		kv, found := r.First()
+		if !found {
+			break
+		}
+		from = kv.Key + "\x00"
+		if dc, _, ok := Split(kv.Key); ok && kv.Key >= CursorKey(dc) {
+			from = sdk.PrefixEnd(Root(dc))
+			cursor, _ := DecodeCursor(kv.Value) // the cursor carries the error
+			cursor.To = ""
+			copies = append(copies, Copy{dc, cursor})
+		}
+	}
+	slices.SortFunc(copies, func(a, b Copy) int { return cmp.Or(strings.Compare(a.DC, b.DC), strings.Compare(a.To, b.To)) })
+	return copies, nil
+}
+
+// KeyCopies reads the cursors of all copies of plain keys, and returns the revision at which it read them.
+func KeyCopies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, int64, error) {
+	r, err := c.Get(ctx, StatePrefix, append([]sdk.Option{sdk.WithPrefix()}, opts...)...)
+	var copies []Copy
+	for _, kv := range r.KVs {
+		path := strings.Split(strings.TrimPrefix(kv.Key, StatePrefix), "/")
+		if len(path) != 4 || path[1] != "keys" || path[3] != "cursor" {
+			continue
+		}
+		if to, err := url.PathUnescape(path[2]); err == nil && to != "" && kv.Key == KeysState(path[0], to)+"cursor" {
+			cursor, _ := DecodeCursor(kv.Value) // the cursor carries the error
+			cursor.To = to
+			copies = append(copies, Copy{path[0], cursor})
+		}
+	}
+	return copies, r.Header.Revision, err
+}

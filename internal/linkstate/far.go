@@ -1,0 +1,96 @@
+// Package linkstate defines how links to other data centres are stored. The copier (discovery/link), the readers (discovery/catalog) and
+// `muster ctl dc` share it.
+//
+//	/muster/v1/dc/name                       this data centre's name
+//	/muster/v1/dc/id                         a random id: a cluster founded anew with the same flags has the same cluster id, but not this one
+//	/muster/far/<dc>/cursor                  the Cursor of the registry's copy
+//	/muster/far/<dc>/v1/…                    the copy of that data centre's /muster/v1/…
+//	/muster/link/<dc>/registry/lock/…        the copiers' lock
+//	/muster/link/<dc>/registry/accept        an operator's acceptance of a replaced source
+//	/muster/link/<dc>/keys/<to>/cursor       the Cursor of a copy of plain keys; its lock and acceptance are beside it
+//
+// Readers watch /muster/far/ only. Nothing under /muster/far/ or /muster/link/ is copied to a third cluster.
+package linkstate
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/sdk"
+)
+
+// The key space.
+const (
+	Reserved       = "/muster/"
+	Prefix         = Reserved + "far/"
+	StatePrefix    = Reserved + "link/"
+	IdentityPrefix = discovery.Prefix + "dc/"
+	NameKey        = IdentityPrefix + "name"
+	IDKey          = IdentityPrefix + "id"
+)
+
+// Root is the prefix of a data centre's registry copy and its cursor.
+func Root(dc string) string { return Prefix + dc + "/" }
+
+// StateRoot is the prefix of the copiers' own keys for a data centre.
+func StateRoot(dc string) string { return StatePrefix + dc + "/" }
+
+// CursorKey holds the cursor of a data centre's registry copy.
+func CursorKey(dc string) string { return Root(dc) + "cursor" }
+
+// KeysState is the prefix of the cursor and the lock of the plain keys that are copied to the prefix to.
+func KeysState(dc, to string) string { return StateRoot(dc) + "keys/" + url.PathEscape(to) + "/" }
+
+// Key maps a key or prefix of a data centre's registry to its place in the copy.
+func Key(dc, original string) string { return Root(dc) + strings.TrimPrefix(original, Reserved) }
+
+// Split is the inverse of Key.
+func Split(key string) (dc, original string, ok bool) {
+	rest, under := strings.CutPrefix(key, Prefix)
+	dc, rest, ok = strings.Cut(rest, "/")
+	return dc, Reserved + rest, under && ok && dc != ""
+}
+
+// Instances is the prefix of all instance records of a registry.
+const Instances = discovery.Prefix + "inst/"
+
+// Identity says which cluster answered, and at which revision. Name and ID are empty until an operator sets them.
+type Identity struct {
+	Name     string `json:"-"`
+	Cluster  uint64 `json:"cluster,string"`
+	ID       string `json:"id,omitempty"`
+	Revision int64  `json:"revision"`
+	// History is unknown for members of earlier releases, and in their cursors.
+	History historyid.ID `json:"history,omitzero"`
+}
+
+// Continues reports whether i may be a later state of the same history as earlier.
+func (i Identity) Continues(earlier Identity) bool {
+	return i.Cluster == earlier.Cluster && (earlier.ID == "" || i.ID == earlier.ID) &&
+		!i.History.Conflicts(earlier.History) && i.Revision >= earlier.Revision
+}
+
+// IdentityOf returns the identity, without Name and ID, in a response that c has just received.
+func IdentityOf(c *sdk.Client, h sdk.Header) Identity {
+	history, _ := historyid.Parse(c.History()) // the client returns a valid ID or none
+	return Identity{Cluster: h.ClusterID, Revision: h.Revision, History: history}
+}
+
+// Identify reads a cluster's identity from a quorum.
+func Identify(ctx context.Context, c *sdk.Client) (Identity, error) {
+	r, err := c.Get(ctx, IdentityPrefix, sdk.WithPrefix())
+	id := IdentityOf(c, r.Header)
+	for _, kv := range r.KVs {
+		switch kv.Key {
+		case NameKey:
+			id.Name = string(kv.Value)
+		case IDKey:
+			id.ID = fmt.Sprintf("%.64s", strings.ToValidUTF8(string(kv.Value), "?"))
+		}
+	}
+	return id, err
+}

@@ -1,0 +1,63 @@
+package linkstate
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// The states of a copy, from worst to best.
+const (
+	StateNew     = "new"     // the first listing is not complete
+	StateStale   = "stale"   // unconfirmed for StaleAfter
+	StateStuck   = "stuck"   // the copier reports an error
+	StatePartial = "partial" // some keys could not be copied
+	StateHolding = "holding" // it retains records that a replaced source lacks
+	StateCurrent = "current"
+)
+
+// State returns the worst state that applies to the copy.
+func (c Cursor) State(now time.Time) string {
+	switch {
+	case c.Heard.IsZero():
+		return StateNew
+	case c.Stale(now):
+		return StateStale
+	case c.Error != "":
+		return StateStuck
+	case c.Skipped > 0:
+		return StatePartial
+	case c.Diverges():
+		return StateHolding
+	}
+	return StateCurrent
+}
+
+// Diverges reports whether the copy may hold records that differ from the source. Earlier releases
+// write neither Sum nor Outdated, and record only that deletes are held back.
+func (c Cursor) Diverges() bool { return c.Outdated > 0 || c.Sum == nil && !c.Replaced.IsZero() }
+
+// Stale reports whether the copy has gone unconfirmed for too long, or was never complete.
+func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }
+
+// Holding says what deletes wait for, and is empty if they don't.
+func (c Cursor) Holding() string {
+	const replaced = "the source was restored or founded anew: deletes wait "
+	switch {
+	case c.Replaced.IsZero():
+		return ""
+	case c.To == "":
+		return replaced + "until " + c.Replaced.Add(HoldDeletes).UTC().Format(time.RFC3339)
+	}
+	return replaced + "for muster link --accept-source"
+}
+
+// Problems returns one line for everything that the copier reports about the copy.
+func (c Cursor) Problems() []string {
+	lines := slices.Concat([]string{c.Error}, c.SkipReasons)
+	if more := c.Skipped - len(c.SkipReasons); more > 0 {
+		lines = append(lines, fmt.Sprintf("%d more keys are not copied: see the link's log", more))
+	}
+	lines = append(append(lines, c.Holding()), c.Warnings...)
+	return slices.DeleteFunc(lines, func(line string) bool { return line == "" })
+}

@@ -1,0 +1,24 @@
+package parse
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+)
+
+var errLevel = errors.New("write debug, info, warn or error")
+
+// Level reads the name of a log level, also those that etcd has beyond error.
+func Level(s string) (slog.Level, error) {
+	switch strings.ToLower(strings.TrimSpace(s)) {
+	case "debug":
+		return slog.LevelDebug, nil
+	case "info":
+		return slog.LevelInfo, nil
+	case "warn", "warning":
+		return slog.LevelWarn, nil
+	case "error", "dpanic", "panic", "fatal":
+		return slog.LevelError, nil
+	}
+	return 0, errLevel
+}

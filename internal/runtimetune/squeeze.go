@@ -1,0 +1,48 @@
+package runtimetune
+
+import (
+	"math"
+	"runtime/debug"
+	"time"
+)
+
+const (
+	// squeezedMemory is the lowest memory limit that a squeeze sets for the runtime. With the
+	// program's code, it stays within the 256 MiB that a member needs besides its data.
+	squeezedMemory = 192 << 20
+	squeezeTime    = 5 * time.Second
+)
+
+// Squeeze trades processor time for memory during the next seconds: garbage is collected and
+// returned to the system early. It is for times when clients hold much memory. It has no effect if
+// GOGC or GOMEMLIMIT is set.
+func (g *Governor) Squeeze() {
+	if h := g.heap; h != nil && h.ownsLimit {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.squeezedUntil = time.Now().Add(squeezeTime)
+		if !h.limited {
+			h.limitLocked()
+		}
+	}
+}
+
+// limitLocked sets the runtime's soft memory limit while the heap is squeezed, and lifts it after.
+func (h *heap) limitLocked() {
+	if time.Now().Before(h.squeezedUntil) {
+		other := read("/memory/classes/total:bytes") - read("/memory/classes/heap/released:bytes") -
+			read("/memory/classes/heap/free:bytes") - read("/memory/classes/heap/objects:bytes")
+		h.limited = true
+		debug.SetMemoryLimit(memoryLimit(int64(read("/gc/heap/live:bytes")), int64(other)))
+	} else if h.limited {
+		h.limited = false
+		debug.SetMemoryLimit(math.MaxInt64)
+	}
+}
+
+// memoryLimit always leaves room above the memory in use, so that the collector does not thrash.
+// Other is the runtime's memory outside heap objects, such as stacks.
+func memoryLimit(live, other int64) int64 {
+	const leastHeadroom = 32 << 20
+	return max(squeezedMemory, other+live+max(leastHeadroom, live/6))
+}

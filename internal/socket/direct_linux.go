@@ -1,0 +1,104 @@
+//go:build !race
+
+package socket
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+	"unsafe"
+)
+
+// Direct makes a TCP connection's small reads and writes without telling Go's scheduler. Other connections are returned as they are.
+//
+// The sockets never block, but package net announces each call as if it might. In an idle process that wakes the runtime's monitor
+// thread, which then polls every 20 µs until all is idle again. The price: the monitor also preempts, so a goroutine that computes
+// for long after an idle moment may keep its processor until the next timer, which is a raft tick away at most if
+// the reader stirs the ticker (see internal/idleticker).
+func Direct(c net.Conn) net.Conn {
+	tcp, ok := c.(*net.TCPConn)
+	if !ok {
+		return c
+	}
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return c
+	}
+	d := &direct{TCPConn: tcp}
+	d.reads.init("read", syscall.SYS_READ, raw.Read)
+	d.writes.init("write", syscall.SYS_WRITE, raw.Write)
+	return d
+}
+
+// directWrite is the size up to which a write is over too soon for the scheduler to use the time.
+const directWrite = 16 << 10
+
+type direct struct {
+	*net.TCPConn
+	reads, writes direction
+}
+
+func (d *direct) Read(p []byte) (int, error) {
+	d.reads.Lock()
+	defer d.reads.Unlock()
+	if len(p) == 0 {
+		return 0, nil
+	}
+	n, err := d.reads.transfer(d, p)
+	if n == 0 && err == nil {
+		err = io.EOF
+	}
+	return n, err
+}
+
+func (d *direct) Write(p []byte) (done int, err error) {
+	d.writes.Lock()
+	defer d.writes.Unlock()
+	if len(p) > directWrite {
+		return d.TCPConn.Write(p)
+	}
+	for n := 0; done < len(p) && err == nil; done += n {
+		n, err = d.writes.transfer(d, p[done:])
+	}
+	return done, err
+}
+
+// direction is the reading or the writing half. It holds the call in progress, which so allocates nothing.
+type direction struct {
+	sync.Mutex
+	op    string
+	poll  func(func(fd uintptr) bool) error
+	try   func(fd uintptr) bool
+	buf   []byte
+	n     uintptr
+	errno syscall.Errno
+}
+
+func (h *direction) init(op string, trap uintptr, poll func(func(uintptr) bool) error) {
+	h.op, h.poll = op, poll
+	h.try = func(fd uintptr) bool {
+		for h.errno = syscall.EINTR; h.errno == syscall.EINTR; {
+			h.n, _, h.errno = syscall.RawSyscall(trap, fd, uintptr(unsafe.Pointer(&h.buf[0])), uintptr(len(h.buf)))
+		}
+		return h.errno != syscall.EAGAIN
+	}
+}
+
+// transfer waits until the socket is ready, and makes one successful call.
+func (h *direction) transfer(c net.Conn, p []byte) (int, error) {
+	h.buf = p
+	err := h.poll(h.try)
+	h.buf = nil
+	if err == nil && h.errno == 0 {
+		return int(h.n), nil
+	}
+	if raw, ok := errors.AsType[*net.OpError](err); ok {
+		err = raw.Err
+	} else if err == nil {
+		err = os.NewSyscallError(h.op, h.errno)
+	}
+	return 0, &net.OpError{Op: h.op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
+}

@@ -1,0 +1,140 @@
+// Package systemd opens the agent's listening sockets and, under systemd, keeps them open across restarts.
+//
+// A [Store] hands each new socket to systemd's file descriptor store (FileDescriptorStoreMax in the unit), and takes it back in the next
+// process. Queries and connections that arrive in between wait in the kernel's queue instead of being refused.
+//
+// One goroutine uses a Store, while the agent starts.
+package systemd
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/activation"
+)
+
+// releaseTime is how long systemd may take to close a socket.
+const releaseTime = 2 * time.Second
+
+// Store opens sockets. The zero Store keeps none across restarts.
+type Store struct {
+	log       *slog.Logger
+	notify    string              // systemd's socket
+	inherited map[string]*os.File // not claimed yet
+	released  time.Time
+}
+
+// Inherit returns a store with the sockets that systemd has passed to this process.
+func Inherit(log *slog.Logger) Store {
+	s := Store{log: log, notify: os.Getenv("NOTIFY_SOCKET"), inherited: map[string]*os.File{}}
+	for _, f := range activation.Files(true) {
+		s.inherited[f.Name()] = f
+	}
+	return s
+}
+
+// Keeps reports whether sockets may outlive the process.
+func (s *Store) Keeps() bool { return s.notify != "" }
+
+// Listen returns a "tcp" or "unix" listener for a purpose, such as a flag's name. A socket file gets the given mode.
+func (s *Store) Listen(purpose, network, address string, mode fs.FileMode) (net.Listener, error) {
+	if network != "unix" {
+		return open(s, purpose+" tcp "+address, net.FileListener, func() (net.Listener, error) { return net.Listen(network, address) })
+	}
+	inherit := func(f *os.File) (net.Listener, error) {
+		if _, err := os.Stat(address); err != nil {
+			return nil, err // without its file, nobody can reach it
+		}
+		return net.FileListener(f)
+	}
+	return open(s, purpose+" unix "+address, inherit, func() (net.Listener, error) { return s.listenUnix(address, mode) })
+}
+
+// ListenPacket returns a UDP socket.
+func (s *Store) ListenPacket(purpose, network, address string) (net.PacketConn, error) {
+	return open(s, purpose+" udp "+address, net.FilePacketConn, func() (net.PacketConn, error) { return net.ListenPacket(network, address) })
+}
+
+func open[T any](s *Store, key string, inherit func(*os.File) (T, error), bind func() (T, error)) (T, error) {
+	name := fmt.Sprintf("%.12x", sha256.Sum256([]byte(key))) // systemd allows no colons
+	if f := s.inherited[name]; f != nil {
+		if socket, err := inherit(f); err == nil {
+			delete(s.inherited, name)
+			return socket, f.Close()
+		}
+		s.release(name)
+	}
+	socket, err := bind()
+	for errors.Is(err, syscall.EADDRINUSE) { // perhaps by a socket of the previous configuration
+		if s.ReleaseUnused(); time.Since(s.released) > releaseTime {
+			break
+		}
+		time.Sleep(releaseTime / 100)
+		socket, err = bind()
+	}
+	if err == nil && s.Keeps() {
+		if err := deposit(s.notify, name, any(socket).(syscall.Conn)); err != nil {
+			s.log.Warn("systemd won't keep a socket open across restarts", "socket", key, "error", err)
+		}
+	}
+	return socket, err
+}
+
+// ReleaseUnused closes the inherited sockets that nothing has asked for.
+func (s *Store) ReleaseUnused() {
+	for name := range s.inherited {
+		s.release(name)
+	}
+}
+
+func (s *Store) release(name string) {
+	s.inherited[name].Close()
+	delete(s.inherited, name)
+	s.released = time.Now()
+	Tell(s.log, "FDSTOREREMOVE=1\nFDNAME="+name)
+}
+
+// listenUnix replaces a socket file that no process serves.
+func (s *Store) listenUnix(path string, mode fs.FileMode) (net.Listener, error) {
+	if path == "" || strings.HasPrefix(path, "@") {
+		return nil, fmt.Errorf("%q is not the path of a file", path)
+	}
+	if info, err := os.Lstat(path); err == nil {
+		if info.Mode()&fs.ModeSocket == 0 {
+			return nil, fmt.Errorf("%s exists and is not a socket: choose another path", path)
+		}
+		if conn, err := Dial(path); err == nil {
+			conn.Close()
+			return nil, fmt.Errorf("%s is served by another process: %w", path, syscall.EADDRINUSE)
+		}
+		if err := os.Remove(path); err != nil {
+			return nil, err
+		}
+	}
+	short, done := shorten(path)
+	defer done()
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: short})
+	if err != nil {
+		return nil, err
+	}
+	l.SetUnlinkOnClose(!s.Keeps() && short == path)
+	if err := os.Chmod(path, mode); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return l, nil
+}
+
+// Dial connects to a socket file.
+func Dial(path string) (net.Conn, error) {
+	short, done := shorten(path)
+	defer done()
+	return net.Dial("unix", short)
+}

@@ -1,0 +1,56 @@
+package agent
+
+import (
+	"flag"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/bench/process"
+)
+
+var footprint = flag.Duration("footprint", 0, "measure the agent's memory and processor time for this long")
+
+// The agent has 50 services with an HTTP check each, and follows 1,000 other instances. It gets a query and a lookup every second.
+func TestFootprint(t *testing.T) {
+	if *footprint == 0 {
+		t.Skip("a measurement: give -footprint 40s")
+	}
+	c := startCluster(t, 1)
+	healthy := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer healthy.Close()
+	for i := range 1000 {
+		equal(t, "register", register(member(c), fmt.Sprint("other", i/10), fmt.Sprintf("10.1.%d.%d", i/10, i%10)), "200")
+	}
+	var services []string
+	for i := range 50 {
+		services = append(services, fmt.Sprintf("{name: s%d, addr: 10.0.0.1, ports: {http: 80}, checks: [{http: '%s'}]}", i, healthy.URL))
+	}
+	h := newHost(t, c.Endpoints(), "h", "", services...)
+	for i := range 50 {
+		h.finds(fmt.Sprint("s", i), "10.0.0.1")
+	}
+	contains(t, h.agent("status"), "instances: 1050")
+	<-time.After(10 * time.Second) // one round of checks: the start is not measured
+
+	pid, began := h.cmd.Process.Pid, time.Now()
+	before, err := process.CPU(pid)
+	must(t, err)
+	for i := 0; time.Since(began) < *footprint; i++ {
+		name := fmt.Sprint("other", i%100)
+		equal(t, "addresses", fmt.Sprint(len(strings.Fields(resolve(h.dns, name).text+" "+lookup(h.http, name).text))), "20")
+		<-time.After(time.Second)
+	}
+	after, err := process.CPU(pid)
+	must(t, err)
+	memory, err := process.MemoryOf(pid)
+	must(t, err)
+	share := 100 * float64(after-before) / float64(time.Since(began))
+	t.Logf("resident %.1f MiB (peak %.1f MiB), %.2f %% of a core", float64(memory.Resident)/(1<<20), float64(memory.Peak)/(1<<20), share)
+	if memory.Resident > 40<<20 || share > 0.5 {
+		t.Error("the limits are 40 MiB and 0.5 %")
+	}
+}

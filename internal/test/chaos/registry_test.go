@@ -1,0 +1,389 @@
+package chaos
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/sdk"
+)
+
+// The registry's promises, while members and agents are maltreated: no instance of a healthy agent leaves DNS, none of a dead
+// one stays past its lease and two seconds unless it is suspect, and nobody who follows the registry is left behind.
+
+const (
+	agentTTL     = 5 * time.Second
+	suspectTime  = 5 * time.Second
+	mayStay      = agentTTL + 2*time.Second
+	registryTime = 8 * time.Second // of faults, unless asked for more
+)
+
+// agent is a registrar with its instances, one of each service.
+type agent struct {
+	name, config string
+	out          *program.Output
+
+	mu struct {
+		sync.Mutex
+		proc  *program.Process
+		well  bool      // its instances have been seen by everybody since it was started
+		dead  time.Time // when it was killed; zero while it runs
+		turn  int       // counts changes of these
+		lease int64     // of its life before
+	}
+}
+
+// state is what is expected of its instances.
+type state struct {
+	well bool
+	dead time.Time
+	turn int
+}
+
+func (a *agent) state() state {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return state{a.mu.well, a.mu.dead, a.mu.turn}
+}
+
+func (a *agent) instance(k int) discovery.Ref {
+	return discovery.Ref{NS: discovery.DefaultNamespace, Svc: fmt.Sprintf("svc-%d", k), ID: fmt.Sprintf("%s-%d", a.name, k)}
+}
+
+// registryRun is one run.
+type registryRun struct {
+	*cluster
+	agents   []*agent
+	services int
+	dns      []string
+	copies   []*catalog.Catalog // one that follows each member, and one that follows whoever is there
+	calm     atomic.Int64       // since when the members are left alone, unix nanoseconds; 0: they aren't
+	asked    atomic.Int64
+}
+
+func TestRegistryUnderFaults(t *testing.T) {
+	agents, services, lasts := 6, 10, registryTime
+	if *registryFlag > 0 {
+		agents, services, lasts = 20, 100, *registryFlag
+	}
+	plan := seed()
+	t.Logf("seed %d", plan)
+	r := &registryRun{services: services}
+	hosts := loopback(3)
+	for i := range hosts {
+		r.dns = append(r.dns, dnsPort(t))
+		hosts[i].args = []string{"--dns-listen=" + r.dns[i], "--suspect-time=" + suspectTime.String()}
+	}
+	r.cluster = startCluster(t, hosts)
+	for i := range len(r.members) + 1 {
+		endpoints := r.endpoints()
+		if i < len(r.members) {
+			endpoints = endpoints[i : i+1]
+		}
+		client, err := sdk.Open(r.ctx, sdk.Config{Endpoints: endpoints})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.opened(client)
+		c, err := catalog.Open(r.ctx, catalog.Config{Client: client, PingInterval: time.Second, MaxBackoff: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.copies = append(r.copies, c)
+		t.Cleanup(func() { _ = c.Close() })
+	}
+	for i := range agents {
+		r.agents = append(r.agents, r.newAgent(fmt.Sprintf("a%d", i)))
+		r.start(r.agents[i])
+	}
+	r.settle()
+
+	var askers sync.WaitGroup
+	stop := make(chan struct{})
+	for i := range 2 {
+		askers.Go(func() { r.ask(rand.New(rand.NewPCG(plan, uint64(i))), stop) })
+	}
+	defer func() {
+		close(stop)
+		askers.Wait()
+	}()
+	faults := r.storm(rand.New(rand.NewPCG(plan, 99)), lasts)
+	r.awaitReady(r.members...)
+	r.settle()
+	r.compare()
+	r.loseHalf()
+	r.settle()
+	r.compare()
+	t.Logf("%d instances, %d faults, %d questions", agents*services, faults, r.asked.Load())
+}
+
+// dnsPort is free for UDP and TCP, below the range from which outgoing connections take theirs.
+func dnsPort(t *testing.T) string {
+	t.Helper()
+	for range 1000 {
+		addr := fmt.Sprintf("127.0.0.1:%d", 20000+rand.IntN(12000))
+		l, err := net.Listen("tcp", addr)
+		if err != nil {
+			continue
+		}
+		p, err := net.ListenPacket("udp", addr)
+		l.Close()
+		if err == nil {
+			p.Close()
+			return addr
+		}
+	}
+	t.Fatal("no free port between 20000 and 32000")
+	return ""
+}
+
+func (r *registryRun) newAgent(name string) *agent {
+	a := &agent{name: name, config: filepath.Join(r.home, name+".yaml"), out: program.NewOutput()}
+	var b strings.Builder
+	fmt.Fprintf(&b, "store:\n  endpoints: [\"%s\"]\nnode: {name: %s, addr: 10.0.0.%d}\nlease: {ttl: %v}\nservices:\n", strings.Join(r.endpoints(), `", "`), name, 1+len(r.agents), agentTTL)
+	for k := range r.services {
+		i := a.instance(k)
+		fmt.Fprintf(&b, "  - {name: %s, id: %s, ports: {http: 8080}}\n", i.Svc, i.ID)
+	}
+	if err := os.WriteFile(a.config, []byte(b.String()), 0o600); err != nil {
+		r.t.Fatal(err)
+	}
+	return a
+}
+
+func (r *registryRun) start(a *agent) {
+	p, err := program.Start(a.out, "", nil, muster, "registrar", "--config="+a.config)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(func() {
+		p.Kill()
+		if r.t.Failed() {
+			r.t.Logf("%s said:\n%s", a.name, program.Tail(p.Log()))
+		}
+	})
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.proc, a.mu.dead = p, time.Time{}
+	a.mu.turn++
+}
+
+func (r *registryRun) kill(a *agent) {
+	lease := int64(0)
+	ref := a.instance(0)
+	if i := r.copies[len(r.copies)-1].Snapshot().Instance(ref.NS, ref.Svc, ref.ID); i != nil {
+		lease = i.Lease
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.well = false
+	a.mu.turn++
+	a.mu.proc.Kill()
+	a.mu.dead, a.mu.lease = time.Now(), lease
+}
+
+// settle waits until every copy has all instances of the agents that run, as those have registered them.
+func (r *registryRun) settle() {
+	r.t.Helper()
+	for _, a := range r.agents {
+		if a.state().dead.IsZero() {
+			r.await("everybody knows "+a.name, func() error { return r.known(a) })
+			a.mu.Lock()
+			if !a.mu.well {
+				a.mu.well = true
+				a.mu.turn++
+			}
+			a.mu.Unlock()
+		}
+	}
+}
+
+func (r *registryRun) known(a *agent) error {
+	a.mu.Lock()
+	before := a.mu.lease
+	a.mu.Unlock()
+	for n, c := range r.copies {
+		snap := c.Snapshot()
+		if snap == nil {
+			return fmt.Errorf("copy %d has nothing", n)
+		}
+		for k := range r.services {
+			ref := a.instance(k)
+			i := snap.Instance(ref.NS, ref.Svc, ref.ID)
+			if i == nil || i.Status != discovery.StatusPassing || i.Lease == before {
+				return fmt.Errorf("copy %d has %s as %+v", n, ref, i)
+			}
+		}
+	}
+	return nil
+}
+
+// ask asks DNS for one instance after the other.
+func (r *registryRun) ask(rng *rand.Rand, stop chan struct{}) {
+	client := dns.Client{Timeout: 500 * time.Millisecond}
+	for {
+		select {
+		case <-stop:
+			return
+		case <-time.After(2 * time.Millisecond):
+		}
+		a := r.agents[rng.IntN(len(r.agents))]
+		ref, server := a.instance(rng.IntN(r.services)), r.dns[rng.IntN(len(r.dns))]
+		before, calm := a.state(), r.calm.Load()
+		name := fmt.Sprintf("%s.%s.%s.svc.muster.internal.", ref.ID, ref.Svc, ref.NS)
+		began := time.Now()
+		answer, _, err := client.Exchange(new(dns.Msg).SetQuestion(name, dns.TypeA), server)
+		if err != nil || answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError || a.state() != before {
+			continue // the member is away, or something has happened meanwhile
+		}
+		r.asked.Add(1)
+		there := len(answer.Answer) > 0
+		if before.well && !there {
+			r.fail("%s, whose agent is well, has left DNS at %s: %v", ref, server, answer)
+			return
+		}
+		// While members are maltreated leases begin anew with each leader.
+		if before.dead.IsZero() || !there || calm == 0 || r.calm.Load() != calm {
+			continue
+		}
+		since := max(before.dead.UnixNano(), calm)
+		if stays := began.Sub(time.Unix(0, since)); stays > mayStay && !r.suspect(ref) {
+			r.fail("%s is in DNS at %s %v after its agent was killed, and isn't suspect", ref, server, stays)
+			return
+		}
+	}
+}
+
+func (r *registryRun) suspect(ref discovery.Ref) bool {
+	for _, c := range r.copies {
+		if i := c.Snapshot().Instance(ref.NS, ref.Svc, ref.ID); i != nil && i.Suspect {
+			return true
+		}
+	}
+	return false
+}
+
+// storm maltreats members and agents, and returns how often.
+func (r *registryRun) storm(rng *rand.Rand, lasts time.Duration) (faults int) {
+	upTo := func(d time.Duration) time.Duration { return time.Duration(rng.Int64N(int64(d))) }
+	for began := time.Now(); time.Since(began) < lasts; faults++ {
+		m, a := r.members[rng.IntN(len(r.members))], r.agents[rng.IntN(len(r.agents))]
+		switch rng.IntN(6) {
+		case 0:
+			m.kill()
+		case 1:
+			for _, m := range r.members {
+				m.kill()
+			}
+		case 2:
+			m.signal(syscall.SIGSTOP, false)
+			r.pause(upTo(3 * time.Second))
+			m.signal(syscall.SIGCONT, false)
+		case 3: // shorter than it takes to miss its lease
+			a.mu.proc.Cmd.Process.Signal(syscall.SIGSTOP)
+			r.pause(upTo(agentTTL / 4))
+			a.mu.proc.Cmd.Process.Signal(syscall.SIGCONT)
+		case 4: // it comes back before its lease has ended
+			r.kill(a)
+			r.pause(upTo(agentTTL / 2))
+			r.start(a)
+		default: // and when all has been forgotten
+			r.awaitReady(r.members...)
+			r.leader()
+			r.calm.Store(time.Now().UnixNano())
+			r.kill(a)
+			r.pause(mayStay + upTo(2*time.Second))
+			r.calm.Store(0)
+			r.start(a)
+		}
+		r.pause(upTo(time.Second))
+		if rng.IntN(3) == 0 {
+			r.awaitReady(r.members...)
+			r.settle()
+		}
+	}
+	return faults
+}
+
+// loseHalf kills half of the agents at once: their instances are kept for a while, and marked.
+func (r *registryRun) loseHalf() {
+	half := r.agents[:len(r.agents)/2]
+	for _, a := range half {
+		r.kill(a)
+	}
+	killed := time.Now()
+	each := func(is func(*catalog.InstanceView) bool) func() error {
+		return func() error {
+			for n, c := range r.copies {
+				for _, a := range half {
+					for k := range r.services {
+						ref := a.instance(k)
+						if i := c.Snapshot().Instance(ref.NS, ref.Svc, ref.ID); !is(i) {
+							return fmt.Errorf("copy %d has %s as %+v", n, ref, i)
+						}
+					}
+				}
+			}
+			return nil
+		}
+	}
+	r.await("half of the instances are suspect", each(func(i *catalog.InstanceView) bool {
+		if i == nil {
+			r.fail("instances vanish although half of them would go at once")
+		}
+		return i != nil && i.Status == discovery.StatusSuspect && i.Serving
+	}))
+	r.await("they are gone in the end", each(func(i *catalog.InstanceView) bool { return i == nil }))
+	if took := time.Since(killed); took < suspectTime {
+		r.fail("the suspects were gone after %v, want them kept for %v", took, suspectTime)
+	}
+	for _, a := range half {
+		r.start(a)
+	}
+}
+
+// compare waits until all copies are equal, and equal to the store.
+func (r *registryRun) compare() {
+	r.t.Helper()
+	r.await("all copies are equal", func() error {
+		client, ok := r.clients.all[len(r.clients.all)-1].(*sdk.Client)
+		if !ok {
+			return errors.New("the last client isn't the SDK's")
+		}
+		records, rev, err := discovery.NewRegistry(discovery.RegistryConfig{Store: client}).List(r.ctx, "", "")
+		if err != nil {
+			return err
+		}
+		want := show(catalog.FromRecords(rev, records))
+		for n, c := range r.copies {
+			if got := show(c.Snapshot()); got != want {
+				return fmt.Errorf("copy %d differs from the store", n)
+			}
+		}
+		return nil
+	})
+}
+
+func show(s *catalog.Snapshot) string {
+	var b strings.Builder
+	for v := range s.Services("") {
+		for _, i := range v.Instances {
+			fmt.Fprintf(&b, "%s %v %v %x %s\n", i.Instance.Ref(), i.Status, i.Serving, i.Lease, i.Instance.Encode())
+		}
+	}
+	return b.String()
+}

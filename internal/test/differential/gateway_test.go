@@ -1,0 +1,191 @@
+package differential
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/coder/websocket"
+
+	"github.com/musterhq/muster/core/access"
+)
+
+// gatewayFile has a request to every route of the JSON gateway, and what an etcd 3.7.3 answered. With -etcd and
+// -rewrite (make differential-record) it is written anew.
+const gatewayFile = "testdata/gateway-etcd-3.7.3.txt"
+
+func TestTheGatewayAnswersAsEtcdDid(t *testing.T) {
+	name, command := "muster", []string{opts.etcd}
+	if opts.etcd == "" {
+		command = musterCommand(t)
+	} else {
+		name = "etcd"
+	}
+	s, err := startServer(t.Context(), name, command, scratch(t), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop(t, s)
+	datadriven.RunTest(t, gatewayFile, func(t *testing.T, d *datadriven.TestData) string {
+		lines, who := -1, ""
+		d.MaybeScanArgs(t, "lines", &lines)
+		d.MaybeScanArgs(t, "as", &who)
+		server := "http://" + s.members[0].client
+		if name, password, both := strings.Cut(who, ":"); both {
+			who = token(t, server, name, password)
+		}
+		if d.Cmd == "socket" {
+			return converse(t, server+d.CmdArgs[0].Key, d.Input, who, lines)
+		}
+		q := request(t, strings.ToUpper(d.Cmd), server+d.CmdArgs[0].Key, d.Input)
+		if who != "" {
+			q.Header.Set("Authorization", who)
+		}
+		return ask(t, q, lines)
+	})
+	if opts.etcd == "" {
+		requireEveryMethod(t, s.members[0].client)
+	}
+}
+
+func request(t *testing.T, method, url, body string) *http.Request {
+	t.Helper()
+	q, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return q
+}
+
+// token logs somebody in.
+func token(t *testing.T, server, name, password string) string {
+	t.Helper()
+	r, err := http.DefaultClient.Do(request(t, http.MethodPost, server+"/v3/auth/authenticate", fmt.Sprintf(`{"name":%q,"password":%q}`, name, password)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	var got struct{ Token string }
+	if err := json.NewDecoder(r.Body).Decode(&got); err != nil || got.Token == "" {
+		t.Fatalf("%s doesn't get in: %d, %v", name, r.StatusCode, err)
+	}
+	return got.Token
+}
+
+// ask returns status and body of an answer, or a stream's first lines.
+func ask(t *testing.T, q *http.Request, lines int) string {
+	t.Helper()
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	r, err := client.Do(q)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	out := fmt.Sprintf("%d %s\n", r.StatusCode, r.Header.Get("Content-Type"))
+	for body := bufio.NewReader(r.Body); lines != 0; lines-- {
+		line, err := body.ReadString('\n')
+		out += ownMarks.Replace(tight(line))
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			t.Fatalf("%s: %v after %s", q.URL.Path, err, out)
+		}
+	}
+	return strings.TrimRight(out, "\n") + "\n"
+}
+
+// converse says each line on a WebSocket once the one before it is answered, as a browser's script would, and returns
+// the answers: so many, or all until the server ends it.
+func converse(t *testing.T, url, input, token string, lines int) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var offer []string
+	if token != "" {
+		offer = []string{"Bearer", token}
+	}
+	conn, _, err := websocket.Dial(ctx, url, &websocket.DialOptions{Subprotocols: offer})
+	if err != nil {
+		t.Fatalf("%s: %v", url, err)
+	}
+	defer conn.CloseNow()
+	out, rest := "", strings.Split(input, "\n")
+	for ; lines != 0; lines-- {
+		if len(rest) > 0 {
+			if err := conn.Write(ctx, websocket.MessageText, []byte(rest[0])); err != nil {
+				t.Fatal(err)
+			}
+			rest = rest[1:]
+		}
+		_, message, err := conn.Read(ctx)
+		if err != nil && lines < 0 && ctx.Err() == nil {
+			break
+		}
+		if err != nil {
+			t.Fatalf("%s: %v after %s", url, err, out)
+		}
+		out += ownMarks.Replace(tight(string(message))) + "\n"
+	}
+	return out
+}
+
+// tight leaves out the spaces that protojson puts in at random, by the program.
+func tight(line string) string {
+	var b bytes.Buffer
+	line = strings.ReplaceAll(line, "\u00a0", " ") // in errors
+	if err := json.Compact(&b, []byte(line)); err != nil {
+		return line // it is no JSON
+	}
+	if strings.HasSuffix(line, "\n") {
+		b.WriteByte('\n')
+	}
+	return b.String()
+}
+
+// marks takes out what two servers can't have in common.
+type marks []struct {
+	found *regexp.Regexp
+	put   string
+}
+
+var ownMarks = marks{
+	{regexp.MustCompile(`"(cluster_id|member_id|ID|leader|memberID|raft_term|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|hash|compact_revision)":"?\d{5,}"?`), `"$1":…`},
+	{regexp.MustCompile(`"(raft_term|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse|hash)":"?\d+"?`), `"$1":…`},
+	{regexp.MustCompile(`"TTL":"(599|600)"`), `"TTL":"600"`},
+	{regexp.MustCompile(`127\.0\.0\.1:\d{5}`), `host:port`},
+	{regexp.MustCompile(`("member":.*"members":)\[.*\]`), `$1…`}, // sorted by ids
+	{regexp.MustCompile(`"blob":"[^"]+"`), `"blob":…`},
+	{regexp.MustCompile(`"token":"[^"]+"`), `"token":…`},
+}
+
+// Replace implements what its name says for all of them.
+func (m marks) Replace(s string) string {
+	for _, mark := range m {
+		s = mark.found.ReplaceAllString(s, mark.put)
+	}
+	return s
+}
+
+// requireEveryMethod wants each method of the access table to have been called: a new one needs a request in the file.
+func requireEveryMethod(t *testing.T, client string) {
+	t.Helper()
+	metrics := ask(t, request(t, http.MethodGet, "http://"+client+"/metrics", ""), -1)
+	for _, m := range access.Methods() {
+		if m.Service == "grpc.health.v1.Health" || strings.HasPrefix(m.Service, "musterpb.") || m.Name == "RangeStream" {
+			continue // these have no route in etcd either
+		}
+		called := fmt.Sprintf(`grpc_server_started_total{grpc_method=%q,grpc_service=%q,grpc_type=%q} `, m.Name, m.Service, m.Shape)
+		if _, count, found := strings.Cut(metrics, called); !found || strings.HasPrefix(count, "0\n") {
+			t.Errorf("%s has no request for /%s/%s", gatewayFile, m.Service, m.Name)
+		}
+	}
+}

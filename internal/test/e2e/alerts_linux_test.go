@@ -1,0 +1,510 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+var alertsToo = flag.Bool("alerts", false, "fire every alert in a real Prometheus, which takes some minutes")
+
+// hurry is how much shorter all times in the rules are made. Their thresholds stay.
+const hurry = 20
+
+// lasts is what "for" becomes: on a busy machine a member may be silent for some seconds.
+const lasts = 20 * time.Second
+
+func hurried(rules string) string {
+	return regexp.MustCompile(`(for: |\[|:)(\d+[smh])\b`).ReplaceAllStringFunc(rules, func(s string) string {
+		i := strings.IndexAny(s, "0123456789")
+		d, err := time.ParseDuration(s[i:])
+		if err != nil {
+			panic(err) // the pattern finds nothing else
+		}
+		if d /= hurry; s[:i] == "for: " && d > 0 {
+			d = lasts
+		}
+		return fmt.Sprintf("%s%dms", s[:i], d.Milliseconds())
+	})
+}
+
+// monitoring is a Prometheus that scrapes every other second and judges each.
+type monitoring struct {
+	url, targets string
+	began        time.Time
+}
+
+func startMonitoring(t *testing.T, rules ...string) *monitoring {
+	t.Helper()
+	dir := t.TempDir()
+	m := &monitoring{targets: filepath.Join(dir, "targets"), began: time.Now()}
+	if err := os.Mkdir(m.targets, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for i, text := range rules {
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("rules%d.yaml", i)), []byte(hurried(text)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	config := filepath.Join(dir, "prometheus.yaml")
+	if err := os.WriteFile(config, []byte(`
+global: {scrape_interval: 2s, scrape_timeout: 2s, evaluation_interval: 1s}
+rule_files: [rules*.yaml]
+scrape_configs: [{job_name: none, file_sd_configs: [{files: [targets/*.json]}]}]
+`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	addr := freePort(t)
+	m.url = "http://" + addr
+	p := start(t, program.NewOutput(), dir, nil, tool(t, "prometheus", "prometheus"),
+		"--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr)
+	if err := p.AwaitLine(within(t, patience), "Server is ready"); err != nil {
+		t.Fatalf("prometheus %v", err)
+	}
+	return m
+}
+
+// scrape has a cluster's members monitored as a job of their own, and returns once they are.
+func (m *monitoring) scrape(t *testing.T, job string, members ...*Member) {
+	t.Helper()
+	var endpoints []string
+	for _, member := range members {
+		endpoints = append(endpoints, member.Client)
+	}
+	text := must[[]byte](t)(json.Marshal([]any{map[string]any{"targets": endpoints, "labels": map[string]string{"job": job}}}))
+	if err := os.WriteFile(filepath.Join(m.targets, "new"), text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	monitored := filepath.Join(m.targets, job+".json")
+	if err := os.Rename(filepath.Join(m.targets, "new"), monitored); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.Remove(monitored) })
+	eventually(t, "Prometheus has seen them", func() bool { return len(m.since(t, fmt.Sprintf("up{job=%q} == 1", job))) == len(members) })
+}
+
+type series struct {
+	Metric map[string]string
+	Values [][2]any // of time and text
+}
+
+// since gives what a query has found in each second since the beginning.
+func (m *monitoring) since(t *testing.T, query string) []series {
+	t.Helper()
+	args := url.Values{"query": {query}, "start": {fmt.Sprint(m.began.Unix())}, "end": {fmt.Sprint(time.Now().Unix())}, "step": {"1"}}
+	r, err := http.PostForm(m.url+"/api/v1/query_range", args)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	var answer struct {
+		Error string
+		Data  struct{ Result []series }
+	}
+	if err := json.NewDecoder(r.Body).Decode(&answer); err != nil || answer.Error != "" {
+		t.Fatalf("%s: %v %s", query, err, answer.Error)
+	}
+	return answer.Data.Result
+}
+
+// fired lists the alerts that have fired for a job.
+func (m *monitoring) fired(t *testing.T, job string) []string {
+	t.Helper()
+	var names []string
+	for _, s := range m.since(t, fmt.Sprintf("ALERTS{alertstate='firing',job=%q}", job)) {
+		names = append(names, s.Metric["alertname"])
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// moves reports whether a query has found anything but zeros.
+func (m *monitoring) moves(t *testing.T, query string) bool {
+	t.Helper()
+	for _, s := range m.since(t, query) {
+		for _, v := range s.Values {
+			if text, ok := v[1].(string); ok && text != "0" && text != "NaN" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// ailments break real members in the way that an alert is for, and say which those are.
+var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []string){
+	"a lost quorum": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 3)
+		leader := c.Leader(t, connect(t, c.Endpoints()...))
+		watch(c.Members...)
+		for _, m := range c.Members {
+			if m != leader {
+				m.Kill()
+			}
+		}
+		for range 10 {
+			go trickle(t.Context(), connect(t, leader.Client))
+		}
+		return []string{"MusterMemberDown", "MusterNoLeader", "MusterProposalsFail", "MusterRequestsFail", "MusterDNSStale"}
+	},
+	"a link to a replaced cluster": func(t *testing.T, watch func(...*Member)) []string {
+		us := calmCluster(t, 1)
+		watch(us.Members...)
+		own := "--endpoints=" + us.Members[0].Client
+		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
+		for range 2 {
+			link := start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+calmCluster(t, 1).Members[0].Client)
+			if err := link.AwaitLine(within(t, time.Minute), "the source was listed"); err != nil {
+				t.Fatal(err)
+			}
+			link.Kill()
+		}
+		return []string{"MusterLinkStale", "MusterLinkDeletesHeld"}
+	},
+	"a value too large for a link": func(t *testing.T, watch func(...*Member)) []string {
+		us, eu := calmCluster(t, 1, "--max-request-bytes=100000"), calmCluster(t, 1)
+		watch(us.Members...)
+		own := "--endpoints=" + us.Members[0].Client
+		runProgram(t, nil, "", muster, "ctl", own, "dc", "name", "us")
+		put(t, connect(t, eu.Endpoints()...), "from/large", strings.Repeat("x", 500_000))
+		start(t, program.NewOutput(), t.TempDir(), nil, muster, "link", "eu", own, "--from="+eu.Members[0].Client, "--keys=from/=to/")
+		return []string{"MusterLinkKeysSkipped"}
+	},
+	"an agent without its cluster": func(t *testing.T, watch func(...*Member)) []string {
+		c, addr := calmCluster(t, 1), freePort(t)
+		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--endpoints="+c.Members[0].Client,
+			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
+		watch(&Member{Client: addr})
+		c.Members[0].Kill()
+		return []string{"MusterAgentProblem"}
+	},
+	"a firewall": func(t *testing.T, watch func(...*Member)) []string {
+		c := newCluster(t, 3)
+		var wires []*wire
+		initial := "--initial-cluster="
+		for _, m := range c.Members {
+			w := newWire(t, m.Peer)
+			wires = append(wires, w)
+			initial += m.Name + "=http://" + w.Endpoints[0] + ","
+			m.Args = append(calm, "--initial-advertise-peer-urls=http://"+w.Endpoints[0])
+		}
+		for _, m := range c.Members {
+			m.Args = append(m.Args, strings.TrimSuffix(initial, ","))
+			m.Launch(t)
+		}
+		for _, m := range c.Members {
+			m.AwaitReady(t)
+		}
+		watch(c.Members...)
+		wires[2].stall(true, true)
+		wires[2].cut()
+		return []string{"MusterMemberApart"}
+	},
+	"a leader that stands still": func(t *testing.T, watch func(...*Member)) []string {
+		c := startCluster(t, 3)
+		watch(c.Members...)
+		cl := connect(t, c.Endpoints()...)
+		go func() {
+			for t.Context().Err() == nil {
+				for _, m := range c.Members {
+					st, err := memberStatus(t, cl, m)
+					if err != nil || st.Leader != st.Header.MemberId {
+						continue
+					}
+					_ = m.Cmd.Process.Signal(syscall.SIGSTOP) // or it is gone, at the test's end
+					select {
+					case <-time.After(2 * time.Second):
+					case <-t.Context().Done():
+					}
+					_ = m.Cmd.Process.Signal(syscall.SIGCONT)
+				}
+			}
+		}()
+		return []string{"MusterLeaderChanges"}
+	},
+	"a slow disk": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 1)
+		m := c.Members[0]
+		watch(m)
+		const syncs = "fsync,fdatasync"
+		start(t, program.NewOutput(), "", nil, tool(t, "strace", "strace"),
+			"-f", "-p", fmt.Sprint(m.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=400000")
+		go trickle(t.Context(), connect(t, m.Client))
+		return []string{"MusterDiskSlow"}
+	},
+	"no space in the quota": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 1, "--quota-backend-bytes=2000000")
+		watch(c.Members...)
+		cl := connect(t, c.Endpoints()...)
+		for i := 0; ; i++ {
+			if _, err := cl.Put(within(t, patience), fmt.Sprint(i), strings.Repeat("x", 10_000)); err != nil {
+				break
+			}
+		}
+		return []string{"MusterSpaceLow", "MusterSpaceGone"}
+	},
+	"a full prefix": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 1)
+		watch(c.Members...)
+		runProgram(t, nil, "", muster, "ctl", "--endpoints="+c.Members[0].Client, "quota", "set", "/shop/", "--keys=1")
+		put(t, connect(t, c.Endpoints()...), "/shop/a", "apple")
+		return []string{"MusterPrefixQuotaLow"}
+	},
+	"a full disk": func(t *testing.T, watch func(...*Member)) []string {
+		v := newVolume(t, "400m")
+		m := newMember(t, "m1", calm...)
+		m.Dir = filepath.Join(v.Dir, "data")
+		m.Start(t)
+		watch(m)
+		ballast := must[*os.File](t)(os.Create(filepath.Join(v.Dir, "ballast")))
+		defer ballast.Close()
+		var free syscall.Statfs_t
+		if err := syscall.Statfs(v.Dir, &free); err != nil {
+			t.Fatal(err)
+		}
+		if err := syscall.Fallocate(int(ballast.Fd()), 0, 0, int64(free.Bavail)*free.Bsize-20<<20); err != nil {
+			t.Fatal(err)
+		}
+		return []string{"MusterDiskFull"}
+	},
+	"other data": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 3)
+		watch(c.Members...)
+		put(t, connect(t, c.Endpoints()...), disputedKey, trueValue)
+		c.CatchUp(t)
+		c.Members[2].Stop(t)
+		alter(t, c.Members[2], trueValue, forgedValue)
+		c.Members[2].Launch(t)
+		return []string{"MusterDiverged"}
+	},
+	"hosts that are cut off": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 1)
+		watch(c.Members...)
+		a := registryOf(c.Members[0])
+		for i := range 60 {
+			a.register(t, fmt.Sprintf("web/instances/a%d", i), fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.%d","port":1}],"ttl":5}`, i+1))
+		}
+		return []string{"MusterLeasesSuspect"}
+	},
+	"clients that don't read": func(t *testing.T, watch func(...*Member)) []string {
+		c := calmCluster(t, 1)
+		watch(c.Members...)
+		cl := connect(t, c.Endpoints()...)
+		stream := must[pb.Watch_WatchClient](t)(pb.NewWatchClient(cl.ActiveConnection()).Watch(t.Context()))
+		for range 40 {
+			if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		eventually(t, "all watch", func() bool { return metric(t, c.Members[0], "etcd_debugging_mvcc_watcher_total") >= 40 })
+		for range 10 {
+			put(t, cl, "k", strings.Repeat("x", 1<<20))
+		}
+		return []string{"MusterWatchersBehind"}
+	},
+	"two releases": func(t *testing.T, watch func(...*Member)) []string {
+		dir := t.TempDir()
+		buildRelease(t, "879c6ff", dir) // of a lower feature level
+		c := newCluster(t, 3, calm...)
+		c.Members[0].Program = filepath.Join(dir, "muster")
+		for _, m := range c.Members {
+			m.Launch(t)
+		}
+		for _, m := range c.Members {
+			m.AwaitReady(t)
+		}
+		watch(c.Members...)
+		return []string{"MusterUpgradeUnfinished"}
+	},
+	"a crowd of connections": func(t *testing.T, watch func(...*Member)) []string {
+		m := newMember(t, "m1", calm...)
+		m.Program = filepath.Join(t.TempDir(), "few-files")
+		if err := os.WriteFile(m.Program, []byte("#!/bin/sh\nulimit -n 200\nexec "+muster+` "$@"`), 0o700); err != nil { //nolint:gosec // it is run
+			t.Fatal(err)
+		}
+		m.Start(t)
+		watch(m)
+		for i := 0; metric(t, m, "process_open_fds") < 0.85*metric(t, m, "process_max_fds"); i++ {
+			host := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(1+i%2))}} // a single one isn't given so many
+			cl := must[*clientv3.Client](t)(clientv3.New(clientv3.Config{
+				Endpoints:   []string{m.Client},
+				DialOptions: withDialer(func(ctx context.Context, addr string) (net.Conn, error) { return host.DialContext(ctx, "tcp", addr) }),
+			}))
+			t.Cleanup(func() { cl.Close() })
+			_ = must[*clientv3.GetResponse](t)(cl.Get(within(t, patience), "k")) // who says nothing is hung up on
+		}
+		return []string{"MusterFilesLow"}
+	},
+}
+
+// calm is for members that a busy machine shouldn't make elect.
+var calm = []string{"--heartbeat-interval=100", "--election-timeout=2000"}
+
+func calmCluster(t *testing.T, n int, args ...string) *Cluster {
+	t.Helper()
+	return startCluster(t, n, append(slices.Clone(calm), args...)...)
+}
+
+// trickle does what clients do all day, until it is told to stop.
+func trickle(ctx context.Context, cl *clientv3.Client) {
+	watch := cl.Watch(ctx, "trickle")
+	for i := 0; ctx.Err() == nil; i++ {
+		one, cancel := context.WithTimeout(ctx, 3*time.Second)
+		_, _ = cl.Put(one, "trickle", strconv.Itoa(i)) // where there is no quorum it fails, as it should
+		_, _ = cl.Get(one, "trickle")
+		if lease, err := cl.Grant(one, 10); err == nil {
+			_, _ = cl.KeepAliveOnce(one, lease.ID)
+			_, _ = cl.Revoke(one, lease.ID)
+		}
+		_, _ = cl.Grant(one, 1) // left to expire
+		cancel()
+		select {
+		case <-watch:
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}
+
+// All that is monitored is judged by a real Prometheus: members that are broken in each way fire what is for that, a
+// cluster that is well fires nothing, and the dashboards' queries find something that moves, etcd's own as well.
+func TestEveryAlertFiresForWhatItIsForAndForNothingElse(t *testing.T) {
+	if !*alertsToo {
+		t.Skip("left to make alerts")
+	}
+	const deploy = "../../../deploy/monitoring/"
+	rules := string(must[[]byte](t)(os.ReadFile(deploy + "alerts.yaml")))
+	theirs, theirQueries := etcdsOwn(t)
+	m := startMonitoring(t, rules, theirs)
+	const well = "muster-and-etcd"
+	c := calmCluster(t, 3, "--snapshot-count=100") // as if it had run for long: with some checkpoints
+	m.scrape(t, well, c.Members...)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	go trickle(ctx, connect(t, c.Endpoints()...))
+
+	untested := map[string]bool{}
+	for _, found := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(rules, -1) {
+		untested[found[1]] = true
+	}
+	jobs := []string{well}
+	for name := range ailments {
+		jobs = append(jobs, "muster-and-etcd-"+strings.ReplaceAll(name, " ", "-"))
+	}
+	fired := make(chan string, 100)
+	t.Run("broken", func(t *testing.T) {
+		for name, ail := range ailments {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				job := "muster-and-etcd-" + strings.ReplaceAll(name, " ", "-")
+				wanted := ail(t, func(members ...*Member) { m.scrape(t, job, members...) })
+				deadline := time.Now().Add(5 * time.Minute)
+				for {
+					got := m.fired(t, job)
+					missing := slices.DeleteFunc(slices.Clone(wanted), func(a string) bool { return slices.Contains(got, a) })
+					if len(missing) == 0 {
+						t.Logf("fired %v", got)
+						for _, a := range wanted {
+							fired <- a
+						}
+						return
+					}
+					if time.Now().After(deadline) {
+						t.Fatalf("fired %v, and not %v", got, missing)
+					}
+					<-time.After(time.Second)
+				}
+			})
+		}
+	})
+	close(fired)
+	for a := range fired {
+		delete(untested, a)
+	}
+	if len(untested) > 0 {
+		t.Errorf("not seen to fire: %v", untested)
+	}
+	if got := m.fired(t, well); len(got) > 0 {
+		t.Errorf("a cluster that is well has fired %v", got)
+	}
+
+	var board struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	if err := json.Unmarshal(must[[]byte](t)(os.ReadFile(deploy+"dashboard.json")), &board); err != nil {
+		t.Fatal(err)
+	}
+	queries := theirQueries
+	for _, p := range board.Panels {
+		for _, q := range p.Targets {
+			queries = append(queries, q.Expr)
+		}
+	}
+	slices.Sort(queries)
+	queries = slices.Compact(queries)
+	for _, q := range queries {
+		if !slices.ContainsFunc(jobs, func(job string) bool {
+			return m.moves(t, strings.NewReplacer("$__rate_interval", "30s", "$job", job, "$cluster", job, "$instance", ".*").Replace(q))
+		}) {
+			t.Errorf("finds nothing that moves: %s", q)
+		}
+	}
+	t.Logf("%d queries of dashboards", len(queries))
+}
+
+// etcdsOwn reads the alerts and the dashboards' queries out of etcd's source, as a release of it has them.
+func etcdsOwn(t *testing.T) (rules string, queries []string) {
+	t.Helper()
+	mod := string(must[[]byte](t)(os.ReadFile("../../bench/etcdserver/go.mod")))
+	version := regexp.MustCompile(`etcd/server/v3 (v\S+)`).FindStringSubmatch(mod)[1]
+	cmd := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "go.etcd.io/etcd/v3@"+version)
+	cmd.Dir = t.TempDir()
+	var module struct{ Dir, Error string }
+	if err := json.Unmarshal(must[[]byte](t)(cmd.Output()), &module); err != nil || module.Error != "" {
+		t.Fatal(err, module.Error)
+	}
+	const selector = `job=~".*etcd.*"`
+	fill := func(text string) string {
+		text = strings.Replace(text, "%s", selector, 1)
+		text = strings.Replace(text, "%s", "job", 1)
+		return strings.NewReplacer("%(etcd_selector)s", selector, "%(clusterLabel)s", "job", "%(etcd_instance_labels)s", "instance", "%(network_failure_range)s", "120").Replace(text)
+	}
+	read := func(name string) string {
+		f := must[*os.File](t)(os.Open(filepath.Join(module.Dir, "contrib/mixin", name)))
+		defer f.Close()
+		return string(must[[]byte](t)(io.ReadAll(f)))
+	}
+	var out strings.Builder
+	out.WriteString("groups:\n- name: etcd\n  rules:\n")
+	for _, a := range regexp.MustCompile(`(?s)alert: '(\w+)',\s+expr: \|\|\|(.*?)\|\|\|.*?'for': '(\w+)'`).FindAllStringSubmatch(read("alerts/alerts.libsonnet"), -1) {
+		fmt.Fprintf(&out, "  - alert: %s\n    expr: %s\n    for: %s\n", a[1], strings.Join(strings.Fields(fill(a[2])), " "), a[3])
+	}
+	for _, board := range []string{"dashboards/targets.libsonnet", "dashboards/etcd-grafana7x.libsonnet"} {
+		for _, q := range regexp.MustCompile(`'([^'\n]*\$cluster[^'\n]*)'`).FindAllStringSubmatch(read(board), -1) {
+			queries = append(queries, fill(q[1]))
+		}
+	}
+	if strings.Count(out.String(), "- alert:") < 10 || len(queries) < 30 {
+		t.Fatalf("%d queries and these rules only in %s:\n%s", len(queries), module.Dir, &out)
+	}
+	return out.String(), queries
+}

@@ -1,0 +1,209 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+// doctorSays waits until muster ctl doctor says all of it: some ailments take a moment to show, and to go.
+func doctorSays(t *testing.T, args []string, wants ...string) {
+	t.Helper()
+	var r result
+	defer func() {
+		if t.Failed() {
+			t.Logf("exit code %d, %s%s", r.code, r.stdout, r.stderr)
+		}
+	}()
+	eventually(t, fmt.Sprintf("the doctor says %q", wants), func() bool {
+		r = runProgram(t, nil, "", muster, append([]string{"ctl", "doctor"}, args...)...)
+		for _, want := range wants {
+			if !strings.Contains(r.stdout, want) {
+				return false
+			}
+		}
+		return (r.code == 0) == strings.HasPrefix(r.stdout, "All is well")
+	})
+}
+
+// Each cluster that ails is healed by the remedy that it is told.
+func TestTheDoctorNamesTheCauseAndARemedyThatWorks(t *testing.T) {
+	t.Parallel()
+	c := newJoining(t, 3, "")
+	m1, m2, m3 := c.Members[0], c.Members[1], c.Members[2]
+	v := newVolume(t, "400m")
+	m3.Dir = filepath.Join(v.Dir, "data")
+	for _, m := range c.Members {
+		m.Args = append(m.Args, "--quota-backend-bytes=2000000")
+		m.Launch(t)
+	}
+	for _, m := range c.Members {
+		m.AwaitReady(t)
+	}
+	args := []string{"--endpoints=" + m1.Client}
+	cl := connect(t, m1.Client)
+	put(t, cl, disputedKey, trueValue)
+	c.CatchUp(t)
+	restart := func(t *testing.T, m *Member, flags ...string) {
+		t.Helper()
+		m.Stop(t)
+		before := m.Args
+		m.Args = append(before[:len(before):len(before)], flags...)
+		m.Start(t)
+		m.Args = before
+	}
+	ballast := filepath.Join(v.Dir, "ballast")
+	for _, c := range []struct {
+		name  string
+		ail   func(t *testing.T) (heal func(t *testing.T))
+		wants []string
+	}{
+		{"a member is down", func(t *testing.T) func(*testing.T) {
+			m2.Kill()
+			return m2.Start
+		}, []string{"m2 is down", "connection refused", "Start it"}},
+		{"no quorum", func(t *testing.T) func(*testing.T) {
+			m2.Kill()
+			m3.Kill()
+			return func(t *testing.T) { m2.Launch(t); m3.Launch(t); m2.AwaitReady(t); m3.AwaitReady(t) }
+		}, []string{"There is no quorum", "m2 and m3 don't", "Start them"}},
+		{"a slow disk", func(t *testing.T) func(*testing.T) {
+			const syncs = "fsync,fdatasync"
+			strace := start(t, program.NewOutput(), "", nil, tool(t, "strace", "strace"),
+				"-f", "-p", fmt.Sprint(m2.Cmd.Process.Pid), "-e", "trace="+syncs, "-e", "inject="+syncs+":delay_enter=200000")
+			return func(*testing.T) { strace.Kill() }
+		}, []string{"m2 has a slow disk"}},
+		{"a full disk", func(t *testing.T) func(*testing.T) {
+			f := must[*os.File](t)(os.Create(ballast))
+			defer f.Close()
+			if _, err := io.CopyN(f, rand.Reader, 1<<30); err == nil {
+				t.Fatal("the disk doesn't get full")
+			}
+			return func(t *testing.T) {
+				if err := os.Remove(ballast); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}, []string{"The disk of m3 is full", "Make room"}},
+		{"the quota is near", func(t *testing.T) func(*testing.T) {
+			for i := range 17 {
+				put(t, cl, fmt.Sprint("large/", i), strings.Repeat("x", 100_000))
+			}
+			return func(t *testing.T) {
+				r := must[*clientv3.DeleteResponse](t)(cl.Delete(within(t, patience), "large/", clientv3.WithPrefix()))
+				runProgram(t, nil, "", muster, "ctl", "--endpoints="+m1.Client, "compaction", fmt.Sprint(r.Header.Revision))
+			}
+		}, []string{"% of the quota of 2.0 MB", "Compact the history"}},
+		{"a wrong client URL", func(t *testing.T) func(*testing.T) {
+			restart(t, m2, "--advertise-client-urls=http://"+m3.Client)
+			return func(t *testing.T) { restart(t, m2) }
+		}, []string{"m2 runs, but doesn't answer at the client URL that it tells everybody, http://" + m3.Client + ": m3 does", "--advertise-client-urls"}},
+		{"a clock that is off", func(t *testing.T) func(*testing.T) {
+			restart(t, m2, "--advertise-client-urls=http://"+anHourAhead(t, m2.Client))
+			return func(t *testing.T) { restart(t, m2) }
+		}, []string{"The clock of m2 is 1h0m", "ahead of the others'", "NTP"}},
+		{"a diverged member", func(t *testing.T) func(*testing.T) {
+			m2.Stop(t)
+			alter(t, m2, trueValue, forgedValue)
+			m2.Launch(t)
+			m2.wait(t, patience)
+			return func(t *testing.T) {
+				if err := os.RemoveAll(m2.Dir); err != nil {
+					t.Fatal(err)
+				}
+				m2.Start(t)
+			}
+		}, []string{"m2 has diverged", "Delete its data directory; if it is started with --join, start it"}},
+	} {
+		heal := c.ail(t)
+		doctorSays(t, args, c.wants...)
+		heal(t)
+		doctorSays(t, args, "All is well: 3 members serve")
+		if t.Failed() {
+			t.Fatalf("that was %s", c.name)
+		}
+	}
+	doctorSays(t, []string{"--endpoints=" + m1.Client + ",127.0.0.1:1"}, "No member answers at 127.0.0.1:1 (dial tcp 127.0.0.1:1: connect: connection refused)", "Correct --endpoints")
+}
+
+// anHourAhead is an address that leads to another, whose HTTP answers are dated an hour later there.
+func anHourAhead(t *testing.T, to string) string {
+	t.Helper()
+	l := must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))
+	t.Cleanup(func() { l.Close() })
+	date := regexp.MustCompile(`Date: [^\r]+`)
+	go func() {
+		for {
+			client, err := l.Accept()
+			if err != nil {
+				return
+			}
+			server, err := net.Dial("tcp", to)
+			if err != nil {
+				client.Close()
+				continue
+			}
+			go func() { io.Copy(server, client); server.Close() }()
+			go func() {
+				defer client.Close()
+				b := make([]byte, 64<<10)
+				for {
+					n, err := server.Read(b)
+					later := date.ReplaceAllFunc(b[:n], func(d []byte) []byte {
+						at, err := time.Parse("Date: Mon, 02 Jan 2006 15:04:05 GMT", string(d))
+						if err != nil {
+							return d
+						}
+						return []byte(at.Add(time.Hour).Format("Date: Mon, 02 Jan 2006 15:04:05 GMT"))
+					})
+					if _, werr := client.Write(later); err != nil || werr != nil {
+						return
+					}
+				}
+			}()
+		}
+	}()
+	return l.Addr().String()
+}
+
+func TestTheDoctorSeesACertificateThatIsAboutToExpire(t *testing.T) {
+	t.Parallel()
+	d := issue(t, "m1")
+	c := newCluster(t, 1)
+	c.secure(d)
+	m := c.Members[0]
+	file := d.path("m1", "server.crt")
+	good := must[[]byte](t)(os.ReadFile(file))
+	block, rest := pem.Decode(good)
+	leaf := must[*x509.Certificate](t)(x509.ParseCertificate(block.Bytes))
+	ca := must[[]byte](t)(os.ReadFile(d.path("ca.crt")))
+	caBlock, _ := pem.Decode(ca)
+	keyFile := must[[]byte](t)(os.ReadFile(d.path("ca.key")))
+	keyBlock, _ := pem.Decode(keyFile)
+	key := must[any](t)(x509.ParsePKCS8PrivateKey(keyBlock.Bytes))
+	leaf.NotBefore, leaf.NotAfter = time.Now().Add(-90*24*time.Hour), time.Now().Add(5*time.Hour)
+	der := must[[]byte](t)(x509.CreateCertificate(rand.Reader, leaf, must[*x509.Certificate](t)(x509.ParseCertificate(caBlock.Bytes)), leaf.PublicKey, key))
+	if err := os.WriteFile(file, append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), rest...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	m.Start(t)
+	args := append([]string{"--endpoints=https://" + m.Client}, d.ctl("anne")...)
+	doctorSays(t, args, "The certificate of m1 at https://"+m.Client+" expires in 5 hours", "Issue it again")
+	if err := os.WriteFile(file, good, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	doctorSays(t, args, "All is well")
+}

@@ -1,0 +1,135 @@
+package e2e
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+// startEndpoint runs a command that serves the etcd endpoint.
+func startEndpoint(t *testing.T, args ...string) *process {
+	t.Helper()
+	p := start(t, program.NewOutput(), t.TempDir(), nil, muster, args...)
+	if err := p.AwaitLine(within(t, patience), "agent is ready"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { requireNoTrace(t, "the etcd endpoint", p.Log()) })
+	return p
+}
+
+// startBehindAgent starts a member with TLS and users, and an agent at the address that the member advertises. The agent's own certificate
+// is root's. restart replaces the agent by a new process.
+func startBehindAgent(t *testing.T) (c *Cluster, restart func()) {
+	t.Helper()
+	c = startSecured(t, "m1")
+	m, hidden := c.Members[0], freePort(t)
+	e, _ := entranceOf(m.Client)
+	e.run(t, "issue", "client", "root")
+	m.process.Kill()
+	m.Args = append(m.Args, "--listen-client-urls=https://"+hidden)
+	m.Start(t)
+	args := append([]string{
+		"agent", "--data-dir", t.TempDir(), "--endpoints", hidden, "--etcd-listen", m.Client, "--etcd-prefixes", "t,kv/",
+		"--etcd-cert-file", e.path("m1", "server.crt"), "--etcd-key-file", e.path("m1", "server.key"),
+	}, e.ctl("root")...)
+	agent := startEndpoint(t, args...)
+	return c, func() {
+		agent.signal(t, syscall.SIGTERM)
+		agent.wait(t, patience)
+		agent = startEndpoint(t, args...)
+	}
+}
+
+func TestCompatEtcdClientThroughAnAgentOverTLSWithUsers(t *testing.T) {
+	t.Parallel()
+	c, _ := startBehindAgent(t)
+	runCompat(t, c)
+}
+
+func TestCompatEtcdctlThroughAnAgentOverTLSWithUsers(t *testing.T) {
+	t.Parallel()
+	c, _ := startBehindAgent(t)
+	runEtcdctl(t, c)
+}
+
+func TestEtcdEndpointLendsItsCertificateToNobodyAndOutlivesTheCluster(t *testing.T) {
+	t.Parallel()
+	c, restart := startBehindAgent(t)
+	m := c.Members[0]
+	e, _ := entranceOf(m.Client)
+	cl := connect(t, m.Client)
+	put(t, cl, "kv/k", "secret")
+	get(t, cl, "kv/k", clientv3.WithSerializable())
+	refused := func(commands ...string) {
+		t.Helper()
+		for want, flags := range map[string][]string{"user name is empty": e.ctl("root")[:2], `certificate "root" cannot pass a proxy`: e.ctl("root")} {
+			for _, command := range commands {
+				args := append(strings.Fields("ctl "+command+" --endpoints "+m.Client), flags...)
+				if r := runProgram(t, nil, "", muster, args...); r.code == 0 || !strings.Contains(r.stderr, want) {
+					t.Errorf("%s: %+v, want %q", command, r, want)
+				}
+			}
+		}
+	}
+	refused("get kv/k --consistency s", "put kv/k v", "watch kv/k", "lease keep-alive --once 7", "user list", "snapshot save all.db")
+	m.process.Kill()
+	restart()
+	refused("get kv/k --consistency s")
+	for _, cl := range []*clientv3.Client{cl, connect(t, m.Client)} {
+		if got := get(t, cl, "kv/k", clientv3.WithSerializable()); keys(got, "kv/") != "k" {
+			t.Errorf("without the cluster: %v", got)
+		}
+	}
+	m.Start(t)
+	eventually(t, "the same client writes again", func() bool {
+		_, err := cl.Put(within(t, patience), "kv/k", "new")
+		return err == nil
+	})
+}
+
+func TestEtcdEndpointLeavesMembersThatHangOrDie(t *testing.T) {
+	t.Parallel()
+	c, address := startCluster(t, 3), freePort(t)
+	startEndpoint(t, "agent", "--data-dir", t.TempDir(), "--endpoints", strings.Join(c.Endpoints(), ","), "--etcd-listen", address)
+	cl, direct := connect(t, address), connect(t, c.Endpoints()...)
+	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 600)).ID
+	changes := cl.Watch(within(t, 4*patience), "k", clientv3.WithCreatedNotify())
+	byID := map[uint64]*Member{}
+	for _, m := range c.Members {
+		byID[statusOf(t, direct, m).Header.MemberId] = m
+	}
+	write := func(value string) (header *pb.ResponseHeader) {
+		eventually(t, "a write through the agent", func() bool {
+			r, err := cl.Put(within(t, time.Second), "k", value)
+			if err == nil {
+				header = r.Header
+			}
+			return err == nil
+		})
+		must[*clientv3.LeaseKeepAliveResponse](t)(cl.KeepAliveOnce(within(t, patience), lease))
+		return header
+	}
+	watched := byID[(<-changes).Header.MemberId]
+	watched.signal(t, syscall.SIGSTOP)
+	write("while it hangs")
+	watched.process.Kill()
+	last := write("after its death").Revision
+	for version, rev := int64(1), int64(0); rev < last; {
+		got := <-changes
+		if len(got.Events) == 0 {
+			t.Fatalf("the watch ended: %v", got.Err())
+		}
+		for _, e := range got.Events {
+			if e.Kv.Version != version {
+				t.Fatalf("got version %d, want %d", e.Kv.Version, version)
+			}
+			version, rev = version+1, e.Kv.ModRevision
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/recipes/queue"
+	"github.com/musterhq/muster/sdk"
+)
+
+// httpRecipes starts the Python and shell workers. Delayed items keep them busy during the event.
+// All runs share one queue and one total.
+func (r *exampleRig) httpRecipes() exampleCheck {
+	t := r.t
+	if r.totalDir == "" {
+		r.totalDir = t.TempDir()
+		if err := os.WriteFile(filepath.Join(r.totalDir, "total"), []byte("0\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !r.down {
+		client := must[*sdk.Client](t)(sdk.Open(t.Context(), sdk.Config{Endpoints: strings.Split(r.endpoints, ",")}))
+		defer client.Close()
+		for i := range 30 {
+			item := queue.Message{Value: fmt.Append(nil, i+1), Delay: time.Duration(i) * 200 * time.Millisecond}
+			must[[]string](t)(queue.New(client, "numbers").Put(t.Context(), item))
+			r.total += i + 1
+		}
+	}
+	scripts := must[string](t)(filepath.Abs("../../../examples/http-recipes"))
+	workers := []*process{
+		start(t, program.NewOutput(), r.totalDir, nil, "python3", filepath.Join(scripts, "worker.py"), "http://"+r.http),
+		start(t, program.NewOutput(), r.totalDir, nil, "sh", filepath.Join(scripts, "worker.sh"), "http://"+r.http),
+	}
+	return func() {
+		for _, p := range workers {
+			// A lock whose reply was lost can outlast a claim's lease.
+			if state := p.wait(t, 2*recoveryTime); !state.Success() {
+				t.Errorf("%v ended with %v:\n%s", p.Cmd.Args, state, tail(p.Log()))
+			}
+		}
+		if got, _ := os.ReadFile(filepath.Join(r.totalDir, "total")); string(got) != fmt.Sprintln(r.total) {
+			t.Errorf("the total is %q, want %d", got, r.total)
+		}
+	}
+}

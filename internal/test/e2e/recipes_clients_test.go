@@ -1,0 +1,117 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+// recipeClient is a worker process with its wire to the members or the agent.
+type recipeClient struct {
+	spec recipeSpec
+	wire *wire
+	*process
+}
+
+// clientAgent is an agent that serves etcd's API and HTTP. It keeps its addresses across restarts.
+type clientAgent struct {
+	etcd, http string
+	args       []string
+	*process
+}
+
+func startClientAgent(t *testing.T, c *Cluster) *clientAgent {
+	t.Helper()
+	a := &clientAgent{etcd: freePort(t), http: freePort(t)}
+	a.args = []string{
+		"agent", "--data-dir", t.TempDir(), "--endpoints", strings.Join(c.Endpoints(), ","),
+		"--etcd-listen", a.etcd, "--http-listen", a.http,
+	}
+	a.start(t)
+	return a
+}
+
+func (a *clientAgent) start(t *testing.T) {
+	t.Helper()
+	a.process = startEndpoint(t, a.args...)
+}
+
+// startRecipeClients starts the workers. released is the last release's worker program, or empty
+// for the short run, which also tries each style with only two of its recipes and routes.
+func startRecipeClients(t *testing.T, c *Cluster, agent *clientAgent, released string) (clients []*recipeClient) {
+	t.Helper()
+	self := must[string](t)(os.Executable())
+	add := func(binary, kind, style, recipe string, throughAgent bool) {
+		spec := recipeSpec{Line: "line/" + recipe, Recipe: recipe, TTL: recipeTTL, Style: style}
+		var w *wire
+		if throughAgent {
+			w = newWire(t, agent.etcd, agent.http)
+			spec.Endpoints, spec.HTTP, kind = w.Endpoints[:1], w.Endpoints[1:], kind+"-agent"
+		} else {
+			w = newWire(t, c.Endpoints()...)
+			spec.Endpoints, spec.HTTP = w.Endpoints, w.Endpoints
+		}
+		spec.Name = fmt.Sprint(kind, len(clients))
+		clients = append(clients, startRecipeClient(t, binary, spec, w))
+	}
+	for i, rule := range lineRules {
+		add(self, "handles", styleHandles, rule.recipe, false)
+		add(self, "handles", styleHandles, rule.recipe, false)
+		if released != "" {
+			add(released, "released", styleHandles, rule.recipe, i%2 == 1)
+		}
+	}
+	for _, use := range []struct {
+		style, recipe string
+		throughAgent  bool
+	}{
+		{styleCalls, "lock", false},
+		{styleCalls, "election", true},
+		{styleHTTP, "lock", true},
+		{styleHTTP, "semaphore", false},
+	} {
+		add(self, use.style, use.style, use.recipe, use.throughAgent)
+		if released != "" {
+			add(self, use.style, use.style, use.recipe, !use.throughAgent)
+		}
+	}
+	if released != "" {
+		add(self, styleHTTP, styleHTTP, "election", false)
+	}
+	return clients
+}
+
+func startRecipeClient(t *testing.T, binary string, spec recipeSpec, w *wire) *recipeClient {
+	t.Helper()
+	out := program.NewOutput()
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("%s said last:\n%s", spec.Name, tail(out.String()))
+		}
+	})
+	env := []string{
+		recipeWorkerEnv + "=" + string(must[[]byte](t)(json.Marshal(spec))),
+		"MUSTER_ENDPOINTS=" + strings.Join(spec.Endpoints, ","),
+	}
+	return &recipeClient{spec, w, start(t, out, "", env, binary)}
+}
+
+// buildReleasedWorker compiles this package's tests as of the last release and returns the
+// program's path. Given recipeWorkerEnv, it is a worker on that release's SDK and recipes.
+func buildReleasedWorker(t *testing.T) string {
+	t.Helper()
+	commit := strings.TrimSpace(string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))))
+	binary := filepath.Join(t.TempDir(), "released-worker")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-buildvcs=false", "-o", binary, "./internal/test/e2e")
+	cmd.Dir, cmd.Env = releaseSource(t, commit), append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build the worker of release %s: %v\n%s", commit, err, out)
+	}
+	return binary
+}

@@ -1,0 +1,224 @@
+package e2e
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+const (
+	// agentArchive holds an agent's data directory, and those of two linked members.
+	agentArchive = "agent.tar.gz"
+	rootLogin    = "root:sesame"
+	readerLogin  = "anne:secret"
+
+	// The samples must stay usable however old they become.
+	sampleAgentConfig = `
+max-stale: 800000h
+user: ` + rootLogin + `
+node: {name: h1, addr: 10.0.0.1}
+lease-ttl: 1h
+etcd-prefixes: [config/]
+services: [{name: web, ports: {http: 80}}]
+templates:
+  - dest: out
+    contents: '{{key "config/limit"}} {{range service "expired"}}{{.Address}}{{end}}'
+`
+)
+
+// sampleSite is an agent and a link in the data centre us, which copies from eu.
+type sampleSite struct {
+	us, eu *Member
+	agent  *agentHost
+	link   *process
+}
+
+func newSampleSite(t *testing.T, dir string) *sampleSite {
+	t.Helper()
+	member := func(name string) *Member {
+		m := newMember(t, name, storedAt, "--initial-cluster="+name+"=http://127.0.0.1:2380", "--initial-cluster-token="+name, "--bcrypt-cost=4")
+		m.Dir = filepath.Join(dir, name)
+		return m
+	}
+	return &sampleSite{us: member("us"), eu: member("eu"), agent: newAgentHost(t, dir, sampleAgentConfig)}
+}
+
+func (s *sampleSite) startLink(t *testing.T) {
+	t.Helper()
+	s.link = start(t, program.NewOutput(), "", nil, muster, "link", "eu", "--endpoints", s.us.Client, "--user", rootLogin,
+		"--from", s.eu.Client, "--keys", "/shared/=/eu/shared/")
+}
+
+// mustCtl runs a command of muster ctl that must succeed, and returns its output.
+func mustCtl(t *testing.T, endpoint string, args ...string) string {
+	t.Helper()
+	r := runProgram(t, nil, "", muster, append([]string{"ctl", "--endpoints", endpoint}, args...)...)
+	if r.code != 0 {
+		t.Fatalf("muster ctl %v: %+v", args, r)
+	}
+	return r.stdout
+}
+
+// registerAt registers an instance over HTTP, and returns its lease.
+func registerAt(t *testing.T, login string, m *Member, service, addr, ttl string) string {
+	t.Helper()
+	var answer struct{ Lease string }
+	body := fmt.Sprintf(`{"endpoints": [{"addr": %q, "port": 80}], "ttl": %q}`, addr, ttl)
+	text := mustRequest(t, login, "PUT", m.Client+"/v1/services/"+service+"/instances/a", body)
+	if err := json.Unmarshal([]byte(text), &answer); err != nil {
+		t.Fatal(err)
+	}
+	return answer.Lease
+}
+
+// checkLookups reads from each of the agent's copies, and as a user that it has to remember.
+func (s *sampleSite) checkLookups(t *testing.T) {
+	t.Helper()
+	for name, addr := range map[string]string{
+		"web.svc": "10.0.0.1", "mailer.svc": "10.0.0.1", "legacy.svc": "10.0.0.1", "db.svc.eu.dc": "10.2.0.1", "printer": "10.0.0.9",
+	} {
+		awaitAddresses(t, s.agent.dns, name+".muster.internal", addr)
+	}
+	if got := mustRequest(t, readerLogin, "GET", s.agent.http+"/v1/services/web", ""); !strings.Contains(got, "10.0.0.1") {
+		t.Errorf("web over HTTP: %s", got)
+	}
+	if got := mustCtl(t, s.agent.etcd, "--user", readerLogin, "get", "config/limit", "--consistency=s", "--print-value-only"); got != "10\n" {
+		t.Errorf("config/limit from the agent's copy: got %q, want 10", got)
+	}
+	if got := s.agent.rendered(); got != "10 10.0.0.5" {
+		t.Errorf("the template has rendered %q; want the key and the expired instance", got)
+	}
+}
+
+// TestRecordReleasedAgentData saves every file that the agent and the link write. See make record-release.
+func TestRecordReleasedAgentData(t *testing.T) {
+	if compat.Recording() == "" {
+		t.Skip("for releases: make record-release")
+	}
+	dir := t.TempDir()
+	s := newSampleSite(t, dir)
+	s.us.Start(t)
+	s.eu.Start(t)
+	for _, command := range []string{
+		"dc name us", "put config/limit 10", "dns set printer.muster.internal A 10.0.0.9", "queue put jobs first", "topic publish news second",
+		"user add " + rootLogin, "user grant-role root root", "user add " + readerLogin, "role add reader", "user grant-role anne reader",
+		"role grant-permission reader read /muster/ --prefix", "role grant-permission reader read config/ --prefix", "auth enable",
+	} {
+		mustCtl(t, s.us.Client, strings.Fields(command)...)
+	}
+	mustCtl(t, s.eu.Client, "dc", "name", "eu")
+	mustCtl(t, s.eu.Client, "put", "/shared/a", "1")
+	registerAt(t, "", s.eu, "db", "10.2.0.1", "1h")
+	lease := registerAt(t, rootLogin, s.us, "expired", "10.0.0.5", "1h")
+	s.startLink(t)
+	s.agent.start(t, muster, s.us.Client)
+	mustRequest(t, rootLogin, "PUT", s.agent.http+"/v1/agent/services/mailer", `{"ports": {"smtp": 25}}`)
+	mustRequest(t, rootLogin, "PUT", s.agent.consul+"/v1/agent/service/register", `{"Name": "legacy", "Port": 81, "Tags": ["v1"]}`)
+	mustRequest(t, rootLogin, "PUT", s.agent.consul+"/v1/kv/flagged?flags=42", "x")
+	eventually(t, "the template is rendered", func() bool { return s.agent.rendered() == "10 10.0.0.5" })
+	mustRequest(t, rootLogin, "DELETE", s.us.Client+"/v1/leases/"+lease, "")
+	awaitAddresses(t, s.agent.dns, "expired.svc.muster.internal")
+	cl := asUser(t, s.us.Client, "root", "sesame")
+	eventually(t, "the link has copied the key", func() bool { return len(get(t, cl, "/eu/shared/a").Kvs) == 1 })
+	s.checkLookups(t)
+
+	s.agent.stop(t)
+	s.link.signal(t, syscall.SIGTERM)
+	s.link.wait(t, patience)
+	s.us.Stop(t)
+	s.eu.Stop(t)
+	if err := pack(filepath.Join(compat.Folder(t), compat.Recording(), agentArchive), dir); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestFilesOfEarlierAgentsAndLinksOpen(t *testing.T) {
+	archives := must[[]string](t)(filepath.Glob(filepath.Join(compat.Folder(t), "*", agentArchive)))
+	if len(archives) == 0 && compat.Recording() == "" {
+		t.Fatal("no release has an " + agentArchive)
+	}
+	for _, archive := range archives {
+		t.Run(filepath.Base(filepath.Dir(archive)), func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			if err := unpack(archive, dir); err != nil {
+				t.Fatal(err)
+			}
+			// A template's state file is named after the absolute path of its destination.
+			state := must[[]string](t)(filepath.Glob(filepath.Join(dir, "agent", "template-*.json")))[0]
+			name := fmt.Sprintf("template-%.8x.json", sha256.Sum256([]byte(filepath.Join(dir, "out"))))
+			if err := os.Rename(state, filepath.Join(dir, "agent", name)); err != nil {
+				t.Fatal(err)
+			}
+
+			s := newSampleSite(t, dir)
+			s.agent.start(t, muster, s.us.Client)
+			s.checkLookups(t) // without the cluster
+			if status, _ := requestAs(t, "anne:wrong", "GET", s.agent.http+"/v1/services/web", ""); status == http.StatusOK {
+				t.Error("the agent accepts a wrong password")
+			}
+			s.agent.stop(t)
+			s.checkResumption(t)
+		})
+	}
+}
+
+// checkResumption starts all programs, and checks that they continue instead of starting over.
+func (s *sampleSite) checkResumption(t *testing.T) {
+	t.Helper()
+	s.us.Start(t)
+	s.eu.Start(t)
+	cl := asUser(t, s.us.Client, "root", "sesame")
+	identities := func() map[string]string {
+		found := map[string]string{}
+		for _, kv := range get(t, cl, "", clientv3.WithPrefix()).Kvs {
+			if key := string(kv.Key); strings.Contains(key, "/inst/") && !strings.Contains(key, "/later/") || key == "/eu/shared/a" {
+				found[key] = fmt.Sprintf("created at %d with lease %x", kv.CreateRevision, kv.Lease)
+			}
+		}
+		return found
+	}
+	before := identities()
+	registerAt(t, "", s.eu, "later", "10.2.0.2", "1h")
+	mustCtl(t, s.eu.Client, "put", "/shared/b", "2")
+	put(t, cl, "config/limit", "20")
+	s.startLink(t)
+	s.agent.start(t, muster, s.us.Client)
+
+	awaitAddresses(t, s.agent.dns, "later.svc.eu.dc.muster.internal", "10.2.0.2")
+	eventually(t, "the link copies a new key", func() bool { return len(get(t, cl, "/eu/shared/b").Kvs) == 1 })
+	eventually(t, "the template has the new value and the expired instance", func() bool { return s.agent.rendered() == "20 10.0.0.5" })
+	eventually(t, "the agent is ready", func() bool {
+		return runProgram(t, nil, "", muster, "agent", "status", "--ready", "--data-dir", filepath.Join(s.agent.dir, "agent")).code == 0
+	})
+	if after := identities(); len(before) != 5 || !maps.Equal(before, after) {
+		t.Errorf("registrations and copies were\n%v\nand are\n%v", before, after)
+	}
+	for url, want := range map[string]string{
+		s.agent.http + "/v1/agent/services":   `"mailer"`,
+		s.agent.consul + "/v1/agent/services": `"legacy"`,
+		s.agent.consul + "/v1/kv/flagged":     `"Flags":42`,
+	} {
+		if got := mustRequest(t, rootLogin, "GET", url, ""); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s in it", url, got, want)
+		}
+	}
+	if got := mustCtl(t, s.us.Client, "--user", rootLogin, "queue", "take", "jobs"); !strings.Contains(got, "first") {
+		t.Errorf("the queue's item: got %q, want first", got)
+	}
+	if got := mustCtl(t, s.us.Client, "--user", rootLogin, "topic", "subscribe", "news", "--from=oldest", "--count=1"); got != "second\n" {
+		t.Errorf("the topic's message: got %q, want second", got)
+	}
+}

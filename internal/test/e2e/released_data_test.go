@@ -1,0 +1,252 @@
+package e2e
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+const (
+	// storedAt is the identity of the member whose data is kept. It listens elsewhere.
+	storedAt  = "--initial-advertise-peer-urls=http://127.0.0.1:2380"
+	rootsWord = "open sesame"
+	agentFile = "lease: {ttl: 1h, file: %s}\nnode: {name: h1, addr: 10.0.0.1}\nstore: {endpoints: [%q]%s}\napi: {http: %q}\nservices: [{name: web, ports: {http: 80}, tags: [v2]}]\n"
+)
+
+// TestRecordReleasedData writes what the program under test stores, and what is in it. See make record-release.
+func TestRecordReleasedData(t *testing.T) {
+	if compat.Recording() == "" {
+		t.Skip("for releases: make record-release")
+	}
+	dir := t.TempDir()
+	m := newMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
+	m.Dir = filepath.Join(dir, "data")
+	m.Start(t)
+	cl := connect(t, m.Client)
+	for i := range 4 {
+		put(t, cl, "app/changed", fmt.Sprint("value ", i))
+	}
+	put(t, cl, "app/deleted", "soon")
+	put(t, cl, "app/binary", "\x00\xff")
+	must[*clientv3.DeleteResponse](t)(cl.Delete(t.Context(), "app/deleted"))
+	must[*clientv3.CompactResponse](t)(cl.Compact(t.Context(), 5))
+	lease := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(t.Context(), 1_000_000)).ID
+	must[*clientv3.TxnResponse](t)(cl.Txn(t.Context()).Then(clientv3.OpPut("app/leased", "1", clientv3.WithLease(lease)), clientv3.OpPut("app/too", "2")).Commit())
+	user := ""
+	if _, err := cl.RoleAdd(t.Context(), "reader"); err == nil { // the first release has no users
+		user = ", user: root, password_file: " + filepath.Join(dir, "password")
+		for _, err := range []error{
+			os.WriteFile(filepath.Join(dir, "password"), []byte(rootsWord), 0o600),
+			second(cl.RoleGrantPermission(t.Context(), "reader", "app/", "app0", clientv3.PermissionType(clientv3.PermRead))),
+			second(cl.UserAdd(t.Context(), "anne", "secret")), second(cl.UserGrantRole(t.Context(), "anne", "reader")),
+			second(cl.UserAdd(t.Context(), "root", rootsWord)), second(cl.UserGrantRole(t.Context(), "root", "root")),
+			second(cl.AuthEnable(t.Context())),
+		} {
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		cl = asUser(t, m.Client, "root", rootsWord)
+	}
+	agent := startAgent(t, filepath.Join(dir, "lease"), m.Client, user)
+	agent.Kill()
+	snapshot := must[io.ReadCloser](t)(cl.Snapshot(t.Context()))
+	db := must[[]byte](t)(io.ReadAll(snapshot))
+	all := contents(t, cl)
+	m.Stop(t)
+	to := filepath.Join(compat.Folder(t), compat.Recording())
+	for _, err := range []error{
+		os.WriteFile(filepath.Join(dir, "snapshot.db"), db, 0o600),
+		pack(filepath.Join(to, "stored.tar.gz"), dir),
+		os.WriteFile(filepath.Join(to, "stored.txt"), []byte(all), 0o644), //nolint:gosec // for everybody to read
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestWhatEarlierReleasesStoredOpens(t *testing.T) {
+	for _, release := range compat.Releases(t) {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			if err := unpack(filepath.Join(compat.Folder(t), release, "stored.tar.gz"), dir); err != nil {
+				t.Fatal(err)
+			}
+			want := string(read(t, filepath.Join(compat.Folder(t), release, "stored.txt")))
+
+			m := newMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
+			m.Dir = filepath.Join(dir, "data")
+			m.Start(t)
+			cl := asUser(t, m.Client, "root", rootsWord)
+			if got := contents(t, cl); got != want {
+				t.Errorf("the data directory had\n%s\nand has\n%s", want, got)
+			}
+			before := get(t, cl, "/muster/", clientv3.WithPrefix()).Kvs
+			user := ""
+			if _, err := os.Stat(filepath.Join(dir, "password")); err == nil {
+				user = ", user: root, password_file: " + filepath.Join(dir, "password")
+			}
+			agent := startAgent(t, filepath.Join(dir, "lease"), m.Client, user)
+			for _, kv := range before {
+				if now := get(t, cl, string(kv.Key)).Kvs; len(now) != 1 || now[0].Lease != kv.Lease || now[0].CreateRevision != kv.CreateRevision {
+					t.Errorf("a registrar with the old one's lease file has made %v of %v", now, kv)
+				}
+			}
+			agent.Kill()
+			m.Stop(t)
+
+			r := newMember(t, "m1", storedAt, "--initial-cluster=m1=http://127.0.0.1:2380")
+			r.Dir = filepath.Join(dir, "restored")
+			if res := runProgram(t, nil, "", muster, "ctl", "snapshot", "restore", filepath.Join(dir, "snapshot.db"), "--bump-revision=0", "--mark-compacted=false", "--data-dir", r.Dir, "--name=m1", storedAt,
+				"--initial-cluster=m1=http://127.0.0.1:2380"); res.code != 0 {
+				t.Fatal(res.stderr)
+			}
+			r.Start(t)
+			if got := contents(t, asUser(t, r.Client, "root", rootsWord)); got != want {
+				t.Errorf("the snapshot had\n%s\nand has\n%s", want, got)
+			}
+		})
+	}
+}
+
+func second[T any](_ T, err error) error { return err }
+
+// asUser logs in where there are users.
+func asUser(t *testing.T, endpoint, name, password string) *clientv3.Client {
+	t.Helper()
+	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: patience, Username: name, Password: password})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cl.Close() })
+	return cl
+}
+
+// startAgent returns once a registrar has registered its service.
+func startAgent(t *testing.T, lease, endpoint, user string) *process {
+	t.Helper()
+	api := freePort(t)
+	file := filepath.Join(t.TempDir(), "registrar.yaml")
+	if err := os.WriteFile(file, fmt.Appendf(nil, agentFile, lease, endpoint, user, api), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	agent := start(t, program.NewOutput(), "", nil, muster, "registrar", "--config", file)
+	eventually(t, "web is registered", func() bool {
+		r, err := http.Get("http://" + api + "/ready")
+		if err != nil {
+			return false
+		}
+		r.Body.Close()
+		return r.StatusCode == http.StatusOK
+	})
+	return agent
+}
+
+// contents is all that a client can find out about what is stored: each revision that there is, leases, users.
+func contents(t *testing.T, cl *clientv3.Client) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var b strings.Builder
+	for rev := must[*clientv3.GetResponse](t)(cl.Get(ctx, "x")).Header.Revision; rev > 0; rev-- {
+		r, err := cl.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(rev))
+		if errors.Is(err, rpctypes.ErrCompacted) {
+			fmt.Fprintf(&b, "revision %d: compacted\n", rev)
+			break
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprintf(&b, "revision %d\n", rev)
+		for _, kv := range r.Kvs {
+			fmt.Fprintf(&b, "  %s = %q, created %d, changed %d, version %d, lease %x\n", kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
+		}
+	}
+	leases := must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(ctx)).Leases
+	slices.SortFunc(leases, func(a, b clientv3.LeaseStatus) int { return cmp.Compare(a.ID, b.ID) })
+	for _, l := range leases {
+		info := must[*clientv3.LeaseTimeToLiveResponse](t)(cl.TimeToLive(ctx, l.ID, clientv3.WithAttachedKeys()))
+		fmt.Fprintf(&b, "lease %x of %v: %q\n", l.ID, time.Duration(info.GrantedTTL)*time.Second, info.Keys)
+	}
+	users, err := cl.UserList(ctx)
+	if err != nil {
+		return b.String() // the first release has none
+	}
+	for _, u := range users.Users {
+		fmt.Fprintf(&b, "user %s: %v\n", u, must[*clientv3.AuthUserGetResponse](t)(cl.UserGet(ctx, u)).Roles)
+	}
+	for _, r := range must[*clientv3.AuthRoleListResponse](t)(cl.RoleList(ctx)).Roles {
+		// protobuf prints one space or two between fields, by a hash of the binary.
+		permissions := fmt.Sprint(must[*clientv3.AuthRoleGetResponse](t)(cl.RoleGet(ctx, r)).Perm)
+		fmt.Fprintf(&b, "role %s: %s\n", r, strings.ReplaceAll(permissions, "  ", " "))
+	}
+	if alarms := must[*clientv3.AlarmResponse](t)(cl.AlarmList(ctx)).Alarms; len(alarms) > 0 {
+		fmt.Fprintln(&b, "alarms", alarms)
+	}
+	return b.String()
+}
+
+func pack(file, dir string) error {
+	f, err := os.Create(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	z, err := gzip.NewWriterLevel(f, gzip.BestCompression)
+	if err != nil {
+		return err
+	}
+	to := tar.NewWriter(z)
+	return errors.Join(to.AddFS(os.DirFS(dir)), to.Close(), z.Close())
+}
+
+func unpack(file, dir string) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	z, err := gzip.NewReader(f)
+	if err != nil {
+		return err
+	}
+	for from := tar.NewReader(z); ; {
+		h, err := from.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		path := filepath.Join(dir, filepath.FromSlash(h.Name)) //nolint:gosec // our own archive
+		if h.Typeflag == tar.TypeDir {
+			err = os.MkdirAll(path, 0o700)
+		} else if err = os.MkdirAll(filepath.Dir(path), 0o700); err == nil {
+			var b []byte
+			if b, err = io.ReadAll(from); err == nil {
+				err = errors.Join(os.WriteFile(path, bytes.TrimRight(b, "\x00"), 0o600), os.Truncate(path, h.Size)) // a log's free room takes none
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

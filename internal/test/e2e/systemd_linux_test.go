@@ -1,0 +1,254 @@
+package e2e
+
+import (
+	"errors"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/unit"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+const unitDir = "../../../deploy/systemd"
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// supervised runs a unit's command as systemd does: what the unit says, its environment, and a socket
+// to tell how the process stands.
+type supervised struct {
+	*process
+	socket *net.UnixConn
+	all    bool // NotifyAccess=all: also what the unit's other processes tell counts
+}
+
+// startUnit runs the unit with addresses, paths and variables replaced: pairs of old and new, as strings.NewReplacer has them.
+// Its environment files are given as text.
+func startUnit(t *testing.T, text, environment string, replace ...string) supervised {
+	t.Helper()
+	options, err := unit.DeserializeOptions(strings.NewReader(strings.NewReplacer(replace...).Replace(text)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	variables := map[string]string{}
+	set := func(line string) {
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok && !strings.HasPrefix(name, "#") {
+			variables[name] = strings.Trim(value, `"`)
+		}
+	}
+	var command, kind string
+	var all bool
+	for _, o := range options {
+		switch o.Name {
+		case "Environment":
+			set(o.Value)
+		case "ExecStart":
+			command = o.Value
+		case "Type":
+			kind = o.Value
+		case "NotifyAccess":
+			all = o.Value == "all"
+		}
+	}
+	if kind != "notify" || command == "" {
+		t.Fatalf("the unit has changed:\n%s", text)
+	}
+	for line := range strings.Lines(strings.NewReplacer(replace...).Replace(environment)) {
+		set(line)
+	}
+	path := filepath.Join(t.TempDir(), "notify")
+	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { socket.Close() })
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var passed error
+	if err := errors.Join(raw.Control(func(fd uintptr) { passed = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_PASSCRED, 1) }), passed); err != nil {
+		t.Fatal(err)
+	}
+	env := []string{"NOTIFY_SOCKET=" + path, "WATCHDOG_USEC=300000"}
+	for name, value := range variables {
+		env = append(env, name+"="+value)
+	}
+	// What systemd makes of quotes and variables is here what a shell does.
+	return supervised{start(t, program.NewOutput(), "", env, "/bin/bash", "-c", "exec "+command), socket, all}
+}
+
+// hear waits for a state that the process tells.
+func (s supervised) hear(t *testing.T, want string) {
+	t.Helper()
+	if err := s.socket.SetReadDeadline(time.Now().Add(patience)); err != nil {
+		t.Fatal(err)
+	}
+	buf := make([]byte, 4096)
+	for {
+		n, who, err := s.read(buf)
+		if err == nil && who != s.Cmd.Process.Pid && !s.all {
+			continue
+		}
+		got := string(buf[:n])
+		if got == want {
+			return
+		}
+		if err != nil || got != "WATCHDOG=1" {
+			t.Fatalf("systemd hears %q, %v; want %q; the process said:\n%s", got, err, want, tail(s.Log()))
+		}
+	}
+}
+
+// read gives a message and the process that sent it, as the kernel knows it.
+func (s supervised) read(buf []byte) (n, pid int, err error) {
+	about := make([]byte, syscall.CmsgSpace(syscall.SizeofUcred))
+	n, size, _, _, err := s.socket.ReadMsgUnix(buf, about)
+	if err != nil {
+		return n, 0, err
+	}
+	told, err := syscall.ParseSocketControlMessage(about[:size])
+	if err != nil || len(told) != 1 {
+		return n, 0, errors.Join(err, errors.New("the sender is unknown"))
+	}
+	sender, err := syscall.ParseUnixCredentials(&told[0])
+	if err != nil {
+		return n, 0, err
+	}
+	return n, int(sender.Pid), nil
+}
+
+// stop ends the process as systemctl does.
+func (s supervised) stop(t *testing.T) {
+	t.Helper()
+	s.signal(t, syscall.SIGTERM)
+	s.hear(t, "STOPPING=1")
+	s.wait(t, patience)
+}
+
+func TestTheSystemdUnitsTellWhenTheyServeThatTheyLiveAndWhenTheyStop(t *testing.T) {
+	client, peer, dns, apart := freePort(t), freePort(t), freePort(t), freePort(t)
+	s := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+dns+
+		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+peer,
+		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
+	s.hear(t, "READY=1")
+	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "endpoint", "health"); r.code != 0 {
+		t.Errorf("ready, but %+v", r)
+	}
+	s.hear(t, "WATCHDOG=1")
+
+	answers := startUnit(t, readFile(t, unitDir+"/muster-dns.service"), "MUSTER_DNS_FLAGS=--listen="+apart+" --endpoints="+client, "/usr/bin/muster", muster)
+	answers.hear(t, "READY=1")
+	config := filepath.Join(t.TempDir(), "registrar.yaml")
+	if err := os.WriteFile(config, []byte("store: {endpoints: ['"+client+"']}\ndrain: {delay: 0s}\nservices: [{name: web, addr: 10.0.0.7, ports: {http: 80}}]\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	registers := startUnit(t, readFile(t, unitDir+"/muster-registrar.service"), "", "/usr/bin/muster", muster, "/etc/muster/registrar.yaml", config)
+	registers.hear(t, "READY=1")
+	eventually(t, "the DNS server apart tells of what the registrar registers", func() bool {
+		records, _ := ask(apart, "web.default.svc.muster.internal.")
+		return records > 0
+	})
+	registers.stop(t)
+	answers.stop(t)
+	s.stop(t)
+}
+
+// unitOfAService is the one that docs/registrar.md has.
+func unitOfAService(t *testing.T) string {
+	t.Helper()
+	_, text, _ := strings.Cut(readFile(t, "../../../docs/registrar.md"), "```ini\n")
+	text, _, found := strings.Cut(text, "```")
+	if !found {
+		t.Fatal("docs/registrar.md has no unit")
+	}
+	return text
+}
+
+// That unit, with muster dns in the place of somebody's service: the one that tells systemd isn't the unit's first process.
+func TestACommandUnderTheRegistrarTellsSystemdThatItServes(t *testing.T) {
+	client, dns := freePort(t), freePort(t)
+	member := startUnit(t, readFile(t, unitDir+"/muster.service"), "MUSTER_DNS_LISTEN="+freePort(t)+
+		"\nMUSTER_LISTEN_CLIENT_URLS=http://"+client+"\nMUSTER_LISTEN_PEER_URLS=http://"+freePort(t),
+		"/usr/bin/muster", muster, "/var/lib/muster", t.TempDir())
+	member.hear(t, "READY=1")
+	s := startUnit(t, unitOfAService(t), "MUSTER_ENDPOINTS="+client, "/usr/bin/muster", muster, "/usr/bin/web --listen :8080", muster+" dns --endpoints "+client+" --listen "+dns, " -- ", " --drain-delay 0s -- ")
+	s.hear(t, "READY=1")
+	awaitAnswer(t, dns, "web.svc.muster.internal.", 1)
+	s.stop(t)
+	member.stop(t)
+}
+
+func TestTheSystemdUnitsAreSoundAndTheirSettingsAreKnown(t *testing.T) {
+	help := runProgram(t, nil, "", muster, "server", "--help").stdout
+	for _, v := range regexp.MustCompile(`(?m)^(?:#|Environment=)?MUSTER_([A-Z_]+)=`).FindAllStringSubmatch(readFile(t, unitDir+"/server.env")+readFile(t, unitDir+"/muster.service"), -1) {
+		if flag := "--" + strings.ToLower(strings.ReplaceAll(v[1], "_", "-")) + " "; !strings.Contains(help, flag) {
+			t.Errorf("MUSTER_%s stands for no flag", v[1])
+		}
+	}
+	analyze, err := exec.LookPath("systemd-analyze")
+	if err != nil {
+		t.Skip("without systemd nobody can judge the units")
+	}
+	units, err := filepath.Glob(unitDir + "/*.service")
+	if err != nil || len(units) != 5 {
+		t.Fatalf("units: %v, %v", units, err)
+	}
+	for _, path := range units {
+		verifyUnit(t, analyze, filepath.Base(path), readFile(t, path))
+	}
+	verifyUnit(t, analyze, "web.service", unitOfAService(t))
+}
+
+func verifyUnit(t *testing.T, analyze, name, text string) {
+	t.Helper()
+	// It wants the program to be where the unit says.
+	copied := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(copied, []byte(strings.ReplaceAll(text, "/usr/bin/muster", muster)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// Unknown keys are told, and are no failure.
+	if r := runProgram(t, nil, "", analyze, "verify", "--man=no", copied); r.code != 0 || r.stdout+r.stderr != "" {
+		t.Errorf("systemd-analyze verify: %+v", r)
+	}
+	if name == "web.service" {
+		return // how it is confined is its owner's business
+	}
+	r := runProgram(t, nil, "", analyze, "security", "--offline=true", "--no-pager", copied)
+	if !regexp.MustCompile(`Overall exposure level for \S+ [\d.]+ (OK|SAFE|PERFECT)`).MatchString(r.stdout) {
+		t.Errorf("systemd-analyze security: %s%s", r.stdout, r.stderr)
+	}
+}
+
+// The unit and the settings that distributions and introductions gave etcd, but for addresses and directories.
+func TestEtcdsOwnSystemdUnitAndSettingsStartMuster(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.Symlink(muster, filepath.Join(dir, "etcd")); err != nil {
+		t.Fatal(err)
+	}
+	client, peer := freePort(t), freePort(t)
+	s := startUnit(t, readFile(t, "testdata/etcd.service"), readFile(t, "testdata/etcd.conf"),
+		"/usr/bin/etcd", filepath.Join(dir, "etcd"), "/var/lib/etcd", dir, "localhost:2379", client, "localhost:2380", peer)
+	s.hear(t, "READY=1")
+	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+client, "put", "k", "v"); r.stdout != "OK\n" {
+		t.Errorf("put: %+v", r)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "default.etcd")); err != nil {
+		t.Errorf("the data isn't where etcd.conf says: %v", err)
+	}
+	s.stop(t)
+}

@@ -1,0 +1,249 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/discovery/httpapi"
+)
+
+// The traps that other registries fell into; each test has its trap's name. Those not here: DNS's in dns_traps_test.go and in
+// dnsserver, those about resolvers in internal/test/ecosystem, those about streams in registry_http_test.go and in discovery/httpapi.
+
+// statuses counts a service's instances by status, and those that get traffic.
+func (a api) statuses(t *testing.T, service string) map[string]int {
+	t.Helper()
+	var s httpapi.Service
+	if err := json.Unmarshal([]byte(a.want(t, 200, "GET", "/v1/services/"+service+"?status=any", "")), &s); err != nil {
+		t.Fatal(err)
+	}
+	counts := map[string]int{}
+	for _, i := range s.Instances {
+		counts[i.Status]++
+		if i.Serving {
+			counts["serving"]++
+		}
+	}
+	return counts
+}
+
+// Registries that keep what isn't heard of keep it for ever, or call it well.
+func TestTrapPreservationNeverEndsOrLies(t *testing.T) {
+	t.Parallel()
+	const agents, each, ttl = 12, 5, 3
+	c := startCluster(t, 1, "--suspect-time=4s")
+	m := c.Members[0]
+	a := registryOf(m)
+	cl := connect(t, m.Client)
+	var leases []string
+	for i := range agents {
+		body := fmt.Sprintf(`{"endpoints":[{"name":"http","addr":"10.0.0.%d","port":1}],"ttl":%d}`, i+1, ttl)
+		g := a.register(t, fmt.Sprintf("web/instances/a%d-0", i), body)
+		leases = append(leases, g.Lease)
+		for k := range each - 1 {
+			body := strings.Replace(body, fmt.Sprintf(`"ttl":%d`, ttl), fmt.Sprintf(`"lease":%q`, g.Lease), 1)
+			a.register(t, fmt.Sprintf("web/instances/a%d-%d", i, k+1), body)
+		}
+	}
+	lock := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), ttl))
+	must[*clientv3.PutResponse](t)(cl.Put(within(t, patience), "lock/x", "", clientv3.WithLease(lock.ID)))
+	renewing := leases
+	renew := func() {
+		for _, l := range renewing {
+			a.want(t, 200, "POST", "/v1/leases/"+l+"/renew", "")
+		}
+	}
+	renew() // all at once, however long it took to register them
+	began := time.Now()
+	renewing = leases[: agents/2 : agents/2]
+	await := func(what string, ok func() bool) time.Duration {
+		t.Helper()
+		eventually(t, what, func() bool { renew(); return ok() })
+		return time.Since(began)
+	}
+	half := agents / 2 * each
+	await("half of them are suspect", func() bool { return a.statuses(t, "web")["SUSPECT"] == half })
+	if got := a.statuses(t, "web"); got["serving"] != 2*half || got["PASSING"] != half {
+		t.Errorf("%v, want all served and half of them marked", got)
+	}
+	if records, code := ask(m.DNS, webName); records == 0 || code != dns.RcodeSuccess {
+		t.Errorf("DNS has %d answers, code %d", records, code)
+	}
+	if r := runProgram(t, nil, "", muster, "ctl", "--endpoints="+m.Client, "alarm", "list"); !strings.Contains(r.stdout, "alarm:SUSPECT") {
+		t.Errorf("no alarm: %s%s", r.stdout, r.stderr)
+	}
+	if r := must[*clientv3.AlarmResponse](t)(cl.AlarmList(within(t, patience))); len(r.Alarms) != 0 {
+		t.Errorf("etcd's clients hear of %v, and take the member for ill", r.Alarms)
+	}
+	if r := must[*clientv3.StatusResponse](t)(cl.Status(within(t, patience), m.Client)); len(r.Errors) != 0 {
+		t.Errorf("status has %q", r.Errors)
+	}
+	if took := await("the lock is free", func() bool { return len(get(t, cl, "lock/x").Kvs) == 0 }); took > (ttl+2)*time.Second {
+		t.Errorf("the lock's lease of %d s ended after %v", ttl, took)
+	}
+	// One is heard of again, one registers anew.
+	renewing = append(renewing, leases[agents/2])
+	a.register(t, fmt.Sprintf("web/instances/a%d-0", agents-1), `{"endpoints":[{"addr":"10.0.0.9","port":1}],"ttl":60}`)
+	await("who is heard of is trusted", func() bool { return a.statuses(t, "web")["PASSING"] == half+each+1 })
+	took := await("the others are gone", func() bool { return a.statuses(t, "web")["SUSPECT"] == 0 })
+	if took < 4*time.Second || took > 20*time.Second {
+		t.Errorf("the suspects went after %v", took)
+	}
+	if got := a.statuses(t, "web")["PASSING"]; got != half+each+1 {
+		t.Errorf("%d instances are left, want %d", got, half+each+1)
+	}
+	await("the alarm ends", func() bool {
+		return runProgram(t, nil, "", muster, "ctl", "--endpoints="+m.Client, "alarm", "list").stdout == ""
+	})
+}
+
+// Leases that end together when the leader has stood still take every instance with them, though all renew.
+func TestTrapMassExpiryAfterAStall(t *testing.T) {
+	t.Parallel()
+	const leases, ttl = 1000, 4
+	c := startCluster(t, 3)
+	stalled := c.Leader(t, connect(t, c.Endpoints()...))
+	var others []string // a connection to who stands still tells nothing of that
+	for _, m := range c.Members {
+		if m != stalled {
+			others = append(others, m.Client)
+		}
+	}
+	cl := connect(t, others...)
+	var ended atomic.Int64
+	for range leases {
+		l := must[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t, patience), ttl))
+		alive, err := cl.KeepAlive(t.Context(), l.ID) // who insists on a leader gives his leases up as soon as there is none
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			for range alive { //nolint:revive // only its end tells something
+			}
+			ended.Add(1)
+		}()
+	}
+	stalled.Pause(t)
+	<-time.After(2 * ttl * time.Second)
+	stalled.Cont(t)
+	leader := c.Leader(t, cl)
+	leader.Kill()
+	leader.Start(t)
+	if n := len(must[*clientv3.LeaseLeasesResponse](t)(cl.Leases(within(t, patience))).Leases); n != leases || ended.Load() != 0 {
+		t.Errorf("%d leases of %d are left, and %d clients gave theirs up", n, leases, ended.Load())
+	}
+}
+
+// A registry that has just started and knows nothing yet tells everybody that there is nobody.
+func TestTrapEmptyAnswersAfterARestart(t *testing.T) {
+	c := startCluster(t, 1)
+	m := c.Members[0]
+	a := registryOf(m)
+	a.register(t, "web/instances/a", `{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":3600}`)
+	for range 3 {
+		m.Kill()
+		wrong := make(chan string, 1)
+		go func() { // asks from before it listens on
+			for answered := 0; answered < 3; {
+				for _, path := range []string{"/v1/services/web", "/v1/sd/prometheus", "/v1/services"} {
+					r, err := http.Get(string(a) + path) //nolint:noctx // it ends with the member
+					if err != nil {
+						continue
+					}
+					body, err := io.ReadAll(r.Body)
+					r.Body.Close()
+					if err != nil || r.StatusCode != http.StatusOK {
+						continue
+					}
+					if answered++; !strings.Contains(string(body), "web") || strings.Contains(string(body), "[]") {
+						wrong <- path + ": " + string(body)
+						return
+					}
+				}
+			}
+			wrong <- ""
+		}()
+		m.Start(t)
+		if text := <-wrong; text != "" {
+			t.Fatal(text)
+		}
+	}
+	a.want(t, 204, "DELETE", "/v1/services/web/instances/a", "")
+	eventually(t, "who deregisters the last one is believed", func() bool {
+		_, body := a.do(t, "GET", "/v1/sd/prometheus", "")
+		return body == "[]\n"
+	})
+}
+
+// A second registration with the same lease, or one that is taken back, ends the first.
+func TestTrapOneLeaseForSeveralServices(t *testing.T) {
+	t.Parallel()
+	const ttl = 2
+	a := registryOf(startCluster(t, 1).Members[0])
+	g := a.register(t, "one/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":%d}`, ttl))
+	for _, name := range []string{"two", "three", "four"} {
+		a.register(t, name+"/instances/a", fmt.Sprintf(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"lease":%q}`, g.Lease))
+	}
+	a.want(t, 204, "DELETE", "/v1/services/four/instances/a?lease="+g.Lease, "")
+	renewal := time.NewTicker(ttl * time.Second / 3)
+	defer renewal.Stop()
+	for began := time.Now(); time.Since(began) < 3*ttl*time.Second; <-renewal.C {
+		a.want(t, 200, "POST", "/v1/leases/"+g.Lease+"/renew", "")
+	}
+	for _, name := range []string{"one", "two", "three"} {
+		a.want(t, 200, "GET", "/v1/services/"+name, "", `"id":"a"`)
+	}
+}
+
+// Without its final slash the prefix of namespace user, or of service web, is also that of user-admin and web-admin.
+func TestTrapPrefixWithoutSlashOverHTTP(t *testing.T) {
+	a := registryOf(startCluster(t, 1).Members[0])
+	var last int64
+	for _, name := range []string{"web.user", "web-admin.user", "web.user-admin"} {
+		last = a.register(t, name+"/instances/of-"+strings.ReplaceAll(name, ".", "-"), `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`).Rev
+	}
+	for _, from := range []string{fmt.Sprintf("?min_rev=%d", last), "?min_rev=1"} { // the store, and memory
+		body := a.want(t, 200, "GET", "/v1/services/web.user"+from, "", "of-web-user")
+		if strings.Contains(body, "admin") {
+			t.Errorf("web.user%s: %s", from, body)
+		}
+	}
+	if body := a.want(t, 200, "GET", "/v1/services?namespace=user", ""); strings.Contains(body, "user-admin") {
+		t.Errorf("namespace user: %s", body)
+	}
+}
+
+// One instance's check that flaps writes its siblings anew, and for a moment they are as ill.
+func TestTrapAFlapTouchesSiblings(t *testing.T) {
+	a := registryOf(startCluster(t, 1).Members[0])
+	for _, id := range []string{"a", "b", "c"} {
+		a.register(t, "web/instances/"+id, `{"endpoints":[{"addr":"10.0.0.7","port":1}]}`)
+	}
+	s := a.follow(t, "/v1/services/web?status=any", "")
+	s.want(t, "snapshot", `"id":"c"`)
+	for i := range 20 {
+		status := []string{"CRITICAL", "PASSING"}[i%2]
+		a.want(t, 204, "PUT", "/v1/services/web/instances/b/health", fmt.Sprintf(`{"status":%q}`, status))
+		name, data := s.next(t)
+		if name != "change" || !strings.Contains(data, `"changed":[{"id":"b"`) || strings.Count(data, `"id":`) != 1 || !strings.Contains(data, status) {
+			t.Fatalf("%s %s, want b alone, %s", name, data, status)
+		}
+	}
+}
+
+// Who can register can have commands run on every host.
+func TestTrapChecksThatRunCommands(t *testing.T) {
+	a := registryOf(startCluster(t, 1).Members[0])
+	for _, check := range []string{`"checks":[{"exec":["id"]}]`, `"check":{"script":"id"}`, `"check":{"args":["id"]}`, `"exec":["id"]`} {
+		a.want(t, 400, "PUT", "/v1/services/web/instances/a", `{"endpoints":[{"addr":"10.0.0.7","port":1}],`+check+`}`, "unknown field")
+	}
+}

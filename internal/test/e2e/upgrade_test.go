@@ -1,0 +1,343 @@
+package e2e
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+var upgradeTime = flag.Duration("upgrades", 0, "upgrade one member and three from every release, and change the releases of the three at random for so long; 0: three members, from the last release")
+
+// releasesEnv names the folder of the earlier releases' programs, for the copy of the test that has a network of its own.
+const releasesEnv = "MUSTER_E2E_RELEASES"
+
+// releaseSource extracts a commit into a temporary directory and returns that directory.
+func releaseSource(t *testing.T, commit string) string {
+	t.Helper()
+	root, source := filepath.Join("..", "..", ".."), t.TempDir()
+	out, err := exec.CommandContext(t.Context(), "bash", "-c", `set -o pipefail; git -C "$1" archive "$2" | tar -x -C "$3"`, "-", root, commit, source).CombinedOutput()
+	if err != nil {
+		t.Fatalf("the release %s can't be read: fetch the whole history (git fetch --unshallow): %v\n%s", commit, err, out)
+	}
+	return source
+}
+
+// buildRelease compiles the program as of a commit, and testdata/oldprogram on that one's packages, into dir.
+func buildRelease(t *testing.T, commit, dir string) {
+	t.Helper()
+	source := releaseSource(t, commit)
+	if err := os.CopyFS(filepath.Join(source, "cmd", "oldprogram"), os.DirFS(filepath.Join("testdata", "oldprogram"))); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-o", dir+string(filepath.Separator), "./cmd/muster", "./cmd/oldprogram")
+	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build the release %s: %v\n%s", commit, err, out)
+	}
+}
+
+// TestClustersAreUpgradedUnderLoad has members listen on a network address, as those of users do. See make upgrades.
+func TestClustersAreUpgradedUnderLoad(t *testing.T) {
+	dir := os.Getenv(releasesEnv)
+	if dir == "" {
+		dir = t.TempDir()
+		releases := compat.Releases(t)
+		if *upgradeTime == 0 {
+			releases = []string{string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))[:7])}
+		}
+		for _, release := range releases {
+			to := filepath.Join(dir, release)
+			if err := os.Mkdir(to, 0o700); err != nil {
+				t.Fatal(err)
+			}
+			buildRelease(t, release, to)
+		}
+		if exec.Command("unshare", "-rn", "true").Run() == nil {
+			inNetwork(t, releasesEnv+"="+dir)
+			return
+		}
+		t.Log("no network of its own is to be had: members listen on loopback")
+	} else {
+		host = "10.0.0.1"
+		if out, err := exec.Command("sh", "-c", "ip link set lo up && ip address add "+host+"/32 dev lo").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+	}
+	for _, release := range must[[]os.DirEntry](t)(os.ReadDir(dir)) {
+		for _, n := range []int{1, 3} {
+			if n == 1 && *upgradeTime == 0 {
+				continue
+			}
+			t.Run(fmt.Sprintf("%s/%d", release.Name(), n), func(t *testing.T) {
+				u := startUpgrade(t, filepath.Join(dir, release.Name()), n)
+				u.steps(t)
+				u.finish(t)
+			})
+		}
+	}
+}
+
+// inNetwork runs this test in a copy of the program that has a network of its own.
+func inNetwork(t *testing.T, env string) {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0", fmt.Sprintf("-upgrades=%v", *upgradeTime))
+	cmd.Env = append(os.Environ(), program.Binary+"="+muster, env)
+	cmd.SysProcAttr = program.WithParent()
+	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
+	if err := cmd.Run(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// upgrade is a cluster on its way from one release to the next, with all that uses it.
+type upgrade struct {
+	*Cluster
+	old        string // the earlier release's program
+	level      float64
+	cl         *clientv3.Client
+	load       *load
+	clients    map[string]*process // old ones, which go on all the time
+	dns        string              // where an old DNS server answers
+	registered int64
+	agents     []*upgradeAgent // today's, then the earlier release's
+	leases     string          // of the agents' instances before the upgrade
+	round      int             // of checkAgents
+}
+
+func startUpgrade(t *testing.T, dir string, n int) *upgrade {
+	t.Helper()
+	u := &upgrade{old: filepath.Join(dir, "muster"), level: 1}
+	var args []string
+	if strings.Contains(runProgram(t, nil, "", u.old, "server", "--help").stdout, "--allow-insecure") {
+		args = append(args, "--allow-insecure") // the first release served everybody unasked
+	}
+	u.Cluster = newCluster(t, n, args...)
+	for _, m := range u.Members {
+		m.Program = u.old
+		m.Launch(t)
+	}
+	for _, m := range u.Members {
+		m.AwaitReady(t)
+	}
+	if strings.Contains(metrics(t, u.Members[0]), "\nmuster_server_feature_level ") { // the first release tells none
+		u.level = metric(t, u.Members[0], "muster_server_feature_level")
+	}
+	u.cl = connect(t, u.Endpoints()...)
+	endpoints := strings.Join(u.Endpoints(), ",")
+	u.dns = freePort(t)
+	u.clients = map[string]*process{
+		"registrar": start(t, program.NewOutput(), "", nil, u.old, "registrar", "run", "--endpoints", endpoints,
+			"--node=h1", "--name=web", "--addr=10.0.0.7", "--port=http=80", "--drain-delay=0s", "--", "sh", "-c", "exec tail --pid=$PPID -f /dev/null"),
+		"dns":  start(t, program.NewOutput(), "", nil, u.old, "dns", "--endpoints", endpoints, "--listen", u.dns),
+		"lock": start(t, program.NewOutput(), "", nil, u.old, "ctl", "--endpoints", endpoints, "lock", "job"),
+	}
+	eventually(t, "the old programs are at work", func() bool {
+		locks := get(t, u.cl, "job", clientv3.WithPrefix(), clientv3.WithCountOnly()).Count
+		return locks == 1 && len(u.resolve()) == 1
+	})
+	u.registered = u.web(t)
+	u.clients["program"] = start(t, program.NewOutput(), "", nil, filepath.Join(dir, "oldprogram"), endpoints)
+	u.startAgents(t)
+	u.leases = u.agentLeases(t)
+	u.load = startLoad(t, u.Cluster)
+	u.goesOn(t)
+	return u
+}
+
+// resolve asks the old DNS server where web is.
+func (u *upgrade) resolve() []dns.RR {
+	c := dns.Client{Timeout: time.Second}
+	r, _, err := c.Exchange(new(dns.Msg).SetQuestion("web.svc.muster.internal.", dns.TypeA), u.dns)
+	if err != nil {
+		return nil
+	}
+	return r.Answer
+}
+
+// web is the revision at which its one instance was registered.
+func (u *upgrade) web(t *testing.T) int64 {
+	t.Helper()
+	r := get(t, u.cl, "/muster/v1/inst/default/web/", clientv3.WithPrefix())
+	if len(r.Kvs) != 1 {
+		t.Fatalf("web has %d instances", len(r.Kvs))
+	}
+	return r.Kvs[0].CreateRevision
+}
+
+// lower tells whether the earlier release speaks a lower feature level. To be asked once the first member is new.
+func (u *upgrade) lower(t *testing.T) bool {
+	t.Helper()
+	return u.level < metric(t, u.Members[0], "muster_server_feature_level")
+}
+
+// steps goes forwards and back while not all are new.
+func (u *upgrade) steps(t *testing.T) {
+	t.Helper()
+	first := u.Members[0]
+	u.change(t, first, muster)
+	if len(u.Members) == 1 {
+		return
+	}
+	u.MakeLeader(t, u.cl, first)
+	u.change(t, first, u.old)
+	u.change(t, first, muster)
+	u.change(t, u.Members[1], muster)
+	u.MakeLeader(t, u.cl, u.Members[1])
+	u.goesOn(t)
+	u.checkAgents(t)
+	for end := time.Now().Add(*upgradeTime); time.Now().Before(end); {
+		if m := u.Members[rand.IntN(2)]; m.Program == u.old {
+			u.change(t, m, muster)
+		} else {
+			u.change(t, m, u.old)
+		}
+		if rand.IntN(2) == 0 {
+			u.MakeLeader(t, u.cl, u.Members[rand.IntN(3)])
+		}
+	}
+	for _, m := range u.Members[:2] {
+		if m.Program != muster {
+			u.change(t, m, muster)
+		}
+	}
+	if u.lower(t) {
+		if r := runProgram(t, nil, "", muster, "ctl", "--endpoints", first.Client, "doctor"); !strings.Contains(r.stdout, "releases are apart: m3 runs an older one") {
+			t.Errorf("the doctor says %s%s", r.stdout, r.stderr)
+		}
+	}
+	u.change(t, u.Members[2], muster)
+}
+
+func (u *upgrade) change(t *testing.T, m *Member, to string) {
+	t.Helper()
+	m.Stop(t)
+	m.Program = to
+	m.Start(t)
+	u.goesOn(t)
+}
+
+// goesOn returns once more has been written, and each old client has shown that it works.
+func (u *upgrade) goesOn(t *testing.T) {
+	t.Helper()
+	turn := func() string {
+		for _, kv := range get(t, u.cl, "program/turn").Kvs {
+			return string(kv.Value)
+		}
+		return ""
+	}
+	before := turn()
+	u.load.goesOn(t)
+	eventually(t, "the old program on the SDK goes on", func() bool { return u.clients["program"].Ended() || turn() != before })
+	for name, p := range u.clients {
+		if p.Ended() {
+			t.Fatalf("the old %s has ended:\n%s", name, p.Log())
+		}
+	}
+	if answer := u.resolve(); len(answer) != 1 {
+		t.Fatalf("the old DNS server answers %v:\n%s", answer, u.clients["dns"].Log())
+	}
+	if r := runProgram(t, nil, "", u.old, "ctl", "--endpoints", strings.Join(u.Endpoints(), ","), "get", "--print-value-only", loadKey(0, 0)); r.code != 0 || r.stdout != "x\n" {
+		t.Fatalf("the old muster ctl get: %+v", r)
+	}
+}
+
+// finish looks at what was kept, and ends what the old programs have begun.
+func (u *upgrade) finish(t *testing.T) {
+	t.Helper()
+	for _, m := range u.Members {
+		eventually(t, m.Name+" is at the level that it speaks", func() bool {
+			return metric(t, m, "muster_cluster_feature_level") == metric(t, m, "muster_server_feature_level")
+		})
+	}
+	u.checkAgents(t)
+	u.upgradeAgents(t)
+	if now := u.agentLeases(t); now != u.leases {
+		t.Errorf("the agents' leases were %s, and are %s", u.leases, now)
+	}
+	last := u.Members[len(u.Members)-1]
+	switch {
+	case !u.lower(t):
+		u.change(t, last, u.old)
+		u.change(t, last, muster)
+	case len(u.Members) > 1:
+		u.requireNoWayBack(t, last)
+	}
+	if now := u.web(t); now != u.registered {
+		t.Errorf("the old registrar's service was registered anew, at revision %d after %d", now, u.registered)
+	}
+	u.endClients(t)
+	u.load.finish(t, u.Cluster)
+	if r := must[*clientv3.AlarmResponse](t)(u.cl.AlarmList(within(t, patience))); len(r.Alarms) != 0 {
+		t.Errorf("alarms %v", r.Alarms)
+	}
+	// An election takes up to two time-outs of half a second, and as long again where votes are split. A lone member starts in less.
+	t.Logf("%d writes, the longest wait for one was %v", u.load.written(), u.load.longest())
+	if u.load.longest() > 3*time.Second {
+		t.Errorf("writes were refused for %v", u.load.longest())
+	}
+}
+
+// endClients ends the old clients, which give back what they hold.
+func (u *upgrade) endClients(t *testing.T) {
+	t.Helper()
+	next := start(t, program.NewOutput(), "", nil, muster, "ctl", "--endpoints", u.Members[0].Client, "lock", "job", "echo", "mine now")
+	eventually(t, "a new client waits for the lock", func() bool { return get(t, u.cl, "job", clientv3.WithPrefix()).Count == 2 })
+	u.clients["lock"].signal(t, syscall.SIGTERM)
+	if err := next.AwaitLine(within(t, patience), "mine now"); err != nil {
+		t.Errorf("the lock that an old client gave back: %v", err)
+	}
+	u.clients["program"].signal(t, syscall.SIGTERM)
+	if state := u.clients["program"].wait(t, patience); !state.Success() || get(t, u.cl, "program/lock", clientv3.WithPrefix()).Count != 0 {
+		t.Errorf("the old program on the SDK ended with %v and said: %s", state, u.clients["program"].Log())
+	}
+	u.clients["registrar"].signal(t, syscall.SIGTERM)
+	eventually(t, "the old DNS server hears that web is gone", func() bool { return len(u.resolve()) == 0 })
+}
+
+// requireNoWayBack: once all are new, a release of a lower level is refused by name, as a member that joins and on newer data.
+func (u *upgrade) requireNoWayBack(t *testing.T, last *Member) {
+	t.Helper()
+	joiner := newMember(t, "m4", last.Args[0]+",m4=http://", "--initial-cluster-state=existing")
+	joiner.Args[0] += joiner.Peer
+	if slices.Contains(last.Args, "--allow-insecure") {
+		joiner.Args = append(joiner.Args, "--allow-insecure")
+	}
+	joiner.Program = u.old
+	eventually(t, "a learner is added", func() bool {
+		_, err := u.cl.MemberAddAsLearner(within(t, patience), []string{"http://" + joiner.Peer})
+		return err == nil
+	})
+	joiner.Launch(t)
+	last.Stop(t)
+	last.Program = u.old
+	last.Launch(t)
+	last.wait(t, patience)
+	requireRefusal(t, result{last.Cmd.ProcessState.ExitCode(), "", last.Log()}, 1, "newer release")
+	last.Program = muster
+	last.Start(t)
+	refusal := "this release is too old to join the cluster"
+	if u.level == 1 { // the first release knows no levels
+		refusal = "it answers in format 3, this release reads 2"
+	}
+	if state := joiner.wait(t, patience); state.Success() || !strings.Contains(joiner.Log(), refusal) {
+		t.Errorf("a joiner that is too old ended with %v and said:\n%s", state, tail(joiner.Log()))
+	}
+}

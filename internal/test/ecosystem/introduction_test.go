@@ -1,0 +1,165 @@
+package ecosystem
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// The walk that people learnt etcd by, in testdata/introduction*.txt: the same lines come from Debian's etcdctl and from
+// `muster ctl`. After a change, what Debian's prints is written down by
+//
+//	go test ./internal/test/ecosystem -run TestTheIntroduction/etcdctl -rewrite
+func TestTheIntroductionIsTrue(t *testing.T) {
+	for _, who := range []string{"etcdctl", "muster ctl"} {
+		t.Run(who, func(t *testing.T) {
+			t.Parallel()
+			command := muster + " ctl"
+			if who == "etcdctl" {
+				command = foreign(t, "etcdctl")
+			}
+			data := filepath.Join(t.TempDir(), "data")
+			one := mustertest.Start(t, 1, "--data-dir", data)
+			walk(t, command, one.Endpoints()[0], "testdata/introduction.txt")
+			walk(t, command, mustertest.Start(t, 3).Endpoints()[0], "testdata/introduction-members.txt")
+			if who == "muster ctl" { // etcdctl's backup reads the files of etcd's own server
+				one.Kill(0)
+				walk(t, command, startBackupOf(t, data), "testdata/introduction-backup.txt")
+			}
+		})
+	}
+}
+
+// startBackupOf begins a cluster with a backup of a member that is stopped, and returns its URL.
+func startBackupOf(t *testing.T, data string) (url string) {
+	t.Helper()
+	saved := filepath.Join(t.TempDir(), "saved")
+	cmd := exec.CommandContext(t.Context(), muster, "ctl", "--api=2", "backup", "--data-dir", data, "--backup-dir", saved)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("backup: %v\n%s", err, out)
+	}
+	url = "http://127.0.0.1:" + freePort(t)
+	server, err := program.Start(program.NewOutput(), t.TempDir(), nil, muster, "server", "--dns-listen=", "--data-dir", saved,
+		"--listen-client-urls", url, "--advertise-client-urls", url,
+		"--listen-peer-urls", "http://127.0.0.1:0", "--initial-advertise-peer-urls", "http://127.0.0.1:2380")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(server.Kill)
+	says(t, server, "ready to serve client requests")
+	return url
+}
+
+func says(t *testing.T, p *program.Process, text string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), soon)
+	defer cancel()
+	if err := p.AwaitLine(ctx, text); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// walk runs what a file says, as a shell does for which `etcdctl` is the command. What should succeed "eventually" is repeated
+// until it does. Of a "watch" it waits until the member has one more watcher, and a "watched" shows what came of it, once it has
+// ended or, "until" it has printed that line, is interrupted.
+func walk(t *testing.T, command, member, file string) {
+	t.Helper()
+	dir := t.TempDir()
+	// Each request goes to that member: a plain read from another one may be a moment behind.
+	script := fmt.Sprintf("#!/bin/sh\nexec %s --no-sync \"$@\"\n", command)
+	if err := os.WriteFile(filepath.Join(dir, "etcdctl"), []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	env := []string{"ETCDCTL_API=2", "ETCDCTL_ENDPOINTS=" + member}
+	start := func(t *testing.T, line string) *program.Process {
+		p, err := program.Start(program.NewOutput(), dir, env, "/bin/sh", "-c", "PATH="+dir+":$PATH; "+line)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	shell := func(t *testing.T, line string) (out string, code int) {
+		p := start(t, line)
+		<-p.Done
+		return p.Log(), p.Cmd.ProcessState.ExitCode()
+	}
+	var watching *program.Process
+	datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
+		switch d.Cmd {
+		case "watch":
+			before := watchers(t, member)
+			watching = start(t, "exec "+d.Input)
+			eventually(t, d.Input, func() bool { return watchers(t, member) > before })
+			return ""
+		case "watched":
+			if d.HasArg("until") {
+				var last string
+				d.ScanArgs(t, "until", &last)
+				says(t, watching, last+"\n")
+				_ = watching.Cmd.Process.Signal(syscall.SIGINT) // it may have ended
+			}
+			<-watching.Done
+			return watching.Log()
+		}
+		out, code := shell(t, d.Input)
+		if d.HasArg("eventually") { // members must have known each other for some seconds before another may join
+			eventually(t, d.Input, func() bool {
+				if code != 0 {
+					out, code = shell(t, d.Input)
+				}
+				return code == 0
+			})
+		}
+		if code != 0 {
+			out += fmt.Sprintf("exit %d\n", code)
+		}
+		return sameEverywhere(out)
+	})
+}
+
+// watchers is how many a member has.
+func watchers(t *testing.T, member string) int {
+	t.Helper()
+	r, err := http.Get(member + "/v2/stats/store")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Body.Close()
+	var stats struct{ Watchers int }
+	if err := json.NewDecoder(r.Body).Decode(&stats); err != nil {
+		t.Fatal(err)
+	}
+	return stats.Watchers
+}
+
+// sameEverywhere names what each cluster has its own of: ids, ports, who leads. Members come in the order of their ids.
+func sameEverywhere(out string) string {
+	out = regexp.MustCompile(`\b[0-9a-f]{13,16}\b`).ReplaceAllString(out, "ID")
+	out = regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllString(out, "HOST:PORT")
+	out = regexp.MustCompile(`isLeader=(true|false)`).ReplaceAllString(out, "isLeader=BOOL")
+	out = regexp.MustCompile(`"\w+=.*"`).ReplaceAllStringFunc(out, func(members string) string {
+		all := strings.Split(strings.Trim(members, `"`), ",")
+		slices.Sort(all)
+		return `"` + strings.Join(all, ",") + `"`
+	})
+	if strings.Contains(out, "HOST:PORT") {
+		lines := strings.SplitAfter(out, "\n")
+		slices.Sort(lines)
+		out = strings.Join(lines, "")
+	}
+	return out
+}

@@ -1,0 +1,182 @@
+package ecosystem
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// soon bounds how long a database may take to change its role: Patroni leaves a dead leader 20 s at least.
+const soon = time.Minute
+
+// database is a PostgreSQL server and the Patroni that decides whether it may lead.
+type database struct {
+	name, config, data, port string
+	api                      string
+	patroni                  *program.Process
+}
+
+func TestPatroniElectsAPrimary(t *testing.T) {
+	members := mustertest.Start(t, 3)
+	first := startDatabase(t, "first", members.Endpoints())
+	first.awaits(t, "primary")
+	first.query(t, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)", "")
+}
+
+func TestPatroniSwitchesOverAndFailsOver(t *testing.T) {
+	everything(t)
+	members := mustertest.Start(t, 3)
+	first := startDatabase(t, "first", members.Endpoints())
+	first.awaits(t, "primary")
+	first.query(t, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)", "")
+	second := startDatabase(t, "second", members.Endpoints())
+	second.awaits(t, "replica")
+
+	out, err := exec.CommandContext(t.Context(), foreign(t, "patronictl"), "-c", first.config, "switchover",
+		"--master", "first", "--candidate", "second", "--force", "tests").CombinedOutput()
+	if err != nil {
+		t.Fatalf("switchover: %v\n%s", err, out)
+	}
+	second.awaits(t, "primary")
+	first.awaits(t, "replica")
+	second.query(t, "INSERT INTO t VALUES (2)", "")
+	eventually(t, "the replica has what the primary has", func() bool { return first.ask("SELECT count(*) FROM t") == "2" })
+
+	// A member goes, and with it the machine of the primary.
+	members.Kill(0)
+	second.kill()
+	first.awaits(t, "primary")
+	first.query(t, "INSERT INTO t VALUES (3)", "")
+	first.query(t, "SELECT string_agg(n::text, ' ' ORDER BY n) FROM t", "1 2 3")
+}
+
+func startDatabase(t *testing.T, name string, members []string) *database {
+	t.Helper()
+	patroni := foreign(t, "patroni")
+	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
+	if len(servers) == 0 {
+		missing(t, "postgres")
+	}
+	dir, err := os.MkdirTemp("", "patroni-") //nolint:usetesting // another user must get there
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	d := &database{name: name, config: filepath.Join(dir, "patroni.yml"), data: filepath.Join(dir, "data"), port: freePort(t)}
+	api := "127.0.0.1:" + freePort(t)
+	d.api = "http://" + api
+	config := fmt.Sprintf(`
+scope: tests
+name: %s
+restapi: {listen: "%s", connect_address: "%[2]s"}
+etcd: {hosts: "%s"}
+bootstrap:
+  dcs: {ttl: 20, loop_wait: 1, retry_timeout: 3}
+  initdb: [{encoding: UTF8}, {locale: C}, no-sync]
+  pg_hba: [host all all 127.0.0.1/32 trust, host replication all 127.0.0.1/32 trust]
+postgresql:
+  listen: 127.0.0.1:%s
+  connect_address: 127.0.0.1:%[4]s
+  data_dir: %s
+  bin_dir: %s
+  pgpass: %s/pgpass
+  authentication: {superuser: {username: postgres, password: x}, replication: {username: replicator, password: x}}
+  parameters: {fsync: "off", shared_buffers: 16MB, unix_socket_directories: "%[7]s"}
+`, name, api, strings.ReplaceAll(strings.Join(members, ","), "http://", ""), d.port, d.data, filepath.Dir(servers[len(servers)-1]), dir)
+	if err := os.WriteFile(d.config, []byte(config), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	command := []string{patroni, d.config}
+	if os.Getuid() == 0 { // PostgreSQL refuses to run as root
+		command = append(asPostgres(t, dir), command...)
+	}
+	if d.patroni, err = program.Start(program.NewOutput(), dir, nil, command[0], command[1:]...); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		d.kill()
+		if t.Failed() {
+			t.Logf("%s's Patroni:\n%s", name, program.Tail(d.patroni.Log()))
+		}
+	})
+	return d
+}
+
+// asPostgres is the beginning of a command line that runs as PostgreSQL's user, whose folder dir becomes.
+func asPostgres(t *testing.T, dir string) []string {
+	t.Helper()
+	u, err := user.Lookup("postgres")
+	if err != nil {
+		t.Fatal(err)
+	}
+	uid, _ := strconv.Atoi(u.Uid)
+	gid, _ := strconv.Atoi(u.Gid)
+	if err := os.Chown(dir, uid, gid); err != nil {
+		t.Fatal(err)
+	}
+	return []string{"setpriv", "--reuid=" + u.Uid, "--regid=" + u.Gid, "--clear-groups", "--pdeathsig=TERM"}
+}
+
+// kill ends Patroni and its server without warning, as when their machine goes.
+func (d *database) kill() {
+	d.patroni.Kill()
+	b, err := os.ReadFile(filepath.Join(d.data, "postmaster.pid"))
+	if err != nil {
+		return // it doesn't run
+	}
+	line, _, _ := strings.Cut(string(b), "\n")
+	if pid, err := strconv.Atoi(line); err == nil && pid > 1 {
+		_ = syscall.Kill(pid, syscall.SIGKILL) // its children see that and end
+	}
+}
+
+// awaits waits until Patroni says that the server has a role.
+func (d *database) awaits(t *testing.T, role string) {
+	t.Helper()
+	eventually(t, d.name+" is "+role, func() bool {
+		r, err := http.Get(d.api + "/" + role)
+		if err != nil {
+			return false
+		}
+		defer r.Body.Close()
+		return r.StatusCode == http.StatusOK
+	})
+}
+
+// ask returns what a query gives, or why it fails.
+func (d *database) ask(query string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	out, _ := exec.CommandContext(ctx, "psql", "-XAtq", "-h", "127.0.0.1", "-p", d.port, "-U", "postgres", "-c", query).CombinedOutput()
+	return strings.TrimSpace(string(out))
+}
+
+func (d *database) query(t *testing.T, query, want string) {
+	t.Helper()
+	if got := d.ask(query); got != want {
+		t.Fatalf("%s answers %q to %s, want %q", d.name, got, query, want)
+	}
+}
+
+func eventually(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for end := time.After(soon); !holds(); {
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-end:
+			t.Fatalf("not within %v: %s", soon, what)
+		}
+	}
+}

@@ -1,0 +1,307 @@
+package ecosystem
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// launch starts a program of others that runs until the test's end.
+func launch(t *testing.T, dir string, env []string, command ...string) *program.Process {
+	t.Helper()
+	p, err := program.Start(program.NewOutput(), dir, env, command[0], command[1:]...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		p.Kill()
+		if t.Failed() {
+			t.Logf("%s said:\n%s", command[0], program.Tail(p.Log()))
+		}
+	})
+	return p
+}
+
+// fetch is a GET, empty as long as nobody answers.
+func fetch(t *testing.T, url string) string {
+	t.Helper()
+	q, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := http.DefaultClient.Do(q)
+	if err != nil {
+		return ""
+	}
+	defer r.Body.Close()
+	b, err := io.ReadAll(r.Body)
+	if err != nil {
+		return ""
+	}
+	return string(b)
+}
+
+func await(t *testing.T, what string, is func() bool) {
+	t.Helper()
+	for began := time.Now(); !is(); time.Sleep(50 * time.Millisecond) {
+		if time.Since(began) > 3*patience {
+			t.Fatalf("not within %v: %s", 3*patience, what)
+		}
+	}
+}
+
+func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
+	curl := foreign(t, "curl")
+	member := mustertest.Start(t, 1).Endpoints()[0]
+	var lease, rev, id string
+	const one = "/v1/services/web/instances/web-1"
+	tried := map[string]bool{}
+	for _, c := range []struct{ route, method, path, body, want string }{
+		{"", "PUT", one, `{"endpoints":[{"name":"http","addr":"10.0.0.7","port":8080}],"node":"h1","ttl":60}`, `"renew_every":20`},
+		{"/v1/services", "GET", "/v1/services", "", `"service":"web","namespace":"default","instances":1,"serving":1`},
+		{"/v1/services/{service}", "GET", "/v1/services/web?min_rev=REV", "", `"id":"web-1"`},
+		{"", "GET", one, "", `"addr":"10.0.0.7"`},
+		{"", "PUT", one + "/health", `{"status":"warning","reason":"slow"}`, ""},
+		{"", "PUT", one + "/drain", `{"for":60,"by":"ann","reason":"new disk"}`, `"by":"ann"`},
+		{"", "PUT", one + "/override", `{"weight":7}`, `"weight":7`},
+		{"", "DELETE", one + "/override", "", ""},
+		{"/v1/nodes", "GET", "/v1/nodes", "", `{"node":"h1","instances":1`},
+		{"/v1/nodes/{node}/override", "PUT", "/v1/nodes/h1/override", `{"state":"maintenance"}`, `"state":"maintenance"`},
+		{"/v1/nodes/{node}/override", "DELETE", "/v1/nodes/h1/override", "", ""},
+		{"/v1/heard", "GET", "/v1/heard?service=web&rev=REV", "", `"late":[]`},
+		{"/v1/watch", "GET", "/v1/watch?service=web", "", "event: snapshot"},
+		{"/v1/sd/prometheus", "GET", "/v1/sd/prometheus?service=web", "", `"targets":["10.0.0.7:8080"]`},
+		{"/v1/openapi.json", "GET", "/v1/openapi.json", "", `"openapi": "3.1.0"`},
+		{"/v1/leases/{lease}/renew", "POST", "/v1/leases/LEASE/renew", "", `"ttl":60`},
+		{"", "DELETE", one, "", ""},
+		{"/v1/leases/{lease}", "DELETE", "/v1/leases/LEASE", "", ""},
+		{"", "GET", "/v1/datacenters", "", `"datacenters"`},
+		{"", "POST", "/v1/locks/{name}", "", `"token"`},
+		{"", "POST", "/v1/locks/{name}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "GET", "/v1/locks/{name}", "", `"token"`},
+		{"", "DELETE", "/v1/locks/{name}?lease=LEASE", "", ""},
+		{"", "POST", "/v1/semaphores/{name}?limit=2", "", `"token"`},
+		{"", "POST", "/v1/semaphores/{name}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "DELETE", "/v1/semaphores/{name}?lease=LEASE", "", ""},
+		{"", "POST", "/v1/elections/{name}", "ann", `"token"`},
+		{"", "POST", "/v1/elections/{name}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "PUT", "/v1/elections/{name}?lease=LEASE", "bob", ""},
+		{"", "GET", "/v1/elections/{name}", "", `"value":"bob"`},
+		{"", "DELETE", "/v1/elections/{name}?lease=LEASE", "", ""},
+		{"", "POST", "/v1/queues/{name}/items", "job", `"id"`},
+		{"", "GET", "/v1/queues/{name}", "", `"ready":1`},
+		{"", "POST", "/v1/queues/{name}/claim", "", `"attempt":1`},
+		{"", "POST", "/v1/queues/{name}/items/{id}/renew?lease=LEASE", "", `"ttl":30`},
+		{"", "POST", "/v1/queues/{name}/items/{id}/nack?lease=LEASE", "", ""},
+		{"", "POST", "/v1/queues/{name}/claim", "", `"attempt":2`},
+		{"", "POST", "/v1/queues/{name}/items/{id}/ack?lease=LEASE", "", ""},
+		{"", "POST", "/v1/topics/{name}", "42", `"seq":1`},
+		{"", "GET", "/v1/topics/{name}?from=oldest", "", `event: subscribed`},
+	} {
+		if c.route == "" {
+			c.route, _, _ = strings.Cut(strings.Replace(c.path, one, "/v1/services/{service}/instances/{id}", 1), "?")
+		}
+		tried[c.method+" "+c.route] = true
+		path := strings.NewReplacer("LEASE", lease, "REV", rev, "{id}", id, "{name}", "my-"+strings.Split(c.path, "/")[2]).Replace(c.path)
+		stream := strings.HasPrefix(c.want, "event:")
+		args := []string{"--silent", "--show-error", "--fail-with-body", "--max-time", "20", "-X", c.method, member + path}
+		if c.body != "" {
+			args = append(args, "-d", c.body)
+		}
+		if stream {
+			args = append(args, "--no-buffer", "--max-time", "1") // it would go on
+		}
+		out, err := exec.CommandContext(t.Context(), curl, args...).CombinedOutput()
+		if err != nil && !stream || !strings.Contains(string(out), c.want) {
+			t.Errorf("%s %s: %v, %s\n\twant …%s…", c.method, c.path, err, out, c.want)
+		}
+		if m := regexp.MustCompile(`"lease":"(\w+)".*"rev":(\d+)`).FindSubmatch(out); m != nil {
+			lease, rev = string(m[1]), string(m[2])
+		}
+		var held struct{ Token, Lease, ID string }
+		if c.method == "POST" && json.Unmarshal(out, &held) == nil && held.Token != "" {
+			lease, id = held.Lease, cmp.Or(held.ID, id)
+		}
+	}
+	var doc struct{ Paths map[string]map[string]any }
+	if err := json.Unmarshal([]byte(fetch(t, member+"/v1/openapi.json")), &doc); err != nil {
+		t.Fatal(err)
+	}
+	for path, methods := range doc.Paths {
+		for method := range methods {
+			if r := strings.ToUpper(method) + " " + path; !tried[r] {
+				t.Errorf("%s hasn't been tried", r)
+			}
+		}
+	}
+}
+
+// oapi-codegen makes a client of the description, whose types are strict, and a program uses it.
+func TestAGeneratedClientSpeaksToTheRegistry(t *testing.T) {
+	everything(t) // it builds the generator
+	member, dir := mustertest.Start(t, 1).Endpoints()[0], t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata/openapi")); err != nil {
+		t.Fatal(err)
+	}
+	write(t, dir, "openapi.json", fetch(t, member+"/v1/openapi.json"))
+	var said []byte
+	for _, args := range [][]string{{"tool", "oapi-codegen", "-generate=types,client", "-package=main", "-o=client.go", "openapi.json"}, {"run", ".", member}} {
+		cmd := exec.CommandContext(t.Context(), "go", args...)
+		var stderr strings.Builder // go reports downloads there
+		cmd.Dir, cmd.Stderr = dir, &stderr
+		var err error
+		if said, err = cmd.Output(); err != nil {
+			t.Fatalf("go %v: %v\n%s%s", args, err, said, &stderr)
+		}
+	}
+	if want := "one DRAINING 0 ann\nlate: []\ninstance default/web/two is not registered: register it with PUT\n"; string(said) != want {
+		t.Errorf("it said %q, want %q", said, want)
+	}
+}
+
+// A browser's EventSource reconnects by itself and says what it has seen last.
+func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
+	chromium := foreign(t, "chromium")
+	seen := make(chan string, 100)
+	var member string
+	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if q.Method == http.MethodPost {
+			b, _ := io.ReadAll(q.Body)
+			seen <- string(b)
+			return
+		}
+		w.Header().Set("Content-Type", "text/html")
+		fmt.Fprintf(w, `<script>
+			const events = new EventSource(%q)
+			for (const name of ['snapshot', 'change'])
+				events.addEventListener(name, (e) => fetch('/', { method: 'POST', body: name + ' ' + e.data }))
+		</script>`, member+"/v1/services/web")
+	}))
+	defer site.Close()
+	cluster := mustertest.Start(t, 1, "--cors="+site.URL)
+	member = cluster.Endpoints()[0]
+	register := func(id string) {
+		t.Helper()
+		q, err := http.NewRequestWithContext(t.Context(), http.MethodPut, member+"/v1/services/web/instances/"+id, strings.NewReader(`{"endpoints":[{"addr":"10.0.0.7","port":1}],"ttl":3600}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := http.DefaultClient.Do(q)
+		if err != nil || r.StatusCode != http.StatusOK {
+			t.Fatalf("register %s: %v, %v", id, r, err)
+		}
+		r.Body.Close()
+	}
+	want := func(event, text string) {
+		t.Helper()
+		select {
+		case got := <-seen:
+			if !strings.HasPrefix(got, event) || !strings.Contains(got, text) {
+				t.Fatalf("the page saw %s, want a %s with %s", got, event, text)
+			}
+		case <-time.After(3 * patience):
+			t.Fatalf("the page has seen no %s", event)
+		}
+	}
+	register("a")
+	launch(t, t.TempDir(), []string{"HOME=" + t.TempDir()}, chromium, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
+		"--user-data-dir="+t.TempDir(), "--remote-debugging-port=0", site.URL)
+	want("snapshot", `"id":"a"`)
+	register("b")
+	want("change", `"id":"b"`)
+	cluster.Kill(0)
+	cluster.Restart(0)
+	await(t, "the member serves again", func() bool { return strings.Contains(fetch(t, member+"/v1/services"), "web") })
+	register("c")
+	want("change", `"id":"c"`)
+}
+
+// Some calls answer nothing. The helpers of docs/http.md are copied for those, too.
+func TestThePagesHelpersTakeAnEmptyAnswer(t *testing.T) {
+	member, dir := mustertest.Start(t, 1).Endpoints()[0], t.TempDir()
+	for _, l := range []struct{ language, program, file, end, call string }{
+		{"python", "python3", "hello.py", "def announce", `print(muster("DELETE", "/v1/services/web/instances/one"))`},
+		{"js", "node", "hello.js", "// Stays registered", `muster('DELETE', '/v1/services/web/instances/one').then((answer) => console.log(answer))`},
+		{
+			"java", "java", "Hello.java", "    public static void main",
+			`    public static void main(String[] args) throws Exception { System.out.println(muster("DELETE", "/v1/services/web/instances/one", "").statusCode()); }}`,
+		},
+	} {
+		if _, err := exec.LookPath(l.program); err != nil {
+			t.Logf("without %s, which this machine hasn't", l.program)
+			continue
+		}
+		helper, _, _ := strings.Cut(block(t, l.language), l.end)
+		cmd := exec.CommandContext(t.Context(), l.program, write(t, dir, l.file, helper+l.call))
+		cmd.Env = append(cmd.Environ(), "MUSTER="+member)
+		want := map[string]string{"python": "None", "js": "null", "java": "204"}[l.language]
+		if out, err := cmd.CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != want {
+			t.Errorf("%s: %v, %s", l.file, err, out)
+		}
+	}
+}
+
+// block is the first one in a language on the page about HTTP.
+func block(t *testing.T, language string) string {
+	t.Helper()
+	return blockOf(t, "http.md", language)
+}
+
+func blockOf(t *testing.T, page, language string) string {
+	t.Helper()
+	all, err := os.ReadFile("../../../docs/" + page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, text, found := strings.Cut(string(all), "```"+language+"\n")
+	if !found {
+		t.Fatalf("docs/%s has no block of %s", page, language)
+	}
+	text, _, _ = strings.Cut(text, "```")
+	return text
+}
+
+// The programs of docs/http.md run as they stand there, register themselves, find each other, and Debian's Prometheus scrapes
+// them with the configuration that stands there.
+func TestThePagesServicesFindEachOtherAndAreScraped(t *testing.T) {
+	prometheus := foreign(t, "prometheus")
+	member := mustertest.Start(t, 1).Endpoints()[0]
+	var services []string
+	for _, l := range []struct{ language, program, file string }{{"python", "python3", "hello.py"}, {"js", "node", "hello.js"}, {"java", "java", "Hello.java"}} {
+		if _, err := exec.LookPath(l.program); err != nil {
+			t.Logf("without %s, which this machine hasn't", l.program)
+			continue
+		}
+		dir := t.TempDir()
+		launch(t, dir, []string{"MUSTER=" + member, "HOME=" + os.Getenv("HOME")}, l.program, write(t, dir, l.file, block(t, l.language)))
+		services = append(services, strings.TrimSuffix(l.program, "3")+"-hello")
+	}
+	for _, name := range services {
+		await(t, name+" has found the others", func() bool {
+			m := regexp.MustCompile(`"addr":"([^"]+)","port":(\d+)`).FindStringSubmatch(fetch(t, member+"/v1/services/"+name))
+			return m != nil && strings.Count(fetch(t, "http://"+m[1]+":"+m[2]), "127.0.0.1:") == len(services)-1
+		})
+	}
+
+	dir, listen := t.TempDir(), "127.0.0.1:"+freePort(t)
+	config := strings.Replace(block(t, "yaml"), "http://127.0.0.1:2379/", member+"/", 1)
+	launch(t, dir, nil, prometheus, "--config.file="+write(t, dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config),
+		"--storage.tsdb.path="+dir, "--web.listen-address="+listen)
+	for _, name := range services {
+		await(t, name+" is scraped", func() bool {
+			return strings.Contains(fetch(t, "http://"+listen+`/api/v1/query?query=hello_requests_total{service="`+name+`"}`), `"instance":"one"`)
+		})
+	}
+}

@@ -1,0 +1,422 @@
+package ecosystem
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/sdk/mustertest"
+)
+
+// patience is how long a program may take to start.
+const patience = 20 * time.Second
+
+// resolver is a program that is told by docs/dns.md's snippet to ask a member for muster.internal.
+type resolver struct {
+	name    string
+	program string
+	member  string // how the snippet writes the member's address
+	// start returns the command that runs it in dir on port with the snippet, whose files it writes there.
+	start func(t *testing.T, dir, port, snippet string) []string
+}
+
+var unbound = resolver{
+	"Unbound", "unbound", "127.0.0.1@8600",
+	func(t *testing.T, dir, port, snippet string) []string {
+		conf := write(t, dir, "unbound.conf", fmt.Sprintf("server:\n  interface: 127.0.0.1\n  port: %s\n  directory: %q\n  chroot: \"\"\n  username: \"\"\n  pidfile: \"\"\n"+
+			"  use-syslog: no\n  do-ip6: no\n%s", port, dir, snippet))
+		return []string{"-d", "-c", conf}
+	},
+}
+
+var bind = resolver{
+	"BIND", "named", "127.0.0.1 port 8600",
+	func(t *testing.T, dir, port, snippet string) []string {
+		own := fmt.Sprintf("options {\n  directory %q; pid-file none; session-keyfile none; listen-on port %s { 127.0.0.1; }; listen-on-v6 { none; };\n", dir, port)
+		conf := write(t, dir, "named.conf", "controls { };\n"+strings.Replace(snippet, "options {\n", own, 1))
+		return []string{"-g", "-4", "-c", conf}
+	},
+}
+
+var dnsmasq = resolver{
+	"dnsmasq", "dnsmasq", "127.0.0.1#8600",
+	func(t *testing.T, dir, port, snippet string) []string {
+		conf := write(t, dir, "dnsmasq.conf", fmt.Sprintf("port=%s\nlisten-address=127.0.0.1\nbind-interfaces\nno-resolv\nno-hosts\npid-file=\n%s", port, snippet))
+		return []string{"--keep-in-foreground", "--log-facility=-", "--user=", "--conf-file=" + conf}
+	},
+}
+
+// coreDNS is built by make ecosystem: Debian has none.
+var coreDNS = resolver{
+	"CoreDNS", "../../../bin/bench-coredns", "127.0.0.1:8600",
+	func(t *testing.T, dir, port, snippet string) []string {
+		conf := write(t, dir, "Corefile", strings.Replace(snippet, " {\n", ":"+port+" {\n  bind 127.0.0.1\n", 1))
+		return []string{"-conf", conf}
+	},
+}
+
+func write(t *testing.T, dir, name, text string) string {
+	t.Helper()
+	path := filepath.Join(dir, name)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// snippet is the first block under a heading of docs/dns.md, with a member's address put in.
+func snippet(t *testing.T, heading, written, member string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/dns.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n### "+heading+"\n")
+	_, block, _ := strings.Cut(section, "\n```\n")
+	block, _, found := strings.Cut(block, "```\n")
+	if !found || !strings.Contains(block, written) {
+		t.Fatalf("docs/dns.md has no block with %s under %s", written, heading)
+	}
+	return strings.ReplaceAll(block, written, strings.ReplaceAll(written, "8600", member))
+}
+
+// run starts the resolver in front of a member's DNS port and returns its address. edit may change the snippet.
+func (r resolver) run(t *testing.T, member string, edit func(string) string) string {
+	t.Helper()
+	path := foreign(t, r.program)
+	path, err := filepath.Abs(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	port := freePort(t)
+	text := snippet(t, r.name, r.member, member)
+	if edit != nil {
+		text = edit(text)
+	}
+	dir := t.TempDir()
+	out := program.NewOutput()
+	p, err := program.Start(out, dir, nil, path, r.start(t, dir, port, text)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		p.Kill()
+		if t.Failed() {
+			t.Logf("%s said:\n%s", r.name, program.Tail(out.String()))
+		}
+	})
+	addr := "127.0.0.1:" + port
+	becomes(t, patience, r.name+" listens", func() bool {
+		if p.Ended() {
+			t.Fatalf("%s has ended", r.name)
+		}
+		c, err := net.Dial("tcp", addr)
+		if err == nil {
+			_ = c.Close()
+		}
+		return err == nil
+	})
+	return addr
+}
+
+// becomes waits until something is so.
+func becomes(t *testing.T, limit time.Duration, what string, so func() bool) {
+	t.Helper()
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for began := time.Now(); !so(); <-tick.C {
+		if time.Since(began) > limit {
+			t.Fatalf("not within %v: %s", limit, what)
+		}
+	}
+}
+
+// freePort is a port free for UDP and TCP.
+func freePort(t *testing.T) string {
+	t.Helper()
+	for range 20 {
+		tcp, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		udp, err := net.ListenPacket("udp", tcp.Addr().String())
+		_ = tcp.Close()
+		if err == nil {
+			_ = udp.Close()
+			return strconv.Itoa(tcp.Addr().(*net.TCPAddr).Port)
+		}
+	}
+	t.Fatal("no port is free for both UDP and TCP")
+	return ""
+}
+
+// registry is a member with the service web, and its DNS port.
+func registry(t *testing.T, flags ...string) (register func(svc, id, ip string), port string) {
+	t.Helper()
+	port = freePort(t)
+	members := mustertest.Start(t, 1, append(flags, "--dns-listen", "127.0.0.1:"+port)...)
+	r := discovery.NewRegistry(discovery.RegistryConfig{Store: members.Client()})
+	register = func(svc, id, ip string) {
+		t.Helper()
+		in := discovery.Instance{NS: discovery.DefaultNamespace, Svc: svc, ID: id, Endpoints: []discovery.Endpoint{{Name: "http", Addr: ip, Port: 80}}}
+		if err := r.Register(t.Context(), 0, discovery.Registration{Instance: in}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	register("web", "web-1", "10.0.0.1")
+	register("web", "web-2", "10.0.0.2")
+	return register, port
+}
+
+// lookup asks a resolver as a program's stub resolver does.
+func lookup(t *testing.T, resolver, name string, qtype uint16) *dns.Msg {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	client := dns.Client{Timeout: patience}
+	m, _, err := client.ExchangeContext(ctx, new(dns.Msg).SetQuestion(name, qtype), resolver)
+	if err != nil {
+		t.Fatalf("%s %s: %v", name, dns.TypeToString[qtype], err)
+	}
+	return m
+}
+
+func addresses(m *dns.Msg) []string {
+	var out []string
+	for _, rr := range m.Answer {
+		if a, ok := rr.(*dns.A); ok {
+			out = append(out, a.A.String())
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// finds asks a resolver for all that a program may want to know.
+func finds(t *testing.T, resolver string) {
+	t.Helper()
+	const web = "web.svc.muster.internal."
+	if got := addresses(lookup(t, resolver, web, dns.TypeA)); !slices.Equal(got, []string{"10.0.0.1", "10.0.0.2"}) {
+		t.Errorf("the addresses of web are %v", got)
+	}
+	if m := lookup(t, resolver, "_http._tcp."+web, dns.TypeSRV); len(m.Answer) != 2 {
+		t.Errorf("web's ports: %v", m)
+	}
+	// What musl needs, and BIND refused when the denial's start of authority was above the zone it asked for: consul#3439.
+	if m := lookup(t, resolver, web, dns.TypeAAAA); m.Rcode != dns.RcodeSuccess || len(m.Answer) != 0 {
+		t.Errorf("IPv6 addresses, of which web has none: %v", m)
+	}
+	if m := lookup(t, resolver, "nope.svc.muster.internal.", dns.TypeA); m.Rcode != dns.RcodeNameError {
+		t.Errorf("a service that there isn't: %v", m)
+	}
+}
+
+func TestUnboundAsksAMember(t *testing.T) {
+	_, port := registry(t)
+	finds(t, unbound.run(t, port, nil))
+}
+
+func TestBINDAsksAMember(t *testing.T) {
+	_, port := registry(t)
+	finds(t, bind.run(t, port, nil))
+}
+
+func TestDnsmasqAsksAMember(t *testing.T) {
+	_, port := registry(t)
+	finds(t, dnsmasq.run(t, port, nil))
+}
+
+func TestAMemberAsksDnsmasqForOtherNames(t *testing.T) {
+	other := dnsmasq.run(t, "8600", func(string) string { return "address=/printer.example/10.9.9.9\n" })
+	_, port := registry(t, "--dns-forward", other)
+	m := lookup(t, "127.0.0.1:"+port, "printer.example.", dns.TypeA)
+	if got := addresses(m); !slices.Equal(got, []string{"10.9.9.9"}) || !m.RecursionAvailable {
+		t.Errorf("a member answered %v", m)
+	}
+}
+
+func TestCoreDNSAsksAMember(t *testing.T) {
+	everything(t)
+	_, port := registry(t)
+	finds(t, coreDNS.run(t, port, nil))
+}
+
+// CoreDNS' etcd plugin reads SkyDNS's keys from a member.
+func TestCoreDNSServesSkyDNSKeysFromAMember(t *testing.T) {
+	everything(t)
+	members := mustertest.Start(t, 1, "--dns-listen=")
+	if _, err := members.Client().Put(t.Context(), "/skydns/example/web/a", []byte(`{"host":"10.0.0.1","port":80}`)); err != nil {
+		t.Fatal(err)
+	}
+	at := coreDNS.run(t, "8600", func(string) string {
+		return "example {\n  etcd {\n    path /skydns\n    endpoint " + members.Endpoints()[0] + "\n  }\n}\n"
+	})
+	if got := addresses(lookup(t, at, "web.example.", dns.TypeA)); !slices.Equal(got, []string{"10.0.0.1"}) {
+		t.Errorf("web.example is at %v", got)
+	}
+}
+
+// TestTrapStartOfAuthorityAboveTheZone: who delegates svc.muster.internal alone takes no denial in the name of muster.internal.
+func TestTrapStartOfAuthorityAboveTheZone(t *testing.T) {
+	everything(t)
+	_, port := registry(t)
+	for _, r := range []resolver{unbound, bind} {
+		t.Run(r.name, func(t *testing.T) {
+			finds(t, r.run(t, port, func(s string) string { return strings.ReplaceAll(s, `"muster.internal"`, `"svc.muster.internal"`) }))
+		})
+	}
+}
+
+func TestAnAddressHasANameThroughAResolver(t *testing.T) {
+	everything(t)
+	_, port := registry(t)
+	for _, r := range []resolver{unbound, bind, dnsmasq} {
+		t.Run(r.name, func(t *testing.T) {
+			at := r.run(t, port, func(s string) string {
+				return strings.Replace(strings.ReplaceAll(s, "muster.internal", "10.in-addr.arpa"), "server:\n", "server:\n  local-zone: \"10.in-addr.arpa\" nodefault\n", 1)
+			})
+			m := lookup(t, at, "1.0.0.10.in-addr.arpa.", dns.TypePTR)
+			if len(m.Answer) != 1 || !strings.HasSuffix(m.Answer[0].String(), "web-1.web.default.svc.muster.internal.") {
+				t.Errorf("10.0.0.1 is %v", m)
+			}
+			if m := lookup(t, at, "9.9.0.10.in-addr.arpa.", dns.TypePTR); m.Rcode != dns.RcodeNameError {
+				t.Errorf("an address that nobody registered: %v", m)
+			}
+		})
+	}
+}
+
+// TestTrapNegativeCacheHidesNewServices: asked for a moment too early, a service is found six seconds after it was registered.
+func TestTrapNegativeCacheHidesNewServices(t *testing.T) {
+	everything(t)
+	register, port := registry(t)
+	for _, r := range []resolver{unbound, bind, dnsmasq, coreDNS} {
+		t.Run(r.name, func(t *testing.T) {
+			at := r.run(t, port, nil)
+			svc := "new-" + strings.ToLower(r.name)
+			name := svc + ".svc.muster.internal."
+			if m := lookup(t, at, name, dns.TypeA); m.Rcode != dns.RcodeNameError {
+				t.Fatalf("before it is registered: %v", m)
+			}
+			register(svc, "a", "10.0.0.3")
+			becomes(t, 6*time.Second, "the new service is found", func() bool { return len(addresses(lookup(t, at, name, dns.TypeA))) > 0 })
+		})
+	}
+}
+
+// alone runs a script as root of a network and a file system of its own, with a member whose DNS is on port 53 and knows web at
+// 127.0.0.1. $0 is muster.
+func alone(t *testing.T, script string) string {
+	t.Helper()
+	if runtime.GOOS != "linux" || exec.Command("unshare", "-rnm", "true").Run() != nil {
+		t.Skip("needs Linux and leave to make a network namespace")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	defer cancel()
+	// Without an address that isn't loopback's neither glibc nor systemd-resolved thinks that there is a network.
+	cmd := exec.CommandContext(ctx, "unshare", "-rnm", "--kill-child", "--pid", "--fork", "bash", "-ec", `
+ip link set lo up
+ip link add eth0 type veth peer name eth1
+ip addr add 10.9.8.7/24 dev eth0
+ip link set eth0 up; ip link set eth1 up
+echo nameserver 127.0.0.1 > resolv.conf
+mount --bind resolv.conf /etc/resolv.conf
+$0 server --data-dir data --dns-listen 127.0.0.1:53 > server.log 2>&1 &
+$0 registrar run --name web --id web-1 --port 80 > registrar.log 2>&1 &
+for i in $(seq 200); do $0 ctl service show web 2> /dev/null | grep -q PASSING && break; sleep 0.1; done
+`+script, muster)
+	cmd.Dir = t.TempDir()
+	var errors strings.Builder
+	cmd.Stderr = &errors
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%v\n%s\n%s", err, out, errors.String())
+	}
+	return string(out)
+}
+
+const resolve = `
+#include <netdb.h>
+#include <stdio.h>
+#include <arpa/inet.h>
+int main(int argc, char **argv) {
+	struct addrinfo *found = 0, hints = {.ai_socktype = SOCK_STREAM};
+	int err = getaddrinfo(argv[1], "80", &hints, &found);
+	if (err) { printf("%s\n", gai_strerror(err)); return 1; }
+	char ip[99];
+	for (; found; found = found->ai_next)
+		if (found->ai_family == AF_INET)
+			puts(inet_ntop(AF_INET, &((struct sockaddr_in *)found->ai_addr)->sin_addr, ip, sizeof ip));
+}`
+
+// Both ask for A and AAAA at once; musl gives up if one of them is denied.
+func TestGlibcAndMuslResolveAService(t *testing.T) {
+	dir := t.TempDir()
+	program := filepath.Join(dir, "resolve")
+	if out, err := exec.Command(foreign(t, "musl-gcc"), "-static", "-o", program, write(t, dir, "resolve.c", resolve)).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	got := alone(t, "getent ahostsv4 web.svc.muster.internal | grep STREAM; "+program+" web.svc.muster.internal")
+	if f := strings.Fields(got); len(f) < 3 || f[0] != "127.0.0.1" || f[len(f)-1] != "127.0.0.1" {
+		t.Errorf("glibc and musl found %q", got)
+	}
+}
+
+// Installing it would make it the machine's own resolver, so it is only unpacked.
+func TestSystemdResolvedAsksAMember(t *testing.T) {
+	everything(t)
+	dir := t.TempDir()
+	for _, args := range [][]string{{"apt-get", "-q", "download", "systemd-resolved"}, {"sh", "-c", "dpkg -x systemd-resolved_*.deb ."}} {
+		cmd := exec.Command(args[0], args[1:]...)
+		cmd.Dir = dir
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s", args, err, out)
+		}
+	}
+	for _, host := range []struct{ servers, heading, forward, setup string }{
+		{"of a link", "systemd-resolved", "", `printf 'ADMIN_STATE=configured\nOPER_STATE=routable\nDNS=10.9.8.7\n' > /run/systemd/netif/links/$(ip -o link show eth0 | cut -d: -f1)`},
+		{"in resolved.conf", "systemd-resolved with static servers", "--forward 10.9.8.7", `printf '[Resolve]\nDNS=10.9.8.7\n' > /etc/systemd/resolved.conf`},
+		{"in resolv.conf", "systemd-resolved with static servers", "--forward 10.9.8.7", `echo nameserver 10.9.8.7 > resolv.conf`},
+	} {
+		conf := write(t, t.TempDir(), "muster.conf", snippet(t, host.heading, "127.0.0.1:8600", "8600"))
+		// The host's own servers are played by another zone.
+		got := alone(t, `
+$0 dns --listen 10.9.8.7:53 --zone elsewhere.example. > theirs.log 2>&1 &
+$0 dns --listen 127.0.0.1:8600 `+host.forward+` > ours.log 2>&1 &
+for at in "10.9.8.7 web.svc.elsewhere.example" "127.0.0.1 -p 8600 web.svc.muster.internal"; do
+  for i in $(seq 200); do dig +short +tries=1 +time=1 @$at | grep -q 127 && break; sleep 0.1; done
+done
+: > resolv.conf
+mount -t tmpfs tmpfs /run
+mkdir -p /run/systemd/resolve /run/systemd/netif/links
+(cat /etc/passwd; echo systemd-resolve:x:0:0::/:/usr/sbin/nologin) > passwd
+mount --bind passwd /etc/passwd
+mount -t tmpfs tmpfs /etc/systemd
+mkdir /etc/systemd/resolved.conf.d
+cp `+conf+` /etc/systemd/resolved.conf.d/
+`+host.setup+`
+`+dir+`/lib/systemd/systemd-resolved > resolved.log 2>&1 &
+for i in $(seq 100); do dig +tries=1 @127.0.0.53 localhost > dig.log && break; sleep 0.1; done
+for i in 1 2; do
+  dig +short @127.0.0.53 web.svc.muster.internal
+  dig +short @127.0.0.53 web.svc.elsewhere.example
+done
+dig @127.0.0.53 web.svc.muster.internal AAAA`)
+		if !strings.HasPrefix(got, strings.Repeat("127.0.0.1\n", 4)) || !strings.Contains(got, "NOERROR") {
+			t.Errorf("with servers %s, systemd-resolved found\n%s", host.servers, got)
+		}
+	}
+}

@@ -1,0 +1,249 @@
+//go:build linux
+
+package platform
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/testutil/program"
+)
+
+// An event causes a fault, checks the readers while it lasts, and ends it.
+type event struct {
+	name string
+	run  func(*world)
+	// long events take too much time or CPU for the short run.
+	long bool
+	// slow events wait 15 s or more for a timer. The short run spreads them over its scenarios.
+	slow bool
+	// nests means that the event may also happen during another one. See world.meanwhile.
+	nests bool
+	// upgrade means that the event needs a world that started on the previous release.
+	upgrade bool
+}
+
+func allEvents() []event {
+	return slices.Concat(clusterEvents(), hostEvents(), accessEvents(), dataEvents(), clientEvents(), linkEvents())
+}
+
+func eventsWhere(keep func(event) bool) []event {
+	return slices.DeleteFunc(allEvents(), func(e event) bool { return !keep(e) })
+}
+
+func eventsNamed(names ...string) ([]event, error) {
+	var plan []event
+	for i, name := range names {
+		found := eventsWhere(func(e event) bool { return e.name == name })
+		if len(found) == 0 {
+			return nil, fmt.Errorf("unknown event %q: choose from %s", name, eventNames(allEvents()))
+		}
+		if found[0].upgrade && (i > 0 || *previousFlag == "") {
+			return nil, fmt.Errorf("the event %s must come first, and needs -previous", name)
+		}
+		plan = append(plan, found[0])
+	}
+	return plan, nil
+}
+
+func eventNames(events []event) string {
+	var names []string
+	for _, e := range events {
+		names = append(names, e.name)
+	}
+	return strings.Join(names, ",")
+}
+
+func shuffled(seed uint64, events []event) []event {
+	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
+	return events
+}
+
+// shortRun distributes all events that are not long over a few scenarios with fixed seeds.
+func shortRun() []scenario {
+	scenarios := []scenario{{seed: 1}, {seed: 2}, {seed: 3}, {seed: 4}, {seed: 5}}
+	slow := eventsWhere(func(e event) bool { return e.slow })
+	quick := eventsWhere(func(e event) bool { return !e.slow && !e.long })
+	for i, e := range append(slow, shuffled(1, quick)...) {
+		s := &scenarios[i%len(scenarios)]
+		s.plan = append(s.plan, e)
+	}
+	for _, s := range scenarios {
+		shuffled(s.seed, s.plan)
+	}
+	return scenarios
+}
+
+// randomPlan returns the events of one seed of a long run. Every third seed starts with an upgrade.
+func randomPlan(seed uint64) []event {
+	plan := shuffled(seed, eventsWhere(func(e event) bool { return !e.upgrade }))[:12]
+	if seed%3 == 0 && *previousFlag != "" {
+		return append(eventsWhere(func(e event) bool { return e.upgrade }), plan...)
+	}
+	return plan
+}
+
+// A scenario is a sequence of events in a world of its own.
+type scenario struct {
+	seed uint64
+	plan []event
+	bug  simbug.Bug
+	end  time.Time // if set, no event starts after it
+}
+
+// A failure ends a scenario.
+type failure struct {
+	message string
+	// violation is true if the product broke a promise, and false if a step could not be done.
+	violation bool
+
+	seed    uint64
+	event   string
+	applied []event
+	journal []string
+	dir     string
+}
+
+func (f *failure) Error() string {
+	return fmt.Sprintf("seed %d failed in %s: %s\n\nsteps:\n  %s\n\nlogs and data: %s\nreplay: make platform SEED=%d EVENTS=%s",
+		f.seed, f.event, f.message, strings.Join(f.journal, "\n  "), f.dir, f.seed, eventNames(f.applied))
+}
+
+func (s scenario) mustPass(t *testing.T) {
+	began := time.Now()
+	if f := s.run(t.Context()); f != nil {
+		t.Error(f)
+		return
+	}
+	t.Logf("seed %d passed in %v", s.seed, time.Since(began).Round(time.Second))
+}
+
+// run returns nil if the scenario passes. Otherwise it keeps the logs and data.
+func (s scenario) run(ctx context.Context) (f *failure) {
+	dir, err := os.MkdirTemp("", "muster-platform-")
+	if err != nil {
+		return &failure{message: err.Error(), seed: s.seed, event: "setup"}
+	}
+	w := &world{scenario: s, dir: dir, rng: rand.New(rand.NewPCG(s.seed, 1))}
+	w.ctx, w.cancel = context.WithCancelCause(ctx)
+	current, applied := "setup", 1
+	defer func() {
+		r := recover()
+		w.close()
+		if err, ok := r.(error); r != nil && (!ok || !errors.As(err, &f)) {
+			panic(r)
+		}
+		if f != nil {
+			f.seed, f.event, f.applied, f.journal, f.dir = s.seed, current, s.plan[:applied], w.journal, dir
+		} else if !*keepFlag {
+			_ = os.RemoveAll(dir) // a leftover temporary directory is no failure
+		}
+	}()
+	w.start()
+	for i, e := range s.plan {
+		if !s.end.IsZero() && time.Now().After(s.end) {
+			break
+		}
+		current, applied = e.name, i+1
+		began := time.Now()
+		w.apply(e)
+		if testing.Verbose() {
+			fmt.Printf("seed %d, event %d of %d: %s, %v\n", s.seed, i+1, len(s.plan), e.name, time.Since(began).Round(time.Second))
+		}
+	}
+	for _, p := range w.processes {
+		if trace := program.Trace(p.out.String()); trace != "" {
+			w.violated("%s printed a stack trace:\n%s", p.name, trace)
+		}
+	}
+	return nil
+}
+
+// apply runs an event, and then checks that changes reach all readers again.
+func (w *world) apply(e event) {
+	w.logf("== %s", e.name)
+	e.run(w)
+	w.check()
+	w.change()
+	w.check()
+}
+
+// meanwhile sometimes applies another event while the caller's fault lasts.
+func (w *world) meanwhile() {
+	if w.rng.IntN(2) == 0 {
+		e := pick(w, eventsWhere(func(e event) bool { return e.nests }))
+		w.logf("meanwhile: %s", e.name)
+		e.run(w)
+		w.check()
+	}
+}
+
+func pick[T any](w *world, from []T) T { return from[w.rng.IntN(len(from))] }
+
+// logf adds a step to the journal that a failure prints.
+func (w *world) logf(format string, args ...any) {
+	w.journal = append(w.journal, time.Now().UTC().Format("15:04:05.0 ")+fmt.Sprintf(format, args...))
+}
+
+// violated ends the scenario because the product broke a promise. Like must, it unwinds the
+// scenario's goroutine; other goroutines cancel w.ctx with a failure instead.
+func (w *world) violated(format string, args ...any) {
+	panic(&failure{message: fmt.Sprintf(format, args...), violation: true})
+}
+
+// must ends the scenario if a step could not be done.
+func (w *world) must(err error) {
+	if err != nil {
+		panic(&failure{message: err.Error()})
+	}
+}
+
+// pause lets time pass. It ends the scenario if another goroutine has failed or a process has died.
+func (w *world) pause(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-w.ctx.Done():
+		var f *failure
+		if errors.As(context.Cause(w.ctx), &f) {
+			panic(f)
+		}
+		w.must(w.ctx.Err())
+	}
+	for _, p := range w.processes {
+		if err := p.crashed(); err != nil {
+			w.violated("%v", err)
+		}
+	}
+}
+
+// poll calls try until it succeeds, and returns its last error once settleTime has passed.
+func (w *world) poll(try func() error) error {
+	for end := time.Now().Add(settleTime); ; w.pause(pollInterval) {
+		late := time.Now().After(end)
+		if err := try(); err == nil || late {
+			return err
+		}
+	}
+}
+
+// retry repeats a step that may fail while a cluster elects a leader.
+func (w *world) retry(what string, try func() error) {
+	if err := w.poll(try); err != nil {
+		w.must(fmt.Errorf("%s: %w", what, err))
+	}
+}
+
+// expect requires that a promise holds within settleTime.
+func (w *world) expect(promise string, holds func() error) {
+	if err := w.poll(holds); err != nil {
+		w.violated("not within %v: %s: %v", settleTime, promise, err)
+	}
+}

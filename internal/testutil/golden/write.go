@@ -1,0 +1,123 @@
+package golden
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Write takes a step that all transcripts share, and returns the revision that it wrote, if any. The value - deletes. A name that
+// begins with eu: lies in the copy of that data centre.
+//
+//	inst web.shop/a 10.0.0.1:53/dns/udp node=h1 zone=z tags=x,y lease=7 {"weight":5}    a worker if it has no endpoint
+//	health web/a CRITICAL no disk
+//	ovr web/a {"admin":"drain"}
+//	svc web {"dns_ttl":7}
+//	key dc/name us    below /muster/v1/, unless it begins with a slash
+//	heard eu 50s      so long ago, or never; then the copier's error
+//	sleep 10s
+func Write(t *testing.T, c *sdk.Client, step string) int64 {
+	t.Helper()
+	defer synctest.Wait()
+	verb, rest, _ := strings.Cut(step, " ")
+	name, value, _ := strings.Cut(rest, " ")
+	must := func(err error) {
+		if err != nil {
+			t.Fatalf("%s: %v", step, err)
+		}
+	}
+	if verb == "sleep" {
+		d, err := time.ParseDuration(name)
+		must(err)
+		time.Sleep(d)
+		return 0
+	}
+	op := sdk.OpDelete(keyOf(verb, name))
+	if value != "-" {
+		data, lease, err := valueOf(verb, value)
+		must(err)
+		if lease != 0 {
+			_, _ = c.Grant(t.Context(), time.Hour, sdk.WithLeaseID(lease)) // it may exist
+		}
+		op = sdk.OpPut(keyOf(verb, name), data, sdk.WithLease(lease))
+	}
+	r, err := c.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{op}})
+	must(err)
+	return r.Header.Revision
+}
+
+func keyOf(verb, name string) string {
+	switch dc, there, linked := strings.Cut(name, ":"); {
+	case linked:
+		return linkstate.Key(dc, keyOf(verb, there))
+	case verb == "heard":
+		return linkstate.CursorKey(name)
+	case strings.HasPrefix(name, "/"):
+		return name
+	case verb == "key":
+		return discovery.Prefix + name
+	}
+	service, id, _ := strings.Cut(name, "/")
+	svc, ns, _ := strings.Cut(service, ".")
+	return discovery.Prefix + strings.TrimSuffix(verb+"/"+cmp.Or(ns, discovery.DefaultNamespace)+"/"+svc+"/"+id, "/")
+}
+
+func valueOf(verb, value string) (data []byte, lease int64, err error) {
+	switch first, rest, _ := strings.Cut(value, " "); verb {
+	case "inst":
+		return instance(value)
+	case "health":
+		return fmt.Appendf(nil, `{"status":%q,"reason":%q}`, first, rest), 0, nil
+	case "heard":
+		if first == "never" {
+			return linkstate.Cursor{Error: rest}.Encode(), 0, nil
+		}
+		ago, err := time.ParseDuration(first)
+		return linkstate.Cursor{Heard: time.Now().Add(-ago), Source: linkstate.Identity{Revision: 77}, Error: rest}.Encode(), 0, err
+	case "ovr", "svc", "key":
+		return []byte(value), 0, nil
+	}
+	return nil, 0, fmt.Errorf("there is no step %q", verb)
+}
+
+func instance(value string) (data []byte, lease int64, err error) {
+	words, more, _ := strings.Cut(value, "{")
+	fields := map[string]any{"endpoints": "none"}
+	var endpoints []any
+	for _, word := range strings.Fields(words) {
+		switch name, v, _ := strings.Cut(word, "="); name {
+		case "lease":
+			lease, err = strconv.ParseInt(v, 16, 64)
+		case "node":
+			fields[name] = v
+		case "tags":
+			fields[name] = strings.Split(v, ",")
+		case "zone":
+			fields["locality"] = map[string]string{name: v}
+		default:
+			var host, port string
+			parts := strings.Split(word+"//", "/")
+			host, port, err = net.SplitHostPort(parts[0])
+			endpoints = append(endpoints, map[string]any{"addr": host, "port": json.Number(port), "name": parts[1], "proto": parts[2]})
+			fields["endpoints"] = endpoints
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+	if err := json.Unmarshal([]byte("{"+cmp.Or(more, "}")), &fields); err != nil {
+		return nil, 0, err
+	}
+	data, err = json.Marshal(fields)
+	return data, lease, err
+}

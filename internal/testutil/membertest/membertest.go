@@ -1,0 +1,125 @@
+// Package membertest has a member in memory, for tests that play histories in a bubble of testing/synctest: there only sleeping takes
+// time, and a minute of it is over at once. Tests alone import it.
+package membertest
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/musterhq/muster/core/api/v3rpc"
+	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/authn"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
+	"github.com/musterhq/muster/core/node/nodetest"
+	"github.com/musterhq/muster/core/node/restore"
+	"github.com/musterhq/muster/core/node/snapshot"
+	"github.com/musterhq/muster/internal/vfs"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Member is the only one of its cluster.
+type Member struct {
+	*node.Node
+	listener atomic.Pointer[bufconn.Listener]
+	stop     func()
+	services []func(grpc.ServiceRegistrar)
+}
+
+// Open starts a member, which ends with the test. It serves the services beside etcd's.
+func Open(t *testing.T, services ...func(grpc.ServiceRegistrar)) *Member {
+	t.Helper()
+	m := &Member{services: services}
+	m.start(t, vfs.NewMem())
+	return m
+}
+
+func config(disk vfs.FS) node.Config {
+	return node.Config{Name: "m", Dir: "data", FS: disk, SegmentBytes: 1 << 20, InitialCluster: map[string][]string{"m": {"http://m:1"}}}
+}
+
+// Replace stops the member and starts a new cluster at its address. The new cluster is restored
+// from backup, an earlier result of View, or is empty if backup is nil.
+func (m *Member) Replace(t *testing.T, backup *machine.View, opts restore.Options) {
+	t.Helper()
+	m.stop()
+	disk := vfs.NewMem()
+	if backup != nil {
+		var file bytes.Buffer
+		if err := snapshot.Write(&file, backup); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.WriteFile(t, disk, "backup.db", file.Bytes())
+		c := config(disk)
+		founder := restore.Config{FS: disk, Dir: c.Dir, Name: c.Name, InitialCluster: c.InitialCluster, SegmentBytes: c.SegmentBytes}
+		if _, err := restore.Snapshot(t.Context(), founder, "backup.db", opts); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.start(t, disk)
+}
+
+func (m *Member) start(t *testing.T, disk vfs.FS) {
+	t.Helper()
+	var users *authn.Users // set before the first client can log in
+	cfg := config(disk)
+	cfg.Machine.LoggedIn = func(l machine.Login) { users.Learn(l.Auth, l.User, l.Digest, time.Unix(0, l.Time)) }
+	n, err := node.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Node = n
+	closeNode := sync.OnceFunc(func() {
+		if err := n.Close(context.WithoutCancel(t.Context())); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Cleanup(closeNode)
+	users, err = authn.NewUsers(authn.Config{State: func() *auth.State { return n.View().Auth }, Index: func() uint64 { return n.View().Index }, CatchUp: n.ReadBarrier})
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := v3rpc.NewServer(v3rpc.Config{
+		Node: n, Users: users, Passwords: authn.NewGuard(authn.MinCost, slog.New(slog.DiscardHandler)),
+		Watch: v3rpc.NewWatchServer(v3rpc.WatchConfig{Hub: n.Hub(), Term: n.Term, View: n.View}), Services: m.services,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	listener := bufconn.Listen(1 << 20)
+	m.listener.Store(listener)
+	go func() { _ = server.Serve(listener) }()
+	m.stop = sync.OnceFunc(func() {
+		server.Shutdown(context.WithoutCancel(t.Context()))
+		closeNode()
+	})
+	t.Cleanup(m.stop)
+	for !n.View().History.Known() {
+		time.Sleep(time.Second)
+	}
+}
+
+// Dial connects to the member, whatever the address.
+func (m *Member) Dial(ctx context.Context, _ string) (net.Conn, error) {
+	return m.listener.Load().DialContext(ctx)
+}
+
+// Client opens a client, which ends with the test.
+func (m *Member) Client(t *testing.T) *sdk.Client {
+	t.Helper()
+	c, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: m.Dial})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}

@@ -1,0 +1,75 @@
+// Package trustedexec runs the commands that configuration files name. Only a file that root controls may name one: ReadFile
+// reports whether a file qualifies, and Run runs a command without a shell.
+package trustedexec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+)
+
+const (
+	maxFile   = 4 << 20
+	maxOutput = 4 << 10
+)
+
+// File is the content of a configuration file.
+type File struct {
+	Data []byte
+	// Untrusted says why the file may not name commands. It is nil if only root can change or replace the file.
+	Untrusted error
+}
+
+// ReadFile reads a file of at most 4 MiB.
+func ReadFile(path string) (File, error) {
+	// The path is checked first: once it has passed, only root can change what it leads to.
+	untrusted := rootOwned(path)
+	f, err := os.Open(path)
+	if err != nil {
+		return File{}, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	if len(data) > maxFile {
+		return File{}, fmt.Errorf("%s is larger than 4 MiB: split it", path)
+	}
+	return File{data, untrusted}, err
+}
+
+// Run runs a command and returns the first 4 KiB of its output. An exit code other than 0 is an *exec.ExitError. When ctx ends, the
+// command's process group is killed. The command doesn't inherit Muster's own variables, which may hold a password.
+func Run(ctx context.Context, argv []string) (string, error) {
+	if len(argv) == 0 {
+		return "", errors.New("the command is empty")
+	}
+	var out head
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay, cmd.Env = &out, &out, time.Second, []string{}
+	for _, v := range os.Environ() {
+		if !strings.HasPrefix(v, "MUSTER") && !strings.HasPrefix(v, "ETCD") && !strings.HasPrefix(v, "NOTIFY_SOCKET=") {
+			cmd.Env = append(cmd.Env, v)
+		}
+	}
+	ownGroup(cmd)
+	err := cmd.Run()
+	switch {
+	case errors.Is(err, exec.ErrWaitDelay): // it succeeded, and left a daemon that holds its output open
+		err = nil
+	case err != nil && ctx.Err() != nil:
+		err = fmt.Errorf("%s was killed: %w", argv[0], ctx.Err())
+	}
+	return strings.ToValidUTF8(string(out), ""), err
+}
+
+// head keeps the beginning of what is written to it.
+type head []byte
+
+func (h *head) Write(p []byte) (int, error) {
+	*h = append(*h, p[:min(len(p), maxOutput-len(*h))]...)
+	return len(p), nil
+}

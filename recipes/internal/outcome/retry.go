@@ -1,0 +1,56 @@
+package outcome
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// Retry repeats call while it fails with a transient error ([sdk.IsTransient]), so that a blocking
+// operation waits through an outage. The call must be safe to repeat. A permanent error is returned
+// at once. If ctx ends first, the error wraps both the context's error and the last failure. If the
+// outcome of any attempt was unknown, every error is also [sdk.ErrUnknownOutcome].
+func Retry[T any](ctx context.Context, call func() (T, error)) (T, error) {
+	doubt := false
+	for backoff := 20 * time.Millisecond; ; backoff = min(2*backoff, time.Second) {
+		r, err := call()
+		if !sdk.IsTransient(err) {
+			return r, uncertain(doubt, err)
+		}
+		doubt = doubt || errors.Is(err, sdk.ErrUnknownOutcome)
+		if ctx.Err() == nil && Pause(ctx, backoff/2+rand.N(backoff/2)) {
+			continue
+		}
+		for _, reason := range []error{ctx.Err(), context.Cause(ctx)} {
+			if !errors.Is(err, reason) {
+				err = fmt.Errorf("%w: %w", reason, err)
+			}
+		}
+		return r, uncertain(doubt, err)
+	}
+}
+
+// Get reads like [sdk.Client.Get], but waits through an outage until ctx ends.
+func Get(ctx context.Context, c *sdk.Client, key string, opts ...sdk.Option) (sdk.GetResult, error) {
+	return Retry(ctx, func() (sdk.GetResult, error) { return c.Get(ctx, key, opts...) })
+}
+
+// WaitTxn is like [Txn], but waits through an outage until ctx ends. If doubt is true, an earlier
+// attempt may have been executed, and the result may be that of a repetition.
+func WaitTxn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
+	r, err = Retry(ctx, func() (sdk.TxnResult, error) {
+		r, err := c.Txn(ctx, t)
+		doubt = doubt || errors.Is(err, sdk.ErrUnknownOutcome)
+		return r, err
+	})
+	return r, doubt, err
+}
+
+// NewSession is like [sdk.NewSession], but waits through an outage until ctx ends.
+func NewSession(ctx context.Context, c *sdk.Client, opts ...sdk.SessionOption) (*sdk.Session, error) {
+	return Retry(ctx, func() (*sdk.Session, error) { return sdk.NewSession(ctx, c, opts...) })
+}

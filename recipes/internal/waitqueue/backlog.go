@@ -1,0 +1,86 @@
+package waitqueue
+
+import (
+	"strings"
+	"sync"
+
+	"github.com/musterhq/muster/internal/waitkey"
+)
+
+// Bounds of one user's part of a backlog.
+const (
+	maxBacklogBytes = 8 << 20
+	// maxSweeps is the number of marks that are handled at once. Their requests share commits.
+	maxSweeps = 64
+	// markOverhead estimates the memory of a queued mark beyond its strings.
+	markOverhead = 128
+)
+
+// backlog queues deleted marks by user, so that one user's marks neither delay another's nor take
+// unbounded memory. It drops marks that do not fit. Their keys stay until their own leases end.
+type backlog struct {
+	handle  func(waitkey.Mark)
+	workers sync.WaitGroup
+
+	mu    sync.Mutex
+	users map[string]*userBacklog
+}
+
+type userBacklog struct {
+	queue   []waitkey.Mark
+	queued  map[waitkey.Mark]bool
+	bytes   int
+	workers int
+}
+
+func markSize(m waitkey.Mark) int { return len(m.Key) + len(m.Name) + markOverhead }
+
+// add queues a mark, unless an equivalent one is queued. It never blocks.
+func (b *backlog) add(m waitkey.Mark) {
+	history, user, signed := m.Signer()
+	m.Key, m.Name = strings.Clone(m.Key), ""
+	if signed {
+		m.Name = waitkey.Signature(history, user)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	u := b.users[user]
+	if u == nil {
+		if b.users == nil {
+			b.users = make(map[string]*userBacklog)
+		}
+		u = &userBacklog{queued: make(map[waitkey.Mark]bool)}
+		b.users[user] = u
+	}
+	if u.queued[m] || u.bytes+markSize(m) > maxBacklogBytes {
+		return
+	}
+	u.queue, u.queued[m] = append(u.queue, m), true
+	u.bytes += markSize(m)
+	if u.workers < maxSweeps {
+		u.workers++
+		b.workers.Go(func() {
+			for m, ok := b.next(user); ok; m, ok = b.next(user) {
+				b.handle(m)
+			}
+		})
+	}
+}
+
+// next removes a user's oldest mark. If there is none, the calling worker must end.
+func (b *backlog) next(user string) (m waitkey.Mark, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	u := b.users[user]
+	if len(u.queue) == 0 {
+		if u.workers--; u.workers == 0 {
+			delete(b.users, user)
+		}
+		return m, false
+	}
+	m, u.queue[0] = u.queue[0], waitkey.Mark{}
+	u.queue = u.queue[1:]
+	u.bytes -= markSize(m)
+	delete(u.queued, m)
+	return m, true
+}

@@ -1,0 +1,44 @@
+package waitqueue
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/musterhq/muster/internal/waitkey"
+)
+
+func TestOneUsersBacklogIsBoundedAndDelaysNobodyElse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var flood, other atomic.Int64
+		resume := make(chan struct{})
+		b := backlog{handle: func(m waitkey.Mark) {
+			if m.Key == "other/a" {
+				other.Add(1)
+				return
+			}
+			flood.Add(1)
+			<-resume
+		}}
+		mark := waitkey.Mark{Key: strings.Repeat("x", waitkey.MaxMarked), Name: waitkey.Signature("h", "flood")}
+		fit := int64(maxBacklogBytes / markSize(mark))
+		for mark.Revision = range 2 * fit {
+			for _, name := range []string{"a", "b"} { // marks of one key are handled together
+				b.add(waitkey.Mark{Key: mark.Key, Revision: mark.Revision, Name: fmt.Sprint(name, mark.Name)})
+			}
+			synctest.Wait()
+		}
+		b.add(waitkey.Mark{Key: "other/a", Name: waitkey.Signature("h", "other")})
+		synctest.Wait()
+		if flood.Load() != maxSweeps || other.Load() != 1 {
+			t.Errorf("started %d and %d marks; want %d and 1", flood.Load(), other.Load(), maxSweeps)
+		}
+		close(resume)
+		b.workers.Wait()
+		if flood.Load() != maxSweeps+fit || len(b.users) != 0 {
+			t.Errorf("handled %d marks and kept %d users; want %d and 0", flood.Load(), len(b.users), maxSweeps+fit)
+		}
+	})
+}

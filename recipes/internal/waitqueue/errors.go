@@ -1,0 +1,61 @@
+package waitqueue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+var (
+	// ErrGone means that the place's key no longer exists.
+	ErrGone = errors.New("the key was deleted")
+	// ErrTaken means that another key is ahead.
+	ErrTaken = errors.New("the line is not empty")
+	// ErrUnrelated means that a key under the prefix belongs to no holder or waiter.
+	ErrUnrelated = errors.New("blocked by an unrelated key")
+)
+
+// Blocked is the error of a call that ended while Key was ahead of it.
+type Blocked struct {
+	Key string
+	Err error
+}
+
+func (b *Blocked) Error() string { return fmt.Sprintf("%v (behind key %q)", b.Err, b.Key) }
+
+func (b *Blocked) Unwrap() error { return b.Err }
+
+// CheckLeased returns ErrUnrelated if kv has no lease. Every holder and waiter has one, so such a
+// key would block the line forever. It cannot be skipped, because etcd's clients wait for it.
+func CheckLeased(kv sdk.KV) error {
+	if kv.Lease != 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %q has no lease and will never be released; delete it, or use another name", ErrUnrelated, kv.Key)
+}
+
+// Busy returns a recipe's error for err, which is ErrTaken. It names the key that is ahead.
+func Busy(sentinel error, name string, err error) error {
+	if b, ok := errors.AsType[*Blocked](err); ok {
+		return &Blocked{Key: b.Key, Err: fmt.Errorf("%w: %s", sentinel, name)}
+	}
+	return fmt.Errorf("%w: %s: %w", sentinel, name, err)
+}
+
+// GrantsFor names the grants of a recipe that keeps state in the key name, and how to give them.
+func GrantsFor(name string) string {
+	const grant = "muster ctl role grant-permission ROLE readwrite"
+	return fmt.Sprintf("the user needs the key %[2]q and the prefix %[3]q: %[1]s %[2]q; %[1]s %[3]q --prefix", grant, name, name+"/")
+}
+
+// withContextError makes err match the error and the cause of ctx, if ctx has ended.
+func withContextError(ctx context.Context, err error) error {
+	for _, reason := range []error{context.Cause(ctx), ctx.Err()} {
+		if reason != nil && !errors.Is(err, reason) {
+			err = fmt.Errorf("%w: %w", reason, err)
+		}
+	}
+	return err
+}

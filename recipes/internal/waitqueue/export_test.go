@@ -1,0 +1,44 @@
+package waitqueue
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// DelayCreation records a creation of unknown outcome. The returned function sends it, and reports
+// whether it created the key.
+func (p *Place) DelayCreation() func(context.Context) (bool, error) {
+	p.doubts++
+	late := newPlace(context.Background(), p.cfg)
+	late.Key, late.fence = p.Key, p.fence
+	return func(ctx context.Context) (bool, error) {
+		late.Rev = 0
+		err := late.create(ctx, sdk.CmpCreate(p.Key, "=", 0))
+		return late.Rev != 0, err
+	}
+}
+
+func TestAPulseRemembersASuspension(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := startPulse()
+		defer p.stop()
+		<-time.After(time.Minute + pulseInterval/2)
+		if p.stalled() {
+			t.Error("stalled while running")
+		}
+		p.last.Add(-int64(2 * time.Second))
+		for range 2 { // before and after the next beat
+			if !p.stalled() {
+				t.Error("the suspension was not noticed")
+			}
+			<-time.After(time.Second)
+		}
+		if <-time.After(cleanupTime); p.stalled() {
+			t.Error("still stalled")
+		}
+	})
+}

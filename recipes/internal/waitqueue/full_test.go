@@ -1,0 +1,84 @@
+package waitqueue_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/recipes/internal/recipetest"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
+	"github.com/musterhq/muster/sdk"
+)
+
+func fillStore(t *testing.T, m *membertest.Member) {
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: m.View().Members[0].ID, Alarm: pb.AlarmType_NOSPACE}
+	must(pb.NewMaintenanceClient(m.Client(t).Conn()).Alarm(t.Context(), alarm))(t)
+}
+
+func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
+	for _, event := range []string{"parked", "remote", "large value", "parking refused", "response lost", "earlier release"} {
+		t.Run(event, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := membertest.Open(t)
+				direct := m.Client(t)
+				c, wire := recipetest.Wired(t, m.Dial)
+				wire.NoHistory.Store(event == "earlier release")
+				holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, direct), Prefix: "job/"}))(t)
+				ctx, cfg := t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/", Park: true}
+				switch event {
+				case "remote":
+					ctx = waitqueue.WithParking(ctx)
+				case "large value":
+					cfg.Value = make([]byte, waitkey.MaxParked)
+				case "parking refused":
+					wire.At("put job/", recipetest.After(recipetest.Pass, func() { fillStore(t, m) }))
+				}
+				call := enterLater(ctx, cfg)
+				<-time.After(time.Minute)
+				if leases := must(direct.Leases(ctx))(t); event == "earlier release" && len(leases) != 2 {
+					t.Errorf("got leases %x; want no short lease", leases)
+				}
+				fillStore(t, m)
+				if event == "response lost" {
+					wire.At("put job/", recipetest.LoseAnswer)
+				}
+				if err := errors.Join(holder.Leave(t.Context()), <-call); err != nil {
+					t.Fatal(err)
+				}
+				<-time.After(expiry)
+				if kv, _ := must(direct.Get(ctx, "job/", sdk.WithPrefix()))(t).First(); kv.Lease != cfg.Session.Lease() {
+					t.Errorf("key %q is on lease %x; want its session's", kv.Key, kv.Lease)
+				}
+			})
+		})
+	}
+}
+
+func TestTheKeyOfAPrivateSessionIsParkedAndNotReused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := membertest.Open(t)
+		c := m.Client(t)
+		remote, connect := cuttable(t, m)
+		holder := must(waitqueue.Enter(t.Context(), waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		s := longSession(t, remote)
+		call := enterLater(waitkey.WithPrivateSession(t.Context()), waitqueue.Config{Session: s, Prefix: "job/", Shared: true, Park: true})
+		<-time.After(time.Minute)
+		key := fmt.Sprintf("job/%x", s.Lease())
+		if kv, _ := must(c.Get(t.Context(), key))(t).First(); waitqueue.SessionLease(kv) != s.Lease() {
+			t.Errorf("got %+v; want the session's key", kv)
+		}
+		connect(false)
+		<-time.After(expiry)
+		wantKeys(t, c, key, 0)
+		connect(true)
+		if err := errors.Join(holder.Leave(t.Context()), <-call); !errors.Is(err, sdk.ErrSessionLost) {
+			t.Errorf("got %v; want ErrSessionLost", err)
+		}
+	})
+}

@@ -1,0 +1,119 @@
+package waitqueue
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// cleanupTime is how long a failed call waits for its cleanup before it returns.
+	cleanupTime = 5 * time.Second
+	// writeGrace is how long a call that has ended still waits for the response to a write.
+	writeGrace = 250 * time.Millisecond
+	// lateTime bounds the watch for a late copy of a creation, and the cleanup of a borrowed lease.
+	lateTime = 10 * time.Minute
+)
+
+// Leave deletes the key if it is still this place's. It retries until ctx or the session ends,
+// because a key that stays blocks every waiter behind it.
+func (p *Place) Leave(ctx context.Context) error {
+	s := p.cfg.Session
+	retrying, cancel := Join(ctx, s)
+	defer cancel()
+	_, err := outcome.Retry(retrying, func() (struct{}, error) { return struct{}{}, p.remove(ctx) })
+	return err
+}
+
+// remove makes one attempt to delete the key. A shared key is deleted only if it is still
+// this place's. Any other key has a name that is used once, so a plain deletion is enough.
+func (p *Place) remove(ctx context.Context) error {
+	c := p.cfg.Session.Client()
+	first := p.removals.Add(1) == 1 // a later attempt cannot tell who deleted the key
+	if p.cfg.Shared {
+		r, err := c.Txn(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpDelete(p.Key)}})
+		if first && err == nil && !r.Succeeded {
+			p.missing.Store(true)
+		}
+		return err
+	}
+	if p.doubts > 0 {
+		return p.removeInDoubt(ctx, first)
+	}
+	r, err := c.Delete(ctx, p.Key)
+	if first && err == nil && r.Deleted == 0 {
+		p.missing.Store(true)
+	}
+	return err
+}
+
+// cleanUp gives up the place of a failed call. The session may live on, so a deletion that takes
+// longer than cleanupTime continues in the background.
+func (p *Place) cleanUp(ctx context.Context) {
+	s := p.cfg.Session
+	short := p.parking.lease
+	p.unpark()
+	defer p.awaitRevocation()
+	// A parked key that cannot be deleted must expire, even if other waiters share its lease.
+	letExpire := func() {
+		if short != nil {
+			short.retire()
+		}
+	}
+	ownsKey := p.Rev != 0 && (!p.found || p.joined) || p.doubts > 0 && !p.cfg.Shared
+	if !ownsKey {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
+	patience := cleanupTime
+	var cancel context.CancelFunc
+	switch {
+	case p.cfg.Borrowed:
+		ctx, cancel = context.WithTimeout(ctx, lateTime)
+	case s.Err() != nil && !p.parked():
+		return // the key goes with the session's lease
+	case s.Err() != nil:
+		patience = writeGrace
+		ctx, cancel = context.WithTimeout(ctx, patience)
+	case p.cfg.Shared: // a later call on the session may use the key again
+		ctx, cancel = context.WithTimeout(ctx, cleanupTime)
+	default:
+		ctx, cancel = Join(ctx, s)
+	}
+	remove := p.remove
+	if p.cfg.Shared {
+		remove = (&withdrawal{place: p, begun: time.Now()}).try
+	}
+	done := make(chan struct{})
+	finish := sync.OnceFunc(func() { close(done) })
+	go func() {
+		defer cancel()
+		defer finish()
+		for {
+			attempt, stop := context.WithTimeout(ctx, cleanupTime)
+			err := remove(attempt)
+			stop()
+			if err == nil || errors.Is(err, sdk.ErrClosed) {
+				return
+			}
+			if !sdk.IsTransient(err) {
+				letExpire()
+				finish() // report a lost permission at once, but delete the key if it is restored
+			}
+			if !outcome.Pause(ctx, time.Second/2) {
+				letExpire()
+				return
+			}
+		}
+	}()
+	timeout := time.NewTimer(patience)
+	defer timeout.Stop()
+	select {
+	case <-done:
+	case <-timeout.C:
+	}
+}

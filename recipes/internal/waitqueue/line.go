@@ -1,0 +1,395 @@
+package waitqueue
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/sdk"
+)
+
+// Config names a place.
+type Config struct {
+	Session *sdk.Session
+	Prefix  string // ends in a slash
+	Value   []byte
+	// Lane is the part of the line that the key stands in, Behind the part whose earlier keys have to be gone before it is
+	// at the front. Both end in a slash, or are empty for the whole line.
+	Lane, Behind string
+	// Wait is what Enter does instead of waiting for the front.
+	Wait func(context.Context, *Place) error
+	// Shared gives all acquisitions of one session one key, as etcd's clients do: whoever stands there, stands for all.
+	Shared bool
+	// Borrowed means that the lease belongs to a remote caller and outlives the session. A failed
+	// call then removes its key even after the session has ended.
+	Borrowed bool
+	// Grants, if set, avoids rewriting a shared key that is acquired again.
+	Grants *Grants
+	// Strict makes Enter fail behind a key without a lease instead of waiting for its deletion.
+	Strict bool
+	// NoWait makes Enter fail during an outage instead of waiting for its end.
+	NoWait bool
+	// Park moves a key that has to wait to a short lease until its turn comes. A waiter that is cut
+	// off or loses its permission then blocks others for ParkTTL instead of its session's TTL.
+	Park bool
+}
+
+// Place is one key in the line.
+type Place struct {
+	cfg Config
+	Key string
+	Rev int64 // create revision; the order in the line
+	Mod int64 // revision of the key's last change as known here
+
+	// Value is the key's value when the line was joined. For a shared key it may be another call's.
+	Value []byte
+	// Header is from the response that showed the key at the front.
+	Header sdk.Header
+
+	lease   int64   // the lease that the key was last seen on
+	head    sdk.KV  // the first key in the line, if the creation's condition failed
+	front   bool    // no key was ahead when this one was created
+	found   bool    // the shared key was created by an earlier call
+	doubts  int     // creations of unknown outcome that may still be executed
+	fence   string  // a key whose existence stops those creations; empty if there is none
+	joined  bool    // this call is counted in the version of a shared key that it found
+	parking parking // of a unique key that has to wait
+	marking marking // of a shared key that has to wait
+	pulse   *pulse  // runs while a shared key may have to be withdrawn
+
+	removals atomic.Int32 // attempts to delete the key
+	missing  atomic.Bool  // the first attempt found the key already deleted
+}
+
+func newPlace(ctx context.Context, c Config) *Place {
+	p := &Place{cfg: c, lease: c.Session.Lease()}
+	if c.Shared {
+		p.Key = fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, p.lease)
+		p.cfg.Shared = !waitkey.HasPrivateSession(ctx) // only the name is that of a shared key then
+		return p
+	}
+	name := Nonce(c.Session)
+	p.Key, p.fence = c.Prefix+c.Lane+name, fenceKey(ctx, c, name)
+	return p
+}
+
+// nonces counts the names that this process has made, from a random start. Consecutive keys are
+// neighbours in the store's index, which makes them cheaper to write than random ones.
+var nonces = func() *atomic.Uint64 {
+	n := new(atomic.Uint64)
+	n.Store(rand.Uint64())
+	return n
+}()
+
+// Nonce returns a name that is used once: the session's lease and a number.
+func Nonce(s *sdk.Session) string {
+	var number [8]byte
+	binary.BigEndian.PutUint64(number[:], nonces.Add(1))
+	name := strconv.AppendInt(make([]byte, 0, 40), s.Lease(), 16)
+	return string(hex.AppendEncode(append(name, '-'), number[:]))
+}
+
+// Anywhere is what Config.Wait is for those who are served wherever they stand.
+func Anywhere(context.Context, *Place) error { return nil }
+
+// Enter joins the line at its end and waits for the front, also through an outage. If it fails, the
+// place is given up. A waiter whose parked key has expired joins the line again at its end. If the
+// key is named after a private session, the error is sdk.ErrSessionLost instead.
+func Enter(ctx context.Context, c Config) (*Place, error) {
+	for {
+		p := newPlace(ctx, c)
+		served, err := p.acquire(ctx, func(ctx context.Context) error {
+			for {
+				err := p.enter(ctx)
+				// Another call may have deleted the shared key when it gave up. This call starts over.
+				if !c.Borrowed || !p.found || !errors.Is(err, ErrGone) || ctx.Err() != nil {
+					return err
+				}
+				p.unmark()
+				p.joined = false
+			}
+		})
+		if !errors.Is(err, errExpired) {
+			return served, err
+		}
+		if c.Shared && !p.cfg.Shared { // a delayed deletion of the expired key could hit a new one
+			return nil, fmt.Errorf("%w: %w", sdk.ErrSessionLost, err)
+		}
+	}
+}
+
+// enter creates the key, or finds the shared key of another call, and waits for its turn.
+func (p *Place) enter(ctx context.Context) error {
+	err := p.create(ctx, sdk.CmpCreate(p.Key, "=", 0))
+	if err == nil {
+		err = p.join(ctx)
+	}
+	switch {
+	case err != nil:
+	case p.cfg.Wait != nil:
+		err = p.cfg.Wait(ctx, p)
+	case !p.front:
+		err = p.wait(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return p.adopt(ctx)
+}
+
+// adopt makes a shared key that another call created safe to hold. That call may have failed, and
+// its cleanup may arrive at any time. The cleanup deletes only a key that was never rewritten.
+func (p *Place) adopt(ctx context.Context) error {
+	if !p.found || p.Mod != p.Rev || p.cfg.Grants.contains(p) {
+		return nil
+	}
+	if len(p.cfg.Value) == 0 {
+		return p.attach(ctx)
+	}
+	p.Value = p.cfg.Value // saves a campaign a second write
+	return p.Update(ctx, p.Value)
+}
+
+// EnterIfEmpty takes the place only if nobody stands ahead of it, else it returns ErrTaken and has changed nothing.
+func EnterIfEmpty(ctx context.Context, c Config) (*Place, error) {
+	c.NoWait = true
+	p := newPlace(ctx, c)
+	return p.acquire(ctx, func(ctx context.Context) error {
+		if err := p.create(ctx, sdk.CmpCreate(c.Prefix+c.Behind, "=", 0).WithPrefix()); err != nil {
+			return err
+		}
+		switch {
+		case p.front:
+			return p.adopt(ctx)
+		case p.head.Lease == 0:
+			return fmt.Errorf("%w: %w", ErrTaken, CheckLeased(p.head))
+		}
+		return &Blocked{Key: p.head.Key, Err: ErrTaken}
+	})
+}
+
+// acquire runs get under both the caller's context and the session's, and cleans up if it fails.
+func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*Place, error) {
+	s := p.cfg.Session
+	ctx, cancel := Join(ctx, s)
+	defer cancel()
+	if p.cfg.Shared {
+		p.pulse = startPulse()
+		defer p.pulse.stop()
+		defer p.unmark()
+	}
+	err := cmp.Or(s.Err(), context.Cause(ctx))
+	if err == nil {
+		err = get(ctx)
+	}
+	if err == nil && p.parked() {
+		err = p.attach(ctx)
+	}
+	if errors.Is(err, ErrGone) && p.expired(ctx) {
+		err = errExpired
+	}
+	s.Heed(err)
+	if ctx.Err() != nil {
+		err = withContextError(ctx, cmp.Or(err, ctx.Err()))
+	}
+	// A session that ended meanwhile makes a success worthless and an error beside the point.
+	if err = cmp.Or(s.Err(), err); err != nil {
+		p.cleanUp(ctx)
+		return nil, err
+	}
+	p.unpark()
+	p.cfg.Grants.add(p)
+	return p, nil
+}
+
+// Join gives a context that ends with ctx or the session, whichever is first.
+func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(s.Context(), func() { cancel(context.Cause(s.Context())) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+// create puts the key if the condition holds, and learns from the same answer if it is first. Repeating it gives the
+// same key and the same answer, whichever try was executed.
+func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
+	s := p.cfg.Session
+	// A new key is the youngest, so a count shows whether it is first. Sorting would visit every key
+	// that the line has had since the last compaction.
+	count := sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
+	t := sdk.Txn{
+		If:   []sdk.Cmp{when},
+		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(s.Lease())), count},
+		Else: []sdk.Op{sdk.OpGet(p.Key), p.getHead()},
+	}
+	if p.cfg.Behind != "" {
+		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0)) // the own key isn't in what the condition may be about
+	}
+	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) {
+		r, err := p.writeFenced(ctx, t)
+		if errors.Is(err, sdk.ErrUnknownOutcome) {
+			p.doubts++
+		}
+		return r, err
+	})
+	if err != nil {
+		return err
+	}
+	p.Header, p.Value = r.Header, p.cfg.Value
+	if r.Succeeded {
+		p.Rev, p.Mod, p.lease, p.found = r.Header.Revision, r.Header.Revision, s.Lease(), false
+		keys := r.Results[1].Get
+		p.front = keys.Count == 0 || keys.Count == 1 && keys.KVs[0].Key == p.Key
+		return nil
+	}
+	if kv, ok := r.Results[0].Get.First(); ok {
+		p.Rev, p.Mod, p.lease, p.found = kv.CreateRevision, kv.ModRevision, kv.Lease, p.cfg.Shared
+		p.Value = kv.Value
+		p.doubts = max(p.doubts-1, 0) // one of them has been executed
+	}
+	head, ok := r.Results[1].Get.First()
+	p.head, p.front = head, p.Rev != 0 && (!ok || head.CreateRevision >= p.Rev)
+	return nil
+}
+
+// getHead returns a read of the oldest key among those that the place waits for.
+func (p *Place) getHead() sdk.Op {
+	return sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1), sdk.WithKeysOnly())
+}
+
+// repeat repeats an idempotent call after transient errors. With Config.NoWait, it gives up as soon
+// as no member can be reached.
+func (p *Place) repeat(ctx context.Context, call func() (sdk.TxnResult, error)) (sdk.TxnResult, error) {
+	if !p.cfg.NoWait {
+		return outcome.Retry(ctx, call)
+	}
+	r, _, err := outcome.Do(ctx, call)
+	return r, err
+}
+
+// Read runs a read-only transaction. It waits through an outage unless Config.NoWait is set.
+func (p *Place) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+	return p.repeat(ctx, func() (sdk.TxnResult, error) { return p.cfg.Session.Client().Txn(ctx, t) })
+}
+
+// write sends t once. It waits a little for the response even if ctx ends, because cleaning up
+// after a known outcome is cheaper and, for a shared key, the only safe way.
+func (p *Place) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+	grace := writeGrace
+	deadline, bounded := ctx.Deadline()
+	switch {
+	case p.cfg.Borrowed: // the caller has gone and is not kept waiting
+		grace, deadline, bounded = 30*time.Second, time.Now(), true
+	case p.cfg.Shared:
+		grace = ctxutil.Grace
+	}
+	ctx, cancel := ctxutil.Context(ctx, grace)
+	defer cancel()
+	if bounded { // otherwise the client's default timeout applies
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(grace))
+		defer cancel()
+	}
+	return p.cfg.Session.Client().Txn(ctx, t)
+}
+
+// Guard is the condition that the place is still held, for transactions.
+func (p *Place) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpCreate(p.Key, "=", p.Rev)} }
+
+// Verify asks the quorum whether the key stands; ErrGone if not.
+func (p *Place) Verify(ctx context.Context) error {
+	// The read makes it a transaction that has to be current: one without operations may be answered by a stale member.
+	r, err := p.cfg.Session.Client().Txn(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpGet(p.Key, sdk.WithKeysOnly())}})
+	if err != nil {
+		return err
+	}
+	if lost := p.cfg.Session.Err(); lost != nil {
+		return lost
+	}
+	if !r.Succeeded {
+		return ErrGone
+	}
+	return nil
+}
+
+// Update sets the key's value if the place is still held. Repeats can't bring an older value back: each is tied to the
+// last change. It also moves a parked key to the session's lease.
+func (p *Place) Update(ctx context.Context, value []byte) error {
+	lease, parked := p.cfg.Session.Lease(), p.parked()
+	onLease := sdk.WithIgnoreLease()
+	if parked {
+		onLease = sdk.WithLease(lease)
+	}
+	return p.change(ctx, sdk.OpPut(p.Key, value, onLease), func(kv sdk.KV) bool {
+		return bytes.Equal(kv.Value, value) && (!parked || kv.Lease == lease)
+	})
+}
+
+// attach moves the key to the session's lease.
+func (p *Place) attach(ctx context.Context) error {
+	lease := p.cfg.Session.Lease()
+	return p.change(ctx, p.moveTo(lease), func(kv sdk.KV) bool { return kv.Lease == lease })
+}
+
+// moveTo returns a put that keeps the key's value and its position in the line.
+func (p *Place) moveTo(lease int64) sdk.Op {
+	return sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease))
+}
+
+// rewrite returns a transaction that applies put if the key is unchanged, and otherwise reads it.
+func (p *Place) rewrite(put sdk.Op) sdk.Txn {
+	return sdk.Txn{If: append(p.Guard(), sdk.CmpMod(p.Key, "=", p.Mod)), Then: []sdk.Op{put}, Else: []sdk.Op{sdk.OpGet(p.Key)}}
+}
+
+// isFirst is the condition that no key in the line is older than this one.
+func (p *Place) isFirst() sdk.Cmp { return sdk.CmpCreate(p.cfg.Prefix, ">", p.Rev-1).WithPrefix() }
+
+// change applies put to the key until it succeeds or done reports that it has taken effect. Either
+// way, the key must then be on the session's lease.
+func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) error {
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := Join(ctx, p.cfg.Session)
+	defer cancel()
+	for {
+		t := p.rewrite(put)
+		r, err := p.repeat(ctx, func() (sdk.TxnResult, error) { return p.write(ctx, t) })
+		if errors.Is(err, sdk.ErrNoSpace) {
+			// A full store refuses t whichever branch it would take. An earlier attempt may have
+			// succeeded, or the key may have changed or expired.
+			refusal := err
+			t.Then = t.Else
+			if r, err = p.Read(ctx, t); err == nil && r.Succeeded {
+				err = refusal
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if r.Succeeded {
+			p.Mod, p.Header, p.parking.suspects = r.Header.Revision, r.Header, nil
+			return nil
+		}
+		kv, ok := r.Results[0].Get.First()
+		if !ok || kv.CreateRevision != p.Rev {
+			return ErrGone
+		}
+		if p.Mod = kv.ModRevision; done(kv) {
+			p.Header, p.parking.suspects = r.Header, nil
+			return nil
+		}
+	}
+}

@@ -1,0 +1,230 @@
+package waitqueue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/sdk"
+)
+
+// sweepRetry separates the attempts of a server that may not read or write marks.
+const sweepRetry = time.Minute
+
+// sweepers maps the client of each running [Sweep] to its *sweeper.
+var sweepers sync.Map
+
+// Users lets a server keep marks with the permissions of its callers. The zero value uses the
+// server's own.
+type Users struct {
+	// Of returns the user who makes a call, or "" without authentication.
+	Of func(context.Context) string
+	// As returns a context whose requests are made for a user. It is also called for root, to
+	// withdraw the key of a waiting call that has lost its permission.
+	As func(ctx context.Context, user string) context.Context
+}
+
+type sweeper struct {
+	ctx     context.Context // has the server's own credentials
+	users   Users
+	backlog backlog
+}
+
+// Sweep is [SweepFor] with the server's own permissions.
+func Sweep(ctx context.Context, c *sdk.Client) { SweepFor(ctx, c, Users{}) }
+
+// SweepFor deletes the shared keys of waiters whose servers have died, until ctx ends. While it
+// runs, calls on c with Config.Borrowed mark their keys; see [waitkey.MarksPrefix]. It does nothing
+// while c, with ctx, may not read the marks.
+func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
+	s := &sweeper{ctx: ctx, users: users}
+	s.backlog.handle = func(m waitkey.Mark) {
+		if ctx.Err() == nil {
+			_, _ = outcome.Retry(ctx, func() (bool, error) { return s.removeUnmarked(ctx, c, m) })
+		}
+	}
+	defer s.backlog.workers.Wait()
+	defer sweepers.Delete(c)
+	for {
+		sweepers.Store(c, s) // calls need marks even while the watch is being established
+		delay := renewInterval
+		if err := s.sweep(ctx, c); !sdk.IsTransient(err) && !errors.Is(err, sdk.ErrCompacted) {
+			sweepers.Delete(c)
+			delay = sweepRetry
+		}
+		if !outcome.Pause(ctx, delay) {
+			return
+		}
+	}
+}
+
+func (s *sweeper) sweep(ctx context.Context, c *sdk.Client) error {
+	for b, err := range c.Watch(ctx, waitkey.MarksPrefix, sdk.WithPrefix(), sdk.WithFilterPut()) {
+		if err != nil {
+			return err
+		}
+		for _, e := range b.Events {
+			if m, ok := waitkey.Marked(e.KV.Key); ok {
+				s.backlog.add(m)
+			}
+		}
+	}
+	return nil
+}
+
+// asRoot returns a context with root's permissions, if c belongs to a server that acts for users.
+func asRoot(ctx context.Context, c *sdk.Client) (context.Context, bool) {
+	running, ok := sweepers.Load(c)
+	if !ok || running.(*sweeper).users.As == nil {
+		return nil, false
+	}
+	return running.(*sweeper).users.As(ctx, "root"), true
+}
+
+// marks returns the prefix of the key's marks.
+func (p *Place) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
+
+// signer returns a context of the user who wrote a mark, or ctx if the mark has no signature.
+func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (context.Context, error) {
+	history, user, signed := m.Signer()
+	if !signed || s.users.As == nil {
+		return ctx, nil
+	}
+	if c.History() == "" { // an idle client learns of a new history with its next response
+		if _, err := c.Get(ctx, waitkey.MarksPrefix); err != nil {
+			return nil, err
+		}
+	}
+	if history == "" || history != c.History() {
+		return nil, fmt.Errorf("the mark of key %q is not from this history", m.Key)
+	}
+	return s.users.As(ctx, user), nil
+}
+
+// removeUnmarked deletes the key that a deleted mark names, unless it has another mark or is first
+// in its line, where it may be held.
+func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.Mark) (bool, error) {
+	key := m.Key
+	p := &Place{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
+	if p.cfg.Prefix == "" {
+		return false, fmt.Errorf("key %q is in no line", key)
+	}
+	ctx, err := s.signer(ctx, c, m)
+	if err != nil {
+		return false, err
+	}
+	abandoned := sdk.Txn{If: append(p.Guard(), sdk.CmpCreate(p.marks(), "=", 0).WithPrefix())}
+	// Most marks are deleted because the key's turn has come, which a read shows more cheaply.
+	abandoned.Then = []sdk.Op{sdk.OpGet(key, sdk.WithKeysOnly())}
+	r, err := c.Txn(ctx, p.unlessFirst(abandoned))
+	if err != nil || r.Succeeded || !r.Results[0].Txn.Succeeded {
+		return false, err
+	}
+	abandoned.Then = []sdk.Op{sdk.OpDelete(key)}
+	r, err = c.Txn(ctx, p.unlessFirst(abandoned))
+	return deleted(r), err
+}
+
+// marking is the state of a call's mark.
+type marking struct {
+	key    string
+	lease  *shortLease
+	leases []int64 // that the mark may have been attached to
+	set    bool    // the mark is attached to lease
+}
+
+// mark makes one attempt to attach the call's mark to a short lease that is being renewed. It
+// returns that lease, or nil if the key gets no mark.
+func (p *Place) mark(ctx context.Context) (*shortLease, error) {
+	c, m := p.cfg.Session.Client(), &p.marking
+	running, ok := sweepers.Load(c)
+	if !ok || len(p.Key) > waitkey.MaxMarked {
+		return nil, nil
+	}
+	s := running.(*sweeper)
+	own, user := s.ctx, ""
+	if s.users.Of != nil {
+		user = s.users.Of(ctx)
+	}
+	if user != "" {
+		if c.History() == "" {
+			return nil, nil // members of earlier releases do not protect marks
+		}
+		own = s.users.As(own, user) //nolint:contextcheck // the mark's lease outlives the call
+	}
+	own, cancel := context.WithTimeout(own, ParkTTL)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+	err := p.putMark(own, user) //nolint:contextcheck // see above
+	if isRefusal(err) {
+		return nil, nil // the call's own requests show whether it may go on
+	}
+	return m.lease, err
+}
+
+func (p *Place) putMark(ctx context.Context, user string) (err error) {
+	c, m := p.cfg.Session.Client(), &p.marking
+	if m.lease != nil && m.lease.life.Err() != nil {
+		m.lease.release()
+		m.lease, m.set = nil, false
+	}
+	if m.set {
+		return nil
+	}
+	if m.lease == nil {
+		if m.lease, err = useShortLease(ctx, leaseUser{c, user}, false); err != nil {
+			return err
+		}
+	}
+	return replaceIfDenied(ctx, &m.lease, func() error { return p.writeMark(ctx, user) })
+}
+
+func (p *Place) writeMark(ctx context.Context, user string) error {
+	c, m := p.cfg.Session.Client(), &p.marking
+	t := sdk.Txn{If: p.Guard()}
+	if m.key == "" {
+		m.key = fmt.Sprintf("%s%016x", p.marks(), rand.Uint64())
+		if user != "" {
+			m.key += waitkey.Signature(c.History(), user)
+		}
+	}
+	if p.found && len(m.leases) == 0 {
+		// The creator of a key without a mark may still be waiting, so the key must not be swept.
+		t.If = append(t.If, sdk.CmpCreate(p.marks(), ">", 0).WithPrefix())
+	}
+	t.Then = []sdk.Op{sdk.OpPut(m.key, nil, sdk.WithLease(m.lease.id))}
+	r, err := c.Txn(ctx, t)
+	if (r.Succeeded || err != nil && !isRefusal(err)) && !slices.Contains(m.leases, m.lease.id) {
+		m.leases = append(m.leases, m.lease.id)
+	}
+	if errors.Is(err, sdk.ErrLeaseNotFound) {
+		m.lease.retire()
+	}
+	m.set = err == nil && r.Succeeded
+	return err
+}
+
+// unmark deletes the call's mark in the background. If that fails, the mark expires.
+func (p *Place) unmark() {
+	m := p.marking
+	p.marking = marking{}
+	if m.lease == nil {
+		return
+	}
+	go func() {
+		defer m.lease.release()
+		if len(m.leases) == 0 {
+			return
+		}
+		if _, err := m.lease.client.Delete(m.lease.base, m.key); err != nil {
+			m.lease.retire()
+		}
+	}()
+}

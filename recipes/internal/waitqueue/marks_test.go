@@ -1,0 +1,130 @@
+package waitqueue_test
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/recipes/internal/recipetest"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
+	"github.com/musterhq/muster/recipes/lock"
+	"github.com/musterhq/muster/sdk"
+)
+
+// asApp suits a server whose client is logged in as its only user.
+var asApp = waitqueue.Users{
+	Of: func(context.Context) string { return "app" },
+	As: func(ctx context.Context, _ string) context.Context { return ctx },
+}
+
+func TestMarksTakeThePermissionOfTheirKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, ctx := membertest.Open(t), t.Context()
+		root := m.EnableAuth(t, "app", "other")
+		membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job/")
+		membertest.Grant(t, root, "app", authpb.Permission_READ, waitkey.MarksPrefix)
+		membertest.Grant(t, root, "other", authpb.Permission_READWRITE, "_muster/")
+		server, other := m.Login(t, "app"), m.Login(t, "other")
+		go waitqueue.SweepFor(ctx, server, asApp)
+		synctest.Wait()
+		must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, root), Prefix: "job/"}))(t)
+		waiter, leave := context.WithCancel(ctx)
+		call := enterLater(waiter, borrowed(t, server, longSession(t, root).Lease()))
+		defer func() { leave(); <-call; synctest.Wait() }()
+		<-time.After(time.Minute)
+		mark, ok := must(root.Get(ctx, waitkey.MarksPrefix, sdk.WithPrefix()))(t).First()
+		if !ok {
+			t.Fatal("the waiter has no mark")
+		}
+
+		_, forge := other.Put(ctx, mark.Key+"00", nil, sdk.WithLease(longSession(t, other).Lease()))
+		_, remove := other.Delete(ctx, mark.Key)
+		_, removeAll := other.Delete(ctx, "_muster/", sdk.WithPrefix())
+		_, store := server.Put(ctx, mark.Key+"00", []byte("data"), sdk.WithLease(mark.Lease))
+		for i, err := range []error{forge, remove, removeAll, store, other.Revoke(ctx, mark.Lease)} {
+			if !errors.Is(err, sdk.ErrPermissionDenied) {
+				t.Errorf("request %d: got %v; want ErrPermissionDenied", i, err)
+			}
+		}
+		wantKeys(t, root, "job/", 2)
+		must(root.Delete(ctx, mark.Key))(t)
+		<-time.After(time.Second)
+		wantKeys(t, root, "job/", 1)
+	})
+}
+
+func TestAMarkFromAnotherHistoryIsIgnored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := membertest.Open(t).Client(t), t.Context()
+		go waitqueue.SweepFor(ctx, c, asApp)
+		synctest.Wait()
+		must(c.Put(ctx, "job/a", nil))(t)
+		if rev := must(c.Put(ctx, "job/b", nil))(t).Header.Revision; rev != 3 {
+			t.Fatalf("got revision %d", rev)
+		}
+		for i, history := range []string{"", "other", c.History()} {
+			mark := waitkey.MarksPrefix + "3/job/b/0." + hex.EncodeToString([]byte(history+" app"))
+			must(c.Put(ctx, mark, nil))(t)
+			must(c.Delete(ctx, mark))(t)
+			<-time.After(time.Second)
+			wantKeys(t, c, "job/", []int64{2, 2, 1}[i])
+		}
+	})
+}
+
+func TestAHolderWithoutItsGrantIsToldBeforeOrWhenItsKeyGoes(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			m, ctx := membertest.Open(t), t.Context()
+			root := m.EnableAuth(t, "app")
+			membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job/")
+			s := recipetest.Session(t, m.Login(t, "app"), sdk.WithTTL(time.Minute))
+			l := must(lock.NewMutex(s, "job").Lock(ctx))(t)
+			<-time.After(time.Second)
+			revoke := &pb.AuthRoleRevokePermissionRequest{Role: "app", Key: []byte("job/"), RangeEnd: []byte("job0")}
+			must(pb.NewAuthClient(root.Conn()).RoleRevokePermission(ctx, revoke))(t)
+			limit, keys := time.Minute, int64(1)
+			if deleted {
+				limit, keys = time.Second, 0
+				must(root.Delete(ctx, l.Key()))(t)
+			}
+			select {
+			case <-l.Context().Done():
+				wantKeys(t, root, "job/", keys)
+			case <-time.After(limit):
+				t.Errorf("key deleted: %v; the holder was not told", deleted)
+			}
+		})
+	}
+}
+
+func TestARetryKeepsThePlaceIfTheFirstCallGivesUpAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := membertest.Open(t).Client(t), t.Context()
+		go waitqueue.Sweep(ctx, c)
+		synctest.Wait()
+		holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		lease := longSession(t, c).Lease()
+		waiting, leave := context.WithCancel(ctx)
+		first := enterLater(waiting, borrowed(t, c, lease))
+		before := must(c.Get(ctx, "job/"))(t).Header.Revision
+		time.AfterFunc(10*time.Millisecond, leave)
+		retry := enterLater(ctx, borrowed(t, c, lease))
+		<-first
+		if r := must(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithMaxCreateRev(before)))(t); len(r.KVs) != 2 {
+			t.Errorf("got %+v; want the waiter in its place", r.KVs)
+		}
+		if err := errors.Join(holder.Leave(ctx), <-retry); err != nil {
+			t.Error(err)
+		}
+		synctest.Wait()
+	})
+}

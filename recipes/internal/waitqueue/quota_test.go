@@ -1,0 +1,67 @@
+package waitqueue_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/testutil/membertest"
+	"github.com/musterhq/muster/internal/waitkey"
+	"github.com/musterhq/muster/recipes/internal/waitqueue"
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestAWaiterGetsItsTurnWhenItsQuotaHasNoRoomForAMark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := membertest.Open(t).Client(t), t.Context()
+		go waitqueue.Sweep(ctx, c)
+		synctest.Wait()
+		quota := new(emptypb.Empty)
+		quota.ProtoReflect().SetUnknown(machine.PrefixQuota{Prefix: "job/", Limit: machine.Amount{Bytes: machine.Unlimited, Keys: 2}}.Encode())
+		if err := c.Conn().Invoke(ctx, "/musterpb.Quota/QuotaSet", quota, new(emptypb.Empty)); err != nil {
+			t.Fatal(err)
+		}
+		holder := must(waitqueue.Enter(ctx, waitqueue.Config{Session: longSession(t, c), Prefix: "job/"}))(t)
+		call := enterLater(ctx, borrowed(t, c, longSession(t, c).Lease()))
+		wantKeys(t, c, waitkey.MarksPrefix, 1) // within the margin
+
+		// The next waiter finds room for its key, but other marks have taken the margin by then.
+		if err := errors.Join(holder.Leave(ctx), <-call); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		filler, next := longSession(t, c).Lease(), borrowed(t, c, longSession(t, c).Lease())
+		last := make(chan error, 1)
+		go func() { _, err := waitqueue.Enter(ctx, next); last <- err }()
+		synctest.Wait()
+		marks := 0
+		for _, size := range []int{128, 1} {
+			for {
+				var fill sdk.Txn
+				for i := range size {
+					fill.Then = append(fill.Then, sdk.OpPut(fmt.Sprint(waitkey.MarksPrefix, "1/job/x/", marks+i), nil, sdk.WithLease(filler)))
+				}
+				if _, err := c.Txn(ctx, fill); errors.Is(err, sdk.ErrQuotaExceeded) {
+					break
+				} else if err != nil || marks > 10000 {
+					t.Fatalf("after %d marks: %v", marks, err)
+				}
+				marks += size
+			}
+		}
+		<-time.After(time.Minute)
+		wantKeys(t, c, waitkey.MarksPrefix+"1/", int64(marks))
+		wantKeys(t, c, waitkey.MarksPrefix, int64(marks))
+		wantKeys(t, c, "job/", 2)
+		head := must(c.Get(ctx, "job/", sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)))(t).KVs[0]
+		must(c.Delete(ctx, head.Key))(t)
+		if err := <-last; err != nil {
+			t.Fatal(err)
+		}
+	})
+}

@@ -1,0 +1,162 @@
+package waitqueue
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+// Other calls may adopt a shared key, and etcd's mutex and earlier releases do so without a write.
+// The key is therefore certainly not held only while an older key exists.
+//
+// The version of a waiting key counts its calls: a call that finds the key rewrites it when it
+// arrives, and a call that gives up rewrites it if the version is even. An odd version thus means
+// that one call is left. The count is exact for two calls at a time. A wrong count can cost a call
+// its place, but never deletes a key that is held.
+
+const (
+	// turnWindow is how long after giving up a call may delete a key that waited and is now first.
+	turnWindow = time.Second
+	// pulseInterval and stallTime detect that the process was suspended.
+	pulseInterval = 500 * time.Millisecond
+	stallTime     = pulseInterval + 750*time.Millisecond
+)
+
+// pulse notices when the process has not run for a while. A retry may have adopted the key then.
+type pulse struct {
+	begun   time.Time
+	last    atomic.Int64 // time of the last beat, since begun
+	resumed atomic.Int64 // time of the last beat that was late, or zero
+	stopped atomic.Bool
+}
+
+func startPulse() *pulse {
+	p := &pulse{begun: time.Now()}
+	time.AfterFunc(pulseInterval, p.beat)
+	return p
+}
+
+func (p *pulse) beat() {
+	if p.stopped.Load() {
+		return
+	}
+	now := time.Since(p.begun)
+	if now-time.Duration(p.last.Load()) > stallTime {
+		p.resumed.Store(int64(now))
+	}
+	p.last.Store(int64(now))
+	time.AfterFunc(pulseInterval, p.beat)
+}
+
+func (p *pulse) stop() {
+	p.stopped.Store(true)
+}
+
+// stalled reports whether the process was suspended within the last few seconds.
+func (p *pulse) stalled() bool {
+	last, resumed := time.Duration(p.last.Load()), time.Duration(p.resumed.Load())
+	now := time.Since(p.begun)
+	return now-last > stallTime || resumed != 0 && now-resumed < cleanupTime
+}
+
+// join counts this call as a waiter on a shared key that another call created.
+func (p *Place) join(ctx context.Context) error {
+	if !p.cfg.Borrowed || !p.found || p.front {
+		return nil
+	}
+	// The mark comes first: once this call is counted, the other may leave and delete its own.
+	if p.cfg.Session.TTL() > ParkTTL {
+		_, _ = p.mark(ctx) // Block tries again
+	}
+	err := p.attach(ctx)
+	p.joined = err == nil
+	return err
+}
+
+// withdrawal gives up a failed call's share of a shared key.
+type withdrawal struct {
+	place   *Place
+	begun   time.Time
+	counted int64 // the key's last revision before this call's departure was sent, or zero
+}
+
+// try makes one attempt. It returns nil if nothing more is to be done.
+//
+// If the caller has lost its permission, the server undoes the call's own write as root. It then
+// never deletes a key at the front, which may be held.
+func (w *withdrawal) try(ctx context.Context) error {
+	err := w.withdraw(ctx, true)
+	if !isRefusal(err) || !w.place.cfg.Borrowed {
+		return err
+	}
+	if root, ok := asRoot(ctx, w.place.cfg.Session.Client()); ok {
+		return w.withdraw(root, false)
+	}
+	return err
+}
+
+func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
+	p := w.place
+	c := p.cfg.Session.Client()
+	own := []sdk.Op{sdk.OpGet(p.Key)}
+	for {
+		r, err := c.Txn(ctx, sdk.Txn{If: []sdk.Cmp{p.isFirst()}, Then: own, Else: own})
+		if err != nil {
+			return err
+		}
+		kv, _ := r.Results[0].Get.First()
+		if kv.CreateRevision != p.Rev || w.counted != 0 && kv.ModRevision != w.counted {
+			return nil
+		}
+		t := sdk.Txn{If: []sdk.Cmp{sdk.CmpMod(p.Key, "=", kv.ModRevision)}, Then: []sdk.Op{sdk.OpDelete(p.Key)}}
+		switch first := r.Succeeded; {
+		case first && (!evenFirst || kv.Version > 1 || !w.mayDeleteFirst()):
+			return nil
+		case first:
+		case p.cfg.Borrowed && kv.Version%2 == 0:
+			w.counted, t.Then = kv.ModRevision, []sdk.Op{p.moveTo(kv.Lease)}
+			if r, err = c.Txn(ctx, t); errors.Is(err, sdk.ErrNoSpace) && !evenFirst {
+				// No sweep can act for a user without permission, so the key goes now.
+				t.Then = []sdk.Op{sdk.OpDelete(p.Key)}
+				_, err = c.Txn(ctx, p.unlessFirst(t))
+				return err
+			} else if errors.Is(err, sdk.ErrNoSpace) || errors.Is(err, sdk.ErrLeaseNotFound) {
+				return nil
+			} else if err != nil || r.Succeeded {
+				return err
+			}
+			w.counted = 0
+			continue
+		default:
+			t = p.unlessFirst(t)
+		}
+		if r, err = c.Txn(ctx, t); err != nil || deleted(r) {
+			return err
+		}
+	}
+}
+
+// mayDeleteFirst reports whether the withdrawal is prompt enough to delete a key at the front.
+func (w *withdrawal) mayDeleteFirst() bool {
+	window := turnWindow
+	if w.place.front {
+		window = cleanupTime
+	}
+	return !w.place.found && time.Since(w.begun) < window && !w.place.pulse.stalled()
+}
+
+// unlessFirst returns a transaction that runs t only while an older key exists.
+func (p *Place) unlessFirst(t sdk.Txn) sdk.Txn {
+	return sdk.Txn{If: []sdk.Cmp{p.isFirst()}, Else: []sdk.Op{sdk.OpTxn(t)}}
+}
+
+// deleted reports whether a transaction, or one nested in it, ran a deletion as its only operation.
+func deleted(r sdk.TxnResult) bool {
+	if len(r.Results) != 1 {
+		return false
+	}
+	return r.Results[0].Delete != nil || r.Results[0].Txn != nil && deleted(*r.Results[0].Txn)
+}

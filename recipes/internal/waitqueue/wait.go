@@ -1,0 +1,116 @@
+package waitqueue
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/sdk"
+)
+
+// wait waits for the nearest key ahead to be deleted, and repeats until there is none.
+func (p *Place) wait(ctx context.Context) error {
+	for checkHead := p.cfg.Strict; ; checkHead = false {
+		t := sdk.Txn{If: p.Guard(), Then: []sdk.Op{
+			sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
+				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1), sdk.WithKeysOnly()),
+		}}
+		if checkHead {
+			t.Then = append(t.Then, p.getHead())
+		}
+		r, err := p.Read(ctx, t)
+		if err != nil {
+			return err
+		}
+		if !r.Succeeded {
+			return ErrGone
+		}
+		ahead, ok := r.Results[0].Get.First()
+		if !ok {
+			p.Header = r.Header
+			return nil
+		}
+		if checkHead {
+			if err := CheckLeased(r.Results[1].Get.KVs[0]); err != nil {
+				return err
+			}
+		}
+		if err := CheckLeased(ahead); err != nil && p.cfg.Strict {
+			return err
+		}
+		err = p.Block(ctx, func(ctx context.Context) error {
+			return AwaitRelease(ctx, p.cfg.Session.Client(), ahead, r.Header.Revision)
+		})
+		if err != nil {
+			return err
+		}
+		if p.parked() && p.cfg.Behind == "" {
+			if served, err := p.claimFront(ctx); served || err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// AwaitRelease returns nil once the blocking key kv may have been deleted after a revision. Its
+// errors name the key.
+func AwaitRelease(ctx context.Context, c *sdk.Client, kv sdk.KV, after int64) error {
+	if err := Until(ctx, c, kv.Key, after, nil, sdk.WithFilterPut()); err != nil {
+		return &Blocked{Key: kv.Key, Err: err}
+	}
+	return nil
+}
+
+// AwaitDeletion returns ErrGone once the key that was created at revision created no longer exists.
+// It waits through outages, and returns any other error only if it is permanent or ctx has ended.
+func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64) error {
+	for {
+		r, err := outcome.Get(ctx, c, key, sdk.WithKeysOnly())
+		if err != nil {
+			return err
+		}
+		if kv, _ := r.First(); kv.CreateRevision != created {
+			return ErrGone
+		}
+		deleted := false
+		isDeletion := func(sdk.Event) bool { deleted = true; return true }
+		if err := Until(ctx, c, key, r.Header.Revision, isDeletion, sdk.WithFilterPut()); err != nil {
+			return err
+		}
+		if deleted {
+			return ErrGone
+		}
+	}
+}
+
+// Until returns once something has happened after a revision that is worth a new look: an event that counts (any, if that
+// is nil), or the compaction of events that might have. It is never nil because a watch broke or ctx ended.
+func Until(ctx context.Context, c *sdk.Client, key string, after int64, counts func(sdk.Event) bool, opts ...sdk.Option) error {
+	for b, err := range c.Watch(ctx, key, append(opts, sdk.WithRev(after+1))...) {
+		if errors.Is(err, sdk.ErrCompacted) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if counts == nil && len(b.Events) > 0 || counts != nil && slices.ContainsFunc(b.Events, counts) {
+			return nil
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// UntilNamed is Until for any change of the key name and for the events under name/ that count. It
+// uses two watches, because one range would include, and need permission for, keys such as name-2.
+func UntilNamed(ctx context.Context, c *sdk.Client, name string, after int64, counts func(sdk.Event) bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var watches sync.WaitGroup
+	defer watches.Wait()
+	defer cancel()
+	first := make(chan error, 2)
+	watches.Go(func() { first <- Until(ctx, c, name, after, nil) })
+	watches.Go(func() { first <- Until(ctx, c, name+"/", after, counts, sdk.WithPrefix()) })
+	return <-first
+}

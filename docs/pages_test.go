@@ -69,7 +69,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		t.Fatal(err)
 	}
 	var pages []string
-	for _, folder := range []string{"*.md", "operate/*.md", "../README*.md"} {
+	for _, folder := range []string{"*/*.md", "../README*.md"} {
 		found, err := filepath.Glob(folder)
 		if err != nil {
 			t.Fatal(err)

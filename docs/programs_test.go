@@ -23,7 +23,7 @@ var programOutput = []string{
 
 // Readers copy the programs and the test into a module of their own.
 func TestTheGoProgramsRunInAnotherModule(t *testing.T) {
-	text, err := os.ReadFile("go.md")
+	text, err := os.ReadFile("guides/go.md")
 	if err != nil {
 		t.Fatal(err)
 	}

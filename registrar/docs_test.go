@@ -9,7 +9,7 @@ import (
 )
 
 func TestTheExampleOfChecksIsValid(t *testing.T) {
-	page, err := os.ReadFile("../docs/checks.md")
+	page, err := os.ReadFile("../docs/guides/checks.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -20,7 +20,7 @@ func TestTheExampleOfChecksIsValid(t *testing.T) {
 
 // The page's example is read by the registrar itself, and names every field there is.
 func TestTheConfigurationPageIsTrueAndComplete(t *testing.T) {
-	page, err := os.ReadFile("../docs/registrar.md")
+	page, err := os.ReadFile("../docs/guides/registrar.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var rewrite = flag.Bool("write", false, "write docs/etcd-flags.md anew")
+var rewrite = flag.Bool("write", false, "write docs/reference/etcd-flags.md anew")
 
-const flagsPage = "../../docs/etcd-flags.md"
+const flagsPage = "../../docs/reference/etcd-flags.md"
 
 // etcdFlags are the flags in the text that `etcd --help` prints, by heading, in its order.
 func etcdFlags(t *testing.T) (headings []string, flags map[string][]string) {
@@ -80,7 +80,7 @@ This page is generated; a test holds it against the program and against etcd's o
 		t.Fatal(err)
 	}
 	if string(has) != page.String() {
-		t.Errorf("docs/etcd-flags.md is out of date: run `go test ./core/server -run FlagsIsTrue -write`")
+		t.Errorf("docs/reference/etcd-flags.md is out of date: run `go test ./core/server -run FlagsIsTrue -write`")
 	}
 }
 

@@ -6,7 +6,7 @@ groups:
   - name: muster
     rules:
       - alert: MusterMemberDown
-        # Services that Muster itself lists as targets (docs/http.md) aren't members: they have a label "service", and no port in "instance".
+        # Services that Muster itself lists as targets (docs/reference/http.md) aren't members: they have a label "service", and no port in "instance".
         expr: up{job=~".*muster.*"} == 0 unless up{service!="", instance!~".+:[0-9]+"}
         for: 1m
         labels: {severity: critical}

@@ -34,7 +34,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="muster",instance="10.0.0.1:2379"}', values: 1x90}
-      # as docs/http.md has services scraped, and as people call that job
+      # as docs/reference/http.md has services scraped, and as people call that job
       - {series: 'up{job="services",instance="web-1",service="web"}', values: 0x90}
       - {series: 'up{job="muster",instance="web-1",service="web"}', values: 0x90}
       - {series: 'up{job="muster-services",instance="web-2",service="web"}', values: 1x90}

@@ -6,5 +6,5 @@
 // [Set] and [Delete] change a name's records. A [Follower] keeps all records in memory as an immutable [Table], from which
 // dnsserver/answer builds its answers. A value that is no record is logged and skipped; the name's other records are still answered.
 //
-// docs/dns-records.md has the rules that users see.
+// docs/guides/dns-records.md has the rules that users see.
 package records

@@ -153,7 +153,7 @@ Names are <service>[.<namespace>].svc.<zone> (A, AAAA, SRV), _<port>._<proto>.<s
 store is out of reach the last known state is answered, marked stale, for --max-stale.
 
 Names outside the zone are refused, or with --forward asked of other resolvers, for clients in --networks alone.
-docs/dns.md lists all names there are, and how Unbound, BIND, dnsmasq, systemd-resolved and CoreDNS ask here.`,
+docs/guides/dns.md lists all names there are, and how Unbound, BIND, dnsmasq, systemd-resolved and CoreDNS ask here.`,
 		Example: `  muster dns --endpoints 127.0.0.1:2379
   dig -p 8600 @127.0.0.1 web.svc.muster.internal SRV`,
 		Args: cobra.NoArgs,

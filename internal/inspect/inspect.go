@@ -1,5 +1,5 @@
 // Package inspect serves /v1/inspect: the read-only HTTP routes behind the web console, `muster ctl explain` and `muster ctl top`.
-// docs/inspect.md is their reference.
+// docs/reference/inspect.md is their reference.
 //
 // It is below cmd because it joins the core's state with the key layouts of the registry and the recipes, which the core does not know.
 //

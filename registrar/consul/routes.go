@@ -110,7 +110,7 @@ func (a *API) route(r *request) (handler, error) {
 	if strings.HasPrefix(path, "session/") {
 		return nil, refuse(http.StatusNotFound, noSessions)
 	}
-	return nil, refuse(http.StatusNotFound, "Muster does not serve %q: docs/consul.md lists the supported part of Consul's API", r.URL.Path)
+	return nil, refuse(http.StatusNotFound, "Muster does not serve %q: docs/reference/consul.md lists the supported part of Consul's API", r.URL.Path)
 }
 
 const noSessions = "Consul's sessions are not supported: use Muster's locks and elections, or the program's etcd backend"

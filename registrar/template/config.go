@@ -214,7 +214,7 @@ func numericID[T any](name string, lookup func(string) (T, error), id func(T) st
 func parse(name, text string) (*template.Template, error) {
 	t, err := template.New(name).Option("missingkey=zero").Funcs(helpers()).Funcs(new(pass).funcs()).Parse(text)
 	if err != nil && strings.HasSuffix(err.Error(), "not defined") {
-		err = fmt.Errorf("%w: docs/templates.md lists the functions; none of them runs programs or touches other files", err)
+		err = fmt.Errorf("%w: docs/guides/templates.md lists the functions; none of them runs programs or touches other files", err)
 	}
 	return t, err
 }

@@ -45,5 +45,5 @@
 //
 // # Differences from etcd
 //
-// docs/etcd-api.md lists every call and field, and how it differs.
+// docs/reference/etcd-api.md lists every call and field, and how it differs.
 package v3rpc

@@ -25,10 +25,10 @@ import (
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
-var rewrite = flag.Bool("write", false, "write docs/etcd-api.md anew")
+var rewrite = flag.Bool("write", false, "write docs/reference/etcd-api.md anew")
 
 const (
-	apiPage = "../../../docs/etcd-api.md"
+	apiPage = "../../../docs/reference/etcd-api.md"
 	// etcdMetrics are the names that etcd declares, written by make differential-record.
 	etcdMetrics = "testdata/etcd-3.7.3-metrics.txt"
 )
@@ -138,7 +138,7 @@ This page is generated; a test holds it against a running member and against etc
 		t.Fatal(err)
 	}
 	if string(has) != page.String() {
-		t.Errorf("docs/etcd-api.md is out of date: run `go test ./internal/cli/server -run APIIsTrue -write`")
+		t.Errorf("docs/reference/etcd-api.md is out of date: run `go test ./internal/cli/server -run APIIsTrue -write`")
 	}
 }
 

@@ -91,5 +91,5 @@
 //   - progress notifications of a stream on which compaction has canceled a
 //     watcher: etcd falls silent until the client confirms.
 //
-// If a tree ends etcd, the run goes on with new servers. Both lists are in docs/etcd-api.md, too, which is made from them.
+// If a tree ends etcd, the run goes on with new servers. Both lists are in docs/reference/etcd-api.md, too, which is made from them.
 package differential

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// What etcd's less usual flags do; docs/etcd-flags.md lists all of them.
+// What etcd's less usual flags do; docs/reference/etcd-flags.md lists all of them.
 
 func TestHTTPHasAPortOfItsOwnAndTheLogADirectory(t *testing.T) {
 	web, home := freePort(t), t.TempDir()

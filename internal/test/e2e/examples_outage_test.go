@@ -77,7 +77,7 @@ func TestExamplesSurviveAnOutageARollingRestartAndARestore(t *testing.T) {
 	}
 }
 
-// buildExamples copies the examples into a new module, which it sets up as docs/go.md says, and
+// buildExamples copies the examples into a new module, which it sets up as docs/guides/go.md says, and
 // returns the directory of their binaries.
 func buildExamples(t *testing.T) string {
 	t.Helper()

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Somebody new does what docs/operate/tls.md and docs/network.md say, in their order and word for word, on three hosts and a machine
+// Somebody new does what docs/operate/tls.md and docs/guides/network.md say, in their order and word for word, on three hosts and a machine
 // of his own: each has a network namespace and a folder.
 func TestThePagesAboutNetworksLeadToThreeMembersWithUsers(t *testing.T) {
 	t.Parallel()
@@ -39,7 +39,7 @@ func TestThePagesAboutNetworksLeadToThreeMembersWithUsers(t *testing.T) {
 	page := steps("../../../docs/operate/tls.md", "issue", "settings")
 	connect := strings.Join(regexp.MustCompile(`(?m)^\$ (export MUSTERCTL_.*)`).FindAllString(page, -1), "\n")
 	write("connect", strings.NewReplacer("$ ", "", "127.0.0.", "10.0.0.").Replace(connect)) // the one stands for the other, it says
-	steps("../../../docs/network.md", "password", "users", "agent", "registrar")
+	steps("../../../docs/guides/network.md", "password", "users", "agent", "registrar")
 	r := runProgram(t, nil, "", "unshare", "-rnm", "--kill-child", "--pid", "--fork", "bash", "-c", hosts, dir)
 	for _, want := range []string{
 		"https://10.0.0.1:2379 is healthy", "https://10.0.0.2:2379 is healthy", "https://10.0.0.3:2379 is healthy",

@@ -168,13 +168,13 @@ func TestTheSystemdUnitsTellWhenTheyServeThatTheyLiveAndWhenTheyStop(t *testing.
 	s.stop(t)
 }
 
-// unitOfAService is the one that docs/registrar.md has.
+// unitOfAService is the one that docs/guides/registrar.md has.
 func unitOfAService(t *testing.T) string {
 	t.Helper()
-	_, text, _ := strings.Cut(readFile(t, "../../../docs/registrar.md"), "```ini\n")
+	_, text, _ := strings.Cut(readFile(t, "../../../docs/guides/registrar.md"), "```ini\n")
 	text, _, found := strings.Cut(text, "```")
 	if !found {
-		t.Fatal("docs/registrar.md has no unit")
+		t.Fatal("docs/guides/registrar.md has no unit")
 	}
 	return text
 }

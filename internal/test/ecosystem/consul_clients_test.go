@@ -161,7 +161,7 @@ func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 	everything(t)
 	t.Parallel()
 	c, web := startConsulPort(t, startEntrance(t, ""), ""), freeAddr(t)
-	config := strings.ReplaceAll(blockOf(t, "consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
+	config := strings.ReplaceAll(blockOf(t, "reference/consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
 	launch(t, c.dir, nil, installedIn(t, "prometheus/bin/prometheus"), "--web.listen-address", web, "--storage.tsdb.path", "tsdb",
 		"--config.file", write(t, c.dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config))
 	targets := func() string { return fetch(t, "http://"+web+"/api/v1/targets") }

@@ -103,7 +103,7 @@ func TestEventsAloneRegisterDrainAndRemoveAContainer(t *testing.T) {
 	h.has("beside CRITICAL")
 }
 
-// The files, labels and Prometheus configuration are those of docs/services.md.
+// The files, labels and Prometheus configuration are those of docs/guides/services.md.
 func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 	everything(t)
 	prometheus, engine, h := foreign(t, "prometheus"), startPodman(t), newSourceHost(t)
@@ -123,7 +123,7 @@ func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 		}
 	}
 	h.has(want...)
-	config := "global: {scrape_interval: 1s}\n" + strings.Replace(blockOf(t, "services.md", "yaml"), "127.0.0.1:8521", h.address("http-listen"), 1)
+	config := "global: {scrape_interval: 1s}\n" + strings.Replace(blockOf(t, "guides/services.md", "yaml"), "127.0.0.1:8521", h.address("http-listen"), 1)
 	launch(t, h.dir, nil, prometheus, "--config.file="+write(t, h.dir, "prometheus.yml", config), "--web.listen-address="+freeAddr(t), "--storage.tsdb.path=tsdb")
 	for i := range 20 {
 		name := fmt.Sprint("s", i)

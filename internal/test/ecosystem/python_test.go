@@ -28,7 +28,7 @@ func TestPythonEtcdReadsWritesWatchesAndLocks(t *testing.T) {
 	python(t, nil, append([]string{"testdata/python-etcd.py"}, mustertest.Start(t, 3).Endpoints()...)...)
 }
 
-// The program of docs/json.md runs as it stands there, and waits while another holds its lock.
+// The program of docs/reference/json.md runs as it stands there, and waits while another holds its lock.
 func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
 	python := foreign(t, "python3")
 	client := mustertest.Start(t, 1).Client()
@@ -42,7 +42,7 @@ func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	text := strings.Replace(blockOf(t, "json.md", "python"), "http://127.0.0.1:2379", client.Endpoints()[0], 1)
+	text := strings.Replace(blockOf(t, "reference/json.md", "python"), "http://127.0.0.1:2379", client.Endpoints()[0], 1)
 	p := launch(t, dir, nil, python, write(t, dir, "job.py", text))
 	says(t, p, "app/greeting is hello")
 	await(t, "it stands in line", func() bool {
@@ -62,13 +62,13 @@ func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
 	})
 }
 
-// What docs/login.md shows, as root.
+// What docs/guides/login.md shows, as root.
 func TestThePagesPythonLogsIn(t *testing.T) {
 	python, e := foreign(t, "python3"), startEntrance(t, "open sesame")
 	if out, err := exec.CommandContext(t.Context(), muster, "pki", "--dir", e.pki, "issue", "client", "anne").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	text := strings.NewReplacer("anne:pw", "root:open sesame", "127.0.0.1:2379", e.addr).Replace(blockOf(t, "login.md", "python"))
+	text := strings.NewReplacer("anne:pw", "root:open sesame", "127.0.0.1:2379", e.addr).Replace(blockOf(t, "guides/login.md", "python"))
 	p := launch(t, filepath.Dir(e.pki), nil, python, "-c", text)
 	says(t, p, `{"header":{"cluster_id"`)
 }

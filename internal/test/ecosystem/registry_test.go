@@ -228,7 +228,7 @@ func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
 	want("change", `"id":"c"`)
 }
 
-// Some calls answer nothing. The helpers of docs/http.md are copied for those, too.
+// Some calls answer nothing. The helpers of docs/reference/http.md are copied for those, too.
 func TestThePagesHelpersTakeAnEmptyAnswer(t *testing.T) {
 	member, dir := mustertest.Start(t, 1).Endpoints()[0], t.TempDir()
 	for _, l := range []struct{ language, program, file, end, call string }{
@@ -256,7 +256,7 @@ func TestThePagesHelpersTakeAnEmptyAnswer(t *testing.T) {
 // block is the first one in a language on the page about HTTP.
 func block(t *testing.T, language string) string {
 	t.Helper()
-	return blockOf(t, "http.md", language)
+	return blockOf(t, "reference/http.md", language)
 }
 
 func blockOf(t *testing.T, page, language string) string {
@@ -273,7 +273,7 @@ func blockOf(t *testing.T, page, language string) string {
 	return text
 }
 
-// The programs of docs/http.md run as they stand there, register themselves, find each other, and Debian's Prometheus scrapes
+// The programs of docs/reference/http.md run as they stand there, register themselves, find each other, and Debian's Prometheus scrapes
 // them with the configuration that stands there.
 func TestThePagesServicesFindEachOtherAndAreScraped(t *testing.T) {
 	prometheus := foreign(t, "prometheus")

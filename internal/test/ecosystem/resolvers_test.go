@@ -24,7 +24,7 @@ import (
 // patience is how long a program may take to start.
 const patience = 20 * time.Second
 
-// resolver is a program that is told by docs/dns.md's snippet to ask a member for muster.internal.
+// resolver is a program that is told by docs/guides/dns.md's snippet to ask a member for muster.internal.
 type resolver struct {
 	name    string
 	program string
@@ -77,10 +77,10 @@ func write(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-// snippet is the first block under a heading of docs/dns.md, with a member's address put in.
+// snippet is the first block under a heading of docs/guides/dns.md, with a member's address put in.
 func snippet(t *testing.T, heading, written, member string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/dns.md")
+	page, err := os.ReadFile("../../../docs/guides/dns.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func snippet(t *testing.T, heading, written, member string) string {
 	_, block, _ := strings.Cut(section, "\n```\n")
 	block, _, found := strings.Cut(block, "```\n")
 	if !found || !strings.Contains(block, written) {
-		t.Fatalf("docs/dns.md has no block with %s under %s", written, heading)
+		t.Fatalf("docs/guides/dns.md has no block with %s under %s", written, heading)
 	}
 	return strings.ReplaceAll(block, written, strings.ReplaceAll(written, "8600", member))
 }

@@ -135,7 +135,7 @@ func decodeFields(data []byte, into any, skip ...string) error {
 			return fmt.Errorf("%.64s: %w", key, err)
 		}
 		if !isEmpty(other) && !slices.Contains(skip, name) {
-			return fmt.Errorf("%.64q is not supported: docs/consul.md lists the fields of services and checks", key)
+			return fmt.Errorf("%.64q is not supported: docs/reference/consul.md lists the fields of services and checks", key)
 		}
 	}
 	return nil

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/agent/permits"
+	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
@@ -85,15 +85,15 @@ func (a *agent) history() historyid.ID {
 
 // authEpoch returns the cluster's version of users and roles. It first asks on the connection that
 // feeds the copy, so that the copy cannot be back from an outage before the permissions are.
-func (a *agent) authEpoch(ctx context.Context) (permits.Epoch, error) {
+func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 	for {
 		history := a.history()
 		r, err := a.authStatus(ctx)
 		if status.Code(err) == codes.Unimplemented { // a release without users
-			return permits.Epoch{}, nil
+			return authcache.Epoch{}, nil
 		}
 		if err != nil || history == a.history() { // otherwise the answer may be from either history
-			return permits.Epoch{Cluster: r.GetHeader().GetClusterId(), UsersOn: r.GetEnabled(), Revision: r.GetAuthRevision(), History: history}, err
+			return authcache.Epoch{Cluster: r.GetHeader().GetClusterId(), UsersOn: r.GetEnabled(), Revision: r.GetAuthRevision(), History: history}, err
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/server"
-	"github.com/musterhq/muster/internal/agent/permits"
+	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -93,7 +93,7 @@ func TestTheDefaultUsersPasswordIsReadAgain(t *testing.T) {
 
 	f.ok(os.Remove(f.path("guest.pw")))
 	f.setPassword("guest", "guest-2")
-	f.ok(f.agent.callers.fallback.Ask(f.ctx, permits.Question{Key: "/muster/"}))
+	f.ok(f.agent.callers.fallback.Ask(f.ctx, authcache.Question{Key: "/muster/"}))
 	f.awaitProblem("permissions", "--default-password-file")
 	f.wantFailure("--default-password-file", "reload")
 	f.stop()

@@ -20,7 +20,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/agent/permits"
+	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/signin"
@@ -62,7 +62,7 @@ func (c *callerConfig) validate(own connect.Access) error {
 type callers struct {
 	// client acts as the caller that a call's context carries, and as nobody if there is none.
 	client   *sdk.Client
-	permits  *permits.Cache
+	permits  *authcache.Cache
 	fallback *caller // for requests without credentials
 	// logins has the names and passwords that the cluster has accepted, and attempts all others.
 	logins   *fairshare.Table[loginKey, *caller]
@@ -76,7 +76,7 @@ type callers struct {
 type loginKey [sha256.Size]byte
 
 type caller struct {
-	permits.Caller
+	authcache.Caller
 	session atomic.Pointer[string] // the token that the password was exchanged for
 	account *signin.Account        // nil without a name
 	key     loginKey               // zero for the default user
@@ -98,14 +98,14 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 	if c.attempts, err = lru.New[loginKey, *caller](maxLogins); err != nil {
 		return nil, err
 	}
-	cfg := permits.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.copy.revision, History: a.history, Logger: a.log}
-	c.fallback = c.newCaller(permits.Caller{Name: a.cfg.callers.user, Configured: true})
+	cfg := authcache.Config{File: a.cfg.path("permits"), Epoch: a.authEpoch, Version: a.copy.revision, History: a.history, Logger: a.log}
+	c.fallback = c.newCaller(authcache.Caller{Name: a.cfg.callers.user, Configured: true})
 	if c.fallback.Name != "" {
 		c.fallback.passwordFile = a.cfg.callers.passwordFile
 		if c.fallback.password, err = connect.ReadPassword(c.fallback.passwordFile); err != nil {
 			return nil, fmt.Errorf("--default-password-file: %w", err)
 		}
-		cfg.Default, cfg.Usual = &c.fallback.Caller, permits.Question{Key: discovery.Prefix}
+		cfg.Default, cfg.Usual = &c.fallback.Caller, authcache.Question{Key: discovery.Prefix}
 	}
 	// The agent's own logins don't pass the gate, so callers get no shortcut to guess its password.
 	fallback := configuredUser{c.fallback.Name, c.fallback.password, c.fallback.passwordFile}
@@ -115,7 +115,7 @@ func openCallers(ctx context.Context, a *agent, store sdk.Config) (c *callers, e
 		return nil, err
 	}
 	a.onStop(c.client.Close)
-	c.permits = permits.New(cfg)
+	c.permits = authcache.New(cfg)
 	return c, nil
 }
 
@@ -135,7 +135,7 @@ func (u configuredUser) matches(name, password string) bool {
 	return subtle.ConstantTimeCompare([]byte(password), []byte(u.password)) == 1
 }
 
-func (c *callers) newCaller(credentials permits.Caller) *caller {
+func (c *callers) newCaller(credentials authcache.Caller) *caller {
 	who := &caller{Caller: credentials, password: credentials.Password}
 	if who.Name != "" {
 		who.account = signin.NewAccount()
@@ -143,7 +143,7 @@ func (c *callers) newCaller(credentials permits.Caller) *caller {
 	if who.Token != "" {
 		who.Whose = func(ctx context.Context) string { return c.askWhose(ctx, who) }
 	}
-	who.Ask = func(ctx context.Context, q permits.Question) (err error) {
+	who.Ask = func(ctx context.Context, q authcache.Question) (err error) {
 		ctx = context.WithValue(ctx, callerKey{}, who)
 		if q.Write { // the branch never runs, but the cluster checks its permission
 			_, err = c.client.Txn(ctx, sdk.Txn{Else: []sdk.Op{sdk.OpDelete(q.Key)}})
@@ -175,13 +175,13 @@ func (c *callers) withToken(ctx context.Context, token string) context.Context {
 	who := c.fallback
 	switch name, password, isLogin := strings.Cut(token, ":"); {
 	case len(token) > maxCredentials || !utf8.ValidString(token): // no member would take it
-		who = c.newCaller(permits.Caller{})
+		who = c.newCaller(authcache.Caller{})
 	case isLogin:
 		who = c.withPassword(sha256.Sum256([]byte(token)), name, password)
 	case strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' }): // gRPC can't carry it, so it is nobody's
-		who = c.newCaller(permits.Caller{})
+		who = c.newCaller(authcache.Caller{})
 	case token != "":
-		who = c.newCaller(permits.Caller{Token: token})
+		who = c.newCaller(authcache.Caller{Token: token})
 	}
 	return fairshare.WithUser(context.WithValue(ctx, callerKey{}, who), c.registrant)
 }
@@ -191,7 +191,7 @@ func (c *callers) withPassword(key loginKey, name, password string) *caller {
 	if who, ok := c.logins.Get(key); ok {
 		return who
 	}
-	who := c.newCaller(permits.Caller{Name: name, Password: password})
+	who := c.newCaller(authcache.Caller{Name: name, Password: password})
 	who.key = key
 	c.attempts.ContainsOrAdd(key, who)
 	if shared, ok := c.attempts.Get(key); ok {
@@ -296,18 +296,18 @@ func (c *callers) Refused(ctx context.Context, token string) bool {
 
 // mayRead returns nil if the context's caller may read the keys with a prefix. Call it after taking the snapshot to be shown.
 func (c *callers) mayRead(ctx context.Context, prefix string) error {
-	return c.check(ctx, permits.Question{Key: prefix})
+	return c.check(ctx, authcache.Question{Key: prefix})
 }
 
 // mayWrite returns nil if the context's caller may write a key.
 func (c *callers) mayWrite(ctx context.Context, key string) error {
-	return c.check(ctx, permits.Question{Key: key, Write: true})
+	return c.check(ctx, authcache.Question{Key: key, Write: true})
 }
 
-func (c *callers) check(ctx context.Context, q permits.Question) error {
+func (c *callers) check(ctx context.Context, q authcache.Question) error {
 	who := callerOf(ctx)
 	if who == nil {
-		return c.permits.Check(ctx, &permits.Caller{}, q)
+		return c.permits.Check(ctx, &authcache.Caller{}, q)
 	}
 	err := c.permits.Check(ctx, &who.Caller, q)
 	if err == nil && who.key != (loginKey{}) && who.session.Load() == nil && c.permits.Status().UsersOn {

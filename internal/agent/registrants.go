@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/core/api/v3rpc"
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/internal/agent/permits"
+	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,11 +38,11 @@ func (c *callers) registrant(ctx context.Context) string {
 
 // mayFollow returns nil if a user may read the service that one of its alias checks follows.
 func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Ref) error {
-	who := &permits.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q permits.Question) error {
+	who := &authcache.Caller{Name: user, Registrant: true, Ask: func(ctx context.Context, q authcache.Question) error {
 		return a.askForRegistrant(ctx, user, q)
 	}}
 	for _, prefix := range []string{service.InstanceKey(), service.HealthKey()} {
-		if err := a.callers.permits.Check(ctx, who, permits.Question{Key: prefix}); err != nil {
+		if err := a.callers.permits.Check(ctx, who, authcache.Question{Key: prefix}); err != nil {
 			return err
 		}
 	}
@@ -51,7 +51,7 @@ func (a *agent) mayFollow(ctx context.Context, user string, service discovery.Re
 
 // askForRegistrant asks whether a user may read a prefix. It needs that user's credentials only if
 // the member is of an earlier release, or if the agent's own user may not write the prefix.
-func (a *agent) askForRegistrant(ctx context.Context, user string, q permits.Question) error {
+func (a *agent) askForRegistrant(ctx context.Context, user string, q authcache.Question) error {
 	var trailer metadata.MD
 	asking := metadata.AppendToOutgoingContext(ctx, v3rpc.MayReadKey, q.Key, v3rpc.MayReadKey, sdk.PrefixEnd(q.Key))
 	_, err := pb.NewAuthClient(a.client.Conn()).UserGet(asking, &pb.AuthUserGetRequest{Name: user}, grpc.Trailer(&trailer))

@@ -1,4 +1,4 @@
-package permits
+package authcache
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-// Package permits remembers what the cluster has allowed each caller, so that the agent can answer from its copy without showing a
+// Package authcache remembers what the cluster has allowed each caller, so that the agent can answer from its copy without showing a
 // caller more than the caller could read from a member.
 //
 // # Rules
@@ -26,4 +26,4 @@
 // # Concurrency
 //
 // Any goroutine may use a Cache. [Cache.Run] must be running.
-package permits
+package authcache

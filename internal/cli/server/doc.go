@@ -1,11 +1,8 @@
-// Package server is `muster server`: flags and wiring around core/server. parts.go lists what a member serves beside the core,
-// and each part has a file with its settings.
+// Package server implements `muster server` and `muster import`. It configures core/server and the
+// parts in internal/member, and handles signals, exit codes, systemd notifications and runtime
+// tuning.
 //
-// [Command] is the command; [AsEtcd] tells whether the program stands in for etcd.
-// What belongs to the process is here too: signals, exit codes, what systemd is
-// told (ready, alive, stopping), the runtime's settings. A second signal ends the process at once; a member that does not
-// close within five seconds ends as after a crash.
-//
-// It refuses what core/server's Config.Validate refuses, with exit code 2 and
-// before the data directory or a port is touched.
+// An invalid configuration ends the command with exit code 2 before it touches the data directory
+// or a port. A second signal ends the process at once. A member that does not close within five
+// seconds exits as if it had crashed.
 package server

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/member"
 )
 
 // usage prints a member's many flags by subject.
@@ -34,7 +35,7 @@ func subjects() []server.Subject {
 	mounted := server.Subject{Title: "Services, DNS and the console"}
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	fs.SortFlags = false
-	new(parts).addFlags(fs)
+	new(member.Parts).AddFlags(fs)
 	fs.VisitAll(func(f *pflag.Flag) { mounted.Flags = append(mounted.Flags, f.Name) })
 	all := server.Subjects()
 	users := slices.IndexFunc(all, func(s server.Subject) bool { return s.Title == "Users" })

@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/core/node"
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/config"
+	"github.com/musterhq/muster/internal/member"
 	"github.com/musterhq/muster/internal/runtimetune"
 	"github.com/musterhq/muster/internal/systemd"
 )
@@ -54,7 +55,7 @@ func (usageError) ExitCode() int { return 2 }
 
 // Command is `muster server`.
 func Command() *cobra.Command {
-	cfg, parts := server.Default(), defaultParts()
+	cfg, parts := server.Default(), member.DefaultParts()
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run a member",
@@ -82,14 +83,16 @@ environment, the environment over the file.`,
 		if err != nil {
 			return usageError{err}
 		}
-		parts.dns.required = flags.Given("dns-listen")
+		if flags.Given("dns-listen") {
+			parts.RequireDNS()
+		}
 		if !flags.Given("data-dir") && AsEtcd(os.Args[0]) {
 			cfg.DataDir = cfg.Name + ".etcd"
 		}
 		if AsEtcd(os.Args[0]) {
 			warnings = append(warnings, asOpenAsEtcd(&cfg, flags)...)
 		}
-		if err := errors.Join(cfg.Validate(), parts.validate()); err != nil {
+		if err := errors.Join(cfg.Validate(), parts.Validate()); err != nil {
 			return usageError{err}
 		}
 		logs, err := cfg.OpenLog()
@@ -111,12 +114,12 @@ environment, the environment over the file.`,
 			cfg.Logger.Warn(w)
 		}
 		if cfg.Sought() {
-			if err := findFounders(cmd.Context(), &cfg, net.DefaultResolver); err != nil {
+			if err := member.FindInitialCluster(cmd.Context(), &cfg, net.DefaultResolver); err != nil {
 				return err
 			}
 		}
 		cfg.Registry = prometheus.NewRegistry()
-		if err := parts.mount(&cfg); err != nil {
+		if err := parts.Mount(&cfg); err != nil {
 			return usageError{err}
 		}
 		return run(cmd.Context(), cfg, &parts)
@@ -125,8 +128,8 @@ environment, the environment over the file.`,
 }
 
 // settings are a member's flags, read as people type them.
-func settings(cfg *server.Config, p *parts, fs *pflag.FlagSet) *server.Flags {
-	p.addFlags(fs)
+func settings(cfg *server.Config, p *member.Parts, fs *pflag.FlagSet) *server.Flags {
+	p.AddFlags(fs)
 	flags := cfg.AddFlags(fs)
 	config.Set(fs)
 	return flags
@@ -147,7 +150,7 @@ func asOpenAsEtcd(cfg *server.Config, flags *server.Flags) (warnings []string) {
 // run serves until a signal or until the member can't go on. A process that
 // ended on a signal has died of it to whoever started it, as etcd has (143 and
 // 130 in a shell, success to systemd).
-func run(ctx context.Context, cfg server.Config, p *parts) error {
+func run(ctx context.Context, cfg server.Config, p *member.Parts) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	sig, err := serve(ctx, cfg, p, signals)
@@ -172,9 +175,9 @@ func dieOf(sig os.Signal) {
 }
 
 // serve returns the signal that ended it, if one did.
-func serve(ctx context.Context, cfg server.Config, p *parts, signals chan os.Signal) (sig os.Signal, failure error) {
+func serve(ctx context.Context, cfg server.Config, p *member.Parts, signals chan os.Signal) (sig os.Signal, failure error) {
 	load := runtimetune.New()
-	load.Urgent = p.dns.answered
+	load.Urgent = p.DNSAnswers
 	cfg.OnTick, cfg.OnMemoryPressure = load.Tick, load.Squeeze
 	// A signal while recovering ends that, too.
 	opening, opened := context.WithCancel(ctx)
@@ -218,7 +221,7 @@ func serve(ctx context.Context, cfg server.Config, p *parts, signals chan os.Sig
 		select {
 		case <-ready:
 			systemd.Tell(cfg.Logger, systemd.Ready)
-			p.console.announce(cfg.Logger, r.s.HTTPURLs())
+			p.Announce(cfg.Logger, r.s.HTTPURLs())
 			ready = nil
 			load.Start()
 			go systemd.Watch(opening, cfg.Logger, r.s.Alive)

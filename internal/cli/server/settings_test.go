@@ -14,13 +14,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/member"
 	"github.com/musterhq/muster/internal/test/compat"
 )
 
 // allSettings are those of the core and of the mounted parts.
 type allSettings struct {
 	server.Config
-	parts parts
+	parts member.Parts
 }
 
 // told is what a member makes of its flags, its environment and its configuration file.
@@ -33,7 +34,7 @@ func told(t *testing.T, args, environ []string, file string) (allSettings, error
 		}
 		args = append(args, "--config-file="+path)
 	}
-	cfg := allSettings{server.Default(), defaultParts()}
+	cfg := allSettings{server.Default(), member.DefaultParts()}
 	fs := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	flags := settings(&cfg.Config, &cfg.parts, fs)
 	err := fs.Parse(args)
@@ -41,7 +42,7 @@ func told(t *testing.T, args, environ []string, file string) (allSettings, error
 		_, err = flags.Resolve(environ)
 	}
 	if err == nil {
-		err = errors.Join(cfg.Validate(), cfg.parts.validate())
+		err = errors.Join(cfg.Validate(), cfg.parts.Validate())
 	}
 	return cfg, err
 }
@@ -189,7 +190,7 @@ func TestHelpHasEachFlagBelowOneSubject(t *testing.T) {
 
 // Settings have the names of flags in the environment and in the file, too.
 func TestAMembersReleasedFlagsAreVariablesAndFieldsOfItsFile(t *testing.T) {
-	cfg, parts := server.Default(), defaultParts()
+	cfg, parts := server.Default(), member.DefaultParts()
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags := settings(&cfg, &parts, set)
 	file := filepath.Join(t.TempDir(), "muster.yaml")

@@ -1,4 +1,4 @@
-package server
+package member
 
 import (
 	"context"
@@ -28,7 +28,7 @@ import (
 var rewrite = flag.Bool("write", false, "write docs/reference/etcd-api.md anew")
 
 const (
-	apiPage = "../../../docs/reference/etcd-api.md"
+	apiPage = "../../docs/reference/etcd-api.md"
 	// etcdMetrics are the names that etcd declares, written by make differential-record.
 	etcdMetrics = "testdata/etcd-3.7.3-metrics.txt"
 )
@@ -97,7 +97,7 @@ func absent() map[string]string {
 }
 
 // TestThePageOfEtcdsAPIIsTrue holds etcd's descriptors, and the metrics that it declares, against a running member, and the
-// page against both. `go test ./internal/cli/server -run APIIsTrue -write` writes the page.
+// page against both. `go test ./internal/member -run APIIsTrue -write` writes the page.
 func TestThePageOfEtcdsAPIIsTrue(t *testing.T) {
 	w, _ := startWhole(t)
 	differ, general, uncompared := differences(t)
@@ -138,14 +138,14 @@ This page is generated; a test holds it against a running member and against etc
 		t.Fatal(err)
 	}
 	if string(has) != page.String() {
-		t.Errorf("docs/reference/etcd-api.md is out of date: run `go test ./internal/cli/server -run APIIsTrue -write`")
+		t.Errorf("docs/reference/etcd-api.md is out of date: run `go test ./internal/member -run APIIsTrue -write`")
 	}
 }
 
 // differences are by call, field or metric; general ones belong to none. What the differential tests know is read from their doc.go.
 func differences(t *testing.T) (differ map[string]string, general, uncompared []string) {
 	t.Helper()
-	doc, err := os.ReadFile("../../test/differential/doc.go")
+	doc, err := os.ReadFile("../test/differential/doc.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package server
+package member
 
 import (
 	"context"
@@ -69,7 +69,7 @@ func TestFoundersAreFoundInDNSAndSpellTheirURLsAlike(t *testing.T) {
 		cfg.Name, cfg.Logger = "m", slog.New(slog.DiscardHandler)
 		cfg.InitialAdvertisePeerURLs = []string{c.at}
 		cfg.Founders.SRV, cfg.Founders.SRVName = c.domain, c.suffix
-		err := findFounders(t.Context(), &cfg, resolver)
+		err := FindInitialCluster(t.Context(), &cfg, resolver)
 		if c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) {
 				t.Errorf("%+v: %v", c, err)

@@ -1,4 +1,4 @@
-package server
+package member
 
 import (
 	"bufio"
@@ -152,11 +152,11 @@ type whole struct {
 }
 
 func startWhole(t *testing.T) (*whole, *server.Server) {
-	cfg, parts := server.Default(), defaultParts()
+	cfg, parts := server.Default(), DefaultParts()
 	cfg.DataDir, parts.dns.listen, cfg.UnsafeNoFsync, cfg.EnablePprof, cfg.BcryptCost = t.TempDir(), "", true, true, 4
 	cfg.ListenClientURLs, cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}, []string{"http://127.0.0.1:0"}
 	cfg.Logger, cfg.Registry, cfg.Metrics = slog.New(slog.DiscardHandler), prometheus.NewRegistry(), "extensive"
-	if err := parts.mount(&cfg); err != nil {
+	if err := parts.Mount(&cfg); err != nil {
 		t.Fatal(err)
 	}
 	s, err := server.Open(t.Context(), cfg)

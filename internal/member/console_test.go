@@ -1,4 +1,4 @@
-package server
+package member
 
 import (
 	"encoding/json"
@@ -118,8 +118,8 @@ func TestTheConsoleTranslatesEverySentenceOfAMember(t *testing.T) {
 	arguments := func(template string) []string {
 		return slices.Compact(slices.Sorted(slices.Values(placeholder.FindAllString(template, -1))))
 	}
-	chinese := read("../../../" + translations)
-	for kind, english := range read("../../inspect/phrase/en.json") {
+	chinese := read("../../" + translations)
+	for kind, english := range read("../inspect/phrase/en.json") {
 		if chinese[kind] == "" || !slices.Equal(arguments(english), arguments(chinese[kind])) {
 			t.Errorf("%s needs %q with the arguments of %q", translations, kind, english)
 		}

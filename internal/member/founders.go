@@ -1,4 +1,4 @@
-package server
+package member
 
 import (
 	"cmp"
@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// findFounders fills in who founds the cluster. It waits until all are known.
-func findFounders(ctx context.Context, cfg *server.Config, dns *net.Resolver) (err error) {
+// FindInitialCluster sets cfg.InitialCluster from SRV records or a discovery service. It blocks
+// until all initial members are known.
+func FindInitialCluster(ctx context.Context, cfg *server.Config, dns *net.Resolver) (err error) {
 	if len(cfg.InitialAdvertisePeerURLs) == 0 {
 		cfg.InitialAdvertisePeerURLs = cfg.ListenPeerURLs
 	}

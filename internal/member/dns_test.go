@@ -1,4 +1,4 @@
-package server
+package member
 
 import (
 	"log/slog"
@@ -15,10 +15,10 @@ func TestDNSIsNeverOpenToTheWorld(t *testing.T) {
 		"--dns-networks": func(c *dnsPart) { c.networks = []string{"0.0.0.0/0"} },
 		"--dns-forward":  func(c *dnsPart) { c.forward = []string{"dns.example"} },
 	} {
-		cfg, parts := server.Default(), defaultParts()
+		cfg, parts := server.Default(), DefaultParts()
 		cfg.Logger, cfg.Registry = slog.New(slog.DiscardHandler), prometheus.NewRegistry()
 		set(&parts.dns)
-		if err := parts.mount(&cfg); err == nil || !strings.HasPrefix(err.Error(), flag) {
+		if err := parts.Mount(&cfg); err == nil || !strings.HasPrefix(err.Error(), flag) {
 			t.Errorf("%s: %v", flag, err)
 		}
 	}

@@ -1,0 +1,61 @@
+package member
+
+import (
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/console"
+)
+
+// Parts holds the settings of the extensions that a member serves in addition to the core.
+type Parts struct {
+	suspectTime time.Duration
+	dns         dnsPart
+	console     consolePart
+}
+
+// DefaultParts returns the default settings.
+func DefaultParts() Parts {
+	return Parts{
+		suspectTime: 10 * time.Minute,
+		dns:         dnsPart{listen: "127.0.0.1:8600", zone: "muster.internal."},
+		console:     consolePart{mode: console.Auto},
+	}
+}
+
+// AddFlags defines the parts' flags on fs. Pass the core's flag set, so that each flag is also an
+// environment variable and a key of the configuration file.
+func (p *Parts) AddFlags(fs *pflag.FlagSet) {
+	p.console.addFlags(fs)
+	p.dns.addFlags(fs)
+	fs.DurationVar(&p.suspectTime, "suspect-time", p.suspectTime, "how long registrations are kept, as suspect, when an unusual share of them would expire at once (0: not at all)")
+}
+
+// RequireDNS makes a failure to bind the DNS port fatal. By default it is only a warning.
+func (p *Parts) RequireDNS() { p.dns.required = true }
+
+// Validate checks the settings without opening anything.
+func (p *Parts) Validate() error {
+	return p.dns.validate()
+}
+
+// Mount adds the parts to cfg, whose Logger and Registry must be set.
+func (p *Parts) Mount(cfg *server.Config) error {
+	if p.suspectTime > 0 {
+		cfg.Suspects = suspects(p.suspectTime)
+	}
+	mountRecipes(cfg)
+	index := mountRegistry(cfg, p.dns.zone)
+	mountInspect(cfg, index)
+	return errors.Join(p.console.mount(cfg), p.dns.mount(cfg, index))
+}
+
+// DNSAnswers returns the number of DNS queries answered so far. Call it only after Mount.
+func (p *Parts) DNSAnswers() uint64 { return p.dns.answered() }
+
+// Announce logs the console's URL, given the member's HTTP listeners.
+func (p *Parts) Announce(log *slog.Logger, listeners []string) { p.console.announce(log, listeners) }

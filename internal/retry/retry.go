@@ -1,0 +1,68 @@
+// Package retry provides exponential backoff and a sleep that a context can interrupt.
+package retry
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+// Backoff computes delays that double from First up to Max. It is not safe for concurrent use.
+// Only Wait uses the clock, so simulated code can use a Backoff that has no Jitter or its own Rand.
+type Backoff struct {
+	// First and Max are the first and the longest delay. Both must be positive.
+	First, Max time.Duration
+	// Jitter is the largest fraction, from 0 to 1, by which a delay is randomly shortened. It keeps
+	// clients that failed together from retrying together.
+	Jitter float64
+	// Rand returns a number in [0, 1]. If it is nil, [rand.Float64] is used.
+	Rand func() float64
+
+	retries int
+}
+
+// Jittered returns a Backoff whose delays are randomly shortened by up to a half. Use it for
+// retries over the network.
+func Jittered(first, limit time.Duration) Backoff {
+	return Backoff{First: first, Max: limit, Jitter: 0.5}
+}
+
+// Delay returns the delay before retry n, counted from 0, for callers that count failures
+// themselves. A negative n is treated as 0.
+func (b Backoff) Delay(n int) time.Duration {
+	d := b.Max
+	if n = max(n, 0); b.First <= b.Max>>n { // shifting Max instead of First cannot overflow
+		d = b.First << n
+	}
+	if b.Jitter == 0 {
+		return d
+	}
+	random := b.Rand
+	if random == nil {
+		random = rand.Float64
+	}
+	return d - time.Duration(float64(d)*b.Jitter*(1-random()))
+}
+
+// Next returns the next delay.
+func (b *Backoff) Next() time.Duration {
+	b.retries++
+	return b.Delay(b.retries - 1)
+}
+
+// Reset makes the delays start again from First. Call it after a success.
+func (b *Backoff) Reset() { b.retries = 0 }
+
+// Wait sleeps for the next delay and reports whether ctx is still active.
+func (b *Backoff) Wait(ctx context.Context) bool { return Sleep(ctx, b.Next()) }
+
+// Sleep waits until d has passed or ctx is done, and reports whether ctx is still active.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	if d > 0 {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}

@@ -1,16 +1,20 @@
-// Package docs holds what is written for users, and the test that runs its commands.
+// Package docs holds the manual and the tests that run its commands. testdata/README.md describes
+// how a page is tested.
 package docs
 
 import (
 	"bytes"
 	"compress/bzip2"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,44 +22,27 @@ import (
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
-// tourStep is one command of a page with the output printed there.
-type tourStep struct {
+// A step is one command of a page, with the output that the page shows for it.
+type step struct {
+	host    string // named by the prompt; empty for the reader's own machine
 	command string
 	want    []string
+	hooks   map[string]string // shell code by kind: before, after, retry or background
 }
 
-// tour reads a page's console blocks: "$ " starts a command, what follows
-// up to the next one is its output, and … stands for whatever differs from run to run.
-func tour(t *testing.T, page string) []tourStep {
-	t.Helper()
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var steps []tourStep
-	inside := false
-	for line := range strings.Lines(string(text)) {
-		line = strings.TrimSuffix(line, "\n")
-		switch {
-		case line == "```console":
-			inside = true
-		case line == "```":
-			inside = false
-		case !inside:
-		case strings.HasPrefix(line, "$ "):
-			steps = append(steps, tourStep{command: line[2:]})
-		case len(steps) == 0:
-			t.Fatalf("output before any command: %q", line)
-		default:
-			s := &steps[len(steps)-1]
-			s.want = append(s.want, line)
-		}
-	}
-	return steps
-}
+func (s step) String() string { return s.host + "$ " + s.command }
 
-// The tour and the handbook run word for word, each page in a folder of its own
-// and, where the system allows it, in a network namespace of its own, since they use the default ports.
+var (
+	prompt     = regexp.MustCompile(`^([a-z][a-z0-9-]*)?\$ (.*)`)
+	systemPath = regexp.MustCompile(`([\s='"<>])(/etc/|/var/)`)
+)
+
+// exitNeedsNamespace is the exit code of a script that needs host addresses but has no network
+// namespace to put them in.
+const exitNeedsNamespace = 77
+
+// Each page runs in its own directory. Pages use the default ports, so they run in parallel only
+// if each can have a network namespace.
 func TestPagesPrintWhatTheySay(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("the pages' scripts need Linux's unshare")
@@ -68,71 +55,163 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var pages []string
-	for _, folder := range []string{"*/*.md", "../README*.md"} {
-		found, err := filepath.Glob(folder)
-		if err != nil {
-			t.Fatal(err)
+	isolated := exec.Command("unshare", "-rn", "true").Run() == nil
+	tested := 0
+	for _, page := range append(glob(t, "*/*.md"), glob(t, "../README*.md")...) {
+		steps := readSteps(t, page)
+		if len(steps) == 0 {
+			continue
 		}
-		pages = append(pages, found...)
-	}
-	apart := exec.Command("unshare", "-rn", "true").Run() == nil
-	// One that also goes on where another one ends is tried behind it, too, in its shell.
-	goesOn := map[string]string{"operate/tls.md": "operate/backup.md"}
-	tried := 0
-	for _, page := range pages {
-		steps := tour(t, page)
-		if next := goesOn[page]; next != "" {
-			steps = append(steps, tour(t, next)...)
-		}
-		if strings.HasPrefix(page, "../README") { // its member runs in another terminal
-			const member = "muster server 2> server.log & until muster ctl endpoint health > /dev/null 2>&1; do sleep 0.1; done"
-			steps = append([]tourStep{{command: member}}, steps...)
-		}
-		if len(steps) > 0 {
-			tried++
-			t.Run(filepath.Base(page), func(t *testing.T) {
-				if apart {
-					t.Parallel()
+		tested++
+		t.Run(filepath.Base(page), func(t *testing.T) {
+			if isolated {
+				t.Parallel()
+			}
+			dir := t.TempDir()
+			if page == "operate/from-etcd.md" {
+				unpackEtcdData(t, filepath.Join(dir, "hosts/m1/var/lib"))
+			}
+			setup := attachHooks(t, page, steps)
+			checkOutput(t, steps, runScript(t, bin, dir, page, isolated, buildScript(dir, setup, steps)))
+			if t.Failed() {
+				for _, name := range glob(t, filepath.Join(dir, "*.log")) {
+					log, err := os.ReadFile(name)
+					t.Logf("%s (%v):\n%s", filepath.Base(name), err, log)
 				}
-				dir := t.TempDir()
-				if page == "operate/from-etcd.md" {
-					leaveEtcd(t, dir)
-				}
-				runTour(t, bin, dir, apart, steps)
-			})
-		}
+			}
+		})
 	}
-	if tried < 10 {
-		t.Errorf("%d pages have commands: the search is broken", tried)
+	if tested < 10 {
+		t.Errorf("only %d pages have commands: the search is broken", tested)
 	}
 }
 
-// leaveEtcd puts the data directory of an etcd that was killed where etcd has it.
-func leaveEtcd(t *testing.T, dir string) {
+func glob(t *testing.T, pattern string) []string {
 	t.Helper()
-	packed, err := os.Open("../internal/test/e2e/testdata/etcd/killed-3.7.3.tar.bz2")
+	found, err := filepath.Glob(pattern)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer packed.Close()
-	cmd := exec.Command("tar", "-x", "--one-top-level=default.etcd")
-	cmd.Dir, cmd.Stdin = dir, bzip2.NewReader(packed)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	return found
 }
 
-func runTour(t *testing.T, bin, dir string, apart bool, steps []tourStep) {
+// readSteps parses the console blocks of a page.
+func readSteps(t *testing.T, page string) []step {
 	t.Helper()
-	const marker = "=== step %d ===\n"
-	var script strings.Builder
-	fmt.Fprintf(&script, "ip link set lo up 2>/dev/null\nexport PATH=%q:$PATH\ntrap 'for p in $(jobs -p); do kill $p; wait $p; done 2>/dev/null' EXIT\n", bin)
-	for i, s := range steps {
-		fmt.Fprintf(&script, "printf '"+strings.ReplaceAll(marker, "\n", "\\n")+"'\n%s\n", i, s.command)
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
 	}
-	args := []string{"bash", "-c", script.String()}
-	if apart {
+	var steps []step
+	inside := false
+	for line := range strings.Lines(string(text)) {
+		line = strings.TrimSuffix(line, "\n")
+		last := len(steps) - 1
+		switch m := prompt.FindStringSubmatch(line); {
+		case line == "```console":
+			inside = true
+		case line == "```":
+			inside = false
+		case !inside:
+		case m != nil:
+			steps = append(steps, step{host: m[1], command: m[2], hooks: map[string]string{}})
+		case last < 0:
+			t.Fatalf("%s: output before any command: %q", page, line)
+		case strings.HasSuffix(steps[last].command, `\`):
+			steps[last].command += "\n" + line
+		default:
+			steps[last].want = append(steps[last].want, line)
+		}
+	}
+	return steps
+}
+
+// attachHooks reads the page's script in testdata, attaches its hooks to steps, and returns the
+// setup code that precedes the first hook.
+func attachHooks(t *testing.T, page string, steps []step) string {
+	t.Helper()
+	name := strings.TrimSuffix(page, ".md")
+	if strings.HasPrefix(page, "../README") {
+		name = "README" // all translations have the same commands
+	}
+	text, err := os.ReadFile(filepath.Join("testdata", name+".sh"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.Fatal(err)
+	}
+	sections := strings.Split("\n"+string(text), "\n#: ")
+	at := 0
+	for _, section := range sections[1:] {
+		head, code, _ := strings.Cut(section, "\n")
+		kind, fragment, _ := strings.Cut(head, " ")
+		if !slices.Contains([]string{"before", "after", "retry", "background"}, kind) {
+			t.Fatalf("%s.sh: unknown hook %q", name, head)
+		}
+		if kind != "before" && kind != "after" && strings.TrimSpace(code) != "" {
+			t.Fatalf("%s.sh: hook %q takes no code", name, head)
+		}
+		i := slices.IndexFunc(steps[at:], func(s step) bool {
+			return s.hooks[kind] == "" && strings.Contains(s.String(), fragment)
+		})
+		if i < 0 {
+			t.Fatalf("%s.sh: hook %q matches no command from %q on", name, head, steps[at])
+		}
+		at += i
+		steps[at].hooks[kind] = ":\n" + code
+	}
+	return sections[0]
+}
+
+func marker(i int) string { return fmt.Sprintf("=== step %d ===", i) }
+
+func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+
+// buildScript returns a bash script that runs the steps and their hooks in dir.
+func buildScript(dir, setup string, steps []step) string {
+	var b strings.Builder
+	hook := func(code string) {
+		if code != "" {
+			fmt.Fprintf(&b, "{ :\n%s\n} >> \"$work/hooks.log\" 2>&1\n", code)
+		}
+	}
+	b.WriteString(". \"$docs/testdata/lib.sh\"\n")
+	hook(setup)
+	for i, s := range steps {
+		command := s.command
+		if s.host != "" || strings.HasPrefix(command, "sudo ") {
+			command = systemPath.ReplaceAllString(command, "${1}"+filepath.Join(dir, "hosts", s.host)+"${2}")
+		}
+		pattern := quote(outputPattern(s.want))
+		switch {
+		case s.hooks["background"] != "":
+			command = fmt.Sprintf("output=$work/step%d.log\n%s > \"$output\" 2>&1 &", i, command)
+		case s.hooks["retry"] != "":
+			command = fmt.Sprintf("retry_until %s %s", pattern, quote(command))
+		}
+		hook(s.hooks["before"])
+		fmt.Fprintf(&b, "echo %s\n", quote(marker(i)))
+		if s.host != "" {
+			command = fmt.Sprintf("enter_host %s\n%s\nleave_host", s.host, command)
+		}
+		b.WriteString(command + "\n")
+		hook(s.hooks["after"])
+		if s.hooks["background"] != "" && len(s.want) > 0 {
+			fmt.Fprintf(&b, "retry_until %s 'cat \"$output\"'\n", pattern)
+		}
+	}
+	return b.String()
+}
+
+// runScript returns the script's output, with the hosts' paths as the page shows them.
+func runScript(t *testing.T, bin, dir, page string, isolated bool, script string) string {
+	t.Helper()
+	docs, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	script = fmt.Sprintf("PATH=%s:$PATH docs=%s page=%s work=%s isolated=%t\n%s",
+		quote(bin), quote(docs), quote(page), quote(dir), isolated, script)
+	args := []string{"bash", "-c", script}
+	if isolated {
 		args = append([]string{"unshare", "-rn"}, args...)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -145,36 +224,52 @@ func runTour(t *testing.T, bin, dir string, apart bool, steps []tourStep) {
 	if err := cmd.Run(); err != nil {
 		t.Logf("script: %v", err)
 	}
-	rest := out.String()
-	for i, s := range steps {
-		head := fmt.Sprintf(marker, i)
-		_, after, ok := strings.Cut(rest, head)
-		if !ok {
-			t.Fatalf("the script ended before step %d (%s):\n%s", i, s.command, rest)
-		}
-		got, _, _ := strings.Cut(after, fmt.Sprintf(marker, i+1))
-		rest = after
-		if !matchesPrinted(s.want, got) {
-			t.Errorf("$ %s\nprinted\n%s\nbut the page says\n%s", s.command, got, strings.Join(s.want, "\n"))
-		}
+	if !isolated && cmd.ProcessState.ExitCode() == exitNeedsNamespace {
+		t.Skip("the page's hosts need a network namespace")
 	}
-	if t.Failed() {
-		logs, err := filepath.Glob(filepath.Join(dir, "*.log"))
-		if err != nil {
-			t.Fatal(err)
+	return regexp.MustCompile(regexp.QuoteMeta(dir)+`/hosts/[^/]+`).ReplaceAllString(out.String(), "")
+}
+
+func checkOutput(t *testing.T, steps []step, output string) {
+	t.Helper()
+	for i, s := range steps {
+		_, rest, ok := strings.Cut(output, marker(i)+"\n")
+		if !ok {
+			t.Errorf("the script ended before %q:\n%s", s, output)
+			return
 		}
-		for _, name := range logs {
-			log, err := os.ReadFile(name)
-			t.Logf("%s (%v):\n%s", filepath.Base(name), err, log)
+		output = rest
+		got, _, _ := strings.Cut(rest, marker(i+1)+"\n")
+		if !regexp.MustCompile(outputPattern(s.want)).MatchString(got) {
+			t.Errorf("%s\nprinted\n%s\nbut the page says\n%s", s, got, strings.Join(s.want, "\n"))
 		}
 	}
 }
 
-// matchesPrinted compares line by line; … matches any part of a line.
-func matchesPrinted(want []string, got string) bool {
-	pattern := "(?s)^"
-	for _, w := range want {
-		pattern += strings.ReplaceAll(regexp.QuoteMeta(w), "…", "[^\n]*") + "\n"
+// outputPattern returns a regular expression, valid in Go and in bash, that matches exactly the
+// given lines. An ellipsis matches any part of a line.
+func outputPattern(lines []string) string {
+	pattern := "^"
+	for _, line := range lines {
+		pattern += strings.ReplaceAll(regexp.QuoteMeta(line), "…", "[^\n]*") + "\n"
 	}
-	return regexp.MustCompile(pattern + "$").MatchString(got)
+	return pattern + "$"
+}
+
+// unpackEtcdData creates dir/etcd, the data directory of an etcd that was killed.
+func unpackEtcdData(t *testing.T, dir string) {
+	t.Helper()
+	packed, err := os.Open("../internal/test/e2e/testdata/etcd/killed-3.7.3.tar.bz2")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer packed.Close()
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("tar", "-x", "--one-top-level=etcd")
+	cmd.Dir, cmd.Stdin = dir, bzip2.NewReader(packed)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
 }

@@ -1,0 +1,143 @@
+# Functions for the pages' scripts; see README.md. pages_test.go sets $docs, $page, $work and
+# $isolated.
+
+if $isolated; then ip link set lo up; fi
+
+cleanup() {
+  local pid
+  for pid in "$work"/hosts/*/pid; do [ ! -e "$pid" ] || crash "$(basename "${pid%/pid}")"; done
+  for pid in $(jobs -p); do kill "$pid"; wait "$pid"; done
+}
+trap 'cleanup 2> /dev/null' EXIT
+
+# eventually COMMAND... repeats a command until it succeeds, and ends the script after a minute.
+eventually() {
+  local deadline=$((SECONDS + 60))
+  until "$@" > /dev/null 2>&1; do
+    ((SECONDS < deadline)) || { echo "timed out waiting for: $*"; exit 1; }
+    sleep 0.1
+  done
+}
+
+# retry_until PATTERN CODE repeats CODE until its output matches, and prints the last output.
+retry_until() {
+  local deadline=$((SECONDS + 45)) printed
+  while printed=$(eval "$2" 2>&1; echo .); printed=${printed%.}; ! [[ $printed =~ $1 ]] && ((SECONDS < deadline)); do
+    sleep 0.2
+  done
+  printf %s "$printed"
+}
+
+# block LANGUAGE [N [PAGE]] prints the Nth fenced block in that language.
+block() {
+  awk -v fence='```'"$1" -v n="${2:-1}" '/^```/ { inside = $0 == fence && ++seen == n; next } inside' "$docs/${3:-$page}"
+}
+
+# start_server [FLAG...] starts one member on the default ports and waits until it is healthy.
+start_server() {
+  muster server "$@" >> "$work/server.log" 2>&1 &
+  eventually muster ctl endpoint health
+}
+
+# add_addresses gives the page's network namespace the addresses 10.0.0.0/16.
+add_addresses() {
+  $isolated || exit 77
+  ip address replace 10.0.0.100/16 dev lo
+}
+
+# enter_host HOST and leave_host surround each command whose prompt names a host.
+enter_host() {
+  host=$1 previous_dir=$PWD
+  mkdir -p "$work/hosts/$1"/{home,etc/muster,var/lib/muster}
+  cd "$work/hosts/$1/home" || exit
+  if declare -F "profile_$1" > /dev/null; then "profile_$1"; fi
+}
+leave_host() { host=; cd "$previous_dir" || exit; }
+
+# on HOST COMMAND... runs a command on a host.
+on() { enter_host "$1"; "${@:2}"; leave_host; }
+
+# Stand-ins for commands that need real hosts. The test runs as one user, so owners do not change.
+sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }
+chown() { ls "${@: -1}" > /dev/null; }
+scp() { local target=${*: -1}; on "${target%:}" true; cp "${@:1:$#-1}" "$work/hosts/${target%:}/home/"; }
+
+# systemctl controls muster.service on the current host, which must be named mN.
+systemctl() {
+  local root=$work/hosts/$host
+  case $* in
+    'start muster' | 'enable --now muster') start_unit; wait_ready "$host" ;;
+    'start --no-block muster' | 'enable --now --no-block muster') start_unit ;;
+    'stop muster' | 'disable --now muster') signal "$host" TERM ;;
+    'restart muster') systemctl stop muster; systemctl start muster ;;
+    'is-active muster') if [ -e "$root/pid" ]; then echo active; else echo inactive; fi ;;
+    'disable --now etcd') ;;
+    *) echo "systemctl $*: not simulated"; return 1 ;;
+  esac
+}
+
+# start_unit runs the command of the shipped unit with its environment and the host's server.env.
+start_unit() {
+  local root=$work/hosts/$host unit=$docs/../deploy/systemd/muster.service
+  add_addresses
+  [ ! -e "$root/pid" ] || return 0
+  cat "$work/$host.log" >> "$work/$host-earlier.log" 2> /dev/null
+  : > "$work/$host.log"
+  ( (
+    set -a
+    MUSTER_DNS_LISTEN=10.0.0.${host#m}:8600 # the hosts share one loopback interface
+    . <(sed -n 's/^Environment=//p' "$unit" | cat - "$root/etc/muster/server.env" | sed -E "s#=/(etc|var)/#=$root/\1/#")
+    $(sed -n 's#^ExecStart=/usr/bin/##p' "$unit") &
+    echo $! > "$root/pid.new"; mv "$root/pid.new" "$root/pid"
+    wait $!
+    rm "$root/pid"
+  ) >> "$work/$host.log" 2>&1 & )
+  eventually test -e "$root/pid"
+}
+
+# wait_ready HOST... waits until the members have reported that they are ready.
+wait_ready() {
+  local name
+  for name; do eventually grep -q 'ready to serve client requests' "$work/$name.log"; done
+}
+
+# signal HOST SIGNAL signals a member, if it runs, and waits until it has exited.
+signal() {
+  kill "-$2" "$(cat "$work/hosts/$1/pid" 2> /dev/null)" 2> /dev/null
+  eventually test ! -e "$work/hosts/$1/pid"
+}
+
+# crash HOST... kills members. lose_disk HOST... also deletes their data.
+crash() { local name; for name; do signal "$name" KILL; done; }
+lose_disk() { local name; for name; do crash "$name"; rm -r "$work/hosts/$name/var/lib/muster/data"; done; }
+
+# write_settings mN [SETTING...] writes the server.env of operate/tls.md for host mN at 10.0.0.N.
+# The given settings override those of the page.
+write_settings() {
+  on "$1" true
+  {
+    block ini 1 operate/tls.md | sed "s/=m1$/=$1/; /LISTEN/s/10.0.0.1/10.0.0.${1#m}/"
+    printf '%s\n' "${@:2}"
+  } > "$work/hosts/$1/etc/muster/server.env"
+}
+
+# configure mN [SETTING...] gives a host its certificates and settings, as operate/tls.md does.
+configure() {
+  if [ ! -d "$work/pki" ]; then
+    muster pki init --dir "$work/pki"
+    muster pki issue client anne --dir "$work/pki"
+    export MUSTERCTL_ENDPOINTS=https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379
+    export MUSTERCTL_CACERT=$work/pki/anne/ca.crt MUSTERCTL_CERT=$work/pki/anne/client.crt MUSTERCTL_KEY=$work/pki/anne/client.key
+  fi
+  write_settings "$@"
+  muster pki issue member "$1" "10.0.0.${1#m}" --dir "$work/pki"
+  cp -r "$work/pki/$1" "$work/hosts/$1/etc/muster/tls"
+}
+
+# start_cluster [SETTING...] starts the cluster of operate/tls.md and points muster ctl at it.
+start_cluster() {
+  local name
+  for name in m1 m2 m3; do configure $name "$@"; on $name systemctl start --no-block muster; done
+  wait_ready m1 m2 m3
+  eventually muster ctl endpoint health
+}

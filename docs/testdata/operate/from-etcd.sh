@@ -1,0 +1,1 @@
+ln -s hosts/m1/var/lib/etcd default.etcd

@@ -86,16 +86,11 @@ func (a *agent) history() historyid.ID {
 // authEpoch returns the cluster's version of users and roles. It first asks on the connection that
 // feeds the copy, so that the copy cannot be back from an outage before the permissions are.
 func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
-	for {
-		history := a.history()
-		r, err := a.authStatus(ctx)
-		if status.Code(err) == codes.Unimplemented { // a release without users
-			return authcache.Epoch{}, nil
-		}
-		if err != nil || history == a.history() { // otherwise the answer may be from either history
-			return authcache.Epoch{Cluster: r.GetHeader().GetClusterId(), UsersOn: r.GetEnabled(), Revision: r.GetAuthRevision(), History: history}, err
-		}
+	epoch, _, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) { return a.authStatus(ctx) })
+	if status.Code(err) == codes.Unimplemented { // the release has no authentication
+		return authcache.Epoch{}, nil
 	}
+	return epoch, err
 }
 
 // authStatus calls AuthStatus, and notes whether the agent can log in.

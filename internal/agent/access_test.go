@@ -28,7 +28,7 @@ func TestAChangedPasswordIsReportedAndThenReadFromItsFile(t *testing.T) {
 	if _, err := f.agent.client.Get(f.ctx, "/muster/x"); !errors.Is(err, sdk.ErrUnauthenticated) {
 		t.Fatalf("a read with the old password returned %v", err)
 	}
-	if epoch, err := f.agent.authEpoch(f.ctx); err != nil || !epoch.UsersOn || !epoch.History.Known() {
+	if epoch, err := f.agent.authEpoch(f.ctx); err != nil || !epoch.Enabled || !epoch.History.Known() {
 		t.Errorf("without its own login the agent got the epoch %+v, %v", epoch, err)
 	}
 	f.awaitProblem("access", "write the current password to "+f.path("host.pw"))
@@ -67,7 +67,7 @@ func TestLoginsThatKeepTimingOutCountAsRefused(t *testing.T) {
 	defer stalled.Close()
 	a := &agent{cfg: f.agent.cfg, client: stalled, callers: f.agent.callers}
 	for n := 1; n <= refusedAfter; n++ {
-		if epoch, err := a.authEpoch(f.ctx); err != nil || !epoch.UsersOn {
+		if epoch, err := a.authEpoch(f.ctx); err != nil || !epoch.Enabled {
 			t.Fatalf("got the epoch %+v, %v", epoch, err)
 		}
 		if s := a.accessStatus(); (s.Unready != "") != (n == refusedAfter) {

@@ -43,11 +43,31 @@ func (t *Table[K, V]) Get(key K) (value V, ok bool) {
 	return e.value, true
 }
 
-// Contains reports whether the table has a key, without marking it as used.
-func (t *Table[K, V]) Contains(key K) bool {
+// Peek returns the value of a key without marking it as used.
+func (t *Table[K, V]) Peek(key K) (value V, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.entries[key] != nil
+	if element := t.entries[key]; element != nil {
+		return element.Value.(*entry[K, V]).value, true
+	}
+	return value, false
+}
+
+// Contains reports whether the table has a key, without marking it as used.
+func (t *Table[K, V]) Contains(key K) bool {
+	_, ok := t.Peek(key)
+	return ok
+}
+
+// All returns a copy of the table's contents.
+func (t *Table[K, V]) All() map[K]V {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all := make(map[K]V, len(t.entries))
+	for key, element := range t.entries {
+		all[key] = element.Value.(*entry[K, V]).value
+	}
+	return all
 }
 
 // Add stores a value for a user, replacing any entry with the same key.

@@ -32,7 +32,6 @@ const (
 // turns by name. A Gate is safe for concurrent use.
 type Gate struct {
 	configured func(name, password string) bool
-	key        []byte
 	accepted   *fairshare.Table[string, struct{}] // by digest
 
 	mu    sync.Mutex
@@ -48,21 +47,18 @@ type lane struct {
 // NewGate returns a gate. If configured is not nil, it reports whether a password is in the proxy's
 // own configuration.
 func NewGate(configured func(name, password string) bool) *Gate {
-	return &Gate{
-		configured: configured, key: []byte(rand.Text()),
-		accepted: fairshare.NewTable[string, struct{}](maxProven), lanes: map[string]*lane{},
-	}
+	return &Gate{configured: configured, accepted: fairshare.NewTable[string, struct{}](maxProven), lanes: map[string]*lane{}}
 }
 
 // Accept records that a password is right.
 func (g *Gate) Accept(name, password string) {
-	g.accepted.Add(name, g.digest(name, password), struct{}{})
+	g.accepted.Add(name, Digest(name, password), struct{}{})
 }
 
 // Do calls login when it is the password's turn, and returns its error. If the turn does not come
 // in time, Do returns [ErrDelayed], or the error of an earlier login that found no cluster.
 func (g *Gate) Do(ctx context.Context, name, password string, login func() error) error {
-	digest := g.digest(name, password)
+	digest := Digest(name, password)
 	run := func() error {
 		err := login()
 		if err == nil {
@@ -168,8 +164,12 @@ func (g *Gate) leave(name string, l *lane) {
 	}
 }
 
-func (g *Gate) digest(name, password string) string {
-	mac := hmac.New(sha256.New, g.key)
+var digestKey = []byte(rand.Text())
+
+// Digest returns a keyed hash that identifies a name and password within this process. It is fast
+// to compute and must not be written to disk.
+func Digest(name, password string) string {
+	mac := hmac.New(sha256.New, digestKey)
 	fmt.Fprintf(mac, "%d %s%s", len(name), name, password)
 	return string(mac.Sum(nil))
 }

@@ -1,7 +1,6 @@
 package authcache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,24 +20,17 @@ const (
 	epochAge     = time.Second      // after which a check confirms the epoch
 	idleEpochAge = 5 * time.Second  // after which Run confirms it
 	tokenAge     = 5 * time.Second  // after which a token is shown to the cluster again: it may have expired
-	tokenIdle    = 5 * time.Minute  // after which an unused token is forgotten, as members forget it by default
 	defaultRetry = 30 * time.Second // after which a refused default user is tried again
 	maxCallers   = 256
 	maxVerdicts  = 512 // of one caller
 	maxKeyBytes  = 512 // verdicts on longer keys are not stored
 )
 
+// TokenIdle is how long an unused token stays valid. It equals the default of members.
+const TokenIdle = 5 * time.Minute
+
 // ErrUnknown means that the cluster is unreachable and has given no verdict on the question.
 var ErrUnknown = fmt.Errorf("%w, and this agent has no earlier verdict on the caller's permission", sdk.ErrUnavailable)
-
-// Epoch is a version of a cluster's users and roles.
-type Epoch struct {
-	Cluster  uint64 `json:"cluster"`
-	UsersOn  bool   `json:"users_on"`
-	Revision uint64 `json:"revision"`
-	// History is unknown for a cluster that reports none, and in files of earlier releases.
-	History historyid.ID `json:"history,omitzero"`
-}
 
 // A Question asks for permission to read all keys with the prefix Key, or to write the one key.
 type Question struct {
@@ -83,18 +75,19 @@ type Config struct {
 type Cache struct {
 	cfg     Config
 	salt    []byte
-	hashing *fairshare.Gate // one slow hash at a time
-	confirm chan struct{}   // wakes confirmLoop
-	changed chan struct{}   // wakes saveLoop
-	voided  chan struct{}   // wakes refreshLoop
+	file    *File
+	hasher  *Hasher
+	confirm chan struct{} // wakes confirmLoop
+	changed chan struct{} // wakes saveLoop
+	voided  chan struct{} // wakes refreshLoop
 
 	mu      sync.Mutex
-	epoch   *Epoch // nil until known; replaced when it changes
-	callers map[string]*record
-	round   chan struct{} // closed when the next confirmation to begin has ended
-	asked   time.Time     // when the last confirmation began,
-	version position      // at which version of the copy,
-	cluster contact       // and how it went
+	epoch   *Epoch                            // nil until known; replaced when it changes
+	callers *fairshare.Table[string, *record] // by ID
+	round   chan struct{}                     // closed when the next confirmation to begin has ended
+	asked   time.Time                         // when the last confirmation began,
+	version position                          // at which version of the copy,
+	cluster contact                           // and how it went
 	status  Status
 }
 
@@ -121,7 +114,8 @@ func (v verdict) err() error {
 // New returns a cache with the verdicts of cfg.File.
 func New(cfg Config) *Cache {
 	c := &Cache{
-		cfg: cfg, callers: map[string]*record{}, round: make(chan struct{}), hashing: fairshare.NewGate(1),
+		cfg: cfg, file: NewFile(cfg.File, fileFormat, cfg.Logger), hasher: NewHasher(),
+		callers: fairshare.NewTable[string, *record](maxCallers), round: make(chan struct{}),
 		confirm: make(chan struct{}, 1), changed: make(chan struct{}, 1), voided: make(chan struct{}, 1),
 	}
 	if cfg.History == nil {
@@ -152,8 +146,9 @@ func (c *Cache) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, epoch := c.status, c.epochLocked(history)
-	s.Usable, s.UsersOn = epoch != nil, epoch != nil && epoch.UsersOn
+	s.Usable, s.UsersOn = epoch != nil, epoch != nil && epoch.Enabled
 	s.DefaultRefused = s.DefaultRefused && s.UsersOn
+	s.SaveErr = c.file.Err()
 	return s
 }
 
@@ -168,7 +163,7 @@ func (c *Cache) Check(ctx context.Context, who *Caller, q Question) error {
 		return ctx.Err()
 	case epoch == nil:
 		return ErrUnknown
-	case !epoch.UsersOn:
+	case !epoch.Enabled:
 		return nil
 	case who.Name == "" && who.Token == "":
 		return sdk.ErrUnauthenticated
@@ -206,8 +201,8 @@ func decided(err error) bool {
 func (c *Cache) recall(id string, who *Caller, q Question) (verdict, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := c.callers[id]
-	if r == nil {
+	r, ok := c.callers.Get(id)
+	if !ok {
 		return verdict{}, false
 	}
 	r.caller, r.used = who, time.Now()
@@ -266,27 +261,28 @@ func (c *Cache) User(who *Caller) string {
 	id := c.knownID(who)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if r := c.callers[id]; r != nil {
+	if r, ok := c.callers.Peek(id); ok {
 		return r.user
 	}
 	return ""
 }
 
 func (c *Cache) forgetLocked(id string) {
-	if c.callers[id] != nil {
-		delete(c.callers, id)
+	if c.callers.Contains(id) {
+		c.callers.Remove(id)
 		wake(c.changed)
 	}
 }
 
 func (c *Cache) storeLocked(id, user string, who *Caller, q Question, v verdict) {
-	r := c.callers[id]
-	if r == nil {
-		r = &record{caller: who, user: user, used: time.Now(), verdicts: map[Question]verdict{}}
-		c.callers[id] = r
-		c.evictLocked(id)
+	r, ok := c.callers.Peek(id)
+	if !ok {
+		r = &record{caller: who, used: time.Now(), verdicts: map[Question]verdict{}}
 	}
-	r.user = cmp.Or(user, r.user)
+	if !ok || user != "" && user != r.user {
+		r.user = user
+		c.addLocked(id, r)
+	}
 	old, had := r.verdicts[q]
 	if !had { // refusals go first: they cost nothing to provoke
 		makeRoom(r.verdicts, maxVerdicts, func(a, b verdict) bool { return !a.allowed && b.allowed || a.allowed == b.allowed && a.at.Before(b.at) })
@@ -297,26 +293,19 @@ func (c *Cache) storeLocked(id, user string, who *Caller, q Question, v verdict)
 	}
 }
 
-// evictLocked forgets the least recently used caller of the user who has the most, if there are too
-// many. It spares the default user and the caller just added. A user's tokens are counted apart
-// from the same user's passwords.
-func (c *Cache) evictLocked(added string) {
-	if len(c.callers) <= maxCallers {
-		return
+// addLocked adds a record or moves it to its user's share. If the table is full, that evicts the
+// least recently used record of the largest share. The default user is alone in its share, so
+// marking it as used first protects it.
+func (c *Cache) addLocked(id string, r *record) {
+	if c.cfg.Default != nil {
+		c.callers.Get(configuredCallerID(c.cfg.Default.Name))
 	}
-	counts := map[string]int{}
-	for id, r := range c.callers {
-		counts[kindOf(id)+r.user]++
-	}
-	victim, most := "", 0
-	for id, r := range c.callers {
-		n := counts[kindOf(id)+r.user]
-		if id != added && kindOf(id) != configuredID && (n > most || n == most && r.used.Before(c.callers[victim].used)) {
-			victim, most = id, n
-		}
-	}
-	delete(c.callers, victim)
+	c.callers.Add(shareOf(id, r), id, r)
 }
+
+// shareOf returns the name under which a record competes for room and for refreshes. A user's
+// tokens and passwords have separate shares.
+func shareOf(id string, r *record) string { return kindOf(id) + r.user }
 
 // makeRoom deletes the least entry of a full map.
 func makeRoom[K comparable, V any](m map[K]V, limit int, less func(a, b V) bool) {

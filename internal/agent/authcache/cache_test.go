@@ -28,7 +28,7 @@ type roles struct {
 
 func (r roles) verdict(who, key string) error {
 	switch prefix, valid := r.reads[who]; {
-	case !r.UsersOn:
+	case !r.Enabled:
 	case !valid:
 		return sdk.ErrUnauthenticated
 	case !strings.HasPrefix(key, prefix):
@@ -52,7 +52,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{file: filepath.Join(t.TempDir(), "permits"), stop: func() {}}
-	w.roles = roles{Epoch{UsersOn: true}, map[string]string{"default": "/", "t0": "/a"}}
+	w.roles = roles{Epoch{Enabled: true}, map[string]string{"default": "/", "t0": "/a"}}
 	w.restart(t)
 	t.Cleanup(func() { w.stop() })
 	return w
@@ -135,7 +135,7 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 					})
 				case n < 6 && !w.cut:
 					w.do(func() {
-						w.roles = roles{Epoch{UsersOn: random.IntN(6) > 0, Revision: w.roles.Revision + 1}, maps.Clone(w.roles.reads)}
+						w.roles = roles{Epoch{Enabled: random.IntN(6) > 0, Revision: w.roles.Revision + 1}, maps.Clone(w.roles.reads)}
 						if w.roles.reads[who] = pick("/", "/a", "/b"); n == 3 {
 							delete(w.roles.reads, who)
 						}
@@ -177,7 +177,7 @@ func TestExpiredAndUnusedTokensDoNotReturnInAnOutage(t *testing.T) {
 			if <-time.After(10 * time.Second); shown {
 				w.expect(t, "t0", "/a", sdk.ErrUnauthenticated)
 			} else {
-				<-time.After(tokenIdle)
+				<-time.After(TokenIdle)
 			}
 			w.do(func() { w.cut = true })
 			w.restart(t)

@@ -7,9 +7,36 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/sdk"
 )
+
+// An Epoch is a version of a cluster's users, passwords and roles. Cached permissions are valid
+// only in the epoch in which the cluster confirmed them.
+type Epoch struct {
+	Cluster  uint64 `json:"cluster"`
+	Enabled  bool   `json:"users_on"` // whether authentication is enabled
+	Revision uint64 `json:"revision"`
+	// History is unknown if the cluster reports none, and in files of earlier releases.
+	History historyid.ID `json:"history,omitzero"`
+}
+
+// ReadEpoch calls authStatus and returns the epoch and header of its response. If the result of
+// history changes during the call, the response may belong to either history, so ReadEpoch retries.
+func ReadEpoch(history func() historyid.ID, authStatus func() (*pb.AuthStatusResponse, error)) (Epoch, *pb.ResponseHeader, error) {
+	for {
+		before := history()
+		r, err := authStatus()
+		if err != nil {
+			return Epoch{}, nil, err
+		}
+		if before == history() {
+			return Epoch{r.GetHeader().GetClusterId(), r.GetEnabled(), r.GetAuthRevision(), before}, r.GetHeader(), nil
+		}
+	}
+}
 
 // contact is the result of a confirmation.
 type contact int
@@ -44,7 +71,7 @@ func (c *Cache) Run(ctx context.Context) {
 	c.confirmLoop(ctx)
 	wg.Wait()
 	if len(c.changed) > 0 {
-		c.save()
+		c.file.Save(c.stored())
 	}
 }
 
@@ -130,8 +157,8 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	if back {
 		wake(c.voided)
 	}
-	for id, r := range c.callers {
-		if !epoch.UsersOn || strings.HasPrefix(id, tokenID) && time.Since(r.used) > tokenIdle {
+	for id, r := range c.callers.All() {
+		if !epoch.Enabled || strings.HasPrefix(id, tokenID) && time.Since(r.used) > TokenIdle {
 			c.forgetLocked(id)
 		}
 	}
@@ -201,10 +228,10 @@ func (c *Cache) voidVerdicts() map[string][]voidVerdict {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	users := map[string][]voidVerdict{}
-	for id, r := range c.callers {
+	for id, r := range c.callers.All() {
 		for q, v := range r.verdicts {
 			if v.epoch != c.epoch && r.caller != nil {
-				users[kindOf(id)+r.user] = append(users[kindOf(id)+r.user], voidVerdict{id, q})
+				users[shareOf(id, r)] = append(users[shareOf(id, r)], voidVerdict{id, q})
 			}
 		}
 	}
@@ -215,7 +242,7 @@ func (c *Cache) voidVerdicts() map[string][]voidVerdict {
 func (c *Cache) callerIfVoid(v voidVerdict) *Caller {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if r := c.callers[v.id]; r != nil && r.verdicts[v.q].epoch != c.epoch {
+	if r, ok := c.callers.Peek(v.id); ok && r.verdicts[v.q].epoch != c.epoch {
 		return r.caller
 	}
 	return nil

@@ -71,7 +71,7 @@ func TestAnUnusableFileAllowsNothingAndIsReplaced(t *testing.T) {
 		"version": func(b []byte) []byte { return bytes.Replace(b, []byte("permits 1"), []byte("permits 2"), 1) },
 		"wrong type": func([]byte) []byte {
 			const body = `{"epoch":{"users_on":false},"callers":1}`
-			return []byte(firstLine([]byte(body)) + "\n" + body)
+			return []byte(NewFile("", fileFormat, nil).header([]byte(body)) + "\n" + body)
 		},
 		"directory": nil,
 	} {
@@ -147,7 +147,7 @@ func TestTheStatusFollowsTheClusterAndTheDefaultUser(t *testing.T) {
 		w.do(func() { w.roles.reads = nil })
 		w.RecheckDefault()
 		want(0, refused)
-		w.do(func() { w.roles.UsersOn = false })
+		w.do(func() { w.roles.Enabled = false })
 		want(idleEpochAge+time.Second, Status{Usable: true})
 	})
 }

@@ -2,121 +2,81 @@ package authcache
 
 import (
 	"bytes"
-	"context"
-	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
-	"time"
+	"sync/atomic"
 
 	"github.com/musterhq/muster/internal/atomicfile"
 )
 
-const (
-	saveRetry = 10 * time.Second
-	saveGap   = 250 * time.Millisecond
-)
-
-// stored is the file after its first line, which has the format's version and the checksum.
-type stored struct {
-	Salt    []byte                     `json:"salt"`
-	Epoch   *Epoch                     `json:"epoch"`
-	Callers map[string][]storedVerdict `json:"callers"`
-	// Users has the user of each caller. Files of earlier releases lack it.
-	Users map[string]string `json:"users,omitempty"`
+// A File stores permissions on disk. Its first line holds the format and the SHA-256 of the JSON
+// that follows. Calls of Load and Save must not overlap; Err is safe for concurrent use.
+type File struct {
+	path, format string
+	log          *slog.Logger
+	saved        []byte // the JSON on disk, or nil if unknown
+	err          atomic.Pointer[error]
 }
 
-type storedVerdict struct {
-	Key     []byte `json:"key"`
-	Write   bool   `json:"write,omitempty"`
-	Allowed bool   `json:"allowed"`
+// NewFile returns a File at path. Format names the contents and their version. If path is empty,
+// nothing is stored.
+func NewFile(path, format string, log *slog.Logger) *File {
+	return &File{path: path, format: format, log: log}
 }
 
-func firstLine(body []byte) string { return fmt.Sprintf("muster permits 1 %x", sha256.Sum256(body)) }
+func (f *File) header(body []byte) string { return fmt.Sprintf("%s %x", f.format, sha256.Sum256(body)) }
 
-func (c *Cache) load() {
-	c.salt = []byte(rand.Text())
-	data, err := os.ReadFile(c.cfg.File)
-	if errors.Is(err, fs.ErrNotExist) {
+// Load decodes the file into v and reports whether it succeeded. Otherwise v may be partly filled
+// and must not be used.
+func (f *File) Load(v any) bool {
+	data, err := os.ReadFile(f.path)
+	if f.path == "" || errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	header, body, _ := bytes.Cut(data, []byte("\n"))
+	if err == nil && (string(header) != f.header(body) || json.Unmarshal(body, v) != nil) {
+		err = errors.New("the file is damaged or has an unknown version")
+	}
+	if err != nil {
+		f.log.Warn("cannot load the stored permissions; reads need the cluster until it confirms them", "file", f.path, "error", err)
+		return false
+	}
+	f.saved = body
+	return true
+}
+
+// Save replaces the contents of the file with v, unless they are unchanged. If the write fails,
+// Save removes the old file, which may grant permissions that have since been revoked.
+func (f *File) Save(v any) {
+	body, err := json.Marshal(v)
+	if f.path == "" || err == nil && bytes.Equal(body, f.saved) {
 		return
 	}
-	line, body, _ := bytes.Cut(data, []byte("\n"))
-	if err == nil && string(line) != firstLine(body) {
-		err = errors.New("it is damaged or has another version")
-	}
-	var s stored
 	if err == nil {
-		err = json.Unmarshal(body, &s)
+		err = atomicfile.Replace(f.path, func(w io.Writer) error {
+			_, err := fmt.Fprintf(w, "%s\n%s", f.header(body), body)
+			return err
+		})
 	}
-	if err != nil {
-		c.cfg.Logger.Warn("stored permissions are not used; HTTP lookups need the cluster once", "file", c.cfg.File, "error", err)
-		return
-	}
-	c.salt, c.epoch = s.Salt, s.Epoch
-	for id, verdicts := range s.Callers {
-		r := &record{user: s.Users[id], used: time.Now(), verdicts: map[Question]verdict{}}
-		for _, v := range verdicts {
-			r.verdicts[Question{string(v.Key), v.Write}] = verdict{allowed: v.Allowed, epoch: s.Epoch}
+	if f.saved = body; err != nil {
+		f.saved = nil
+		if removeErr := os.RemoveAll(f.path); f.Err() == nil {
+			f.log.Warn("cannot save the permissions; after a restart, reads need the cluster", "file", f.path, "error", errors.Join(err, removeErr))
 		}
-		c.callers[id] = r
 	}
+	f.err.Store(&err)
 }
 
-func (c *Cache) saveLoop(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-c.changed:
-		}
-		pause := saveGap
-		if !c.save() {
-			pause = saveRetry
-			wake(c.changed)
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+// Err returns the error of the last write, or nil.
+func (f *File) Err() error {
+	if err := f.err.Load(); err != nil {
+		return *err
 	}
-}
-
-// save replaces the file. If it can't, it removes the old one, which may allow what has been revoked since.
-func (c *Cache) save() bool {
-	if c.cfg.File == "" {
-		return true
-	}
-	err := atomicfile.Replace(c.cfg.File, func(w io.Writer) error {
-		body, err := json.Marshal(c.stored())
-		if err == nil {
-			_, err = fmt.Fprintf(w, "%s\n%s", firstLine(body), body)
-		}
-		return err
-	})
-	if err != nil {
-		c.cfg.Logger.Warn("permissions can't be stored; after a restart, HTTP lookups need the cluster once", "error", errors.Join(err, os.RemoveAll(c.cfg.File)))
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.status.SaveErr = err
-	return err == nil
-}
-
-func (c *Cache) stored() stored {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := stored{Salt: c.salt, Epoch: c.epoch, Callers: map[string][]storedVerdict{}, Users: map[string]string{}}
-	for id, r := range c.callers {
-		for q, v := range r.verdicts {
-			if v.epoch == c.epoch {
-				s.Callers[id] = append(s.Callers[id], storedVerdict{[]byte(q.Key), q.Write, v.allowed})
-				s.Users[id] = r.user
-			}
-		}
-	}
-	return s
+	return nil
 }

@@ -2,7 +2,6 @@ package authcache
 
 import (
 	"context"
-	"crypto/pbkdf2"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -19,8 +18,7 @@ const (
 	registrantID = "registrant:"
 )
 
-// hashRounds slows down guessing, at the file and at an agent without its cluster.
-const hashRounds = 600_000
+func configuredCallerID(name string) string { return fmt.Sprintf("%s%q", configuredID, name) }
 
 func kindOf(id string) string { return id[:strings.IndexByte(id, ':')+1] }
 
@@ -30,7 +28,7 @@ func (c *Cache) knownID(who *Caller) string {
 	case who.Token != "":
 		return fmt.Sprintf("%s%x", tokenID, sha256.Sum256([]byte(who.Token)))
 	case who.Configured:
-		return fmt.Sprintf("%s%q", configuredID, who.Name)
+		return configuredCallerID(who.Name)
 	case who.Registrant:
 		return fmt.Sprintf("%s%q", registrantID, who.Name)
 	}
@@ -71,7 +69,7 @@ func (c *Cache) checkPassword(ctx context.Context, who *Caller, q Question, clus
 func (c *Cache) passwordLane(name string) (lane string, stored bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, r := range c.callers {
+	for id, r := range c.callers.All() {
 		if kindOf(id) == passwordID && r.user == name {
 			return name, true
 		}
@@ -82,19 +80,21 @@ func (c *Cache) passwordLane(name string) (lane string, stored bool) {
 
 // hashPassword returns the id of a caller with a password.
 func (c *Cache) hashPassword(ctx context.Context, who *Caller, lane string) (string, error) {
-	if err := c.hashing.Enter(ctx, lane); err != nil {
-		return "", err
-	}
-	defer c.hashing.Leave(lane)
-	if id := c.knownID(who); id != "" {
-		return id, nil
-	}
-	hash, err := pbkdf2.Key(sha256.New, fmt.Sprintf("%q%q", who.Name, who.Password), c.salt, hashRounds, sha256.Size)
+	err := c.hasher.Do(ctx, lane, func() error {
+		if c.knownID(who) != "" {
+			return nil
+		}
+		key, err := passwordKey(who.Name, who.Password, c.salt)
+		if err != nil {
+			return err
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		who.id = fmt.Sprintf("%s%x", passwordID, key)
+		return nil
+	})
 	if err != nil {
 		return "", err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	who.id = fmt.Sprintf("%s%x", passwordID, hash)
-	return who.id, nil
+	return c.knownID(who), nil
 }

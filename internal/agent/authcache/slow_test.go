@@ -20,7 +20,7 @@ func TestASlowClusterIsStillAskedAboutANewCaller(t *testing.T) {
 			File: filepath.Join(t.TempDir(), "permits"), Logger: slog.New(slog.DiscardHandler),
 			Epoch: func(context.Context) (Epoch, error) {
 				<-time.After(time.Duration(delay.Load()))
-				return Epoch{UsersOn: true}, nil
+				return Epoch{Enabled: true}, nil
 			},
 			History: func() historyid.ID { return historyid.ID{} },
 			Version: version.Load,

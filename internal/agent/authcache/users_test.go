@@ -69,3 +69,19 @@ func TestAKnownPasswordGetsInWhileItsUserIsThrottled(t *testing.T) {
 		}
 	})
 }
+
+func TestDefaultUserIsNeverEvicted(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.expect(t, "default", "/", nil)
+		for n := range 2 * maxCallers {
+			user := fmt.Sprint("user", n)
+			caller := &Caller{Token: user, Ask: func(context.Context, Question) error { return nil }, Whose: func(context.Context) string { return user }}
+			if err := w.Check(t.Context(), caller, Question{Key: "/a"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.do(func() { w.cut = true })
+		w.restart(t)
+		w.expect(t, "default", "/", nil)
+	})
+}

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/binding"
-	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/historyid"
 	"github.com/musterhq/muster/internal/interval"
 )
@@ -27,8 +27,6 @@ const (
 	pollInterval = 2 * time.Second
 	// confirmedFor is how long the cluster's word on a token holds while the cluster is reachable.
 	confirmedFor = time.Second
-	// tokenIdle is how long an unused token holds while it isn't: a member's default.
-	tokenIdle = 5 * time.Minute
 )
 
 var errUnconfirmed = status.Error(codes.Unavailable,
@@ -41,30 +39,19 @@ type accessCache struct {
 	binding *binding.Binding
 	logins  *logins
 	spans   []interval.Range // of the copies
-	file    string
+	file    *authcache.File  // written only while writing is held
+	hasher  *authcache.Hasher
 	log     *slog.Logger
 
 	state   atomic.Pointer[accessState]
-	down    atomic.Bool           // the cluster did not answer the last question
-	doubted atomic.Int64          // when a call that may have changed users last passed, in Unix nanoseconds
-	hashing *fairshare.Gate       // held while a password is hashed
-	writing sync.Mutex            // held while the state is replaced and saved
-	saved   []byte                // what the file holds, empty after a failed write; guarded by writing
-	saveErr atomic.Pointer[error] // of the last write
-}
-
-// authVersion changes with every change of users, passwords or roles.
-type authVersion struct {
-	Cluster  uint64 `json:"cluster"`
-	Enabled  bool   `json:"enabled"`
-	Revision uint64 `json:"revision"`
-	// History is unknown for a cluster that reports none, and in files of earlier releases.
-	History historyid.ID `json:"history,omitzero"`
+	down    atomic.Bool  // the cluster did not answer the last question
+	doubted atomic.Int64 // when a call that may have changed users last passed, in Unix nanoseconds
+	writing sync.Mutex   // held while the state is replaced and saved
 }
 
 // accessState never changes once it is published.
 type accessState struct {
-	version  authVersion
+	version  authcache.Epoch
 	header   *pb.ResponseHeader // of the answer that gave the version; nil if nothing is known
 	asked    time.Time          // zero if the state comes from the file
 	accounts map[string]account // by user
@@ -72,8 +59,8 @@ type accessState struct {
 
 func openAccess(p *Proxy, spans []interval.Range) *accessCache {
 	a := &accessCache{
-		auth: pb.NewAuthClient(p.cluster), logins: p.logins, spans: spans, file: p.cfg.path(accountsFile), log: p.cfg.Logger,
-		binding: p.binding, hashing: fairshare.NewGate(1),
+		auth: pb.NewAuthClient(p.cluster), logins: p.logins, spans: spans, binding: p.binding, log: p.cfg.Logger,
+		file: authcache.NewFile(p.cfg.path(accountsFile), accountsFormat, p.cfg.Logger), hasher: authcache.NewHasher(),
 	}
 	a.state.Store(a.load())
 	return a
@@ -93,13 +80,13 @@ func (a *accessCache) update(change func(*accessState)) *accessState {
 
 // refresh asks a quorum for the version of users and roles.
 func (a *accessCache) refresh(ctx context.Context) (*accessState, error) {
-	asking, cancel := context.WithTimeout(caller{}.outgoing(ctx), patience)
-	defer cancel()
-	asked, bound := time.Now(), a.binding.Current()
-	r, err := a.auth.AuthStatus(asking, &pb.AuthStatusRequest{})
-	if err == nil && a.binding.Current().History != bound.History {
-		return a.refresh(ctx) // the answer may be from either history
-	}
+	var asked time.Time
+	epoch, header, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) {
+		ctx, cancel := context.WithTimeout(caller{}.outgoing(ctx), patience)
+		defer cancel()
+		asked = time.Now()
+		return a.auth.AuthStatus(ctx, &pb.AuthStatusRequest{})
+	})
 	if err != nil {
 		if unreachable(ctx, err) {
 			a.down.Store(true)
@@ -111,16 +98,18 @@ func (a *accessCache) refresh(ctx context.Context) (*accessState, error) {
 		if !asked.After(s.asked) {
 			return
 		}
-		if s.version.History.Conflicts(bound.History) {
+		if s.version.History.Conflicts(epoch.History) {
 			clear(s.accounts) // a token that still works does not prove that its password does
 		}
-		s.version, s.header, s.asked = authVersion{r.Header.GetClusterId(), r.Enabled, r.AuthRevision, bound.History}, r.Header, asked
+		s.version, s.header, s.asked = epoch, header, asked
 	}), nil
 }
 
+func (a *accessCache) history() historyid.ID { return a.binding.Current().History }
+
 // usable reports whether a state has been confirmed, and belongs to the agent's history.
 func (a *accessCache) usable(s *accessState) bool {
-	return s.header != nil && !s.version.History.Conflicts(a.binding.Current().History)
+	return s.header != nil && !s.version.History.Conflicts(a.history())
 }
 
 func (a *accessCache) recent(unixNano int64) bool {
@@ -163,7 +152,7 @@ func (a *accessCache) permit(c caller, r *pb.RangeRequest) error {
 		return errUnconfirmed
 	case !s.version.Enabled:
 		return nil
-	case in == nil || time.Since(time.Unix(0, in.used.Load())) > tokenIdle:
+	case in == nil || time.Since(time.Unix(0, in.used.Load())) > authcache.TokenIdle:
 		return rpctypes.ErrGRPCInvalidAuthToken // clients log in again at this error
 	}
 	known := s.accounts[in.user]

@@ -4,54 +4,45 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/agent/authcache"
+	"github.com/musterhq/muster/internal/historyid"
 )
 
-// accountsFile holds one line with its format and a checksum, and then savedAccounts as JSON.
-const accountsFile = "etcd-accounts"
+// The name and format of the file that holds savedAccounts.
+const accountsFile, accountsFormat = "etcd-accounts", "muster etcd accounts 1"
 
 // deadlineSlack is how much earlier than the agent a member may see a deadline pass.
 const deadlineSlack = 20 * time.Millisecond
 
 // account is a user that has logged in through this proxy.
 type account struct {
-	// Hash is a bcrypt hash of the password, for logins without the cluster.
-	Hash  []byte               `json:"hash"`
+	// Hash verifies the password during an outage.
+	Hash  authcache.Verifier   `json:"hash"`
 	Reads []*authpb.Permission `json:"reads"`
 
-	version  authVersion // at which the cluster confirmed both
-	identity identity    // empty after a restart, until the user logs in
-	token    string      // the last one that the cluster accepted
+	version  authcache.Epoch // at which the cluster confirmed both
+	identity identity        // empty after a restart, until the user logs in
+	token    string          // the last one that the cluster accepted
 }
 
 type savedAccounts struct {
-	Version  authVersion        `json:"version"`
+	Version  savedEpoch         `json:"version"`
 	Accounts map[string]account `json:"accounts"`
 }
 
-// hash runs one expensive password operation at a time, which bounds both the processor time and the rate of guesses.
-// Users take turns.
-func (a *accessCache) hash(ctx context.Context, user string, work func() error) error {
-	if err := a.hashing.Enter(ctx, user); err != nil {
-		return err
-	}
-	defer a.hashing.Leave(user)
-	return work()
+// savedEpoch is an authcache.Epoch with the JSON names of this file's format.
+type savedEpoch struct {
+	Cluster  uint64       `json:"cluster"`
+	Enabled  bool         `json:"enabled"`
+	Revision uint64       `json:"revision"`
+	History  historyid.ID `json:"history,omitzero"`
 }
 
 // enrol records a login that the cluster has accepted. If that fails, the user's reads go to the cluster.
@@ -64,11 +55,11 @@ func (a *accessCache) enrol(ctx context.Context, token string, in *login, passwo
 		a.learn(ctx, in.user, token, known)
 		return
 	}
-	_ = a.hash(ctx, in.user, func() error {
+	_ = a.hasher.Do(ctx, in.user, func() error {
 		if a.state.Load().accounts[in.user].identity == in.identity {
 			return nil // another login of this user came first
 		}
-		hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
+		hash, err := authcache.NewVerifier(password)
 		if err == nil {
 			// Keep the hash even if the client has given up, or each of its retries would pay for one.
 			a.learn(context.WithoutCancel(ctx), in.user, token, account{Hash: hash, identity: in.identity})
@@ -94,8 +85,8 @@ func (a *accessCache) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 	if len(known.Reads) == 0 || known.version != s.version {
 		return nil, errUnconfirmed
 	}
-	err := a.hash(ctx, r.Name, func() error {
-		if bcrypt.CompareHashAndPassword(known.Hash, []byte(r.Password)) != nil {
+	err := a.hasher.Do(ctx, r.Name, func() error {
+		if !known.Hash.Matches(r.Password) {
 			a.log.Warn("a login without the cluster was refused", "user", r.Name)
 			return rpctypes.ErrGRPCAuthFailed
 		}
@@ -115,25 +106,14 @@ func (a *accessCache) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 	return &pb.AuthenticateResponse{Header: s.header, Token: token}, nil
 }
 
-func headOf(body []byte) string { return fmt.Sprintf("muster etcd accounts 1 %x", sha256.Sum256(body)) }
-
 // load reads the file. Without a usable one, nobody may read until the cluster answers.
 func (a *accessCache) load() *accessState {
 	s := &accessState{accounts: map[string]account{}}
-	data, err := os.ReadFile(a.file)
-	if a.file == "" || errors.Is(err, fs.ErrNotExist) {
-		return s
-	}
 	var saved savedAccounts
-	head, body, _ := bytes.Cut(data, []byte("\n"))
-	if err == nil && (string(head) != headOf(body) || json.Unmarshal(body, &saved) != nil) {
-		err = errors.New("it is damaged, or of a later release")
-	}
-	if err != nil {
-		a.log.Warn("the saved permissions are not used: reads need the cluster", "file", a.file, "error", err)
+	if !a.file.Load(&saved) {
 		return s
 	}
-	a.saved, s.version, s.header = body, saved.Version, &pb.ResponseHeader{ClusterId: saved.Version.Cluster}
+	s.version, s.header = authcache.Epoch(saved.Version), &pb.ResponseHeader{ClusterId: saved.Version.Cluster}
 	for user, known := range saved.Accounts {
 		known.version = s.version
 		s.accounts[user] = known
@@ -143,30 +123,11 @@ func (a *accessCache) load() *accessState {
 
 // save writes the confirmed accounts that may read anything, if they have changed.
 func (a *accessCache) save(s *accessState) {
-	if a.file == "" {
-		return
-	}
-	saved := savedAccounts{Version: s.version, Accounts: map[string]account{}}
+	saved := savedAccounts{Version: savedEpoch(s.version), Accounts: map[string]account{}}
 	for user, known := range s.accounts {
 		if known.version == s.version && len(known.Reads) > 0 {
 			saved.Accounts[user] = known
 		}
 	}
-	body, _ := json.Marshal(saved) // numbers, strings and bytes always marshal
-	if bytes.Equal(body, a.saved) {
-		return
-	}
-	err := atomicfile.Replace(a.file, func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "%s\n%s", headOf(body), body)
-		return err
-	})
-	a.saveErr.Store(new(err))
-	if err != nil {
-		// The old file may grant what has been revoked since.
-		body, err = []byte{}, errors.Join(err, os.RemoveAll(a.file))
-		if a.saved == nil || len(a.saved) > 0 {
-			a.log.Warn("the permissions cannot be saved: after a restart, reads need the cluster", "file", a.file, "error", err)
-		}
-	}
-	a.saved = body
+	a.file.Save(saved)
 }

@@ -3,11 +3,7 @@ package etcdproxy
 import (
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/rand"
-	"crypto/sha256"
 	"errors"
-	"fmt"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -21,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/internal/fairshare"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/signin"
 )
 
 // noToken stands in for a missing token. A member ignores it while users are off and refuses it otherwise. Without any token, the member
@@ -134,18 +131,15 @@ type login struct {
 const maxLogins = 1 << 14
 
 type logins struct {
-	key     []byte
 	byToken *fairshare.Table[string, *login]
 }
 
 func newLogins() *logins {
-	return &logins{key: []byte(rand.Text()), byToken: fairshare.NewTable[string, *login](maxLogins)}
+	return &logins{byToken: fairshare.NewTable[string, *login](maxLogins)}
 }
 
 func (l *logins) add(token, user, password string) *login {
-	mac := hmac.New(sha256.New, l.key)
-	fmt.Fprintf(mac, "%q %q", user, password)
-	in := &login{user: user, identity: "login " + identity(mac.Sum(nil))}
+	in := &login{user: user, identity: "login " + identity(signin.Digest(user, password))}
 	in.used.Store(time.Now().UnixNano())
 	l.byToken.Add(user, token, in)
 	return in

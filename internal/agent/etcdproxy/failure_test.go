@@ -3,8 +3,10 @@ package etcdproxy
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -25,6 +27,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/agent/authcache"
 )
 
 func (r *rig) wantCode(what string, err error, want codes.Code) {
@@ -110,7 +113,7 @@ func TestAnUnusableAccountsFileAllowsNothing(t *testing.T) {
 	r.start()
 	for name, data := range map[string][]byte{
 		"empty": {}, "truncated": whole[:len(whole)-1], "version": bytes.Replace(whole, []byte("accounts 1"), []byte("accounts 2"), 1),
-		"wrong type": []byte(headOf([]byte("[]")) + "\n[]"), "directory": nil,
+		"wrong type": fmt.Appendf(nil, "%s %x\n[]", accountsFormat, sha256.Sum256([]byte("[]"))), "directory": nil,
 	} {
 		r.stop()
 		if must(0, os.RemoveAll(file)); data == nil {
@@ -166,7 +169,7 @@ func TestWhatTheCopyRefusesDuringAnOutage(t *testing.T) {
 	}
 	r.wantRefusal(eve, "a permission to write only", rpctypes.ErrGRPCPermissionDenied)
 	md, _ := metadata.FromOutgoingContext(idle)
-	r.proxy.logins.of(caller{token: md["token"][0]}).used.Store(time.Now().Add(-tokenIdle - time.Second).UnixNano())
+	r.proxy.logins.of(caller{token: md["token"][0]}).used.Store(time.Now().Add(-authcache.TokenIdle - time.Second).UnixNano())
 	r.wantRefusal(idle, "an idle token", rpctypes.ErrGRPCInvalidAuthToken)
 	_, _, err := r.get(metadata.AppendToOutgoingContext(alice, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader), "app/k")
 	r.wantCode("a read that requires a leader", err, codes.Unavailable)
@@ -201,7 +204,7 @@ func TestALoginThatIsGivenUpWhileHashingStillEnrolsItsUser(t *testing.T) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
 	go func() {
-		for a.hashing.Held() == 0 && pause(ctx, time.Millisecond) {
+		for !a.hasher.Busy() && pause(ctx, time.Millisecond) {
 		}
 		cancel()
 	}()

@@ -170,9 +170,7 @@ func (p *Proxy) Status() Status {
 				Forbidden: c.forbidden.Load(), Obsolete: c.obsolete(v), Error: errorText(c.feed.Err()), SaveError: errorText(c.feed.FileError()),
 			})
 		}
-		if err := p.local.access.saveErr.Load(); err != nil {
-			s.SaveError = errorText(*err)
-		}
+		s.SaveError = errorText(p.local.access.file.Err())
 	}
 	return s
 }

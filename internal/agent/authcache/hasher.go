@@ -1,0 +1,53 @@
+package authcache
+
+import (
+	"context"
+	"crypto/pbkdf2"
+	"crypto/sha256"
+	"fmt"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"github.com/musterhq/muster/internal/fairshare"
+)
+
+// hashRounds slows down guessing, both against the file and against an agent in an outage.
+const hashRounds = 600_000
+
+// A Hasher runs slow password hashes one at a time, which bounds the CPU time and the rate of
+// guesses. Users take turns. A Hasher is safe for concurrent use.
+type Hasher struct{ gate *fairshare.Gate }
+
+// NewHasher returns an idle Hasher.
+func NewHasher() *Hasher { return &Hasher{fairshare.NewGate(1)} }
+
+// Do calls hash in the user's turn. It returns the error of hash or of ctx.
+func (h *Hasher) Do(ctx context.Context, user string, hash func() error) error {
+	if err := h.gate.Enter(ctx, user); err != nil {
+		return err
+	}
+	defer h.gate.Leave(user)
+	return hash()
+}
+
+// Busy reports whether a hash is running.
+func (h *Hasher) Busy() bool { return h.gate.Held() > 0 }
+
+// A Verifier is a bcrypt hash of a password. Create and check it only within [Hasher.Do].
+type Verifier []byte
+
+// NewVerifier returns a Verifier for password.
+func NewVerifier(password string) (Verifier, error) {
+	return bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
+}
+
+// Matches reports whether v was created from password.
+func (v Verifier) Matches(password string) bool {
+	return bcrypt.CompareHashAndPassword(v, []byte(password)) == nil
+}
+
+// passwordKey derives the key under which a Cache stores the verdicts for a name and password.
+// Unlike a Verifier it is deterministic, so one hash finds the caller among all stored ones.
+func passwordKey(name, password string, salt []byte) ([]byte, error) {
+	return pbkdf2.Key(sha256.New, fmt.Sprintf("%q%q", name, password), salt, hashRounds, sha256.Size)
+}

@@ -1,0 +1,36 @@
+package etcdproxy
+
+import (
+	"bytes"
+	"log/slog"
+	"os"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/binding"
+)
+
+// The file was written by an agent of release 0.3.0. It lets anne read config/.
+func TestReleasedAccountsFileAnswersTheSameUsersInAnOutage(t *testing.T) {
+	p := &Proxy{cfg: Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}, logins: newLogins(), binding: binding.New(binding.Config{})}
+	released, file := must(os.ReadFile("testdata/etcd-accounts-0.3.0")), p.cfg.path(accountsFile)
+	must(0, os.WriteFile(file, released, 0o600))
+	a, r := openAccess(p, nil), &rig{T: t}
+
+	_, err := a.logIn(t.Context(), &pb.AuthenticateRequest{Name: "anne", Password: "wrong"})
+	r.wantError("a wrong password", err, rpctypes.ErrGRPCAuthFailed)
+	_, err = a.logIn(t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "secret"})
+	r.wantError("another user", err, errUnconfirmed)
+	anne := caller{token: must(a.logIn(t.Context(), &pb.AuthenticateRequest{Name: "anne", Password: "secret"})).Token}
+	r.wantError("a permitted key", a.permit(anne, &pb.RangeRequest{Key: []byte("config/limit")}), nil)
+	r.wantError("another key", a.permit(anne, &pb.RangeRequest{Key: []byte("other")}), rpctypes.ErrGRPCPermissionDenied)
+
+	// A file written today must be readable after a downgrade.
+	must(0, os.Remove(file))
+	openAccess(p, nil).save(a.state.Load())
+	if written := must(os.ReadFile(file)); !bytes.Equal(written, released) {
+		t.Errorf("the accounts were written as %s; want %s", written, released)
+	}
+}

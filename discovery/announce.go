@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -98,12 +98,10 @@ func locate(ctx context.Context, c *sdk.Client, in *Instance) error {
 	}}
 	ip, err := reach.Addr()
 	for errors.Is(err, ErrUntold) {
-		select {
-		case <-time.After(minAnnouncePause):
-			ip, err = reach.Addr()
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, minAnnouncePause) {
 			return err
 		}
+		ip, err = reach.Addr()
 	}
 	if err != nil {
 		return err
@@ -249,21 +247,18 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 
 // keep registers the instance again whenever its record doesn't stand as it should.
 func (a *Announcement) keep(ctx context.Context, s *sdk.Session, rev int64) {
-	for pause := minAnnouncePause; ctx.Err() == nil; {
+	for backoff := retry.Jittered(minAnnouncePause, maxAnnouncePause); ctx.Err() == nil; {
 		if s != nil {
 			began := time.Now()
 			a.stands(ctx, s, rev)
 			if time.Since(began) > maxAnnouncePause {
-				pause = minAnnouncePause
+				backoff.Reset()
 			}
 		}
 		// Not at once either: two processes with one id would take it from each other without end.
-		select {
-		case <-time.After(pause/2 + rand.N(pause/2)):
-		case <-ctx.Done():
+		if !backoff.Wait(ctx) {
 			return
 		}
-		pause = min(2*pause, maxAnnouncePause)
 		once, cancel := context.WithTimeout(ctx, announceTTL)
 		s, rev, _ = a.register(once) // again and again, whatever the error
 		cancel()

@@ -1,6 +1,10 @@
 package registrar
 
-import "time"
+import (
+	"time"
+
+	"github.com/musterhq/muster/internal/retry"
+)
 
 const (
 	minBackoff = 200 * time.Millisecond
@@ -10,11 +14,9 @@ const (
 // backoff is the wait before attempt number n (from 1 after the first failure): doubled each time up to limit, then
 // jittered by random in [0,1) over its upper half, so that registrars don't come back all at once.
 func backoff(n int, limit time.Duration, random float64) time.Duration {
-	d := limit
-	if n < 16 {
-		d = min(limit, minBackoff<<max(0, n-1))
-	}
-	return d/2 + time.Duration(random*float64(d/2))
+	b := retry.Jittered(minBackoff, limit)
+	b.Rand = func() float64 { return random }
+	return b.Delay(n - 1)
 }
 
 // renewAfter is when a lease is renewed: a third of its TTL, ±10 %.

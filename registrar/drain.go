@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // ErrStoreAway: nothing was heard of the store for so long that leaving went on without it.
@@ -40,14 +42,10 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	if !served && len(r.Status().Registered) == 0 && !r.agent.removedEarlier.Swap(false) {
 		return nil // nobody was sent here
 	}
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
+	if !retry.Sleep(ctx, delay) {
 		return ctx.Err()
 	}
+	return nil
 }
 
 // Undrain ends a Drain: the instances get traffic again as their checks allow.

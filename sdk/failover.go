@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/signin"
 )
 
@@ -279,7 +280,7 @@ func (f *failover) backoff(ctx context.Context, attempt int) bool {
 	}
 	// A connection that flaps must not turn the wait into a spin.
 	floor := min(d, 10*time.Millisecond)
-	return wait(ctx, floor, nil) == nil && wait(ctx, d-floor, changed) == nil
+	return retry.Sleep(ctx, floor) && wait(ctx, d-floor, changed) == nil
 }
 
 // wait returns nil after d or when changed is closed, and the context's error if it ends first.

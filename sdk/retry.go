@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // verdict is what to do about a failed attempt.
@@ -170,9 +172,7 @@ func backoffDelay(attempt, members int, jitter float64) time.Duration {
 	if round < 0 {
 		return 0
 	}
-	d := time.Second
-	if round < 6 {
-		d = min(d, 25*time.Millisecond<<round)
-	}
-	return d/2 + time.Duration(jitter*float64(d/2))
+	b := retry.Jittered(25*time.Millisecond, time.Second)
+	b.Rand = func() float64 { return jitter }
+	return b.Delay(round)
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // open returns the lease and the time from which its TTL may be counted.
@@ -41,8 +43,8 @@ func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		}
 		cancel()
 		doubt = doubt || errors.Is(err, ErrUnknownOutcome)
-		retry := IsTransient(err) || doubt && (errors.Is(err, ErrLeaseNotFound) || errors.Is(err, context.DeadlineExceeded))
-		if retry && ctx.Err() == nil && wait(ctx, 20*time.Millisecond+rand.N(80*time.Millisecond), nil) == nil {
+		again := IsTransient(err) || doubt && (errors.Is(err, ErrLeaseNotFound) || errors.Is(err, context.DeadlineExceeded))
+		if again && retry.Sleep(ctx, 20*time.Millisecond+rand.N(80*time.Millisecond)) {
 			continue
 		}
 		if err != nil && doubt {
@@ -121,7 +123,7 @@ func (s *Session) revoke(ctx context.Context) error {
 		if !IsTransient(err) {
 			return fmt.Errorf("sdk: revoke lease %x: %w", s.id, err)
 		}
-		if over || wait(ctx, 20*time.Millisecond, nil) != nil {
+		if over || !retry.Sleep(ctx, 20*time.Millisecond) {
 			s.revokeLater(revocation{id: s.id, history: s.adoptedIn})
 			return fmt.Errorf("sdk: revoke lease %x: %w", s.id, err)
 		}

@@ -6,11 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // Update reads keys at one revision, lets change edit their values, and writes the result in one
@@ -38,7 +39,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 	}
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
 	var last *notApplied
-	for backoff := 2 * time.Millisecond; ; backoff = min(2*backoff, 500*time.Millisecond) {
+	backoff := retry.Backoff{First: 4 * time.Millisecond, Max: time.Second, Jitter: 1}
+	for {
 		began := time.Now()
 		u := &update{client: c, keys: keys, caller: ctx}
 		revision, err = u.attempt(change) //nolint:contextcheck // it derives one from u.caller
@@ -56,8 +58,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 			last = again
 		}
 		// Contenders must spread over several round trips, or their claims keep displacing each other.
-		backoff = max(backoff, min(time.Since(began), 100*time.Millisecond))
-		if ctx.Err() != nil || wait(ctx, rand.N(2*backoff), nil) != nil {
+		backoff.Raise(2 * min(time.Since(began), 100*time.Millisecond))
+		if !backoff.Wait(ctx) {
 			return 0, last.giveUp(ctx)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // resolve determines the outcome of a commit that failed with lost and may still be in flight. It
@@ -15,14 +17,15 @@ func (u *update) resolve(ctx context.Context, lost error) (int64, error) {
 		// The guards hold again once the keys are deleted, so a repetition could apply twice.
 		return 0, fmt.Errorf("sdk: update that only creates keys: %w", unknownOutcome(lost))
 	}
-	for backoff := 20 * time.Millisecond; ; backoff = min(2*backoff, time.Second) {
+	backoff := retry.Jittered(20*time.Millisecond, time.Second)
+	for {
 		rev, err := u.decide(ctx)
 		switch {
 		case err == nil:
 			return rev, nil
 		case errors.Is(err, errConflict):
 			return 0, &notApplied{err}
-		case !IsTransient(err) || wait(ctx, backoff, nil) != nil:
+		case !IsTransient(err) || !backoff.Wait(ctx):
 			return 0, fmt.Errorf("sdk: update: %w", unknownOutcome(err))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // The costs of hashing a password that bcrypt knows. Each step doubles the time.
@@ -304,14 +305,8 @@ func (g *Guard) slowDown(ctx context.Context, m *misses, refusal error) error {
 	m.count++
 	delay := delayAfter(m.count)
 	g.mu.Unlock()
-	if delay > 0 {
-		t := time.NewTimer(beforeDeadline(ctx, delay))
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if delay > 0 && !retry.Sleep(ctx, beforeDeadline(ctx, delay)) {
+		return ctx.Err()
 	}
 	return refusal
 }
@@ -320,5 +315,5 @@ func delayAfter(misses int) time.Duration {
 	if misses <= freeMisses {
 		return 0
 	}
-	return min(firstDelay<<min(misses-freeMisses-1, 10), longestDelay)
+	return retry.Backoff{First: firstDelay, Max: longestDelay}.Delay(misses - freeMisses - 1)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/core/node/snapshot"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const minCheckpointLog = 256 << 20
@@ -43,12 +44,13 @@ func (n *Node) maybeCheckpoint() {
 		defer n.checkpointing.Store(false)
 		// Its failure is not the member's: the log still holds everything.
 		if err := n.takeCheckpoint(n.ctx, v, n.pace); err != nil && n.ctx.Err() == nil {
-			n.checkpointPause = min(max(2*n.checkpointPause, firstCheckpointPause), maxCheckpointPause)
-			n.noCheckpoint.Store(int64(n.now() + n.checkpointPause))
-			n.cfg.Logger.Error("checkpoint failed; the log keeps growing until one succeeds", "error", err, "next-try-in", n.checkpointPause.String())
+			delay := retry.Backoff{First: firstCheckpointPause, Max: maxCheckpointPause}.Delay(n.checkpointFailures)
+			n.checkpointFailures++
+			n.noCheckpoint.Store(int64(n.now() + delay))
+			n.cfg.Logger.Error("checkpoint failed; the log keeps growing until one succeeds", "error", err, "next-try-in", delay.String())
 			return
 		}
-		n.checkpointPause = 0
+		n.checkpointFailures = 0
 		n.logBytes.Add(-covered)
 		n.checkpointed.Store(v.Index)
 		n.checkpointLacks.Store(n.Checkpoints.Lacking())
@@ -74,15 +76,8 @@ func (n *Node) takeCheckpoint(ctx context.Context, v *machine.View, pace checkpo
 // pace holds a checkpoint's writer back to a steady rate, so that the log's
 // syncs find the disk free.
 func (n *Node) pace(ctx context.Context, written int) error {
-	d := time.Duration(int64(written) * int64(time.Second) / n.cfg.PaceBytes)
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	retry.Sleep(ctx, time.Duration(int64(written)*int64(time.Second)/n.cfg.PaceBytes))
+	return ctx.Err()
 }
 
 // sendSnapshot streams the view that raft was told of to the follower that

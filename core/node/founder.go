@@ -2,9 +2,9 @@ package node
 
 import (
 	"context"
-	"time"
 
 	"github.com/musterhq/muster/core/node/bootstrap"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // Founding reports whether this member has founded a cluster alone and not begun to lead
@@ -26,10 +26,8 @@ func (n *Node) awaitPeers() bool {
 	if !n.Founding() {
 		return true
 	}
-	select {
-	case <-n.ctx.Done():
+	if !retry.Sleep(n.ctx, bootstrap.Time) {
 		return false
-	case <-time.After(bootstrap.Time):
 	}
 	n.sought <- struct{}{} // after who was asked back
 	<-n.sought

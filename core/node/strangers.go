@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // A member's flags may lead to another cluster than its data; see identity.go. That one may also come up later than this
@@ -39,12 +39,8 @@ func (s *strangers) heard(cfg *Config, clusterID uint64, info *join.Info) {
 // keepAsking asks where nobody was when this member started, ever more seldom.
 func (n *Node) keepAsking() {
 	s := &n.strangers
-	for wait := 10 * n.cfg.Tick; len(s.unheard) > 0; wait = min(2*wait, 600*n.cfg.Tick) {
-		select {
-		case <-n.ctx.Done():
-			return
-		case <-time.After(wait):
-		}
+	backoff := retry.Jittered(10*n.cfg.Tick, 600*n.cfg.Tick)
+	for len(s.unheard) > 0 && backoff.Wait(n.ctx) {
 		ctx, cancel := context.WithTimeout(n.ctx, join.AskTime)
 		infos, _ := join.AskAll(ctx, n.cfg.joiner(), join.EachURL(s.unheard))
 		cancel()

@@ -3,6 +3,8 @@ package catalog
 import (
 	"context"
 	"time"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // askAfter is how long an awaited revision may take to arrive as a change; then the store is asked how far it is, more and
@@ -11,8 +13,8 @@ const askAfter = 2 * time.Millisecond
 
 // Await returns once the snapshot shows a revision, or with ctx's error. With the revision that a write returned, the write is in it.
 func (c *Catalog) Await(ctx context.Context, rev int64) error {
-	pause := askAfter
-	timer := time.NewTimer(pause)
+	backoff := retry.Backoff{First: askAfter, Max: time.Second}
+	timer := time.NewTimer(backoff.Next())
 	defer timer.Stop()
 	for {
 		next := *c.next.Load() // before the look: what is published in between wakes
@@ -23,8 +25,7 @@ func (c *Catalog) Await(ctx context.Context, rev int64) error {
 		case <-next:
 		case <-timer.C:
 			c.feed.Ask()
-			pause = min(2*pause, time.Second)
-			timer.Reset(pause)
+			timer.Reset(backoff.Next())
 		case <-ctx.Done():
 			return ctx.Err()
 		}

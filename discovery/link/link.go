@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/ctxutil"
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
 )
@@ -62,7 +63,8 @@ func Run(ctx context.Context, cfg Config) error {
 	cfg.MaxCount, cfg.MaxBytes = cmp.Or(cfg.MaxCount, DefaultMaxCount), cmp.Or(cfg.MaxBytes, DefaultMaxBytes)
 	c := &copier{layout: cfg.layout(), cfg: cfg, limits: defaultLimits}
 	c.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("dc", cfg.DC, "copy", c.to)
-	for begun, wait := false, minRetry; ; wait = min(2*wait, maxRetry) {
+	begun, backoff := false, retry.Jittered(minRetry, maxRetry)
+	for {
 		err := c.join(ctx)
 		if err == nil && !begun && cfg.AcceptSource {
 			err = c.accept(ctx)
@@ -71,7 +73,7 @@ func Run(ctx context.Context, cfg Config) error {
 			begun = true
 			since := time.Now()
 			if err = c.takeTurn(ctx); time.Since(since) > maxRetry {
-				wait = minRetry
+				backoff.Reset()
 			}
 		}
 		switch {
@@ -83,7 +85,7 @@ func Run(ctx context.Context, cfg Config) error {
 			return fmt.Errorf("the own cluster refuses the link: %w; 'muster ctl dc admit %s --writer' makes a user for it", err, cfg.DC)
 		}
 		c.log.Warn("the link is interrupted in the own cluster; trying again", "error", err)
-		sleep(ctx, wait)
+		backoff.Wait(ctx)
 	}
 }
 
@@ -127,7 +129,8 @@ func (c *copier) takeTurn(ctx context.Context) error {
 
 // work copies, and starts over from the stored cursor after each failure.
 func (c *copier) work(ctx context.Context) error {
-	for wait := minRetry; ; wait = min(2*wait, maxRetry) {
+	backoff := retry.Jittered(minRetry, maxRetry)
+	for {
 		if err := c.readCursor(ctx); err != nil {
 			return err
 		}
@@ -137,16 +140,17 @@ func (c *copier) work(ctx context.Context) error {
 			return cmp.Or(context.Cause(ctx), err)
 		}
 		if !c.cursor.Heard.Equal(heard) {
-			wait = minRetry
+			backoff.Reset()
 		}
+		wait := backoff.Next()
 		if errors.Is(err, errTooLarge) {
 			wait = sizeRetry
 		}
 		c.report(ctx, err)
 		if c.full = errors.Is(err, sdk.ErrNoSpace); c.full && wasFull && c.cursor.Heard.Equal(heard) {
-			sleep(ctx, min(10*time.Since(began), time.Minute)) // each attempt lists the source
+			retry.Sleep(ctx, min(10*time.Since(began), time.Minute)) // each attempt lists the source
 		}
-		sleep(ctx, wait)
+		retry.Sleep(ctx, wait)
 	}
 }
 
@@ -220,18 +224,6 @@ func (c *copier) copyFromSource(ctx context.Context) error {
 		if compacted = errors.Is(err, sdk.ErrCompacted); !compacted && !errors.Is(err, errReleased) {
 			return err
 		}
-		sleep(ctx, minRetry)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
+		retry.Sleep(ctx, minRetry)
 	}
 }

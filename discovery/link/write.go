@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/linkstate"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -182,7 +183,7 @@ func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.Curs
 
 // transact runs ops if the lock is held and the cursor is unchanged, and returns the new revision.
 func (c *copier) transact(ctx context.Context, ops []sdk.Op) (int64, error) {
-	sleep(ctx, time.Until(c.nextWrite))
+	retry.Sleep(ctx, time.Until(c.nextWrite))
 	c.nextWrite = time.Now().Add(pace)
 	r, err := c.cfg.Client.Txn(ctx, sdk.Txn{If: append(slices.Clone(c.guard), sdk.CmpMod(c.cursorKey, "=", c.cursorRev)), Then: ops})
 	if err == nil && !r.Succeeded {

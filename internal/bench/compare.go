@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/bench/process"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // comparison is `bench compare`: its flags, and what it found so far.
@@ -393,8 +394,8 @@ func millionKeys(ctx context.Context, r *run) error {
 		return err
 	}
 	r.note(metric{name: name, what: "load", unit: "/s"}, res.PerSecond)
-	if err := pause(ctx, size.settle); err != nil {
-		return err
+	if !retry.Sleep(ctx, size.settle) {
+		return ctx.Err()
 	}
 	mem, err := process.MemoryOf(r.pid())
 	if err != nil {
@@ -462,16 +463,4 @@ func lists(ctx context.Context, r *run) error {
 		r.note(metric{name: name, what: "memory of " + l.what, unit: "MiB"}, mebi(res.ServerAdded))
 	}
 	return r.stop(syscall.SIGTERM)
-}
-
-// pause waits, unless ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -245,8 +246,8 @@ func (s *serverProcess) awaitWeb(ctx context.Context) error {
 		if n, err := s.countWeb(ctx); err == nil && n == len(webInstances) {
 			return nil
 		}
-		if err := pause(ctx, 10*time.Millisecond); err != nil {
-			return fmt.Errorf("%s doesn't know the service: %w", s.kind, err)
+		if !retry.Sleep(ctx, 10*time.Millisecond) {
+			return fmt.Errorf("%s doesn't know the service: %w", s.kind, ctx.Err())
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/bench/process"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // grpcLoad is a load of ordinary clients, with the share of etcd's processor time that it should cost at most.
@@ -58,8 +59,8 @@ func threeLoads(ctx context.Context, r *run) error {
 }
 
 func (r *run) ordinary(ctx context.Context, loads ...grpcLoad) error {
-	if err := pause(ctx, r.size.turn); err != nil { // a server's start is not measured
-		return err
+	if !retry.Sleep(ctx, r.size.turn) { // a server's start is not measured
+		return ctx.Err()
 	}
 	for _, l := range loads {
 		r.say(l.name)
@@ -85,8 +86,8 @@ func idling(ctx context.Context, r *run) error {
 		name = "three idle members"
 	}
 	r.say(name)
-	if err := pause(ctx, r.size.turn); err != nil {
-		return err
+	if !retry.Sleep(ctx, r.size.turn) {
+		return ctx.Err()
 	}
 	res, err := r.load(ctx, grpcLoad{operation: "idle", conns: 1, clients: 1}.args(r.size, r.size.idle)...)
 	if err != nil {
@@ -116,9 +117,9 @@ func footprint(ctx context.Context, r *run) error {
 		return err
 	}
 	resident := func(what string) error {
-		waited := pause(ctx, r.size.turn)
+		retry.Sleep(ctx, r.size.turn)
 		mem, err := process.MemoryOf(r.pid())
-		if err = errors.Join(waited, err); err == nil {
+		if err = errors.Join(ctx.Err(), err); err == nil {
 			r.note(metric{name: name, what: what, unit: "MiB", target: 0.7}, mebi(mem.Resident))
 		}
 		return err

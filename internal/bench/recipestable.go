@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/bench/process"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
@@ -146,12 +147,8 @@ func (c *crowd) close() {
 
 // run lets the load run for d, and returns its error if it ends earlier.
 func (c *crowd) run(d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-c.ctx.Done():
-		return context.Cause(c.ctx)
-	}
+	retry.Sleep(c.ctx, d)
+	return context.Cause(c.ctx)
 }
 
 // rates holds the results of a load: operations a second and, per operation, the clients' Txn calls, the

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/bench/h2load"
 	"github.com/musterhq/muster/internal/bench/histogram"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const watchMethod = "/etcdserverpb.Watch/Watch"
@@ -200,14 +201,8 @@ func (w *watches) put(ctx context.Context, o *options, f *fanout, broken <-chan 
 				return err
 			}
 		}
-		if o.rate > 0 {
-			due := time.NewTimer(time.Duration(float64(n)/o.rate*float64(time.Second)) - time.Since(start))
-			select {
-			case <-ctx.Done():
-				due.Stop()
-				return ctx.Err()
-			case <-due.C:
-			}
+		if o.rate > 0 && !retry.Sleep(ctx, time.Duration(float64(n)/o.rate*float64(time.Second))-time.Since(start)) {
+			return ctx.Err()
 		}
 		w.set(message[keyAt:keyAt+w.size], n%w.keys)
 		binary.BigEndian.PutUint64(message[len(message)-w.valueSize:], uint64(time.Since(f.base)))

@@ -3,6 +3,7 @@ package retry
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"time"
 )
@@ -18,7 +19,7 @@ type Backoff struct {
 	// Rand returns a number in [0, 1]. If it is nil, [rand.Float64] is used.
 	Rand func() float64
 
-	retries int
+	next time.Duration // before the limits and jitter are applied
 }
 
 // Jittered returns a Backoff whose delays are randomly shortened by up to a half. Use it for
@@ -34,6 +35,10 @@ func (b Backoff) Delay(n int) time.Duration {
 	if n = max(n, 0); b.First <= b.Max>>n { // shifting Max instead of First cannot overflow
 		d = b.First << n
 	}
+	return b.jitter(d)
+}
+
+func (b Backoff) jitter(d time.Duration) time.Duration {
 	if b.Jitter == 0 {
 		return d
 	}
@@ -46,12 +51,16 @@ func (b Backoff) Delay(n int) time.Duration {
 
 // Next returns the next delay.
 func (b *Backoff) Next() time.Duration {
-	b.retries++
-	return b.Delay(b.retries - 1)
+	d := min(max(b.next, b.First), b.Max)
+	b.next = d + min(d, math.MaxInt64-d)
+	return b.jitter(d)
 }
 
+// Raise makes the delays continue from d, within Max, if the next one would be shorter.
+func (b *Backoff) Raise(d time.Duration) { b.next = max(b.next, d) }
+
 // Reset makes the delays start again from First. Call it after a success.
-func (b *Backoff) Reset() { b.retries = 0 }
+func (b *Backoff) Reset() { b.next = 0 }
 
 // Wait sleeps for the next delay and reports whether ctx is still active.
 func (b *Backoff) Wait(ctx context.Context) bool { return Sleep(ctx, b.Next()) }

@@ -32,6 +32,16 @@ func TestDelayStaysWithinBounds(t *testing.T) {
 	}
 }
 
+func TestRaise(t *testing.T) {
+	b := Backoff{First: 1, Max: math.MaxInt64}
+	for _, step := range [][2]time.Duration{{10, 10}, {10, 20}, {b.Max - 1, b.Max - 1}, {0, b.Max}, {0, b.Max}} {
+		b.Raise(step[0])
+		if got := b.Next(); got != step[1] {
+			t.Errorf("delay after Raise(%d) = %d, want %d", step[0], got, step[1])
+		}
+	}
+}
+
 func TestJitter(t *testing.T) {
 	b := Jittered(100, 100)
 	seen := map[time.Duration]bool{}

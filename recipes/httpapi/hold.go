@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/budget"
-	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -45,7 +45,7 @@ func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, 
 		err := c.grantOnce(ctx, acquire)
 		outage := sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost)
 		deadline, limited := c.waitDeadline()
-		if !outage || c.streaming || limited && time.Until(deadline) <= 0 || !outcome.Pause(ctx, retryDelay) {
+		if !outage || c.streaming || limited && time.Until(deadline) <= 0 || !retry.Sleep(ctx, retryDelay) {
 			return err
 		}
 	}

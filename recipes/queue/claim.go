@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -296,7 +297,7 @@ func (c *Consumer) found(lanes [][]sdk.KV) (some []*Item) {
 				})},
 			}
 			r, _, err := outcome.Txn(c.ctx, c.q.client, ask)
-			for ; unresolved(err) && outcome.Pause(c.ctx, 50*time.Millisecond); r, _, err = outcome.Txn(c.ctx, c.q.client, ask) {
+			for ; unresolved(err) && retry.Sleep(c.ctx, 50*time.Millisecond); r, _, err = outcome.Txn(c.ctx, c.q.client, ask) {
 			}
 			if err == nil && r.Succeeded {
 				mine, _ := r.Results[0].Get.First()

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -213,7 +214,7 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 			return nil, over
 		}
 		if err != nil {
-			outcome.Pause(ctx, 50*time.Millisecond)
+			retry.Sleep(ctx, 50*time.Millisecond)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -23,7 +24,7 @@ func (c *Consumer) received(ctx context.Context, claim sdk.KV) (*Item, error) {
 		r, err := c.q.client.Get(ctx, c.q.at(items, item.ID))
 		if kv, _ := r.First(); err == nil {
 			item.Value, far = kv.Value, false
-		} else if !outcome.Passing(err) || !outcome.Pause(ctx, 50*time.Millisecond) {
+		} else if !outcome.Passing(err) || !retry.Sleep(ctx, 50*time.Millisecond) {
 			c.returned(item)
 			return nil, err
 		}
@@ -68,7 +69,7 @@ func (c *Consumer) listen(heard int64) {
 			c.deaf(heard, over)
 			return
 		}
-		outcome.Pause(c.ctx, 50*time.Millisecond)
+		retry.Sleep(c.ctx, 50*time.Millisecond)
 	}
 }
 

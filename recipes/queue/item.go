@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -137,7 +138,7 @@ func (i *Item) overdue() {
 		}
 		for {
 			err := i.giveBack(i.c.ctx, 0, "time for work was over", true)
-			if !unresolved(err) || !outcome.Pause(i.c.ctx, 50*time.Millisecond) {
+			if !unresolved(err) || !retry.Sleep(i.c.ctx, 50*time.Millisecond) {
 				return
 			}
 		}
@@ -238,7 +239,7 @@ func (i *Item) release(ctx context.Context) error { return i.giveBack(ctx, 0, i.
 // insistOnRelease is like release, but waits through an outage.
 func (i *Item) insistOnRelease(ctx context.Context) error {
 	for {
-		if err := i.release(ctx); !unresolved(err) || !outcome.Pause(ctx, 50*time.Millisecond) {
+		if err := i.release(ctx); !unresolved(err) || !retry.Sleep(ctx, 50*time.Millisecond) {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -110,7 +111,7 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	case errors.Is(err, sdk.ErrLeaseNotFound):
 		t.lease = 0
 		return 0, nil
-	case errors.Is(err, sdk.ErrTooManyRequests) && outcome.Pause(ctx, 50*time.Millisecond):
+	case errors.Is(err, sdk.ErrTooManyRequests) && retry.Sleep(ctx, 50*time.Millisecond):
 		return 0, nil
 	case !errors.Is(err, sdk.ErrUnknownOutcome):
 		return 0, err

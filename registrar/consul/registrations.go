@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/consuljson"
 	"github.com/musterhq/muster/registrar/internal/consulview"
@@ -219,12 +220,7 @@ const reapEvery = 5 * time.Second
 // reap forgets services that DeregisterCriticalServiceAfter has removed. The registrar alone would bring one back as soon as another program
 // listens on its port.
 func (g *registrations) reap(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(reapEvery):
-		}
+	for retry.Sleep(ctx, reapEvery) {
 		err := g.change(func(t table) error {
 			for _, s := range g.registrar.Services() {
 				if s.Source == Source && s.Lapsed {

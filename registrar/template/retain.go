@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/registrar/internal/consulview"
 	"github.com/musterhq/muster/sdk"
 )
@@ -122,13 +123,8 @@ func deletions(ctx context.Context, c *sdk.Client, prefix string, from, to int64
 			Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix)), StartRevision: from, PrevKv: true,
 			Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT},
 		}}}
-		for pause := time.Millisecond; stream.Send(next) == nil; pause *= 2 {
+		for backoff := retry.Jittered(time.Millisecond, time.Second); stream.Send(next) == nil && backoff.Wait(ctx); {
 			next = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
-			select {
-			case <-time.After(pause):
-			case <-ctx.Done():
-				return
-			}
 		}
 	}()
 	for {

@@ -12,6 +12,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -123,8 +124,8 @@ func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 // await waits until check reports done, the feed fails permanently, or ctx ends. check also returns
 // a channel that is closed when its result may have changed.
 func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan struct{})) error {
-	pause := askAfter
-	timer := time.NewTimer(pause)
+	backoff := retry.Backoff{First: askAfter, Max: time.Second}
+	timer := time.NewTimer(backoff.Next())
 	defer timer.Stop()
 	for {
 		done, next := check()
@@ -138,8 +139,7 @@ func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan s
 				return fmt.Errorf("cache: read %q: %w", f.cfg.Prefix, err)
 			}
 			f.Ask()
-			pause = min(2*pause, time.Second)
-			timer.Reset(pause)
+			timer.Reset(backoff.Next())
 		case <-ctx.Done():
 			if err := f.Err(); err != nil {
 				return fmt.Errorf("%w; cache: read %q: %w", ctx.Err(), f.cfg.Prefix, err)

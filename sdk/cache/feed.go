@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/binding"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -221,7 +221,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 	optional, _ := m.(Optional)
 	refused := false
 	log := f.cfg.Logger
-	failures := 0
+	backoff := retry.Jittered(f.cfg.MinBackoff, f.cfg.MaxBackoff)
 	for ctx.Err() == nil {
 		epoch, err := f.list(ctx)
 		if err == nil {
@@ -229,7 +229,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 			started := time.Now()
 			err = f.follow(ctx, epoch)
 			if time.Since(started) > f.cfg.MaxBackoff {
-				failures = 0
+				backoff.Reset()
 			}
 		}
 		if ctx.Err() != nil {
@@ -241,7 +241,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 			continue // asked for by the pinger, at its pace
 		case errors.Is(err, errReplaced), errors.Is(err, sdk.ErrCompacted) && errors.Is(err, sdk.ErrOtherCluster):
 			log.Info("the store has a new history; listing it again", "prefix", f.cfg.Prefix)
-			failures = 0
+			backoff.Reset()
 		case optional != nil && errors.Is(err, sdk.ErrPermissionDenied):
 			if !refused {
 				log.Info("the user may not read this prefix; going on without it", "prefix", f.cfg.Prefix)
@@ -253,8 +253,7 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		default:
 			log.Warn("feed of the copy broke; serving what is known", "prefix", f.cfg.Prefix, "error", err)
 		}
-		sleep(ctx, f.backoff(failures))
-		failures++
+		backoff.Wait(ctx)
 	}
 }
 
@@ -371,22 +370,4 @@ func (f *Feed) take(it item, ok bool, items <-chan item) error {
 		return errWatchEnded
 	}
 	return it.err
-}
-
-// backoff returns the wait before attempt number n (from 0): doubled each time, with full jitter in the upper half.
-func (f *Feed) backoff(n int) time.Duration {
-	d := f.cfg.MaxBackoff
-	if n < 20 {
-		d = min(d, f.cfg.MinBackoff<<n)
-	}
-	return d/2 + rand.N(d/2+1)
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
-	}
 }

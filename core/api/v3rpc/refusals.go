@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/peer"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const (
@@ -45,15 +47,7 @@ func (p *pacer) delay(ctx context.Context, size int, limit int64) {
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, deadline.Sub(now)/2) // unlike a timeout, a refusal tells that nothing was written
 	}
-	if wait <= 0 {
-		return
-	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	retry.Sleep(ctx, wait)
 }
 
 const (

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const (
@@ -92,10 +93,5 @@ func (s *slowWrites) rest(ctx context.Context) bool {
 	if time.Since(s.company) > companyMemory || !time.Now().Before(s.rested) {
 		return true
 	}
-	select {
-	case <-time.After(time.Until(s.rested)):
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return retry.Sleep(ctx, time.Until(s.rested))
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/bench/h2load"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // Client prepares client number i and returns its operation.
@@ -74,7 +75,7 @@ func repeat(ctx context.Context, cfg *h2load.Config, period time.Duration, opera
 	for i, operation := range operations {
 		clients.Go(func() error {
 			due := began.Add(period * time.Duration(i) / time.Duration(len(operations)))
-			for ; reach(ctx, due) && (cfg.Total == 0 || begun.Add(1) <= int64(cfg.Total)); due = due.Add(period) {
+			for ; retry.Sleep(ctx, time.Until(due)) && (cfg.Total == 0 || begun.Add(1) <= int64(cfg.Total)); due = due.Add(period) {
 				sent := time.Now()
 				if err := operation(); err != nil {
 					return err
@@ -98,15 +99,4 @@ func repeat(ctx context.Context, cfg *h2load.Config, period time.Duration, opera
 	err := clients.Wait()
 	report.Elapsed = time.Since(began)
 	return err
-}
-
-// reach waits until a time, and reports whether ctx still lives.
-func reach(ctx context.Context, due time.Time) bool {
-	if wait := time.Until(due); wait > 0 {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
-	}
-	return ctx.Err() == nil
 }

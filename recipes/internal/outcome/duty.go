@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -75,7 +76,8 @@ func (d *Duty) begin(ctx context.Context, over <-chan struct{}, try func(context
 }
 
 func insist(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
-	for pause := 20 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	backoff := retry.Jittered(20*time.Millisecond, time.Second)
+	for {
 		err := try(ctx)
 		if f := (final{}); errors.As(err, &f) || !Passing(err) {
 			return err
@@ -83,7 +85,7 @@ func insist(ctx context.Context, over <-chan struct{}, try func(context.Context)
 		select {
 		case <-over:
 			return err
-		case <-time.After(pause):
+		case <-time.After(backoff.Next()):
 		}
 	}
 }

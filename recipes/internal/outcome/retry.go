@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -16,13 +16,14 @@ import (
 // outcome of any attempt was unknown, every error is also [sdk.ErrUnknownOutcome].
 func Retry[T any](ctx context.Context, call func() (T, error)) (T, error) {
 	doubt := false
-	for backoff := 20 * time.Millisecond; ; backoff = min(2*backoff, time.Second) {
+	backoff := retry.Jittered(20*time.Millisecond, time.Second)
+	for {
 		r, err := call()
 		if !sdk.IsTransient(err) {
 			return r, uncertain(doubt, err)
 		}
 		doubt = doubt || errors.Is(err, sdk.ErrUnknownOutcome)
-		if ctx.Err() == nil && Pause(ctx, backoff/2+rand.N(backoff/2)) {
+		if backoff.Wait(ctx) {
 			continue
 		}
 		for _, reason := range []error{ctx.Err(), context.Cause(ctx)} {

@@ -8,13 +8,15 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
 // Do repeats a call while its outcome is unknown or members are too busy, until ctx ends. doubt tells that an earlier try may
 // have been executed: then the last one's answer can be that of a repetition, and its error is sdk.ErrUnknownOutcome, too.
 func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, err error) {
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	backoff := retry.Jittered(10*time.Millisecond, time.Second)
+	for {
 		r, err = call()
 		switch {
 		case errors.Is(err, sdk.ErrUnknownOutcome):
@@ -22,7 +24,7 @@ func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, er
 		case !errors.Is(err, sdk.ErrTooManyRequests):
 			return r, doubt, uncertain(doubt, err)
 		}
-		if !Pause(ctx, pause) {
+		if !backoff.Wait(ctx) {
 			return r, doubt, uncertain(doubt, err)
 		}
 	}
@@ -44,15 +46,3 @@ func Txn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt 
 
 // Passing reports whether err is transient. It is [sdk.IsTransient].
 func Passing(err error) bool { return sdk.IsTransient(err) }
-
-// Pause waits; false if ctx ended first.
-func Pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

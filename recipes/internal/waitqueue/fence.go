@@ -10,6 +10,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -120,7 +121,7 @@ func (p *Place) removeLateCopies(ctx context.Context, after int64, fenced bool) 
 		}
 		return err == nil
 	}
-	if fenced && (!outcome.Pause(ctx, fenceTime) || !remove(p.fence)) {
+	if fenced && (!retry.Sleep(ctx, fenceTime) || !remove(p.fence)) {
 		return
 	}
 	for Until(ctx, c, p.Key, after, nil, sdk.WithFilterDelete()) == nil {

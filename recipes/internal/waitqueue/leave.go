@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
 )
@@ -104,7 +105,7 @@ func (p *Place) cleanUp(ctx context.Context) {
 				letExpire()
 				finish() // report a lost permission at once, but delete the key if it is restored
 			}
-			if !outcome.Pause(ctx, time.Second/2) {
+			if !retry.Sleep(ctx, time.Second/2) {
 				letExpire()
 				return
 			}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -59,7 +60,7 @@ func SweepFor(ctx context.Context, c *sdk.Client, users Users) {
 			sweepers.Delete(c)
 			delay = sweepRetry
 		}
-		if !outcome.Pause(ctx, delay) {
+		if !retry.Sleep(ctx, delay) {
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/clientinfo"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -105,7 +106,7 @@ func (p *Place) showLife(ctx context.Context) (*shortLease, error) {
 
 // checkSession notices the revocation of a long lease, which does not delete a parked key.
 func checkSession(ctx context.Context, s *sdk.Session) {
-	for outcome.Pause(ctx, ParkTTL) {
+	for retry.Sleep(ctx, ParkTTL) {
 		_, err := s.Client().KeepAliveOnce(ctx, s.Lease())
 		s.Heed(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/sdk"
@@ -44,7 +45,7 @@ func (t Task) Run(ctx context.Context) (lost, err error) {
 
 // Backoff waits before another attempt. It returns an error if ctx ends first.
 func (t Task) Backoff(ctx context.Context) error {
-	if !outcome.Pause(ctx, retryDelay) {
+	if !retry.Sleep(ctx, retryDelay) {
 		return t.Words.Describe(t.Name, withContextError(ctx, context.Cause(ctx)))
 	}
 	return nil

@@ -16,6 +16,9 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // autoName is the common name of automatic certificates.
@@ -148,7 +151,7 @@ func (a *Authority) Revoke(file string, certFiles ...string) error {
 	if err != nil {
 		return err
 	}
-	return write(file, "X509 CRL", der, 0o644)
+	return writePEM(file, "X509 CRL", der, atomicfile.Options{Mode: 0o644})
 }
 
 // Save writes the authority's certificate and key.
@@ -156,29 +159,33 @@ func (a *Authority) Save(certFile, keyFile string) error {
 	return (&Issued{a.cert.Raw, a.key}).Save(certFile, keyFile)
 }
 
-// Save writes certificate and key, the latter readable by its owner alone.
-func (i *Issued) Save(certFile, keyFile string) error {
+// SaveNew is like Save, but fails with [os.ErrExist] if keyFile exists.
+func (a *Authority) SaveNew(certFile, keyFile string) error {
+	return (&Issued{a.cert.Raw, a.key}).save(certFile, keyFile, true)
+}
+
+// Save durably writes the certificate and the key. Only the owner can read the key.
+func (i *Issued) Save(certFile, keyFile string) error { return i.save(certFile, keyFile, false) }
+
+func (i *Issued) save(certFile, keyFile string, exclusive bool) error {
 	key, err := x509.MarshalPKCS8PrivateKey(i.key)
 	if err != nil {
 		return err
 	}
-	return errors.Join(write(keyFile, "PRIVATE KEY", key, 0o600), write(certFile, "CERTIFICATE", i.der, 0o644))
-}
-
-// write puts a file in place at once, whole: who reads it meanwhile has the old one.
-func write(file, kind string, der []byte, mode os.FileMode) error {
-	f, err := os.CreateTemp(filepath.Dir(file), ".new-*")
-	if err != nil {
+	if err := writePEM(keyFile, "PRIVATE KEY", key, atomicfile.Options{Mode: 0o600, Exclusive: exclusive}); err != nil {
 		return err
 	}
-	err = errors.Join(f.Chmod(mode), pem.Encode(f, &pem.Block{Type: kind, Bytes: der}), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), file)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name()) // the error to tell is the first one
-	}
-	return err
+	return writePEM(certFile, "CERTIFICATE", i.der, atomicfile.Options{Mode: 0o644})
+}
+
+// disk is the file system that writePEM uses. Tests replace it.
+var disk = vfs.OS()
+
+// writePEM writes one PEM block atomically. The temporary name is random because commands may run
+// concurrently.
+func writePEM(file, kind string, der []byte, o atomicfile.Options) error {
+	o.FS, o.Temp = disk, filepath.Join(filepath.Dir(file), ".new-"+rand.Text())
+	return atomicfile.WriteFile(file, o, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
 // selfSigned makes an automatic certificate, which is never written down.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/trustedexec"
 	"github.com/musterhq/muster/sdk"
 )
@@ -45,36 +46,33 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 	}
 	// The name is hidden and has its own extension, so that "include conf.d/*.conf" never reads unchecked output.
 	fresh := filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
-	discard := func() { _ = os.Remove(fresh) }
-	discard() // left by a crash
-	defer discard()
-	if err := create(fresh, data, mode, uid, gid); err != nil {
+	var checkErr error
+	err = atomicfile.WriteFile(j.Dest, atomicfile.Options{
+		Temp: fresh,
+		SetOwner: func(f atomicfile.OSFile) error {
+			if err := giveTo(f, uid, gid); err != nil {
+				return err
+			}
+			return f.Chmod(mode) // Options.Mode cannot express mode 0
+		},
+		BeforeRename: func() error {
+			if checkErr = j.Check.run(ctx, j.Timeout, fresh, redactor{j.parsed, read, data}); checkErr == nil {
+				before()
+			}
+			return checkErr
+		},
+	}, data)
+	switch {
+	case checkErr != nil:
+		return false, fmt.Errorf("the output failed its check and was not installed: %w", checkErr)
+	case err != nil:
 		return false, fmt.Errorf("the file can't be written: %w", err)
 	}
-	if err := j.Check.run(ctx, j.Timeout, fresh, redactor{j.parsed, read, data}); err != nil {
-		return false, fmt.Errorf("the output failed its check and was not installed: %w", err)
-	}
-	before()
-	return true, os.Rename(fresh, j.Dest)
-}
-
-func create(path string, data []byte, mode fs.FileMode, uid, gid int) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err == nil {
-		err = giveTo(f, uid, gid)
-	}
-	if err == nil {
-		err = errors.Join(f.Chmod(mode), f.Sync())
-	}
-	return errors.Join(err, f.Close())
+	return true, nil
 }
 
 // giveTo changes the owner only if it differs, because a sandbox such as systemd's may forbid the call.
-func giveTo(f *os.File, uid, gid int) error {
+func giveTo(f atomicfile.OSFile, uid, gid int) error {
 	info, err := f.Stat()
 	if err != nil || ownedBy(info, uid, gid) {
 		return err

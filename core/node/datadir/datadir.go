@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/core/wal"
-	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/vfs"
 )
 
@@ -99,17 +99,5 @@ func ReadFile(fs vfs.FS, name string) ([]byte, error) {
 
 // ReplaceFile writes a small file such that a crash leaves the old one or the new one.
 func ReplaceFile(fs vfs.FS, dir, name string, content []byte) error {
-	name = filepath.Join(dir, name)
-	f, err := fs.OpenFile(name+".tmp", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, vfs.FilePerm)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if simbug.On(simbug.StartsForgotten) && err == nil {
-		return errors.Join(f.Close(), fs.Rename(name+".tmp", name), fs.SyncDir(dir))
-	}
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return errors.Join(fs.Rename(name+".tmp", name), fs.SyncDir(dir))
+	return atomicfile.WriteFile(filepath.Join(dir, name), atomicfile.Options{FS: fs}, content)
 }

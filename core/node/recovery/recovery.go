@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"github.com/musterhq/muster/core/node/datadir"
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/node/snapshot"
+	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/vfs"
 )
 
@@ -98,16 +100,9 @@ func begin(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
 	if err != nil {
 		return s, err
 	}
-	tmp := filepath.Join(dir, datadir.BeforeRecovery+".tmp")
-	f, err := fs.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, vfs.FilePerm)
-	if err != nil {
-		return s, err
-	}
-	if err := errors.Join(snapshot.Write(f, st.View), f.Sync(), f.Close()); err != nil {
+	write := func(w io.Writer) error { return snapshot.Write(w, st.View) }
+	if err := atomicfile.Write(filepath.Join(dir, datadir.BeforeRecovery), atomicfile.Options{FS: fs}, write); err != nil {
 		return s, fmt.Errorf("write the state of %s: %w", dir, err)
-	}
-	if err := errors.Join(fs.Rename(tmp, filepath.Join(dir, datadir.BeforeRecovery)), fs.SyncDir(dir)); err != nil {
-		return s, err
 	}
 	mark, err := json.Marshal(s)
 	if err != nil {

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/atomicfile"
+	"github.com/musterhq/muster/internal/vfs"
 )
 
 // The files of a folder.
@@ -80,7 +83,7 @@ func (o *options) path(name ...string) string {
 func (o *options) valid() time.Duration { return time.Duration(o.years) * year }
 
 func (o *options) init(out io.Writer, _ []string) error {
-	if err := os.MkdirAll(o.dir, 0o700); err != nil {
+	if err := vfs.EnsureDir(vfs.OS(), o.dir); err != nil {
 		return err
 	}
 	for _, a := range []struct{ name, cert, key string }{{"muster", ca, caKey}, {"muster members", peerCA, peerCAKey}} {
@@ -89,7 +92,7 @@ func (o *options) init(out io.Writer, _ []string) error {
 		}
 		authority, err := pki.NewAuthority(a.name, o.valid())
 		if err == nil {
-			err = authority.Save(o.path(a.cert), o.path(a.key))
+			err = authority.SaveNew(o.path(a.cert), o.path(a.key))
 		}
 		if err != nil {
 			return err
@@ -113,14 +116,15 @@ func (o *options) issue(authority, key, folder, file string, r pki.Request) erro
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(o.path(folder), 0o700); err != nil {
+	if err := vfs.EnsureDir(vfs.OS(), o.path(folder)); err != nil {
 		return err
 	}
 	trusted, err := os.ReadFile(o.path(authority))
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(o.path(folder, authority), trusted, 0o600); err != nil {
+	temp := o.path(folder, ".new-"+rand.Text())
+	if err := atomicfile.WriteFile(o.path(folder, authority), atomicfile.Options{Temp: temp}, trusted); err != nil {
 		return err
 	}
 	return i.Save(o.path(folder, file+".crt"), o.path(folder, file+".key"))

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/ctxutil"
-	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -76,7 +75,7 @@ func (d *Duty) begin(ctx context.Context, over <-chan struct{}, try func(context
 }
 
 func insist(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
-	backoff := retry.Jittered(20*time.Millisecond, time.Second)
+	backoff := newBackoff(20 * time.Millisecond)
 	for {
 		err := try(ctx)
 		if f := (final{}); errors.As(err, &f) || !Passing(err) {

@@ -11,7 +11,15 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
+// disableJitter makes every delay its maximum.
+func disableJitter(t *testing.T) {
+	old := random
+	random = func() float64 { return 1 }
+	t.Cleanup(func() { random = old })
+}
+
 func TestADutyIsTriedUntilItIsDecided(t *testing.T) {
+	disableJitter(t)
 	passing := slices.Repeat([]error{sdk.ErrUnavailable, sdk.ErrNoLeader, sdk.ErrUnknownOutcome, sdk.ErrTooManyRequests}, 2)
 	synctest.Test(t, func(t *testing.T) {
 		var d Duty

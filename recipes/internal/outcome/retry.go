@@ -4,11 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
+
+// random is the source of jitter. Tests replace it.
+var random = rand.Float64
+
+// newBackoff returns jittered delays that grow from first to one second.
+func newBackoff(first time.Duration) retry.Backoff {
+	b := retry.Jittered(first, time.Second)
+	b.Rand = random
+	return b
+}
 
 // Retry repeats call while it fails with a transient error ([sdk.IsTransient]), so that a blocking
 // operation waits through an outage. The call must be safe to repeat. A permanent error is returned
@@ -16,7 +27,7 @@ import (
 // outcome of any attempt was unknown, every error is also [sdk.ErrUnknownOutcome].
 func Retry[T any](ctx context.Context, call func() (T, error)) (T, error) {
 	doubt := false
-	backoff := retry.Jittered(20*time.Millisecond, time.Second)
+	backoff := newBackoff(20 * time.Millisecond)
 	for {
 		r, err := call()
 		if !sdk.IsTransient(err) {

@@ -8,14 +8,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
 // Do repeats a call while its outcome is unknown or members are too busy, until ctx ends. doubt tells that an earlier try may
 // have been executed: then the last one's answer can be that of a repetition, and its error is sdk.ErrUnknownOutcome, too.
 func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, err error) {
-	backoff := retry.Jittered(10*time.Millisecond, time.Second)
+	backoff := newBackoff(10 * time.Millisecond)
 	for {
 		r, err = call()
 		switch {

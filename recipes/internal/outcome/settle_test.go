@@ -12,6 +12,7 @@ import (
 )
 
 func TestAnErrorAfterADoubtLeavesTheOutcomeOpen(t *testing.T) {
+	disableJitter(t)
 	lost, busy := sdk.ErrUnknownOutcome, sdk.ErrTooManyRequests
 	for _, tc := range []struct {
 		answers []error // the last is the result

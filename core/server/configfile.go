@@ -10,12 +10,13 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
 // readFile takes from the configuration file what neither a flag nor a variable gives.
-func (f *Flags) readFile(given map[string]string) error {
+func (f *Flags) readFile(given map[string]bool) error {
 	b, err := os.ReadFile(f.file)
 	if err != nil {
 		return fmt.Errorf("--config-file: %w", err)
@@ -37,15 +38,15 @@ func (f *Flags) readFile(given map[string]string) error {
 			errs = append(errs, fmt.Errorf("--config-file %s: line %d: unknown field %q: remove it, or see `muster server --help` for the names", f.file, s.Line, s.Name))
 			continue
 		}
-		if given[s.Name] != "" || s.Kind == yamlfile.Nothing {
+		if given[s.Name] || s.Kind == yamlfile.Nothing {
 			continue
 		}
 		text, err := typedAs(fl, s.Value)
 		if err == nil {
-			err = f.set.Set(s.Name, text)
+			err = config.SetFlag(f.set, s.Name, text)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("--config-file %s: line %d: field %q: %q: %w", f.file, s.Line, s.Name, text, cause(err)))
+			errs = append(errs, fmt.Errorf("--config-file %s: line %d: field %q: %q: %w", f.file, s.Line, s.Name, text, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -53,12 +54,12 @@ func (f *Flags) readFile(given map[string]string) error {
 
 // keepDirectory goes on with the data that 62f3652 and its predecessor left under another name. They read numbers in the file
 // as such, so that name: 0123 led to 83.muster.
-func (f *Flags) keepDirectory(given map[string]string) (warnings []string) {
+func (f *Flags) keepDirectory(given map[string]bool) (warnings []string) {
 	written, read := f.cfg.DataDir, asNumber(f.cfg.DataDir)
 	if written == "" {
 		written, read = f.cfg.Name+".muster", asNumber(f.cfg.Name)+".muster"
 	}
-	if given["data-dir"] != "" || f.cfg.DataDir == "" && given["name"] != "" || read == written {
+	if given["data-dir"] || f.cfg.DataDir == "" && given["name"] || read == written {
 		return nil
 	}
 	if _, err := os.Stat(written); err == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/core/authn"
 	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/internal/config"
 )
 
 // Flags describes a Config as flags. The same table reads the environment and
@@ -86,41 +87,23 @@ func (c *Config) AddFoundingFlags(fs *pflag.FlagSet) {
 // variables that look meant for this program and are none of its settings, and about
 // settings that have no effect.
 func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
-	given := map[string]string{}
-	f.set.Visit(func(fl *pflag.Flag) { given[fl.Name] = "--" + fl.Name })
-	env := map[string]string{}
-	for _, kv := range environ {
-		// As files of variables are saved on Windows, some programs hand on a byte order mark and a carriage return.
-		if k, v, ok := strings.Cut(strings.TrimPrefix(strings.TrimRight(kv, "\r"), "\ufeff"), "="); ok && v != "" {
-			env[k] = v
-		}
-	}
+	env := config.ParseEnv(environ)
+	prefixes := []string{config.Prefix, "ETCD_"}
+	lookup := config.Prefixed(env.Get, prefixes...)
+	given := map[string]bool{}
 	var errs []error
-	known := map[string]bool{}
 	f.set.VisitAll(func(fl *pflag.Flag) {
-		suffix := strings.ToUpper(strings.ReplaceAll(fl.Name, "-", "_"))
-		for _, name := range []string{"MUSTER_" + suffix, "ETCD_" + suffix} {
-			known[name] = true
-			v, ok := env[name]
-			if !ok || given[fl.Name] != "" {
-				continue
-			}
-			given[fl.Name] = name
-			if err := f.set.Set(fl.Name, v); err != nil {
-				err = fmt.Errorf("environment variable %s=%q: %w", name, v, cause(err))
-				if _, ok := fl.Value.(*moot); ok {
-					f.cfg.ignored = append(f.cfg.ignored, err) // it changes nothing for a member that has its data
-				} else {
-					errs = append(errs, err)
-				}
-			}
+		_, value := lookup(fl.Name)
+		given[fl.Name] = fl.Changed || value != ""
+		err := config.BindFlag(f.set, fl, lookup)
+		if _, ok := fl.Value.(*moot); ok && err != nil {
+			f.cfg.ignored = append(f.cfg.ignored, err) // harmless for a member that has its data
+		} else {
+			errs = append(errs, err)
 		}
 	})
-	for _, kv := range environ {
-		name, _, _ := strings.Cut(strings.TrimPrefix(kv, "\ufeff"), "=")
-		if (strings.HasPrefix(name, "ETCD_") || strings.HasPrefix(name, "MUSTER_")) && !known[name] {
-			warnings = append(warnings, "unrecognized environment variable "+name)
-		}
+	for _, name := range env.Unknown(f.set, prefixes...) {
+		warnings = append(warnings, "unrecognized environment variable "+name)
 	}
 	if f.file != "" {
 		errs = append(errs, f.readFile(given))
@@ -129,14 +112,6 @@ func (f *Flags) Resolve(environ []string) (warnings []string, err error) {
 	f.cfg.ownRetention = f.Given("auto-compaction-retention")
 	f.cfg.Logged = f.etcdsOwn()
 	return append(warnings, f.mootWarnings()...), errors.Join(errs...)
-}
-
-// cause unwraps pflag's own account of which flag it was.
-func cause(err error) error {
-	if inner := errors.Unwrap(err); inner != nil {
-		return inner
-	}
-	return err
 }
 
 // Given tells whether the setting came from a flag, the environment or the

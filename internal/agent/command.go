@@ -1,10 +1,10 @@
 package agent
 
 import (
-	"os"
-
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/config"
 )
 
 // Command is `muster agent`.
@@ -31,7 +31,7 @@ shuts down. SIGHUP reloads the file. The members of a cluster run 'muster server
     - {name: web, ports: {http: 8080}, checks: [{http: /healthz}]}`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return run(cmd, func() (*settings, error) { return read(commandLine, os.Getenv) })
+			return run(cmd, func() (*settings, error) { return read(commandLine, config.Getenv) })
 		},
 	}
 	newConfig(allParts()...).schema.flags.VisitAll(func(f *pflag.Flag) {

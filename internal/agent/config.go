@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/clientenv"
 	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/trustedexec"
@@ -67,23 +67,29 @@ func newConfig(parts ...part) *settings {
 // read builds a configuration from the command line, the variables and the file, in that order of precedence.
 func read(commandLine assignments, getenv func(string) string) (*settings, error) {
 	c := newConfig(allParts()...)
-	given := c.schema.variables(getenv)
-	maps.Copy(given, commandLine)
-	if files := given["config"].values; len(files) > 0 && files[len(files)-1] != "" {
-		name := files[len(files)-1]
-		inFile, err := c.readFile(name)
-		if err != nil {
+	name := getenv(variableOf("config"))
+	if files := commandLine["config"].values; len(files) > 0 {
+		name = files[len(files)-1]
+	}
+	var inFile assignments
+	var err error
+	if name != "" {
+		// The sections are decoded first, because flags override their fields.
+		if inFile, err = c.readFile(name); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
-		maps.Copy(inFile, given)
-		given = inFile
 	}
-	if err := c.schema.assign(given); err != nil {
+	err = errors.Join(
+		c.schema.assign(commandLine),
+		config.Bind(c.schema.flags, config.Prefixed(getenv, config.Prefix)),
+		c.schema.assign(inFile),
+	)
+	if err != nil {
 		return nil, err
 	}
 	c.useStore(c.store)
 	if len(c.access.Endpoints) == 0 {
-		c.access.Endpoints = []string{cmp.Or(connect.Endpoints(getenv), registrar.DefaultEndpoint)}
+		c.access.Endpoints = []string{cmp.Or(clientenv.Endpoints(getenv), registrar.DefaultEndpoint)}
 	}
 	c.dataDir = cmp.Or(c.dataDir, defaultDataDir(getenv))
 	return c, nil

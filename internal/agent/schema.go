@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
@@ -53,10 +54,14 @@ type assignment struct {
 // assignments are keyed by flag name.
 type assignments map[string]assignment
 
+// assign sets the flags that are not set yet.
 func (s *schema) assign(all assignments) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		f := s.flags.Lookup(name)
+		if f.Changed {
+			continue
+		}
 		f.Changed = true
 		for _, v := range all[name].values {
 			if err := f.Value.Set(v); err != nil {
@@ -67,19 +72,7 @@ func (s *schema) assign(all assignments) error {
 	return errors.Join(errs...)
 }
 
-func variableOf(flag string) string {
-	return "MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-}
-
-func (s *schema) variables(getenv func(string) string) assignments {
-	found := assignments{}
-	s.flags.VisitAll(func(f *pflag.Flag) {
-		if v := getenv(variableOf(f.Name)); v != "" {
-			found[f.Name] = assignment{variableOf(f.Name), []string{v}}
-		}
-	})
-	return found
-}
+func variableOf(flag string) string { return config.Variable(config.Prefix, flag) }
 
 // readFile decodes the sections and returns what the file says about flags.
 func (s *schema) readFile(name string, file yamlfile.Value) (assignments, error) {

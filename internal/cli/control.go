@@ -1,14 +1,12 @@
 package cli
 
 import (
-	"cmp"
-	"os"
-
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/cli/ctl"
 	"github.com/musterhq/muster/internal/cli/ctlv2"
+	"github.com/musterhq/muster/internal/clientenv"
 	"github.com/musterhq/muster/internal/config"
 )
 
@@ -39,5 +37,6 @@ func apiOf(args []string) string {
 	if api := known.Lookup("api"); api.Changed {
 		return api.Value.String()
 	}
-	return cmp.Or(os.Getenv("MUSTERCTL_API"), os.Getenv("ETCDCTL_API"))
+	_, api := clientenv.Lookup(config.Getenv, "api")
+	return api
 }

@@ -21,17 +21,26 @@ const (
 )
 
 // Lookup returns the variable that sets a flag, and its value. Empty variables count as unset.
+// The carriage return that an environment file saved on Windows leaves behind is dropped.
 func Lookup(getenv func(string) string, flag string) (name, value string) {
 	for i, prefix := range Prefixes {
 		if list := getenv(MusterEndpoints); i > 0 && flag == "endpoints" && strings.TrimSpace(list) != "" {
 			return MusterEndpoints, list
 		}
 		name = prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-		if value = getenv(name); value != "" {
+		if value = strings.TrimRight(getenv(name), "\r"); value != "" {
 			return name, value
 		}
 	}
 	return "", ""
+}
+
+// Endpoints returns the members for a daemon whose flags and file name none, or "".
+func Endpoints(getenv func(string) string) string {
+	if list := getenv(MusterEndpoints); strings.TrimSpace(list) != "" {
+		return list
+	}
+	return getenv(EtcdEndpoints)
 }
 
 // A Conflict reports two variables that name different members.

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/config"
 )
 
 // globals are the flags of all commands.
@@ -96,7 +96,7 @@ func (g *globals) resolve(environ []string, warnings io.Writer) error {
 func watchRange() (key, end string) {
 	for _, prefix := range connect.Prefixes {
 		if key == "" {
-			key, end = os.Getenv(prefix+"WATCH_KEY"), os.Getenv(prefix+"WATCH_RANGE_END")
+			key, end = config.Getenv(prefix+"WATCH_KEY"), config.Getenv(prefix+"WATCH_RANGE_END")
 		}
 	}
 	return key, end

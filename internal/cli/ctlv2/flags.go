@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +13,8 @@ import (
 
 	"github.com/musterhq/muster/internal/cli/ctl"
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
+	"github.com/musterhq/muster/internal/clientenv"
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -59,21 +60,13 @@ func (g *globals) register(f *pflag.FlagSet) {
 
 // resolve takes flags that weren't given from the environment.
 func (g *globals) resolve() error {
-	var err error
-	g.flags.VisitAll(func(f *pflag.Flag) {
-		name := strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-		value := cmp.Or(os.Getenv("MUSTERCTL_"+name), os.Getenv("ETCDCTL_"+name))
-		if f.Changed || value == "" || err != nil {
-			return
-		}
-		if err = f.Value.Set(value); err != nil {
-			err = badArgs("ETCDCTL_%s=%q: %v", name, value, err)
-		}
-	})
-	if err == nil && !slices.Contains(outputs, g.output) {
-		err = badArgs("Unsupported output format: %s; choose %s", g.output, strings.Join(outputs, ", "))
+	if err := config.Bind(g.flags, config.Prefixed(config.Getenv, clientenv.Prefixes[:]...)); err != nil {
+		return badArgs("%v", err)
 	}
-	return err
+	if !slices.Contains(outputs, g.output) {
+		return badArgs("Unsupported output format: %s; choose %s", g.output, strings.Join(outputs, ", "))
+	}
+	return nil
 }
 
 // members lists the endpoints as URLs.

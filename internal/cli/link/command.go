@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -22,6 +21,8 @@ import (
 	"github.com/musterhq/muster/discovery/link"
 	"github.com/musterhq/muster/internal/binding"
 	"github.com/musterhq/muster/internal/cli/connect"
+	"github.com/musterhq/muster/internal/clientenv"
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/systemd"
 	"github.com/musterhq/muster/sdk"
@@ -89,7 +90,7 @@ func (o *options) run(ctx context.Context) error {
 		return mistake{err}
 	}
 	if len(o.own.Endpoints) == 0 {
-		o.own.Endpoints = []string{cmp.Or(connect.Endpoints(os.Getenv), "127.0.0.1:2379")}
+		o.own.Endpoints = []string{cmp.Or(clientenv.Endpoints(config.Getenv), "127.0.0.1:2379")}
 	}
 	own, err := reach("--endpoints", o.own)
 	if err != nil {

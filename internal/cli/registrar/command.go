@@ -1,14 +1,16 @@
 package registrar
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/agent"
+	"github.com/musterhq/muster/internal/clientenv"
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/trustedexec"
 	lib "github.com/musterhq/muster/registrar"
@@ -49,28 +51,14 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 
 // apply overrides the configuration by what was given.
 func (f *storeFlags) apply(c *lib.StoreConfig) {
-	for _, env := range []string{"MUSTER_ENDPOINTS", "ETCDCTL_ENDPOINTS"} {
-		if v := os.Getenv(env); v != "" && len(f.endpoints) == 0 && len(c.Endpoints) == 0 {
-			c.Endpoints = []string{v}
-		}
+	if list := clientenv.Endpoints(config.Getenv); list != "" && len(c.Endpoints) == 0 {
+		c.Endpoints = []string{list}
 	}
 	if len(f.endpoints) > 0 {
 		c.Endpoints = f.endpoints
 	}
-	for _, o := range []struct {
-		flag string
-		to   *string
-	}{
-		{f.cacert, &c.TLS.CA},
-		{f.cert, &c.TLS.Cert},
-		{f.key, &c.TLS.Key},
-		{f.user, &c.User},
-		{f.passwordFile, &c.PasswordFile},
-	} {
-		if o.flag != "" {
-			*o.to = o.flag
-		}
-	}
+	c.TLS.CA, c.TLS.Cert, c.TLS.Key = cmp.Or(f.cacert, c.TLS.CA), cmp.Or(f.cert, c.TLS.Cert), cmp.Or(f.key, c.TLS.Key)
+	c.User, c.PasswordFile = cmp.Or(f.user, c.User), cmp.Or(f.passwordFile, c.PasswordFile)
 }
 
 func (f *storeFlags) logger(cmd *cobra.Command) (*slog.Logger, error) {

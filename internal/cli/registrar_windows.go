@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/config"
 )
 
 // registrarCommand says why there is none: it ends and looks after commands by signals and process groups.
@@ -13,7 +15,7 @@ func registrarCommand() *cobra.Command {
 		Short:              "Keep this host's services registered (not on Windows)",
 		DisableFlagParsing: true,
 		RunE: func(*cobra.Command, []string) error {
-			return mistake{errors.New("registrar doesn't run on Windows: register over HTTP (PUT /v1/services/...), or by the SDK's discovery.Announce")}
+			return config.Usage(errors.New("registrar doesn't run on Windows: register over HTTP (PUT /v1/services/...), or by the SDK's discovery.Announce"))
 		},
 	}
 }

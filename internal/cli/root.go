@@ -37,7 +37,7 @@ func Run(argv []string) int {
 		root.SetArgs(args)
 		err = root.ExecuteContext(context.Background())
 		if _, _, unknown := root.Find(args); unknown != nil && err != nil {
-			err = mistake{err} // a command that there isn't
+			err = config.Usage(err) // a command that there isn't
 		}
 	}
 	if err == nil {
@@ -66,17 +66,17 @@ func unknownSubcommand(root *cobra.Command, args []string) error {
 	group, rest, err := root.Find(args)
 	if err != nil && root.Name() == "muster" {
 		if here := ofConsul[args[0]]; here != "" {
-			return mistake{fmt.Errorf("unknown command %q for \"muster\": in place of Consul's there is %s", args[0], here)}
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": in place of Consul's there is %s", args[0], here))
 		}
 		if known, _, found := ctl.Command().Find(args); found == nil && known.HasParent() {
 			word := strings.Fields(known.CommandPath())[1]
-			return mistake{fmt.Errorf("unknown command %q for \"muster\": what talks to a cluster is below ctl: 'muster %s'", word, known.CommandPath())}
+			return config.Usage(fmt.Errorf("unknown command %q for \"muster\": what talks to a cluster is below ctl: 'muster %s'", word, known.CommandPath()))
 		}
 	}
 	if err != nil || group == root || group.Runnable() || len(rest) == 0 || strings.HasPrefix(rest[0], "-") {
 		return nil //nolint:nilerr // cobra says so itself
 	}
-	return mistake{fmt.Errorf("unknown command %q for %q: see '%s --help'", rest[0], group.CommandPath(), group.CommandPath())}
+	return config.Usage(fmt.Errorf("unknown command %q for %q: see '%s --help'", rest[0], group.CommandPath(), group.CommandPath()))
 }
 
 // checkArgs has a wrong number of arguments count as a mistake, and say where help is.
@@ -87,7 +87,7 @@ func checkArgs(cmd *cobra.Command) {
 			if err == nil || errors.As(err, new(interface{ ExitCode() int })) {
 				return err
 			}
-			return mistake{fmt.Errorf("%w: see '%s --help'", err, cmd.CommandPath())}
+			return config.Usage(fmt.Errorf("%w: see '%s --help'", err, cmd.CommandPath()))
 		}
 	}
 	for _, c := range cmd.Commands() {
@@ -131,7 +131,7 @@ func program(argv []string) (root *cobra.Command, args []string) {
 		if cmd.Name() == "agent" && errors.As(err, &unknown) && len(unknown.GetSpecifiedShortnames()) > 1 {
 			err = fmt.Errorf("%w: flags have two dashes; in place of Consul's -dev and -server there is 'muster server'", err)
 		}
-		return mistake{err}
+		return config.Usage(err)
 	})
 	serve := server.Command()
 	root.AddCommand(serve, server.Import(), bench.Command(), link.Command(), pki.Command(), manCommand(), versionCommand())
@@ -152,11 +152,6 @@ func program(argv []string) (root *cobra.Command, args []string) {
 	}
 	return root, args
 }
-
-// mistake is one in what was asked for: exit code 2.
-type mistake struct{ error }
-
-func (mistake) ExitCode() int { return 2 }
 
 // etcdArgs makes `etcd --name x` into `muster server --name x`.
 func etcdArgs(args []string) []string {

@@ -38,11 +38,6 @@ type options struct {
 	each      link.Config // what all copies share
 }
 
-// mistake is one in the flags: exit code 2.
-type mistake struct{ error }
-
-func (mistake) ExitCode() int { return 2 }
-
 // Command is "muster link".
 func Command() *cobra.Command {
 	o := options{own: connect.Access{Said: "--cacert, --cert and --key"}, from: connect.Access{Said: "--from-tls, --from-cacert, --from-cert and --from-key"}}
@@ -87,14 +82,14 @@ copies and the other stands by. 'muster ctl dc list' shows the copy's age, and '
 func (o *options) run(ctx context.Context) error {
 	copies, err := o.copies()
 	if err != nil {
-		return mistake{err}
+		return config.Usage(err)
 	}
 	if len(o.own.Endpoints) == 0 {
 		o.own.Endpoints = []string{cmp.Or(clientenv.Endpoints(config.Getenv), "127.0.0.1:2379")}
 	}
 	own, err := reach("--endpoints", o.own)
 	if err != nil {
-		return mistake{err}
+		return config.Usage(err)
 	}
 	own.Logger = o.each.Logger
 	client, err := openOwn(ctx, own)

@@ -27,9 +27,6 @@ func (e *ExitError) Error() string { return e.Why }
 // ExitCode is the code to exit with.
 func (e *ExitError) ExitCode() int { return e.Code }
 
-// mistake is an error in what was asked for.
-func mistake(err error) error { return &ExitError{Code: 2, Why: err.Error()} }
-
 // storeFlags say how to reach the cluster; they override the file.
 type storeFlags struct {
 	endpoints          []string
@@ -99,7 +96,7 @@ wait. SIGHUP reads the file anew: all of it is validated first, and a bad file c
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
-				return mistake(errors.New("which services? give --config FILE, or see muster registrar run --help"))
+				return config.Usage(errors.New("which services? give --config FILE, or see muster registrar run --help"))
 			}
 			logger, err := store.logger(cmd)
 			if err != nil {

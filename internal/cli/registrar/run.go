@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/parse"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -52,7 +53,7 @@ checks, the service gets traffic once they have all passed; until then it is lis
   muster registrar run --name printer --addr 10.0.0.9 --port 9100`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if at := cmd.ArgsLenAtDash(); at > 0 || at < 0 && len(args) > 0 {
-				return mistake(fmt.Errorf("%q: put -- before the command", args[0]))
+				return config.Usage(fmt.Errorf("%q: put -- before the command", args[0]))
 			}
 			logger, err := store.logger(cmd)
 			if err != nil {
@@ -62,14 +63,14 @@ checks, the service gets traffic once they have all passed; until then it is lis
 			f.zero = discovery.Zeros{Weight: given("weight", f.weight), Priority: given("priority", f.priority)}
 			cfg, err := f.config()
 			if err != nil {
-				return mistake(err)
+				return config.Usage(err)
 			}
 			store.apply(&cfg.Store)
 			if err := cfg.Normalize(); err != nil {
-				return mistake(err)
+				return config.Usage(err)
 			}
 			if err := cfg.Validate(); err != nil {
-				return mistake(err)
+				return config.Usage(err)
 			}
 			return serve(cmd.Context(), service{cfg: cfg, command: args, logger: logger})
 		},

@@ -45,14 +45,6 @@ func AsEtcd(argv0 string) bool {
 	return strings.TrimSuffix(filepath.Base(argv0), ".exe") == "etcd"
 }
 
-// usageError is a mistake in what the user asked for: exit code 2.
-type usageError struct{ error }
-
-func (e usageError) Unwrap() error { return e.error }
-
-// ExitCode is read by main.
-func (usageError) ExitCode() int { return 2 }
-
 // Command is `muster server`.
 func Command() *cobra.Command {
 	cfg, parts := server.Default(), member.DefaultParts()
@@ -66,7 +58,7 @@ and a field of the YAML file given by --config-file. A flag wins over the
 environment, the environment over the file.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return usageError{fmt.Errorf("unexpected argument %q: a member is told everything by flags", args[0])}
+				return config.Usage(fmt.Errorf("unexpected argument %q: a member is told everything by flags", args[0]))
 			}
 			return nil
 		},
@@ -77,11 +69,11 @@ environment, the environment over the file.`,
 	cmd.InitDefaultVersionFlag()
 	flags := settings(&cfg, &parts, cmd.Flags())
 	cmd.SetUsageFunc(usage)
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		warnings, err := flags.Resolve(os.Environ())
 		if err != nil {
-			return usageError{err}
+			return config.Usage(err)
 		}
 		if flags.Given("dns-listen") {
 			parts.RequireDNS()
@@ -93,14 +85,14 @@ environment, the environment over the file.`,
 			warnings = append(warnings, asOpenAsEtcd(&cfg, flags)...)
 		}
 		if err := errors.Join(cfg.Validate(), parts.Validate()); err != nil {
-			return usageError{err}
+			return config.Usage(err)
 		}
 		logs, err := cfg.OpenLog()
 		if err != nil {
 			return err
 		}
 		if cfg.Logger, err = server.NewLogger(logs, cfg.LogLevel, cfg.LogFormat); err != nil {
-			return usageError{err}
+			return config.Usage(err)
 		}
 		// What gRPC has to say about connections and single calls is for who debugs them.
 		asides := slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug).Writer()
@@ -120,7 +112,7 @@ environment, the environment over the file.`,
 		}
 		cfg.Registry = prometheus.NewRegistry()
 		if err := parts.Mount(&cfg); err != nil {
-			return usageError{err}
+			return config.Usage(err)
 		}
 		return run(cmd.Context(), cfg, &parts)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/core/node/restore"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/idleticker"
 )
 
@@ -94,7 +95,7 @@ type Config struct {
 	// LogOutputs are stderr, stdout or files; LogRotation is for a single file.
 	LogOutputs        []string
 	EnableLogRotation bool
-	LogRotation       string // as JSON, see logfile.go
+	LogRotation       string // JSON, as for --log-rotation-config-json
 	MemoryLock        bool
 	UnsafeNoFsync     bool
 	EnablePprof       bool
@@ -178,7 +179,7 @@ func Default() Config {
 		EnableGRPCGateway:           true,
 		LogOutputs:                  []string{"default"},
 		Founders:                    Founders{DialTimeout: 2 * time.Second, RequestTimeout: 5 * time.Second, Insecure: true},
-		LogRotation:                 defaultLogRotation,
+		LogRotation:                 config.DefaultLogRotation,
 		Traces:                      ops.TracesConfig{Collector: "localhost:4317", Service: "etcd"},
 	}
 }

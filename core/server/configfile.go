@@ -121,7 +121,7 @@ func typedAs(fl *pflag.Flag, v yamlfile.Value) (string, error) {
 	case yamlfile.Section:
 		return "{…}", errors.New("write one value, in quotation marks if it has brackets")
 	case yamlfile.List:
-		_, isList := fl.Value.(list)
+		_, isList := fl.Value.(config.List)
 		items := make([]string, len(v.Items))
 		for i, item := range v.Items {
 			if item.Kind != yamlfile.Text && item.Kind != yamlfile.Nothing {

@@ -27,7 +27,7 @@ func (d *Founders) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&d.SRV, "discovery-srv", d.SRV, "a domain whose SRV records _etcd-server._tcp and _etcd-server-ssl._tcp are the founding members, instead of --initial-cluster")
 	fs.StringVar(&d.SRVName, "discovery-srv-name", d.SRVName, "a suffix to the names of --discovery-srv: x for _etcd-server-x._tcp")
 	fs.StringVar(&d.Token, "discovery-token", d.Token, "the new cluster's name in another cluster, where its founding members find each other, instead of --initial-cluster")
-	fs.Var(list{&d.Endpoints, "endpoints"}, "discovery-endpoints", "the members of the cluster where --discovery-token is looked up")
+	fs.Var(List(&d.Endpoints, "endpoints"), "discovery-endpoints", "the members of the cluster where --discovery-token is looked up")
 	fs.DurationVar(&d.DialTimeout, "discovery-dial-timeout", d.DialTimeout, "how long connecting to --discovery-endpoints may take")
 	fs.DurationVar(&d.RequestTimeout, "discovery-request-timeout", d.RequestTimeout, "how long a request to --discovery-endpoints may take")
 	fs.BoolVar(&d.Insecure, "discovery-insecure-transport", d.Insecure, "talk to --discovery-endpoints without TLS, unless the URLs say https")

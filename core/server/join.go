@@ -17,7 +17,7 @@ import (
 // How a member comes into its cluster without anybody adding it: core/node/join.
 
 func (c *Config) addJoinFlags(fs *pflag.FlagSet) {
-	fs.Var(list{&c.Join, "urls"}, "join", "peer URLs of the cluster's members: this one adds itself there, with an empty data directory also in place of its lost self, and votes once it has caught up. "+
+	fs.Var(List(&c.Join, "urls"), "join", "peer URLs of the cluster's members: this one adds itself there, with an empty data directory also in place of its lost self, and votes once it has caught up. "+
 		"The same list, own URL included, may be given to all members: the first of it founds the cluster, once all of them run")
 	fs.StringVar(&c.JoinTokenFile, "join-token-file", c.JoinTokenFile, "file with a secret that all members share; each line is one, the first is shown and all are taken. "+
 		"Without it, or certificates (--peer-client-cert-auth), only members on this machine can --join")

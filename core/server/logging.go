@@ -1,75 +1,32 @@
 package server
 
 import (
-	"fmt"
 	"io"
 	"log/slog"
-	"path/filepath"
+	"os"
 	"runtime"
-	"strings"
-	"time"
 
-	"github.com/musterhq/muster/internal/parse"
-	"github.com/musterhq/muster/internal/termescape"
+	"github.com/musterhq/muster/internal/config"
 )
 
-// ParseLevel reads etcd's level names.
-func ParseLevel(s string) (slog.Level, error) {
-	if s == "" {
-		return slog.LevelInfo, nil
-	}
-	l, err := parse.Level(s)
-	if err != nil {
-		return 0, fmt.Errorf("%q: %w", s, err)
-	}
-	return l, nil
-}
+// ParseLevel parses etcd's names of log levels.
+func ParseLevel(s string) (slog.Level, error) { return config.ParseLevel(s) }
 
-// NewLogger writes to w in etcd's form: one JSON object a line with level, ts,
-// caller and msg, or text if format is "console".
+// NewLogger returns a logger that writes to w in etcd's format: one JSON object per line with
+// level, ts, caller and msg, or text if format is "console".
 func NewLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	l, err := ParseLevel(level)
 	if err != nil {
 		return nil, err
 	}
-	w = termescape.Log(w) // names and keys come from users, and a log is read in a terminal
-	opts := &slog.HandlerOptions{Level: l, AddSource: true, ReplaceAttr: etcdForm}
-	if format == "console" {
-		return slog.New(slog.NewTextHandler(w, opts)), nil
-	}
-	return slog.New(slog.NewJSONHandler(w, opts)), nil
+	return config.Log{Format: format, EtcdConsole: true}.NewLogger(w, l), nil
 }
 
-const timeForm = "2006-01-02T15:04:05.000000Z0700"
+// OpenLog opens c.LogOutputs. Files are appended to and stay open until the process exits.
+func (c *Config) OpenLog() (io.Writer, error) { return c.logSettings().OpenOutputs(os.Stderr) }
 
-// etcdForm renames slog's own fields and writes durations as people read them.
-func etcdForm(groups []string, a slog.Attr) slog.Attr {
-	if len(groups) == 0 {
-		switch v := a.Value.Any().(type) {
-		case time.Time:
-			if a.Key == slog.TimeKey {
-				return slog.String("ts", v.Format(timeForm))
-			}
-		case slog.Level:
-			if a.Key == slog.LevelKey {
-				return slog.String("level", strings.ToLower(v.String()))
-			}
-		case *slog.Source:
-			if a.Key == slog.SourceKey && v != nil {
-				return slog.String("caller", caller(v))
-			}
-		}
-	}
-	if a.Value.Kind() == slog.KindDuration {
-		return slog.String(a.Key, a.Value.Duration().String())
-	}
-	return a
-}
-
-// caller is folder/file.go:line.
-func caller(s *slog.Source) string {
-	dir, file := filepath.Split(s.File)
-	return fmt.Sprintf("%s/%s:%d", filepath.Base(dir), file, s.Line)
+func (c *Config) logSettings() config.Log {
+	return config.Log{Level: c.LogLevel, Format: c.LogFormat, Outputs: c.LogOutputs, Rotate: c.EnableLogRotation, Rotation: c.LogRotation}
 }
 
 // startAttrs is the start-up line: the whole configuration under etcd's names.

@@ -75,7 +75,7 @@ func (c *Config) Validate() error {
 	errs = append(errs, c.validateTLS()...)
 	errs = append(errs, c.validateCluster()...)
 	errs = append(errs, c.validateLimits()...)
-	errs = append(errs, c.validateLog()...)
+	errs = append(errs, c.logSettings().Validate())
 	errs = append(errs, c.validateJoin()...)
 	if c.FoundsNow() {
 		errs = append(errs, c.doubts()...)
@@ -166,12 +166,6 @@ func (c *Config) validateLimits() []error {
 	}
 	if c.AuthTokenTTL == 0 || c.AuthTokenTTL > math.MaxInt32 {
 		bad("auth-token-ttl", "%d is not between 1 and %d seconds", c.AuthTokenTTL, math.MaxInt32)
-	}
-	if _, err := ParseLevel(c.LogLevel); err != nil {
-		bad("log-level", "%w", err)
-	}
-	if c.LogFormat != "json" && c.LogFormat != "console" {
-		bad("log-format", "%q is neither \"json\" nor \"console\"", c.LogFormat)
 	}
 	if _, err := c.retention(); err != nil {
 		errs = append(errs, err)

@@ -11,43 +11,22 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/parse"
 )
 
 // Kinds of values that this program's flags have beside pflag's. What they take is internal/parse's grammar, and what etcd takes. Their
 // errors stand behind the flag's name and the value.
 
-// list has commas between its items; giving it replaces what was there.
-type list struct {
-	to *[]string
-	of string
-}
-
-// List is a flag's value for a list of things that help calls of. The configuration file may give it as a YAML list.
-func List(to *[]string, of string) pflag.Value { return list{to, of} }
-
-func (l list) String() string {
-	if l.to == nil {
-		return ""
+// List returns the value of a flag that takes a comma-separated list; of names the items in help.
+// The configuration file may give it as a YAML list.
+func List(to *[]string, of string) pflag.Value {
+	l := config.List{To: to, Of: of}
+	if of == "urls" {
+		l.Clean = plainURL
 	}
-	return strings.Join(*l.to, ",")
+	return l
 }
-
-func (l list) Set(s string) error {
-	items, err := parse.List(s)
-	if err != nil {
-		return err
-	}
-	for i, item := range items {
-		if l.of == "urls" {
-			items[i] = plainURL(item)
-		}
-	}
-	*l.to = items
-	return nil
-}
-
-func (l list) Type() string { return l.of }
 
 // zone is that of an IPv6 address as people write it, where a URL wants %25.
 var zone = regexp.MustCompile(`(\[[0-9A-Fa-f:.]+)%([^\]]+\])`)
@@ -63,23 +42,6 @@ func plainURL(s string) string {
 	}
 	return strings.ToLower(scheme) + "://" + rest
 }
-
-// word is one of a few, in small letters.
-type word struct{ to *string }
-
-func (w word) String() string {
-	if w.to == nil {
-		return ""
-	}
-	return *w.to
-}
-
-func (w word) Set(s string) error {
-	*w.to = strings.ToLower(strings.TrimSpace(s))
-	return nil
-}
-
-func (w word) Type() string { return "string" }
 
 // millis is a duration given in whole milliseconds, as etcd's timing flags.
 type millis struct{ to *time.Duration }

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/clientenv"
 	"github.com/musterhq/muster/internal/config"
-	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/trustedexec"
 	"github.com/musterhq/muster/internal/yamlfile"
 	"github.com/musterhq/muster/registrar"
@@ -26,7 +25,7 @@ const systemDataDir = "/var/lib/muster-agent"
 type settings struct {
 	file     string // empty: none
 	dataDir  string // empty in the single-part commands: nothing is kept on disk
-	logLevel string
+	log      config.Log
 	zone     string
 	maxStale time.Duration
 	access   connect.Access
@@ -36,18 +35,17 @@ type settings struct {
 	schema   *schema
 
 	untrusted error                     // why the file may not name commands; nil if only root can change it
-	level     slog.LevelVar             // logLevel, after validate
-	log       *slog.Logger              // replaces the usual logger
+	level     slog.LevelVar             // the current log level
 	load      func() (*settings, error) // reads the configuration again
 }
 
 // newConfig returns the defaults for an agent with these parts.
 func newConfig(parts ...part) *settings {
-	c := &settings{parts: parts, schema: newSchema(), untrusted: errors.New("there is no configuration file")}
+	c := &settings{log: config.DefaultLog(), parts: parts, schema: newSchema(), untrusted: errors.New("there is no configuration file")}
 	f := c.schema.flags
 	f.StringVar(&c.file, "config", "", "configuration file (YAML)")
 	f.StringVar(&c.dataDir, "data-dir", "", "directory for the registry's copy, the lease and the control socket (default "+systemDataDir+" for root, else ~/.local/state/muster-agent)")
-	f.StringVar(&c.logLevel, "log-level", "info", "debug, info, warn or error; the log goes to stderr")
+	c.log.AddFlags(f)
 	f.StringVar(&c.zone, "dns-zone", discovery.DefaultZone, "DNS zone of the services")
 	f.DurationVar(&c.maxStale, "max-stale", 24*time.Hour, "how long to answer from the copy while the cluster is unreachable")
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", nil, "members of the cluster, host:port or URL (default "+registrar.DefaultEndpoint+")")
@@ -143,11 +141,7 @@ func (c *settings) validate() error {
 	if c.access.Endpoints = endpoints; len(endpoints) == 0 {
 		return errors.New("--endpoints: is empty: name the members")
 	}
-	errs := []error{c.callers.validate(c.access)}
-	level, err := parse.Level(c.logLevel)
-	if c.level.Set(level); err != nil {
-		errs = append(errs, fmt.Errorf("--log-level %q: %w", c.logLevel, err))
-	}
+	errs := []error{c.callers.validate(c.access), c.log.Validate()}
 	if c.maxStale < time.Second {
 		errs = append(errs, fmt.Errorf("--max-stale is %v: use at least 1s", c.maxStale))
 	}

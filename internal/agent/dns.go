@@ -158,10 +158,7 @@ docs/guides/dns.md lists all names there are, and how Unbound, BIND, dnsmasq, sy
   dig -p 8600 @127.0.0.1 web.svc.muster.internal SRV`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if verbose {
-				c.logLevel = "debug"
-			}
-			return run(cmd, func() (*settings, error) { return c, nil })
+			return runAlone(cmd, c, verbose)
 		},
 	}
 	f := cmd.Flags()
@@ -172,6 +169,7 @@ docs/guides/dns.md lists all names there are, and how Unbound, BIND, dnsmasq, sy
 	p.addFlags(f)
 	f.AddFlag(c.schema.flags.Lookup("max-stale"))
 	f.AddFlag(c.schema.flags.Lookup("metrics-listen"))
+	c.log.AddFlags(f)
 	f.BoolVar(&verbose, "verbose", false, "log more")
 	return cmd
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/agent/tcpproxy"
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/registrar"
@@ -88,6 +87,7 @@ func (p *gatewayPart) members(ctx context.Context, endpoints []string) (members 
 func GatewayCommand() *cobra.Command {
 	p := &gatewayPart{alone: true}
 	c := newConfig(p)
+	c.log.Format, c.log.EtcdConsole = "json", true // like etcd's gateway
 	start := &cobra.Command{
 		Use:   "start",
 		Short: "Run the gateway until a signal",
@@ -96,20 +96,18 @@ the members: their certificates have to be good for the gateway's name. Clients 
 know all members.`,
 		Example: `  muster gateway start --listen-addr 127.0.0.1:23790 --endpoints a:2379,b:2379,c:2379`,
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if c.log, err = server.NewLogger(cmd.ErrOrStderr(), "info", "json"); err != nil {
-				return err
-			}
+		RunE: func(cmd *cobra.Command, _ []string) error {
 			if p.domain != "" { // --endpoints means nothing then, and may be empty
 				c.access.Endpoints = []string{registrar.DefaultEndpoint}
 			}
-			return run(cmd, func() (*settings, error) { return c, nil })
+			return runAlone(cmd, c, false)
 		},
 	}
 	f := start.Flags()
 	f.StringVar(&p.listen, "listen-addr", "127.0.0.1:23790", "where programs connect")
 	f.StringSliceVar(&c.access.Endpoints, "endpoints", []string{registrar.DefaultEndpoint}, "the members' client addresses")
 	p.addFlags(f, "")
+	c.log.AddFlags(f)
 	cmd := &cobra.Command{Use: "gateway", Short: "Pass connections on to the members, for programs that know one address"}
 	cmd.AddCommand(start)
 	return cmd

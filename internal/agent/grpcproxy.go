@@ -53,7 +53,7 @@ cluster, and that user's keep-alives share a stream. This is 'muster agent --etc
 			if err := g.complete(cmd); err != nil {
 				return err
 			}
-			return run(cmd, func() (*settings, error) { return g.cfg, nil })
+			return runAlone(cmd, g.cfg, g.debug)
 		},
 	}
 	g.declare(start.Flags())
@@ -85,6 +85,7 @@ func (g *grpcProxy) declare(f *pflag.FlagSet) {
 	f.StringSliceVar(&p.tls.CipherSuites, "listen-cipher-suites", nil, "cipher suites for clients that use TLS 1.2")
 	f.StringVar(&p.tls.MinVersion, "tls-min-version", "TLS1.2", "oldest TLS version for clients")
 	f.StringVar(&p.tls.MaxVersion, "tls-max-version", "", "newest TLS version for clients")
+	g.cfg.log.AddFlags(f)
 	f.BoolVar(&g.debug, "debug", false, "log at level debug")
 	for _, name := range slices.AppendSeq(slices.Clone(ignoredProxyFlags), maps.Keys(refusedProxyFlags)) {
 		switch name {
@@ -106,9 +107,6 @@ func (g *grpcProxy) complete(cmd *cobra.Command) (err error) {
 			cmd.PrintErrf("--%s has no effect here\n", f.Name)
 		}
 	})
-	if g.debug {
-		g.cfg.logLevel = "debug"
-	}
 	g.part.tls.AutoValid = time.Duration(min(g.years, 100)) * 365 * 24 * time.Hour
 	if err == nil && g.domain != "" {
 		if g.cfg.access.Endpoints, err = connect.Discover(cmd.Context(), g.domain, g.suffix, g.insecure, cmd.ErrOrStderr()); err != nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/config"
 )
 
 // reloadPart names the status entry of a failed reload.
@@ -71,7 +72,8 @@ func (a *agent) reload(next *settings) error {
 	for _, apply := range steps {
 		apply()
 	}
-	a.cfg.level.Set(next.level.Level())
+	level, _ := config.ParseLevel(next.log.Level) // next is validated
+	a.cfg.level.Set(level)
 	return nil
 }
 

@@ -1,10 +1,8 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/internal/systemd"
 )
 
@@ -32,7 +31,10 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 		signal.Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
 	}
-	log := cmp.Or(cfg.log, slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: &cfg.level})))
+	log, err := cfg.log.Open(cmd.ErrOrStderr(), &cfg.level)
+	if err != nil {
+		return err
+	}
 	saveMemory(cfg)
 	a, err := open(ctx, cfg, log)
 	if err != nil {
@@ -59,6 +61,18 @@ func run(cmd *cobra.Command, load func() (*settings, error)) error {
 			return a.close()
 		}
 	}
+}
+
+// runAlone runs a single-part command. Of its flags, only the logging flags have variables. verbose
+// overrides the log level.
+func runAlone(cmd *cobra.Command, c *settings, verbose bool) error {
+	if err := config.BindLog(cmd.Flags()); err != nil {
+		return err
+	}
+	if verbose {
+		c.log.Level = "debug"
+	}
+	return run(cmd, func() (*settings, error) { return c, nil })
 }
 
 func validated(load func() (*settings, error)) (*settings, error) {

@@ -149,7 +149,8 @@ func (r *fileReader) take(flag *pflag.Flag, path string, f yamlfile.Field) {
 		refuse(flag.Name+" is set twice", "keep one")
 	}
 	items := []yamlfile.Value{f.Value}
-	if kind := flag.Value.Type(); f.Kind == yamlfile.List && (kind == "stringSlice" || kind == "stringArray") {
+	_, replaces := flag.Value.(config.List)
+	if kind := flag.Value.Type(); f.Kind == yamlfile.List && (replaces || kind == "stringSlice" || kind == "stringArray") {
 		items = f.Items
 	}
 	a := assignment{where: fmt.Sprintf("%s: line %d: %s", r.name, f.Line, path)}
@@ -158,6 +159,9 @@ func (r *fileReader) take(flag *pflag.Flag, path string, f yamlfile.Field) {
 			refuse("it is "+item.Kind.String(), "write one value, in quotation marks if it has brackets")
 		}
 		a.values = append(a.values, item.Text)
+	}
+	if replaces && f.Kind == yamlfile.List {
+		a.values = []string{config.JoinList(a.values)}
 	}
 	r.found[flag.Name] = a
 }

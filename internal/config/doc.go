@@ -1,10 +1,10 @@
-// Package config has the flags of commands read as people type them: 5 and 5s, 2MiB, yes, "a, b,". The grammar is internal/parse's.
+// Package config holds what all commands share in handling their settings.
 //
-// # Main functions
+//   - [Flags] and [Set] make flags accept the forms of internal/parse, such as 5 or 5s, 2MiB and yes.
+//   - [Bind] sets flags from environment variables. Each command chooses the names with a [Lookup].
+//   - [Log] holds the logging flags of every daemon and opens the logger.
+//   - [Usage] marks an error as a usage error, for exit code 2.
 //
-// Flags does it for a tree of commands, Set for one set of flags. Text stays as it was typed.
-//
-// # Concurrency
-//
-// Nothing here is global.
+// A flag overrides a variable, and a variable overrides a configuration file. The server and the
+// agent read their own files, because their formats differ.
 package config

@@ -69,7 +69,7 @@ func readerOf(f *pflag.Flag) func(string) (string, error) {
 	case "float64":
 		return written(parse.Number, func(n float64) string { return strconv.FormatFloat(n, 'g', -1, 64) })
 	case "stringSlice":
-		return written(parse.List, line)
+		return written(parse.List, JoinList)
 	case "int", "int8", "int32", "int64", "uint", "uint16", "uint32", "uint64":
 		switch {
 		case strings.HasSuffix(f.Name, "bytes"):
@@ -95,7 +95,8 @@ func written[T any](read func(string) (T, error), write func(T) string) func(str
 
 func digits(n int64) string { return strconv.FormatInt(n, 10) }
 
-func line(items []string) string {
+// JoinList returns items as they would be typed after a flag, quoted where necessary.
+func JoinList(items []string) string {
 	if len(items) == 0 {
 		return ""
 	}

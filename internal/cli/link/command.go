@@ -41,6 +41,7 @@ type options struct {
 // Command is "muster link".
 func Command() *cobra.Command {
 	o := options{own: connect.Access{Said: "--cacert, --cert and --key"}, from: connect.Access{Said: "--from-tls, --from-cacert, --from-cert and --from-key"}}
+	logs := config.DefaultLog()
 	cmd := &cobra.Command{
 		Use:   "link DC",
 		Short: "Keep a copy of another data centre's services, or keys, in this cluster",
@@ -55,7 +56,14 @@ copies and the other stands by. 'muster ctl dc list' shows the copy's age, and '
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			o.each.DC, o.each.Logger = args[0], slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
+			if err := cmp.Or(config.BindLog(cmd.Flags()), logs.Validate()); err != nil {
+				return config.Usage(err)
+			}
+			log, err := logs.Open(cmd.ErrOrStderr(), new(slog.LevelVar))
+			if err != nil {
+				return err
+			}
+			o.each.DC, o.each.Logger = args[0], log
 			return o.run(ctx)
 		},
 	}
@@ -75,6 +83,7 @@ copies and the other stands by. 'muster ctl dc list' shows the copy's age, and '
 	f.BoolVar(&o.each.AcceptSource, "accept-source", false, "carry out the deletes that wait since the source was restored or founded anew; give it for one start only")
 	f.IntVar(&o.each.MaxCount, "max-count", link.DefaultMaxCount, "most instances, or plain keys, in a copy")
 	f.StringVar(&o.maxBytes, "max-bytes", fmt.Sprintf("%dMiB", link.DefaultMaxBytes>>20), "largest `size` of a copy")
+	logs.AddFlags(f)
 	return cmd
 }
 

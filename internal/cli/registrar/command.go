@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/internal/agent"
 	"github.com/musterhq/muster/internal/clientenv"
 	"github.com/musterhq/muster/internal/config"
-	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/internal/trustedexec"
 	lib "github.com/musterhq/muster/registrar"
 )
@@ -32,7 +31,7 @@ type storeFlags struct {
 	endpoints          []string
 	cacert, cert, key  string
 	user, passwordFile string
-	logLevel           string
+	log                config.Log
 }
 
 func (f *storeFlags) add(cmd *cobra.Command) {
@@ -43,7 +42,8 @@ func (f *storeFlags) add(cmd *cobra.Command) {
 	fs.StringVar(&f.key, "key", "", "client certificate's key")
 	fs.StringVar(&f.user, "user", "", "user to authenticate as")
 	fs.StringVar(&f.passwordFile, "password-file", "", "file with the user's password in its first line")
-	fs.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error; the log goes to stderr")
+	f.log = config.DefaultLog()
+	f.log.AddFlags(fs)
 }
 
 // apply overrides the configuration by what was given.
@@ -59,11 +59,10 @@ func (f *storeFlags) apply(c *lib.StoreConfig) {
 }
 
 func (f *storeFlags) logger(cmd *cobra.Command) (*slog.Logger, error) {
-	level, err := parse.Level(f.logLevel)
-	if err != nil {
-		return nil, fmt.Errorf("--log-level %q: %w", f.logLevel, err)
+	if err := config.BindLog(cmd.Flags()); err != nil {
+		return nil, err
 	}
-	return slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})), nil
+	return f.log.Open(cmd.ErrOrStderr(), new(slog.LevelVar))
 }
 
 // Command returns "registrar" with its subcommand "run".

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"strings"
+
+	"golang.org/x/term"
 )
 
 // askPassword asks for the password of --user.
@@ -29,12 +31,10 @@ func askSecret(v *invocation, in *bufio.Reader, prompt string) (string, error) {
 // AskSecret reads a line of stdin by way of in, without showing it if that is a terminal.
 func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) (string, error) {
 	fmt.Fprint(out, prompt)
-	if f, ok := stdin.(*os.File); ok {
-		show, err := hideInput(int(f.Fd()))
-		if err == nil {
-			defer fmt.Fprintln(out)
-			defer show()
-		}
+	if f, ok := stdin.(*os.File); ok && isTerminal(f) {
+		secret, err := term.ReadPassword(int(f.Fd()))
+		fmt.Fprintln(out)
+		return string(secret), err
 	}
 	line, err := in.ReadString('\n')
 	if err != nil && (!errors.Is(err, io.EOF) || line == "") {
@@ -46,5 +46,5 @@ func AskSecret(stdin io.Reader, in *bufio.Reader, out io.Writer, prompt string) 
 // isTerminal tells whether a reader or writer is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
-	return ok && isConsole(int(f.Fd()))
+	return ok && term.IsTerminal(int(f.Fd()))
 }

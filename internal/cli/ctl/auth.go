@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/internal/termescape"
@@ -41,7 +42,7 @@ func authEnableCommand(g *globals) *cobra.Command {
 				return badArgs("auth enable command does not accept any arguments")
 			}
 			_, err := callAuth(ctx, v, pb.AuthClient.AuthEnable, &pb.AuthEnableRequest{})
-			if err != nil && strings.Contains(err.Error(), auth.ErrRootRoleNotExist.Error()) {
+			if isEtcdError(err, rpctypes.ErrGRPCRootRoleNotExist) {
 				if err = giveRoot(ctx, v); err == nil {
 					_, err = callAuth(ctx, v, pb.AuthClient.AuthEnable, &pb.AuthEnableRequest{})
 				}

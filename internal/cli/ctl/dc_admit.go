@@ -81,10 +81,7 @@ func linkAccount(dc string, writer bool, keys []string) dcAccount {
 
 // create adds what is missing of the account, and describes it.
 func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []string, err error) {
-	exists := func(err, what error) bool {
-		return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(what))
-	}
-	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: a.name}); err != nil && !exists(err, rpctypes.ErrGRPCRoleAlreadyExist) {
+	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: a.name}); err != nil && !isEtcdError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
 		return nil, err
 	}
 	for _, prefix := range slices.Concat(a.read, a.write) {
@@ -98,7 +95,7 @@ func (a dcAccount) create(ctx context.Context, auth pb.AuthClient) (changes []st
 		changes = append(changes, fmt.Sprintf("user %s may %s %s", a.name, verb, prefix))
 	}
 	_, err = auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: a.name, Password: a.password, Options: &authpb.UserAddOptions{NoPassword: a.password == ""}})
-	if exists(err, rpctypes.ErrGRPCUserAlreadyExist) {
+	if isEtcdError(err, rpctypes.ErrGRPCUserAlreadyExist) {
 		if a.password != "" {
 			changes = append(changes, fmt.Sprintf("user %s exists and keeps its login: to replace that, delete the user first", a.name))
 		}

@@ -8,11 +8,13 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/core/checkpoint"
 	"github.com/musterhq/muster/internal/termescape"
+	"github.com/musterhq/muster/recipes/semaphore"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -88,7 +90,7 @@ func report(cmd *cobra.Command, g *globals, err error) error {
 	if f := (*failure)(nil); errors.As(err, &f) {
 		code, hint, started = f.code, f.hint, f.started
 	}
-	if !started && strings.Contains(err.Error(), auth.ErrFailed.Error()) {
+	if !started && isLoginFailure(err) {
 		code = exitConnection // etcdctl logs in before anything else
 	}
 	if hint == "" && errors.Is(err, sdk.ErrUnavailable) {
@@ -144,7 +146,7 @@ const adviceThrottled = "the member sheds load, or delays this user's logins aft
 
 // advice is what to try after err, empty if there is nothing to say.
 func advice(err error, g *globals) string {
-	if name, ok := strings.CutSuffix(g.user, ":"); ok && g.password == "" && (errors.Is(err, sdk.ErrUnauthenticated) || strings.Contains(err.Error(), auth.ErrFailed.Error())) {
+	if name, ok := strings.CutSuffix(g.user, ":"); ok && g.password == "" && (errors.Is(err, sdk.ErrUnauthenticated) || isLoginFailure(err)) {
 		return fmt.Sprintf("the password after --user %s: is empty: is the variable set that it comes from?", name)
 	}
 	for _, a := range []struct {
@@ -170,36 +172,54 @@ func advice(err error, g *globals) string {
 			return a.text
 		}
 	}
-	for _, a := range []struct{ said, text string }{
-		{"wrong limit: none is stored", "the first to use a semaphore says how many may hold it: --permits N"},
-		{"no password user", "this user comes with a client certificate (--cert and --key), and without --user"},
-		{"unhealthy cluster", "the leader has not been connected to enough members for five seconds; wait, or bring back those that 'endpoint health --cluster' names"},
-		{"not enough started members", "too few members would be up; start those that 'member list' shows as unstarted, or remove them; the last voting member stays"},
-		{"not supported for learner", "a learner serves 'get --consistency s', 'endpoint status' and 'snapshot save'; give a voting member's endpoint for all else"},
-		{"in sync with leader", "the learner is still being brought up; start it if it isn't running, and try again a little later"},
-		{"too many learner", "promote or remove the learner there is"},
-		{"member not found", "'member list' shows the members; a removed one never comes back under its id"},
-		{"bad leader transferee", "'member list' shows the members; a learner can't lead"},
-		{"checkpoint is corrupt", "the file is damaged, cut short or no snapshot at all: take another copy"},
-		{"is under way", "one change of the members at a time"},
-		{"corrupt cluster", adviceCorrupt},
+	for _, a := range []struct {
+		kind error
+		text string
+	}{
+		{rpctypes.ErrGRPCUnhealthy, "the leader has not been connected to enough members for five seconds; wait, or bring back those that 'endpoint health --cluster' names"},
+		{rpctypes.ErrGRPCMemberNotEnoughStarted, "too few members would be up; start those that 'member list' shows as unstarted, or remove them; the last voting member stays"},
+		{rpctypes.ErrGRPCNotSupportedForLearner, "a learner serves 'get --consistency s', 'endpoint status' and 'snapshot save'; give a voting member's endpoint for all else"},
+		{rpctypes.ErrGRPCLearnerNotReady, "the learner is still being brought up; start it if it isn't running, and try again a little later"},
+		{rpctypes.ErrGRPCTooManyLearners, "promote or remove the learner there is"},
+		{rpctypes.ErrGRPCMemberNotFound, "'member list' shows the members; a removed one never comes back under its id"},
+		{rpctypes.ErrGRPCBadLeaderTransferee, "'member list' shows the members; a learner can't lead"},
+		{rpctypes.ErrGRPCCorrupt, adviceCorrupt},
+		{rpctypes.ErrGRPCEmptyKey, "the key is empty; give one, or --prefix for all keys"},
 	} {
-		if strings.Contains(err.Error(), a.said) {
+		if isEtcdError(err, a.kind) {
 			return a.text
 		}
 	}
-	switch status.Code(err) {
-	case codes.InvalidArgument:
-		if strings.Contains(err.Error(), "key is not provided") {
-			return "the key is empty; give one, or --prefix for all keys"
-		}
-	case codes.Unimplemented:
-		if strings.Contains(err.Error(), "HTTP status code") {
-			return "what answers there isn't a store; check --endpoints"
-		}
+	// The cases that match text have neither a sentinel nor a status code of their own. Released
+	// members send these words, so they are spelled out here.
+	switch text := err.Error(); {
+	case errors.Is(err, checkpoint.ErrCorrupt):
+		return "the file is damaged, cut short or no snapshot at all: take another copy"
+	case errors.Is(err, semaphore.ErrLimit) && strings.Contains(text, "none is stored"):
+		return "the first to use a semaphore says how many may hold it: --permits N"
+	case strings.Contains(text, "no password user"):
+		return "this user comes with a client certificate (--cert and --key), and without --user"
+	case strings.Contains(text, "is under way"):
+		return "one change of the members at a time"
+	case status.Code(err) == codes.Unimplemented && strings.Contains(text, "HTTP status code"):
+		return "what answers there isn't a store; check --endpoints"
+	case status.Code(err) == codes.Unimplemented:
 		return "this server doesn't know the request; see its version with 'endpoint status'"
 	}
 	return ""
+}
+
+// isEtcdError reports whether err wraps target, one of the status errors in rpctypes. It ignores the
+// code, because etcd sends some of them as Unknown.
+func isEtcdError(err, target error) bool {
+	var s interface{ GRPCStatus() *status.Status }
+	return errors.As(err, &s) && strings.HasPrefix(s.GRPCStatus().Message(), rpctypes.ErrorDesc(target))
+}
+
+// isLoginFailure reports whether a member rejected the password. It matches text, because the error
+// may also come from an HTTP response.
+func isLoginFailure(err error) bool {
+	return strings.Contains(err.Error(), strings.TrimPrefix(rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed), "etcdserver: "))
 }
 
 // Advice that more than one command gives.

@@ -1,0 +1,25 @@
+package ctl
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/sdk"
+)
+
+func TestAdviceFollowsTheStatusAndNotTheText(t *testing.T) {
+	const text = "etcdserver: re-configuration failed due to not enough started members"
+	for _, code := range []codes.Code{codes.FailedPrecondition, codes.Unknown} { // Muster's and etcd's
+		err := failed(exitError, "removing: %s", &sdk.Error{Status: status.New(code, text)})
+		if got := advice(err, &globals{}); !strings.Contains(got, "too few members") {
+			t.Errorf("code %v: got %q", code, got)
+		}
+	}
+	if got := advice(fmt.Errorf("open %s: no such file", "member not found"), &globals{}); got != "" {
+		t.Errorf("got %q for a file name", got)
+	}
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/auth"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -104,10 +105,8 @@ func (s *Server) foundUsers(password string) error {
 			told = true
 			s.log.Info("clients wait until the cluster has its root user", "error", err)
 		}
-		select {
-		case <-s.ctx.Done():
+		if !retry.Sleep(s.ctx, 100*time.Millisecond) {
 			return context.Cause(s.ctx)
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/idleticker"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const (
@@ -128,7 +129,7 @@ func (m *portMux) serve(lis net.Listener, as speaks) {
 }
 
 func (m *portMux) accept(lis net.Listener, as speaks) {
-	pause := time.Duration(0)
+	backoff := retry.Backoff{First: 5 * time.Millisecond, Max: acceptBackoff}
 	for {
 		conn, err := lis.Accept()
 		if err != nil {
@@ -136,7 +137,7 @@ func (m *portMux) accept(lis net.Listener, as speaks) {
 				return
 			}
 			// Out of descriptors, most likely: others may close theirs.
-			pause = min(max(2*pause, 5*time.Millisecond), acceptBackoff)
+			pause := backoff.Next()
 			m.log.Warn("cannot accept client connections", "error", err, "retry-in", pause)
 			select {
 			case <-m.grpc.done:
@@ -145,7 +146,7 @@ func (m *portMux) accept(lis net.Listener, as speaks) {
 			}
 			continue
 		}
-		pause = 0
+		backoff.Reset()
 		host := hostOf(conn)
 		if err := m.admit(host); err != nil {
 			m.log.Warn("rejected connection on client endpoint", "remote-addr", conn.RemoteAddr().String(),

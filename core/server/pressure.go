@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 	"github.com/musterhq/muster/core/machine"
 	"github.com/musterhq/muster/internal/reserve"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // retentionAuto is the retention that compacts only when the store comes under pressure.
@@ -125,21 +126,11 @@ func (s *Server) recordAutoCompaction(ctx context.Context) {
 			s.log.Info("the new cluster compacts its history when the store fills", "auto-compaction-retention", retentionAuto)
 			return
 		}
-		if !wait(ctx, time.Second) {
+		if !retry.Sleep(ctx, time.Second) {
 			return
 		}
 	}
 	s.log.Warn("--initial-auto-compaction-retention may not have been recorded", "error", err, "remedy", "set --auto-compaction-retention auto on all members")
-}
-
-// wait reports whether d passed before ctx ended.
-func wait(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // compactUnderPressure applies the retention auto while this member leads. It sleeps while the
@@ -149,7 +140,7 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 	for woken := false; ; {
 		v := s.node.View()
 		if n := fillOf(v).excess(); n > 0 && s.node.Leader() == s.node.ID() && s.retentionInForce() == retentionAuto {
-			if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !wait(ctx, time.Second) {
+			if !compactTo(ctx, s.node, v.KV.RevisionReleasing(n), s.log) && !retry.Sleep(ctx, time.Second) {
 				return
 			}
 		}
@@ -159,7 +150,7 @@ func (s *Server) compactUnderPressure(ctx context.Context) {
 		}
 		select {
 		case <-s.cfg.filling:
-			woken = wait(ctx, settle)
+			woken = retry.Sleep(ctx, settle)
 		case <-again:
 			woken = false
 		case <-ctx.Done():

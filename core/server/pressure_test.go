@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 func TestAutoDiscardsHistoryOnlyUnderPressure(t *testing.T) {
@@ -82,7 +84,7 @@ func waitUntil(t *testing.T, what string, done func() bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	for !done() {
-		if !wait(ctx, 5*time.Millisecond) {
+		if !retry.Sleep(ctx, 5*time.Millisecond) {
 			t.Fatalf("timed out waiting for %s", what)
 		}
 	}

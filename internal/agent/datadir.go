@@ -20,7 +20,7 @@ var stateFiles = []string{"permits", "etcd-accounts", "*.copy", "*.copy.far", "l
 
 // openDataDir creates and locks the data directory, and clears the names of the state files.
 func (a *agent) openDataDir() error {
-	if err := os.MkdirAll(a.cfg.dataDir, 0o700); err != nil {
+	if err := vfs.EnsureDir(vfs.OS(), a.cfg.dataDir); err != nil {
 		return err
 	}
 	a.setAsideUnless(0, lockFile)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
 )
@@ -46,14 +47,10 @@ type suspectLease struct {
 }
 
 func (d *clashDetector) run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(clashPoll):
-			d.check(ctx)
-		}
+	for retry.Sleep(ctx, clashPoll) {
+		d.check(ctx)
 	}
+	return nil
 }
 
 // check updates the problem. It changes nothing while the cluster cannot be read.

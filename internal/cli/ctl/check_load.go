@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -110,12 +111,7 @@ func (w *writes) wait(ctx context.Context, begin time.Time, i int) bool {
 		return ctx.Err() == nil
 	}
 	due := begin.Add(time.Duration(i) * time.Second / time.Duration(w.perSecond))
-	select {
-	case <-time.After(time.Until(due)):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
+	return retry.Sleep(ctx, time.Until(due))
 }
 
 // progress is a line at a terminal that is written over, and nothing elsewhere.

@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // regretTime is how long a range waits to be deleted if --range doesn't confirm that it is meant.
@@ -67,15 +69,11 @@ Two keys given by mistake look like a range, so a range waits two seconds for Ct
 func (v *invocation) regret(ctx context.Context) error {
 	ctx, stop := v.interruptible(ctx)
 	defer stop()
-	timer := time.NewTimer(regretTime)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
+	if retry.Sleep(ctx, regretTime) {
 		return nil
-	case <-ctx.Done():
-		fmt.Fprintln(v.err, "Nothing was deleted.")
-		return context.Cause(ctx)
 	}
+	fmt.Fprintln(v.err, "Nothing was deleted.")
+	return context.Cause(ctx)
 }
 
 func (o *delFlags) request(args []string) (*pb.DeleteRangeRequest, error) {

@@ -22,6 +22,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/inspect/doctor"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 func doctorCommand(g *globals) *cobra.Command {
@@ -105,10 +106,7 @@ func (v *invocation) examine(ctx context.Context) (*doctor.Exam, error) {
 func haveWritten(ctx context.Context, leases pb.LeaseClient) {
 	for ctx.Err() == nil {
 		_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: rand.Int64()})
-		select {
-		case <-ctx.Done():
-		case <-time.After(pulse / 8):
-		}
+		retry.Sleep(ctx, pulse/8)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // retryPause is how long to wait between attempts of something that goes on by itself.
@@ -81,10 +83,8 @@ func (v *invocation) keepAlive(ctx context.Context, conn grpc.ClientConnInterfac
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, pause) {
 			return context.Cause(ctx)
-		case <-time.After(pause):
 		}
 	}
 }

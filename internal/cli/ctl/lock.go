@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/waitkey"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
@@ -99,10 +100,7 @@ func (v *invocation) withTurn(ctx context.Context, ttl int, wait func(*sdk.Sessi
 			v.warnWaiting(err)
 			warned = true
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second / 4):
-		}
+		retry.Sleep(ctx, time.Second/4)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/discovery/httpapi"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -52,9 +53,7 @@ func (p waiting) await(ctx context.Context, v *invocation, client *sdk.Client, s
 	if err != nil {
 		return err
 	}
-	select {
-	case <-time.After(time.Duration(ttl) * time.Second):
-	case <-ctx.Done():
+	if !retry.Sleep(ctx, time.Duration(ttl)*time.Second) {
 		return ctx.Err()
 	}
 	// Programs of the first release are known as such only when they have been here for some seconds.

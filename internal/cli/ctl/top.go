@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/core/reqstats"
 	"github.com/musterhq/muster/internal/inspect"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 type topOptions struct {
@@ -76,10 +77,7 @@ func (o *topOptions) run(ctx context.Context, v *invocation, p Printer, _ []stri
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(o.interval):
-		}
+		retry.Sleep(ctx, o.interval)
 	}
 }
 

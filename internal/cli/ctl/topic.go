@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/topic"
 	"github.com/musterhq/muster/sdk"
 )
@@ -137,10 +138,8 @@ func saveCursor(ctx context.Context, t *topic.Topic, cursor string, m topic.Mess
 		if !sdk.IsTransient(err) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Sleep(ctx, time.Second/4) {
 			return err
-		case <-time.After(time.Second / 4):
 		}
 	}
 }

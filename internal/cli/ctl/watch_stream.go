@@ -5,13 +5,13 @@ import (
 	"errors"
 	"io"
 	"strings"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/internal/termescape"
 )
 
@@ -71,10 +71,7 @@ func (s *watchStream) run(ctx context.Context, fn respond) error {
 			termescape.Fprintf(s.warnings, "Warning: the watch has no connection: %s%s; trying again\n", message(err), lastCause(err.Error()))
 			warned = true
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(retryPause):
-		}
+		retry.Sleep(ctx, retryPause)
 	}
 }
 

@@ -49,7 +49,7 @@ of one, which others may join. From another host there is 'snapshot save', witho
 // backup goes by way of a snapshot, which is how any cluster begins with another one's data.
 func backup(ctx context.Context, from, to string) (err error) {
 	beside := filepath.Dir(filepath.Clean(to))
-	if err := os.MkdirAll(beside, vfs.DirPerm); err != nil {
+	if err := vfs.EnsureDir(vfs.OS(), beside); err != nil {
 		return err
 	}
 	state, err := node.StoppedState(ctx, vfs.OS(), from)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/internal/cli/ctlv2/client"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // betweenChecks is how long cluster-health --forever rests.
@@ -36,10 +37,8 @@ func healthCommand(g *globals) *cobra.Command {
 					return nil
 				}
 				fmt.Fprintf(v.out, "\nnext check after 10 second...\n\n")
-				select {
-				case <-ctx.Done():
+				if !retry.Sleep(ctx, betweenChecks) {
 					return ctx.Err()
-				case <-time.After(betweenChecks):
 				}
 			}
 		}),

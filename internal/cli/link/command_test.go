@@ -26,7 +26,8 @@ func TestMistakesInTheFlagsAreNamedBeforeAnythingIsDialed(t *testing.T) {
 		cmd := Command()
 		cmd.SilenceUsage, cmd.SilenceErrors = true, true
 		cmd.SetArgs(strings.Fields(args + " --endpoints unix:///nonexistent"))
-		if err := cmd.Execute(); !errors.As(err, new(interface{ ExitCode() int })) || !strings.Contains(err.Error(), want) {
+		var usage interface{ ExitCode() int }
+		if err := cmd.Execute(); !errors.As(err, &usage) || usage.ExitCode() != 2 || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", args, err, want)
 		}
 	}

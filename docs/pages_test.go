@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // A step is one command of a page, with the output that the page shows for it.
@@ -48,7 +48,7 @@ func TestPagesPrintWhatTheySay(t *testing.T) {
 		t.Skip("the pages' scripts need Linux's unshare")
 	}
 	bin := t.TempDir()
-	built, err := program.Build(t.TempDir())
+	built, err := cluster.Build(t.TempDir())
 	if err == nil {
 		err = os.Symlink(built, filepath.Join(bin, "muster"))
 	}

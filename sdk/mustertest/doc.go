@@ -1,14 +1,15 @@
-// Package mustertest runs real servers for tests. It starts one or more members on free ports with
-// their data in temporary folders, and stops them when the test ends.
+// Package mustertest runs real Muster servers in tests. [Start] launches a [Cluster] of one or more
+// members on free loopback ports, with their data in temporary directories, and stops them when the
+// test ends.
 //
-// The main type is [Cluster]. The server is the first of these:
+// The server is the first of these that is available:
 //
-//  1. The command line in MUSTER_TEST_SERVER, which must take the same flags, such as "/usr/bin/etcd".
-//  2. In Muster's own module, a build of ./cmd/muster.
+//  1. The command line in MUSTER_TEST_SERVER, such as "/usr/bin/etcd". It must accept etcd's flags.
+//  2. In Muster's own module, the binary in MUSTER_E2E_BINARY or a build of ./cmd/muster.
 //  3. The muster binary in PATH.
-//  4. A build of the Muster version that the test's module requires. The first one takes a while.
+//  4. A build of the Muster version that the test's module requires. The first build is slow.
 //
-// There is no way to skip: if no server can be built or started, the test fails.
+// If no server can be built or started, the test fails; it is never skipped.
 //
-// A Cluster's methods may be called from any goroutine of the test, though not two of them for one member at once.
+// The methods of a Cluster may be called from any goroutine, but not concurrently for one member.
 package mustertest

@@ -14,6 +14,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
@@ -32,7 +33,7 @@ type world struct {
 func enter(t *testing.T, flag string) *world {
 	w := &world{T: t, dir: t.TempDir(), muster: os.Getenv(insideEnv)}
 	if w.muster == "" {
-		muster, err := program.Build(w.dir)
+		muster, err := cluster.Build(w.dir)
 		w.ok(muster, err)
 		cmd := exec.Command("unshare", "-rnm", "--pid", "--fork", "--kill-child", "--mount-proc", os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", flag)
 		cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), insideEnv+"="+muster), os.Stdout, os.Stderr, program.WithParent()

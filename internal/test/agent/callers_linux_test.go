@@ -2,13 +2,13 @@ package agent
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -64,9 +64,9 @@ func TestACallerWithoutCredentialsIsNotTheUserOfTheAgentsCertificate(t *testing.
 	for _, args := range []string{"pki init", "pki issue member m 127.0.0.1", "pki issue client root"} {
 		run(dir, strings.Fields(args)...)
 	}
-	endpoint := "https://" + freeAddress(t)
+	endpoint := "https://" + cluster.FreeAddr(t)
 	server, err := program.Start(program.NewOutput(), dir, nil, muster, "server", "--dns-listen=", "--listen-client-urls="+endpoint,
-		"--listen-peer-urls=http://"+freeAddress(t), "--cert-file=pki/m/server.crt", "--key-file=pki/m/server.key",
+		"--listen-peer-urls=http://"+cluster.FreeAddr(t), "--cert-file=pki/m/server.crt", "--key-file=pki/m/server.key",
 		"--trusted-ca-file=pki/m/ca.crt", "--client-cert-auth")
 	must(t, err)
 	defer server.Kill()
@@ -79,11 +79,4 @@ func TestACallerWithoutCredentialsIsNotTheUserOfTheAgentsCertificate(t *testing.
 	equal(t, "a write", register(h.http, "new", "10.0.0.2"), "401")
 	eventually(t, "a lookup", "401", func() string { return lookup(h.http, "web").text })
 	equal(t, "a write with a password", register("root:secret@"+h.http, "new", "10.0.0.2"), "200")
-}
-
-func freeAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	defer l.Close()
-	return l.Addr().String()
 }

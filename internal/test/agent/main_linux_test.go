@@ -2,17 +2,19 @@ package agent
 
 import (
 	"bufio"
+	"context"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	"go.uber.org/goleak"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -23,15 +25,12 @@ var muster string
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "8") // the tests mostly wait for timers
 	flag.Parse()
-	os.Exit(program.Run(m, "hosts", &muster))
+	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
 }
-
-var useBinary = sync.OnceFunc(func() { os.Setenv("MUSTER_TEST_SERVER", muster+" server --dns-listen= --bcrypt-cost=4") })
 
 func startCluster(t *testing.T, members int, flags ...string) *mustertest.Cluster {
 	t.Parallel()
-	useBinary()
-	return mustertest.Start(t, members, flags...)
+	return mustertest.Start(t, members, append([]string{"--bcrypt-cost=4"}, flags...)...)
 }
 
 func must(t *testing.T, err error) {
@@ -59,11 +58,12 @@ func equal(t *testing.T, what, got, want string) {
 
 func eventually(t *testing.T, what, want string, get func() string) {
 	t.Helper()
-	got := get()
-	for end := time.Now().Add(patience); got != want && time.Now().Before(end); got = get() {
-		<-time.After(50 * time.Millisecond)
-	}
-	equal(t, what, got, want)
+	must(t, cluster.Poll(context.Background(), patience, 50*time.Millisecond, func() error {
+		if got := get(); got != want {
+			return fmt.Errorf("%s: got %q, want %q", what, got, want)
+		}
+		return nil
+	}))
 }
 
 func run(dir string, args ...string) string {

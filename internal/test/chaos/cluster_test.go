@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -21,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -108,18 +108,7 @@ func (c *cluster) addresses(h host) (client, peer string) {
 	if h.ip != "127.0.0.1" {
 		return h.ip + ":2379", h.ip + ":2380"
 	}
-	free := func() string {
-		for range 1000 {
-			ln, err := net.Listen("tcp", fmt.Sprintf("%s:%d", h.ip, 20000+rand.IntN(12000)))
-			if err == nil {
-				ln.Close()
-				return ln.Addr().String()
-			}
-		}
-		c.t.Fatal("no free port between 20000 and 32000")
-		return ""
-	}
-	return free(), free()
+	return testcluster.FreeAddr(c.t), testcluster.FreeAddr(c.t)
 }
 
 var errInterrupted = errors.New("interrupted")
@@ -184,22 +173,13 @@ func (c *cluster) endpoints() []string {
 func (c *cluster) await(what string, is func() error) time.Duration {
 	c.t.Helper()
 	began := time.Now()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := is()
-		if err == nil {
-			return time.Since(began)
-		}
-		if time.Since(began) > patience() {
+	if err := testcluster.Poll(c.ctx, patience(), 10*time.Millisecond, is); err != nil {
+		if c.ctx.Err() == nil {
 			c.fail("not within %v: %s: %v", patience(), what, err)
 		}
-		select {
-		case <-tick.C:
-		case <-c.ctx.Done():
-			c.t.FailNow()
-		}
+		c.t.FailNow()
 	}
+	return time.Since(began)
 }
 
 func (c *cluster) awaitReady(members ...*member) {

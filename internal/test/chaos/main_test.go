@@ -2,11 +2,12 @@ package chaos
 
 import (
 	"flag"
-	"os"
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	"go.uber.org/goleak"
+
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // muster is the program under test; TestMain sets it once.
@@ -24,7 +25,7 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	os.Exit(program.Run(m, "chaos", &muster))
+	goleak.VerifyTestMain(testcluster.Suite{M: m, Binary: &muster})
 }
 
 // seed is the one that was asked for, or a new one.

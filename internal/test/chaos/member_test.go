@@ -8,11 +8,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -49,12 +51,10 @@ func (m *member) command() []string {
 		s := fmt.Sprint(int64(m.mu.offset / time.Second))
 		c = append(c, "unshare", "--time", "--monotonic", s, "--boottime", s)
 	}
-	c = append(c, muster, "server", "--name="+m.name, "--data-dir="+m.dir, "--allow-insecure",
-		"--listen-client-urls=http://"+m.client, "--advertise-client-urls=http://"+m.client,
-		"--listen-peer-urls=http://"+m.peer, "--initial-advertise-peer-urls=http://"+m.peer,
-		"--initial-cluster="+m.mu.initial, "--initial-cluster-state="+m.mu.state,
-		"--dns-listen=", "--heartbeat-interval=50", "--election-timeout=500")
-	return append(c, m.args...)
+	c = append(c, muster, "server", "--allow-insecure", "--dns-listen=",
+		"--initial-cluster="+m.mu.initial, "--initial-cluster-state="+m.mu.state)
+	identity := testcluster.Member{Name: m.name, Dir: m.dir, Client: m.client, Peer: m.peer}
+	return slices.Concat(c, identity.Flags(), testcluster.FastElections, m.args)
 }
 
 // supervise runs the member until the cluster ends.
@@ -151,7 +151,7 @@ func (m *member) kill() killed {
 	switch {
 	case was == nil || was != p:
 		return nobody
-	case strings.Contains(p.Log(), "ready to serve client requests"):
+	case strings.Contains(p.Log(), testcluster.ReadyLine):
 		return serving
 	default:
 		return starting
@@ -171,12 +171,10 @@ func (m *member) down(sig syscall.Signal) (time.Duration, error) {
 	if p == nil {
 		return 0, nil
 	}
-	select {
-	case <-p.Done:
-		return time.Since(began), nil
-	case <-time.After(patience()):
+	if !p.ExitsWithin(patience()) {
 		return 0, fmt.Errorf("%s still runs %v after %v", m.name, patience(), sig)
 	}
+	return time.Since(began), nil
 }
 
 func (m *member) up() {

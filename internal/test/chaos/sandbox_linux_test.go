@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // inside is set for the copy of the test that runs in the sandbox.
@@ -36,7 +36,7 @@ func sandbox(t *testing.T, args ...string) bool {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("/proc/self/exe", append([]string{"-test.run=^" + t.Name() + "$", "-test.timeout=0"}, args...)...)
-	cmd.Env = append(os.Environ(), inside+"=1", program.Binary+"="+muster)
+	cmd.Env = append(os.Environ(), inside+"=1", testcluster.BinaryEnv+"="+muster)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET,

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/rpc/v3electionpb"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
@@ -106,7 +106,7 @@ func musterCommand(t *testing.T) []string {
 	path := opts.ours
 	if path == "" {
 		var err error
-		if path, err = program.Build(t.TempDir()); err != nil {
+		if path, err = cluster.Build(t.TempDir()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -38,7 +38,7 @@ func TestTheGatewayAnswersAsEtcdDid(t *testing.T) {
 		lines, who := -1, ""
 		d.MaybeScanArgs(t, "lines", &lines)
 		d.MaybeScanArgs(t, "as", &who)
-		server := "http://" + s.members[0].client
+		server := "http://" + s.members[0].Client
 		if name, password, both := strings.Cut(who, ":"); both {
 			who = token(t, server, name, password)
 		}
@@ -52,7 +52,7 @@ func TestTheGatewayAnswersAsEtcdDid(t *testing.T) {
 		return ask(t, q, lines)
 	})
 	if opts.etcd == "" {
-		requireEveryMethod(t, s.members[0].client)
+		requireEveryMethod(t, s.members[0].Client)
 	}
 }
 

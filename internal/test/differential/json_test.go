@@ -35,7 +35,7 @@ func (s *server) callJSON(ctx context.Context, full string, request, response pr
 	if err != nil {
 		return err
 	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.member().client+routes[full], bytes.NewReader(body))
+	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.member().Client+routes[full], bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

@@ -4,13 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
+	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -21,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -48,11 +45,10 @@ type server struct {
 
 // member is one process.
 type member struct {
-	client, peer string // host:port
-	dir          string
-	cmd          *exec.Cmd
-	exited       chan struct{} // closed once it has ended
-	conn         *grpc.ClientConn
+	cluster.Member
+	process *program.Process
+	conn    *grpc.ClientConn
+	release []func() // releases the ports
 }
 
 // startServer starts members of a program that takes etcd's flags and waits until they serve.
@@ -63,23 +59,24 @@ func startServer(ctx context.Context, name string, command []string, home string
 			err = errors.Join(err, s.stop())
 		}
 	}()
-	var initial []string
+	var initial []cluster.Member
 	for i := range members {
-		m := &member{}
-		if m.dir, err = os.MkdirTemp(home, name+"-"); err != nil {
+		m := &member{Member: cluster.Member{Name: fmt.Sprintf("m%d", i)}}
+		if m.Dir, err = os.MkdirTemp(home, name+"-"); err != nil {
 			return nil, err
 		}
 		s.members = append(s.members, m)
-		if m.client, err = freeAddr(); err != nil {
-			return nil, err
+		for _, addr := range []*string{&m.Client, &m.Peer} {
+			var release func()
+			if *addr, release, err = cluster.Reserve(cluster.Loopback); err != nil {
+				return nil, err
+			}
+			m.release = append(m.release, release)
 		}
-		if m.peer, err = freeAddr(); err != nil {
-			return nil, err
-		}
-		initial = append(initial, fmt.Sprintf("m%d=http://%s", i, m.peer))
+		initial = append(initial, m.Member)
 	}
-	for i, m := range s.members {
-		if err := m.start(fmt.Sprintf("m%d", i), command, strings.Join(initial, ",")); err != nil {
+	for _, m := range s.members {
+		if err := m.start(command, initial...); err != nil {
 			return nil, err
 		}
 	}
@@ -107,45 +104,21 @@ func startServer(ctx context.Context, name string, command []string, home string
 func (s *server) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	again := time.NewTicker(5 * time.Millisecond)
-	defer again.Stop()
-	for {
+	return cluster.Poll(ctx, patience, 5*time.Millisecond, func() error {
 		_, err := pb.NewAuthClient(s.conn).RoleDelete(ctx, &pb.AuthRoleDeleteRequest{Role: "nobody"})
 		if status.Code(err) == codes.FailedPrecondition && strings.HasSuffix(err.Error(), rpctypes.ErrorDesc(rpctypes.ErrGRPCRoleNotFound)) {
 			return nil
 		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			return fmt.Errorf("%s doesn't take changes of roles: %w", s.name, err)
-		}
-	}
+		return fmt.Errorf("%s does not accept role changes: %w", s.name, err)
+	})
 }
 
-func (m *member) start(name string, command []string, initial string) error {
-	log, err := os.Create(m.logFile())
-	if err != nil {
+func (m *member) start(command []string, initial ...cluster.Member) (err error) {
+	args := slices.Concat(command[1:], m.Flags(), []string{cluster.InitialCluster(initial...), "--unsafe-no-fsync", "--log-level=warn"})
+	if m.process, err = program.Start(program.NewLimitedOutput(64<<10), "", nil, command[0], args...); err != nil {
 		return err
 	}
-	defer log.Close()
-	client, peer := "http://"+m.client, "http://"+m.peer
-	args := append(command[1:len(command):len(command)],
-		"--name="+name, "--data-dir="+filepath.Join(m.dir, "data"), "--listen-client-urls="+client, "--advertise-client-urls="+client,
-		"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster="+initial,
-		"--unsafe-no-fsync", "--log-level=warn")
-	cmd := exec.Command(command[0], args...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = program.WithParent()
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	m.cmd, m.exited = cmd, make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // how it ended is in ProcessState
-		close(m.exited)
-	}()
-	m.conn, err = grpc.NewClient("passthrough:///"+m.client, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	m.conn, err = grpc.NewClient("passthrough:///"+m.Client, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(newCodec()), grpc.MaxCallRecvMsgSize(1<<30), grpc.MaxCallSendMsgSize(1<<30)))
 	return err
 }
@@ -154,22 +127,18 @@ func (m *member) start(name string, command []string, initial string) error {
 func (m *member) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	again := time.NewTicker(5 * time.Millisecond)
-	defer again.Stop()
-	for {
-		err := m.barrier(ctx)
-		if err == nil {
-			return nil
+	err := cluster.Poll(ctx, patience, 5*time.Millisecond, func() error {
+		if m.process.Ended() {
+			cancel()
+			return fmt.Errorf("exited: %v", m.process.Cmd.ProcessState)
 		}
 		m.conn.ResetConnectBackoff()
-		select {
-		case <-again.C:
-		case <-m.exited:
-			return fmt.Errorf("it ended: %v\n%s", m.cmd.ProcessState, m.logTail())
-		case <-ctx.Done():
-			return fmt.Errorf("it doesn't serve: %w\n%s", err, m.logTail())
-		}
+		return m.barrier(ctx)
+	})
+	if err != nil {
+		return fmt.Errorf("not serving: %w\n%s", err, m.logTail())
 	}
+	return nil
 }
 
 // barrier returns once the member has applied what was acknowledged by any.
@@ -210,21 +179,8 @@ func (s *server) running() bool { return !s.endsWithin(0) }
 func (s *server) gone() bool { return s.endsWithin(3 * time.Second) }
 
 func (s *server) endsWithin(d time.Duration) bool {
-	patience := time.After(d)
-	for _, m := range s.members {
-		select {
-		case <-m.exited:
-			return true
-		default:
-		}
-		select {
-		case <-m.exited:
-			return true
-		case <-patience:
-			patience = time.After(0)
-		}
-	}
-	return false
+	deadline := time.Now().Add(d)
+	return slices.ContainsFunc(s.members, func(m *member) bool { return m.process.ExitsWithin(time.Until(deadline)) })
 }
 
 // stop ends the server and removes its data.
@@ -233,25 +189,18 @@ func (s *server) stop() (err error) {
 		if m.conn != nil {
 			_ = m.conn.Close() // there is nobody to tell
 		}
-		if m.cmd != nil {
-			_ = m.cmd.Process.Kill() // it may be gone
-			<-m.exited
+		if m.process != nil {
+			m.process.Kill()
 		}
-		err = errors.Join(err, os.RemoveAll(m.dir))
+		for _, release := range m.release {
+			release()
+		}
+		err = errors.Join(err, os.RemoveAll(m.Dir))
 	}
 	return err
 }
 
-func (m *member) logFile() string { return filepath.Join(m.dir, "log") }
-
-func (m *member) logTail() string {
-	b, err := os.ReadFile(m.logFile())
-	if err != nil {
-		return err.Error()
-	}
-	lines := strings.Split(strings.TrimSpace(string(b)), "\n")
-	return strings.Join(lines[max(0, len(lines)-30):], "\n")
-}
+func (m *member) logTail() string { return program.Tail(m.process.Log()) }
 
 // logTail is what the members said last.
 func (s *server) logTail() string {
@@ -260,22 +209,6 @@ func (s *server) logTail() string {
 		tails = append(tails, m.logTail())
 	}
 	return strings.Join(tails, "\n")
-}
-
-// freeAddr is a loopback address that nobody listens on, below the ports that the
-// system gives to outgoing connections.
-func freeAddr() (string, error) {
-	for {
-		ln, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", 20000+rand.IntN(12000)))
-		if errors.Is(err, syscall.EADDRINUSE) {
-			continue
-		}
-		if err != nil {
-			return "", err
-		}
-		defer ln.Close()
-		return ln.Addr().String(), nil
-	}
 }
 
 // scratch is a folder for the servers' data, in memory where there is such a place.

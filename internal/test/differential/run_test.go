@@ -495,7 +495,7 @@ func sortMembers(all []*pb.Member) {
 
 // replaceNames puts numbers for member ids and words for the server's addresses.
 func (s *server) replaceNames(m protoreflect.Message) {
-	names := []string{s.members[0].client, "client", s.members[0].peer, "peer"}
+	names := []string{s.members[0].Client, "client", s.members[0].Peer, "peer"}
 	for id, n := range s.ids {
 		names = append(names, fmt.Sprint(id), fmt.Sprint(n))
 	}

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // A snapshot holds all that a cluster is about, whichever of the two programs saved it: the other goes on from there.
@@ -160,19 +162,17 @@ func settleIn(t *testing.T, m *member) {
 
 func connect(t *testing.T, m *member, cfg clientv3.Config) *clientv3.Client {
 	t.Helper()
-	cfg.Endpoints = []string{m.client}
-	deadline := time.Now().Add(patience)
-	for {
-		c, err := clientv3.New(cfg)
-		if err == nil {
-			t.Cleanup(func() { c.Close() })
-			return c
-		}
-		if time.Now().After(deadline) { // it has just been started
-			t.Fatalf("%v\n%s", err, m.logTail())
-		}
-		<-time.After(20 * time.Millisecond)
+	cfg.Endpoints = []string{m.Client}
+	var c *clientv3.Client
+	err := cluster.Poll(t.Context(), patience, 20*time.Millisecond, func() (err error) {
+		c, err = clientv3.New(cfg) // fails while the member is starting
+		return err
+	})
+	if err != nil {
+		t.Fatalf("%v\n%s", err, m.logTail())
 	}
+	t.Cleanup(func() { c.Close() })
+	return c
 }
 
 func logIn(t *testing.T, m *member, user string) *clientv3.Client {
@@ -250,20 +250,13 @@ func save(t *testing.T, c *clientv3.Client, path string) {
 // restored is a member that one command makes from a file and another starts.
 func restored(t *testing.T, file string, restore, command []string) *member {
 	t.Helper()
-	m := &member{dir: t.TempDir()}
-	var errs [2]error
-	m.client, errs[0] = freeAddr()
-	m.peer, errs[1] = freeAddr()
-	if err := errors.Join(errs[:]...); err != nil {
-		t.Fatal(err)
-	}
-	initial := "m0=http://" + m.peer
-	args := append(restore[1:len(restore):len(restore)], file, "--data-dir="+filepath.Join(m.dir, "data"),
-		"--name=m0", "--initial-cluster="+initial, "--initial-advertise-peer-urls=http://"+m.peer)
+	m := &member{Member: cluster.NewMember(t, "m0")}
+	args := append(restore[1:len(restore):len(restore)], file, "--data-dir="+m.Dir,
+		"--name="+m.Name, cluster.InitialCluster(m.Member), "--initial-advertise-peer-urls="+m.URL(m.Peer))
 	if out, err := exec.CommandContext(t.Context(), restore[0], args...).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v\n%s", args, err, out)
 	}
-	if err := m.start("m0", command, initial); err != nil {
+	if err := m.start(command, m.Member); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { stop(t, &server{members: []*member{m}}) })

@@ -23,6 +23,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -194,7 +195,7 @@ var ailments = map[string]func(t *testing.T, watch func(...*Member)) (alerts []s
 		c, addr := calmCluster(t, 1), freePort(t)
 		start(t, program.NewOutput(), t.TempDir(), nil, muster, "agent", "--endpoints="+c.Members[0].Client,
 			"--data-dir=agent", "--node-name=h1", "--node-addr=127.0.0.1", "--http-listen="+addr)
-		watch(&Member{Client: addr})
+		watch(&Member{Member: cluster.Member{Client: addr}})
 		c.Members[0].Kill()
 		return []string{"MusterAgentProblem"}
 	},

@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
-	"sync"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -18,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -25,51 +24,22 @@ import (
 // else to do.
 const patience = 20 * time.Second
 
-// ports hands out ports that are free for TCP and UDP and lie below the range
-// from which the system takes those of outgoing connections, so that a member
-// finds its own again after a restart.
-var ports = struct {
-	sync.Mutex
-	next int
-}{next: 20000 + rand.IntN(10000)}
-
 // host is where all that the tests start listens.
-var host = "127.0.0.1"
+var host = cluster.Loopback
 
 func freePort(t *testing.T) string {
 	t.Helper()
-	ports.Lock()
-	defer ports.Unlock()
-	for range 1000 {
-		if ports.next++; ports.next > 32000 {
-			ports.next = 20000
-		}
-		addr := fmt.Sprintf("%s:%d", host, ports.next)
-		tcp, err := net.Listen("tcp", addr)
-		if err != nil {
-			continue
-		}
-		udp, err := net.ListenPacket("udp", addr)
-		tcp.Close()
-		if err != nil {
-			continue
-		}
-		udp.Close()
-		return addr
-	}
-	t.Fatal("no free port between 20000 and 32000")
-	return ""
+	return cluster.FreeAddrOn(t, host)
 }
 
 // Member is a muster server with ports and a directory of its own.
 type Member struct {
-	Name, Client, Peer, DNS string // addresses are host:port
-	Dir                     string // data directory
-	Args                    []string
-	Program                 string // that of the tests if empty
-	Scheme                  string // of its URLs, http if empty
-	*process                       // its present life; nil before the first Start
-	out                     *program.Output
+	cluster.Member
+	DNS      string // host:port
+	Args     []string
+	Program  string // the binary under test if empty
+	*process        // nil before the first Start
+	out      *program.Output
 }
 
 // newMember chooses a member's ports and directory. Logs and data are kept if
@@ -81,8 +51,8 @@ func newMember(t *testing.T, name string, args ...string) *Member {
 		t.Fatal(err)
 	}
 	m := &Member{
-		Name: name, Client: freePort(t), Peer: freePort(t), DNS: freePort(t),
-		Dir: filepath.Join(home, "data"), Args: args, out: program.NewOutput(),
+		Member: cluster.Member{Name: name, Dir: filepath.Join(home, "data"), Client: freePort(t), Peer: freePort(t)},
+		DNS:    freePort(t), Args: args, out: program.NewOutput(),
 	}
 	t.Cleanup(func() {
 		requireNoTrace(t, name, m.out.String())
@@ -98,17 +68,9 @@ func newMember(t *testing.T, name string, args ...string) *Member {
 	return m
 }
 
-// URL is one of the member's addresses as it tells them.
-func (m *Member) URL(addr string) string { return cmp.Or(m.Scheme, "http") + "://" + addr }
-
-// Flags are the command line after "muster".
+// Flags returns the command line after "muster".
 func (m *Member) Flags() []string {
-	return append([]string{
-		"server", "--name=" + m.Name, "--data-dir=" + m.Dir,
-		"--listen-client-urls=http://" + m.Client, "--advertise-client-urls=http://" + m.Client,
-		"--listen-peer-urls=http://" + m.Peer, "--initial-advertise-peer-urls=http://" + m.Peer,
-		"--dns-listen=" + m.DNS, "--heartbeat-interval=50", "--election-timeout=500",
-	}, m.Args...)
+	return slices.Concat([]string{"server"}, m.Member.Flags(), []string{"--dns-listen=" + m.DNS}, cluster.FastElections, m.Args)
 }
 
 // Launch starts the program and doesn't wait for it.
@@ -129,7 +91,7 @@ func (m *Member) AwaitReady(t *testing.T) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := m.AwaitLine(ctx, "ready to serve client requests"); err != nil {
+	if err := m.AwaitLine(ctx, cluster.ReadyLine); err != nil {
 		t.Fatalf("%s %v", m.Name, err)
 	}
 }
@@ -156,14 +118,14 @@ type Cluster struct{ Members []*Member }
 func newCluster(t *testing.T, n int, args ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{}
-	var initial []string
+	var initial []cluster.Member
 	for i := range n {
 		m := newMember(t, fmt.Sprintf("m%d", i+1), args...)
 		c.Members = append(c.Members, m)
-		initial = append(initial, m.Name+"=http://"+m.Peer)
+		initial = append(initial, m.Member)
 	}
 	for _, m := range c.Members {
-		m.Args = append([]string{"--initial-cluster=" + strings.Join(initial, ",")}, m.Args...)
+		m.Args = append([]string{cluster.InitialCluster(initial...)}, m.Args...)
 	}
 	return c
 }
@@ -272,20 +234,9 @@ func withDialer(dial func(context.Context, string) (net.Conn, error)) []grpc.Dia
 	return []grpc.DialOption{grpc.WithContextDialer(dial)}
 }
 
-// eventually looks again and again until it is so. For what can't be waited
-// for: another process's state.
 func eventually(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	deadline := time.After(patience)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !is() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within %v: %s", patience, what)
-		}
-	}
+	cluster.Eventually(t, patience, 5*time.Millisecond, what, is)
 }
 
 // within is a context for one call.

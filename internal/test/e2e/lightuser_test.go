@@ -22,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/bench/h2load"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/sdk"
@@ -88,11 +89,9 @@ func TestALightUserBesideAHeavyOne(t *testing.T) {
 
 func startComparedEtcd(t *testing.T) (addr string) {
 	t.Helper()
-	addr = freePort(t)
-	client, peer := "http://"+addr, "http://"+freePort(t)
-	p := start(t, program.NewOutput(), "", nil, *lightEtcd, "--name=e", "--data-dir="+t.TempDir(), "--log-level=error",
-		"--listen-client-urls="+client, "--advertise-client-urls="+client,
-		"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster=e="+peer)
+	m := cluster.NewMember(t, "e")
+	addr = m.Client
+	p := start(t, program.NewOutput(), "", nil, *lightEtcd, append(m.Flags(), cluster.InitialCluster(m), "--log-level=error")...)
 	if _, err := connect(t, addr).Get(within(t, patience), "x"); err != nil {
 		t.Fatalf("etcd: %v: %s", err, tail(p.Log()))
 	}

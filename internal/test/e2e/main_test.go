@@ -6,7 +6,9 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	"go.uber.org/goleak"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // muster is the program under test; TestMain sets it once.
@@ -24,7 +26,7 @@ func TestMain(m *testing.M) {
 	}
 	flag.Set("test.parallel", "3") // the parallel tests mostly wait for timers
 	flag.Parse()
-	os.Exit(program.Run(m, "e2e", &muster))
+	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
 }
 
 // tool finds a program of others. Without it nothing is proved, so that is a

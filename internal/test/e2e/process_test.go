@@ -39,9 +39,7 @@ func (p *process) signal(t *testing.T, sig syscall.Signal) {
 // wait returns how the process ended.
 func (p *process) wait(t *testing.T, patience time.Duration) *os.ProcessState {
 	t.Helper()
-	select {
-	case <-p.Done:
-	case <-time.After(patience):
+	if !p.ExitsWithin(patience) {
 		t.Fatalf("%s still runs after %v; it said:\n%s", filepath.Base(p.Cmd.Path), patience, tail(p.Log()))
 	}
 	return p.Cmd.ProcessState

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
@@ -40,7 +41,7 @@ func TestADirectoryRestoredWithTheServersFlagsStartsWithThem(t *testing.T) {
 				"server", "--data-dir=" + dir, "--listen-client-urls=http://" + client, "--dns-listen=", "--unsafe-no-fsync",
 				"--initial-advertise-peer-urls=" + strings.Join(server.Default().ListenPeerURLs, ","), "--listen-peer-urls=http://127.0.0.1:0",
 			}, flags...)
-			m := &Member{Name: name, Client: client, out: old.out}
+			m := &Member{Member: cluster.Member{Name: name, Client: client}, out: old.out}
 			m.process = start(t, m.out, home, nil, muster, args...)
 			m.AwaitReady(t)
 			r := runProgram(t, nil, "", muster, "ctl", "--endpoints", client, "get", "k", "--print-value-only")

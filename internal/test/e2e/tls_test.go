@@ -68,8 +68,6 @@ func (c *Cluster) secure(d issued) {
 	for _, m := range c.Members {
 		m.Scheme = "https"
 		m.Args = append(m.Args, "--initial-cluster="+strings.Join(initial, ","),
-			"--listen-client-urls=https://"+m.Client, "--advertise-client-urls=https://"+m.Client,
-			"--listen-peer-urls=https://"+m.Peer, "--initial-advertise-peer-urls=https://"+m.Peer,
 			"--cert-file="+d.path(m.Name, "server.crt"), "--key-file="+d.path(m.Name, "server.key"),
 			"--trusted-ca-file="+d.path("ca.crt"), "--client-cert-auth",
 			"--peer-cert-file="+d.path(m.Name, "peer.crt"), "--peer-key-file="+d.path(m.Name, "peer.key"),

@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -99,7 +100,7 @@ func inNetwork(t *testing.T, env string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "-rn", self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0", fmt.Sprintf("-upgrades=%v", *upgradeTime))
-	cmd.Env = append(os.Environ(), program.Binary+"="+muster, env)
+	cmd.Env = append(os.Environ(), cluster.BinaryEnv+"="+muster, env)
 	cmd.SysProcAttr = program.WithParent()
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
 	if err := cmd.Run(); err != nil {

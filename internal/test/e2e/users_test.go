@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
@@ -64,7 +65,7 @@ func TestUsersHoldOnAllMembersAndGoWithASnapshot(t *testing.T) {
 		requireNowhere(t, m.Dir, password, login.Token[:40])
 	}
 	client := freePort(t)
-	m := &Member{Name: "restored", Client: client, out: c.Members[0].out}
+	m := &Member{Member: cluster.Member{Name: "restored", Client: client}, out: c.Members[0].out}
 	m.process = start(t, m.out, t.TempDir(), nil, muster, "server", "--data-dir="+dir, "--listen-client-urls=http://"+client,
 		"--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:2380", "--dns-listen=")
 	m.AwaitReady(t)

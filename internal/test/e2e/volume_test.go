@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // newRoot is what the root of a volume looks like that was just formatted.
@@ -78,7 +80,7 @@ func TestWhatIsRestoredUnderTheNamesOfEtcdsToolsIsStartedUnderEtcds(t *testing.T
 			t.Fatalf("%s: %v: %s", tool, s, p.Log())
 		}
 		client := freePort(t)
-		m := &Member{Name: name, Client: client, out: old.out}
+		m := &Member{Member: cluster.Member{Name: name, Client: client}, out: old.out}
 		m.process = start(t, m.out, home, nil, filepath.Join(home, "etcd"), "--name="+name, "--unsafe-no-fsync", "--dns-listen=",
 			"--listen-client-urls=http://"+client, "--advertise-client-urls=http://"+client, "--listen-peer-urls=http://127.0.0.1:0")
 		m.AwaitReady(t)

@@ -11,11 +11,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 )
@@ -34,33 +36,30 @@ func startSecured(t *testing.T, n int, flags ...string) *secured {
 	home := t.TempDir()
 	c := &secured{pki: filepath.Join(home, "pki")}
 	issue := [][]string{{"init"}, {"issue", "client", "client"}}
-	var peers, initial []string
+	var members []cluster.Member
 	for i := range n {
-		c.urls = append(c.urls, "https://"+freeAddr(t))
-		peers = append(peers, "https://"+freeAddr(t))
-		initial = append(initial, fmt.Sprintf("m%d=%s", i, peers[i]))
-		issue = append(issue, []string{"issue", "member", fmt.Sprint("m", i), "127.0.0.1"})
+		m := cluster.NewMember(t, fmt.Sprint("m", i))
+		m.Scheme = "https"
+		members, c.urls = append(members, m), append(c.urls, m.URL(m.Client))
+		issue = append(issue, []string{"issue", "member", m.Name, "127.0.0.1"})
 	}
 	for _, args := range issue {
 		if out, err := exec.CommandContext(t.Context(), muster, append([]string{"pki", "--dir", c.pki}, args...)...).CombinedOutput(); err != nil {
 			t.Fatalf("muster pki %v: %v\n%s", args, err, out)
 		}
 	}
-	for i := range n {
-		name := fmt.Sprint("m", i)
-		own := func(file string) string { return filepath.Join(c.pki, name, file) }
-		c.commands = append(c.commands, append([]string{
-			muster, "server", "--dns-listen=", "--name", name, "--data-dir", filepath.Join(home, name),
-			"--listen-client-urls", c.urls[i], "--advertise-client-urls", c.urls[i],
-			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i], "--initial-cluster", strings.Join(initial, ","),
+	for i, m := range members {
+		own := func(file string) string { return filepath.Join(c.pki, m.Name, file) }
+		c.commands = append(c.commands, slices.Concat([]string{
+			muster, "server", "--dns-listen=", cluster.InitialCluster(members...),
 			"--cert-file", own("server.crt"), "--key-file", own("server.key"), "--trusted-ca-file", own("ca.crt"), "--client-cert-auth",
 			"--peer-cert-file", own("peer.crt"), "--peer-key-file", own("peer.key"), "--peer-trusted-ca-file", own("peer-ca.crt"), "--peer-client-cert-auth",
-		}, flags...))
+		}, m.Flags(), flags))
 		c.outputs = append(c.outputs, program.NewOutput())
 		c.running = append(c.running, c.start(t, i))
 	}
 	for _, p := range c.running {
-		says(t, p, "ready to serve client requests")
+		says(t, p, cluster.ReadyLine)
 	}
 	return c
 }
@@ -83,7 +82,7 @@ func (c *secured) restart(t *testing.T, i int) {
 	}
 	<-c.running[i].Done
 	c.running[i] = c.start(t, i)
-	says(t, c.running[i], "ready to serve client requests")
+	says(t, c.running[i], cluster.ReadyLine)
 }
 
 // wellBehaved looks for errors in what the members said.
@@ -121,7 +120,7 @@ type apiServer struct {
 // startAPI starts an API server for which everybody who knows the token is an administrator.
 func startAPI(t *testing.T, path string, members *secured, flags ...string) *apiServer {
 	t.Helper()
-	home, addr := t.TempDir(), freeAddr(t)
+	home, addr := t.TempDir(), cluster.FreeAddr(t)
 	host, port, _ := strings.Cut(addr, ":")
 	tokens := filepath.Join(home, "tokens")
 	if err := os.WriteFile(tokens, []byte("secret,admin,admin,system:masters\n"), 0o600); err != nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -31,7 +32,7 @@ func startConsulPort(t *testing.T, member entrance, config string, flags ...stri
 		muster, "agent", "--endpoints", member.addr, "--data-dir", "data", "--consul-listen", "127.0.0.1:0",
 		"--config", write(t, c.dir, "agent.yaml", "node: {name: h1, addr: 127.0.0.1}\n"+config),
 	}, flags...)...)
-	await(t, "the agent listens", func() bool {
+	eventually(t, "the agent listens", func() bool {
 		if found := regexp.MustCompile(`for=consul-listen address=(\S+)\n`).FindStringSubmatch(c.process.Log()); found != nil {
 			c.addr = found[1]
 		}
@@ -46,7 +47,7 @@ func onBothAgents(t *testing.T, test func(*testing.T, consulPort)) {
 	t.Run("muster", func(t *testing.T) { test(t, startConsulPort(t, startEntrance(t, ""), "")) })
 	t.Run("consul", func(t *testing.T) {
 		everything(t)
-		c := consulPort{t: t, addr: freeAddr(t), dir: t.TempDir()}
+		c := consulPort{t: t, addr: cluster.FreeAddr(t), dir: t.TempDir()}
 		launch(t, c.dir, nil, consul(t), "agent", "-server", "-bootstrap", "-node=h1", "-bind=127.0.0.1", "-data-dir=data", "-hcl", fmt.Sprintf(
 			"disable_update_check = true\nperformance {raft_multiplier = 1}\nports {http = %s, server = %s, serf_lan = %s, serf_wan = -1, dns = -1, grpc = -1}",
 			c.port(), freePort(t), freePort(t)))
@@ -84,7 +85,7 @@ func (c consulPort) expect(line string) {
 		return regexp.MustCompile("^"+status).MatchString(r.Status) && regexp.MustCompile(pattern).Match(body)
 	}
 	if parts[0] == http.MethodGet {
-		await(c.t, line, matches)
+		eventually(c.t, line, matches)
 	} else if !matches() {
 		c.t.Fatal(line)
 	}
@@ -160,25 +161,25 @@ func TestConsulCallsOfFabioSpringAndRegistrator(t *testing.T) {
 func TestConsulDiscoveryOfPrometheus(t *testing.T) {
 	everything(t)
 	t.Parallel()
-	c, web := startConsulPort(t, startEntrance(t, ""), ""), freeAddr(t)
+	c, web := startConsulPort(t, startEntrance(t, ""), ""), cluster.FreeAddr(t)
 	config := strings.ReplaceAll(blockOf(t, "reference/consul.md", "yaml"), "127.0.0.1:8500", c.addr+", refresh_interval: 1s")
 	launch(t, c.dir, nil, installedIn(t, "prometheus/bin/prometheus"), "--web.listen-address", web, "--storage.tsdb.path", "tsdb",
 		"--config.file", write(t, c.dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config))
 	targets := func() string { return fetch(t, "http://"+web+"/api/v1/targets") }
-	await(t, "Prometheus answers", func() bool { return strings.Contains(targets(), "success") })
+	eventually(t, "Prometheus answers", func() bool { return strings.Contains(targets(), "success") })
 	c.expect(`PUT agent/service/register {"Name":"Web_1","Tags":["metrics"],"Meta":{"list":"a,b"},"Port":` + servePage(t, "answer 42\n") + `} => 200`)
-	await(t, "the service is scraped", func() bool {
+	eventually(t, "the service is scraped", func() bool {
 		return strings.Contains(fetch(t, "http://"+web+"/api/v1/query?query=answer"), `"job":"Web_1"`) &&
 			strings.Contains(targets(), `"__meta_consul_service_metadata_list":"a,b"`)
 	})
 	c.expect("PUT agent/service/deregister/Web_1 => 200")
-	await(t, "the target is dropped", func() bool { return strings.Contains(targets(), `"activeTargets":[]`) })
+	eventually(t, "the target is dropped", func() bool { return strings.Contains(targets(), `"activeTargets":[]`) })
 }
 
 func TestConsulProvidersOfTraefik(t *testing.T) {
 	everything(t)
 	t.Parallel()
-	c, web := startConsulPort(t, startEntrance(t, ""), ""), freeAddr(t)
+	c, web := startConsulPort(t, startEntrance(t, ""), ""), cluster.FreeAddr(t)
 	c.expect("PUT kv/traefik/http/routers/k/rule Path(`/kv`) => 200")
 	c.expect("PUT kv/traefik/http/routers/k/service web@consulcatalog => 200")
 	launch(t, c.dir, nil, installedIn(t, "traefik/bin/traefik"), "--global.checknewversion=false", "--global.sendanonymoususage=false",
@@ -186,7 +187,7 @@ func TestConsulProvidersOfTraefik(t *testing.T) {
 		"--providers.consulcatalog.endpoint.address="+c.addr, "--providers.consulcatalog.watch=true", "--providers.consulcatalog.refreshinterval=1h")
 	answers := func(path, want string) {
 		t.Helper()
-		await(t, path+" answers "+want, func() bool { return strings.Contains(fetch(t, "http://"+web+path), want) })
+		eventually(t, path+" answers "+want, func() bool { return strings.Contains(fetch(t, "http://"+web+path), want) })
 	}
 	answers("/tag", "404")
 	c.expect(`PUT agent/service/register {"Name":"web","Tags":["traefik.http.routers.t.rule=Path(\"/tag\")"],"Check":{"TTL":"1h","Status":"passing"},"Port":` +
@@ -219,7 +220,7 @@ func TestConsulTemplateAndTheAgentRenderTheSame(t *testing.T) {
 	defer func() { t.Logf("ours:\n%s\ntheirs:\n%s", ours, theirs) }()
 	agreeOn := func(part string) {
 		t.Helper()
-		await(t, "both files are equal and have "+part, func() bool {
+		eventually(t, "both files are equal and have "+part, func() bool {
 			ours, _ = os.ReadFile(filepath.Join(c.dir, "ours"))
 			theirs, _ = os.ReadFile(filepath.Join(c.dir, "theirs"))
 			return string(ours) == string(theirs) && strings.Contains(string(ours), part)
@@ -294,7 +295,7 @@ func TestConsulClientsAndTemplatesSeeALinkedDataCentre(t *testing.T) {
 		r.Body.Close()
 		there.expect(`PUT agent/service/register {"Name":"web","Port":` + port + `} => 200`)
 		here.expect("GET health/service/web?dc=eu&wait=2m&index=" + r.Header.Get("X-Consul-Index") + ` => 200 "Datacenter":"eu".*"Port":` + port)
-		await(t, "the file has port "+port, func() bool {
+		eventually(t, "the file has port "+port, func() bool {
 			got, _ := os.ReadFile(filepath.Join(here.dir, "out"))
 			return string(got) == port
 		})

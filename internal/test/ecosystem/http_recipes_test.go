@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/recipes/lock"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
@@ -26,7 +27,7 @@ func TestPythonAndShellShareAQueueAndALockOverHTTP(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	e, agent, dir, ctx := startEntrance(t, "open sesame"), freeAddr(t), t.TempDir(), t.Context()
+	e, agent, dir, ctx := startEntrance(t, "open sesame"), cluster.FreeAddr(t), t.TempDir(), t.Context()
 	login := e.user + ":" + e.password
 	startUntil(t, dir, "agent is ready", "agent", "--data-dir", "agent", "--endpoints", e.addr, "--user", login, "--http-listen", agent)
 	client, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{e.addr}, Username: e.user, Password: e.password})

@@ -6,7 +6,9 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/musterhq/muster/internal/testutil/program"
+	"go.uber.org/goleak"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 var all = flag.Bool("all", false, "run everything, as make ecosystem does, not only a smoke test of each program")
@@ -16,7 +18,7 @@ var muster string
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	os.Exit(program.Run(m, "ecosystem", &muster))
+	goleak.VerifyTestMain(cluster.Suite{M: m, Binary: &muster})
 }
 
 // foreign finds a program of others, by its name or path. Where tests are

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -75,7 +76,7 @@ func startDatabase(t *testing.T, name string, members []string) *database {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	d := &database{name: name, config: filepath.Join(dir, "patroni.yml"), data: filepath.Join(dir, "data"), port: freePort(t)}
-	api := "127.0.0.1:" + freePort(t)
+	api := cluster.FreeAddr(t)
 	d.api = "http://" + api
 	config := fmt.Sprintf(`
 scope: tests
@@ -172,11 +173,5 @@ func (d *database) query(t *testing.T, query, want string) {
 
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for end := time.After(soon); !holds(); {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-end:
-			t.Fatalf("not within %v: %s", soon, what)
-		}
-	}
+	cluster.Eventually(t, soon, 50*time.Millisecond, what, holds)
 }

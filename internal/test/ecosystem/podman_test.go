@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 func (p *podman) flag() string { return "--docker-host=tcp://" + p.proxy.Listener.Addr().String() }
@@ -107,7 +108,7 @@ func TestEventsAloneRegisterDrainAndRemoveAContainer(t *testing.T) {
 func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 	everything(t)
 	prometheus, engine, h := foreign(t, "prometheus"), startPodman(t), newSourceHost(t)
-	dir, resolver := t.TempDir(), "127.0.0.1:"+freePort(t)
+	dir, resolver := t.TempDir(), cluster.FreeAddr(t)
 	h.start(nil, engine.flag(), "--services-dir="+dir, "--dns-listen="+resolver, "--http-listen=127.0.0.1:0")
 	var want []string
 	var requests sync.Map
@@ -124,7 +125,7 @@ func TestTwentyServicesAreRegisteredCheckedResolvedAndScraped(t *testing.T) {
 	}
 	h.has(want...)
 	config := "global: {scrape_interval: 1s}\n" + strings.Replace(blockOf(t, "guides/services.md", "yaml"), "127.0.0.1:8521", h.address("http-listen"), 1)
-	launch(t, h.dir, nil, prometheus, "--config.file="+write(t, h.dir, "prometheus.yml", config), "--web.listen-address="+freeAddr(t), "--storage.tsdb.path=tsdb")
+	launch(t, h.dir, nil, prometheus, "--config.file="+write(t, h.dir, "prometheus.yml", config), "--web.listen-address="+cluster.FreeAddr(t), "--storage.tsdb.path=tsdb")
 	for i := range 20 {
 		name := fmt.Sprint("s", i)
 		becomes(t, 2*time.Minute, name+" is checked, resolved and scraped", func() bool {

@@ -45,7 +45,7 @@ func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
 	text := strings.Replace(blockOf(t, "reference/json.md", "python"), "http://127.0.0.1:2379", client.Endpoints()[0], 1)
 	p := launch(t, dir, nil, python, write(t, dir, "job.py", text))
 	says(t, p, "app/greeting is hello")
-	await(t, "it stands in line", func() bool {
+	eventually(t, "it stands in line", func() bool {
 		r, err := client.Get(t.Context(), "nightly/", sdk.WithPrefix())
 		return err == nil && r.Count == 2
 	})
@@ -56,7 +56,7 @@ func TestThePagesPythonReadsLocksAndWatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	says(t, p, "report is written: True")
-	await(t, "it hears of a change", func() bool {
+	eventually(t, "it hears of a change", func() bool {
 		_, err := client.Put(t.Context(), "app/greeting", []byte("hello again"))
 		return err == nil && strings.Contains(p.Log(), "PUT app/greeting hello again")
 	})

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -51,15 +52,6 @@ func fetch(t *testing.T, url string) string {
 		return ""
 	}
 	return string(b)
-}
-
-func await(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for began := time.Now(); !is(); time.Sleep(50 * time.Millisecond) {
-		if time.Since(began) > 3*patience {
-			t.Fatalf("not within %v: %s", 3*patience, what)
-		}
-	}
 }
 
 func TestCurlReachesEachRouteOfTheRegistry(t *testing.T) {
@@ -223,7 +215,7 @@ func TestChromiumsEventSourceFollowsAServiceOverARestart(t *testing.T) {
 	want("change", `"id":"b"`)
 	cluster.Kill(0)
 	cluster.Restart(0)
-	await(t, "the member serves again", func() bool { return strings.Contains(fetch(t, member+"/v1/services"), "web") })
+	eventually(t, "the member serves again", func() bool { return strings.Contains(fetch(t, member+"/v1/services"), "web") })
 	register("c")
 	want("change", `"id":"c"`)
 }
@@ -289,18 +281,18 @@ func TestThePagesServicesFindEachOtherAndAreScraped(t *testing.T) {
 		services = append(services, strings.TrimSuffix(l.program, "3")+"-hello")
 	}
 	for _, name := range services {
-		await(t, name+" has found the others", func() bool {
+		eventually(t, name+" has found the others", func() bool {
 			m := regexp.MustCompile(`"addr":"([^"]+)","port":(\d+)`).FindStringSubmatch(fetch(t, member+"/v1/services/"+name))
 			return m != nil && strings.Count(fetch(t, "http://"+m[1]+":"+m[2]), "127.0.0.1:") == len(services)-1
 		})
 	}
 
-	dir, listen := t.TempDir(), "127.0.0.1:"+freePort(t)
+	dir, listen := t.TempDir(), cluster.FreeAddr(t)
 	config := strings.Replace(block(t, "yaml"), "http://127.0.0.1:2379/", member+"/", 1)
 	launch(t, dir, nil, prometheus, "--config.file="+write(t, dir, "prometheus.yml", "global: {scrape_interval: 1s}\n"+config),
 		"--storage.tsdb.path="+dir, "--web.listen-address="+listen)
 	for _, name := range services {
-		await(t, name+" is scraped", func() bool {
+		eventually(t, name+" is scraped", func() bool {
 			return strings.Contains(fetch(t, "http://"+listen+`/api/v1/query?query=hello_requests_total{service="`+name+`"}`), `"instance":"one"`)
 		})
 	}

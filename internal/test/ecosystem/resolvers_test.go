@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
@@ -132,35 +132,15 @@ func (r resolver) run(t *testing.T, member string, edit func(string) string) str
 	return addr
 }
 
-// becomes waits until something is so.
 func becomes(t *testing.T, limit time.Duration, what string, so func() bool) {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for began := time.Now(); !so(); <-tick.C {
-		if time.Since(began) > limit {
-			t.Fatalf("not within %v: %s", limit, what)
-		}
-	}
+	cluster.Eventually(t, limit, 20*time.Millisecond, what, so)
 }
 
-// freePort is a port free for UDP and TCP.
+// freePort returns the port of a reserved loopback address.
 func freePort(t *testing.T) string {
 	t.Helper()
-	for range 20 {
-		tcp, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		udp, err := net.ListenPacket("udp", tcp.Addr().String())
-		_ = tcp.Close()
-		if err == nil {
-			_ = udp.Close()
-			return strconv.Itoa(tcp.Addr().(*net.TCPAddr).Port)
-		}
-	}
-	t.Fatal("no port is free for both UDP and TCP")
-	return ""
+	return strings.TrimPrefix(cluster.FreeAddr(t), cluster.Loopback+":")
 }
 
 // registry is a member with the service web, and its DNS port.

@@ -2,13 +2,13 @@ package ecosystem
 
 import (
 	"context"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 )
 
@@ -35,7 +35,7 @@ func eachEntrance(t *testing.T, test func(t *testing.T, e entrance, plain bool))
 func (e entrance) behindAgent(t *testing.T) entrance {
 	t.Helper()
 	member := e.addr
-	e.addr = freeAddr(t)
+	e.addr = cluster.FreeAddr(t)
 	args := []string{
 		"agent", "--data-dir", "agent", "--endpoints", member, "--etcd-listen", "http://" + e.addr + ",https://" + e.addr,
 		"--etcd-cert-file", filepath.Join(e.pki, "m1/server.crt"), "--etcd-key-file", filepath.Join(e.pki, "m1/server.key"),
@@ -51,7 +51,7 @@ func (e entrance) behindAgent(t *testing.T) entrance {
 func startEntrance(t *testing.T, password string) entrance {
 	t.Helper()
 	home := t.TempDir()
-	e := entrance{addr: freeAddr(t), pki: filepath.Join(home, "pki")}
+	e := entrance{addr: cluster.FreeAddr(t), pki: filepath.Join(home, "pki")}
 	for _, args := range [][]string{{"init"}, {"issue", "member", "m1", "127.0.0.1", "localhost"}} {
 		if out, err := exec.CommandContext(t.Context(), muster, append([]string{"pki", "--dir", e.pki}, args...)...).CombinedOutput(); err != nil {
 			t.Fatalf("muster pki %v: %v\n%s", args, err, out)
@@ -70,7 +70,7 @@ func startEntrance(t *testing.T, password string) entrance {
 		}
 		args = append(args, "--initial-root-password-file", file)
 	}
-	startUntil(t, home, "ready to serve client requests", args...)
+	startUntil(t, home, cluster.ReadyLine, args...)
 	return e
 }
 
@@ -87,14 +87,4 @@ func startUntil(t *testing.T, home, line string, args ...string) {
 	if err := p.AwaitLine(ctx, line); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/internal/testutil/program"
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"
@@ -212,7 +213,7 @@ func TestASidecarRegistersItsPodAndFollowsAServiceElsewhere(t *testing.T) {
 
 func TestTrapAReloadDropsQueuedDatagrams(t *testing.T) {
 	t.Parallel()
-	h, at := newSourceHost(t), "127.0.0.1:"+freePort(t)
+	h, at := newSourceHost(t), cluster.FreeAddr(t)
 	write(t, h.dir, "web.yaml", "name: web\nports: {http: 80}")
 	h.start(nil, "--services-dir=.", "--dns-listen="+at)
 	const name = "web.svc.muster.internal."

@@ -24,7 +24,7 @@ func TestTemplatesKeepTheirFilesAndSaySoInStatus(t *testing.T) {
 	}
 	expect := func(status, name, content string) {
 		t.Helper()
-		await(t, name+" has "+content+", and status says "+status, func() bool {
+		eventually(t, name+" has "+content+", and status says "+status, func() bool {
 			said := agent("status")
 			got, _ := os.ReadFile(filepath.Join(c.dir, name))
 			return strings.Contains(said, status) && string(got) == content

@@ -13,8 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/musterhq/muster/internal/simbug"
-	"github.com/musterhq/muster/internal/testutil/program"
+	testcluster "github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // muster is the path of the binary under test.
@@ -40,7 +42,7 @@ func TestMain(m *testing.M) {
 		}
 		*previousFlag = path
 	}
-	os.Exit(program.Run(m, "platform", &muster))
+	goleak.VerifyTestMain(testcluster.Suite{M: m, Binary: &muster})
 }
 
 func TestLookupsStayCorrect(t *testing.T) {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/internal/testutil/program"
@@ -59,12 +58,10 @@ func (p *process) stop() {
 	p.w.logf("stop %s", p.name)
 	p.up.Store(false)
 	p.signal(syscall.SIGTERM)
-	select {
-	case <-p.proc.Done:
-		p.proc = nil
-	case <-time.After(settleTime):
+	if !p.proc.ExitsWithin(settleTime) {
 		p.w.violated("%s still runs %v after SIGTERM", p.name, settleTime)
 	}
+	p.proc = nil
 }
 
 func (p *process) freeze() {

@@ -1,12 +1,8 @@
-// Package program builds the real muster program and runs it and others as
-// processes, for tests that look at it from outside (e2e, chaos).
+// Package program runs child processes for tests.
 //
-//   - [Build] compiles ./cmd/muster as a release is; [Run] is a TestMain around it.
-//   - [Process] is a program that was started: its [Output] line by line, how
-//     it ended. It dies with whoever started it.
-//   - [Children] are the processes that are left behind; [Trace] finds what
-//     only a program's authors want to see.
+// A [Process] writes to an [Output], which tests can wait on. On Linux it is killed when the test
+// process exits. Each Process has one goroutine, which exits with it. All methods are safe for
+// concurrent use.
 //
-// A Process has one goroutine, which ends with it. Its methods, and an
-// Output's, may be called from any goroutine.
+// Users' modules import this package through sdk/mustertest, so it uses only the standard library.
 package program

@@ -10,27 +10,36 @@ import (
 	"time"
 )
 
-// Output collects what a process prints and tells who waits about each write.
+// Output collects the output of a process and notifies waiters of each write.
 type Output struct {
-	mu struct {
+	limit int // bytes to keep, or 0 for all
+	mu    struct {
 		sync.Mutex
 		text    []byte
+		dropped int           // bytes discarded before text
 		changed chan struct{} // closed and replaced at each write
 	}
 }
 
-// NewOutput returns an empty one.
-func NewOutput() *Output {
-	o := &Output{}
+// NewOutput returns an Output that keeps everything.
+func NewOutput() *Output { return NewLimitedOutput(0) }
+
+// NewLimitedOutput returns an Output that keeps only the last limit bytes.
+func NewLimitedOutput(limit int) *Output {
+	o := &Output{limit: limit}
 	o.mu.changed = make(chan struct{})
 	return o
 }
 
-// Write adds to it.
+// Write implements io.Writer.
 func (o *Output) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.mu.text = append(o.mu.text, p...)
+	if excess := len(o.mu.text) - o.limit; o.limit > 0 && excess > 0 {
+		o.mu.text = o.mu.text[excess:]
+		o.mu.dropped += excess
+	}
 	close(o.mu.changed)
 	o.mu.changed = make(chan struct{})
 	return len(p), nil
@@ -38,17 +47,17 @@ func (o *Output) Write(p []byte) (int, error) {
 
 func (o *Output) String() string { return o.since(0) }
 
-// Len is how many bytes there are by now.
+// Len returns the number of bytes written so far.
 func (o *Output) Len() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return len(o.mu.text)
+	return o.mu.dropped + len(o.mu.text)
 }
 
 func (o *Output) since(from int) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return string(o.mu.text[from:])
+	return string(o.mu.text[max(0, from-o.mu.dropped):])
 }
 
 func (o *Output) changed() <-chan struct{} {
@@ -57,15 +66,15 @@ func (o *Output) changed() <-chan struct{} {
 	return o.mu.changed
 }
 
-// Process is a program that was started. Its output may hold several lives of it.
+// Process is a started program. Successive processes may share one Output.
 type Process struct {
 	Cmd  *exec.Cmd
 	Done chan struct{} // closed once it has ended and its output is complete
 	out  *Output       // stderr and stdout
-	from int           // where in out this life began
+	from int           // offset in out at which this process started
 }
 
-// Start runs a program in an environment of PATH and env alone.
+// Start runs a program in dir. Its environment holds only PATH and env.
 func Start(out *Output, dir string, env []string, program string, args ...string) (*Process, error) {
 	p := &Process{Cmd: exec.Command(program, args...), out: out, from: out.Len(), Done: make(chan struct{})}
 	p.Cmd.Dir = dir
@@ -83,13 +92,23 @@ func Start(out *Output, dir string, env []string, program string, args ...string
 	return p, nil
 }
 
-// Kill is SIGKILL, awaited. It may be repeated.
+// Kill sends SIGKILL and waits for the process to exit. It may be called repeatedly.
 func (p *Process) Kill() {
 	_ = p.Cmd.Process.Kill() // it may have ended
 	<-p.Done
 }
 
-// Ended tells whether it is gone.
+// ExitsWithin waits up to timeout for the process to exit and reports whether it did.
+func (p *Process) ExitsWithin(timeout time.Duration) bool {
+	select {
+	case <-p.Done:
+		return true
+	case <-time.After(timeout):
+		return p.Ended()
+	}
+}
+
+// Ended reports whether the process has exited.
 func (p *Process) Ended() bool {
 	select {
 	case <-p.Done:
@@ -99,7 +118,7 @@ func (p *Process) Ended() bool {
 	}
 }
 
-// Log is what this life of the program has printed.
+// Log returns the output of this process.
 func (p *Process) Log() string { return p.out.since(p.from) }
 
 // AwaitLine waits until the program has printed text.
@@ -122,14 +141,14 @@ func (p *Process) AwaitLine(ctx context.Context, text string) error {
 	}
 }
 
-// Tail keeps what a reader of a failure wants to see.
+// Tail returns the last 40 lines of s, for failure messages.
 func Tail(s string) string {
 	const lines = 40
 	all := strings.Split(strings.TrimSuffix(s, "\n"), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// Trace returns the stack trace in a program's output, or nothing.
+// Trace returns the stack trace in a program's output, or "" if there is none.
 func Trace(text string) string {
 	for _, sign := range []string{"panic:", "goroutine ", "fatal error:", "[recovered]", "runtime error"} {
 		if i := strings.Index(text, sign); i >= 0 {

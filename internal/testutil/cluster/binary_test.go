@@ -1,4 +1,4 @@
-package mustertest
+package cluster
 
 import (
 	"os"
@@ -25,7 +25,7 @@ func TestServerIsFoundFromAnotherModule(t *testing.T) {
 		"muster/cmd/muster/main.go": "package main\nimport \"example.com/dep\"\nfunc main() { print(dep.Name) }\n",
 		"dep/go.mod":                "module example.com/dep\ngo 1.24\n",
 		"dep/dep.go":                "package dep\nconst Name = \"built\"\n",
-		"bin/" + program:            "",
+		"bin/" + binaryName:         "",
 	} {
 		path := filepath.Join(root, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -42,11 +42,11 @@ func TestServerIsFoundFromAnotherModule(t *testing.T) {
 		t.Setenv(name, t.TempDir()) // keeps the cached server of other tests
 	}
 	t.Setenv("PATH", filepath.Join(root, "bin")+string(os.PathListSeparator)+filepath.Dir(goTool))
-	if got, want := findServer(t), filepath.Join(root, "bin", program); got != want {
+	if got, want := findServer(t), filepath.Join(root, "bin", binaryName); got != want {
 		t.Errorf("got %s; want the installed %s", got, want)
 	}
 	t.Setenv("PATH", filepath.Dir(goTool))
-	if _, err := exec.LookPath(program); err == nil {
+	if _, err := exec.LookPath(binaryName); err == nil {
 		t.Skip("muster is installed next to go")
 	}
 	if out, err := exec.Command(findServer(t)).CombinedOutput(); string(out) != "built" {

@@ -1,9 +1,9 @@
 //go:build unix
 
-package mustertest
+package cluster
 
 import "syscall"
 
-const program = "muster"
+const binaryName = "muster"
 
 const sigStop, sigContinue = syscall.SIGSTOP, syscall.SIGCONT

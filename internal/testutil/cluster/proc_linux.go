@@ -1,4 +1,4 @@
-package mustertest
+package cluster
 
 import (
 	"errors"
@@ -9,8 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
-
 // awaitStop waits until a child has stopped or ended. Its threads may serve for a moment after
 // SIGSTOP has been sent.
 func awaitStop(pid int) {
@@ -19,7 +17,7 @@ func awaitStop(pid int) {
 	}
 }
 
-// lock keeps other test processes out of the folder, which it makes if need be.
+// lock creates dir if necessary and locks it against other test processes.
 func lock(dir string) (unlock func(), err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err

@@ -1,0 +1,99 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const (
+	// BinaryEnv names a muster binary that this module's tests use instead of building one.
+	BinaryEnv = "MUSTER_E2E_BINARY"
+	// ServerEnv holds the command line of a server that accepts etcd's flags.
+	ServerEnv = "MUSTER_TEST_SERVER"
+
+	module = "github.com/musterhq/muster"
+	remedy = "install muster in PATH, or set " + ServerEnv + ` to a command such as "/opt/muster server --dns-listen="`
+)
+
+// Build returns the path of the binary under test. Unless BinaryEnv is set, it builds the binary
+// into dir without cgo, like a release.
+func Build(dir string) (string, error) {
+	if path := os.Getenv(BinaryEnv); path != "" {
+		return filepath.Abs(path)
+	}
+	cmd := exec.Command("go", "build")
+	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0")
+	return buildCached(cmd, dir)
+}
+
+// ServerCommand returns the command that starts a member, without the member's flags. Package
+// mustertest documents the search order.
+func ServerCommand(tb testing.TB) []string {
+	tb.Helper()
+	if command := strings.Fields(os.Getenv(ServerEnv)); len(command) > 0 {
+		return command
+	}
+	return []string{findServer(tb), "server", "--dns-listen="}
+}
+
+func findServer(tb testing.TB) string {
+	tb.Helper()
+	must := func(path string, err error) string {
+		tb.Helper()
+		if err != nil {
+			tb.Fatalf("%v\nInstead, %s", err, remedy)
+		}
+		return path
+	}
+	out, listErr := exec.Command("go", "list", "-m", "-f", "{{.Main}} {{.Dir}}", module).Output()
+	isMain, dir, _ := strings.Cut(strings.TrimRight(string(out), "\r\n"), " ")
+	if isMain == "true" {
+		return must(Build(tb.TempDir()))
+	}
+	if installed, err := exec.LookPath(binaryName); err == nil {
+		tb.Logf("mustertest: using %s", installed)
+		return installed
+	}
+	if listErr != nil || dir == "" {
+		tb.Fatalf("mustertest: found neither %s in PATH nor the source of %s (go list: %v); %s", binaryName, module, listErr, remedy)
+	}
+	// The user's go.sum lacks the server's dependencies, so the module is built on its own.
+	cmd := exec.Command("go", "build", "-mod=readonly", "-buildvcs=false")
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), "GOWORK=off")
+	return must(buildCached(cmd, tb.TempDir()))
+}
+
+// buildCached runs goBuild and returns the path of the binary in dir. Linking takes longer than
+// most tests, so the build's target is a locked file in the user's cache, which go build relinks
+// only if it is stale. The result is a hard link or a copy, so later builds do not affect it.
+func buildCached(goBuild *exec.Cmd, dir string) (string, error) {
+	path := filepath.Join(dir, binaryName)
+	target := path
+	if cache, err := os.UserCacheDir(); err == nil {
+		cache = filepath.Join(cache, "muster-test")
+		if unlock, err := lock(cache); err == nil {
+			defer unlock()
+			target = filepath.Join(cache, binaryName)
+		}
+	}
+	goBuild.Args = append(goBuild.Args, "-o", target, module+"/cmd/muster")
+	if out, err := goBuild.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build the server under test: %w\n%s", err, out)
+	}
+	if target == path || os.Link(target, path) == nil {
+		return path, nil
+	}
+	data, err := os.ReadFile(target) // the cache is on another file system
+	if err == nil {
+		err = os.WriteFile(path, data, 0o755)
+	}
+	if err != nil {
+		return "", fmt.Errorf("copy the server under test: %w", err)
+	}
+	return path, nil
+}

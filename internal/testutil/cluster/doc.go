@@ -1,0 +1,10 @@
+// Package cluster runs members of the real muster binary in tests.
+//
+//   - [Build] and [ServerCommand] find or build the binary, and [Suite] does so once for a package.
+//   - [FreeAddr] reserves a port against all test processes on the machine.
+//   - [Start] runs a [Cluster]. Harnesses that supervise their own processes use only [Member].
+//   - [Eventually] and [Poll] wait for the state of another process.
+//
+// Users' modules import this package through sdk/mustertest, so it must not import the core or any
+// module that the SDK does not already require.
+package cluster

@@ -1,0 +1,76 @@
+package cluster
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"strconv"
+	"testing"
+)
+
+// Ports come from below the ephemeral range, so that no outgoing connection takes a member's port
+// while the member restarts. A process reserves port p by binding the UDP port p+portCount. The
+// kernel grants that to one socket at a time and releases it when the process exits.
+const (
+	firstPort = 20000
+	portCount = 6000
+)
+
+// Loopback is the default host of test servers.
+const Loopback = "127.0.0.1"
+
+// FreeAddr returns a loopback host:port that is free for TCP and UDP and reserves it until the
+// test ends.
+func FreeAddr(tb testing.TB) string {
+	tb.Helper()
+	return FreeAddrOn(tb, Loopback)
+}
+
+// FreeAddrOn is like FreeAddr for another local IP address.
+func FreeAddrOn(tb testing.TB, host string) string {
+	tb.Helper()
+	addr, release, err := Reserve(host)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(release)
+	return addr
+}
+
+// Reserve returns a host:port that is free for TCP and UDP. No process receives the same address
+// from Reserve until release is called.
+func Reserve(host string) (addr string, release func(), err error) {
+	for range 1000 {
+		if addr, release, err = reservePort(host, firstPort+rand.IntN(portCount)); err == nil {
+			return addr, release, nil
+		}
+	}
+	return "", nil, fmt.Errorf("no free port from %d to %d: %w", firstPort, firstPort+portCount-1, err)
+}
+
+func reservePort(host string, port int) (addr string, release func(), err error) {
+	guard, err := net.ListenPacket("udp", net.JoinHostPort(host, strconv.Itoa(port+portCount)))
+	if err != nil {
+		return "", nil, err
+	}
+	release = func() { _ = guard.Close() }
+	addr = net.JoinHostPort(host, strconv.Itoa(port))
+	if err := checkFree(addr); err != nil {
+		release()
+		return "", nil, err
+	}
+	return addr, release, nil
+}
+
+func checkFree(addr string) error {
+	tcp, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	defer tcp.Close()
+	udp, err := net.ListenPacket("udp", addr)
+	if err != nil {
+		return err
+	}
+	return udp.Close()
+}

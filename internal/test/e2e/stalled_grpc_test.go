@@ -130,11 +130,16 @@ func startStalledGRPC(t *testing.T) stalledTarget {
 	// It comes last because its history adds to the data.
 	add(largeCall{method: "etcdserverpb.KV/Put", variant: "prev_kv", request: &pb.PutRequest{Key: []byte("/previous"), IgnoreValue: true, PrevKv: true}})
 
-	status := new(pb.StatusResponse)
-	if err := root.call(t, "etcdserverpb.Maintenance/Status", &pb.StatusRequest{}, status); err != nil {
-		t.Fatal(err)
+	dataBytes := func() int64 {
+		status := new(pb.StatusResponse)
+		if err := root.call(t, "etcdserverpb.Maintenance/Status", &pb.StatusRequest{}, status); err != nil {
+			t.Error(err)
+		}
+		return status.DbSizeInUse
 	}
-	return stalledTarget{pid: m.Cmd.Process.Pid, limit: 2*status.DbSizeInUse + 256<<20, routes: routes, probe: func() error {
+	seeded := dataBytes()
+	added := func() int64 { return dataBytes() - seeded }
+	return stalledTarget{pid: m.Cmd.Process.Pid, limit: 2*seeded + 256<<20, added: added, routes: routes, probe: func() error {
 		if err := light.call(t, "etcdserverpb.KV/Put", &pb.PutRequest{Key: []byte("/light/k")}, new(pb.PutResponse)); err != nil {
 			return err
 		}

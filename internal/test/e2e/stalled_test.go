@@ -27,8 +27,10 @@ type stalledSuite struct {
 
 // stalledTarget is a running process with enough data to make its answers large.
 type stalledTarget struct {
-	pid    int
-	limit  int64 // peak resident bytes
+	pid   int
+	limit int64 // peak resident bytes
+	// added, if set, returns the bytes of data that the routes have stored so far.
+	added  func() int64
 	routes []stalledRoute
 	probe  func() error // makes another user's requests
 	// idle, if set, reports whether the work for clients that have left has ended.
@@ -56,7 +58,8 @@ type stallTimes struct{ least, flat, most time.Duration }
 
 var (
 	quickStall = stallTimes{least: 700 * time.Millisecond, most: 700 * time.Millisecond}
-	// fullStall outlasts the 2 s after which a full budget replaces stalled clients with waiting ones.
+	// fullStall outlasts the 2 s after which a full budget replaces stalled clients with waiting
+	// ones.
 	fullStall = stallTimes{least: 2500 * time.Millisecond, flat: time.Second, most: 6 * time.Second}
 	// genericStall applies to a generic route unless it makes the process grow by genericGrowth.
 	genericStall = stallTimes{flat: 200 * time.Millisecond, most: fullStall.most}
@@ -140,6 +143,9 @@ func (target stalledTarget) endure(t *testing.T, route stalledRoute, clients int
 		}
 	}
 	peak := peakResidentBytes(t, target.pid)
+	if target.added != nil {
+		target.limit += target.added()
+	}
 	t.Logf("%s: peak %d of %d MiB with %d clients, slowest probe %v", route.name, peak>>20, target.limit>>20, clients, slowest.Round(time.Millisecond))
 	if peak > target.limit {
 		t.Error("the peak is above the limit")

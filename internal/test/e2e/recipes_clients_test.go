@@ -108,8 +108,12 @@ func buildReleasedWorker(t *testing.T) string {
 	t.Helper()
 	commit := strings.TrimSpace(string(read(t, filepath.Join("..", "..", "..", ".ci", "last-release"))))
 	binary := filepath.Join(t.TempDir(), "released-worker")
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-buildvcs=false", "-o", binary, "./internal/test/e2e")
-	cmd.Dir, cmd.Env = releaseSource(t, commit), append(os.Environ(), "CGO_ENABLED=0")
+	source, suite := releaseSource(t, commit), "./internal/test/e2e"
+	if _, err := os.Stat(filepath.Join(source, suite)); err != nil {
+		suite = "./cmd/muster/e2e" // its location up to 0.3.0
+	}
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-buildvcs=false", "-o", binary, suite)
+	cmd.Dir, cmd.Env = source, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build the worker of release %s: %v\n%s", commit, err, out)
 	}

@@ -37,64 +37,65 @@ linters:
     forbidigo:
       forbid:
         - pattern: ^time\.(Now|Since|Until|Sleep|After|NewTimer|NewTicker|Tick|AfterFunc)$
-          msg: this package is pure, time is an argument
+          msg: this package is deterministic; pass the time as an argument
         - pattern: ^log\.Fatal.*$
           msg: return the error; only main exits
     staticcheck:
-      checks: [all, "-QF*", "-ST1000", "-ST1020", "-ST1021", "-ST1022", "-SA4016"] # quick fixes are taste; SA4016 dislikes protobuf tags written as number<<3 | type
+      checks: [all, "-QF*", "-ST1000", "-ST1020", "-ST1021", "-ST1022", "-SA4016"] # QF checks are a matter of style; SA4016 flags protobuf tags written as number<<3 | type
     nolintlint:
       require-explanation: true
       require-specific: true
   exclusions:
     rules:
-      # The clock is forbidden in the pure packages only.
+      # Only the deterministic packages must not read the clock.
       - path-except: ^internal/interval/|^core/(mvcc|lease|membership|machine|spec|replica|simtest)/|^dnsserver/answer/|_test\.go$
         linters: [forbidigo]
-        text: time is an argument
+        text: pass the time as an argument
       - path: _test\.go$
         linters: [forbidigo]
         text: time\.(Now|Since|Until|After|NewTimer|NewTicker|Tick|AfterFunc)
       - path: _test\.go$
         linters: [errcheck, unparam, bodyclose, contextcheck]
-      # What a node, a server and an announcement begin outlives the call; Close ends it.
+      # The goroutines of a node, a server and an announcement outlive the call and stop on Close.
       - path: ^(core/(node/node|server/server)|discovery/announce)\.go$
         linters: [contextcheck]
-      # Handles carry a context of their own (it ends with the lease): using it is not losing one.
+      # Recipe handles deliberately use their own context, which ends with the lease.
       - path: ^(recipes|examples)/
         linters: [contextcheck]
         text: Non-inherited new context
-      # What ends a thing has a time of its own: it must not be cut short by the context that ended.
+      # Shutdown uses its own timeout, because the caller's context may already be canceled.
       - linters: [contextcheck]
         text: Function `(Close|stop|[^`]*Close->close)` should pass the context parameter
-      # The router adds to its request's context, and checks end with the registrar, not with the request that defined them.
+      # The router derives from the request's context. Health checks run until the registrar stops,
+      # not until the request that defined them ends.
       - path: ^(core/access/router|internal/agent/consul|registrar/consul/(api|registrations))\.go$
         linters: [contextcheck]
-      # A history's epoch has a context of its own, and a relayed call's is derived in prepare.
+      # Each history epoch has its own context, and prepare derives the context of a relayed call.
       - path: ^sdk/(relay|watch)\.go$
         linters: [contextcheck]
       # The agent's parts implement these interface methods.
       - path: ^internal/agent/
         linters: [unparam]
         text: \)\.(prepare|reload) - result
-      # What contextcheck follows across packages differs from run to run.
+      # The findings of contextcheck across packages vary between runs.
       - linters: [nolintlint]
         text: is unused for linter "contextcheck"
-      # A stream of events lives in its request's context.
+      # An event stream uses its request's context.
       - path: ^discovery/httpapi/stream\.go$
         linters: [contextcheck]
-      # Examples are programs: their main exits as a user's would. In a
-      # synctest bubble sleeping is how time passes.
+      # Examples are programs and may exit from main.
       - path: ^examples/|example_test\.go$
         linters: [forbidigo]
+      # These tests use testing/synctest, where sleeping advances the fake clock.
       - path: ^(core/api/v2http|core/transport|sdk|sdk/cache|internal/binding|discovery|discovery/catalog|discovery/probe|registrar)/[a-z_]*_test\.go$
         linters: [forbidigo]
-      # Other processes tell nobody when they are ready: one has to look again.
+      # System tests have to poll other processes.
       - path: ^internal/test/(chaos|platform|e2e|ecosystem)/.*_test\.go$
         linters: [forbidigo]
-      # The simulator has no contexts: its members are given one, and its clock ends what waits.
+      # The simulator passes a fixed context to its members and ends waits with its own clock.
       - path: ^core/simtest/
         linters: [contextcheck]
-      # Programs of earlier releases use names that are deprecated now: that they work is the test.
+      # These tests check that deprecated names still work.
       - path: ^internal/test/compat/
         linters: [staticcheck]
         text: SA1019

@@ -40,7 +40,8 @@ func loadPackages(t *testing.T) []*types.Package {
 		args = append(args, module+folder+"/...")
 	}
 	cmd := exec.CommandContext(t.Context(), "go", args...)
-	cmd.Stderr = os.Stderr
+	// The race detector enables cgo, with which most dependencies would be compiled again.
+	cmd.Env, cmd.Stderr = append(cmd.Environ(), "CGO_ENABLED=0"), os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,123 @@
+package compat_test
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/musterhq/muster/core/door"
+	"github.com/musterhq/muster/core/gateway"
+	"github.com/musterhq/muster/core/ops"
+	"github.com/musterhq/muster/core/pki"
+	"github.com/musterhq/muster/core/server"
+)
+
+// This file is a program that embeds a member, written against release 0.3.0. It must keep
+// compiling against that release, so do not update its imports or the names that it uses.
+
+// pingService is the embedding program's own gRPC service.
+var pingService = grpc.ServiceDesc{
+	ServiceName: "embedder.Ping",
+	HandlerType: (*any)(nil),
+	Methods: []grpc.MethodDesc{{
+		MethodName: "Ping",
+		Handler: func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
+			return new(emptypb.Empty), nil
+		},
+	}},
+}
+
+func TestProgramThatEmbedsAMemberStillRuns(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	cfg := server.Default()
+	cfg.Name, cfg.DataDir = "embedded", t.TempDir()
+	cfg.ListenClientURLs = []string{"https://127.0.0.1:0"}
+	cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}
+	cfg.TLS = pki.Config{Auto: true, AutoValid: time.Hour, MinVersion: "TLS1.3"}
+	cfg.Traces = ops.TracesConfig{Collector: "127.0.0.1:1", Service: "embedder", PerMillion: ops.MaxPerMillion} // not enabled
+	cfg.Services = []func(grpc.ServiceRegistrar){func(r grpc.ServiceRegistrar) { r.RegisterService(&pingService, struct{}{}) }}
+	cfg.Gateway = []gateway.Service{func(_ context.Context, mux *runtime.ServeMux, _ *grpc.ClientConn) error {
+		return mux.HandlePath(http.MethodPost, "/v3/embedder/hello", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) {
+			io.WriteString(w, "hello")
+		})
+	}}
+	stopped := make(chan struct{})
+	cfg.Background = []func(context.Context, server.InProcess) error{func(ctx context.Context, local server.InProcess) error {
+		defer close(stopped)
+		if err := local.WaitReady(ctx); err != nil {
+			return err
+		}
+		conn, err := local.Conn(door.Part{Name: "writer"})
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		if _, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("app/greeting"), Value: []byte("hello")}); err != nil {
+			return err
+		}
+		local.Serving()
+		<-ctx.Done()
+		return nil
+	}}
+
+	member, err := server.Open(ctx, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer member.Close(ctx)
+	select {
+	case <-member.Ready():
+	case <-member.Failed():
+		t.Fatal(member.Err())
+	case <-ctx.Done():
+		t.Fatal("the member did not become ready")
+	}
+
+	conn, err := member.InProcess().Conn(door.Part{Name: "reader", Reads: "app/"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("app/greeting")})
+	if err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "hello" {
+		t.Errorf("reading the background task's key: got %v, %v", got, err)
+	}
+	if err := conn.Invoke(ctx, "/embedder.Ping/Ping", new(emptypb.Empty), new(emptypb.Empty)); err != nil {
+		t.Errorf("calling the program's gRPC service: %v", err)
+	}
+
+	// The member's certificate is self-signed.
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, member.ClientURLs()[0]+"/v3/embedder/hello", strings.NewReader("{}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if body, err := io.ReadAll(resp.Body); err != nil || string(body) != "hello" {
+		t.Errorf("calling the program's JSON route: got %s %q, %v", resp.Status, body, err)
+	}
+
+	if err := member.Close(ctx); err != nil {
+		t.Errorf("Close: %v", err)
+	}
+	select {
+	case <-stopped:
+	default:
+		t.Error("the background task still runs after Close")
+	}
+}

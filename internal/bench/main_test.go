@@ -4,11 +4,11 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // program is the program under test, "" with -short; TestMain sets it once.
@@ -27,7 +27,7 @@ func runTests(m *testing.M) int {
 			return 1
 		}
 		defer os.RemoveAll(dir)
-		if program, err = build(dir); err != nil {
+		if program, err = cluster.Build(dir); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
@@ -38,16 +38,4 @@ func runTests(m *testing.M) int {
 		code = 1
 	}
 	return code
-}
-
-// build compiles the program, unless there is one already.
-func build(dir string) (string, error) {
-	if path := os.Getenv("MUSTER_E2E_BINARY"); path != "" {
-		return filepath.Abs(path)
-	}
-	path := filepath.Join(dir, "muster")
-	if out, err := exec.Command("go", "build", "-o", path, "github.com/musterhq/muster/cmd/muster").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build muster: %w\n%s", err, out)
-	}
-	return path, nil
 }

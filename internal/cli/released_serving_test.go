@@ -4,10 +4,10 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"mime"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/musterhq/muster/internal/test/compat"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
@@ -57,7 +58,7 @@ func TestReleasedAnswersStay(t *testing.T) {
 	}
 	s.ask(t, "", s.endpoint, "GET", "/metrics", "")
 
-	api, metrics := freeAddress(t), freeAddress(t)
+	api, metrics := cluster.FreeAddr(t), cluster.FreeAddr(t)
 	await := s.start(t, "registrar", "run", "--endpoints", s.endpoint, "--node=h1", "--name=web", "--port=http=80", "--check=ttl:10m", "--drain-delay=0s", "--api-http", api, "--", "sleep", "1000")
 	await("PUT", "http://"+api+"/v1/pass/h1-web/ttl")
 	await("GET", "http://"+api+"/ready")
@@ -89,7 +90,7 @@ func TestReleasedAnswersStay(t *testing.T) {
 func (s *serving) askAgent(t *testing.T) {
 	t.Helper()
 	const who = "muster agent: "
-	api, consul := freeAddress(t), freeAddress(t)
+	api, consul := cluster.FreeAddr(t), cluster.FreeAddr(t)
 	await := s.start(t, "agent", "--endpoints", s.endpoint, "--data-dir", t.TempDir(), "--node-name=h2", "--node-addr=10.0.0.2",
 		"--http-listen", api, "--consul-listen", consul, "--dns-listen=127.0.0.1:0", "--etcd-listen=127.0.0.1:0", "--etcd-prefixes=config/")
 	api, consul = "http://"+api, "http://"+consul
@@ -103,16 +104,6 @@ func (s *serving) askAgent(t *testing.T) {
 		s.ask(t, who+"Consul: ", consul, "GET", "/v1/"+path, "")
 	}
 	s.ask(t, who, api, "GET", "/metrics", "")
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // start runs another of the program's commands until the test ends. What it returns waits until a request succeeds.
@@ -138,20 +129,25 @@ func (s *serving) start(t *testing.T, args ...string) (await func(method, url st
 	})
 	return func(method, url string) {
 		t.Helper()
-		for tick := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-tick.C {
+		err := cluster.Poll(ctx, time.Minute, 20*time.Millisecond, func() error {
 			q, err := http.NewRequestWithContext(ctx, method, url, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if a, err := http.DefaultClient.Do(q); err == nil {
-				a.Body.Close()
-				if a.StatusCode < 300 {
-					return
-				}
+			a, err := http.DefaultClient.Do(q)
+			if err != nil {
+				return err
 			}
+			a.Body.Close()
+			if a.StatusCode >= 300 {
+				return errors.New(a.Status)
+			}
+			return nil
+		})
+		if err != nil {
+			<-ended
+			t.Fatalf("%s %s never succeeded: %v; %s %v said:\n%s", method, url, err, s.program, args, output.String())
 		}
-		<-ended
-		t.Fatalf("%s %s never succeeds; %s %v said:\n%s", method, url, s.program, args, output.String())
 	}
 }
 

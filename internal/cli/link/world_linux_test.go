@@ -67,12 +67,7 @@ func (w *world) sh(format string, args ...any) string {
 func (w *world) eventually(what string, is func() bool) time.Duration {
 	w.Helper()
 	begun := time.Now()
-	for !is() {
-		if time.Since(begun) > 90*time.Second {
-			w.Fatal("waited in vain until " + what)
-		}
-		<-time.After(50 * time.Millisecond)
-	}
+	cluster.Eventually(w, 90*time.Second, 50*time.Millisecond, what, is)
 	return time.Since(begun)
 }
 
@@ -123,7 +118,7 @@ func (s *site) start(args string) *program.Process {
 func (s *site) serve() {
 	s.member = s.start(fmt.Sprintf(`server --allow-insecure --data-dir %s --cert-file pki/%[1]s/server.crt --key-file pki/%[1]s/server.key
 		--dns-listen %[2]s:8600 --listen-client-urls http://127.0.0.1:2379,http://%[2]s:2379,https://%[3]s:2379`, s.name, s.near, s.wan))
-	s.await(s.member, "ready to serve client requests")
+	s.await(s.member, cluster.ReadyLine)
 }
 
 func (s *site) ctl(args string) string {

@@ -46,12 +46,8 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "error:", err)
 		os.Exit(1)
 	}
-	code := m.Run()
-	built.remove()
-	os.Exit(code)
+	os.Exit(m.Run())
 }
-
-var built binary
 
 // program is a running muster registrar.
 type program struct {

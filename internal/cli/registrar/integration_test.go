@@ -1,17 +1,14 @@
 package registrar
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -19,102 +16,39 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 	"github.com/musterhq/muster/sdk"
 )
 
-// server is one member, a process of its own: the binary named by MUSTER_TEST_SERVER (it must take etcd's flags), or
-// this checkout's muster server.
+// server is a cluster of one member.
 type server struct {
-	bin    []string
-	dir    string
-	client string
-	peer   string
-	cmd    *exec.Cmd
+	cluster *cluster.Cluster
+	client  string // host:port
 }
 
 // patience is how long a test waits for what must come about on the busiest
 // machine; how soon it does is held to the clock of a bubble, in package registrar.
 const patience = time.Minute
 
-// binary is this checkout's muster, built when it is first wanted.
-type binary struct {
-	once sync.Once
-	dir  string
-	err  error
-}
-
-func (b *binary) path() (string, error) {
-	b.once.Do(func() {
-		if b.dir, b.err = os.MkdirTemp("", "muster-registrar-test"); b.err != nil {
-			return
-		}
-		if out, err := exec.Command("go", "build", "-o", filepath.Join(b.dir, "muster"), "github.com/musterhq/muster/cmd/muster").CombinedOutput(); err != nil {
-			b.err = fmt.Errorf("%w\n%s", err, out)
-		}
-	})
-	return filepath.Join(b.dir, "muster"), b.err
-}
-
-func (b *binary) remove() { _ = os.RemoveAll(b.dir) }
-
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
-}
-
 func startServer(t *testing.T) *server {
 	t.Helper()
-	s := &server{dir: t.TempDir(), client: freeAddr(t), peer: freeAddr(t)}
-	if bin := os.Getenv("MUSTER_TEST_SERVER"); bin != "" {
-		s.bin = []string{bin}
-	} else {
-		path, err := built.path()
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.bin = []string{path, "server"}
-	}
-	s.start(t)
-	t.Cleanup(s.kill)
-	return s
+	c := cluster.Start(t, 1)
+	return &server{cluster: c, client: c.Members[0].Client}
 }
 
 func (s *server) start(t *testing.T) {
 	t.Helper()
-	args := append(append([]string(nil), s.bin[1:]...), "--name", "n1", "--data-dir", filepath.Join(s.dir, "data"),
-		"--listen-client-urls", "http://"+s.client, "--advertise-client-urls", "http://"+s.client,
-		"--listen-peer-urls", "http://"+s.peer, "--initial-advertise-peer-urls", "http://"+s.peer, "--initial-cluster", "n1=http://"+s.peer)
-	s.cmd = exec.Command(s.bin[0], args...)
-	if err := s.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	c := s.open(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for {
-		if _, err := c.Get(ctx, "up"); err == nil {
-			return
-		} else if ctx.Err() != nil {
-			t.Fatalf("the server doesn't come up: %v", err)
-		}
-	}
+	s.cluster.Launch(0)
+	s.cluster.AwaitServing()
 }
 
-func (s *server) kill() {
-	_ = s.cmd.Process.Kill()
-	_ = s.cmd.Wait()
-}
+func (s *server) kill() { s.cluster.Kill(0) }
 
-// wipe ends the server and loses its data.
+// wipe kills the server and deletes its data.
 func (s *server) wipe(t *testing.T) {
 	t.Helper()
 	s.kill()
-	if err := os.RemoveAll(filepath.Join(s.dir, "data")); err != nil {
+	if err := os.RemoveAll(s.cluster.Members[0].Dir); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -362,12 +296,7 @@ func TestTheCatalogSurvivesCompactionWhileCutOff(t *testing.T) {
 	}
 	w.await(t, "i0=PASSING", patience)
 	proxy.cut()
-	for cat.Staleness() == 0 {
-		if t.Context().Err() != nil {
-			t.Fatal("the loss isn't noticed")
-		}
-		<-time.After(10 * time.Millisecond) // nothing tells of it
-	}
+	cluster.Eventually(t, patience, 10*time.Millisecond, "the catalog notices the lost connection", func() bool { return cat.Staleness() != 0 })
 	put(1)
 	if err := reg.Deregister(t.Context(), 0, discovery.Ref{NS: "default", Svc: "web", ID: "i0"}); err != nil {
 		t.Fatal(err)

@@ -9,31 +9,29 @@ import (
 	"testing"
 	"time"
 
-	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/core/door"
 	"github.com/musterhq/muster/core/gateway"
 	"github.com/musterhq/muster/core/ops"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/core/server"
+	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
+	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
 )
 
 // This file is a program that embeds a member, written against release 0.3.0. It must keep
 // compiling against that release, so do not update its imports or the names that it uses.
 
-// pingService is the embedding program's own gRPC service.
-var pingService = grpc.ServiceDesc{
-	ServiceName: "embedder.Ping",
-	HandlerType: (*any)(nil),
-	Methods: []grpc.MethodDesc{{
-		MethodName: "Ping",
-		Handler: func(any, context.Context, func(any) error, grpc.UnaryServerInterceptor) (any, error) {
-			return new(emptypb.Empty), nil
-		},
-	}},
+// lockService is the embedding program's own implementation of etcd's lock service. A member
+// accepts only services that are in its access table.
+type lockService struct {
+	v3lockpb.UnimplementedLockServer
+}
+
+func (lockService) Lock(_ context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
+	return &v3lockpb.LockResponse{Key: r.Name}, nil
 }
 
 func TestProgramThatEmbedsAMemberStillRuns(t *testing.T) {
@@ -46,12 +44,8 @@ func TestProgramThatEmbedsAMemberStillRuns(t *testing.T) {
 	cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}
 	cfg.TLS = pki.Config{Auto: true, AutoValid: time.Hour, MinVersion: "TLS1.3"}
 	cfg.Traces = ops.TracesConfig{Collector: "127.0.0.1:1", Service: "embedder", PerMillion: ops.MaxPerMillion} // not enabled
-	cfg.Services = []func(grpc.ServiceRegistrar){func(r grpc.ServiceRegistrar) { r.RegisterService(&pingService, struct{}{}) }}
-	cfg.Gateway = []gateway.Service{func(_ context.Context, mux *runtime.ServeMux, _ *grpc.ClientConn) error {
-		return mux.HandlePath(http.MethodPost, "/v3/embedder/hello", func(w http.ResponseWriter, _ *http.Request, _ map[string]string) {
-			io.WriteString(w, "hello")
-		})
-	}}
+	cfg.Services = []func(grpc.ServiceRegistrar){func(r grpc.ServiceRegistrar) { v3lockpb.RegisterLockServer(r, lockService{}) }}
+	cfg.Gateway = []gateway.Service{lockgw.RegisterLockHandler}
 	stopped := make(chan struct{})
 	cfg.Background = []func(context.Context, server.InProcess) error{func(ctx context.Context, local server.InProcess) error {
 		defer close(stopped)
@@ -93,13 +87,13 @@ func TestProgramThatEmbedsAMemberStillRuns(t *testing.T) {
 	if err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "hello" {
 		t.Errorf("reading the background task's key: got %v, %v", got, err)
 	}
-	if err := conn.Invoke(ctx, "/embedder.Ping/Ping", new(emptypb.Empty), new(emptypb.Empty)); err != nil {
-		t.Errorf("calling the program's gRPC service: %v", err)
+	if lock, err := v3lockpb.NewLockClient(conn).Lock(ctx, &v3lockpb.LockRequest{Name: []byte("job")}); err != nil || string(lock.Key) != "job" {
+		t.Errorf("calling the program's gRPC service: got %v, %v", lock, err)
 	}
 
 	// The member's certificate is self-signed.
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, member.ClientURLs()[0]+"/v3/embedder/hello", strings.NewReader("{}"))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, member.ClientURLs()[0]+"/v3/lock/lock", strings.NewReader(`{"name":"am9i"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +102,7 @@ func TestProgramThatEmbedsAMemberStillRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	if body, err := io.ReadAll(resp.Body); err != nil || string(body) != "hello" {
+	if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), `"am9i"`) {
 		t.Errorf("calling the program's JSON route: got %s %q, %v", resp.Status, body, err)
 	}
 

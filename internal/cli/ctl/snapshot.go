@@ -6,13 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/core/node/snapshot"
+	"github.com/musterhq/muster/internal/atomicfile"
 	"github.com/musterhq/muster/internal/vfs"
 )
 
@@ -90,27 +89,15 @@ func fetchSnapshot(ctx context.Context, c pb.MaintenanceClient, name string, pro
 
 // saveSnapshot writes to a file beside the named one, which is put in place only when all is well.
 func saveSnapshot(fs vfs.FS, name string, recv func() (*pb.SnapshotResponse, error)) (version string, err error) {
-	part := name + ".part"
-	f, err := fs.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, vfs.FilePerm)
-	if err != nil {
-		return "", fmt.Errorf("could not open %s: %w", part, err)
+	var recvErr error
+	err = atomicfile.Write(name, atomicfile.Options{FS: fs, Temp: name + ".part"}, func(w io.Writer) error {
+		version, recvErr = receiveSnapshot(recv, w)
+		return recvErr
+	})
+	if err != nil && recvErr == nil {
+		err = fmt.Errorf("could not save the snapshot: %w", err)
 	}
-	defer func() {
-		if err != nil {
-			_ = fs.Remove(part) // the error that matters is told
-		}
-	}()
-	if version, err = receiveSnapshot(recv, f); err != nil {
-		_ = f.Close()
-		return version, err
-	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
-		return version, fmt.Errorf("could not save the snapshot: %w", err)
-	}
-	if err := fs.Rename(part, name); err != nil {
-		return version, fmt.Errorf("could not save the snapshot: %w", err)
-	}
-	return version, fs.SyncDir(filepath.Dir(name))
+	return version, err
 }
 
 // receiveSnapshot copies a snapshot and checks it against the hash in its last message.

@@ -1,6 +1,7 @@
 // Package config holds what all commands share in handling their settings.
 //
-//   - [Flags] and [Set] make flags accept the forms of internal/parse, such as 5 or 5s, 2MiB and yes.
+//   - [Flags] and [Set] make flags accept the forms of internal/parse, such as 5 or 5s, 2MiB and
+//     yes.
 //   - [Bind] sets flags from environment variables. Each command chooses the names with a [Lookup].
 //   - [Log] holds the logging flags of every daemon and opens the logger.
 //   - [Usage] marks an error as a usage error, for exit code 2.

@@ -37,7 +37,8 @@ func Getenv(name string) string {
 // Get returns the value of a variable, or "" if it is not set.
 func (e Env) Get(name string) string { return e[name] }
 
-// Unknown returns the sorted names of the variables that have one of the prefixes but match no flag.
+// Unknown returns the sorted names of the variables that have one of the prefixes but match no
+// flag.
 func (e Env) Unknown(fs *pflag.FlagSet, prefixes ...string) []string {
 	unknown := Env{}
 	for _, prefix := range prefixes {

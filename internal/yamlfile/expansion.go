@@ -15,6 +15,9 @@ const (
 // Unmarshal decodes the first document of data with YAML's own types, as the library does. It
 // applies the same limits to aliases and merge keys as Parse.
 func Unmarshal(data []byte, out any) error {
+	if doc, ok := parseJSON(data); ok {
+		return doc.Decode(out)
+	}
 	var doc yaml.Node
 	if err := yaml.Unmarshal(data, &doc); err != nil {
 		return err

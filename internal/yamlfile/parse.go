@@ -89,6 +89,9 @@ func parseStrict(data []byte) (Value, error) {
 		}
 		data = []byte(text)
 	}
+	if doc, ok := parseJSON(data); ok {
+		return (&resolver{open: map[*yaml.Node]bool{}}).value(doc)
+	}
 	var found Value
 	for d := yaml.NewDecoder(bytes.NewReader(data)); ; {
 		var doc yaml.Node

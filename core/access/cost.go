@@ -22,14 +22,15 @@ const (
 )
 
 // serve runs a handler within the budget, on the caller's account.
-func (r *Router) serve(w http.ResponseWriter, q *http.Request, row *Route, h http.Handler) {
+func (r *Router) serve(w http.ResponseWriter, q *http.Request, row *mount) {
+	h := row.Handler
 	if r.cfg.Budget == nil || row.Cost == Alias {
 		h.ServeHTTP(w, q)
 		return
 	}
 	p := budget.Policy{
 		Account: budget.Account(From(q.Context()).User, q.RemoteAddr),
-		Gate:    r.gates[row],
+		Gate:    row.gate,
 		Eager:   row.Cost == Large && (q.Method == http.MethodGet || q.Method == http.MethodHead),
 		Stream:  row.Body == Stream,
 	}

@@ -7,7 +7,7 @@
 //   - [Caller] is the identity that a call is made for. It travels in the context: [With], [From].
 //   - [Door] admits calls: [Door.Enter] authenticates [Credentials] through [Users].
 //   - [Methods] is the access table. A method that it doesn't list is never served.
-//   - [Router] has every HTTP route, and [Routes] a row for each.
+//   - [Router] has every HTTP route. [Routes] has the rules for etcd's; others declare their own.
 //   - [Turnstile] makes connections take turns while their requests are being refused.
 //   - [Part] is a component of this program that calls in process.
 //

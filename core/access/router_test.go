@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // users is anne's and root's: their tokens are their names.
@@ -37,9 +39,28 @@ func (users) Admin(c Caller) error {
 	return nil
 }
 
+// testRoutes returns etcd's routes and one extension's route for each kind of access.
+func testRoutes() []Route {
+	routes := Routes()
+	for _, a := range declaredAccess {
+		routes = append(routes, Route{Path: "/v1/" + a.String(), Access: a})
+	}
+	return routes
+}
+
+// declare returns the handler to mount for one of testRoutes.
+func declare(row Route, h http.HandlerFunc) http.Handler {
+	for declared, a := range declaredAccess {
+		if row.Path == "/v1/"+a.String() {
+			return httpx.Route{Handler: h, Access: declared}
+		}
+	}
+	return h
+}
+
 // Each row is asked by nobody, with a wrong token, by anne and by root; with users on and off.
 func TestEveryRouteIsForWhomTheAccessTableSays(t *testing.T) {
-	for _, row := range Routes() {
+	for _, row := range testRoutes() {
 		want := map[Access][4]int{
 			Public:  {200, 200, 200, 200},
 			Mounted: {200, 401, 200, 200},
@@ -51,7 +72,7 @@ func TestEveryRouteIsForWhomTheAccessTableSays(t *testing.T) {
 		}
 		for _, on := range []bool{true, false} {
 			r := NewRouter(RouterConfig{Door: New(users{on})})
-			r.Handle(row.Path, http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
+			r.Handle(row.Path, declare(row, func(_ http.ResponseWriter, q *http.Request) {
 				if who := From(q.Context()).User; on && row.Access != Public && q.Header.Get("Authorization") != "Bearer "+who && who != "" {
 					t.Errorf("%s: called by %q", row.Path, who)
 				}
@@ -101,7 +122,7 @@ func TestWhoCannotBeLookedUpIsAskedToComeAgain(t *testing.T) {
 func TestRefusalsHaveTheirRoutesForm(t *testing.T) {
 	r := NewRouter(RouterConfig{Door: New(nil), Room: func() (int, int) { return 0, 1 }})
 	r.Partial(true)
-	r.Handle("PUT /v1/services/{service}", http.NotFoundHandler())
+	r.Handle("PUT /v1/services/{service}", httpx.Route{Handler: http.NotFoundHandler(), Access: httpx.Delegated, Writes: true})
 	for _, c := range []struct {
 		method, path, host, origin, accept string
 		code                               int
@@ -130,6 +151,11 @@ func TestARouteWithoutARowIsRefusedByName(t *testing.T) {
 	if err := r.Err(); err == nil || !strings.Contains(err.Error(), "/backdoor is not in the access table") {
 		t.Error(err)
 	}
+	for _, h := range []http.Handler{http.NotFoundHandler(), httpx.Route{Handler: http.NotFoundHandler()}, Route{Handler: http.NotFoundHandler()}} {
+		if err := r.Mount("/v1/services", h); err == nil {
+			t.Errorf("a %T without access was mounted", h)
+		}
+	}
 	if err := r.Mount("/health", http.NotFoundHandler()); err != nil {
 		t.Error(err)
 	}
@@ -142,12 +168,12 @@ func TestARouteWithoutARowIsRefusedByName(t *testing.T) {
 // those under a name that was made to lead here.
 func TestOtherWebSitesAndForeignNamesAreRefusedOnEveryRoute(t *testing.T) {
 	r := NewRouter(RouterConfig{Door: New(nil), Hosts: []string{"m1.example.com"}, Known: func(_ context.Context, host string) bool { return host == "db1" }})
-	for _, row := range Routes() {
+	for _, row := range testRoutes() {
 		foreign := 421
 		if slices.Contains([]string{"/metrics", "/health", "/livez", "/readyz", "/version"}, row.Path) {
 			foreign = 200
 		}
-		r.Handle(row.Path, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+		r.Handle(row.Path, declare(row, func(http.ResponseWriter, *http.Request) {}))
 		for _, c := range []struct {
 			method, host, origin string
 			want                 int
@@ -195,12 +221,11 @@ func TestAForeignNameDoesntGetPastTheProbesToOtherRoutes(t *testing.T) {
 func TestABodyIsBoundedAndWritesNeedRoom(t *testing.T) {
 	free := 1
 	r := NewRouter(RouterConfig{Door: New(nil), Room: func() (int, int) { return free, 1 }})
-	r.routes = []Route{{Path: "/keys", Access: Mounted, Body: 4, Writes: true}}
-	r.Handle("/keys", http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+	r.Handle("/keys", Route{Access: Mounted, Body: 4, Writes: true, Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if _, err := io.ReadAll(q.Body); err != nil {
 			http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
 		}
-	}))
+	})})
 	ask := func(method, body string) int {
 		q := httptest.NewRequest(method, "/keys", strings.NewReader(body))
 		q.Host = "localhost"

@@ -55,8 +55,9 @@ func (p InProcess) WaitReady(ctx context.Context) error { return p.ready(ctx) }
 // moment before it says that it is ready.
 func (p InProcess) Serving() { p.serving() }
 
-// Handle serves HTTP requests at a pattern of http.ServeMux on the client port. It needs a row in
-// door.Routes. The request's context carries its caller, and so does each call made with it.
+// Handle serves HTTP requests at a pattern of [http.ServeMux] on the client port. The handler must
+// declare its access, as in access.Route{Handler: h, Access: access.User}; otherwise Handle returns
+// an error. The request's context carries its caller, and so does each call made with it.
 func (p InProcess) Handle(pattern string, h http.Handler) error { return p.router.Mount(pattern, h) }
 
 // Conn is a gRPC connection as part; calls with the context of a request are made for its caller, whatever

@@ -1,19 +1,19 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -100,75 +100,36 @@ func New(cfg Config) *API {
 	return a
 }
 
-// Mount hands each route to handle, as a pattern of http.ServeMux.
+// Mount passes each route to handle, with a pattern of [http.ServeMux].
 func (a *API) Mount(handle func(pattern string, h http.Handler) error) error {
+	known := http.NewServeMux()
 	for _, r := range routes() {
-		err := handle(r.method+" "+r.path, mounted{func(w http.ResponseWriter, q *http.Request) {
-			err := r.check(q)
-			if err == nil {
-				q, err = a.inDC(q)
-			}
-			if err == nil {
-				err = r.serve(a, w, q)
-			}
-			if err != nil {
-				a.fail(w, q, err)
-			}
-		}})
-		if err != nil {
+		pattern := r.method + " " + r.path
+		known.Handle(pattern, http.NotFoundHandler())
+		if err := handle(pattern, r.declare(a.handler(r))); err != nil {
 			return err
 		}
 	}
-	return handle("/v1/", mounted{a.nowhere()})
+	unmatched := httpx.Handler{HandlerFunc: func(w http.ResponseWriter, q *http.Request) {
+		notFound := httpx.Errorf(http.StatusNotFound, "there is no %s: GET /v1/openapi.json lists all routes", q.URL.Path)
+		a.fail(w, q, cmp.Or(httpx.CheckMethod(w, q, known), notFound))
+	}}
+	return handle("/v1/", httpx.Route{Handler: unmatched, Access: httpx.Public, Fallback: true})
 }
 
-// nowhere answers requests that no route takes, in the form of all refusals here.
-func (a *API) nowhere() http.HandlerFunc {
-	known, methods := http.NewServeMux(), map[string]bool{}
-	for _, r := range routes() {
-		known.Handle(r.method+" "+r.path, http.NotFoundHandler())
-		methods[r.method] = true
-	}
-	return func(w http.ResponseWriter, q *http.Request) {
-		var allowed []string
-		for _, m := range slices.Sorted(maps.Keys(methods)) {
-			probe := http.Request{Method: m, URL: q.URL, Host: q.Host}
-			if _, pattern := known.Handler(&probe); pattern != "" {
-				allowed = append(allowed, m)
-			}
+func (a *API) handler(r route) http.Handler {
+	return httpx.Handler{HandlerFunc: func(w http.ResponseWriter, q *http.Request) {
+		err := r.check(q)
+		if err == nil {
+			q, err = a.inDC(q)
 		}
-		if len(allowed) == 0 {
-			a.fail(w, q, refuse(http.StatusNotFound, "there is no %s: GET /v1/openapi.json lists all routes", q.URL.Path))
-			return
+		if err == nil {
+			err = r.serve(a, w, q)
 		}
-		w.Header().Set("Allow", strings.Join(allowed, ", "))
-		a.fail(w, q, refuse(http.StatusMethodNotAllowed, "%s doesn't take %s: use %s", q.URL.Path, q.Method, strings.Join(allowed, " or ")))
-	}
-}
-
-// mounted is a route that also answers whom the member's front door doesn't let in.
-type mounted struct{ http.HandlerFunc }
-
-// Refuse answers like every refusal here.
-func (mounted) Refuse(w http.ResponseWriter, q *http.Request, code int, err error) {
-	refused(w, q, code, problem{Error: err.Error()})
-}
-
-// refused answers with a refusal. Browsers' EventSource gives up for good at any answer but 200, and comes back after a stream that
-// has ended: so what passes is told to a stream's client in a stream.
-func refused(w http.ResponseWriter, q *http.Request, code int, p problem) {
-	if passing := code == http.StatusServiceUnavailable || code == http.StatusTooManyRequests; passing && streams(q) {
-		w.Header().Set("Content-Type", "text/event-stream")
-		w.Header().Set("Cache-Control", "no-store")
-		_, _ = fmt.Fprintf(w, "retry: 1000\n: %s\n\n", strings.ReplaceAll(p.Error, "\n", " "))
-		return
-	}
-	reply(w, code, p)
-}
-
-// streams tells that a request wants a stream of events.
-func streams(q *http.Request) bool {
-	return strings.Contains(q.Header.Get("Accept"), "text/event-stream")
+		if err != nil {
+			a.fail(w, q, err)
+		}
+	}}
 }
 
 // Changed wakes the streams of the services that have changed. It is for catalog.Config.OnChange.
@@ -177,18 +138,13 @@ func (a *API) Changed(ch catalog.Change) {
 	a.hub.wake(slices.Concat(ch.Services, ch.Far), all)
 }
 
-// refusal is an answer other than success.
-type refusal struct {
-	code      int
-	text      string
-	instances []string // which it is about, if the request names none
+// lostError names the instances that a lease no longer holds.
+type lostError struct {
+	error
+	instances []string
 }
 
-func (r refusal) Error() string { return r.text }
-
-func refuse(code int, format string, args ...any) error {
-	return refusal{code: code, text: fmt.Sprintf(format, args...)}
-}
+func (e lostError) Unwrap() error { return e.error }
 
 // problem is the body of every refusal.
 type problem struct {
@@ -200,13 +156,14 @@ func (a *API) fail(w http.ResponseWriter, q *http.Request, err error) {
 	if q.Context().Err() != nil {
 		return // nobody listens any more
 	}
-	code := statusOf(err)
+	code := httpstatus.Of(err, statuses...)
 	if code >= http.StatusInternalServerError {
 		a.cfg.Logger.Warn("request on the registry failed", "method", q.Method, "path", q.URL.Path, "error", err)
 	}
-	var r refusal
-	errors.As(err, &r)
-	refused(w, q, code, problem{textOf(err), r.instances})
+	if text := textOf(err); !httpx.DeferStream(w, q, code, text) {
+		lost, _ := errors.AsType[lostError](err)
+		httpx.WriteJSON(w, code, problem{text, lost.instances})
+	}
 }
 
 // textOf is what a client is told. Which call on the store it was is for the log.
@@ -221,41 +178,10 @@ func textOf(err error) string {
 	return err.Error()
 }
 
-// statusOf is the one table from errors to HTTP's codes.
-func statusOf(err error) int {
-	var r refusal
-	var tooLong *http.MaxBytesError
-	switch {
-	case errors.As(err, &r):
-		return r.code
-	case errors.As(err, &tooLong):
-		return http.StatusRequestEntityTooLarge
-	case errors.Is(err, discovery.ErrInvalid):
-		return http.StatusBadRequest
-	case errors.Is(err, discovery.ErrConflict):
-		return http.StatusConflict
-	case errors.Is(err, sdk.ErrLeaseNotFound), errors.Is(err, discovery.ErrNotHeld), errors.Is(err, discovery.ErrNotRegistered),
-		errors.Is(err, catalog.ErrUnknownDC):
-		return http.StatusNotFound
-	case errors.Is(err, sdk.ErrUnauthenticated):
-		return http.StatusUnauthorized
-	case errors.Is(err, sdk.ErrPermissionDenied):
-		return http.StatusForbidden
-	case errors.Is(err, sdk.ErrTooManyRequests):
-		return http.StatusTooManyRequests
-	case errors.Is(err, sdk.ErrNoSpace):
-		return http.StatusInsufficientStorage
-	}
-	return http.StatusServiceUnavailable
-}
-
-// reply writes a JSON answer. What can't be written has no reader.
-func reply(w http.ResponseWriter, code int, v any) {
-	body, err := json.Marshal(v)
-	if err != nil {
-		code, body = http.StatusInternalServerError, []byte(`{"error":"the answer can't be written as JSON"}`)
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(code)
-	_, _ = w.Write(append(body, '\n'))
+var statuses = []httpstatus.Rule{
+	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
+	{Err: discovery.ErrConflict, Status: http.StatusConflict},
+	{Err: discovery.ErrNotHeld, Status: http.StatusNotFound},
+	{Err: discovery.ErrNotRegistered, Status: http.StatusNotFound},
+	{Err: catalog.ErrUnknownDC, Status: http.StatusNotFound},
 }

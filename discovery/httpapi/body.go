@@ -4,44 +4,38 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"io"
+	"fmt"
 	"net/http"
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // body reads a request's JSON and returns it as it came. An unknown field is a mistake that nobody would find otherwise. The fields
 // that are durations may be written as 30 or "30s".
 func body(q *http.Request, v any, durations ...string) ([]byte, error) {
-	raw, err := io.ReadAll(q.Body)
-	var tooLong *http.MaxBytesError
+	raw, err := httpx.ReadBody(q.Body)
 	switch {
-	case errors.As(err, &tooLong):
-		return nil, refuse(http.StatusRequestEntityTooLarge, "the body is too long: send at most %d bytes", tooLong.Limit)
 	case err != nil:
-		return nil, refuse(http.StatusBadRequest, "the body can't be read: %v: send it again", err)
+		return nil, err
 	case len(bytes.TrimSpace(raw)) == 0:
-		return nil, refuse(http.StatusBadRequest, "the body is empty: send JSON, as GET /v1/openapi.json describes it")
+		return nil, httpx.Errorf(http.StatusBadRequest, "the body is empty: send JSON, as GET /v1/openapi.json describes it")
 	}
 	if raw, err = inSeconds(raw, durations); err != nil {
 		return nil, err
 	}
-	d := json.NewDecoder(bytes.NewReader(raw))
-	d.DisallowUnknownFields()
-	err = d.Decode(v)
-	if err == nil && d.More() {
-		err = errors.New("there is more than one value")
-	}
+	err = httpx.DecodeJSON(raw, v)
 	var mistyped *json.UnmarshalTypeError
 	switch {
 	case errors.As(err, &mistyped) && mistyped.Field != "":
 		field := strings.TrimPrefix(mistyped.Field, "About.") // embedded: JSON has no such name
-		return nil, refuse(http.StatusBadRequest, "%s: want %s, got a %s: GET /v1/openapi.json describes the body", field, inWords(mistyped.Type), mistyped.Value)
+		return nil, httpx.Errorf(http.StatusBadRequest, "%s: want %s, got a %s: GET /v1/openapi.json describes the body", field, inWords(mistyped.Type), mistyped.Value)
 	case errors.As(err, &mistyped):
-		return nil, refuse(http.StatusBadRequest, "the body is a JSON %s: want an object, as GET /v1/openapi.json describes it", mistyped.Value)
+		return nil, httpx.Errorf(http.StatusBadRequest, "the body is a JSON %s: want an object, as GET /v1/openapi.json describes it", mistyped.Value)
 	case err != nil:
-		return nil, refuse(http.StatusBadRequest, "the body can't be read: %s: GET /v1/openapi.json describes it", strings.TrimPrefix(err.Error(), "json: "))
+		return nil, fmt.Errorf("%w: GET /v1/openapi.json describes it", err)
 	}
 	return raw, nil
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/internal/linkstate"
 	"github.com/musterhq/muster/sdk"
 )
@@ -59,11 +61,11 @@ func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
 	if err := a.setAge(w, "", freshness{}); err != nil {
 		return err
 	}
-	reply(w, http.StatusOK, out)
+	httpx.WriteJSON(w, http.StatusOK, out)
 	return nil
 }
 
-var errLinksUnread = refuse(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again; an agent needs read permission for %s", linkstate.Prefix)
+var errLinksUnread = httpx.Errorf(http.StatusServiceUnavailable, "the copies of other data centres have not been read yet: try again; an agent needs read permission for %s", linkstate.Prefix)
 
 type dcKey struct{}
 
@@ -85,7 +87,7 @@ func (a *API) inDC(q *http.Request) (*http.Request, error) {
 	case dc == s.DC():
 		return q, nil
 	case query.Get("min_rev") != "":
-		return q, refuse(http.StatusBadRequest, "min_rev can't be used for another data centre, whose writes have other revisions here: leave it out")
+		return q, httpx.Errorf(http.StatusBadRequest, "min_rev can't be used for another data centre, whose writes have other revisions here: leave it out")
 	}
 	return q.WithContext(withDC(q.Context(), dc)), nil
 }
@@ -108,7 +110,7 @@ func (a *API) permit(ctx context.Context, prefix string) error {
 	}
 	err := a.cfg.Permit(ctx, linkstate.Key(dc, prefix))
 	if errors.Is(err, sdk.ErrPermissionDenied) {
-		return refuse(http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE read %s --prefix", linkstate.Prefix)
+		return httpx.Errorf(http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE read %s --prefix", linkstate.Prefix)
 	}
 	return err
 }
@@ -150,7 +152,7 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 	for _, dc := range own.Policy.Failover {
 		if there, err := a.sight(withDC(ctx, dc), n); err == nil {
 			sights[dc] = there
-		} else if code := statusOf(err); code != http.StatusForbidden {
+		} else if code := httpstatus.Of(err); code != http.StatusForbidden {
 			at.err = err // the permission is unknown, not missing
 		}
 	}

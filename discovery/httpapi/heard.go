@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 const (
@@ -37,7 +38,7 @@ func (a *API) heard(w http.ResponseWriter, q *http.Request) error {
 	v := q.URL.Query()
 	rev, err := strconv.ParseInt(v.Get("rev"), 10, 64)
 	if err != nil || rev < 1 {
-		return refuse(http.StatusBadRequest, "rev %q is not a revision: write that of the change to be heard of", v.Get("rev"))
+		return httpx.Errorf(http.StatusBadRequest, "rev %q is not a revision: write that of the change to be heard of", v.Get("rev"))
 	}
 	wait := int64(defaultWait)
 	if s := v.Get("wait"); s != "" {
@@ -46,7 +47,7 @@ func (a *API) heard(w http.ResponseWriter, q *http.Request) error {
 		}
 	}
 	if wait < 0 || wait > maxWait {
-		return refuse(http.StatusBadRequest, "wait %q is out of range: use 0 to %d seconds", v.Get("wait"), maxWait)
+		return httpx.Errorf(http.StatusBadRequest, "wait %q is out of range: use 0 to %d seconds", v.Get("wait"), maxWait)
 	}
 	over := time.After(time.Duration(wait) * time.Second)
 	look := time.NewTicker(lookEvery)
@@ -55,7 +56,7 @@ func (a *API) heard(w http.ResponseWriter, q *http.Request) error {
 		if _, err := a.sights(q.Context(), names); err != nil {
 			return err // he may have lost the right to it meanwhile
 		}
-		reply(w, http.StatusOK, out)
+		httpx.WriteJSON(w, http.StatusOK, out)
 		return nil
 	}
 	var debts []Debt

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // drain takes an instance out of traffic for a while. A body may say for how long, by whom and why.
@@ -54,10 +55,10 @@ func (a *API) overrideNode(w http.ResponseWriter, q *http.Request) error {
 
 func (a *API) decided(w http.ResponseWriter, q *http.Request, o Override, set func(discovery.Override, time.Duration) (discovery.Decision, error)) error {
 	if o.Until != 0 || o.Rev != 0 {
-		return refuse(http.StatusBadRequest, "until, rev: are for answers: say with for how many seconds it lasts")
+		return httpx.Errorf(http.StatusBadRequest, "until, rev: are for answers: say with for how many seconds it lasts")
 	}
 	if o.For < 0 || o.For > int64(discovery.MaxOverride/time.Second) {
-		return refuse(http.StatusBadRequest, "for: %d is out of range: use 1 to %d seconds", o.For, int64(discovery.MaxOverride/time.Second))
+		return httpx.Errorf(http.StatusBadRequest, "for: %d is out of range: use 1 to %d seconds", o.For, int64(discovery.MaxOverride/time.Second))
 	}
 	o.By = who(q, o.By)
 	stored, err := set(discovery.Override{Admin: o.State, Weight: o.Weight, By: o.By, Reason: o.Reason},
@@ -67,7 +68,7 @@ func (a *API) decided(w http.ResponseWriter, q *http.Request, o Override, set fu
 	}
 	answer := decided(&stored.Override)
 	answer.Rev = stored.Rev
-	reply(w, http.StatusOK, answer)
+	httpx.WriteJSON(w, http.StatusOK, answer)
 	return nil
 }
 

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // position is a revision in one history of the store. Event IDs and ETags are made of it.
@@ -72,7 +74,7 @@ func parsePosition(id string) (position, error) {
 	if p := positionOf(n); err == nil && (p.rev >= 1 || p.history == noReplay) {
 		return p, nil
 	}
-	return position{}, refuse(http.StatusBadRequest, "revision %q is none: come back with the id of the last event, or without", id)
+	return position{}, httpx.Errorf(http.StatusBadRequest, "revision %q is none: come back with the id of the last event, or without", id)
 }
 
 // storeHistory returns the tag of the history that Config.Client reads.

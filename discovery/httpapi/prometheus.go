@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // TargetGroup is a target as Prometheus's http_sd wants it.
@@ -59,7 +60,7 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	if err := a.setAge(w, dcOf(q.Context()), fresh); err != nil {
 		return err
 	}
-	reply(w, http.StatusOK, out)
+	httpx.WriteJSON(w, http.StatusOK, out)
 	return nil
 }
 

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // maxRepeated is how often a parameter may be given: each instance is held against each value.
@@ -17,18 +19,18 @@ const maxRepeated = 1000
 func (r *route) check(q *http.Request) error {
 	values, err := url.ParseQuery(q.URL.RawQuery)
 	if err != nil {
-		return refuse(http.StatusBadRequest, "the query can't be read: %v: write it as NAME=VALUE&NAME=VALUE, with %% signs as %%25", err)
+		return httpx.Errorf(http.StatusBadRequest, "the query can't be read: %v: write it as NAME=VALUE&NAME=VALUE, with %% signs as %%25", err)
 	}
 	for name, given := range values {
 		i := slices.IndexFunc(r.query, func(p param) bool { return p.name == name })
 		if i < 0 {
-			return refuse(http.StatusBadRequest, "parameter %q is unknown: %s", name, r.takes())
+			return httpx.Errorf(http.StatusBadRequest, "parameter %q is unknown: %s", name, r.takes())
 		}
 		if len(given) > 1 && !r.query[i].many {
-			return refuse(http.StatusBadRequest, "parameter %q is given %d times: give it once", name, len(given))
+			return httpx.Errorf(http.StatusBadRequest, "parameter %q is given %d times: give it once", name, len(given))
 		}
 		if len(given) > maxRepeated {
-			return refuse(http.StatusBadRequest, "parameter %q is given %d times: %d are allowed", name, len(given), maxRepeated)
+			return httpx.Errorf(http.StatusBadRequest, "parameter %q is given %d times: %d are allowed", name, len(given), maxRepeated)
 		}
 	}
 	return nil
@@ -66,7 +68,7 @@ func seconds(field, v string) (int64, error) {
 	}
 	d, err := time.ParseDuration(v)
 	if err != nil {
-		return 0, refuse(http.StatusBadRequest, "%s: %q is no duration: write 30 or 30s", field, v)
+		return 0, httpx.Errorf(http.StatusBadRequest, "%s: %q is no duration: write 30 or 30s", field, v)
 	}
 	if d%time.Second > 0 {
 		d += time.Second

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 func TestAQuerySaysWhatItMeansOrIsRefused(t *testing.T) {
@@ -138,7 +139,7 @@ func TestWhatPassesIsToldToAStreamInAStream(t *testing.T) {
 	for code, want := range map[int]int{503: 200, 429: 200, 403: 403, 400: 400} {
 		q, w := httptest.NewRequest(http.MethodGet, "/v1/services/web", nil), httptest.NewRecorder()
 		q.Header.Set("Accept", "text/event-stream")
-		mounted{}.Refuse(w, q, code, http.ErrServerClosed)
+		httpx.Handler{}.Refuse(w, q, code, http.ErrServerClosed)
 		if w.Code != want || (want == 200) != strings.HasPrefix(w.Body.String(), "retry: ") {
 			t.Errorf("%d: %d %s", code, w.Code, w.Body)
 		}

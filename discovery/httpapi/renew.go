@@ -3,11 +3,11 @@ package httpapi
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -21,7 +21,7 @@ func (a *API) renew(w http.ResponseWriter, q *http.Request) error {
 	if err := a.stands(q.Context(), l.ID); err != nil {
 		return err
 	}
-	reply(w, http.StatusOK, grant(l))
+	httpx.WriteJSON(w, http.StatusOK, grant(l))
 	return nil
 }
 
@@ -40,7 +40,7 @@ func (a *API) stands(ctx context.Context, lease int64) error {
 		return nil //nolint:nilerr // see above
 	}
 	if len(info.Keys) == 0 {
-		return refuse(http.StatusNotFound, "nothing is registered with lease %x any more: register again", lease)
+		return httpx.Errorf(http.StatusNotFound, "nothing is registered with lease %x any more: register again", lease)
 	}
 	registry, _ := a.registry()
 	lost, err := registry.TakeLosses(ctx, lease, info.Keys)
@@ -51,7 +51,7 @@ func (a *API) stands(ctx context.Context, lease int64) error {
 }
 
 func ended(lease int64) error {
-	return refuse(http.StatusNotFound, "lease %x has ended, and what was registered with it is gone: register again", lease)
+	return httpx.Errorf(http.StatusNotFound, "lease %x has ended, and what was registered with it is gone: register again", lease)
 }
 
 // lost says what has become of registrations. Those that nobody has come first: who registers them again takes them from nobody.
@@ -69,9 +69,9 @@ func (a *API) lost(lease int64, losses []discovery.Loss) error {
 		}
 	}
 	if len(gone) > 0 {
-		return refusal{http.StatusNotFound, fmt.Sprintf("lease %x no longer holds %s: register again", lease, strings.Join(gone, ", ")), gone}
+		return lostError{httpx.Errorf(http.StatusNotFound, "lease %x no longer holds %s: register again", lease, strings.Join(gone, ", ")), gone}
 	}
-	return refusal{http.StatusConflict, fmt.Sprintf("%s has registered %s since: stop one of the two or choose another id, or go on renewing until it is free",
+	return lostError{httpx.Errorf(http.StatusConflict, "%s has registered %s since: stop one of the two or choose another id, or go on renewing until it is free",
 		by, strings.Join(taken, ", ")), taken}
 }
 

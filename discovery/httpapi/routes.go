@@ -1,6 +1,14 @@
 package httpapi
 
-import "net/http"
+import (
+	"net/http"
+	"strings"
+
+	"github.com/musterhq/muster/internal/httpx"
+)
+
+// maxRegistration is the size limit of a registration in bytes.
+const maxRegistration = 1 << 20
 
 // route is one line of the API. The server and the OpenAPI document are both made of these.
 type route struct {
@@ -11,6 +19,24 @@ type route struct {
 	bodyless     bool // the body may be left out
 	streams      bool // it can answer with a stream of events
 	serve        func(a *API, w http.ResponseWriter, q *http.Request) error
+}
+
+// declare returns h with the rules that a router applies to the route.
+func (r *route) declare(h http.Handler) httpx.Route {
+	d := httpx.Route{Handler: h, Access: httpx.Delegated}
+	switch strings.Split(r.path, "/")[2] {
+	case "services":
+		d.Body, d.Writes = maxRegistration, true
+	case "nodes":
+		d.Body, d.Writes = httpx.SmallBody, true
+	case "leases":
+		d.Body = httpx.SmallBody // renewals must continue while writes are rejected
+	case "datacenters":
+		d.Large = true
+	case "openapi.json":
+		d.Access = httpx.Public
+	}
+	return d
 }
 
 // param is a parameter in a route's query. What isn't listed is refused.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // manyServices is the number of services from which their list is a large answer.
@@ -14,7 +15,7 @@ const manyServices = budget.Small / 100
 // awaitTurn waits until the server's budget lets the request build a large answer.
 func awaitTurn(ctx context.Context) error {
 	if err := budget.Build(ctx); err != nil {
-		return refuse(http.StatusTooManyRequests, "%v", err)
+		return httpx.Errorf(http.StatusTooManyRequests, "%v", err)
 	}
 	return nil
 }

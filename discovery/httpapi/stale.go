@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // freshness describes the stale inputs of a result. The zero value means that there are none.
@@ -67,7 +68,7 @@ func (a *API) sourceFreshness(dc string) freshness {
 func (a *API) checkAge(f freshness) error {
 	// Without a snapshot the result has just been read from the store.
 	if a.cfg.MaxStale > 0 && f.age > a.cfg.MaxStale && a.cfg.Source.Snapshot() != nil {
-		return refuse(http.StatusServiceUnavailable, "the last known state is %v old, which exceeds the limit of %v: try another member or agent",
+		return httpx.Errorf(http.StatusServiceUnavailable, "the last known state is %v old, which exceeds the limit of %v: try another member or agent",
 			f.age.Round(time.Second), a.cfg.MaxStale)
 	}
 	return nil

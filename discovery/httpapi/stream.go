@@ -9,22 +9,18 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/simbug"
 	"github.com/musterhq/muster/sdk"
 )
 
-const (
-	// writeTime is how long a client may take no bytes before its stream ends. It comes back with the last id.
-	writeTime = 30 * time.Second
-	// maxWatched bounds the services of one stream.
-	maxWatched = 256
-)
+// maxWatched bounds the services of one stream.
+const maxWatched = 256
 
 // watch streams several services.
 func (a *API) watch(w http.ResponseWriter, q *http.Request) error {
@@ -52,7 +48,7 @@ func named(services []string) ([]catalog.ServiceName, error) {
 		}
 	}
 	if len(names) == 0 || len(names) > maxWatched {
-		return nil, refuse(http.StatusBadRequest, "service: %d are named: name 1 to %d, each as service=NAME", len(names), maxWatched)
+		return nil, httpx.Errorf(http.StatusBadRequest, "service: %d are named: name 1 to %d, each as service=NAME", len(names), maxWatched)
 	}
 	return names, nil
 }
@@ -60,7 +56,7 @@ func named(services []string) ([]catalog.ServiceName, error) {
 // follower is one stream: what its client has been told.
 type follower struct {
 	api    *API
-	w      http.ResponseWriter
+	events httpx.EventStream
 	q      *http.Request
 	names  []catalog.ServiceName
 	filter filter
@@ -88,7 +84,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 		return err
 	}
 	ctx := withDC(a.cfg.Stand(q.Context()), dcOf(q.Context()))
-	s := &follower{api: a, w: w, q: q, names: names, filter: f, least: least, known: make([][]*catalog.InstanceView, len(names))}
+	s := &follower{api: a, events: httpx.EventStream{W: w}, q: q, names: names, filter: f, least: least, known: make([][]*catalog.InstanceView, len(names))}
 	s.withheld, s.stale = make([]bool, len(names)), make([]bool, len(names))
 	if s.tagged, err = boolParam(q, "history_ids"); err != nil {
 		return err
@@ -113,9 +109,7 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	if err := s.look(ctx); err != nil {
 		return err
 	}
-	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Accel-Buffering", "no") // nginx would hold events back
+	s.events.Start()
 	beat := time.NewTicker(a.cfg.Heartbeat)
 	defer beat.Stop()
 	idle := true // who comes back and has missed nothing is answered, too
@@ -203,11 +197,11 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 		return err
 	}
 	if snap == nil || s.rev == 0 && snap.Rev() < s.least {
-		return s.send([]byte(": the services are not known yet\n\n")) // a browser gives up for good on any answer but 200
+		return s.events.Comment("the services are not known yet") // a browser gives up for good on any answer but 200
 	}
 	sites, err := s.sites(ctx, snap)
 	if err != nil {
-		_ = s.send(comment(err)) // the stream ends either way
+		_ = s.events.Comment(textOf(err)) // the stream ends either way
 		return err
 	}
 	history := hashHistory(snap.History())
@@ -224,13 +218,13 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 	var out bytes.Buffer
 	if restart || snap.Rev() >= s.rev {
 		if err := s.awaitTurnIfLarge(ctx, sites); err != nil {
-			_ = s.send(comment(err)) // the stream ends either way
+			_ = s.events.Comment(textOf(err)) // the stream ends either way
 			return err
 		}
 		s.update(&out, snap, sites)
 	}
 	if out.Len() == 0 && !slices.Contains(s.withheld, false) {
-		return s.send(comment(cmp.Or(sites[0].err, errLinksUnread))) // a bookmark would claim that the client is up to date
+		return s.events.Comment(textOf(cmp.Or(sites[0].err, errLinksUnread))) // a bookmark would claim that the client is up to date
 	}
 	s.bookmark(&out, sites, idle)
 	if out.Len() == 0 {
@@ -238,12 +232,7 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 	}
 	out.Truncate(out.Len() - 1) // the empty line that ends the last event
 	fmt.Fprintf(&out, "id: %s\n\n", s.position(snap))
-	return s.send(out.Bytes())
-}
-
-// comment formats an error as a line that clients ignore.
-func comment(err error) []byte {
-	return fmt.Appendf(nil, ": %s\n\n", strings.ReplaceAll(textOf(err), "\n", " "))
+	return s.events.Send(out.Bytes())
 }
 
 // position returns the ID of the last event.
@@ -272,7 +261,7 @@ func (s *follower) bookmark(out *bytes.Buffer, sites []site, idle bool) {
 		}
 	}
 	if due {
-		event(out, "bookmark", Bookmark{Rev: s.rev, Age: all.seconds()})
+		httpx.AppendEvent(out, "bookmark", "", Bookmark{Rev: s.rev, Age: all.seconds()})
 	}
 }
 
@@ -309,34 +298,6 @@ func (s *follower) wentBack(ctx context.Context) bool {
 	return s.reset
 }
 
-func (s *follower) send(b []byte) error {
-	control := http.NewResponseController(s.w)
-	// A connection without deadlines is a test's.
-	_ = control.SetWriteDeadline(time.Now().Add(writeTime))
-	if _, err := s.w.Write(b); err != nil {
-		return err
-	}
-	return control.Flush()
-}
-
-func event(out *bytes.Buffer, name string, data any) {
-	fmt.Fprintf(out, "event: %s\ndata: ", name)
-	if json.NewEncoder(roomyWriter{out}).Encode(data) != nil {
-		out.WriteString("{}\n") // not reached: the bodies are plain values
-	}
-	out.WriteByte('\n')
-}
-
-// roomyWriter leaves room for the ID line after each write. Adding it would otherwise double the
-// buffer of a large event.
-type roomyWriter struct{ out *bytes.Buffer }
-
-func (w roomyWriter) Write(p []byte) (int, error) {
-	const idLine = 128
-	w.out.Grow(len(p) + idLine)
-	return w.out.Write(p)
-}
-
 // update appends a snapshot of each service that is due for one, and the changes of the others.
 // A service whose result is not loaded yet does not delay the rest.
 func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
@@ -350,10 +311,10 @@ func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []sit
 		case !s.withheld[i]:
 			c := Change{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Age: age}
 			if c.Changed, c.Removed = at.sees.difference(s.known[i], now); len(c.Changed)+len(c.Removed) > 0 {
-				event(out, "change", c)
+				httpx.AppendEvent(out, "change", "", c)
 			}
 		case at.err == nil:
-			event(out, "snapshot", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age, Instances: at.sees.describe(now)})
+			httpx.AppendEvent(out, "snapshot", "", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age, Instances: at.sees.describe(now)})
 			s.withheld[i] = false
 		}
 		if s.known[i] = now; out.Len() > before {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -26,7 +27,7 @@ func instance(q *http.Request) (discovery.Ref, error) {
 }
 
 func notRegistered(ref discovery.Ref) error {
-	return refuse(http.StatusNotFound, "instance %s is not registered: register it with PUT", ref)
+	return httpx.Errorf(http.StatusNotFound, "instance %s is not registered: register it with PUT", ref)
 }
 
 // registry writes for who registers, and notes what his lease holds.
@@ -74,7 +75,7 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	}
 	g := grant(lease)
 	g.Rev = store.Rev
-	reply(w, http.StatusOK, g)
+	httpx.WriteJSON(w, http.StatusOK, g)
 	return nil
 }
 
@@ -98,7 +99,7 @@ func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, 
 func (a *API) lease(ctx context.Context, r *Registration) (sdk.Lease, error) {
 	if r.Lease != "" {
 		if r.TTL != 0 {
-			return sdk.Lease{}, refuse(http.StatusBadRequest, "ttl: a lease keeps the one that it was granted with: leave out ttl or lease")
+			return sdk.Lease{}, httpx.Errorf(http.StatusBadRequest, "ttl: a lease keeps the one that it was granted with: leave out ttl or lease")
 		}
 		return a.keepAlive(ctx, r.Lease)
 	}
@@ -106,7 +107,7 @@ func (a *API) lease(ctx context.Context, r *Registration) (sdk.Lease, error) {
 		r.TTL = defaultTTL
 	}
 	if r.TTL < 1 || r.TTL > maxTTL {
-		return sdk.Lease{}, refuse(http.StatusBadRequest, "ttl: %d is out of range: use 1 to %d seconds", r.TTL, maxTTL)
+		return sdk.Lease{}, httpx.Errorf(http.StatusBadRequest, "ttl: %d is out of range: use 1 to %d seconds", r.TTL, maxTTL)
 	}
 	return a.cfg.Client.Grant(ctx, time.Duration(r.TTL)*time.Second)
 }
@@ -118,7 +119,7 @@ func grant(l sdk.Lease) Grant {
 func leaseID(s string) (int64, error) {
 	id, err := strconv.ParseInt(s, 16, 64)
 	if err != nil || id <= 0 {
-		return 0, refuse(http.StatusBadRequest, "lease %q is none: write it as the registration's answer has it", s)
+		return 0, httpx.Errorf(http.StatusBadRequest, "lease %q is none: write it as the registration's answer has it", s)
 	}
 	return id, nil
 }
@@ -161,7 +162,7 @@ func (a *API) own(ctx context.Context, r *discovery.Registry, ref discovery.Ref,
 		return rec, err
 	}
 	if ok && rec.Instance.Owner != owner {
-		err = refuse(http.StatusConflict, "instance %s is kept by %s, which would undo this: change it there", ref, keeper(rec.Instance.Owner))
+		err = httpx.Errorf(http.StatusConflict, "instance %s is kept by %s, which would undo this: change it there", ref, keeper(rec.Instance.Owner))
 	}
 	return rec, err
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/agent/authcache"
 	"github.com/musterhq/muster/internal/cli/connect"
 	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/signin"
 	"github.com/musterhq/muster/sdk"
 )
@@ -164,10 +165,11 @@ func isEtcdError(err, want error) bool {
 
 // enter returns a request's context with the caller that its Authorization header names.
 func (c *callers) enter(q *http.Request) context.Context {
-	if name, password, ok := q.BasicAuth(); ok {
-		return c.withToken(q.Context(), name+":"+password)
+	credentials := httpx.CredentialsOf(q)
+	if credentials.Basic {
+		return c.withToken(q.Context(), credentials.Name+":"+credentials.Password)
 	}
-	return c.withToken(q.Context(), strings.TrimPrefix(q.Header.Get("Authorization"), "Bearer "))
+	return c.withToken(q.Context(), credentials.Token)
 }
 
 // withToken returns a context whose caller is given by a token or by NAME:PASSWORD. An empty token means the default user.
@@ -317,9 +319,9 @@ func (c *callers) check(ctx context.Context, q authcache.Question) error {
 }
 
 // newRouter returns a router with the members' guards against web pages. Its handlers find the caller in the request's context.
-func (a *agent) newRouter(routes []access.Route) *access.Router {
+func (a *agent) newRouter() *access.Router {
 	return access.NewRouter(access.RouterConfig{
-		Door: access.New(nil), Routes: routes, Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Message: 2 << 20, Budget: a.budget,
+		Door: access.New(nil), Hosts: a.cfg.callers.hosts, Origins: a.cfg.callers.origins, Message: 2 << 20, Budget: a.budget,
 		Identify: func(q *http.Request) context.Context { return a.withAccount(a.callers.enter(q), q) },
 	})
 }

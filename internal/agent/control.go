@@ -1,11 +1,10 @@
 package agent
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"slices"
@@ -13,6 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 )
 
 const controlSocket = "agent.sock"
@@ -61,7 +62,7 @@ func (p *controlPart) start(ctx context.Context, a *agent) error {
 	a.onStop(func() error { l.Close(); return nil })
 	a.control.Handle("POST /status", procedure(func(context.Context, struct{}) (agentStatus, error) { return p.status(), nil }))
 	a.control.Handle("POST /checks", procedure(func(context.Context, struct{}) ([]checkStatus, error) { return p.checks(), nil }))
-	a.control.Handle("POST /reload", procedure(func(context.Context, struct{}) (string, error) { return "reloaded", a.reloadAndLog() }))
+	a.control.Handle("POST /reload", procedure(p.reload))
 	a.control.Handle("POST /drain", procedure(p.drain))
 	a.control.Handle("POST /maintenance", procedure(p.maintenance))
 	a.serveHTTP(ctx, l, a.control)
@@ -72,16 +73,19 @@ func (p *controlPart) start(ctx context.Context, a *agent) error {
 func procedure[In, Out any](do func(context.Context, In) (Out, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, q *http.Request) {
 		var in In
-		if err := json.NewDecoder(http.MaxBytesReader(w, q.Body, 64<<10)).Decode(&in); err != nil && !errors.Is(err, io.EOF) {
-			http.Error(w, err.Error(), http.StatusBadRequest)
-			return
+		var out Out
+		body, err := httpx.ReadBody(http.MaxBytesReader(w, q.Body, httpx.SmallBody))
+		if err == nil && len(bytes.TrimSpace(body)) > 0 {
+			err = httpx.DecodeJSON(body, &in)
 		}
-		out, err := do(q.Context(), in)
+		if err == nil {
+			out, err = do(q.Context(), in)
+		}
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusConflict)
+			http.Error(w, err.Error(), httpstatus.Of(err, httpstatus.Rule{Err: discovery.ErrInvalid, Status: http.StatusBadRequest}))
 			return
 		}
-		_ = json.NewEncoder(w).Encode(out) // fails only if the client has gone
+		httpx.WriteJSON(w, http.StatusOK, out)
 	}
 }
 
@@ -104,6 +108,13 @@ func (p *controlPart) checks() []checkStatus {
 	return checks
 }
 
+func (p *controlPart) reload(context.Context, struct{}) (string, error) {
+	if err := p.agent.reloadAndLog(); err != nil {
+		return "", &httpx.Error{Status: http.StatusConflict, Err: err}
+	}
+	return "reloaded", nil
+}
+
 func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error) {
 	r := p.agent.registrar
 	p.agent.log.Info("drain requested", "cancel", q.Cancel)
@@ -122,7 +133,7 @@ func (p *controlPart) drain(ctx context.Context, q drainRequest) (string, error)
 	case err != nil:
 		return "", fmt.Errorf("the services may still get traffic; the agent keeps trying: %w", err)
 	case !r.Status().Draining:
-		return "", errors.New("the drain was cancelled")
+		return "", httpx.Errorf(http.StatusConflict, "the drain was cancelled")
 	}
 	return "drained", nil
 }
@@ -135,6 +146,9 @@ func (p *controlPart) maintenance(ctx context.Context, q maintenanceRequest) (_ 
 		_, err = discovery.SetNodeOverride(ctx, client, node, discovery.Override{Admin: discovery.AdminMaintenance, By: q.By, Reason: q.Reason}, q.For)
 	case "off":
 		_, err = discovery.EndNodeOverride(ctx, client, node, q.By, q.Reason)
+	case "":
+	default:
+		err = httpx.Errorf(http.StatusBadRequest, "unknown action %.80q: use on or off", q.Action)
 	}
 	if errors.Is(err, discovery.ErrRemoved) {
 		return node + ": deregistered, because the store is too full to record maintenance: it gets traffic again once there is room, so repeat the command then", nil

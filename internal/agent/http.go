@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
 	"github.com/musterhq/muster/discovery/httpapi"
@@ -35,7 +34,7 @@ func (p *httpPart) start(ctx context.Context, a *agent) error {
 	if err != nil {
 		return err
 	}
-	a.router = a.newRouter(append(access.Routes(), access.Route{Path: "/v1/agent", Access: access.Mounted, Body: 1 << 20}))
+	a.router = a.newRouter()
 	api := httpapi.New(httpapi.Config{
 		Source: services, Client: registryClient{a.callers.client, a.client, services}, Naming: discovery.Naming{Zone: a.cfg.zone}, Logger: a.log,
 		Permit: a.mayLookUp, Await: services.Await, MaxStale: a.cfg.maxStale,

@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"compress/gzip"
 	_ "embed"
-	"encoding/json"
 	"net/http"
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // Path is where the console is served on the client port.
@@ -46,8 +47,7 @@ func Handler(mode Mode) http.Handler {
 	mux.Handle("GET "+Path+"icon.svg", file(icon, "image/svg+xml"))
 	mux.Handle("GET "+Path+"licenses.txt", file(licenses, "text/plain; charset=utf-8"))
 	mux.HandleFunc("GET "+Path+"settings.json", func(w http.ResponseWriter, q *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(settings{Mode: mode, Local: isLocal(q)}) // fails only if the browser has gone
+		httpx.WriteJSON(w, http.StatusOK, settings{Mode: mode, Local: isLocal(q)})
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		h := w.Header()

@@ -16,7 +16,6 @@ package inspect
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"strings"
@@ -25,6 +24,8 @@ import (
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/dnsserver"
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/internal/inspect/phrase"
 )
 
@@ -75,7 +76,7 @@ func Serve(ctx context.Context, local server.InProcess, dns func() *dnsserver.Se
 		"explain/lock":    {a.explainLock, "name limit" + moment},
 		"explain/service": {a.explainService, "name limit" + moment},
 	} {
-		if err := local.Handle("GET "+Path+path, r); err != nil {
+		if err := local.Handle("GET "+Path+path, r.declare(path)); err != nil {
 			return err
 		}
 	}
@@ -90,15 +91,27 @@ type route struct {
 	parameters string // their names
 }
 
+// declare returns the route with the rules that the router applies to it.
+func (r route) declare(path string) httpx.Route {
+	d := httpx.Route{Handler: r, Access: httpx.User, Large: true}
+	switch path {
+	case "whoami":
+		d.Access, d.Large = httpx.Delegated, false
+	case "overview":
+		d.OwnTurns = true // "ctl doctor" must not wait for searches
+	case "top":
+		d.Access, d.OwnTurns = httpx.Admin, true
+	}
+	return d
+}
+
 func (r route) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	answer, err := r.answer(request.Context(), request.URL.RawQuery)
 	if err == nil {
 		send(w, http.StatusOK, answer)
 		return
 	}
-	refusal := refuse(http.StatusServiceUnavailable, "unavailable", "error", err)
-	errors.As(err, &refusal)
-	send(w, refusal.status, refusal)
+	r.Refuse(w, request, httpstatus.Of(err), err)
 }
 
 func (r route) answer(ctx context.Context, rawQuery string) (any, error) {
@@ -124,7 +137,7 @@ func yieldIfSlow(ctx context.Context) (stop func() bool) {
 	return time.AfterFunc(briefWait, func() { budget.Yield(ctx) }).Stop
 }
 
-// Refuse implements door.Refuser.
+// Refuse implements access.Refuser.
 func (route) Refuse(w http.ResponseWriter, _ *http.Request, status int, err error) {
 	kind := "unavailable"
 	switch status {
@@ -133,29 +146,35 @@ func (route) Refuse(w http.ResponseWriter, _ *http.Request, status int, err erro
 	case http.StatusForbidden:
 		kind = "root"
 	}
-	send(w, status, refuse(status, kind, "error", err))
+	body, ok := errors.AsType[*Refusal](err)
+	if !ok {
+		body = newRefusal(kind, "error", err)
+	}
+	send(w, status, body)
 }
 
 func send(w http.ResponseWriter, status int, body any) {
 	h := w.Header()
-	h.Set("Content-Type", "application/json")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(body) // it fails only if the client has gone
+	httpx.WriteJSON(w, status, body)
 }
 
 // Refusal is the body of every answer but 200.
 type Refusal struct {
-	Text   string            `json:"error"`
-	Kind   string            `json:"kind"`
-	Args   map[string]string `json:"args"`
-	status int
+	Text string            `json:"error"`
+	Kind string            `json:"kind"`
+	Args map[string]string `json:"args"`
 }
 
 func (r *Refusal) Error() string { return r.Text }
 
-func refuse(status int, kind string, args ...any) *Refusal {
+func newRefusal(kind string, args ...any) *Refusal {
 	p := phrase.New("refused."+kind, args...)
-	return &Refusal{Text: p.Text, Kind: p.Kind, Args: p.Args, status: status}
+	return &Refusal{Text: p.Text, Kind: p.Kind, Args: p.Args}
+}
+
+// refuse returns an error whose text is a phrase that the console can translate.
+func refuse(status int, kind string, args ...any) error {
+	return &httpx.Error{Status: status, Err: newRefusal(kind, args...)}
 }

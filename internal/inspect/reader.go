@@ -81,7 +81,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	if r.at, err = v.KV.At(rev); errors.Is(err, mvcc.ErrCompacted) {
 		return nil, refuse(http.StatusGone, "compacted", "rev", rev, "oldest", r.OldestRev)
 	} else if err != nil {
-		return nil, refuse(http.StatusBadRequest, "future", "rev", rev, "newest", r.NewestRev)
+		return nil, refuse(http.StatusConflict, "future", "rev", rev, "newest", r.NewestRev)
 	}
 	r.Rev = r.at.Rev()
 	return r, nil

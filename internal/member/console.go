@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/core/server"
 	"github.com/musterhq/muster/internal/console"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // consolePart is the settings of the web console.
@@ -32,7 +33,10 @@ func (c *consolePart) mount(cfg *server.Config) error {
 	}
 	cfg.Logged = append(cfg.Logged, "console", c.mode.String())
 	cfg.Background = append(cfg.Background, func(_ context.Context, local server.InProcess) error {
-		return errors.Join(local.Handle(console.Path, console.Handler(c.mode)), local.Handle("/{$}", http.HandlerFunc(c.serveRoot)))
+		// The files are public: the page logs in through the APIs.
+		return errors.Join(
+			local.Handle(console.Path, httpx.Route{Handler: console.Handler(c.mode), Access: httpx.Public}),
+			local.Handle("/{$}", httpx.Route{Handler: http.HandlerFunc(c.serveRoot), Access: httpx.Public}))
 	})
 	return nil
 }

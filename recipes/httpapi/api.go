@@ -1,10 +1,9 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,12 +11,11 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/recipes/semaphore"
@@ -79,36 +77,36 @@ func (a *API) Close() {
 	}
 }
 
-// Mount hands the API's paths to handle, as patterns of http.ServeMux.
+// Mount passes the API's paths to handle, as patterns of [http.ServeMux].
 func (a *API) Mount(handle func(pattern string, h http.Handler) error) (err error) {
-	mux, methods := http.NewServeMux(), map[string][]string{}
+	mux := http.NewServeMux()
 	var trees []string
 	for _, r := range routes() {
 		mux.HandleFunc(r.method+" "+r.path, func(w http.ResponseWriter, q *http.Request) { a.serve(&r, w, q) })
 		tree, _, _ := strings.Cut(r.path, "{")
-		methods[r.path], trees = append(methods[r.path], r.method), append(trees, tree)
-	}
-	for path, allowed := range methods {
-		mux.HandleFunc(path, func(w http.ResponseWriter, q *http.Request) {
-			w.Header().Set("Allow", strings.Join(allowed, ", "))
-			fail(w, q, refuse(http.StatusMethodNotAllowed, "%s doesn't take %s: use %s", q.URL.Path, q.Method, strings.Join(allowed, " or ")))
-		})
+		trees = append(trees, tree)
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, q *http.Request) {
-		fail(w, q, refuse(http.StatusNotFound, "there is no %s: write a slash in a name as %%2F; GET /v1/openapi.json lists all routes", q.URL.Path))
+		notFound := httpx.Errorf(http.StatusNotFound, "there is no %s: write a slash in a name as %%2F; GET /v1/openapi.json lists all routes", q.URL.Path)
+		fail(w, q, cmp.Or(httpx.CheckMethod(w, q, mux), notFound))
 	})
 	slices.Sort(trees)
 	for _, tree := range slices.Compact(trees) {
-		err = errors.Join(err, handle(tree, mounted{mux}))
+		// Writes is not set, because a release must succeed while writes are rejected.
+		route := httpx.Route{Handler: mounted{mux}, Access: httpx.Delegated, Body: httpx.SmallBody}
+		if tree == "/v1/queues/" || tree == "/v1/topics/" {
+			route.Body = httpx.MessageBody
+		}
+		err = errors.Join(err, handle(tree, route))
 	}
 	return err
 }
 
 type mounted struct{ http.Handler }
 
-// Refuse answers a request that the server's router has turned away.
+// Refuse reports an error on behalf of the server's router.
 func (mounted) Refuse(w http.ResponseWriter, q *http.Request, code int, err error) {
-	fail(w, q, refusal{code, err.Error()})
+	fail(w, q, &httpx.Error{Status: code, Err: err})
 }
 
 // stopping looks at the server's context too: its end may reach a request's context before it reaches life.
@@ -134,7 +132,7 @@ func (a *API) serve(r *route, w http.ResponseWriter, q *http.Request) {
 	if a.cfg.Lasting != nil {
 		ctx = a.cfg.Lasting(ctx)
 	}
-	c := &call{API: a, w: w, q: q, begun: time.Now()}
+	c := &call{API: a, w: w, q: q, events: httpx.EventStream{W: w}, begun: time.Now()}
 	if err := c.parse(r); err != nil {
 		fail(w, q, err)
 		return
@@ -152,29 +150,17 @@ func (a *API) serve(r *route, w http.ResponseWriter, q *http.Request) {
 	}
 	switch {
 	case err == nil:
-	case c.streaming:
-		_ = c.event("ended", "", failure{explain(err).text}) // the client may have gone
+	case c.events.Started():
+		_ = c.events.Event("ended", "", failure{explain(err).Error()}) // the client may have gone
 	default:
 		fail(w, q, err)
 	}
 }
 
-// refusal is an error with its HTTP status.
-type refusal struct {
-	code int
-	text string
-}
-
-func (r refusal) Error() string { return r.text }
-
-func refuse(code int, format string, args ...any) error {
-	return refusal{code, fmt.Sprintf(format, args...)}
-}
-
 var (
-	errStopping = refusal{http.StatusServiceUnavailable, "this server is stopping: use another one, or try again"}
-	errNotHeld  = refusal{http.StatusNotFound, "not held with this lease: it has expired or was given back, so stop the work that it protected"}
-	errBusy     = refusal{http.StatusConflict, "held by another client: try again, or wait longer with ?wait=30s"}
+	errStopping = httpx.Errorf(http.StatusServiceUnavailable, "this server is stopping: use another one, or try again")
+	errNotHeld  = httpx.Errorf(http.StatusNotFound, "not held with this lease: it has expired or was given back, so stop the work that it protected")
+	errBusy     = httpx.Errorf(http.StatusConflict, "held by another client: try again, or wait longer with ?wait=30s")
 )
 
 // failure is the body of every refusal.
@@ -182,50 +168,48 @@ type failure struct {
 	Error string `json:"error" doc:"What is wrong, and what to do."`
 }
 
-// explain is the one table from errors to HTTP statuses.
-func explain(err error) (r refusal) {
-	switch {
-	case errors.Is(err, errBusy):
-		return refusal{errBusy.code, err.Error()}
-	case errors.As(err, &r):
-		return r
-	case errors.Is(err, sdk.ErrUnauthenticated), errors.Is(err, rpctypes.ErrGRPCAuthOldRevision):
-		return refusal{http.StatusUnauthorized, "not authenticated: send a user's name and password, or a valid token"}
-	case errors.Is(err, sdk.ErrPermissionDenied):
-		return refusal{http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE readwrite NAME --prefix"}
-	case errors.Is(err, sdk.ErrLeaseNotFound), errors.Is(err, queue.ErrNotHeld), errors.Is(err, semaphore.ErrNotHeld), errors.Is(err, waitqueue.ErrGone):
-		return errNotHeld
-	case errors.Is(err, waitqueue.ErrUnrelated):
-		r.code = http.StatusConflict
-	case errors.Is(err, semaphore.ErrLimit):
-		r.code = http.StatusBadRequest
-	case errors.Is(err, queue.ErrFull), errors.Is(err, sdk.ErrTooManyRequests):
-		r.code = http.StatusTooManyRequests
-	case errors.Is(err, sdk.ErrNoSpace):
-		r.code = http.StatusInsufficientStorage
-	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), status.Code(err) == codes.ResourceExhausted:
-		r.code = http.StatusRequestEntityTooLarge
-	case errors.Is(err, sdk.ErrUnknownOutcome):
-		r.code = http.StatusGatewayTimeout
-	default:
-		r.code = http.StatusServiceUnavailable
+var statuses = []httpstatus.Rule{
+	{Err: queue.ErrNotHeld, Status: http.StatusNotFound},
+	{Err: semaphore.ErrNotHeld, Status: http.StatusNotFound},
+	{Err: waitqueue.ErrGone, Status: http.StatusNotFound},
+	{Err: waitqueue.ErrUnrelated, Status: http.StatusConflict},
+	{Err: topic.ErrAhead, Status: http.StatusConflict},
+	{Err: semaphore.ErrLimit, Status: http.StatusBadRequest},
+	{Err: queue.ErrFull, Status: http.StatusTooManyRequests},
+}
+
+// explain returns err with the status and the text that the client receives.
+func explain(err error) error {
+	if e, ok := errors.AsType[*httpx.Error](err); ok {
+		if errors.Is(err, errBusy) {
+			return err // its text may name the blocking key
+		}
+		return e
 	}
-	return refusal{r.code, err.Error()}
+	switch code := httpstatus.Of(err, statuses...); code {
+	case http.StatusUnauthorized:
+		return httpx.Errorf(code, "not authenticated: send a user's name and password, or a valid token")
+	case http.StatusForbidden:
+		return httpx.Errorf(code, "permission denied: have it granted by muster ctl role grant-permission ROLE readwrite NAME --prefix")
+	case http.StatusNotFound:
+		return errNotHeld
+	default:
+		return &httpx.Error{Status: code, Err: err}
+	}
 }
 
 func fail(w http.ResponseWriter, q *http.Request, err error) {
-	r := explain(err)
-	if c := (&call{w: w}); r.code == http.StatusServiceUnavailable && q.Method == http.MethodGet && wantsEvents(q) {
+	err = explain(err)
+	code := httpstatus.Of(err)
+	if httpx.IsTransient(code) && q.Method == http.MethodGet && httpx.WantsEvents(q) {
 		// A browser's EventSource reconnects after a stream, but gives up at any other answer.
-		_ = c.event("ended", "", failure{r.text})
+		_ = (&httpx.EventStream{W: w}).Event("ended", "", failure{err.Error()})
 		return
 	}
-	reply(w, r.code, failure{r.text})
+	reply(w, code, failure{err.Error()})
 }
 
 func reply(w http.ResponseWriter, code int, body any) {
-	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(body) // fails only if the client has gone
+	httpx.WriteJSON(w, code, body)
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/internal/parse"
 )
 
@@ -67,34 +67,31 @@ func (p *param) parse(s string) (n int64, err error) {
 // call is one request, checked against its route.
 type call struct {
 	*API
-	w         http.ResponseWriter
-	q         *http.Request
-	begun     time.Time
-	name      string
-	query     url.Values
-	numbers   map[*param]int64
-	body      []byte
-	streaming bool // the answer has begun as a stream of events
+	w       http.ResponseWriter
+	q       *http.Request
+	begun   time.Time
+	name    string
+	query   url.Values
+	numbers map[*param]int64
+	body    []byte
+	events  httpx.EventStream
 }
 
 func (c *call) duration(p *param) time.Duration { return time.Duration(c.numbers[p]) }
 
 func (c *call) parse(r *route) (err error) {
 	if c.name = strings.TrimSuffix(c.q.PathValue("name"), "/"); c.name == "" || len(c.name) > maxText || strings.HasSuffix(c.name, "/") {
-		return refuse(http.StatusBadRequest, "a name has 1 to %d bytes, and at most one slash at its end", maxText)
+		return httpx.Errorf(http.StatusBadRequest, "a name has 1 to %d bytes, and at most one slash at its end", maxText)
 	}
 	if err := c.parseQuery(r); err != nil {
-		return refusal{http.StatusBadRequest, err.Error()}
+		return &httpx.Error{Status: http.StatusBadRequest, Err: err}
 	}
 	// The server notices a closed connection only after the whole body has been read.
-	c.body, err = io.ReadAll(http.MaxBytesReader(c.w, c.q.Body, maxValue))
-	if tooLong, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return refuse(http.StatusRequestEntityTooLarge, "the body is too long: send at most %d bytes", tooLong.Limit)
-	} else if err != nil {
-		return refuse(http.StatusBadRequest, "the body can't be read: %v", err)
+	if c.body, err = httpx.ReadBody(http.MaxBytesReader(c.w, c.q.Body, maxValue)); err != nil {
+		return err
 	}
 	if given := bytes.TrimSpace(c.body); r.body == "" && len(given) > 0 && string(given) != "{}" {
-		return refuse(http.StatusBadRequest, "this request has no body: %s", r.takes())
+		return httpx.Errorf(http.StatusBadRequest, "this request has no body: %s", r.takes())
 	}
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 	"github.com/musterhq/muster/sdk"
@@ -45,7 +47,7 @@ func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, 
 		err := c.grantOnce(ctx, acquire)
 		outage := sdk.IsTransient(err) || errors.Is(err, sdk.ErrSessionLost)
 		deadline, limited := c.waitDeadline()
-		if !outage || c.streaming || limited && time.Until(deadline) <= 0 || !retry.Sleep(ctx, retryDelay) {
+		if !outage || c.events.Started() || limited && time.Until(deadline) <= 0 || !retry.Sleep(ctx, retryDelay) {
 			return err
 		}
 	}
@@ -80,7 +82,7 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 	if _, err := c.cfg.Client.KeepAliveOnce(ctx, s.Lease()); err != nil {
 		return err
 	}
-	if !wantsEvents(c.q) {
+	if !httpx.WantsEvents(c.q) {
 		s.Orphan()
 		return c.answer(got.answer, nil)
 	}
@@ -99,7 +101,7 @@ func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 	if h, ok := got.answer.(hold); ok {
 		go func() { deleted <- waitqueue.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
 	}
-	err := c.event("acquired", "", got.answer)
+	err := c.events.Event("acquired", "", got.answer)
 	got.answer = nil // a claim's is large, and the holder may stay for long
 	budget.Yield(ctx)
 	for err == nil {
@@ -111,8 +113,8 @@ func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 		case <-time.After(min(s.TTL()/3, heartbeat)):
 		}
 		if err = got.verify(ctx); err == nil {
-			err = c.write([]byte(stillThere))
-		} else if explain(err).code >= http.StatusTooManyRequests {
+			err = c.events.Comment("alive")
+		} else if httpstatus.Of(err, statuses...) >= http.StatusTooManyRequests {
 			err = nil // the session ends in time if the store stays out of reach
 		}
 	}

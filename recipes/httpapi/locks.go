@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/recipes/election"
 	"github.com/musterhq/muster/recipes/internal/outcome"
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
@@ -59,7 +60,7 @@ func (c *call) acquirePermits(ctx context.Context) error {
 			return permit, c.busyIf(err, semaphore.ErrBusy)
 		})
 		if errors.Is(err, sdk.ErrPermissionDenied) {
-			err = errors.Join(refuse(http.StatusForbidden, "permission denied: %s", waitqueue.GrantsFor(c.name)), err)
+			err = errors.Join(httpx.Errorf(http.StatusForbidden, "permission denied: %s", waitqueue.GrantsFor(c.name)), err)
 		}
 		if err != nil {
 			return acquired{}, err
@@ -139,18 +140,18 @@ func holderOf(l *election.Leader) holder {
 
 func (c *call) observe(ctx context.Context) error {
 	observer := election.NewObserver(c.cfg.Client, c.name)
-	if wantsEvents(c.q) {
+	if httpx.WantsEvents(c.q) {
 		return follow(ctx, c, observer.Observe, func(ev election.Event) error {
 			if ev.Leader == nil {
-				return c.event("vacant", "", struct{}{})
+				return c.events.Event("vacant", "", struct{}{})
 			}
 			awaitEncoding(ctx, ev.Leader.Value)
-			return c.event("holder", "", holderOf(ev.Leader))
+			return c.events.Event("holder", "", holderOf(ev.Leader))
 		})
 	}
 	leader, ok, err := observer.Leader(ctx)
 	if err == nil && !ok {
-		err = refuse(http.StatusNotFound, "%q has no holder", c.name)
+		err = httpx.Errorf(http.StatusNotFound, "%q has no holder", c.name)
 	}
 	awaitEncoding(ctx, leader.Value)
 	return c.answer(holderOf(&leader), err)

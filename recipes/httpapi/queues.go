@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/recipes/queue"
 	"github.com/musterhq/muster/sdk"
 )
@@ -85,7 +86,7 @@ func (c *call) claim(ctx context.Context) error {
 		}
 		item := items[0]
 		item.Detach() //nolint:contextcheck // closing has a time limit of its own
-		if wantsEvents(c.q) {
+		if httpx.WantsEvents(c.q) {
 			if item, err = q.Resume(ctx, s, item.ID); err != nil {
 				return acquired{}, err
 			}

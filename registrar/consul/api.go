@@ -5,14 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,7 +16,8 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/catalog"
-	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/internal/parse"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/sdk"
@@ -147,13 +143,11 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 
 // refuseWebPages turns away requests that a page made a browser send, and those for a name that a page's owner may have pointed at loopback.
 func (a *API) refuseWebPages(q *http.Request) error {
-	if site := q.Header.Get("Sec-Fetch-Site"); site != "" && site != "none" || q.Header.Get("Origin") != "" || q.Referer() != "" {
+	if httpx.NoPages.Check(q) != nil {
 		return errWebPage
 	}
-	host := strings.TrimSuffix((&url.URL{Host: q.Host}).Hostname(), ".")
-	local, _ := q.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	if _, err := netip.ParseAddr(host); err == nil || host == "" || strings.EqualFold(host, "localhost") || local != nil && local.Network() == "unix" ||
-		slices.ContainsFunc(a.cfg.Hosts, func(h string) bool { return h == "*" || strings.EqualFold(strings.TrimSuffix(h, "."), host) }) {
+	host, trusted := httpx.TrustedHost(q, a.cfg.Hosts)
+	if trusted {
 		return nil
 	}
 	return refuse(http.StatusMisdirectedRequest, "this agent is not known as %q: use its address, or add the name to --host-whitelist", host)
@@ -161,38 +155,32 @@ func (a *API) refuseWebPages(q *http.Request) error {
 
 var errWebPage = refuse(http.StatusForbidden, "web pages may not call the Consul port")
 
-// refusal is an error with its HTTP status.
-type refusal struct {
-	code int
-	text string
-}
-
-func (r refusal) Error() string { return r.text }
-
 func refuse(code int, format string, args ...any) error {
-	return refusal{code, fmt.Sprintf(format, args...)}
+	return httpx.Errorf(code, format, args...)
 }
 
 func badRequest(format string, args ...any) error {
 	return refuse(http.StatusBadRequest, format, args...)
 }
 
-// describe is the one table from errors to answers. Clients look for the words "ACL not found" and "Permission denied".
+var statuses = []httpstatus.Rule{
+	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
+	{Err: registrar.ErrConfig, Status: http.StatusBadRequest},
+}
+
+// describe returns the status and the text that report err in Consul's form. Clients look for the
+// words "ACL not found" and "Permission denied", and expect 500 if the cluster fails.
 func describe(err error) (int, string) {
-	var r refusal
-	switch {
-	case errors.As(err, &r):
-		return r.code, r.text
-	case errors.Is(err, sdk.ErrUnauthenticated):
+	if e, ok := errors.AsType[*httpx.Error](err); ok {
+		return e.Status, e.Error()
+	}
+	switch code := httpstatus.Of(err, statuses...); {
+	case code == http.StatusUnauthorized:
 		return http.StatusForbidden, "ACL not found: send NAME:PASSWORD of a Muster user as the token, or start the agent with --default-user"
-	case errors.Is(err, sdk.ErrPermissionDenied):
-		return http.StatusForbidden, "Permission denied: the user's roles don't cover these keys; services are below " + discovery.Prefix
-	case errors.Is(err, discovery.ErrInvalid), errors.Is(err, registrar.ErrConfig):
-		return http.StatusBadRequest, err.Error()
-	case errors.Is(err, sdk.ErrQuotaExceeded):
-		return http.StatusInsufficientStorage, err.Error()
-	case errors.Is(err, sdk.ErrTooManyRequests), errors.Is(err, budget.ErrExhausted):
-		return http.StatusTooManyRequests, err.Error()
+	case code == http.StatusForbidden:
+		return code, "Permission denied: the user's roles don't cover these keys; services are below " + discovery.Prefix
+	case code == http.StatusBadRequest, code == http.StatusRequestEntityTooLarge, code == http.StatusTooManyRequests, errors.Is(err, sdk.ErrQuotaExceeded):
+		return code, err.Error()
 	}
 	return http.StatusInternalServerError, err.Error()
 }
@@ -221,12 +209,9 @@ const (
 func (r *request) body() ([]byte, error) {
 	control := http.NewResponseController(r.w)
 	_ = control.SetReadDeadline(time.Now().Add(transferTime))
-	data, err := io.ReadAll(http.MaxBytesReader(r.w, r.Body, maxBody))
-	if _, tooLong := errors.AsType[*http.MaxBytesError](err); tooLong {
-		return nil, refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d KiB", maxBody>>10)
-	}
+	data, err := httpx.ReadBody(http.MaxBytesReader(r.w, r.Body, maxBody))
 	if err != nil {
-		return nil, badRequest("the body can't be read: %v", err)
+		return nil, err
 	}
 	_ = control.SetReadDeadline(time.Time{})
 	return data, nil

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/httpx"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/statefile"
 )
@@ -120,7 +121,7 @@ func (a *API) forget(id string) error {
 	delete(a.mu.unrestored, id)
 	if err := a.saveLocked(a.mu.entries); err != nil {
 		a.mu.unrestored[id] = old
-		return refuse(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
+		return httpx.Errorf(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
 	}
 	return nil
 }
@@ -162,13 +163,13 @@ func (a *API) dropLapsed(entries map[string]entry) error {
 func (a *API) parse(id, body string) (e entry, err error) {
 	s := &e.service
 	if err := decode([]byte(body), s); err != nil {
-		return e, refusal{http.StatusBadRequest, err}
+		return e, &httpx.Error{Status: http.StatusBadRequest, Err: err}
 	}
 	if s.ID != "" && s.ID != id {
-		return e, refuse(http.StatusBadRequest, "id: the body says %.80q and the path %.80q: leave it out of the body", s.ID, id)
+		return e, httpx.Errorf(http.StatusBadRequest, "id: the body says %.80q and the path %.80q: leave it out of the body", s.ID, id)
 	}
 	if slices.ContainsFunc(s.Checks, func(c registrar.CheckConfig) bool { return c.Container != "" }) {
-		return e, refuse(http.StatusForbidden, "container: only a local file may name a container: give the container muster.* labels instead")
+		return e, httpx.Errorf(http.StatusForbidden, "container: only a local file may name a container: give the container muster.* labels instead")
 	}
 	e.body, s.ID, s.Name, s.Foreign = body, id, cmp.Or(s.Name, id), true
 	e.ref, err = a.cfg.Registrar.Vet(APIName, *s)
@@ -184,7 +185,7 @@ func (a *API) change(edit func(map[string]entry) error) error {
 		return err
 	}
 	if err := a.saveLocked(next); err != nil {
-		return refuse(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
+		return httpx.Errorf(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
 	}
 	if err := a.set(next); err != nil {
 		return errors.Join(err, a.saveLocked(a.mu.entries))

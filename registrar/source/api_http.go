@@ -3,7 +3,6 @@ package source
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,12 +14,18 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
 	"github.com/musterhq/muster/internal/fairshare"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/internal/httpx/httpstatus"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/internal/aliases"
 	"github.com/musterhq/muster/sdk"
 )
 
-const maxBody = 32 << 10
+const (
+	maxBody = 32 << 10
+	// maxDiscard is how much of an oversized body is read before the error is sent.
+	maxDiscard = 1 << 20
+)
 
 // A handler returns the value to answer with, or nil for none.
 type handler func(q *http.Request, body []byte) (any, error)
@@ -28,68 +33,48 @@ type handler func(q *http.Request, body []byte) (any, error)
 // Mount adds the routes to a router, with the patterns of http.ServeMux.
 func (a *API) Mount(mount func(pattern string, h http.Handler) error) error {
 	return errors.Join(
-		mount("GET /v1/agent/services", handler(a.list)),
-		mount("PUT /v1/agent/services/{id}", handler(a.register)),
-		mount("DELETE /v1/agent/services/{id}", handler(a.deregister)),
-		mount("PUT /v1/agent/services/{id}/checks/{check}", handler(a.report)),
+		mount("GET /v1/agent/services", declare(a.list)),
+		mount("PUT /v1/agent/services/{id}", declare(a.register)),
+		mount("DELETE /v1/agent/services/{id}", declare(a.deregister)),
+		mount("PUT /v1/agent/services/{id}/checks/{check}", declare(a.report)),
 	)
 }
 
-func (h handler) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+func declare(h handler) httpx.Route {
+	return httpx.Route{Handler: httpx.Handler{HandlerFunc: h.serve}, Access: httpx.Delegated, Body: maxDiscard, Large: true}
+}
+
+func (h handler) serve(w http.ResponseWriter, q *http.Request) {
 	var answer any
-	body, err := io.ReadAll(io.LimitReader(q.Body, maxBody+1))
+	body, err := httpx.ReadBody(http.MaxBytesReader(nil, q.Body, maxBody))
 	switch {
-	case len(body) > maxBody:
-		// Closing a connection with unread bytes resets it, and the client would miss the refusal.
-		_, _ = io.CopyN(io.Discard, q.Body, 1<<20)
-		err = refuse(http.StatusRequestEntityTooLarge, "the body is larger than %d KiB", maxBody>>10)
-	case err != nil || !utf8.Valid(body):
-		err = refuse(http.StatusBadRequest, "the body can't be read: send JSON in UTF-8")
+	case err != nil:
+		// Closing a connection with unread bytes resets it, and the client would miss the error.
+		_, _ = io.CopyN(io.Discard, q.Body, maxDiscard)
+	case !utf8.Valid(body):
+		err = httpx.Errorf(http.StatusBadRequest, "the body can't be read: send JSON in UTF-8")
 	case q.URL.RawQuery != "":
-		err = refuse(http.StatusBadRequest, "this route takes no parameters: put the settings in the body")
+		err = httpx.Errorf(http.StatusBadRequest, "this route takes no parameters: put the settings in the body")
 	default:
 		answer, err = h(q, bytes.TrimSpace(body))
 	}
-	if err == nil && answer == nil {
-		w.WriteHeader(http.StatusNoContent)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	if err != nil {
-		w.WriteHeader(codeOf(err))
-		answer = map[string]string{"error": err.Error()}
-	}
-	_ = json.NewEncoder(w).Encode(answer) // the caller is gone
-}
-
-type refusal struct {
-	code int
-	error
-}
-
-func refuse(code int, format string, args ...any) error {
-	return refusal{code, fmt.Errorf(format, args...)}
-}
-
-func codeOf(err error) int {
-	var r refusal
 	switch {
-	case errors.As(err, &r):
-		return r.code
-	case errors.Is(err, sdk.ErrUnauthenticated):
-		return http.StatusUnauthorized
-	case errors.Is(err, registrar.ErrForbidden), errors.Is(err, sdk.ErrPermissionDenied):
-		return http.StatusForbidden
-	case errors.Is(err, registrar.ErrDuplicate), errors.Is(err, probe.ErrNotTTL):
-		return http.StatusConflict
-	case errors.Is(err, probe.ErrNoCheck):
-		return http.StatusNotFound
-	case errors.Is(err, registrar.ErrConfig), errors.Is(err, discovery.ErrInvalid):
-		return http.StatusBadRequest
-	case errors.Is(err, sdk.ErrTooManyRequests):
-		return http.StatusTooManyRequests
+	case err != nil:
+		httpx.WriteJSON(w, httpstatus.Of(err, statuses...), httpx.ErrorBody{Error: err.Error()})
+	case answer == nil:
+		w.WriteHeader(http.StatusNoContent)
+	default:
+		httpx.WriteJSON(w, http.StatusOK, answer)
 	}
-	return http.StatusServiceUnavailable
+}
+
+var statuses = []httpstatus.Rule{
+	{Err: registrar.ErrForbidden, Status: http.StatusForbidden},
+	{Err: registrar.ErrDuplicate, Status: http.StatusConflict},
+	{Err: probe.ErrNotTTL, Status: http.StatusConflict},
+	{Err: probe.ErrNoCheck, Status: http.StatusNotFound},
+	{Err: registrar.ErrConfig, Status: http.StatusBadRequest},
+	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
 }
 
 // described is a service in an answer. It has no output of checks, which may hold what only the host's owner should see.
@@ -131,7 +116,7 @@ func (a *API) permit(q *http.Request, ref discovery.Ref) error {
 
 func (a *API) register(q *http.Request, body []byte) (any, error) {
 	if len(body) == 0 {
-		return nil, refuse(http.StatusBadRequest, `the body is empty: send the service, such as {"ports": {"http": 8080}}`)
+		return nil, httpx.Errorf(http.StatusBadRequest, `the body is empty: send the service, such as {"ports": {"http": 8080}}`)
 	}
 	e, err := a.parse(q.PathValue("id"), string(body))
 	if err == nil || errors.Is(err, registrar.ErrDuplicate) { // a duplicate shows that the instance exists
@@ -174,7 +159,7 @@ func (a *API) unknown(q *http.Request, format, id string) error {
 	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
 		return err
 	}
-	return refuse(http.StatusNotFound, format, id)
+	return httpx.Errorf(http.StatusNotFound, format, id)
 }
 
 func (a *API) deregister(q *http.Request, _ []byte) (any, error) { return nil, a.replace(q, nil) }
@@ -205,11 +190,11 @@ func (a *API) replace(q *http.Request, e *entry) error {
 	return a.change(func(entries map[string]entry) error {
 		switch now, has := entries[id]; {
 		case has && now.ref != old.ref && (e == nil || now.ref != e.ref):
-			return refuse(http.StatusConflict, "%.80q was registered by another request meanwhile: try again", id)
+			return httpx.Errorf(http.StatusConflict, "%.80q was registered by another request meanwhile: try again", id)
 		case e != nil:
 			entries[id] = *e
 		case !has:
-			return refuse(http.StatusNotFound, "no service %.80q was registered through this API", id)
+			return httpx.Errorf(http.StatusNotFound, "no service %.80q was registered through this API", id)
 		default:
 			delete(entries, id)
 		}
@@ -220,14 +205,12 @@ func (a *API) replace(q *http.Request, e *entry) error {
 // report feeds a ttl check of a service from any source.
 func (a *API) report(q *http.Request, body []byte) (any, error) {
 	var said struct{ Status, Output string }
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.DisallowUnknownFields()
-	err := dec.Decode(&said)
+	err := httpx.DecodeJSON(body, &said)
 	status, known := map[string]discovery.Status{
 		"": discovery.StatusPassing, "passing": discovery.StatusPassing, "warning": discovery.StatusWarning, "critical": discovery.StatusCritical,
 	}[strings.ToLower(said.Status)]
 	if !known || err != nil && len(body) > 0 {
-		return nil, refuse(http.StatusBadRequest, `send no body to pass, or {"status": "passing|warning|critical", "output": "…"}`)
+		return nil, httpx.Errorf(http.StatusBadRequest, `send no body to pass, or {"status": "passing|warning|critical", "output": "…"}`)
 	}
 	id := q.PathValue("id")
 	found := slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return localID(s) != id })
@@ -252,5 +235,5 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 	case 1:
 		return nil, a.cfg.Registrar.Report(probe.Key{Instance: found[0].Instance.Ref(), Check: q.PathValue("check")}, status, said.Output)
 	}
-	return nil, refuse(http.StatusConflict, "%d services have the id %.80q: give each its own", len(found), id)
+	return nil, httpx.Errorf(http.StatusConflict, "%d services have the id %.80q: give each its own", len(found), id)
 }

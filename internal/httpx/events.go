@@ -1,0 +1,108 @@
+package httpx
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// writeTimeout ends the stream of a client that has stopped reading.
+const writeTimeout = 30 * time.Second
+
+// WantsEvents reports whether the client asks for server-sent events.
+func WantsEvents(r *http.Request) bool {
+	return strings.Contains(r.Header.Get("Accept"), "text/event-stream")
+}
+
+// IsTransient reports whether a request that failed with status may succeed if it is repeated.
+func IsTransient(status int) bool {
+	return status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests
+}
+
+// DeferStream answers a request for events with an empty stream if status is transient, and
+// reports whether it did. A browser's EventSource reconnects after a stream has ended, but gives up
+// after any status other than 200.
+func DeferStream(w http.ResponseWriter, r *http.Request, status int, text string) bool {
+	if !IsTransient(status) || !WantsEvents(r) {
+		return false
+	}
+	setStreamHeaders(w.Header())
+	_, _ = w.Write(append([]byte("retry: 1000\n"), comment(text)...)) // the response ends either way
+	return true
+}
+
+// An EventStream writes server-sent events to W. It is not safe for concurrent use.
+type EventStream struct {
+	W       http.ResponseWriter
+	started bool
+}
+
+// Start sets the response's headers. The first write calls it if necessary.
+func (s *EventStream) Start() {
+	if !s.started {
+		s.started = true
+		setStreamHeaders(s.W.Header())
+		s.W.Header().Set("X-Accel-Buffering", "no") // nginx would delay the events
+	}
+}
+
+func setStreamHeaders(h http.Header) {
+	h.Set("Content-Type", "text/event-stream")
+	h.Set("Cache-Control", "no-store")
+}
+
+// Started reports whether the response has become a stream.
+func (s *EventStream) Started() bool { return s.started }
+
+// Send writes and flushes events that [AppendEvent] has encoded.
+func (s *EventStream) Send(events []byte) error {
+	s.Start()
+	control := http.NewResponseController(s.W)
+	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every writer has deadlines
+	if _, err := s.W.Write(events); err != nil {
+		return err
+	}
+	return control.Flush()
+}
+
+// Event sends one event. The id may be empty.
+func (s *EventStream) Event(name, id string, data any) error {
+	var out bytes.Buffer
+	AppendEvent(&out, name, id, data)
+	return s.Send(out.Bytes())
+}
+
+// Comment sends a line that clients ignore.
+func (s *EventStream) Comment(text string) error { return s.Send(comment(text)) }
+
+func comment(text string) []byte {
+	return fmt.Appendf(nil, ": %s\n\n", lineBreaks.Replace(text))
+}
+
+var lineBreaks = strings.NewReplacer("\n", " ", "\r", " ")
+
+// AppendEvent appends an event with data, which must be encodable as JSON. The id may be empty.
+func AppendEvent(out *bytes.Buffer, name, id string, data any) {
+	fmt.Fprintf(out, "event: %s\n", name)
+	if id != "" {
+		fmt.Fprintf(out, "id: %s\n", id)
+	}
+	out.WriteString("data: ")
+	if json.NewEncoder(paddedWriter{out}).Encode(data) != nil {
+		out.WriteString("{}\n")
+	}
+	out.WriteByte('\n')
+}
+
+// paddedWriter reserves space for one more line after each write. Appending that line would
+// otherwise double the buffer of a large event.
+type paddedWriter struct{ out *bytes.Buffer }
+
+func (w paddedWriter) Write(p []byte) (int, error) {
+	const line = 128
+	w.out.Grow(len(p) + line)
+	return w.out.Write(p)
+}

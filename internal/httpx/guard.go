@@ -1,0 +1,90 @@
+package httpx
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Credentials are what a request presents to identify its caller.
+type Credentials struct {
+	// Basic reports whether the request has a Name and a Password.
+	Basic          bool
+	Name, Password string
+	// Token is the Authorization header without the scheme "Bearer", which is optional as in etcd.
+	Token string
+}
+
+// CredentialsOf returns a request's credentials. A script cannot set headers on a WebSocket, so it
+// may pass its token as the subprotocol that follows "Bearer", as in etcd.
+func CredentialsOf(r *http.Request) Credentials {
+	c := Credentials{Token: strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")}
+	c.Name, c.Password, c.Basic = r.BasicAuth()
+	if token, ok := strings.CutPrefix(r.Header.Get("Sec-WebSocket-Protocol"), "Bearer,"); ok && isWebSocket(r) {
+		c.Token = strings.TrimSpace(token)
+	}
+	return c
+}
+
+func isWebSocket(r *http.Request) bool {
+	return strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
+}
+
+// BrowserPolicy determines which requests from web browsers a port accepts.
+type BrowserPolicy uint8
+
+const (
+	// NoBrowsers rejects every request that a browser has marked as its own.
+	NoBrowsers BrowserPolicy = iota
+	// NoPages rejects requests that a page caused, but accepts a URL that the user typed.
+	NoPages
+	// NoCrossOriginWrites rejects writes and WebSockets from pages of another origin.
+	NoCrossOriginWrites
+)
+
+var (
+	errWebPage  = errors.New("requests from web pages are refused")
+	crossOrigin = http.NewCrossOriginProtection()
+)
+
+// Check returns an error if the policy rejects the request.
+func (p BrowserPolicy) Check(r *http.Request) error {
+	if p == NoCrossOriginWrites {
+		if isWebSocket(r) { // it starts as a GET, which any site may send, and then writes
+			write := *r
+			write.Method = http.MethodPost
+			r = &write
+		}
+		return crossOrigin.Check(r)
+	}
+	site := r.Header.Get("Sec-Fetch-Site")
+	rejected := site != ""
+	if p == NoPages {
+		rejected = rejected && site != "none" || r.Referer() != ""
+	}
+	if rejected || r.Header.Get("Origin") != "" {
+		return errWebPage
+	}
+	return nil
+}
+
+// TrustedHost returns the host name of a request, and reports whether DNS rebinding cannot be
+// behind it: the host is an address, localhost or one of names, or the request came over a Unix
+// socket. The name "*" matches every host.
+func TrustedHost(r *http.Request, names []string) (host string, ok bool) {
+	host, _, err := net.SplitHostPort(r.Host)
+	if err != nil {
+		host = strings.Trim(r.Host, "[]")
+	}
+	host = strings.TrimSuffix(host, ".")
+	if _, err := netip.ParseAddr(host); err == nil || host == "" || strings.EqualFold(host, "localhost") {
+		return host, true
+	}
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	return host, local != nil && local.Network() == "unix" || slices.ContainsFunc(names, func(name string) bool {
+		return name == "*" || strings.EqualFold(strings.TrimSuffix(name, "."), host)
+	})
+}

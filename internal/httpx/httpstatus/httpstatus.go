@@ -1,0 +1,65 @@
+// Package httpstatus maps errors to HTTP statuses, so that the same failure has the same status on
+// all of Muster's own routes.
+package httpstatus
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/budget"
+	"github.com/musterhq/muster/internal/httpx"
+	"github.com/musterhq/muster/sdk"
+)
+
+// A Rule gives the status of the errors that match Err.
+type Rule struct {
+	Err    error
+	Status int
+}
+
+// common has no rule for compacted or future revisions. A route that takes a revision checks it
+// itself; any other revision was chosen by the server, and a retry chooses a new one.
+var common = []Rule{
+	{sdk.ErrUnauthenticated, http.StatusUnauthorized},
+	{rpctypes.ErrGRPCAuthOldRevision, http.StatusUnauthorized},
+	{sdk.ErrPermissionDenied, http.StatusForbidden},
+	{sdk.ErrLeaseNotFound, http.StatusNotFound},
+	{sdk.ErrTooManyRequests, http.StatusTooManyRequests},
+	{budget.ErrExhausted, http.StatusTooManyRequests},
+	{sdk.ErrNoSpace, http.StatusInsufficientStorage},
+	{rpctypes.ErrGRPCRequestTooLarge, http.StatusRequestEntityTooLarge},
+	{rpctypes.ErrGRPCTooManyOps, http.StatusRequestEntityTooLarge},
+	{rpctypes.ErrGRPCLeaseTTLTooLarge, http.StatusBadRequest},
+	{sdk.ErrInvalid, http.StatusBadRequest},
+}
+
+// Of returns the status that reports err. It looks for an [httpx.Error], then applies own, which
+// holds the rules for the calling API's errors, and then the common rules. The default is 503.
+func Of(err error, own ...Rule) int {
+	if e, ok := errors.AsType[*httpx.Error](err); ok {
+		return e.Status
+	}
+	for _, rules := range [][]Rule{own, common} {
+		for _, rule := range rules {
+			if errors.Is(err, rule.Err) {
+				return rule.Status
+			}
+		}
+	}
+	switch s := status.Convert(err); {
+	case s.Code() == codes.InvalidArgument:
+		return http.StatusBadRequest
+	case s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max"):
+		return http.StatusRequestEntityTooLarge // gRPC has no code of its own for this
+	case s.Code() == codes.ResourceExhausted:
+		return http.StatusTooManyRequests
+	case errors.Is(err, sdk.ErrUnknownOutcome):
+		return http.StatusGatewayTimeout
+	}
+	return http.StatusServiceUnavailable
+}

@@ -1,0 +1,47 @@
+package httpx
+
+import "net/http"
+
+// Access determines which callers reach a handler while authentication is enabled.
+type Access uint8
+
+const (
+	// Undeclared routes cannot be mounted.
+	Undeclared Access = iota
+	// Public routes ignore credentials.
+	Public
+	// Delegated routes reject only invalid credentials. Their handlers act through calls in the
+	// caller's name, and those calls are checked.
+	Delegated
+	// User routes require an authenticated user.
+	User
+	// Admin routes require the root role.
+	Admin
+)
+
+// Values for [Route.Body].
+const (
+	// SmallBody is enough for a few settings.
+	SmallBody = 64 << 10
+	// MessageBody stands for the server's limit on a gRPC message, encoded as JSON.
+	MessageBody = -1
+)
+
+// A Route is a handler with the rules that the router of a member or an agent applies before it
+// calls the handler. Other multiplexers treat it as a plain handler.
+type Route struct {
+	http.Handler
+	Access Access
+	// Body is the largest request body in bytes, or MessageBody.
+	Body int64
+	// Writes rejects methods other than GET and HEAD while the member is overloaded.
+	Writes bool
+	// Large makes a GET wait for a turn in the server's budget before the handler runs.
+	Large bool
+	// OwnTurns gives the route its own turns. By default it shares them with the routes whose paths
+	// have the same first two segments.
+	OwnTurns bool
+	// Fallback marks a handler for unknown paths. The router responds with 405 instead of calling it
+	// if another route serves the path for other methods.
+	Fallback bool
+}

@@ -34,8 +34,9 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 	f.awaitReady()
 
 	const (
+		endpoints             = `"endpoints": [{"name": "http", "addr": "10.0.0.1", "port": 80}]`
 		root, instance, local = "root:root-1", "PUT /v1/services/web/instances/a ", "PUT /v1/agent/services/web "
-		register, put         = instance + `{"host": "10.0.0.1", "port": 80}`, "POST /v1/queues/jobs/items "
+		register, put         = instance + "{" + endpoints + "}", "POST /v1/queues/jobs/items "
 		maintenance           = `POST /maintenance {"action": "on", "for": 60000000000}`
 	)
 	long, huge := strings.Repeat("x", 4000), strings.Repeat("x", 1<<20+1)
@@ -59,13 +60,13 @@ func TestSameFailureHasSameStatusOnAllRoutes(t *testing.T) {
 		{"unknown parameter", nil, root, 400, []string{"GET /v1/services?x=1", "GET /v1/locks/a?x=1", "GET /v1/inspect/keys?x=1", "GET /v1/agent/services?x=1"}},
 		{"invalid value", nil, root, 400, []string{
 			instance + `{"ttl": 9999999999}`, "POST /v1/locks/a?ttl=9999999999", "GET /v1/services/a%20b", "GET /v1/inspect/service?name=a%20b",
-			local + `{"name": "a b"}`, `POST /maintenance {"action": "x"}`, `POST /maintenance {"action": "on", "for": 9000000000000000000}`,
+			local + `{"ports": {"http": 99999}}`, `POST /maintenance {"action": "x"}`, `POST /maintenance {"action": "on", "for": 9000000000000000000}`,
 		}},
 		{"body too large", nil, root, 413, []string{instance + huge, put + huge, local + huge[:1<<16], "POST /drain " + huge[:1<<16+1]}},
 		{"value too large for the cluster", nil, root, 413, []string{
-			instance + `{"host": "10.0.0.1", "port": 80, "meta": {` + largeMeta(long[:500]) + `}}`, put + long + long, "POST /v1/topics/t " + huge[:1<<20],
+			instance + "{" + endpoints + `, "meta": {` + largeMeta(long[:500]) + `}}`, put + long + long, "POST /v1/topics/t " + huge[:1<<20],
 		}},
-		{"unknown lease", nil, root, 404, []string{"POST /v1/leases/1/renew", instance + `{"lease": "1"}`, "POST /v1/locks/a/renew?lease=1", "GET /v1/inspect/leases?id=1"}},
+		{"unknown lease", nil, root, 404, []string{"POST /v1/leases/1/renew", instance + "{" + endpoints + `, "lease": "1"}`, "POST /v1/locks/a/renew?lease=1", "GET /v1/inspect/leases?id=1"}},
 		{"future revision", nil, root, 409, []string{"GET /v1/topics/t?from=99999", "GET /v1/inspect/keys?rev=99999"}},
 		{"wrong method", nil, root, 405, []string{"POST /v1/services", "PUT /v1/locks/a", "POST /v1/inspect/keys", "GET /v1/agent/services/web", "GET /drain"}},
 		{"unknown route", nil, root, 404, []string{"GET /v1/x", "GET /v1/locks/a/b/c", "GET /v1/inspect/x", "GET /v1/agent/x", "POST /x"}},

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/musterhq/muster/sdk"
 	"github.com/musterhq/muster/sdk/mustertest"

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 // muxFixture is a port whose gRPC side echoes lines and whose HTTP side says hello.
@@ -177,14 +178,7 @@ func TestClosingEndsConnectionsThatNeverSaidWhatTheyAre(t *testing.T) {
 	}
 }
 
-// waitFor polls: what it waits for happens on a goroutine that tells nobody.
 func waitFor(t *testing.T, ok func() bool, what string) {
 	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(10 * time.Second); !ok(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatal("waited in vain for " + what)
-		}
-	}
+	cluster.Eventually(t, 10*time.Second, time.Millisecond, what, ok)
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -13,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/internal/retry"
+	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
 func TestAutoDiscardsHistoryOnlyUnderPressure(t *testing.T) {
@@ -81,13 +80,7 @@ func smallStore(t *testing.T, dir string, environ ...string) (s *Server, put fun
 
 func waitUntil(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for !done() {
-		if !retry.Sleep(ctx, 5*time.Millisecond) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
+	cluster.Eventually(t, 30*time.Second, 5*time.Millisecond, what, done)
 }
 
 const initialAuto = "MUSTER_INITIAL_AUTO_COMPACTION_RETENTION=auto"

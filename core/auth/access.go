@@ -6,20 +6,20 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Access is what one user may do. The zero Access may do nothing.
+// Access holds one user's permissions. The zero Access allows nothing.
 type Access struct {
 	all         bool
 	read, write interval.Set
 }
 
-// everything is what anybody may do while users are off, and root always.
-var everything = &Access{all: true}
+// fullAccess is the access of root, and of all callers while authentication is disabled.
+var fullAccess = &Access{all: true}
 
-// Access says what a user may do who was checked at a revision. It refuses nobody
-// ("") and whoever was checked before the last change.
+// Access returns the permissions of a user who was authenticated at the given auth revision. It
+// rejects an empty user name, and a revision older than the last change.
 func (s *State) Access(user string, revision uint64) (*Access, error) {
 	if !s.Enabled {
-		return everything, nil
+		return fullAccess, nil
 	}
 	if user == "" {
 		return nil, ErrUserEmpty
@@ -41,7 +41,7 @@ func (s *State) Access(user string, revision uint64) (*Access, error) {
 
 func (s *State) accessOf(u *authpb.User) *Access {
 	if isRoot(u) {
-		return everything
+		return fullAccess
 	}
 	var granted []*authpb.Permission
 	for _, name := range u.Roles {
@@ -52,9 +52,9 @@ func (s *State) accessOf(u *authpb.User) *Access {
 	return Granted(granted...)
 }
 
-// Admin refuses who isn't root. That holds by the present roles whatever revision
-// the user was checked at, as in etcd: otherwise of two changes made at once one
-// would be refused.
+// CheckAdmin returns an error unless the user has the root role. As in etcd, it uses the current
+// roles and ignores the revision at which the user was authenticated; otherwise one of two
+// concurrent changes would be rejected.
 func (s *State) Admin(user string) error {
 	if !s.Enabled {
 		return nil
@@ -72,7 +72,7 @@ func (s *State) Admin(user string) error {
 	return nil
 }
 
-// Granted is what permissions open together: a range may be covered by several.
+// Granted returns the union of the permissions. Several of them together may cover a range.
 func Granted(permissions ...*authpb.Permission) *Access {
 	var read, write []interval.Range
 	for _, p := range permissions {
@@ -87,18 +87,19 @@ func Granted(permissions ...*authpb.Permission) *Access {
 	return &Access{read: interval.Union(read...), write: interval.Union(write...)}
 }
 
-// Reads is the access of who may read the keys that begin so, and do nothing else.
+// Reads returns an Access that only allows reading keys with the given prefix.
 func Reads(prefix string) *Access {
 	return &Access{read: interval.Union(interval.Prefix([]byte(prefix)))}
 }
 
-// All reports that there is nothing the user may not do.
+// All reports whether the user has unrestricted access.
 func (a *Access) All() bool { return a.all }
 
-// Read refuses a range, given as in a request, that isn't open to reading whole.
+// Read returns ErrPermissionDenied unless the user may read the whole range, given as in an etcd
+// request.
 func (a *Access) Read(key, end []byte) error { return a.check(a.read, key, end) }
 
-// ReadRange is Read for a range in another form.
+// ReadRange is like Read, but takes an interval.Range.
 func (a *Access) ReadRange(r interval.Range) error {
 	if a.all || a.read.Covers(r) {
 		return nil
@@ -106,11 +107,11 @@ func (a *Access) ReadRange(r interval.Range) error {
 	return ErrPermissionDenied
 }
 
-// Write refuses a range that isn't open to writing whole.
+// Write returns ErrPermissionDenied unless the user may write the whole range.
 func (a *Access) Write(key, end []byte) error { return a.check(a.write, key, end) }
 
-func (a *Access) check(open interval.Set, key, end []byte) error {
-	if a.all || len(end) == 0 && open.Contains(key) || len(end) > 0 && open.Covers(interval.Of(key, end)) {
+func (a *Access) check(allowed interval.Set, key, end []byte) error {
+	if a.all || len(end) == 0 && allowed.Contains(key) || len(end) > 0 && allowed.Covers(interval.Of(key, end)) {
 		return nil
 	}
 	return ErrPermissionDenied

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Apply gives the state after the one request that r carries; s stays as it is. A
-// request that changes nothing gives s itself.
+// Apply returns the state after the auth request in r, without modifying s. It returns s itself if
+// the request changes nothing.
 func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	switch {
 	case r.AuthEnable != nil:
@@ -38,11 +38,11 @@ func (s *State) Apply(r *pb.InternalRaftRequest) (*State, error) {
 	case r.AuthRoleRevokePermission != nil:
 		return s.revokePermission(r.AuthRoleRevokePermission)
 	}
-	return nil, fmt.Errorf("%w: it asks for no change of users or roles", ErrMalformed)
+	return nil, fmt.Errorf("%w: it contains no change of users or roles", ErrMalformed)
 }
 
-// enable leaves the revision as it is, as in etcd: who was nobody before is asked who
-// they are from now on in any case.
+// enable turns authentication on. As in etcd, it keeps the revision: requests without a user are
+// rejected from now on anyway.
 func (s *State) enable() (*State, error) {
 	if s.Enabled {
 		return s, nil
@@ -83,7 +83,7 @@ func (s *State) addUser(r *pb.AuthUserAddRequest) (*State, error) {
 	u := &authpb.User{Name: []byte(r.Name), Options: &authpb.UserAddOptions{NoPassword: r.GetOptions().GetNoPassword()}}
 	var err error
 	if !u.Options.NoPassword {
-		u.Password, err = hashOf(r.Password, r.HashedPassword)
+		u.Password, err = decodeHash(r.Password, r.HashedPassword)
 	}
 	if err != nil {
 		return nil, err
@@ -91,14 +91,14 @@ func (s *State) addUser(r *pb.AuthUserAddRequest) (*State, error) {
 	return s.withUser(u, false), nil
 }
 
-// hashOf reads a password's hash as etcd puts it into requests.
-func hashOf(plain, hashed string) ([]byte, error) {
+// decodeHash decodes the password hash of an etcd request. It rejects a plaintext password.
+func decodeHash(plain, hashed string) ([]byte, error) {
 	if plain != "" {
-		return nil, fmt.Errorf("%w: a password in plain", ErrMalformed)
+		return nil, fmt.Errorf("%w: the password is not hashed", ErrMalformed)
 	}
 	hash, err := base64.StdEncoding.DecodeString(hashed)
 	if err != nil {
-		return nil, fmt.Errorf("%w: a password's hash that is none", ErrMalformed)
+		return nil, fmt.Errorf("%w: the password hash is not valid base64", ErrMalformed)
 	}
 	return hash, nil
 }
@@ -123,14 +123,15 @@ func (s *State) changePassword(r *pb.AuthUserChangePasswordRequest) (*State, err
 	u.Password = nil
 	if !u.Options.NoPassword {
 		var err error
-		if u.Password, err = hashOf(r.Password, r.HashedPassword); err != nil {
+		if u.Password, err = decodeHash(r.Password, r.HashedPassword); err != nil {
 			return nil, err
 		}
 	}
 	return s.withUser(u, false), nil
 }
 
-// grantRole takes the role root whether it has been added or not, as in etcd.
+// grantRole grants a role to a user. As in etcd, the root role can be granted even if it was never
+// added.
 func (s *State) grantRole(user, role string) (*State, error) {
 	old := s.User(user)
 	if old == nil {
@@ -178,8 +179,8 @@ func (s *State) addRole(name string) (*State, error) {
 	return s.withRole(&authpb.Role{Name: []byte(name)}, false), nil
 }
 
-// deleteRole takes the role from all who have it, too: a later one of that name
-// must not be theirs.
+// deleteRole deletes a role and revokes it from all users, so that they do not inherit a later role
+// of the same name.
 func (s *State) deleteRole(name string) (*State, error) {
 	if s.Enabled && name == Root {
 		return nil, ErrInvalidManagement
@@ -223,12 +224,13 @@ func (s *State) grantPermission(role string, p *authpb.Permission) (*State, erro
 	return s.withRole(r, false), nil
 }
 
-// validRange refuses what could never match: a slip that would look like a grant.
+// validRange reports whether a range can match any key. An empty range is a mistake that would look
+// like a successful grant.
 func validRange(key, end []byte) bool {
-	return len(key) > 0 && (len(end) == 0 || bytes.Compare(key, end) < 0 || openEnd(end))
+	return len(key) > 0 && (len(end) == 0 || bytes.Compare(key, end) < 0 || isOpenEnd(end))
 }
 
-func openEnd(end []byte) bool { return len(end) == 1 && end[0] == 0 }
+func isOpenEnd(end []byte) bool { return len(end) == 1 && end[0] == 0 }
 
 func (s *State) revokePermission(q *pb.AuthRoleRevokePermissionRequest) (*State, error) {
 	old := s.Role(q.Role)

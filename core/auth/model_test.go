@@ -29,7 +29,8 @@ var (
 	names   = []string{"ann", "root", "zoe", ""}
 	spans   = []span{{"a", ""}, {"a", "b"}, {"b", "c"}, {"a", "c"}, {"b", "\x00"}, {"c", ""}}
 	invalid = []span{{"", "b"}, {"b", "b"}, {"b", "a"}, {"b", "\x00\x00"}}
-	probes  = []string{"0", "a", "a1", "b", "b1", "c", "c1"} // each bound of a span, and a key in each gap
+	// each bound of a span, and a key in each gap
+	probes = []string{"0", "a", "a1", "b", "b1", "c", "c1"}
 )
 
 type user struct {
@@ -44,7 +45,7 @@ type grant struct {
 	kind authpb.Permission_Type
 }
 
-// model is users and roles in plain maps.
+// model stores users and roles in plain maps.
 type model struct {
 	on       bool
 	revision uint64
@@ -52,18 +53,18 @@ type model struct {
 	roles    map[string][]grant
 }
 
-func one[T any](by byte, of ...T) T { return of[int(by)%len(of)] }
+func pick[T any](by byte, of ...T) T { return of[int(by)%len(of)] }
 
-func when(refused bool, err error) error {
-	if refused {
+func errIf(failed bool, err error) error {
+	if failed {
 		return err
 	}
 	return nil
 }
 
-// change applies f, unless there is a refusal: then it returns the first.
-func (m *model) change(f func(), refusals ...error) error {
-	err := cmp.Or(refusals...)
+// change returns the first non-nil error, or applies f if there is none.
+func (m *model) change(f func(), errs ...error) error {
+	err := cmp.Or(errs...)
 	if err == nil {
 		m.revision++
 		f()
@@ -71,13 +72,13 @@ func (m *model) change(f func(), refusals ...error) error {
 	return err
 }
 
-// step applies a step to the model and fills in the request that does the same.
+// step applies a step to the model and fills in the equivalent request.
 func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
-	name, role := one(s[1], names...), one(s[1]>>2, "dev", "dev", "dev", "web", "web", "root", "root", "")
+	name, role := pick(s[1], names...), pick(s[1]>>2, "dev", "dev", "dev", "web", "web", "root", "root", "")
 	u := m.users[name]
 	grants, isRole := m.roles[role]
-	noUser, noRole := when(u == nil, auth.ErrUserNotFound), when(!isRole, auth.ErrRoleNotFound)
-	g := grant{one(s[2], slices.Concat(spans, spans, invalid)...), authpb.Permission_Type(s[3] % 3)}
+	noUser, noRole := errIf(u == nil, auth.ErrUserNotFound), errIf(!isRole, auth.ErrRoleNotFound)
+	g := grant{pick(s[2], slices.Concat(spans, spans, invalid)...), authpb.Permission_Type(s[3] % 3)}
 	at := slices.IndexFunc(grants, func(o grant) bool { return o.span == g.span })
 	hash := fmt.Sprint(s[2])
 	plain, sent := "", base64.StdEncoding.EncodeToString([]byte(hash))
@@ -87,13 +88,13 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 	case 1:
 		sent = "?"
 	}
-	malformed := when(s[3]%8 < 2, auth.ErrMalformed)
+	malformed := errIf(s[3]%8 < 2, auth.ErrMalformed)
 	switch s[0] % 24 {
 	case 0, 1, 2:
 		r.AuthEnable = &pb.AuthEnableRequest{}
 		root := m.users["root"]
 		m.on = root != nil && root.roles["root"]
-		return cmp.Or(when(root == nil, auth.ErrRootUserNotExist), when(!m.on, auth.ErrRootRoleNotExist))
+		return cmp.Or(errIf(root == nil, auth.ErrRootUserNotExist), errIf(!m.on, auth.ErrRootRoleNotExist))
 	case 3:
 		if r.AuthDisable = (&pb.AuthDisableRequest{}); !m.on {
 			return nil
@@ -105,10 +106,10 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 			r.AuthUserAdd.Options, hash, malformed = &authpb.UserAddOptions{NoPassword: true}, "", nil
 		}
 		return m.change(func() { m.users[name] = &user{hash, hash == "", map[string]bool{}, m.revision} },
-			when(name == "", auth.ErrUserEmpty), when(u != nil, auth.ErrUserExists), malformed)
+			errIf(name == "", auth.ErrUserEmpty), errIf(u != nil, auth.ErrUserExists), malformed)
 	case 6:
 		r.AuthUserDelete = &pb.AuthUserDeleteRequest{Name: name}
-		return m.change(func() { delete(m.users, name) }, when(m.on && name == "root", auth.ErrInvalidManagement), noUser)
+		return m.change(func() { delete(m.users, name) }, errIf(m.on && name == "root", auth.ErrInvalidManagement), noUser)
 	case 7:
 		r.AuthUserChangePassword = &pb.AuthUserChangePasswordRequest{Name: name, Password: plain, HashedPassword: sent}
 		if u != nil && u.noPassword {
@@ -119,14 +120,14 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 		if r.AuthUserGrantRole = (&pb.AuthUserGrantRoleRequest{User: name, Role: role}); u != nil && u.roles[role] {
 			return nil
 		}
-		return m.change(func() { u.roles[role] = true }, noUser, when(role != "root", noRole))
+		return m.change(func() { u.roles[role] = true }, noUser, errIf(role != "root", noRole))
 	case 12, 13:
 		r.AuthUserRevokeRole = &pb.AuthUserRevokeRoleRequest{Name: name, Role: role}
 		return m.change(func() { delete(u.roles, role) },
-			when(m.on && name == "root" && role == "root", auth.ErrInvalidManagement), noUser, when(u != nil && !u.roles[role], auth.ErrRoleNotGranted))
+			errIf(m.on && name == "root" && role == "root", auth.ErrInvalidManagement), noUser, errIf(u != nil && !u.roles[role], auth.ErrRoleNotGranted))
 	case 14, 15:
 		r.AuthRoleAdd = &pb.AuthRoleAddRequest{Name: role}
-		return m.change(func() { m.roles[role] = nil }, when(role == "", auth.ErrRoleEmpty), when(isRole, auth.ErrRoleExists))
+		return m.change(func() { m.roles[role] = nil }, errIf(role == "", auth.ErrRoleEmpty), errIf(isRole, auth.ErrRoleExists))
 	case 16:
 		r.AuthRoleDelete = &pb.AuthRoleDeleteRequest{Role: role}
 		return m.change(func() {
@@ -134,10 +135,10 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 			for _, u := range m.users {
 				delete(u.roles, role)
 			}
-		}, when(m.on && role == "root", auth.ErrInvalidManagement), noRole)
+		}, errIf(m.on && role == "root", auth.ErrInvalidManagement), noRole)
 	case 17, 18:
 		r.AuthRoleRevokePermission = &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(g.key), RangeEnd: []byte(g.end)}
-		return m.change(func() { m.roles[role] = slices.Delete(grants, at, at+1) }, noRole, when(at < 0, auth.ErrPermissionNotGranted))
+		return m.change(func() { m.roles[role] = slices.Delete(grants, at, at+1) }, noRole, errIf(at < 0, auth.ErrPermissionNotGranted))
 	}
 	if s[3] < 8 {
 		return auth.ErrMalformed // an empty request
@@ -152,7 +153,7 @@ func (m *model) step(s modeltest.Step, r *pb.InternalRaftRequest) error {
 			return
 		}
 		m.roles[role] = slices.SortedStableFunc(slices.Values(append(grants, g)), func(a, b grant) int { return cmp.Compare(a.key, b.key) })
-	}, when(slices.Contains(invalid, g.span), auth.ErrInvalidManagement), noRole)
+	}, errIf(slices.Contains(invalid, g.span), auth.ErrInvalidManagement), noRole)
 }
 
 func (m *model) String() string {
@@ -167,7 +168,7 @@ func (m *model) String() string {
 	return text
 }
 
-// describe prints a state as the model prints itself.
+// describe formats a state in the same way as model.String.
 func describe(s *auth.State) string {
 	text := fmt.Sprintln(s.Enabled, s.Revision)
 	for _, u := range s.Users() {
@@ -183,21 +184,21 @@ func describe(s *auth.State) string {
 	return text
 }
 
-// compareUser checks all that one user may do.
+// compareUser compares all permissions of one user with the model.
 func (m *model) compareUser(s *auth.State, name string) error {
-	u, nobody := m.users[name], when(name == "", auth.ErrUserEmpty)
+	u, nobody := m.users[name], errIf(name == "", auth.ErrUserEmpty)
 	all := !m.on || u != nil && u.roles["root"]
 	if got, want := s.Added(name), cmp.Or(u, &user{}).added; got != want {
 		return fmt.Errorf("added at %d, want %d", got, want)
 	}
-	if err := s.Admin(name); !errors.Is(err, when(!all, cmp.Or(nobody, when(u == nil, auth.ErrUserNotFound), auth.ErrPermissionDenied))) {
+	if err := s.Admin(name); !errors.Is(err, errIf(!all, cmp.Or(nobody, errIf(u == nil, auth.ErrUserNotFound), auth.ErrPermissionDenied))) {
 		return fmt.Errorf("as administrator: %w", err)
 	}
 	a, refused := s.Access(name, m.revision)
-	if !errors.Is(refused, when(m.on && u == nil, cmp.Or(nobody, auth.ErrPermissionDenied))) {
+	if !errors.Is(refused, errIf(m.on && u == nil, cmp.Or(nobody, auth.ErrPermissionDenied))) {
 		return fmt.Errorf("access: %w", refused)
 	}
-	if _, err := s.Access(name, m.revision-1); !errors.Is(err, when(m.on, cmp.Or(nobody, auth.ErrOldRevision))) {
+	if _, err := s.Access(name, m.revision-1); !errors.Is(err, errIf(m.on, cmp.Or(nobody, auth.ErrOldRevision))) {
 		return fmt.Errorf("access at the previous revision: %w", err)
 	}
 	if later, _ := s.Access(name, m.revision+1); later != a {
@@ -218,7 +219,7 @@ func (m *model) compareUser(s *auth.State, name string) error {
 // compareAccess checks reading and writing of each span, key by key.
 func compareAccess(a *auth.Access, all bool, grants []grant) error {
 	if a.All() != all {
-		return fmt.Errorf("may do everything: %t", a.All())
+		return fmt.Errorf("All() = %t", a.All())
 	}
 	for _, s := range spans {
 		key, end := []byte(s.key), []byte(s.end)
@@ -236,7 +237,7 @@ func compareAccess(a *auth.Access, all bool, grants []grant) error {
 					return fmt.Errorf("%s of %q: parts %v, but %s is open: %t", got.kind, s, got.parts, p, open)
 				}
 			}
-			if !errors.Is(got.err, when(!whole, auth.ErrPermissionDenied)) {
+			if !errors.Is(got.err, errIf(!whole, auth.ErrPermissionDenied)) {
 				return fmt.Errorf("%s of %q: %w, want allowed: %t", got.kind, s, got.err, whole)
 			}
 		}
@@ -244,7 +245,8 @@ func compareAccess(a *auth.Access, all bool, grants []grant) error {
 	return nil
 }
 
-// restored reads a state back from records as a foreign snapshot may have them: unsorted, and without default options.
+// restored round-trips a state through records as a foreign snapshot may store them: unsorted, and
+// without default options.
 func restored(s *auth.State) *auth.State {
 	var users []*authpb.User
 	for _, u := range slices.Backward(s.Users()) {
@@ -268,7 +270,7 @@ func play(_ *testing.T, h *modeltest.History) error {
 		h.Say("%v: %v", r, want)
 		next, err := state.Apply(r)
 		if !errors.Is(err, want) {
-			return fmt.Errorf("the answer is %w", err)
+			return fmt.Errorf("Apply returned %w", err)
 		}
 		next = cmp.Or(next, state)
 		switch after := m.String(); {
@@ -307,7 +309,7 @@ func TestUsersAndRolesChangeAsInTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 500, Runs: 8}, play, simbug.AccessForgotten)
 }
 
-func TestAReaderOfAPrefixMayDoNothingElse(t *testing.T) {
+func TestReadsAllowsOnlyReadingPrefix(t *testing.T) {
 	if err := compareAccess(auth.Reads("a"), false, []grant{{span{"a", "b"}, authpb.READ}}); err != nil {
 		t.Error(err)
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Root is the name of the user and of the role that may do everything.
+// Root is the name of the user and of the role with unrestricted access.
 const Root = "root"
 
-// The refusals. Their texts are etcd's; core/api/v3rpc has their codes.
+// These errors use etcd's texts. core/api/v3rpc maps them to gRPC codes.
 var (
 	ErrRootUserNotExist     = errors.New("root user does not exist")
 	ErrRootRoleNotExist     = errors.New("root user does not have root role")
@@ -35,31 +35,31 @@ var (
 	ErrNotEnabled           = errors.New("authentication is not enabled")
 	ErrInvalidManagement    = errors.New("invalid auth management")
 	ErrOldRevision          = errors.New("revision of auth store is old")
-	// ErrFailed is the answer to a wrong password and to an unknown user alike.
+	// ErrFailed is returned for both a wrong password and an unknown user.
 	ErrFailed = errors.New("authentication failed, invalid user ID or password")
-	// ErrMalformed is a request that no member may have proposed.
+	// ErrMalformed means that a request is invalid in a way that no correct member proposes.
 	ErrMalformed = errors.New("malformed auth request")
 )
 
-// State is all users and roles at one moment. New gives that of a new cluster.
+// A State holds all users and roles at one revision.
 type State struct {
-	// Enabled says whether users are on.
+	// Enabled reports whether authentication is enabled.
 	Enabled bool
-	// Revision rises with every change; a new cluster begins at 1.
+	// Revision increases with every change, starting at 1.
 	Revision uint64
 
-	users []*authpb.User // by name
-	added []uint64       // for each of users, see Added; neither stored nor part of sum
-	roles []*authpb.Role // by name
-	sum   uint64         // of the digests of all records
+	users []*authpb.User // sorted by name
+	added []uint64       // parallel to users, see Added; neither stored nor part of sum
+	roles []*authpb.Role // sorted by name
+	sum   uint64         // sum of the digests of all records
 
-	access sync.Map // user → *Access, made when first asked for: a new State begins without
+	access sync.Map // cache from user name to *Access; empty in each new State
 }
 
-// New returns the state without users.
+// New returns the state of a new cluster, which has no users or roles.
 func New() *State { return &State{Revision: 1} }
 
-// record is what users and roles have in common.
+// A record is a user or a role.
 type record interface {
 	proto.Message
 	comparable
@@ -78,8 +78,9 @@ func lookup[R record](records []R, name string) (found R, ok bool) {
 	return found, ok
 }
 
-// replace gives the records with r in place of the one of its name, or without it
-// if remove is set; change is by how much that alters the sum.
+// replace returns a copy of records in which r replaces the record of the same name, or in which
+// that record is deleted if remove is set. change is the resulting difference in the sum of
+// digests.
 func replace[R record](records []R, r R, remove bool) (next []R, change uint64) {
 	next = slices.Clone(records)
 	i, found := find(next, string(r.GetName()))
@@ -99,19 +100,19 @@ func replace[R record](records []R, r R, remove bool) (next []R, change uint64) 
 	return next, change + digest(r)
 }
 
-// Encode is the record as it stands in a checkpoint. etcd counts on every user's
-// having options.
+// Encode returns the checkpoint encoding of a user or role. etcd requires every user to have
+// Options set.
 func Encode(m proto.Message) []byte {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
-		panic("auth: " + err.Error()) // names were checked when they came in
+		panic("auth: " + err.Error()) // names were validated when they were decoded
 	}
 	return b
 }
 
 func digest(m proto.Message) uint64 { return xxhash.Sum64(Encode(m)) }
 
-// Sum is a digest of everything, 0 for the state of a new cluster.
+// Sum returns a digest of the whole state. It is 0 for a new cluster.
 func (s *State) Sum() uint64 {
 	if s.Revision <= 1 && !s.Enabled {
 		return s.sum
@@ -124,29 +125,31 @@ func (s *State) Sum() uint64 {
 	return s.sum + (s.Revision*prime^enabled)*prime
 }
 
-// String tells two states apart, and no hash of a password.
+// String returns a summary that distinguishes states without revealing password hashes.
 func (s *State) String() string {
-	return fmt.Sprintf("users on %t, revision %d, %d users, %d roles, sum %016x", s.Enabled, s.Revision, len(s.users), len(s.roles), s.Sum())
+	return fmt.Sprintf("enabled %t, revision %d, %d users, %d roles, sum %016x", s.Enabled, s.Revision, len(s.users), len(s.roles), s.Sum())
 }
 
-// Users returns all users by name.
+// Users returns all users, sorted by name.
 func (s *State) Users() []*authpb.User { return s.users }
 
-// Roles returns all roles by name.
+// Roles returns all roles, sorted by name.
 func (s *State) Roles() []*authpb.Role { return s.roles }
 
-// User finds a user by name, nil if there is none.
+// User returns the named user, or nil if there is none.
 func (s *State) User(name string) *authpb.User {
 	u, _ := lookup(s.users, name)
 	return u
 }
 
-// Added is the revision at which a user was added, which tells the user from an earlier one of that name. It is 0 for an
-// unknown user. Members may differ in it, so no replicated decision may use it.
+// Added returns the revision at which a user was added, which distinguishes the user from an
+// earlier one of the same name. It returns 0 for an unknown user. The result can differ between
+// members, so no replicated decision may use it.
 //
-// Checkpoints don't record it. A restored user with a password has 0, because the salted hash tells
-// users of one name apart. One without a password has the last revision at which an earlier user of
-// that name can have been deleted: adding the user and granting each role took one more.
+// Checkpoints do not record this revision. A restored user with a password gets 0, because the
+// salted hash already distinguishes users of the same name. A restored user without a password gets
+// the last revision at which an earlier user of that name could have been deleted: adding the user
+// and granting each role took one revision each.
 func (s *State) Added(name string) uint64 {
 	if i, ok := find(s.users, name); ok {
 		return s.added[i]
@@ -154,13 +157,13 @@ func (s *State) Added(name string) uint64 {
 	return 0
 }
 
-// Role finds a role by name, nil if there is none.
+// Role returns the named role, or nil if there is none.
 func (s *State) Role(name string) *authpb.Role {
 	r, _ := lookup(s.roles, name)
 	return r
 }
 
-// Restore makes a state of what a checkpoint holds.
+// Restore builds a State from the contents of a checkpoint.
 func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authpb.Role) *State {
 	s := &State{Enabled: enabled, Revision: max(revision, 1), users: slices.Clone(users), roles: slices.Clone(roles)}
 	s.added = make([]uint64, len(users))
@@ -191,7 +194,7 @@ func Restore(enabled bool, revision uint64, users []*authpb.User, roles []*authp
 	return s
 }
 
-// next begins the state after s.
+// next returns a shallow copy of s with the next revision.
 func (s *State) next() *State {
 	return &State{Enabled: s.Enabled, Revision: s.Revision + 1, users: s.users, added: s.added, roles: s.roles, sum: s.sum}
 }

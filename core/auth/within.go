@@ -8,9 +8,9 @@ func (a *Access) Readable(r interval.Range) []interval.Range { return a.within(a
 // Writable returns the parts of a range that Write allows, in order.
 func (a *Access) Writable(r interval.Range) []interval.Range { return a.within(a.write, r) }
 
-func (a *Access) within(open interval.Set, r interval.Range) []interval.Range {
+func (a *Access) within(allowed interval.Set, r interval.Range) []interval.Range {
 	if a.all {
 		return []interval.Range{r}
 	}
-	return open.Within(r)
+	return allowed.Within(r)
 }

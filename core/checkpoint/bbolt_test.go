@@ -55,7 +55,7 @@ func buckets(content map[string][]pair) []checkpoint.Bucket {
 	return out
 }
 
-// records makes n pairs as the key bucket has them.
+// records returns n pairs shaped like those of the key bucket.
 func records(n, size int) []pair {
 	out := make([]pair, n)
 	for i := range out {
@@ -64,7 +64,7 @@ func records(n, size int) []pair {
 	return out
 }
 
-// randomPairs makes pairs of random sizes with rising keys.
+// randomPairs returns pairs of random sizes with ascending keys.
 func randomPairs(rng *rand.Rand, n, maxKey, maxValue int) []pair {
 	seen := make(map[string]bool)
 	var out []pair
@@ -95,7 +95,7 @@ func write(t testing.TB, content map[string][]pair) []byte {
 	}
 	b := file.Bytes()
 	if sum := sha256.Sum256(b[:len(b)-32]); !bytes.Equal(sum[:], b[len(b)-32:]) || sum != w.Digest {
-		t.Fatal("the file doesn't end in the SHA-256 of all before")
+		t.Fatal("the file doesn't end in the SHA-256 of the preceding bytes")
 	}
 	return b
 }
@@ -137,22 +137,22 @@ func readContent(r *checkpoint.Reader) (map[string][]pair, error) {
 	return content, nil
 }
 
-func same(t testing.TB, what string, got, want map[string][]pair) {
+func requireSame(t testing.TB, label string, got, want map[string][]pair) {
 	t.Helper()
 	if len(got) != len(want) {
-		t.Fatalf("%s: got %d buckets, want %d", what, len(got), len(want))
+		t.Fatalf("%s: got %d buckets, want %d", label, len(got), len(want))
 	}
 	for name := range want {
 		equal := slices.EqualFunc(got[name], want[name], func(a, b pair) bool {
 			return bytes.Equal(a.k, b.k) && bytes.Equal(a.v, b.v)
 		})
 		if _, ok := got[name]; !ok || !equal {
-			t.Fatalf("%s: bucket %q differs: got %d pairs, want %d", what, name, len(got[name]), len(want[name]))
+			t.Fatalf("%s: bucket %q differs: got %d pairs, want %d", label, name, len(got[name]), len(want[name]))
 		}
 	}
 }
 
-func TestBboltAcceptsWhatWeWriteAndReadsTheSame(t *testing.T) {
+func TestBboltReadsWrittenFiles(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	long := func(n int, b byte) []byte { return bytes.Repeat([]byte{b}, n) }
 	tests := map[string]map[string][]pair{
@@ -167,7 +167,7 @@ func TestBboltAcceptsWhatWeWriteAndReadsTheSame(t *testing.T) {
 		"the largest keys":     {"key": {{long(32768, 1), nil}, {long(32768, 2), long(5, 5)}, {long(32768, 3), nil}, {long(32768, 4), nil}, {long(32768, 5), nil}}},
 		"random small":         {"a": randomPairs(rng, 3000, 30, 300), "b": randomPairs(rng, 5, 3, 3), "c": randomPairs(rng, 300, 5, 0)},
 		"random large":         {"a": randomPairs(rng, 200, 3000, 20000), "b": randomPairs(rng, 300, 2000, 10)},
-		"page borders, leaves": borders(),
+		"page borders, leaves": boundaryPairs(),
 		"many buckets":         many(120),
 	}
 	for name, content := range tests {
@@ -177,20 +177,20 @@ func TestBboltAcceptsWhatWeWriteAndReadsTheSame(t *testing.T) {
 			must(t, err)
 			got, err := readContent(r)
 			must(t, err)
-			same(t, "our reader", got, content)
+			requireSame(t, "our reader", got, content)
 
 			path := filepath.Join(t.TempDir(), "db")
-			must(t, os.WriteFile(path, file, 0o600)) // digest included, as etcdutl gets it
-			same(t, "bbolt, as a snapshot", boltContent(t, path, true), content)
+			must(t, os.WriteFile(path, file, 0o600)) // including the digest, as etcdutl receives it
+			requireSame(t, "bbolt, as a snapshot", boltContent(t, path, true), content)
 			must(t, os.WriteFile(path, file[:len(file)-32], 0o600))
-			same(t, "bbolt, as a database", boltContent(t, path, false), content)
+			requireSame(t, "bbolt, as a database", boltContent(t, path, false), content)
 		})
 	}
 }
 
-// borders makes buckets whose only page is just below, at and above the sizes
-// where a bucket stops being inline and a page is full.
-func borders() map[string][]pair {
+// boundaryPairs returns buckets whose only page is just below, at and above the inline limit and
+// the page size.
+func boundaryPairs() map[string][]pair {
 	content := make(map[string][]pair)
 	for _, size := range []int{1024, 4096} {
 		for d := -3; d <= 3; d++ {
@@ -208,7 +208,7 @@ func many(n int) map[string][]pair {
 	return content
 }
 
-func TestBboltCanGoOnWritingIntoWhatWeWrote(t *testing.T) {
+func TestBboltCanModifyWrittenFiles(t *testing.T) {
 	content := map[string][]pair{"key": records(5000, 100), "meta": records(3, 8), "empty": nil}
 	file := write(t, content)
 	path := filepath.Join(t.TempDir(), "db")
@@ -241,10 +241,10 @@ func TestBboltCanGoOnWritingIntoWhatWeWrote(t *testing.T) {
 	}
 	got, err := readContent(r)
 	must(t, err, r.Close())
-	same(t, "worn file", got, want)
+	requireSame(t, "worn file", got, want)
 }
 
-func TestReaderReadsWornFilesOfTheBboltLibrary(t *testing.T) {
+func TestReaderReadsFragmentedBboltFiles(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 5))
@@ -281,9 +281,10 @@ func TestReaderReadsWornFilesOfTheBboltLibrary(t *testing.T) {
 			must(t, err)
 			got, err := readContent(r)
 			must(t, err, r.Close())
-			same(t, "worn file", got, want)
+			requireSame(t, "worn file", got, want)
 
-			// With the newest meta page gone bbolt falls back to the other one; so do we.
+			// If the newest meta page is destroyed, Reader must fall back to the other one, as
+			// bbolt does.
 			f, err := os.OpenFile(path, os.O_RDWR, 0)
 			must(t, err)
 			_, err = f.WriteAt(make([]byte, 100), 0)
@@ -294,7 +295,7 @@ func TestReaderReadsWornFilesOfTheBboltLibrary(t *testing.T) {
 	}
 }
 
-func TestWriterRefusesWhatBboltCouldNotHold(t *testing.T) {
+func TestWriterRejectsInvalidPairs(t *testing.T) {
 	pairs := func(p ...pair) map[string][]pair { return map[string][]pair{"b": p} }
 	for name, tt := range map[string]struct {
 		content map[string][]pair

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// synthetic is a key bucket that costs next to nothing to walk.
+// synthetic returns a key bucket that is very cheap to iterate.
 func synthetic(n int) []checkpoint.Bucket {
 	value := make([]byte, 100)
 	return []checkpoint.Bucket{{Name: "key", Pairs: func(yield func(k, v []byte) bool) {

@@ -17,32 +17,32 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Errors of a Dir.
+// Errors returned by Dir.
 var (
-	// ErrNone: there is no checkpoint, or none at that index.
+	// ErrNone means that there is no checkpoint, or none at the requested index.
 	ErrNone = errors.New("no checkpoint")
-	// ErrNoSpace: the disk has no room for another checkpoint.
+	// ErrNoSpace means that the disk has no space for another checkpoint.
 	ErrNoSpace = errors.New("no room for a checkpoint")
-	// ErrBusy: a checkpoint at that index and term is being written.
+	// ErrBusy means that a checkpoint at the same index and term is being written.
 	ErrBusy = errors.New("checkpoint is being written")
 )
 
 const (
-	suffix     = ".db" // etcd's tools know the file as a snapshot
+	suffix     = ".db" // the extension of etcd snapshots
 	tempSuffix = ".tmp"
-	keep       = 2 // a damaged newest file has one to fall back on
+	keep       = 2 // files to retain, so that a damaged newest file has a fallback
 )
 
-// Config says where checkpoints live. FS and Dir are required.
+// Config configures a Dir. FS and Dir are required.
 type Config struct {
 	FS     vfs.FS
 	Dir    string
 	Logger *slog.Logger
-	OnSync func(d time.Duration) // called after each piece of a checkpoint was synced
-	Now    func() time.Time      // nil = time.Now; times OnSync
+	OnSync func(d time.Duration) // called after each sync of a checkpoint file
+	Now    func() time.Time      // clock for OnSync; nil means time.Now
 }
 
-// Info names a checkpoint.
+// Info identifies a checkpoint.
 type Info struct {
 	Index, Term uint64
 	Size        int64
@@ -58,29 +58,28 @@ func parseName(name string) (Info, bool) {
 	return i, i.name() == name
 }
 
-// Pace is called after each piece of n bytes was written and synced; it may wait
-// so that the log's syncs find the disk free. An error ends the writing. Nil
-// means not to wait.
+// A Pace is called after each piece of n bytes has been written and synced. It may block, to leave
+// the disk free for the syncs of the WAL. An error aborts the write. A nil Pace never blocks.
 type Pace func(ctx context.Context, n int) error
 
-// Dir keeps the checkpoints of one member in a directory that is all its own.
+// A Dir stores the checkpoints of one member in a dedicated directory.
 type Dir struct {
 	cfg Config
 	mu  struct {
 		sync.Mutex
-		held    []*held // newest first
+		held    []*storedFile // newest first
 		writing map[string]bool
 	}
 }
 
-// held is a file under its final name.
-type held struct {
+// A storedFile is a checkpoint file that has its final name.
+type storedFile struct {
 	Info
-	whole   bool // verified, or written, by this process
-	damaged bool
+	verified bool // verified, or written, by this process
+	damaged  bool
 }
 
-// OpenDir opens or makes the directory and removes what a crash left half done.
+// OpenDir opens or creates the directory and removes temporary files left by a crash.
 func OpenDir(cfg Config) (*Dir, error) {
 	if cfg.FS == nil || cfg.Dir == "" {
 		return nil, errors.New("checkpoint: FS and Dir must be set")
@@ -126,15 +125,15 @@ func (d *Dir) load() error {
 			return err
 		}
 		info.Size = stat.Size
-		d.mu.held = append(d.mu.held, &held{Info: info})
+		d.mu.held = append(d.mu.held, &storedFile{Info: info})
 	}
 	slices.SortFunc(d.mu.held, newestFirst)
-	// A process that was killed may not have come to make the name of its last
-	// checkpoint durable, and the log is about to be let go for it.
+	// A killed process may not have synced the name of its last checkpoint. Sync it now, because
+	// the WAL is about to be truncated up to that checkpoint.
 	return d.cfg.FS.SyncDir(d.cfg.Dir)
 }
 
-func newestFirst(a, b *held) int {
+func newestFirst(a, b *storedFile) int {
 	return cmp.Or(cmp.Compare(b.Index, a.Index), cmp.Compare(b.Term, a.Term))
 }
 
@@ -153,8 +152,8 @@ func (d *Dir) List() []Info {
 	return out
 }
 
-// Oldest returns the index of the oldest checkpoint, 0 if there is none: the log
-// after it must be kept.
+// Oldest returns the index of the oldest checkpoint, or 0 if there is none. The log after that
+// index must be kept.
 func (d *Dir) Oldest() uint64 {
 	list := d.List()
 	if len(list) == 0 {
@@ -163,9 +162,8 @@ func (d *Dir) Oldest() uint64 {
 	return list[len(list)-1].Index
 }
 
-// Newest returns the newest checkpoint that is whole. Damaged ones on the way
-// are logged and left where they are. It returns ErrNone only if there is no
-// checkpoint at all; if all are damaged the error is ErrCorrupt.
+// Newest returns the newest intact checkpoint. It logs damaged ones and leaves them in place. It
+// returns ErrNone if there is no checkpoint at all, and ErrCorrupt if all are damaged.
 func (d *Dir) Newest() (Info, error) {
 	var damaged []error
 	for _, info := range d.List() {
@@ -176,29 +174,29 @@ func (d *Dir) Newest() (Info, error) {
 		if errors.Is(err, ErrNone) {
 			continue // removed meanwhile
 		}
-		d.cfg.Logger.Error("checkpoint is damaged; falling back on the one before", "file", d.path(info.name()), "err", err)
-		d.update(info, func(h *held) { h.damaged = true })
+		d.cfg.Logger.Error("checkpoint is damaged; falling back to the previous one", "file", d.path(info.name()), "err", err)
+		d.update(info, func(h *storedFile) { h.damaged = true })
 		damaged = append(damaged, err)
 	}
 	if len(damaged) == 0 && !d.anyDamaged() {
 		return Info{}, fmt.Errorf("%w in %s", ErrNone, d.cfg.Dir)
 	}
-	return Info{}, fmt.Errorf("%w: no whole checkpoint is left in %s; restore this member from a snapshot, or remove and re-add it: %w",
+	return Info{}, fmt.Errorf("%w: no intact checkpoint is left in %s; restore this member from a snapshot, or remove and re-add it: %w",
 		ErrCorrupt, d.cfg.Dir, errors.Join(damaged...))
 }
 
 func (d *Dir) anyDamaged() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.ContainsFunc(d.mu.held, func(h *held) bool { return h.damaged })
+	return slices.ContainsFunc(d.mu.held, func(h *storedFile) bool { return h.damaged })
 }
 
-// Lacking reports whether damage has left fewer whole checkpoints than there ought to be. Another one is
-// due then, however little has changed: the next damage would find none to fall back on.
+// NeedsSpare reports whether damage has left too few intact checkpoints. A new one is then due even
+// if little has changed, because further damage would leave no fallback.
 func (d *Dir) Lacking() bool { return d.anyDamaged() && len(d.List()) < keep }
 
-// update changes what is known of a checkpoint, if it is still held.
-func (d *Dir) update(info Info, change func(*held)) bool {
+// update calls change on a checkpoint's state and reports whether the checkpoint still exists.
+func (d *Dir) update(info Info, change func(*storedFile)) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, h := range d.mu.held {
@@ -210,13 +208,13 @@ func (d *Dir) update(info Info, change func(*held)) bool {
 	return false
 }
 
-// verify reads a whole file once in this process's life.
+// verify checks a file's digest, unless this process has already verified or written it.
 func (d *Dir) verify(info Info) error {
-	whole := false
-	if !d.update(info, func(h *held) { whole = h.whole }) {
+	verified := false
+	if !d.update(info, func(h *storedFile) { verified = h.verified }) {
 		return ErrNone
 	}
-	if whole {
+	if verified {
 		return nil
 	}
 	r, err := d.open(info, true)
@@ -226,21 +224,21 @@ func (d *Dir) verify(info Info) error {
 	if err := r.Close(); err != nil {
 		return err
 	}
-	d.update(info, func(h *held) { h.whole = true })
+	d.update(info, func(h *storedFile) { h.verified = true })
 	return nil
 }
 
 func (d *Dir) open(info Info, verify bool) (*Reader, error) {
 	r, err := open(d.cfg.FS, d.path(info.name()), verify)
 	if err == nil && !r.HasDigest() {
-		err = fmt.Errorf("checkpoint: %w: %s is cut short: it has no digest", ErrCorrupt, d.path(info.name()))
+		err = fmt.Errorf("checkpoint: %w: %s is truncated: it has no digest", ErrCorrupt, d.path(info.name()))
 		return nil, errors.Join(err, r.Close())
 	}
 	return r, err
 }
 
-// Open opens the newest checkpoint at an index, verifying it unless this
-// process has done so before. ErrNone if there isn't one.
+// Open opens the newest checkpoint at an index, verifying it unless this process has done so
+// before. It returns ErrNone if there is none.
 func (d *Dir) Open(index uint64) (*Reader, error) {
 	info, err := d.find(index)
 	if err != nil {
@@ -261,8 +259,8 @@ func (d *Dir) find(index uint64) (Info, error) {
 	return Info{}, fmt.Errorf("%w at index %d in %s", ErrNone, index, d.cfg.Dir)
 }
 
-// Save writes a checkpoint. If there is one at that index and term already, it
-// is the same and Save does nothing. On an error nothing is left behind.
+// Save writes a checkpoint. It does nothing if one already exists at that index and term, because
+// the contents would be equal. It leaves no file behind on error.
 func (d *Dir) Save(ctx context.Context, index, term uint64, buckets []Bucket, pace Pace) (Info, error) {
 	return d.add(Info{Index: index, Term: term}, func(temp string) (int64, error) {
 		plan, err := NewPlan(buckets)
@@ -270,7 +268,7 @@ func (d *Dir) Save(ctx context.Context, index, term uint64, buckets []Bucket, pa
 			return 0, err
 		}
 		switch free, err := d.cfg.FS.Free(d.cfg.Dir); {
-		case errors.Is(err, errors.ErrUnsupported): // then the write itself will tell
+		case errors.Is(err, errors.ErrUnsupported): // a full disk will fail the write instead
 		case err != nil:
 			return 0, err
 		case free < uint64(plan.Size()):
@@ -284,8 +282,8 @@ func (d *Dir) Save(ctx context.Context, index, term uint64, buckets []Bucket, pa
 	})
 }
 
-// Install stores a checkpoint received from a peer: a file as Save writes it.
-// Its digest is verified, on what was stored, before it gets its name.
+// Install stores a checkpoint received from a peer, in the format that Save writes. It verifies the
+// digest of the stored file before giving it its final name.
 func (d *Dir) Install(ctx context.Context, body io.Reader, index, term uint64) (Info, error) {
 	return d.add(Info{Index: index, Term: term}, func(temp string) (size int64, err error) {
 		err = d.writeTemp(ctx, temp, 0, nil, func(w io.Writer) error {
@@ -309,7 +307,7 @@ func (d *Dir) Install(ctx context.Context, body io.Reader, index, term uint64) (
 	})
 }
 
-// add runs write on a temporary file that is to become info's, and makes it so.
+// add calls write to fill a temporary file, then renames it to the checkpoint's name.
 func (d *Dir) add(info Info, write func(temp string) (size int64, err error)) (Info, error) {
 	name := info.name()
 	temp := name + tempSuffix
@@ -326,7 +324,7 @@ func (d *Dir) add(info Info, write func(temp string) (size int64, err error)) (I
 		err = d.cfg.FS.Rename(d.path(temp), d.path(name))
 	}
 	if err != nil {
-		_ = d.cfg.FS.Remove(d.path(temp)) // if it fails, the next OpenDir does it
+		_ = d.cfg.FS.Remove(d.path(temp)) // on failure, the next OpenDir removes it
 		return Info{}, fmt.Errorf("checkpoint at index %d: %w", info.Index, err)
 	}
 	if err := d.cfg.FS.SyncDir(d.cfg.Dir); err != nil {
@@ -334,15 +332,16 @@ func (d *Dir) add(info Info, write func(temp string) (size int64, err error)) (I
 	}
 	info.Size = size
 	d.mu.Lock()
-	d.mu.held = slices.DeleteFunc(d.mu.held, func(h *held) bool { return h.name() == name }) // a damaged one, replaced
-	d.mu.held = append(d.mu.held, &held{Info: info, whole: true})
+	// Drop a damaged file that was just replaced.
+	d.mu.held = slices.DeleteFunc(d.mu.held, func(h *storedFile) bool { return h.name() == name })
+	d.mu.held = append(d.mu.held, &storedFile{Info: info, verified: true})
 	slices.SortFunc(d.mu.held, newestFirst)
 	d.mu.Unlock()
 	d.prune()
 	return info, nil
 }
 
-// reserve claims a name, or finds it done.
+// reserve marks a checkpoint as being written, or returns done if it already exists.
 func (d *Dir) reserve(info *Info) (done bool, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -359,8 +358,8 @@ func (d *Dir) reserve(info *Info) (done bool, err error) {
 	return false, nil
 }
 
-// prune removes what is older than the newest two whole ones.
-// Damaged files newer than those stay, for whoever looks into the damage.
+// prune removes the files older than the two newest intact ones. Newer damaged files are kept for
+// diagnosis.
 func (d *Dir) prune() {
 	d.mu.Lock()
 	var good int
@@ -368,7 +367,7 @@ func (d *Dir) prune() {
 		good = 1
 	}
 	var victims []string
-	d.mu.held = slices.DeleteFunc(d.mu.held, func(h *held) bool {
+	d.mu.held = slices.DeleteFunc(d.mu.held, func(h *storedFile) bool {
 		if good < keep {
 			if !h.damaged {
 				good++

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// state is what a checkpoint at an index holds in these tests.
+// state returns the test contents of the checkpoint at an index.
 func state(index uint64) map[string][]pair {
 	return map[string][]pair{"key": records(50+int(index), 100), "meta": {{[]byte("consistent_index"), binary.BigEndian.AppendUint64(nil, index)}}}
 }
@@ -47,8 +47,8 @@ func indexes(d *checkpoint.Dir) (out []uint64) {
 	return out
 }
 
-// newest returns the index of the newest whole checkpoint, 0 if there is none,
-// having compared what it holds.
+// newest checks the contents of the newest intact checkpoint and returns its index, or 0 if there
+// is none.
 func newest(t testing.TB, d *checkpoint.Dir) uint64 {
 	t.Helper()
 	info, err := d.Newest()
@@ -60,7 +60,7 @@ func newest(t testing.TB, d *checkpoint.Dir) uint64 {
 	must(t, err)
 	got, err := readContent(r)
 	must(t, err, r.Close())
-	same(t, fmt.Sprintf("checkpoint %d", info.Index), got, state(info.Index))
+	requireSame(t, fmt.Sprintf("checkpoint %d", info.Index), got, state(info.Index))
 	return info.Index
 }
 
@@ -76,7 +76,7 @@ func TestDirKeepsTheLastTwo(t *testing.T) {
 	if got, want := indexes(d), []uint64{40, 30}; !slices.Equal(got, want) || d.Oldest() != 30 || newest(t, d) != 40 {
 		t.Errorf("got %d, oldest %d, want %d", got, d.Oldest(), want)
 	}
-	save(t, d, 40) // there already: nothing to do
+	save(t, d, 40) // already exists, so nothing is written
 	again := openDir(t, mem.Crash(nil, vfs.CrashDrop))
 	if got, want := indexes(again), []uint64{40, 30}; !slices.Equal(got, want) || newest(t, again) != 40 {
 		t.Errorf("after a restart: got %d, want %d", got, want)
@@ -106,7 +106,7 @@ func TestEachSyncOfACheckpointIsTimed(t *testing.T) {
 	}
 }
 
-func TestADamagedNewestIsReportedKeptAndPassedOver(t *testing.T) {
+func TestDamagedNewestIsLoggedKeptAndSkipped(t *testing.T) {
 	mem := vfs.NewMem()
 	d := openDir(t, mem)
 	save(t, d, 1)
@@ -125,21 +125,21 @@ func TestADamagedNewestIsReportedKeptAndPassedOver(t *testing.T) {
 	if names, _ := mem.ReadDir("/data/checkpoints"); len(names) != 2 {
 		t.Errorf("the damaged file is gone: %q", names)
 	}
-	save(t, d, 2) // made again by replaying the log: replaces the damaged one
+	save(t, d, 2) // recreated by log replay, replacing the damaged file
 	if got := newest(t, d); got != 2 {
 		t.Errorf("got %d, want 2", got)
 	}
 	damage(1)
 	damage(2)
 	d = openDir(t, mem)
-	for range 2 { // not ErrNone, not even when asked again: it would found a new cluster
+	for range 2 { // Never ErrNone, even on a second call: the member would bootstrap a new cluster.
 		if _, err := d.Newest(); !errors.Is(err, checkpoint.ErrCorrupt) || !strings.Contains(err.Error(), "restore this member") {
 			t.Errorf("all damaged: got %v, want ErrCorrupt with a remedy", err)
 		}
 	}
 }
 
-func TestACutFileIsNotAWholeCheckpoint(t *testing.T) {
+func TestTruncatedCheckpointIsRejected(t *testing.T) {
 	for _, size := range []int64{0, 100, 4096, 8192, 8192 + 32} {
 		mem := vfs.NewMem()
 		save(t, openDir(t, mem), 1)
@@ -152,7 +152,7 @@ func TestACutFileIsNotAWholeCheckpoint(t *testing.T) {
 	}
 }
 
-func TestSaveNeedsRoomAndLeavesNothingWhenItFails(t *testing.T) {
+func TestFailedSaveLeavesNoFile(t *testing.T) {
 	stop := errors.New("stop")
 	cancelled, cancel := context.WithCancelCause(context.Background())
 	cancel(stop)
@@ -211,7 +211,7 @@ func TestSaveNeedsRoomAndLeavesNothingWhenItFails(t *testing.T) {
 				t.Errorf("left behind: %q", names)
 			}
 			mem.SetCapacity(0)
-			save(t, d, 2) // and the next attempt succeeds
+			save(t, d, 2) // the next attempt succeeds
 			if got := newest(t, d); got != 2 {
 				t.Errorf("second attempt: got %d, want 2", got)
 			}
@@ -293,7 +293,7 @@ func withDigest(b []byte) []byte {
 	return append(b, sum[:]...)
 }
 
-func TestRawIsWhatInstallTakes(t *testing.T) {
+func TestInstallAcceptsRawFile(t *testing.T) {
 	d := openDir(t, vfs.NewMem())
 	save(t, d, 3)
 	r, err := d.Open(3)
@@ -312,7 +312,7 @@ func TestOneIndexIsWrittenOnceAtATime(t *testing.T) {
 		if _, err := d.Save(ctx, 1, 1, buckets(state(1)), nil); !errors.Is(err, checkpoint.ErrBusy) {
 			t.Errorf("got %v, want ErrBusy", err)
 		}
-		save(t, d, 2) // another index may go on beside it
+		save(t, d, 2) // another index can be written concurrently
 		return nil
 	})
 	must(t, err)
@@ -323,7 +323,7 @@ func TestOneIndexIsWrittenOnceAtATime(t *testing.T) {
 
 func TestCrashAtEveryOperationLeavesTheNewestCheckpointWhole(t *testing.T) {
 	mem := vfs.NewMem()
-	acked, next := uint64(0), uint64(0) // what must be there; what may be
+	acked, next := uint64(0), uint64(0) // the index that must survive, and the one that may
 	crashes := 0
 	inject := func(op vfs.Op) error {
 		if !op.Kind.Changes() {
@@ -373,15 +373,15 @@ func TestDirWorksOnTheOperatingSystem(t *testing.T) {
 	if got, want := indexes(d), []uint64{3, 2}; !slices.Equal(got, want) || newest(t, d) != 3 {
 		t.Errorf("got %d, want %d", got, want)
 	}
-	same(t, "bbolt", boltContent(t, filepath.Join(dir, "0000000000000003-0000000000000001.db"), true), state(3))
+	requireSame(t, "bbolt", boltContent(t, filepath.Join(dir, "0000000000000003-0000000000000001.db"), true), state(3))
 	if _, err := checkpoint.OpenDir(checkpoint.Config{}); err == nil {
 		t.Error("a config without FS was accepted")
 	}
 }
 
-// simtest seed 1795384623690716455: a process is killed before it could make the
-// name durable, the next one finds the file and lets the log go, and the power fails.
-func TestACheckpointThatWasFoundStaysOverAPowerCut(t *testing.T) {
+// A process is killed before it syncs the directory. The next process finds the checkpoint and
+// truncates the log, and then the power fails. Found by simtest seed 1795384623690716455.
+func TestOpenDirMakesCheckpointsDurable(t *testing.T) {
 	mem, armed := vfs.NewMem(), false
 	d := openDir(t, vfs.NewFault(mem, func(op vfs.Op) error {
 		if armed && op.Kind == vfs.OpSyncDir {

@@ -1,35 +1,37 @@
-// Package checkpoint keeps the state at one log index as a file in bbolt's format, in etcd's bucket layout: the file is
-// an etcd snapshot.
+// Package checkpoint stores the state at one log index as a bbolt file with etcd's bucket layout,
+// so that the file is a valid etcd snapshot.
 //
 //   - Write streams buckets of ordered pairs to any io.Writer, without seeking.
-//   - Reader reads any bbolt file that etcd made, packed or fragmented, and hands out the pairs of a bucket in key
-//     order with bounded memory.
-//   - Dir keeps the last checkpoints of a member: Save and Install make one durable before its name appears, Newest
-//     finds the newest intact one.
+//   - Reader reads any bbolt file from etcd, packed or fragmented, and yields the pairs of a bucket
+//     in key order with bounded memory.
+//   - Dir retains a member's latest checkpoints. Save and Install make a file durable before its
+//     name appears, and Newest finds the newest intact one.
 //   - schema.go has the bucket names and revision keys that readers of a snapshot need.
 //
-// # The file
+// # File format
 //
-// Pages of 4096 bytes, little endian like bbolt's on the supported platforms:
+// The file consists of 4096-byte pages and is little-endian, like bbolt on the supported platforms:
 //
-//	0, 1   meta pages: both name the same tree; transactions 0 and 1
-//	2      free list, empty: nothing is ever free in a file written in one go
-//	3 ...  the buckets' leaf and branch pages in the order they fill up
-//	last   the root bucket, which names the others
-//	       then 32 bytes, the SHA-256 of all before, as etcd's snapshots carry
+//	0, 1   meta pages for transactions 0 and 1; both point to the same tree
+//	2      free list, always empty because the file is written once
+//	3 ...  the buckets' leaf and branch pages, in the order in which they fill up
+//	last   the root bucket, which lists the others
+//	       then the SHA-256 of all preceding bytes, as in etcd's snapshots
 //
-// A tree is built bottom-up: a full leaf is written and added to the open branch page above it, and a full branch page
-// to its parent. The writer keeps only one open page per level in memory. The meta pages come first but name the last
-// page, so the writer runs twice over its source: once only counting, once writing. Small buckets (up to a quarter
-// page) lie inline in the root, as bbolt does it.
+// A tree is built bottom-up: a full leaf is written and added to the open branch page above it, and
+// a full branch page to its parent. The writer keeps only one open page per level in memory. The
+// meta pages come first but point to the last page, so the writer makes two passes over its source:
+// one to count and one to write. As in bbolt, buckets of up to a quarter page are stored inline in
+// the root.
 //
 // # Contract
 //
-// The pairs of a bucket must come in strictly rising key order, equal in both passes, with keys of 1 to 32768 bytes.
-// Slices handed out or taken in are valid only during the call. Write may run concurrently with anything that doesn't
-// change its source. A Reader belongs to one goroutine. A Dir may be used from many; it holds no lock while it reads or
-// writes files.
+// The pairs of a bucket must be in strictly ascending key order and equal in both passes, with keys
+// of 1 to 32768 bytes. Slices passed in either direction are valid only during the call. The source
+// must not change during Write. A Reader is not safe for concurrent use. A Dir is, and holds no
+// lock while it reads or writes files.
 //
-// Invariant: a file under a checkpoint's name was complete and synced before it got the name. Refused: nested buckets,
-// files cut short, pages that lie outside the file or refer to each other, keys out of order (all ErrCorrupt).
+// A file with a checkpoint's name was complete and synced before it got that name. Reader returns
+// ErrCorrupt for nested buckets, truncated files, page references that are out of range or cyclic,
+// and keys out of order.
 package checkpoint

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// FuzzReader gives the reader bytes that no digest protects: it must return, with
-// rising keys or ErrCorrupt.
+// FuzzReader reads arbitrary bytes without a digest check. The reader must terminate, with
+// ascending keys or ErrCorrupt.
 func FuzzReader(f *testing.F) {
 	file := write(f, map[string][]pair{"key": records(300, 50), "meta": records(3, 8), "big": {{[]byte("k"), make([]byte, 9000)}}})
 	f.Add([]byte{}, uint32(0))
@@ -40,7 +40,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// mangle cuts b, or lengthens it by zeros, and overwrites a part of it.
+// mangle truncates b or extends it with zeros, then overwrites part of it.
 func mangle(b, patch []byte, at uint32, longer int16) []byte {
 	n := max(len(b)+int(longer), 0)
 	out := make([]byte, n)
@@ -51,9 +51,9 @@ func mangle(b, patch []byte, at uint32, longer int16) []byte {
 	return out
 }
 
-// FuzzDamagedFile: of the two checkpoints that a member keeps the newer one is
-// damaged. It is passed over, or it was not damaged and reads as it was written;
-// likewise when the damage happens to one that a leader sends.
+// FuzzDamagedFile mangles the newer of a member's two checkpoints. The file must either be skipped
+// or be unchanged and read back correctly. The same applies to a checkpoint received from the
+// leader.
 func FuzzDamagedFile(f *testing.F) {
 	want := map[string][]pair{"key": records(300, 50), "meta": records(3, 8), "big": {{[]byte("k"), make([]byte, 9000)}}}
 	template := vfs.NewMem()
@@ -75,9 +75,9 @@ func FuzzDamagedFile(f *testing.F) {
 	f.Add([]byte{}, uint32(0), int16(-32)) // without its digest
 	f.Add([]byte{}, uint32(0), int16(512))
 	f.Add([]byte{}, uint32(0), int16(-512))
-	f.Add([]byte{}, uint32(0), int16(480)) // of a size that needs no digest
+	f.Add([]byte{}, uint32(0), int16(480)) // a size that indicates no digest
 	f.Add([]byte{1}, uint32(4096*3), int16(0))
-	f.Add(bytes.Repeat([]byte{0xaa}, 600), uint32(100), int16(0)) // both meta pages differ then
+	f.Add(bytes.Repeat([]byte{0xaa}, 600), uint32(100), int16(0)) // makes the two meta pages differ
 	f.Fuzz(func(t *testing.T, patch []byte, at uint32, longer int16) {
 		bad := mangle(whole, patch, at, longer)
 		same := bytes.Equal(bad, whole)

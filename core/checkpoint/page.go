@@ -34,7 +34,7 @@ const (
 	digestSize = 32
 )
 
-// meta is the part of a meta page that matters to us.
+// meta holds the fields of a meta page that this package uses.
 type meta struct {
 	pageSize uint32
 	root     uint64
@@ -84,21 +84,21 @@ type node struct {
 	leaf  bool
 	elems []elem
 	data  []byte // keys and, in a leaf, values, in the order of elems
-	size  int    // bytes of the page
+	size  int    // encoded size of the page
 }
 
 type elem struct {
 	ksize, vsize int
-	flags        uint32 // leaf
-	page         uint64 // branch
+	flags        uint32 // leaf pages only
+	page         uint64 // branch pages only
 }
 
 func (n *node) reset() {
 	n.elems, n.data, n.size = n.elems[:0], n.data[:0], pageHeaderSize
 }
 
-// add appends an element. When only counting, keys are kept (a branch page
-// above needs the first one), values are not.
+// add appends an element. In the counting pass it drops the values, and keeps only the keys that a
+// parent branch page may need.
 func (n *node) add(key, value []byte, e elem, counting bool) {
 	e.ksize, e.vsize = len(key), len(value)
 	if !counting || len(n.elems) == 0 || !n.leaf {
@@ -123,7 +123,7 @@ func (n *node) appendPage(b []byte, id uint64, overflow uint32) []byte {
 	putPageHeader(header[:], id, flags, uint16(len(n.elems)), overflow)
 	b = append(b, header[:]...)
 	le := binary.LittleEndian
-	// An element says where its key is by the distance from the element itself.
+	// An element stores the offset of its key relative to the element itself.
 	distance := elemSize * len(n.elems)
 	for _, e := range n.elems {
 		var x [elemSize]byte

@@ -13,21 +13,21 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// ErrCorrupt says that a file isn't a whole bbolt database, or fails its digest.
+// ErrCorrupt means that a file is not a complete bbolt database, or does not match its digest.
 var ErrCorrupt = errors.New("checkpoint is corrupt")
 
-// Reader reads a bbolt file. It belongs to one goroutine.
+// A Reader reads a bbolt file. It is not safe for concurrent use.
 type Reader struct {
 	src     io.ReaderAt
 	closer  io.Closer
-	size    int64 // with the digest
+	size    int64 // including the digest
 	digest  bool
 	meta    meta
 	names   []string
 	buckets map[string]subBucket
 }
 
-// subBucket is what the root bucket stores of a bucket.
+// A subBucket is a bucket's entry in the root bucket.
 type subBucket struct {
 	root   uint64
 	inline []byte // its only page, if root is 0
@@ -66,8 +66,8 @@ func openFile(f vfs.File, verify bool) (*Reader, error) {
 	return r, nil
 }
 
-// NewReader reads a database of size bytes, digest included if there is one,
-// which it does not verify.
+// NewReader returns a Reader for a database of size bytes, including the digest if there is one. It
+// does not verify the digest.
 func NewReader(src io.ReaderAt, size int64) (*Reader, error) {
 	r := &Reader{src: src, size: size, digest: hasDigest(size), buckets: make(map[string]subBucket)}
 	if err := r.readMeta(); err != nil {
@@ -75,7 +75,7 @@ func NewReader(src io.ReaderAt, size int64) (*Reader, error) {
 	}
 	w := r.newWalk(func(key, value []byte, flags uint32) error {
 		if flags&bucketLeafFlag == 0 {
-			return fmt.Errorf("%w: the root holds %q, which is no bucket", ErrCorrupt, key)
+			return fmt.Errorf("%w: root entry %q is not a bucket", ErrCorrupt, key)
 		}
 		if len(value) < bucketHeader {
 			return fmt.Errorf("%w: bucket %q has no header", ErrCorrupt, key)
@@ -88,14 +88,14 @@ func NewReader(src io.ReaderAt, size int64) (*Reader, error) {
 		r.buckets[string(key)] = sub
 		return nil
 	})
-	if err := w.tree(r.meta.root, 0); err != nil {
+	if err := w.visitTree(r.meta.root, 0); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-// sector is what pages are multiples of, and by which etcd tells whether a digest
-// follows them.
+// sector divides every page size. As in etcd, the file size modulo sector shows whether a digest
+// follows the pages.
 const sector = 512
 
 func hasDigest(size int64) bool { return size%sector == digestSize }
@@ -116,13 +116,13 @@ func verifyDigest(src io.ReaderAt, size int64) error {
 		return nil
 	}
 	if got := hash.Sum(nil); !bytes.Equal(got, want[:]) {
-		return fmt.Errorf("%w: SHA-256 is %x, the file says %x", ErrCorrupt, got, want)
+		return fmt.Errorf("%w: SHA-256 is %x, but the stored digest is %x", ErrCorrupt, got, want)
 	}
 	return nil
 }
 
-// readMeta finds the newest valid meta page. The page size stands in the meta
-// pages themselves: if the first is damaged the second is searched for.
+// readMeta finds the newest valid meta page. The page size is stored in the meta pages, so if the
+// first one is damaged, readMeta tries each possible offset of the second.
 func (r *Reader) readMeta() error {
 	read := func(off int64) (meta, error) {
 		var b [metaSize]byte
@@ -184,17 +184,17 @@ func (r *Reader) dataSize() int64 {
 // Size returns the file's size, digest included.
 func (r *Reader) Size() int64 { return r.size }
 
-// HasDigest says whether the file carries a digest.
+// HasDigest reports whether the file has a digest.
 func (r *Reader) HasDigest() bool { return r.digest }
 
-// Frayed says that the file ends neither with its pages nor with a digest behind
-// them: it is cut short, or something was written behind it.
+// HasPartialTail reports whether the file ends with neither a complete page nor a digest, because
+// it was truncated or appended to.
 func (r *Reader) Frayed() bool { return !r.digest && r.size%sector != 0 }
 
 // Buckets returns the names of all buckets, sorted.
 func (r *Reader) Buckets() []string { return r.names }
 
-// Has says whether there is a bucket of that name.
+// Has reports whether the named bucket exists.
 func (r *Reader) Has(bucket string) bool {
 	_, ok := r.buckets[bucket]
 	return ok
@@ -210,17 +210,17 @@ func (r *Reader) Each(bucket string, visit func(key, value []byte) error) error 
 	}
 	w := r.newWalk(func(key, value []byte, flags uint32) error {
 		if flags&bucketLeafFlag != 0 {
-			return fmt.Errorf("%w: bucket %q holds a bucket, %q: etcd has none inside another", ErrCorrupt, bucket, key)
+			return fmt.Errorf("%w: bucket %q contains the nested bucket %q, which etcd never writes", ErrCorrupt, bucket, key)
 		}
 		return visit(key, value)
 	})
 	if sub.root == 0 {
-		return w.leaf(sub.inline)
+		return w.visitLeaf(sub.inline)
 	}
-	return w.tree(sub.root, 0)
+	return w.visitTree(sub.root, 0)
 }
 
-// Get returns a copy of one value. It walks the bucket: meant for small ones.
+// Get returns a copy of one value. It scans the bucket, so use it only for small ones.
 func (r *Reader) Get(bucket, key string) (value []byte, ok bool, err error) {
 	err = r.Each(bucket, func(k, v []byte) error {
 		switch bytes.Compare(k, []byte(key)) {
@@ -239,7 +239,7 @@ func (r *Reader) Get(bucket, key string) (value []byte, ok bool, err error) {
 
 var errStop = errors.New("found")
 
-// Raw returns the file as it is, digest included.
+// Raw returns a reader of the file's bytes, including the digest.
 func (r *Reader) Raw() *io.SectionReader { return io.NewSectionReader(r.src, 0, r.size) }
 
 // Close closes the file.

@@ -6,7 +6,8 @@ import (
 	"fmt"
 )
 
-// Buckets that are used outside core/machine, which has the whole schema (etcd: server/storage/schema).
+// Buckets that are used outside core/machine, which has the whole schema (etcd:
+// server/storage/schema).
 const (
 	BucketKey    = "key"
 	BucketMeta   = "meta"
@@ -14,16 +15,18 @@ const (
 	BucketMuster = "muster"
 )
 
-// MetaStorageVersion is the key in BucketMeta that holds the version of the schema, such as "3.6.0".
+// MetaStorageVersion is the key in BucketMeta that holds the version of the schema, such as
+// "3.6.0".
 const MetaStorageVersion = "storageVersion"
 
-// ErrSchema says that a stored key or value isn't what etcd puts there.
+// ErrSchema means that a stored key or value does not follow etcd's schema.
 var ErrSchema = errors.New("not in etcd's schema")
 
-// RevisionKeySize is the length of a key of the key bucket; a tombstone's has one byte more.
+// RevisionKeySize is the length of a key in the key bucket. A tombstone's key has one more byte.
 const RevisionKeySize = 17
 
-// ParseRevisionKey reads a key of the key bucket: main, '_', sub, both big endian, and a 't' if the revision deleted the key.
+// ParseRevisionKey decodes a key of the key bucket: the big-endian main revision, '_', the
+// big-endian sub-revision, and 't' for a tombstone.
 func ParseRevisionKey(b []byte) (main, sub int64, tombstone bool, err error) {
 	tombstone = len(b) == RevisionKeySize+1 && b[RevisionKeySize] == 't'
 	if len(b) != RevisionKeySize && !tombstone || b[8] != '_' {

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/core/checkpoint"
 )
 
-func TestRevisionKeysAreEtcds(t *testing.T) {
+func TestRevisionKeysMatchEtcd(t *testing.T) {
 	for _, tt := range []struct {
 		main, sub int64
 		tombstone bool
@@ -36,8 +36,7 @@ func TestRevisionKeysAreEtcds(t *testing.T) {
 	}
 }
 
-// appendRevisionKey appends a key of the key bucket: main, '_', sub, both big
-// endian, and a 't' if the revision deleted the key.
+// appendRevisionKey is the inverse of ParseRevisionKey.
 func appendRevisionKey(b []byte, main, sub int64, tombstone bool) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(main))
 	b = append(b, '_')

@@ -11,26 +11,26 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// piece is how much is written between two syncs: small, so that the log's
-// syncs never wait for much of ours.
-const piece = 1 << 20
+// syncChunkSize is the number of bytes written between syncs. It is small, so that syncs of the WAL
+// never wait long behind a checkpoint.
+const syncChunkSize = 1 << 20
 
-// writeTemp makes a file of what write writes, about size bytes, synced.
+// writeTemp creates a file, fills it by calling write, and syncs it. size is a hint.
 func (d *Dir) writeTemp(ctx context.Context, name string, size int64, pace Pace, write func(io.Writer) error) error {
 	f, err := d.cfg.FS.OpenFile(d.path(name), os.O_RDWR|os.O_CREATE|os.O_TRUNC, vfs.FilePerm)
 	if err != nil {
-		return noSpace(err)
+		return wrapNoSpace(err)
 	}
-	w := &pacedWriter{ctx: ctx, cfg: &d.cfg, f: f, pace: pace, buf: make([]byte, 0, min(size, piece))}
+	w := &pacedWriter{ctx: ctx, cfg: &d.cfg, f: f, pace: pace, buf: make([]byte, 0, min(size, syncChunkSize))}
 	err = write(w)
 	if err == nil {
 		err = w.flush()
 	}
-	return noSpace(errors.Join(err, f.Close()))
+	return wrapNoSpace(errors.Join(err, f.Close()))
 }
 
-// noSpace makes a full disk recognisable.
-func noSpace(err error) error {
+// wrapNoSpace wraps a disk-full error in ErrNoSpace.
+func wrapNoSpace(err error) error {
 	if vfs.IsFull(err) {
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}
@@ -39,7 +39,7 @@ func noSpace(err error) error {
 
 // pacedWriter writes and syncs a file piece by piece.
 type pacedWriter struct {
-	ctx  context.Context // of the one Save or Install it lives in
+	ctx  context.Context // context of the enclosing Save or Install
 	cfg  *Config
 	f    vfs.File
 	pace Pace
@@ -49,10 +49,10 @@ type pacedWriter struct {
 func (w *pacedWriter) Write(b []byte) (int, error) {
 	total := len(b)
 	for len(b) > 0 {
-		n := min(len(b), piece-len(w.buf))
+		n := min(len(b), syncChunkSize-len(w.buf))
 		w.buf = append(w.buf, b[:n]...)
 		b = b[n:]
-		if len(w.buf) == piece {
+		if len(w.buf) == syncChunkSize {
 			if err := w.flush(); err != nil {
 				return total - len(b), err
 			}

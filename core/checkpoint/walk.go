@@ -10,53 +10,52 @@ import (
 
 const (
 	readAhead = 256 << 10
-	maxDepth  = 64 // a branch page of ours or bbolt's has two children or more, but for the odd worn one
+	maxDepth  = 64 // ample, because nearly every branch page has at least two children
 )
 
-// walk goes through one tree in key order.
+// A walk traverses one tree in key order.
 type walk struct {
-	r     *Reader
-	visit func(key, value []byte, flags uint32) error
-	left  uint64 // pages that may still be visited: each page at most once
-	prev  []byte
-	any   bool
+	r         *Reader
+	visit     func(key, value []byte, flags uint32) error
+	pagesLeft uint64 // page budget, which detects cycles
+	prev      []byte
+	hasPrev   bool
 
 	window []byte // pages read ahead, at winOff
 	winOff int64
-	side   []byte // a page that lay elsewhere
+	side   []byte // buffer for pages outside the window
 }
 
 func (r *Reader) newWalk(visit func(key, value []byte, flags uint32) error) *walk {
-	return &walk{r: r, visit: visit, left: r.meta.highest}
+	return &walk{r: r, visit: visit, pagesLeft: r.meta.highest}
 }
 
-func (w *walk) tree(id uint64, depth int) error {
+func (w *walk) visitTree(id uint64, depth int) error {
 	if depth > maxDepth {
 		return fmt.Errorf("%w: a tree deeper than %d pages", ErrCorrupt, maxDepth)
 	}
-	page, err := w.page(id)
+	page, err := w.readPage(id)
 	if err != nil {
 		return err
 	}
 	if binary.LittleEndian.Uint16(page[8:]) == leafFlag {
-		return w.leaf(page)
+		return w.visitLeaf(page)
 	}
-	children, err := branch(page)
+	children, err := childPages(page)
 	if err != nil {
 		return fmt.Errorf("%w (page %d)", err, id)
 	}
 	for _, c := range children {
-		if err := w.tree(c, depth+1); err != nil {
+		if err := w.visitTree(c, depth+1); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// branch copies the numbers of the children out of a page, whose memory is about
-// to be reused. Their keys don't matter for going through all of them: what
-// must rise are the keys of the pairs, and those are checked.
-func branch(page []byte) ([]uint64, error) {
+// childPages copies the child page numbers out of a branch page, whose buffer is about to be
+// reused. It ignores the branch keys; the walk checks the order of the leaf keys instead.
+func childPages(page []byte) ([]uint64, error) {
 	le := binary.LittleEndian
 	count := int(le.Uint16(page[10:]))
 	if pageHeaderSize+count*elemSize > len(page) || count == 0 {
@@ -69,11 +68,11 @@ func branch(page []byte) ([]uint64, error) {
 	return children, nil
 }
 
-// leaf visits the pairs of a leaf page.
-func (w *walk) leaf(page []byte) error {
+// visitLeaf visits the pairs of a leaf page.
+func (w *walk) visitLeaf(page []byte) error {
 	le := binary.LittleEndian
 	if len(page) < pageHeaderSize || le.Uint16(page[8:]) != leafFlag {
-		return fmt.Errorf("%w: no leaf page where one is needed", ErrCorrupt)
+		return fmt.Errorf("%w: expected a leaf page", ErrCorrupt)
 	}
 	count := int(le.Uint16(page[10:]))
 	if pageHeaderSize+count*elemSize > len(page) {
@@ -84,13 +83,13 @@ func (w *walk) leaf(page []byte) error {
 		start := uint64(at) + uint64(le.Uint32(page[at+4:]))
 		ksize, vsize := uint64(le.Uint32(page[at+8:])), uint64(le.Uint32(page[at+12:]))
 		if ksize == 0 || start+ksize+vsize > uint64(len(page)) {
-			return fmt.Errorf("%w: a pair lies outside its page or has no key", ErrCorrupt)
+			return fmt.Errorf("%w: a pair extends beyond its page or has no key", ErrCorrupt)
 		}
 		key, value := page[start:start+ksize:start+ksize], page[start+ksize:start+ksize+vsize:start+ksize+vsize]
-		if w.any && bytes.Compare(key, w.prev) <= 0 {
+		if w.hasPrev && bytes.Compare(key, w.prev) <= 0 {
 			return fmt.Errorf("%w: key %x after %x", ErrCorrupt, key, w.prev)
 		}
-		w.prev, w.any = append(w.prev[:0], key...), true
+		w.prev, w.hasPrev = append(w.prev[:0], key...), true
 		if err := w.visit(key, value, le.Uint32(page[at:])); err != nil {
 			return err
 		}
@@ -98,8 +97,8 @@ func (w *walk) leaf(page []byte) error {
 	return nil
 }
 
-// page reads a page and its overflow; it is valid until the next call.
-func (w *walk) page(id uint64) ([]byte, error) {
+// readPage reads a page and its overflow pages. The result is valid until the next call.
+func (w *walk) readPage(id uint64) ([]byte, error) {
 	size := int64(w.r.meta.pageSize)
 	if id < 2 || id >= w.r.meta.highest {
 		return nil, fmt.Errorf("%w: page %d of %d", ErrCorrupt, id, w.r.meta.highest)
@@ -113,24 +112,24 @@ func (w *walk) page(id uint64) ([]byte, error) {
 	overflow := uint64(le.Uint32(page[12:]))
 	switch flags := le.Uint16(page[8:]); {
 	case le.Uint64(page) != id:
-		return nil, fmt.Errorf("%w: page %d says it is page %d", ErrCorrupt, id, le.Uint64(page))
+		return nil, fmt.Errorf("%w: page %d has the ID %d in its header", ErrCorrupt, id, le.Uint64(page))
 	case flags != leafFlag && flags != branchFlag:
 		return nil, fmt.Errorf("%w: page %d is neither leaf nor branch (flags %#x)", ErrCorrupt, id, flags)
 	case id+overflow >= w.r.meta.highest:
-		return nil, fmt.Errorf("%w: page %d runs over the end", ErrCorrupt, id)
-	case w.left < overflow+1:
-		return nil, fmt.Errorf("%w: pages refer to each other", ErrCorrupt)
+		return nil, fmt.Errorf("%w: page %d extends beyond the end of the file", ErrCorrupt, id)
+	case w.pagesLeft < overflow+1:
+		return nil, fmt.Errorf("%w: the page references form a cycle", ErrCorrupt)
 	}
-	w.left -= overflow + 1
+	w.pagesLeft -= overflow + 1
 	if overflow == 0 {
 		return page, nil
 	}
 	return w.fetch(off, int64(overflow+1)*size)
 }
 
-// fetch returns n bytes at off. Reading on where the window ends moves it and
-// reads ahead; anything else, a branch page mostly, is read on its own, unless
-// it turns out to be the start of a new run.
+// fetch returns n bytes at off. A read near the end of the window advances the window and reads
+// ahead. Any other read, usually of a branch page, uses a separate buffer; if it finds a leaf, the
+// window restarts there.
 func (w *walk) fetch(off, n int64) ([]byte, error) {
 	end := w.winOff + int64(len(w.window))
 	switch {
@@ -163,7 +162,7 @@ func (w *walk) read(buf []byte, off, n int64) ([]byte, error) {
 	buf = buf[:n]
 	if got, err := w.r.src.ReadAt(buf, off); int64(got) < n {
 		if errors.Is(err, io.EOF) {
-			err = fmt.Errorf("%w: cut short at %d", ErrCorrupt, off+int64(got))
+			err = fmt.Errorf("%w: truncated at offset %d", ErrCorrupt, off+int64(got))
 		}
 		return buf, err
 	}

@@ -12,26 +12,26 @@ import (
 	"strings"
 )
 
-// Errors of the writer: bugs of the caller.
+// Errors of the writer. Each indicates a bug in the caller.
 var (
-	// ErrOrder: keys of a bucket don't rise strictly, or two buckets share a name.
+	// ErrOrder means that a bucket's keys are not strictly ascending, or two buckets share a name.
 	ErrOrder = errors.New("keys out of order")
-	// ErrSize: a key is empty or a key or value too large for bbolt.
+	// ErrSize means that a key is empty, or a key or value is too large for bbolt.
 	ErrSize = errors.New("key or value of a size bbolt can't hold")
-	// ErrChanged: the second pass over the source saw something else than the first.
+	// ErrChanged means that the source changed between the two passes.
 	ErrChanged = errors.New("source changed while it was written")
 )
 
-// Bucket is a named, ordered list of pairs that can be walked more than once.
-// Nil Pairs are an empty bucket. A nil value is an empty one.
+// A Bucket is a named, ordered list of pairs that can be iterated more than once. Nil Pairs means
+// an empty bucket, and a nil value means an empty value.
 type Bucket struct {
 	Name  string
 	Pairs iter.Seq2[[]byte, []byte]
 }
 
-// Written says what Write wrote.
+// Written describes a file that Write has written.
 type Written struct {
-	Size   int64 // with the digest
+	Size   int64 // including the digest
 	Digest [digestSize]byte
 }
 
@@ -44,7 +44,7 @@ func Write(w io.Writer, buckets []Bucket) (Written, error) {
 	return p.Write(w)
 }
 
-// Plan is a file whose layout is known: the first pass is done.
+// A Plan is the layout of a file, computed by the first pass.
 type Plan struct {
 	buckets []Bucket
 	root    uint64
@@ -95,10 +95,10 @@ func (p *Plan) Write(w io.Writer) (Written, error) {
 	return done, nil
 }
 
-// appendHead encodes meta pages and free list.
+// appendHead appends the meta pages and the free list.
 func (p *Plan) appendHead(b []byte) []byte {
 	head := make([]byte, firstDataPage*pageSize)
-	for txid := range uint64(2) { // a meta page's number is its transaction modulo 2
+	for txid := range uint64(2) { // a meta page's number is its transaction ID modulo 2
 		at := head[txid*pageSize:]
 		putPageHeader(at, txid, metaFlag, 0, 0)
 		meta{pageSize: pageSize, root: p.root, freelist: freelistPage, highest: p.pages, txid: txid}.encode(at[pageHeaderSize:])
@@ -109,20 +109,20 @@ func (p *Plan) appendHead(b []byte) []byte {
 
 const writeBuffer = 64 << 10
 
-// builder numbers pages as they fill up and, unless it only counts, writes them.
+// A builder numbers pages as they fill up, and writes them unless counting is set.
 type builder struct {
 	counting bool
 	next     uint64
 	out      []byte
 	flush    func([]byte) error
-	spare    []*node // pages of finished trees, to be filled again
+	spare    []*node // nodes of finished trees, for reuse
 }
 
 // build writes all buckets and then the root bucket, whose page it returns.
 func (b *builder) build(buckets []Bucket) (root uint64, err error) {
 	top := &tree{b: b}
 	for _, bucket := range buckets {
-		value, err := b.bucket(bucket)
+		value, err := b.writeBucket(bucket)
 		if err == nil {
 			err = top.add([]byte(bucket.Name), value, bucketLeafFlag)
 		}
@@ -133,8 +133,8 @@ func (b *builder) build(buckets []Bucket) (root uint64, err error) {
 	return top.finish()
 }
 
-// bucket writes one bucket and returns what the root bucket stores of it.
-func (b *builder) bucket(bucket Bucket) ([]byte, error) {
+// writeBucket writes one bucket and returns its value in the root bucket.
+func (b *builder) writeBucket(bucket Bucket) ([]byte, error) {
 	t := &tree{b: b}
 	if bucket.Pairs != nil {
 		for k, v := range bucket.Pairs {
@@ -156,8 +156,8 @@ func (b *builder) bucket(bucket Bucket) ([]byte, error) {
 	return value, err
 }
 
-// page gives a node its number and writes it.
-func (b *builder) page(n *node) (uint64, error) {
+// writePage writes a node and returns the page number assigned to it.
+func (b *builder) writePage(n *node) (uint64, error) {
 	id := b.next
 	pages := (n.size + pageSize - 1) / pageSize
 	b.next += uint64(pages)
@@ -174,56 +174,55 @@ func (b *builder) page(n *node) (uint64, error) {
 	return id, err
 }
 
-func (b *builder) node(leaf bool) *node {
+func (b *builder) newNode(leaf bool) *node {
 	var n *node
 	if last := len(b.spare) - 1; last >= 0 {
 		n, b.spare = b.spare[last], b.spare[:last]
 	} else {
-		n = &node{elems: make([]elem, 0, pageSize/64)} // about what a page takes of small pairs
+		n = &node{elems: make([]elem, 0, pageSize/64)} // roughly a page of small pairs
 	}
 	n.leaf = leaf
 	n.reset()
 	return n
 }
 
-// tree is a bucket growing from its leaves: one open page a level, leaves first.
+// A tree is a bucket being built bottom-up. It has one open page per level, leaves first.
 type tree struct {
-	b      *builder
-	levels []*node
-	prev   []byte
-	any    bool
+	b       *builder
+	levels  []*node
+	prev    []byte
+	hasPrev bool
 }
 
 func (t *tree) add(key, value []byte, flags uint32) error {
 	switch {
 	case len(key) == 0 || len(key) > maxKeySize || len(value) > maxValueSize:
 		return fmt.Errorf("%w: key of %d, value of %d bytes", ErrSize, len(key), len(value))
-	case t.any && bytes.Compare(t.prev, key) >= 0:
+	case t.hasPrev && bytes.Compare(t.prev, key) >= 0:
 		return fmt.Errorf("%w: %x after %x", ErrOrder, key, t.prev)
 	}
-	t.prev, t.any = append(t.prev[:0], key...), true
+	t.prev, t.hasPrev = append(t.prev[:0], key...), true
 	return t.push(0, key, value, elem{flags: flags})
 }
 
 func (t *tree) push(level int, key, value []byte, e elem) error {
 	if level == len(t.levels) {
-		t.levels = append(t.levels, t.b.node(level == 0))
+		t.levels = append(t.levels, t.b.newNode(level == 0))
 	}
 	n := t.levels[level]
 	if n.size+elemSize+len(key)+len(value) > pageSize {
 		switch {
 		case n.leaf && len(n.elems) > 0:
-			if err := t.close(level); err != nil {
+			if err := t.flushLevel(level); err != nil {
 				return err
 			}
 		case !n.leaf && len(n.elems) > 2:
-			// The last child moves on to the next page, so that no branch page
-			// ever ends up with a single child.
+			// Move the last child to the next page, so that no branch page has a single child.
 			last := n.elems[len(n.elems)-1]
 			at := len(n.data) - last.ksize
 			moved := bytes.Clone(n.data[at:])
 			n.elems, n.data, n.size = n.elems[:len(n.elems)-1], n.data[:at], n.size-elemSize-last.ksize
-			if err := t.close(level); err != nil {
+			if err := t.flushLevel(level); err != nil {
 				return err
 			}
 			n.add(moved, nil, last, t.b.counting)
@@ -233,10 +232,10 @@ func (t *tree) push(level int, key, value []byte, e elem) error {
 	return nil
 }
 
-// close writes a level's page, names it to the level above and empties it.
-func (t *tree) close(level int) error {
+// flushLevel writes a level's open page, adds it to its parent and resets it.
+func (t *tree) flushLevel(level int) error {
 	n := t.levels[level]
-	id, err := t.b.page(n)
+	id, err := t.b.writePage(n)
 	if err != nil {
 		return err
 	}
@@ -251,7 +250,7 @@ func (t *tree) close(level int) error {
 func (t *tree) inline() *node {
 	switch {
 	case len(t.levels) == 0:
-		return t.b.node(true)
+		return t.b.newNode(true)
 	case len(t.levels) == 1 && t.levels[0].size <= maxInline:
 		return t.levels[0]
 	}
@@ -261,14 +260,14 @@ func (t *tree) inline() *node {
 // finish writes the open pages and returns the root's number.
 func (t *tree) finish() (uint64, error) {
 	if len(t.levels) == 0 {
-		t.levels = append(t.levels, t.b.node(true))
+		t.levels = append(t.levels, t.b.newNode(true))
 	}
 	for level := 0; level < len(t.levels)-1; level++ {
-		if err := t.close(level); err != nil {
+		if err := t.flushLevel(level); err != nil {
 			return 0, err
 		}
 	}
-	root, err := t.b.page(t.levels[len(t.levels)-1])
+	root, err := t.b.writePage(t.levels[len(t.levels)-1])
 	t.b.spare = append(t.b.spare, t.levels...)
 	return root, err
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/core/lease"
 )
 
-func TestTheBreakerTripsWhenAnUnusualShareWouldGo(t *testing.T) {
+func TestBreakerTripsOnMassExpiry(t *testing.T) {
 	of := func(owners, each int) (out []lease.Loss) {
 		for range owners {
 			out = append(out, lease.Loss{Registrations: each})
@@ -17,7 +17,7 @@ func TestTheBreakerTripsWhenAnUnusualShareWouldGo(t *testing.T) {
 	}
 	for _, c := range []struct {
 		why    string
-		gone   []lease.Loss // half a minute ago
+		gone   []lease.Loss // losses from half a minute ago
 		atRisk []lease.Loss
 		total  int
 		want   bool
@@ -36,12 +36,12 @@ func TestTheBreakerTripsWhenAnUnusualShareWouldGo(t *testing.T) {
 			t.Errorf("%s: trips %v, want %v", c.why, got, c.want)
 		}
 		if b.Trips(2*time.Minute, of(2, 10), 180) {
-			t.Errorf("%s: what went long ago still counts", c.why)
+			t.Errorf("%s: old losses still count", c.why)
 		}
 	}
 }
 
-func TestSuspectsGoEvenlyOverTheLastQuarterOfTheirTime(t *testing.T) {
+func TestSuspectExpiriesAreSpreadOverLastQuarter(t *testing.T) {
 	for _, keep := range []time.Duration{time.Minute, 30 * 24 * time.Hour} {
 		l := lease.NewLessor(lease.Config{Kept: func(int64) time.Duration { return keep }})
 		l.Promote(0, 1, manyLeases(400), 0)
@@ -57,10 +57,10 @@ func TestSuspectsGoEvenlyOverTheLastQuarterOfTheirTime(t *testing.T) {
 	}
 }
 
-func TestASuspectGoesAtOnceWhereNothingIsKept(t *testing.T) {
+func TestSuspectExpiresImmediatelyWithoutKept(t *testing.T) {
 	l := lease.NewLessor(lease.Config{})
 	l.Promote(0, 1, tableOf(slices.Values([]lease.Lease{{ID: 1, TTL: 60, Suspect: 99}})), time.Second)
 	if len(l.Expired(0, 1)) != 1 {
-		t.Error("it is kept")
+		t.Error("the suspect lease did not expire")
 	}
 }

@@ -5,48 +5,46 @@ import (
 	"time"
 )
 
-// A change of leader starts every lease afresh. For a lease of hours that is a
-// long extension, so the leader writes down from time to time how much of it is
-// left. What is written must never outlive a renewal: see ErrCheckpointed.
+// A leader change restarts the TTL of every lease. That would greatly extend a long lease, so the
+// leader periodically records its remaining time in a checkpoint. A checkpoint must never outlive a
+// renewal; see ErrCheckpointed.
 
-// Checkpoints hands out up to max leases whose remaining time is due to be
-// written down, as leases with Remaining set. Each is being recorded until
-// Checkpointed or CheckpointDone.
+// Checkpoints returns up to max leases that are due for a checkpoint, with Remaining set. Each
+// checkpoint is pending until Checkpointed or CheckpointDone is called.
 func (l *Lessor) Checkpoints(now time.Duration, max int) []Lease {
 	var out []Lease
 	for len(out) < max && len(l.checks) > 0 && l.checks[0].at <= now {
-		d := heap.Pop(&l.checks).(due)
+		d := heap.Pop(&l.checks).(heapItem)
 		c, ok := l.leases[d.id]
-		if !ok || c.look != d.at {
-			continue // the place of one that was revoked, and perhaps granted again
+		if !ok || c.checkpointAt != d.at {
+			continue // stale item of a lease that was revoked, and perhaps granted again
 		}
-		c.look = l.nextCheckpoint(c, now)
+		c.checkpointAt = l.nextCheckpoint(c, now)
 		l.leases[d.id] = c
-		heap.Push(&l.checks, due{at: c.look, id: d.id})
-		left := c.deadline - now // 0 or less: about to expire, unless a renewal came in time
+		heap.Push(&l.checks, heapItem{at: c.checkpointAt, id: d.id})
+		left := c.deadline - now // if not positive, the lease is about to expire
 		remaining := int64((left + time.Second - 1) / time.Second)
-		if left <= 0 || remaining >= c.ttl || c.suspect || c.expiring || c.recording {
+		if left <= 0 || remaining >= c.ttl || c.suspect || c.expiring || c.checkpointing {
 			continue
 		}
-		c.recording = true
+		c.checkpointing = true
 		l.leases[d.id] = c
 		out = append(out, Lease{ID: d.id, TTL: c.ttl, Remaining: remaining})
 	}
 	return out
 }
 
-// CheckpointDone notes that the proposal to record the lease's remaining time
-// came to nothing.
+// CheckpointDone records that the proposal to checkpoint the lease has failed.
 func (l *Lessor) CheckpointDone(id int64) {
 	if c, ok := l.leases[id]; ok {
-		c.recording = false
+		c.checkpointing = false
 		l.leases[id] = c
 	}
 }
 
-// nextCheckpoint is when the lease should be looked at next; 0 if it lives too
-// short for that to be worth an entry in the log.
-func (l *Lessor) nextCheckpoint(c clock, now time.Duration) time.Duration {
+// nextCheckpoint returns the time of the lease's next checkpoint, or 0 if its TTL is too short to
+// be worth a log entry.
+func (l *Lessor) nextCheckpoint(c leaseState, now time.Duration) time.Duration {
 	every := l.cfg.CheckpointInterval
 	if every < 0 || seconds(c.ttl) <= every {
 		return 0

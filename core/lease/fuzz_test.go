@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// FuzzTable hangs keys on leases, takes them off, and revokes: the table is a
-// simple map's, and what was published of it never changes.
+// FuzzTable attaches keys, detaches them and revokes leases. The table must match a simple map, and
+// published views must never change.
 func FuzzTable(f *testing.F) {
 	const grant, revoke, attach, detach, note, publish = 0, 1, 2, 3, 4, 5
 	f.Add([]byte{grant, 1, 9, attach, 1, 1, attach, 1, 2, publish, 0, 0, detach, 1, 1, publish, 0, 0, revoke, 1, 0})
@@ -28,7 +28,8 @@ func FuzzTable(f *testing.F) {
 		}
 		var kept []published
 		for s.Left() {
-			op, id, arg := int64(s.Next())%6, int64(s.Next())-16, int64(s.Next()) // some ids are negative, one is none
+			// The IDs include negative ones and 0.
+			op, id, arg := int64(s.Next())%6, int64(s.Next())-16, int64(s.Next())
 			key := fmt.Sprint(arg % 100)
 			old, exists := leases[id]
 			var err, want error
@@ -56,7 +57,7 @@ func FuzzTable(f *testing.F) {
 				delete(keys, id)
 			case attach:
 				if !exists {
-					continue // its caller has checked
+					continue // Attach requires an existing lease
 				}
 				table.Attach([]byte(key), id)
 				if keys[id] == nil {

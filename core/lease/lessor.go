@@ -10,33 +10,32 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// The answers of Renew that are not final.
+// Errors from Renew after which the caller should retry.
 var (
-	// ErrExpiring means that the lease's expiry is on its way through the log: wait
-	// for its outcome, then ask again with the same time of receipt.
+	// ErrExpiring means that the lease's expiry is being committed. Wait for the outcome, then
+	// retry with the same receive time.
 	ErrExpiring = errors.New("lease is expiring")
-	// ErrCheckpointed means that a checkpoint of the lease's remaining time stands, or
-	// is on its way through the log. It would shorten the renewed lease after a change
-	// of leader, so it has to go first: commit a checkpoint of 0, then ask again with
-	// the same time of receipt.
+	// ErrCheckpointed means that the lease has a committed or pending checkpoint, which would
+	// shorten the renewed lease after a leader change. Commit a checkpoint of 0, then retry with
+	// the same receive time.
 	ErrCheckpointed = errors.New("lease has a checkpointed remaining time")
-	// ErrSuspect means that the lease has run out and is kept all the same. Commit the end of
-	// the suspicion, then ask again with the same time of receipt.
+	// ErrSuspect means that the lease has expired but is kept as a suspect. Commit the end of the
+	// suspicion, then retry with the same receive time.
 	ErrSuspect = errors.New("lease is suspect")
 	// ErrNotLeading means that this lessor is not promoted.
 	ErrNotLeading = errors.New("not the leader's lessor")
 )
 
-// Config tunes a Lessor. The zero value works.
+// Config configures a Lessor. The zero value is valid.
 type Config struct {
-	// ExpiryRate is how many leases may run out in one second after a promotion
-	// before the rest is put off, so that a cluster that was away for long isn't
-	// buried in expiries. 0 means 750.
+	// ExpiryRate is the maximum number of deadlines per second after a promotion. Further deadlines
+	// are postponed, so that expiries do not overload a cluster after a long outage. 0 means 750.
 	ExpiryRate int
-	// CheckpointInterval is how often the remaining time of a lease that has longer
-	// than this to live is written down. 0 means 5 minutes; negative means never.
+	// CheckpointInterval is how often the remaining time of a lease is recorded, if its TTL is
+	// longer than the interval. 0 means 5 minutes; negative means never.
 	CheckpointInterval time.Duration
-	// Kept says how much longer a suspect lease may be kept, by its Suspect. nil: no longer.
+	// Kept returns how much longer a suspect lease may be kept, given its Lease.Suspect. If Kept is
+	// nil, suspect leases expire immediately.
 	Kept func(until int64) time.Duration
 }
 
@@ -45,38 +44,37 @@ const (
 	defaultCheckpointInterval = 5 * time.Minute
 )
 
-// Lessor is the leader's soft clock over all leases. Times are durations since an
-// origin of the caller's choice, on a monotonic clock that the caller may stop.
+// A Lessor tracks the deadlines of all leases on the leader. Times are durations since an arbitrary
+// origin, on a monotonic clock that the caller may pause.
 //
-// A deadline that moves later leaves the lease's place in the heap alone; when
-// the place comes up too early it is put back where it belongs. So renewing,
-// by far the most frequent thing, is one map access.
+// Postponing a deadline does not update the heap; an item that surfaces too early is moved then. A
+// renewal, by far the most frequent operation, is therefore one map access.
 //
-// A new leader may find millions of leases. It takes them in a run at a time, and one
-// whose turn has not come when it is asked for: until then it has its whole time.
+// A new leader may find millions of leases. It loads them in batches, and loads a single lease
+// early if a request needs it. A lease's TTL does not start until it is loaded.
 type Lessor struct {
 	cfg    Config
-	term   uint64 // 0: not leading
-	leases map[int64]clock
+	term   uint64 // 0 if not leading
+	leases map[int64]leaseState
 	due    dueHeap
 	checks dueHeap // next checkpoint times
 
-	table  func() *TableView // the leases as of what was applied last
-	extend time.Duration     // what Promote adds to each lease's time
-	taking bool              // not all of them have been taken in:
-	next   int64             // those from this id on
-	spread spread            // of their deadlines
+	table      func() *TableView // returns the most recently applied leases
+	extend     time.Duration     // added to each TTL after a promotion
+	loading    bool              // some leases have not been loaded yet
+	nextToLoad int64             // ID of the next lease to load
+	spread     spread            // spreads the deadlines of loaded leases
 }
 
-// clock is what a Lessor knows of one lease.
-type clock struct {
-	ttl       int64         // seconds
-	deadline  time.Duration // the lease may be expired from here on
-	look      time.Duration // when its remaining time is due to be written down; 0: never
-	expiring  bool          // its expiry was handed out and is undecided
-	recorded  bool          // the replicated table holds a remaining time
-	recording bool          // a checkpoint of it was handed out and is undecided
-	suspect   bool          // it ran out and is kept; the deadline is when that ends
+// leaseState is the Lessor's state for one lease.
+type leaseState struct {
+	ttl           int64         // seconds
+	deadline      time.Duration // earliest time of expiry
+	checkpointAt  time.Duration // time of the next checkpoint, or 0 for never
+	expiring      bool          // an expiry is pending
+	checkpointed  bool          // the replicated table holds a remaining time
+	checkpointing bool          // a checkpoint is pending
+	suspect       bool          // expired, but kept until deadline
 }
 
 // NewLessor returns a lessor that isn't leading.
@@ -87,89 +85,88 @@ func NewLessor(cfg Config) *Lessor {
 	if cfg.CheckpointInterval == 0 {
 		cfg.CheckpointInterval = defaultCheckpointInterval
 	}
-	return &Lessor{cfg: cfg, leases: make(map[int64]clock)}
+	return &Lessor{cfg: cfg, leases: make(map[int64]leaseState)}
 }
 
-// Term is the term in which this lessor leads, 0 if it doesn't. It goes into
-// the expiries it causes.
+// Term returns the term in which the lessor was promoted, or 0 if it is not leading. Expiry
+// commands carry it.
 func (l *Lessor) Term() uint64 { return l.term }
 
-// Len is the number of leases it watches over.
+// Len returns the number of leases being tracked.
 func (l *Lessor) Len() int { return len(l.leases) }
 
-// Promote starts leading in term with the leases that table gives: all that was applied
-// up to the term's first entry, and perhaps later. Every lease gets its whole TTL again (or
-// what a checkpoint says was left of it) plus extend, which should be the election time-out:
-// renewals that the former leader answered are unknown here.
+// Promote starts leading in term. table must reflect at least all entries up to the term's first.
+// Renewals that the previous leader acknowledged are unknown here, so every lease gets its full
+// TTL, or its checkpointed remaining time, plus extend, which should be the election timeout.
 func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView, extend time.Duration) {
 	l.Demote()
 	l.term, l.table, l.extend = term, table, extend
-	l.taking, l.next, l.spread = true, 0, newSpread(l.cfg.ExpiryRate)
+	l.loading, l.nextToLoad, l.spread = true, 0, newSpread(l.cfg.ExpiryRate)
 	l.TakeIn(now)
 }
 
-// takenIn is how many leases TakeIn looks at: a few milliseconds' worth.
-const takenIn = 10_000
+// loadBatchSize is the number of leases that LoadBatch visits, a few milliseconds of work.
+const loadBatchSize = 10_000
 
-// TakeIn goes on with the leases that a promotion found. It is to be called from time to
-// time: none of them expires before its turn.
+// LoadBatch loads the next batch of the leases that existed at promotion. The caller must call it
+// periodically, because a lease cannot expire until it is loaded.
 func (l *Lessor) TakeIn(now time.Duration) {
-	if !l.taking {
+	if !l.loading {
 		return
 	}
 	n := 0
-	l.table().leases.Ascend(Lease{ID: l.next}, func(le Lease) bool {
-		if n++; n > takenIn {
-			l.next = le.ID
+	l.table().leases.Ascend(Lease{ID: l.nextToLoad}, func(le Lease) bool {
+		if n++; n > loadBatchSize {
+			l.nextToLoad = le.ID
 			return false
 		}
 		if _, known := l.leases[le.ID]; !known {
-			l.begin(le, now)
+			l.load(le, now)
 		}
 		return true
 	})
-	if n <= takenIn {
-		l.taking, l.spread = false, spread{}
+	if n <= loadBatchSize {
+		l.loading, l.spread = false, spread{}
 	}
 }
 
-// lookup finds a lease's clock, and starts it if the lease's turn has not come.
-func (l *Lessor) lookup(id int64, now time.Duration) (clock, bool) {
+// lookup returns the state of a lease, loading it first if necessary.
+func (l *Lessor) lookup(id int64, now time.Duration) (leaseState, bool) {
 	c, ok := l.leases[id]
-	if ok || !l.taking {
+	if ok || !l.loading {
 		return c, ok
 	}
 	le, ok := l.table().Lookup(id)
 	if !ok {
-		return clock{}, false
+		return leaseState{}, false
 	}
-	return l.begin(le, now), true
+	return l.load(le, now), true
 }
 
-// begin starts the clock of a lease that a promotion found.
-func (l *Lessor) begin(le Lease, now time.Duration) clock {
-	deadline := now + le.left() + l.extend
+// load starts tracking a lease that existed at promotion.
+func (l *Lessor) load(le Lease, now time.Duration) leaseState {
+	deadline := now + le.initialTTL() + l.extend
 	if simbug.On(simbug.NoExtension) {
-		deadline = now + le.left()/2
+		deadline = now + le.initialTTL()/2
 	}
-	if le.Suspect != 0 { // nobody was promised its time again
-		deadline = now + l.kept(le.ID, le.Suspect)
+	if le.Suspect != 0 { // a suspect lease has no renewal to honor
+		deadline = now + l.gracePeriod(le.ID, le.Suspect)
 	}
-	c := clock{ttl: le.TTL, deadline: l.spread.place(deadline), recorded: le.Remaining > 0, suspect: le.Suspect != 0}
+	c := leaseState{ttl: le.TTL, deadline: l.spread.place(deadline), checkpointed: le.Remaining > 0, suspect: le.Suspect != 0}
 	l.add(le.ID, c, now)
 	return c
 }
 
-func (l *Lessor) add(id int64, c clock, now time.Duration) {
-	if c.look = l.nextCheckpoint(c, now); c.look != 0 {
-		heap.Push(&l.checks, due{at: c.look, id: id})
+func (l *Lessor) add(id int64, c leaseState, now time.Duration) {
+	if c.checkpointAt = l.nextCheckpoint(c, now); c.checkpointAt != 0 {
+		heap.Push(&l.checks, heapItem{at: c.checkpointAt, id: id})
 	}
 	l.leases[id] = c
-	heap.Push(&l.due, due{at: c.deadline, id: id})
+	heap.Push(&l.due, heapItem{at: c.deadline, id: id})
 }
 
-// left is how long a lease lives when nothing else is known of it.
-func (le Lease) left() time.Duration {
+// initialTTL returns the checkpointed remaining time if there is one, or else the full TTL.
+func (le Lease) initialTTL() time.Duration {
 	if le.Remaining > 0 && le.Remaining < le.TTL {
 		return seconds(le.Remaining)
 	}
@@ -178,53 +175,52 @@ func (le Lease) left() time.Duration {
 
 // Demote stops leading and forgets all deadlines.
 func (l *Lessor) Demote() {
-	l.term, l.leases = 0, make(map[int64]clock)
-	l.due, l.checks, l.taking = nil, nil, false
+	l.term, l.leases = 0, make(map[int64]leaseState)
+	l.due, l.checks, l.loading = nil, nil, false
 }
 
-// Granted notes a lease whose grant was applied.
+// Granted records that a lease's grant was applied.
 func (l *Lessor) Granted(id, ttl int64, now time.Duration) {
 	if l.term == 0 {
 		return
 	}
-	c := clock{ttl: ttl, deadline: now + seconds(ttl)}
+	c := leaseState{ttl: ttl, deadline: now + seconds(ttl)}
 	if simbug.On(simbug.ExpireLate) {
 		c.deadline += 20 * time.Second
 	}
 	l.add(id, c, now)
 }
 
-// Revoked notes a lease whose revocation or expiry was applied. Its place in the
-// heaps goes when it comes up, or when such places are in the majority.
+// Revoked records that a lease's revocation or expiry was applied. Its heap items are dropped when
+// they surface, or when stale items are in the majority.
 func (l *Lessor) Revoked(id int64) {
 	delete(l.leases, id)
 	l.due.sweep(l.leases)
 	if len(l.checks) >= 2*len(l.leases)+64 {
-		l.checks = slices.DeleteFunc(l.checks, func(d due) bool { return l.leases[d.id].look != d.at })
+		l.checks = slices.DeleteFunc(l.checks, func(d heapItem) bool { return l.leases[d.id].checkpointAt != d.at })
 		heap.Init(&l.checks)
 	}
 }
 
-// Checkpointed notes an applied checkpoint of a lease's remaining seconds.
+// Checkpointed records that a checkpoint of a lease's remaining seconds was applied.
 func (l *Lessor) Checkpointed(id, remaining int64) {
 	if c, ok := l.leases[id]; ok {
 		if remaining > 0 {
-			c.recording = false
+			c.checkpointing = false
 		}
-		c.recorded = remaining > 0
+		c.checkpointed = remaining > 0
 		l.leases[id] = c
 	}
 }
 
-// Renew gives the lease its whole TTL again, counted from now, and returns that TTL in
-// seconds. The caller has made sure, after receiving the request, that this lessor's
-// term is still the current one.
+// Renew restarts the lease's TTL at now and returns the TTL in seconds. After receiving the
+// request, the caller must have confirmed that the lessor's term is still current.
 func (l *Lessor) Renew(id int64, now time.Duration) (ttl int64, err error) {
 	if l.term == 0 {
 		return 0, ErrNotLeading
 	}
 	c, ok := l.lookup(id, now)
-	if simbug.On(simbug.RenewSuspect) && c.suspect && !c.expiring && !c.recorded && !c.recording {
+	if simbug.On(simbug.RenewSuspect) && c.suspect && !c.expiring && !c.checkpointed && !c.checkpointing {
 		return l.prolong(id, c, now), nil
 	}
 	if simbug.On(simbug.RenewKeepsNote) && ok && !c.expiring && !c.suspect {
@@ -237,14 +233,14 @@ func (l *Lessor) Renew(id int64, now time.Duration) (ttl int64, err error) {
 		return 0, fmt.Errorf("%w: %016x", ErrExpiring, id)
 	case c.suspect:
 		return 0, fmt.Errorf("%w: %016x", ErrSuspect, id)
-	case c.recorded || c.recording:
+	case c.checkpointed || c.checkpointing:
 		return 0, fmt.Errorf("%w: %016x", ErrCheckpointed, id)
 	}
 	return l.prolong(id, c, now), nil
 }
 
-// prolong gives a lease its full TTL from now on. A later deadline, which a promotion may have set, stays.
-func (l *Lessor) prolong(id int64, c clock, now time.Duration) (ttl int64) {
+// prolong restarts a lease's TTL at now. It keeps a later deadline, which a promotion may have set.
+func (l *Lessor) prolong(id int64, c leaseState, now time.Duration) (ttl int64) {
 	if d := now + seconds(c.ttl); d > c.deadline {
 		c.deadline = d
 		l.leases[id] = c
@@ -252,8 +248,8 @@ func (l *Lessor) prolong(id int64, c clock, now time.Duration) (ttl int64) {
 	return c.ttl
 }
 
-// Expired hands out up to max leases whose deadline has passed, earliest first,
-// and marks them expiring. Each stays so until Revoked or ExpiryDone.
+// Expired returns up to max leases whose deadline has passed, earliest first, and marks them as
+// expiring until Revoked or ExpiryDone is called.
 func (l *Lessor) Expired(now time.Duration, max int) []int64 {
 	var ids []int64
 	for len(ids) < max && len(l.due) > 0 && l.due[0].at <= now {
@@ -275,8 +271,8 @@ func (l *Lessor) Expired(now time.Duration, max int) []int64 {
 	return ids
 }
 
-// ExpiryDone notes that the proposal to expire the lease came to nothing. If the
-// lease is still there it may be renewed again, or be handed out again at once.
+// ExpiryDone records that the proposal to expire the lease has failed. If the lease still exists,
+// it can be renewed, or returned by Expired again immediately.
 func (l *Lessor) ExpiryDone(id int64) {
 	c, ok := l.leases[id]
 	if !ok || !c.expiring {
@@ -284,11 +280,11 @@ func (l *Lessor) ExpiryDone(id int64) {
 	}
 	c.expiring = false
 	l.leases[id] = c
-	heap.Push(&l.due, due{at: c.deadline, id: id})
+	heap.Push(&l.due, heapItem{at: c.deadline, id: id})
 }
 
-// Remaining is how long the lease has at least to live; 0 if it may expire at
-// any moment. The second result says whether there is such a lease.
+// Remaining returns the minimum remaining lifetime of a lease, which is 0 if it may expire at any
+// moment, and reports whether the lease exists.
 func (l *Lessor) Remaining(id int64, now time.Duration) (time.Duration, bool) {
 	c, ok := l.lookup(id, now)
 	if !ok {
@@ -300,8 +296,8 @@ func (l *Lessor) Remaining(id int64, now time.Duration) (time.Duration, bool) {
 	return max(c.deadline-now, 0), true
 }
 
-// NextDeadline is when Expired should be asked next: not later than the first
-// deadline, perhaps earlier. False means that there is nothing to wait for.
+// NextDeadline returns when to call Expired next, which is no later than the earliest deadline. It
+// returns false if there are no deadlines.
 func (l *Lessor) NextDeadline() (time.Duration, bool) {
 	if len(l.due) == 0 {
 		return 0, false
@@ -309,11 +305,11 @@ func (l *Lessor) NextDeadline() (time.Duration, bool) {
 	return l.due[0].at, true
 }
 
-// spread puts deadlines off so that no second has more than rate of them.
+// spread postpones deadlines so that no second has more than rate of them.
 type spread struct {
 	rate      int
-	perSecond map[int64]int   // deadlines by second
-	full      map[int64]int64 // a full second → where to look next
+	perSecond map[int64]int   // number of deadlines in each second
+	full      map[int64]int64 // for a full second, the next one to try
 }
 
 func newSpread(rate int) spread {
@@ -329,8 +325,8 @@ func (s *spread) place(deadline time.Duration) time.Duration {
 	return deadline + time.Duration(free-second)*time.Second
 }
 
-// firstFree finds the first second from at on that isn't full, and shortens the
-// way for those who ask after it.
+// firstFree returns the first second, starting with at, that is not full. It compresses the path
+// for later calls.
 func (s *spread) firstFree(at int64) int64 {
 	free := at
 	for next, ok := s.full[free]; ok; next, ok = s.full[free] {
@@ -351,15 +347,15 @@ func seconds(n int64) time.Duration {
 	return time.Duration(n) * time.Second
 }
 
-// due is a place in a heap. A lease may have more than one (a lease revoked and
-// granted again under the same id); the one that comes up first decides.
-type due struct {
+// A heapItem schedules a lease at a time. A lease can have several items, for example if its ID was
+// revoked and granted again; the earliest one counts.
+type heapItem struct {
 	at time.Duration
 	id int64
 }
 
-// dueHeap orders places by time, then id, so that equal inputs give equal output.
-type dueHeap []due
+// dueHeap orders items by time, then by ID, so that the order is deterministic.
+type dueHeap []heapItem
 
 func (h dueHeap) Len() int { return len(h) }
 func (h dueHeap) Less(i, j int) bool {
@@ -369,7 +365,7 @@ func (h dueHeap) Less(i, j int) bool {
 	return h[i].id < h[j].id
 }
 func (h dueHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *dueHeap) Push(x any)   { *h = append(*h, x.(due)) }
+func (h *dueHeap) Push(x any)   { *h = append(*h, x.(heapItem)) }
 func (h *dueHeap) Pop() any {
 	old := *h
 	x := old[len(old)-1]
@@ -377,13 +373,12 @@ func (h *dueHeap) Pop() any {
 	return x
 }
 
-// sweep reduces the heap to the first place of each lease that is still there,
-// once the others are in the majority.
-func (h *dueHeap) sweep(leases map[int64]clock) {
+// sweep keeps only the earliest item of each existing lease, once stale items are in the majority.
+func (h *dueHeap) sweep(leases map[int64]leaseState) {
 	if len(*h) < 2*len(leases)+64 {
 		return
 	}
-	first := make(map[int64]int, len(leases)) // id → index in kept
+	first := make(map[int64]int, len(leases)) // index in kept, by ID
 	kept := (*h)[:0]
 	for _, d := range *h {
 		if _, ok := leases[d.id]; !ok {

@@ -55,7 +55,7 @@ func TestLessorScripts(t *testing.T) {
 				}
 				l = lease.NewLessor(cfg)
 				return ""
-			case "promote": // one lease a line: id ttl [remaining]
+			case "promote": // one lease per line: id ttl [remaining]
 				var leases []lease.Lease
 				for line := range strings.Lines(d.Input) {
 					var le lease.Lease
@@ -107,7 +107,7 @@ func TestLessorScripts(t *testing.T) {
 	})
 }
 
-// tableOf is what a lessor is promoted with.
+// tableOf returns the table argument for Promote.
 func tableOf(leases iter.Seq[lease.Lease]) func() *lease.TableView {
 	t := lease.NewTable()
 	for le := range leases {
@@ -125,11 +125,11 @@ func manyLeases(n int64) func() *lease.TableView {
 	})
 }
 
-func TestNoLeaseExpiresBeforeItsLastAnsweredRenewalRunsOut(t *testing.T) {
+func TestLeaseNeverExpiresBeforeRenewedDeadline(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		l := lease.NewLessor(lease.Config{ExpiryRate: 1 + rng.IntN(5)})
-		owed := map[int64]time.Duration{} // not to expire before
+		guaranteed := map[int64]time.Duration{} // earliest allowed expiry, by lease
 		ttls := map[int64]int64{}
 		expiring := map[int64]bool{}
 		var now time.Duration
@@ -141,22 +141,22 @@ func TestNoLeaseExpiresBeforeItsLastAnsweredRenewalRunsOut(t *testing.T) {
 			case 0, 1:
 				if _, ok := ttls[id]; !ok {
 					ttls[id] = int64(1 + rng.IntN(20))
-					owed[id] = now + time.Duration(ttls[id])*time.Second
+					guaranteed[id] = now + time.Duration(ttls[id])*time.Second
 					l.Granted(id, ttls[id], now)
 				}
 			case 2:
 				if _, ok := ttls[id]; ok {
 					delete(ttls, id)
-					delete(owed, id)
+					delete(guaranteed, id)
 					delete(expiring, id)
 					l.Revoked(id)
 				}
 			case 3:
-				if rng.IntN(40) == 0 { // another leader for a while: all start afresh
+				if rng.IntN(40) == 0 { // A leader change restarts all TTLs.
 					var leases []lease.Lease
 					for id, ttl := range ttls {
 						leases = append(leases, lease.Lease{ID: id, TTL: ttl})
-						owed[id] = now + time.Duration(ttl)*time.Second + time.Second
+						guaranteed[id] = now + time.Duration(ttl)*time.Second + time.Second
 					}
 					clear(expiring)
 					l.Promote(now, uint64(step+2), tableOf(slices.Values(leases)), time.Second)
@@ -168,11 +168,11 @@ func TestNoLeaseExpiresBeforeItsLastAnsweredRenewalRunsOut(t *testing.T) {
 				}
 			case 5, 6:
 				for _, id := range l.Expired(now, 1+rng.IntN(5)) {
-					if now < owed[id] {
-						t.Fatalf("seed %d step %d: lease %d expires at %v, owed until %v", seed, step, id, now, owed[id])
+					if now < guaranteed[id] {
+						t.Fatalf("seed %d step %d: lease %d expires at %v, guaranteed until %v", seed, step, id, now, guaranteed[id])
 					}
 					if expiring[id] {
-						t.Fatalf("seed %d step %d: lease %d handed out twice", seed, step, id)
+						t.Fatalf("seed %d step %d: lease %d expired twice", seed, step, id)
 					}
 					expiring[id] = true
 				}
@@ -184,11 +184,11 @@ func TestNoLeaseExpiresBeforeItsLastAnsweredRenewalRunsOut(t *testing.T) {
 					exists && !expiring[id] && err != nil:
 					t.Fatalf("seed %d step %d: renew %d: %v", seed, step, id, err)
 				case err == nil:
-					owed[id] = max(owed[id], now+time.Duration(ttls[id])*time.Second)
+					guaranteed[id] = max(guaranteed[id], now+time.Duration(ttls[id])*time.Second)
 				}
 			}
 		}
-		// In the end everything that nobody renews does expire.
+		// Every lease that is not renewed must eventually expire.
 		now += time.Hour
 		got := l.Expired(now, 1000)
 		if len(got)+len(expiring) != len(ttls) {
@@ -221,9 +221,9 @@ func BenchmarkLessorWithAMillionLeases(b *testing.B) {
 	})
 }
 
-// raft's loop promotes: it must go on ticking, however many leases there are, and none
-// may be unknown or lost meanwhile.
-func TestANewLeaderTakesItsLeasesInBitByBitAndKnowsAllAtOnce(t *testing.T) {
+// Promote runs in the raft loop, so it must return quickly regardless of the number of leases. No
+// lease may be unknown or lost while they are loaded.
+func TestPromoteLoadsLeasesInBatchesAndOnDemand(t *testing.T) {
 	const n = 35_000
 	table := lease.NewTable()
 	for id := int64(1); id <= n; id++ {
@@ -234,11 +234,11 @@ func TestANewLeaderTakesItsLeasesInBitByBitAndKnowsAllAtOnce(t *testing.T) {
 	l := lease.NewLessor(lease.Config{ExpiryRate: n})
 	l.Promote(0, 1, table.Publish, time.Second)
 	if l.Len() > n/2 {
-		t.Fatalf("%d leases were taken in at once", l.Len())
+		t.Fatalf("%d leases were loaded at once", l.Len())
 	}
 	const renewed, revoked, granted = n, n - 1, n + 1
 	if ttl, err := l.Renew(renewed, 30*time.Second); err != nil || ttl != 60 {
-		t.Fatalf("a lease whose turn has not come was renewed for %d s, %v", ttl, err)
+		t.Fatalf("a lease that is not loaded yet was renewed for %d s, %v", ttl, err)
 	}
 	if _, err := table.Revoke(revoked); err != nil {
 		t.Fatal(err)
@@ -253,7 +253,7 @@ func TestANewLeaderTakesItsLeasesInBitByBitAndKnowsAllAtOnce(t *testing.T) {
 	l.Granted(granted, 60, 40*time.Second)
 	for runs := 0; l.Len() < n; runs++ {
 		if runs > n {
-			t.Fatalf("%d leases are never taken in", n-l.Len())
+			t.Fatalf("%d leases are never loaded", n-l.Len())
 		}
 		l.TakeIn(time.Second)
 	}
@@ -266,28 +266,28 @@ func TestANewLeaderTakesItsLeasesInBitByBitAndKnowsAllAtOnce(t *testing.T) {
 	}
 }
 
-func TestEachPromotionTakesInAllLeasesAndADemotionEndsThat(t *testing.T) {
-	const n = 10_001 // one more than a run
+func TestPromoteLoadsAllLeasesUntilDemoted(t *testing.T) {
+	const n = 10_001 // one more than a batch
 	l, table := lease.NewLessor(lease.Config{}), manyLeases(n)
 	l.Promote(0, 1, table, 0)
 	if left, ok := l.Remaining(n, time.Hour); !ok || left != secs(60+n%600) {
-		t.Errorf("a lease whose turn has not come has %v left, %t", left, ok)
+		t.Errorf("a lease that is not loaded yet has %v left, %t", left, ok)
 	}
 	l.Demote()
 	if l.TakeIn(0); l.Len() != 0 {
-		t.Errorf("a follower has taken %d in", l.Len())
+		t.Errorf("a follower has loaded %d leases", l.Len())
 	}
 	l.Promote(0, 2, table, 0)
 	if l.TakeIn(0); l.Len() != n || l.Term() != 2 {
-		t.Errorf("%d were taken in, in term %d", l.Len(), l.Term())
+		t.Errorf("%d leases were loaded in term %d", l.Len(), l.Term())
 	}
 	l.Revoked(n)
 	if l.TakeIn(0); l.Len() != n-1 {
-		t.Error("it goes on taking them in")
+		t.Error("the demoted lessor still loads leases")
 	}
 }
 
-func TestAfterAPromotionALeaseEndsInTheFirstSecondThatHasRoom(t *testing.T) {
+func TestPromoteSpreadsDeadlines(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for given, rate := range map[int]int{0: 750, 1: 1, 7: 7} {
 		var leases []lease.Lease
@@ -312,7 +312,7 @@ func TestAfterAPromotionALeaseEndsInTheFirstSecondThatHasRoom(t *testing.T) {
 	}
 }
 
-func TestNothingIsWrittenDownWithANegativeInterval(t *testing.T) {
+func TestNegativeIntervalDisablesCheckpoints(t *testing.T) {
 	l := lease.NewLessor(lease.Config{CheckpointInterval: -1})
 	l.Promote(0, 1, manyLeases(1), 0)
 	if got := l.Checkpoints(time.Minute, 1); len(got) > 0 {

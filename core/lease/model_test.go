@@ -14,40 +14,42 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// modelLease is what the naive lessor knows of a lease.
+// modelLease is the state of one lease in the model.
 type modelLease struct {
-	ttl                                    int64
-	deadline, latest                       time.Duration // two only for a suspect: it goes at some time between them
-	look                                   time.Duration // when what is left of it is due to be written down; 0: never
+	ttl int64
+	// bounds of the expiry time; they differ only for a suspect
+	deadline, latest time.Duration
+	// time of the next checkpoint, or 0 for never
+	checkpointAt                           time.Duration
 	expiring, recorded, recording, suspect bool
 }
 
-// modelLessor is a Lessor that looks at all leases each time.
+// modelLessor is a naive Lessor that scans all leases for every operation.
 type modelLessor struct {
 	leading bool
 	leases  map[int64]*modelLease
 }
 
-// lookEvery is how often the remaining times of leases that live longer are written down. They live up to 63 s.
-const lookEvery = 20 * time.Second
+// checkpointEvery is the checkpoint interval. The test's TTLs are up to 63 s.
+const checkpointEvery = 20 * time.Second
 
 func (m *modelLessor) add(id, ttl int64, now, left time.Duration) *modelLease {
 	l := &modelLease{ttl: ttl, deadline: now + left, latest: now + left}
-	if secs(ttl) > lookEvery {
-		l.look = now + lookEvery
+	if secs(ttl) > checkpointEvery {
+		l.checkpointAt = now + checkpointEvery
 	}
 	m.leases[id] = l
 	return l
 }
 
-// suspected keeps a lease for some time, of which it may lose the last quarter.
+// suspected marks the lease as suspect. It may expire at any time in the last quarter of left.
 func (l *modelLease) suspected(now, left time.Duration) {
 	l.suspect, l.deadline, l.latest = true, now+left*3/4, now+left
 }
 
 func secs(n int64) time.Duration { return time.Duration(n) * time.Second }
 
-// expired holds what the lessor handed out against what is due.
+// expired compares the result of Lessor.Expired with the model.
 func (m *modelLessor) expired(got []int64, now time.Duration, limit int) error {
 	if len(got) > limit {
 		return errors.New("that is too many")
@@ -57,7 +59,7 @@ func (m *modelLessor) expired(got []int64, now time.Duration, limit int) error {
 			return fmt.Errorf("lease %d has expired: %+v", id, l)
 		}
 	}
-	var due []int64 // for sure, in order; of suspects nobody knows when exactly
+	var due []int64 // leases that must expire, in order; a suspect's exact time is unknown
 	for id, l := range m.leases {
 		if !l.expiring && l.latest <= now && (!l.suspect || len(got) < limit) {
 			due = append(due, id)
@@ -103,15 +105,15 @@ func (m *modelLessor) renew(id int64, now time.Duration) error {
 	return nil
 }
 
-// notes are the remaining times that are due to be written down.
-func (m *modelLessor) notes(now time.Duration, limit int) (out []lease.Lease) {
+// checkpoints returns the leases that are due for a checkpoint.
+func (m *modelLessor) checkpoints(now time.Duration, limit int) (out []lease.Lease) {
 	ids := slices.SortedFunc(maps.Keys(m.leases), func(a, b int64) int {
-		return cmp.Or(cmp.Compare(m.leases[a].look, m.leases[b].look), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(m.leases[a].checkpointAt, m.leases[b].checkpointAt), cmp.Compare(a, b))
 	})
 	for _, id := range ids {
 		l := m.leases[id]
-		for len(out) < limit && l.look != 0 && l.look <= now {
-			l.look = now + lookEvery
+		for len(out) < limit && l.checkpointAt != 0 && l.checkpointAt <= now {
+			l.checkpointAt = now + checkpointEvery
 			left := int64((l.deadline - now + time.Second - 1) / time.Second)
 			if l.deadline > now && left < l.ttl && !l.suspect && !l.expiring && !l.recording {
 				l.recording = true
@@ -138,15 +140,15 @@ const (
 	operations
 )
 
-// playLessor gives a lessor whatever a leader may tell it, in any order.
+// playLessor calls a lessor's methods in arbitrary order and compares it with the model.
 func playLessor(_ *testing.T, h *modeltest.History) error {
 	var now time.Duration
 	l := lease.NewLessor(lease.Config{
-		ExpiryRate: 1 << 30, CheckpointInterval: lookEvery,
+		ExpiryRate: 1 << 30, CheckpointInterval: checkpointEvery,
 		Kept: func(until int64) time.Duration { return secs(until) - now },
 	})
 	m := &modelLessor{leases: map[int64]*modelLease{}}
-	table := map[int64]lease.Lease{} // replicated: it outlives each lessor's term
+	table := map[int64]lease.Lease{} // replicated, so it survives leader changes
 	term := uint64(1)
 	for s, more := h.Next(); more; s, more = h.Next() {
 		id, arg := 1+int64(s[1])%6, int64(s[2])%64
@@ -166,7 +168,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 				}
 				break
 			}
-			h.Say("at %v: a new leader, which gives %v more", now, secs(id))
+			h.Say("at %v: promote with an extension of %v", now, secs(id))
 			term++
 			l.Promote(now, term, tableOf(maps.Values(table)), secs(id))
 			m.leading, m.leases = true, map[int64]*modelLease{}
@@ -196,7 +198,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			delete(m.leases, id)
 			l.Revoked(id)
 			if s[3]%16 == 1 {
-				h.Say("at %v: so many come and go that the heaps are swept", now)
+				h.Say("at %v: grant and revoke enough leases to sweep the heaps", now)
 				for passing := range int64(80) {
 					l.Granted(100+passing, 21+passing%40, now)
 					l.Revoked(100 + passing)
@@ -217,13 +219,13 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			}
 		case undo:
 			if s[3]%2 == 1 {
-				h.Say("at %v: what is left of %d was not written down", now, id)
+				h.Say("at %v: the checkpoint of %d failed", now, id)
 				if l.CheckpointDone(id); ours != nil {
 					ours.recording = false
 				}
 				break
 			}
-			h.Say("at %v: the expiry of %d came to nothing", now, id)
+			h.Say("at %v: the expiry of %d failed", now, id)
 			l.ExpiryDone(id)
 			if ours != nil {
 				ours.expiring = false
@@ -231,8 +233,8 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 		case note:
 			limit := 1 + int(arg)%4
 			got := l.Checkpoints(now, limit)
-			h.Say("at %v: up to %d remaining times to write down: %+v", now, limit, got)
-			if want := m.notes(now, limit); !slices.Equal(got, want) {
+			h.Say("at %v: up to %d checkpoints: %+v", now, limit, got)
+			if want := m.checkpoints(now, limit); !slices.Equal(got, want) {
 				return fmt.Errorf("want %+v", want)
 			}
 		case noted:
@@ -242,7 +244,7 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 			if s[3]%2 == 1 {
 				arg = 0
 			}
-			h.Say("at %v: %d s are written down for %d", now, arg, id)
+			h.Say("at %v: checkpoint %d s for %d", now, arg, id)
 			old.Remaining = arg
 			table[id] = old
 			l.Checkpointed(id, arg)
@@ -268,24 +270,25 @@ func playLessor(_ *testing.T, h *modeltest.History) error {
 				ours.deadline, ours.latest = now+secs(old.TTL), now+secs(old.TTL)
 			}
 		case abandon:
-			h.Say("at %v: nobody needs %d, if it is suspect", now, id)
+			h.Say("at %v: abandon %d", now, id)
 			l.Abandon(id, now)
 			if ours != nil && ours.suspect {
 				ours.deadline, ours.latest = min(ours.deadline, now), min(ours.latest, now)
 			}
 		default:
 			if now += time.Duration(id*arg) * 100 * time.Millisecond; s[3]%2 == 1 {
-				now = now.Truncate(5*time.Second) + 5*time.Second // so that times meet
+				// Round the time, so that deadlines coincide.
+				now = now.Truncate(5*time.Second) + 5*time.Second
 			}
 		}
-		if err := agree(l, m, now); err != nil {
+		if err := compareLessor(l, m, now); err != nil {
 			return fmt.Errorf("at %v: %w", now, err)
 		}
 	}
 	return nil
 }
 
-// playBreaker has registrations go in groups, and asks each time whether more may.
+// playBreaker expires groups of registrations and checks each time whether the breaker trips.
 func playBreaker(_ *testing.T, h *modeltest.History) error {
 	var now time.Duration
 	var lost []lease.Loss
@@ -304,11 +307,11 @@ func playBreaker(_ *testing.T, h *modeltest.History) error {
 				of++
 			}
 		}
-		total := sum + int(s[3]%64) // those that went are no longer among them
+		total := sum + int(s[3]%64) // excludes registrations that have already expired
 		trips := b.Trips(now, risk, total)
 		h.Say("at %v: %d of %d are at risk, on %d leases: trips %v", now, sum, total, len(risk), trips)
 		if want := len(risk)+of >= 3 && sum+gone >= 5 && float64(sum+gone) > 0.3*float64(total+gone); trips != want {
-			return fmt.Errorf("want %v: %d went with %d leases in the last minute", want, gone, of)
+			return fmt.Errorf("want %v: %d registrations expired with %d leases in the last minute", want, gone, of)
 		}
 		if !trips {
 			for _, l := range risk {
@@ -320,12 +323,12 @@ func playBreaker(_ *testing.T, h *modeltest.History) error {
 	return nil
 }
 
-func TestTheBreakerCountsAsTheModelDoes(t *testing.T) {
+func TestBreakerMatchesTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 40, Runs: 500}, playBreaker)
 }
 
-// agree holds what a lessor says of its leases against the model.
-func agree(l *lease.Lessor, m *modelLessor, now time.Duration) error {
+// compareLessor compares the state that a lessor reports with the model.
+func compareLessor(l *lease.Lessor, m *modelLessor, now time.Duration) error {
 	next, some := l.NextDeadline()
 	for id, le := range m.leases {
 		want := max(le.deadline-now, 0)
@@ -358,7 +361,7 @@ func agree(l *lease.Lessor, m *modelLessor, now time.Duration) error {
 	return nil
 }
 
-func TestLeasesEndWhenTheModelSays(t *testing.T) {
+func TestLessorMatchesTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 120, Runs: 1200}, playLessor, simbug.TrustUntimed)
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestSweepingBoundsTheHeapsAndKeepsWhatIsDueFirstOnTop(t *testing.T) {
+func TestSweepBoundsHeapsAndPreservesOrder(t *testing.T) {
 	rng, l := rand.New(rand.NewPCG(1, 1)), NewLessor(Config{CheckpointInterval: time.Second})
 	l.Promote(0, 1, NewTable().Publish, 0)
 	for step := range 3000 {
@@ -14,11 +14,11 @@ func TestSweepingBoundsTheHeapsAndKeepsWhatIsDueFirstOnTop(t *testing.T) {
 		l.Revoked(id)
 		for _, h := range []dueHeap{l.due, l.checks} {
 			if len(h) > 2*l.Len()+64 {
-				t.Fatalf("step %d: %d places for %d leases", step, len(h), l.Len())
+				t.Fatalf("step %d: %d heap items for %d leases", step, len(h), l.Len())
 			}
 			for i := range h {
 				if h.Less(i, (i-1)/2) {
-					t.Fatalf("step %d: place %d is due before the one above it", step, i)
+					t.Fatalf("step %d: heap item %d is due before its parent", step, i)
 				}
 			}
 		}
@@ -29,7 +29,7 @@ func TestSweepingBoundsTheHeapsAndKeepsWhatIsDueFirstOnTop(t *testing.T) {
 			}
 		}
 		if len(inTime) != l.Len() {
-			t.Fatalf("step %d: %d of %d leases come up in time", step, len(inTime), l.Len())
+			t.Fatalf("step %d: %d of %d leases are scheduled in time", step, len(inTime), l.Len())
 		}
 		l.Granted(id, 2+rng.Int64N(1000), time.Duration(rng.Int64N(int64(time.Minute))))
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// MaxTTL is the longest lease, in seconds, as in etcd.
+// MaxTTL is the maximum TTL in seconds, as in etcd.
 const MaxTTL = 9_000_000_000
 
-// The refusals of Table and Lessor.
+// Errors returned by Table and Lessor.
 var (
 	ErrNotFound    = errors.New("lease not found")
 	ErrExists      = errors.New("lease already exists")
@@ -23,18 +23,18 @@ var (
 type Lease struct {
 	ID        int64 // never 0
 	TTL       int64 // seconds granted
-	Remaining int64 // seconds left at the last checkpoint of a long lease; 0: none, the whole TTL counts
-	Suspect   int64 // unix seconds up to which it is kept though it ran out; 0: it is an ordinary lease
+	Remaining int64 // seconds left at the last checkpoint, or 0 if there is none
+	Suspect   int64 // Unix time until which the expired lease is kept, or 0 if not suspect
 }
 
-// attachment says that a key goes when a lease goes.
+// An attachment ties a key to the lease that deletes it.
 type attachment struct {
 	id  int64
 	key string
 }
 
-// Leases are ordered as their big-endian ids are in a checkpoint: by unsigned
-// value. For the ids that servers choose that is the plain order.
+// compareLeases orders leases by unsigned ID, which matches the order of their big-endian keys in a
+// checkpoint. IDs chosen by servers are positive, so they sort normally.
 func compareLeases(a, b Lease) int { return cmp.Compare(uint64(a.ID), uint64(b.ID)) }
 
 func compareAttachments(a, b attachment) int {
@@ -44,7 +44,7 @@ func compareAttachments(a, b attachment) int {
 	return strings.Compare(a.key, b.key)
 }
 
-// Table is the replicated part: all leases and the keys attached to them.
+// A Table holds the replicated lease state: all leases and their attached keys.
 type Table struct {
 	leases *btree.BTreeG[Lease]
 	keys   *btree.BTreeG[attachment]
@@ -55,16 +55,16 @@ func NewTable() *Table {
 	return &Table{leases: newTree(compareLeases), keys: newTree(compareAttachments)}
 }
 
-// newTree makes nodes half as large as the library would: after each publishing,
-// the first write to a node copies it.
+// newTree returns a B-tree with half the library's default node size, because the first write to a
+// node after each Publish copies it.
 func newTree[T any](compare func(a, b T) int) *btree.BTreeG[T] {
 	return btree.NewBTreeGOptions(func(a, b T) bool { return compare(a, b) < 0 }, btree.Options{Degree: 16, NoLocks: true})
 }
 
-// Grant adds a lease. The caller has raised the TTL to the minimum already.
+// Grant adds a lease. The caller must already have applied the minimum TTL.
 func (t *Table) Grant(id, ttl int64) error {
 	if id == 0 {
-		return fmt.Errorf("%w: id 0 stands for no lease", ErrNotFound)
+		return fmt.Errorf("%w: ID 0 is reserved", ErrNotFound)
 	}
 	if ttl > MaxTTL {
 		return fmt.Errorf("%w: %d s, at most %d", ErrTTLTooLarge, ttl, int64(MaxTTL))
@@ -76,8 +76,7 @@ func (t *Table) Grant(id, ttl int64) error {
 	return nil
 }
 
-// Revoke removes a lease and returns the keys that were attached to it, sorted.
-// Deleting them is up to the caller.
+// Revoke removes a lease and returns its attached keys, sorted. The caller deletes the keys.
 func (t *Table) Revoke(id int64) (keys [][]byte, err error) {
 	if _, ok := t.leases.Delete(Lease{ID: id}); !ok {
 		return nil, fmt.Errorf("%w: %016x", ErrNotFound, id)
@@ -89,7 +88,7 @@ func (t *Table) Revoke(id int64) (keys [][]byte, err error) {
 	return keys, nil
 }
 
-// Checkpoint records how many seconds a lease has left; 0 forgets it again.
+// Checkpoint records the remaining seconds of a lease, or clears them if remaining is 0.
 func (t *Table) Checkpoint(id, remaining int64) error {
 	l, ok := t.Lookup(id)
 	if !ok {
@@ -100,7 +99,8 @@ func (t *Table) Checkpoint(id, remaining int64) error {
 	return nil
 }
 
-// Suspect notes until when a lease is kept that has run out; 0 makes it an ordinary one again.
+// Suspect marks an expired lease as suspect until the given Unix time, or clears the mark if until
+// is 0.
 func (t *Table) Suspect(id, until int64) {
 	if l, ok := t.Lookup(id); ok {
 		l.Suspect = until
@@ -108,7 +108,7 @@ func (t *Table) Suspect(id, until int64) {
 	}
 }
 
-// Restore adds a lease as a checkpoint recorded it.
+// Restore adds a lease that was read from a checkpoint.
 func (t *Table) Restore(l Lease) error {
 	if err := t.Grant(l.ID, l.TTL); err != nil {
 		return err
@@ -117,23 +117,22 @@ func (t *Table) Restore(l Lease) error {
 	return nil
 }
 
-// Attach notes that key goes with the lease. Whether the lease exists has been
-// checked by the caller, before the write it belongs to.
+// Attach attaches key to a lease. The caller must have checked that the lease exists.
 func (t *Table) Attach(key []byte, id int64) { t.keys.Set(attachment{id: id, key: string(key)}) }
 
-// Detach undoes Attach; detaching what isn't attached does nothing.
+// Detach undoes Attach. It does nothing if key is not attached to the lease.
 func (t *Table) Detach(key []byte, id int64) { t.keys.Delete(attachment{id: id, key: string(key)}) }
 
-// Lookup finds a lease.
+// Lookup returns the lease with the given ID.
 func (t *Table) Lookup(id int64) (Lease, bool) { return t.leases.Get(Lease{ID: id}) }
 
-// Len is the number of leases.
+// Len returns the number of leases.
 func (t *Table) Len() int { return t.leases.Len() }
 
 // Keys returns the keys attached to a lease, sorted.
 func (t *Table) Keys(id int64) [][]byte { return attachedTo(t.keys, id) }
 
-// Publish freezes the table as it is; O(1).
+// Publish returns an immutable copy of the table in O(1) time.
 func (t *Table) Publish() *TableView {
 	return &TableView{leases: t.leases.Copy(), keys: t.keys.Copy()}
 }
@@ -144,10 +143,10 @@ type TableView struct {
 	keys   *btree.BTreeG[attachment]
 }
 
-// Lookup finds a lease.
+// Lookup returns the lease with the given ID.
 func (v *TableView) Lookup(id int64) (Lease, bool) { return v.leases.Get(Lease{ID: id}) }
 
-// Len is the number of leases.
+// Len returns the number of leases.
 func (v *TableView) Len() int { return v.leases.Len() }
 
 // Each calls yield for every lease, ordered by the unsigned value of the id.

@@ -19,7 +19,7 @@ func keysOf(v *lease.TableView, id int64) []string {
 	return out
 }
 
-func TestGrantRefusesWhatEtcdRefuses(t *testing.T) {
+func TestGrantRejectsInvalidLeases(t *testing.T) {
 	tb := lease.NewTable()
 	if err := tb.Grant(1, 10); err != nil {
 		t.Fatal(err)
@@ -106,8 +106,8 @@ func TestPublishedTableNeverChanges(t *testing.T) {
 	})
 }
 
-// The tree that views share with the table grows and shrinks by thousands of keys, so that nodes split,
-// merge and are copied beneath views that are still read.
+// The table grows and shrinks by thousands of keys, so that tree nodes are split, merged and copied
+// while views still share them.
 func TestViewsKeepTheirKeysUnderRandomWrites(t *testing.T) {
 	const id = 1
 	rng := rand.New(rand.NewPCG(1, 0))
@@ -181,7 +181,7 @@ func BenchmarkAttachToALeaseOfAMillionKeys(b *testing.B) {
 	}
 }
 
-func TestSuspicionAndRemainingTimeAreKeptApart(t *testing.T) {
+func TestSuspectAndRemainingAreIndependent(t *testing.T) {
 	tb, want := lease.NewTable(), lease.Lease{ID: 7, TTL: 600, Remaining: 30, Suspect: 99}
 	check := func(err error) {
 		t.Helper()

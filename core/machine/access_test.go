@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// witnesses are keys enough to tell apart any two ranges that the generator makes: its
-// letters, what is right behind and well behind each, and both ends.
+// witnesses returns enough keys to distinguish any two generated ranges: the generator's letters, a
+// near and a far successor of each, and both ends of the key space.
 func witnesses() []string {
 	keys := []string{"\x00", "i", "\xff\xff"}
 	for c := 'a'; c <= 'h'; c++ {
@@ -34,18 +34,18 @@ func inRange(w string, key, end []byte) bool {
 	return w >= string(key) && w < string(end)
 }
 
-// touch is a key that a request reads or writes.
+// A touch is a key that a request reads or writes.
 type touch struct {
 	key   string
 	write bool
 }
 
-// accessModel says what a request touches, key by key and from the messages' own fields:
-// neither ranges nor the machine's reading of requests are shared with what it is held against.
+// accessModel lists the keys that a request accesses. It works key by key on the protobuf messages,
+// so it shares neither the range logic nor the decoder with the code under test.
 type accessModel struct {
 	touched map[touch]bool
 	keysOf  func(lease int64) [][]byte
-	empty   bool // there is an operation that says nothing
+	empty   bool // the request has an empty operation
 }
 
 func (m *accessModel) add(write bool, key, end []byte) {
@@ -54,7 +54,8 @@ func (m *accessModel) add(write bool, key, end []byte) {
 			m.touched[touch{w, write}] = true
 		}
 	}
-	if len(end) == 0 || string(end) != "\x00" && string(end) <= string(key) { // an empty range, too, is asked for somewhere
+	// An empty range still requires permission for its first key.
+	if len(end) == 0 || string(end) != "\x00" && string(end) <= string(key) {
 		m.touched[touch{string(key), write}] = true
 	}
 }
@@ -101,7 +102,7 @@ func (m *accessModel) walk(req proto.Message) {
 	}
 }
 
-// permitted asks role by role, permission by permission, key by key.
+// permitted reports whether the roles allow every access, by brute force.
 func (m *accessModel) permitted(roles []*authpb.Role) bool {
 	for t := range m.touched {
 		found := false
@@ -118,10 +119,9 @@ func (m *accessModel) permitted(roles []*authpb.Role) bool {
 	return !m.empty
 }
 
-// Random users with random roles make random requests, txns nested in one another among
-// them: the machine refuses exactly those that touch a key which no role opens, and the
-// view refuses the same ones.
-func TestRequestsAreRefusedExactlyWhenTheyTouchWhatIsClosed(t *testing.T) {
+// Users with random roles make random requests, including nested txns. The machine and the view
+// must reject exactly those that access a key that no role allows.
+func TestRequestsAreDeniedExactlyWithoutPermission(t *testing.T) {
 	var allowed, denied int
 	for seed := range uint64(150) {
 		r := newRig(t, machine.Config{})
@@ -181,6 +181,6 @@ func TestRequestsAreRefusedExactlyWhenTheyTouchWhatIsClosed(t *testing.T) {
 		}
 	}
 	if allowed < 500 || denied < 500 {
-		t.Errorf("%d allowed, %d denied: the test asks too little of one", allowed, denied)
+		t.Errorf("%d allowed, %d denied: one outcome is too rare to be tested", allowed, denied)
 	}
 }

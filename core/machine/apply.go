@@ -13,47 +13,46 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Result is what became of a command.
+// Result is the outcome of a command.
 type Result struct {
 	ID  uint64
-	Rev int64 // the store's revision right after the command: what the reply's header says
-	// Body is the wire encoding of the etcd response without its header (field 1);
-	// nil if none was wanted or the command was refused.
+	Rev int64 // store revision after the command, for the response header
+	// Body is the encoded etcd response without its header (field 1). It is nil if no reply was
+	// requested or the command was rejected.
 	Body []byte
 	Err  error
 }
 
-// Apply executes one command of the entry at index and term. It depends on
-// nothing but the state and its arguments, and want decides only whether a reply
-// is built. Whatever the bytes are, it doesn't panic: it refuses. If Fatal holds
-// for the error, the member must stop.
+// Apply executes one command of the entry at index and term. The outcome depends only on the state
+// and the arguments; want controls only whether a reply is built. Apply rejects invalid input and
+// never panics on it. If IsFatal reports true for the error, the member must stop.
 func (m *Machine) Apply(index, term uint64, cmd []byte, want bool) Result {
 	c, err := ParseCommand(cmd)
 	if err != nil {
 		return Result{Rev: m.kv.Rev(), Err: err}
 	}
-	m.within = true
+	m.inEntry = true
 	m.maxTime = max(m.maxTime, c.Time)
 	used := m.used()
 	body, err := m.execute(&c, index, term, want)
 	if err != nil {
 		if !Fatal(err) {
-			m.hash.fold(effectRefused, uint64(c.Kind), refusalCode(err))
+			m.hash.fold(effectRejected, uint64(c.Kind), errorCode(err))
 		} else if !errors.Is(err, ErrDiverged) {
 			err = fmt.Errorf("%v: %w", c.Kind, err)
 		}
 		body = nil
 	}
 	m.settleQuota(used)
-	m.tellSuspects(c.Member)
-	if err == nil && c.Kind == Txn && m.txnRun.cut {
+	m.updateSuspectAlarm(c.Member)
+	if err == nil && c.Kind == Txn && m.txnRun.truncated {
 		body, err = nil, ErrLongAnswer
 	}
 	return Result{ID: c.ID, Rev: m.kv.Rev(), Body: body, Err: err}
 }
 
 func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, error) {
-	if c.Kind.Since() > m.speaks {
+	if c.Kind.Since() > m.maxLevel {
 		return nil, fmt.Errorf("%w: kind %d", ErrUnknownCommand, uint8(c.Kind))
 	}
 	body := c.body()
@@ -115,12 +114,12 @@ func (m *Machine) execute(c *Encoded, index, term uint64, want bool) ([]byte, er
 	return nil, fmt.Errorf("%w: kind %d", ErrUnknownCommand, uint8(c.Kind))
 }
 
-// emptyReply is the body of a response that has only a header.
+// emptyReply returns the body of a response that has only a header.
 func emptyReply(want bool) []byte {
 	if !want {
 		return nil
 	}
-	return make([]byte, 0) // of size 0: allocates nothing
+	return make([]byte, 0) // does not allocate
 }
 
 func (m *Machine) applyPut(body []byte, member uint64, want bool) ([]byte, error) {
@@ -195,7 +194,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 	if simbug.On(simbug.TxnRangeLocal) {
 		t.compactRev = m.kv.SweptRev()
 	}
-	t.choose(r)
+	t.choosePath(r)
 	if err := t.check(r); err != nil {
 		w.commit() // nothing was written
 		return nil, err
@@ -207,7 +206,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 	}
 	reply, err := t.execute(reply, r, w, want)
 	if err != nil {
-		// check has seen to it that this can't be; half a txn must not be committed.
+		// check rules this out. Panic rather than commit half a txn.
 		panic(fmt.Sprintf("machine: txn failed after it was checked: %v", err))
 	}
 	w.commit()
@@ -216,7 +215,7 @@ func (m *Machine) applyTxn(body []byte, member uint64, want bool) ([]byte, error
 
 func (m *Machine) applyCompact(body []byte, want bool) ([]byte, error) {
 	var rev int64
-	if err := ints(body, &rev); err != nil {
+	if err := parseInts(body, &rev); err != nil {
 		return nil, err
 	}
 	err := m.kv.Compact(rev)
@@ -233,7 +232,7 @@ func (m *Machine) applyCompact(body []byte, want bool) ([]byte, error) {
 
 func (m *Machine) applyGrant(body []byte, member uint64, want bool) ([]byte, error) {
 	var ttl, id int64
-	if err := ints(body, &ttl, &id); err != nil {
+	if err := parseInts(body, &ttl, &id); err != nil {
 		return nil, err
 	}
 	if err := m.admitGrant(id, member); err != nil {
@@ -254,7 +253,7 @@ func (m *Machine) applyGrant(body []byte, member uint64, want bool) ([]byte, err
 
 func (m *Machine) applyRevoke(body []byte, want bool) ([]byte, error) {
 	var id int64
-	if err := ints(body, &id); err != nil {
+	if err := parseInts(body, &id); err != nil {
 		return nil, err
 	}
 	w := m.begin()
@@ -266,9 +265,9 @@ func (m *Machine) applyRevoke(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// applyExpire revokes leases whose time is up. A leader of another term than the
-// entry's cannot cause that: its successor may have renewed them. All go in one
-// revision; those that are gone already are passed over.
+// applyExpire revokes expired leases in a single revision, skipping those that no longer exist. It
+// rejects an expiry decided in another term than the entry's, because a later leader may have
+// renewed the leases.
 func (m *Machine) applyExpire(body []byte, term uint64, want bool) ([]byte, error) {
 	leaderTerm, ids, err := parseLeaseExpire(body)
 	if err != nil {
@@ -280,7 +279,7 @@ func (m *Machine) applyExpire(body []byte, term uint64, want bool) ([]byte, erro
 	w := m.begin()
 	for _, id := range ids {
 		if err := w.revoke(id); err != nil {
-			m.log.Debug("expired lease is gone already", "lease", id)
+			m.log.Debug("expired lease was already revoked", "lease", id)
 		}
 	}
 	w.commit()
@@ -294,21 +293,20 @@ func (m *Machine) applyCheckpoint(body []byte, want bool) ([]byte, error) {
 	}
 	for _, c := range r.Checkpoints {
 		remaining := max(c.GetRemaining_TTL(), 0)
-		was, ok := m.leases.Lookup(c.GetID())
+		l, ok := m.leases.Lookup(c.GetID())
 		if !ok || m.leases.Checkpoint(c.GetID(), remaining) != nil {
-			continue // gone in the meantime
+			continue // the lease was revoked in the meantime
 		}
-		m.content.drop(leaseDigest(was))
-		was.Remaining = remaining
-		m.content.add(leaseDigest(was))
-		m.hash.fold(effectLeft, uint64(c.GetID()), uint64(remaining))
+		m.content.remove(leaseDigest(l))
+		l.Remaining = remaining
+		m.content.add(leaseDigest(l))
+		m.hash.fold(effectRemaining, uint64(c.GetID()), uint64(remaining))
 		m.leaseEffects = append(m.leaseEffects, LeaseEffect{ID: c.GetID(), Checkpointed: true, Remaining: remaining})
 	}
 	return emptyReply(want), nil
 }
 
-// writeTx is a transaction of the store that keeps leases, events and hash in
-// step with it.
+// A writeTx is a store transaction that also updates the leases, events and hashes.
 type writeTx struct {
 	*mvcc.Tx
 	m *Machine
@@ -319,12 +317,12 @@ func (m *Machine) begin() *writeTx {
 	return &m.tx
 }
 
-// put writes one key, whose request has been checked, and moves it between leases.
+// put executes a validated put and moves the key to its new lease.
 func (w *writeTx) put(p *putRequest) (prev mvcc.Record) {
 	value, leaseID := p.value, p.lease
 	if p.ignoreValue || p.ignoreLease {
-		// In a txn the key that was there when it was checked may be gone again, by an
-		// overlapping delete before this put: then it starts from nothing.
+		// An earlier delete in the same txn may have removed the key since it was checked. The put
+		// then inherits no value or lease.
 		if old, ok := w.Get(p.key); ok {
 			if p.ignoreValue {
 				value = old.Value()
@@ -334,14 +332,14 @@ func (w *writeTx) put(p *putRequest) (prev mvcc.Record) {
 			}
 		}
 	}
-	prev = w.store(p.key, value, leaseID, p.origin)
+	prev = w.putWithOrigin(p.key, value, leaseID, p.origin)
 	if len(w.m.quotas.list) > 0 {
 		w.m.chargePut(p.key, value, prev)
 	}
 	var old int64
 	if prev != nil {
 		old = prev.Lease()
-		w.m.content.drop(digest(prev))
+		w.m.content.remove(digest(prev))
 	}
 	if old != leaseID {
 		if simbug.On(simbug.LeaseKeysStay) {
@@ -357,14 +355,14 @@ func (w *writeTx) put(p *putRequest) (prev mvcc.Record) {
 	return prev
 }
 
-// deleteRange deletes keys and detaches them; visit may be nil.
+// deleteRange deletes keys and detaches them from their leases. visit may be nil.
 func (w *writeTx) deleteRange(key, end []byte, o Origin, visit func(prev mvcc.Record)) int64 {
-	if w.knows(o) {
+	if w.recordsOrigin(o) {
 		w.As(int64(o))
 		defer w.As(0)
 	}
 	return w.DeleteRange(key, end, func(prev mvcc.Record) {
-		w.m.content.drop(digest(prev))
+		w.m.content.remove(digest(prev))
 		if len(w.m.quotas.list) > 0 {
 			w.m.charge(prev.Key(), Amount{Bytes: -recordSize(prev), Keys: -1})
 		}
@@ -387,7 +385,7 @@ func (w *writeTx) revoke(id int64) error {
 	if l.Suspect != 0 {
 		w.m.suspects--
 	}
-	w.m.content.drop(leaseDigest(l))
+	w.m.content.remove(leaseDigest(l))
 	if simbug.On(simbug.LeaseKeyOutlives) && len(keys) > 0 {
 		keys = keys[1:]
 	}
@@ -399,7 +397,7 @@ func (w *writeTx) revoke(id int64) error {
 	return nil
 }
 
-// commit ends the transaction and takes its events into hash and queue.
+// commit ends the transaction, adds its events to the hashes and queues them for TakeEvents.
 func (w *writeTx) commit() {
 	rev, events := w.Commit()
 	for i := range events {

@@ -12,15 +12,15 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// Login says that a user has proved who he is, and may do so from now on by a token.
-// It is no part of the state: Config.LoggedIn hears of it, on each member.
+// A Login records that a user has authenticated and may now use a token. It is not part of the
+// replicated state; each member passes it to Config.LoggedIn.
 type Login struct {
 	User string
-	// Auth is users and roles as they were then.
+	// Auth holds the users and roles at the time of the login.
 	Auth *auth.State
-	// Digest is that of the token, which itself never stands in a log.
+	// Digest is the digest of the token. The token itself is never written to the raft log.
 	Digest []byte
-	// Time is when the leader took the login on, unix nanoseconds.
+	// Time is when the leader accepted the login, in Unix nanoseconds.
 	Time int64
 }
 
@@ -40,9 +40,9 @@ func (m *Machine) applyAuth(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// applyAuthenticate refuses who was checked before the last change, which may have been one
-// of his password. Its reply is the entry's index: a member that doesn't know the
-// token yet knows by it whether it only has to catch up.
+// applyAuthenticate records a login. It rejects a password check made before the last auth change,
+// which may have changed the password. The reply holds the entry's index, so that a member that
+// does not know the token can tell whether it merely lags behind.
 func (m *Machine) applyAuthenticate(c *Encoded, index uint64, want bool) ([]byte, error) {
 	login := c.Decode()
 	switch {
@@ -62,7 +62,7 @@ func (m *Machine) applyAuthenticate(c *Encoded, index uint64, want bool) ([]byte
 	return pbwire.AppendInt(nil, 1, int64(index)), nil
 }
 
-// authPairs gives users and roles as etcd keeps them.
+// authPairs returns the contents of etcd's three auth buckets.
 func (v *View) authPairs() (settings, users, roles pairs) {
 	enabled := []byte{0}
 	if v.Auth.Enabled {
@@ -78,31 +78,31 @@ func (v *View) authPairs() (settings, users, roles pairs) {
 	return settings, users, roles
 }
 
-// restoringAuth collects what the three buckets say.
-type restoringAuth struct {
+// authLoader collects the contents of the three auth buckets.
+type authLoader struct {
 	enabled  bool
 	revision uint64
 	users    []*authpb.User
 	roles    []*authpb.Role
 }
 
-func (r *restoringAuth) setting(k, v []byte) (err error) {
+func (r *authLoader) readSetting(k, v []byte) (err error) {
 	switch string(k) {
 	case authEnabledKey:
 		r.enabled = len(v) == 1 && v[0] != 0
 	case authRevisionKey:
-		r.revision, err = number(k, v)
+		r.revision, err = parseUint64(k, v)
 	}
 	return err
 }
 
-func (r *restoringAuth) user(k, v []byte) error {
+func (r *authLoader) readUser(k, v []byte) error {
 	u := new(authpb.User)
 	r.users = append(r.users, u)
 	return readRecord(k, v, u)
 }
 
-func (r *restoringAuth) role(k, v []byte) error {
+func (r *authLoader) readRole(k, v []byte) error {
 	role := new(authpb.Role)
 	r.roles = append(r.roles, role)
 	return readRecord(k, v, role)
@@ -115,7 +115,7 @@ func readRecord(k, v []byte, into interface {
 ) error {
 	err := proto.Unmarshal(v, into)
 	if err == nil && string(into.GetName()) != string(k) {
-		err = fmt.Errorf("it is %q by its content", into.GetName())
+		err = fmt.Errorf("the record has the name %q", into.GetName())
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %q: %w", ErrBadCheckpoint, k, err)

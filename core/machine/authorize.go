@@ -8,16 +8,16 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Permit is what one user may do, by one state's users, roles and leases. It is the
-// only place where a request is walked for what it touches: commands when they are
-// applied, reads by the view that answers them.
+// A Permit holds one user's permissions, based on the users, roles and leases of one state. All
+// requests are authorized through a Permit: commands when they are applied, and reads against the
+// view that serves them.
 type Permit struct {
-	access *auth.Access
-	leases interface{ Keys(id int64) [][]byte }
-	state  keyReader
-	user   string
-	level  Level
-	passed map[int64]bool // leases that a txn was let write to: each may have many keys
+	access        *auth.Access
+	leases        interface{ Keys(id int64) [][]byte }
+	state         keyReader
+	user          string
+	level         Level
+	checkedLeases map[int64]bool // leases already checked for this txn; each may have many keys
 }
 
 // keyReader reads the keys of one state. Unlike method values, it costs a Permit no allocation.
@@ -26,60 +26,60 @@ type keyReader interface {
 	RangeEach(mvcc.RangeOptions, func(mvcc.Record) bool) error
 }
 
-// betweenCommands is the keyReader of a machine that has no open transaction.
-type betweenCommands struct{ m *Machine }
+// machineReader is the keyReader of a machine that has no open transaction.
+type machineReader struct{ m *Machine }
 
-func (b betweenCommands) Get(key []byte) (mvcc.Record, bool) { return b.m.get(key) }
+func (b machineReader) Get(key []byte) (mvcc.Record, bool) { return b.m.get(key) }
 
-func (b betweenCommands) RangeEach(o mvcc.RangeOptions, yield func(mvcc.Record) bool) error {
+func (b machineReader) RangeEach(o mvcc.RangeOptions, yield func(mvcc.Record) bool) error {
 	tx := b.m.kv.Begin()
 	defer tx.Commit() // nothing was written
 	return tx.RangeEach(o, yield)
 }
 
-// Permit says what a user may do who was recognised at a revision of users and roles.
+// Permit returns the permissions of a user who was authenticated at the given auth revision.
 func (v *View) Permit(user string, revision uint64) (Permit, error) {
 	a, err := v.Auth.Access(user, revision)
 	return Permit{access: a, leases: v.Leases, state: v.KV, user: user, level: v.Level}, err
 }
 
-// PermitReads is for a part of the program that may read the keys that begin so, and
-// do nothing else.
+// PermitReads returns a Permit that only allows reading keys with the given prefix. It is for
+// in-process callers.
 func (v *View) PermitReads(prefix string) Permit {
 	return Permit{access: auth.Reads(prefix), leases: v.Leases, state: v.KV}
 }
 
-// Read refuses a range that isn't open to reading whole. Range and watch ask this.
+// Read returns an error unless the user may read the whole range. Ranges and watches use it.
 func (p Permit) Read(key, end []byte) error { return p.access.Read(key, end) }
 
-// ReadRange is Read for a range in another form.
+// ReadRange is like Read, but takes an interval.Range.
 func (p Permit) ReadRange(r interval.Range) error { return p.access.ReadRange(r) }
 
 // Readable returns the parts of a range that ReadRange allows, in order.
 func (p Permit) Readable(r interval.Range) []interval.Range { return p.access.Readable(r) }
 
-// Txn refuses a txn that touches anything closed, on whichever path through it:
-// which one is taken would tell about keys as well.
+// Txn returns an error unless the user may execute every branch of r. All branches are checked,
+// because the branch taken would itself reveal information about keys.
 func (p Permit) Txn(r *pb.TxnRequest) error {
 	if p.access.All() {
 		return nil
 	}
-	return p.txn(txnOf(r))
+	return p.checkTxn(txnOf(r))
 }
 
-// ReadLease refuses a lease with a key that isn't open to reading.
-func (p Permit) ReadLease(id int64) error { return p.lease(id, p.access.Read) }
+// ReadLease returns an error unless the user may read all keys attached to the lease.
+func (p Permit) ReadLease(id int64) error { return p.checkLease(id, p.access.Read) }
 
-// WriteLease refuses a lease with a key that isn't open to writing: renewing, revoking
-// it or putting a key under it decides how long that one lives.
-func (p Permit) WriteLease(id int64) error { return p.lease(id, p.write) }
+// WriteLease returns an error unless the user may write all keys attached to the lease. Renewing or
+// revoking a lease, or attaching a key to it, requires this because it affects their lifetime.
+func (p Permit) WriteLease(id int64) error { return p.checkLease(id, p.checkWrite) }
 
-func (p Permit) lease(id int64, allowed func(key, end []byte) error) error {
+func (p Permit) checkLease(id int64, allowed func(key, end []byte) error) error {
 	if p.access.All() || id == 0 {
 		return nil
 	}
 	for _, key := range p.leases.Keys(id) {
-		var end []byte // a directory of v2 takes along all that lies in it
+		var end []byte // an expiring v2 directory also deletes its contents
 		if r, ok := p.state.Get(key); ok {
 			end = dirEnd(key, Origin(r.Origin()))
 		}
@@ -90,11 +90,11 @@ func (p Permit) lease(id int64, allowed func(key, end []byte) error) error {
 	return nil
 }
 
-func (p Permit) put(r *putRequest) error {
-	if err := p.write(r.key, dirEnd(r.key, r.origin)); err != nil {
+func (p Permit) checkPut(r *putRequest) error {
+	if err := p.checkWrite(r.key, dirEnd(r.key, r.origin)); err != nil {
 		return err
 	}
-	if err := p.putMark(r); err != nil {
+	if err := p.checkMarkPut(r); err != nil {
 		return err
 	}
 	if r.prevKV {
@@ -102,37 +102,37 @@ func (p Permit) put(r *putRequest) error {
 			return err
 		}
 	}
-	if p.passed[r.lease] {
+	if p.checkedLeases[r.lease] {
 		return nil
 	}
 	err := p.WriteLease(r.lease)
-	if err == nil && p.passed != nil {
-		p.passed[r.lease] = true
+	if err == nil && p.checkedLeases != nil {
+		p.checkedLeases[r.lease] = true
 	}
 	return err
 }
 
-func (p Permit) delete(r *deleteRequest) error {
+func (p Permit) checkDelete(r *deleteRequest) error {
 	if r.prevKV {
 		if err := p.access.Read(r.key, r.end); err != nil {
 			return err
 		}
 	}
-	return p.write(r.key, r.end)
+	return p.checkWrite(r.key, r.end)
 }
 
-func (p Permit) txn(r *txnRequest) error {
-	if p.passed == nil {
-		p.passed = map[int64]bool{}
+func (p Permit) checkTxn(r *txnRequest) error {
+	if p.checkedLeases == nil {
+		p.checkedLeases = map[int64]bool{}
 	}
 	for i := range r.compare {
-		if err := p.compare(&r.compare[i]); err != nil {
+		if err := p.checkCompare(&r.compare[i]); err != nil {
 			return err
 		}
 	}
 	for _, ops := range [...][]operation{r.success, r.failure} {
 		for i := range ops {
-			if err := p.operation(&ops[i]); err != nil {
+			if err := p.checkOp(&ops[i]); err != nil {
 				return err
 			}
 		}
@@ -140,23 +140,23 @@ func (p Permit) txn(r *txnRequest) error {
 	return nil
 }
 
-func (p Permit) operation(o *operation) error {
+func (p Permit) checkOp(o *operation) error {
 	switch o.kind {
 	case opRange:
 		return p.access.Read(o.rng.Key, o.rng.End)
 	case opPut:
-		return p.put(&o.put)
+		return p.checkPut(&o.put)
 	case opDelete:
-		return p.delete(&o.del)
+		return p.checkDelete(&o.del)
 	case opTxn:
-		return p.txn(o.txn)
+		return p.checkTxn(o.txn)
 	}
 	return auth.ErrPermissionDenied
 }
 
-// authorize refuses a command whose user may not do what it asks for. It was checked
-// when it came in, but users and roles may have changed on its way through the log,
-// or been turned on: then it names nobody.
+// authorize returns an error unless the command's user may execute it. The request was checked on
+// arrival, but users and roles may have changed since. Authentication may also have been enabled
+// since, in which case the command has no user.
 func (m *Machine) authorize(c *Encoded) error {
 	if !m.auth.Enabled {
 		return nil
@@ -167,7 +167,8 @@ func (m *Machine) authorize(c *Encoded) error {
 	case Compact, AuthChange, SetQuota, RemoveQuota:
 		return m.auth.Admin(c.Decode().User)
 	}
-	return nil // members' own, or for core/api/v3rpc alone to check: nothing of these depends on keys
+	// The other commands access no keys. They are internal, or authorized by core/api/v3rpc.
+	return nil
 }
 
 // get reads a key between two commands.
@@ -178,38 +179,38 @@ func (m *Machine) get(key []byte) (mvcc.Record, bool) {
 }
 
 func (m *Machine) authorizeKeys(c *Encoded) error {
-	by := c.Decode()
-	access, err := m.auth.Access(by.User, by.AuthRevision)
+	cmd := c.Decode()
+	access, err := m.auth.Access(cmd.User, cmd.AuthRevision)
 	if err != nil || access.All() {
 		return err
 	}
-	p := Permit{access: access, leases: m.leases, state: betweenCommands{m}, user: by.User, level: m.level}
+	p := Permit{access: access, leases: m.leases, state: machineReader{m}, user: cmd.User, level: m.level}
 	switch c.Kind {
 	case Put:
 		var r putRequest
-		if err := r.parse(by.Body); err != nil {
+		if err := r.parse(cmd.Body); err != nil {
 			return err
 		}
-		return p.put(&r)
+		return p.checkPut(&r)
 	case DeleteRange:
 		var r deleteRequest
-		if err := r.parse(by.Body); err != nil {
+		if err := r.parse(cmd.Body); err != nil {
 			return err
 		}
-		return p.delete(&r)
+		return p.checkDelete(&r)
 	case Txn:
 		m.txn.reset()
-		if err := m.txn.parse(by.Body, 0); err != nil {
+		if err := m.txn.parse(cmd.Body, 0); err != nil {
 			return err
 		}
-		return p.txn(&m.txn)
+		return p.checkTxn(&m.txn)
 	case LeaseRevoke:
 		var id int64
-		if err := ints(by.Body, &id); err != nil {
+		if err := parseInts(cmd.Body, &id); err != nil {
 			return err
 		}
 		return p.WriteLease(id)
-	case LeaseGrant: // a lease without keys is nobody's
+	case LeaseGrant: // a new lease has no keys
 		return nil
 	}
 	return auth.ErrPermissionDenied

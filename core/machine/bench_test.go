@@ -11,12 +11,12 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// benchKeys is how many keys there are: enough for a tree of some depth.
+// benchKeys is enough keys for a tree of several levels.
 const benchKeys = 100_000
 
 func benchMachine(b *testing.B) *machine.Machine {
 	b.Helper()
-	m, err := machine.New(machine.Config{Settings: machine.Settings{Quota: -1}}, founders()...)
+	m, err := machine.New(machine.Config{Settings: machine.Settings{Quota: -1}}, initialMembers()...)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func putCommand(b *testing.B, i uint64) []byte {
 	return c.AppendTo(nil)
 }
 
-// Entries of 64 commands, published one by one, as under load.
+// benchApply applies entries of 64 commands and publishes after each, as a loaded member does.
 func benchApply(b *testing.B, commands [][]byte, quotaPrefixes ...string) {
 	m := benchMachine(b)
 	for _, prefix := range quotaPrefixes {
@@ -61,7 +61,7 @@ func benchApply(b *testing.B, commands [][]byte, quotaPrefixes ...string) {
 			}
 			index++
 		}
-		if n%50_000 == 49_999 { // or memory fills up with history
+		if n%50_000 == 49_999 { // compact to bound memory
 			b.StopTimer()
 			rev := m.Apply(index, 1, nil, false).Rev
 			c := machine.Command{Kind: machine.Compact, Body: marshal(b, &pb.CompactionRequest{Revision: rev})}

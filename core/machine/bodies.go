@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// The bodies of the leader's own commands.
+// This file encodes the bodies of the commands that members issue themselves.
 
-// EncodeLeaseExpire gives the body of a LeaseExpire: it takes effect only if
+// EncodeLeaseExpire returns the body of a LeaseExpire command, which takes effect only if it is
 // applied in the given term.
 func EncodeLeaseExpire(term uint64, ids []int64) []byte {
 	b := pbwire.AppendInt(nil, 1, int64(term))
@@ -38,26 +38,25 @@ func parseLeaseExpire(b []byte) (term uint64, ids []int64, err error) {
 	return term, ids, nil
 }
 
-// EncodeLeaseCheckpoint gives the body of a LeaseCheckpoint that records the
-// remaining seconds of one lease, or forgets them if 0.
+// EncodeLeaseCheckpoint returns the body of a LeaseCheckpoint command that records the remaining
+// seconds of one lease, or clears them if remaining is 0.
 func EncodeLeaseCheckpoint(id, remaining int64) []byte {
-	b, at := open(nil, 1)
-	return shut(pbwire.AppendInt(pbwire.AppendInt(b, 1, id), 2, remaining), at)
+	b, at := beginMessage(nil, 1)
+	return endMessage(pbwire.AppendInt(pbwire.AppendInt(b, 1, id), 2, remaining), at)
 }
 
-// EncodeHashCheck gives the body of a HashCheck: the hash that View reported
-// together with the index.
+// EncodeHashCheck returns the body of a HashCheck command for a View's Index and Hash.
 func EncodeHashCheck(index, hash uint64) []byte {
 	b := pbwire.AppendInt[int64](nil, 1, stateVersion)
 	b = pbwire.AppendInt(b, 2, int64(index))
 	return pbwire.AppendInt(b, 3, int64(hash))
 }
 
-// parseHashCheck reads the body of a HashCheck, and the same part of a verdict's.
-// comparable is false if an earlier release made it, which hashed something else.
+// parseHashCheck decodes the body of a HashCheck, or the same fields of a HashVerdict. comparable
+// is false if the hash has the version of an earlier release.
 func parseHashCheck(b []byte) (index, hash uint64, comparable bool, err error) {
 	var version, i, h int64
-	if err := ints(b, &version, &i, &h); err != nil {
+	if err := parseInts(b, &version, &i, &h); err != nil {
 		return 0, 0, false, err
 	}
 	if version > stateVersion {
@@ -66,16 +65,16 @@ func parseHashCheck(b []byte) (index, hash uint64, comparable bool, err error) {
 	return uint64(i), uint64(h), version == stateVersion, nil
 }
 
-// Verdict is what the members found when their hashes at an index differed: the
-// hash of a majority of the voters, and who had another one. An undecided one says
-// who disagreed, without a majority for any hash.
+// A Verdict resolves a hash mismatch at an index. It holds the hash of a majority of the voters and
+// the members whose hash differs. If no hash has a majority, Undecided is set and Diverged lists
+// the members that disagree.
 type Verdict struct {
 	Index, Hash uint64
-	Diverged    []uint64 // members
+	Diverged    []uint64 // member IDs
 	Undecided   bool
 }
 
-// Encode gives the body of a HashVerdict.
+// Encode returns the body of a HashVerdict command.
 func (v Verdict) Encode() []byte {
 	b := EncodeHashCheck(v.Index, v.Hash)
 	for _, id := range v.Diverged {
@@ -105,16 +104,16 @@ func parseVerdict(b []byte) (v Verdict, comparable bool, err error) {
 	return v, comparable, nil
 }
 
-// EncodeClusterVersion gives the body of a ClusterVersion command.
+// EncodeClusterVersion returns the body of a ClusterVersion command.
 func EncodeClusterVersion(version string) []byte { return pbwire.AppendBytes(nil, 1, []byte(version)) }
 
-// EncodeMemberAttributes gives the body of a MemberAttributes command, by which
-// a member announces its name and client URLs.
+// EncodeMemberAttributes returns the body of a MemberAttributes command, which publishes a member's
+// name and client URLs.
 func EncodeMemberAttributes(id uint64, name string, clientURLs []string) []byte {
-	b, at := open(pbwire.AppendInt(nil, 1, int64(id)), 2)
+	b, at := beginMessage(pbwire.AppendInt(nil, 1, int64(id)), 2)
 	b = pbwire.AppendBytes(b, 1, []byte(name))
 	for _, u := range clientURLs {
 		b = pbwire.AppendBytes(b, 2, []byte(u))
 	}
-	return shut(b, at)
+	return endMessage(b, at)
 }

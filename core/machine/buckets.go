@@ -17,9 +17,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// The names of a checkpoint's buckets and of the keys in them are etcd's, so
-// that the file is an etcd snapshot, but for the bucket muster, which holds what
-// etcd has no place for.
+// A checkpoint uses etcd's bucket and key names, so that it is a valid etcd snapshot. The
+// additional bucket "muster" holds the state that etcd's schema has no place for.
 const (
 	bucketAlarm   = "alarm"
 	bucketAuth    = "auth"
@@ -46,7 +45,7 @@ const (
 	authEnabledKey  = "authEnabled"
 	authRevisionKey = "authRevision"
 
-	musterFormat   = "format" // of this bucket; the others are etcd's to version
+	musterFormat   = "format" // format version of this bucket only
 	musterFull     = "full"
 	musterDisputed = "disputed"
 	musterHash     = "hash"    // version, then value
@@ -60,19 +59,19 @@ const (
 	musterSettings = "settings"
 
 	musterFormatVersion = 1
-	// storageVersion is that of the earliest etcd which asks for it: later ones have changed nothing, and
-	// earlier ones don't look.
+	// storageVersion is the first etcd version that checks the storage version. Later versions have
+	// the same schema.
 	storageVersion = "3.6.0"
 )
 
-// Bucket is one bucket of a checkpoint: its pairs in key order. Pairs may be
-// iterated more than once; key and value are valid until the next pair.
+// A Bucket is one bucket of a checkpoint, with its pairs in key order. Pairs may be iterated more
+// than once. Each key and value is valid until the next pair.
 type Bucket struct {
 	Name  string
 	Pairs iter.Seq2[[]byte, []byte]
 }
 
-// Buckets gives the whole state as a checkpoint's buckets, in name order.
+// Buckets returns the whole state as checkpoint buckets, sorted by name.
 func (v *View) Buckets() ([]Bucket, error) {
 	members, removed, err := v.memberPairs()
 	if err != nil {
@@ -101,7 +100,7 @@ func (v *View) Buckets() ([]Bucket, error) {
 		{musterRevision, be64(uint64(v.KV.Rev()))},
 		{musterSettings, v.Settings.Encode()},
 	}
-	if v.Level > FirstLevel { // the first release knows none, and refuses what it doesn't know
+	if v.Level > FirstLevel { // 0.1.0 has no levels and rejects unknown keys
 		muster = append(muster, pair{musterLevel, be64(uint64(v.Level))})
 	}
 	muster = append(muster, v.historyPairs()...)
@@ -152,7 +151,7 @@ func (p pairs) sorted() iter.Seq2[[]byte, []byte] {
 
 func be64(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-// revisionKey is a key of the bucket "key": main, '_', sub, and 't' on a tombstone.
+// revisionKey appends a key of the "key" bucket to b: main, '_', sub, and 't' for a tombstone.
 func revisionKey(b []byte, main, sub int64, tombstone bool) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(main))
 	b = append(b, '_')
@@ -168,7 +167,7 @@ const revisionKeySize = 17
 func parseRevisionKey(b []byte) (main, sub int64, tombstone bool, err error) {
 	tombstone = len(b) == revisionKeySize+1 && b[revisionKeySize] == 't'
 	if len(b) != revisionKeySize && !tombstone || b[8] != '_' {
-		return 0, 0, false, fmt.Errorf("%w: key %x in bucket %q is no revision", ErrBadCheckpoint, b, bucketKey)
+		return 0, 0, false, fmt.Errorf("%w: key %x in bucket %q is not a revision", ErrBadCheckpoint, b, bucketKey)
 	}
 	return int64(binary.BigEndian.Uint64(b)), int64(binary.BigEndian.Uint64(b[9:])), tombstone, nil
 }
@@ -191,7 +190,7 @@ func (v *View) leasePairs(yield func(k, v []byte) bool) {
 		if simbug.On(simbug.SuspectForgotten) {
 			l.Suspect = 0
 		}
-		b = pbwire.AppendInt(b, 4, l.Suspect) // ours; etcd passes over it
+		b = pbwire.AppendInt(b, 4, l.Suspect) // a Muster extension that etcd ignores
 		return yield(binary.BigEndian.AppendUint64(key, uint64(l.ID)), b)
 	})
 }
@@ -232,7 +231,7 @@ func (v *View) metaPairs() (pairs, error) {
 	if simbug.On(simbug.IndexAhead) {
 		index++
 	}
-	if simbug.On(simbug.IndexBehind) && index > 1 { // a log that reaches back to nothing would be refused
+	if simbug.On(simbug.IndexBehind) && index > 1 { // index 0 would be rejected outright
 		index--
 	}
 	meta := pairs{

@@ -10,11 +10,11 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// The checks of a request's form need no state. core/api/v3rpc makes them before it
-// proposes, so that a bad request costs no log entry; Apply makes them again,
-// because what comes out of the log is not to be trusted to have passed there.
+// This file validates requests without reference to the state. core/api/v3rpc runs these checks
+// before it proposes, so that an invalid request costs no log entry. Apply repeats them, because it
+// cannot assume that a log entry was validated.
 
-// check refuses a put that contradicts itself.
+// check rejects a put with an empty key or contradictory fields.
 func (p *putRequest) check() error {
 	switch {
 	case len(p.key) == 0:
@@ -27,7 +27,7 @@ func (p *putRequest) check() error {
 	return nil
 }
 
-// checkRange refuses a range without a key or with an unknown order.
+// checkRange rejects a range with an empty key or an unknown sort option.
 func checkRange(o *mvcc.RangeOptions) error {
 	switch {
 	case len(o.Key) == 0:
@@ -40,7 +40,7 @@ func checkRange(o *mvcc.RangeOptions) error {
 	return nil
 }
 
-// CheckDelete refuses a delete without a key.
+// CheckDelete rejects a delete with an empty key.
 func CheckDelete(r *pb.DeleteRangeRequest) error {
 	if len(r.GetKey()) == 0 {
 		return ErrEmptyKey
@@ -48,8 +48,8 @@ func CheckDelete(r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// CheckTxn refuses a txn with too many operations, with a bad one, or with a key
-// that would be written twice.
+// CheckTxn rejects a txn that has too many operations, has an invalid one, or could write a key
+// twice.
 func CheckTxn(r *pb.TxnRequest, maxOps int) error { return txnOf(r).check(maxOps) }
 
 func (t *txnRequest) check(maxOps int) error {
@@ -57,7 +57,7 @@ func (t *txnRequest) check(maxOps int) error {
 		return err
 	}
 	for _, ops := range [...][]operation{t.success, t.failure} {
-		if !severalWrites(ops) {
+		if !mayWriteTwice(ops) {
 			continue
 		}
 		if _, err := collectWrites(ops); err != nil {
@@ -67,9 +67,8 @@ func (t *txnRequest) check(maxOps int) error {
 	return nil
 }
 
-// checkOps checks each operation. A txn weighs as much as the longest of its
-// lists; what is left of the limit is for each of the txns nested in it, which
-// bounds their depth as well.
+// checkOps validates each operation. A txn counts against maxOps with the length of its longest
+// list. The remainder is the limit for each nested txn, which also bounds the nesting depth.
 func (t *txnRequest) checkOps(maxOps int) error {
 	weight := max(len(t.compare), len(t.success), len(t.failure))
 	if weight > maxOps {
@@ -104,32 +103,32 @@ func (o *operation) check(maxOps int) error {
 	case opTxn:
 		return o.txn.checkOps(maxOps)
 	}
-	return fmt.Errorf("%w: empty operation", ErrKeyNotFound) // etcd's answer
+	return fmt.Errorf("%w: empty operation", ErrKeyNotFound) // as in etcd
 }
 
-// writes is what a list of operations may write, on whichever path through it.
-// A delete from a key on (range_end "\x00") is not in it: etcd doesn't hold puts
-// against those either, and lets the later of the two win.
-type writes struct {
+// A writeSet holds the keys that a list of operations may write in any branch. It omits unbounded
+// deletes (range_end "\x00"), because etcd does not check puts against them either; the later
+// operation wins.
+type writeSet struct {
 	puts map[string]struct{}
 	dels interval.Tree[struct{}]
 }
 
-func (w *writes) has(key string) bool {
+func (w *writeSet) has(key string) bool {
 	if _, put := w.puts[key]; put {
 		return true
 	}
 	return w.dels.Len() > 0 && w.dels.Intersects(interval.Point([]byte(key)))
 }
 
-func (w *writes) addDelete(d *deleteRequest) {
+func (w *writeSet) addDelete(d *deleteRequest) {
 	if !bytes.Equal(d.end, []byte{0}) {
 		w.dels.Insert(interval.Of(d.key, d.end), struct{}{})
 	}
 }
 
-// addAll takes in what a nested txn writes: the smaller set goes into the larger.
-func (w *writes) addAll(o *writes) {
+// addAll adds the writes of a nested txn, merging the smaller set into the larger.
+func (w *writeSet) addAll(o *writeSet) {
 	if len(o.puts) > len(w.puts) {
 		w.puts, o.puts = o.puts, w.puts
 	}
@@ -145,14 +144,14 @@ func (w *writes) addAll(o *writes) {
 	})
 }
 
-// collectWrites gathers the puts and deletes of ops and of the txns nested in
-// them, and refuses a key that could be written twice: put twice, or put and
-// deleted. The branches of one nested txn exclude each other, so a key may be
-// put in both; deletes may overlap. Exactly as in etcd, the puts of a nested txn
-// are held against the deletes of this list and of the nested txns before it, not
-// of those after it; this list's own puts against everything.
-func collectWrites(ops []operation) (*writes, error) {
-	w := &writes{puts: make(map[string]struct{})}
+// collectWrites returns the puts and deletes of ops, including those of nested txns. It rejects a
+// key that could be put twice, or put and deleted. Deletes may overlap, and both branches of a
+// nested txn may put the same key.
+//
+// As in etcd, the puts of a nested txn are checked against the deletes of this list and of earlier
+// nested txns, but not of later ones. The list's own puts are checked against everything.
+func collectWrites(ops []operation) (*writeSet, error) {
+	w := &writeSet{puts: make(map[string]struct{})}
 	for i := range ops {
 		if ops[i].kind == opDelete {
 			w.addDelete(&ops[i].del)
@@ -170,10 +169,10 @@ func collectWrites(ops []operation) (*writes, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, nested := range [...]*writes{then, otherwise} {
+		for _, nested := range [...]*writeSet{then, otherwise} {
 			for k := range nested.puts {
 				if w.has(k) {
-					return nil, ErrDuplicateKey // which key comes first is chance: it isn't named
+					return nil, ErrDuplicateKey // map order is random, so do not name the key
 				}
 			}
 		}
@@ -193,9 +192,9 @@ func collectWrites(ops []operation) (*writes, error) {
 	return w, nil
 }
 
-// severalWrites reports whether ops could write anything twice at all. Most
-// txns can't, and are spared the bookkeeping.
-func severalWrites(ops []operation) bool {
+// mayWriteTwice reports whether ops could contain more than one write. Most txns do not, and skip
+// collectWrites.
+func mayWriteTwice(ops []operation) bool {
 	n := 0
 	for i := range ops {
 		switch ops[i].kind {

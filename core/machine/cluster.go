@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// RaisedAlarm is one alarm that stands.
+// A RaisedAlarm is an active alarm.
 type RaisedAlarm struct {
 	Member uint64
 	Type   pb.AlarmType
@@ -97,14 +97,13 @@ func (m *Machine) applyAlarm(body []byte, want bool) ([]byte, error) {
 	return reply, nil
 }
 
-// encode gives the alarm as an etcdserverpb.AlarmMember.
+// encode returns the alarm as an encoded etcdserverpb.AlarmMember.
 func (a RaisedAlarm) encode() []byte {
 	return pbwire.AppendInt(pbwire.AppendInt(nil, 1, int64(a.Member)), 2, int64(a.Type))
 }
 
-// applyClusterVersion raises the version whose semantics all members follow. A
-// version beyond this release stops the member: it couldn't keep in step. Going
-// back is refused.
+// applyClusterVersion raises the version whose semantics all members follow. It rejects a
+// downgrade. A version newer than this release is fatal, because the member would diverge.
 func (m *Machine) applyClusterVersion(body []byte, want bool) ([]byte, error) {
 	var r membershippb.ClusterVersionSetRequest
 	if err := proto.Unmarshal(body, &r); err != nil {
@@ -114,12 +113,12 @@ func (m *Machine) applyClusterVersion(body []byte, want bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if newer(r.Ver) {
-		return nil, fmt.Errorf("%w: cluster version %s, this release knows %s", ErrUnknownCommand, r.Ver, Latest.EtcdVersion())
+	if isNewerVersion(r.Ver) {
+		return nil, fmt.Errorf("%w: cluster version %s, this release supports %s", ErrUnknownCommand, r.Ver, Latest.EtcdVersion())
 	}
 	if m.clusterVersion != "" {
 		if now, _ := parseVersion(m.clusterVersion); slices.Compare(v[:], now[:]) < 0 {
-			return nil, fmt.Errorf("%w: %s is below the present %s", ErrBadVersion, r.Ver, m.clusterVersion)
+			return nil, fmt.Errorf("%w: %s is below the current version %s", ErrBadVersion, r.Ver, m.clusterVersion)
 		}
 	}
 	m.clusterVersion = r.Ver
@@ -127,15 +126,14 @@ func (m *Machine) applyClusterVersion(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// newer reports whether a version, which can be parsed, has semantics that this
-// release doesn't know.
-func newer(version string) bool {
+// isNewerVersion reports whether version, which must be valid, is newer than this release supports.
+func isNewerVersion(version string) bool {
 	v, _ := parseVersion(version)
 	own, _ := parseVersion(Latest.EtcdVersion())
 	return slices.Compare(v[:2], own[:2]) > 0
 }
 
-// parseVersion reads "major.minor.patch".
+// parseVersion parses "major.minor.patch".
 func parseVersion(s string) (v [3]int, err error) {
 	parts := strings.Split(s, ".")
 	if len(parts) != len(v) {
@@ -190,24 +188,24 @@ func (m *Machine) applySettings(body []byte, want bool) ([]byte, error) {
 	return emptyReply(want), nil
 }
 
-// applyHashCheck compares the leader's hash at an earlier entry with this
-// member's own. Who is wrong if they differ is for the majority to say: the
-// owner is told by Checks. An entry from before the last restart can't be compared.
+// applyHashCheck compares the leader's hash at an earlier index with this member's, and queues the
+// result for TakeChecks. If they differ, the majority later decides which is wrong. An index from
+// before the last restart cannot be compared.
 func (m *Machine) applyHashCheck(body []byte, want bool) ([]byte, error) {
 	index, hash, comparable, err := parseHashCheck(body)
 	if err != nil {
 		return nil, err
 	}
 	if own, known := m.recent.at(index); known && comparable {
-		m.noteCheck(Checked{Index: index, Hash: own, Differs: own != hash})
+		m.recordCheck(Checked{Index: index, Hash: own, Differs: own != hash})
 	}
 	return emptyReply(want), nil
 }
 
-// applyVerdict stops this member if the majority's hash at the index is not its
-// own. The others go on; if an undecided verdict had stopped them by the CORRUPT
-// alarm, that is over. One that was raised by hand stands until it is disarmed: who
-// raised it may have compared more than these hashes cover.
+// applyVerdict returns ErrDiverged if this member's hash at the verdict's index differs from the
+// majority's. Otherwise it clears a CORRUPT alarm that an undecided verdict raised. A manually
+// raised alarm stays until it is disarmed, because the operator may have compared more than these
+// hashes cover.
 func (m *Machine) applyVerdict(body []byte, want bool) ([]byte, error) {
 	v, comparable, err := parseVerdict(body)
 	if err != nil {
@@ -221,31 +219,32 @@ func (m *Machine) applyVerdict(body []byte, want bool) ([]byte, error) {
 			ids = append(ids, membership.FormatID(id))
 		}
 		own, _ := m.hashAt(v.Index)
-		m.log.Error("members' states differ and no majority agrees: nothing is served until one does; start the missing members, "+
-			"or remove the member that is wrong", "members", ids, "index", v.Index, "own", fmt.Sprintf("%016x", own))
+		m.log.Error("members' states differ and no majority agrees on a hash, so requests are rejected; start the missing members, "+
+			"or remove the diverged member", "members", ids, "index", v.Index, "own", fmt.Sprintf("%016x", own))
 		return emptyReply(want), nil
 	}
 	if own, known := m.hashAt(v.Index); known && comparable && own != v.Hash {
 		return nil, fmt.Errorf("%w: at index %d its hash is %016x, theirs is %016x", ErrDiverged, v.Index, own, v.Hash)
 	}
-	for _, a := range m.alarms { // replaced, never modified: safe to walk
+	for _, a := range m.alarms { // setAlarm replaces the slice, so iterating is safe
 		if a.Type == pb.AlarmType_CORRUPT && m.disputed {
 			m.setAlarm(a, false)
 		}
 	}
 	m.disputed = false
-	if m.index < m.replays {
+	if m.index < m.replayEnd {
 		return emptyReply(want), nil
 	}
 	for _, id := range v.Diverged {
-		m.diverged = append(m.diverged[:len(m.diverged):len(m.diverged)], id) // views have the former ones
-		m.log.Error("a member's state has diverged: it stops", "member", membership.FormatID(id), "index", v.Index,
+		// Copy the slice, because views share it.
+		m.diverged = append(m.diverged[:len(m.diverged):len(m.diverged)], id)
+		m.log.Error("a member's state has diverged, so that member is stopping", "member", membership.FormatID(id), "index", v.Index,
 			"majority", fmt.Sprintf("%016x", v.Hash))
 	}
 	return emptyReply(want), nil
 }
 
-// ConfChangeContext encodes the context of a raft configuration change.
+// ConfChangeContext returns the raft configuration change for change, with c as its context.
 func ConfChangeContext(c Command, change membership.Change) (*raftpb.ConfChangeV2, error) {
 	body, err := change.Marshal()
 	if err != nil {
@@ -255,15 +254,14 @@ func ConfChangeContext(c Command, change membership.Change) (*raftpb.ConfChangeV
 	return change.ConfChange(c.AppendTo(nil))
 }
 
-// ChangeCommand is a membership change as its command, by which a member passes
-// it on to the leader.
+// A ChangeCommand is a membership change encoded as a command, the form in which a member forwards
+// it to the leader.
 type ChangeCommand struct {
 	Encoded
 	Change membership.Change
 }
 
-// ParseChangeCommand reads the context of a configuration change that
-// ConfChangeContext made.
+// ParseChangeCommand decodes the context of a configuration change made by ConfChangeContext.
 func ParseChangeCommand(context []byte) (ChangeCommand, error) {
 	c, err := ParseCommand(context)
 	if err != nil {
@@ -276,26 +274,26 @@ func ParseChangeCommand(context []byte) (ChangeCommand, error) {
 	return ChangeCommand{c, change}, err
 }
 
-// ConfChange gives what raft is to agree on; the command's bytes go with it.
+// ConfChange returns the raft configuration change, with the encoded command as its context.
 func (c ChangeCommand) ConfChange() (*raftpb.ConfChangeV2, error) {
 	return c.Change.ConfChange(c.Bytes)
 }
 
-// parseConfChange reads what ConfChangeContext made. A change without a context
-// concerns raft alone (it leaves a joint configuration): its Op is empty.
+// parseConfChange decodes a change made by ConfChangeContext. A change without a context only
+// leaves a joint configuration, and yields an empty Op.
 func parseConfChange(cc *raftpb.ConfChangeV2) (Encoded, membership.Change, error) {
 	if len(cc.GetContext()) == 0 && len(cc.GetChanges()) == 0 {
 		return Encoded{}, membership.Change{}, nil
 	}
 	c, err := ParseChangeCommand(cc.GetContext())
 	if err == nil && !c.Change.Matches(cc) {
-		err = fmt.Errorf("%w: raft is told something else than the members", membership.ErrBadChange)
+		err = fmt.Errorf("%w: the raft change does not match the membership change", membership.ErrBadChange)
 	}
 	return c.Encoded, c.Change, err
 }
 
-// CheckConfChange says whether ApplyConfChange will carry the change out. If
-// not, raft must not be told of it.
+// CheckConfChange returns the error that ApplyConfChange would return. A rejected change must not
+// be applied to raft.
 func (m *Machine) CheckConfChange(cc *raftpb.ConfChangeV2) error {
 	_, change, err := parseConfChange(cc)
 	if err != nil || change.Op == "" {
@@ -304,10 +302,10 @@ func (m *Machine) CheckConfChange(cc *raftpb.ConfChangeV2) error {
 	return m.members.Check(change)
 }
 
-// ApplyConfChange executes a configuration change; confState is what raft made
-// of it, or the one before if CheckConfChange refused it. An EndEntry follows.
+// ApplyConfChange executes a configuration change. confState is raft's resulting configuration, or
+// the previous one if CheckConfChange rejected the change. The caller must then call EndEntry.
 func (m *Machine) ApplyConfChange(index, term uint64, cc *raftpb.ConfChangeV2, confState *raftpb.ConfState) Result {
-	m.within = true
+	m.inEntry = true
 	if confState != nil {
 		m.confState = proto.CloneOf(confState)
 	}
@@ -320,7 +318,7 @@ func (m *Machine) ApplyConfChange(index, term uint64, cc *raftpb.ConfChangeV2, c
 		}
 	}
 	if err != nil && !Fatal(err) {
-		m.hash.fold(effectRefused, uint64(ConfChange), refusalCode(err))
+		m.hash.fold(effectRejected, uint64(ConfChange), errorCode(err))
 	}
 	return Result{ID: c.ID, Rev: m.kv.Rev(), Err: err}
 }

@@ -8,11 +8,11 @@ import (
 	"math"
 )
 
-// Kind says what a command does. The numbers are part of the log's format.
+// Kind identifies the type of a command. Its values are part of the log format.
 type Kind uint8
 
-// The kinds there are; which release brought each stands in the table kinds. A
-// member that meets one it doesn't know stops.
+// The command kinds. The table kinds lists the feature level of each. A member stops when it
+// encounters an unknown kind.
 const (
 	Put              Kind = 1  // body: etcdserverpb.PutRequest
 	DeleteRange      Kind = 2  // body: etcdserverpb.DeleteRangeRequest
@@ -27,30 +27,30 @@ const (
 	HashCheck        Kind = 11 // body: EncodeHashCheck
 	Alarm            Kind = 12 // body: etcdserverpb.AlarmRequest
 	SetSettings      Kind = 13 // body: Settings.Encode
-	ConfChange       Kind = 14 // body: membership.Change; only as the context of a configuration change
+	ConfChange       Kind = 14 // body: membership.Change; only in a configuration change
 	HashVerdict      Kind = 15 // body: Verdict.Encode
-	Noop             Kind = 16 // no body: changes nothing; that its entry is committed is what it is for
+	Noop             Kind = 16 // no body; proposed only to commit an entry
 	RaiseLevel       Kind = 17 // body: EncodeRaiseLevel
-	AuthChange       Kind = 18 // body: etcdserverpb.InternalRaftRequest with one request that changes users or roles
-	Authenticate     Kind = 19 // body: digest of the token that stands for the command's user from now on
+	AuthChange       Kind = 18 // body: etcdserverpb.InternalRaftRequest with one auth change
+	Authenticate     Kind = 19 // body: digest of the user's new token
 	LeaseSuspect     Kind = 20 // body: Suspicion.Encode
 	BeginHistory     Kind = 21 // body: EncodeBeginHistory
 	SetQuota         Kind = 22 // body: PrefixQuota.Encode
-	RemoveQuota      Kind = 23 // body: PrefixQuota.Encode, of which the prefix counts
+	RemoveQuota      Kind = 23 // body: PrefixQuota.Encode; only the prefix is used
 )
 
-// Command is one request to change the state, as it travels through the log.
-// Encoded it is, little-endian:
+// A Command is one request to change the state, as stored in the log. Its encoding is
+// little-endian:
 //
 //	offset  size  field
 //	0       1     format version, 1
 //	1       1     kind
-//	2       8     id: of the proposal, for whoever waits for its result
-//	10      8     member that took the request
-//	18      8     time: leader's wall clock, unix nanoseconds
-//	26      8     auth revision the user was checked at
-//	34      2     length of the user's name
-//	36            user, then body up to the end
+//	2       8     proposal ID, which matches the result to the waiting request
+//	10      8     member that received the request
+//	18      8     leader's wall clock, in Unix nanoseconds
+//	26      8     auth revision at which the user was authenticated
+//	34      2     length of the user name
+//	36            user name, then the body
 type Command struct {
 	Kind         Kind
 	ID, Member   uint64
@@ -69,18 +69,17 @@ const (
 	commandFixed = 36
 )
 
-// The failures of reading commands. Either stops the member: going on would
-// leave it with another state than the others.
+// Errors from decoding commands. Both are fatal, because a member that continued would diverge from
+// the others.
 var (
-	// ErrUnknownCommand means a command, or a format of one, that this release
-	// doesn't know.
+	// ErrUnknownCommand means that this release does not know a command or its format.
 	ErrUnknownCommand = errors.New("unknown command; this member needs a newer release")
 	// ErrBadEntry means that an entry isn't a sequence of commands.
 	ErrBadEntry = errors.New("unreadable log entry")
 )
 
-// AppendTo appends the encoded command. A user's name longer than 65,535 bytes
-// is a bug of the caller's, who has authenticated it.
+// AppendTo appends the encoded command to b. It panics if the user name, which the caller has
+// authenticated, is longer than 65,535 bytes.
 func (c *Command) AppendTo(b []byte) []byte {
 	if len(c.User) > math.MaxUint16 {
 		panic("machine: user name of " + fmt.Sprint(len(c.User)) + " bytes")
@@ -95,7 +94,7 @@ func (c *Command) AppendTo(b []byte) []byte {
 	return append(b, c.Body...)
 }
 
-// size is the length of the encoded command.
+// size returns the length of the encoded command.
 func (c *Command) size() int { return commandFixed + len(c.User) + len(c.Body) }
 
 // StampTime sets the time of a command that starts at encoded[0].
@@ -103,16 +102,16 @@ func StampTime(encoded []byte, t int64) {
 	binary.LittleEndian.PutUint64(encoded[timeOffset:], uint64(t))
 }
 
-// Encoded is a command as it stands in an entry.
+// Encoded is a command in a log entry, with only its fixed fields decoded.
 type Encoded struct {
 	Kind       Kind
 	ID, Member uint64
 	Time       int64
-	Offset     int    // of the command in the entry, for StampTime
+	Offset     int    // position in the entry, for StampTime
 	Bytes      []byte // the whole command, for Apply; aliases the entry
 }
 
-// Decode reads the rest of the command; Body aliases the entry.
+// Decode returns the fully decoded command. Its Body aliases the entry.
 func (e *Encoded) Decode() Command {
 	b := e.Bytes
 	user := commandFixed + int(binary.LittleEndian.Uint16(b[userOffset:]))
@@ -124,15 +123,15 @@ func (e *Encoded) Decode() Command {
 	}
 }
 
-// User is the name of the command's user. It aliases the entry.
+// User returns the name of the command's user. It aliases the entry.
 func (e *Encoded) User() []byte { return e.Bytes[commandFixed : len(e.Bytes)-len(e.body())] }
 
-// body is the request message inside the command.
+// body returns the request message inside the command.
 func (e *Encoded) body() []byte {
 	return e.Bytes[commandFixed+int(binary.LittleEndian.Uint16(e.Bytes[userOffset:])):]
 }
 
-// ParseCommand reads the fixed part of an encoded command.
+// ParseCommand decodes the fixed fields of an encoded command.
 func ParseCommand(b []byte) (Encoded, error) {
 	if len(b) == 0 {
 		return Encoded{}, fmt.Errorf("%w: empty command", ErrBadEntry)
@@ -141,7 +140,7 @@ func ParseCommand(b []byte) (Encoded, error) {
 		return Encoded{}, fmt.Errorf("%w: command format %d", ErrUnknownCommand, b[0])
 	}
 	if len(b) < commandFixed || len(b) < commandFixed+int(binary.LittleEndian.Uint16(b[userOffset:])) {
-		return Encoded{}, fmt.Errorf("%w: command of %d bytes is cut short", ErrBadEntry, len(b))
+		return Encoded{}, fmt.Errorf("%w: command of %d bytes is truncated", ErrBadEntry, len(b))
 	}
 	return Encoded{
 		Kind:   Kind(b[1]),
@@ -152,21 +151,20 @@ func ParseCommand(b []byte) (Encoded, error) {
 	}, nil
 }
 
-// An entry's data is a version byte, then commands, each behind its length as
-// an unsigned varint. raft's own empty entries have no data at all.
+// An entry's data is a version byte followed by commands, each prefixed with its length as an
+// unsigned varint. The empty entries that raft creates have no data.
 
 // AppendEntryHeader starts an entry.
 func AppendEntryHeader(b []byte) []byte { return append(b, entryVersion) }
 
-// AppendCommand adds a command to an entry and says where it starts, for
-// StampTime.
+// AppendCommand appends c to an entry and returns the command's offset, for StampTime.
 func AppendCommand(b []byte, c *Command) (entry []byte, offset int) {
 	b = binary.AppendUvarint(b, uint64(c.size()))
 	offset = len(b)
 	return c.AppendTo(b), offset
 }
 
-// Commands yields the commands of an entry in order. After an error it ends.
+// Commands yields the commands of an entry in order. It stops after an error.
 func Commands(entry []byte) iter.Seq2[Encoded, error] {
 	return func(yield func(Encoded, error) bool) {
 		if len(entry) == 0 {
@@ -193,8 +191,8 @@ func Commands(entry []byte) iter.Seq2[Encoded, error] {
 	}
 }
 
-// FirstID gives member and id of an entry's first command, by which a proposer
-// knows its own entries; false if the entry has none.
+// FirstID returns the member and ID of an entry's first command, which a proposer uses to recognize
+// its own entries. ok is false if the entry has no valid first command.
 func FirstID(entry []byte) (member, id uint64, ok bool) {
 	for c, err := range Commands(entry) {
 		return c.Member, c.ID, err == nil

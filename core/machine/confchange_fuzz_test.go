@@ -16,11 +16,11 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// rawChange is the operation whose entry is taken from the script as it stands.
+// rawChange is the operation that takes its entry verbatim from the script.
 const rawChange = 5
 
-// scriptedChange is a membership change made of bytes: an operation, an id, peer URLs;
-// or an entry as it may come from a log that something else has written.
+// scriptedChange builds a membership change from fuzzer input: either an operation with an ID and
+// peer URLs, or an arbitrary entry.
 func scriptedChange(t testing.TB, s *fuzzrand.Script, index uint64) *raftpb.ConfChangeV2 {
 	t.Helper()
 	op := s.Next() % (rawChange + 1)
@@ -34,7 +34,7 @@ func scriptedChange(t testing.TB, s *fuzzrand.Script, index uint64) *raftpb.Conf
 	}
 	id := uint64(s.Next())
 	if id >= 0xf0 {
-		id += ^uint64(0xff) // the ids of raft's disk and of its state machine are the last ones there are
+		id += ^uint64(0xff) // raft reserves the highest IDs
 	}
 	c := membership.Change{
 		Op:     []membership.Op{membership.AddVoter, membership.AddLearner, membership.Promote, membership.Remove, membership.UpdatePeer}[op],
@@ -50,12 +50,12 @@ func scriptedChange(t testing.TB, s *fuzzrand.Script, index uint64) *raftpb.Conf
 	return cc
 }
 
-// raftsView is what raft makes of the changes that it is told.
-type raftsView struct{ tracker tracker.ProgressTracker }
+// raftConfig tracks raft's configuration as changes are applied.
+type raftConfig struct{ tracker tracker.ProgressTracker }
 
-func (r *raftsView) conf() *raftpb.ConfState { return r.tracker.ConfState() }
+func (r *raftConfig) conf() *raftpb.ConfState { return r.tracker.ConfState() }
 
-func (r *raftsView) apply(cc *raftpb.ConfChangeV2) error {
+func (r *raftConfig) apply(cc *raftpb.ConfChangeV2) error {
 	cfg, progress, err := confchange.Changer{Tracker: r.tracker, LastIndex: 1}.Simple(cc.GetChanges()...)
 	if err == nil {
 		r.tracker.Config, r.tracker.Progress = cfg, progress
@@ -63,10 +63,10 @@ func (r *raftsView) apply(cc *raftpb.ConfChangeV2) error {
 	return err
 }
 
-// FuzzMembershipChanges plays changes as the log brings them. Whether one is
-// refused is known before it is applied; what is refused changes nothing; what is
-// not, raft takes too and comes to the same voters and learners; and a member that
-// starts from a checkpoint of any moment goes on like one that was there.
+// FuzzMembershipChanges applies arbitrary changes. CheckConfChange must predict each result, and a
+// rejected change must have no effect. Raft must accept every other change and arrive at the same
+// voters and learners. A member restored from a checkpoint at any point must behave like the
+// original.
 func FuzzMembershipChanges(f *testing.F) {
 	const addVoter, addLearner, promote, remove, update = 0, 1, 2, 3, 4
 	f.Add([]byte{addLearner, 7, 3, promote, 7, 0, remove, 1, 0, addVoter, 1, 9})
@@ -79,13 +79,13 @@ func FuzzMembershipChanges(f *testing.F) {
 	b := marshal(f, cc)
 	f.Add(append([]byte{rawChange, byte(len(b))}, b...))
 	three := uint64(3)
-	cc.Changes[0].NodeId = &three // raft is told of another member
+	cc.Changes[0].NodeId = &three // the raft change names a different member
 	b = marshal(f, cc)
 	f.Add(append([]byte{rawChange, byte(len(b))}, b...))
 	f.Fuzz(func(t *testing.T, script []byte) {
-		raft := &raftsView{tracker.MakeProgressTracker(1, 0)}
+		raft := &raftConfig{tracker.MakeProgressTracker(1, 0)}
 		typ := raftpb.ConfChangeType_ConfChangeAddNode
-		for _, m := range founders() {
+		for _, m := range initialMembers() {
 			if err := raft.apply(&raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{{Type: &typ, NodeId: &m.ID}}}); err != nil {
 				t.Fatal(err)
 			}
@@ -102,7 +102,7 @@ func FuzzMembershipChanges(f *testing.F) {
 			}
 			if allowed == nil {
 				if err := raft.apply(cc); err != nil {
-					t.Fatalf("raft refuses what the members took: %v: %v", cc, err)
+					t.Fatalf("raft rejects a change that the machine accepted: %v: %v", cc, err)
 				}
 			}
 			res := always.ApplyConfChange(index, 1, cc, raft.conf())
@@ -110,11 +110,11 @@ func FuzzMembershipChanges(f *testing.F) {
 			always.EndEntry(index, 1)
 			restarted.EndEntry(index, 1)
 			if !sameError(res.Err, allowed) || !sameError(again.Err, allowed) {
-				t.Fatalf("%v: it was to be %v, and is %v; after a restart %v", cc, allowed, res.Err, again.Err)
+				t.Fatalf("%v: check returned %v, apply returned %v; after a restart %v", cc, allowed, res.Err, again.Err)
 			}
 			v := always.Publish()
 			if allowed != nil && !reflect.DeepEqual(v.Members, before) {
-				t.Fatalf("%v was refused with %v and made %v of %v", cc, allowed, v.Members, before)
+				t.Fatalf("%v was rejected with %v, but the members are %v instead of %v", cc, allowed, v.Members, before)
 			}
 			voters, learners := roles(v.Members)
 			if got := raft.conf(); !slices.Equal(voters, got.GetVoters()) || !slices.Equal(learners, got.GetLearners()) {
@@ -136,7 +136,7 @@ func sameError(a, b error) bool {
 	return (a == nil) == (b == nil) && (a == nil || errors.Is(a, b) || a.Error() == b.Error())
 }
 
-// roles sorts members' ids by what they are.
+// roles splits the members' IDs into voters and learners.
 func roles(members []membership.Member) (voters, learners []uint64) {
 	for _, m := range members {
 		if m.IsLearner {

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// Refusals: the command was understood and changed nothing (but the alarm list,
-// for ErrNoSpace). The request texts are etcd's.
+// Errors for rejected commands. Such a command changes nothing, except that ErrNoSpace raises an
+// alarm. The errors for invalid requests use etcd's texts.
 var (
 	ErrEmptyKey          = errors.New("key is not provided")
 	ErrKeyNotFound       = errors.New("key not found")
@@ -25,25 +25,26 @@ var (
 	ErrMalformed         = pbwire.ErrMalformed
 	ErrBadSettings       = errors.New("bad settings")
 	ErrBadVersion        = errors.New("bad cluster version")
-	// ErrStaleTerm means an expiry by a leader that had been replaced.
+	// ErrStaleTerm means that an expiry was proposed by a leader that has since been replaced.
 	ErrStaleTerm = errors.New("expiry of an earlier term")
 )
 
-// ErrLongAnswer is no refusal: the txn was carried out, but its reads come to more than an answer may hold.
-var ErrLongAnswer = errors.New("the txn was carried out, but its ranges overlap so much that the answer would be larger than all data: read them one by one")
+// ErrResponseTooLarge means that a txn was executed, but its reads exceed the size limit of a
+// response.
+var ErrLongAnswer = errors.New("the txn was executed, but its ranges overlap so much that the response would be larger than the whole store: read them separately")
 
-// ErrDiverged means that this member's state is not what that of a majority was
-// at the same index. The member must stop: what it would serve is wrong.
+// ErrDiverged means that this member's state differs from the majority's at the same index. The
+// member must stop, because it would serve wrong data.
 var ErrDiverged = errors.New("state has diverged from the majority's")
 
-// Fatal reports whether an error of Apply must stop the member.
+// IsFatal reports whether an error from Apply must stop the member.
 func Fatal(err error) bool {
 	return errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrBadEntry) || errors.Is(err, ErrDiverged)
 }
 
-// refusalCode numbers a refusal for the running hash. The numbers belong to the
-// hash's version.
-func refusalCode(err error) uint64 {
+// errorCode returns the number that represents err in the running hash. Changing a number requires
+// a new hashVersion.
+func errorCode(err error) uint64 {
 	for code, known := range [...]error{
 		1: ErrEmptyKey, 2: ErrKeyNotFound, 3: ErrValueProvided, 4: ErrLeaseProvided, 5: ErrTooManyOps,
 		6: ErrDuplicateKey, 7: ErrInvalidSortOption, 8: ErrNoSpace, 9: ErrCorrupt, 10: ErrMalformed,

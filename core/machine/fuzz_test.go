@@ -43,7 +43,7 @@ func sampleTxn() *pb.TxnRequest {
 	}
 }
 
-// Whatever the protobuf library reads as a txn is read here, and as the same.
+// The machine must decode every txn that the protobuf library accepts, with the same result.
 func FuzzTxnIsReadAsProtobufReadsIt(f *testing.F) {
 	f.Add(marshalled(f, sampleTxn()))
 	f.Add([]byte{0x12, 0x02, 0x0a, 0x00, 0x12, 0x02, 0x12, 0x00})
@@ -65,7 +65,7 @@ func FuzzTxnIsReadAsProtobufReadsIt(f *testing.F) {
 	})
 }
 
-// normalise makes absent and empty alike.
+// normalise makes absent and empty fields equal.
 func normalise(t *txnRequest) {
 	fix := func(bs ...*[]byte) {
 		for _, b := range bs {
@@ -122,7 +122,8 @@ func FuzzPutIsReadAsProtobufReadsIt(f *testing.F) {
 	})
 }
 
-// Apply takes any bytes: it neither panics nor depends on whether a reply is wanted.
+// Apply must not panic on any input, and its effect must not depend on whether a reply is
+// requested.
 func FuzzApplyTakesAnyBytes(f *testing.F) {
 	command := func(kind Kind, m proto.Message) []byte {
 		c := Command{Kind: kind, ID: 1, Member: 1, User: "u", Body: marshalled(f, m)}
@@ -144,7 +145,7 @@ func FuzzApplyTakesAnyBytes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, cmd []byte, kind uint8) {
 		if len(cmd) > 1 && kind > 0 {
 			cmd = bytes.Clone(cmd)
-			cmd[0], cmd[1] = commandVersion, kind%16 // or most inputs would end at the envelope
+			cmd[0], cmd[1] = commandVersion, kind%16 // get past the header checks
 		}
 		var hashes [2]uint64
 		for i, want := range []bool{true, false} {
@@ -192,7 +193,7 @@ func FuzzEntriesOfAnyBytes(f *testing.F) {
 		if len(b) == 0 {
 			return
 		}
-		// Lengths may be padded varints in b, so only what they frame must be equal.
+		// Lengths in b may be padded varints, so compare only the commands.
 		var x, y [][]byte
 		for c := range Commands(b) {
 			x = append(x, c.Bytes)

@@ -10,10 +10,10 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// gen makes random requests over few keys, so that they meet.
+// gen generates random requests over few keys, so that they conflict.
 type gen struct {
 	rng *rand.Rand
-	rev func() int64 // about the present revision
+	rev func() int64 // approximately the current revision
 }
 
 func (g *gen) key() []byte { return []byte{"abcdefgh"[g.rng.IntN(8)]} }
@@ -23,7 +23,7 @@ func (g *gen) rangeEnd(key []byte) []byte {
 	case 0:
 		return []byte{0}
 	case 1, 2:
-		return g.key() // perhaps before key: an empty range
+		return g.key() // may precede key, giving an empty range
 	case 3:
 		return []byte{key[0] + 1}
 	}
@@ -37,50 +37,50 @@ func (g *gen) leaseID() int64 {
 	return int64(1 + g.rng.IntN(5))
 }
 
-func (g *gen) one(n int) bool { return g.rng.IntN(n) == 0 }
+func (g *gen) oneIn(n int) bool { return g.rng.IntN(n) == 0 }
 
 func (g *gen) revision() int64 {
-	if g.one(3) {
+	if g.oneIn(3) {
 		return max(g.rev()-int64(g.rng.IntN(12)), -2) + int64(g.rng.IntN(3))
 	}
 	return 0
 }
 
 func (g *gen) put() *pb.PutRequest {
-	r := &pb.PutRequest{Key: g.key(), Lease: g.leaseID(), PrevKv: g.one(2)}
+	r := &pb.PutRequest{Key: g.key(), Lease: g.leaseID(), PrevKv: g.oneIn(2)}
 	switch g.rng.IntN(8) {
 	case 0:
 		r.IgnoreValue = true
 	case 1:
 		r.IgnoreLease = true
-		if !g.one(4) {
+		if !g.oneIn(4) {
 			r.Lease = 0
 		}
 		fallthrough
 	default:
 		r.Value = fmt.Appendf(nil, "v%d", g.rng.IntN(4))
 	}
-	if g.one(50) {
+	if g.oneIn(50) {
 		r.Key = nil
 	}
 	return r
 }
 
 func (g *gen) rangeReq() *pb.RangeRequest {
-	r := &pb.RangeRequest{Key: g.key(), Revision: g.revision(), CountOnly: g.one(8), KeysOnly: g.one(4)}
+	r := &pb.RangeRequest{Key: g.key(), Revision: g.revision(), CountOnly: g.oneIn(8), KeysOnly: g.oneIn(4)}
 	r.RangeEnd = g.rangeEnd(r.Key)
-	if g.one(3) {
+	if g.oneIn(3) {
 		r.Limit = int64(g.rng.IntN(4))
 	}
-	if g.one(3) {
+	if g.oneIn(3) {
 		r.SortOrder = pb.RangeRequest_SortOrder(g.rng.IntN(3))
 		r.SortTarget = pb.RangeRequest_SortTarget(g.rng.IntN(5))
 	}
-	if g.one(60) {
+	if g.oneIn(60) {
 		r.SortTarget = 9
 	}
 	for _, f := range []*int64{&r.MinModRevision, &r.MaxModRevision, &r.MinCreateRevision, &r.MaxCreateRevision} {
-		if g.one(12) {
+		if g.oneIn(12) {
 			*f = max(g.rev()-int64(g.rng.IntN(8)), 0)
 		}
 	}
@@ -88,8 +88,8 @@ func (g *gen) rangeReq() *pb.RangeRequest {
 }
 
 func (g *gen) deleteReq() *pb.DeleteRangeRequest {
-	r := &pb.DeleteRangeRequest{Key: g.key(), PrevKv: g.one(2)}
-	if g.one(2) {
+	r := &pb.DeleteRangeRequest{Key: g.key(), PrevKv: g.oneIn(2)}
+	if g.oneIn(2) {
 		r.RangeEnd = g.rangeEnd(r.Key)
 	}
 	return r
@@ -101,7 +101,7 @@ func (g *gen) compare() *pb.Compare {
 		Target: pb.Compare_CompareTarget(g.rng.IntN(5)),
 		Key:    g.key(),
 	}
-	if g.one(3) {
+	if g.oneIn(3) {
 		c.RangeEnd = g.rangeEnd(c.Key)
 	}
 	small := int64(g.rng.IntN(3))
@@ -117,7 +117,7 @@ func (g *gen) compare() *pb.Compare {
 	case pb.Compare_LEASE:
 		c.TargetUnion = &pb.Compare_Lease{Lease: g.leaseID()}
 	}
-	if g.one(20) {
+	if g.oneIn(20) {
 		c.TargetUnion = nil
 	}
 	return c
@@ -146,13 +146,13 @@ func (g *gen) op(depth int) *pb.RequestOp {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: g.deleteReq()}}
 	case depth > 0:
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: g.txn(depth - 1)}}
-	case g.one(30):
+	case g.oneIn(30):
 		return &pb.RequestOp{}
 	}
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: g.put()}}
 }
 
-// request is a random request with its kind.
+// request returns a random request and its kind.
 func (g *gen) request() (machine.Kind, proto.Message) {
 	switch n := g.rng.IntN(20); {
 	case n < 5:

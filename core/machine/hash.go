@@ -8,50 +8,50 @@ import (
 	"github.com/musterhq/muster/core/lease"
 )
 
-// hashVersion names what goes into the running hash and how; it changes whenever
-// an effect is added, left out or folded differently, but for those that only come
-// with a higher level (level.go). stateVersion does so for
-// View.Hash, in which it is one part: members compare hashes of the same version only.
+// hashVersion identifies the definition of the running hash. It must change whenever an effect is
+// added, removed or folded differently, unless the effect occurs only at a new feature level.
+// stateVersion does the same for View.Hash, which includes the running hash. Members compare only
+// hashes of the same version.
 const (
 	hashVersion  = 1
 	stateVersion = 2
 )
 
-// runningHash is a chain over the effects of all commands since the beginning:
-// not over the commands, which raft delivers equal to members that have diverged
-// already. An effect is a tag and two numbers:
+// runningHash is a hash chain over the effects of all commands. Hashing the commands themselves
+// would not detect divergence, because raft delivers the same commands to all members. An effect is
+// a tag and two numbers:
 //
 //	tag             first              second
-//	effectPut       revision           xxhash64 of the stored record, which holds key, value, lease and versions
+//	effectPut       revision           xxhash64 of the record (key, value, lease and versions)
 //	effectDelete    revision           xxhash64 of the tombstone
 //	effectCompact   compact revision   0
-//	effectRefused   kind               code of the error (refusalCode)
-//	effectGrant     lease id           TTL
-//	effectRevoke    lease id           0
-//	effectLeft      lease id           remaining TTL
+//	effectRejected  kind               errorCode of the error
+//	effectGrant     lease ID           TTL
+//	effectRevoke    lease ID           0
+//	effectRemaining lease ID           remaining TTL
 //	effectAlarm     member             type, +256 when it is raised
 //	effectMember    member             xxhash64 of its encoding, 0 when removed
 //	effectSettings  0                  xxhash64 of their encoding
 //	effectVersion   0                  xxhash64 of the version
 //	effectLevel     feature level      0
-//	effectAuth      auth revision      sum over users and roles
-//	effectSuspect   lease id           until when it is kept, 0: it is an ordinary one again
+//	effectAuth      auth revision      checksum of users and roles
+//	effectSuspect   lease ID           end of the suspicion, 0 when it is lifted
 //	effectHistory   lineage            history
-//	effectQuota     xxhash64 of prefix digest of limits and use, 0 when removed
-//	effectRestored  revision           HashKV of a snapshot that a cluster was founded on
+//	effectQuota     xxhash64 of prefix digest of limits and usage, 0 when removed
+//	effectRestored  revision           HashKV of the snapshot that a new cluster starts from
 //	effectRestored  compact revision   number of leases
 //
-// Entry boundaries are no effect: how commands were batched doesn't matter.
+// Entry boundaries are not effects, so batching does not change the hash.
 type runningHash uint64
 
 const (
 	effectPut uint64 = iota + 1
 	effectDelete
 	effectCompact
-	effectRefused
+	effectRejected
 	effectGrant
 	effectRevoke
-	effectLeft
+	effectRemaining
 	effectAlarm
 	effectMember
 	effectSettings
@@ -64,9 +64,8 @@ const (
 	effectQuota
 )
 
-// fold takes in one effect. Each step is a bijection of the hash for a given
-// input and of the input for a given hash, so no effect can cancel what came
-// before it.
+// fold mixes one effect into the hash. Each round is a bijection of the hash for a given input, and
+// of the input for a given hash, so no effect can erase an earlier difference.
 func (h *runningHash) fold(tag, first, second uint64) {
 	x := uint64(*h)
 	x = round(x, tag)
@@ -81,16 +80,17 @@ func round(h, x uint64) uint64 {
 
 func digest(b []byte) uint64 { return xxhash.Sum64(b) }
 
-// content is the sum of the digests of all live records, leases and prefix quotas; users and roles have one of their own. The running
-// hash proves that members did the same things; after a restart it is what the
-// checkpoint says it was. The content is counted anew from what the checkpoint
-// holds, so that a member whose data is not what its history led to, say because
-// a file of another member was copied over, is told apart as well. Neither of the two
-// covers superseded versions of keys: HashKV does.
-type content uint64
+// contentHash is the sum of the digests of all live records, leases and prefix quotas. Users and
+// roles have a separate sum.
+//
+// The running hash shows that members performed the same changes, but after a restart it is simply
+// read from the checkpoint. The content hash is recomputed from the checkpoint's data, so it also
+// detects data that does not match the member's history, such as a file copied from another member.
+// Neither hash covers superseded versions of keys; HashKV does.
+type contentHash uint64
 
-func (c *content) add(d uint64)  { *c += content(d) }
-func (c *content) drop(d uint64) { *c -= content(d) }
+func (c *contentHash) add(d uint64)    { *c += contentHash(d) }
+func (c *contentHash) remove(d uint64) { *c -= contentHash(d) }
 
 func leaseDigest(l lease.Lease) uint64 {
 	d := round(round(round(0, uint64(l.ID)), uint64(l.TTL)), uint64(l.Remaining))
@@ -100,38 +100,37 @@ func leaseDigest(l lease.Lease) uint64 {
 	return d
 }
 
-// stateHash is what members compare.
+// stateHash returns the hash that members compare.
 func (m *Machine) stateHash() uint64 {
 	return round(uint64(m.hash), uint64(m.content)+m.auth.Sum())
 }
 
-// Checked is what this member found at a HashCheck: its own hash at an entry
-// that the leader of that time had named.
+// Checked is the result of a HashCheck: this member's hash at the index that the leader named.
 type Checked struct {
 	Index, Hash uint64
-	Differs     bool // from that leader's
+	Differs     bool // the hash differs from the leader's
 }
 
-// keepChecks is how many of the last checks a verdict may come after.
+// keepChecks is the number of recent checks that a verdict can refer to.
 const keepChecks = 8
 
-func (m *Machine) noteCheck(c Checked) {
+func (m *Machine) recordCheck(c Checked) {
 	if len(m.checks) == keepChecks {
 		m.checks = m.checks[1:]
 	}
 	m.checks = append(m.checks, c)
-	m.found = append(m.found, c)
+	m.newChecks = append(m.newChecks, c)
 }
 
-// Checks hands over what was found at the checks since the last call. Someone
-// has to call it, or they pile up.
+// TakeChecks returns and clears the results of the hash checks since the last call. They accumulate
+// until it is called.
 func (m *Machine) Checks() []Checked {
-	f := m.found
-	m.found = nil
+	f := m.newChecks
+	m.newChecks = nil
 	return f
 }
 
-// hashAt is this member's hash at the index of a recent check.
+// indexedHash returns this member's hash at the index of a recent check.
 func (m *Machine) hashAt(index uint64) (uint64, bool) {
 	for _, c := range m.checks {
 		if c.Index == index {
@@ -141,15 +140,17 @@ func (m *Machine) hashAt(index uint64) (uint64, bool) {
 	return 0, false
 }
 
-// hashLog remembers the hash at the end of recent entries, so that a check can
-// name an index although more was applied since.
+// hashLog records the hash at the end of each recent entry, so that a check can refer to an index
+// before the applied one.
 type hashLog struct {
-	ring [1024]hashAt // by index modulo its length
+	ring [1024]indexedHash // indexed by entry index modulo the length
 }
 
-type hashAt struct{ index, hash uint64 }
+type indexedHash struct{ index, hash uint64 }
 
-func (l *hashLog) add(index, hash uint64) { l.ring[index%uint64(len(l.ring))] = hashAt{index, hash} }
+func (l *hashLog) add(index, hash uint64) {
+	l.ring[index%uint64(len(l.ring))] = indexedHash{index, hash}
+}
 
 func (l *hashLog) at(index uint64) (uint64, bool) {
 	e := l.ring[index%uint64(len(l.ring))]

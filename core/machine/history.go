@@ -38,7 +38,7 @@ func EncodeBeginHistory(id historyid.ID) []byte {
 }
 
 // AdvanceAtBegin makes the first BeginHistory advance the revision beyond those of all earlier
-// histories of the same data. Call it on the result of Refound. The state then requires
+// histories of the same data. Call it on the result of RestoreAsNewCluster. The state then requires
 // HistorySince, because an earlier release would serve it without advancing.
 func (m *Machine) AdvanceAtBegin() {
 	m.level = max(m.level, HistorySince)
@@ -49,7 +49,7 @@ func (m *Machine) AdvanceAtBegin() {
 // first such command has an effect.
 func (m *Machine) applyBeginHistory(body []byte, now int64, want bool) ([]byte, error) {
 	var lineage, history int64
-	if err := ints(body, &lineage, &history); err != nil {
+	if err := parseInts(body, &lineage, &history); err != nil {
 		return nil, err
 	}
 	if lineage == 0 || history == 0 {

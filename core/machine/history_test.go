@@ -33,7 +33,7 @@ func (r *rig) beginHistory(id historyid.ID, now int64) *machine.View {
 // restored returns the state that a member loads from its checkpoint after a restore of v.
 func restored(t *testing.T, v *machine.View, bump int64, advance bool) *rig {
 	t.Helper()
-	m, err := machine.Refound(machine.Config{}, dump(t, v), bump, bump > 0, founders()...)
+	m, err := machine.Refound(machine.Config{}, dump(t, v), bump, bump > 0, initialMembers()...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestADefaultRestoreTakesItsRevisionFromTheClock(t *testing.T) {
 	}
 }
 
-func TestEarlierReleasesRefuseAStateThatHasYetToAdvance(t *testing.T) {
+func TestEarlierReleasesRejectPendingAdvance(t *testing.T) {
 	v := restored(t, rigWithKey(t).m.Publish(), 1, true).m.Publish()
 	if _, err := machine.Restore(machine.Config{Speaks: machine.HistorySince - 1}, dump(t, v)); !errors.Is(err, machine.ErrNewerCheckpoint) {
 		t.Errorf("got %v, want ErrNewerCheckpoint", err)

@@ -11,15 +11,15 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// The steps of a script of lease commands: a byte says which, varints say for which
-// lease and how long.
+// The steps of a lease script. Each is an opcode byte followed by varints for the lease and the
+// duration.
 const (
 	leaseGrant = iota
 	leaseRevoke
-	leaseAttach // a put of one of four keys
-	leaseDetach // its deletion
-	leaseExpire // of several, in this term or another
-	leaseNote   // of the seconds that are left
+	leaseAttach     // put one of four keys
+	leaseDetach     // delete one of those keys
+	leaseExpire     // expire several leases, in this term or another
+	leaseCheckpoint // checkpoint the remaining seconds
 	leaseRestart
 	leaseSteps
 )
@@ -32,20 +32,20 @@ func leaseStep(op byte, numbers ...int64) []byte {
 	return b
 }
 
-// FuzzLeaseRequests grants, revokes and expires leases of any id and duration and
-// hangs keys on them: the machine answers as the spec does, an expiry counts in its
-// own term alone, and a checkpoint loses nothing, notes of what is left included.
+// FuzzLeaseRequests grants, revokes and expires leases of any ID and TTL, and attaches keys to
+// them. The machine must match the spec, an expiry must take effect only in its own term, and a
+// checkpoint must preserve everything, including remaining times.
 func FuzzLeaseRequests(f *testing.F) {
 	const most = 1<<63 - 1
 	f.Add(slices.Concat(leaseStep(leaseGrant, 7, 60), leaseStep(leaseAttach, 0, 7), leaseStep(leaseAttach, 1, 7), leaseStep(leaseExpire, 1, 2, 7, 8)))
 	f.Add(slices.Concat(leaseStep(leaseGrant, 7, 60), leaseStep(leaseAttach, 0, 7), leaseStep(leaseExpire, 2, 1, 7), leaseStep(leaseRestart), leaseStep(leaseRevoke, 7)))
-	f.Add(slices.Concat(leaseStep(leaseGrant, -1, most), leaseStep(leaseGrant, -1, 9_000_000_000), leaseStep(leaseNote, -1, 5), leaseStep(leaseRestart), leaseStep(leaseNote, -1, 0)))
+	f.Add(slices.Concat(leaseStep(leaseGrant, -1, most), leaseStep(leaseGrant, -1, 9_000_000_000), leaseStep(leaseCheckpoint, -1, 5), leaseStep(leaseRestart), leaseStep(leaseCheckpoint, -1, 0)))
 	f.Add(slices.Concat(leaseStep(leaseGrant, most, -most), leaseStep(leaseGrant, 1, 1), leaseStep(leaseAttach, 3, most), leaseStep(leaseAttach, 3, 1), leaseStep(leaseDetach, 3),
-		leaseStep(leaseRevoke, most), leaseStep(leaseRevoke, 0), leaseStep(leaseGrant, 0, 1), leaseStep(leaseNote, 9, -9), leaseStep(leaseRestart)))
+		leaseStep(leaseRevoke, most), leaseStep(leaseRevoke, 0), leaseStep(leaseGrant, 0, 1), leaseStep(leaseCheckpoint, 9, -9), leaseStep(leaseRestart)))
 	f.Fuzz(func(t *testing.T, script []byte) {
 		p := newPair(t)
 		s := fuzzrand.ScriptOf(script, 600)
-		left := map[int64]int64{} // what was noted, where it was
+		left := map[int64]int64{} // checkpointed remaining seconds, by lease
 		own := func(kind machine.Kind, body []byte) error {
 			p.index++
 			c := machine.Command{Kind: kind, ID: p.index, Member: 1, Body: body}
@@ -76,7 +76,7 @@ func FuzzLeaseRequests(f *testing.F) {
 				if err == nil {
 					p.s.Expire(ids...)
 				}
-			case leaseNote:
+			case leaseCheckpoint:
 				id, remaining := s.Varint(), s.Varint()
 				if err := own(machine.LeaseCheckpoint, machine.EncodeLeaseCheckpoint(id, remaining)); err != nil {
 					t.Fatal(err)
@@ -98,7 +98,7 @@ func FuzzLeaseRequests(f *testing.F) {
 				if _, ok := p.s.Lease(id); !ok {
 					delete(left, id)
 				} else if l, _ := v.Leases.Lookup(id); l.Remaining != left[id] {
-					t.Fatalf("lease %d has %d s left, noted were %d", id, l.Remaining, left[id])
+					t.Fatalf("lease %d has %d s left, want %d", id, l.Remaining, left[id])
 				}
 			}
 		}

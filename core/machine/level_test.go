@@ -7,10 +7,10 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-func TestTheFeatureLevelOnlyRisesAndStopsMembersThatDontSpeakIt(t *testing.T) {
+func TestFeatureLevelOnlyRisesAndStopsOlderMembers(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	if got := r.m.Publish().Level; got != machine.FirstLevel {
-		t.Fatalf("a new cluster is at level %d: its founders may be of different releases", got)
+		t.Fatalf("a new cluster is at level %d: its initial members may be of different releases", got)
 	}
 	for _, tt := range []struct {
 		to   machine.Level
@@ -30,12 +30,12 @@ func TestTheFeatureLevelOnlyRisesAndStopsMembersThatDontSpeakIt(t *testing.T) {
 	}
 	old := newRig(t, machine.Config{Speaks: machine.FirstLevel})
 	if res := old.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest)); !machine.Fatal(res.Err) {
-		t.Errorf("a member of the first release goes on: %v", res.Err)
+		t.Errorf("a member of the first release did not stop: %v", res.Err)
 	}
 }
 
-// What the first release reads must stay as it was until all members are beyond it.
-func TestACheckpointNamesTheLevelOnlyOnceTheFirstReleaseIsGone(t *testing.T) {
+// Checkpoints must stay readable by 0.1.0 until the level is raised.
+func TestCheckpointOmitsFirstLevel(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	if _, err := machine.Restore(machine.Config{Speaks: machine.FirstLevel}, dump(t, r.m.Publish())); err != nil {
 		t.Errorf("before the level was raised: %v", err)

@@ -14,26 +14,26 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// Config is what a machine needs to know beyond its state. The zero value works.
+// Config configures a Machine. The zero value is valid.
 type Config struct {
-	// Settings a state begins with that brings none of its own; zero fields have
-	// their defaults. All founding members must be given the same. Afterwards
-	// settings change by command.
+	// Settings are the initial settings of a state that has none. Zero fields take their defaults.
+	// All initial members must use the same values. Later changes require a command.
 	Settings Settings
 	Logger   *slog.Logger
-	// Speaks is Latest if 0. The simulator has members of an earlier release by it.
+	// Speaks is the highest supported level, or Latest if 0. The simulator sets it to model earlier
+	// releases.
 	Speaks Level
-	// ChunkBytes is mvcc's SetChunkSize, which the simulator's small states need; 0: as usual.
+	// ChunkBytes, if not 0, overrides mvcc's chunk size for the simulator's small states.
 	ChunkBytes int
-	// LoggedIn is told of each login as it is applied, those of a log that is replayed
-	// included. It must be quick.
+	// LoggedIn is called for each applied login, including during log replay. It must return
+	// quickly.
 	LoggedIn func(Login)
 	// Filling is called after each command that leaves more than half of the quota in use. It must
 	// be quick.
 	Filling func()
 }
 
-func (c Config) speaks() Level { return cmp.Or(c.Speaks, Latest) }
+func (c Config) maxLevel() Level { return cmp.Or(c.Speaks, Latest) }
 
 func (c Config) logger() *slog.Logger {
 	if c.Logger == nil {
@@ -42,82 +42,82 @@ func (c Config) logger() *slog.Logger {
 	return c.Logger
 }
 
-// Machine is the replicated state and the one place where it changes.
+// A Machine holds the replicated state and applies all changes to it.
 type Machine struct {
 	log      *slog.Logger
 	loggedIn func(Login)
 	filling  func()
 
 	kv *mvcc.Store
-	// compacting is the revision of a compaction that left Background something to do; 0: none has.
+	// compacting is the revision of the compaction that Background is working on, or 0.
 	compacting int64
 	leases     *lease.Table
 	members    *membership.Set
 	auth       *auth.State // replaced, never modified
 	settings   Settings
 	alarms     alarmList
-	// full says that the NOSPACE alarm was raised because the quota was reached, so
-	// that it is to be cleared once there is room again.
+	// full means that the NOSPACE alarm was raised because the quota was reached. The alarm is then
+	// cleared automatically once there is enough space.
 	full     bool
 	shortage shortage
 	reserve  reserveAccount
 	quotas   quotaTable
-	// disputed says that the CORRUPT alarm was raised because no majority had one
-	// hash, so that it is to be cleared once one has.
-	disputed       bool
-	clusterVersion string
-	speaks, level  Level // what this release and what the cluster does
-	maxTime        int64 // the latest of all commands' times
-	confState      *raftpb.ConfState
-	history        historyid.ID
-	advance        pendingAdvance
+	// disputed means that the CORRUPT alarm was raised because no hash had a majority. The alarm is
+	// then cleared automatically once one has.
+	disputed        bool
+	clusterVersion  string
+	maxLevel, level Level // levels of this release and of the cluster
+	maxTime         int64 // latest time of any command
+	confState       *raftpb.ConfState
+	history         historyid.ID
+	advance         pendingAdvance
 
-	index, term uint64 // of the last entry that was applied whole
-	within      bool   // inside an entry: something was applied since
+	index, term uint64 // of the last fully applied entry
+	inEntry     bool   // a command was applied since EndEntry
 	hash        runningHash
-	content     content
+	content     contentHash
 	recent      hashLog
-	checks      []Checked // the last few
+	checks      []Checked // the most recent hash checks
 
-	// Used again for each command, to spare allocations.
+	// Reused for each command to avoid allocations.
 	tx     writeTx
 	txn    txnRequest
 	txnRun txnRun
 
-	// What was done since the owner last asked.
+	// Output that the caller has not taken yet.
 	events       []mvcc.Event
 	leaseEffects []LeaseEffect
 	suspects     int // leases with Suspect set
-	found        []Checked
+	newChecks    []Checked
 
-	diverged []uint64 // members that verdicts were about, since the start
-	replays  uint64   // see Replays
+	diverged  []uint64 // members found diverged since the start
+	replayEnd uint64   // see SetReplayEnd
 }
 
-// Replays says up to which index entries are carried out again after a start. That a
-// member has diverged was reported when it happened, if not here then by the others,
-// and it may have been replaced since: such a verdict is neither logged nor counted.
-func (m *Machine) Replays(upTo uint64) { m.replays = upTo }
+// SetReplayEnd sets the index up to which entries are being replayed after a restart. Replayed
+// verdicts about other members are neither logged nor counted: they were reported when they
+// happened, and the diverged member may have been replaced since.
+func (m *Machine) Replays(upTo uint64) { m.replayEnd = upTo }
 
-// LeaseEffect tells the leader's lessor what became of a lease.
+// A LeaseEffect reports a change of a lease to the leader's lessor. If none of Granted,
+// Checkpointed and Suspicion is set, the lease was revoked.
 type LeaseEffect struct {
 	ID      int64
-	Granted bool // with TTL
-	// Checkpointed: Remaining seconds were recorded, or forgotten if 0. If neither this
-	// nor Granted nor Suspicion is set, the lease is gone.
+	Granted bool // the lease was granted with TTL
+	// Checkpointed means that Remaining seconds were recorded, or cleared if 0.
 	Checkpointed   bool
 	TTL, Remaining int64
-	// Suspicion: the lease is kept until then (unix seconds) though it ran out, or is an ordinary one again if Until is 0.
+	// Suspicion means that the expired lease is kept until the Unix time Until, or is no longer
+	// suspect if Until is 0.
 	Suspicion bool
 	Until     int64
 }
 
-// New returns the state with which every founding member begins: the given
-// members and nothing else, at index 0.
+// New returns the initial state of a new cluster: the given members and no data, at index 0.
 func New(cfg Config, members ...membership.Member) (*Machine, error) {
 	set, err := membership.NewSet(members, nil)
 	if err != nil {
-		return nil, fmt.Errorf("founding members: %w", err)
+		return nil, fmt.Errorf("initial members: %w", err)
 	}
 	m := &Machine{
 		log:       cfg.logger(),
@@ -129,7 +129,7 @@ func New(cfg Config, members ...membership.Member) (*Machine, error) {
 		auth:      auth.New(),
 		settings:  cfg.Settings.withDefaults(),
 		confState: new(raftpb.ConfState),
-		speaks:    cfg.speaks(),
+		maxLevel:  cfg.maxLevel(),
 		level:     FirstLevel,
 	}
 	if cfg.ChunkBytes > 0 {
@@ -149,43 +149,43 @@ func New(cfg Config, members ...membership.Member) (*Machine, error) {
 	return m, nil
 }
 
-// Index is the last entry that was applied whole, Term its term.
+// Index returns the index of the last fully applied entry.
 func (m *Machine) Index() uint64 { return m.index }
 
-// Term is the term of the last entry that was applied whole.
+// Term returns the term of the last fully applied entry.
 func (m *Machine) Term() uint64 { return m.term }
 
-// EndEntry marks the end of an entry; every entry has one, also an empty one and
-// a configuration change. Entries come in order.
+// EndEntry marks the end of an entry. It must be called for every entry in order, including empty
+// entries and configuration changes.
 func (m *Machine) EndEntry(index, term uint64) {
 	if index <= m.index || term < m.term {
 		panic(fmt.Sprintf("machine: entry %d of term %d ends after entry %d of term %d", index, term, m.index, m.term))
 	}
-	m.index, m.term, m.within = index, term, false
+	m.index, m.term, m.inEntry = index, term, false
 	m.recent.add(index, m.stateHash())
 }
 
-// Members returns all members in id order. Don't write to it.
+// Members returns all members, sorted by ID. The caller must not modify the slice.
 func (m *Machine) Members() []membership.Member { return m.members.Members() }
 
-// TakeEvents hands over what happened to keys since the last call, in order of
-// revision. Someone has to call it, or they pile up.
+// TakeEvents returns and clears the key events since the last call, in revision order. They
+// accumulate until it is called.
 func (m *Machine) TakeEvents() []mvcc.Event {
 	e := m.events
 	m.events = nil
 	return e
 }
 
-// LeaseEffects hands over what happened to leases since the last call. Someone
-// has to call it, or they pile up.
+// TakeLeaseEffects returns and clears the lease changes since the last call. They accumulate until
+// it is called.
 func (m *Machine) LeaseEffects() []LeaseEffect {
 	e := m.leaseEffects
 	m.leaseEffects = nil
 	return e
 }
 
-// Background does a slice of the physical work that compaction left, on up to n
-// records, and reports whether there is more. It changes no result.
+// Background frees the memory of compacted versions, processing up to n records, and reports
+// whether work remains. It does not affect any result.
 func (m *Machine) Background(n int) (more bool) {
 	more = m.kv.CompactStep(n)
 	if !more && m.compacting != 0 {

@@ -18,14 +18,14 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// rig drives one machine, one command an entry.
+// A rig drives one machine, with one command per entry.
 type rig struct {
 	t     testing.TB
 	m     *machine.Machine
 	index uint64
 	term  uint64
-	user  string // whom commands are for
-	rev   uint64 // at which he was checked
+	user  string // the user of subsequent commands
+	rev   uint64 // auth revision at which the user was authenticated
 }
 
 func newRig(t testing.TB, cfg machine.Config) *rig {
@@ -147,7 +147,7 @@ func TestEntryHoldsItsCommandsInOrder(t *testing.T) {
 	}
 }
 
-// The layout is fixed from the first release on: logs hold it.
+// Logs store this layout, so it must never change.
 func TestCommandLayoutNeverChanges(t *testing.T) {
 	c := machine.Command{
 		Kind: machine.Put, ID: 0x0102030405060708, Member: 0x1112131415161718, User: "root",
@@ -162,7 +162,7 @@ func TestCommandLayoutNeverChanges(t *testing.T) {
 	}
 }
 
-func TestWhoHasDivergedIsReportedOnceAndNotAfterARestart(t *testing.T) {
+func TestDivergenceIsNotReportedAgainOnReplay(t *testing.T) {
 	var logged bytes.Buffer
 	r := newRig(t, machine.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
 	verdict := func(undecided bool) {
@@ -175,7 +175,7 @@ func TestWhoHasDivergedIsReportedOnceAndNotAfterARestart(t *testing.T) {
 	r.m.Replays(r.m.Index() + 2)
 	verdict(true)
 	if !strings.Contains(logged.String(), "no majority") {
-		t.Errorf("a dispute that stands is not in the log: %q", &logged)
+		t.Errorf("an unresolved dispute was not logged: %q", &logged)
 	}
 	logged.Reset()
 	verdict(false)
@@ -188,7 +188,7 @@ func TestWhoHasDivergedIsReportedOnceAndNotAfterARestart(t *testing.T) {
 	}
 }
 
-func TestDivergedMemberIsToldApart(t *testing.T) {
+func TestDivergedMemberIsDetected(t *testing.T) {
 	var logged bytes.Buffer
 	a, b := newRig(t, machine.Config{}), newRig(t, machine.Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
 	for i := range 10 {
@@ -198,11 +198,11 @@ func TestDivergedMemberIsToldApart(t *testing.T) {
 			}
 		}
 	}
-	// what b finds when it compares itself at an index, nothing if it can't
+	// check returns b's result for a hash check, or nothing if b cannot compare the index.
 	check := func(index, hash uint64) []machine.Checked {
 		t.Helper()
 		if res := b.apply(machine.HashCheck, machine.EncodeHashCheck(index, hash)); res.Err != nil {
-			t.Fatalf("a check is no verdict: %v", res.Err)
+			t.Fatalf("a hash check must not fail: %v", res.Err)
 		}
 		return b.m.Checks()
 	}
@@ -216,7 +216,7 @@ func TestDivergedMemberIsToldApart(t *testing.T) {
 	if err := b.put("k", "not the same", 0); err != nil {
 		t.Fatal(err)
 	}
-	// The check names an earlier entry, where they were still equal.
+	// The check refers to an earlier entry, where the members were still equal.
 	if got := check(at.Index, at.Hash); len(got) != 1 || got[0].Differs {
 		t.Fatalf("equal at that index: %+v", got)
 	}
@@ -225,7 +225,7 @@ func TestDivergedMemberIsToldApart(t *testing.T) {
 	if got := check(b2.Index, theirs); len(got) != 1 || got[0] != (machine.Checked{Index: b2.Index, Hash: b2.Hash, Differs: true}) {
 		t.Fatalf("diverged members: %+v", got)
 	}
-	// Nothing is known of an entry long ago, nor of one to come.
+	// Entries that are too old or in the future cannot be compared.
 	for _, index := range []uint64{0, 1 << 40} {
 		if got := check(index, 1); len(got) != 0 {
 			t.Fatalf("index %d: %+v", index, got)
@@ -234,7 +234,7 @@ func TestDivergedMemberIsToldApart(t *testing.T) {
 	verdict := func(index, hash uint64) error {
 		return b.apply(machine.HashVerdict, machine.Verdict{Index: index, Hash: hash, Diverged: []uint64{7}}.Encode()).Err
 	}
-	// Nobody could tell who was right; then the majority turned out to agree with this member.
+	// An undecided verdict is followed by one that agrees with this member.
 	b.apply(machine.HashVerdict, machine.Verdict{Index: b2.Index, Diverged: []uint64{7}, Undecided: true}.Encode())
 	for _, want := range []string{"level=ERROR", "no majority", "members=[7]", fmt.Sprintf("own=%016x", b2.Hash)} {
 		if !strings.Contains(logged.String(), want) {
@@ -251,14 +251,14 @@ func TestDivergedMemberIsToldApart(t *testing.T) {
 		t.Fatalf("after it: alarms %v, %d diverged", v.Alarms, len(v.Diverged))
 	}
 	if err := verdict(1<<40, theirs); err != nil {
-		t.Fatalf("a verdict about what this member doesn't know: %v", err)
+		t.Fatalf("a verdict about an unknown index: %v", err)
 	}
 	if err := verdict(b2.Index, theirs); !errors.Is(err, machine.ErrDiverged) || !machine.Fatal(err) {
 		t.Fatalf("a verdict about this member: %v", err)
 	}
 }
 
-func TestOnlyAnAlarmThatADisputeRaisedEndsWithIt(t *testing.T) {
+func TestVerdictClearsOnlyDisputeAlarms(t *testing.T) {
 	const operators, disputes = 1, 2
 	alarm := func(action pb.AlarmRequest_AlarmAction) []byte {
 		return marshal(t, &pb.AlarmRequest{Action: action, MemberID: operators, Alarm: pb.AlarmType_CORRUPT})
@@ -288,7 +288,7 @@ func TestOnlyAnAlarmThatADisputeRaisedEndsWithIt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.m = again // who raised it outlives a restart
+			r.m = again // the cause of the alarm survives a restart
 			r.apply(machine.HashVerdict, decided)
 			if got := r.m.Publish().Alarms; !slices.Equal(got, c.want) {
 				t.Errorf("after a verdict: %v, want %v", got, c.want)
@@ -297,7 +297,7 @@ func TestOnlyAnAlarmThatADisputeRaisedEndsWithIt(t *testing.T) {
 	}
 }
 
-func TestRunningHashSeesWhatMembersDisagreeOn(t *testing.T) {
+func TestRunningHashDistinguishesEffects(t *testing.T) {
 	hashAfter := func(kind machine.Kind, body []byte) uint64 {
 		r := newRig(t, machine.Config{})
 		r.apply(machine.LeaseGrant, marshal(t, &pb.LeaseGrantRequest{ID: 1, TTL: 60}))
@@ -330,7 +330,7 @@ func TestRunningHashSeesWhatMembersDisagreeOn(t *testing.T) {
 		"alarm":         hashAfter(machine.Alarm, marshal(t, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT})),
 	} {
 		if other, ok := seen[h]; ok {
-			t.Errorf("%s and %s have one hash", name, other)
+			t.Errorf("%s and %s have the same hash", name, other)
 		}
 		seen[h] = name
 	}
@@ -365,7 +365,7 @@ func TestRefusedConfigurationChangeChangesNothing(t *testing.T) {
 	if v := r.m.Publish(); len(v.Members) != 2 {
 		t.Fatalf("%+v", v.Members)
 	}
-	// A change that tells raft and the members different things is not applied by halves.
+	// If the raft change and the membership change differ, neither is applied.
 	cc, err := machine.ConfChangeContext(machine.Command{}, membership.Change{Op: membership.Remove, Member: membership.Member{ID: 2}})
 	if err != nil {
 		t.Fatal(err)
@@ -375,7 +375,7 @@ func TestRefusedConfigurationChangeChangesNothing(t *testing.T) {
 	if err := r.m.CheckConfChange(cc); !errors.Is(err, membership.ErrBadChange) {
 		t.Fatal(err)
 	}
-	// One without members' business concerns raft alone.
+	// A change without a context affects only raft.
 	if err := r.m.CheckConfChange(&raftpb.ConfChangeV2{}); err != nil {
 		t.Fatal(err)
 	}
@@ -427,15 +427,15 @@ func TestSettingsLimitTxnsAndLeases(t *testing.T) {
 	}
 }
 
-func TestSettingsThatCouldNotBeReadBackFoundNoCluster(t *testing.T) {
+func TestNewRejectsInvalidSettings(t *testing.T) {
 	for _, s := range []machine.Settings{{MaxTxnOps: 1 << 31}, {MaxTxnOps: -1}, {MaxLearners: 1 << 40}, {MinLeaseTTL: -5}, {MaxRequestBytes: -1}} {
-		if _, err := machine.New(machine.Config{Settings: s}, founders()...); !errors.Is(err, machine.ErrBadSettings) {
+		if _, err := machine.New(machine.Config{Settings: s}, initialMembers()...); !errors.Is(err, machine.ErrBadSettings) {
 			t.Errorf("%+v: got %v, want ErrBadSettings", s, err)
 		}
 	}
 }
 
-func TestPublishedViewStaysAsItWas(t *testing.T) {
+func TestPublishedViewIsImmutable(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.apply(machine.LeaseGrant, marshal(t, &pb.LeaseGrantRequest{ID: 1, TTL: 60}))
 	for i := range 100 {
@@ -460,7 +460,7 @@ func TestPublishedViewStaysAsItWas(t *testing.T) {
 	}
 }
 
-func TestACompactionIsToldOnceWhenNothingOfItIsLeftToDo(t *testing.T) {
+func TestFinishedCompactionIsLoggedOnce(t *testing.T) {
 	var log strings.Builder
 	r := newRig(t, machine.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	for range 100 {
@@ -471,19 +471,19 @@ func TestACompactionIsToldOnceWhenNothingOfItIsLeftToDo(t *testing.T) {
 	r.apply(machine.Compact, marshal(t, &pb.CompactionRequest{Revision: 100}))
 	for r.m.Background(10) {
 		if log.Len() > 0 {
-			t.Fatalf("told too early: %s", log.String())
+			t.Fatalf("logged too early: %s", log.String())
 		}
 	}
 	r.m.Background(10)
 	if n := strings.Count(log.String(), "finished scheduled compaction"); n != 1 {
-		t.Errorf("told %d times", n)
+		t.Errorf("logged %d times", n)
 	}
 }
 
 func TestViewsEndWithAnEntry(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.m.Apply(1, 1, (&machine.Command{Kind: machine.Put}).AppendTo(nil), false)
-	for _, c := range []struct { // in this order: the second ends the entry
+	for _, c := range []struct { // order matters: the second case ends the entry
 		name string
 		f    func()
 	}{

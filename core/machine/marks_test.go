@@ -38,7 +38,7 @@ func newMarksRig(t *testing.T) *rig {
 	return r
 }
 
-func TestWhoMayPutAMark(t *testing.T) {
+func TestMarkPutPermissions(t *testing.T) {
 	r := newMarksRig(t)
 	longest := "a/" + strings.Repeat("x", waitkey.MaxMarked-2)
 	for name, tt := range map[string]struct {
@@ -67,7 +67,7 @@ func TestWhoMayPutAMark(t *testing.T) {
 	}
 }
 
-func TestWhoMayDeleteMarks(t *testing.T) {
+func TestMarkDeletePermissions(t *testing.T) {
 	const a, b = waitkey.MarksPrefix + "2/a/1/m", waitkey.MarksPrefix + "2/b/1/m"
 	for _, tt := range []struct {
 		user, key, end string
@@ -94,7 +94,7 @@ func TestWhoMayDeleteMarks(t *testing.T) {
 	}
 }
 
-func TestMarksEndAtTheMarginOfTheirKeysQuota(t *testing.T) {
+func TestMarksAreLimitedByQuotaMargin(t *testing.T) {
 	r := newMarksRig(t)
 	mustAll(t, r.setQuota("a/", 0, 0))
 	r.user = "app"

@@ -12,57 +12,59 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// Origin says what a change was to clients of v2, who tell more kinds of them than v3 does. It is a
-// field of a txn's puts and deletes and stands in the key's record, hence in events. It counts from level 2 on.
+// An Origin records the v2 action that made a change, because v2 distinguishes more actions than
+// v3. It is an extra field of a txn's puts and deletes, and is stored in the key's record, so
+// events carry it too. It is ignored below OriginsSince.
 //
-// The low four bits are one of the constants; above them stands, where a whole directory went, how
-// long its path is: all keys in it begin with that.
+// The low four bits hold one of the constants below. If a whole directory was deleted, the higher
+// bits hold the length of its path, which is a prefix of all its keys.
 type Origin int64
 
-// The kinds of changes. Those of v3's clients have none, but for OriginExpire.
+// The v2 actions. Changes by v3 clients have no origin, except for OriginExpire.
 const (
-	OriginSet Origin = iota + 1 // begins a new life of a key that exists
+	OriginSet Origin = iota + 1 // resets the create revision of an existing key
 	OriginCreate
 	OriginUpdate
 	OriginSwap
 	OriginDelete
 	OriginDeleteIf
 	OriginExpire        // the key's lease has ended
-	OriginRefresh       // an update that nobody is told of
-	OriginRefreshingSet // a set that nobody is told of
+	OriginRefresh       // an update that v2 watchers do not see
+	OriginRefreshingSet // a set that v2 watchers do not see
 
 	originBits = 4
 )
 
-// In says that the directory went whose path has that length.
+// WithDir returns o marked as the deletion of a directory whose path has length pathLen.
 func (o Origin) In(pathLen int) Origin { return o | Origin(pathLen)<<originBits }
 
-// Kind is the origin without the directory, PathLen the length of its path, 0 if none went.
+// Kind returns the action, without the path length.
 func (o Origin) Kind() Origin { return o & (1<<originBits - 1) }
 
-// PathLen is the length of the path of the directory that went, 0 if none did.
+// PathLen returns the path length of the deleted directory, or 0 if there is none.
 func (o Origin) PathLen() int { return int(o >> originBits) }
 
-// originField is the number in PutRequest and DeleteRangeRequest of what etcd's don't have.
+// originField is the field number of the origin in PutRequest and DeleteRangeRequest. etcd has no
+// such field.
 const originField = 100
 
-// As marks what a put does, AsDelete what a delete does, before they go into a txn.
-func (o Origin) As(r *pb.PutRequest) *pb.PutRequest { return marked(r, o) }
+// MarkPut sets the origin of a put in a txn, and returns r.
+func (o Origin) As(r *pb.PutRequest) *pb.PutRequest { return withOrigin(r, o) }
 
-// AsDelete is As for a delete.
-func (o Origin) AsDelete(r *pb.DeleteRangeRequest) *pb.DeleteRangeRequest { return marked(r, o) }
+// MarkDelete sets the origin of a delete in a txn, and returns r.
+func (o Origin) AsDelete(r *pb.DeleteRangeRequest) *pb.DeleteRangeRequest { return withOrigin(r, o) }
 
-func marked[M proto.Message](r M, o Origin) M {
+func withOrigin[M proto.Message](r M, o Origin) M {
 	b := protowire.AppendTag(nil, originField, protowire.VarintType)
 	r.ProtoReflect().SetUnknown(protowire.AppendVarint(b, uint64(o)))
 	return r
 }
 
-// OriginOf reads the origin of a change that an event tells of.
-func OriginOf(kv *mvccpb.KeyValue) Origin { return originIn(kv, mvcc.OriginField) }
+// OriginOf returns the origin stored in an event's key-value pair.
+func OriginOf(kv *mvccpb.KeyValue) Origin { return readOrigin(kv, mvcc.OriginField) }
 
-// originIn reads it from a message's field that etcd's messages don't have.
-func originIn(m proto.Message, num protowire.Number) (o Origin) {
+// readOrigin decodes an origin from the unknown field num of m.
+func readOrigin(m proto.Message, num protowire.Number) (o Origin) {
 	for b := []byte(m.ProtoReflect().GetUnknown()); len(b) > 0; {
 		f, rest, err := pbwire.Next(b)
 		if err != nil {
@@ -76,7 +78,7 @@ func originIn(m proto.Message, num protowire.Number) (o Origin) {
 	return o
 }
 
-// dirEnd is where the keys end that lie in a directory of v2; nil if the key isn't one.
+// dirEnd returns the range end of a v2 directory's contents, or nil if key is not a directory.
 func dirEnd(key []byte, o Origin) []byte {
 	if o == 0 || len(key) < 2 || !bytes.HasSuffix(key, []byte("/")) {
 		return nil
@@ -84,15 +86,16 @@ func dirEnd(key []byte, o Origin) []byte {
 	return append(bytes.Clone(key[:len(key)-1]), '/'+1)
 }
 
-// OriginsSince is the level from which on origins are noted. Below it they are skipped, so who sends one asks first.
+// OriginsSince is the feature level that introduced origins. Lower levels ignore them, so senders
+// must check the level first.
 const OriginsSince Level = 2
 
-// knows tells whether origins count yet.
-func (w *writeTx) knows(o Origin) bool { return o != 0 && w.m.level >= OriginsSince }
+// recordsOrigin reports whether o is set and the cluster's level supports origins.
+func (w *writeTx) recordsOrigin(o Origin) bool { return o != 0 && w.m.level >= OriginsSince }
 
-// store writes a key as its origin has it.
-func (w *writeTx) store(key, value []byte, lease int64, o Origin) (prev mvcc.Record) {
-	if !w.knows(o) {
+// putWithOrigin writes a key with the semantics of the action o.
+func (w *writeTx) putWithOrigin(key, value []byte, lease int64, o Origin) (prev mvcc.Record) {
+	if !w.recordsOrigin(o) {
 		return w.Put(key, value, lease)
 	}
 	w.As(int64(o))
@@ -103,11 +106,11 @@ func (w *writeTx) store(key, value []byte, lease int64, o Origin) (prev mvcc.Rec
 	return w.Put(key, value, lease)
 }
 
-// expire deletes a key whose lease has ended, and if that was a directory of v2 all that lies in it.
+// expire deletes a key whose lease has ended. For a v2 directory, it also deletes the contents.
 func (w *writeTx) expire(key []byte) {
 	o, end := OriginExpire, []byte(nil)
-	if was, ok := w.Get(key); ok && w.knows(Origin(was.Origin())) {
-		if end = dirEnd(key, Origin(was.Origin())); end != nil {
+	if old, ok := w.Get(key); ok && w.recordsOrigin(Origin(old.Origin())) {
+		if end = dirEnd(key, Origin(old.Origin())); end != nil {
 			o = o.In(len(key) - 1)
 		}
 	}

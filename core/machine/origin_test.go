@@ -23,8 +23,8 @@ func (r *rig) putAs(o machine.Origin, key string, lease int64) {
 	}
 }
 
-// told is what watchers hear of the changes since it was last asked.
-func (r *rig) told() []string {
+// takeEvents returns the events since the last call, as text.
+func (r *rig) takeEvents() []string {
 	r.t.Helper()
 	var all []string
 	for _, e := range r.m.TakeEvents() {
@@ -41,11 +41,11 @@ func (r *rig) told() []string {
 func expect(t *testing.T, got []string, want ...string) {
 	t.Helper()
 	if !slices.Equal(got, want) {
-		t.Errorf("told\n%q, want\n%q", got, want)
+		t.Errorf("got events\n%q, want\n%q", got, want)
 	}
 }
 
-func TestADirectoryOfV2TakesAllThatLiesInItAlongWhenItsLeaseEnds(t *testing.T) {
+func TestExpiredV2DirectoryDeletesContents(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest))
 	for id := range int64(3) {
@@ -59,30 +59,30 @@ func TestADirectoryOfV2TakesAllThatLiesInItAlongWhenItsLeaseEnds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.told()
+	r.takeEvents()
 	r.apply(machine.LeaseExpire, machine.EncodeLeaseExpire(1, []int64{1}))
-	expect(t, r.told(),
+	expect(t, r.takeEvents(),
 		"8 /d/ created 0 origin 7 in 2 prev true", "8 /d/x created 0 origin 7 in 2 prev true", "8 /d/y/z created 0 origin 7 in 2 prev true")
 	if keys := r.m.Publish().Leases.Keys(2); len(keys) != 0 {
-		t.Errorf("keys that went are still attached: %q", keys)
+		t.Errorf("deleted keys are still attached: %q", keys)
 	}
-	// What only looks like a directory goes alone: v3 has none.
+	// A v3 key that ends in a slash is not a directory, so only that key expires.
 	r.apply(machine.LeaseExpire, machine.EncodeLeaseExpire(1, []int64{3}))
-	expect(t, r.told(), "9 /v3/ created 0 origin 7 in 0 prev true")
+	expect(t, r.takeEvents(), "9 /v3/ created 0 origin 7 in 0 prev true")
 }
 
-func TestOriginsCountFromTheirLevelOn(t *testing.T) {
+func TestOriginsRequireFeatureLevel(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.putAs(machine.OriginSet, "k", 0)
 	r.putAs(machine.OriginSet, "k", 0)
-	expect(t, r.told(), "2 k created 2 origin 0 in 0 prev false", "3 k created 2 origin 0 in 0 prev true")
+	expect(t, r.takeEvents(), "2 k created 2 origin 0 in 0 prev false", "3 k created 2 origin 0 in 0 prev true")
 	r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest))
 	r.putAs(machine.OriginUpdate, "k", 0)
 	r.putAs(machine.OriginSet, "k", 0)
-	expect(t, r.told(), "4 k created 2 origin 3 in 0 prev true", "5 k created 5 origin 1 in 0 prev true")
+	expect(t, r.takeEvents(), "4 k created 2 origin 3 in 0 prev true", "5 k created 5 origin 1 in 0 prev true")
 }
 
-func TestWhoMayWriteADirectorysKeyAloneCantHaveAllInItExpire(t *testing.T) {
+func TestDirectoryExpiryRequiresPermissionForContents(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest))
 	key, all := []byte("/d/"), []byte("/d0")

@@ -26,7 +26,7 @@ const (
 const (
 	// Unlimited is no limit.
 	Unlimited = -1
-	// Unchanged, in a SetQuota command, keeps the present limit. A new quota gets Unlimited.
+	// Unchanged, in a SetQuota command, keeps the current limit. A new quota gets Unlimited.
 	Unchanged = -2
 )
 
@@ -48,8 +48,8 @@ func recordSize(r mvcc.Record) int64 { return int64(len(r.Key()) + len(r.Value()
 type PrefixQuota struct {
 	Prefix      string
 	Limit, Used Amount
-	// base is where the margin for exempt writes begins: the limit, or the lowest use since the
-	// quota was set if that is higher. A limit below the use thus leaves the margin whole.
+	// base is where the margin for exempt writes starts: the limit, or the lowest usage since the
+	// quota was set if that is higher. Setting a limit below the usage thus leaves the full margin.
 	base Amount
 }
 
@@ -57,13 +57,13 @@ func (q *PrefixQuota) covers(key []byte) bool {
 	return len(key) >= len(q.Prefix) && string(key[:len(q.Prefix)]) == q.Prefix
 }
 
-// lowerBase moves the base down to the use, but not below the limit.
+// lowerBase lowers the base to the usage, but not below the limit.
 func (q *PrefixQuota) lowerBase() {
 	q.base.Bytes = max(q.Limit.Bytes, min(q.base.Bytes, q.Used.Bytes))
 	q.base.Keys = max(q.Limit.Keys, min(q.base.Keys, q.Used.Keys))
 }
 
-// digest is the quota's part of the content hash.
+// digest returns the quota's contribution to the content hash.
 func (q *PrefixQuota) digest() uint64 {
 	d := digest([]byte(q.Prefix))
 	for _, a := range [...]Amount{q.Limit, q.Used, q.base} {
@@ -74,13 +74,13 @@ func (q *PrefixQuota) digest() uint64 {
 
 // quotaTable holds the prefix quotas. No prefix begins with another, so a key has at most one.
 type quotaTable struct {
-	list      []PrefixQuota // by prefix
+	list      []PrefixQuota // sorted by prefix
 	published bool          // a view shares list
-	touched   []int         // quotas whose use the open transaction has changed
+	touched   []int         // quotas whose usage the open transaction has changed
 }
 
-// find returns the index of the quota that covers key, or -1. A waiter's mark is covered by the
-// quota of the key that it names, because that key's writers may write it.
+// find returns the index of the quota that covers key, or -1. A waiter's marker key counts against
+// the quota of the key that it names, because that key's writers may write it.
 func (t *quotaTable) find(key []byte) int {
 	if mark, ok := parseMark(key); ok {
 		key = []byte(mark.Key)
@@ -97,7 +97,7 @@ func (t *quotaTable) search(prefix string) (int, bool) {
 	return slices.BinarySearchFunc(t.list, prefix, func(q PrefixQuota, p string) int { return strings.Compare(q.Prefix, p) })
 }
 
-// unshare must precede each change of the list.
+// unshare copies the list if a view shares it. Call it before each change.
 func (t *quotaTable) unshare() {
 	if t.published {
 		t.list, t.published = slices.Clone(t.list), false
@@ -109,7 +109,7 @@ func (t *quotaTable) publish() []PrefixQuota {
 	return t.list
 }
 
-// checkNew returns an error unless a quota for a prefix that has none may be added.
+// checkNew returns an error if a new quota for prefix cannot be added.
 func (t *quotaTable) checkNew(prefix string) error {
 	switch {
 	case prefix == "":
@@ -128,7 +128,7 @@ func (t *quotaTable) checkNew(prefix string) error {
 	return nil
 }
 
-// charge changes the use of the quota that covers key, if there is one.
+// charge adds delta to the usage of the quota that covers key, if there is one.
 func (m *Machine) charge(key []byte, delta Amount) {
 	t := &m.quotas
 	i := t.find(key)
@@ -139,7 +139,7 @@ func (m *Machine) charge(key []byte, delta Amount) {
 	// A range delete charges one quota many times in a row.
 	if n := len(t.touched); n == 0 || t.touched[n-1] != i && !slices.Contains(t.touched, i) {
 		t.touched = append(t.touched, i)
-		m.content.drop(t.list[i].digest())
+		m.content.remove(t.list[i].digest())
 	}
 	t.list[i].Used.add(delta)
 }
@@ -153,7 +153,7 @@ func (m *Machine) chargePut(key, value []byte, prev mvcc.Record) {
 	m.charge(key, delta)
 }
 
-// settleCharges ends the charges of a transaction.
+// settleCharges updates the bases and digests of the quotas that a transaction has charged.
 func (m *Machine) settleCharges() {
 	t := &m.quotas
 	for _, i := range t.touched {
@@ -205,7 +205,7 @@ func (m *Machine) applySetQuota(body []byte, want bool) ([]byte, error) {
 	}
 	t.unshare()
 	if found {
-		m.content.drop(t.list[i].digest())
+		m.content.remove(t.list[i].digest())
 	} else {
 		w := m.begin()
 		used := measure(w.Tx, allKeys, set.Prefix)
@@ -243,7 +243,7 @@ func (m *Machine) applyRemoveQuota(body []byte, want bool) ([]byte, error) {
 	q := t.list[i]
 	t.unshare()
 	t.list = slices.Delete(t.list, i, i+1)
-	m.content.drop(q.digest())
+	m.content.remove(q.digest())
 	m.hash.fold(effectQuota, digest([]byte(q.Prefix)), 0)
 	m.log.Info("prefix quota removed", "prefix", q.Prefix)
 	if !want {
@@ -252,7 +252,7 @@ func (m *Machine) applyRemoveQuota(body []byte, want bool) ([]byte, error) {
 	return EncodeQuotas(q), nil
 }
 
-// restoreQuotas reads the quotas of a checkpoint, and counts their use from its keys.
+// restoreQuotas decodes the quotas of a checkpoint and recomputes their usage from the keys.
 func (m *Machine) restoreQuotas(stored []byte) error {
 	if simbug.On(simbug.QuotasLost) {
 		return nil

@@ -11,9 +11,9 @@ import (
 )
 
 // A write cannot be undone, so its effect on prefix quotas is computed before it is executed. Most
-// writes would fit even if they replaced nothing, and pass without a look at the store.
+// writes would fit even if they replaced nothing, and are admitted without reading the store.
 //
-// These checks precede those of the cluster's quota: a write that they refuse raises no alarm.
+// These checks precede those of the cluster's quota, so a write that they reject raises no alarm.
 
 // fits reports whether the quota that covers key, if any, has room for growth.
 func (t *quotaTable) fits(key []byte, growth Amount) bool {
@@ -26,7 +26,7 @@ func (t *quotaTable) fits(key []byte, growth Amount) bool {
 		(q.Limit.Keys == Unlimited || q.Used.Keys+growth.Keys <= q.Limit.Keys)
 }
 
-// maxGrowth returns an upper bound of what a put adds.
+// maxGrowth returns an upper bound on the usage that a put adds.
 func (p *putRequest) maxGrowth() Amount {
 	return Amount{Bytes: int64(len(p.key) + len(p.value)), Keys: 1}
 }
@@ -45,7 +45,7 @@ func (t *txnRequest) eachPut(visit func(*putRequest)) {
 	}
 }
 
-// checkPutQuota refuses a put that exceeds a prefix quota.
+// checkPutQuota rejects a put that exceeds a prefix quota.
 func (m *Machine) checkPutQuota(p *putRequest) error {
 	if m.quotas.fits(p.key, p.maxGrowth()) {
 		return nil
@@ -53,7 +53,7 @@ func (m *Machine) checkPutQuota(p *putRequest) error {
 	return m.checkNetGrowth(&txnRequest{success: []operation{{kind: opPut, put: *p}}})
 }
 
-// checkTxnQuota refuses a txn that exceeds a prefix quota.
+// checkTxnQuota rejects a txn that exceeds a prefix quota.
 func (m *Machine) checkTxnQuota(r *txnRequest) error {
 	var growth Amount
 	r.eachPut(func(p *putRequest) { growth.add(p.maxGrowth()) })
@@ -65,12 +65,12 @@ func (m *Machine) checkTxnQuota(r *txnRequest) error {
 	return m.checkNetGrowth(r)
 }
 
-// checkNetGrowth judges a txn by the net effect of the operations that it would execute.
+// checkNetGrowth checks the net effect of the operations that a txn would execute.
 func (m *Machine) checkNetGrowth(r *txnRequest) error {
 	w := m.begin()
 	defer w.commit() // nothing is written
 	run := txnRun{state: w.Tx, leases: m.leases, rev: m.kv.Rev(), compactRev: m.kv.CompactRev()}
-	run.choose(r)
+	run.choosePath(r)
 	if err := run.check(r); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ type plannedDelete struct {
 }
 
 func (w *writePlan) collect(run *txnRun, r *txnRequest) {
-	_, ops := run.take(r)
+	_, ops := run.nextBranch(r)
 	for i := range ops {
 		switch o, step := &ops[i], len(w.puts)+len(w.deletes); o.kind {
 		case opPut:
@@ -130,10 +130,10 @@ func (w *writePlan) collect(run *txnRun, r *txnRequest) {
 	}
 }
 
-// deleted returns the existing keys of a prefix's quota that the deletes remove, each counted once.
-// The deletes must be sorted.
+// deleted returns the usage under prefix that the deletes free, counting each key once. The deletes
+// must be sorted.
 func (w *writePlan) deleted(prefix string) (sum Amount) {
-	from := allKeys.Begin() // everything before it has been counted
+	from := allKeys.Begin() // keys before from have been counted
 	for _, d := range w.deletes {
 		from = max(from, d.Begin())
 		end, bounded := d.End()
@@ -183,7 +183,7 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 		if existed {
 			delta = Amount{Bytes: delta.Bytes - recordSize(old)}
 		}
-		if existed && deletedBefore { // the key stays after all
+		if existed && deletedBefore { // the put recreates the key
 			gone.add(Amount{Bytes: -recordSize(old), Keys: -1})
 		}
 		if growth.add(delta); delta.Bytes <= 0 {
@@ -203,7 +203,7 @@ func (w *writePlan) effect(prefix string, puts []plannedPut) (growth Amount, cla
 	return Amount{Bytes: growth.Bytes - gone.Bytes, Keys: growth.Keys - gone.Keys}, class
 }
 
-// admit refuses growth that ends above the limit, or above the margin if the class has one.
+// admit rejects growth beyond the limit, or beyond the margin if the class has one.
 func (q *PrefixQuota) admit(growth Amount, class reserve.Class) error {
 	for _, d := range [...]struct {
 		unit                                 string

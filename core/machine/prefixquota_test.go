@@ -30,7 +30,8 @@ func mustAll(t *testing.T, errs ...error) {
 	}
 }
 
-// quotaTestKeys replace the generator's keys "a" to "h", one set a seed. Each set is sorted.
+// quotaTestKeys holds sorted sets of keys. Each seed uses one in place of the generator's keys "a"
+// to "h".
 var quotaTestKeys = [][]string{
 	{"a", "a/1", "a/2", "a/3", "b/1", "b/2", "c", "\xff\xff1"},
 	{"a/dead/1", "a/held/time/1", "a/held/work/1", "a/items/1", "a/marks/1", "a/ready/1", "a/ready/2", "b/ready/1"},
@@ -76,11 +77,11 @@ func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 		p := newPair(t)
 		g := &gen{rng: rand.New(rand.NewPCG(seed, 9)), rev: p.s.Rev}
 		for step := range 300 {
-			if g.one(12) {
+			if g.oneIn(12) {
 				prefix, limit := prefixes[g.rng.IntN(len(prefixes))], spec.Amount{g.rng.Int64N(60) - 1, g.rng.Int64N(5) - 1}
 				c := machine.Command{Kind: machine.SetQuota, Body: quotaBody(prefix, limit[0], limit[1])}
 				var want error
-				if g.one(4) {
+				if g.oneIn(4) {
 					c.Kind, want = machine.RemoveQuota, p.s.RemoveQuota(prefix)
 				} else {
 					want = p.s.SetQuota(prefix, limit)
@@ -117,7 +118,7 @@ func TestPrefixQuotasFollowTheSpecAcrossCheckpoints(t *testing.T) {
 	}
 }
 
-func TestAPrefixQuotaRefusesByNameAndRaisesNoAlarm(t *testing.T) {
+func TestPrefixQuotaErrorNamesPrefixAndRaisesNoAlarm(t *testing.T) {
 	r := newRig(t, machine.Config{Settings: machine.Settings{Quota: 4096}})
 	mustAll(t, r.put("/a/1", "123456", 0), r.setQuota("/a/", 20, machine.Unlimited))
 	err := r.put("/a/2", strings.Repeat("x", 8192), 0) // exceeds the cluster's quota too
@@ -158,7 +159,7 @@ func TestInvalidPrefixQuotasAreRefused(t *testing.T) {
 	mustAll(t, r.setQuota("/a/b/", 2, 2))
 }
 
-func TestFailuresAndDrainsPassAFullPrefixButNotWithoutBound(t *testing.T) {
+func TestFullPrefixAdmitsHealthAndDrainsWithinMargin(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	mustAll(t, r.put(instanceKey, "{}", 0), r.put("/muster/v1/svc/large", strings.Repeat("x", 1000), 0), r.setQuota("/muster/v1/", 0, 0))
 	start := r.m.Publish().Quotas[0].Used
@@ -173,7 +174,8 @@ func TestFailuresAndDrainsPassAFullPrefixButNotWithoutBound(t *testing.T) {
 			t.Fatal("a health report grows without bound")
 		}
 	}
-	mustAll(t, r.put(overrideKey, strings.Repeat("x", 60<<10), 0)) // operators keep a share
+	// part of the margin is reserved for operators
+	mustAll(t, r.put(overrideKey, strings.Repeat("x", 60<<10), 0))
 	for i := 0; r.put(fmt.Sprint("/muster/v1/ovr-node/", i), "", 0) == nil; i++ {
 		if i > reserve.MinMarginKeys {
 			t.Fatal("overrides grow without bound")
@@ -188,7 +190,7 @@ func TestARestoredClusterKeepsItsPrefixQuotas(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	mustAll(t, r.put("/a/1", "v", 0), r.setQuota("/a/", 100, 1))
 	v := r.m.Publish()
-	m, err := machine.Refound(machine.Config{}, dump(t, v), 1000, true, founders()...)
+	m, err := machine.Refound(machine.Config{}, dump(t, v), 1000, true, initialMembers()...)
 	mustAll(t, err)
 	if got := m.Publish().Quotas; !slices.Equal(got, v.Quotas) {
 		t.Errorf("got %v, want %v", got, v.Quotas)

@@ -7,20 +7,20 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// The quota counts logical bytes: all versions that compaction hasn't given up,
-// and leases. It is equal on all members whatever each has physically freed.
-// What takes space (put, txn with a put, grant) is refused before it is applied;
-// what gives back space always passes. Some writes may go on into the reserve (reserve.go).
-// A txn that gives a waiter its turn also passes (waiting.go).
+// The quota counts logical bytes: all uncompacted versions, and leases. The count is equal on all
+// members, regardless of the memory that each has freed. Commands that take space (put, txn with a
+// put, grant) are rejected before they are applied; commands that free space are always admitted.
+// Some writes may use the reserve (reserve.go). A txn that only ends a client's wait is also
+// admitted (waiting.go).
 
 const (
 	leaseCost = 64 // charged for a lease
-	putCost   = 64 // charged for a put beyond key and value, before the store's own count is known
+	putCost   = 64 // estimated overhead of a put, in addition to key and value
 )
 
 func costPut(key, value int) int64 { return int64(putCost + key + value) }
 
-// cost is what the dearer branch of a txn may take.
+// cost returns the space that the more expensive branch of a txn may take.
 func (t *txnRequest) cost() int64 { return max(costOps(t.success), costOps(t.failure)) }
 
 func costOps(ops []operation) (n int64) {
@@ -35,12 +35,11 @@ func costOps(ops []operation) (n int64) {
 	return n
 }
 
-// used is the space taken, as the quota counts it.
+// used returns the bytes that count against the quota.
 func (m *Machine) used() int64 { return m.kv.Bytes() + int64(m.leases.Len())*leaseCost }
 
-// admit refuses what would exceed the quota, raising the alarm in the name of
-// the member that took the request, and everything that takes space while the
-// alarm stands.
+// admit rejects a write that would exceed the quota, and raises the NOSPACE alarm for the member
+// that received the request. While the alarm is active, it rejects every write that takes space.
 func (m *Machine) admit(cost int64, member uint64) error {
 	if cost == 0 {
 		return nil
@@ -69,11 +68,11 @@ func (m *Machine) settleQuota(before int64) {
 	}
 }
 
-// ClearsAt returns the bytes in use at or below which the NOSPACE alarm clears itself.
+// ClearsAt returns the usage at or below which the NOSPACE alarm is cleared automatically.
 func ClearsAt(quota int64) int64 { return quota - quota/8 }
 
-// clearFull clears the NOSPACE alarms once an eighth of the quota is free again,
-// so that the alarm doesn't flicker at the limit.
+// clearFull clears the NOSPACE alarms once an eighth of the quota is free. The hysteresis keeps the
+// alarm from flapping at the limit.
 func (m *Machine) clearFull() {
 	q := m.settings.Quota
 	if q >= 0 && m.used() > ClearsAt(q) {
@@ -85,24 +84,27 @@ func (m *Machine) clearFull() {
 			m.setAlarm(a, false)
 		}
 	}
-	m.log.Info("quota has room again", "used", m.used(), "quota", q)
+	m.log.Info("usage is below the quota again; cleared the NOSPACE alarm", "used", m.used(), "quota", q)
 }
 
-// noticeable is how long the NOSPACE alarm is told at least. One large value may raise it in a store with much room, where it ends
-// at once: nobody would know why his write was refused.
-const noticeable = time.Minute
+// minAlarmReport is the minimum time for which a NOSPACE alarm is reported. One large value can
+// raise the alarm in a mostly empty store, where it clears immediately; the operator could then not
+// see why the write was rejected.
+const minAlarmReport = time.Minute
 
-// shortage is who last found no space, and when. It is no part of the replicated state: it bars no writes, and a restart forgets it.
+// A shortage records which member last hit the quota, and when. It is not replicated state: it
+// blocks no writes and is lost on restart.
 type shortage struct {
 	member uint64
-	time   int64 // of the leader, unix nanoseconds
+	time   int64 // leader's clock, in Unix nanoseconds
 }
 
-// Told are the alarms as operators and programs hear of them: those in force, and NOSPACE for a while after it began.
+// ReportedAlarms returns the alarms to report to clients: the active ones, and a NOSPACE alarm that
+// was raised within the last minute.
 func (v *View) Told(now time.Time) []RaisedAlarm {
 	recent := RaisedAlarm{Member: v.shortage.member, Type: pb.AlarmType_NOSPACE}
 	i, found := slices.BinarySearchFunc(v.Alarms, recent, compareAlarms)
-	if v.shortage.time == 0 || now.UnixNano()-v.shortage.time > int64(noticeable) || found {
+	if v.shortage.time == 0 || now.UnixNano()-v.shortage.time > int64(minAlarmReport) || found {
 		return v.Alarms
 	}
 	return slices.Insert(slices.Clone(v.Alarms), i, recent)

@@ -48,11 +48,11 @@ func dump(t testing.TB, v *machine.View) buckets {
 	return out
 }
 
-func founders() []membership.Member {
+func initialMembers() []membership.Member {
 	return []membership.Member{{ID: 1, PeerURLs: []string{"http://a"}}, {ID: 2, PeerURLs: []string{"http://b"}}}
 }
 
-// History of one run in comparable form.
+// A run is the outcome of one execution, in comparable form.
 type run struct {
 	results []string
 	events  []string
@@ -61,23 +61,23 @@ type run struct {
 	used    int64
 }
 
-// execute applies commands in entries, disturbed by rng in all the ways that
-// must not matter. A nil rng is the plain way.
+// execute applies the commands, using rng to vary everything that must not affect the outcome. A
+// nil rng varies nothing.
 func execute(t *testing.T, commands [][]byte, rng *rand.Rand) run {
 	t.Helper()
 	cfg := machine.Config{Settings: machine.Settings{Quota: 20_000}}
-	m, err := machine.New(cfg, founders()...)
+	m, err := machine.New(cfg, initialMembers()...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	chance := func(n int) bool { return rng != nil && rng.IntN(n) == 0 }
 	var out run
 	index := uint64(0)
-	var held []*machine.View // keeps copy-on-write busy
+	var held []*machine.View // retained to exercise copy-on-write
 	for len(commands) > 0 {
 		batch := 1
 		if rng != nil {
-			batch = rng.IntN(6) // 0: raft's empty entry
+			batch = rng.IntN(6) // 0 is an empty raft entry
 		}
 		batch = min(batch, len(commands))
 		index++
@@ -114,7 +114,7 @@ func execute(t *testing.T, commands [][]byte, rng *rand.Rand) run {
 	}
 	v := m.Publish()
 	out.final, out.hash, out.used = dump(t, v), v.Hash, v.Used
-	// Where the entries ended is all that may differ.
+	// Only the entry boundaries may differ between runs.
 	out.final["meta"] = slices.DeleteFunc(out.final["meta"], func(p [2][]byte) bool { return string(p[0]) == "consistent_index" })
 	return out
 }
@@ -126,7 +126,7 @@ func TestBatchingPublishingAndCheckpointsChangeNothing(t *testing.T) {
 	}
 	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 9))
-		s := spec.New() // only to know about where the revision is
+		s := spec.New() // used only to estimate the current revision
 		g := &gen{rng: rng, rev: s.Rev}
 		var commands [][]byte
 		for id := range 800 {
@@ -135,7 +135,7 @@ func TestBatchingPublishingAndCheckpointsChangeNothing(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.Apply(req); err == nil && g.one(3) {
+			if _, err := s.Apply(req); err == nil && g.oneIn(3) {
 				body = append([]byte(nil), body...)
 			}
 			switch rng.IntN(40) {
@@ -166,7 +166,7 @@ func TestBatchingPublishingAndCheckpointsChangeNothing(t *testing.T) {
 			other := execute(t, commands, rand.New(rand.NewPCG(seed, 100+variant)))
 			for i, want := range plain.results {
 				got := other.results[i]
-				if len(got) < len(want) { // no reply was wanted
+				if len(got) < len(want) { // no reply was requested
 					want = want[:len(got)]
 				}
 				if got != want {
@@ -174,7 +174,7 @@ func TestBatchingPublishingAndCheckpointsChangeNothing(t *testing.T) {
 				}
 			}
 			if !slices.Equal(other.events, plain.events) {
-				t.Fatalf("seed %d variant %d: other events", seed, variant)
+				t.Fatalf("seed %d variant %d: the events differ", seed, variant)
 			}
 			if other.hash != plain.hash || other.used != plain.used {
 				t.Fatalf("seed %d variant %d: hash %x used %d, want %x and %d", seed, variant, other.hash, other.used, plain.hash, plain.used)

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// txnRequest is an etcdserverpb.TxnRequest in a form that is cheap to read from
-// its bytes and can be used again. Its slices alias what it was read from.
+// txnRequest is an etcdserverpb.TxnRequest in a reusable form that is cheap to decode. Its slices
+// alias the input.
 type txnRequest struct {
 	compare          []comparison
 	success, failure []operation
@@ -22,7 +22,7 @@ type comparison struct {
 	result     pb.Compare_CompareResult
 	target     pb.Compare_CompareTarget
 	key, end   []byte
-	union      protowire.Number // which operand was given, by its field; 0: none
+	union      protowire.Number // field number of the operand, or 0 if none
 	number     int64
 	operandVal []byte
 }
@@ -46,7 +46,7 @@ const (
 	opTxn    opKind = 4
 )
 
-// operation is an etcdserverpb.RequestOp; what kind names is set. 0 is none.
+// operation is an etcdserverpb.RequestOp. kind selects the valid field, or is 0 if none is set.
 type operation struct {
 	kind opKind
 	rng  mvcc.RangeOptions
@@ -55,11 +55,11 @@ type operation struct {
 	txn  *txnRequest
 }
 
-// maxNesting is how deep txns may be nested in one another in bytes that are to
-// be read at all; how deep they may be is settled by the limit of operations.
+// maxNesting bounds the depth of nested txns that the decoder accepts. The limit on operations
+// bounds the depth of valid txns further.
 const maxNesting = 1000
 
-// parse reads a request. Fields that come twice are merged as protobuf has it.
+// parse decodes a request. Repeated occurrences of a field are merged, as in protobuf.
 func (t *txnRequest) parse(b []byte, depth int) error {
 	if depth > maxNesting {
 		return fmt.Errorf("%w: txns nested too deep", ErrMalformed)
@@ -75,13 +75,13 @@ func (t *txnRequest) parse(b []byte, depth int) error {
 		}
 		switch f.Num {
 		case 1:
-			t.compare = grow(t.compare)
+			t.compare = appendZero(t.compare)
 			err = last(t.compare).parse(f.Bytes)
 		case 2:
-			t.success = grow(t.success)
+			t.success = appendZero(t.success)
 			err = last(t.success).parse(f.Bytes, depth)
 		case 3:
-			t.failure = grow(t.failure)
+			t.failure = appendZero(t.failure)
 			err = last(t.failure).parse(f.Bytes, depth)
 		}
 		if err != nil {
@@ -91,16 +91,15 @@ func (t *txnRequest) parse(b []byte, depth int) error {
 	return nil
 }
 
-// grow adds a zero element.
-func grow[E any](s []E) []E {
+// appendZero appends a zero element to s.
+func appendZero[E any](s []E) []E {
 	var zero E
 	return append(s, zero)
 }
 
 func last[E any](s []E) *E { return &s[len(s)-1] }
 
-// reset empties the request for the next use, unless it has become so large
-// that keeping it would be a waste.
+// reset clears the request for reuse. It drops slices that have grown too large to keep.
 func (t *txnRequest) reset() {
 	const keep = 256
 	if cap(t.compare) > keep || cap(t.success) > keep || cap(t.failure) > keep {
@@ -142,7 +141,7 @@ func (c *comparison) parse(b []byte) error {
 	return nil
 }
 
-// operand is the number to compare with, 0 if another one was given.
+// operand returns the numeric operand in the given field, or 0 if another field was set.
 func (c *comparison) operand(union protowire.Number) int64 {
 	if c.union != union {
 		return 0
@@ -168,7 +167,7 @@ func (o *operation) parse(b []byte, depth int) error {
 			continue
 		}
 		if kind := opKind(f.Num); kind != o.kind {
-			*o = operation{kind: kind} // of several kinds the last one counts
+			*o = operation{kind: kind} // as in a protobuf oneof, the last kind wins
 		}
 		switch o.kind {
 		case opRange:
@@ -190,7 +189,7 @@ func (o *operation) parse(b []byte, depth int) error {
 	return nil
 }
 
-// parseRange reads an etcdserverpb.RangeRequest.
+// parseRange decodes an etcdserverpb.RangeRequest.
 func parseRange(o *mvcc.RangeOptions, b []byte) error {
 	for len(b) > 0 {
 		f, rest, err := pbwire.Next(b)
@@ -236,7 +235,7 @@ func parseRange(o *mvcc.RangeOptions, b []byte) error {
 	return nil
 }
 
-// txnOf takes over a decoded request.
+// txnOf converts a decoded request.
 func txnOf(r *pb.TxnRequest) *txnRequest {
 	t := &txnRequest{compare: make([]comparison, 0, len(r.GetCompare()))}
 	for _, c := range r.GetCompare() {
@@ -288,11 +287,11 @@ func putOf(r *pb.PutRequest) putRequest {
 	return putRequest{
 		key: r.GetKey(), value: r.GetValue(), lease: r.GetLease(),
 		prevKV: r.GetPrevKv(), ignoreValue: r.GetIgnoreValue(), ignoreLease: r.GetIgnoreLease(),
-		origin: originIn(r, originField),
+		origin: readOrigin(r, originField),
 	}
 }
 
-// RangeOptions says in mvcc's terms what a range request asks for.
+// RangeOptions converts a range request to mvcc options.
 func RangeOptions(r *pb.RangeRequest) mvcc.RangeOptions {
 	return mvcc.RangeOptions{
 		Key: r.GetKey(), End: r.GetRangeEnd(), Rev: r.GetRevision(), Limit: r.GetLimit(),

@@ -5,9 +5,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// The reserve is room above the quota for the writes that package reserve names. It has its own
-// account, because the store also exceeds the quota for other reasons: deletes always pass and
-// leave tombstones, and the quota can be lowered. Neither may use up the reserve.
+// The reserve is space above the quota for the writes that package reserve lists. It is accounted
+// separately, because the store can also exceed the quota for other reasons: deletes are always
+// admitted and leave tombstones, and the quota can be lowered. Neither may use up the reserve.
 
 // reserveLevel is the feature level that introduced the reserve.
 const reserveLevel Level = 3
@@ -79,7 +79,7 @@ func (m *Machine) admitGrant(id int64, member uint64) error {
 	return nil
 }
 
-// drawReserve reports whether the reserve admits a write that the quota has refused.
+// drawReserve reports whether the reserve admits a write that the quota has rejected.
 func (m *Machine) drawReserve(cost int64, class reserve.Class) bool {
 	if simbug.On(simbug.FullStoreFreezes) {
 		return false
@@ -93,8 +93,8 @@ func (m *Machine) drawReserve(cost int64, class reserve.Class) bool {
 	return m.reserve.drawing
 }
 
-// settleReserve runs after each command, with the bytes in use before it. It charges what a write
-// from the reserve has added, and refunds what any command has freed.
+// settleReserve runs after each command, given the usage before it. It charges the bytes that a
+// write from the reserve added, and refunds the bytes that any command freed.
 func (m *Machine) settleReserve(before int64) {
 	r := &m.reserve
 	if !r.drawing && r.spent == 0 {

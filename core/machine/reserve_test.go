@@ -20,7 +20,8 @@ const (
 	overrideKey = "/muster/v1/ovr/default/web/a"
 )
 
-// fullRig returns a machine at a level whose quota is used up by ordinary keys. It holds instanceKey.
+// fullRig returns a machine at the given level whose quota is used up by ordinary keys. It holds
+// instanceKey.
 func fullRig(t *testing.T, level machine.Level) *rig {
 	t.Helper()
 	r := newRig(t, machine.Config{Settings: machine.Settings{Quota: smallQuota}})
@@ -35,7 +36,7 @@ func fullRig(t *testing.T, level machine.Level) *rig {
 	return r
 }
 
-// fillWith overwrites key until that is refused, and returns how much the store has grown.
+// fillWith overwrites key until a write is rejected, and returns how much the store has grown.
 func (r *rig) fillWith(key string) int64 {
 	before := r.m.Publish().Used
 	for i := 0; r.put(key, strings.Repeat("x", 8<<10), 0) == nil; i++ {

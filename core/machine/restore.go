@@ -18,32 +18,32 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// The refusals of Restore.
+// Errors returned by Restore.
 var (
-	// ErrBadCheckpoint means that a checkpoint's buckets don't make sense.
+	// ErrBadCheckpoint means that a checkpoint's contents are invalid.
 	ErrBadCheckpoint = errors.New("checkpoint is not usable")
-	// ErrNewerCheckpoint means a checkpoint that a newer release wrote.
-	ErrNewerCheckpoint = errors.New("checkpoint was written by a newer release: start that or a later one on this data")
+	// ErrNewerCheckpoint means that a newer release wrote the checkpoint.
+	ErrNewerCheckpoint = errors.New("checkpoint was written by a newer release: use that release or a later one with this data")
 )
 
-// Source is where a checkpoint's buckets are read from.
+// A Source provides the buckets of a checkpoint.
 type Source interface {
-	// Each calls fn for every pair of a bucket in key order and passes on its error;
-	// a bucket that isn't there has no pairs. Key and value are valid during the call.
+	// Each calls fn for every pair of a bucket in key order, and returns the first error. A missing
+	// bucket has no pairs. Key and value are valid only during the call.
 	Each(bucket string, fn func(key, value []byte) error) error
 }
 
-// Restore returns the machine whose View gave the buckets in src. A snapshot
-// made by etcd will do as well.
+// Restore returns the machine stored in src, which is a checkpoint or an etcd snapshot.
 func Restore(cfg Config, src Source) (*Machine, error) {
 	return restore(cfg, src, func(rev, compactRev int64) (int64, int64) { return rev, compactRev })
 }
 
-// Refound returns the state with which every member of a new cluster begins that
-// takes over the data in src: keys, leases and prefix quotas are those of src, members are the
-// given ones, the index is 0; settings are those of cfg and, where it leaves them open, of src. The revision is raised by bump and, if asked for,
-// all history up to there is marked compacted, so that nobody who knew the old
-// cluster mistakes a new revision for an old one. The lineage is kept and the history ID cleared.
+// RestoreAsNewCluster returns the initial state of a new cluster with the given members and the
+// keys, leases and prefix quotas of src, at index 0. Settings come from cfg or, where cfg has none,
+// from src. The lineage is kept and the history ID is cleared.
+//
+// The revision is raised by bump. If markCompacted is set, all earlier revisions are marked
+// compacted, so that clients of the old cluster cannot mistake a new revision for an old one.
 func Refound(cfg Config, src Source, bump int64, markCompacted bool, members ...membership.Member) (*Machine, error) {
 	if bump < 0 || bump > math.MaxInt64/2 {
 		return nil, fmt.Errorf("%w: revision bump of %d", ErrBadCheckpoint, bump)
@@ -69,9 +69,10 @@ func Refound(cfg Config, src Source, bump int64, markCompacted bool, members ...
 	m.members.SetMaxLearners(int(m.settings.MaxLearners))
 	m.alarms, m.full, m.disputed, m.clusterVersion = nil, false, false, ""
 	m.history.History, m.advance = 0, pendingAdvance{}
-	m.index, m.term, m.hash, m.recent = 0, 0, 0, hashLog{} // the content is what it is
-	// A member founded from other data, or from none, is found out by the first
-	// comparison of hashes.
+	// The content hash stays, because the data is unchanged.
+	m.index, m.term, m.hash, m.recent = 0, 0, 0, hashLog{}
+	// Seed the running hash from the data, so that the first hash check detects a member that was
+	// started from different data or from none.
 	v := m.kv.Publish()
 	content, compactRev, rev, err := v.HashKV(0)
 	if err != nil {
@@ -82,8 +83,8 @@ func Refound(cfg Config, src Source, bump int64, markCompacted bool, members ...
 	return m, nil
 }
 
-// restoring collects what the buckets say.
-type restoring struct {
+// A restorer collects the contents of a checkpoint's buckets.
+type restorer struct {
 	m          *Machine
 	loader     *mvcc.Loader
 	rev        int64
@@ -92,16 +93,16 @@ type restoring struct {
 	removed    []uint64
 	confState  *etcdConfState
 	alarms     []RaisedAlarm
-	auth       restoringAuth
+	auth       authLoader
 	hash       runningHash
 	quotas     []byte
-	ours       bool // there is a bucket muster
+	fromMuster bool // the checkpoint has a muster bucket
 }
 
 func restore(cfg Config, src Source, adjust func(rev, compactRev int64) (int64, int64)) (*Machine, error) {
-	r := restoring{
+	r := restorer{
 		m: &Machine{
-			log: cfg.logger(), loggedIn: cfg.LoggedIn, filling: cfg.Filling, leases: lease.NewTable(), settings: cfg.Settings.withDefaults(), speaks: cfg.speaks(), level: FirstLevel,
+			log: cfg.logger(), loggedIn: cfg.LoggedIn, filling: cfg.Filling, leases: lease.NewTable(), settings: cfg.Settings.withDefaults(), maxLevel: cfg.maxLevel(), level: FirstLevel,
 		},
 		loader:     mvcc.NewLoader(),
 		compactRev: -1,
@@ -113,17 +114,17 @@ func restore(cfg Config, src Source, adjust func(rev, compactRev int64) (int64, 
 		name string
 		read func(k, v []byte) error
 	}{
-		{bucketMuster, r.muster}, // first: its format may be refused
-		{bucketAuth, r.auth.setting},
-		{bucketUsers, r.auth.user},
-		{bucketRoles, r.auth.role},
-		{bucketMeta, r.meta},
-		{bucketKey, r.key},
-		{bucketLease, r.lease},
-		{bucketMembers, r.member},
-		{bucketRemoved, r.removedMember},
-		{bucketCluster, r.cluster},
-		{bucketAlarm, r.alarm},
+		{bucketMuster, r.readMuster}, // first, to reject an unknown format early
+		{bucketAuth, r.auth.readSetting},
+		{bucketUsers, r.auth.readUser},
+		{bucketRoles, r.auth.readRole},
+		{bucketMeta, r.readMeta},
+		{bucketKey, r.readKey},
+		{bucketLease, r.readLease},
+		{bucketMembers, r.readMember},
+		{bucketRemoved, r.readRemovedMember},
+		{bucketCluster, r.readCluster},
+		{bucketAlarm, r.readAlarm},
 	} {
 		if err := src.Each(b.name, b.read); err != nil {
 			return nil, fmt.Errorf("bucket %q: %w", b.name, err)
@@ -132,24 +133,23 @@ func restore(cfg Config, src Source, adjust func(rev, compactRev int64) (int64, 
 	return r.finish(cfg, adjust)
 }
 
-// maxRevision is far beyond what any cluster reaches, and as far from where
-// numbers end.
+// maxRevision is far above any real revision, and far below the int64 limit.
 const maxRevision = 1 << 62
 
-func (r *restoring) finish(cfg Config, adjust func(rev, compactRev int64) (int64, int64)) (_ *Machine, err error) {
+func (r *restorer) finish(cfg Config, adjust func(rev, compactRev int64) (int64, int64)) (_ *Machine, err error) {
 	m := r.m
-	// Before it is raised, too: raised beyond where numbers end it would be small.
+	// Check the revision before adjusting it too, because the addition could overflow.
 	rev, compactRev := max(r.rev, r.compactRev), r.compactRev
 	if rev <= maxRevision {
 		rev, compactRev = adjust(rev, compactRev)
 	}
 	if rev > maxRevision {
-		return nil, fmt.Errorf("%w: revision %d leaves no room for more", ErrBadCheckpoint, rev)
+		return nil, fmt.Errorf("%w: revision %d is too large", ErrBadCheckpoint, rev)
 	}
 	if m.kv, err = r.loader.Finish(rev, compactRev); err != nil {
 		return nil, fmt.Errorf("bucket %q: %w", bucketKey, err)
 	}
-	// Which keys go with a lease is written in the keys.
+	// Rebuild the lease attachments from the keys' records.
 	err = m.kv.Publish().RangeEach(mvcc.RangeOptions{Key: []byte{0}, End: []byte{0}}, func(rec mvcc.Record) bool {
 		m.content.add(digest(rec))
 		if id := rec.Lease(); id != 0 {
@@ -178,27 +178,27 @@ func (r *restoring) finish(cfg Config, adjust func(rev, compactRev int64) (int64
 	for _, a := range r.alarms {
 		m.setAlarm(a, true)
 	}
-	if !r.ours {
+	if !r.fromMuster {
 		m.full = m.alarms.has(pb.AlarmType_NOSPACE)
 	}
-	m.hash = r.hash // last: reading a state is no effect
+	m.hash = r.hash // set last, because restoring must not count as an effect
 	m.recent.add(m.index, m.stateHash())
 	return m, nil
 }
 
-func number(k, v []byte) (uint64, error) {
+func parseUint64(k, v []byte) (uint64, error) {
 	if len(v) != 8 {
 		return 0, fmt.Errorf("%w: %q has %d bytes instead of 8", ErrBadCheckpoint, k, len(v))
 	}
 	return binary.BigEndian.Uint64(v), nil
 }
 
-func (r *restoring) muster(k, v []byte) error {
-	r.ours = true
+func (r *restorer) readMuster(k, v []byte) error {
+	r.fromMuster = true
 	m := r.m
 	switch string(k) {
 	case musterFormat:
-		n, err := number(k, v)
+		n, err := parseUint64(k, v)
 		if err == nil && n != musterFormatVersion {
 			err = fmt.Errorf("%w: format %d, this release reads %d", ErrNewerCheckpoint, n, musterFormatVersion)
 		}
@@ -212,9 +212,9 @@ func (r *restoring) muster(k, v []byte) error {
 		}
 		r.hash = runningHash(binary.BigEndian.Uint64(v[8:]))
 	case musterLevel:
-		n, err := number(k, v)
-		if err == nil && n > uint64(m.speaks) {
-			err = fmt.Errorf("%w: feature level %d, this one speaks %d", ErrNewerCheckpoint, n, m.speaks)
+		n, err := parseUint64(k, v)
+		if err == nil && n > uint64(m.maxLevel) {
+			err = fmt.Errorf("%w: feature level %d, this release supports %d", ErrNewerCheckpoint, n, m.maxLevel)
 		}
 		m.level = max(FirstLevel, Level(n))
 		return err
@@ -223,15 +223,15 @@ func (r *restoring) muster(k, v []byte) error {
 		m.history = id
 		return err
 	case musterAdvance:
-		n, err := number(k, v)
+		n, err := parseUint64(k, v)
 		m.advance = pendingAdvance{due: true, backupTime: int64(n)}
 		return err
 	case musterMaxTime:
-		n, err := number(k, v)
+		n, err := parseUint64(k, v)
 		m.maxTime = int64(n)
 		return err
 	case musterRevision:
-		n, err := number(k, v)
+		n, err := parseUint64(k, v)
 		r.rev = max(r.rev, int64(n))
 		return err
 	case musterSettings:
@@ -242,7 +242,7 @@ func (r *restoring) muster(k, v []byte) error {
 		m.settings = s
 		return err
 	case musterReserve:
-		n, err := number(k, v)
+		n, err := parseUint64(k, v)
 		m.reserve.spent = int64(min(n, math.MaxInt64/2))
 		return err
 	case musterQuotas:
@@ -252,22 +252,22 @@ func (r *restoring) muster(k, v []byte) error {
 	case musterDisputed:
 		m.disputed = true
 	default:
-		return fmt.Errorf("%w: it holds %q", ErrNewerCheckpoint, k)
+		return fmt.Errorf("%w: unknown key %q", ErrNewerCheckpoint, k)
 	}
 	return nil
 }
 
-func (r *restoring) meta(k, v []byte) (err error) {
+func (r *restorer) readMeta(k, v []byte) (err error) {
 	m := r.m
 	switch string(k) {
 	case metaIndex:
-		if m.index, err = number(k, v); err == nil && m.index > math.MaxInt64 {
-			err = fmt.Errorf("%w: it stands at index %d, which no log reaches", ErrBadCheckpoint, m.index)
+		if m.index, err = parseUint64(k, v); err == nil && m.index > math.MaxInt64 {
+			err = fmt.Errorf("%w: index %d is too large", ErrBadCheckpoint, m.index)
 		}
 	case metaTerm:
-		m.term, err = number(k, v)
+		m.term, err = parseUint64(k, v)
 	case metaFinished, metaScheduled:
-		// A compaction that etcd had scheduled and not finished counts as done: logically it is.
+		// Treat a compaction that etcd scheduled but did not finish as done, which it logically is.
 		main, _, _, err := parseRevisionKey(v)
 		r.compactRev = max(r.compactRev, main)
 		return err
@@ -280,7 +280,7 @@ func (r *restoring) meta(k, v []byte) (err error) {
 	return err
 }
 
-func (r *restoring) key(k, v []byte) error {
+func (r *restorer) readKey(k, v []byte) error {
 	main, sub, tombstone, err := parseRevisionKey(k)
 	if err != nil {
 		return err
@@ -289,13 +289,13 @@ func (r *restoring) key(k, v []byte) error {
 	return r.loader.Add(main, sub, tombstone, v)
 }
 
-func (r *restoring) lease(_, v []byte) error {
+func (r *restorer) readLease(_, v []byte) error {
 	var l lease.Lease
-	if err := ints(v, &l.ID, &l.TTL, &l.Remaining, &l.Suspect); err != nil {
+	if err := parseInts(v, &l.ID, &l.TTL, &l.Remaining, &l.Suspect); err != nil {
 		return err
 	}
-	if !r.ours {
-		// A cluster that starts from etcd's data starts all its leases afresh.
+	if !r.fromMuster {
+		// Leases restored from etcd's data start with their full TTL.
 		l.Remaining, l.Suspect = 0, 0
 	}
 	if err := r.m.leases.Restore(l); err != nil {
@@ -308,7 +308,7 @@ func (r *restoring) lease(_, v []byte) error {
 	return nil
 }
 
-func (r *restoring) member(k, v []byte) error {
+func (r *restorer) readMember(k, v []byte) error {
 	var member membership.Member
 	id, err := membership.ParseID(string(k))
 	if err == nil {
@@ -322,7 +322,7 @@ func (r *restoring) member(k, v []byte) error {
 	return nil
 }
 
-func (r *restoring) removedMember(k, _ []byte) error {
+func (r *restorer) readRemovedMember(k, _ []byte) error {
 	id, err := membership.ParseID(string(k))
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrBadCheckpoint, err)
@@ -334,21 +334,21 @@ func (r *restoring) removedMember(k, _ []byte) error {
 	return nil
 }
 
-func (r *restoring) cluster(k, v []byte) error {
+func (r *restorer) readCluster(k, v []byte) error {
 	if string(k) != clusterVersionKey {
 		return nil
 	}
 	if _, err := parseVersion(string(v)); err != nil {
 		return fmt.Errorf("%w: %w", ErrBadCheckpoint, err)
 	}
-	if newer(string(v)) {
-		return fmt.Errorf("%w: its cluster version is %s, this release knows %s", ErrNewerCheckpoint, v, Latest.EtcdVersion())
+	if isNewerVersion(string(v)) {
+		return fmt.Errorf("%w: its cluster version is %s, this release supports %s", ErrNewerCheckpoint, v, Latest.EtcdVersion())
 	}
 	r.m.clusterVersion = string(v)
 	return nil
 }
 
-func (r *restoring) alarm(k, _ []byte) error {
+func (r *restorer) readAlarm(k, _ []byte) error {
 	var a pb.AlarmMember
 	if err := proto.Unmarshal(k, &a); err != nil {
 		return fmt.Errorf("%w: %q: %w", ErrBadCheckpoint, k, err)

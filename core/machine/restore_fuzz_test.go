@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// withPair is b with one pair put in, in its place, or taken out.
+// withPair returns a copy of b with one pair added, replaced or removed.
 func (b buckets) withPair(name string, key, value []byte, remove bool) buckets {
 	out := make(buckets)
 	for n, pairs := range b {
@@ -31,12 +31,13 @@ func (b buckets) withPair(name string, key, value []byte, remove bool) buckets {
 	return out
 }
 
-// bucketNames are those of a checkpoint, in an order that seeds can rely on.
+// bucketNames returns a checkpoint's bucket names in a fixed order, which the seed corpus relies
+// on.
 func bucketNames() []string {
 	return []string{"alarm", "auth", "cluster", "key", "lease", "members", "members_removed", "meta", "muster"}
 }
 
-func TestACheckpointThatStandsWhereNumbersEndIsRefused(t *testing.T) {
+func TestRestoreRejectsOverflowingCounters(t *testing.T) {
 	p := newPair(t)
 	p.apply(machine.Put, &pb.PutRequest{Key: []byte("a")})
 	base := dump(t, p.m.Publish())
@@ -45,23 +46,24 @@ func TestACheckpointThatStandsWhereNumbersEndIsRefused(t *testing.T) {
 		bucket, key string
 		value       []byte
 	}{
-		{"muster", "revision", end}, // the next write would begin anew at the smallest number there is
+		{"muster", "revision", end}, // the next write would overflow the revision
 		{"meta", "finishedCompactRev", append(slices.Clone(end), "_\x00\x00\x00\x00\x00\x00\x00\x00"...)},
-		{"meta", "consistent_index", bytes.Repeat([]byte{0xff}, 8)}, // the next entry would be the first
+		// the next index would wrap around to 0
+		{"meta", "consistent_index", bytes.Repeat([]byte{0xff}, 8)},
 	} {
 		src := base.withPair(c.bucket, []byte(c.key), c.value, false)
 		if _, err := machine.Restore(machine.Config{}, src); !errors.Is(err, machine.ErrBadCheckpoint) {
 			t.Errorf("%s %s: got %v, want ErrBadCheckpoint", c.bucket, c.key, err)
 		}
-		if _, err := machine.Refound(machine.Config{}, src, 1<<40, true, founders()...); !errors.Is(err, machine.ErrBadCheckpoint) {
+		if _, err := machine.Refound(machine.Config{}, src, 1<<40, true, initialMembers()...); !errors.Is(err, machine.ErrBadCheckpoint) {
 			t.Errorf("%s %s, for a new cluster: got %v, want ErrBadCheckpoint", c.bucket, c.key, err)
 		}
 	}
 }
 
-// FuzzRestore changes one pair of a checkpoint, in place of what the digest would
-// have kept out: an operator's file, another release's. It is refused, or gives a
-// state that serves and whose own checkpoint gives the same state again.
+// FuzzRestore changes one pair of a checkpoint, as an edited file or another release's might.
+// Restore must either reject it, or return a working machine whose own checkpoint restores to the
+// same state.
 func FuzzRestore(f *testing.F) {
 	p := newPair(f)
 	p.apply(machine.LeaseGrant, &pb.LeaseGrantRequest{ID: 7, TTL: 60})
@@ -78,7 +80,8 @@ func FuzzRestore(f *testing.F) {
 			f.Add(uint8(i), pair[0], append(bytes.Repeat([]byte{0xff}, 8), pair[1][min(8, len(pair[1])):]...), false, int64(0))
 		}
 	}
-	top := append(append([]byte{0x7f}, bytes.Repeat([]byte{0xff}, 7)...), "_\x00\x00\x00\x00\x00\x00\x00\x00"...) // the last revision there is
+	// the maximum revision
+	top := append(append([]byte{0x7f}, bytes.Repeat([]byte{0xff}, 7)...), "_\x00\x00\x00\x00\x00\x00\x00\x00"...)
 	kv := marshal(f, &pb.PutRequest{Key: []byte("z")})
 	f.Add(uint8(3), top, kv, false, int64(0))
 	f.Add(uint8(3), top, kv, false, int64(1))
@@ -87,8 +90,8 @@ func FuzzRestore(f *testing.F) {
 	f.Fuzz(func(t *testing.T, bucket uint8, key, value []byte, remove bool, bump int64) {
 		names := bucketNames()
 		src := base.withPair(names[int(bucket)%len(names)], key, value, remove)
-		if m, err := machine.Refound(machine.Config{}, src, bump, bump > 0, founders()...); err == nil {
-			serve(t, m)
+		if m, err := machine.Refound(machine.Config{}, src, bump, bump > 0, initialMembers()...); err == nil {
+			exercise(t, m)
 		}
 		m, err := machine.Restore(machine.Config{}, src)
 		if err != nil {
@@ -105,12 +108,12 @@ func FuzzRestore(f *testing.F) {
 				t.Fatalf("bucket %q is %q, restored again %q", name, pairs, twice[name])
 			}
 		}
-		serve(t, m)
+		exercise(t, m)
 	})
 }
 
-// serve has a machine do something of everything; it may refuse, not panic.
-func serve(t testing.TB, m *machine.Machine) {
+// exercise applies a variety of commands, which may fail but must not panic.
+func exercise(t testing.TB, m *machine.Machine) {
 	t.Helper()
 	index := m.Index()
 	for kind, req := range map[machine.Kind]proto.Message{

@@ -18,12 +18,11 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// readSnapshot reads the buckets of a database that etcd 3.7.3 wrote, dumped as
-// hexadecimal text. Both were made with etcdctl: keys k1 to k3 put, k1 and k2 put
-// again with a lease, k3 deleted and put again, k2 put without lease, compacted
-// at 6, an empty value put, a key put with a second lease and deleted, a learner
-// added and removed. The one called bumped went through etcdutl snapshot restore
-// --bump-revision 1000 --mark-compacted.
+// readSnapshot reads a hexadecimal dump of the buckets of an etcd 3.7.3 database. Both files were
+// made with these etcdctl steps: put k1 to k3; put k1 and k2 again with a lease; delete k3 and put
+// it again; put k2 without a lease; compact at 6; put an empty value; put a key with a second lease
+// and delete it; add and remove a learner. The "bumped" file was then restored with etcdutl
+// snapshot restore --bump-revision 1000 --mark-compacted.
 func readSnapshot(t *testing.T, name string) buckets {
 	t.Helper()
 	text, err := os.ReadFile("testdata/snapshots/" + name)
@@ -102,7 +101,7 @@ func TestSnapshotThatEtcdutlBumpedKeepsItsRevision(t *testing.T) {
 	}
 }
 
-func TestRefoundTakesOverDataAndNothingElse(t *testing.T) {
+func TestRestoreAsNewClusterKeepsOnlyData(t *testing.T) {
 	founder := membership.Member{ID: 99, PeerURLs: []string{"http://new"}}
 	m, err := machine.Refound(machine.Config{}, readSnapshot(t, "etcd-3.7.3-snapshot.txt"), 1_000_000, true, founder)
 	if err != nil {
@@ -118,17 +117,17 @@ func TestRefoundTakesOverDataAndNothingElse(t *testing.T) {
 	if len(v.ConfState.GetVoters()) != 1 || v.ConfState.GetVoters()[0] != 99 || v.Leases.Len() != 2 {
 		t.Errorf("conf state %v, %d leases", v.ConfState, v.Leases.Len())
 	}
-	// The new cluster goes on from there.
+	// The new cluster continues from that state.
 	r := &rig{t: t, m: m, term: 1}
 	if err := r.put("k", "v", 0); err != nil || m.Publish().KV.Rev() != 1_000_013 {
 		t.Fatal(err)
 	}
 }
 
-func TestRefoundTakesTheSnapshotsSettingsAndThoseItIsGivenBeforeThem(t *testing.T) {
+func TestRestoreAsNewClusterPrefersConfiguredSettings(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.apply(machine.SetSettings, machine.Settings{Quota: 8 << 30, MaxTxnOps: 500}.Encode())
-	m, err := machine.Refound(machine.Config{Settings: machine.Settings{Quota: 4 << 30, MaxLearners: 3}}, dump(t, r.m.Publish()), 0, false, founders()...)
+	m, err := machine.Refound(machine.Config{Settings: machine.Settings{Quota: 4 << 30, MaxLearners: 3}}, dump(t, r.m.Publish()), 0, false, initialMembers()...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,11 +172,11 @@ func TestCheckpointKeepsEverything(t *testing.T) {
 		t.Errorf("got  %s\nwant %s", show(after), show(before))
 	}
 	if before.MaxTime != 77 || len(before.Members) != 2 || before.Members[0].Name != "one" || len(before.Alarms) != 1 {
-		t.Errorf("the test's own state is poor: %s", show(before))
+		t.Errorf("the test state is incomplete: %s", show(before))
 	}
 }
 
-func TestRestoreRefusesWhatItCannotKeepUpWith(t *testing.T) {
+func TestRestoreRejectsUnsupportedCheckpoints(t *testing.T) {
 	base := func() buckets { return dump(t, newRig(t, machine.Config{}).m.Publish()) }
 	set := func(b buckets, bucket, key string, value []byte) buckets {
 		for i, p := range b[bucket] {

@@ -14,9 +14,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// The scripts drive one machine. A command is a kind with a request in protobuf
-// text form, of which each line becomes one command; the output is the response
-// with the revision of its header, or the refusal.
+// Each script drives one machine. A block names a command kind, and each of its lines is a request
+// in protobuf text format. The output is the response with its header revision, or the error.
 func TestMachineScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		var r *rig
@@ -74,7 +73,7 @@ func TestMachineScripts(t *testing.T) {
 					return true
 				})
 				return b.String()
-			case "as": // nobody without a name; "old" is who was checked before the last change
+			case "as": // No name means no user. "old" authenticates before the last auth change.
 				r.user, r.rev = "", r.m.Publish().Auth.Revision
 				if len(d.CmdArgs) > 0 {
 					r.user = d.CmdArgs[0].Key
@@ -135,7 +134,7 @@ func TestMachineScripts(t *testing.T) {
 	})
 }
 
-// outcome shows a result; prototext varies its spacing on purpose.
+// outcome formats a result. It normalizes spacing, which prototext varies on purpose.
 func outcome(res machine.Result, resp proto.Message) string {
 	if res.Err != nil {
 		return fmt.Sprintf("refused: %v", res.Err)

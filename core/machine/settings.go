@@ -10,29 +10,28 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// Settings are the limits that affect results, so they are part of the
-// replicated state: members whose flags differ must still refuse alike. They
-// change by a SetSettings command only.
+// Settings are the limits that affect results. They are replicated, so that members with different
+// flags still reject the same commands. Only a SetSettings command changes them.
 type Settings struct {
-	Quota           int64 // bytes of data with uncompacted history; negative: no limit
+	Quota           int64 // bytes, including uncompacted history; negative means no limit
 	MaxTxnOps       int64
 	MaxRequestBytes int64
 	MinLeaseTTL     int64 // seconds
 	MaxLearners     int64
-	// AutoCompaction is 1 if members without a retention of their own compact under pressure. It is
-	// set only by command, from AutoCompactionLevel on.
+	// AutoCompaction is 1 if members without a configured retention compact when space runs low. It
+	// is set only by command, from AutoCompactionLevel on.
 	AutoCompaction int64
 }
 
 // AutoCompactionLevel is the feature level that introduced Settings.AutoCompaction.
 const AutoCompactionLevel Level = 3
 
-// DefaultSettings are those of a new cluster, and etcd's.
+// DefaultSettings returns the settings of a new cluster, which match etcd's defaults.
 func DefaultSettings() Settings {
 	return Settings{Quota: 2 << 30, MaxTxnOps: 128, MaxRequestBytes: 1536 << 10, MinLeaseTTL: 2, MaxLearners: membership.DefaultMaxLearners}
 }
 
-// withDefaults replaces zero fields.
+// withDefaults returns s with defaults in its zero fields.
 func (s Settings) withDefaults() Settings {
 	d := DefaultSettings()
 	for _, f := range []struct{ have, want *int64 }{
@@ -49,8 +48,8 @@ func (s Settings) withDefaults() Settings {
 	return s
 }
 
-// Encode gives the body of a SetSettings command. A field that is 0 is left out
-// and leaves the setting as it is.
+// Encode returns the body of a SetSettings command. Zero fields are omitted and leave the setting
+// unchanged.
 func (s Settings) Encode() []byte {
 	var b []byte
 	for i, v := range [...]int64{s.Quota, s.MaxTxnOps, s.MaxRequestBytes, s.MinLeaseTTL, s.MaxLearners, s.AutoCompaction} {
@@ -62,8 +61,8 @@ func (s Settings) Encode() []byte {
 	return b
 }
 
-// merge reads what Encode wrote over s. A setting that this release doesn't know
-// would be enforced by others and not here, so it is refused.
+// merge returns s updated with the encoded settings b. It rejects an unknown setting, which other
+// members would enforce but this one would not.
 func (s Settings) merge(b []byte) (Settings, error) {
 	fields := map[protowire.Number]*int64{
 		1: &s.Quota, 2: &s.MaxTxnOps, 3: &s.MaxRequestBytes, 4: &s.MinLeaseTTL, 5: &s.MaxLearners, 6: &s.AutoCompaction,
@@ -82,8 +81,8 @@ func (s Settings) merge(b []byte) (Settings, error) {
 	return s, s.check()
 }
 
-// check refuses what merge must not read back: neither a command nor the first
-// state of a cluster may hold it.
+// check rejects invalid settings. It applies to both commands and the initial state, so that merge
+// can read back every checkpoint.
 func (s Settings) check() error {
 	if s.MaxTxnOps < 1 || s.MaxTxnOps > math.MaxInt32 || s.MaxRequestBytes < 1 || s.MinLeaseTTL < 1 ||
 		s.MaxLearners < 1 || s.MaxLearners > math.MaxInt32 || s.Quota == 0 {

@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// A value that is larger than what is free may find a store that is nearly empty: the alarm then ends with the very refusal.
-func TestNoSpaceIsToldForAWhileAlthoughThereIsRoom(t *testing.T) {
+// A huge value can exceed the quota of a nearly empty store. The same command then raises and
+// clears the alarm.
+func TestClearedNoSpaceAlarmIsStillReported(t *testing.T) {
 	r := newRig(t, machine.Config{Settings: machine.Settings{Quota: 10 << 10}})
 	began := time.Unix(1700000000, 0)
 	put := func(value string) error {
@@ -30,17 +31,17 @@ func TestNoSpaceIsToldForAWhileAlthoughThereIsRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := r.m.Publish()
-	if told := v.Told(began.Add(50 * time.Second)); len(v.Alarms) != 0 || len(told) != 1 || told[0] != (machine.RaisedAlarm{Member: 7, Type: pb.AlarmType_NOSPACE}) {
-		t.Errorf("in force %v, told %v", v.Alarms, told)
+	if reported := v.Told(began.Add(50 * time.Second)); len(v.Alarms) != 0 || len(reported) != 1 || reported[0] != (machine.RaisedAlarm{Member: 7, Type: pb.AlarmType_NOSPACE}) {
+		t.Errorf("active %v, reported %v", v.Alarms, reported)
 	}
-	if told := v.Told(began.Add(2 * time.Minute)); len(told) != 0 {
-		t.Errorf("two minutes later: %v", told)
+	if reported := v.Told(began.Add(2 * time.Minute)); len(reported) != 0 {
+		t.Errorf("two minutes later: %v", reported)
 	}
 	if err := put("small"); err != nil {
-		t.Errorf("there is room: %v", err)
+		t.Errorf("a put that fits: %v", err)
 	}
 	r.apply(machine.Alarm, marshal(t, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE}))
-	if told := r.m.Publish().Told(began); len(told) != 0 {
-		t.Errorf("once it is disarmed: %v", told)
+	if reported := r.m.Publish().Told(began); len(reported) != 0 {
+		t.Errorf("once it is disarmed: %v", reported)
 	}
 }

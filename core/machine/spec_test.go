@@ -22,8 +22,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// sameRefusal says whether the machine refused for the reason the spec did.
-func sameRefusal(got, want error) bool {
+// sameRejection reports whether the machine and the spec returned equivalent errors.
+func sameRejection(got, want error) bool {
 	pairs := []struct{ machine, spec error }{
 		{machine.ErrEmptyKey, rpctypes.ErrEmptyKey},
 		{machine.ErrKeyNotFound, rpctypes.ErrKeyNotFound},
@@ -72,7 +72,7 @@ func responseOf(t testing.TB, req proto.Message, res machine.Result) proto.Messa
 	return resp
 }
 
-// equalMessages compares with absent and empty lists and bytes alike.
+// equalMessages compares messages, treating absent and empty lists and bytes as equal.
 func equalMessages(t testing.TB, a, b proto.Message) bool {
 	t.Helper()
 	x, err1 := proto.MarshalOptions{Deterministic: true}.Marshal(a)
@@ -94,7 +94,7 @@ func kvOf(r mvcc.Record) *mvccpb.KeyValue {
 	}
 }
 
-// compareState holds everything readable of the machine against the spec.
+// compareState compares all readable state of the machine with the spec.
 func compareState(t testing.TB, v *machine.View, s *spec.State) {
 	t.Helper()
 	if v.KV.Rev() != s.Rev() || v.KV.CompactRev() != s.CompactRev() {
@@ -152,7 +152,7 @@ func compareState(t testing.TB, v *machine.View, s *spec.State) {
 	})
 }
 
-// pair is a machine and the spec, given the same requests.
+// A pair is a machine and a spec that receive the same requests.
 type pair struct {
 	t       testing.TB
 	m       *machine.Machine
@@ -163,7 +163,7 @@ type pair struct {
 
 func newPair(t testing.TB) *pair {
 	t.Helper()
-	m, err := machine.New(machine.Config{}, founders()...)
+	m, err := machine.New(machine.Config{}, initialMembers()...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +181,7 @@ func (p *pair) apply(kind machine.Kind, req proto.Message) {
 	res := p.m.Apply(p.index, 1, c.AppendTo(nil), true)
 	p.m.EndEntry(p.index, 1)
 	want, wantErr := p.s.Apply(req)
-	if !sameRefusal(res.Err, wantErr) {
+	if !sameRejection(res.Err, wantErr) {
 		p.t.Fatalf("step %d: refused with %v, want %v\n%v", p.index, res.Err, wantErr, prototext.Format(req))
 	}
 	if wantErr != nil {
@@ -193,12 +193,12 @@ func (p *pair) apply(kind machine.Kind, req proto.Message) {
 	}
 }
 
-// read holds what the view answers to what applying it would.
+// read checks that serving txn from a view gives the same response as applying it.
 func (p *pair) read(txn *pb.TxnRequest) {
 	p.t.Helper()
 	fromView, viewErr := machine.ReadTxn(p.m.Publish(), txn)
 	want, wantErr := p.s.Clone().Txn(txn)
-	if !sameRefusal(viewErr, wantErr) {
+	if !sameRejection(viewErr, wantErr) {
 		p.t.Fatalf("step %d: ReadTxn: %v, want %v\n%v", p.index, viewErr, wantErr, txn)
 	}
 	if wantErr != nil {
@@ -212,7 +212,7 @@ func (p *pair) read(txn *pb.TxnRequest) {
 
 func (p *pair) compareState() { p.t.Helper(); compareState(p.t, p.m.Publish(), p.s) }
 
-func TestMachineAnswersAsTheSpecDoes(t *testing.T) {
+func TestMachineMatchesSpec(t *testing.T) {
 	seeds := uint64(60)
 	if testing.Short() {
 		seeds = 10
@@ -229,13 +229,13 @@ func TestMachineAnswersAsTheSpecDoes(t *testing.T) {
 			}
 			p.compareState()
 			if p.refused > 200 {
-				t.Fatalf("%d of 300 requests refused; the test tests little", p.refused)
+				t.Fatalf("%d of 300 requests were rejected; the generator needs a better mix", p.refused)
 			}
 		})
 	}
 }
 
-// FuzzTxnTrees lets the fuzzer choose each branch of the generator of requests.
+// FuzzTxnTrees lets the fuzzer make the request generator's choices.
 func FuzzTxnTrees(f *testing.F) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for range 3 {
@@ -256,9 +256,8 @@ func FuzzTxnTrees(f *testing.F) {
 	})
 }
 
-// FuzzTxnsOfAnyForm takes transactions as they come over the wire, in forms no
-// generator thinks of: operations without a request, comparisons with another
-// target than their operand, enumerations beyond their end.
+// FuzzTxnsOfAnyForm takes txns from raw bytes, to cover forms that the generator never makes: empty
+// operations, comparisons whose target and operand differ, and unknown enum values.
 func FuzzTxnsOfAnyForm(f *testing.F) {
 	g := &gen{rng: rand.New(rand.NewPCG(4, 4)), rev: func() int64 { return 5 }}
 	for range 8 {

@@ -11,10 +11,11 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// AlarmSuspect stands while a lease is suspect. etcd has no such alarm: it is told to those alone who ask for it by its number.
+// AlarmSuspect is active while any lease is suspect. etcd has no such alarm, so it is reported only
+// to clients that request it by number.
 const AlarmSuspect pb.AlarmType = 100
 
-// AlarmName is an alarm's name as people read it.
+// AlarmName returns the display name of an alarm type.
 func AlarmName(t pb.AlarmType) string {
 	if t == AlarmSuspect {
 		return "SUSPECT"
@@ -22,21 +23,25 @@ func AlarmName(t pb.AlarmType) string {
 	return t.String()
 }
 
-// Suspicion is the body of a LeaseSuspect. It keeps leases that have run out: their keys stay until the leader expires them
-// after all, or their owners renew them and the leader ends the suspicion. A lease is kept only if it has keys and
-// all of them lie below one of the prefixes: whatever else hangs on leases, locks and elections say, ends on time. For
-// the same reason a suspect lease takes no new keys: to who writes it is gone.
+// A Suspicion is the body of a LeaseSuspect command, which keeps expired leases as suspects. Their
+// keys stay until the leader expires them, or until their owners renew them and the leader lifts
+// the suspicion.
+//
+// A lease is kept only if it has keys and all of them have one of the prefixes in Below, so that
+// other users of leases, such as locks and elections, expire on time. For the same reason, a put
+// treats a suspect lease as not found.
 type Suspicion struct {
-	Term  uint64 // it takes effect only if applied in this term
-	Until int64  // unix seconds: when the leases go at the latest; 0 ends the suspicion
+	Term  uint64 // the command takes effect only in this term
+	Until int64  // latest expiry, in Unix seconds; 0 lifts the suspicion
 	Below []string
-	// Mark begins the key that tells watchers of each suspect lease; the lease's id in 16 hexadecimal digits follows. The
-	// key hangs on the lease and holds {"until_unix":N}.
+	// Mark is the prefix of the marker keys that announce suspect leases to watchers. The lease ID
+	// follows in 16 hexadecimal digits. The key is attached to the lease and holds
+	// {"until_unix":N}.
 	Mark string
 	IDs  []int64
 }
 
-// Encode gives the body.
+// Encode returns the body of a LeaseSuspect command.
 func (s *Suspicion) Encode() []byte {
 	b := pbwire.AppendInt(nil, 1, int64(s.Term))
 	b = pbwire.AppendInt(b, 2, s.Until)
@@ -50,7 +55,7 @@ func (s *Suspicion) Encode() []byte {
 	return b
 }
 
-// ParseSuspicion reads the body of a LeaseSuspect.
+// ParseSuspicion decodes the body of a LeaseSuspect command.
 func ParseSuspicion(b []byte) (s Suspicion, err error) {
 	for len(b) > 0 {
 		f, rest, err := pbwire.Next(b)
@@ -74,10 +79,10 @@ func ParseSuspicion(b []byte) (s Suspicion, err error) {
 	return s, nil
 }
 
-// MarkKey is the key that tells of a suspect lease.
+// MarkKey returns the marker key of a suspect lease.
 func (s *Suspicion) MarkKey(id int64) []byte { return fmt.Appendf(nil, "%s%016x", s.Mark, uint64(id)) }
 
-// MarkValue is what it holds.
+// MarkValue returns the value of the marker keys.
 func (s *Suspicion) MarkValue() []byte { return fmt.Appendf(nil, `{"until_unix":%d}`, s.Until) }
 
 func (m *Machine) applySuspect(body []byte, term uint64, want bool) ([]byte, error) {
@@ -91,7 +96,7 @@ func (m *Machine) applySuspect(body []byte, term uint64, want bool) ([]byte, err
 	w := m.begin()
 	for _, id := range s.IDs {
 		l, ok := m.leases.Lookup(id)
-		if !ok || (l.Suspect != 0) == (s.Until != 0) || s.Until != 0 && !m.allBelow(id, s.Below) {
+		if !ok || (l.Suspect != 0) == (s.Until != 0) || s.Until != 0 && !m.allKeysHavePrefix(id, s.Below) {
 			continue
 		}
 		if s.Until != 0 {
@@ -101,7 +106,7 @@ func (m *Machine) applySuspect(body []byte, term uint64, want bool) ([]byte, err
 			w.deleteRange(s.MarkKey(id), nil, 0, nil)
 			m.suspects--
 		}
-		m.content.drop(leaseDigest(l))
+		m.content.remove(leaseDigest(l))
 		l.Suspect = s.Until
 		m.leases.Suspect(id, s.Until)
 		m.content.add(leaseDigest(l))
@@ -112,8 +117,8 @@ func (m *Machine) applySuspect(body []byte, term uint64, want bool) ([]byte, err
 	return emptyReply(want), nil
 }
 
-// allBelow reports whether a lease has keys, all of them below one of the prefixes.
-func (m *Machine) allBelow(id int64, prefixes []string) bool {
+// allKeysHavePrefix reports whether a lease has keys and each has one of the prefixes.
+func (m *Machine) allKeysHavePrefix(id int64, prefixes []string) bool {
 	if simbug.On(simbug.KeepsLocks) {
 		return true
 	}
@@ -126,7 +131,7 @@ func (m *Machine) allBelow(id int64, prefixes []string) bool {
 	return len(keys) > 0
 }
 
-// Below reports whether a key begins with one of the prefixes.
+// HasAnyPrefix reports whether key has one of the prefixes.
 func Below(key string, prefixes []string) bool {
 	for _, p := range prefixes {
 		if strings.HasPrefix(key, p) {
@@ -136,8 +141,8 @@ func Below(key string, prefixes []string) bool {
 	return false
 }
 
-// tellSuspects raises the alarm with the first suspect lease and clears it with the last.
-func (m *Machine) tellSuspects(member uint64) {
+// updateSuspectAlarm raises AlarmSuspect while any lease is suspect, and clears it otherwise.
+func (m *Machine) updateSuspectAlarm(member uint64) {
 	if m.level < LeaseSuspect.Since() || (m.suspects > 0) == m.alarms.has(AlarmSuspect) {
 		return
 	}

@@ -14,38 +14,36 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// A txn runs in three steps. First all comparisons, those of nested txns
-// included, are made on the state before it, which settles the path through it.
-// Then everything on that path that could be refused is checked, on that state
-// too. Only then it is executed, and can't fail any more: a range sees the
-// writes before it, nothing else does.
+// A txn runs in three steps. First, all comparisons, including nested ones, are evaluated against
+// the state before the txn, which selects the branches. Next, the operations of those branches are
+// checked against the same state. Finally they are executed, which cannot fail. Only ranges observe
+// the txn's earlier writes.
 
-// reader is what a txn reads: a view, or a write transaction that shows its own
-// writes.
+// A reader is the state that a txn reads: a view, or a write transaction.
 type reader interface {
 	Get(key []byte) (mvcc.Record, bool)
 	Range(mvcc.RangeOptions) (mvcc.RangeResult, error)
 	RangeEach(mvcc.RangeOptions, func(mvcc.Record) bool) error
 }
 
-// leaseReader is what it asks about leases.
+// A leaseReader looks up leases for a txn.
 type leaseReader interface {
 	Lookup(id int64) (lease.Lease, bool)
 }
 
-// txnRun is one txn under way.
+// txnRun holds the state of an executing txn.
 type txnRun struct {
 	state           reader
 	leases          leaseReader
 	rev, compactRev int64  // before the txn
-	path            []bool // which branch each txn takes, in the order in which they are met
+	path            []bool // branch taken by each txn, in depth-first order
 	next            int    // position in path during check and execution
-	bytes, answered int64  // of all data, and what the reads so far have cost: see overdrawn
-	cut             bool   // a read was left out
+	bytes, readCost int64  // size of the store and cost of the reads so far; see overBudget
+	truncated       bool   // a read was skipped
 }
 
-// choose settles the path.
-func (t *txnRun) choose(r *txnRequest) {
+// choosePath evaluates the comparisons and records the branches in t.path.
+func (t *txnRun) choosePath(r *txnRequest) {
 	ok := true
 	for i := range r.compare {
 		if !t.holds(&r.compare[i]) {
@@ -57,7 +55,7 @@ func (t *txnRun) choose(r *txnRequest) {
 	ops := r.branch(ok)
 	for i := range ops {
 		if ops[i].kind == opTxn {
-			t.choose(ops[i].txn)
+			t.choosePath(ops[i].txn)
 		}
 	}
 }
@@ -69,16 +67,16 @@ func (t *txnRequest) branch(ok bool) []operation {
 	return t.failure
 }
 
-// take walks the path: it says whether the txn that is met now succeeds and
-// gives the operations it executes.
-func (t *txnRun) take(r *txnRequest) (bool, []operation) {
+// nextBranch consumes the next element of t.path. It returns whether r's comparisons succeeded, and
+// the operations to execute.
+func (t *txnRun) nextBranch(r *txnRequest) (bool, []operation) {
 	ok := t.path[t.next]
 	t.next++
 	return ok, r.branch(ok)
 }
 
-// holds evaluates one comparison. All keys of a range have to match; a missing
-// key compares as zeros, except that comparing its value never holds.
+// holds evaluates one comparison. All keys of a range must match. A missing key compares as zeros,
+// except that comparing its value always fails.
 func (t *txnRun) holds(c *comparison) bool {
 	if len(c.end) == 0 {
 		r, ok := t.state.Get(c.key)
@@ -126,12 +124,12 @@ func (c *comparison) holdsFor(r mvcc.Record, exists bool) bool {
 	case pb.Compare_LESS:
 		return result < 0
 	}
-	return true // etcd's answer to a result it doesn't know
+	return true // etcd treats an unknown operator as true
 }
 
-// check refuses what the state before the txn doesn't allow.
+// check validates the operations on the chosen path against the state before the txn.
 func (t *txnRun) check(r *txnRequest) error {
-	_, ops := t.take(r)
+	_, ops := t.nextBranch(r)
 	for i := range ops {
 		var err error
 		switch o := &ops[i]; o.kind {
@@ -149,8 +147,8 @@ func (t *txnRun) check(r *txnRequest) error {
 	return nil
 }
 
-// checkRevision is etcd's: unlike a range outside a txn, one inside takes a
-// negative revision for compacted once anything was.
+// checkRevision validates the revision of a range in a txn. As in etcd, and unlike outside a txn, a
+// negative revision counts as compacted once any compaction has happened.
 func (t *txnRun) checkRevision(rev int64) error {
 	switch {
 	case rev == 0:
@@ -163,7 +161,8 @@ func (t *txnRun) checkRevision(rev int64) error {
 	return nil
 }
 
-// checkPutState refuses a put whose lease or whose key to take over from isn't there.
+// checkPutState rejects a put whose lease is missing or suspect, or that inherits the value or
+// lease of a missing key.
 func checkPutState(state reader, leases leaseReader, p *putRequest) error {
 	if p.lease != 0 {
 		l, ok := leases.Lookup(p.lease)
@@ -182,29 +181,29 @@ func checkPutState(state reader, leases leaseReader, p *putRequest) error {
 	return nil
 }
 
-// writer executes the writes of a txn; nil in one that only reads.
+// A writer executes the writes of a txn. It is nil for a read-only txn.
 type writer interface {
 	Rev() int64
 	put(p *putRequest) (prev mvcc.Record)
 	deleteRange(key, end []byte, o Origin, visit func(prev mvcc.Record)) int64
 }
 
-// execute runs the branch taken and appends the txn's response without its
-// header. With want unset it makes no response and skips the reads.
+// execute runs the chosen branch and appends the txn's response, without its header, to b. If want
+// is false, it builds no response and skips the reads.
 func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, error) {
-	ok, ops := t.take(r)
+	ok, ops := t.nextBranch(r)
 	if !want {
-		return nil, t.executeSilently(ops, w)
+		return nil, t.executeWrites(ops, w)
 	}
 	b = pbwire.AppendBool(b, 2, ok)
 	for i := range ops {
 		o := &ops[i]
-		if t.cut = t.cut || o.kind == opRange && t.overdrawn(); t.cut {
-			return nil, t.executeSilently(ops[i:], w) // what is written has to be all the same
+		if t.truncated = t.truncated || o.kind == opRange && t.overBudget(); t.truncated {
+			return nil, t.executeWrites(ops[i:], w) // the writes must still happen
 		}
 		var outer, inner int
-		b, outer = open(b, 3)
-		b, inner = open(b, protowire.Number(o.kind))
+		b, outer = beginMessage(b, 3)
+		b, inner = beginMessage(b, protowire.Number(o.kind))
 		switch o.kind {
 		case opRange:
 			res, err := t.state.Range(o.rng)
@@ -213,7 +212,7 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 			}
 			at := len(b)
 			b = AppendRangeBody(appendRevision(b, res.Rev), res, o.rng.KeysOnly)
-			t.answered += int64(len(b)-at) + lookCost*res.Seen
+			t.readCost += int64(len(b)-at) + visitCost*res.Seen
 			b = growForReads(b, len(b)-at, ops[i+1:])
 		case opPut:
 			prev := w.put(&o.put)
@@ -229,11 +228,11 @@ func (t *txnRun) execute(b []byte, r *txnRequest, w writer, want bool) ([]byte, 
 			if b, err = t.execute(b, o.txn, w, true); err != nil {
 				return nil, err
 			}
-			if t.cut {
-				return nil, t.executeSilently(ops[i+1:], w)
+			if t.truncated {
+				return nil, t.executeWrites(ops[i+1:], w)
 			}
 		}
-		b = shut(shut(b, inner), outer)
+		b = endMessage(endMessage(b, inner), outer)
 	}
 	return b, nil
 }
@@ -247,14 +246,14 @@ func growForReads(b []byte, last int, rest []operation) []byte {
 	}
 	more := 0
 	for i := range rest {
-		if rest[i].kind == opRange && len(b)+more <= longAnswer {
+		if rest[i].kind == opRange && len(b)+more <= readBudget {
 			more += last + slack
 		}
 	}
 	return slices.Grow(b, more)
 }
 
-func (t *txnRun) executeSilently(ops []operation, w writer) error {
+func (t *txnRun) executeWrites(ops []operation, w writer) error {
 	for i := range ops {
 		switch o := &ops[i]; o.kind {
 		case opPut:
@@ -270,7 +269,7 @@ func (t *txnRun) executeSilently(ops []operation, w writer) error {
 	return nil
 }
 
-// execute deletes and appends the response, with a nested header or without.
+// execute deletes the range and appends the response to b, with a header if nested is set.
 func (d *deleteRequest) execute(b []byte, w writer, nested bool) []byte {
 	var prevs []mvcc.Record
 	var visit func(mvcc.Record)
@@ -288,8 +287,7 @@ func (d *deleteRequest) execute(b []byte, w writer, nested bool) []byte {
 	return b
 }
 
-// ReadOnly reports whether a txn changes nothing whichever branch it takes, so
-// that it can be answered from a view.
+// ReadOnly reports whether no branch of r writes, so that r can be served from a view.
 func ReadOnly(r *pb.TxnRequest) bool {
 	for _, ops := range [...][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
 		for _, op := range ops {
@@ -312,21 +310,21 @@ func Succeeds(v *View, r *pb.TxnRequest) bool {
 	return true
 }
 
-// ReadTxn answers a txn for which ReadOnly holds and that passed CheckTxn from a
-// view: the wire bytes of its response without the header.
+// ReadTxn executes a txn against a view and returns the encoded response without its header. The
+// txn must satisfy ReadOnly and CheckTxn.
 func ReadTxn(v *View, r *pb.TxnRequest) ([]byte, error) { return ReadTxnSized(v, r, 0) }
 
 // ReadTxnSized is ReadTxn for a response that is expected to take size bytes.
 func ReadTxnSized(v *View, r *pb.TxnRequest, size int) (body []byte, err error) {
 	txn := txnOf(r)
 	t := txnRun{state: v.KV, leases: v.Leases, rev: v.KV.Rev(), compactRev: v.KV.CompactRev(), bytes: v.Used}
-	t.choose(txn)
+	t.choosePath(txn)
 	if err := t.check(txn); err != nil {
 		return nil, err
 	}
 	t.next = 0
 	body, err = t.execute(make([]byte, 0, max(128, size)), txn, nil, true)
-	if err == nil && t.cut {
+	if err == nil && t.truncated {
 		return nil, ErrLongAnswer
 	}
 	return body, err

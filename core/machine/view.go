@@ -11,31 +11,31 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// View is the whole state at the end of one entry. It never changes and any
-// number of goroutines may read it; nothing it refers to may be written to.
+// A View is the whole state at the end of one entry. It is immutable and safe for concurrent use.
+// Callers must not modify anything that it refers to.
 type View struct {
 	KV     *mvcc.View
 	Leases *lease.TableView
 	Auth   *auth.State
-	Quotas []PrefixQuota // by prefix
+	Quotas []PrefixQuota // sorted by prefix
 
 	// History is unknown below HistorySince. A restored cluster has only its lineage at first.
 	History historyid.ID
 
 	Index, Term    uint64
 	ConfState      *raftpb.ConfState
-	Members        []membership.Member // by id
-	RemovedMembers []uint64            // in order
-	Alarms         []RaisedAlarm       // in force, by type, then member; see Told
+	Members        []membership.Member // sorted by ID
+	RemovedMembers []uint64            // sorted
+	Alarms         []RaisedAlarm       // active alarms by type, then member; see ReportedAlarms
 	Settings       Settings
 	ClusterVersion string   // "" until a leader has set it
-	Level          Level    // what may be proposed; see Allows
-	MaxTime        int64    // latest wall clock of any leader, unix nanoseconds
-	Used           int64    // bytes as the quota (Settings.Quota) counts them
-	Disputed       bool     // the CORRUPT alarm is to end with the next verdict
-	Suspects       int      // leases that ran out and are kept
-	Diverged       []uint64 // members found to have diverged since this one started; not replicated
-	Hash           uint64   // over all effects and what they led to, of version stateVersion
+	Level          Level    // the cluster's feature level
+	MaxTime        int64    // latest wall clock of any leader, in Unix nanoseconds
+	Used           int64    // bytes that count against Settings.Quota
+	Disputed       bool     // the next decided verdict clears the CORRUPT alarm
+	Suspects       int      // number of suspect leases
+	Diverged       []uint64 // members found diverged since startup; not replicated
+	Hash           uint64   // combined running and content hash; see stateVersion
 
 	running  runningHash
 	advance  pendingAdvance
@@ -47,9 +47,9 @@ type View struct {
 // HasAlarm reports whether any member has raised an alarm of this type.
 func (v *View) HasAlarm(t pb.AlarmType) bool { return alarmList(v.Alarms).has(t) }
 
-// Publish freezes the state as it is. It must be at the end of an entry.
+// Publish returns a View of the current state. It panics if called in the middle of an entry.
 func (m *Machine) Publish() *View {
-	if m.within {
+	if m.inEntry {
 		panic("machine: Publish inside an entry; call EndEntry first")
 	}
 	return &View{

@@ -15,9 +15,9 @@ import (
 // from a known history.
 const waitingLevel = HistorySince
 
-// endsWait reports whether a put only moves a waiter's key to the lease that its name shows. Such a
-// put passes in a full store, as a delete does. It cannot be repeated there, because moving the key
-// away again is refused.
+// endsWait reports whether a put only moves a waiter's key to the lease named in the key. Like a
+// delete, such a put is admitted in a full store. It cannot be repeated there, because moving the
+// key away again is rejected.
 func (m *Machine) endsWait(p *putRequest) bool {
 	if m.level < waitingLevel || p.lease == 0 || len(p.key) > waitkey.MaxParked || waitkey.Owner(string(p.key)) != p.lease {
 		return false
@@ -34,14 +34,14 @@ func (m *Machine) onlyEndsWaits(t *txnRequest) bool {
 	return all
 }
 
-// isFull reports whether admit would refuse a write.
+// isFull reports whether admit would reject a write.
 func (m *Machine) isFull(cost int64) bool {
 	return cost > 0 && (m.alarms.has(pb.AlarmType_NOSPACE) || m.settings.Quota >= 0 && m.used()+cost > m.settings.Quota)
 }
 
 var allMarks = interval.Prefix([]byte(waitkey.MarksPrefix))
 
-// parseMark is waitkey.Marked without a copy of the keys that are no marks.
+// parseMark is like waitkey.Marked, but avoids copying keys that are not markers.
 func parseMark(key []byte) (waitkey.Mark, bool) {
 	if !bytes.HasPrefix(key, []byte(waitkey.MarksPrefix)) {
 		return waitkey.Mark{}, false
@@ -49,8 +49,9 @@ func parseMark(key []byte) (waitkey.Mark, bool) {
 	return waitkey.Marked(string(key))
 }
 
-// marked returns the key that a mark is about, if key is a mark and the cluster has their rules.
-func (p Permit) marked(key []byte) ([]byte, bool) {
+// markTarget returns the key that a waiter's marker refers to, if key is a marker and the cluster's
+// level supports markers.
+func (p Permit) markTarget(key []byte) ([]byte, bool) {
 	mark, ok := parseMark(key)
 	if !ok || p.level < waitingLevel {
 		return nil, false
@@ -58,9 +59,9 @@ func (p Permit) marked(key []byte) ([]byte, bool) {
 	return []byte(mark.Key), true
 }
 
-// putMark refuses a mark that stores data, never expires, or is signed for another user, with whose
-// permissions members would then act.
-func (p Permit) putMark(r *putRequest) error {
+// checkMarkPut rejects a marker that stores data, never expires, or is signed for another user,
+// with whose permissions members would then act.
+func (p Permit) checkMarkPut(r *putRequest) error {
 	mark, ok := parseMark(r.key)
 	if !ok || p.level < waitingLevel {
 		return nil
@@ -71,10 +72,11 @@ func (p Permit) putMark(r *putRequest) error {
 	return nil
 }
 
-// write refuses a range that the user may not write. A mark counts as the key that it is about.
-func (p Permit) write(key, end []byte) error {
-	if about, ok := p.marked(key); ok {
-		if err := p.access.Write(about, nil); err != nil || len(end) == 0 {
+// checkWrite rejects a range that the user may not write. Writing a marker requires permission for
+// the key that it refers to.
+func (p Permit) checkWrite(key, end []byte) error {
+	if target, ok := p.markTarget(key); ok {
+		if err := p.access.Write(target, nil); err != nil || len(end) == 0 {
 			return err
 		}
 	}
@@ -88,8 +90,8 @@ func (p Permit) write(key, end []byte) error {
 	var denied error
 	limit, _ := marks.End()
 	err := p.state.RangeEach(mvcc.RangeOptions{Key: []byte(marks.Begin()), End: []byte(limit)}, func(r mvcc.Record) bool {
-		if about, ok := p.marked(r.Key()); ok {
-			denied = p.access.Write(about, nil)
+		if target, ok := p.markTarget(r.Key()); ok {
+			denied = p.access.Write(target, nil)
 		}
 		return denied == nil
 	})
@@ -99,12 +101,12 @@ func (p Permit) write(key, end []byte) error {
 	return denied
 }
 
-// compare refuses a comparison of keys that the user may not read. A reader of a key may compare
-// the range of its marks.
-func (p Permit) compare(c *comparison) error {
-	if about, ok := p.marked(c.key); ok && bytes.HasSuffix(c.key, []byte("/")) {
+// checkCompare rejects a comparison of keys that the user may not read. A user who may read a key
+// may also compare the range of its markers.
+func (p Permit) checkCompare(c *comparison) error {
+	if target, ok := p.markTarget(c.key); ok && bytes.HasSuffix(c.key, []byte("/")) {
 		if end, _ := interval.Prefix(c.key).End(); end == string(c.end) {
-			return p.access.Read(about, nil)
+			return p.access.Read(target, nil)
 		}
 	}
 	return p.access.Read(c.key, c.end)

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// Requests on the hot path are read field by field from their bytes, and
-// replies are written the same way: no message tree is built for them.
+// Requests and replies on the hot path are decoded and encoded field by field, without building
+// protobuf messages.
 
 // putRequest is an etcdserverpb.PutRequest; its slices alias the command.
 type putRequest struct {
@@ -76,8 +76,8 @@ func (d *deleteRequest) parse(b []byte) error {
 	return nil
 }
 
-// ints reads the varint fields 1 to len(to) of a small message.
-func ints(b []byte, to ...*int64) error {
+// parseInts decodes the varint fields 1 to len(to) of a small message.
+func parseInts(b []byte, to ...*int64) error {
 	for len(b) > 0 {
 		f, rest, err := pbwire.Next(b)
 		if err != nil {
@@ -91,14 +91,14 @@ func ints(b []byte, to ...*int64) error {
 	return nil
 }
 
-// open starts a message field whose length isn't known yet; shut fills it in.
-// at is to be passed on to shut.
-func open(b []byte, num protowire.Number) (_ []byte, at int) {
+// beginMessage starts a message field whose length is not known yet. Pass at to endMessage, which
+// fills in the length.
+func beginMessage(b []byte, num protowire.Number) (_ []byte, at int) {
 	b = protowire.AppendTag(b, num, protowire.BytesType)
 	return append(b, 0), len(b)
 }
 
-func shut(b []byte, at int) []byte {
+func endMessage(b []byte, at int) []byte {
 	n := len(b) - at - 1
 	if extra := protowire.SizeVarint(uint64(n)) - 1; extra > 0 {
 		b = append(b, make([]byte, extra)...)
@@ -108,15 +108,15 @@ func shut(b []byte, at int) []byte {
 	return b
 }
 
-// appendRevision appends the header of a reply nested in a txn's: as in etcd it
-// carries the revision alone.
+// appendRevision appends the header of a response nested in a txn response. As in etcd, it holds
+// only the revision.
 func appendRevision(b []byte, rev int64) []byte {
-	b, at := open(b, 1)
-	return shut(pbwire.AppendInt(b, 3, rev), at)
+	b, at := beginMessage(b, 1)
+	return endMessage(pbwire.AppendInt(b, 3, rev), at)
 }
 
-// AppendRangeBody appends an etcdserverpb.RangeResponse without its header.
-// keysOnly leaves out values and nothing else: by its lease a client knows a lock that is held.
+// AppendRangeBody appends an etcdserverpb.RangeResponse without its header. keysOnly omits the
+// values but keeps the leases, which clients use to tell whether a lock is held.
 func AppendRangeBody(b []byte, res mvcc.RangeResult, keysOnly bool) []byte {
 	for _, r := range res.KVs {
 		if keysOnly {

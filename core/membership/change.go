@@ -10,10 +10,10 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Op is what a Change does.
+// Op is the operation of a Change.
 type Op string
 
-// The operations. Their text is part of the log's format.
+// The operations. Their values are part of the log format.
 const (
 	AddVoter   Op = "add-voter"
 	AddLearner Op = "add-learner"
@@ -25,8 +25,8 @@ const (
 // ErrBadChange means that a change cannot be read or names no known operation.
 var ErrBadChange = errors.New("membership: unreadable change")
 
-// Change is one requested change of the membership. Add needs the whole member,
-// UpdatePeer id and peer URLs, the others only the id.
+// A Change is a requested membership change. AddVoter and AddLearner need the whole member,
+// UpdatePeer needs its ID and peer URLs, and the other operations need only its ID.
 type Change struct {
 	Op     Op     `json:"op"`
 	Member Member `json:"member"`
@@ -35,7 +35,7 @@ type Change struct {
 // Marshal encodes the change for the context of a raft configuration change.
 func (c Change) Marshal() ([]byte, error) { return json.Marshal(c) }
 
-// UnmarshalChange reads what Marshal wrote.
+// UnmarshalChange decodes the output of Marshal.
 func UnmarshalChange(b []byte) (Change, error) {
 	var c Change
 	if err := json.Unmarshal(b, &c); err != nil {
@@ -64,8 +64,8 @@ func (c Change) raftType() (raftpb.ConfChangeType, error) {
 	return 0, fmt.Errorf("%w: operation %q", ErrBadChange, c.Op)
 }
 
-// ConfChange gives the raft configuration change that carries out c; context is
-// what raft is to hand through to the state machine.
+// ConfChange returns the raft configuration change for c. Raft passes context through to the state
+// machine.
 func (c Change) ConfChange(context []byte) (*raftpb.ConfChangeV2, error) {
 	typ, err := c.raftType()
 	if err != nil {
@@ -78,9 +78,8 @@ func (c Change) ConfChange(context []byte) (*raftpb.ConfChangeV2, error) {
 	}, nil
 }
 
-// Matches reports whether cc tells raft the same as c tells the state machine.
-// A mismatch can only come from a bug or from damage and must not be applied by
-// halves.
+// Matches reports whether cc and c describe the same change. A mismatch means a bug or corruption,
+// and then neither may be applied.
 func (c Change) Matches(cc *raftpb.ConfChangeV2) bool {
 	typ, err := c.raftType()
 	if err != nil || len(cc.GetChanges()) != 1 {

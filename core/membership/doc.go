@@ -1,27 +1,28 @@
 // Package membership holds the cluster's member list and the rules for changing it.
 //
-// Member is one node: a 64-bit id, a name and client URLs it publishes itself once it runs, peer URLs, and whether it
-// is a learner. Set is the replicated list of members together with the ids of all members ever removed. Change is one
-// requested change in the form in which it travels through the log.
+// A Member is one node. It has a 64-bit ID and peer URLs, may be a learner, and publishes its name
+// and client URLs once it runs. A Set is the replicated list of members, together with the IDs of
+// all removed members. A Change is a requested change as stored in the log.
 //
-// Ids are derived as etcd derives them (SHA-1 over sorted peer URLs, cluster token and, for a member added later, the
-// time), so that a cluster started from the same flags gets the same ids as etcd would.
+// IDs are derived as in etcd, from the SHA-1 of the sorted peer URLs, the cluster token and, for a
+// member added later, the time. A cluster started with the same flags therefore gets the same IDs
+// as in etcd.
 //
 // # Concurrency
 //
-// A Set has one owner and is not synchronised. What it hands out (Members, Removed, a Member's URL lists) is never
-// changed afterwards and may be shared freely: every change replaces the slice it touches.
+// A Set is not safe for concurrent use. The slices that it returns may be shared freely, because
+// every change replaces them instead of modifying them.
 //
 // # Invariants
 //
-//   - Members are sorted by id, ids are unique and never 0.
-//   - An id that was removed never comes back.
+//   - Members are sorted by ID. IDs are unique and never 0.
+//   - A removed ID is never reused.
 //   - No two members share a peer URL.
-//   - No change leaves more learners than SetMaxLearners allows (DefaultMaxLearners unless told otherwise), or removes
-//     the last voter.
+//   - No change adds a learner beyond the limit (see SetMaxLearners) or removes the last voter.
 //
-// # Refused
+// # Errors
 //
-// Check returns the same errors as etcd, in the same order. The replicated state doesn't know which members are
-// healthy. ReadyToAdd, ReadyToRemove and ReadyToPromote check what it does know: whether enough members have started.
+// Check returns the same errors as etcd, in the same order. The replicated state does not record
+// which members are healthy, so ReadyToAdd, ReadyToRemove and ReadyToPromote check only that enough
+// members have started.
 package membership

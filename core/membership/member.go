@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// Member is one node of the cluster. Its slices are shared and never written to.
+// A Member is one node of the cluster. Its slices are shared and must not be modified.
 type Member struct {
 	ID         uint64
 	Name       string // empty until the member has started for the first time
@@ -20,10 +20,10 @@ type Member struct {
 	IsLearner  bool
 }
 
-// Started reports whether the member has ever announced itself.
+// Started reports whether the member has ever published its name.
 func (m Member) Started() bool { return m.Name != "" }
 
-// storedMember is a member as etcd keeps it in its "members" bucket.
+// storedMember is the JSON form of a member in etcd's "members" bucket.
 type storedMember struct {
 	ID         uint64   `json:"id"`
 	PeerURLs   []string `json:"peerURLs"`
@@ -32,14 +32,14 @@ type storedMember struct {
 	ClientURLs []string `json:"clientURLs,omitempty"`
 }
 
-// MarshalJSON gives the form of etcd's "members" bucket.
+// MarshalJSON encodes m in the format of etcd's "members" bucket.
 func (m Member) MarshalJSON() ([]byte, error) {
 	return json.Marshal(storedMember{
 		ID: m.ID, PeerURLs: m.PeerURLs, IsLearner: m.IsLearner, Name: m.Name, ClientURLs: m.ClientURLs,
 	})
 }
 
-// UnmarshalJSON reads what MarshalJSON or etcd wrote.
+// UnmarshalJSON decodes a member written by MarshalJSON or by etcd.
 func (m *Member) UnmarshalJSON(b []byte) error {
 	var s storedMember
 	if err := json.Unmarshal(b, &s); err != nil {
@@ -49,9 +49,9 @@ func (m *Member) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// MemberID derives a member's id from its peer URLs and the cluster token, and
-// for a member added to a running cluster from the time (unix seconds) as well;
-// founding members pass 0, so that each of them computes the same ids for all.
+// MemberID derives a member's ID from its peer URLs, the cluster token and, for a member added to a
+// running cluster, the Unix time. Initial members pass 0 as the time, so that all compute the same
+// IDs.
 func MemberID(peerURLs []string, token string, unixSeconds int64) uint64 {
 	urls := slices.Sorted(slices.Values(peerURLs))
 	s := strings.Join(urls, "") + token
@@ -62,7 +62,7 @@ func MemberID(peerURLs []string, token string, unixSeconds int64) uint64 {
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
-// ClusterID derives the cluster's id from the ids of its founding members.
+// ClusterID derives the cluster's ID from the IDs of its initial members.
 func ClusterID(memberIDs []uint64) uint64 {
 	ids := slices.Sorted(slices.Values(memberIDs))
 	b := make([]byte, 0, 8*len(ids))
@@ -73,11 +73,11 @@ func ClusterID(memberIDs []uint64) uint64 {
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
-// FormatID writes an id the way etcd prints it and keys its buckets: lower-case
-// hexadecimal without leading zeros.
+// FormatID formats an ID as etcd does in output and bucket keys: lower-case hexadecimal without
+// leading zeros.
 func FormatID(id uint64) string { return strconv.FormatUint(id, 16) }
 
-// ParseID reads what FormatID wrote.
+// ParseID parses the output of FormatID.
 func ParseID(s string) (uint64, error) {
 	id, err := strconv.ParseUint(s, 16, 64)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// The refusals, with etcd's meanings. Each is wrapped with the id or URL concerned.
+// These errors correspond to etcd's. Each is wrapped with the ID or URL concerned.
 var (
 	ErrIDRemoved       = errors.New("membership: ID removed")
 	ErrIDExists        = errors.New("membership: ID exists")
@@ -18,23 +18,22 @@ var (
 	ErrPeerURLExists   = errors.New("membership: peerURL exists")
 	ErrNotLearner      = errors.New("membership: can only promote a learner member")
 	ErrTooManyLearners = errors.New("membership: too many learner members in cluster")
-	// ErrLastVoter has no counterpart: etcd panics there.
+	// ErrLastVoter has no counterpart in etcd, which panics instead.
 	ErrLastVoter = errors.New("membership: the last voting member cannot be removed")
 )
 
-// DefaultMaxLearners is etcd's limit.
+// DefaultMaxLearners is the default limit on learners, as in etcd.
 const DefaultMaxLearners = 1
 
-// Set is the cluster's members and the ids of those removed. The zero Set is
-// empty and has the default limit of learners.
+// A Set holds the cluster's members and the IDs of removed members. The zero Set is empty and has
+// the default limit on learners.
 type Set struct {
 	members     []Member // sorted by id; replaced, never modified
 	removed     []uint64 // sorted; replaced, never modified
 	maxLearners int      // 0 means DefaultMaxLearners
 }
 
-// NewSet returns a set of the given members and removed ids, as a bootstrap or a
-// checkpoint states them.
+// NewSet returns a set of the given members and removed IDs, from bootstrap or from a checkpoint.
 func NewSet(members []Member, removed []uint64) (*Set, error) {
 	s := &Set{
 		members: slices.SortedFunc(slices.Values(members), func(a, b Member) int { return compareID(a, b.ID) }),
@@ -42,8 +41,8 @@ func NewSet(members []Member, removed []uint64) (*Set, error) {
 	}
 	urls := make(map[string]uint64)
 	for i, m := range s.members {
-		if impossible(m.ID) {
-			return nil, fmt.Errorf("%w: member %q has id %s, which no member can have", ErrBadChange, m.Name, FormatID(m.ID))
+		if isReservedID(m.ID) {
+			return nil, fmt.Errorf("%w: member %q has the reserved ID %s", ErrBadChange, m.Name, FormatID(m.ID))
 		}
 		if i > 0 && s.members[i-1].ID == m.ID {
 			return nil, fmt.Errorf("%w: %s", ErrIDExists, FormatID(m.ID))
@@ -61,19 +60,20 @@ func NewSet(members []Member, removed []uint64) (*Set, error) {
 	return s, nil
 }
 
-// impossible ids are raft's own: nobody, its disk, its state machine.
-func impossible(id uint64) bool { return id == raft.None || raft.IsLocalMsgTarget(id) }
+// isReservedID reports whether raft reserves id, for "no member" or for its local storage and apply
+// threads.
+func isReservedID(id uint64) bool { return id == raft.None || raft.IsLocalMsgTarget(id) }
 
-// SetMaxLearners changes how many learners there may be (0: the default).
+// SetMaxLearners sets the limit on learners. 0 selects DefaultMaxLearners.
 func (s *Set) SetMaxLearners(n int) { s.maxLearners = n }
 
-// Members returns all members in id order. The slice is shared: don't write to it.
+// Members returns all members, sorted by ID. The caller must not modify the slice.
 func (s *Set) Members() []Member { return s.members }
 
-// Removed returns the ids of removed members in order. Don't write to it.
+// Removed returns the sorted IDs of removed members. The caller must not modify the slice.
 func (s *Set) Removed() []uint64 { return s.removed }
 
-// Lookup finds a member.
+// Lookup returns the member with the given ID.
 func (s *Set) Lookup(id uint64) (Member, bool) {
 	i, ok := slices.BinarySearchFunc(s.members, id, compareID)
 	if !ok {
@@ -88,7 +88,7 @@ func (s *Set) IsRemoved(id uint64) bool {
 	return ok
 }
 
-// Check says whether the change is allowed, without carrying it out.
+// Check returns the error that Apply would return, without applying the change.
 func (s *Set) Check(c Change) error {
 	id := c.Member.ID
 	removed := s.IsRemoved(id)
@@ -104,8 +104,8 @@ func (s *Set) Check(c Change) error {
 	}
 	switch c.Op {
 	case AddVoter, AddLearner:
-		if impossible(id) {
-			return fmt.Errorf("%w: no member can have id %s", ErrBadChange, FormatID(id))
+		if isReservedID(id) {
+			return fmt.Errorf("%w: ID %s is reserved", ErrBadChange, FormatID(id))
 		}
 		if exists {
 			return fmt.Errorf("%w: %s", ErrIDExists, FormatID(id))
@@ -163,7 +163,7 @@ func (s *Set) checkLearnerRoom() error {
 	return nil
 }
 
-// Apply carries the change out, or refuses it as Check does and changes nothing.
+// Apply applies the change. If Check rejects it, Apply returns that error and changes nothing.
 func (s *Set) Apply(c Change) error {
 	if err := s.Check(c); err != nil {
 		return err
@@ -193,9 +193,8 @@ func (s *Set) Apply(c Change) error {
 	return nil
 }
 
-// SetAttributes records the name and client URLs a member announces for itself.
-// A removed or unknown member's announcement changes nothing: it may have been
-// under way when the member was removed.
+// SetAttributes records the name and client URLs that a member publishes. It returns false and
+// changes nothing for an unknown member, whose command may have been in flight when it was removed.
 func (s *Set) SetAttributes(id uint64, name string, clientURLs []string) bool {
 	m, ok := s.Lookup(id)
 	if !ok {
@@ -229,15 +228,15 @@ func (s *Set) ReadyToAdd() bool {
 	return started >= quorum(voters+1)
 }
 
-// ReadyToRemove reports whether the started voters other than id form a quorum
-// of what is left.
+// ReadyToRemove reports whether the started voters other than id form a quorum of the remaining
+// voters.
 func (s *Set) ReadyToRemove(id uint64) bool {
 	started, voters := s.startedVoters(id)
 	return started >= quorum(voters)
 }
 
-// ReadyToPromote reports whether the cluster keeps a quorum of started voters
-// once one learner, which counts as started, votes.
+// ReadyToPromote reports whether the started voters still form a quorum after one learner, which
+// counts as started, is promoted.
 func (s *Set) ReadyToPromote() bool {
 	started, voters := s.startedVoters(0)
 	return started+1 >= quorum(voters+1)

@@ -62,7 +62,7 @@ func TestChangesAreRefusedByTheSameRulesAsEtcd(t *testing.T) {
 	}
 }
 
-func TestRemovedIDNeverComesBack(t *testing.T) {
+func TestRemovedIDIsNeverReused(t *testing.T) {
 	s := newSet(t, []membership.Member{member(1, "http://a"), member(2, "http://b")})
 	if err := s.Apply(membership.Change{Op: membership.Remove, Member: member(2)}); err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestRemovedIDNeverComesBack(t *testing.T) {
 	}
 }
 
-func TestHandedOutMembersNeverChange(t *testing.T) {
+func TestReturnedMembersAreImmutable(t *testing.T) {
 	s := newSet(t, []membership.Member{member(1, "http://a"), member(2, "http://b")})
 	before := s.Members()
 	s.SetAttributes(1, "one", []string{"http://c"})
@@ -117,7 +117,7 @@ func TestNewSetRefusesContradictions(t *testing.T) {
 
 // The ids were computed by etcd 3.7.3 for --initial-cluster
 // default=http://localhost:2380 and token etcd-cluster (its defaults).
-func TestIDsAreThoseOfEtcd(t *testing.T) {
+func TestIDsMatchEtcd(t *testing.T) {
 	id := membership.MemberID([]string{"http://localhost:2380"}, "etcd-cluster", 0)
 	if got := membership.FormatID(id); got != "8e9e05c52164694d" {
 		t.Errorf("member id %s", got)
@@ -137,7 +137,7 @@ func TestIDsAreThoseOfEtcd(t *testing.T) {
 	}
 }
 
-func TestMemberJSONIsEtcdsForm(t *testing.T) {
+func TestMemberJSONMatchesEtcd(t *testing.T) {
 	m := membership.Member{ID: 10, Name: "n", PeerURLs: []string{"http://p"}, ClientURLs: []string{"http://c"}, IsLearner: true}
 	b, err := json.Marshal(m)
 	if err != nil {

@@ -13,11 +13,12 @@ import (
 const million = 1_000_000
 
 func key8(b []byte, i uint64) []byte {
-	return binary.BigEndian.AppendUint64(b[:0], i*0x9E3779B97F4A7C15) // scattered, no two alike
+	return binary.BigEndian.AppendUint64(b[:0], i*0x9E3779B97F4A7C15) // scattered and unique
 }
 
-// cpu reports processor time an operation, collector included: on a shared machine it repeats where wall time doesn't.
-func cpu(b *testing.B) func() {
+// reportCPU reports the CPU time per operation, including garbage collection. On a shared machine
+// it is more repeatable than wall time.
+func reportCPU(b *testing.B) func() {
 	b.ReportAllocs()
 	used := func() time.Duration {
 		var u syscall.Rusage
@@ -30,8 +31,9 @@ func cpu(b *testing.B) func() {
 	return func() { b.ReportMetric(float64(used()-start)/float64(b.N), "cpu-ns/op") }
 }
 
-// filled is a store of n keys of 8 bytes with values of 100, one transaction each, published every 64.
-func filled(n int, key func([]byte, uint64) []byte) *Store {
+// filledStore returns a store with n keys and 100-byte values. It uses one transaction per key and
+// publishes after every 64.
+func filledStore(n int, key func([]byte, uint64) []byte) *Store {
 	s := New()
 	value := make([]byte, 100)
 	var k []byte
@@ -64,7 +66,7 @@ func BenchmarkMemoryPerKey(b *testing.B) {
 				var before, after runtime.MemStats
 				runtime.GC()
 				runtime.ReadMemStats(&before)
-				s := filled(million, c.key)
+				s := filledStore(million, c.key)
 				s.Publish()
 				runtime.GC()
 				runtime.ReadMemStats(&after)
@@ -81,7 +83,7 @@ func BenchmarkStore(b *testing.B) {
 		name string
 		key  func([]byte, uint64) []byte
 	}{{"8B", key8}, {"pods", podKey}} {
-		s := filled(million, c.key)
+		s := filledStore(million, c.key)
 		value := make([]byte, 100)
 		next := uint64(million)
 		var k []byte
@@ -94,7 +96,7 @@ func BenchmarkStore(b *testing.B) {
 		rng := rand.New(rand.NewSource(1))
 		for _, every := range []int{1, 64} {
 			b.Run(fmt.Sprintf("%s/PutNew/publish=%d", c.name, every), func(b *testing.B) {
-				defer cpu(b)()
+				defer reportCPU(b)()
 				for i := 0; b.Loop(); i++ {
 					put(next)
 					next++
@@ -104,7 +106,7 @@ func BenchmarkStore(b *testing.B) {
 				}
 			})
 			b.Run(fmt.Sprintf("%s/Overwrite/publish=%d", c.name, every), func(b *testing.B) {
-				defer cpu(b)()
+				defer reportCPU(b)()
 				for i := 0; b.Loop(); i++ {
 					put(uint64(rng.Intn(million)))
 					if i%every == 0 {
@@ -115,7 +117,7 @@ func BenchmarkStore(b *testing.B) {
 		}
 		v := s.Publish()
 		b.Run(c.name+"/Get", func(b *testing.B) {
-			defer cpu(b)()
+			defer reportCPU(b)()
 			for b.Loop() {
 				k = c.key(k, uint64(rng.Intn(million)))
 				if _, ok := v.Get(k); !ok {
@@ -124,7 +126,7 @@ func BenchmarkStore(b *testing.B) {
 			}
 		})
 		b.Run(c.name+"/Range100", func(b *testing.B) {
-			defer cpu(b)()
+			defer reportCPU(b)()
 			for b.Loop() {
 				k = c.key(k, uint64(rng.Intn(million)))
 				if _, err := v.Range(RangeOptions{Key: k, End: []byte{0}, Limit: 100}); err != nil {
@@ -133,7 +135,7 @@ func BenchmarkStore(b *testing.B) {
 			}
 		})
 		b.Run(c.name+"/CountAll", func(b *testing.B) {
-			defer cpu(b)()
+			defer reportCPU(b)()
 			for b.Loop() {
 				if r, _ := v.Range(RangeOptions{End: []byte{0}, CountOnly: true}); r.Count < million {
 					b.Fatal(r.Count)
@@ -152,20 +154,20 @@ func BenchmarkStore(b *testing.B) {
 		}
 		v = s.Publish()
 		b.Run(c.name+"/GetCompacted", func(b *testing.B) {
-			defer cpu(b)()
+			defer reportCPU(b)()
 			for b.Loop() {
 				k = c.key(k, uint64(rng.Intn(million)))
 				v.Get(k)
 			}
 		})
 		b.Run(c.name+"/HashKV", func(b *testing.B) {
-			defer cpu(b)()
+			defer reportCPU(b)()
 			for b.Loop() {
 				v.HashKV(0)
 			}
 		})
 		b.Run(c.name+"/Load", func(b *testing.B) {
-			defer cpu(b)()
+			defer reportCPU(b)()
 			for b.Loop() {
 				l := NewLoader()
 				v.Dump(func(main, sub int64, tomb bool, r Record) bool { return l.Add(main, sub, tomb, r) == nil })
@@ -178,14 +180,14 @@ func BenchmarkStore(b *testing.B) {
 	}
 }
 
-// BenchmarkCompact frees the older half of 400,000 versions in steps of 1,000 and reports the longest step: it is what
-// a put may wait for.
+// BenchmarkCompact frees the older half of 400,000 versions in steps of 1,000. It reports the
+// longest step, which is how long a put may be delayed.
 func BenchmarkCompact(b *testing.B) {
 	const keys = 200_000
 	var longest time.Duration
 	for b.Loop() {
 		b.StopTimer()
-		s := filled(keys, key8)
+		s := filledStore(keys, key8)
 		for i := range uint64(keys) {
 			tx := s.Begin()
 			tx.Put(key8(nil, i*7919%keys), make([]byte, 100), 0)

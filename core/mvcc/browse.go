@@ -6,37 +6,39 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Moment reads a View as of one revision, for browsing: it counts large ranges in the past without reading their records, and it
-// shows deletions and earlier versions. It belongs to one goroutine.
+// A Moment reads a View as of one revision, for browsing. It counts large ranges at past revisions
+// without reading their records, and it exposes deletions and earlier versions. It is not safe for
+// concurrent use.
 //
-// Its records include tombstones where a method says so. A tombstone has Version 0.
+// Only the methods that say so yield tombstones. A tombstone has Version 0.
 type Moment struct {
 	v   *View
 	rev int64
 	cut uint64 // sequence number of the first entry after rev
 
 	lookups uint64
-	states  []keyState // of the key of each entry from cut on, four to a byte. Nil until it pays.
+	// states holds the key state for each entry from cut on, four per byte. It is built lazily.
+	states []keyState
 }
 
-// At returns the View as of a revision; 0 is the current one.
+// At returns the View as of revision rev, or of the current revision if rev is 0.
 func (v *View) At(rev int64) (*Moment, error) {
-	rev, err := v.resolve(rev)
+	rev, err := v.resolveRev(rev)
 	if err != nil {
 		return nil, err
 	}
 	m := &Moment{v: v, rev: rev, cut: v.h.next}
-	v.h.each(v.h.from(rev+1), func(_ place, seq uint64, _ entry) bool {
+	v.h.each(v.h.seekRev(rev+1), func(_ position, seq uint64, _ entry) bool {
 		m.cut = seq
 		return false
 	})
 	return m, nil
 }
 
-// Rev is the revision that m shows.
+// Rev returns the revision that m reads at.
 func (m *Moment) Rev() int64 { return m.rev }
 
-// bounds is a range as etcd's pair.
+// bounds converts r to etcd's key and range_end.
 func bounds(r interval.Range) (key, end []byte) {
 	if end, ok := r.End(); ok {
 		return []byte(r.Begin()), []byte(end)
@@ -47,14 +49,15 @@ func bounds(r interval.Range) (key, end []byte) {
 // items yields the index items of a range.
 func (m *Moment) items(r interval.Range) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
-		if end, ok := r.End(); !ok || end != "\x00" { // no key is below that, and scan would read it as "no end"
+		// The range that ends at "\x00" is empty, but scan would treat it as unbounded.
+		if end, ok := r.End(); !ok || end != "\x00" {
 			key, end := bounds(r)
 			m.v.scan(key, end, yield)
 		}
 	}
 }
 
-// keyState is what a key was at a Moment's revision.
+// A keyState is the state of a key at a Moment's revision.
 type keyState uint8
 
 const (
@@ -80,22 +83,23 @@ func (m *Moment) state(ref uint64) keyState {
 		return keyLive + keyState(ref/tombItem)
 	}
 	if m.states == nil {
-		// Following one key's links misses the cache at each step, and costs as much as reading dozens of entries in order.
+		// Following a key's links misses the CPU cache at each step, and costs as much as reading
+		// dozens of entries sequentially.
 		if m.lookups++; m.lookups < (m.v.h.next-m.cut)/64 {
-			_, e, ok := m.v.h.at(ref, m.rev)
+			_, e, ok := m.v.h.versionAt(ref, m.rev)
 			return stateOf(e, ok)
 		}
-		m.sweep()
+		m.buildStates()
 	}
 	i := seq - m.cut
 	return m.states[i/4] >> (i % 4 * 2) & 3
 }
 
-// sweep fills states in one pass over the later history.
-func (m *Moment) sweep() {
+// buildStates fills m.states in one pass over the entries after m.rev.
+func (m *Moment) buildStates() {
 	h := m.v.h
 	m.states = make([]keyState, (h.next-m.cut)/4+1)
-	h.each(h.from(m.rev+1), func(_ place, seq uint64, e entry) bool {
+	h.each(h.seekRev(m.rev+1), func(_ position, seq uint64, e entry) bool {
 		if i, prev := seq-m.cut, e.prev(); prev >= m.cut {
 			m.states[i/4] |= m.state(prev) << (i % 4 * 2)
 		} else if prev != 0 {
@@ -105,10 +109,10 @@ func (m *Moment) sweep() {
 	})
 }
 
-// Count is the number of keys in a range.
+// Count returns the number of keys in r.
 func (m *Moment) Count(r interval.Range) (n int64) {
 	for ref := range m.items(r) {
-		if m.rev == m.v.rev { // the range is not empty, and the index knows the count
+		if m.rev == m.v.rev { // the range is not empty, so use the index's counts
 			from, to := m.v.ranks(bounds(r))
 			return to - from
 		}
@@ -130,39 +134,40 @@ func (m *Moment) Get(key []byte) Record {
 // Live yields the keys of a range in order.
 func (m *Moment) Live(r interval.Range) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
-		// The batches start small, because many callers want the first key only.
-		batch, size := make([]place, 0, readAhead), 1
+		// Start with small batches, because many callers need only the first key.
+		batch, size := make([]position, 0, readAhead), 1
 		for ref := range m.items(r) {
 			if m.state(ref) != keyLive {
 				continue
 			}
-			if batch = append(batch, m.placeOf(ref)); len(batch) == size {
-				if !m.read(batch, yield) {
+			if batch = append(batch, m.locate(ref)); len(batch) == size {
+				if !m.yieldBatch(batch, yield) {
 					return
 				}
 				batch, size = batch[:0], min(2*size, readAhead)
 			}
 		}
-		m.read(batch, yield)
+		m.yieldBatch(batch, yield)
 	}
 }
 
-// placeOf finds the version of a live key that m shows.
-func (m *Moment) placeOf(ref uint64) place {
+// locate returns the position of a live key's version at m's revision.
+func (m *Moment) locate(ref uint64) position {
 	seq := ref &^ tombItem
 	if seq >= m.cut {
-		seq, _, _ = m.v.h.at(ref, m.rev)
+		seq, _, _ = m.v.h.versionAt(ref, m.rev)
 	}
 	p, _ := m.v.h.locate(seq)
 	return p
 }
 
-// readAhead is the largest batch for read.
+// readAhead is the maximum batch size for yieldBatch.
 const readAhead = 64
 
-// read yields the records at some places and reports whether the caller wants more. Neighbouring keys lie far apart in the history,
-// so each costs two cache misses. A short loop for each step lets the processor wait for many misses at once.
-func (m *Moment) read(batch []place, yield func(Record) bool) bool {
+// yieldBatch yields the records at the given positions and reports whether to continue. Adjacent
+// keys are far apart in the history, so each costs two cache misses. A separate short loop for each
+// step lets the processor overlap the misses.
+func (m *Moment) yieldBatch(batch []position, yield func(Record) bool) bool {
 	var entries [readAhead]entry
 	var records [readAhead]Record
 	for i, p := range batch {
@@ -179,27 +184,29 @@ func (m *Moment) read(batch []place, yield func(Record) bool) bool {
 	return true
 }
 
-// Deleted yields, in key order, the tombstones of the keys in a range that had been deleted since the compaction and not written again.
+// Deleted yields, in key order, the tombstones of the keys in r that were deleted since the last
+// compaction and not written again.
 func (m *Moment) Deleted(r interval.Range) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		for ref := range m.items(r) {
 			if m.state(ref) != keyDeleted {
 				continue
 			}
-			if _, e, ok := m.v.h.at(ref, m.rev); ok && e.main() >= m.v.compactRev && !yield(e.record()) {
+			if _, e, ok := m.v.h.versionAt(ref, m.rev); ok && e.main() >= m.v.compactRev && !yield(e.record()) {
 				return
 			}
 		}
 	}
 }
 
-// Versions yields one key's versions and tombstones, newest first and one a revision, as far back as compaction has left them.
+// Versions yields the uncompacted versions and tombstones of key, newest first and at most one per
+// revision.
 func (m *Moment) Versions(key []byte) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		ref, ok := lookup(m.v.h, m.v.root, key)
 		for rev := m.rev; ok && rev >= m.v.compactRev; {
 			var e entry
-			if ref, e, ok = m.v.h.at(ref, rev); !ok || e.tombstone() && e.main() < m.v.compactRev || !yield(e.record()) {
+			if ref, e, ok = m.v.h.versionAt(ref, rev); !ok || e.tombstone() && e.main() < m.v.compactRev || !yield(e.record()) {
 				return
 			}
 			rev = e.main() - 1
@@ -207,10 +214,11 @@ func (m *Moment) Versions(key []byte) iter.Seq[Record] {
 	}
 }
 
-// WrittenSince yields the key of every version from a revision on that is still in memory, in the order of writing. That includes all
-// existing keys written since, and is much faster than reading them in key order.
+// WrittenSince yields, in write order, the key of every version in memory whose revision is at
+// least rev. This includes all existing keys written since rev, and is much faster than reading
+// them in key order.
 func (v *View) WrittenSince(rev int64) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		v.h.each(v.h.from(rev), func(_ place, _ uint64, e entry) bool { return e.tombstone() || yield(e.key()) })
+		v.h.each(v.h.seekRev(rev), func(_ position, _ uint64, e entry) bool { return e.tombstone() || yield(e.key()) })
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-func TestAMomentShowsWhatRangeAndEventsShow(t *testing.T) {
+func TestMomentMatchesRangeAndEvents(t *testing.T) {
 	for seed := range uint64(30) {
 		rng, s := rand.New(rand.NewPCG(seed, 0)), New()
 		s.SetChunkSize(512)

@@ -6,12 +6,12 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// compaction is the physical side of Compact: which deaths have been marked, and how far the sweep is.
+// compaction tracks the background work that frees compacted versions.
 type compaction struct {
-	done   int64 // every version a compaction at done kills is marked dead
-	target int64 // the pass under way marks up to here; == done when none is
+	done   int64 // versions obsolete at this revision are marked dead
+	target int64 // goal of the current marking pass; equals done between passes
 	seq    uint64
-	sweep  int // next chunk to look at
+	sweep  int // next chunk to examine
 	state  phase
 	merge  merge
 }
@@ -25,19 +25,21 @@ const (
 	merging
 )
 
-// merge copies the living of sealed chunks [i, j) into one new chunk.
+// A merge copies the live entries of the sealed chunks [i, j) into one new chunk.
 type merge struct {
 	i, j int
-	at   place
+	at   position
 	out  chunk
 }
 
-// CompactStep does up to n records' worth of the physical work that compactions have left, and reports whether there
-// is more. Nothing a reader can see depends on it. The applier calls it between batches.
+// CompactStep processes up to n records to free the memory of compacted versions, and reports
+// whether work remains. It has no effect that a reader can observe. The applier calls it between
+// batches.
 //
-// First the records of the newly compacted revisions are read in order: each names the version it replaced, which is
-// now dead. Then chunks more than half dead, and neighbours that fit together into half a chunk, are copied without
-// their dead. So memory stays below twice the living plus a constant, and every copied byte is paid for by a freed one.
+// It first scans the records of the newly compacted revisions and marks the version that each one
+// replaced as dead. It then rewrites chunks that are more than half dead, and merges adjacent
+// chunks that together fit into half a chunk. Memory therefore stays below twice the live data plus
+// a constant, and at least one byte is freed for each byte copied.
 func (s *Store) CompactStep(n int) (more bool) {
 	s.mustBeIdle("CompactStep")
 	c := &s.physical
@@ -47,9 +49,9 @@ func (s *Store) CompactStep(n int) (more bool) {
 			if s.compactRev <= c.done {
 				return false
 			}
-			// Tombstones at the last compacted revision were kept; their time has come.
+			// Start at the previously compacted revision, whose tombstones can now be freed.
 			c.target, c.state, c.seq = s.compactRev, marking, s.h.next
-			if p := s.h.from(c.done); p.chunk <= len(s.h.sealed) && p.i < s.h.chunkAt(p.chunk).len() {
+			if p := s.h.seekRev(c.done); p.chunk <= len(s.h.sealed) && p.i < s.h.chunkAt(p.chunk).len() {
 				c.seq = s.h.chunkAt(p.chunk).seq(p.i)
 			}
 		case marking:
@@ -58,18 +60,18 @@ func (s *Store) CompactStep(n int) (more bool) {
 			n--
 			s.sweepChunk()
 		case merging:
-			n -= s.copyLiving(n)
+			n -= s.copyLive(n)
 		}
 	}
 	return c.state != idle || s.compactRev > c.done
 }
 
-// mark reads up to n records of the pass and marks what they kill.
+// mark scans up to n records and marks the versions that they make obsolete as dead.
 func (s *Store) mark(n int) (read int) {
 	c := &s.physical
 	ended := true
 	start := s.h.chunkOf(c.seq)
-	s.h.each(place{start, s.h.chunkAt(start).lowerBound(c.seq)}, func(p place, seq uint64, e entry) bool {
+	s.h.each(position{start, s.h.chunkAt(start).lowerBound(c.seq)}, func(p position, seq uint64, e entry) bool {
 		main := e.main()
 		if simbug.On(simbug.CompactTooFar) && main == c.target+1 {
 			main--
@@ -84,15 +86,15 @@ func (s *Store) mark(n int) (read int) {
 		read++
 		if prev := e.prev(); prev != 0 && main > c.done {
 			if p, ok := s.h.locate(prev); ok {
-				s.h.kill(p)
+				s.h.markDead(p)
 			}
 		}
 		if simbug.On(simbug.DropTombstone) {
 			main--
 		}
 		if e.tombstone() && main < c.target {
-			s.h.kill(p)
-			s.forget(e.key(), seq)
+			s.h.markDead(p)
+			s.unindex(e.key(), seq)
 		}
 		return true
 	})
@@ -102,16 +104,16 @@ func (s *Store) mark(n int) (read int) {
 	return max(read, 1)
 }
 
-// kill marks an entry dead, once.
-func (h *history) kill(p place) {
+// markDead marks the entry at p as dead. It is idempotent.
+func (h *history) markDead(p position) {
 	c := h.chunkAt(p.chunk)
 	if !c.dead.has(p.i) {
 		c.dead.add(p.i, len(c.entry(p.i)))
 	}
 }
 
-// forget takes a key out of the index if the tombstone seq is still its newest version.
-func (s *Store) forget(key []byte, seq uint64) {
+// unindex removes key from the index if the tombstone seq is still its newest version.
+func (s *Store) unindex(key []byte, seq uint64) {
 	if ref, ok := lookup(&s.h, s.index.root, key); !ok || ref != seq|tombItem {
 		return
 	}
@@ -119,10 +121,11 @@ func (s *Store) forget(key []byte, seq uint64) {
 	s.index.remove(&s.h, leaf, pos)
 }
 
-// living is the bytes of a chunk's entries that are not dead.
-func (c *chunk) living() int { return len(c.buf) - c.dead.bytes }
+// liveBytes returns the size of the entries that are not dead.
+func (c *chunk) liveBytes() int { return len(c.buf) - c.dead.bytes }
 
-// sweepChunk looks at one sealed chunk and starts a merge if one is worth it. The tail waits until it is sealed.
+// sweepChunk examines one sealed chunk and starts a merge if that is worthwhile. The tail is not
+// swept until it is sealed.
 func (s *Store) sweepChunk() {
 	c, h := &s.physical, &s.h
 	if c.sweep >= len(h.sealed) {
@@ -131,14 +134,14 @@ func (s *Store) sweepChunk() {
 	}
 	i := c.sweep
 	first := h.sealed[i]
-	living, worth := first.living(), first.dead.bytes > len(first.buf)/2
+	living, worth := first.liveBytes(), first.dead.bytes > len(first.buf)/2
 	j := i + 1
 	for ; j < len(h.sealed); j++ {
 		next := h.sealed[j]
-		if living+next.living() > h.size/2 || next.seq(next.len()-1)-first.first > math.MaxUint32 {
+		if living+next.liveBytes() > h.size/2 || next.seq(next.len()-1)-first.first > math.MaxUint32 {
 			break
 		}
-		living, worth = living+next.living(), true
+		living, worth = living+next.liveBytes(), true
 	}
 	if !worth {
 		c.sweep++
@@ -148,18 +151,19 @@ func (s *Store) sweepChunk() {
 	for _, x := range h.sealed[i:j] {
 		entries += x.len() - x.dead.count
 	}
-	c.merge = merge{i: i, j: j, at: place{i, 0}, out: chunk{
+	c.merge = merge{i: i, j: j, at: position{i, 0}, out: chunk{
 		buf: make([]byte, 0, living), offs: make([]uint32, 0, entries), seqs: make([]uint32, 0, entries),
 	}}
 	c.state = merging
 }
 
-// copyLiving goes on with a merge for up to n entries. Nothing in its chunks can die meanwhile: only marking kills.
-func (s *Store) copyLiving(n int) (read int) {
+// copyLive continues the current merge for up to n entries. No source entry can die during a merge,
+// because only the marking phase marks entries dead.
+func (s *Store) copyLive(n int) (read int) {
 	c, h := &s.physical, &s.h
 	m := &c.merge
 	out := &m.out
-	for ; m.at.chunk < m.j; m.at = (place{m.at.chunk + 1, 0}) {
+	for ; m.at.chunk < m.j; m.at = (position{m.at.chunk + 1, 0}) {
 		src := h.sealed[m.at.chunk]
 		for ; m.at.i < src.len(); m.at.i++ {
 			if read == n {

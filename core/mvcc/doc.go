@@ -1,9 +1,10 @@
-// Package mvcc is the key-value state: every key, every version of it since the last compaction, in memory.
+// Package mvcc is the in-memory, multi-version key-value store. It holds every version of every key
+// since the last compaction.
 //
 // # A worked example
 //
-// One key and what a compaction leaves of it. Columns are entries of the history; ←n is the link to the version before;
-// † a tombstone.
+// The table shows the history of one key. ←n is the link to the previous version, and † marks a
+// tombstone.
 //
 //	revision  operation      entry (sequence number: key, create, version)   index item of "k"
 //	2         put k=a        1: k create 2 version 1                          1
@@ -12,42 +13,46 @@
 //	4         delete k       4: k †                   ←2                      4†
 //	5         put k=c        5: k create 5 version 1  ←4                      5
 //
-// A read of k at revision 3 starts at item 5 and follows the links: 5 is of revision 5, 4 of revision 4, 2 of revision
-// 3: "b". At revision 4 it ends at a tombstone: no such key. Watchers from revision 3 read entries 2, 3, 4, 5.
+// A read of k at revision 3 starts at entry 5 and follows the links through entry 4 to entry 2,
+// which has revision 3 and the value "b". A read at revision 4 stops at the tombstone and finds no
+// key. A watcher that starts at revision 3 reads entries 2, 3, 4 and 5.
 //
-//	Compact(3)   frees 1: version 2 replaced it at or before 3. Entry 2 is what readers at 3 see, so it stays.
-//	Compact(4)   frees 2 as well. The tombstone 4 stays, because a watcher may still start at revision 4.
-//	Compact(5)   frees 4. Entry 5's link leads nowhere, which reads as "no such key".
+//	Compact(3)   frees entry 1. Entry 2 stays, because reads at revision 3 return it.
+//	Compact(4)   frees entry 2. The tombstone stays, because a watcher may start at revision 4.
+//	Compact(5)   frees entry 4. The link of entry 5 now dangles, which means "no such key".
 //
-// Had nothing been put at revision 5, Compact(5) would also have taken k out of the index.
+// Without the put at revision 5, Compact(5) would also have removed k from the index.
 //
 // # Types
 //
-// Store is the writer's side: Begin a Tx, Put and DeleteRange in it, Commit; Compact; Publish a View. View is one state
-// for readers: Get, Range, RangeEach, Events, HashKV, Dump. Record is one version as wire bytes. Loader builds a Store
-// from what Dump gave, or from an etcd snapshot.
+// A Store is the write side: it begins transactions (Tx), compacts, and publishes Views. A View is
+// an immutable state for readers. A Record is one version in wire format. A Loader builds a Store
+// from the output of View.Dump or from an etcd snapshot.
 //
 // # Concurrency
 //
-// A Store, its Tx and a Loader belong to one goroutine. A View is immutable and may be used by any number; neither side
-// ever waits for the other. Records and Events alias memory that is never written again; the garbage collector frees it
-// when nothing refers to it.
+// Store, Tx and Loader are not safe for concurrent use. Any number of goroutines may use a View,
+// and readers and the writer never block each other. Records and Events alias memory that is never
+// modified; the garbage collector frees it after the last reference is dropped.
 //
 // # Invariants
 //
-//   - Entries are in order of revision and sub-revision; sequence numbers rise with them and are never reused.
-//   - An index item points at its key's newest version, which is always there; a key without one has no item.
-//   - Nothing a View can reach is written. Chunks only grow at the end; nodes of an older epoch are copied first.
-//   - What can be read, hashed, dumped or charged depends on the calls to Tx and Compact alone, never on CompactStep or
-//     on a round trip through Dump and Loader.
-//   - After CompactStep reports it has no more to do, chunks take at most twice the bytes of what is alive, plus two
-//     chunks.
+//   - Entries are ordered by revision and sub-revision. Sequence numbers increase in the same order
+//     and are never reused.
+//   - An index item points to its key's newest version, which is always present. A key without
+//     versions has no item.
+//   - Memory reachable from a View is never modified. Chunks grow only at the end, and nodes of an
+//     older epoch are copied before they are changed.
+//   - Reads, hashes, dumps and quota charges depend only on transactions and calls to Compact,
+//     never on CompactStep or on a round trip through Dump and Loader.
+//   - Once CompactStep reports that no work remains, the chunks take at most twice the size of the
+//     live entries, plus two chunks.
 //
-// # Refused
+// # Errors
 //
-// Revisions compacted or not yet written (ErrCompacted, ErrFutureRev), sorts that don't exist (ErrUnsupported), loads
-// that no store has written (ErrCorrupt). The caller checks for empty keys, sizes, leases and quotas. There is no
-// rollback: the caller checks before it writes.
+// The package rejects compacted and future revisions (ErrCompacted, ErrFutureRev), unknown sort
+// options (ErrUnsupported) and invalid stored data (ErrCorrupt). There is no rollback, so the
+// caller must check for empty keys, sizes, leases and quotas before it writes.
 //
-// DESIGN.md gives the reasons.
+// DESIGN.md explains the design.
 package mvcc

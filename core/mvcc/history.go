@@ -8,36 +8,39 @@ import (
 )
 
 const (
-	// chunkSize is the most bytes of records a chunk holds, unless it holds a single larger one.
+	// chunkSize is the maximum size of a chunk, unless it holds a single larger record.
 	chunkSize = 1 << 20
-	// minChunk is the first size of a tail. It doubles up to chunkSize, so that a small store is small.
+	// minChunk is the initial capacity of the tail. It doubles up to chunkSize, so that a small
+	// store uses little memory.
 	minChunk = 4 << 10
 
-	// headerSize is what precedes each Record in a chunk:
+	// headerSize is the size of the header that precedes each Record in a chunk:
+	//
 	//	prev     8 bytes  sequence number of the version this one replaced, or 0
-	//	released 8 bytes  see Store.released: what a compaction at this revision would release in all
-	//	sub      4 bytes  sub-revision, and two flags at its top
-	//	jump     8 bytes  only with jumpFlag: the sequence number of a version further back; see history.at
+	//	released 8 bytes  total bytes that a compaction at this revision releases; see Store
+	//	sub      4 bytes  sub-revision, with two flags in the top bits
+	//	jump     8 bytes  only with jumpFlag: sequence number of an older version; see versionAt
 	headerSize = 20
 	jumpSize   = 8
 	tombFlag   = 1 << 31 // a tombstone
 	jumpFlag   = 1 << 30
 
-	// jumpLevel is the lowest level whose versions have a jump: one of eight.
+	// jumpLevel is the lowest skip-list level that has a jump link. One version in eight does.
 	jumpLevel = 3
 
-	// recordOverhead is what the quota charges for a version beyond its encoded bytes: about what header, offset and
-	// index take. Invariant: never changes, because every replica has to refuse at the same byte.
+	// recordOverhead is the quota charge for a version in addition to its encoded size. It
+	// approximates the header, offset and index item. It must never change, because all replicas
+	// must reach the quota at the same byte.
 	recordOverhead = 48
 )
 
-// entry is a header and its Record.
+// An entry is a header followed by a Record.
 type entry []byte
 
 func (e entry) prev() uint64        { return binary.LittleEndian.Uint64(e) }
 func (e entry) released() int64     { return int64(binary.LittleEndian.Uint64(e[8:])) }
 func (e entry) tombstone() bool     { return binary.LittleEndian.Uint32(e[16:])&tombFlag != 0 }
-func (e entry) jumps() bool         { return e[19]&(jumpFlag>>24) != 0 }
+func (e entry) hasJump() bool       { return e[19]&(jumpFlag>>24) != 0 }
 func (e entry) sub() int64          { return int64(binary.LittleEndian.Uint32(e[16:]) &^ (tombFlag | jumpFlag)) }
 func (e entry) key() []byte         { return e.record().Key() }
 func (e entry) main() int64         { return e.record().ModRevision() }
@@ -46,15 +49,15 @@ func (e entry) setPrev(s uint64)    { binary.LittleEndian.PutUint64(e, s) }
 func (e entry) setReleased(n int64) { binary.LittleEndian.PutUint64(e[8:], uint64(n)) }
 
 func (e entry) record() Record {
-	if e.jumps() {
+	if e.hasJump() {
 		return Record(e[headerSize+jumpSize:])
 	}
 	return Record(e[headerSize:])
 }
 
-// jump is 0 if there is none.
+// jump returns the target of the entry's jump link, or 0 if it has none.
 func (e entry) jump() uint64 {
-	if !e.jumps() {
+	if !e.hasJump() {
 		return 0
 	}
 	return binary.LittleEndian.Uint64(e[headerSize:])
@@ -62,20 +65,22 @@ func (e entry) jump() uint64 {
 
 func (e entry) setJump(s uint64) { binary.LittleEndian.PutUint64(e[headerSize:], s) }
 
-// renewedAt tells whether a version that created the key at rev, right after e, was a Renew: the key was there.
+// renewedAt reports whether the version after e, which created the key at rev, was written by
+// Renew, that is, while the key still existed.
 func (e entry) renewedAt(rev int64) bool { return e != nil && !e.tombstone() && e.main() < rev }
 
-// chunk is a run of entries in rising order of sequence number, hence of revision. Readers use everything but dead.
-// A sealed chunk never changes; the tail's slices only grow, so a reader that copied them keeps a valid prefix.
+// A chunk is a run of entries ordered by sequence number, and therefore by revision. A sealed chunk
+// never changes, except for dead, which readers do not use. The tail's slices only grow, so a
+// reader's copy remains a valid prefix.
 type chunk struct {
 	first uint64   // sequence number of entry 0
-	buf   []byte   // the entries, end to end
-	offs  []uint32 // where each begins
-	seqs  []uint32 // each one's sequence number less first; nil if it is its index (nothing was dropped)
-	dead  deadSet  // the writer's
+	buf   []byte   // the entries, concatenated
+	offs  []uint32 // offset of each entry in buf
+	seqs  []uint32 // sequence numbers minus first; nil if they are consecutive
+	dead  deadSet  // used only by the writer
 }
 
-// deadSet says which entries of a chunk no reader at or after the compacted revision can reach.
+// A deadSet marks the entries of a chunk that no read at or after the compacted revision can reach.
 type deadSet struct {
 	bits  []uint64
 	count int
@@ -110,7 +115,8 @@ func (c *chunk) seq(i int) uint64 {
 	return c.first + uint64(c.seqs[i])
 }
 
-// lowerBound is the index of the first entry with a sequence number >= seq; seq must be >= c.first.
+// lowerBound returns the index of the first entry whose sequence number is at least seq, which must
+// be at least c.first.
 func (c *chunk) lowerBound(seq uint64) int {
 	d := seq - c.first
 	if c.seqs == nil {
@@ -123,19 +129,20 @@ func (c *chunk) lowerBound(seq uint64) int {
 	return i
 }
 
-// history is all entries in order of revision: sealed chunks, then the tail. It is the revision index too. A View
-// holds a copy: firsts and sealed are replaced, never changed, below the length the copy has seen.
+// history holds all entries in revision order: the sealed chunks, then the tail. It also serves as
+// the revision index. Each View holds a shallow copy, so existing elements of firsts and sealed are
+// never modified; the slices are replaced instead.
 type history struct {
-	firsts  []uint64 // sealed[i].first, apart because the search wants them close together
+	firsts  []uint64 // sealed[i].first, kept contiguous for binary search
 	sealed  []*chunk
 	tail    chunk
 	next    uint64 // sequence number of the next entry; the first one is 1
-	size    int    // chunkSize, but for tests that want many chunks
-	tailCap int    // first capacity of the next tail
+	size    int    // chunkSize, except in tests that need many chunks
+	tailCap int    // initial capacity of the next tail
 }
 
-// place is where an entry is: chunk number (len(sealed) is the tail) and index in it.
-type place struct{ chunk, i int }
+// A position locates an entry by chunk number and index. The tail has the number len(sealed).
+type position struct{ chunk, i int }
 
 func (h *history) chunkAt(n int) *chunk {
 	if n == len(h.sealed) {
@@ -144,7 +151,7 @@ func (h *history) chunkAt(n int) *chunk {
 	return h.sealed[n]
 }
 
-// chunkOf is the number of the chunk that holds seq if any does, or -1.
+// chunkOf returns the number of the only chunk that can hold seq, or -1.
 func (h *history) chunkOf(seq uint64) int {
 	if seq >= h.tail.first {
 		return len(h.sealed)
@@ -169,20 +176,20 @@ func (h *history) find(seq uint64) (entry, bool) {
 	return h.chunkAt(p.chunk).entry(p.i), true
 }
 
-func (h *history) locate(seq uint64) (place, bool) {
+func (h *history) locate(seq uint64) (position, bool) {
 	n := h.chunkOf(seq)
 	if n < 0 {
-		return place{}, false
+		return position{}, false
 	}
 	c := h.chunkAt(n)
 	i := c.lowerBound(seq)
 	if i == c.len() || c.seqs != nil && c.seq(i) != seq {
-		return place{}, false
+		return position{}, false
 	}
-	return place{n, i}, true
+	return position{n, i}, true
 }
 
-// newest returns the entry an index item points at. Invariant: it is always there.
+// newest returns the entry that an index item points to, which is always present.
 func (h *history) newest(it uint64) entry {
 	e, ok := h.find(it &^ tombItem)
 	if !ok {
@@ -191,13 +198,14 @@ func (h *history) newest(it uint64) entry {
 	return e
 }
 
-// at finds the version of an index item's key that was newest at revision rev, tombstones included. False means there
-// was none, or it was a tombstone below the compacted revision and is gone.
+// versionAt returns the version, possibly a tombstone, that an index item's key had at revision
+// rev. It returns false if there was none, or if it was a tombstone that has been compacted away.
 //
-// Each version links to the one before it. One of eight also has a jump: each version has a level by chance, and a jump
-// leads to the next one back of a higher level. So a key that was written a million times since is read in some hundred steps.
-func (h *history) at(it uint64, rev int64) (seq uint64, e entry, ok bool) {
-	for seq = it &^ tombItem; seq != 0; seq = h.back(e, rev) {
+// The versions of a key form a skip list. Each links to its predecessor and has a pseudorandom
+// level. One in eight also has a jump link to the nearest older version of a higher level. Skipping
+// a million versions therefore takes a few hundred steps.
+func (h *history) versionAt(it uint64, rev int64) (seq uint64, e entry, ok bool) {
+	for seq = it &^ tombItem; seq != 0; seq = h.stepBack(e, rev) {
 		if e, ok = h.find(seq); !ok {
 			return 0, nil, false
 		}
@@ -208,33 +216,34 @@ func (h *history) at(it uint64, rev int64) (seq uint64, e entry, ok bool) {
 	return 0, nil, false
 }
 
-// back is the way from a version that is newer than rev: as far as it leads to another one that is. What a jump can't find
-// was compacted, and so is older than anything that is looked for.
-func (h *history) back(e entry, rev int64) uint64 {
-	if far := e.jump(); far != 0 {
-		if e, ok := h.find(far); ok && e.main() > rev {
-			return far
+// stepBack returns the next version to visit from e, which is newer than rev. It takes the jump
+// link if its target is also newer than rev. A missing target was compacted, and so is older than
+// any readable revision.
+func (h *history) stepBack(e entry, rev int64) uint64 {
+	if target := e.jump(); target != 0 {
+		if e, ok := h.find(target); ok && e.main() > rev {
+			return target
 		}
 	}
 	return e.prev()
 }
 
-// levelOf is drawn from a version's sequence number: half of them have 0, a quarter 1 and so on, whatever the order in which
-// keys are written.
+// levelOf derives a version's skip-list level from a hash of its sequence number. Half of the
+// versions get level 0, a quarter level 1 and so on, regardless of the order of writes.
 func levelOf(seq uint64) int {
 	seq = (seq ^ seq>>30) * 0xbf58476d1ce4e5b9
 	seq = (seq ^ seq>>27) * 0x94d049bb133111eb
 	return bits.TrailingZeros64(seq ^ seq>>31)
 }
 
-// above is the newest version of a level above that, from seq back; 0 if there is none.
-func (h *history) above(level int, seq uint64) uint64 {
+// newestAbove returns the newest version at or before seq whose level is higher than level, or 0.
+func (h *history) newestAbove(level int, seq uint64) uint64 {
 	for seq != 0 && levelOf(seq) <= level {
 		e, ok := h.find(seq)
 		switch {
 		case !ok:
 			return 0
-		case e.jumps():
+		case e.hasJump():
 			seq = e.jump()
 		default:
 			seq = e.prev()
@@ -243,9 +252,9 @@ func (h *history) above(level int, seq uint64) uint64 {
 	return seq
 }
 
-// from is the place of the first entry with main revision >= rev, possibly the end.
-func (h *history) from(rev int64) place {
-	// The last chunk that begins below rev is the first that can hold rev.
+// seekRev returns the position of the first entry whose main revision is at least rev, or the end.
+func (h *history) seekRev(rev int64) position {
+	// The last chunk that starts below rev is the first that can hold rev.
 	n := sort.Search(len(h.sealed)+1, func(n int) bool {
 		c := h.chunkAt(n)
 		return c.len() == 0 || c.entry(0).main() >= rev
@@ -253,15 +262,15 @@ func (h *history) from(rev int64) place {
 	if n > 0 {
 		c := h.chunkAt(n - 1)
 		if i := sort.Search(c.len(), func(i int) bool { return c.entry(i).main() >= rev }); i < c.len() {
-			return place{n - 1, i}
+			return position{n - 1, i}
 		}
 	}
-	return place{n, 0}
+	return position{n, 0}
 }
 
-// each visits entries in order from p until yield says false.
-func (h *history) each(p place, yield func(p place, seq uint64, e entry) bool) {
-	for ; p.chunk <= len(h.sealed); p = (place{p.chunk + 1, 0}) {
+// each calls yield for the entries from p on, until it returns false.
+func (h *history) each(p position, yield func(p position, seq uint64, e entry) bool) {
+	for ; p.chunk <= len(h.sealed); p = (position{p.chunk + 1, 0}) {
 		for c := h.chunkAt(p.chunk); p.i < c.len(); p.i++ {
 			if !yield(p, c.seq(p.i), c.entry(p.i)) {
 				return
@@ -287,7 +296,7 @@ func (h *history) append(kv *KV, sub int64, tombstone bool, prev uint64, release
 	b = binary.LittleEndian.AppendUint64(b, uint64(released))
 	if level >= jumpLevel {
 		b = binary.LittleEndian.AppendUint32(b, flags|jumpFlag)
-		b = binary.LittleEndian.AppendUint64(b, h.above(level, prev))
+		b = binary.LittleEndian.AppendUint64(b, h.newestAbove(level, prev))
 	} else {
 		b = binary.LittleEndian.AppendUint32(b, flags)
 	}
@@ -296,46 +305,47 @@ func (h *history) append(kv *KV, sub int64, tombstone bool, prev uint64, release
 	seq := h.next
 	h.next++
 	e := entry(t.buf[start:len(t.buf):len(t.buf)])
-	if start == 0 && h.big(size) {
+	if start == 0 && h.isLarge(size) {
 		h.seal()
 	}
 	return seq, e
 }
 
-// big reports whether a record that doesn't fit into the tail gets a chunk of its own, so that no more than an eighth
-// of a chunk is lost at its end.
-func (h *history) big(size int) bool { return size >= h.size/8 }
+// isLarge reports whether a record that does not fit into the tail gets its own chunk. This wastes
+// at most an eighth of a chunk.
+func (h *history) isLarge(size int) bool { return size >= h.size/8 }
 
-// makeRoom leaves a tail with size bytes of capacity.
+// makeRoom ensures that the tail has size bytes of free capacity.
 func (h *history) makeRoom(size int) {
 	t := &h.tail
 	need := len(t.buf) + size
 	if need <= cap(t.buf) {
 		return
 	}
-	if len(t.buf) > 0 && (need > h.size || h.big(size)) {
+	if len(t.buf) > 0 && (need > h.size || h.isLarge(size)) {
 		h.seal()
 		need = size
 	}
-	if h.big(size) {
+	if h.isLarge(size) {
 		t.buf = make([]byte, 0, size)
 		return
 	}
-	// A full tail is followed by one of full size; others grow, the old bytes staying with the views that saw them.
+	// The tail after a full one starts at full size; others grow. Existing views keep the old
+	// buffer.
 	grown := min(max(h.tailCap, 2*cap(t.buf), need, minChunk), h.size)
 	t.buf = append(make([]byte, 0, grown), t.buf...)
 }
 
-// seal ends the tail and starts an empty one.
+// seal turns the tail into a sealed chunk and starts an empty tail.
 func (h *history) seal() {
 	c := h.tail
 	h.tailCap = min(cap(c.buf), h.size)
 	if cap(c.buf)-len(c.buf) > len(c.buf)/8 {
 		c.buf = append(make([]byte, 0, len(c.buf)), c.buf...)
-		h.tailCap = min(len(c.buf), h.size) // a big record came early; it may again
+		h.tailCap = min(len(c.buf), h.size) // a large record sealed it early, which may recur
 	}
 	if len(c.offs) == 1 {
-		h.tailCap = 0 // a big record's own chunk says nothing about the next
+		h.tailCap = 0 // a single large record does not predict the next size
 	}
 	offs := len(c.offs)
 	c.offs = append(make([]uint32, 0, offs), c.offs...)
@@ -344,7 +354,7 @@ func (h *history) seal() {
 	h.tail = chunk{first: h.next, offs: make([]uint32, 0, offs)}
 }
 
-// replace puts c (or nothing, if nil) in the place of sealed chunks [i, j), in new slices.
+// replace substitutes c, which may be nil, for the sealed chunks [i, j). It allocates new slices.
 func (h *history) replace(i, j int, c *chunk) {
 	sealed := make([]*chunk, 0, len(h.sealed)+1)
 	sealed = append(sealed, h.sealed[:i]...)
@@ -358,8 +368,8 @@ func (h *history) replace(i, j int, c *chunk) {
 	}
 }
 
-// before returns the entry in front of p.
-func (h *history) before(p place) (entry, bool) {
+// entryBefore returns the entry that precedes p.
+func (h *history) entryBefore(p position) (entry, bool) {
 	for ; p.i == 0; p.i = h.chunkAt(p.chunk).len() {
 		if p.chunk--; p.chunk < 0 {
 			return nil, false

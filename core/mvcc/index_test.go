@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// orders are ways for keys to arrive; each gives a store of other shape.
+// orders lists insertion orders that produce trees of different shapes.
 var orders = map[string]func(rng *rand.Rand, n int) [][]byte{
 	"rising": func(_ *rand.Rand, n int) (ks [][]byte) {
 		for i := range n {
@@ -38,7 +38,8 @@ var orders = map[string]func(rng *rand.Rand, n int) [][]byte{
 	},
 	"each a prefix of the next": func(rng *rand.Rand, n int) (ks [][]byte) {
 		for i := range min(n, 700) {
-			ks = append(ks, bytes.Repeat([]byte{"\x00a"[i&1]}, i/2+2)) // not "\x00" alone: as an end it means from-key
+			// Avoid the key "\x00", which as a range end means unbounded.
+			ks = append(ks, bytes.Repeat([]byte{"\x00a"[i&1]}, i/2+2))
 		}
 		rng.Shuffle(len(ks), func(i, j int) { ks[i], ks[j] = ks[j], ks[i] })
 		return ks
@@ -117,7 +118,8 @@ func TestIndexKeepsOrderAndCountsInEveryShape(t *testing.T) {
 			before, was := s.Publish(), sorted(live)
 			checkIndex(t, rng, before, live)
 
-			// Delete in random places and in one long stretch, compact, and the index shrinks to what is left.
+			// Delete scattered keys and one long run. After compaction the index must hold only the
+			// remaining keys.
 			for round := range 3 {
 				tx := s.Begin()
 				for k := range live {
@@ -182,7 +184,7 @@ func TestIndexKeepsOrderAndCountsInEveryShape(t *testing.T) {
 	}
 }
 
-// items counts the index's items, dead ones too.
+// items counts the index's items, including tombstones.
 func (s *Store) items() int {
 	n := 0
 	var it iterator

@@ -12,32 +12,32 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// ErrCorrupt: what was loaded can't have been written by a store. Use another checkpoint or snapshot.
+// ErrCorrupt means that the loaded data is invalid. Use another checkpoint or snapshot.
 var ErrCorrupt = errors.New("mvcc: stored data is corrupt")
 
-// Loader builds a Store from a checkpoint or from the key bucket of an etcd snapshot: Add every record in order of
-// revision, then Finish once.
+// A Loader builds a Store from a checkpoint or from the key bucket of an etcd snapshot. Call Add
+// for every record in revision order, then call Finish once.
 type Loader struct {
 	s         *Store
-	main, sub int64  // of the last record
-	prefix    []byte // what all keys so far begin with
-	some      bool
+	main, sub int64  // revision of the last record
+	prefix    []byte // common prefix of all keys so far
+	started   bool
 }
 
-// NewLoader returns a Loader of nothing yet.
+// NewLoader returns an empty Loader.
 func NewLoader() *Loader { return &Loader{s: New()} }
 
-// SetChunkSize is the store's.
+// SetChunkSize calls SetChunkSize on the store being loaded.
 func (l *Loader) SetChunkSize(n int) { l.s.SetChunkSize(n) }
 
-// Add appends one record: its revision, whether its bucket key is marked as a tombstone, and the encoded KeyValue,
-// which is copied. Revisions must rise. A record with an empty r, such as etcdutl writes to raise the revision of a
-// restored snapshot, raises the revision and nothing else.
+// Add appends one record, given its revision, whether it is a tombstone, and the encoded KeyValue
+// r, which is copied. Revisions must increase. An empty r, which etcdutl writes to bump the
+// revision of a restored snapshot, only raises the revision.
 func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
-	if main < l.main || main == l.main && (sub <= l.sub && l.some) || main <= 0 || sub < 0 || sub >= jumpFlag {
+	if main < l.main || main == l.main && (sub <= l.sub && l.started) || main <= 0 || sub < 0 || sub >= jumpFlag {
 		return fmt.Errorf("%w: revision %d.%d after %d.%d", ErrCorrupt, main, sub, l.main, l.sub)
 	}
-	l.main, l.sub, l.some = main, sub, true
+	l.main, l.sub, l.started = main, sub, true
 	if len(r) == 0 {
 		return nil
 	}
@@ -46,9 +46,9 @@ func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 		return fmt.Errorf("%w: record %d.%d: %w", ErrCorrupt, main, sub, err)
 	}
 	if tombstone {
-		kv = KV{Key: kv.Key, ModRevision: main, Origin: kv.Origin} // etcd's hold the key alone
+		kv = KV{Key: kv.Key, ModRevision: main, Origin: kv.Origin} // etcd stores only the key
 	} else if kv.ModRevision != main || kv.Version <= 0 || kv.CreateRevision <= 0 || kv.CreateRevision > main {
-		return fmt.Errorf("%w: record %d.%d says mod_revision %d, create_revision %d, version %d",
+		return fmt.Errorf("%w: record %d.%d has mod_revision %d, create_revision %d, version %d",
 			ErrCorrupt, main, sub, kv.ModRevision, kv.CreateRevision, kv.Version)
 	}
 	h := &l.s.h
@@ -62,9 +62,9 @@ func (l *Loader) Add(main, sub int64, tombstone bool, r []byte) error {
 	return nil
 }
 
-// Finish returns the store at revision rev with compactRev compacted (-1: never). rev is raised to compactRev and to
-// the newest record's if it is below, as etcd does. Records that a compaction of compactRev would have freed are.
-// The Loader is used up.
+// Finish returns the store at revision rev, compacted at compactRev (-1 for never). As in etcd, rev
+// is raised to at least compactRev and the newest record's revision. Records that are obsolete at
+// compactRev are freed. The Loader cannot be used afterwards.
 func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 	s := l.s
 	if s == nil {
@@ -74,7 +74,7 @@ func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 	s.rev = max(rev, compactRev, l.main, 1)
 	if simbug.On(simbug.RevisionFalls) {
 		s.rev = 1
-		s.h.each(place{}, func(_ place, _ uint64, e entry) bool {
+		s.h.each(position{}, func(_ position, _ uint64, e entry) bool {
 			if !e.tombstone() {
 				s.rev = e.main()
 			}
@@ -84,63 +84,63 @@ func (l *Loader) Finish(rev, compactRev int64) (*Store, error) {
 	s.compactRev = max(compactRev, -1)
 	s.physical.done, s.physical.target = s.compactRev, s.compactRev
 
-	items := make([]loaded, 0, s.h.next-1)
-	s.h.each(place{}, func(_ place, seq uint64, e entry) bool {
+	items := make([]sortItem, 0, s.h.next-1)
+	s.h.each(position{}, func(_ position, seq uint64, e entry) bool {
 		if e.tombstone() {
 			seq |= tombItem
 		}
 		depth := len(l.prefix)
-		items = append(items, loaded{part: keyPart8(e.key(), depth), ref: seq, depth: uint32(depth)})
+		items = append(items, sortItem{part: keyPart8(e.key(), depth), ref: seq, depth: uint32(depth)})
 		return true
 	})
 	sortByPart(&s.h, items, len(l.prefix))
-	items = s.link(items)
-	s.account()
+	items = s.linkVersions(items)
+	s.computeReleased()
 	s.index.build(&s.h, items)
-	s.live = int64(s.index.root.live())
+	s.live = int64(s.index.root.countLive())
 	s.physical.state = sweeping
 	for s.CompactStep(math.MaxInt) {
 	}
 	return s, nil
 }
 
-// loaded is one record while its place in key order is found.
-type loaded struct {
-	part  uint64 // eight bytes of the key
-	ref   uint64
-	depth uint32 // where in the key they begin
-	again bool   // same key as the item before it
+// A sortItem represents one record while the records are sorted by key.
+type sortItem struct {
+	part    uint64 // eight bytes of the key
+	ref     uint64
+	depth   uint32 // offset of part in the key
+	sameKey bool   // same key as the previous item
 }
 
-// link connects the versions of each key, which are neighbours, marks the dead, and returns the newest of each key,
-// reusing items.
-func (s *Store) link(items []loaded) []loaded {
+// linkVersions links the versions of each key, which are adjacent in items, and marks the dead
+// ones. It returns the newest version of each key, reusing items.
+func (s *Store) linkVersions(items []sortItem) []sortItem {
 	h := &s.h
 	n := 0
 	var before uint64
 	for i, it := range items {
-		newest := i+1 == len(items) || !items[i+1].again
-		if it.again || it.ref&tombItem != 0 {
+		newest := i+1 == len(items) || !items[i+1].sameKey
+		if it.sameKey || it.ref&tombItem != 0 {
 			p, ok := h.locate(it.ref &^ tombItem)
 			if !ok {
 				panic("mvcc: a loaded record is gone")
 			}
 			e := h.chunkAt(p.chunk).entry(p.i)
 			main := e.main()
-			if it.again {
+			if it.sameKey {
 				e.setPrev(before)
-				if e.jumps() {
-					e.setJump(h.above(levelOf(it.ref&^tombItem), before))
+				if e.hasJump() {
+					e.setJump(h.newestAbove(levelOf(it.ref&^tombItem), before))
 				}
 				if main <= s.compactRev {
 					if p, ok := h.locate(before); ok {
-						h.kill(p)
+						h.markDead(p)
 					}
 				}
 			}
 			if e.tombstone() && main < s.compactRev {
-				h.kill(p)
-				newest = false // a key whose newest version is a dead tombstone is forgotten
+				h.markDead(p)
+				newest = false // do not index a key that ends in a dead tombstone
 			}
 		}
 		before = it.ref &^ tombItem
@@ -152,24 +152,24 @@ func (s *Store) link(items []loaded) []loaded {
 	return items[:n]
 }
 
-// account writes into each entry what compaction there would release.
-func (s *Store) account() {
+// computeReleased stores in each entry the bytes that a compaction at its revision would release.
+func (s *Store) computeReleased() {
 	h := &s.h
-	h.each(place{}, func(_ place, _ uint64, e entry) bool {
+	h.each(position{}, func(_ position, _ uint64, e entry) bool {
 		var old entry
 		if prev := e.prev(); prev != 0 {
 			old, _ = h.find(prev)
 		}
-		s.releasable += releases(e.charge(), e.tombstone(), old)
+		s.releasable += releasedBy(e.charge(), e.tombstone(), old)
 		e.setReleased(s.releasable)
 		return true
 	})
-	if e, ok := h.before(h.from(s.compactRev + 1)); ok {
+	if e, ok := h.entryBefore(h.seekRev(s.compactRev + 1)); ok {
 		s.released = e.released()
 	}
 }
 
-// keyPart8 is eight bytes of key from skip on, zero-padded.
+// keyPart8 returns the eight bytes of key at offset skip, padded with zeros.
 func keyPart8(key []byte, skip int) uint64 {
 	if len(key) <= skip {
 		return 0
@@ -179,13 +179,13 @@ func keyPart8(key []byte, skip int) uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// sortByPart sorts items by key, then by sequence number, and notes which repeat a key. All keys share their first
-// depth bytes, and part holds the eight after them.
+// sortByPart sorts items by key, then by sequence number, and sets sameKey. All keys share their
+// first depth bytes, and part holds the next eight.
 //
-// Records lie in order of revision, so reading one in order of keys misses every cache. Sorting by parts reads none;
-// only where parts tie are the next eight bytes that differ fetched.
-func sortByPart(h *history, items []loaded, depth int) {
-	slices.SortFunc(items, func(a, b loaded) int {
+// Records are stored in revision order, so reading them in key order misses the CPU cache. Sorting
+// by parts reads no records; further key bytes are fetched only to break ties.
+func sortByPart(h *history, items []sortItem, depth int) {
+	slices.SortFunc(items, func(a, b sortItem) int {
 		if a.part != b.part {
 			return cmp.Compare(a.part, b.part)
 		}
@@ -203,8 +203,9 @@ func sortByPart(h *history, items []loaded, depth int) {
 	}
 }
 
-// sortTies sorts items whose keys agree in the eight bytes after depth. They come in order of sequence number.
-func sortTies(h *history, items []loaded, depth int) {
+// sortTies sorts items whose keys have the same eight bytes at depth. The items must be ordered by
+// sequence number.
+func sortTies(h *history, items []sortItem, depth int) {
 	first := h.newest(items[0].ref).key()
 	common, equal := len(first), true
 	for _, it := range items[1:] {
@@ -213,9 +214,9 @@ func sortTies(h *history, items []loaded, depth int) {
 		common, equal = min(common, n), equal && n == len(first) && n == len(key)
 	}
 	switch {
-	case equal: // one key, in order already
+	case equal: // versions of one key, already in order
 		for i := range items[1:] {
-			items[i+1].again = true
+			items[i+1].sameKey = true
 		}
 	case len(items) > 16 && common > depth:
 		for i := range items {
@@ -223,37 +224,37 @@ func sortTies(h *history, items []loaded, depth int) {
 		}
 		sortByPart(h, items, common)
 	default:
-		key := func(it loaded) []byte { return h.newest(it.ref).key() }
-		slices.SortFunc(items, func(a, b loaded) int {
+		key := func(it sortItem) []byte { return h.newest(it.ref).key() }
+		slices.SortFunc(items, func(a, b sortItem) int {
 			if c := bytes.Compare(key(a), key(b)); c != 0 {
 				return c
 			}
 			return cmp.Compare(a.ref&^tombItem, b.ref&^tombItem)
 		})
 		for i := range items[1:] {
-			items[i+1].again = bytes.Equal(key(items[i]), key(items[i+1]))
+			items[i+1].sameKey = bytes.Equal(key(items[i]), key(items[i+1]))
 		}
 	}
 }
 
-// build makes the tree of items in key order, each node nearly full.
-func (t *tree) build(h *history, items []loaded) {
-	const fill = fan * 7 / 8
+// build bulk-loads the tree from items in key order, leaving each node nearly full.
+func (t *tree) build(h *history, items []sortItem) {
+	const fill = fanout * 7 / 8
 	if len(items) == 0 {
 		return
 	}
 	var level []*node
-	var seps []string // seps[i] is before level[i]
-	var last []byte   // key before the next leaf
-	for i := range parts(len(items), fill) {
+	var seps []string // seps[i] precedes level[i]
+	var last []byte   // last key of the previous leaf
+	for i := range evenSpans(len(items), fill) {
 		nd := &node{epoch: t.epoch}
 		for k, it := range items[i.lo:i.hi] {
 			nd.refs[k] = it.ref
 		}
 		nd.n = uint32(i.hi - i.lo)
-		nd.skip = uint32(nd.prefix(h))
+		nd.skip = uint32(nd.prefixLen(h))
 		for k, it := range items[i.lo:i.hi] {
-			if nd.skip >= it.depth && nd.skip <= it.depth+4 { // what the sort fetched will do
+			if nd.skip >= it.depth && nd.skip <= it.depth+4 { // the bytes are already in it.part
 				nd.parts[k] = uint32(it.part << (8 * (nd.skip - it.depth)) >> 32)
 			} else {
 				nd.parts[k] = keyPart(h.newest(it.ref).key(), int(nd.skip))
@@ -269,12 +270,12 @@ func (t *tree) build(h *history, items []loaded) {
 	for len(level) > 1 {
 		var up []*node
 		var upSeps []string
-		for i := range parts(len(level), fill) {
-			nd := &node{epoch: t.epoch, kids: new([fan]*node), n: uint32(i.hi - i.lo), seps: slices.Clone(seps[i.lo:i.hi])}
-			for k, kid := range level[i.lo:i.hi] {
-				nd.kids[k], nd.refs[k] = kid, kid.live()
+		for i := range evenSpans(len(level), fill) {
+			nd := &node{epoch: t.epoch, children: new([fanout]*node), n: uint32(i.hi - i.lo), seps: slices.Clone(seps[i.lo:i.hi])}
+			for k, child := range level[i.lo:i.hi] {
+				nd.children[k], nd.refs[k] = child, child.countLive()
 			}
-			nd.resplit()
+			nd.rebuildSepParts()
 			up, upSeps = append(up, nd), append(upSeps, seps[i.lo])
 		}
 		level, seps = up, upSeps
@@ -284,8 +285,8 @@ func (t *tree) build(h *history, items []loaded) {
 
 type span struct{ lo, hi int }
 
-// parts cuts [0, n) into even spans of at most size.
-func parts(n, size int) func(yield func(span) bool) {
+// evenSpans divides [0, n) into spans of nearly equal length, at most size.
+func evenSpans(n, size int) func(yield func(span) bool) {
 	k := (n + size - 1) / size
 	return func(yield func(span) bool) {
 		for i := range k {

@@ -19,9 +19,9 @@ func wire(t *testing.T, kv *mvccpb.KeyValue) []byte {
 	return b
 }
 
-// An etcd snapshot may hold versions its compaction had not deleted yet, tombstones that are the key alone, and after
-// a restore that raised the revision one record without a value.
-func TestLoaderTakesAnEtcdSnapshotAsItIs(t *testing.T) {
+// An etcd snapshot may hold versions that its compaction had not deleted yet, tombstones with only
+// a key, and an empty record from a restore that bumped the revision.
+func TestLoaderAcceptsEtcdSnapshot(t *testing.T) {
 	l := NewLoader()
 	for _, r := range []struct {
 		main, sub int64
@@ -62,7 +62,7 @@ func TestLoaderTakesAnEtcdSnapshotAsItIs(t *testing.T) {
 	if rev, _ := tx.Commit(); rev != 1000001 {
 		t.Fatalf("first write after the restore is %d", rev)
 	}
-	if err := s.Compact(500000); err != nil { // a revision nothing was written at
+	if err := s.Compact(500000); err != nil { // no write has this revision
 		t.Fatal(err)
 	}
 	for s.CompactStep(10) {
@@ -75,7 +75,7 @@ func TestLoaderTakesAnEtcdSnapshotAsItIs(t *testing.T) {
 	}
 }
 
-func TestLoaderRefusesWhatNoStoreWrote(t *testing.T) {
+func TestLoaderRejectsCorruptRecords(t *testing.T) {
 	good := wire(t, &mvccpb.KeyValue{Key: []byte("a"), CreateRevision: 2, ModRevision: 2, Version: 1})
 	for name, c := range map[string]struct {
 		main, sub int64
@@ -109,7 +109,7 @@ func TestLoaderRefusesWhatNoStoreWrote(t *testing.T) {
 	}
 }
 
-// Fields out of order or spelled-out zeros are the same version; stored they are the same bytes.
+// Encodings with reordered fields or explicit zeros must be stored as the same bytes.
 func TestLoaderNormalisesForeignEncodings(t *testing.T) {
 	odd := []byte{0x18, 2, 0x30, 0, 0x20, 1, 0x2a, 1, 'v', 0x10, 2, 0x0a, 1, 'k'}
 	l := NewLoader()
@@ -134,12 +134,12 @@ func FuzzForeignRecord(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// What is accepted means to protobuf what it means to us, and reads back as written.
+		// An accepted record must decode as it does in protobuf, and must round-trip.
 		var want mvccpb.KeyValue
 		if err := proto.Unmarshal(b, &want); err != nil {
 			t.Fatalf("%x: accepted, protobuf says %v", b, err)
 		}
-		// etcd's message has no origin: protobuf keeps each one as it came, behind the rest.
+		// etcd's message has no origin, so protobuf keeps each occurrence as an unknown field.
 		var origin int64
 		for rest := want.ProtoReflect().GetUnknown(); len(rest) > 0; {
 			_, _, n := protowire.ConsumeTag(rest)

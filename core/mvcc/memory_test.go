@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// One write in a hundred is to a key that stays, the others overwrite a few: freeing only chunks that are wholly dead
-// would keep nearly everything.
-func TestMemoryStaysWithinTwiceTheLivingWhenFewWritesLast(t *testing.T) {
+// One write in a hundred creates a long-lived key, and the others overwrite a few keys. Freeing
+// only completely dead chunks would retain nearly everything.
+func TestMemoryStaysWithinTwiceLiveData(t *testing.T) {
 	s := New()
 	s.h.size = 16 << 10
 	value := make([]byte, 100)
@@ -37,7 +37,7 @@ func TestMemoryStaysWithinTwiceTheLivingWhenFewWritesLast(t *testing.T) {
 	}
 	// A thousand long-lived records of about 150 bytes.
 	if living := int(s.Bytes()); size > 2*living+2*s.h.size || len(s.h.sealed) > 4+4*living/s.h.size {
-		t.Fatalf("%d bytes in %d chunks for %d living", size, len(s.h.sealed), living)
+		t.Fatalf("%d bytes in %d chunks for %d live bytes", size, len(s.h.sealed), living)
 	}
 }
 
@@ -66,7 +66,7 @@ func TestValuesOfAnySizeAreStoredAndFreed(t *testing.T) {
 	s.verify(t)
 }
 
-// A new store, and one with a handful of keys, must be small: a simulator runs thousands.
+// A store with few keys must use little memory, because the simulator runs thousands of them.
 func TestSmallStoreIsSmall(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.GC()
@@ -87,8 +87,8 @@ func TestSmallStoreIsSmall(t *testing.T) {
 	runtime.KeepAlive(stores)
 }
 
-func TestReadsOfTheCurrentRevisionAllocateNothingNeedless(t *testing.T) {
-	s := filled(2000, podKey)
+func TestCurrentRevisionReadAllocations(t *testing.T) {
+	s := filledStore(2000, podKey)
 	v := s.Publish()
 	key := podKey(nil, 77)
 	if n := testing.AllocsPerRun(100, func() { v.Get(key) }); n != 0 {

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// model is the store as anyone would write it first: a list of all that happened, looked through from the start for
-// every question. A copy of it is a snapshot, because the list only grows.
+// model is a naive store: a list of all changes that every query scans from the start. The list
+// only grows, so a copy of the model is a snapshot.
 type model struct {
 	log        []change
 	rev        int64
@@ -40,7 +40,7 @@ func (c change) record() Record {
 	return b
 }
 
-// newest is the index of key's last change at or before rev, among the first n.
+// newest returns the index of key's last change at or before rev, among the first n changes.
 func (m *model) newest(key []byte, rev int64, n int) int {
 	for i := n - 1; i >= 0; i-- {
 		if m.log[i].main <= rev && bytes.Equal(m.log[i].kv.Key, key) {
@@ -113,8 +113,8 @@ func (m *model) del(begin, end []byte) []change {
 	return gone
 }
 
-// answer is a RangeResult in comparable form.
-func answer(kvs []Record, count int64, more bool, rev int64) string {
+// rangeString formats a RangeResult for comparison.
+func rangeString(kvs []Record, count int64, more bool, rev int64) string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "rev %d count %d more %v", rev, count, more)
 	for _, r := range kvs {
@@ -123,8 +123,8 @@ func answer(kvs []Record, count int64, more bool, rev int64) string {
 	return b.String()
 }
 
-// ranged answers at the current revision cur, which inside a transaction is one ahead of m.rev.
-func (m *model) ranged(o RangeOptions, cur int64) string {
+// evalRange evaluates o at the current revision cur, which inside a transaction is m.rev+1.
+func (m *model) evalRange(o RangeOptions, cur int64) string {
 	rev := o.Rev
 	if rev > cur {
 		return ErrFutureRev.Error()
@@ -138,7 +138,7 @@ func (m *model) ranged(o RangeOptions, cur int64) string {
 	found := m.all(o.Key, o.End, rev)
 	count := int64(len(found))
 	if o.CountOnly {
-		return answer(nil, count, false, cur)
+		return rangeString(nil, count, false, cur)
 	}
 	var kept []change
 	for _, c := range found {
@@ -173,10 +173,10 @@ func (m *model) ranged(o RangeOptions, cur int64) string {
 	for _, c := range kept {
 		rs = append(rs, c.record())
 	}
-	return answer(rs, count, more, cur)
+	return rangeString(rs, count, more, cur)
 }
 
-// alive lists what compaction must not take, as indices.
+// alive returns the indexes of the changes that survive compaction.
 func (m *model) alive() []int {
 	var out []int
 	for i, c := range m.log {
@@ -194,7 +194,8 @@ func eventText(rev int64, del bool, kv, prev Record) string {
 func (m *model) event(i int) string {
 	c := m.log[i]
 	var prev Record
-	if c.main > m.compactRev && c.kv.CreateRevision != c.main { // what creates a key replaces nothing, whatever was there before
+	// A create event has no previous version.
+	if c.main > m.compactRev && c.kv.CreateRevision != c.main {
 		if p := m.newest(c.kv.Key, c.main-1, i); p >= 0 && !m.log[p].tomb {
 			prev = m.log[p].record()
 		}
@@ -215,13 +216,13 @@ func (m *model) events(from, to int64) []string {
 	return out
 }
 
-// charge is what the quota should say.
+// charge returns the expected value of Store.Bytes.
 func (m *model) charge() int64 {
 	var sum int64
 	for _, i := range m.alive() {
 		c := m.log[i]
 		if c.tomb && c.main <= m.compactRev {
-			continue // given back at its own revision
+			continue // a tombstone is released at its own revision
 		}
 		sum += int64(len(c.record())) + recordOverhead
 	}
@@ -272,7 +273,7 @@ func (s *Store) verify(tb testing.TB) {
 	tb.Helper()
 	var last uint64
 	var lastMain, lastSub int64 = 0, -1
-	s.h.each(place{}, func(p place, seq uint64, e entry) bool {
+	s.h.each(position{}, func(p position, seq uint64, e entry) bool {
 		main, sub := e.main(), e.sub()
 		if seq <= last || main < lastMain || main == lastMain && sub <= lastSub {
 			tb.Fatalf("entry %d (%d.%d) after %d (%d.%d)", seq, main, sub, last, lastMain, lastSub)
@@ -301,7 +302,7 @@ func (s *Store) verify(tb testing.TB) {
 	first := true
 	var walk func(nd *node, lo string, hi *string) uint64
 	walk = func(nd *node, lo string, hi *string) uint64 {
-		if nd.kids == nil {
+		if nd.children == nil {
 			var live uint64
 			for i, ref := range nd.refs[:nd.n] {
 				key := s.h.newest(ref).key()
@@ -327,7 +328,7 @@ func (s *Store) verify(tb testing.TB) {
 		}
 		var sum uint64
 		if nd.n == 0 || len(nd.seps) != int(nd.n) {
-			tb.Fatalf("inner node of %d kids, %d separators", nd.n, len(nd.seps))
+			tb.Fatalf("inner node of %d children, %d separators", nd.n, len(nd.seps))
 		}
 		for i := range int(nd.n) {
 			l, h := lo, hi
@@ -340,7 +341,7 @@ func (s *Store) verify(tb testing.TB) {
 			if i+1 < int(nd.n) {
 				h = &nd.seps[i+1]
 			}
-			live := walk(nd.kids[i], l, h)
+			live := walk(nd.children[i], l, h)
 			if live != nd.refs[i] {
 				tb.Fatalf("%d live keys below a child, says %d", live, nd.refs[i])
 			}

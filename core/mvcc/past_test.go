@@ -6,9 +6,10 @@ import (
 	"testing"
 )
 
-// A key that was written often since is found by jumps, not by a look at each version: in whatever order it was written
-// beside others, also after a restart and with a part of its history compacted.
-func TestAnOldRevisionOfABusyKeyIsFewStepsAway(t *testing.T) {
+// Reading an old version of a frequently written key must follow jump links instead of visiting
+// every version. This must hold for any interleaving with other keys, after a reload, and after a
+// partial compaction.
+func TestOldRevisionOfBusyKeyTakesFewSteps(t *testing.T) {
 	const writes, most = 40_000, 1000
 	for name, busy := range map[string]func(i int) bool{
 		"alone":                 func(int) bool { return true },
@@ -17,7 +18,7 @@ func TestAnOldRevisionOfABusyKeyIsFewStepsAway(t *testing.T) {
 		"others before and now": func(i int) bool { return i == 0 || i > writes/2 },
 	} {
 		s := New()
-		var at []int64 // what busy held at each revision, which is its value
+		var at []int64 // the value of the busy key at each revision
 		last := int64(-1)
 		at = append(at, last, last)
 		for i := range writes {
@@ -33,7 +34,7 @@ func TestAnOldRevisionOfABusyKeyIsFewStepsAway(t *testing.T) {
 		if err := s.Compact(writes / 4); err != nil {
 			t.Fatal(err)
 		}
-		for s.CompactStep(writes / 8) { // a part of it
+		for s.CompactStep(writes / 8) { // in small steps
 			if s.physical.state == merging {
 				break
 			}
@@ -55,7 +56,7 @@ func TestAnOldRevisionOfABusyKeyIsFewStepsAway(t *testing.T) {
 				steps := 0
 				e, _ := v.h.find(ref)
 				for ; e.main() > rev; steps++ {
-					e, _ = v.h.find(v.h.back(e, rev))
+					e, _ = v.h.find(v.h.stepBack(e, rev))
 				}
 				if got, want := string(e.record().Value()), fmt.Sprint(at[rev]); got != want || steps > most {
 					t.Fatalf("%s, %s: at revision %d it is %s after %d steps; want %s after at most %d", name, from, rev, got, steps, want, most)

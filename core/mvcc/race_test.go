@@ -12,9 +12,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// Readers on published views see one consistent state each while the writer writes, compacts and merges chunks. Every
-// transaction moves an amount between two accounts, so every state has the same sum. Run it with -race.
-func TestReadersOnViewsNeverDisturbTheWriter(t *testing.T) {
+// Each reader must see a consistent state while the writer writes, compacts and merges chunks.
+// Every transaction moves an amount between two accounts, so every state has the same sum. Run this
+// test with -race.
+func TestViewsAreConsistentDuringWrites(t *testing.T) {
 	const accounts, total = 40, 40 * 100
 	s := New()
 	s.h.size = 8 << 10

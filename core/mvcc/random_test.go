@@ -9,13 +9,13 @@ import (
 	"testing"
 )
 
-// dice makes the choices of a random history: from a seed, or from a fuzzer's bytes.
-type dice struct {
+// A chooser makes the random choices of a history, from a seed or from fuzzer input.
+type chooser struct {
 	rng  *rand.Rand
 	data []byte
 }
 
-func (d *dice) n(n int) int {
+func (d *chooser) n(n int) int {
 	if d.rng != nil {
 		return d.rng.Intn(n)
 	}
@@ -30,10 +30,11 @@ func (d *dice) n(n int) int {
 	return x % n
 }
 
-func (d *dice) over() bool { return d.rng == nil && len(d.data) == 0 }
+func (d *chooser) exhausted() bool { return d.rng == nil && len(d.data) == 0 }
 
-// key mixes the empty and the ugly, one long common prefix, and enough keys for a tree of several levels.
-func (d *dice) key() []byte {
+// key returns a random key. The keys include edge cases and a long common prefix, and are numerous
+// enough for a tree of several levels.
+func (d *chooser) key() []byte {
 	switch d.n(4) {
 	case 0:
 		k := make([]byte, 1+d.n(3))
@@ -50,7 +51,7 @@ func (d *dice) key() []byte {
 	}
 }
 
-func (d *dice) end(key []byte) []byte {
+func (d *chooser) end(key []byte) []byte {
 	switch d.n(4) {
 	case 0:
 		return nil
@@ -63,14 +64,14 @@ func (d *dice) end(key []byte) []byte {
 	}
 }
 
-func (d *dice) value() []byte {
+func (d *chooser) value() []byte {
 	if d.n(40) == 0 {
 		return slices.Repeat([]byte{'v'}, d.n(3000))
 	}
 	return fmt.Appendf(nil, "v%d", d.n(1000))
 }
 
-func (d *dice) options(rev int64) RangeOptions {
+func (d *chooser) options(rev int64) RangeOptions {
 	o := RangeOptions{Key: d.key()}
 	o.End = d.end(o.Key)
 	if d.n(2) == 0 {
@@ -100,18 +101,19 @@ func rangeText(res RangeResult, err error) string {
 	case err != nil:
 		return err.Error()
 	}
-	return answer(res.KVs, res.Count, res.More, res.Rev)
+	return rangeString(res.KVs, res.Count, res.More, res.Rev)
 }
 
-// checkView asks a view a few random things and everything that can be asked whole.
-func checkView(tb testing.TB, d *dice, v *View, m model, whole bool) {
+// checkView compares random queries on a view with the model. If whole is set, it also compares the
+// complete state.
+func checkView(tb testing.TB, d *chooser, v *View, m model, whole bool) {
 	tb.Helper()
 	if v.Rev() != m.rev || v.CompactRev() != m.compactRev {
 		tb.Fatalf("view at %d, compacted %d; want %d, %d", v.Rev(), v.CompactRev(), m.rev, m.compactRev)
 	}
 	for range 4 {
 		o := d.options(m.rev)
-		got, want := rangeText(v.Range(o)), m.ranged(o, m.rev)
+		got, want := rangeText(v.Range(o)), m.evalRange(o, m.rev)
 		if got != want {
 			tb.Fatalf("range %+v\ngot  %s\nwant %s", o, got, want)
 		}
@@ -170,7 +172,7 @@ func dumpText(v *View) []string {
 	return out
 }
 
-// reload sends a store through its checkpoint form.
+// reload returns a copy of s made with Dump and Loader.
 func reload(tb testing.TB, s *Store) *Store {
 	tb.Helper()
 	l := NewLoader()
@@ -189,7 +191,7 @@ func reload(tb testing.TB, s *Store) *Store {
 }
 
 // transact runs one random transaction on store and model.
-func transact(tb testing.TB, d *dice, s *Store, m *model) {
+func transact(tb testing.TB, d *chooser, s *Store, m *model) {
 	tb.Helper()
 	tx := s.Begin()
 	before := len(m.log)
@@ -221,7 +223,7 @@ func transact(tb testing.TB, d *dice, s *Store, m *model) {
 			}
 		case 1:
 			o := d.options(cur)
-			if got, want := rangeText(tx.Range(o)), m.ranged(o, cur); got != want {
+			if got, want := rangeText(tx.Range(o)), m.evalRange(o, cur); got != want {
 				tb.Fatalf("tx range %+v\ngot  %s\nwant %s", o, got, want)
 			}
 		case 2:
@@ -250,23 +252,23 @@ type held struct {
 	m model
 }
 
-// play runs a random history against the model, twice at once: the second store compacts on its own schedule and is
-// sent through a checkpoint now and then.
-func play(tb testing.TB, d *dice, steps int) {
+// play runs a random history on the model and on two stores. The second store compacts on a
+// different schedule and is occasionally reloaded.
+func play(tb testing.TB, d *chooser, steps int) {
 	m := newModel()
 	stores := [2]*Store{New(), New()}
 	for _, s := range stores {
 		s.h.size = 2048
 	}
 	var views []held
-	for step := 0; step < steps && !d.over(); step++ {
+	for step := 0; step < steps && !d.exhausted(); step++ {
 		switch d.n(12) {
 		default:
-			// The same transaction on both: the dice are thrown twice alike.
+			// Copy the chooser, so that both stores get the same transaction.
 			twin, mm := *d, m
 			if d.rng != nil {
 				seed := d.rng.Int63()
-				d, twin = &dice{rng: rand.New(rand.NewSource(seed))}, dice{rng: rand.New(rand.NewSource(seed))}
+				d, twin = &chooser{rng: rand.New(rand.NewSource(seed))}, chooser{rng: rand.New(rand.NewSource(seed))}
 			}
 			mm.log = slices.Clip(mm.log)
 			transact(tb, &twin, stores[1], &mm)
@@ -328,26 +330,26 @@ func play(tb testing.TB, d *dice, steps int) {
 	}
 }
 
-// checkMemory holds a fully compacted store to its bound.
+// checkMemory checks the memory bound of a fully compacted store.
 func checkMemory(tb testing.TB, s *Store) {
 	tb.Helper()
 	size, living := 0, 0
 	for _, c := range s.h.sealed {
-		size, living = size+cap(c.buf), living+c.living()
+		size, living = size+cap(c.buf), living+c.liveBytes()
 	}
 	if size > 2*living+2*s.h.size {
-		tb.Fatalf("%d bytes in chunks for %d living", size, living)
+		tb.Fatalf("%d bytes in chunks for %d live bytes", size, living)
 	}
 }
 
 func TestRandomHistoriesAgreeWithTheModel(t *testing.T) {
 	seeds := int64(40)
-	if testing.Short() { // under the race detector, which one goroutine has little need of
+	if testing.Short() { // as under the race detector, which adds little for a single goroutine
 		seeds = 6
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			play(t, &dice{rng: rand.New(rand.NewSource(seed))}, 300)
+			play(t, &chooser{rng: rand.New(rand.NewSource(seed))}, 300)
 		})
 	}
 }
@@ -359,5 +361,5 @@ func FuzzHistoryAgreesWithTheModel(f *testing.F) {
 		rng.Read(b)
 		f.Add(b)
 	}
-	f.Fuzz(func(t *testing.T, b []byte) { play(t, &dice{data: b}, math.MaxInt) })
+	f.Fuzz(func(t *testing.T, b []byte) { play(t, &chooser{data: b}, math.MaxInt) })
 }

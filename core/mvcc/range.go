@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// SortTarget and SortOrder have the values of etcd's RangeRequest, so that a request's field converts.
+// SortTarget and SortOrder have the same values as the fields of etcd's RangeRequest.
 type (
 	SortTarget int32
 	SortOrder  int32
@@ -27,32 +27,33 @@ const (
 	OrderDescend
 )
 
-// RangeOptions says what to read. Key and End are etcd's pair: no End means Key alone, "\x00" everything from Key on.
-// The filters (0 = none) and the sort come before the limit, as in etcd; Count ignores filters and limit.
+// RangeOptions describes a read. As in etcd, an empty End selects only Key, and "\x00" selects all
+// keys from Key on. Filters (0 disables one) and sorting apply before the limit. The count ignores
+// filters and limit.
 type RangeOptions struct {
 	Key, End             []byte
-	Rev                  int64 // <= 0: the current one
-	Limit                int64 // <= 0: none
+	Rev                  int64 // <= 0 means the current revision
+	Limit                int64 // <= 0 means no limit
 	CountOnly            bool
-	KeysOnly             bool // heeded by whoever encodes the reply: Records are stored bytes
+	KeysOnly             bool // applied when the reply is encoded; Records keep their values
 	MinMod, MaxMod       int64
 	MinCreate, MaxCreate int64
 	SortBy               SortTarget
 	Order                SortOrder // OrderNone with a SortBy other than SortKey sorts ascending
 }
 
-// RangeResult is the answer. Rev is the current revision, not the one asked for. More says that keys beyond the limit
-// passed the filters.
+// RangeResult is the result of Range. Rev is the current revision, not the requested one. More
+// reports whether further keys beyond the limit passed the filters.
 type RangeResult struct {
 	KVs   []Record
 	Count int64
 	More  bool
 	Rev   int64
-	Seen  int64 // how many keys were looked at one by one
+	Seen  int64 // number of keys examined individually
 }
 
-// keyOrder reports that results in key order need no sorting.
-func (o *RangeOptions) keyOrder() bool {
+// inKeyOrder reports whether the options request ascending key order.
+func (o *RangeOptions) inKeyOrder() bool {
 	return o.SortBy == SortKey && o.Order != OrderDescend
 }
 
@@ -60,7 +61,7 @@ func (o *RangeOptions) filtered() bool {
 	return o.MinMod != 0 || o.MaxMod != 0 || o.MinCreate != 0 || o.MaxCreate != 0
 }
 
-func (o *RangeOptions) keeps(r Record) bool {
+func (o *RangeOptions) passesFilters(r Record) bool {
 	create, mod, _, _ := r.revisions()
 	return !(o.MaxMod != 0 && mod > o.MaxMod || o.MinMod != 0 && mod < o.MinMod ||
 		o.MaxCreate != 0 && create > o.MaxCreate || o.MinCreate != 0 && create < o.MinCreate)
@@ -76,7 +77,7 @@ func (o *RangeOptions) check() error {
 	return nil
 }
 
-// snapshot is one state to read: what View and Tx have in common.
+// A snapshot is a readable state. It implements the reads of both View and Tx.
 type snapshot struct {
 	h          *history
 	root       *node
@@ -84,8 +85,8 @@ type snapshot struct {
 	compactRev int64
 }
 
-// resolve turns the revision asked for into the one to read at.
-func (s *snapshot) resolve(rev int64) (int64, error) {
+// resolveRev validates a requested revision and returns the revision to read at.
+func (s *snapshot) resolveRev(rev int64) (int64, error) {
 	switch {
 	case rev > s.rev:
 		return 0, fmt.Errorf("%w: %d, now at %d", ErrFutureRev, rev, s.rev)
@@ -97,7 +98,7 @@ func (s *snapshot) resolve(rev int64) (int64, error) {
 	return rev, nil
 }
 
-// get is the newest version of key, if it exists now.
+// get returns the newest version of key, if the key exists.
 func (s *snapshot) get(key []byte) (Record, bool) {
 	ref, ok := lookup(s.h, s.root, key)
 	if !ok || ref&tombItem != 0 {
@@ -106,26 +107,26 @@ func (s *snapshot) get(key []byte) (Record, bool) {
 	return s.h.newest(ref).record(), true
 }
 
-// version is what an index item's key was at revision rev, if it existed.
-func (s *snapshot) version(ref uint64, rev int64) (Record, bool) {
+// recordAt returns the record of an index item's key at revision rev, if the key existed then.
+func (s *snapshot) recordAt(ref uint64, rev int64) (Record, bool) {
 	if rev >= s.rev {
 		if ref&tombItem != 0 {
 			return nil, false
 		}
 		return s.h.newest(ref).record(), true
 	}
-	_, e, ok := s.h.at(ref, rev)
+	_, e, ok := s.h.versionAt(ref, rev)
 	if !ok || e.tombstone() {
 		return nil, false
 	}
 	return e.record(), true
 }
 
-func openEnd(end []byte) bool { return len(end) == 1 && end[0] == 0 }
+func isOpenEnd(end []byte) bool { return len(end) == 1 && end[0] == 0 }
 
-// scan visits the index items of a range with an end, tombstones too, in key order.
+// scan visits the index items in [key, end), including tombstones, in key order.
 func (s *snapshot) scan(key, end []byte, yield func(ref uint64) bool) {
-	if openEnd(end) {
+	if isOpenEnd(end) {
 		end = nil
 	} else if bytes.Compare(key, end) >= 0 {
 		return
@@ -137,7 +138,7 @@ func (s *snapshot) scan(key, end []byte, yield func(ref uint64) bool) {
 		}
 		return
 	}
-	// Where the range ends is looked up once: no key is compared on the way.
+	// Look up the end once, so that the loop compares no keys.
 	var stop iterator
 	stop.seek(s.h, s.root, end)
 	leaf, pos := stop.path[stop.depth].nd, stop.path[stop.depth].i
@@ -158,11 +159,11 @@ func (s *snapshot) scan(key, end []byte, yield func(ref uint64) bool) {
 	}
 }
 
-// ranks returns how many live keys come before the range and up to its end.
+// ranks returns the number of live keys before the start and before the end of a range.
 func (s *snapshot) ranks(key, end []byte) (from, to int64) {
 	from = rank(s.h, s.root, key)
-	if openEnd(end) {
-		return from, int64(s.root.live())
+	if isOpenEnd(end) {
+		return from, int64(s.root.countLive())
 	}
 	if bytes.Compare(key, end) >= 0 {
 		return from, from
@@ -170,10 +171,11 @@ func (s *snapshot) ranks(key, end []byte) (from, to int64) {
 	return from, rank(s.h, s.root, end)
 }
 
-// Range reads a range; see RangeOptions. At the current revision the count costs O(log n) and a page in key order,
-// either way, what it returns; older revisions, filters and other sorts look at every key of the range.
+// Range reads the keys that o selects. At the current revision, the count takes O(log n) time, and
+// a page in ascending or descending key order takes time proportional to its size. Older revisions,
+// filters and other sort orders examine every key in the range.
 func (s *snapshot) Range(o RangeOptions) (RangeResult, error) {
-	rev, err := s.resolve(o.Rev)
+	rev, err := s.resolveRev(o.Rev)
 	if err != nil {
 		return RangeResult{}, err
 	}
@@ -183,32 +185,32 @@ func (s *snapshot) Range(o RangeOptions) (RangeResult, error) {
 	res := RangeResult{Rev: s.rev}
 	switch {
 	case len(o.End) == 0:
-		s.point(&o, rev, &res)
+		s.rangePoint(&o, rev, &res)
 	case rev == s.rev:
-		s.current(&o, &res)
+		s.rangeCurrent(&o, &res)
 	default:
-		s.past(&o, rev, &res)
+		s.rangePast(&o, rev, &res)
 	}
 	return res, nil
 }
 
-// RangeEach is Range without a slice: yield gets the records in key order until the limit or until it says false.
-// Any other order is ErrUnsupported.
+// RangeEach is like Range, but calls yield for each record in key order until the limit is reached
+// or yield returns false. It returns ErrUnsupported for any other order.
 func (s *snapshot) RangeEach(o RangeOptions, yield func(Record) bool) error {
-	rev, err := s.resolve(o.Rev)
+	rev, err := s.resolveRev(o.Rev)
 	if err != nil {
 		return err
 	}
 	if err := o.check(); err != nil {
 		return err
 	}
-	if !o.keyOrder() || o.CountOnly {
-		return fmt.Errorf("%w: a stream is in ascending key order and has records; use Range", ErrUnsupported)
+	if !o.inKeyOrder() || o.CountOnly {
+		return fmt.Errorf("%w: RangeEach supports only ascending key order without CountOnly; use Range", ErrUnsupported)
 	}
 	filtered, left := o.filtered(), o.Limit
 	visit := func(ref uint64) bool {
-		r, ok := s.version(ref, rev)
-		if !ok || filtered && !o.keeps(r) {
+		r, ok := s.recordAt(ref, rev)
+		if !ok || filtered && !o.passesFilters(r) {
 			return true
 		}
 		left--
@@ -224,23 +226,23 @@ func (s *snapshot) RangeEach(o RangeOptions, yield func(Record) bool) error {
 	return nil
 }
 
-func (s *snapshot) point(o *RangeOptions, rev int64, res *RangeResult) {
+func (s *snapshot) rangePoint(o *RangeOptions, rev int64, res *RangeResult) {
 	ref, ok := lookup(s.h, s.root, o.Key)
 	if !ok {
 		return
 	}
-	r, ok := s.version(ref, rev)
+	r, ok := s.recordAt(ref, rev)
 	if !ok {
 		return
 	}
 	res.Count = 1
-	if !o.CountOnly && o.keeps(r) {
+	if !o.CountOnly && o.passesFilters(r) {
 		res.KVs = []Record{r}
 	}
 }
 
-// current reads a range at the current revision.
-func (s *snapshot) current(o *RangeOptions, res *RangeResult) {
+// rangeCurrent reads a range at the current revision.
+func (s *snapshot) rangeCurrent(o *RangeOptions, res *RangeResult) {
 	from, to := s.ranks(o.Key, o.End)
 	res.Count = to - from
 	if o.CountOnly || res.Count == 0 {
@@ -275,12 +277,12 @@ func (s *snapshot) current(o *RangeOptions, res *RangeResult) {
 	}
 }
 
-// past reads a range at an older revision, where only a walk can tell the count.
-func (s *snapshot) past(o *RangeOptions, rev int64, res *RangeResult) {
+// rangePast reads a range at an older revision, where counting requires a scan.
+func (s *snapshot) rangePast(o *RangeOptions, rev int64, res *RangeResult) {
 	if o.CountOnly {
 		s.scan(o.Key, o.End, func(ref uint64) bool {
 			res.Seen++
-			if _, ok := s.version(ref, rev); ok {
+			if _, ok := s.recordAt(ref, rev); ok {
 				res.Count++
 			}
 			return true
@@ -290,23 +292,23 @@ func (s *snapshot) past(o *RangeOptions, rev int64, res *RangeResult) {
 	s.collect(o, rev, res)
 }
 
-// collect walks the range, filters, sorts and cuts, in this order.
+// collect scans the range, then filters, sorts and limits the records, in that order.
 func (s *snapshot) collect(o *RangeOptions, rev int64, res *RangeResult) {
-	inOrder, past, filtered := o.keyOrder(), rev < s.rev, o.filtered()
+	inOrder, past, filtered := o.inKeyOrder(), rev < s.rev, o.filtered()
 	var count int64
 	s.scan(o.Key, o.End, func(ref uint64) bool {
 		res.Seen++
-		r, ok := s.version(ref, rev)
+		r, ok := s.recordAt(ref, rev)
 		if !ok {
 			return true
 		}
 		count++
-		if filtered && !o.keeps(r) {
+		if filtered && !o.passesFilters(r) {
 			return true
 		}
 		if inOrder && o.Limit > 0 && int64(len(res.KVs)) == o.Limit {
 			res.More = true
-			return past // the present's count is known, the past's is not
+			return past // at a past revision, continue in order to count
 		}
 		res.KVs = append(res.KVs, r)
 		return true
@@ -322,7 +324,8 @@ func (s *snapshot) collect(o *RangeOptions, rev int64, res *RangeResult) {
 	}
 }
 
-// sortRecords sorts records that come in key order; ties stay in key order, so that the answer is one everywhere.
+// sortRecords sorts records that are in key order. Ties stay in key order, so that all members
+// return the same result.
 func sortRecords(rs []Record, by SortTarget, descend bool) {
 	sign := 1
 	if descend {

@@ -13,7 +13,7 @@ func (v *View) RevisionReleasing(n int64) int64 {
 		return v.rev
 	}
 	return first + int64(sort.Search(int(v.rev-first), func(i int) bool {
-		e, ok := v.h.before(v.h.from(first + int64(i) + 1))
+		e, ok := v.h.entryBefore(v.h.seekRev(first + int64(i) + 1))
 		return ok && e.released()-v.released >= n
 	}))
 }

@@ -8,14 +8,15 @@ import (
 	"slices"
 )
 
-// Record is one version of one key: the wire bytes of an mvccpb.KeyValue, ready to be spliced into a reply. For a
-// delete it holds key and mod_revision only. An Origin stands behind the fields that etcd has, whose clients skip it.
+// A Record is one version of a key, encoded as an mvccpb.KeyValue so that it can be copied directly
+// into a reply. A tombstone holds only the key and mod_revision. An optional origin follows etcd's
+// fields; etcd clients ignore it.
 //
-// A Record aliases the store's memory. Never write to it, and copy it (or Decode and copy) before keeping it for
-// long: a held Record of a hundred bytes keeps its chunk of up to 1 MiB from being freed.
+// A Record aliases the store's memory and must not be modified. Copy it before retaining it for
+// long, because even a small Record keeps its whole chunk of up to 1 MiB in memory.
 //
-// Invariant: fields are in ascending order, none twice, zero values left out, so that equal versions are equal
-// bytes. It is what protobuf's own encoder writes.
+// The encoding is canonical, like that of the protobuf encoder: fields are in ascending order,
+// without duplicates or zero values. Equal versions therefore have equal bytes.
 type Record []byte
 
 // KV is a decoded Record. Key and Value alias it.
@@ -25,7 +26,7 @@ type KV struct {
 	Origin                                      int64
 }
 
-// OriginField is the number that an origin has in a Record. etcd's has no such field.
+// OriginField is the protobuf field number of the origin in a Record. etcd has no such field.
 const OriginField = 15
 
 // Wire tags of mvccpb.KeyValue: field number << 3 | wire type.
@@ -39,7 +40,7 @@ const (
 	tagOrigin  = OriginField<<3 | 0
 )
 
-// Key is the key, aliasing r.
+// Key returns the key, which aliases r.
 func (r Record) Key() []byte {
 	if len(r) < 2 || r[0] != tagKey {
 		return nil
@@ -51,7 +52,7 @@ func (r Record) Key() []byte {
 	return r[1+w : 1+w+int(n) : 1+w+int(n)]
 }
 
-// afterKey is what follows the key.
+// afterKey returns the fields that follow the key.
 func (r Record) afterKey() []byte {
 	if len(r) < 2 || r[0] != tagKey {
 		return r
@@ -63,12 +64,13 @@ func (r Record) afterKey() []byte {
 	return r[1+w+int(n):]
 }
 
-// WithoutValue is r without its value and its origin, a record by itself. It aliases r unless a lease stands behind a value.
+// WithoutValue returns r without its value and origin. The result aliases r unless r has both a
+// value and a lease.
 func (r Record) WithoutValue() Record {
 	_, _, _, rest := r.revisions()
 	head := r[:len(r)-len(rest)]
 	value, rest := takeValue(rest)
-	_, after := field(rest, tagLease)
+	_, after := takeVarint(rest, tagLease)
 	lease := rest[:len(rest)-len(after)]
 	switch {
 	case len(lease) == 0:
@@ -79,8 +81,8 @@ func (r Record) WithoutValue() Record {
 	return slices.Concat(head, lease)
 }
 
-// field takes a varint field off the front of b if it is there.
-func field(b []byte, tag byte) (int64, []byte) {
+// takeVarint consumes the varint field with the given tag from the front of b, if present.
+func takeVarint(b []byte, tag byte) (int64, []byte) {
 	if len(b) == 0 || b[0] != tag {
 		return 0, b
 	}
@@ -88,29 +90,29 @@ func field(b []byte, tag byte) (int64, []byte) {
 	return int64(v), b[1+w:]
 }
 
-// revisions reads the three counters and returns what follows them.
+// revisions decodes the two revisions and the version, and returns the remaining fields.
 func (r Record) revisions() (create, mod, version int64, rest []byte) {
 	rest = r.afterKey()
-	create, rest = field(rest, tagCreate)
-	mod, rest = field(rest, tagMod)
-	version, rest = field(rest, tagVersion)
+	create, rest = takeVarint(rest, tagCreate)
+	mod, rest = takeVarint(rest, tagMod)
+	version, rest = takeVarint(rest, tagVersion)
 	return create, mod, version, rest
 }
 
-// CreateRevision is the revision that created the key; 0 for a delete.
+// CreateRevision returns the revision that created the key, or 0 for a tombstone.
 func (r Record) CreateRevision() int64 {
-	c, _ := field(r.afterKey(), tagCreate)
+	c, _ := takeVarint(r.afterKey(), tagCreate)
 	return c
 }
 
-// ModRevision is the revision this version was written at.
+// ModRevision returns the revision at which this version was written.
 func (r Record) ModRevision() int64 {
-	_, rest := field(r.afterKey(), tagCreate)
-	m, _ := field(rest, tagMod)
+	_, rest := takeVarint(r.afterKey(), tagCreate)
+	m, _ := takeVarint(rest, tagMod)
 	return m
 }
 
-// Version counts the puts since the key was created, from 1; 0 for a delete.
+// Version returns the number of puts since the key was created, or 0 for a tombstone.
 func (r Record) Version() int64 {
 	_, _, v, _ := r.revisions()
 	return v
@@ -125,32 +127,32 @@ func takeValue(rest []byte) (value, after []byte) {
 	return rest[1+w : end : end], rest[end:]
 }
 
-// Value is the value, aliasing r; nil if it is empty.
+// Value returns the value, which aliases r, or nil if it is empty.
 func (r Record) Value() []byte {
 	_, _, _, rest := r.revisions()
 	v, _ := takeValue(rest)
 	return v
 }
 
-// Lease is the id of the lease the key is attached to, or 0.
+// Lease returns the ID of the lease that the key is attached to, or 0.
 func (r Record) Lease() int64 {
 	_, _, _, rest := r.revisions()
 	_, rest = takeValue(rest)
-	l, _ := field(rest, tagLease)
+	l, _ := takeVarint(rest, tagLease)
 	return l
 }
 
-// Origin is what Tx.As said of the change, or 0.
+// Origin returns the origin that was set with Tx.SetOrigin, or 0.
 func (r Record) Origin() int64 { return r.Decode().Origin }
 
-// Decode reads all fields at once.
+// Decode returns all fields of r.
 func (r Record) Decode() KV {
 	kv := KV{Key: r.Key()}
 	var rest []byte
 	kv.CreateRevision, kv.ModRevision, kv.Version, rest = r.revisions()
 	kv.Value, rest = takeValue(rest)
-	kv.Lease, rest = field(rest, tagLease)
-	kv.Origin, _ = field(rest, tagOrigin)
+	kv.Lease, rest = takeVarint(rest, tagLease)
+	kv.Origin, _ = takeVarint(rest, tagOrigin)
 	return kv
 }
 
@@ -170,7 +172,7 @@ func bytesLen(b []byte) int {
 	return 1 + uvarintLen(uint64(len(b))) + len(b)
 }
 
-// encodedLen is the length appendRecord adds.
+// encodedLen returns the number of bytes that appendRecord appends.
 func (kv *KV) encodedLen() int {
 	return bytesLen(kv.Key) + fieldLen(kv.CreateRevision) + fieldLen(kv.ModRevision) + fieldLen(kv.Version) +
 		bytesLen(kv.Value) + fieldLen(kv.Lease) + fieldLen(kv.Origin)
@@ -190,7 +192,6 @@ func appendBytes(b []byte, tag byte, x []byte) []byte {
 	return append(binary.AppendUvarint(append(b, tag), uint64(len(x))), x...)
 }
 
-// appendRecord appends kv's Record.
 func appendRecord(b []byte, kv *KV) []byte {
 	b = appendBytes(b, tagKey, kv.Key)
 	b = appendField(b, tagCreate, kv.CreateRevision)
@@ -203,8 +204,8 @@ func appendRecord(b []byte, kv *KV) []byte {
 
 var errMalformed = errors.New("not an encoded mvccpb.KeyValue")
 
-// decodeForeign reads a KeyValue written by someone else: fields in any order, zero values spelled out. It refuses
-// fields it does not know instead of dropping them.
+// decodeForeign decodes a KeyValue from another encoder, which may reorder fields or include zero
+// values. It rejects unknown fields instead of dropping them.
 func decodeForeign(b []byte) (KV, error) {
 	var kv KV
 	for len(b) > 0 {

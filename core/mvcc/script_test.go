@@ -10,9 +10,11 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// The scripts in testdata tell one store's story each: a block is one command, its expected output follows it.
+// TestScripts runs each script in testdata on a new store. Each block is a command followed by its
+// expected output.
 //
-//	txn               one write transaction; a line each: put k v [lease=n], renew k v, as n, del k [end], get k, range k [end]
+//	txn      one write transaction, with one operation per line:
+//	         put k v [lease=n], renew k v, as n, del k [end], get k, range k [end]
 //	compact rev=n     step [n=n] (all, if no n)     reload     state
 //	range [k=] [end=] [rev=] [limit=] [count] [sort=] [desc] [minmod=] ...
 //	events from= [to=]      dump      hash [rev=]
@@ -48,7 +50,7 @@ func TestScripts(t *testing.T) {
 				fallthrough
 			case "state":
 				stored := 0
-				s.h.each(place{}, func(p place, _ uint64, _ entry) bool {
+				s.h.each(position{}, func(p position, _ uint64, _ entry) bool {
 					if !s.h.chunkAt(p.chunk).dead.has(p.i) {
 						stored++
 					}
@@ -131,7 +133,7 @@ func endArg(args []string) []byte {
 	return unquote(args[2])
 }
 
-// unquote lets scripts write the end that means from-key.
+// unquote replaces \0 with a zero byte, so that scripts can write an unbounded range end.
 func unquote(s string) []byte { return []byte(strings.ReplaceAll(s, `\0`, "\x00")) }
 
 func txnLine(t *testing.T, tx *Tx, f []string) string {
@@ -195,7 +197,7 @@ func scanOptions(t *testing.T, d *datadriven.TestData) RangeOptions {
 	return o
 }
 
-func TestErrorsCanBeToldApart(t *testing.T) {
+func TestErrorsWrapSentinels(t *testing.T) {
 	s := New()
 	if err := s.Compact(2); !errors.Is(err, ErrFutureRev) {
 		t.Errorf("compacting the future: %v", err)

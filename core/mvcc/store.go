@@ -6,15 +6,16 @@ import (
 )
 
 var (
-	// ErrCompacted: the revision asked for is below the compacted one. Read at a newer revision.
+	// ErrCompacted means that the requested revision has been compacted.
 	ErrCompacted = errors.New("mvcc: required revision has been compacted")
-	// ErrFutureRev: the revision asked for has not been written yet.
+	// ErrFutureRev means that the requested revision has not been written yet.
 	ErrFutureRev = errors.New("mvcc: required revision is a future revision")
-	// ErrUnsupported: a combination of range options that has no answer; the message names it.
+	// ErrUnsupported means that the range options are invalid or cannot be combined.
 	ErrUnsupported = errors.New("mvcc: unsupported range option")
 )
 
-// Store is the key-value state and its history. It has one owner, the applier; Views it publishes are anyone's.
+// A Store holds the keys and their history. Only the applier may use it, but any goroutine may use
+// the Views that it publishes.
 type Store struct {
 	h     history
 	index tree
@@ -23,13 +24,14 @@ type Store struct {
 	rev        int64
 	compactRev int64 // -1 until the first compaction, so that Compact(0) works once
 
-	// written is what all versions ever appended were charged; released, what compaction gave back; releasable, what
-	// a compaction at the newest revision would have given back in all. Each entry keeps the value of releasable it
-	// led to: a version is given back from the revision that replaced it on, a tombstone from its own.
+	// Quota accounting: written is the total charge of all versions ever appended, released is the
+	// part that compaction has refunded, and releasable is the value that released would have after
+	// a compaction at the newest revision. Each entry records releasable as of its write. A version
+	// is released at the revision that replaced it, and a tombstone at its own.
 	written, released, releasable int64
 
 	tx       Tx
-	open     bool // Invariant: a transaction is open; nothing else may change or publish the store
+	open     bool // a transaction is open, so nothing else may change or publish the store
 	physical compaction
 }
 
@@ -42,31 +44,34 @@ func New() *Store {
 	return s
 }
 
-// SetChunkSize has a store that is still empty hold its records in smaller pieces than usual, so that what
-// compaction does with them is seen in small stores, too.
+// SetChunkSize overrides the chunk size of an empty store, so that tests can exercise compaction
+// with little data.
 func (s *Store) SetChunkSize(n int) { s.h.size = n }
 
-// Rev is the current revision: that of the last transaction that changed something.
+// Rev returns the revision of the last transaction that changed a key.
 func (s *Store) Rev() int64 { return s.rev }
 
-// CompactRev is the compacted revision, or -1.
+// CompactRev returns the compacted revision, or -1 if there is none.
 func (s *Store) CompactRev() int64 { return s.compactRev }
 
-// Bytes is what the quota is held against: the encoded bytes of all versions a compaction has not released, plus a
-// fixed charge each. It depends on the sequence of writes and compactions alone, never on physical progress.
+// Bytes returns the size that counts against the quota: the encoded size of all uncompacted
+// versions plus a fixed overhead for each. It depends only on the sequence of writes and
+// compactions, never on the progress of CompactStep.
 func (s *Store) Bytes() int64 { return s.written - s.released }
 
-// Keys is the number of keys that exist now.
+// Keys returns the number of live keys.
 func (s *Store) Keys() int64 { return s.live }
 
-// SweptRev is how far CompactStep has come, which differs between members: what
-// they answer must not depend on it.
+// SweptRev returns the revision up to which CompactStep has marked dead versions. It differs
+// between members, so responses must not depend on it.
 func (s *Store) SweptRev() int64 { return s.physical.done }
 
-// Compact gives up all revisions below rev: reads there fail from now on, and versions replaced at or before rev no
-// longer count. It takes O(log n); CompactStep frees the memory later.
+// Compact discards all revisions below rev. Reads of them fail from now on, and versions replaced
+// at or before rev no longer count against the quota. It takes O(log n) time; CompactStep frees the
+// memory later.
 //
-// ErrCompacted if rev is not above the last one compacted, ErrFutureRev if it has not been written.
+// It returns ErrCompacted if rev is not above the compacted revision, and ErrFutureRev if rev has
+// not been written.
 func (s *Store) Compact(rev int64) error {
 	s.mustBeIdle("Compact")
 	if rev <= s.compactRev {
@@ -76,9 +81,9 @@ func (s *Store) Compact(rev int64) error {
 		return fmt.Errorf("%w: compaction of %d, now at %d", ErrFutureRev, rev, s.rev)
 	}
 	s.compactRev = rev
-	// The last entry at or below rev knows the total. Where a restore left a gap below rev it may be older than the
-	// last compaction, hence max.
-	if e, ok := s.h.before(s.h.from(rev + 1)); ok {
+	// The last entry at or below rev records the total. If a restore left a gap below rev, that
+	// entry may predate the last compaction, hence max.
+	if e, ok := s.h.entryBefore(s.h.seekRev(rev + 1)); ok {
 		s.released = max(s.released, e.released())
 	}
 	return nil
@@ -94,7 +99,8 @@ func (s *Store) SkipTo(rev int64) {
 	_ = s.Compact(rev) // neither compacted nor in the future
 }
 
-// Publish freezes the present state as a View, in O(1). Later writes copy what the View holds.
+// Publish returns a View of the current state in O(1) time. Later writes copy the nodes that they
+// share with it.
 func (s *Store) Publish() *View {
 	s.mustBeIdle("Publish")
 	v := &View{frozen: s.h, keys: s.live, released: s.released, releasable: s.releasable}

@@ -6,35 +6,42 @@ import (
 )
 
 const (
-	// fan is the most items a node holds: with it a node fills the 384-byte size class.
-	fan = 28
-	// maxHeight bounds the descent. Half a node of inserts below makes one item above, so 2^60 inserts can't build
-	// more than 16 levels; the rest is room for what deletions in between may do.
+	// fanout is the maximum number of items in a node, chosen to fill the 384-byte size class.
+	fanout = 28
+	// maxHeight bounds the tree's height. A split takes at least half a node of inserts, so 2^60
+	// inserts build at most 16 levels. The rest is a margin for the effect of deletions.
 	maxHeight = 20
-	// tombItem marks, in a reference, that the newest version is a tombstone.
+	// tombItem is set in a reference if the key's newest version is a tombstone.
 	tombItem = 1 << 63
 )
 
-// node is a node of the copy-on-write B+ tree from key to newest version.
+// A node is a node of the copy-on-write B+ tree that maps each key to its newest version.
 //
-// Keys live in the history only. A leaf compares four bytes of each key, taken after the prefix all its keys share
-// (skip bytes long): that settles nearly every comparison without a look at the records, also where all keys of the
-// store begin with the same "/registry/". Inner nodes hold separators, cut as short as they can be.
+// Keys are stored only in the history. For each key, a leaf stores a "part": the four bytes after
+// the prefix of length skip that all its keys share. Parts decide nearly every comparison without
+// reading a record, even if all keys start with "/registry/". Inner nodes hold the shortest
+// possible separators.
 //
-// An item is 12 bytes without a pointer. Parts and references are apart, so that a search touches few cache lines.
+// An item takes 12 bytes and has no pointers. Parts and references are in separate arrays, so that
+// a search touches few cache lines.
 //
-// Invariant: a node whose epoch is not its tree's is shared with a View and never written again.
+// A node whose epoch differs from its tree's is shared with a View and is never modified.
 type node struct {
-	kids  *[fan]*node // nil in a leaf
-	seps  []string    // inner: keys of kids[i] are >= seps[i] and < seps[i+1]; seps[0] is unused. Replaced, never changed
+	children *[fanout]*node // nil in a leaf
+	// In an inner node, the keys of children[i] are in [seps[i], seps[i+1]); seps[0] is unused. The
+	// slice is replaced, never modified.
+	seps  []string
 	epoch uint64
 	skip  uint32
 	n     uint32
-	parts [fan]uint32 // leaf: of the key; inner: of the separator
-	refs  [fan]uint64 // leaf: sequence number of the newest version (| tombItem); inner: live keys below the child
+	parts [fanout]uint32 // four bytes of each key (leaf) or separator (inner node)
+	// In a leaf, refs holds the sequence number of each key's newest version, possibly with
+	// tombItem. In an inner node, it holds the number of live keys below each child.
+	refs [fanout]uint64
 }
 
-// keyPart is four bytes of key from skip on, zero-padded, so that comparing parts compares keys unless they tie.
+// keyPart returns the four bytes of key at offset skip, padded with zeros. Unequal parts order like
+// their keys.
 func keyPart[K string | []byte](key K, skip int) uint32 {
 	if len(key) <= skip {
 		return 0
@@ -44,8 +51,8 @@ func keyPart[K string | []byte](key K, skip int) uint32 {
 	return binary.BigEndian.Uint32(b[:])
 }
 
-// search finds key in a leaf: its position, or where it belongs. fits is false if key lacks the common prefix, which
-// has to be shortened before key is inserted.
+// search returns the position of key in a leaf, or where it would be inserted. fits is false if key
+// lacks the leaf's common prefix, which must then be shortened before key is inserted.
 func (nd *node) search(h *history, key []byte) (pos int, found, fits bool) {
 	skip, x := int(nd.skip), keyPart(key, int(nd.skip))
 	lo, hi := 0, int(nd.n)
@@ -70,7 +77,7 @@ func (nd *node) search(h *history, key []byte) (pos int, found, fits bool) {
 	if skip == 0 || nd.n == 0 {
 		return lo, false, true
 	}
-	// The parts meant something only if key has the prefix too. Any record shows it.
+	// The comparison of parts is valid only if key has the common prefix. Read it from any record.
 	prefix := h.newest(nd.refs[min(lo, int(nd.n)-1)]).key()[:skip]
 	switch bytes.Compare(key[:min(skip, len(key))], prefix) {
 	case 0:
@@ -82,8 +89,8 @@ func (nd *node) search(h *history, key []byte) (pos int, found, fits bool) {
 	}
 }
 
-// child is the index of the kid that covers key.
-func (nd *node) child(key []byte) int {
+// childIndex returns the index of the child that covers key.
+func (nd *node) childIndex(key []byte) int {
 	n := int(nd.n)
 	if n == 1 {
 		return 0
@@ -112,11 +119,11 @@ func (nd *node) child(key []byte) int {
 	return lo - 1
 }
 
-// live counts the live keys below nd.
-func (nd *node) live() uint64 {
+// countLive returns the number of live keys below nd.
+func (nd *node) countLive() uint64 {
 	var sum uint64
 	for _, ref := range nd.refs[:nd.n] {
-		if nd.kids != nil {
+		if nd.children != nil {
 			sum += ref
 		} else {
 			sum += ref>>63 ^ 1
@@ -128,8 +135,8 @@ func (nd *node) live() uint64 {
 // lookup returns the index item of key.
 func lookup(h *history, root *node, key []byte) (ref uint64, ok bool) {
 	nd := root
-	for nd.kids != nil {
-		nd = nd.kids[nd.child(key)]
+	for nd.children != nil {
+		nd = nd.children[nd.childIndex(key)]
 	}
 	pos, found, _ := nd.search(h, key)
 	if !found {
@@ -138,16 +145,16 @@ func lookup(h *history, root *node, key []byte) (ref uint64, ok bool) {
 	return nd.refs[pos], true
 }
 
-// rank counts the live keys < key, in O(log n).
+// rank returns the number of live keys less than key, in O(log n) time.
 func rank(h *history, root *node, key []byte) int64 {
 	var sum uint64
 	nd := root
-	for nd.kids != nil {
-		i := nd.child(key)
+	for nd.children != nil {
+		i := nd.childIndex(key)
 		for _, n := range nd.refs[:i] {
 			sum += n
 		}
-		nd = nd.kids[i]
+		nd = nd.children[i]
 	}
 	pos, _, _ := nd.search(h, key)
 	for _, ref := range nd.refs[:pos] {
@@ -156,37 +163,37 @@ func rank(h *history, root *node, key []byte) int64 {
 	return int64(sum)
 }
 
-// step is one level of a way down: a node and the index taken in it.
+// A step is one level of a path from the root: a node and an index in it.
 type step struct {
 	nd *node
 	i  int
 }
 
-// iterator walks items in key order. The tree under it must not change.
+// An iterator visits items in key order. The tree must not change while it is in use.
 type iterator struct {
 	path  [maxHeight]step
-	depth int // of the leaf, which is path[depth]
+	depth int // the leaf is path[depth]
 }
 
-// seek makes next return the first item >= key.
+// seek positions the iterator at the first item whose key is at least key.
 func (it *iterator) seek(h *history, root *node, key []byte) {
 	it.depth = 0
 	nd := root
-	for nd.kids != nil {
-		i := nd.child(key)
+	for nd.children != nil {
+		i := nd.childIndex(key)
 		it.path[it.depth] = step{nd, i}
 		it.depth++
-		nd = nd.kids[i]
+		nd = nd.children[i]
 	}
 	pos, _, _ := nd.search(h, key)
 	it.path[it.depth] = step{nd, pos}
 }
 
-// seekRank makes next return the live item with k live ones before it, or the end.
+// seekRank positions the iterator at the live item of rank k, or at the end.
 func (it *iterator) seekRank(root *node, k uint64) {
 	it.depth = 0
 	nd := root
-	for nd.kids != nil {
+	for nd.children != nil {
 		i := 0
 		for i < int(nd.n)-1 && k >= nd.refs[i] {
 			k -= nd.refs[i]
@@ -194,7 +201,7 @@ func (it *iterator) seekRank(root *node, k uint64) {
 		}
 		it.path[it.depth] = step{nd, i}
 		it.depth++
-		nd = nd.kids[i]
+		nd = nd.children[i]
 	}
 	i := 0
 	for ; i < int(nd.n); i++ {
@@ -231,7 +238,7 @@ func (it *iterator) nextLeaf() bool {
 	}
 	it.path[d].i++
 	for ; d < it.depth; d++ {
-		it.path[d+1] = step{it.path[d].nd.kids[it.path[d].i], 0}
+		it.path[d+1] = step{it.path[d].nd.children[it.path[d].i], 0}
 	}
 	return true
 }

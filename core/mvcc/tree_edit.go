@@ -2,177 +2,180 @@ package mvcc
 
 import "slices"
 
-// tree is the writer's side of the index. Nodes of its own epoch it changes in place, older ones it copies first.
+// tree is the write side of the index. It modifies nodes of its current epoch in place and copies
+// older ones first.
 type tree struct {
 	root  *node
 	epoch uint64
-	// The way down that seek took; every node on it is the tree's own.
+	// path is the path of the last seek. All its nodes are writable.
 	path  [maxHeight]step
 	depth int
 }
 
 func newTree() tree { return tree{root: &node{epoch: 1}, epoch: 1} }
 
-// freeze hands out the root as it is; whatever is under it will not be changed any more. O(1).
+// freeze returns the root and makes all existing nodes immutable, in O(1) time.
 func (t *tree) freeze() *node {
 	t.epoch++
 	return t.root
 }
 
-func (t *tree) own(nd *node) *node {
+func (t *tree) writable(nd *node) *node {
 	if nd.epoch == t.epoch {
 		return nd
 	}
 	c := *nd
 	c.epoch = t.epoch
-	if nd.kids != nil {
-		kids := *nd.kids
-		c.kids = &kids
+	if nd.children != nil {
+		kids := *nd.children
+		c.children = &kids
 	}
 	return &c
 }
 
-// seek goes down to where key is or belongs, making the way its own.
+// seek descends to the leaf for key, making every node on the path writable.
 func (t *tree) seek(h *history, key []byte) (leaf *node, pos int, found, fits bool) {
-	t.root = t.own(t.root)
+	t.root = t.writable(t.root)
 	leaf, t.depth = t.root, 0
-	for leaf.kids != nil {
-		i := leaf.child(key)
-		kid := leaf.kids[i]
-		if kid.epoch != t.epoch {
-			kid = t.own(kid)
-			leaf.kids[i] = kid
+	for leaf.children != nil {
+		i := leaf.childIndex(key)
+		child := leaf.children[i]
+		if child.epoch != t.epoch {
+			child = t.writable(child)
+			leaf.children[i] = child
 		}
 		t.path[t.depth] = step{leaf, i}
 		t.depth++
-		leaf = kid
+		leaf = child
 	}
 	pos, found, fits = leaf.search(h, key)
 	return leaf, pos, found, fits
 }
 
-// count adds d live keys to the way seek took.
-func (t *tree) count(d int) {
+// addLive adds d to the live key counts on the path of the last seek.
+func (t *tree) addLive(d int) {
 	for _, s := range t.path[:t.depth] {
 		s.nd.refs[s.i] += uint64(d)
 	}
 }
 
-// insert puts a new live key, whose record is stored already, where seek said it belongs.
+// insert adds a new live key at the position that seek returned. Its record must already be stored.
 func (t *tree) insert(h *history, leaf *node, pos int, fits bool, key []byte, ref uint64) {
-	if leaf.n < fan {
+	if leaf.n < fanout {
 		leaf.put(h, pos, fits, key, ref)
-		t.count(+1)
+		t.addLive(+1)
 		return
 	}
 	right := &node{epoch: t.epoch}
-	if pos == fan {
-		// Keys that rise leave full leaves behind them. The last two keys are a good guess at the prefix to come.
-		last := h.newest(leaf.refs[fan-1]).key()
+	if pos == fanout {
+		// When keys are inserted in ascending order, leave the leaf full and start a new one. The
+		// last two keys predict its common prefix.
+		last := h.newest(leaf.refs[fanout-1]).key()
 		right.skip = uint32(commonPrefix(last, key))
 		right.parts[0], right.refs[0], right.n = keyPart(key, int(right.skip)), ref, 1
 	} else {
-		copy(right.parts[:], leaf.parts[fan/2:])
-		right.n = uint32(copy(right.refs[:], leaf.refs[fan/2:]))
-		leaf.n = fan / 2
+		copy(right.parts[:], leaf.parts[fanout/2:])
+		right.n = uint32(copy(right.refs[:], leaf.refs[fanout/2:]))
+		leaf.n = fanout / 2
 		right.skip = leaf.skip
-		leaf.deepen(h)
-		right.deepen(h)
+		leaf.extendSkip(h)
+		right.extendSkip(h)
 		half, at := leaf, pos
-		if pos > fan/2 {
-			half, at = right, pos-fan/2
+		if pos > fanout/2 {
+			half, at = right, pos-fanout/2
 		}
-		half.put(h, at, fits && half.has(h, key), key, ref)
+		half.put(h, at, fits && half.sharesPrefix(h, key), key, ref)
 	}
 	sep := separator(h.newest(leaf.refs[leaf.n-1]).key(), h.newest(right.refs[0]).key())
-	t.insertKid(leaf, right, sep)
+	t.insertSibling(leaf, right, sep)
 }
 
-// insertKid adds right after left, the kid seek went through, and corrects the counts of live keys above.
-func (t *tree) insertKid(left, right *node, sep string) {
+// insertSibling adds right after left, the leaf that seek returned, and updates the live key counts
+// of the ancestors.
+func (t *tree) insertSibling(left, right *node, sep string) {
 	for d := t.depth - 1; d >= 0; d-- {
 		nd, i := t.path[d].nd, t.path[d].i
-		nd.refs[i] = left.live()
-		if nd.n < fan {
-			nd.putKid(i+1, right, sep)
+		nd.refs[i] = left.countLive()
+		if nd.n < fanout {
+			nd.insertChild(i+1, right, sep)
 			for _, s := range t.path[:d] {
 				s.nd.refs[s.i]++
 			}
 			return
 		}
-		up := &node{epoch: t.epoch, kids: new([fan]*node)}
-		if i+1 == fan {
-			up.kids[0], up.refs[0], up.n = right, right.live(), 1
+		up := &node{epoch: t.epoch, children: new([fanout]*node)}
+		if i+1 == fanout {
+			up.children[0], up.refs[0], up.n = right, right.countLive(), 1
 			up.seps = make([]string, 1)
 			left, right = nd, up
 			continue
 		}
-		const m = fan / 2
-		up.n = uint32(copy(up.kids[:], nd.kids[m:]))
+		const m = fanout / 2
+		up.n = uint32(copy(up.children[:], nd.children[m:]))
 		copy(up.refs[:], nd.refs[m:])
 		up.seps = slices.Clone(nd.seps[m:])
 		promoted := up.seps[0]
 		nd.n = m
-		clear(nd.kids[m:])
+		clear(nd.children[m:])
 		nd.seps = slices.Clone(nd.seps[:m])
 		if i+1 <= m {
-			nd.putKid(i+1, right, sep)
-			up.resplit()
+			nd.insertChild(i+1, right, sep)
+			up.rebuildSepParts()
 		} else {
-			up.putKid(i+1-m, right, sep)
-			nd.resplit()
+			up.insertChild(i+1-m, right, sep)
+			nd.rebuildSepParts()
 		}
 		left, right, sep = nd, up, promoted
 	}
-	root := &node{epoch: t.epoch, kids: new([fan]*node), n: 2, seps: []string{"", sep}}
-	root.kids[0], root.kids[1] = left, right
-	root.refs[0], root.refs[1] = left.live(), right.live()
-	root.resplit()
+	root := &node{epoch: t.epoch, children: new([fanout]*node), n: 2, seps: []string{"", sep}}
+	root.children[0], root.children[1] = left, right
+	root.refs[0], root.refs[1] = left.countLive(), right.countLive()
+	root.rebuildSepParts()
 	t.root = root
 }
 
-// remove takes out the item seek found. Invariant: it isn't live, so no count changes.
+// remove deletes the item that seek found. It must be a tombstone, so no count changes.
 func (t *tree) remove(h *history, leaf *node, pos int) {
 	copy(leaf.parts[pos:], leaf.parts[pos+1:leaf.n])
 	copy(leaf.refs[pos:], leaf.refs[pos+1:leaf.n])
 	leaf.n--
 	for d := t.depth - 1; d >= 0; d-- {
 		nd, i := t.path[d].nd, t.path[d].i
-		kid := nd.kids[i]
+		child := nd.children[i]
 		switch {
-		case kid.n == 0:
-			nd.dropKid(i)
+		case child.n == 0:
+			nd.removeChild(i)
 			continue
-		case kid.n >= fan/4:
+		case child.n >= fanout/4:
 			return
-		case i+1 < int(nd.n) && kid.n+nd.kids[i+1].n <= fan*3/4:
-		case i > 0 && kid.n+nd.kids[i-1].n <= fan*3/4:
+		case i+1 < int(nd.n) && child.n+nd.children[i+1].n <= fanout*3/4:
+		case i > 0 && child.n+nd.children[i-1].n <= fanout*3/4:
 			i--
 		default:
 			return
 		}
-		left := t.own(nd.kids[i])
-		nd.kids[i] = left
-		left.absorb(h, nd.kids[i+1], nd.seps[i+1])
+		left := t.writable(nd.children[i])
+		nd.children[i] = left
+		left.absorb(h, nd.children[i+1], nd.seps[i+1])
 		nd.refs[i] += nd.refs[i+1]
-		nd.dropKid(i + 1)
+		nd.removeChild(i + 1)
 	}
-	for t.root.kids != nil && t.root.n <= 1 {
+	for t.root.children != nil && t.root.n <= 1 {
 		if t.root.n == 0 {
 			t.root = &node{epoch: t.epoch}
 			return
 		}
-		t.root = t.root.kids[0]
+		t.root = t.root.children[0]
 	}
 }
 
-// put inserts into a leaf that has room.
+// put inserts an item into a leaf that is not full.
 func (nd *node) put(h *history, pos int, fits bool, key []byte, ref uint64) {
 	switch {
 	case nd.n == 0:
 		nd.skip = 0
 	case !fits:
-		nd.reskip(h, commonPrefix(key, h.newest(nd.refs[0]).key()[:nd.skip]))
+		nd.setSkip(h, commonPrefix(key, h.newest(nd.refs[0]).key()[:nd.skip]))
 	}
 	copy(nd.parts[pos+1:], nd.parts[pos:nd.n])
 	copy(nd.refs[pos+1:], nd.refs[pos:nd.n])
@@ -180,31 +183,32 @@ func (nd *node) put(h *history, pos int, fits bool, key []byte, ref uint64) {
 	nd.n++
 }
 
-// has reports whether key shares the leaf's common prefix.
-func (nd *node) has(h *history, key []byte) bool {
+// sharesPrefix reports whether key has the leaf's common prefix.
+func (nd *node) sharesPrefix(h *history, key []byte) bool {
 	return commonPrefix(key, h.newest(nd.refs[0]).key()[:nd.skip]) == int(nd.skip)
 }
 
-// prefix is the length of the prefix a leaf's keys share.
-func (nd *node) prefix(h *history) int {
+// prefixLen returns the length of the longest prefix that a leaf's keys share.
+func (nd *node) prefixLen(h *history) int {
 	if nd.n < 2 {
 		return 0
 	}
 	return commonPrefix(h.newest(nd.refs[0]).key(), h.newest(nd.refs[nd.n-1]).key())
 }
 
-// deepen lengthens the skipped prefix to all that the leaf's keys share; the parts are right as they are.
-func (nd *node) deepen(h *history) {
-	if p := nd.prefix(h); p > int(nd.skip) {
-		nd.reskip(h, p)
+// extendSkip raises skip to the length of the leaf's common prefix. The existing parts must be
+// valid.
+func (nd *node) extendSkip(h *history) {
+	if p := nd.prefixLen(h); p > int(nd.skip) {
+		nd.setSkip(h, p)
 	}
 }
 
-// rekey sets skip and parts of a leaf that has items with any parts.
-func (nd *node) rekey(h *history) { nd.reskip(h, nd.prefix(h)) }
+// rebuildParts recomputes skip and parts of a leaf whose parts may be invalid.
+func (nd *node) rebuildParts(h *history) { nd.setSkip(h, nd.prefixLen(h)) }
 
-// reskip sets the prefix length and takes all parts anew.
-func (nd *node) reskip(h *history, skip int) {
+// setSkip sets the prefix length and recomputes all parts.
+func (nd *node) setSkip(h *history, skip int) {
 	nd.skip = uint32(skip)
 	for i, ref := range nd.refs[:nd.n] {
 		nd.parts[i] = keyPart(h.newest(ref).key(), skip)
@@ -216,41 +220,41 @@ func (nd *node) absorb(h *history, right *node, sep string) {
 	n := int(nd.n)
 	copy(nd.refs[n:], right.refs[:right.n])
 	nd.n += right.n
-	if nd.kids == nil {
-		nd.rekey(h)
+	if nd.children == nil {
+		nd.rebuildParts(h)
 		return
 	}
-	copy(nd.kids[n:], right.kids[:right.n])
+	copy(nd.children[n:], right.children[:right.n])
 	nd.seps = slices.Concat(nd.seps[:n], []string{sep}, right.seps[1:])
-	nd.resplit()
+	nd.rebuildSepParts()
 }
 
-// putKid inserts a child with its separator into an inner node that has room.
-func (nd *node) putKid(i int, kid *node, sep string) {
-	copy(nd.kids[i+1:], nd.kids[i:nd.n])
+// insertChild inserts a child and its separator into an inner node that is not full.
+func (nd *node) insertChild(i int, child *node, sep string) {
+	copy(nd.children[i+1:], nd.children[i:nd.n])
 	copy(nd.refs[i+1:], nd.refs[i:nd.n])
-	nd.kids[i], nd.refs[i] = kid, kid.live()
+	nd.children[i], nd.refs[i] = child, child.countLive()
 	nd.seps = slices.Concat(nd.seps[:i], []string{sep}, nd.seps[i:])
 	nd.n++
-	nd.resplit()
+	nd.rebuildSepParts()
 }
 
-func (nd *node) dropKid(i int) {
-	copy(nd.kids[i:], nd.kids[i+1:nd.n])
+func (nd *node) removeChild(i int) {
+	copy(nd.children[i:], nd.children[i+1:nd.n])
 	copy(nd.refs[i:], nd.refs[i+1:nd.n])
 	nd.n--
-	nd.kids[nd.n] = nil
+	nd.children[nd.n] = nil
 	nd.seps = slices.Concat(nd.seps[:i], nd.seps[i+1:])
-	nd.resplit()
+	nd.rebuildSepParts()
 }
 
-// resplit takes prefix and parts of the separators anew.
-func (nd *node) resplit() {
+// rebuildSepParts recomputes skip and parts of an inner node from its separators.
+func (nd *node) rebuildSepParts() {
 	nd.skip = 0
 	if nd.n < 2 {
 		return
 	}
-	if nd.n > 2 { // one separator alone shares all of itself
+	if nd.n > 2 { // a single separator would be skipped entirely
 		nd.skip = uint32(commonPrefix(nd.seps[1], nd.seps[nd.n-1]))
 	}
 	for i := 1; i < int(nd.n); i++ {
@@ -258,7 +262,7 @@ func (nd *node) resplit() {
 	}
 }
 
-// separator is the shortest s with left < s <= right.
+// separator returns the shortest s with left < s <= right.
 func separator(left, right []byte) string { return string(right[:commonPrefix(left, right)+1]) }
 
 func commonPrefix[A, B string | []byte](a A, b B) int {

@@ -2,35 +2,37 @@ package mvcc
 
 import "slices"
 
-// Tx is one write transaction, hence at most one new revision. It can't be undone: check first, then write. It is
-// valid until Commit; the Store reuses it.
+// A Tx is a write transaction, which creates at most one revision. It cannot be rolled back, so
+// callers must check before they write. It is valid until Commit; the Store then reuses it.
 type Tx struct {
 	s       *Store
 	events  []Event
 	scratch []uint64 // index references of a DeleteRange
-	origin  int64    // of the changes that follow
+	origin  int64    // recorded with subsequent changes
 }
 
-// Event is one change.
+// An Event is one change to a key.
 type Event struct {
 	Rev    int64
 	Delete bool
-	KV     Record // of a delete: key, mod_revision and origin only
-	// Prev is the key's version before this revision; nil if there was none, if it is compacted, and of an event
-	// that creates the key, also where the very revision deleted it first. Renew creates nothing in this sense.
+	KV     Record // for a delete, only key, mod_revision and origin
+	// Prev is the key's version before this revision. It is nil if there was none or it is
+	// compacted. It is also nil if the event creates the key, even if the same revision deleted the
+	// key first. Renew does not count as creating the key.
 	Prev Record
 }
 
-// Begin opens the one transaction a Store can have open.
+// Begin opens a transaction. Only one may be open at a time.
 func (s *Store) Begin() *Tx {
 	s.mustBeIdle("Begin")
 	s.open = true
-	s.tx.events = nil // the last transaction's are the caller's
+	s.tx.events = nil // the caller owns the previous transaction's events
 	s.tx.origin = 0
 	return &s.tx
 }
 
-// Rev is the revision a reply should carry now: one more than the store's once something changed.
+// Rev returns the revision for a reply: the store's revision, plus one once the transaction has
+// changed a key.
 func (t *Tx) Rev() int64 {
 	if len(t.events) > 0 {
 		return t.s.rev + 1
@@ -38,19 +40,19 @@ func (t *Tx) Rev() int64 {
 	return t.s.rev
 }
 
-// Get returns the newest version of key, the transaction's own included.
+// Get returns the newest version of key, including the transaction's own writes.
 func (t *Tx) Get(key []byte) (Record, bool) {
 	v := t.view()
 	return v.get(key)
 }
 
-// Range reads as View.Range does, the transaction's own writes included at Rev.
+// Range is like View.Range, but includes the transaction's own writes, at revision Rev.
 func (t *Tx) Range(o RangeOptions) (RangeResult, error) {
 	v := t.view()
 	return v.Range(o)
 }
 
-// RangeEach reads as View.RangeEach does. Nothing may be written meanwhile.
+// RangeEach is like View.RangeEach. yield must not write to the transaction.
 func (t *Tx) RangeEach(o RangeOptions, yield func(Record) bool) error {
 	v := t.view()
 	return v.RangeEach(o, yield)
@@ -60,15 +62,17 @@ func (t *Tx) view() snapshot {
 	return snapshot{h: &t.s.h, root: t.s.index.root, rev: t.Rev(), compactRev: t.s.compactRev}
 }
 
-// As has the changes that follow carry an origin, which means something to the caller alone. 0: none.
+// SetOrigin sets the origin to record with subsequent changes, or 0 for none. The store does not
+// interpret it.
 func (t *Tx) As(origin int64) { t.origin = origin }
 
-// Put writes key and returns what it replaced, or nil. It copies key and value.
+// Put writes key and returns the version that it replaced, or nil. It copies key and value.
 func (t *Tx) Put(key, value []byte, lease int64) (prev Record) {
 	return t.put(key, value, lease, false)
 }
 
-// Renew is a Put that begins a new life of a key which exists, without a delete in between.
+// Renew is like Put, but resets the create revision and version of an existing key, without a
+// delete event.
 func (t *Tx) Renew(key, value []byte, lease int64) (prev Record) {
 	return t.put(key, value, lease, true)
 }
@@ -96,15 +100,16 @@ func (t *Tx) put(key, value []byte, lease int64, renew bool) (prev Record) {
 			kv.Version = version + 1
 		}
 	} else {
-		s.index.count(+1)
+		s.index.addLive(+1)
 		s.live++
 	}
 	*ref = t.write(&kv, *ref, old)
 	return prev
 }
 
-// DeleteRange deletes the keys of a range in key order and returns how many there were; visit, if not nil, gets each
-// one's last version. An empty end means key alone, "\x00" everything from key on.
+// DeleteRange deletes the keys of a range in key order and returns their number. If visit is not
+// nil, it is called with each key's last version. An empty end selects only key, and "\x00" selects
+// all keys from key on.
 func (t *Tx) DeleteRange(key, end []byte, visit func(prev Record)) int64 {
 	s := t.s
 	if len(end) == 0 {
@@ -129,7 +134,7 @@ func (t *Tx) DeleteRange(key, end []byte, visit func(prev Record)) int64 {
 	}
 	n := int64(len(t.scratch))
 	if cap(t.scratch) > 1<<16 {
-		t.scratch = nil // one huge delete shouldn't hold memory for ever
+		t.scratch = nil // do not retain the memory of a huge delete
 	}
 	return n
 }
@@ -144,38 +149,38 @@ func (t *Tx) delete(old entry, visit func(prev Record)) {
 	}
 	kv := KV{Key: key, ModRevision: s.rev + 1, Origin: t.origin}
 	leaf.refs[pos] = t.write(&kv, leaf.refs[pos], old) | tombItem
-	s.index.count(-1)
+	s.index.addLive(-1)
 	s.live--
 	if visit != nil {
 		visit(old.record())
 	}
 }
 
-// write appends a version, a tombstone if kv has no version, and notes the event. prev is the index reference of the
-// entry it replaces, old; both may be absent.
+// write appends a version, which is a tombstone if kv.Version is 0, and records its event. old is
+// the entry that it replaces and prev is that entry's index reference; both are zero for a new key.
 func (t *Tx) write(kv *KV, prev uint64, old entry) uint64 {
 	s := t.s
 	tombstone := kv.Version == 0
 	charge := int64(kv.encodedLen()) + recordOverhead
 	s.written += charge
-	s.releasable += releases(charge, tombstone, old)
+	s.releasable += releasedBy(charge, tombstone, old)
 	seq, e := s.h.append(kv, int64(len(t.events)), tombstone, prev&^tombItem, s.releasable)
 	ev := Event{Rev: s.rev + 1, Delete: tombstone, KV: e.record()}
-	goesOn := kv.CreateRevision != kv.ModRevision || old.renewedAt(s.rev+1)
+	isUpdate := kv.CreateRevision != kv.ModRevision || old.renewedAt(s.rev+1)
 	if old != nil && old.main() > s.rev {
-		// A revision's events show the state before it, also where one key was written twice.
-		_, old, _ = s.h.at(prev, s.rev)
+		// Events report the state before the revision, even if the key was written twice in it.
+		_, old, _ = s.h.versionAt(prev, s.rev)
 	}
-	if goesOn && old != nil && !old.tombstone() {
+	if isUpdate && old != nil && !old.tombstone() {
 		ev.Prev = old.record()
 	}
 	t.events = append(t.events, ev)
 	return seq
 }
 
-// releases is what a compaction gives back on account of one entry: the version it replaced, and itself if it is a
-// tombstone. (A replaced tombstone was given back on its own account.)
-func releases(charge int64, tombstone bool, old entry) int64 {
+// releasedBy returns the bytes that compaction releases because of one entry: the version that it
+// replaced, plus the entry itself if it is a tombstone. A replaced tombstone was already counted.
+func releasedBy(charge int64, tombstone bool, old entry) int64 {
 	var n int64
 	if tombstone {
 		n = charge
@@ -186,8 +191,8 @@ func releases(charge int64, tombstone bool, old entry) int64 {
 	return n
 }
 
-// Commit ends the transaction. It returns the store's revision and the changes in order, nil if there were none. The
-// events are the caller's; their records alias the store.
+// Commit ends the transaction. It returns the store's revision and the changes in order, or nil if
+// there were none. The caller owns the events, but their records alias the store.
 func (t *Tx) Commit() (rev int64, events []Event) {
 	s := t.s
 	if !s.open {

@@ -8,55 +8,57 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// View is the store as it was when published: immutable, for any number of goroutines, never waiting and never in the
-// way. It keeps alive all the memory it can see, which is bounded only by how long its holder holds it.
+// A View is an immutable snapshot of a Store. It is safe for concurrent use, and neither blocks nor
+// is blocked by the writer. It keeps all the memory that it can reach alive for as long as it is
+// referenced.
 type View struct {
-	snapshot         // Range is its
-	frozen   history // what snapshot.h points to
+	snapshot         // provides Range and RangeEach
+	frozen   history // the target of snapshot.h
 	keys     int64
 
 	released, releasable int64 // as in Store
 }
 
-// Rev is the revision the View was taken at.
+// Rev returns the revision at which the View was published.
 func (v *View) Rev() int64 { return v.rev }
 
-// CompactRev is the revision compacted by then, or -1.
+// CompactRev returns the compacted revision, or -1 if there is none.
 func (v *View) CompactRev() int64 { return v.compactRev }
 
-// Keys is the number of keys that exist.
+// Keys returns the number of live keys.
 func (v *View) Keys() int64 { return v.keys }
 
 // Get returns the newest version of key. It allocates nothing.
 func (v *View) Get(key []byte) (Record, bool) { return v.get(key) }
 
-// Events visits the changes of the revisions from <= rev <= to in order, until yield says false. Revisions after the
-// View's have not happened yet. ErrCompacted if from is below the compacted revision.
+// Events calls yield for the changes in the revisions from through to, in order, until it returns
+// false. It stops at the View's revision. It returns ErrCompacted if from is below the compacted
+// revision.
 //
-// An event at the compacted revision itself has no Prev: the version before it is compacted.
+// An event at the compacted revision has no Prev, because the previous version is compacted.
 func (v *View) Events(from, to int64, yield func(Event) bool) error {
 	if from < v.compactRev {
 		return fmt.Errorf("%w: events from %d, compacted at %d", ErrCompacted, from, v.compactRev)
 	}
 	h := v.h
-	h.each(h.from(from), func(_ place, seq uint64, e entry) bool {
+	h.each(h.seekRev(from), func(_ position, seq uint64, e entry) bool {
 		rev := e.main()
 		if rev > to {
 			return false
 		}
 		ev := Event{Rev: rev, Delete: e.tombstone(), KV: e.record()}
 		if rev <= v.compactRev {
-			// Of a key changed twice at the compacted revision only the last change survives.
+			// If a key changed twice at the compacted revision, only the last change survives.
 			if !v.survives(seq, e) {
 				return true
 			}
 		} else if prev := e.prev(); prev != 0 {
-			goesOn := ev.KV.CreateRevision() != rev
-			if !goesOn {
+			isUpdate := ev.KV.CreateRevision() != rev
+			if !isUpdate {
 				last, _ := h.find(prev)
-				goesOn = last.renewedAt(rev)
+				isUpdate = last.renewedAt(rev)
 			}
-			if _, before, ok := h.at(prev, rev-1); ok && !before.tombstone() && goesOn {
+			if _, before, ok := h.versionAt(prev, rev-1); ok && !before.tombstone() && isUpdate {
 				ev.Prev = before.record()
 			}
 			if simbug.On(simbug.PrevIsNew) {
@@ -68,24 +70,24 @@ func (v *View) Events(from, to int64, yield func(Event) bool) error {
 	return nil
 }
 
-// survives reports whether an entry at or below the compacted revision is still part of the state: the newest of its
-// key there, and not a tombstone from before.
+// survives reports whether an entry at or below the compacted revision is still part of the state.
+// It must be its key's newest version at that revision, and not an older tombstone.
 func (v *View) survives(seq uint64, e entry) bool {
 	ref, ok := lookup(v.h, v.root, e.key())
 	if !ok {
 		return false
 	}
-	newest, e, ok := v.h.at(ref, v.compactRev)
+	newest, e, ok := v.h.versionAt(ref, v.compactRev)
 	return ok && newest == seq && (!e.tombstone() || e.main() == v.compactRev)
 }
 
-// marks is a set of entries at or below the compacted revision.
-type marks struct {
+// An entrySet is a set of entries at or below the compacted revision.
+type entrySet struct {
 	h    *history
 	bits [][]uint64 // by chunk
 }
 
-func (m *marks) add(seq uint64) {
+func (m *entrySet) add(seq uint64) {
 	p, ok := m.h.locate(seq)
 	if !ok {
 		panic("mvcc: marking a version that is gone")
@@ -96,20 +98,21 @@ func (m *marks) add(seq uint64) {
 	m.bits[p.chunk][p.i>>6] |= 1 << (p.i & 63)
 }
 
-func (m *marks) has(p place) bool {
+func (m *entrySet) has(p position) bool {
 	b := m.bits[p.chunk]
 	return b != nil && b[p.i>>6]>>(p.i&63)&1 != 0
 }
 
-// newestAt marks, of each key, the version that is newest at rev if it is at or below the compacted revision; a
-// tombstone only if it is at the compacted revision and asked for. exist counts the keys that existed at rev.
-// What was physically freed makes no difference.
-func (v *View) newestAt(rev int64, tombstones bool) (m marks, exist int64) {
-	m = marks{h: v.h, bits: make([][]uint64, len(v.h.sealed)+1)}
+// newestAt returns the set of each key's newest version at rev, restricted to versions at or below
+// the compacted revision. It includes a tombstone only if tombstones is set and the tombstone is at
+// the compacted revision. exist is the number of keys that existed at rev. The result does not
+// depend on the progress of CompactStep.
+func (v *View) newestAt(rev int64, tombstones bool) (m entrySet, exist int64) {
+	m = entrySet{h: v.h, bits: make([][]uint64, len(v.h.sealed)+1)}
 	var it iterator
 	it.seek(v.h, v.root, nil)
 	for ref, ok := it.next(); ok; ref, ok = it.next() {
-		seq, e, ok := v.h.at(ref, rev)
+		seq, e, ok := v.h.versionAt(ref, rev)
 		if !ok {
 			continue
 		}
@@ -123,15 +126,16 @@ func (v *View) newestAt(rev int64, tombstones bool) (m marks, exist int64) {
 	return m, exist
 }
 
-// Dump visits what a checkpoint has to hold, in order of revision, until yield says false: every version above the
-// compacted revision, and of those at or below it each key's newest (a tombstone only at the very revision). What
-// compaction has not freed yet is left out all the same.
+// Dump calls yield, in revision order and until it returns false, for the versions that a
+// checkpoint must hold: all versions above the compacted revision, and each key's newest version at
+// or below it. Tombstones below the compacted revision are omitted. The result does not depend on
+// the progress of CompactStep.
 func (v *View) Dump(yield func(main, sub int64, tombstone bool, r Record) bool) {
-	var m marks
+	var m entrySet
 	if v.compactRev > 0 {
 		m, _ = v.newestAt(v.compactRev, true)
 	}
-	v.h.each(place{}, func(p place, _ uint64, e entry) bool {
+	v.h.each(position{}, func(p position, _ uint64, e entry) bool {
 		main := e.main()
 		if main <= v.compactRev && !m.has(p) {
 			return true
@@ -140,22 +144,22 @@ func (v *View) Dump(yield func(main, sub int64, tombstone bool, r Record) bool) 
 	})
 }
 
-// HashKV is a CRC-32C over the versions a reader at revision rev or above can see (rev <= 0: the current one), the
-// same on every member whatever each has physically freed, and the same number etcd 3.6 and later compute for it.
-// hashRev is the revision hashed.
+// HashKV returns a CRC-32C of the uncompacted versions up to revision rev, or up to the current
+// revision if rev <= 0. hashRev is the revision hashed. The hash does not depend on the progress of
+// CompactStep, and equals the hash of etcd 3.6 and later.
 func (v *View) HashKV(rev int64) (hash uint32, compactRev, hashRev int64, err error) {
-	if rev, err = v.resolve(rev); err != nil {
+	if rev, err = v.resolveRev(rev); err != nil {
 		return 0, v.compactRev, 0, err
 	}
 	m, exist := v.newestAt(rev, false)
 	if exist == 0 && rev > v.compactRev {
-		// etcd's rule: when nothing would survive a compaction at rev, the survivors of the last one count.
+		// As in etcd, if no key exists at rev, hash the versions that survived the last compaction.
 		m, _ = v.newestAt(v.compactRev, false)
 	}
 	table := crc32.MakeTable(crc32.Castagnoli)
 	hash = crc32.Update(0, table, []byte("key"))
 	buf := make([]byte, 0, 256)
-	v.h.each(place{}, func(p place, _ uint64, e entry) bool {
+	v.h.each(position{}, func(p position, _ uint64, e entry) bool {
 		main := e.main()
 		if main > rev {
 			return false

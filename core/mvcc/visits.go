@@ -2,9 +2,9 @@ package mvcc
 
 import "bytes"
 
-// Visits estimates how many index entries Range visits, in logarithmic time. It has to look up a
-// version for the examined ones. The skipped ones are deleted keys that it passes at the current
-// revision, which is much cheaper. Any positive o.Rev counts as an old revision.
+// Visits estimates, in logarithmic time, how many index entries Range visits. Range looks up a
+// version for each examined entry. Skipped entries are deleted keys at the current revision, which
+// are much cheaper. Any positive o.Rev counts as an old revision.
 func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 	if len(o.End) == 0 {
 		return 1, 0
@@ -25,7 +25,7 @@ func (v *View) Visits(o RangeOptions) (examined, skipped int64) {
 		return 0, 0
 	}
 	if !page {
-		return n, max(0, v.span(o.Key, o.End)-n)
+		return n, max(0, v.countItems(o.Key, o.End)-n)
 	}
 	if o.Limit > 0 {
 		n = min(n, o.Limit)
@@ -46,15 +46,15 @@ func (v *View) Entries(key, end []byte) (live, deleted int64) {
 		return 1, 0
 	}
 	from, to := v.ranks(key, end)
-	return to - from, max(0, v.span(key, end)-(to-from))
+	return to - from, max(0, v.countItems(key, end)-(to-from))
 }
 
-// span estimates the number of index entries in a range with an end.
-func (v *View) span(key, end []byte) int64 {
+// countItems estimates the number of index entries in [key, end).
+func (v *View) countItems(key, end []byte) int64 {
 	var first, stop iterator
 	switch {
-	case openEnd(end):
-		stop.seekRank(v.root, v.root.live())
+	case isOpenEnd(end):
+		stop.seekRank(v.root, v.root.countLive())
 	case bytes.Compare(key, end) >= 0:
 		return 0
 	default:
@@ -64,7 +64,7 @@ func (v *View) span(key, end []byte) int64 {
 	return first.distance(&stop)
 }
 
-// distance estimates the number of items from it up to stop, which must not come before it.
+// distance estimates the number of items between the receiver and stop, which must not precede it.
 func (it *iterator) distance(stop *iterator) (n int64) {
 	for d := range it.depth {
 		a, b, height := it.path[d], stop.path[d], it.depth-d
@@ -86,10 +86,10 @@ func (it *iterator) distance(stop *iterator) (n int64) {
 func (nd *node) itemsBelow(from, to, height int) (n int64) {
 	each := int64(1)
 	for range height - 1 {
-		each *= fan * 3 / 4
+		each *= fanout * 3 / 4
 	}
 	for i := from; i < to; i++ {
-		n += max(int64(nd.refs[i]), int64(nd.kids[i].n)*each)
+		n += max(int64(nd.refs[i]), int64(nd.children[i].n)*each)
 	}
 	return n
 }

@@ -1,23 +1,24 @@
-// Package spec is the executable specification: what a cluster promises to do with keys, transactions, leases, prefix
-// quotas and watches, written so plainly that one can see it is right. It is deliberately naive: it uses maps and slices, and
-// replays the whole history to read an old revision.
+// Package spec is the executable specification of keys, transactions, leases, prefix quotas and
+// watches. It is deliberately naive, so that it is easy to verify by reading: it uses maps and
+// slices, and replays the whole history to read an old revision.
 //
-// core/simtest plays the committed log on it and compares every reply, and core/machine's randomised tests compare it
-// with the real machine. Apply, Clone, Equal and Hash also make it a sequential model for porcupine; this package's
-// tests show how.
+// core/simtest replays the committed log on it and compares every reply, and core/machine's
+// randomized tests compare it with the real machine. Apply, Clone, Equal and Hash also make it a
+// sequential model for porcupine; this package's tests show how.
 //
-// The main type is State; New gives the empty one.
+// The main type is State, and New returns an empty one.
 //
-// Requests, responses and errors are etcd's own (etcdserverpb, rpctypes). Response headers carry the revision only, as
-// nested ones do on the wire. Requests are checked as a server checks them; messages given to a State or returned by
-// one must not be modified.
+// Requests, responses and errors are etcd's types (etcdserverpb, rpctypes). Response headers carry
+// only the revision, as nested headers do on the wire. Requests are validated as a server validates
+// them. Messages passed to or returned by a State must not be modified.
 //
 // # Concurrency
 //
-// A State is a plain value for one goroutine. Clone makes an independent one.
+// A State is not safe for concurrent use. Clone returns an independent copy.
 //
-// # Left out
+// # Omissions
 //
-// Time (Expire names the leases whose time is up), the cluster's quota, auth, members, and etcd's freedom in the order
-// of equal sort keys: here they stay in key order.
+// The specification does not model time (the caller passes expired leases to Expire), the cluster's
+// quota, auth or members. etcd leaves the order of equal sort keys unspecified; here they stay in
+// key order.
 package spec

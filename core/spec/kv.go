@@ -10,13 +10,13 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// A change is what one request does to the keys: all of it at one new revision.
+// A change collects the writes of one request, which share one new revision.
 type change struct {
 	s     *State
 	wrote bool
 }
 
-// rev is the revision a reply should carry now.
+// rev returns the revision for a reply at this point of the request.
 func (c *change) rev() int64 {
 	if c.wrote {
 		return c.s.rev + 1
@@ -26,12 +26,12 @@ func (c *change) rev() int64 {
 
 func (c *change) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: c.rev()} }
 
-func (c *change) done() {
+func (c *change) commit() {
 	c.s.rev = c.rev()
 	c.s.lowerBases()
 }
 
-// contains says whether key is in the range that etcd writes as key and range_end.
+// contains reports whether key is in the range with etcd's key and range_end from and end.
 func contains(from, end, key []byte) bool {
 	switch {
 	case len(end) == 0:
@@ -65,7 +65,7 @@ func (s *State) Put(r *pb.PutRequest) (*pb.PutResponse, error) {
 	if err := checkPut(r); err != nil {
 		return nil, err
 	}
-	if err := s.allowsPut(r); err != nil {
+	if err := s.checkPutState(r); err != nil {
 		return nil, err
 	}
 	if err := s.checkQuotas(func(c *change) { c.put(r) }); err != nil {
@@ -73,7 +73,7 @@ func (s *State) Put(r *pb.PutRequest) (*pb.PutResponse, error) {
 	}
 	c := change{s: s}
 	resp := c.put(r)
-	c.done()
+	c.commit()
 	return resp, nil
 }
 
@@ -89,10 +89,10 @@ func checkPut(r *pb.PutRequest) error {
 	return nil
 }
 
-// allowsPut says whether the present state allows a put.
-func (s *State) allowsPut(r *pb.PutRequest) error {
-	_, lives := s.leases[r.Lease]
-	if _, suspect := s.suspects[r.Lease]; r.Lease != 0 && (!lives || suspect) {
+// checkPutState validates a put against the current state.
+func (s *State) checkPutState(r *pb.PutRequest) error {
+	_, exists := s.leases[r.Lease]
+	if _, suspect := s.suspects[r.Lease]; r.Lease != 0 && (!exists || suspect) {
 		return rpctypes.ErrLeaseNotFound
 	}
 	if (r.IgnoreValue || r.IgnoreLease) && s.keys[string(r.Key)] == nil {
@@ -134,7 +134,7 @@ func (s *State) DeleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, 
 	}
 	c := change{s: s}
 	resp := c.deleteRange(r)
-	c.done()
+	c.commit()
 	return resp, nil
 }
 
@@ -180,7 +180,7 @@ func checkRange(r *pb.RangeRequest) error {
 	return nil
 }
 
-// readRange sees what this change has written so far.
+// readRange reads a range, including this change's writes so far.
 func (c *change) readRange(r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	keys := c.s.keys
 	switch rev := r.Revision; {
@@ -190,7 +190,7 @@ func (c *change) readRange(r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	case rev < c.s.compactRev:
 		return nil, rpctypes.ErrCompacted
 	default:
-		keys = c.s.at(rev, r.Key, r.RangeEnd)
+		keys = c.s.keysAt(rev, r.Key, r.RangeEnd)
 	}
 	kvs := inRange(keys, r.Key, r.RangeEnd)
 	resp := &pb.RangeResponse{Header: c.header(), Count: int64(len(kvs))}

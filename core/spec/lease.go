@@ -10,7 +10,7 @@ import (
 
 const maxLeaseTTL = 9_000_000_000
 
-// LeaseGrant adds a lease; its id has been chosen.
+// LeaseGrant adds a lease. The request must carry its ID.
 func (s *State) LeaseGrant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	switch {
 	case r.ID == 0:
@@ -34,8 +34,7 @@ func (s *State) LeaseRevoke(r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, 
 	return &pb.LeaseRevokeResponse{Header: s.header()}, nil
 }
 
-// Expire removes leases whose time is up, with their keys, all in one revision.
-// Those that are gone already are passed over.
+// Expire removes the given leases and their keys in one revision. It skips unknown leases.
 func (s *State) Expire(ids ...int64) {
 	c := change{s: s}
 	for _, id := range ids {
@@ -45,12 +44,12 @@ func (s *State) Expire(ids ...int64) {
 		delete(s.leases, id)
 		delete(s.suspects, id)
 	}
-	c.done()
+	c.commit()
 }
 
-// Suspect keeps leases that have run out until then, in unix seconds, as far as all keys that they have, one at least, lie
-// below the prefixes; 0 makes them ordinary ones again. A key of each, its mark, tells of it. Puts take a suspect lease
-// for gone.
+// Suspect marks expired leases as suspect until the given Unix time, or clears the mark if until is 0.
+// A lease is marked only if it has keys and each has one of the prefixes in below. Each suspect
+// lease gets a marker key. Puts treat a suspect lease as not found.
 func (s *State) Suspect(until int64, below []string, mark func(id int64) (key, value []byte), ids ...int64) {
 	c := change{s: s}
 	for _, id := range ids {
@@ -58,10 +57,10 @@ func (s *State) Suspect(until int64, below []string, mark func(id int64) (key, v
 		elsewhere := func(key []byte) bool {
 			return !slices.ContainsFunc(below, func(p string) bool { return bytes.HasPrefix(key, []byte(p)) })
 		}
-		_, lives := s.leases[id]
+		_, exists := s.leases[id]
 		key, value := mark(id)
 		switch _, suspect := s.suspects[id]; {
-		case !lives:
+		case !exists:
 		case until == 0 && suspect:
 			delete(s.suspects, id)
 			c.deleteRange(&pb.DeleteRangeRequest{Key: key})
@@ -70,13 +69,13 @@ func (s *State) Suspect(until int64, below []string, mark func(id int64) (key, v
 			c.put(&pb.PutRequest{Key: key, Value: value, Lease: id})
 		}
 	}
-	c.done()
+	c.commit()
 }
 
-// Suspects returns until when each suspect lease is kept. Don't write to it.
+// Suspects returns the end of each lease's suspicion. The caller must not modify the map.
 func (s *State) Suspects() map[int64]int64 { return s.suspects }
 
-// Lease gives the TTL of a lease, false if there is none with that id.
+// Lease returns the TTL of a lease and reports whether the lease exists.
 func (s *State) Lease(id int64) (ttl int64, ok bool) {
 	ttl, ok = s.leases[id]
 	return ttl, ok
@@ -94,5 +93,5 @@ func (s *State) LeaseKeys(id int64) [][]byte {
 	return keys
 }
 
-// Leases returns the ids and TTLs of all leases. Don't write to it.
+// Leases returns the TTLs of all leases by ID. The caller must not modify the map.
 func (s *State) Leases() map[int64]int64 { return s.leases }

@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// The errors of quotas, for which etcd has no names.
+// Errors of prefix quotas, which etcd does not have.
 var (
 	ErrQuotaExceeded = errors.New("prefix quota exceeded")
 	ErrQuotaInvalid  = errors.New("invalid prefix quota")
@@ -23,7 +23,7 @@ type Amount [2]int64
 // Quota limits the live keys under a prefix.
 type Quota struct {
 	Limit Amount
-	// Base is where the margin for exempt writes begins: the limit, or the lowest use since the
+	// Base is where the margin for exempt writes starts: the limit, or the lowest usage since the
 	// quota was set if that is higher.
 	Base Amount
 }
@@ -58,9 +58,9 @@ func (s *State) Quotas() map[string]Quota { return s.quotas }
 // waiterMark matches _muster/waiting/v1/REVISION/KEY/NAME.
 var waiterMark = regexp.MustCompile(`(?s)^_muster/waiting/v1/([+-]?[0-9]+)/(.+)/([^/]*)$`)
 
-// counts reports whether a key counts against the quota of a prefix. A waiter's mark counts where
-// the key that it names does.
-func counts(key, prefix string) bool {
+// countsAgainst reports whether key counts against the quota of prefix. A waiter's marker counts
+// like the key that it names.
+func countsAgainst(key, prefix string) bool {
 	if m := waiterMark.FindStringSubmatch(key); m != nil && len(m[1]) <= 19 && len(m[2]) <= 4096 && len(m[3]) < 1024 {
 		if _, err := strconv.ParseInt(m[1], 10, 64); err == nil {
 			key = m[2]
@@ -72,7 +72,7 @@ func counts(key, prefix string) bool {
 // Use returns the size and number of the live keys that count against a prefix.
 func (s *State) Use(prefix string) (use Amount) {
 	for key, kv := range s.keys {
-		if counts(key, prefix) {
+		if countsAgainst(key, prefix) {
 			use[0] += size(kv)
 			use[1]++
 		}
@@ -82,7 +82,7 @@ func (s *State) Use(prefix string) (use Amount) {
 
 func size(kv *mvccpb.KeyValue) int64 { return int64(len(kv.GetKey()) + len(kv.GetValue())) }
 
-// lowerBases runs after each change.
+// lowerBases lowers each quota's Base to its usage, but not below the limit.
 func (s *State) lowerBases() {
 	for prefix, q := range s.quotas {
 		for i, use := range s.Use(prefix) {
@@ -92,23 +92,23 @@ func (s *State) lowerBases() {
 	}
 }
 
-// checkQuotas tries a write on a copy of the keys. It refuses the write if the bytes or the keys of
-// a prefix grow, and end above what the write may use.
+// checkQuotas tries a write on a copy of the keys. It rejects the write if the bytes or keys of a
+// prefix grow beyond the ceiling for that write.
 func (s *State) checkQuotas(write func(*change)) error {
 	if len(s.quotas) == 0 {
 		return nil
 	}
 	after := *s
-	after.keys = maps.Clone(s.keys) // the events that it appends lie beyond the end of s.past
+	after.keys = maps.Clone(s.keys) // appended events do not change the length of s.past
 	write(&change{s: &after})
 	for prefix, q := range s.quotas {
-		was, is, quarters := s.Use(prefix), after.Use(prefix), s.marginQuarters(&after, prefix)
+		oldUse, newUse, quarters := s.Use(prefix), after.Use(prefix), s.marginQuarters(&after, prefix)
 		for i, minMargin := range (Amount{1 << 20, 4096}) {
 			ceiling := q.Limit[i]
 			if quarters > 0 {
 				ceiling = q.Base[i] + max(2*q.Base[i], minMargin)/4*quarters
 			}
-			if q.Limit[i] >= 0 && is[i] > was[i] && is[i] > ceiling {
+			if q.Limit[i] >= 0 && newUse[i] > oldUse[i] && newUse[i] > ceiling {
 				return ErrQuotaExceeded
 			}
 		}
@@ -125,12 +125,12 @@ var (
 	queueItem     = regexp.MustCompile(`/(ready|held|dead)/`)
 )
 
-// marginQuarters returns how many quarters of a quota's margin a write may use: the least that any
-// key which it adds or enlarges is entitled to.
+// marginQuarters returns how many quarters of a quota's margin a write may use. This is the minimum
+// over the keys that it adds or enlarges.
 func (s *State) marginQuarters(after *State, prefix string) int64 {
 	deleted := 0
 	for key := range s.keys {
-		if counts(key, prefix) && after.keys[key] == nil {
+		if countsAgainst(key, prefix) && after.keys[key] == nil {
 			deleted++
 		}
 	}
@@ -138,7 +138,7 @@ func (s *State) marginQuarters(after *State, prefix string) int64 {
 	for key, kv := range after.keys {
 		old := s.keys[key]
 		growth := size(kv) - size(old)
-		if !counts(key, prefix) || growth <= 0 {
+		if !countsAgainst(key, prefix) || growth <= 0 {
 			continue
 		}
 		quarters := int64(0)

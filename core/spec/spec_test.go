@@ -35,12 +35,12 @@ func get(t *testing.T, s *spec.State, key string, rev int64) string {
 
 func TestAKeyHasAHistoryUntilItIsCompacted(t *testing.T) {
 	s := spec.New()
-	put(t, s, "k", "a") // 2
-	put(t, s, "k", "b") // 3
+	put(t, s, "k", "a") // revision 2
+	put(t, s, "k", "b") // revision 3
 	if _, err := s.DeleteRange(&pb.DeleteRangeRequest{Key: []byte("k")}); err != nil {
 		t.Fatal(err)
 	}
-	put(t, s, "k", "c") // 5
+	put(t, s, "k", "c") // revision 5
 	want := map[int64]string{0: "c v1 of 5", -9: "c v1 of 5", 1: "absent", 2: "a v1 of 2", 3: "b v2 of 2", 4: "absent", 6: rpctypes.ErrFutureRev.Error()}
 	for rev, w := range want {
 		if got := get(t, s, "k", rev); got != w {
@@ -60,7 +60,7 @@ func TestAKeyHasAHistoryUntilItIsCompacted(t *testing.T) {
 	if err != nil || len(events) != 3 {
 		t.Fatalf("%v, %v", events, err)
 	}
-	// What was before revision 3 is compacted, what was before 4 isn't.
+	// The previous version of the event at revision 3 is compacted; that of revision 4 is not.
 	if events[0].PrevKv != nil || string(events[1].PrevKv.GetValue()) != "b" || events[1].Type != mvccpb.Event_DELETE || events[2].PrevKv != nil {
 		t.Errorf("%v", events)
 	}
@@ -117,9 +117,9 @@ func TestCloneIsIndependentAndEqualMeansEqual(t *testing.T) {
 	put(t, b, "x", "1")
 	put(t, a, "y", "1")
 	if a.Equal(b) || get(t, a, "x", 0) != "absent" || get(t, b, "y", 0) != "absent" {
-		t.Fatal("a clone shares its future")
+		t.Fatal("writes to a clone affect the original")
 	}
-	// How a state came about doesn't matter once that is compacted.
+	// States with different histories are equal once those are compacted.
 	c, d := spec.New(), spec.New()
 	put(t, c, "k", "1")
 	put(t, d, "k", "2")
@@ -138,17 +138,17 @@ func TestCloneIsIndependentAndEqualMeansEqual(t *testing.T) {
 		}
 	}
 	if !c.Equal(d) || c.Hash() != d.Hash() {
-		t.Fatal("unreadable histories tell states apart")
+		t.Fatal("states that differ only in compacted history are unequal")
 	}
 }
 
-// outcome is what a client saw.
+// An outcome is the result that a client observed.
 type outcome struct {
 	resp proto.Message
 	err  error
 }
 
-// The model for porcupine, as a checker of recorded histories uses it.
+// model returns the spec as a porcupine model, for checking recorded histories.
 func model() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return spec.New() },
@@ -165,7 +165,7 @@ func model() porcupine.Model {
 	}
 }
 
-func TestPorcupineTellsLinearizableFromStale(t *testing.T) {
+func TestPorcupineDetectsStaleRead(t *testing.T) {
 	write := &pb.PutRequest{Key: []byte("k"), Value: []byte("1")}
 	read := &pb.RangeRequest{Key: []byte("k")}
 	s := spec.New()

@@ -15,16 +15,16 @@ import (
 
 // State is the whole state after some sequence of requests.
 type State struct {
-	// MaxTxnOps and MinLeaseTTL are limits; New sets etcd's.
+	// MaxTxnOps and MinLeaseTTL are limits. New sets them to etcd's defaults.
 	MaxTxnOps   int
 	MinLeaseTTL int64
 
 	rev        int64 // of the last change; an empty store is at 1
 	compactRev int64 // -1: never compacted
 	keys       map[string]*mvccpb.KeyValue
-	past       []*mvccpb.Event  // every change there ever was, oldest first
+	past       []*mvccpb.Event  // all changes, oldest first
 	leases     map[int64]int64  // id → TTL in seconds
-	suspects   map[int64]int64  // those that ran out and are kept → until when
+	suspects   map[int64]int64  // id → end of the suspicion
 	quotas     map[string]Quota // by prefix
 }
 
@@ -52,13 +52,13 @@ func (s *State) Clone() *State {
 	return &c
 }
 
-// Rev is the current revision, CompactRev the one compacted last (-1: none).
+// Rev returns the current revision.
 func (s *State) Rev() int64 { return s.rev }
 
-// CompactRev is the revision compacted last, -1 if none ever was.
+// CompactRev returns the compacted revision, or -1 if there is none.
 func (s *State) CompactRev() int64 { return s.compactRev }
 
-// Apply executes any of the requests this package knows.
+// Apply executes a request. It panics on an unsupported request type.
 func (s *State) Apply(req proto.Message) (proto.Message, error) {
 	switch r := req.(type) {
 	case *pb.PutRequest:
@@ -79,7 +79,7 @@ func (s *State) Apply(req proto.Message) (proto.Message, error) {
 	panic(fmt.Sprintf("spec: no such request: %T", req))
 }
 
-// reply keeps a nil response from becoming a message that isn't nil.
+// reply avoids wrapping a nil response in a non-nil interface.
 func reply[M proto.Message](m M, err error) (proto.Message, error) {
 	if err != nil {
 		return nil, err
@@ -89,10 +89,10 @@ func reply[M proto.Message](m M, err error) (proto.Message, error) {
 
 func (s *State) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: s.rev} }
 
-// Len is the number of keys that exist now.
+// Len returns the number of live keys.
 func (s *State) Len() int { return len(s.keys) }
 
-// Get returns a key as it is now, nil if it does not exist. Don't write to it.
+// Get returns the current version of key, or nil. The caller must not modify it.
 func (s *State) Get(key []byte) *mvccpb.KeyValue { return s.keys[string(key)] }
 
 // Keys returns the keys that exist now, in order.
@@ -106,8 +106,8 @@ func sorted(keys map[string]*mvccpb.KeyValue) []*mvccpb.KeyValue {
 	return out
 }
 
-// at returns the keys of a range as they were at a revision.
-func (s *State) at(rev int64, from, end []byte) map[string]*mvccpb.KeyValue {
+// keysAt returns the keys of a range as of a revision.
+func (s *State) keysAt(rev int64, from, end []byte) map[string]*mvccpb.KeyValue {
 	keys := make(map[string]*mvccpb.KeyValue)
 	for _, e := range s.past {
 		switch {
@@ -123,30 +123,30 @@ func (s *State) at(rev int64, from, end []byte) map[string]*mvccpb.KeyValue {
 	return keys
 }
 
-// Events returns all changes from a revision on, as a watcher sees them: in
-// order of revision, those of one revision in the order in which they were made.
-// What a key was before is given unless that is compacted. Of a key written more
-// than once in the very revision that was compacted, the last event is left.
+// Events returns all changes from a revision on, in the order in which a watcher receives them.
+// Each includes the key's previous version unless that is compacted. If a key was written more than
+// once at the compacted revision, only the last event remains.
 func (s *State) Events(from int64) ([]*mvccpb.Event, error) {
 	if from < s.compactRev {
 		return nil, rpctypes.ErrCompacted
 	}
 	var out []*mvccpb.Event
 	for i, e := range s.past {
-		if e.Kv.ModRevision < from || s.compacted(i) {
+		if e.Kv.ModRevision < from || s.isCompacted(i) {
 			continue
 		}
 		shown := &mvccpb.Event{Type: e.Type, Kv: e.Kv}
-		if e.Kv.ModRevision-1 >= s.compactRev && e.Kv.CreateRevision != e.Kv.ModRevision { // what creates a key replaces nothing
-			shown.PrevKv = s.at(e.Kv.ModRevision-1, e.Kv.Key, nil)[string(e.Kv.Key)]
+		// A create event has no previous version.
+		if e.Kv.ModRevision-1 >= s.compactRev && e.Kv.CreateRevision != e.Kv.ModRevision {
+			shown.PrevKv = s.keysAt(e.Kv.ModRevision-1, e.Kv.Key, nil)[string(e.Kv.Key)]
 		}
 		out = append(out, shown)
 	}
 	return out, nil
 }
 
-// compacted says whether event i is gone although its revision isn't.
-func (s *State) compacted(i int) bool {
+// isCompacted reports whether compaction has removed event i.
+func (s *State) isCompacted(i int) bool {
 	e := s.past[i]
 	if e.Kv.ModRevision != s.compactRev {
 		return e.Kv.ModRevision < s.compactRev
@@ -156,18 +156,18 @@ func (s *State) compacted(i int) bool {
 	})
 }
 
-// Equal reports whether two states can't be told apart by any request.
-func (s *State) Equal(o *State) bool { return s.text() == o.text() }
+// Equal reports whether no request can distinguish the two states.
+func (s *State) Equal(o *State) bool { return s.dump() == o.dump() }
 
-// Hash is equal for equal states.
+// Hash returns a hash that is equal for equal states.
 func (s *State) Hash() uint64 {
 	h := fnv.New64a()
-	h.Write([]byte(s.text()))
+	h.Write([]byte(s.dump()))
 	return h.Sum64()
 }
 
-// text is everything that can still be read.
-func (s *State) text() string {
+// dump returns all observable state as text.
+func (s *State) dump() string {
 	b := fmt.Appendf(nil, "rev %d compacted %d limits %d %d\n", s.rev, s.compactRev, s.MaxTxnOps, s.MinLeaseTTL)
 	for _, id := range slices.Sorted(maps.Keys(s.leases)) {
 		b = fmt.Appendf(b, "lease %d ttl %d suspect %d\n", id, s.leases[id], s.suspects[id])
@@ -175,18 +175,18 @@ func (s *State) text() string {
 	for _, prefix := range slices.Sorted(maps.Keys(s.quotas)) {
 		b = fmt.Appendf(b, "quota %q %v\n", prefix, s.quotas[prefix])
 	}
-	for _, kv := range sorted(s.at(s.compactRev, []byte{0}, []byte{0})) {
+	for _, kv := range sorted(s.keysAt(s.compactRev, []byte{0}, []byte{0})) {
 		b = appendKV(b, "base", kv)
 	}
 	for i, e := range s.past {
-		if !s.compacted(i) {
+		if !s.isCompacted(i) {
 			b = appendKV(b, e.Type.String(), e.Kv)
 		}
 	}
 	return string(b)
 }
 
-func appendKV(b []byte, what string, kv *mvccpb.KeyValue) []byte {
+func appendKV(b []byte, label string, kv *mvccpb.KeyValue) []byte {
 	return fmt.Appendf(b, "%s %q=%q create %d mod %d version %d lease %d\n",
-		what, kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
+		label, kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
 }

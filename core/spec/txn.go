@@ -9,9 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// Txn executes a transaction: all comparisons and all checks are made on the
-// state before it, then the operations of the branches chosen are executed in
-// the order of their lists.
+// Txn executes a transaction. It evaluates all comparisons and checks against the state before the
+// transaction, then executes the operations of the chosen branches in order.
 func (s *State) Txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err := checkTxn(r, s.MaxTxnOps); err != nil {
 		return nil, err
@@ -22,7 +21,7 @@ func (s *State) Txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
 		}
 	}
 	p := s.plan(r)
-	if err := s.allows(p); err != nil {
+	if err := s.checkPlan(p); err != nil {
 		return nil, err
 	}
 	if err := s.checkQuotas(func(c *change) { c.execute(p) }); err != nil {
@@ -31,11 +30,11 @@ func (s *State) Txn(r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	c := change{s: s}
 	resp := c.execute(p)
 	resp.Header = c.header()
-	c.done()
+	c.commit()
 	return resp, nil
 }
 
-// plan is what is to be executed of a txn.
+// A plan holds the chosen branches of a txn.
 type plan struct {
 	succeeded bool
 	ops       []*pb.RequestOp
@@ -57,8 +56,8 @@ func (s *State) plan(r *pb.TxnRequest) *plan {
 	return p
 }
 
-// holds evaluates a comparison: for every key of its range, or for a key of
-// zeros if there is none, except that a missing value equals nothing.
+// holds evaluates a comparison for every key of its range. An empty range compares as a key of
+// zeros, except that comparing its value always fails.
 func (s *State) holds(c *pb.Compare) bool {
 	kvs := inRange(s.keys, c.Key, c.RangeEnd)
 	if len(kvs) == 0 {
@@ -99,13 +98,13 @@ func holdsFor(c *pb.Compare, kv *mvccpb.KeyValue) bool {
 	return true
 }
 
-// allows says whether the present state allows all that is planned.
-func (s *State) allows(p *plan) error {
+// checkPlan validates the planned operations against the current state.
+func (s *State) checkPlan(p *plan) error {
 	for _, op := range p.ops {
 		var err error
 		switch o := op.Request.(type) {
 		case *pb.RequestOp_RequestRange:
-			// Unlike outside a txn, a negative revision counts as compacted once anything is.
+			// Unlike outside a txn, a negative revision counts as compacted after any compaction.
 			switch rev := o.RequestRange.Revision; {
 			case rev == 0:
 			case rev > s.rev:
@@ -114,9 +113,9 @@ func (s *State) allows(p *plan) error {
 				err = rpctypes.ErrCompacted
 			}
 		case *pb.RequestOp_RequestPut:
-			err = s.allowsPut(o.RequestPut)
+			err = s.checkPutState(o.RequestPut)
 		case *pb.RequestOp_RequestTxn:
-			err = s.allows(p.nested[op])
+			err = s.checkPlan(p.nested[op])
 		}
 		if err != nil {
 			return err
@@ -150,8 +149,8 @@ func (c *change) execute(p *plan) *pb.TxnResponse {
 	return resp
 }
 
-// checkTxn checks each operation. A txn weighs as much as its longest list; the
-// txns in it share what is left of the limit.
+// checkTxn validates each operation. A txn counts against maxOps with the length of its longest
+// list. The remainder is the limit for each nested txn.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	weight := max(len(r.Compare), len(r.Success), len(r.Failure))
 	if weight > maxOps {
@@ -187,7 +186,7 @@ func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	return nil
 }
 
-// writes is what a list of operations may write on any path through it.
+// writes holds the keys that a list of operations may write in any branch.
 type writes struct {
 	puts [][]byte
 	dels []*pb.DeleteRangeRequest
@@ -200,7 +199,7 @@ func (w *writes) mayWrite(key []byte) bool {
 		}
 	}
 	for _, d := range w.dels {
-		// etcd overlooks deletes of everything from a key on.
+		// etcd ignores unbounded deletes in this check.
 		if fromKey := bytes.Equal(d.RangeEnd, []byte{0}); !fromKey && contains(d.Key, d.RangeEnd, key) {
 			return true
 		}
@@ -208,10 +207,10 @@ func (w *writes) mayWrite(key []byte) bool {
 	return false
 }
 
-// writesOf refuses a key that is put twice, or put and deleted. The puts of a
-// nested txn are held against this list's deletes and what nested txns before it
-// write; its branches may put the same key; this list's puts are held against
-// everything. (That a delete in a later nested txn goes unnoticed is etcd's rule.)
+// writesOf rejects a key that is put twice, or put and deleted. The puts of a nested txn are
+// checked against this list's deletes and the writes of earlier nested txns, but its two branches
+// may put the same key. This list's puts are checked against everything. As in etcd, a delete in a
+// later nested txn is not detected.
 func writesOf(ops []*pb.RequestOp) (*writes, error) {
 	w := &writes{}
 	for _, op := range ops {

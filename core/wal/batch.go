@@ -15,7 +15,7 @@ const (
 	batchAlign      = 8
 
 	kindData   = 1 // payload is a list of records
-	kindClosed = 2 // no payload: left by Close
+	kindClosed = 2 // written by Close; no payload
 )
 
 const (
@@ -28,12 +28,12 @@ var (
 	zeroBatchHeader [batchHeaderSize]byte
 )
 
-// errBatch says that no valid batch is where one was looked for.
+// errBatch means that there is no valid batch at an offset.
 var errBatch = errors.New("no valid batch")
 
 func padded(n int) int64 { return int64(n+batchAlign-1) &^ (batchAlign - 1) }
 
-// crcSeed ties checksums to one segment.
+// crcSeed returns a checksum seed that is specific to one segment.
 func crcSeed(salt, seq uint64) uint32 {
 	var b [16]byte
 	binary.LittleEndian.PutUint64(b[:], salt)
@@ -49,7 +49,8 @@ type batchHeader struct {
 	kind       uint32
 }
 
-// headerCRC also covers the offset: a batch that a disk put elsewhere isn't valid there.
+// headerCRC returns the checksum of a batch header. It covers the offset too, so that a misdirected
+// write is detected.
 func headerCRC(seed uint32, h []byte, off int64) uint32 {
 	return crc32.Update(seed^uint32(off), castagnoli, h[:20])
 }
@@ -66,7 +67,7 @@ func frameBatch(b []byte, seed uint32, off, watermark int64, kind uint32) []byte
 	return append(b, zeroBatchHeader[:padded(len(b))-int64(len(b))]...)
 }
 
-// parseBatchHeader reads the header at off of a segment's bytes.
+// parseBatchHeader decodes the batch header at offset off of seg.
 func parseBatchHeader(seg []byte, off int64, seed uint32) (batchHeader, error) {
 	if off+batchHeaderSize > int64(len(seg)) {
 		return batchHeader{}, errBatch
@@ -83,7 +84,7 @@ func parseBatchHeader(seg []byte, off int64, seed uint32) (batchHeader, error) {
 	return h, nil
 }
 
-// parseBatch returns the batch at off and the offset behind it.
+// parseBatch returns the batch at off and the offset of the next one.
 func parseBatch(seg []byte, off int64, seed uint32) (h batchHeader, payload []byte, next int64, err error) {
 	h, err = parseBatchHeader(seg, off, seed)
 	if err != nil {
@@ -121,7 +122,7 @@ func appendEntry(b []byte, e *raftpb.Entry) []byte {
 
 var errRecord = errors.New("malformed record")
 
-// reader walks the records of a payload.
+// A reader decodes the records of a payload.
 type reader struct {
 	b   []byte
 	bad bool

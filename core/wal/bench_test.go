@@ -28,7 +28,7 @@ func TestAppendAndSyncDoNotAllocate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// The in-memory disk allocates a page now and then; the log itself nothing.
+	// The in-memory disk occasionally allocates a page, but the log must not allocate.
 	if got := testing.AllocsPerRun(2000, next); got >= 2 {
 		t.Errorf("got %v allocations a batch, want next to none", got)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// readFile and writeFile work on a file of a log as a whole.
+// readFile returns the contents of a log file.
 func readFile(t testing.TB, fsys vfs.FS, name string) []byte {
 	t.Helper()
 	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
@@ -67,7 +67,7 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 				clean := readFile(t, mem, name)
 				for off := range clean {
 					if off > 600 && off%7 != 0 {
-						continue // headers in full, of the rest a sample
+						continue // test every header byte, but only a sample of the rest
 					}
 					disk := mem.Crash(nil, vfs.CrashDrop)
 					rotten := append([]byte(nil), clean...)
@@ -88,7 +88,7 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 					switch n := len(r.Entries); {
 					case n == 6:
 					case n == 5 && !closed && r.Repaired != "":
-						lost++ // nothing was written after the last batch, so this can't be told from a torn tail
+						lost++ // Damage to the last batch is indistinguishable from a torn tail.
 					default:
 						t.Fatalf("%s, byte %d: %d entries, repaired %q, closed %v", name, off, n, r.Repaired, closed)
 					}
@@ -104,7 +104,7 @@ func TestEveryFlippedByteIsRefusedOrHarmless(t *testing.T) {
 func TestDamageBelowTheWatermarkIsRefusedNamingTheRemedy(t *testing.T) {
 	mem, names := filled(t, false)
 	b := readFile(t, mem, names[1])
-	clear(b[512:1024]) // the first batch of the last segment, as a lost sector
+	clear(b[512:1024]) // lose the sector with the last segment's first batch
 	writeFile(t, mem, names[1], b)
 	_, _, err := wal.Open(config(mem, 4096))
 	if !errors.Is(err, wal.ErrCorrupt) {
@@ -167,7 +167,7 @@ func TestATornTailIsCutAndReported(t *testing.T) {
 	must(t, l.Close())
 }
 
-func TestABatchBehindAHoleNeverComesBack(t *testing.T) {
+func TestBatchAfterHoleIsDiscarded(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 4096)
 	l, err := wal.Create(cfg, md, wal.Position{})
@@ -177,7 +177,7 @@ func TestABatchBehindAHoleNeverComesBack(t *testing.T) {
 	before := readFile(t, mem, name)
 	must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, strings.Repeat("b", 1000))}), l.Sync())
 	must(t, l.Append(nil, []*raftpb.Entry{entry(3, 1, "c")}), l.Sync())
-	// What a disk that lied about both syncs may leave: entry 3 without entry 2.
+	// A disk that ignored both syncs may keep entry 3 without entry 2.
 	after := readFile(t, mem, name)
 	copy(after[:1500], before[:1500])
 	writeFile(t, mem, name, after)
@@ -186,7 +186,7 @@ func TestABatchBehindAHoleNeverComesBack(t *testing.T) {
 	}
 }
 
-func TestANewerFormatIsRefusedByName(t *testing.T) {
+func TestNewerFormatReturnsErrVersion(t *testing.T) {
 	mem, names := filled(t, true)
 	b := readFile(t, mem, names[1])
 	copy(b, wal.HeaderOfVersion(b, 9))
@@ -216,7 +216,7 @@ func FuzzOpenSegment(f *testing.F) {
 		for reframe := range 2 {
 			disk := mem.Crash(nil, vfs.CrashDrop)
 			if reframe == 1 {
-				// Give the input a valid frame, to reach the records.
+				// Frame the input as a valid batch, to reach the record decoder.
 				seg = append(append([]byte(nil), clean[:512]...), wal.Frame(clean, 512, body)...)
 			}
 			writeFile(t, disk, names[1], seg)

@@ -13,12 +13,12 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// model is what a log should hold.
+// model holds the expected contents of a log.
 type model struct {
 	hs       *raftpb.HardState
 	start    wal.Position
 	ents     []*raftpb.Entry
-	released uint64 // entries below may be gone
+	released uint64 // entries below this index may be missing
 }
 
 func (m model) append(hs *raftpb.HardState, ents []*raftpb.Entry) model {
@@ -40,7 +40,7 @@ func (m model) last() wal.Position {
 	return wal.Position{Index: e.GetIndex(), Term: e.GetTerm()}
 }
 
-// matches compares with what was recovered, of which released entries may be missing.
+// matches reports whether r has the model's contents, apart from released entries.
 func (m model) matches(r *wal.Recovered) bool {
 	if r.Start.Index < m.start.Index {
 		return false
@@ -56,8 +56,8 @@ func (m model) matches(r *wal.Recovered) bool {
 	return text(m.hs, start, m.ents[skip:]) == content(r)
 }
 
-// rig runs a workload and keeps the set of contents a crash may leave: the last
-// one acknowledged, and all appended since.
+// A rig runs a workload and tracks the contents that a crash may leave: the last synced state, or
+// the state after any later append.
 type rig struct {
 	t       testing.TB
 	mem     *vfs.Mem
@@ -90,7 +90,7 @@ func (g *rig) reset(p wal.Position, hs *raftpb.HardState) {
 	g.allowed = g.allowed[len(g.allowed)-1:]
 }
 
-// check opens a crashed disk and returns what it holds.
+// check opens a crashed disk, verifies its contents and returns them.
 func (g *rig) check(disk vfs.FS, where string) *wal.Recovered {
 	g.t.Helper()
 	l, r, err := wal.Open(config(disk, 4096))
@@ -108,7 +108,7 @@ func (g *rig) check(disk vfs.FS, where string) *wal.Recovered {
 	return nil
 }
 
-// workload touches everything the log does, cutting several segments.
+// workload uses every operation of the log and spans several segments.
 func workload(g *rig) {
 	data := func(i uint64, n int) string { return strings.Repeat(string(rune('a'+i%26)), n) }
 	for i := uint64(1); i <= 8; i++ {
@@ -137,7 +137,7 @@ func workload(g *rig) {
 	g.append(nil, entry(107, 4, "closing"))
 }
 
-func TestCrashAtEveryOperationLosesNothingSyncedAndInventsNothing(t *testing.T) {
+func TestCrashAtEveryOperationRecoversSyncedState(t *testing.T) {
 	mem := vfs.NewMem()
 	g := &rig{t: t, mem: mem, allowed: []model{{}}}
 	crashes := 0
@@ -164,8 +164,8 @@ func TestCrashAtEveryOperationLosesNothingSyncedAndInventsNothing(t *testing.T) 
 	t.Logf("%d crashes", crashes)
 }
 
-// TestCrashBetweenWriteAndSyncOfALargeBatchIsATornTail has batches in a file, and segments
-// cut, with nothing synced in between: what is appended exceeds the buffer.
+// TestCrashBetweenWriteAndSyncOfALargeBatchIsATornTail appends more than the buffer holds, so that
+// batches are written and segments rotated without a call to Sync.
 func TestCrashBetweenWriteAndSyncOfALargeBatchIsATornTail(t *testing.T) {
 	for _, segment := range []int64{4096, 1 << 16} {
 		t.Run(fmt.Sprint("segment=", segment), func(t *testing.T) {
@@ -257,8 +257,8 @@ func TestCrashDuringCreateLeavesNoLogOrAnEmptyOne(t *testing.T) {
 	must(t, l.Close())
 }
 
-// TestRandomHistoriesWithRestartsMatchTheModel drives random operations with
-// random crashes in between; each restart goes on where the crash left off.
+// TestRandomHistoriesWithRestartsMatchTheModel runs random operations with random crashes in
+// between. Each restart continues from the recovered state.
 func TestRandomHistoriesWithRestartsMatchTheModel(t *testing.T) {
 	for seed := range uint64(60) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -317,10 +317,10 @@ func TestRandomHistoriesWithRestartsMatchTheModel(t *testing.T) {
 	}
 }
 
-// config of the random histories: small segments, and a small buffer.
+// config returns the configuration for random histories: small segments and a small buffer.
 func (g *rig) config() wal.Config { return flushingAt(config(g.mem, 8192), 3000) }
 
-// adopt makes what was recovered the only allowed content, if it is one of them.
+// adopt checks that the recovered contents are allowed, and makes them the only allowed contents.
 func (g *rig) adopt(r *wal.Recovered, where string) {
 	g.t.Helper()
 	for _, m := range g.allowed {
@@ -332,10 +332,9 @@ func (g *rig) adopt(r *wal.Recovered, where string) {
 	g.t.Fatalf("%s: recovered %s, allowed at least %s", where, content(r), text(g.allowed[0].hs, g.allowed[0].start, g.allowed[0].ents))
 }
 
-// TestWhatOpenReturnedIsDurable has a tail that only the page cache holds, as a
-// killed process or a failed sync leaves it: Open may return it only if no later
-// power cut can take it away.
-func TestWhatOpenReturnedIsDurable(t *testing.T) {
+// TestRecoveredEntriesAreDurable leaves a tail only in the page cache, as a killed process or a
+// failed sync does. Open may return that tail only if it survives a later power failure.
+func TestRecoveredEntriesAreDurable(t *testing.T) {
 	for _, size := range []int{10, 1000} { // the old segment is replaced, or kept
 		mem := vfs.NewMem()
 		cfg := flushingAt(config(mem, 4096), 1)
@@ -343,7 +342,8 @@ func TestWhatOpenReturnedIsDurable(t *testing.T) {
 		must(t, err)
 		data := strings.Repeat("x", size)
 		must(t, l.Append(nil, []*raftpb.Entry{entry(1, 1, data)}), l.Sync())
-		must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, data)})) // written, never synced, never closed
+		// written, never synced, never closed
+		must(t, l.Append(nil, []*raftpb.Entry{entry(2, 1, data)}))
 
 		_, r := reopen(t, cfg)
 		if len(r.Entries) != 2 {
@@ -358,7 +358,7 @@ func TestWhatOpenReturnedIsDurable(t *testing.T) {
 	}
 }
 
-// flushingAt makes a log write out its buffer at n bytes, synced or not.
+// flushingAt returns cfg with a buffer of n bytes.
 func flushingAt(cfg wal.Config, n int) wal.Config {
 	cfg.FlushAt = n
 	return cfg

@@ -13,7 +13,7 @@ func HeaderOfVersion(segment []byte, version uint32) []byte {
 	return h
 }
 
-// Frame makes payload a valid batch at off of a segment.
+// Frame encodes payload as a valid batch at offset off of a segment.
 func Frame(segment []byte, off int64, payload []byte) []byte {
 	h, err := decodeHeader(segment)
 	if err != nil {

@@ -15,24 +15,24 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Recovered is what Open found.
+// Recovered holds the contents of the log that Open read.
 type Recovered struct {
 	Metadata  Metadata
 	HardState *raftpb.HardState // nil if none was ever appended
 	Start     Position          // just before the first entry
 	Entries   []*raftpb.Entry   // contiguous
-	Repaired  string            // what was cut off as a torn tail; empty if nothing
+	Repaired  string            // describes the discarded torn tail, if any
 }
 
-// Open reads the log in cfg.Dir, repairs what a crash may have left and makes
-// the log ready for appending. See the package comment for the rules.
+// Open reads the log in cfg.Dir, repairs the effects of a crash and prepares the log for appending.
+// See the package comment for the rules.
 func Open(cfg Config) (*Log, *Recovered, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, nil, err
 	}
 	r := &recovery{cfg: cfg}
-	if err := r.find(); err != nil {
+	if err := r.findSegments(); err != nil {
 		return nil, nil, fmt.Errorf("wal: open %s: %w", cfg.Dir, err)
 	}
 	for i := range r.segs {
@@ -53,29 +53,29 @@ func Open(cfg Config) (*Log, *Recovered, error) {
 	}, nil
 }
 
-// recovery reads a log back.
+// recovery holds the state of Open while it reads the log.
 type recovery struct {
-	cfg  Config
-	segs []segment
-	void []string // segments that a reset left over
+	cfg      Config
+	segs     []segment
+	obsolete []string // segments that a Reset made obsolete
 
 	buf      []byte // content of the segment being read
 	start    Position
 	state    state
-	top      uint64 // highest index in the batch being read
+	maxIndex uint64 // highest index in the batch being read
 	entries  []*raftpb.Entry
 	slab     []entrySlab
 	repaired string
 
-	last   []batch // those of the last segment
-	end    int64   // where they end
-	proven int     // how many of them a watermark proves durable
+	lastBatches []batch // batches of the last segment
+	end         int64   // end offset of those batches
+	proven      int     // number of them that a watermark proves durable
 }
 
 // batch is a valid batch of the last segment.
 type batch struct {
 	off     int64
-	before  state // at off
+	before  state // state before this batch
 	payload []byte
 	max     uint64
 }
@@ -85,8 +85,8 @@ func (r *recovery) corrupt(name string, off int64, format string, args ...any) e
 		ErrCorrupt, filepath.Join(r.cfg.Dir, name), off, fmt.Sprintf(format, args...))
 }
 
-// find reads the headers and decides which segments are the log.
-func (r *recovery) find() error {
+// findSegments reads the segment headers and determines which segments make up the log.
+func (r *recovery) findSegments() error {
 	names, err := r.cfg.FS.ReadDir(r.cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return ErrNotExist
@@ -104,11 +104,11 @@ func (r *recovery) find() error {
 			return err
 		}
 		if h.seq != seq || h.name() != name {
-			return r.corrupt(name, 0, "the header is that of %s", h.name())
+			return r.corrupt(name, 0, "the header belongs to segment %s", h.name())
 		}
-		if h.reset { // names sort by sequence, so these are all before it
+		if h.reset { // names sort by sequence, so r.segs holds only earlier segments
 			for _, s := range r.segs {
-				r.void = append(r.void, s.name)
+				r.obsolete = append(r.obsolete, s.name)
 			}
 			r.segs = nil
 		}
@@ -160,8 +160,8 @@ func (r *recovery) readHeader(name string) (h header, size int64, err error) {
 	return h, size, err
 }
 
-// replay reads segment i: up to where its successor says it ends or, of the
-// last one, as far as it is valid.
+// replay reads segment i up to the offset in its successor's header. It reads the last segment as
+// far as it is valid.
 func (r *recovery) replay(i int) error {
 	seg := &r.segs[i]
 	if seg.pos != r.state.last || seg.hard != r.state.hard {
@@ -183,32 +183,33 @@ func (r *recovery) replay(i int) error {
 		if err != nil {
 			break
 		}
-		b := batch{off: off, before: r.state, payload: append([]byte(nil), payload...)} // entries keep it; buf is reused
-		r.top = 0
+		// Copy the payload, because entries alias it and buf is reused.
+		b := batch{off: off, before: r.state, payload: append([]byte(nil), payload...)}
+		r.maxIndex = 0
 		if err := decodeRecords(b.payload, r); err != nil {
 			return r.corrupt(seg.name, off, "a batch with a valid checksum holds bad records: %v", err)
 		}
-		b.max = r.top
+		b.max = r.maxIndex
 		seg.max = max(seg.max, b.max)
 		mark = max(mark, h.watermark)
 		if last {
-			r.last = append(r.last, b)
+			r.lastBatches = append(r.lastBatches, b)
 		}
 		off = next
 	}
 	switch {
 	case last:
-		return r.judgeTail(seg, off, mark, seed)
+		return r.checkTail(seg, off, mark, seed)
 	case off != limit:
-		return r.corrupt(seg.name, off, "no valid batch, though the log goes on to offset %d and in another segment", limit)
+		return r.corrupt(seg.name, off, "no valid batch, although the segment should extend to offset %d and has a successor", limit)
 	}
 	return nil
 }
 
-// judgeTail decides what the end of the last segment's valid batches is: the
-// end of the log, a torn tail or damage.
-func (r *recovery) judgeTail(seg *segment, end, mark int64, seed uint32) error {
-	tail := len(trimZeros(r.buf[end:])) // all there is, of a segment that was made in its full size
+// checkTail determines whether the last segment's valid batches are followed by the end of the log,
+// a torn tail or corruption.
+func (r *recovery) checkTail(seg *segment, end, mark int64, seed uint32) error {
+	tail := len(trimZeros(r.buf[end:])) // ignore the preallocated zeros
 	for off := end; off < end+int64(tail); off += batchAlign {
 		if h, err := parseBatchHeader(r.buf, off, seed); err == nil && h.watermark > end {
 			return r.corrupt(seg.name, end, "no valid batch, though everything before offset %d had been synced", h.watermark)
@@ -218,8 +219,8 @@ func (r *recovery) judgeTail(seg *segment, end, mark int64, seed uint32) error {
 		r.repaired = fmt.Sprintf("cut a torn tail of %d bytes, never acknowledged, at offset %d of %s", tail, end, seg.name)
 		r.cfg.Logger.Warn("repaired the log: "+r.repaired, "dir", r.cfg.Dir, "last_index", r.state.last.Index)
 	}
-	r.end, r.proven = end, len(r.last)
-	for i, b := range r.last {
+	r.end, r.proven = end, len(r.lastBatches)
+	for i, b := range r.lastBatches {
 		if b.off >= mark {
 			r.proven = i
 			break
@@ -228,7 +229,7 @@ func (r *recovery) judgeTail(seg *segment, end, mark int64, seed uint32) error {
 	return nil
 }
 
-// trimZeros leaves out the zeros at the end, eight at a time as far as it goes.
+// trimZeros returns b without its trailing zeros, skipping eight bytes at a time where possible.
 func trimZeros(b []byte) []byte {
 	for len(b) >= 8 && binary.NativeEndian.Uint64(b[len(b)-8:]) == 0 {
 		b = b[:len(b)-8]
@@ -251,7 +252,7 @@ func (r *recovery) load(f io.ReaderAt, size int64) error {
 
 func (r *recovery) hardState(h hardState) { r.state.hard = h }
 
-// entrySlab is an entry and what it points to, in one piece of memory.
+// entrySlab holds an entry and the targets of its pointers in one allocation.
 type entrySlab struct {
 	entry       raftpb.Entry
 	term, index uint64
@@ -264,13 +265,13 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	case pos.Index == 0, pos.Index > r.state.last.Index+1:
 		return fmt.Errorf("entry %d follows entry %d", pos.Index, r.state.last.Index)
 	case pos.Index <= r.start.Index && (first.seq == 1 || first.reset):
-		return fmt.Errorf("entry %d lies before the log's start, %d", pos.Index, r.start.Index)
+		return fmt.Errorf("entry %d precedes the log's start at %d", pos.Index, r.start.Index)
 	}
-	r.top = max(r.top, pos.Index)
+	r.maxIndex = max(r.maxIndex, pos.Index)
 	r.state.last = pos
 	if pos.Index <= r.start.Index {
-		// Only after ReleaseBefore: this segment rewrote entries that ended the
-		// removed one, so they are released too. They only say where we are.
+		// This happens only after ReleaseBefore. This segment overwrote the last entries of the
+		// removed one, so the new entries are released too and only move the log's start.
 		r.start, r.entries = pos, nil
 		return nil
 	}
@@ -288,19 +289,19 @@ func (r *recovery) entry(pos Position, typ raftpb.EntryType, data []byte) error 
 	return nil
 }
 
-// resume puts what isn't proven durable into a fresh segment and opens it for
+// resume copies the batches that are not provably durable into a new segment, and opens it for
 // appending.
 func (r *recovery) resume() (*Log, error) {
 	old := r.segs[len(r.segs)-1]
-	l := &Log{cfg: r.cfg, md: old.md, now: r.state, disk: r.state}
-	carried := r.last[r.proven:]
+	l := &Log{cfg: r.cfg, md: old.md, buffered: r.state, written: r.state}
+	carried := r.lastBatches[r.proven:]
 	h := header{md: old.md, seq: old.seq + 1, pos: r.state.last, hard: r.state.hard, prevEnd: r.end}
 	if len(carried) > 0 {
 		h.pos, h.hard, h.prevEnd = carried[0].before.last, carried[0].before.hard, carried[0].off
 	}
 	replace := r.end-headerSize <= r.cfg.SegmentSize/8
 	if replace {
-		carried, h = r.last, old.header
+		carried, h = r.lastBatches, old.header
 	}
 	l.segs = r.segs[:len(r.segs)-1]
 	if !replace {
@@ -314,9 +315,9 @@ func (r *recovery) resume() (*Log, error) {
 			top = max(top, b.max)
 		}
 	}
-	// Nothing is appended to the old segment any more, but it still holds the room for that.
+	// If the disk is full, release the unused preallocated space of the old segment.
 	l.makeRoom = func() { r.trim(&old, r.end) }
-	if err := l.begin(h, payloads, 0); err != nil {
+	if err := l.beginSegment(h, payloads, 0); err != nil {
 		return nil, err
 	}
 	l.makeRoom = nil
@@ -324,16 +325,15 @@ func (r *recovery) resume() (*Log, error) {
 	if !replace {
 		r.trim(&l.segs[len(l.segs)-2], h.prevEnd)
 	}
-	for _, name := range r.void {
+	for _, name := range r.obsolete {
 		if err := l.remove(name); err != nil {
-			r.cfg.Logger.Warn("could not remove a void log segment", "file", name, "err", err)
+			r.cfg.Logger.Warn("could not remove an obsolete log segment", "file", name, "err", err)
 		}
 	}
 	return l, nil
 }
 
-// trim gives back the space behind the valid part of a segment that was left.
-// Failing costs space only.
+// trim truncates a finished segment to its valid part. A failure only wastes space.
 func (r *recovery) trim(seg *segment, end int64) {
 	f, err := r.cfg.FS.OpenFile(filepath.Join(r.cfg.Dir, seg.name), os.O_RDWR, 0)
 	if err == nil {

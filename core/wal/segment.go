@@ -23,22 +23,22 @@ const (
 
 var magic = [8]byte{'M', 'U', 'S', 'T', 'W', 'A', 'L', 0}
 
-// header opens a segment: where in the log it begins, and with what state.
+// A header starts a segment. It records the log position and hard state at that point.
 type header struct {
 	md      Metadata
 	salt    uint64
-	seq     uint64 // rises by one from segment to segment
+	seq     uint64 // increases by one for each segment
 	pos     Position
 	hard    hardState
-	prevEnd int64 // where the valid part of the segment before ends
-	reset   bool  // everything before this segment is void
+	prevEnd int64 // end of the valid part of the previous segment
+	reset   bool  // all earlier segments are obsolete
 }
 
 func (h header) name() string {
 	return fmt.Sprintf("%016x-%016x%s", h.seq, h.pos.Index, suffix)
 }
 
-// parseName reports whether name is a segment's.
+// parseName returns the sequence number in name and reports whether it is a segment name.
 func parseName(name string) (seq uint64, ok bool) {
 	stem, ok := strings.CutSuffix(name, suffix)
 	if !ok || len(stem) != 33 {
@@ -77,7 +77,7 @@ func (h header) encode() []byte {
 
 func decodeHeader(b []byte) (header, error) {
 	if len(b) < headerSize {
-		return header{}, errors.New("segment header is cut short")
+		return header{}, errors.New("segment header is truncated")
 	}
 	le := binary.LittleEndian
 	if [8]byte(b) != magic {
@@ -101,8 +101,8 @@ func decodeHeader(b []byte) (header, error) {
 	}, nil
 }
 
-// saltFor makes a value that no other segment of this log had: stale bytes of
-// one must never pass for another's.
+// saltFor returns a salt that differs from those of the log's other segments, so that stale bytes
+// of one segment never pass the checksums of another.
 func (c Config) saltFor(h header) uint64 {
 	x := h.md.NodeID ^ h.md.ClusterID<<1 ^ h.seq<<32 ^ uint64(c.Now().UnixNano()) ^ uint64(h.prevEnd)<<7
 	x += 0x9e3779b97f4a7c15 // splitmix64
@@ -111,9 +111,9 @@ func (c Config) saltFor(h header) uint64 {
 	return x ^ x>>31
 }
 
-// create makes a segment out of a header and payloads of batches, durable and
-// preallocated before its rename makes it part of the log. It returns the file,
-// the segment, and the offset behind the payloads. makeRoom is called if the disk is full; nil: nothing can be done.
+// create writes a segment with the given header and batch payloads. It preallocates and syncs the
+// file before renaming it into the log. It returns the file, the segment and the offset after the
+// payloads. If the disk is full, it calls makeRoom, which may be nil.
 func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func()) (_ vfs.File, _ segment, end int64, err error) {
 	h.salt = c.saltFor(h)
 	seed := crcSeed(h.salt, h.seq)
@@ -132,10 +132,10 @@ func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func())
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, f.Close())
-			_ = c.FS.Remove(temp) // it may hold the last space there is; the error that matters is told
+			_ = c.FS.Remove(temp) // free the disk space; err has the relevant failure
 		}
 	}()
-	size, err := c.reserve(f, end, room, makeRoom)
+	size, err := c.preallocate(f, end, room, makeRoom)
 	if err != nil {
 		return nil, segment{}, 0, err
 	}
@@ -160,17 +160,18 @@ func (c Config) create(h header, payloads [][]byte, room int64, makeRoom func())
 	return f, segment{header: h, name: h.name(), size: size}, end, nil
 }
 
-// reserve preallocates a segment whose first batches end at end. On a disk that has no room for a whole one it is
-// smaller: a member that runs goes on, and one that is restarted takes up what it had.
-func (c Config) reserve(f vfs.File, end, room int64, makeRoom func()) (size int64, err error) {
+// preallocate reserves space for a segment whose initial batches end at end. If the disk cannot
+// hold a full segment, it settles for a smaller one, so that the member can keep running or
+// restart.
+func (c Config) preallocate(f vfs.File, end, room int64, makeRoom func()) (size int64, err error) {
 	size = max(c.SegmentSize, end+room)
-	least := min(size, end+max(room, c.SegmentSize/leastPart))
+	minSize := min(size, end+max(room, c.SegmentSize/minSizeDivisor))
 	for {
 		err := f.Preallocate(size)
-		if !vfs.IsFull(err) || size == least && makeRoom == nil {
+		if !vfs.IsFull(err) || size == minSize && makeRoom == nil {
 			return size, err
 		}
-		if err := f.Truncate(0); err != nil { // what it got is in the way of the next attempt
+		if err := f.Truncate(0); err != nil { // release a partial allocation before retrying
 			return 0, err
 		}
 		if makeRoom != nil {
@@ -178,12 +179,13 @@ func (c Config) reserve(f vfs.File, end, room int64, makeRoom func()) (size int6
 			makeRoom = nil
 			continue
 		}
-		size = max(size/2, least)
+		size = max(size/2, minSize)
 	}
 }
 
-// leastPart of a segment is the least that one is worth: less would be used up at once.
-const leastPart = 16
+// minSizeDivisor limits how far preallocate shrinks a segment. A smaller one would fill up
+// immediately.
+const minSizeDivisor = 16
 
 func (c Config) syncDir() error {
 	if simbug.On(simbug.SkipDirSync) {
@@ -214,15 +216,15 @@ func Create(cfg Config, md Metadata, after Position) (*Log, error) {
 		}
 	}
 	l := &Log{cfg: cfg, md: md}
-	l.now.last, l.disk.last = after, after
-	if err := l.begin(header{md: md, seq: 1, pos: after}, nil, 0); err != nil {
+	l.buffered.last, l.written.last = after, after
+	if err := l.beginSegment(header{md: md, seq: 1, pos: after}, nil, 0); err != nil {
 		return nil, fmt.Errorf("wal: create in %s: %w", cfg.Dir, err)
 	}
 	return l, nil
 }
 
-// begin creates a segment and makes it the open one.
-func (l *Log) begin(h header, payloads [][]byte, room int64) error {
+// beginSegment creates a segment and opens it for appending.
+func (l *Log) beginSegment(h header, payloads [][]byte, room int64) error {
 	f, seg, end, err := l.cfg.create(h, payloads, room, l.makeRoom)
 	if err != nil {
 		return err

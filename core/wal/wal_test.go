@@ -83,7 +83,7 @@ func reopen(t testing.TB, cfg wal.Config) (*wal.Log, *wal.Recovered) {
 	return l, r
 }
 
-func TestLogReadsBackWhatWasAppended(t *testing.T) {
+func TestLogRoundTrip(t *testing.T) {
 	conf := entry(3, 2, "conf")
 	typ := raftpb.EntryConfChangeV2
 	conf.Type = &typ
@@ -135,7 +135,7 @@ func TestLogReadsBackWhatWasAppended(t *testing.T) {
 					mem = mem.Crash(nil, vfs.CrashDrop)
 					cfg.FS = mem
 				}
-				for range 3 { // each open rewrites the tail; nothing may change
+				for range 3 { // each Open rewrites the tail, but the contents must not change
 					l, r := reopen(t, cfg)
 					if got := content(r); got != tt.want || r.Repaired != "" {
 						t.Fatalf("got %s (%s), want %s", got, r.Repaired, tt.want)
@@ -147,7 +147,7 @@ func TestLogReadsBackWhatWasAppended(t *testing.T) {
 	}
 }
 
-func TestSegmentsAreCutNamedInOrderAndReleased(t *testing.T) {
+func TestSegmentsRotateAndAreReleased(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 4096)
 	l, err := wal.Create(cfg, md, wal.Position{Index: 10, Term: 1})
@@ -182,7 +182,7 @@ func TestSegmentsAreCutNamedInOrderAndReleased(t *testing.T) {
 	must(t, l.Append(nil, []*raftpb.Entry{entry(41, 2, "y")}), l.Close())
 }
 
-func TestRewrittenEntriesBelowAReleasedSegmentOnlySayWhereTheLogBegins(t *testing.T) {
+func TestRewrittenReleasedEntriesOnlyMoveStart(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 4096)
 	l, err := wal.Create(cfg, md, wal.Position{})
@@ -215,7 +215,7 @@ func TestAppendRefusesGapsAndEntriesBelowTheStart(t *testing.T) {
 	}
 }
 
-func TestOpenAndCreateSayWhetherThereIsALog(t *testing.T) {
+func TestOpenAndCreateReportExistence(t *testing.T) {
 	cfg := config(vfs.NewMem(), 4096)
 	if _, _, err := wal.Open(cfg); !errors.Is(err, wal.ErrNotExist) {
 		t.Errorf("Open of nothing: got %v, want ErrNotExist", err)
@@ -235,14 +235,14 @@ func TestTheFirstFailedWriteOrSyncIsFinal(t *testing.T) {
 	for _, kind := range []vfs.Kind{vfs.OpWrite, vfs.OpSync, vfs.OpPreallocate, vfs.OpRename, vfs.OpSyncDir, vfs.OpOpen} {
 		for _, fault := range []error{syscall.EIO, &vfs.ShortWrite{N: 700, Err: syscall.ENOSPC}} {
 			if kind == vfs.OpPreallocate && errors.Is(fault, syscall.ENOSPC) {
-				continue // then a smaller segment is made, which is no part of the log yet
+				continue // the log falls back to a smaller segment instead of failing
 			}
 			t.Run(fmt.Sprintf("%v/%v", kind, fault), func(t *testing.T) {
 				mem := vfs.NewMem()
 				armed := false
 				cfg := config(vfs.NewFault(mem, func(op vfs.Op) error {
 					if armed && op.Kind == kind {
-						armed = false // fails once; a retry would succeed, and must not be made
+						armed = false // fail only once, so that a forbidden retry would succeed
 						return fault
 					}
 					return nil
@@ -302,7 +302,7 @@ func TestNoSyncNeverSyncs(t *testing.T) {
 	cfg.NoSync = true
 	l, err := wal.Create(cfg, md, wal.Position{})
 	must(t, err)
-	before := fault.Count(vfs.OpSyncDir) // the directory itself has been made durable
+	before := fault.Count(vfs.OpSyncDir) // Create has already synced the directory's parent
 	for i := uint64(1); i <= 20; i++ {
 		must(t, l.Append(nil, []*raftpb.Entry{entry(i, 1, strings.Repeat("a", 1000))}), l.Sync())
 	}
@@ -317,7 +317,7 @@ func TestNoSyncNeverSyncs(t *testing.T) {
 	must(t, l.Close())
 }
 
-func TestRestartsDontPileUpFiles(t *testing.T) {
+func TestRestartsDoNotAccumulateFiles(t *testing.T) {
 	mem := vfs.NewMem()
 	cfg := config(mem, 1<<16)
 	l, err := wal.Create(cfg, md, wal.Position{})
@@ -368,8 +368,8 @@ func TestLogOnTheOperatingSystemSurvivesReopening(t *testing.T) {
 	}
 }
 
-// A disk that has less room left than a segment takes is no reason to stop, nor not to start again.
-func TestALogGoesOnInTheRoomThatThereIs(t *testing.T) {
+// The log must keep working, and must reopen, on a disk without space for a full segment.
+func TestLogContinuesOnNearlyFullDisk(t *testing.T) {
 	const segment = 64 << 10
 	mem := vfs.NewMem()
 	cfg := config(mem, segment)
@@ -383,8 +383,8 @@ func TestALogGoesOnInTheRoomThatThereIs(t *testing.T) {
 		}
 		return err
 	}
-	must(t, write(segment/1000*3/2)) // half of the second is used up
-	// Closed or killed, it comes back on a disk without any room but what it holds itself.
+	must(t, write(segment/1000*3/2)) // fills half of the second segment
+	// After a close or a kill, the log must reopen using only the space that it already holds.
 	mem.SetCapacity(2*segment + 2000)
 	for range 3 {
 		must(t, l.Close())
@@ -393,7 +393,7 @@ func TestALogGoesOnInTheRoomThatThereIs(t *testing.T) {
 		l, _ = reopen(t, cfg)
 		must(t, write(1))
 	}
-	// A third segment gets what is left.
+	// A third segment uses the remaining space.
 	mem.SetCapacity(2*segment + segment/2)
 	must(t, write(segment/1000*3/4))
 	err = write(segment / 1000)
@@ -405,7 +405,7 @@ func TestALogGoesOnInTheRoomThatThereIs(t *testing.T) {
 	}
 	mem.SetCapacity(0)
 	l, r := reopen(t, cfg)
-	acked := next - 2 // the last one failed
+	acked := next - 2 // the last write failed
 	if next = uint64(len(r.Entries)) + 1; next <= acked {
 		t.Errorf("%d entries are left of %d", len(r.Entries), acked)
 	}

@@ -1,30 +1,31 @@
-// Package interval answers "which of these key ranges touch that key (or that range)?" without looking at the
-// others. The watch hub asks it for every event, the check of a transaction for every put in it.
+// Package interval finds the key ranges that contain a key or overlap a range, without scanning all
+// ranges. The watch hub uses it for every event, and txn validation for every put.
 //
 // # Types
 //
-// A Range is a set of consecutive keys in the order of bytes.Compare: one key (Point), begin inclusive to end
-// exclusive (Span), or everything from a key on (From). Of builds one from etcd's pair of request fields, where an
-// empty end means a point and "\x00" means no end. A Tree holds ranges with a value each; the same range may be
-// inserted many times and each insertion has its own Handle.
+// A Range is a set of consecutive keys in the order of bytes.Compare: one key (Point), a half-open
+// range (Span), or all keys from a key on (From). Of builds a Range from etcd's key and range_end.
+// A Tree maps ranges to values. The same range may be inserted many times, and each insertion has
+// its own Handle.
 //
-// # How
+// # Implementation
 //
-// An AVL tree ordered by (begin, end, order of insertion), each node knowing the greatest end below it, so that a
-// visit costs O(log n + hits). Nothing is random: two trees that saw the same calls visit in the same order.
+// A Tree is an AVL tree ordered by begin, end and insertion order. Each node stores the greatest
+// end in its subtree, so that a query takes O(log n + hits) time. The visiting order is
+// deterministic.
 //
 // # Concurrency
 //
-// A Tree has one owner. Visits may run side by side with each other, never with Insert or Delete; the function given
-// to a visit must not change the tree it is visiting.
+// Queries may run concurrently with each other, but not with Insert or Delete. A callback must not
+// modify the tree that it is visiting.
 //
 // # Invariants
 //
-// Heights of siblings differ by at most one; a node's greatest end is that of its subtree. Tests check both after
-// every step of random histories.
+// The heights of siblings differ by at most one, and each node's greatest end is that of its
+// subtree. Tests check both after every step of random histories.
 //
-// # Refused
+// # Edge cases
 //
-// A Range never matches when it is empty (begin >= end); it may be inserted and deleted all the same. Deleting a
-// handle twice, or one of another tree, reports false.
+// An empty Range (begin >= end) never matches, but may be inserted and deleted. Delete returns
+// false for a handle that was already deleted or belongs to another tree.
 package interval

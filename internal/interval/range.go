@@ -1,14 +1,14 @@
 package interval
 
-// Range is a set of consecutive keys: [begin, end), or [begin, ∞) when open. The zero Range is empty.
-// Ranges are comparable with ==.
+// Range is a set of consecutive keys: [begin, end), or [begin, ∞) when open. The zero Range is
+// empty. Ranges are comparable with ==.
 type Range struct {
 	begin string
 	end   string // exclusive; meaningless if open
 	open  bool   // no upper end
 }
 
-// Point is the range that holds exactly key.
+// Point returns the range that holds only key.
 func Point(key []byte) Range {
 	// No byte string sorts between k and k+"\x00", so a point is a half-open range like any other.
 	b := make([]byte, len(key)+1)
@@ -17,13 +17,13 @@ func Point(key []byte) Range {
 	return Range{begin: s[:len(key)], end: s}
 }
 
-// Span is [begin, end); it is empty if begin >= end.
+// Span returns the range [begin, end), which is empty if begin >= end.
 func Span(begin, end []byte) Range { return Range{begin: string(begin), end: string(end)} }
 
-// From is every key >= begin.
+// From returns the range of all keys >= begin.
 func From(begin []byte) Range { return Range{begin: string(begin), open: true} }
 
-// Prefix is every key that begins with p.
+// Prefix returns the range of all keys with the prefix p.
 func Prefix(p []byte) Range {
 	for i := len(p) - 1; i >= 0; i-- {
 		if p[i] < 0xff {
@@ -35,7 +35,8 @@ func Prefix(p []byte) Range {
 	return From(p)
 }
 
-// Of reads the pair (key, range_end) of an etcd request: no end is a point, "\x00" is from-key.
+// Of converts the key and range_end of an etcd request. An empty end selects only key, and "\x00"
+// selects all keys from key on.
 func Of(key, end []byte) Range {
 	switch {
 	case len(end) == 0:
@@ -47,13 +48,13 @@ func Of(key, end []byte) Range {
 	}
 }
 
-// Begin is the first key of the range.
+// Begin returns the first key of the range.
 func (r Range) Begin() string { return r.begin }
 
-// End is the key after the last one; ok is false if the range has no upper end.
+// End returns the exclusive upper bound. ok is false if the range is unbounded.
 func (r Range) End() (end string, ok bool) { return r.end, !r.open }
 
-// Empty reports that no key can be in r.
+// Empty reports whether r contains no keys.
 func (r Range) Empty() bool { return !r.open && r.begin >= r.end }
 
 // Contains reports whether key is in r. It allocates nothing.
@@ -66,7 +67,7 @@ func (r Range) Overlaps(o Range) bool {
 	return !r.Empty() && !o.Empty() && (o.open || r.begin < o.end) && (r.open || o.begin < r.end)
 }
 
-// Covers reports whether every key of o is in r. An empty o is covered by all.
+// Covers reports whether every key of o is in r. Every range covers an empty o.
 func (r Range) Covers(o Range) bool {
 	if o.Empty() {
 		return true
@@ -74,7 +75,7 @@ func (r Range) Covers(o Range) bool {
 	return r.begin <= o.begin && (r.open || (!o.open && o.end <= r.end))
 }
 
-// compare orders by begin, then end, with no end last.
+// compare orders ranges by begin, then by end, with unbounded ranges last.
 func (r Range) compare(o Range) int {
 	switch {
 	case r.begin != o.begin:

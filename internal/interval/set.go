@@ -2,13 +2,12 @@ package interval
 
 import "slices"
 
-// Set is a union of ranges that asks whether it covers another range whole, however many of its parts that takes.
-// It never changes. The zero Set covers nothing.
+// A Set is an immutable union of ranges. The zero Set is empty.
 type Set struct {
-	parts []Range // in order, with keys between each two
+	parts []Range // sorted, neither overlapping nor adjacent
 }
 
-// Union is the set of all keys that are in any of the ranges.
+// Union returns the set of all keys that are in any of the ranges.
 func Union(ranges ...Range) Set {
 	sorted := slices.Clone(ranges)
 	slices.SortFunc(sorted, Range.compare)
@@ -29,9 +28,10 @@ func Union(ranges ...Range) Set {
 	return Set{slices.Clip(parts)}
 }
 
-// Covers reports whether every key of r is in the set. An empty range is covered where it begins.
+// Covers reports whether every key of r is in the set. An empty range is covered if its begin is in
+// the set.
 func (s Set) Covers(r Range) bool {
-	i := s.before(r.begin)
+	i := s.floor(r.begin)
 	if i >= 0 && r.Empty() {
 		return s.parts[i].Contains([]byte(r.begin))
 	}
@@ -40,12 +40,12 @@ func (s Set) Covers(r Range) bool {
 
 // Contains reports whether key is in the set. It allocates nothing.
 func (s Set) Contains(key []byte) bool {
-	i := s.before(string(key))
+	i := s.floor(string(key))
 	return i >= 0 && s.parts[i].Contains(key)
 }
 
-// before is the last part that begins at or before key, -1 if there is none.
-func (s Set) before(key string) int {
+// floor returns the index of the last part that begins at or before key, or -1.
+func (s Set) floor(key string) int {
 	i, found := slices.BinarySearchFunc(s.parts, key, func(r Range, key string) int {
 		switch {
 		case r.begin < key:

@@ -6,7 +6,7 @@ import (
 )
 
 // A union covers a range exactly when each key of it is in one of the parts.
-func TestUnionCoversWhatItsPartsCoverTogether(t *testing.T) {
+func TestUnionCoversRangesAcrossParts(t *testing.T) {
 	keys := []string{"a", "a\x00", "am", "b", "b\x00", "bm", "c", "c\x00", "cm", "d", "d\x00", "dm", "e", "z"}
 	rng := rand.New(rand.NewPCG(1, 2))
 	random := func() Range {
@@ -25,7 +25,7 @@ func TestUnionCoversWhatItsPartsCoverTogether(t *testing.T) {
 		for i := range parts {
 			parts[i] = random()
 		}
-		union, asked := Union(parts...), random()
+		union, query := Union(parts...), random()
 		in := func(key string) bool {
 			for _, p := range parts {
 				if p.Contains([]byte(key)) {
@@ -34,17 +34,17 @@ func TestUnionCoversWhatItsPartsCoverTogether(t *testing.T) {
 			}
 			return false
 		}
-		want := !asked.Empty() || in(asked.Begin()) // an empty range is asked for where it begins
+		want := !query.Empty() || in(query.Begin()) // An empty range is covered if its begin is.
 		for _, k := range keys {
-			if asked.Contains([]byte(k)) && !in(k) {
+			if query.Contains([]byte(k)) && !in(k) {
 				want = false
 			}
 			if union.Contains([]byte(k)) != in(k) {
 				t.Fatalf("%v: contains %q: %v", parts, k, !in(k))
 			}
 		}
-		if got := union.Covers(asked); got != want {
-			t.Fatalf("%v covers %v: %v", parts, asked, got)
+		if got := union.Covers(query); got != want {
+			t.Fatalf("%v covers %v: %v", parts, query, got)
 		}
 		if want {
 			covered++

@@ -1,13 +1,13 @@
 package interval
 
-// Tree holds ranges with a value each. The zero Tree is empty and ready.
+// A Tree maps ranges to values. The zero Tree is empty and ready to use.
 type Tree[V any] struct {
 	root *node[V]
 	n    int
-	next uint64 // order of insertion; makes equal ranges distinct
+	next uint64 // insertion counter, which orders equal ranges
 }
 
-// Handle names one insertion, so that it can be deleted.
+// A Handle identifies one insertion, so that it can be deleted.
 type Handle[V any] struct {
 	Range Range
 	Value V
@@ -19,15 +19,15 @@ type node[V any] struct {
 	h           *Handle[V]
 	left, right *node[V]
 	height      int
-	// maxEnd is the greatest end in this subtree; maxOpen says that some range in it has no end.
+	// maxEnd is the greatest end in this subtree. maxOpen is set if any of its ranges is unbounded.
 	maxEnd  string
 	maxOpen bool
 }
 
-// Len is the number of ranges in the tree.
+// Len returns the number of ranges in the tree.
 func (t *Tree[V]) Len() int { return t.n }
 
-// Insert adds v under r, beside whatever else is there, in O(log n).
+// Insert adds r with the value v in O(log n) time. It never replaces an existing range.
 func (t *Tree[V]) Insert(r Range, v V) *Handle[V] {
 	h := &Handle[V]{Range: r, Value: v, id: t.next, tree: t}
 	t.next++
@@ -36,7 +36,7 @@ func (t *Tree[V]) Insert(r Range, v V) *Handle[V] {
 	return h
 }
 
-// Delete removes what Insert added, in O(log n). It reports whether h was in the tree.
+// Delete removes h in O(log n) time and reports whether h was in the tree.
 func (t *Tree[V]) Delete(h *Handle[V]) bool {
 	if h == nil || h.tree != t {
 		return false
@@ -47,16 +47,16 @@ func (t *Tree[V]) Delete(h *Handle[V]) bool {
 	return true
 }
 
-// VisitPoint calls yield for each range that contains key, ordered by begin, end, insertion, until it says false.
-// It allocates nothing.
+// VisitPoint calls yield for each range that contains key, in the order of All, until it returns
+// false. It does not allocate.
 func (t *Tree[V]) VisitPoint(key []byte, yield func(*Handle[V]) bool) {
-	stab(t.root, key, yield)
+	visitPoint(t.root, key, yield)
 }
 
-// Visit calls yield for each range that shares a key with r, ordered by begin, end, insertion, until it says false.
+// Visit calls yield for each range that overlaps r, in the order of All, until it returns false.
 func (t *Tree[V]) Visit(r Range, yield func(*Handle[V]) bool) {
 	if !r.Empty() {
-		overlap(t.root, r, yield)
+		visitOverlaps(t.root, r, yield)
 	}
 }
 
@@ -67,30 +67,31 @@ func (t *Tree[V]) Intersects(r Range) bool {
 	return hit
 }
 
-// All calls yield for every range, empty ones too, ordered by begin, end, insertion, until it says false.
-func (t *Tree[V]) All(yield func(*Handle[V]) bool) { all(t.root, yield) }
+// All calls yield for every range, including empty ones, until it returns false. Ranges are ordered
+// by begin, then end, then insertion.
+func (t *Tree[V]) All(yield func(*Handle[V]) bool) { visitAll(t.root, yield) }
 
-func stab[V any](n *node[V], key []byte, yield func(*Handle[V]) bool) bool {
+func visitPoint[V any](n *node[V], key []byte, yield func(*Handle[V]) bool) bool {
 	if n == nil || !(n.maxOpen || string(key) < n.maxEnd) {
 		return true
 	}
-	if !stab(n.left, key, yield) {
+	if !visitPoint(n.left, key, yield) {
 		return false
 	}
 	if string(key) < n.h.Range.begin {
-		return true // so does everything to the right begin after key
+		return true // the right subtree also begins after key
 	}
 	if n.h.Range.Contains(key) && !yield(n.h) {
 		return false
 	}
-	return stab(n.right, key, yield)
+	return visitPoint(n.right, key, yield)
 }
 
-func overlap[V any](n *node[V], r Range, yield func(*Handle[V]) bool) bool {
+func visitOverlaps[V any](n *node[V], r Range, yield func(*Handle[V]) bool) bool {
 	if n == nil || !(n.maxOpen || r.begin < n.maxEnd) {
 		return true
 	}
-	if !overlap(n.left, r, yield) {
+	if !visitOverlaps(n.left, r, yield) {
 		return false
 	}
 	if !r.open && n.h.Range.begin >= r.end {
@@ -99,11 +100,11 @@ func overlap[V any](n *node[V], r Range, yield func(*Handle[V]) bool) bool {
 	if n.h.Range.Overlaps(r) && !yield(n.h) {
 		return false
 	}
-	return overlap(n.right, r, yield)
+	return visitOverlaps(n.right, r, yield)
 }
 
-func all[V any](n *node[V], yield func(*Handle[V]) bool) bool {
-	return n == nil || all(n.left, yield) && yield(n.h) && all(n.right, yield)
+func visitAll[V any](n *node[V], yield func(*Handle[V]) bool) bool {
+	return n == nil || visitAll(n.left, yield) && yield(n.h) && visitAll(n.right, yield)
 }
 
 func (h *Handle[V]) compare(o *Handle[V]) int {
@@ -129,7 +130,7 @@ func insert[V any](n *node[V], h *Handle[V]) *node[V] {
 	} else {
 		n.right = insert(n.right, h)
 	}
-	return n.balanced()
+	return n.rebalance()
 }
 
 func remove[V any](n *node[V], h *Handle[V]) *node[V] {
@@ -149,7 +150,7 @@ func remove[V any](n *node[V], h *Handle[V]) *node[V] {
 		first.left, first.right = n.left, right
 		n = first
 	}
-	return n.balanced()
+	return n.rebalance()
 }
 
 // removeFirst takes the leftmost node out of n's subtree.
@@ -158,11 +159,12 @@ func removeFirst[V any](n *node[V]) (rest, first *node[V]) {
 		return n.right, n
 	}
 	n.left, first = removeFirst(n.left)
-	return n.balanced(), first
+	return n.rebalance(), first
 }
 
-// balanced restores both invariants of n, whose children already hold them, and returns the subtree's root.
-func (n *node[V]) balanced() *node[V] {
+// rebalance restores the invariants at n, assuming that they hold for its children, and returns the
+// subtree's root.
+func (n *node[V]) rebalance() *node[V] {
 	switch d := n.left.depth() - n.right.depth(); {
 	case d > 1:
 		if n.left.left.depth() < n.left.right.depth() {

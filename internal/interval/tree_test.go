@@ -53,7 +53,7 @@ func randomRange(rng *rand.Rand) Range {
 	}
 }
 
-// naive is the same answer by looking at everything.
+// naive computes the expected result with a linear scan.
 func naive(hs []*Handle[int], keep func(Range) bool) []int {
 	hs = slices.Clone(hs)
 	slices.SortFunc(hs, func(a, b *Handle[int]) int { return a.compare(b) })
@@ -66,7 +66,7 @@ func naive(hs []*Handle[int], keep func(Range) bool) []int {
 	return out
 }
 
-func TestVisitsAgreeWithLookingAtEveryRange(t *testing.T) {
+func TestVisitsMatchLinearScan(t *testing.T) {
 	for seed := range int64(30) {
 		rng := rand.New(rand.NewSource(seed))
 		var tree Tree[int]
@@ -107,8 +107,8 @@ func TestVisitsAgreeWithLookingAtEveryRange(t *testing.T) {
 }
 
 func TestOverlapMeansASharedKey(t *testing.T) {
-	// Every key up to three bytes of a small alphabet, plus successors, is enough to witness any overlap of the
-	// ranges randomRange makes.
+	// All keys of up to three bytes over a small alphabet, plus their successors, are enough to
+	// detect any overlap between ranges from randomRange.
 	var keys [][]byte
 	for _, a := range []string{"", "\x00", "a", "b", "\xff"} {
 		for _, b := range []string{"", "\x00", "a", "b", "\xff"} {
@@ -162,7 +162,7 @@ func TestOfReadsEtcdsRequestFields(t *testing.T) {
 	}
 }
 
-func TestVisitStopsWhenToldTo(t *testing.T) {
+func TestVisitStopsWhenYieldReturnsFalse(t *testing.T) {
 	var tree Tree[int]
 	for i := range 100 {
 		tree.Insert(From(nil), i)

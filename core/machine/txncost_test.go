@@ -29,8 +29,9 @@ func nested(ops ...*pb.RequestOp) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: ops}}}
 }
 
-// An empty comparison is two bytes on the wire and a hundred times that once it is decoded; a read of all keys is ten.
-func TestATxnThatCostsFarMoreThanItIsLongIsRefusedBeforeItIsDecoded(t *testing.T) {
+// An empty comparison takes two bytes on the wire and a hundred times that once decoded. A read of
+// all keys takes ten bytes.
+func TestCostlyTxnIsRejectedBeforeDecoding(t *testing.T) {
 	const ops = 128
 	flat := &pb.TxnRequest{}
 	for range ops {
@@ -54,7 +55,7 @@ func TestATxnThatCostsFarMoreThanItIsLongIsRefusedBeforeItIsDecoded(t *testing.T
 	}
 }
 
-func TestReadsOfOneTxnComeToAnEnd(t *testing.T) {
+func TestTxnReadsAreBounded(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	if err := r.put("k", strings.Repeat("v", 1<<20), 0); err != nil {
 		t.Fatal(err)
@@ -80,7 +81,7 @@ func TestReadsOfOneTxnComeToAnEnd(t *testing.T) {
 			t.Errorf("%d reads of all and a write: %v, want %v", reads, err, want)
 		}
 		if now, _ := r.m.Publish().KV.Get([]byte("after")); now.Version() != was.Version()+1 {
-			t.Errorf("%d reads of all and a write: it isn't carried out", reads)
+			t.Errorf("%d reads of all and a write: the write was not executed", reads)
 		}
 	}
 }

@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// Founders derives the founding members, their ids and that of their cluster from --initial-cluster as etcd does, so that all of them
-// agree without talking. self is the one of that name.
+// InitialMembers derives the initial members, their IDs and the cluster ID from --initial-cluster
+// as etcd does, so that all members agree without communicating. self is the ID of the named
+// member.
 func Founders(cluster map[string][]string, token, name string) (_ []Member, self, clusterID uint64, _ error) {
 	var members []Member
 	var ids []uint64
@@ -20,12 +21,12 @@ func Founders(cluster map[string][]string, token, name string) (_ []Member, self
 		if n == name {
 			self = m.ID
 		}
-		m.Name = "" // a member tells its own name once it serves
+		m.Name = "" // each member publishes its name once it serves
 		members = append(members, m)
 		ids = append(ids, m.ID)
 	}
 	if self == 0 {
-		return nil, 0, 0, fmt.Errorf("member name %q does not stand in --initial-cluster: add it, or correct --name", name)
+		return nil, 0, 0, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", name)
 	}
 	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	slices.Sort(ids)
@@ -35,10 +36,11 @@ func Founders(cluster map[string][]string, token, name string) (_ []Member, self
 	return members, self, ClusterID(ids), nil
 }
 
-// ReplaceBy says how a member is replaced, in commands that work as they stand.
+// ReplacementHint returns instructions for replacing a member, with commands that can be run as
+// they are.
 func ReplaceBy(members []Member, id uint64, name string) string {
 	var self Member
-	var others []string // who can be asked, for this member no longer can
+	var others []string // client URLs of the other voters; this member is unusable
 	for _, m := range members {
 		switch {
 		case m.ID == id:

@@ -1,0 +1,94 @@
+package machine
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/internal/pbwire"
+)
+
+// These limits keep the cost of a txn proportional to its encoded size. All members, including
+// those of earlier releases, must agree on which commands Apply rejects, so only the member that
+// receives the request enforces them.
+
+const (
+	// elementsPerOp, multiplied by the cluster's limit on operations, bounds the comparisons and
+	// operations of a txn, including nested ones. An empty element takes two bytes on the wire but
+	// hundreds in memory.
+	elementsPerOp = 100
+	// scansPerOp likewise bounds the elements that have a range end. A flat txn has three lists.
+	scansPerOp = 3
+)
+
+// CheckTxnCost rejects an encoded txn whose cost is far out of proportion to its size, before it is
+// decoded. It leaves malformed input for the decoder to reject.
+func WeighTxn(b []byte, maxOps int) error {
+	w := txnBudget{elements: elementsPerOp * maxOps, scans: scansPerOp * maxOps}
+	w.countTxn(b, 0)
+	if w.elements < 0 || w.scans < 0 {
+		return fmt.Errorf("%w: the limit is %d including nested operations, of which %d may have a range end", ErrTooManyOps, elementsPerOp*maxOps, scansPerOp*maxOps)
+	}
+	return nil
+}
+
+// txnBudget is the unused part of both limits.
+type txnBudget struct{ elements, scans int }
+
+func (w *txnBudget) countTxn(b []byte, depth int) {
+	if depth > maxNesting {
+		w.elements = -1
+	}
+	eachMessage(b, func(num protowire.Number, element []byte) bool {
+		switch num {
+		case 1:
+			w.elements--
+			w.countScan(element, 64)
+		case 2, 3:
+			w.elements--
+			eachMessage(element, func(kind protowire.Number, op []byte) bool {
+				switch opKind(kind) {
+				case opRange, opDelete:
+					w.countScan(op, 2)
+				case opTxn:
+					w.countTxn(op, depth+1)
+				}
+				return w.elements >= 0
+			})
+		}
+		return w.elements >= 0
+	})
+}
+
+// countScan counts a request as a scan if its field end is not empty.
+func (w *txnBudget) countScan(b []byte, end protowire.Number) {
+	eachMessage(b, func(num protowire.Number, v []byte) bool {
+		if num == end && len(v) > 0 {
+			w.scans--
+			return false
+		}
+		return true
+	})
+}
+
+// eachMessage calls yield for the length-delimited fields of a message, until it returns false.
+func eachMessage(b []byte, yield func(protowire.Number, []byte) bool) {
+	for len(b) > 0 {
+		f, rest, err := pbwire.Next(b)
+		if err != nil || f.Type == protowire.BytesType && !yield(f.Num, f.Bytes) {
+			return
+		}
+		b = rest
+	}
+}
+
+// readBudget bounds the cost in bytes of a txn's reads. The size of the store is the bound if it is
+// larger, so that reads that do not overlap never reach it.
+const readBudget = 64 << 20
+
+// visitCost is the cost in bytes of examining one key.
+const visitCost = 16
+
+// overBudget reports whether the txn has used up its read budget. Each read can return the whole
+// store, and a txn that also writes blocks all other commands while it runs.
+func (t *txnRun) overBudget() bool { return t.readCost > max(readBudget, t.bytes) }

@@ -247,10 +247,14 @@ func checkOutput(t *testing.T, steps []step, output string) {
 }
 
 // outputPattern returns a regular expression, valid in Go and in bash, that matches exactly the
-// given lines. An ellipsis matches any part of a line.
+// given lines. An ellipsis matches any part of a line, and the line "[…]" one or more lines.
 func outputPattern(lines []string) string {
 	pattern := "^"
 	for _, line := range lines {
+		if line == "[…]" {
+			pattern += "([^\n]*\n)+"
+			continue
+		}
 		pattern += strings.ReplaceAll(regexp.QuoteMeta(line), "…", "[^\n]*") + "\n"
 	}
 	return pattern + "$"

@@ -130,7 +130,7 @@ configure() {
     export MUSTERCTL_CACERT=$work/pki/anne/ca.crt MUSTERCTL_CERT=$work/pki/anne/client.crt MUSTERCTL_KEY=$work/pki/anne/client.key
   fi
   write_settings "$@"
-  muster pki issue member "$1" "10.0.0.${1#m}" --dir "$work/pki"
+  muster pki issue member "$1" "10.0.0.${1#m}" --dir "$work/pki" > /dev/null
   cp -r "$work/pki/$1" "$work/hosts/$1/etc/muster/tls"
 }
 

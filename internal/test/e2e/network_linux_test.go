@@ -9,12 +9,12 @@ import (
 	"testing"
 )
 
-// Somebody new does what docs/operate/tls.md and docs/guides/network.md say, in their order and word for word, on three hosts and a machine
-// of his own: each has a network namespace and a folder.
+// This test follows docs/operate/tls.md and docs/guides/network.md in order, on three hosts and an
+// operator's machine. Each has its own network namespace and directory.
 func TestThePagesAboutNetworksLeadToThreeMembersWithUsers(t *testing.T) {
 	t.Parallel()
 	if exec.Command("unshare", "-rnm", "true").Run() != nil {
-		t.Skip("needs leave to make network namespaces")
+		t.Skip("needs permission to create network namespaces")
 	}
 	dir := t.TempDir()
 	if err := os.Symlink(muster, filepath.Join(dir, "muster")); err != nil {
@@ -25,33 +25,37 @@ func TestThePagesAboutNetworksLeadToThreeMembersWithUsers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	steps := func(path string, names ...string) string {
-		page := string(read(t, path))
-		found := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(page, -1)
+	// extract writes the first submatches of pattern in a page to the named files.
+	extract := func(page, pattern string, names ...string) {
+		found := regexp.MustCompile(pattern).FindAllStringSubmatch(page, -1)
+		if len(found) < len(names) {
+			t.Fatalf("found %d matches of %q; want one for each of %q", len(found), pattern, names)
+		}
 		for i, name := range names {
-			if len(found) <= i {
-				t.Fatalf("%s has %d steps only, none to %s", path, len(found), name)
-			}
 			write(name, found[i][1])
 		}
-		return page
 	}
-	page := steps("../../../docs/operate/tls.md", "issue", "settings")
-	connect := strings.Join(regexp.MustCompile(`(?m)^\$ (export MUSTERCTL_.*)`).FindAllString(page, -1), "\n")
-	write("connect", strings.NewReplacer("$ ", "", "127.0.0.", "10.0.0.").Replace(connect)) // the one stands for the other, it says
-	steps("../../../docs/guides/network.md", "password", "users", "agent", "registrar")
+	tls := string(read(t, "../../../docs/operate/tls.md"))
+	commands := func(prefix string) string {
+		found := regexp.MustCompile(`(?m)^\$ `+prefix+`.*\n`).FindAllString(tls, -1)
+		return strings.ReplaceAll(strings.Join(found, ""), "$ ", "")
+	}
+	write("issue", commands("muster pki "))
+	write("connect", commands("export MUSTERCTL_"))
+	extract(tls, "(?s)```ini\n(.*?)```", "settings")
+	extract(string(read(t, "../../../docs/guides/network.md")), "(?s)```sh\n(.*?)```", "password", "users", "agent", "registrar")
 	r := runProgram(t, nil, "", "unshare", "-rnm", "--kill-child", "--pid", "--fork", "bash", "-c", hosts, dir)
 	for _, want := range []string{
 		"https://10.0.0.1:2379 is healthy", "https://10.0.0.2:2379 is healthy", "https://10.0.0.3:2379 is healthy",
 		"anne reads hello", "anne may not read /theirs", "default, web, 1, 1",
 	} {
 		if !strings.Contains(r.stdout, want) {
-			t.Errorf("it doesn't come to %q:\n%s%s", want, r.stdout, r.stderr)
+			t.Errorf("output lacks %q:\n%s%s", want, r.stdout, r.stderr)
 		}
 	}
 }
 
-// hosts plays the person. `--user root` asks for the password, which he types.
+// hosts is the operator's session. It supplies the password when `--user root` prompts for it.
 const hosts = `cd $0; export PATH=$0:$PATH
 mount -t tmpfs none /run; mkdir /run/netns; ip link set lo up
 ip link add br0 type bridge; ip addr add 10.0.0.100/24 dev br0; ip link set br0 up

@@ -1,0 +1,3 @@
+start_cluster
+#: after muster ctl doctor
+crash m2

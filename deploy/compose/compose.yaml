@@ -4,8 +4,8 @@
 #   MUSTER_IMAGE=muster:VERSION docker compose -f deploy/compose/compose.yaml up
 #   muster ctl --endpoints 127.0.0.1:12379,127.0.0.1:22379,127.0.0.1:32379 endpoint health
 #
-# Whoever reaches the containers' network reads and writes everything. For machines that depend on it
-# take one member a host, with TLS: docs/operate/tls.md.
+# Any client on the containers' network can read and write all data. In production, run one member
+# per host, with TLS: docs/operate/tls.md.
 name: muster
 
 x-environment: &environment

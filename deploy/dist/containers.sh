@@ -1,10 +1,10 @@
-# Containers for tests: each is a process with a network, a name and a volume of its own, in
-# an unpacked root file system that they share. Sourced by root in mount, network and process
-# namespaces made for it; $root, $work, $user and $command are the caller's.
+# Containers for tests. Each is a process with its own network, host name and volume, and all share
+# one unpacked root file system. Source this file as root in new mount, network and PID namespaces,
+# after setting $root, $work, $user and $command.
 declare -A pid
 
 network() {
-  mount -t tmpfs tmpfs /run # where networks have their names
+  mount -t tmpfs tmpfs /run # ip netns stores its names here
   ip link set lo up
   ip link add bridge type bridge
   ip address add 10.9.0.254/24 dev bridge
@@ -23,7 +23,7 @@ container() {
   volume "$2"
 }
 
-# volume NAME gives it an empty one.
+# volume NAME gives the container an empty volume.
 volume() {
   rm -rf "${work:?}/$1"
   mkdir -m 700 "$work/$1"
@@ -46,7 +46,7 @@ stop() {
   wait "${pid[$1]}" || true
 }
 
-# healthy COMMAND... waits until it succeeds.
+# healthy COMMAND... waits until the command succeeds.
 healthy() {
   for _ in {1..300}; do
     if "$@" > /dev/null 2>&1; then return; fi

@@ -1,5 +1,5 @@
-# What the Debian, RPM and Alpine packages have beside a release's own files, which
-# lie in ${STAGE} as they do in /usr. See nfpm's documentation for the fields.
+# Metadata and extra files for the Debian, RPM and Alpine packages. The release's own files are in
+# ${STAGE}, laid out as in /usr. See nfpm's documentation for the fields.
 name: muster
 arch: ${ARCH}
 version: ${VERSION}
@@ -12,10 +12,10 @@ maintainer: The Muster authors <muster@users.noreply.github.com>
 homepage: https://github.com/musterhq/muster
 license: Apache-2.0
 description: |
-  Coordination store, service registry and DNS, speaking etcd's wire
+  etcd-compatible coordination store, service registry and DNS server
   Muster is one program for service discovery and coordination: a replicated
   key-value store with leases and watches, a service registry with health checks,
-  a DNS server, locks and elections. Clients of etcd work with it unmodified.
+  a DNS server, locks and elections. etcd clients work with it unmodified.
 
 contents:
   - src: ${STAGE}
@@ -36,7 +36,7 @@ contents:
   - dst: /var/lib/muster
     type: dir
     file_info: {mode: 0700, owner: muster, group: muster}
-  # Where Debian's zsh looks.
+  # Debian's zsh looks for completions here.
   - src: ../site-functions/_muster
     dst: /usr/share/zsh/vendor-completions/_muster
     type: symlink
@@ -49,6 +49,6 @@ scripts:
   postremove: scripts/postremove
 
 rpm:
-  summary: Coordination store, service registry and DNS, speaking etcd's wire
-  # As every machine builds the same package.
+  summary: etcd-compatible coordination store, service registry and DNS server
+  # A fixed value keeps the package reproducible across machines.
   buildhost: localhost

@@ -1,51 +1,52 @@
-# Alerts for Prometheus. Members are scraped at /metrics of their client port, or of
-# --listen-metrics-urls, by a job with "muster" in its name. What to do about each is in
-# docs/operate/alerts.md; alerts_test.yaml shows when each fires.
-# Other jobs may have some of the same metrics: those of etcd, of gRPC servers, of your services.
+# Prometheus alerts. Scrape /metrics on each member's client port or --listen-metrics-urls, in a job
+# whose name contains "muster". The name matters because etcd, other gRPC servers and your services
+# may export the same metrics. docs/operate/alerts.md is the runbook, and alerts_test.yaml shows
+# when each alert fires.
 groups:
   - name: muster
     rules:
       - alert: MusterMemberDown
-        # Services that Muster itself lists as targets (docs/reference/http.md) aren't members: they have a label "service", and no port in "instance".
+        # Exclude targets from Muster's service discovery (docs/reference/http.md). They have a
+        # "service" label and no port in "instance".
         expr: up{job=~".*muster.*"} == 0 unless up{service!="", instance!~".+:[0-9]+"}
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} can't be asked how it is"
-          description: "A cluster of three goes on with two members, and not with one."
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: "The member is down or unreachable. A cluster of three needs two members to accept writes."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#mustermemberdown
       - alert: MusterNoLeader
         expr: etcd_server_has_leader{job=~".*muster.*"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
-          description: "It takes no writes and no linearizable reads. If all members say so, the cluster has lost its quorum."
+          summary: "{{ $labels.instance }} has no leader"
+          description: "The member rejects writes and linearizable reads. If all members report this, the cluster has lost its quorum."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musternoleader
       - alert: MusterMemberApart
-        # It knows itself, too, and has no connection there.
+        # Subtract 1 because the known peers include the member itself.
         expr: sum by (job, instance) (etcd_network_known_peers{job=~".*muster.*"}) - 1 - (sum by (job, instance) (etcd_network_active_peers{job=~".*muster.*"}) or 0 * sum by (job, instance) (etcd_network_known_peers{job=~".*muster.*"})) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no connection to {{ $value }} of its peers"
-          description: "Members that can't reach each other fall behind, or elect leaders in turn."
+          description: "Members that can't reach each other fall behind, or cause repeated elections."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#mustermemberapart
       - alert: MusterLeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total{job=~".*muster.*"}[15m]) >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} changes of the leader in a quarter of an hour"
-          description: "Each one holds up writes for an election."
+          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in 15 minutes"
+          description: "Writes wait during each election."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterleaderchanges
       - alert: MusterDiskSlow
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*muster.*"}[5m])) > 0.25
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} waits {{ $value | humanizeDuration }} for its disk"
-          description: "Each write waits for the disks of a majority."
+          summary: "{{ $labels.instance }} has a p99 log sync latency of {{ $value | humanizeDuration }}"
+          description: "Each write waits for a disk sync on a majority of the members."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterdiskslow
       - alert: MusterSpaceLow
         # History does not count on a member that compacts it under pressure.
@@ -59,7 +60,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
-          description: "At 100 % the cluster refuses writes and new registrations. muster ctl doctor says whether history or live data fill it."
+          description: "At 100 % the cluster rejects writes and new registrations. Run muster ctl doctor to see whether history or live data fills the store."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterspacelow
       - alert: MusterSpaceGone
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*muster.*"} / (etcd_server_quota_backend_bytes{job=~".*muster.*"} > 0) > 0.95
@@ -67,7 +68,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
-          description: "The cluster refuses writes, or is about to."
+          description: "The cluster is rejecting writes, or soon will."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterspacegone
       - alert: MusterPrefixQuotaLow
         expr: |
@@ -77,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota"
-          description: "At 100 % writes that add to this prefix are refused. Other prefixes are not affected."
+          description: "At 100 % writes that add to this prefix are rejected. Other prefixes are not affected."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterprefixquotalow
       - alert: MusterDiskFull
         expr: muster_disk_free_bytes / muster_disk_size_bytes < 0.1
@@ -85,22 +86,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
-          description: "A member that can't write stops."
+          description: "The member will stop if the disk fills up."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterdiskfull
       - alert: MusterDiverged
         expr: max by (job, Member) (muster_server_diverged) > 0
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: "Member {{ $labels.Member }} has other data than the majority"
-          description: "It has stopped by itself and must be replaced."
+          summary: "Member {{ $labels.Member }} has data that differs from the majority"
+          description: "The member has stopped and must be replaced."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterdiverged
       - alert: MusterProposalsFail
         expr: rate(etcd_server_proposals_failed_total{job=~".*muster.*"}[5m]) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} fails to get {{ $value | humanize }} changes a second agreed"
+          summary: "{{ $labels.instance }} has {{ $value | humanize }} failed proposals per second"
           description: "Clients see writes that time out, or whose outcome is unknown."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterproposalsfail
       - alert: MusterRequestsFail
@@ -108,64 +109,64 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls of {{ $labels.grpc_method }} fail at {{ $labels.instance }}"
-          description: "For reasons that lie with the server, not with what was asked."
+          summary: "{{ $value | humanizePercentage }} of the calls to {{ $labels.grpc_method }} fail at {{ $labels.instance }}"
+          description: "The calls fail with server-side errors, not because the requests are invalid."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterrequestsfail
       - alert: MusterLeasesSuspect
         expr: muster_leases_suspect > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} leases have run out at once and are kept"
-          description: "So many registrations would have gone that the network is suspected rather than the services."
+          summary: "{{ $value }} leases expired at once and are being kept"
+          description: "So many registrations expired together that a network failure is more likely than service failures."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterleasessuspect
       - alert: MusterWatchersBehind
         expr: increase(muster_watch_fell_behind_total[15m]) > 20
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has watchers that read slower than is written"
-          description: "They see changes late."
+          summary: "{{ $labels.instance }} has watchers that cannot keep up with writes"
+          description: "These watchers receive events late."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterwatchersbehind
       - alert: MusterUpgradeUnfinished
         expr: max by (job) (muster_server_feature_level) > min by (job) (muster_cluster_feature_level)
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Members of {{ $labels.job }} are of different releases"
-          description: "What the newer one brought is refused until all are upgraded."
+          summary: "Members of {{ $labels.job }} run different releases"
+          description: "New features are disabled until all members are upgraded."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterupgradeunfinished
       - alert: MusterFilesLow
         expr: process_open_fds{job=~".*muster.*"} / process_max_fds > 0.8 unless on (job, instance) up{service!="", instance!~".+:[0-9]+"}
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of the files and connections it may open"
-          description: "At 100 % it refuses connections."
+          summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its file descriptor limit"
+          description: "At 100 % the member cannot accept connections."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterfileslow
       - alert: MusterDNSStale
         expr: muster_dns_index_staleness_seconds > 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "DNS at {{ $labels.instance }} answers from what it knew {{ $value | humanizeDuration }} ago"
-          description: "Instances that have come or gone since are not seen."
+          summary: "DNS at {{ $labels.instance }} is serving data that is {{ $value | humanizeDuration }} old"
+          description: "Answers do not reflect instances that were added or removed since then."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterdnsstale
       - alert: MusterLinkStale
         expr: min by (job, dc, copy) (muster_link_age_seconds) > 45
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has a stale copy of data centre {{ $labels.dc }} ({{ $labels.copy }})"
-          description: "Changes there are not seen, and failover uses that data centre last."
+          summary: "{{ $labels.job }} has a stale replica of data centre {{ $labels.dc }} ({{ $labels.copy }})"
+          description: "Remote changes are not arriving, and failover uses that data centre last."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkstale
       - alert: MusterLinkDeletesHeld
         expr: min by (job, dc, copy) (muster_link_deletes_held) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} holds back the deletes of data centre {{ $labels.dc }} ({{ $labels.copy }})"
-          description: "That cluster was restored or founded anew. The copy keeps deleted keys until the source is accepted."
+          summary: "{{ $labels.job }} is postponing deletes from data centre {{ $labels.dc }} ({{ $labels.copy }})"
+          description: "The remote cluster was restored or bootstrapped again. The replica keeps deleted keys until you run muster link with --accept-source."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkdeletesheld
       - alert: MusterLinkKeysSkipped
         expr: min by (job, dc, copy) (muster_link_skipped_keys) > 0
@@ -173,7 +174,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} lacks {{ $value }} keys of data centre {{ $labels.dc }} ({{ $labels.copy }})"
-          description: "The link cannot store them, and copies the others."
+          description: "The link cannot store these keys. It still replicates the others."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musterlinkkeysskipped
       - alert: MusterAgentProblem
         # The part "services" also counts failing health checks, which are not the agent's problem.
@@ -181,6 +182,6 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The agent at {{ $labels.instance }} has a problem in its part {{ $labels.part }}"
-          description: "muster agent status on that host names the problem and the remedy."
+          summary: "The agent at {{ $labels.instance }} has a problem in the component {{ $labels.part }}"
+          description: "Run muster agent status on that host to see the problem and the fix."
           runbook_url: https://github.com/musterhq/muster/blob/main/docs/operate/alerts.md#musteragentproblem

@@ -1,4 +1,4 @@
-# Each alert, fired by what it is for; and a cluster that is well, which fires none.
+# Checks that each alert fires under its condition, and that none fires for a healthy cluster.
 # promtool test rules alerts_test.yaml
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
@@ -34,7 +34,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="muster",instance="10.0.0.1:2379"}', values: 1x90}
-      # as docs/reference/http.md has services scraped, and as people call that job
+      # Services scraped as in docs/reference/http.md, under typical job names.
       - {series: 'up{job="services",instance="web-1",service="web"}', values: 0x90}
       - {series: 'up{job="muster",instance="web-1",service="web"}', values: 0x90}
       - {series: 'up{job="muster-services",instance="web-2",service="web"}', values: 1x90}

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: muster
-description: Coordination store, service registry and DNS, speaking etcd's wire
+description: etcd-compatible coordination store, service registry and DNS server
 type: application
 version: 0.1.0
 appVersion: 0.0.0

@@ -14,7 +14,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{- /* The join token that the chart of release 62f3652 made up. Running members know it, so it stays. */}}
+{{- /* The join token that the chart of release 0.2.0 generated. Running members use it, so it is kept. */}}
 {{- define "muster.earlierToken" -}}
 {{ lookup "v1" "Secret" .Release.Namespace (printf "%s-join" (include "muster.name" .)) | default dict | dig "data" "token" "" }}
 {{- end }}

@@ -11,7 +11,7 @@ spec:
     - {name: dns, port: 53, targetPort: dns, protocol: UDP}
     - {name: dns-tcp, port: 53, targetPort: dns-tcp}
 ---
-# Gives each member its name, also before it is ready: the others have to find it for that.
+# Gives each member a DNS name even before it is ready, because it needs its peers to become ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -5,14 +5,14 @@
 {{- range $i := until (max 1 (int .Values.replicas) | int) }}
 {{- $peers = append $peers (printf "%s://%s-%d.%s:2380" $scheme $name $i $domain) }}
 {{- end }}
-{{- /* The names that HTTP clients in the cluster know the members by: the Services' and the pod's, each with as much of the domain as they like. */}}
+{{- /* The host names that HTTP clients may use: those of the Services and the pod, short or qualified. */}}
 {{- $hosts := list }}
 {{- range $host := list $name (printf "%s-members" $name) (printf "$(MUSTER_NAME).%s-members" $name) }}
 {{- range $domain := list "" (printf ".%s" $.Release.Namespace) (printf ".%s.svc" $.Release.Namespace) (printf ".%s.svc.%s" $.Release.Namespace (default "cluster.local" $.Values.clusterDomain)) }}
 {{- $hosts = append $hosts (print $host $domain) }}
 {{- end }}
 {{- end }}
-{{- /* In this order, as a variable may refer to earlier ones. */}}
+{{- /* The order matters, because a variable may refer to earlier ones. */}}
 {{- $settings := list
   (list "MUSTER_DATA_DIR" "/var/lib/muster/data")
   (list "MUSTER_LISTEN_CLIENT_URLS" (printf "%s://0.0.0.0:2379" $scheme))
@@ -42,7 +42,7 @@
   (list "MUSTER_HOST_WHITELIST" (join "," $hosts))
 ) }}
 {{- end }}
-{{- /* What .Values.env says stands instead: Kubernetes refuses some changes of a list that has a name twice. */}}
+{{- /* .Values.env replaces these entries, because Kubernetes rejects some updates to a list with duplicate names. */}}
 {{- $env := dict }}
 {{- range $variable, $value := .Values.env }}
 {{- $_ := set $env $variable (kindIs "float64" $value | ternary (int64 $value) $value | toString) }}
@@ -55,7 +55,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-members
-  # The first cluster is founded once all members run.
+  # The cluster bootstraps only when all members are running.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "muster.selector" . | nindent 6 }}
@@ -66,7 +66,7 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      # Kubernetes would give the pods variables that look like settings.
+      # Service links would add environment variables that look like Muster settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
@@ -85,7 +85,7 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      # A node that fails takes one member along, if there are enough of them.
+      # Spread members across nodes where possible, so that a node failure affects only one.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -119,7 +119,7 @@ spec:
             - {name: metrics, containerPort: 2381}
             - {name: dns, containerPort: 8600, protocol: UDP}
             - {name: dns-tcp, containerPort: 8600}
-          # Nothing is alive before it has found the others, however long that takes.
+          # There is no liveness probe, because a member may wait indefinitely for its peers.
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/discovery/probe"
+	"github.com/musterhq/muster/internal/httpx"
 )
 
 // API returns the handler by which the services of this machine talk to the registrar:
@@ -41,8 +42,8 @@ func (r *Registrar) API() http.Handler {
 		_, _ = io.WriteString(w, "ready\n")
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		if req.Header.Get("Origin") != "" || req.Header.Get("Sec-Fetch-Site") != "" {
-			http.Error(w, "requests from web pages are refused", http.StatusForbidden)
+		if err := httpx.NoBrowsers.Check(req); err != nil {
+			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
 		mux.ServeHTTP(w, req)

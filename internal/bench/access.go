@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/bench/h2load"
+	"github.com/musterhq/muster/internal/config"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -31,7 +32,7 @@ func (c *credentials) addFlags(f *pflag.FlagSet) {
 func (c *credentials) access(ctx context.Context, addr string, secure bool) (a h2load.Access, err error) {
 	if secure || c.ca+c.cert+c.key != "" {
 		if a.TLS, err = sdk.LoadTLS(c.ca, c.cert, c.key); err != nil {
-			return a, usageError{fmt.Errorf("--cacert, --cert and --key: %w", err)}
+			return a, config.Usage(fmt.Errorf("--cacert, --cert and --key: %w", err))
 		}
 	}
 	if c.user == "" {

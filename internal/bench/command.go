@@ -16,17 +16,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/bench/h2load"
+	"github.com/musterhq/muster/internal/config"
 )
 
-// usageError is a mistake in what was asked for: exit code 2.
-type usageError struct{ error }
-
-func (e usageError) Unwrap() error { return e.error }
-
-// ExitCode is read by main.
-func (usageError) ExitCode() int { return 2 }
-
-func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
+func usagef(format string, args ...any) error { return config.Usage(fmt.Errorf(format, args...)) }
 
 // Command is "muster bench".
 func Command() *cobra.Command {
@@ -40,7 +33,7 @@ by itself if that is on this machine. Ctrl-C prints what was measured so far.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 	cmd.AddCommand(putCommand(), rangeCommand(), watchCommand(), leaseCommand(), grpcCommand(), dnsCommand(), queueCommand(), topicCommand(),
 		recipesCommand(), discoveryCommand(), compareCommand(), compareDNSCommand(), compareDiscoveryCommand(), compareBlockingCommand(), soakCommand())
 	return cmd

@@ -22,13 +22,14 @@ import (
 )
 
 const (
-	// loginTimeout leaves part of a confirmation's time for a call without a login.
+	// loginTimeout is shorter than a confirmation's timeout, to leave time for a call without a
+	// login.
 	loginTimeout = 3 * time.Second
 	// refusedAfter is how many consecutive logins must time out to count as a refusal.
 	refusedAfter = 3
 )
 
-// credentialState is what the agent knows about its own credentials.
+// credentialState is the state of the agent's own credentials.
 type credentialState struct {
 	failures atomic.Int64 // consecutive logins that failed although the cluster was reachable
 	tlsFiles string       // tlsDigest at the start or the last reload; guarded by agent.reloading
@@ -77,14 +78,14 @@ func (c *callerConfig) checkPasswordFile() error {
 	return nil
 }
 
-// history returns the history that the agent is bound to. Any goroutine may call it.
+// history returns the history that the agent is bound to. It is safe for concurrent use.
 func (a *agent) history() historyid.ID {
 	id, _ := historyid.Parse(a.client.History()) // the client returns only valid IDs
 	return id
 }
 
-// authEpoch returns the cluster's version of users and roles. It first asks on the connection that
-// feeds the copy, so that the copy cannot be back from an outage before the permissions are.
+// authEpoch returns the cluster's version of users and roles. It first tries the connection that
+// feeds the copy, so that after an outage the copy cannot recover before the permissions do.
 func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 	epoch, _, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) { return a.authStatus(ctx) })
 	if status.Code(err) == codes.Unimplemented { // the release has no authentication
@@ -93,7 +94,7 @@ func (a *agent) authEpoch(ctx context.Context) (authcache.Epoch, error) {
 	return epoch, err
 }
 
-// authStatus calls AuthStatus, and notes whether the agent can log in.
+// authStatus calls AuthStatus and records whether the agent can log in.
 func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) {
 	own, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
@@ -106,8 +107,8 @@ func (a *agent) authStatus(ctx context.Context) (*pb.AuthStatusResponse, error) 
 	if refused {
 		a.credentials.failures.Store(refusedAfter)
 	}
-	// The call needs no login. If it succeeds without one, the login was at fault: members delay
-	// the logins of a user whose password has been wrong, until they time out.
+	// AuthStatus needs no login. If it succeeds without one, the login caused the failure: after a
+	// wrong password, members delay a user's logins until they time out.
 	r, err = pb.NewAuthClient(a.callers.client.Conn()).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if err == nil && !refused && r.Enabled && a.cfg.access.User != "" {
 		a.credentials.failures.Add(1)

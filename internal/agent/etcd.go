@@ -28,17 +28,17 @@ type etcdPart struct {
 
 func (p *etcdPart) declare(s *schema) {
 	f := s.flags
-	f.StringSliceVar(&p.listen, "etcd-listen", nil, "serve etcd's v3 API here: host:port, unix:PATH, or several")
-	f.StringSliceVar(&p.prefixes, "etcd-prefixes", nil, "key prefixes to keep on disk for serializable reads, also while the cluster is unreachable")
-	f.StringVar(&p.advertise, "etcd-advertise-client-url", "", "client URL to put in member lists, so that clients that sync their endpoints stay here")
-	f.IntVar(&p.maxRequestBytes, "etcd-max-request-bytes", 2<<20, "largest request that the etcd endpoint passes on")
-	f.StringVar(&p.tls.Cert, "etcd-cert-file", "", "certificate of the etcd endpoint, which then speaks TLS")
-	f.StringVar(&p.tls.Key, "etcd-key-file", "", "key of that certificate")
-	f.StringVar(&p.tls.CA, "etcd-trusted-ca-file", "", "accept only connections with a client certificate from these authorities")
+	f.StringSliceVar(&p.listen, "etcd-listen", nil, "addresses on which to serve etcd's v3 API (host:port or unix:PATH)")
+	f.StringSliceVar(&p.prefixes, "etcd-prefixes", nil, "key prefixes to cache on disk, for serializable reads that work while the cluster is unreachable")
+	f.StringVar(&p.advertise, "etcd-advertise-client-url", "", "client URL to report in member lists, so that clients that sync their endpoints keep using the agent")
+	f.IntVar(&p.maxRequestBytes, "etcd-max-request-bytes", 2<<20, "maximum size of a request to the etcd endpoint")
+	f.StringVar(&p.tls.Cert, "etcd-cert-file", "", "certificate file that enables TLS on the etcd endpoint")
+	f.StringVar(&p.tls.Key, "etcd-key-file", "", "private key file for the etcd endpoint's certificate")
+	f.StringVar(&p.tls.CA, "etcd-trusted-ca-file", "", "CA file; clients of the etcd endpoint must present a certificate signed by one of these CAs")
 	f.StringVar(&p.tls.CRL, "etcd-client-crl-file", "", "list of revoked client certificates")
 }
 
-// flagNames returns the flag for the address, and what the other flags begin with.
+// flagNames returns the name of the address flag and the prefix of the other flags.
 func (p *etcdPart) flagNames() (listen, prefix string) {
 	if p.asGRPCProxy {
 		return "listen-addr", ""
@@ -65,9 +65,9 @@ func (p *etcdPart) validate(c *settings) error {
 		case bare != address && !p.tls.Used():
 			errs = append(errs, fmt.Errorf("--%s %q needs --%[3]scert-file and --%[3]skey-file", listen, address, prefix))
 		case strings.HasPrefix(address, "http://") && p.tls.CA != "":
-			errs = append(errs, fmt.Errorf("--%s %q would let clients in without the certificate that --%strusted-ca-file demands: write https://", listen, address, prefix))
+			errs = append(errs, fmt.Errorf("--%s %q would accept clients without the certificate that --%strusted-ca-file requires: use https://", listen, address, prefix))
 		case slices.ContainsFunc(c.access.Endpoints, func(e string) bool { return sameSocket(bare, e) }):
-			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so calls would go in a circle: name the members there", listen, address))
+			errs = append(errs, fmt.Errorf("--%s %q is also in --endpoints, so calls would go in a circle: set --endpoints to the members' addresses", listen, address))
 		case !p.asGRPCProxy && c.access.Cert != "" && p.tls.CA == "" && checkLocal(listen, bare) != nil:
 			errs = append(errs, fmt.Errorf("--%s %q would let other hosts reach the cluster without a client certificate: "+
 				"use a loopback address, or add --%strusted-ca-file", listen, address, prefix))
@@ -76,7 +76,7 @@ func (p *etcdPart) validate(c *settings) error {
 	return errors.Join(errs...)
 }
 
-// sameSocket reports whether an endpoint plainly leads to a listening address.
+// sameSocket reports whether an endpoint refers to a listening address, without resolving names.
 func sameSocket(address, endpoint string) bool {
 	normal := func(s string) string {
 		_, s = splitAddress(strings.TrimSuffix(strings.TrimPrefix(s, "https://"), "/"))
@@ -142,7 +142,8 @@ func (p *etcdPart) start(ctx context.Context, a *agent) error {
 	return nil
 }
 
-// ports groups the addresses by socket. With a certificate, only those with http:// speak plain text.
+// ports groups the addresses by socket. With a certificate, only http:// addresses accept plain
+// text.
 func (p *etcdPart) ports(secure *tls.Config) map[string]etcdproxy.Port {
 	ports := map[string]etcdproxy.Port{}
 	for _, address := range p.listen {
@@ -158,7 +159,7 @@ func (p *etcdPart) ports(secure *tls.Config) map[string]etcdproxy.Port {
 	return ports
 }
 
-// serverTLS returns nil for plain text.
+// serverTLS returns the endpoint's TLS configuration, or nil if TLS is not configured.
 func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 	if !p.tls.Used() {
 		return nil, nil
@@ -173,14 +174,15 @@ func (p *etcdPart) serverTLS(a *agent) (*tls.Config, error) {
 	secure.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		t, err := current(hello)
 		if err == nil && t.ClientAuth == tls.NoClientCert {
-			t.ClientAuth = tls.RequestClientCert // so that a user by certificate can be refused by name
+			// so that the error for certificate authentication can name the user
+			t.ClientAuth = tls.RequestClientCert
 		}
 		return t, err
 	}
 	return secure, nil
 }
 
-// reload refuses TLS files that cannot be used. Each handshake picks up usable ones by itself.
+// reload only validates the TLS files, because each handshake loads the current ones.
 func (p *etcdPart) reload(part) (func(), error) { return nil, p.loadTLS() }
 
 func (p *etcdPart) loadTLS() error {

@@ -15,7 +15,7 @@ func TestEtcdEndpointRefusesSettingsThatCannotWorkOrLetStrangersIn(t *testing.T)
 		"--etcd-listen :1 --etcd-trusted-ca-file ca":      "needs TLS",
 		"--etcd-listen :1 --endpoints http://localhost:1": "in a circle",
 		"--etcd-listen :1 --cert c":                       "other hosts",
-		"--etcd-listen http://:1" + secure:                "write https://",
+		"--etcd-listen http://:1" + secure:                "use https://",
 		"--etcd-listen :1 --cert c" + secure:              "<nil>",
 		"--etcd-listen unix:s,[::1]:1 --cert c":           "<nil>",
 	} {

@@ -11,10 +11,10 @@ import (
 const (
 	// Small is the size up to which a message need not be counted.
 	Small = 32 << 10
-	// MaxWait is how long a caller waits for room or for a turn, unless its queue is advancing.
+	// MaxWait is how long a caller waits for room or at a Gate, unless its queue is advancing.
 	MaxWait = 10 * time.Second
-	// fewClients is the number of large requests that count as ordinary load. They wait for slow
-	// clients for as long as these make progress.
+	// fewClients is the number of large requests that count as ordinary load. Up to this number,
+	// requests keep waiting for slow clients as long as those clients make progress.
 	fewClients = 32
 )
 
@@ -33,19 +33,21 @@ func Account(user, remoteAddr string) string {
 	return "\x00" + remoteAddr
 }
 
-// Budget is a number of bytes that accounts share. It is safe for concurrent use.
+// A Budget is an amount of memory that accounts share. It is safe for concurrent use.
 type Budget struct {
 	limit      int64
 	inbound    *Budget
 	converting *Gate        // see Convert
 	oversize   *Gate        // nil unless LimitOversize was called
-	serving    atomic.Int64 // requests within Serve
+	serving    atomic.Int64 // number of requests in Serve
 	ledger     atomic.Pointer[Ledger]
 
-	mu        sync.Mutex // guards the fields below, and all accounts, holds and gates
-	used      int64
-	excess    int64               // what single accounts hold beyond the limit; it must not use up the overdraft of others
-	accounts  map[string]*account // those that hold bytes, have a turn or wait
+	mu   sync.Mutex // guards the fields below, and all accounts, holds and gates
+	used int64
+	// bytes that single accounts hold beyond the limit; they do not reduce the overdraft of other
+	// accounts
+	excess    int64
+	accounts  map[string]*account // accounts that hold bytes or a slot, or are waiting
 	waiting   map[*queue]struct{} // the queues that are not empty
 	grants    uint64
 	admitted  time.Time // when a waiter was last admitted
@@ -58,11 +60,11 @@ type account struct {
 	name      string
 	used      int64
 	completed time.Time          // when one of its holds last ended without an abort
-	holds     map[*Hold]struct{} // those with bytes
+	holds     map[*Hold]struct{} // holds that are not empty
 	queues    map[*Gate]*queue   // the nil gate is for Acquire
 }
 
-// New returns a budget of size bytes: two thirds for answers and one third for requests.
+// New returns a budget of size bytes: two thirds for responses and one third for requests.
 func New(size int64) *Budget {
 	b := newPart(size - size/3)
 	b.inbound = newPart(size / 3)
@@ -103,15 +105,15 @@ func (b *Budget) Stats() Stats {
 	return s
 }
 
-// manyRequests is the number of open HTTP requests whose stacks and buffers, which are not
+// manyRequests is the number of open HTTP requests at which their stacks and buffers, which are not
 // charged, take about as much memory as a budget.
 const manyRequests = 500
 
-// Pressed reports whether clients hold much memory: half of b is in use, a caller waits, or many
-// streams or HTTP requests are open.
+// Pressed reports whether there is memory pressure from clients: half of b is in use, a caller is
+// waiting, or many streams or HTTP requests are open.
 func (b *Budget) Pressed() bool {
 	s := b.Stats()
-	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests || b.ledger.Load().pressed()
+	return s.Used > s.Limit/2 || s.Waiting > 0 || b.serving.Load() >= manyRequests || b.ledger.Load().underPressure()
 }
 
 func (b *Budget) account(name string) *account {
@@ -131,7 +133,7 @@ func (b *Budget) forgetIfIdle(a *account) {
 
 func (b *Budget) share() int64 { return b.limit / int64(max(1, len(b.accounts))) }
 
-// ceiling is the use at which accounts below their share have to wait too.
+// ceiling returns the usage at which even accounts below their share must wait.
 func (b *Budget) ceiling() int64 { return b.limit + b.limit/4 }
 
 func (b *Budget) hasRoom(a *account) bool {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// fill opens holders of an account until the budget is full. Each closes itself when aborted.
+// fill opens holds for an account until the budget is full. Each hold closes itself when aborted.
 func fill(b *Budget, account string) (holds []*Hold) {
 	for b.Stats().Used < b.limit {
 		var h *Hold
@@ -33,7 +33,7 @@ func TestAFullBudgetRefusesItsLargestAccountAndServesOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(150)
 		holds := fill(b, "heavy")
-		holds[0].Charge(40) // the last answer turned out large
+		holds[0].Charge(40) // the last response turned out to be large
 		for _, h := range holds {
 			h.Busy()
 		}
@@ -105,7 +105,7 @@ func TestOneAnswerLargerThanTheBudgetLeavesRoom(t *testing.T) {
 func TestAccountsGetEqualTurnsHoweverManyCallersTheyHave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(150).NewGate()
-		g.turns = 4
+		g.slots = 4
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		turns := make(chan string, 10_000)

@@ -1,35 +1,35 @@
 // Package budget bounds the memory and work that a process spends on its clients, and divides them
-// fairly among accounts. A process has one [Budget] for all its listeners. An account is a user, or
-// an address without authentication; see [Account]. Messages up to [Small] bypass the budget.
+// fairly among accounts. A process has one [Budget] for all its listeners. An account is a user or,
+// without authentication, an address; see [Account]. Messages up to [Small] bypass the budget.
 //
 // # Bytes
 //
 // A [Hold] counts the bytes of one request, stream or connection. Acquire waits for room before the
 // bytes are allocated, and Charge counts bytes that already exist. There is room while the budget
-// is not full, so an account that is alone may use all of it. An account below an equal share may
-// overdraw a full budget by a quarter, and so does not wait for the others. A caller that has waited
-// for [MaxWait] gets [ErrExhausted], unless its queue is advancing.
+// is not full, so a sole account may use all of it. An account below an equal share may overdraw a
+// full budget by a quarter, and so does not wait for the others. A caller that has waited for
+// [MaxWait] gets [ErrExhausted], unless its queue is advancing.
 //
 // While the budget is full, it aborts holders whose clients make no progress, starting with the
 // largest account.
 //
 // Requests that are being read have their own part, [Budget.Inbound], so that they cannot use up
-// the room that their answers need.
+// the room that their responses need.
 //
 // # Work
 //
-// A [Gate] bounds how many large answers are built at once:
+// A [Gate] bounds how many large responses are built at once:
 //
-//	leave, err := gate.Enter(ctx, account) // waits for a turn and for room
+//	leave, err := gate.Enter(ctx, account) // waits for a slot and for room
 //	if err != nil {
 //		return err
 //	}
-//	answer := build()
+//	response := build()
 //	hold := b.Open(account, closeConnection)
 //	defer hold.Close()
-//	hold.Charge(len(answer))
-//	leave() // before anything that waits for a client or an event
-//	send(answer) // calls hold.Progress as the client reads
+//	hold.Charge(len(response))
+//	leave()        // before anything that waits for a client or an event
+//	send(response) // calls hold.Progress as the client reads
 //
 // # HTTP
 //

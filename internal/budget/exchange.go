@@ -22,8 +22,8 @@ type exchange struct {
 	gate    *Gate
 
 	mu       sync.Mutex // guards the fields below
-	leave    func()     // ends the turn; nil without one
-	out      *Hold      // nil until the answer is large
+	leave    func()     // releases the gate's slot; nil if none is held
+	out      *Hold      // nil until the response is large
 	kept     int
 	written  int64
 	writing  bool
@@ -32,7 +32,7 @@ type exchange struct {
 	finished bool
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the underlying writer for http.ResponseController.
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 // genericErrors are the statuses with which handlers report a failed read or call.
@@ -42,7 +42,7 @@ func (x *exchange) WriteHeader(code int) {
 	x.mu.Lock()
 	refused := x.refused
 	x.mu.Unlock()
-	// Other codes say more, such as 504 for an unknown outcome.
+	// Keep more specific codes, such as 504 for an unknown outcome.
 	if refused && slices.Contains(genericErrors, code) {
 		code = http.StatusTooManyRequests
 		x.Header().Set("Retry-After", "1")
@@ -54,10 +54,10 @@ func (x *exchange) Write(p []byte) (int, error) { return x.send(x.ResponseWriter
 
 func (x *exchange) Flush() { _ = x.FlushError() } // the next write fails too
 
-// FlushError is for http.ResponseController.
+// FlushError implements flushing for http.ResponseController.
 func (x *exchange) FlushError() error {
 	defer x.endWrite(x.beginWrite(0))
-	if err := x.progress(); err != nil {
+	if err := x.extendDeadline(); err != nil {
 		return err
 	}
 	return http.NewResponseController(x.ResponseWriter).Flush()
@@ -82,7 +82,7 @@ func (w hijackedWriter) Write(p []byte) (int, error) { return w.x.send(w.conn, p
 func (x *exchange) send(w io.Writer, p []byte) (done int, err error) {
 	defer x.endWrite(x.beginWrite(len(p)))
 	for {
-		if err := x.progress(); err != nil {
+		if err := x.extendDeadline(); err != nil {
 			return done, err
 		}
 		n, err := w.Write(p[done:min(done+chunk, len(p))])
@@ -92,7 +92,7 @@ func (x *exchange) send(w io.Writer, p []byte) (done int, err error) {
 	}
 }
 
-// beginWrite ends the turn and returns the bytes that it has charged for a write of n.
+// beginWrite releases the gate's slot, charges a write of n bytes and returns the amount charged.
 func (x *exchange) beginWrite(n int) (charged int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -114,12 +114,12 @@ func (x *exchange) endWrite(charged int) {
 	}
 	x.settle()
 	if !x.aborted {
-		x.setWriteDeadline(time.Time{}) // in HTTP/2 it would also end an idle stream
+		x.setWriteDeadline(time.Time{}) // in HTTP/2 a deadline would also end an idle stream
 	}
 }
 
-// progress gives the client StallTime for the next chunk.
-func (x *exchange) progress() error {
+// extendDeadline gives the client StallTime to read the next chunk.
+func (x *exchange) extendDeadline() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.aborted {
@@ -130,7 +130,8 @@ func (x *exchange) progress() error {
 	return nil
 }
 
-// settle exempts the request from being reclaimed unless it waits for its client.
+// settle exempts the request from being reclaimed unless it is waiting for its
+// client.
 func (x *exchange) settle() {
 	if !x.writing {
 		x.out.Busy()
@@ -144,7 +145,7 @@ func (x *exchange) answerHold() *Hold {
 	return x.out
 }
 
-// enter takes a turn at g unless the request has one.
+// enter acquires a slot of g unless the request already holds one.
 func (x *exchange) enter(ctx context.Context, g *Gate) error {
 	x.mu.Lock()
 	building := x.leave != nil
@@ -173,7 +174,7 @@ func (x *exchange) endTurn() {
 	}
 }
 
-// note records a refusal by the budget and returns err.
+// note records whether err is ErrExhausted, and returns err.
 func (x *exchange) note(err error) error {
 	if errors.Is(err, ErrExhausted) {
 		x.mu.Lock()
@@ -191,7 +192,8 @@ func (x *exchange) abort() {
 		x.aborted = true
 		past := time.Unix(1, 0)
 		x.setWriteDeadline(past)
-		_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(past) // see setWriteDeadline
+		// see setWriteDeadline
+		_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(past)
 	}
 }
 

@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// Gate bounds how many large answers of one kind are built at once. Accounts take turns.
+// Gate bounds how many large responses of one kind are built at once. Accounts take turns.
 //
-// A gate has a turn for each processor but one, which is left to small requests. An account without
-// a turn gets one beyond that, so it does not wait for another account's long work.
+// A gate has a slot for each processor but one, which is left for small requests. An account that
+// holds no slot gets an extra one, so it does not wait for another account's long-running work.
 type Gate struct {
 	budget  *Budget
-	turns   int
+	slots   int
 	running int // guarded by budget.mu
 }
 
-// extraTurns bounds the turns that a gate grants beyond its own to accounts that have none.
-const extraTurns = 3
+// extraSlots bounds the additional slots that a full gate grants to accounts that hold none.
+const extraSlots = 3
 
-// NewGate returns a gate that admits callers only while b has room for them. Work that holds a turn
+// NewGate returns a gate that admits callers only while b has room for them. Work that holds a slot
 // may enter another gate, but not the same one.
 func (b *Budget) NewGate() *Gate {
 	if b == nil {
 		return nil
 	}
-	return &Gate{budget: b, turns: max(1, runtime.GOMAXPROCS(0)-1)}
+	return &Gate{budget: b, slots: max(1, runtime.GOMAXPROCS(0)-1)}
 }
 
-// Enter waits for a turn and for room in the budget. It returns ErrExhausted or the error of ctx.
-// The caller must charge what it has built and call leave before it waits for a client or an event.
-// Leave may be called more than once.
+// Enter waits for a slot and for room in the budget. It fails with ErrExhausted or the error of
+// ctx. The caller must charge the memory that it has allocated and call leave before it waits for a
+// client or an event. Calling leave more than once is safe.
 func (g *Gate) Enter(ctx context.Context, account string) (leave func(), err error) {
 	if g == nil {
 		return func() {}, nil
@@ -47,7 +47,7 @@ func (g *Gate) Enter(ctx context.Context, account string) (leave func(), err err
 		defer b.mu.Unlock()
 		g.running--
 		q.running--
-		b.tidy(q)
+		b.removeIfIdle(q)
 		b.dispatch()
 	}), nil
 }
@@ -58,7 +58,7 @@ type queue struct {
 	gate    *Gate
 	waiters list.List
 	running int
-	served  uint64 // the number of the last grant
+	served  uint64 // sequence number of the last grant
 }
 
 type waiter struct {
@@ -74,10 +74,10 @@ func (b *Budget) admits(q *queue) bool {
 	if (g == nil || g != b.converting) && !b.hasRoom(q.account) {
 		return false
 	}
-	return g == nil || g.running < g.turns || q.running == 0 && g.running < g.turns+extraTurns
+	return g == nil || g.running < g.slots || q.running == 0 && g.running < g.slots+extraSlots
 }
 
-// grant gives q a turn at its gate, if it has one, and calls take.
+// grant gives q a slot at its gate, if it has a gate, and calls take.
 func (b *Budget) grant(q *queue, take func()) {
 	b.grants++
 	q.served = b.grants
@@ -88,10 +88,10 @@ func (b *Budget) grant(q *queue, take func()) {
 	if take != nil {
 		take()
 	}
-	b.tidy(q)
+	b.removeIfIdle(q)
 }
 
-func (b *Budget) tidy(q *queue) {
+func (b *Budget) removeIfIdle(q *queue) {
 	if q.waiters.Len() > 0 {
 		return
 	}
@@ -102,7 +102,7 @@ func (b *Budget) tidy(q *queue) {
 	}
 }
 
-// wait returns once the caller has been granted its turn or its bytes.
+// wait blocks until the caller has been granted its slot or its bytes.
 func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*queue, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -120,11 +120,11 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 		return q, nil
 	}
 	w := &waiter{since: time.Now(), take: take, granted: make(chan struct{})}
-	place := q.waiters.PushBack(w)
+	element := q.waiters.PushBack(w)
 	b.waiting[q] = struct{}{}
 	b.scheduleSweep()
 
-	for again := true; again; again = ctx.Err() == nil && b.advancing(q) {
+	for again := true; again; again = ctx.Err() == nil && b.isAdvancing(q) {
 		b.mu.Unlock()
 		select {
 		case <-w.granted:
@@ -139,8 +139,8 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 		default:
 		}
 	}
-	q.waiters.Remove(place)
-	b.tidy(q)
+	q.waiters.Remove(element)
+	b.removeIfIdle(q)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -148,7 +148,8 @@ func (b *Budget) wait(ctx context.Context, name string, g *Gate, take func()) (*
 	return nil, ErrExhausted
 }
 
-// refuseIfQueued counts a refusal and reports true if n callers of an account wait for bytes.
+// refuseIfQueued reports whether at least n callers of an account are waiting for bytes, and counts
+// a refusal if so.
 func (b *Budget) refuseIfQueued(name string, n int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -160,16 +161,17 @@ func (b *Budget) refuseIfQueued(name string, n int) bool {
 	return true
 }
 
-// advancing reports whether the waiters of q can expect room: their account has completed a transfer
-// lately. For a short queue it is enough that any waiter was admitted, or that any client is reading.
-func (b *Budget) advancing(q *queue) bool {
+// isAdvancing reports whether the waiters of q can expect room, because their account has recently
+// completed a transfer. For a short queue it is enough that any waiter was admitted, or that any
+// client is reading.
+func (b *Budget) isAdvancing(q *queue) bool {
 	if time.Since(q.account.completed) < slowGrace {
 		return true
 	}
-	return q.waiters.Len() <= fewClients && b.progressing()
+	return q.waiters.Len() <= fewClients && b.anyProgress()
 }
 
-func (b *Budget) progressing() bool {
+func (b *Budget) anyProgress() bool {
 	if time.Since(b.admitted) < slowGrace {
 		return true
 	}
@@ -183,7 +185,8 @@ func (b *Budget) progressing() bool {
 	return false
 }
 
-// dispatch admits waiters: first the queue with the fewest turns, then the one served longest ago.
+// dispatch admits waiters. It prefers the queue that holds the fewest slots, and then the one that
+// was served least recently.
 func (b *Budget) dispatch() {
 	for len(b.waiting) > 0 {
 		var next *queue

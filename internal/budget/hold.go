@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// How long a client may make no progress while the budget is full.
+// The grace periods are how long a client may make no progress while the budget is full.
 const (
-	slowGrace      = 8 * time.Second // no other account needs room, or few clients use the budget
+	slowGrace      = 8 * time.Second // if no other account needs room, or there are few clients
 	grace          = 2 * time.Second
-	graceOverShare = 500 * time.Millisecond // its account has more than an equal share
+	graceOverShare = 500 * time.Millisecond // if the account has more than an equal share
 	sweepInterval  = 50 * time.Millisecond
 )
 
@@ -21,13 +21,14 @@ type Hold struct {
 	budget *Budget
 	name   string
 	abort  func()
-	since  atomic.Pointer[time.Time] // the client's last progress; nil while the server is busy
+	// time of the client's last progress; nil while the server is busy
+	since atomic.Pointer[time.Time]
 
 	bytes           int64 // guarded by budget.mu, as are the flags
 	aborted, closed bool
-	number          uint64 // orders holds by their first bytes
+	number          uint64 // orders holds by the time of their first charge
 	relayed         bool   // see OpenRelayed
-	turn            *queue // at budget.oversize; guarded by budget.mu
+	slot            *queue // the slot held at budget.oversize; guarded by budget.mu
 }
 
 // Open returns an empty hold. It takes no lock.
@@ -42,8 +43,8 @@ func (b *Budget) Open(account string, abort func()) *Hold {
 	return &Hold{budget: b, name: account, abort: abort}
 }
 
-// OpenRelayed is Open for bytes on their way to a handler in this process. That handler's own hold
-// shows the progress of its client, so this one is reclaimed only after StallTime.
+// OpenRelayed is like Open for bytes that are sent to a handler in this process. That handler's own
+// hold tracks the progress of its client, so this hold is reclaimed only after StallTime.
 func (b *Budget) OpenRelayed(account string, abort func()) *Hold {
 	h := b.Open(account, abort)
 	if h != nil {
@@ -58,8 +59,8 @@ func (h *Hold) Acquire(ctx context.Context, n int) error {
 	if h == nil {
 		return nil
 	}
-	if h.needsTurn(int64(n)) {
-		return h.acquireInTurn(ctx, int64(n))
+	if h.needsSlot(int64(n)) {
+		return h.acquireWithSlot(ctx, int64(n))
 	}
 	_, err := h.budget.wait(ctx, h.name, nil, func() { h.add(int64(n)) })
 	return err
@@ -75,7 +76,7 @@ func (h *Hold) Charge(n int) {
 	h.add(int64(n))
 }
 
-// Release returns n bytes, which counts as progress.
+// Release returns n bytes to the budget, which counts as progress.
 func (h *Hold) Release(n int) {
 	if h == nil {
 		return
@@ -87,7 +88,7 @@ func (h *Hold) Release(n int) {
 	h.budget.dispatch()
 }
 
-// Close returns all bytes. Later calls on h count nothing.
+// Close returns all bytes to the budget. Later calls on h have no effect on it.
 func (h *Hold) Close() {
 	if h == nil {
 		return
@@ -99,23 +100,24 @@ func (h *Hold) Close() {
 	h.budget.dispatch()
 }
 
-// Progress records that the holder waits for its client from now on. The first bytes of an empty
-// hold imply it. It takes no lock.
+// Progress records that the client has made progress and that the holder is now waiting for it.
+// Charging an empty hold implies Progress. It takes no lock.
 func (h *Hold) Progress() {
 	if h != nil {
 		h.since.Store(new(time.Now()))
 	}
 }
 
-// Busy records that the holder waits for the server. It is not aborted until the next Progress.
+// Busy records that the holder is waiting for the server. It is not aborted until the next
+// Progress.
 func (h *Hold) Busy() {
 	if h != nil {
 		h.since.Store(nil)
 	}
 }
 
-// weight returns the bytes that count. One answer that is larger than the budget must not keep
-// out all others, or be aborted for its size alone.
+// weight returns the bytes that count against the budget. The cap keeps a response that is larger
+// than the budget from blocking all others, or from being aborted for its size alone.
 func (h *Hold) weight() int64 { return min(h.bytes, h.budget.limit/2) }
 
 func (h *Hold) add(n int64) {
@@ -135,8 +137,8 @@ func (h *Hold) add(n int64) {
 	a.used += h.weight() - before
 	b.excess += max(0, a.used-b.limit)
 	b.used += h.weight() - before
-	if h.turn != nil && h.bytes <= b.limit/2 {
-		h.endTurn()
+	if h.slot != nil && h.bytes <= b.limit/2 {
+		h.releaseSlot()
 	}
 	if h.bytes == 0 {
 		if !h.aborted {
@@ -175,7 +177,7 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		idle    time.Duration
 	}
 	var candidates []candidate
-	now, used, starved := time.Now(), b.used, b.starved()
+	now, used, starved := time.Now(), b.used, b.hasStarvedAccount()
 	clients, oldest := 0, map[*account]*Hold{}
 	for q := range b.waiting {
 		clients += q.waiters.Len()
@@ -206,10 +208,11 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 		case c.hold.relayed:
 			allowed = StallTime
 		case spare && starved && used >= b.ceiling():
-			allowed = 0 // an account's slow clients must not keep another account from its first answer
+			// slow clients of one account must not block another account's first response
+			allowed = 0
 		case !b.othersWait(c.account) && used < 2*b.limit:
-			// TCP pauses for seconds on a congested link. The account's own waiters are not
-			// refused while its transfers complete, so they do not need the room either.
+			// TCP pauses for seconds on a congested link. The account's own waiters are not refused
+			// while its transfers complete, so they can keep waiting.
 			allowed = slowGrace
 			if now.Sub(c.account.completed) < slowGrace {
 				allowed = StallTime
@@ -228,7 +231,7 @@ func (b *Budget) chooseVictims() (victims []*Hold) {
 	return victims
 }
 
-// othersWait reports whether an account other than a waits for room or for a turn.
+// othersWait reports whether an account other than a is waiting for room or for a slot.
 func (b *Budget) othersWait(a *account) bool {
 	for q := range b.waiting {
 		if q.account != a {
@@ -238,8 +241,8 @@ func (b *Budget) othersWait(a *account) bool {
 	return false
 }
 
-// starved reports whether an account below its share has waited for some time.
-func (b *Budget) starved() bool {
+// hasStarvedAccount reports whether an account below its share has waited for graceOverShare.
+func (b *Budget) hasStarvedAccount() bool {
 	for q := range b.waiting {
 		if q.account.used < b.share() && time.Since(q.first().since) >= graceOverShare {
 			return true

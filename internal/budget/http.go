@@ -138,7 +138,7 @@ func WaitsForRoom(ctx context.Context) bool {
 	}
 	b := x.budget
 	b.mu.Lock()
-	full, progressing := b.used >= b.limit || len(b.waiting) > 0, b.progressing()
+	full, progressing := b.used >= b.limit || len(b.waiting) > 0, b.anyProgress()
 	b.mu.Unlock()
 	if full && !progressing {
 		NoteRefusal(ctx)

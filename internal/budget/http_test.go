@@ -112,7 +112,7 @@ func TestADozenSlowReadersOfLargeAnswersAreAllServed(t *testing.T) {
 				const size = 16 * chunk
 				b := New(6 * size)
 				gate := b.NewGate()
-				gate.turns = 1
+				gate.slots = 1
 				var readers sync.WaitGroup
 				for i := range 12 {
 					p := Policy{Account: strconv.Itoa(i % c.accounts), Gate: gate, Eager: true}

@@ -5,12 +5,12 @@ import (
 	"sync/atomic"
 )
 
-// Ledger bounds memory that clients hold for as long as they like, such as that of open streams.
-// Nothing waits for it and nothing is reclaimed. Once it is full, it admits only accounts below an
-// equal share, by a quarter more.
+// Ledger bounds memory that clients may hold indefinitely, such as that of open streams. Callers
+// never wait for it, and it reclaims nothing. Once it is full, it admits only accounts below an
+// equal share, up to a quarter beyond its limit.
 type Ledger struct {
 	limit int64
-	held  atomic.Int64 // by all tabs, whether or not it counts against limit
+	held  atomic.Int64 // bytes in all tabs, whether or not they count against limit
 
 	mu       sync.Mutex // guards the fields below
 	used     int64
@@ -39,7 +39,7 @@ func (l *Ledger) take(account string, n int64) bool {
 		if held == 0 {
 			accounts++
 		}
-		// Taking at most half of what is left keeps some for the next account.
+		// An account takes at most half of the remainder, which leaves some for the next one.
 		if held+n > min(l.limit/accounts, l.limit+l.limit/4-after) {
 			return false
 		}
@@ -48,7 +48,7 @@ func (l *Ledger) take(account string, n int64) bool {
 	return true
 }
 
-func (l *Ledger) give(account string, n int64) {
+func (l *Ledger) release(account string, n int64) {
 	if account == Unbounded {
 		return
 	}
@@ -64,10 +64,10 @@ func (l *Ledger) add(account string, n int64) {
 	}
 }
 
-func (l *Ledger) pressed() bool { return l != nil && l.held.Load() > l.limit/4 }
+func (l *Ledger) underPressure() bool { return l != nil && l.held.Load() > l.limit/4 }
 
-// Allowance is the number of bytes that one connection may hold before it draws on a Ledger. A fleet
-// of clients can thus exceed the ledger, and ordinary clients never take its lock.
+// Allowance is the number of bytes that one connection may hold before it draws on a Ledger. Many
+// connections together can thus exceed the ledger, and ordinary clients never take its lock.
 type Allowance struct{ left atomic.Int64 }
 
 // NewAllowance returns an allowance of n bytes.
@@ -85,8 +85,8 @@ type Tab struct {
 	account   func() string
 
 	mu             sync.Mutex // guards the fields below
-	name           string     // the result of account, once it was needed
-	allowed, drawn int64      // from the allowance and from the ledger
+	name           string     // cached result of account
+	allowed, drawn int64      // bytes taken from the allowance and from the ledger
 	closed         bool
 }
 
@@ -95,7 +95,7 @@ func (l *Ledger) Open(allowance *Allowance, account func() string) *Tab {
 	return &Tab{ledger: l, allowance: allowance, account: account}
 }
 
-// Take counts n more bytes and reports true if there is room for them.
+// Take counts n more bytes if there is room for them, and reports whether there was.
 func (t *Tab) Take(n int) bool {
 	if t == nil {
 		return true
@@ -123,7 +123,7 @@ func (t *Tab) Take(n int) bool {
 	return true
 }
 
-// Release returns n bytes, first to the ledger.
+// Release returns n bytes, first to the ledger and then to the allowance.
 func (t *Tab) Release(n int) {
 	if t == nil {
 		return
@@ -147,7 +147,7 @@ func (t *Tab) Close() {
 func (t *Tab) release(n int64) {
 	t.ledger.held.Add(-min(n, t.allowed+t.drawn))
 	if drawn := min(n, t.drawn); drawn > 0 {
-		t.ledger.give(t.name, drawn)
+		t.ledger.release(t.name, drawn)
 		t.drawn, n = t.drawn-drawn, n-drawn
 	}
 	n = min(n, t.allowed)

@@ -8,21 +8,24 @@ import (
 )
 
 const (
-	// freeBytes is how much of a message of unknown length is read without room. It is less than
-	// Small because any number of clients may wait at this point, each with a larger buffer.
+	// freeBytes is how much of a message of unknown length is read without a reservation. It is
+	// less than Small because any number of clients may wait at this point, each with a larger
+	// buffer.
 	freeBytes = 6 << 10
-	// firstReserve is reserved for such a message after that.
+	// firstReserve is the amount reserved once such a message exceeds freeBytes.
 	firstReserve = 1 << 20
-	// maxReserve bounds what a declared length reserves. Later bytes are charged as they arrive.
+	// maxReserve bounds the reservation for a declared length. Further bytes are charged as they
+	// arrive.
 	maxReserve = 4 << 20
-	// maxUploads bounds the uploads of one account that wait for room. The departure of a client is
-	// not noticed while its body is unread, so an advancing queue could otherwise grow without end.
+	// maxUploads bounds the uploads of one account that wait for room. A client's disconnection
+	// goes unnoticed while its body is unread, so an advancing queue could otherwise grow without
+	// bound.
 	maxUploads = 1024
 )
 
 // Meter charges the messages that a handler reads from its client to the inbound budget.
 type Meter struct {
-	ctx context.Context // of the one request that the meter belongs to
+	ctx context.Context // context of the meter's request
 	x   *exchange
 	r   io.Reader
 
@@ -32,7 +35,8 @@ type Meter struct {
 	closed         bool
 }
 
-// NewMeter returns a reader of r. The caller calls Release after each message, and Close at the end.
+// NewMeter returns a Meter that reads from r. The caller must call Release after each message, and
+// Close at the end.
 func NewMeter(ctx context.Context, r io.Reader) *Meter {
 	return &Meter{ctx: ctx, x: exchangeOf(ctx), r: r}
 }
@@ -87,7 +91,7 @@ func (m *Meter) reserve(n int) error {
 	return nil
 }
 
-// Release returns the bytes of the message that has been read.
+// Release releases the memory charged for the message that has been read.
 func (m *Meter) Release() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -95,7 +99,7 @@ func (m *Meter) Release() {
 	m.hold, m.read, m.reserved = nil, 0, 0
 }
 
-// Close releases the bytes, also those that a concurrent Read is about to reserve.
+// Close releases all bytes, including those that a concurrent Read is about to reserve.
 func (m *Meter) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

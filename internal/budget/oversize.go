@@ -2,49 +2,49 @@ package budget
 
 import "context"
 
-// LimitOversize makes each account acquire one oversize answer at a time: one that is larger than
-// half of b, and so is not counted in full. A stalled holder is aborted if the next one waits.
-// It must be called before b is used.
-func (b *Budget) LimitOversize() { b.oversize = &Gate{budget: b, turns: 1} }
+// LimitOversize limits each account to one oversize response at a time. A response is oversize if
+// it exceeds half of b, and so is not counted in full. A stalled holder is aborted if another one
+// is waiting. LimitOversize must be called before b is used.
+func (b *Budget) LimitOversize() { b.oversize = &Gate{budget: b, slots: 1} }
 
-func (h *Hold) needsTurn(n int64) bool {
+func (h *Hold) needsSlot(n int64) bool {
 	b := h.budget
 	if b.oversize == nil || n <= b.limit/2 {
 		return false
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return h.turn == nil
+	return h.slot == nil
 }
 
-func (h *Hold) acquireInTurn(ctx context.Context, n int64) error {
+func (h *Hold) acquireWithSlot(ctx context.Context, n int64) error {
 	b := h.budget
 	_, err := b.wait(ctx, h.name, b.oversize, func() {
 		q := b.accounts[h.name].queues[b.oversize]
-		if h.closed || h.turn != nil { // changed during the wait
+		if h.closed || h.slot != nil { // the hold changed during the wait
 			q.running--
 			b.oversize.running--
 		} else {
-			h.turn = q
+			h.slot = q
 		}
 		h.add(n)
 	})
 	return err
 }
 
-func (h *Hold) endTurn() {
-	h.turn.running--
-	h.turn.gate.running--
-	h.budget.tidy(h.turn)
-	h.turn = nil
+func (h *Hold) releaseSlot() {
+	h.slot.running--
+	h.slot.gate.running--
+	h.budget.removeIfIdle(h.slot)
+	h.slot = nil
 }
 
-// delaysOthers reports whether h has a turn that another caller waits for.
+// delaysOthers reports whether h holds a slot that another caller is waiting for.
 func (h *Hold) delaysOthers() bool {
-	if h.turn == nil {
+	if h.slot == nil {
 		return false
 	}
-	return h.turn.waiters.Len() > 0 || h.turn.gate.running > extraTurns && h.budget.oversizeWaits()
+	return h.slot.waiters.Len() > 0 || h.slot.gate.running > extraSlots && h.budget.oversizeWaits()
 }
 
 func (b *Budget) oversizeWaits() bool {

@@ -5,10 +5,10 @@ import (
 	"sync"
 )
 
-// Turns bounds how many operations each account has under way. Unlike a Gate, it is independent of
-// the room in a budget, and waits for as long as the caller does.
+// Turns is a semaphore per account: it bounds each account's concurrent operations. Unlike a Gate,
+// it has no overall limit, ignores the room in a budget and has no timeout of its own.
 type Turns struct {
-	each int
+	limit int
 
 	mu       sync.Mutex // guards accounts and their callers
 	accounts map[string]*accountTurns
@@ -19,15 +19,16 @@ type accountTurns struct {
 	callers int // running or waiting
 }
 
-// NewTurns returns Turns that allow each account so many operations.
-func NewTurns(each int) *Turns { return &Turns{each: each, accounts: map[string]*accountTurns{}} }
+// NewTurns returns a Turns that allows each account the given number of concurrent operations.
+func NewTurns(each int) *Turns { return &Turns{limit: each, accounts: map[string]*accountTurns{}} }
 
-// Enter waits for a turn of account, or returns the error of ctx. The caller calls leave once.
+// Enter waits until account is below its limit, or returns the error of ctx. On success the caller
+// must call leave exactly once.
 func (t *Turns) Enter(ctx context.Context, account string) (leave func(), err error) {
 	t.mu.Lock()
 	a := t.accounts[account]
 	if a == nil {
-		a = &accountTurns{running: make(chan struct{}, t.each)}
+		a = &accountTurns{running: make(chan struct{}, t.limit)}
 		t.accounts[account] = a
 	}
 	a.callers++

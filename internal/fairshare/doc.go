@@ -1,5 +1,5 @@
 // Package fairshare divides an agent's bounded tables and slots among its users, so that one user
-// cannot displace another. A user who is alone may use all of a resource.
+// cannot displace another. A sole user may use all of a resource.
 //
 // [Table] is a cache, and [Gate] is a semaphore. [WithUser] and [User] carry the user in a context.
 package fairshare
@@ -8,14 +8,14 @@ import "context"
 
 type userKey struct{}
 
-// WithUser returns a context for which [User] calls resolve. The name is resolved on demand, because
-// that may need the cluster.
+// WithUser returns a context for which [User] calls resolve. The name is resolved on demand,
+// because that may need the cluster.
 func WithUser(ctx context.Context, resolve func(context.Context) string) context.Context {
 	return context.WithValue(ctx, userKey{}, resolve)
 }
 
-// User returns the verified name of the user for whom the work of ctx is done. It is empty if the
-// user is unknown or authentication is disabled.
+// User returns the verified name of the user on whose behalf ctx runs. It is empty if the user is
+// unknown or authentication is disabled.
 func User(ctx context.Context) string {
 	if resolve, ok := ctx.Value(userKey{}).(func(context.Context) string); ok {
 		return resolve(ctx)

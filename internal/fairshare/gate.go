@@ -6,25 +6,26 @@ import (
 	"sync"
 )
 
-// Gate is a semaphore at which users take turns. A user below an equal share of the slots enters
-// even if all are held, because holders cannot be interrupted. It is safe for concurrent use.
+// Gate is a semaphore that is fair among users. A user that holds less than an equal share of the
+// slots is admitted even if all are held, because holders cannot be preempted. A Gate is safe for
+// concurrent use.
 type Gate struct {
 	slots int
 
 	mu    sync.Mutex
 	held  int
 	clock uint64
-	users map[string]*lane // that hold or await a slot
+	users map[string]*userQueue // users that hold or wait for a slot
 }
 
-type lane struct {
+type userQueue struct {
 	held    int
-	served  uint64          // the clock at the last release, or at the arrival
-	waiting []chan struct{} // each is closed when it is given a slot
+	served  uint64          // clock value at the last release, or at arrival
+	waiting []chan struct{} // each channel is closed to grant a slot
 }
 
 // NewGate returns a gate with the given number of slots.
-func NewGate(slots int) *Gate { return &Gate{slots: slots, users: map[string]*lane{}} }
+func NewGate(slots int) *Gate { return &Gate{slots: slots, users: map[string]*userQueue{}} }
 
 // Enter waits for a slot. If it returns nil, the caller must call [Gate.Leave].
 func (g *Gate) Enter(ctx context.Context, user string) error {
@@ -32,7 +33,7 @@ func (g *Gate) Enter(ctx context.Context, user string) error {
 	g.mu.Lock()
 	l := g.users[user]
 	if l == nil {
-		l = &lane{served: g.clock}
+		l = &userQueue{served: g.clock}
 		g.users[user] = l
 	}
 	l.waiting = append(l.waiting, granted)
@@ -54,7 +55,7 @@ func (g *Gate) Enter(ctx context.Context, user string) error {
 	return ctx.Err()
 }
 
-// Leave releases a slot of the user.
+// Leave releases one of the user's slots.
 func (g *Gate) Leave(user string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -73,7 +74,7 @@ func (g *Gate) release(user string, slots int) {
 	l.held, g.held = l.held-slots, g.held-slots
 	if slots > 0 {
 		g.clock++
-		l.served = g.clock // behind all who have arrived meanwhile
+		l.served = g.clock // moves the user behind all that arrived meanwhile
 	}
 	if l.held == 0 && len(l.waiting) == 0 {
 		delete(g.users, user)
@@ -81,11 +82,11 @@ func (g *Gate) release(user string, slots int) {
 	g.dispatch()
 }
 
-// dispatch gives slots to the waiting users who hold the fewest, and among them to the one whose
-// turn is the longest ago.
+// dispatch grants slots to waiters. It prefers the user that holds the fewest slots, and then the
+// one that was served least recently.
 func (g *Gate) dispatch() {
 	for {
-		var next *lane
+		var next *userQueue
 		for _, l := range g.users {
 			if len(l.waiting) > 0 && (next == nil || l.held < next.held || l.held == next.held && l.served < next.served) {
 				next = l

@@ -85,9 +85,9 @@ func (t *Table[K, V]) Add(user string, key K, value V) {
 	}
 	var victim *entry[K, V]
 	most := 0
-	for _, own := range t.users {
-		if oldest := own.Back().Value.(*entry[K, V]); own.Len() > most || own.Len() == most && oldest.used < victim.used {
-			victim, most = oldest, own.Len()
+	for _, entries := range t.users {
+		if oldest := entries.Back().Value.(*entry[K, V]); entries.Len() > most || entries.Len() == most && oldest.used < victim.used {
+			victim, most = oldest, entries.Len()
 		}
 	}
 	t.remove(victim.key)

@@ -1,10 +1,11 @@
-// Package relaylimit lets a process that calls members for its own clients find room for a reply
-// before it receives it. gRPC would otherwise read any number of large replies at once.
+// Package relaylimit lets a process that calls members on behalf of its own clients reserve memory
+// for a reply before receiving it. gRPC would otherwise read any number of large replies at once.
 //
-// A call is first made with a small size limit. gRPC rejects a large reply at its first bytes, which
-// state its size, and the call is repeated once there is room. So a small reply never waits.
+// A call is first made with a small size limit. gRPC rejects a larger reply after reading its
+// length prefix, and the call is repeated once the memory is reserved. A small reply therefore
+// never waits.
 //
-// The package has an effect only on a client that was opened with [DialOptions].
+// The package affects only clients that were opened with [DialOptions].
 package relaylimit
 
 import (
@@ -22,24 +23,24 @@ import (
 )
 
 const (
-	// Window is how many unread bytes of one stream the client accepts.
+	// Window is the number of unread bytes that the client accepts per stream.
 	Window = 64 << 10
-	// small is the largest reply that needs no room.
+	// small is the size of the largest reply that needs no reservation.
 	small = budget.Small
 )
 
 type limiter struct {
 	budget    *budget.Budget
-	unlimited atomic.Bool  // a read without room is in flight
-	watches   atomic.Int32 // open without a limit
+	unlimited atomic.Bool  // a read without a reservation is in flight
+	watches   atomic.Int32 // number of watches open without a size limit
 }
 
-// DialOptions returns the options for the connections to members. While b is mostly empty, one read
-// at a time of up to a quarter of b is received without asking for room first.
+// DialOptions returns the options for the connections to members. While b is less than half full,
+// one read at a time may receive up to a quarter of b without a reservation.
 func DialOptions(b *budget.Budget) []grpc.DialOption {
 	l := &limiter{budget: b}
-	// gRPC widens a stream's window for a message that is being read, and returns the connection's
-	// window on arrival. So an unread stream delays no other.
+	// gRPC widens a stream's window only for a message that is being read, and replenishes the
+	// connection's window on arrival. An unread stream therefore does not delay other streams.
 	return []grpc.DialOption{
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(4 << 20),
 		grpc.WithChainUnaryInterceptor(l.interceptCall), grpc.WithChainStreamInterceptor(l.interceptStream),
@@ -48,14 +49,14 @@ func DialOptions(b *budget.Budget) []grpc.DialOption {
 
 type clientKey struct{}
 
-// client is the HTTP client that calls are made for.
+// client identifies the HTTP client on whose behalf calls are made.
 type client struct {
 	budget  *budget.Budget
 	account string
 }
 
-// ForClient returns a context whose reads and watches find room in b, on the given account. The
-// room lasts until a reply has been received; the caller must count it from then on.
+// ForClient returns a context whose reads and watches reserve memory in b for the given account. A
+// reservation lasts until the reply has been received; the caller must account for it from then on.
 func ForClient(ctx context.Context, b *budget.Budget, account string) context.Context {
 	c := &client{b, account}
 	return dialopt.WithResume(context.WithValue(ctx, clientKey{}, c), c.resume)
@@ -66,7 +67,7 @@ func clientOf(ctx context.Context) *client {
 	return c
 }
 
-// callKey leads to how one call is limited: a read, write, grant or smallOnly.
+// callKey is the context key for a call's limit: a read, write, grant or smallOnly.
 type callKey struct{}
 
 func withLimit(opts []grpc.CallOption, limit int) []grpc.CallOption {
@@ -80,13 +81,13 @@ func withSlack(size int) int { return min(size, math.MaxInt32-size/8) + size/8 }
 func Rejected(err error) bool { return rejectedSize(err) > 0 }
 
 // rejectedSize returns the size of the message that gRPC rejected as too large, or 0 for any other
-// error. gRPC states it only in the text.
+// error. gRPC reports the size only in the error's text.
 func rejectedSize(err error) (size int) {
 	if err == nil {
 		return 0
 	}
 	if _, rest, ok := strings.Cut(err.Error(), "grpc: received message larger than max ("); ok {
-		_, _ = fmt.Sscanf(rest, "%d", &size) // leaves 0
+		_, _ = fmt.Sscanf(rest, "%d", &size) // size stays 0 on failure
 	}
 	return min(size, math.MaxInt32)
 }

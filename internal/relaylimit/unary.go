@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// replyCopies counts a reply as received and as decoded.
+// replyCopies accounts for a reply being held both encoded and decoded.
 const replyCopies = 2
 
 type read struct {
@@ -22,7 +22,8 @@ type read struct {
 	first bool
 }
 
-// Read runs a unary call that may be repeated. It calls reserve to wait for room for n more bytes.
+// Read runs a unary call that is safe to repeat. If the reply is too large, Read calls reserve,
+// which must wait for n more bytes of the budget, and repeats the call.
 func Read(ctx context.Context, reserve func(n int) error, call func(context.Context) error) error {
 	for r, reserved := (read{small, true}), 0; ; reserved = r.limit {
 		err := call(context.WithValue(ctx, callKey{}, r))
@@ -37,8 +38,8 @@ func Read(ctx context.Context, reserve func(n int) error, call func(context.Cont
 	}
 }
 
-// ReadForClient is Read on the account of [ForClient]. Reads in that context are limited anyway, but
-// their wait for room then counts against the timeout of the call.
+// ReadForClient calls Read with the account set by [ForClient]. Reads in such a context are limited
+// even without it, but their wait for memory then counts against the call's timeout.
 func ReadForClient(ctx context.Context, call func(context.Context) error) error {
 	c := clientOf(ctx)
 	if c == nil {
@@ -50,13 +51,13 @@ func ReadForClient(ctx context.Context, call func(context.Context) error) error 
 		if hold == nil {
 			hold = c.budget.Open(c.account, nil)
 		}
-		waiting := ctx
-		if deadline, ok := ctx.Deadline(); ok { // a call that times out counts against its member
+		waitCtx := ctx
+		if deadline, ok := ctx.Deadline(); ok { // a timeout would mark the member as unhealthy
 			var cancel context.CancelFunc
-			waiting, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
+			waitCtx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 			defer cancel()
 		}
-		if hold.Acquire(waiting, replyCopies*n) != nil {
+		if hold.Acquire(waitCtx, replyCopies*n) != nil {
 			budget.NoteRefusal(ctx)
 			return budget.ErrExhausted
 		}
@@ -73,7 +74,7 @@ type write struct {
 // when the member has begun to reply, and receives the reply afterwards. The size is 0 unless the
 // member has announced it. If await fails, the call drops the reply and returns that error.
 //
-// A member that expects a large reply refuses the call; see grpcbudget.RoomNeeded.
+// A member that expects a large reply rejects the call; see grpcbudget.RoomNeeded.
 func Write(ctx context.Context, method string, await func(size int) error) context.Context {
 	return context.WithValue(ctx, callKey{}, write{method, await})
 }
@@ -93,7 +94,7 @@ func (l *limiter) interceptCall(ctx context.Context, method string, request, rep
 			return call.invoke(ctx, request, reply, cc, opts)
 		}
 	case nil:
-		if clientOf(ctx) == nil || !onlyReads(request) {
+		if clientOf(ctx) == nil || !isReadOnly(request) {
 			break
 		}
 		err := ReadForClient(ctx, func(ctx context.Context) error {
@@ -126,8 +127,9 @@ func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientCo
 	}
 	if header, _ := s.Header(); header != nil { // RecvMsg reports a failure
 		if err := w.await(grpcbudget.AnnouncedSize(header)); err != nil {
-			// A second request ends the stream before it returns. A cancellation would fill in the
-			// call's options later, and the caller could take the write for unsent.
+			// Sending a second request ends the stream synchronously. Canceling would fill in the
+			// call's options only later, so the caller could conclude that the write was never
+			// sent.
 			_ = s.SendMsg(request)
 			return err
 		}
@@ -135,7 +137,7 @@ func (w write) invoke(ctx context.Context, request, reply any, cc *grpc.ClientCo
 	return s.RecvMsg(reply)
 }
 
-func onlyReads(request any) bool {
+func isReadOnly(request any) bool {
 	switch r := request.(type) {
 	case *pb.RangeRequest:
 		return true

@@ -14,14 +14,14 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// One event can reach any number of watches at once. So all but a few watches of clients have the
-// small limit, and receive each large message on a stream that is opened for it.
+// One event can reach any number of watches at once. All but a few client watches therefore use the
+// small limit, and receive each large message on a stream that is opened for that message.
 
 const (
 	unlimitedWatches = 4
-	// grantTime is how long room stays reserved for a message that does not arrive.
-	grantTime = 5 * time.Second
-	grantUsed = "the watch has received its large message"
+	// grantTimeout is how long memory stays reserved for a message that does not arrive.
+	grantTimeout = 5 * time.Second
+	grantUsed    = "the watch has received its large message"
 )
 
 type smallOnly struct{}
@@ -31,13 +31,14 @@ func SmallOnly(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callKey{}, smallOnly{})
 }
 
-// grant is the room for one large message of a watch.
+// grant is the reservation for one large message of a watch.
 type grant struct {
 	limit int
 	hold  *budget.Hold
 }
 
-// resume implements dialopt.WithResume.
+// resume is the callback for dialopt.WithResume. If err is due to a large message, it reserves
+// memory and returns the context for a stream that can receive that message.
 func (c *client) resume(ctx context.Context, err error) context.Context {
 	size := rejectedSize(err)
 	switch {
@@ -54,7 +55,7 @@ func (c *client) resume(ctx context.Context, err error) context.Context {
 			return ctx
 		}
 	}
-	time.AfterFunc(grantTime, g.hold.Close)
+	time.AfterFunc(grantTimeout, g.hold.Close)
 	return context.WithValue(ctx, callKey{}, g)
 }
 

@@ -17,46 +17,48 @@ import (
 )
 
 const (
-	// unprovenAtOnce is less than the four attempts that a member handles for one user and address.
-	unprovenAtOnce = 2
-	// gatePatience is how long a login waits behind failing ones. It exceeds the longest delay of
-	// a member's refusal.
-	gatePatience = 6 * time.Second
-	maxProven    = 4096
-	maxWaiting   = 4096 // for each name
+	// maxUnproven bounds the concurrent logins of one user with unproven passwords. It is below the
+	// four attempts that a member handles at once for one user and address.
+	maxUnproven = 2
+	// maxWaitBehindFailures is how long a login waits behind failing ones. It exceeds the longest
+	// time for which a member delays a rejection.
+	maxWaitBehindFailures = 6 * time.Second
+	maxProven             = 4096
+	maxWaiting            = 4096 // per user
 )
 
 // Gate limits the logins that a proxy forwards. A member throttles by user and address, so one
 // client's guesses would otherwise lock the user out for all clients of the proxy. A password is
-// proven if it is configured or was accepted. Proven passwords pass at once, and the others take
-// turns by name. A Gate is safe for concurrent use.
+// proven if it is configured or the cluster has accepted it. Logins with a proven password run
+// immediately, and all others wait in a queue per user. A Gate is safe for concurrent use.
 type Gate struct {
 	configured func(name, password string) bool
 	accepted   *fairshare.Table[string, struct{}] // by digest
 
-	mu    sync.Mutex
-	lanes map[string]*lane // by name, while in use
+	mu     sync.Mutex
+	queues map[string]*queue // by user, while in use
 }
 
-type lane struct {
+type queue struct {
 	slots  chan struct{}
-	logins int   // running or waiting; guarded by Gate.mu
+	logins int   // number running or waiting; guarded by Gate.mu
 	last   error // the result of the latest login; guarded by Gate.mu
 }
 
 // NewGate returns a gate. If configured is not nil, it reports whether a password is in the proxy's
 // own configuration.
 func NewGate(configured func(name, password string) bool) *Gate {
-	return &Gate{configured: configured, accepted: fairshare.NewTable[string, struct{}](maxProven), lanes: map[string]*lane{}}
+	return &Gate{configured: configured, accepted: fairshare.NewTable[string, struct{}](maxProven), queues: map[string]*queue{}}
 }
 
-// Accept records that a password is right.
+// Accept marks a password as proven.
 func (g *Gate) Accept(name, password string) {
 	g.accepted.Add(name, Digest(name, password), struct{}{})
 }
 
-// Do calls login when it is the password's turn, and returns its error. If the turn does not come
-// in time, Do returns [ErrDelayed], or the error of an earlier login that found no cluster.
+// Do calls login, after waiting for a slot if the password is unproven, and returns its error. If
+// no slot becomes free in time, Do returns [ErrDelayed], or the error of an earlier login that
+// could not reach the cluster.
 func (g *Gate) Do(ctx context.Context, name, password string, login func() error) error {
 	digest := Digest(name, password)
 	run := func() error {
@@ -76,10 +78,10 @@ func (g *Gate) Do(ctx context.Context, name, password string, login func() error
 		return ErrDelayed
 	}
 	defer g.leave(name, l)
-	if err := g.await(ctx, l); err != nil {
+	if err := g.acquire(ctx, l); err != nil {
 		return err
 	}
-	if g.accepted.Contains(digest) { // by a login that was ahead in the lane
+	if g.accepted.Contains(digest) { // proven by a login that was ahead in the queue
 		<-l.slots
 		return run()
 	}
@@ -91,9 +93,9 @@ func (g *Gate) Do(ctx context.Context, name, password string, login func() error
 	return err
 }
 
-// await takes a slot. It gives up if the logins ahead fail, and otherwise just before the deadline,
-// because a timeout looks like an outage.
-func (g *Gate) await(ctx context.Context, l *lane) error {
+// acquire waits for a slot. It gives up if the logins ahead are failing, or shortly before the
+// deadline, because the caller would mistake a timeout for an outage.
+func (g *Gate) acquire(ctx context.Context, l *queue) error {
 	select {
 	case l.slots <- struct{}{}:
 		return nil
@@ -104,22 +106,22 @@ func (g *Gate) await(ctx context.Context, l *lane) error {
 		left := time.Until(deadline)
 		wait = left - min(left/8, time.Second)
 	}
-	waiting, giveUp := context.WithTimeout(ctx, wait)
-	defer giveUp()
-	// A timer reviews the wait, because a new select would lose the place in the lane.
-	var review func()
-	review = func() {
+	waitCtx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	// The check runs on a timer, because a new select would lose the position in the queue.
+	var check func()
+	check = func() {
 		if g.isFailing(l) {
-			giveUp()
-		} else if waiting.Err() == nil {
-			time.AfterFunc(gatePatience, review)
+			cancel()
+		} else if waitCtx.Err() == nil {
+			time.AfterFunc(maxWaitBehindFailures, check)
 		}
 	}
-	defer time.AfterFunc(gatePatience, review).Stop()
+	defer time.AfterFunc(maxWaitBehindFailures, check).Stop()
 	select {
 	case l.slots <- struct{}{}:
 		return nil
-	case <-waiting.Done():
+	case <-waitCtx.Done():
 	}
 	if err := ctx.Err(); err != nil {
 		return status.FromContextError(err).Err()
@@ -132,35 +134,36 @@ func (g *Gate) await(ctx context.Context, l *lane) error {
 	return ErrDelayed
 }
 
-// isFailing reports whether the lane's latest login was refused or throttled, or found no cluster.
-func (g *Gate) isFailing(l *lane) bool {
+// isFailing reports whether the queue's latest login was rejected or throttled, or could not reach
+// the cluster.
+func (g *Gate) isFailing(l *queue) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	code := status.Code(l.last)
 	return IsRefusal(l.last) || code == codes.ResourceExhausted || code == codes.Unavailable
 }
 
-// join returns the name's lane, or nil if it is full.
-func (g *Gate) join(name string) *lane {
+// join returns the user's queue, or nil if it is full.
+func (g *Gate) join(name string) *queue {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := g.lanes[name]
+	l := g.queues[name]
 	if l == nil {
-		l = &lane{slots: make(chan struct{}, unprovenAtOnce)}
-		g.lanes[name] = l
+		l = &queue{slots: make(chan struct{}, maxUnproven)}
+		g.queues[name] = l
 	}
-	if l.logins >= unprovenAtOnce+maxWaiting {
+	if l.logins >= maxUnproven+maxWaiting {
 		return nil
 	}
 	l.logins++
 	return l
 }
 
-func (g *Gate) leave(name string, l *lane) {
+func (g *Gate) leave(name string, l *queue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if l.logins--; l.logins == 0 {
-		delete(g.lanes, name)
+		delete(g.queues, name)
 	}
 }
 

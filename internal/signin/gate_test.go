@@ -26,7 +26,7 @@ func TestGateLimitsOnlyUnprovenPasswords(t *testing.T) {
 		try("ann", "accepted", nil, nil)
 		results := make(chan error)
 		var guesses sync.WaitGroup
-		for i := range unprovenAtOnce + 1 {
+		for i := range maxUnproven + 1 {
 			guesses.Go(func() { _ = g.Do(t.Context(), "ann", fmt.Sprint(i), func() error { return <-results }) })
 		}
 		synctest.Wait()
@@ -41,8 +41,8 @@ func TestGateLimitsOnlyUnprovenPasswords(t *testing.T) {
 		synctest.Wait()
 		try("ann", "new", nil, rpctypes.ErrGRPCNoLeader)
 		close(results)
-		if guesses.Wait(); len(g.lanes) != 0 {
-			t.Errorf("%d lanes are left", len(g.lanes))
+		if guesses.Wait(); len(g.queues) != 0 {
+			t.Errorf("%d queues are left", len(g.queues))
 		}
 	})
 }
@@ -54,9 +54,9 @@ func TestGateWaitsBehindSlowLoginsButNotBehindRefusedOnes(t *testing.T) {
 		logins, delayed        int
 	}{
 		"busy member": {nil, 20 * time.Second, 90 * time.Second, 40 * time.Second, 50, 0},
-		"deadline":    {nil, time.Minute, 30 * time.Second, time.Minute, 50, 50 - unprovenAtOnce},
-		"full lane":   {nil, time.Second, time.Minute, 2 * time.Second, unprovenAtOnce + maxWaiting + 3, 3},
-		"guesses":     {rpctypes.ErrGRPCAuthFailed, 5 * time.Second, time.Hour, 10 * time.Second, 50, 50 - 2*unprovenAtOnce},
+		"deadline":    {nil, time.Minute, 30 * time.Second, time.Minute, 50, 50 - maxUnproven},
+		"full queue":  {nil, time.Second, time.Minute, 2 * time.Second, maxUnproven + maxWaiting + 3, 3},
+		"guesses":     {rpctypes.ErrGRPCAuthFailed, 5 * time.Second, time.Hour, 10 * time.Second, 50, 50 - 2*maxUnproven},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, began, results := NewGate(nil), time.Now(), make(chan error)

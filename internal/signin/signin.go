@@ -1,8 +1,8 @@
 // Package signin logs a client in so that a wrong password is never mistaken for an outage.
 //
-// Members delay the logins of a user whose password has been wrong, and those of earlier releases
-// delay them past the caller's deadline. An [Account] therefore does not send a refused password
-// again until users or roles have changed, and tells a delayed login from an unreachable cluster.
+// Members delay a user's logins after a wrong password, and members of earlier releases delay them
+// past the caller's deadline. An [Account] therefore does not send a rejected password again until
+// users or roles have changed, and distinguishes a delayed login from an unreachable cluster.
 package signin
 
 import (
@@ -19,10 +19,11 @@ import (
 )
 
 const (
-	// refusalAge bounds the use of a refusal, because a restored cluster may repeat a revision.
-	refusalAge = 10 * time.Second
-	// minDelay is the shortest wait that counts as a member's delay. Hashing alone may take longer
-	// than a short deadline.
+	// maxRejectionAge is how long a rejection is cached, because a restored cluster may repeat an
+	// auth revision.
+	maxRejectionAge = 10 * time.Second
+	// minDelay is the shortest wait that counts as throttling by a member. Hashing alone may take
+	// longer than a short deadline.
 	minDelay = 500 * time.Millisecond
 )
 
@@ -39,13 +40,13 @@ func IsRefusal(err error) bool {
 	return text == rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthFailed) || strings.Contains(text, "password was given for no password user")
 }
 
-// Login has the steps of a login. Only Status may be called concurrently.
+// Login holds the callbacks for one login. Only Status may be called concurrently.
 type Login struct {
 	// Done reports whether another goroutine has logged in meanwhile.
 	Done func() bool
 	// Password returns the current password.
 	Password func() string
-	// Authenticate sends the password, and keeps the token.
+	// Authenticate sends the password and stores the resulting token.
 	Authenticate func(ctx context.Context, password string) error
 	// Status calls AuthStatus without credentials.
 	Status func(context.Context) (*pb.AuthStatusResponse, error)
@@ -53,25 +54,26 @@ type Login struct {
 
 // Account serializes the logins of one user. It is safe for concurrent use.
 type Account struct {
-	slot    chan struct{}
-	refused atomic.Pointer[refusal] // of the last answered login; written while slot is held
+	slot chan struct{}
+	// the last login, if it was rejected; written while slot is held
+	rejected atomic.Pointer[rejection]
 }
 
-type refusal struct {
+type rejection struct {
 	err       error
 	password  string
-	version   version   // before the login; zero if it was not asked for
-	at        time.Time // of the login
-	confirmed time.Time // when the version was last known to be current
+	version   authVersion // auth version before the login; zero if not read
+	at        time.Time   // time of the login
+	confirmed time.Time   // when the version was last known to be current
 }
 
-type version struct{ cluster, revision uint64 }
+type authVersion struct{ cluster, revision uint64 }
 
-// NewAccount returns an account without a history.
+// NewAccount returns an Account with no previous logins.
 func NewAccount() *Account { return &Account{slot: make(chan struct{}, 1)} }
 
-// LogIn runs a login unless its result is known. It returns the error of Authenticate, possibly of
-// an earlier call, or [ErrDelayed], or the error of ctx.
+// LogIn runs a login unless its result is already known. It returns the error of Authenticate,
+// possibly from an earlier call, or [ErrDelayed], or the error of ctx.
 func (a *Account) LogIn(ctx context.Context, l Login) error {
 	began := time.Now()
 	var reachable atomic.Bool
@@ -87,7 +89,7 @@ func (a *Account) LogIn(ctx context.Context, l Login) error {
 	if !reachable.Load() || !errors.Is(err, context.DeadlineExceeded) && status.Code(err) != codes.DeadlineExceeded {
 		return err
 	}
-	if r := a.refused.Load(); r != nil {
+	if r := a.rejected.Load(); r != nil {
 		return r.err
 	}
 	if time.Since(began) >= minDelay {
@@ -106,38 +108,39 @@ func (a *Account) attempt(ctx context.Context, l Login, began time.Time) error {
 	if l.Done() {
 		return nil
 	}
-	next := refusal{password: l.Password(), at: time.Now()}
+	next := rejection{password: l.Password(), at: time.Now()}
 	next.confirmed = next.at
-	switch r := a.refused.Load(); {
+	switch r := a.rejected.Load(); {
 	case r == nil:
 	case r.password != next.password:
-		a.refused.Store(nil)
+		a.rejected.Store(nil)
 	case r.confirmed.After(began):
 		return r.err
 	default:
 		next.version = currentVersion(ctx, l)
-		if next.version == r.version && r.version != (version{}) && next.at.Sub(r.at) < refusalAge {
+		if next.version == r.version && r.version != (authVersion{}) && next.at.Sub(r.at) < maxRejectionAge {
 			next.err, next.at = r.err, r.at
-			a.refused.Store(&next)
+			a.rejected.Store(&next)
 			return r.err
 		}
 	}
 	switch next.err = l.Authenticate(ctx, next.password); {
 	case next.err == nil:
-		a.refused.Store(nil)
+		a.rejected.Store(nil)
 	case IsRefusal(next.err):
-		a.refused.Store(&next)
+		a.rejected.Store(&next)
 	}
 	return next.err
 }
 
-// currentVersion returns the version of users and roles, or zero if the cluster does not report it soon.
-func currentVersion(ctx context.Context, l Login) version {
+// currentVersion returns the version of users and roles, or zero if the cluster does not report it
+// within minDelay.
+func currentVersion(ctx context.Context, l Login) authVersion {
 	ctx, cancel := context.WithTimeout(ctx, minDelay)
 	defer cancel()
 	r, err := l.Status(ctx)
 	if err != nil {
-		return version{}
+		return authVersion{}
 	}
-	return version{r.GetHeader().GetClusterId(), r.GetAuthRevision()}
+	return authVersion{r.GetHeader().GetClusterId(), r.GetAuthRevision()}
 }

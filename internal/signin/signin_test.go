@@ -12,7 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// cluster accepts the password "right". It answers no login while it stalls, and nothing while it is down.
+// cluster accepts the password "right". While stalled it does not respond to logins, and while down
+// it does not respond at all.
 type cluster struct {
 	revision     uint64
 	logins       int
@@ -60,7 +61,7 @@ func TestARefusedPasswordIsNotSentAgainUntilUsersChange(t *testing.T) {
 		refuse(2)
 		c.revision++
 		refuse(3)
-		<-time.After(refusalAge)
+		<-time.After(maxRejectionAge)
 		refuse(4)
 		if err := c.logIn(t, a, "right"); err != nil {
 			t.Errorf("the right password: %v", err)
@@ -68,7 +69,7 @@ func TestARefusedPasswordIsNotSentAgainUntilUsersChange(t *testing.T) {
 	})
 }
 
-func TestADelayedLoginIsToldFromAnOutage(t *testing.T) {
+func TestDelayedLoginIsDistinguishedFromOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, a := &cluster{stalls: true}, NewAccount()
 		var wg sync.WaitGroup

@@ -15,40 +15,43 @@ import (
 )
 
 const (
-	patience     = time.Second      // for the cluster, when a stored answer exists
-	askTimeout   = 5 * time.Second  // otherwise
-	epochAge     = time.Second      // after which a check confirms the epoch
-	idleEpochAge = 5 * time.Second  // after which Run confirms it
-	tokenAge     = 5 * time.Second  // after which a token is shown to the cluster again: it may have expired
-	defaultRetry = 30 * time.Second // after which a refused default user is tried again
-	maxCallers   = 256
-	maxVerdicts  = 512 // of one caller
-	maxKeyBytes  = 512 // verdicts on longer keys are not stored
+	fallbackTimeout  = time.Second      // for a request that can fall back on a stored verdict
+	requestTimeout   = 5 * time.Second  // for other requests to the cluster
+	maxEpochAge      = time.Second      // age at which Check confirms the epoch
+	maxIdleEpochAge  = 5 * time.Second  // age at which Run confirms the epoch
+	maxTokenAge      = 5 * time.Second  // age at which a token is rechecked for expiry
+	defaultUserRetry = 30 * time.Second // delay before a rejected default user is retried
+	maxCallers       = 256
+	maxVerdicts      = 512 // per caller
+	maxKeyBytes      = 512 // verdicts on longer keys are not stored
 )
 
-// TokenIdle is how long an unused token stays valid. It equals the default of members.
+// TokenIdle is how long an unused token stays valid. It equals the members' default.
 const TokenIdle = 5 * time.Minute
 
-// ErrUnknown means that the cluster is unreachable and has given no verdict on the question.
+// ErrUnknown means that the cluster is unreachable and no verdict is stored for the check.
 var ErrUnknown = fmt.Errorf("%w, and this agent has no earlier verdict on the caller's permission", sdk.ErrUnavailable)
 
-// A Question asks for permission to read all keys with the prefix Key, or to write the one key.
+// A Question names the permission to check: reading all keys with the prefix Key or, if Write is
+// set, writing Key.
 type Question struct {
 	Key   string
 	Write bool
 }
 
-// A Caller has a Token, or a Name and a Password, or neither. It must not change after its first use.
+// A Caller has a Token, or a Name and a Password, or neither. It must not change after its first
+// use.
 type Caller struct {
 	Name, Password, Token string
-	// Configured means that the agent's configuration supplied the password. The file then holds only the name.
+	// Configured means that the password comes from the agent's configuration. Only the name is
+	// then saved.
 	Configured bool
-	// Registrant means that the agent asks about the named user without credentials, for a check that
-	// this user has registered.
+	// Registrant means that the agent checks the named user's permissions without credentials, on
+	// behalf of a health check that this user registered.
 	Registrant bool
-	// Ask puts a question to the cluster in the caller's name.
+	// Ask checks a permission at the cluster with the caller's credentials.
 	Ask func(context.Context, Question) error
-	// Whose, if set, asks the cluster for the user of Token. It returns "" if there is no answer.
+	// Whose, if set, looks up the user of Token at the cluster. It returns "" on failure.
 	Whose func(context.Context) string
 
 	id string // guarded by Cache.mu
@@ -56,44 +59,46 @@ type Caller struct {
 
 // Config connects a Cache to the agent.
 type Config struct {
-	// File keeps the verdicts. Without one, the cache asks nothing before the first Check.
+	// File is the path at which verdicts are saved. If it is empty, the cache does not contact the
+	// cluster before the first Check.
 	File string
-	// Epoch asks a quorum of the cluster.
+	// Epoch reads the current epoch from a quorum.
 	Epoch func(context.Context) (Epoch, error)
-	// Version changes whenever the copy does.
+	// Version returns a number that changes whenever the agent's copy changes.
 	Version func() int64
-	// History, if set, returns the history that the agent is bound to. Verdicts of another history
-	// never apply.
+	// History, if set, returns the history that the agent is bound to. Verdicts from another
+	// history never apply.
 	History func() historyid.ID
-	// Default, if set, is asked Usual ahead of its first request.
+	// Default, if set, is the default user. The cache checks the permission Usual for it ahead of
+	// its first request.
 	Default *Caller
 	Usual   Question
 	Logger  *slog.Logger
 }
 
-// Cache holds the verdicts.
+// A Cache stores verdicts for the callers of the agent's HTTP APIs.
 type Cache struct {
-	cfg     Config
-	salt    []byte
-	file    *File
-	hasher  *Hasher
-	confirm chan struct{} // wakes confirmLoop
-	changed chan struct{} // wakes saveLoop
-	voided  chan struct{} // wakes refreshLoop
+	cfg         Config
+	salt        []byte
+	file        *File
+	hasher      *Hasher
+	confirm     chan struct{} // wakes confirmLoop
+	changed     chan struct{} // wakes saveLoop
+	invalidated chan struct{} // wakes refreshLoop
 
-	mu      sync.Mutex
-	epoch   *Epoch                            // nil until known; replaced when it changes
-	callers *fairshare.Table[string, *record] // by ID
-	round   chan struct{}                     // closed when the next confirmation to begin has ended
-	asked   time.Time                         // when the last confirmation began,
-	version position                          // at which version of the copy,
-	cluster contact                           // and how it went
-	status  Status
+	mu          sync.Mutex
+	epoch       *Epoch                            // nil until known; replaced when it changes
+	callers     *fairshare.Table[string, *record] // by ID
+	round       chan struct{}                     // closed when the next confirmation has finished
+	confirmedAt time.Time                         // start of the last confirmation
+	version     position                          // state of the copy at that time
+	cluster     reachability                      // result of the last confirmation
+	status      Status
 }
 
 type record struct {
-	caller   *Caller // nil after a restart, until the caller returns
-	user     string  // empty if the cluster or the file did not name it
+	caller   *Caller // nil after a restart, until the caller's next request
+	user     string  // empty if unknown
 	used     time.Time
 	verdicts map[Question]verdict
 }
@@ -116,7 +121,7 @@ func New(cfg Config) *Cache {
 	c := &Cache{
 		cfg: cfg, file: NewFile(cfg.File, fileFormat, cfg.Logger), hasher: NewHasher(),
 		callers: fairshare.NewTable[string, *record](maxCallers), round: make(chan struct{}),
-		confirm: make(chan struct{}, 1), changed: make(chan struct{}, 1), voided: make(chan struct{}, 1),
+		confirm: make(chan struct{}, 1), changed: make(chan struct{}, 1), invalidated: make(chan struct{}, 1),
 	}
 	if cfg.History == nil {
 		c.cfg.History = func() historyid.ID { return historyid.ID{} }
@@ -125,7 +130,7 @@ func New(cfg Config) *Cache {
 	return c
 }
 
-// Status describes what a Cache cannot do.
+// Status describes the health of a Cache.
 type Status struct {
 	// Usable reports whether the cache has an epoch of the current history. Without one, every
 	// Check fails.
@@ -152,12 +157,13 @@ func (c *Cache) Status() Status {
 	return s
 }
 
-// RecheckDefault asks the cluster about Config.Default again, in the background.
-func (c *Cache) RecheckDefault() { wake(c.voided) }
+// RecheckDefault verifies the credentials of Config.Default again, in the background.
+func (c *Cache) RecheckDefault() { wake(c.invalidated) }
 
-// Check returns nil if the caller has the permission. Call it after reading from the copy what the caller is to be shown.
-func (c *Cache) Check(ctx context.Context, who *Caller, q Question) error {
-	epoch, cluster := c.confirmed(ctx)
+// Check returns nil if the caller has the permission. Call it after reading the response's data
+// from the copy, so that the confirmed epoch is at least as new as the data.
+func (c *Cache) Check(ctx context.Context, caller *Caller, q Question) error {
+	epoch, cluster := c.currentEpoch(ctx)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -165,47 +171,48 @@ func (c *Cache) Check(ctx context.Context, who *Caller, q Question) error {
 		return ErrUnknown
 	case !epoch.Enabled:
 		return nil
-	case who.Name == "" && who.Token == "":
+	case caller.Name == "" && caller.Token == "":
 		return sdk.ErrUnauthenticated
 	}
-	id := c.knownID(who)
+	id := c.knownID(caller)
 	if id == "" {
 		var err error
-		if id, err = c.checkPassword(ctx, who, q, cluster); id == "" {
+		if id, err = c.checkPassword(ctx, caller, q, cluster); id == "" {
 			return err
 		}
 	}
-	old, known := c.recall(id, who, q)
+	old, known := c.lookup(id, caller, q)
 	switch {
-	case known && (cluster != reached || who.Token == "" || time.Since(old.at) < tokenAge):
+	case known && (cluster != reachable || caller.Token == "" || time.Since(old.at) < maxTokenAge):
 		return old.err()
-	case cluster == lost:
+	case cluster == unreachable:
 		return ErrUnknown
 	case !known:
-		return c.ask(ctx, askTimeout, id, who, q)
+		return c.fetchVerdict(ctx, requestTimeout, id, caller, q)
 	}
-	err := c.ask(ctx, patience, id, who, q)
-	if !decided(err) {
-		if old, known = c.recall(id, who, q); known {
+	err := c.fetchVerdict(ctx, fallbackTimeout, id, caller, q)
+	if !isVerdict(err) {
+		if old, known = c.lookup(id, caller, q); known {
 			return old.err()
 		}
 	}
 	return err
 }
 
-func decided(err error) bool {
+func isVerdict(err error) bool {
 	return err == nil || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated)
 }
 
-// recall finds a verdict of the current epoch. Permission to read a prefix covers the longer ones.
-func (c *Cache) recall(id string, who *Caller, q Question) (verdict, bool) {
+// lookup returns a stored verdict of the current epoch. Permission to read a prefix also covers
+// longer prefixes.
+func (c *Cache) lookup(id string, caller *Caller, q Question) (verdict, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r, ok := c.callers.Get(id)
 	if !ok {
 		return verdict{}, false
 	}
-	r.caller, r.used = who, time.Now()
+	r.caller, r.used = caller, time.Now()
 	if v := r.verdicts[q]; v.epoch == c.epoch {
 		return v, true
 	}
@@ -217,48 +224,48 @@ func (c *Cache) recall(id string, who *Caller, q Question) (verdict, bool) {
 	return verdict{}, false
 }
 
-// ask gets a verdict and stores it under the epoch known before the question, which is never newer
-// than the verdict. id is empty for a password that has not been hashed yet.
-func (c *Cache) ask(ctx context.Context, timeout time.Duration, id string, who *Caller, q Question) error {
-	asking, cancel := context.WithTimeout(ctx, timeout)
+// fetchVerdict queries the cluster and stores the verdict under the epoch from before the query,
+// which is never newer than the verdict. id is empty for a password that has not been hashed yet.
+func (c *Cache) fetchVerdict(ctx context.Context, timeout time.Duration, id string, caller *Caller, q Question) error {
+	callCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c.mu.Lock()
 	v := verdict{epoch: c.epoch, at: time.Now()}
 	c.mu.Unlock()
-	err := who.Ask(asking, q)
+	err := caller.Ask(callCtx, q)
 	v.allowed = err == nil
-	accepted := decided(err) && !errors.Is(err, sdk.ErrUnauthenticated)
-	user := c.User(who)
-	if accepted && user == "" && who.Whose != nil {
-		user = who.Whose(asking)
+	accepted := isVerdict(err) && !errors.Is(err, sdk.ErrUnauthenticated)
+	user := c.User(caller)
+	if accepted && user == "" && caller.Whose != nil {
+		user = caller.Whose(callCtx)
 	}
 	if accepted && id == "" {
-		var failed error
-		if id, failed = c.hashPassword(ctx, who, who.Name); failed != nil {
-			return failed
+		var hashErr error
+		if id, hashErr = c.hashPassword(ctx, caller, caller.Name); hashErr != nil {
+			return hashErr
 		}
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if who.Configured && decided(err) {
+	if caller.Configured && isVerdict(err) {
 		c.status.DefaultRefused = !accepted
 	}
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
 		c.forgetLocked(id)
 	case accepted && v.epoch == c.epoch && len(q.Key) <= maxKeyBytes:
-		c.storeLocked(id, user, who, q, v)
+		c.storeLocked(id, user, caller, q, v)
 	}
 	return err
 }
 
-// User returns the name that a caller gives, or the user of its token as far as that is known.
-func (c *Cache) User(who *Caller) string {
-	if who.Token == "" {
-		return who.Name
+// User returns the caller's name, or the user of its token if that is known.
+func (c *Cache) User(caller *Caller) string {
+	if caller.Token == "" {
+		return caller.Name
 	}
-	id := c.knownID(who)
+	id := c.knownID(caller)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r, ok := c.callers.Peek(id); ok {
@@ -274,18 +281,18 @@ func (c *Cache) forgetLocked(id string) {
 	}
 }
 
-func (c *Cache) storeLocked(id, user string, who *Caller, q Question, v verdict) {
+func (c *Cache) storeLocked(id, user string, caller *Caller, q Question, v verdict) {
 	r, ok := c.callers.Peek(id)
 	if !ok {
-		r = &record{caller: who, used: time.Now(), verdicts: map[Question]verdict{}}
+		r = &record{caller: caller, used: time.Now(), verdicts: map[Question]verdict{}}
 	}
 	if !ok || user != "" && user != r.user {
 		r.user = user
 		c.addLocked(id, r)
 	}
-	old, had := r.verdicts[q]
-	if !had { // refusals go first: they cost nothing to provoke
-		makeRoom(r.verdicts, maxVerdicts, func(a, b verdict) bool { return !a.allowed && b.allowed || a.allowed == b.allowed && a.at.Before(b.at) })
+	old, exists := r.verdicts[q]
+	if !exists { // evict denials first, because any caller can produce them
+		evictIfFull(r.verdicts, maxVerdicts, func(a, b verdict) bool { return !a.allowed && b.allowed || a.allowed == b.allowed && a.at.Before(b.at) })
 	}
 	r.verdicts[q] = v
 	if old.epoch != v.epoch || old.allowed != v.allowed {
@@ -307,8 +314,8 @@ func (c *Cache) addLocked(id string, r *record) {
 // tokens and passwords have separate shares.
 func shareOf(id string, r *record) string { return kindOf(id) + r.user }
 
-// makeRoom deletes the least entry of a full map.
-func makeRoom[K comparable, V any](m map[K]V, limit int, less func(a, b V) bool) {
+// evictIfFull deletes the entry that sorts first if m has reached limit.
+func evictIfFull[K comparable, V any](m map[K]V, limit int, less func(a, b V) bool) {
 	if len(m) < limit {
 		return
 	}

@@ -37,17 +37,17 @@ func (r roles) verdict(who, key string) error {
 	return nil
 }
 
-// world is a cluster and an agent's cache.
+// world is a model cluster together with an agent's cache.
 type world struct {
 	*Cache
 	file string
 	stop func()
 
-	state   sync.Mutex
-	roles   roles
-	cut     bool
-	written int64
-	bound   historyid.ID // the history that the agent has adopted
+	state        sync.Mutex
+	roles        roles
+	disconnected bool
+	written      int64
+	bound        historyid.ID // the history that the agent has adopted
 }
 
 func newWorld(t *testing.T) *world {
@@ -66,11 +66,11 @@ func (w *world) do(f func()) {
 	f()
 }
 
-// reach waits for a connection, as the SDK does.
-func (w *world) reach(ctx context.Context) (roles, error) {
+// connect waits for a connection, as the SDK does.
+func (w *world) connect(ctx context.Context) (roles, error) {
 	for ; ctx.Err() == nil; <-time.After(100 * time.Millisecond) {
 		w.state.Lock()
-		r, cut := w.roles, w.cut
+		r, cut := w.roles, w.disconnected
 		w.state.Unlock()
 		if !cut {
 			return r, nil
@@ -81,7 +81,7 @@ func (w *world) reach(ctx context.Context) (roles, error) {
 
 func (w *world) caller(name string) *Caller {
 	who := &Caller{Token: name, Ask: func(ctx context.Context, q Question) error {
-		r, err := w.reach(ctx)
+		r, err := w.connect(ctx)
 		if err != nil {
 			return err
 		}
@@ -97,7 +97,7 @@ func (w *world) restart(t *testing.T) {
 	w.stop()
 	w.Cache = New(Config{
 		File: w.file, Logger: slog.New(slog.DiscardHandler), Default: w.caller("default"), Usual: Question{Key: "/"},
-		Epoch:   func(ctx context.Context) (Epoch, error) { r, err := w.reach(ctx); return r.Epoch, err },
+		Epoch:   func(ctx context.Context) (Epoch, error) { r, err := w.connect(ctx); return r.Epoch, err },
 		History: func() historyid.ID { w.state.Lock(); defer w.state.Unlock(); return w.bound },
 		Version: func() int64 { w.state.Lock(); defer w.state.Unlock(); return w.written },
 	})
@@ -114,8 +114,8 @@ func (w *world) expect(t *testing.T, who, key string, want error) {
 	}
 }
 
-// While connected, every answer is the cluster's as of the last write. While cut off, the cache repeats every permission that it gave under
-// the last roles, and gives none that they close.
+// While connected, every result equals the cluster's as of the last write. While disconnected, the
+// cache still grants everything that it granted under the last roles, and nothing that they deny.
 func TestVerdictsFollowTheModel(t *testing.T) {
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
@@ -129,11 +129,11 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 					w.restart(t)
 				case n < 3:
 					w.do(func() {
-						if w.cut = !w.cut; !w.cut {
+						if w.disconnected = !w.disconnected; !w.disconnected {
 							w.written++
 						}
 					})
-				case n < 6 && !w.cut:
+				case n < 6 && !w.disconnected:
 					w.do(func() {
 						w.roles = roles{Epoch{Enabled: random.IntN(6) > 0, Revision: w.roles.Revision + 1}, maps.Clone(w.roles.reads)}
 						if w.roles.reads[who] = pick("/", "/a", "/b"); n == 3 {
@@ -146,8 +146,8 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 					<-time.After(7 * time.Second)
 				}
 				got, want := w.Check(t.Context(), w.caller(who), Question{Key: key}), w.roles.verdict(who, key)
-				if !errors.Is(got, want) && (!w.cut || given[who+key] || !errors.Is(got, sdk.ErrUnavailable)) {
-					t.Fatalf("seed %d, step %d, cut %v: %s reads %s: got %v, want %v", seed, step, w.cut, who, key, got, want)
+				if !errors.Is(got, want) && (!w.disconnected || given[who+key] || !errors.Is(got, sdk.ErrUnavailable)) {
+					t.Fatalf("seed %d, step %d, cut %v: %s reads %s: got %v, want %v", seed, step, w.disconnected, who, key, got, want)
 				}
 				given[who+key] = got == nil
 			}
@@ -155,20 +155,20 @@ func TestVerdictsFollowTheModel(t *testing.T) {
 	}
 }
 
-func TestIdleCallersKeepVerdictsAcrossAChangeOfRoles(t *testing.T) {
+func TestIdleCallersKeepVerdictsAcrossRoleChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.expect(t, "t0", "/a", nil)
 		w.do(func() { w.roles.Revision++ })
 		<-time.After(10 * time.Second)
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		<-time.After(10 * time.Minute)
 		w.expect(t, "t0", "/a", nil)
 		w.expect(t, "default", "/never/asked", nil)
 	})
 }
 
-func TestExpiredAndUnusedTokensDoNotReturnInAnOutage(t *testing.T) {
+func TestExpiredAndIdleTokensStayInvalidInOutage(t *testing.T) {
 	for _, shown := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
@@ -179,7 +179,7 @@ func TestExpiredAndUnusedTokensDoNotReturnInAnOutage(t *testing.T) {
 			} else {
 				<-time.After(TokenIdle)
 			}
-			w.do(func() { w.cut = true })
+			w.do(func() { w.disconnected = true })
 			w.restart(t)
 			w.expect(t, "t0", "/a", sdk.ErrUnavailable)
 		})
@@ -189,7 +189,7 @@ func TestExpiredAndUnusedTokensDoNotReturnInAnOutage(t *testing.T) {
 func TestADamagedFileAllowsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		w.stop()
 		data, _ := os.ReadFile(w.file)
 		os.WriteFile(w.file, bytes.Replace(data, []byte("users_on"), []byte("users_oo"), 1), 0o600)
@@ -198,16 +198,16 @@ func TestADamagedFileAllowsNothing(t *testing.T) {
 	})
 }
 
-func TestRefusalsAreBoundedAndDisplaceNoPermission(t *testing.T) {
+func TestDenialsAreBoundedAndDoNotEvictGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.expect(t, "t0", "/a", nil)
 		for i := range maxVerdicts + 50 {
 			w.expect(t, "t0", fmt.Sprint("/b", i), sdk.ErrPermissionDenied)
 		}
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		w.expect(t, "t0", "/a", nil)
-		for id, verdicts := range w.stored().Callers {
+		for id, verdicts := range w.snapshot().Callers {
 			if len(verdicts) > maxVerdicts {
 				t.Errorf("%s has %d verdicts", id, len(verdicts))
 			}

@@ -1,29 +1,37 @@
-// Package authcache remembers what the cluster has allowed each caller, so that the agent can answer from its copy without showing a
-// caller more than the caller could read from a member.
+// Package authcache caches the cluster's authorization decisions, so that the agent can answer from
+// its local copy without showing a caller more than a member would.
+//
+// [Cache] serves the HTTP APIs. The etcd endpoint caches each user's key ranges instead of single
+// decisions. Both are built on [Epoch] for invalidation, [Hasher] for passwords and [File] for
+// persistence.
 //
 // # Rules
 //
-// The cluster alone decides. [Cache.Check] asks it in the caller's name and stores the verdict under the current [Epoch], the version of
-// users and roles. A new epoch voids all verdicts. The epoch includes the cluster's history, so the
-// verdicts of a lost history do not apply after a restore, even while the cluster is unreachable.
+// Only the cluster makes decisions. [Cache.Check] queries it with the caller's credentials and
+// stores the result, a verdict, under the current [Epoch]. A new epoch invalidates all verdicts.
+// The epoch includes the cluster's history ID, so verdicts from before a restore do not apply after
+// it, even while the cluster is unreachable.
 //
-// Check confirms the epoch first if the copy has changed since the last confirmation, or if that is a second old. A caller who lost a
-// permission therefore sees nothing that was written afterwards. Concurrent checks share one confirmation.
+// Check first confirms the epoch if the copy has changed since the last confirmation, or if that
+// confirmation is a second old. A caller that has lost a permission therefore sees nothing that was
+// written afterwards. Concurrent checks share one confirmation.
 //
-// If the cluster doesn't answer within a second, the stored verdicts apply. A question without a verdict fails with [ErrUnknown]. Nothing
-// is allowed by default: that users are off must also have been confirmed.
+// If the cluster does not respond within a second, the stored verdicts apply, and a check without
+// one fails with [ErrUnknown]. Nothing is allowed by default: even the fact that authentication is
+// disabled must have been confirmed.
 //
 // # Users
 //
-// The number of callers is bounded. The user with the most of them loses one first, so fresh tokens
-// displace only their own user's. Tokens whose user the cluster does not name count as one user.
-// Refused credentials are neither stored nor hashed, and users take turns at hashing.
+// The number of cached callers is bounded. The user with the most entries loses one first, so a
+// user's new tokens displace only that user's old ones. Tokens whose user is unknown count as one
+// user. Rejected credentials are neither stored nor hashed, and users take turns at hashing.
 //
-// # The file
+// # Persistence
 //
-// The epoch and the verdicts are kept in a checksummed file. It names a token by its SHA-256 and a password by a salted PBKDF2 hash.
+// The epoch and the verdicts are saved in a checksummed file, which identifies a token by its
+// SHA-256 and a password by a salted PBKDF2 hash.
 //
 // # Concurrency
 //
-// Any goroutine may use a Cache. [Cache.Run] must be running.
+// A Cache is safe for concurrent use. [Cache.Run] must be running.
 package authcache

@@ -38,13 +38,13 @@ func ReadEpoch(history func() historyid.ID, authStatus func() (*pb.AuthStatusRes
 	}
 }
 
-// contact is the result of a confirmation.
-type contact int
+// reachability is the result of a confirmation.
+type reachability int
 
 const (
-	reached contact = iota
-	slow            // stored verdicts apply, but new questions are still asked
-	lost
+	reachable reachability = iota
+	slow                   // stored verdicts apply, but other checks still go to the cluster
+	unreachable
 )
 
 // position identifies a state of the copy. Revisions can repeat in a new history.
@@ -71,23 +71,23 @@ func (c *Cache) Run(ctx context.Context) {
 	c.confirmLoop(ctx)
 	wg.Wait()
 	if len(c.changed) > 0 {
-		c.file.Save(c.stored())
+		c.file.Save(c.snapshot())
 	}
 }
 
-// confirmed returns the epoch, after a confirmation if one is due.
-func (c *Cache) confirmed(ctx context.Context) (epoch *Epoch, cluster contact) {
+// currentEpoch returns the epoch, after confirming it if a confirmation is due.
+func (c *Cache) currentEpoch(ctx context.Context) (epoch *Epoch, cluster reachability) {
 	version := c.position()
 	c.mu.Lock()
 	epoch, cluster = c.epochLocked(version.history), c.cluster
-	round, due := c.round, version != c.version || cluster == reached && time.Since(c.asked) >= epochAge
+	round, due := c.round, version != c.version || cluster == reachable && time.Since(c.confirmedAt) >= maxEpochAge
 	c.mu.Unlock()
 	if !due {
 		return epoch, cluster
 	}
-	limit := patience
+	limit := fallbackTimeout
 	if epoch == nil {
-		limit = askTimeout
+		limit = requestTimeout
 	}
 	wake(c.confirm)
 	late := false
@@ -101,7 +101,7 @@ func (c *Cache) confirmed(ctx context.Context) (epoch *Epoch, cluster contact) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if late {
-		c.cluster, c.version = max(c.cluster, slow), version // the next checks don't wait again
+		c.cluster, c.version = max(c.cluster, slow), version // so that later checks do not wait too
 	}
 	return c.epochLocked(history), c.cluster
 }
@@ -113,7 +113,7 @@ func (c *Cache) confirmLoop(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	tick := time.NewTicker(epochAge)
+	tick := time.NewTicker(maxEpochAge)
 	defer tick.Stop()
 	for due := true; ctx.Err() == nil; {
 		if due {
@@ -126,7 +126,7 @@ func (c *Cache) confirmLoop(ctx context.Context) {
 		case <-tick.C:
 			version := c.position()
 			c.mu.Lock()
-			due = c.cluster != reached || version != c.version || time.Since(c.asked) >= idleEpochAge
+			due = c.cluster != reachable || version != c.version || time.Since(c.confirmedAt) >= maxIdleEpochAge
 			c.mu.Unlock()
 		}
 	}
@@ -137,25 +137,25 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	defer close(c.round)
 	c.round = make(chan struct{})
 	c.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	version, began := c.position(), time.Now()
 	epoch, err := c.cfg.Epoch(ctx)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	back := c.cluster != reached || c.asked.IsZero()
-	c.asked, c.version, c.cluster = began, version, reached
+	needsRefresh := c.cluster != reachable || c.confirmedAt.IsZero()
+	c.confirmedAt, c.version, c.cluster = began, version, reachable
 	if c.status.ConfirmErr = err; err != nil {
-		c.cluster = lost
+		c.cluster = unreachable
 		return
 	}
 	if c.epoch == nil || *c.epoch != epoch {
-		c.epoch, back = &epoch, true
+		c.epoch, needsRefresh = &epoch, true
 		wake(c.changed)
 	}
-	if back {
-		wake(c.voided)
+	if needsRefresh {
+		wake(c.invalidated)
 	}
 	for id, r := range c.callers.All() {
 		if !epoch.Enabled || strings.HasPrefix(id, tokenID) && time.Since(r.used) > TokenIdle {
@@ -164,82 +164,83 @@ func (c *Cache) confirmOnce(ctx context.Context) {
 	}
 }
 
-// refreshLoop repeats the questions that a new epoch has voided. Otherwise any change of a role would leave every idle caller without
-// verdicts in the next outage.
+// refreshLoop fetches again the verdicts that a new epoch has invalidated. Otherwise any change to
+// a role would leave all idle callers without verdicts in the next outage.
 func (c *Cache) refreshLoop(ctx context.Context) {
-	var retry <-chan time.Time
+	var retryTimer <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.voided:
-		case <-retry:
+		case <-c.invalidated:
+		case <-retryTimer:
 		}
-		if retry = nil; !c.askDefault(ctx) {
-			retry = time.After(defaultRetry)
+		if retryTimer = nil; !c.checkDefault(ctx) {
+			retryTimer = time.After(defaultUserRetry)
 		}
 		c.refresh(ctx)
 	}
 }
 
-// askDefault puts the default user's usual question to the cluster, and reports whether the cluster
-// answered it. It ignores a stored verdict, which may have been given to another password.
-func (c *Cache) askDefault(ctx context.Context) bool {
-	who := c.cfg.Default
-	if who == nil || !c.Status().UsersOn {
+// checkDefault checks Config.Usual for the default user and reports whether the cluster responded
+// with a verdict. It ignores a stored verdict, which may belong to another password.
+func (c *Cache) checkDefault(ctx context.Context) bool {
+	caller := c.cfg.Default
+	if caller == nil || !c.Status().UsersOn {
 		return true
 	}
-	id := c.knownID(who)
-	err := c.ask(ctx, askTimeout, id, who, c.cfg.Usual)
+	id := c.knownID(caller)
+	err := c.fetchVerdict(ctx, requestTimeout, id, caller, c.cfg.Usual)
 	if errors.Is(err, sdk.ErrUnauthenticated) {
-		c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", who.Name)
+		c.cfg.Logger.Error("the cluster refuses the default user's name or password", "user", caller.Name)
 		return false
 	}
-	c.recall(id, who, c.cfg.Usual) // attaches the caller to its verdicts from the file
-	return decided(err)
+	c.lookup(id, caller, c.cfg.Usual) // attaches the caller to the verdicts loaded from the file
+	return isVerdict(err)
 }
 
-// voidVerdict is a question that needs a new verdict.
-type voidVerdict struct {
+// staleVerdict identifies a verdict of an earlier epoch.
+type staleVerdict struct {
 	id string
 	q  Question
 }
 
-// refresh repeats the voided questions, one of each user in turn, until the epoch changes again. A
-// user whose question gets no answer is left out from then on.
+// refresh fetches the stale verdicts again, one per user in turn, until the epoch changes. It skips
+// the remaining verdicts of a user whose request fails.
 func (c *Cache) refresh(ctx context.Context) {
-	for users := c.voidVerdicts(); len(users) > 0; {
+	for users := c.staleVerdicts(); len(users) > 0; {
 		for user, left := range users {
-			if ctx.Err() != nil || len(c.voided) > 0 || c.Status().ConfirmErr != nil {
+			if ctx.Err() != nil || len(c.invalidated) > 0 || c.Status().ConfirmErr != nil {
 				return
 			}
 			next := left[0]
 			users[user] = left[1:]
-			who := c.callerIfVoid(next)
-			if who != nil && !decided(c.ask(ctx, askTimeout, next.id, who, next.q)) || len(left) == 1 {
+			caller := c.callerIfStale(next)
+			if caller != nil && !isVerdict(c.fetchVerdict(ctx, requestTimeout, next.id, caller, next.q)) || len(left) == 1 {
 				delete(users, user)
 			}
 		}
 	}
 }
 
-// voidVerdicts returns, by user, the voided questions of the callers that can be asked for.
-func (c *Cache) voidVerdicts() map[string][]voidVerdict {
+// staleVerdicts returns the stale verdicts whose callers' credentials are in memory, grouped by
+// user.
+func (c *Cache) staleVerdicts() map[string][]staleVerdict {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	users := map[string][]voidVerdict{}
+	users := map[string][]staleVerdict{}
 	for id, r := range c.callers.All() {
 		for q, v := range r.verdicts {
 			if v.epoch != c.epoch && r.caller != nil {
-				users[shareOf(id, r)] = append(users[shareOf(id, r)], voidVerdict{id, q})
+				users[shareOf(id, r)] = append(users[shareOf(id, r)], staleVerdict{id, q})
 			}
 		}
 	}
 	return users
 }
 
-// callerIfVoid returns the caller of a question, or nil if it was answered or forgotten meanwhile.
-func (c *Cache) callerIfVoid(v voidVerdict) *Caller {
+// callerIfStale returns the caller of v, or nil if v has since been refreshed or evicted.
+func (c *Cache) callerIfStale(v staleVerdict) *Caller {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r, ok := c.callers.Peek(v.id); ok && r.verdicts[v.q].epoch != c.epoch {

@@ -26,7 +26,7 @@ func (w *world) beginHistory(n uint64, prefix string) {
 	w.roles.History, w.roles.reads = w.bound, map[string]string{"default": "/", "t0": prefix}
 }
 
-func TestANewHistoryVoidsVerdictsAtTheSameRevision(t *testing.T) {
+func TestNewHistoryInvalidatesVerdictsAtSameRevision(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.do(func() { w.beginHistory(1, "/a") })
 		w.expect(t, "t0", "/a", nil)
@@ -34,7 +34,7 @@ func TestANewHistoryVoidsVerdictsAtTheSameRevision(t *testing.T) {
 		w.expect(t, "t0", "/a", sdk.ErrPermissionDenied)
 		w.expect(t, "t0", "/b", nil)
 
-		w.do(func() { w.beginHistory(3, "/c"); w.cut = true })
+		w.do(func() { w.beginHistory(3, "/c"); w.disconnected = true })
 		for range 2 {
 			w.expect(t, "t0", "/b", ErrUnknown)
 			if w.Status().Usable {
@@ -52,10 +52,10 @@ func TestAFileWithoutAHistoryAppliesUntilTheClusterAnswers(t *testing.T) {
 		if data, _ := os.ReadFile(w.file); bytes.Contains(data, []byte("history")) {
 			t.Fatalf("the file is not that of an earlier release: %s", data)
 		}
-		w.do(func() { w.beginHistory(1, "/b"); w.cut = true })
+		w.do(func() { w.beginHistory(1, "/b"); w.disconnected = true })
 		w.restart(t)
 		w.expect(t, "t0", "/a", nil)
-		w.do(func() { w.cut = false })
+		w.do(func() { w.disconnected = false })
 		<-time.After(2 * time.Second)
 		w.expect(t, "t0", "/a", sdk.ErrPermissionDenied)
 	})
@@ -77,7 +77,7 @@ func TestAnUnusableFileAllowsNothingAndIsReplaced(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
-				w.do(func() { w.cut = true })
+				w.do(func() { w.disconnected = true })
 				w.stop()
 				data, err := os.ReadFile(w.file)
 				if damage != nil {
@@ -90,9 +90,9 @@ func TestAnUnusableFileAllowsNothingAndIsReplaced(t *testing.T) {
 				}
 				w.restart(t)
 				w.expect(t, "default", "/", ErrUnknown)
-				w.do(func() { w.cut = false })
+				w.do(func() { w.disconnected = false })
 				<-time.After(2 * saveRetry)
-				w.do(func() { w.cut = true })
+				w.do(func() { w.disconnected = true })
 				w.restart(t)
 				w.expect(t, "default", "/", nil)
 			})
@@ -108,11 +108,11 @@ func TestAFailedSaveRemovesTheOldFileAndIsRetried(t *testing.T) {
 			os.MkdirAll(filepath.Join(w.file+".tmp", "obstacle"), 0o700)
 			w.roles.Revision, w.roles.reads = 1, map[string]string{"default": "/"}
 		})
-		<-time.After(2 * idleEpochAge)
+		<-time.After(2 * maxIdleEpochAge)
 		if _, err := os.Stat(w.file); err == nil || w.Status().SaveErr == nil {
 			t.Fatalf("the outdated file: %v; status: %+v", err, w.Status())
 		}
-		<-time.After(time.Minute) // until only the retry can cause a write
+		<-time.After(time.Minute) // so that only the retry can cause a write
 		w.do(func() { os.RemoveAll(w.file + ".tmp") })
 		<-time.After(saveRetry + time.Second)
 		if _, err := os.Stat(w.file); err != nil || w.Status().SaveErr != nil {
@@ -133,9 +133,9 @@ func TestTheStatusFollowsTheClusterAndTheDefaultUser(t *testing.T) {
 		}
 		fine, refused := Status{Usable: true, UsersOn: true}, Status{Usable: true, UsersOn: true, DefaultRefused: true}
 		want(0, fine)
-		w.do(func() { w.cut = true })
-		want(idleEpochAge+askTimeout+time.Second, Status{Usable: true, UsersOn: true, ConfirmErr: sdk.ErrUnavailable})
-		w.do(func() { w.cut = false })
+		w.do(func() { w.disconnected = true })
+		want(maxIdleEpochAge+requestTimeout+time.Second, Status{Usable: true, UsersOn: true, ConfirmErr: sdk.ErrUnavailable})
+		w.do(func() { w.disconnected = false })
 		want(2*time.Second, fine)
 
 		w.do(func() { w.roles.reads = nil }) // as with a wrong password in the file
@@ -143,12 +143,12 @@ func TestTheStatusFollowsTheClusterAndTheDefaultUser(t *testing.T) {
 		want(0, refused)
 		w.expect(t, "default", "/", sdk.ErrUnauthenticated)
 		w.do(func() { w.roles.reads = map[string]string{"default": "/"} })
-		want(defaultRetry, fine)
+		want(defaultUserRetry, fine)
 		w.do(func() { w.roles.reads = nil })
 		w.RecheckDefault()
 		want(0, refused)
 		w.do(func() { w.roles.Enabled = false })
-		want(idleEpochAge+time.Second, Status{Usable: true})
+		want(maxIdleEpochAge+time.Second, Status{Usable: true})
 	})
 }
 
@@ -156,7 +156,7 @@ func TestARevocationTakesEffectWithinASecondWithoutAnyWrite(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.expect(t, "t0", "/a", nil)
 		w.do(func() { w.roles.Revision, w.roles.reads = 1, map[string]string{"t0": "/b"} })
-		<-time.After(epochAge)
+		<-time.After(maxEpochAge)
 		w.expect(t, "t0", "/a", sdk.ErrPermissionDenied)
 	})
 }
@@ -164,12 +164,12 @@ func TestARevocationTakesEffectWithinASecondWithoutAnyWrite(t *testing.T) {
 func TestOnlyTheFirstCheckOfAnOutageWaits(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.expect(t, "t0", "/a", nil)
-		w.do(func() { w.cut = true; w.written++ })
+		w.do(func() { w.disconnected = true; w.written++ })
 		start := time.Now()
 		for range 10 {
 			w.expect(t, "t0", "/a", nil)
 		}
-		if waited := time.Since(start); waited > patience {
+		if waited := time.Since(start); waited > fallbackTimeout {
 			t.Errorf("the checks took %v", waited)
 		}
 		<-time.After(time.Minute)
@@ -187,7 +187,7 @@ func TestOnlyTheFirstCheckOfAnOutageWaits(t *testing.T) {
 	})
 }
 
-func TestAFailedQuestionIsNoVerdict(t *testing.T) {
+func TestFailedRequestIsNotCached(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		var answer error
 		who := &Caller{Token: "t", Ask: func(context.Context, Question) error { return answer }}
@@ -201,8 +201,8 @@ func TestAFailedQuestionIsNoVerdict(t *testing.T) {
 		check("/a", sdk.ErrNoLeader, sdk.ErrNoLeader)
 		check("/a", nil, nil)
 		check("/b", sdk.ErrPermissionDenied, sdk.ErrPermissionDenied)
-		check("/b/x", nil, nil) // a refusal does not cover longer prefixes
-		<-time.After(tokenAge)
+		check("/b/x", nil, nil) // a denial does not cover longer prefixes
+		<-time.After(maxTokenAge)
 		check("/a", sdk.ErrNoLeader, nil)
 		check("/b", sdk.ErrNoLeader, sdk.ErrPermissionDenied)
 		long := strings.Repeat("x", maxKeyBytes+1)
@@ -211,7 +211,7 @@ func TestAFailedQuestionIsNoVerdict(t *testing.T) {
 	})
 }
 
-func TestAVerdictThatCrossesAChangeOfRolesIsNotKept(t *testing.T) {
+func TestVerdictIsNotCachedIfRolesChangeDuringRequest(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		synctest.Wait()
 		asked := 0
@@ -220,7 +220,7 @@ func TestAVerdictThatCrossesAChangeOfRolesIsNotKept(t *testing.T) {
 				return sdk.ErrPermissionDenied
 			}
 			w.do(func() { w.roles.Revision++; w.written++ })
-			<-time.After(2 * epochAge)
+			<-time.After(2 * maxEpochAge)
 			return nil
 		}}
 		for _, want := range []error{nil, sdk.ErrPermissionDenied} {
@@ -231,7 +231,7 @@ func TestAVerdictThatCrossesAChangeOfRolesIsNotKept(t *testing.T) {
 	})
 }
 
-func TestStoredVerdictsKeepCallersAndKindsApart(t *testing.T) {
+func TestStoredVerdictsApplyOnlyToTheirCallerAndOperation(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		allow := func(context.Context, Question) error { return nil }
 		read, write := Question{Key: "/r"}, Question{Key: "/w", Write: true}
@@ -240,9 +240,9 @@ func TestStoredVerdictsKeepCallersAndKindsApart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		w.restart(t)
-		<-time.After(askTimeout + time.Second)
+		<-time.After(requestTimeout + time.Second)
 		if data, _ := os.ReadFile(w.file); bytes.Contains(data, []byte("s3cret")) {
 			t.Errorf("the file holds a secret: %s", data)
 		}
@@ -270,7 +270,7 @@ func TestStoredVerdictsKeepCallersAndKindsApart(t *testing.T) {
 	})
 }
 
-func TestTheLeastRecentlyUsedCallerIsForgotten(t *testing.T) {
+func TestLeastRecentlyUsedCallerIsEvicted(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.do(func() {
 			for i := range maxCallers + 1 {
@@ -282,7 +282,7 @@ func TestTheLeastRecentlyUsedCallerIsForgotten(t *testing.T) {
 			w.expect(t, fmt.Sprint("u", i), "/", nil)
 			<-time.After(time.Millisecond)
 		}
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		<-time.After(time.Minute)
 		w.expect(t, "t0", "/a", nil)
 		w.expect(t, fmt.Sprint("u", maxCallers), "/", nil)

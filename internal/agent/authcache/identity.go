@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The id under which a caller's verdicts are stored begins with its kind.
+// A caller's ID, under which its verdicts are stored, starts with one of these kinds.
 const (
 	tokenID      = "token:"
 	passwordID   = "password:"
@@ -22,51 +22,51 @@ func configuredCallerID(name string) string { return fmt.Sprintf("%s%q", configu
 
 func kindOf(id string) string { return id[:strings.IndexByte(id, ':')+1] }
 
-// knownID returns a caller's id, or "" if its password has not been hashed yet.
-func (c *Cache) knownID(who *Caller) string {
+// knownID returns a caller's ID, or "" if its password has not been hashed yet.
+func (c *Cache) knownID(caller *Caller) string {
 	switch {
-	case who.Token != "":
-		return fmt.Sprintf("%s%x", tokenID, sha256.Sum256([]byte(who.Token)))
-	case who.Configured:
-		return configuredCallerID(who.Name)
-	case who.Registrant:
-		return fmt.Sprintf("%s%q", registrantID, who.Name)
+	case caller.Token != "":
+		return fmt.Sprintf("%s%x", tokenID, sha256.Sum256([]byte(caller.Token)))
+	case caller.Configured:
+		return configuredCallerID(caller.Name)
+	case caller.Registrant:
+		return fmt.Sprintf("%s%q", registrantID, caller.Name)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return who.id
+	return caller.id
 }
 
-// checkPassword handles a password that has not been hashed. It asks the cluster first, so that a
-// wrong password costs no hash. It returns the caller's id if stored verdicts have to decide, and
-// otherwise the result of the check.
-func (c *Cache) checkPassword(ctx context.Context, who *Caller, q Question, cluster contact) (id string, err error) {
-	lane, stored := c.passwordLane(who.Name)
-	if err = ErrUnknown; cluster != lost {
-		timeout := askTimeout
+// checkPassword handles a password that has not been hashed. It queries the cluster first, so that
+// a wrong password costs no hash. If the check must fall back on stored verdicts, it returns the
+// caller's ID. Otherwise it returns "" and the result of the check.
+func (c *Cache) checkPassword(ctx context.Context, caller *Caller, q Question, cluster reachability) (id string, err error) {
+	queue, stored := c.hashQueue(caller.Name)
+	if err = ErrUnknown; cluster != unreachable {
+		timeout := requestTimeout
 		if stored {
-			timeout = patience
+			timeout = fallbackTimeout
 		}
-		err = c.ask(ctx, timeout, "", who, q)
+		err = c.fetchVerdict(ctx, timeout, "", caller, q)
 	}
-	if !stored || decided(err) {
+	if !stored || isVerdict(err) {
 		return "", err
 	}
-	// Unproven passwords take their own turns, so that guesses do not delay an accepted one.
-	lane = "unproven " + lane
+	// Unverified passwords have their own queue, so that guesses do not delay an accepted password.
+	queue = "unproven " + queue
 	if !errors.Is(err, sdk.ErrTooManyRequests) {
-		return c.hashPassword(ctx, who, lane)
+		return c.hashPassword(ctx, caller, queue)
 	}
-	// A stored verdict lets the right password in while the cluster throttles its user.
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	// While the cluster throttles the user, a stored verdict still admits the correct password.
+	ctx, cancel := context.WithTimeout(ctx, fallbackTimeout)
 	defer cancel()
-	id, _ = c.hashPassword(ctx, who, lane) // without an id, the cluster's answer stands
+	id, _ = c.hashPassword(ctx, caller, queue) // without an ID, the cluster's error is returned
 	return id, err
 }
 
-// passwordLane reports whether a password of the named user may have stored verdicts, and returns the
-// user in whose turn it is hashed. All names that are not known share one turn.
-func (c *Cache) passwordLane(name string) (lane string, stored bool) {
+// hashQueue returns the name of the queue in which the user's password is hashed, and reports
+// whether that user may have stored verdicts. All unknown users share one queue.
+func (c *Cache) hashQueue(name string) (queue string, stored bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, r := range c.callers.All() {
@@ -78,23 +78,23 @@ func (c *Cache) passwordLane(name string) (lane string, stored bool) {
 	return "", stored
 }
 
-// hashPassword returns the id of a caller with a password.
-func (c *Cache) hashPassword(ctx context.Context, who *Caller, lane string) (string, error) {
-	err := c.hasher.Do(ctx, lane, func() error {
-		if c.knownID(who) != "" {
+// hashPassword computes and returns the ID of a caller that has a password.
+func (c *Cache) hashPassword(ctx context.Context, caller *Caller, queue string) (string, error) {
+	err := c.hasher.Do(ctx, queue, func() error {
+		if c.knownID(caller) != "" {
 			return nil
 		}
-		key, err := passwordKey(who.Name, who.Password, c.salt)
+		key, err := passwordKey(caller.Name, caller.Password, c.salt)
 		if err != nil {
 			return err
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		who.id = fmt.Sprintf("%s%x", passwordID, key)
+		caller.id = fmt.Sprintf("%s%x", passwordID, key)
 		return nil
 	})
 	if err != nil {
 		return "", err
 	}
-	return c.knownID(who), nil
+	return c.knownID(caller), nil
 }

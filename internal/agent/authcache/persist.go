@@ -4,21 +4,23 @@ import (
 	"context"
 	"crypto/rand"
 	"time"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const (
 	fileFormat = "muster permits 1"
 
-	saveRetry = 10 * time.Second
-	saveGap   = 250 * time.Millisecond
+	saveRetry       = 10 * time.Second
+	minSaveInterval = 250 * time.Millisecond
 )
 
-// stored is the file after its first line, which has the format's version and the checksum.
-type stored struct {
+// snapshot is the JSON content of the cache's file.
+type snapshot struct {
 	Salt    []byte                     `json:"salt"`
 	Epoch   *Epoch                     `json:"epoch"`
 	Callers map[string][]storedVerdict `json:"callers"`
-	// Users has the user of each caller. Files of earlier releases lack it.
+	// Users maps each caller's ID to its user. Files of earlier releases lack it.
 	Users map[string]string `json:"users,omitempty"`
 }
 
@@ -29,7 +31,7 @@ type storedVerdict struct {
 }
 
 func (c *Cache) load() {
-	var s stored
+	var s snapshot
 	if !c.file.Load(&s) {
 		c.salt = []byte(rand.Text())
 		return
@@ -51,22 +53,19 @@ func (c *Cache) saveLoop(ctx context.Context) {
 			return
 		case <-c.changed:
 		}
-		pause := saveGap
-		if c.file.Save(c.stored()); c.file.Err() != nil {
-			pause = saveRetry
+		delay := minSaveInterval
+		if c.file.Save(c.snapshot()); c.file.Err() != nil {
+			delay = saveRetry
 			wake(c.changed)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		retry.Sleep(ctx, delay)
 	}
 }
 
-func (c *Cache) stored() stored {
+func (c *Cache) snapshot() snapshot {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := stored{Salt: c.salt, Epoch: c.epoch, Callers: map[string][]storedVerdict{}, Users: map[string]string{}}
+	s := snapshot{Salt: c.salt, Epoch: c.epoch, Callers: map[string][]storedVerdict{}, Users: map[string]string{}}
 	for id, r := range c.callers.All() {
 		for q, v := range r.verdicts {
 			if v.epoch == c.epoch {

@@ -21,8 +21,8 @@ func TestVerdictsFromTheFileAreRenewedOnlyForCallersThatReturned(t *testing.T) {
 				w.expect(t, "t0", "/a", nil)
 			}
 			w.do(func() { w.roles.Revision++ })
-			<-time.After(2 * idleEpochAge)
-			w.do(func() { w.cut = true })
+			<-time.After(2 * maxIdleEpochAge)
+			w.do(func() { w.disconnected = true })
 			w.restart(t)
 			w.expect(t, "t0", "/a", want)
 		})
@@ -36,7 +36,7 @@ func TestAnInterruptedRenewalContinuesAfterTheOutage(t *testing.T) {
 		who.Ask = func(ctx context.Context, q Question) error {
 			w.state.Lock()
 			if asked++; asked == 2 {
-				w.cut = true
+				w.disconnected = true
 			}
 			w.state.Unlock()
 			return ask(ctx, q)
@@ -46,9 +46,9 @@ func TestAnInterruptedRenewalContinuesAfterTheOutage(t *testing.T) {
 		}
 		w.do(func() { w.roles.Revision++ })
 		<-time.After(time.Minute)
-		w.do(func() { w.cut = false })
+		w.do(func() { w.disconnected = false })
 		<-time.After(2 * time.Second)
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		<-time.After(time.Minute)
 		w.expect(t, "t0", "/a", nil)
 	})
@@ -56,11 +56,11 @@ func TestAnInterruptedRenewalContinuesAfterTheOutage(t *testing.T) {
 
 func TestTheFirstCheckWaitsForASlowCluster(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		w.stop()
 		os.Remove(w.file)
 		w.restart(t)
-		time.AfterFunc(3*patience, func() { w.state.Lock(); defer w.state.Unlock(); w.cut = false })
+		time.AfterFunc(3*fallbackTimeout, func() { w.state.Lock(); defer w.state.Unlock(); w.disconnected = false })
 		w.expect(t, "t0", "/a", nil)
 	})
 }
@@ -83,7 +83,7 @@ func TestAFailedConfirmationIsRepeatedEverySecond(t *testing.T) {
 		if c.Check(ctx, &Caller{}, Question{}) == nil {
 			t.Error("a check without an epoch succeeded")
 		}
-		if <-time.After(10*epochAge + epochAge/2); calls.Load() != 11 {
+		if <-time.After(10*maxEpochAge + maxEpochAge/2); calls.Load() != 11 {
 			t.Errorf("%d confirmations in 10 s; want 11", calls.Load())
 		}
 	})

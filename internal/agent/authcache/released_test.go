@@ -11,14 +11,14 @@ import (
 // verdicts for root.
 func TestReleasedFileAnswersTheSameCallersInAnOutage(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		w.stop()
 		released, err := os.ReadFile("testdata/permits-0.3.0")
 		if err := errors.Join(err, os.WriteFile(w.file, released, 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		w.restart(t)
-		<-time.After(askTimeout + time.Second)
+		<-time.After(requestTimeout + time.Second)
 
 		anne, root := &Caller{Name: "anne", Password: "secret"}, &Caller{Name: "root", Password: "sesame"}
 		check := func(caller *Caller, q Question, want error) {

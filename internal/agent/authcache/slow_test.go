@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-func TestASlowClusterIsStillAskedAboutANewCaller(t *testing.T) {
+func TestSlowClusterIsStillQueriedForNewCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var delay, version atomic.Int64
 		c := New(Config{
@@ -32,7 +32,7 @@ func TestASlowClusterIsStillAskedAboutANewCaller(t *testing.T) {
 		wg.Go(func() { c.Run(ctx) })
 		synctest.Wait()
 
-		delay.Store(int64(patience * 3 / 2))
+		delay.Store(int64(fallbackTimeout * 3 / 2))
 		version.Add(1)
 		newcomer := &Caller{Token: "new", Ask: func(context.Context, Question) error { return nil }}
 		if err := c.Check(ctx, newcomer, Question{Key: "/a"}); err != nil {

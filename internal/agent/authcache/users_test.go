@@ -32,8 +32,8 @@ func TestTheUsersOfTokensSurviveARestart(t *testing.T) {
 		for n := range 2 * maxCallers {
 			err = errors.Join(err, check("bob", n))
 		}
-		if user := w.User(&Caller{Token: "ann0"}); err != nil || user != "ann" || len(w.stored().Callers) != maxCallers {
-			t.Errorf("ann's token is of %q, among %d callers; error %v", user, len(w.stored().Callers), err)
+		if user := w.User(&Caller{Token: "ann0"}); err != nil || user != "ann" || len(w.snapshot().Callers) != maxCallers {
+			t.Errorf("ann's token is of %q, among %d callers; error %v", user, len(w.snapshot().Callers), err)
 		}
 	})
 }
@@ -51,12 +51,12 @@ func TestAThrottledUserDoesNotStopTheRefreshOfOthers(t *testing.T) {
 		w.expect(t, "t0", "/a", nil)
 		w.do(func() { answer, w.roles.Revision, w.written = sdk.ErrTooManyRequests, w.roles.Revision+1, w.written+1 })
 		w.expect(t, "default", "/", nil)
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		w.expect(t, "t0", "/a", nil)
 	})
 }
 
-func TestAKnownPasswordGetsInWhileItsUserIsThrottled(t *testing.T) {
+func TestKnownPasswordIsAcceptedWhileUserIsThrottled(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		for i, c := range []struct {
 			password     string
@@ -80,7 +80,7 @@ func TestDefaultUserIsNeverEvicted(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.do(func() { w.cut = true })
+		w.do(func() { w.disconnected = true })
 		w.restart(t)
 		w.expect(t, "default", "/", nil)
 	})

@@ -23,38 +23,40 @@ import (
 )
 
 const (
-	// pollInterval is how often the cluster is asked whether users or roles have changed.
+	// pollInterval is how often the proxy checks whether users or roles have changed.
 	pollInterval = 2 * time.Second
-	// confirmedFor is how long the cluster's word on a token holds while the cluster is reachable.
-	confirmedFor = time.Second
+	// confirmationTTL is how long a confirmation stays valid while the cluster is reachable.
+	confirmationTTL = time.Second
 )
 
 var errUnconfirmed = status.Error(codes.Unavailable,
-	"muster: the cluster is unreachable, and the agent has no confirmed permissions of this user on its copy")
+	"muster: the cluster is unreachable, and the agent has no confirmed permissions for this user")
 
-// accessCache decides who may read the copies. It learns each user's permissions with that user's own token, and trusts them only for the
-// version of users and roles that they were read at.
+// accessCache decides which callers may read the local copies. It fetches each user's permissions
+// with that user's own token, and trusts them only in the epoch in which they were read.
 type accessCache struct {
 	auth    pb.AuthClient
 	binding *binding.Binding
 	logins  *logins
-	spans   []interval.Range // of the copies
+	spans   []interval.Range // key ranges of the copies
 	file    *authcache.File  // written only while writing is held
 	hasher  *authcache.Hasher
 	log     *slog.Logger
 
-	state   atomic.Pointer[accessState]
-	down    atomic.Bool  // the cluster did not answer the last question
-	doubted atomic.Int64 // when a call that may have changed users last passed, in Unix nanoseconds
-	writing sync.Mutex   // held while the state is replaced and saved
+	state atomic.Pointer[accessState]
+	down  atomic.Bool // whether the last request to the cluster failed to reach it
+	// time of the last call that may have changed users or roles, in Unix nanoseconds
+	lastAuthCall atomic.Int64
+	writing      sync.Mutex // held while the state is replaced and saved
 }
 
-// accessState never changes once it is published.
+// accessState is immutable once published.
 type accessState struct {
-	version  authcache.Epoch
-	header   *pb.ResponseHeader // of the answer that gave the version; nil if nothing is known
-	asked    time.Time          // zero if the state comes from the file
-	accounts map[string]account // by user
+	version authcache.Epoch
+	// from the response that reported the version; nil if nothing is known
+	header      *pb.ResponseHeader
+	confirmedAt time.Time          // zero if the state was loaded from the file
+	accounts    map[string]account // by user
 }
 
 func openAccess(p *Proxy, spans []interval.Range) *accessCache {
@@ -66,7 +68,7 @@ func openAccess(p *Proxy, spans []interval.Range) *accessCache {
 	return a
 }
 
-// update publishes a changed copy of the state.
+// update applies change to a copy of the state, then publishes and saves that copy.
 func (a *accessCache) update(change func(*accessState)) *accessState {
 	a.writing.Lock()
 	defer a.writing.Unlock()
@@ -78,48 +80,50 @@ func (a *accessCache) update(change func(*accessState)) *accessState {
 	return &s
 }
 
-// refresh asks a quorum for the version of users and roles.
+// refresh reads the current epoch from a quorum.
 func (a *accessCache) refresh(ctx context.Context) (*accessState, error) {
-	var asked time.Time
+	var start time.Time
 	epoch, header, err := authcache.ReadEpoch(a.history, func() (*pb.AuthStatusResponse, error) {
-		ctx, cancel := context.WithTimeout(caller{}.outgoing(ctx), patience)
+		ctx, cancel := context.WithTimeout(caller{}.outgoing(ctx), clusterTimeout)
 		defer cancel()
-		asked = time.Now()
+		start = time.Now()
 		return a.auth.AuthStatus(ctx, &pb.AuthStatusRequest{})
 	})
 	if err != nil {
-		if unreachable(ctx, err) {
+		if isUnreachable(ctx, err) {
 			a.down.Store(true)
 		}
 		return nil, err
 	}
 	defer a.down.Store(false)
 	return a.update(func(s *accessState) {
-		if !asked.After(s.asked) {
+		if !start.After(s.confirmedAt) {
 			return
 		}
 		if s.version.History.Conflicts(epoch.History) {
-			clear(s.accounts) // a token that still works does not prove that its password does
+			// a token may still be valid in the new history although its password is not
+			clear(s.accounts)
 		}
-		s.version, s.header, s.asked = epoch, header, asked
+		s.version, s.header, s.confirmedAt = epoch, header, start
 	}), nil
 }
 
 func (a *accessCache) history() historyid.ID { return a.binding.Current().History }
 
-// usable reports whether a state has been confirmed, and belongs to the agent's history.
-func (a *accessCache) usable(s *accessState) bool {
+// isUsable reports whether s has been confirmed and belongs to the agent's history.
+func (a *accessCache) isUsable(s *accessState) bool {
 	return s.header != nil && !s.version.History.Conflicts(a.history())
 }
 
-func (a *accessCache) recent(unixNano int64) bool {
-	return unixNano > a.doubted.Load() && time.Since(time.Unix(0, unixNano)).Abs() < confirmedFor
+func (a *accessCache) isRecent(unixNano int64) bool {
+	return unixNano > a.lastAuthCall.Load() && time.Since(time.Unix(0, unixNano)).Abs() < confirmationTTL
 }
 
-// confirm makes sure that what permit knows of a caller is recent, and no older than a revision of the store.
+// confirm ensures that the data that authorize uses for a caller is recent and no older than the
+// store revision rev. It reports whether it succeeded.
 func (a *accessCache) confirm(ctx context.Context, c caller, rev int64) bool {
 	s := a.state.Load()
-	if !a.usable(s) || s.header.GetRevision() < rev || !a.recent(s.asked.UnixNano()) {
+	if !a.isUsable(s) || s.header.GetRevision() < rev || !a.isRecent(s.confirmedAt.UnixNano()) {
 		var err error
 		if s, err = a.refresh(ctx); err != nil {
 			return false
@@ -128,32 +132,32 @@ func (a *accessCache) confirm(ctx context.Context, c caller, rev int64) bool {
 	if !s.version.Enabled {
 		return true
 	}
-	in := a.logins.of(c)
+	in := a.logins.lookup(c)
 	if in == nil || s.accounts[in.user].identity != in.identity {
 		return false
 	}
-	if s.accounts[in.user].version == s.version && a.recent(in.confirmed.Load()) {
+	if s.accounts[in.user].version == s.version && a.isRecent(in.confirmed.Load()) {
 		return true
 	}
-	asked := time.Now().UnixNano()
-	if !a.learn(ctx, in.user, c.token, s.accounts[in.user]) {
+	start := time.Now().UnixNano()
+	if !a.fetchAccount(ctx, in.user, c.token, s.accounts[in.user]) {
 		return false
 	}
-	in.confirmed.Store(asked)
-	in.used.Store(asked)
+	in.confirmed.Store(start)
+	in.used.Store(start)
 	return true
 }
 
-// permit returns nil if the caller may make a read, as far as is known here.
-func (a *accessCache) permit(c caller, r *pb.RangeRequest) error {
-	s, in := a.state.Load(), a.logins.of(c)
+// authorize returns nil if the cached permissions allow the read.
+func (a *accessCache) authorize(c caller, r *pb.RangeRequest) error {
+	s, in := a.state.Load(), a.logins.lookup(c)
 	switch {
-	case !a.usable(s):
+	case !a.isUsable(s):
 		return errUnconfirmed
 	case !s.version.Enabled:
 		return nil
 	case in == nil || time.Since(time.Unix(0, in.used.Load())) > authcache.TokenIdle:
-		return rpctypes.ErrGRPCInvalidAuthToken // clients log in again at this error
+		return rpctypes.ErrGRPCInvalidAuthToken // this error makes clients log in again
 	}
 	known := s.accounts[in.user]
 	if known.identity != in.identity || known.version != s.version {
@@ -166,18 +170,21 @@ func (a *accessCache) permit(c caller, r *pb.RangeRequest) error {
 	return nil
 }
 
-// learn has the cluster accept a token, and stores the user's account with its present permissions. A token ends with its password, so
-// this confirms the password too. The account gets the version from before the questions: a change among them leaves it outdated.
-func (a *accessCache) learn(ctx context.Context, user, token string, known account) bool {
-	ctx, cancel := context.WithTimeout(caller{token: token}.outgoing(ctx), patience)
+// fetchAccount verifies a token at the cluster and stores the user's account with its current
+// permissions. Changing a password invalidates its tokens, so this also confirms the password. The
+// account is stored under the epoch from before the requests, so a concurrent change leaves it
+// outdated.
+func (a *accessCache) fetchAccount(ctx context.Context, user, token string, known account) bool {
+	ctx, cancel := context.WithTimeout(caller{token: token}.outgoing(ctx), clusterTimeout)
 	defer cancel()
 	version := a.state.Load().version
 	u, err := a.auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: user})
-	if err == nil && (known.version != version || known.token == "") { // the file may be from other prefixes
-		known.Reads, err = a.readable(ctx, u.Roles)
+	// loaded accounts may cover other prefixes
+	if err == nil && (known.version != version || known.token == "") {
+		known.Reads, err = a.fetchReadPermissions(ctx, u.Roles)
 	}
 	if err != nil {
-		if badToken(err.Error()) {
+		if isBadToken(err.Error()) {
 			a.logins.byToken.Remove(token)
 		}
 		return false
@@ -191,8 +198,8 @@ func (a *accessCache) learn(ctx context.Context, user, token string, known accou
 	return true
 }
 
-// readable returns the roles' permissions to read any part of the copies.
-func (a *accessCache) readable(ctx context.Context, roles []string) (reads []*authpb.Permission, _ error) {
+// fetchReadPermissions returns the roles' read permissions that overlap the copies.
+func (a *accessCache) fetchReadPermissions(ctx context.Context, roles []string) (reads []*authpb.Permission, _ error) {
 	if slices.Contains(roles, auth.Root) {
 		return []*authpb.Permission{{Key: []byte{0}, RangeEnd: []byte{0}}}, nil
 	}
@@ -210,12 +217,13 @@ func (a *accessCache) readable(ctx context.Context, roles []string) (reads []*au
 	return reads, nil
 }
 
-// reconfirm carries accounts over a change of users or roles, as far as their last tokens are still valid.
+// reconfirm refreshes the accounts after a change of users or roles, if their last tokens are still
+// valid.
 func (a *accessCache) reconfirm(ctx context.Context) {
 	s := a.state.Load()
 	for user, known := range s.accounts {
 		if s.version.Enabled && known.version != s.version && a.logins.byToken.Contains(known.token) {
-			a.learn(ctx, user, known.token, known)
+			a.fetchAccount(ctx, user, known.token, known)
 		}
 	}
 }

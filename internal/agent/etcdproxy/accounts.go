@@ -18,7 +18,7 @@ import (
 // The name and format of the file that holds savedAccounts.
 const accountsFile, accountsFormat = "etcd-accounts", "muster etcd accounts 1"
 
-// deadlineSlack is how much earlier than the agent a member may see a deadline pass.
+// deadlineSlack is how much earlier than the agent a member may see a deadline expire.
 const deadlineSlack = 20 * time.Millisecond
 
 // account is a user that has logged in through this proxy.
@@ -27,9 +27,9 @@ type account struct {
 	Hash  authcache.Verifier   `json:"hash"`
 	Reads []*authpb.Permission `json:"reads"`
 
-	version  authcache.Epoch // at which the cluster confirmed both
+	version  authcache.Epoch // epoch in which the cluster confirmed Hash and Reads
 	identity identity        // empty after a restart, until the user logs in
-	token    string          // the last one that the cluster accepted
+	token    string          // the last token that the cluster accepted
 }
 
 type savedAccounts struct {
@@ -45,37 +45,41 @@ type savedEpoch struct {
 	History  historyid.ID `json:"history,omitzero"`
 }
 
-// enrol records a login that the cluster has accepted. If that fails, the user's reads go to the cluster.
-func (a *accessCache) enrol(ctx context.Context, token string, in *login, password string) {
+// enroll records a login that the cluster has accepted. If it fails, the user's reads are forwarded
+// to the cluster.
+func (a *accessCache) enroll(ctx context.Context, token string, in *login, password string) {
 	s, err := a.refresh(ctx)
 	if err != nil {
 		return
 	}
 	if known := s.accounts[in.user]; known.identity == in.identity {
-		a.learn(ctx, in.user, token, known)
+		a.fetchAccount(ctx, in.user, token, known)
 		return
 	}
 	_ = a.hasher.Do(ctx, in.user, func() error {
 		if a.state.Load().accounts[in.user].identity == in.identity {
-			return nil // another login of this user came first
+			return nil // a concurrent login has already enrolled the user
 		}
 		hash, err := authcache.NewVerifier(password)
 		if err == nil {
-			// Keep the hash even if the client has given up, or each of its retries would pay for one.
-			a.learn(context.WithoutCancel(ctx), in.user, token, account{Hash: hash, identity: in.identity})
+			// Keep the hash even if the client has canceled. Otherwise each retry would compute it
+			// again.
+			a.fetchAccount(context.WithoutCancel(ctx), in.user, token, account{Hash: hash, identity: in.identity})
 		}
 		return err
 	})
 }
 
-// logIn answers a login without the cluster. The token opens the copies only: a member refuses it, and the client then logs in again.
-func (a *accessCache) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+// logInOffline handles a login during an outage. The token is valid only for the local copies: a
+// member rejects it, and the client then logs in again.
+func (a *accessCache) logInOffline(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < deadlineSlack {
-		return nil, status.FromContextError(context.DeadlineExceeded).Err() // a delayed login is no outage
+		// a throttled login is not an outage
+		return nil, status.FromContextError(context.DeadlineExceeded).Err()
 	}
 	a.down.Store(true)
 	s := a.state.Load()
-	if !a.usable(s) {
+	if !a.isUsable(s) {
 		return nil, errUnconfirmed
 	}
 	if !s.version.Enabled {
@@ -87,7 +91,7 @@ func (a *accessCache) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 	}
 	err := a.hasher.Do(ctx, r.Name, func() error {
 		if !known.Hash.Matches(r.Password) {
-			a.log.Warn("a login without the cluster was refused", "user", r.Name)
+			a.log.Warn("refused a login with a wrong password while the cluster is unreachable", "user", r.Name)
 			return rpctypes.ErrGRPCAuthFailed
 		}
 		return nil
@@ -106,7 +110,8 @@ func (a *accessCache) logIn(ctx context.Context, r *pb.AuthenticateRequest) (*pb
 	return &pb.AuthenticateResponse{Header: s.header, Token: token}, nil
 }
 
-// load reads the file. Without a usable one, nobody may read until the cluster answers.
+// load reads the accounts file. If it is missing or invalid, all reads are refused until the
+// cluster responds.
 func (a *accessCache) load() *accessState {
 	s := &accessState{accounts: map[string]account{}}
 	var saved savedAccounts
@@ -121,7 +126,7 @@ func (a *accessCache) load() *accessState {
 	return s
 }
 
-// save writes the confirmed accounts that may read anything, if they have changed.
+// save writes the accounts that are confirmed in the current epoch and have any read permission.
 func (a *accessCache) save(s *accessState) {
 	saved := savedAccounts{Version: savedEpoch(s.version), Accounts: map[string]account{}}
 	for user, known := range s.accounts {

@@ -31,7 +31,7 @@ func (r *rig) awaitEmptyBudget() {
 	r.await("the budget is empty", func() bool { return r.cfg.Budget.Stats().Used+r.cfg.Budget.Inbound().Stats().Used == 0 })
 }
 
-// fillBudget uses up the room of clients without a user.
+// fillBudget exhausts the budget for unauthenticated clients.
 func (r *rig) fillBudget() (release func()) {
 	account := budget.Account("", r.addr)
 	a, b := r.cfg.Budget.Open(account, nil), r.cfg.Budget.Open(account, nil)
@@ -106,7 +106,7 @@ func TestStalledReadersDoNotHarmAnotherUser(t *testing.T) {
 	request := &pb.RangeRequest{Key: []byte("app/eve/large")}
 	eve, leave := context.WithCancel(r.as("eve"))
 	defer leave()
-	for range 40 { // on the connection that alice uses too
+	for range 40 { // alice uses the same connection
 		s := must(r.through.conn.NewStream(eve, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
 		r.wantError("sending", s.SendMsg(request), nil)
 	}
@@ -123,7 +123,7 @@ func TestStalledReadersDoNotHarmAnotherUser(t *testing.T) {
 	r.awaitEmptyBudget()
 }
 
-func TestAPausedWatchGivesUpItsStreamAndMissesNothing(t *testing.T) {
+func TestPausedWatchReleasesStreamAndMissesNoEvents(t *testing.T) {
 	r := newTightRig(t)
 	const events = 12
 	var first int64
@@ -172,7 +172,8 @@ func TestALargeEventWaitsForRoomAndReachesAllDistinctWatches(t *testing.T) {
 		watches = append(watches, w)
 	}
 	r.put("other", "")
-	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("other", "")})) // must not cancel the idle watches
+	// must not cancel the idle watches
+	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("other", "")}))
 	release := r.fillBudget()
 	value := strings.Repeat("v", 300<<10)
 	revisions := []int64{r.put("k", value), r.put("k", value)}

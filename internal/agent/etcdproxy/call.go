@@ -15,10 +15,11 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// jsonCopies is how many times the JSON gateway holds a reply while it converts it.
+// jsonCopies is the number of copies of a reply that the JSON gateway holds while converting it.
 const jsonCopies = 4
 
-// How many large requests, and how many feeds, may wait for room. A feed can simply start again.
+// Limits on the large requests and the feeds that wait for room in the budget. The limit for feeds
+// is lower because a feed can be restarted.
 const waitingRequests, waitingFeeds = 256, 32
 
 var errExhausted = status.Errorf(codes.ResourceExhausted, "muster: %v", budget.ErrExhausted)
@@ -29,7 +30,7 @@ type call struct {
 	proxy   *Proxy
 	sender  *grpcbudget.Sender
 	unary   bool
-	request *budget.Hold // of a unary call's large request
+	request *budget.Hold // charge for a unary call's large request
 }
 
 func (p *Proxy) newCall(s grpc.ServerStream, unary bool) *call {
@@ -46,12 +47,13 @@ func (c *call) close() {
 
 func (c *call) account() string { return c.proxy.account(c.Context()) }
 
-// account returns the budget account of a call: its user if that is known, and else its address.
+// account returns the budget account of a call: its user if known, and otherwise its address.
 func (p *Proxy) account(ctx context.Context) string {
 	var address string
 	if from, ok := peer.FromContext(ctx); ok {
 		address = from.Addr.String()
-		if _, direct := from.Addr.(clientAddr); !direct { // the JSON gateway appends its client's address
+		// the JSON gateway appends its client's address
+		if _, direct := from.Addr.(clientAddr); !direct {
 			hops := strings.Join(metadata.ValueFromIncomingContext(ctx, "x-forwarded-for"), " ")
 			address = hops[strings.LastIndexByte(hops, ' ')+1:]
 		}
@@ -59,15 +61,15 @@ func (p *Proxy) account(ctx context.Context) string {
 	return budget.Account(p.userOf(callerOf(ctx)), address)
 }
 
-// userOf returns the user who logged in here for a caller's token, or "".
+// userOf returns the user to whom the caller's token was issued through this proxy, or "".
 func (p *Proxy) userOf(c caller) string {
-	if in := p.logins.of(c); in != nil {
+	if in := p.logins.lookup(c); in != nil {
 		return in.user
 	}
 	return ""
 }
 
-// fromGateway reports whether the JSON gateway makes a call.
+// fromGateway reports whether a call was made by the JSON gateway.
 func fromGateway(ctx context.Context) bool {
 	from, ok := peer.FromContext(ctx)
 	if !ok {
@@ -80,7 +82,8 @@ func fromGateway(ctx context.Context) bool {
 // reserve waits for room for n bytes of replies. The reservation lasts until the call ends.
 func (c *call) reserve(ctx context.Context, n int) error {
 	if fromGateway(c.Context()) { //nolint:contextcheck // the stream's context names the client
-		// The stacks of a JSON request that waits are as large as a window.
+		// The goroutine stacks of a waiting JSON request take as much memory as a flow-control
+		// window, so the waitlist bounds these requests too.
 		return budgetStatus(ctx, c.proxy.receiver.Waitlist.Wait(ctx, c.account(), func(ctx context.Context) error { //nolint:contextcheck // the stream's context names the client
 			return c.sender.Reserve(ctx, jsonCopies*n)
 		}))
@@ -111,11 +114,11 @@ func (c *call) RecvMsg(m any) error {
 // wait returns once the transport has written all but a few small messages.
 func (c *call) wait() error { return budgetStatus(c.Context(), c.sender.Wait(c.Context())) }
 
-// events is an encoded part of a batch. Its sender has waited before it took the batch, because
-// only the transport's queue is counted.
+// events is an encoded part of a batch. SendMsg does not wait before sending it: only the
+// transport's queue is charged, so the sender waits before it takes the batch.
 type events struct {
 	data   mem.BufferSlice
-	shared int // bytes that another call pays for
+	shared int // bytes that are charged to another call
 }
 
 func (c *call) SendMsg(m any) error {

@@ -20,40 +20,43 @@ import (
 	"github.com/musterhq/muster/internal/signin"
 )
 
-// noToken stands in for a missing token. A member ignores it while users are off and refuses it otherwise. Without any token, the member
-// would take the caller for the user of the agent's client certificate.
+// noToken replaces a missing token. A member ignores it while authentication is disabled, and
+// rejects it otherwise. Without any token, the member would authenticate the caller as the user of
+// the agent's client certificate.
 const noToken = "anonymous"
 
-// throttledToken stands in for the token of an HTTP request whose login was throttled. A member
-// refuses it, and explain then reports the real cause.
+// throttledToken replaces the token of an HTTP request whose login was throttled. A member rejects
+// it, and translateError then reports the real cause.
 const throttledToken = "throttled"
 
-// tokenAfter returns the token with which an HTTP request continues after its login.
-func tokenAfter(login *pb.AuthenticateResponse, err error) string {
+// tokenFromLogin returns the token that an HTTP request uses after its login attempt.
+func tokenFromLogin(login *pb.AuthenticateResponse, err error) string {
 	if status.Code(err) == codes.ResourceExhausted {
 		return throttledToken
 	}
 	return cmp.Or(login.GetToken(), noToken)
 }
 
-// passedOn is the metadata that reaches the cluster besides the token.
-var passedOn = [...]string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataClientAPIVersionKey, "traceparent", "tracestate", "baggage"}
+// forwardedMetadata lists the metadata keys that are forwarded to the cluster in addition to the
+// token.
+var forwardedMetadata = [...]string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataClientAPIVersionKey, "traceparent", "tracestate", "baggage"}
 
 var (
-	errNoQuorum   = status.Error(codes.Unavailable, "muster: the agent reaches no member that has a leader")
-	errSilent     = status.Error(codes.Unavailable, "muster: the cluster does not answer the agent")
+	errNoQuorum   = status.Error(codes.Unavailable, "muster: the agent cannot reach a member that has a leader")
+	errNoResponse = status.Error(codes.Unavailable, "muster: the cluster does not answer the agent")
 	errLogInAgain = status.Error(codes.Unavailable, "muster: the token of this stream is no longer valid: log in and open the stream again")
 )
 
-// caller is the client behind one call. The zero value is anonymous.
+// caller is the client that made a call. The zero value is anonymous.
 type caller struct {
 	token       string
-	certificate string // the common name, unverified: it only appears in a refusal
+	certificate string // common name; unverified and used only in an error message
 	needsLeader bool
-	metadata    []string // names and values
-	history     string   // the value of historyid.Key; empty if the client does not use that protocol
-	expects     historyid.ID
-	call        *call // nil for the proxy's own calls
+	metadata    []string // alternating keys and values
+	// the value of historyid.Key; empty if the client does not use that protocol
+	history         string
+	expectedHistory historyid.ID
+	call            *call // nil for the proxy's own calls
 }
 
 func callerOf(ctx context.Context) (c caller) {
@@ -61,7 +64,7 @@ func callerOf(ctx context.Context) (c caller) {
 	if c.token = first(rpctypes.TokenFieldNameGRPC); c.token == "" {
 		c.token = strings.TrimPrefix(first(rpctypes.TokenFieldNameSwagger), "Bearer ")
 	}
-	for _, name := range passedOn {
+	for _, name := range forwardedMetadata {
 		if v := first(name); v != "" {
 			c.metadata = append(c.metadata, name, v)
 			c.needsLeader = c.needsLeader || name == rpctypes.MetadataRequireLeaderKey && v == rpctypes.MetadataHasLeader
@@ -75,29 +78,30 @@ func callerOf(ctx context.Context) (c caller) {
 	return c
 }
 
-// outgoing returns a context whose calls to the cluster are the caller's.
+// outgoing returns a context for calling the cluster with the caller's credentials.
 func (c caller) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(c.metadata...)
 	md.Set(rpctypes.TokenFieldNameGRPC, cmp.Or(c.token, noToken))
-	if c.expects.Known() {
-		md.Set(historyid.Key, c.expects.String())
+	if c.expectedHistory.Known() {
+		md.Set(historyid.Key, c.expectedHistory.String())
 	}
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-// shared is outgoing for a stream that other callers may join. It requires a leader, so that it leaves a member that is cut off.
-func (c caller) shared(ctx context.Context) context.Context {
+// outgoingShared is like outgoing for a stream that other callers may join. The stream requires a
+// leader, so that it moves away from a partitioned member.
+func (c caller) outgoingShared(ctx context.Context) context.Context {
 	c.metadata = []string{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader}
 	return c.outgoing(ctx)
 }
 
-// explain replaces the errors that the proxy's own additions to a call have caused.
-func (c caller) explain(err error) error {
+// translateError replaces errors that were caused by metadata that the proxy added to a call.
+func (c caller) translateError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, rpctypes.ErrGRPCNoLeader) && !c.needsLeader:
-		return errNoQuorum // etcd's clients give a watch up for good at "no leader"
+		return errNoQuorum // etcd's clients permanently cancel a watch on "no leader"
 	case c.token == throttledToken && errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	case c.token != "" || !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken):
@@ -109,25 +113,28 @@ func (c caller) explain(err error) error {
 	return rpctypes.ErrGRPCUserEmpty
 }
 
-// badToken reports whether a member refused a token. It takes a text because that is all that a refused watch has.
-func badToken(text string) bool {
+// isBadToken reports whether an error text means that a member rejected the token. It takes a
+// string because a rejected watch reports only a string.
+func isBadToken(text string) bool {
 	return text == rpctypes.ErrGRPCInvalidAuthToken.Error() || text == rpctypes.ErrGRPCAuthOldRevision.Error()
 }
 
-// identity is equal for callers that may share a stream. It covers the password as well as the name: a client that knew only the old
-// password must not outlive a change of it on another client's stream.
+// identity is equal for callers that may share a stream. It covers the password as well as the
+// name, so that a client with an old password cannot keep using another client's stream after the
+// password has changed.
 type identity string
 
-// login is a token that was issued through this proxy.
+// login describes a token that was issued through this proxy.
 type login struct {
 	user     string
 	identity identity
-	// used is when the token last served a call, and confirmed when the cluster was last asked about it, in Unix nanoseconds.
+	// used is when the token last served a call, and confirmed is when the cluster last verified
+	// it, in Unix nanoseconds.
 	used, confirmed atomic.Int64
 }
 
-// maxLogins bounds the tokens remembered. The user with the most loses one first. A forgotten token
-// still works, but shares nothing with other tokens.
+// maxLogins bounds the cached tokens. The user with the most tokens loses one first. An evicted
+// token still works, but no longer shares streams with other tokens.
 const maxLogins = 1 << 14
 
 type logins struct {
@@ -145,14 +152,14 @@ func (l *logins) add(token, user, password string) *login {
 	return in
 }
 
-// of returns nil for a token that is unknown here.
-func (l *logins) of(c caller) *login {
+// lookup returns the login for the caller's token, or nil if the token is unknown.
+func (l *logins) lookup(c caller) *login {
 	in, _ := l.byToken.Get(c.token)
 	return in
 }
 
 func (l *logins) identify(c caller) identity {
-	if in := l.of(c); in != nil {
+	if in := l.lookup(c); in != nil {
 		return in.identity
 	}
 	return "token " + identity(c.token)

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// raw is a message that stays encoded.
+// raw is a message that is passed through without decoding.
 type raw []byte
 
 // relayed is a reply that stays in the buffers in which it arrived. Sending it frees them.
@@ -53,7 +53,7 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 		*m = data.Materialize()
 		return nil
 	case *relayed:
-		if data.Len() <= budget.Small { // its buffers may be much larger
+		if data.Len() <= budget.Small { // copy it, because its buffers may be much larger
 			m.data = mem.BufferSlice{mem.SliceBuffer(data.Materialize())}
 			return nil
 		}
@@ -64,7 +64,8 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return encoding.GetCodecV2(proto.Name).Unmarshal(data, v)
 }
 
-// revision reads the revision in a reply's header, which is field 1 of all of etcd's replies. It is 0 if there is none.
+// revision returns the revision in a reply's header, or 0 if there is none. The header is field 1
+// of every etcd reply.
 func (m raw) revision() int64 {
 	field := func(msg []byte, number int) pbwire.Field {
 		for len(msg) > 0 {

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// catchUpTime is how long a read waits for the copy before it goes to the cluster instead.
-const catchUpTime = 250 * time.Millisecond
+// catchUpTimeout is how long a read waits for the copy before it is forwarded to the cluster.
+const catchUpTimeout = 250 * time.Millisecond
 
 type keyTree = btree.Map[string, *mvccpb.KeyValue]
 
@@ -34,7 +34,7 @@ type prefixCopy struct {
 	changed chan struct{} // signaled when keys have changed
 
 	binding *binding.Binding
-	// forbidden means that the cluster refused the agent's user since the last listing.
+	// forbidden is set if the cluster has denied the agent's user access since the last listing.
 	forbidden atomic.Bool
 
 	// Owned by the feed.
@@ -45,21 +45,21 @@ type prefixCopy struct {
 
 // origin is the history that a listing was read from.
 type origin struct {
-	id   historyid.ID
-	life context.Context // see Proxy.history; it also covers members without history IDs
+	id  historyid.ID
+	ctx context.Context // see Proxy.history; it also covers members without history IDs
 }
 
-// view is a prefix at one revision. It never changes.
+// view is an immutable snapshot of a prefix at one revision.
 type view struct {
-	rev      int64 // 0: nothing has been read yet
+	rev      int64 // 0 until the prefix has been read
 	written  int64 // no key has changed after this revision
 	keys     *keyTree
 	origin   origin
 	outdated chan struct{} // closed when there is a newer view
 }
 
-func (c *prefixCopy) Begin(anew bool) {
-	if anew {
+func (c *prefixCopy) Begin(reset bool) {
+	if reset {
 		c.keys, c.dirty = new(keyTree), true
 	}
 }
@@ -96,18 +96,18 @@ func (c *prefixCopy) ObserveHistory(history string, _ bool) {
 // Refused implements cache.Optional.
 func (c *prefixCopy) Refused() { c.forbidden.Store(true) }
 
-// obsolete reports whether a view belongs to another history than the agent's.
-func (c *prefixCopy) obsolete(v *view) bool {
-	return v.origin.life != nil && v.origin.life.Err() != nil || v.origin.id.Conflicts(c.binding.Current().History)
+// isObsolete reports whether v belongs to a history other than the agent's.
+func (c *prefixCopy) isObsolete(v *view) bool {
+	return v.origin.ctx != nil && v.origin.ctx.Err() != nil || v.origin.id.Conflicts(c.binding.Current().History)
 }
 
-// await returns a view at a revision or later, or nil if that takes too long.
-func (c *prefixCopy) await(ctx context.Context, rev int64) *view {
+// waitForRevision returns a view at rev or later, or nil after catchUpTimeout.
+func (c *prefixCopy) waitForRevision(ctx context.Context, rev int64) *view {
 	v := c.view.Load()
 	if v.rev >= rev {
 		return v
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpTime)
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	for ; v.rev < rev; v = c.view.Load() {
 		c.feed.Ask()
@@ -120,7 +120,7 @@ func (c *prefixCopy) await(ctx context.Context, rev int64) *view {
 	return v
 }
 
-// orders compares keys by each sort target.
+// orders maps each sort target to its comparison function.
 var orders = map[pb.RangeRequest_SortTarget]func(a, b *mvccpb.KeyValue) int{
 	pb.RangeRequest_KEY:     func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) },
 	pb.RangeRequest_VALUE:   func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Value, b.Value) },
@@ -129,8 +129,8 @@ var orders = map[pb.RangeRequest_SortTarget]func(a, b *mvccpb.KeyValue) int{
 	pb.RangeRequest_MOD:     func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) },
 }
 
-// answer evaluates a valid request as a member would.
-func (v *view) answer(r *pb.RangeRequest, header *pb.ResponseHeader) *pb.RangeResponse {
+// evaluate executes a valid request as a member would.
+func (v *view) evaluate(r *pb.RangeRequest, header *pb.ResponseHeader) *pb.RangeResponse {
 	within := func(rev, low, high int64) bool { return (low == 0 || rev >= low) && (high == 0 || rev <= high) }
 	span, out := interval.Of(r.Key, r.RangeEnd), &pb.RangeResponse{Header: headerAt(header, v.rev)}
 	v.keys.Ascend(span.Begin(), func(_ string, kv *mvccpb.KeyValue) bool {

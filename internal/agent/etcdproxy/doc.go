@@ -1,30 +1,40 @@
-// Package etcdproxy is the agent's etcd endpoint. It serves etcd's v3 API, as gRPC and as JSON, to the programs of one host.
+// Package etcdproxy is the agent's etcd endpoint. It serves etcd's v3 API, as gRPC and as JSON, to
+// the programs of one host.
 //
-// # What happens to a call
+// # Calls
 //
-//   - Most calls go to a member as undecoded bytes, with the caller's token (forward.go).
-//   - Every watch starts as a watch of its own at a member, which checks it. It then moves to an equal watch of the same user, once that
-//     one has reached the same revision (feed.go, watch.go).
-//   - The first renewal of a keep-alive stream goes to a member alone. Later ones share one stream for each user (keepalive.go).
-//   - Serializable reads below the configured prefixes come from a copy (copy.go, read.go), under the permissions that the cluster last
-//     confirmed (access.go, accounts.go).
+//   - Most calls are forwarded to a member undecoded, with the caller's token (forward.go).
+//   - Every watch starts with its own upstream watch, called a feed, so that a member authorizes
+//     it. It then moves to an identical feed of the same user, once that feed has reached the same
+//     revision (feed.go, watch.go).
+//   - The first renewal of a keep-alive stream is sent on its own upstream stream. Later renewals
+//     share one stream per user (keepalive.go).
+//   - Serializable reads under the configured prefixes are served from a local copy (copy.go,
+//     read.go), using the permissions that the cluster last confirmed (access.go, accounts.go).
 //
 // # Memory
 //
-// Requests and replies count against the agent's budget (call.go). A large reply is received only once there is room for it
-// (replies.go). A feed that nobody reads gives up its stream and its events (feedmemory.go).
+// Requests and replies count against the agent's budget (call.go). A large reply is received only
+// once there is room for it (replies.go). A feed that no client reads releases its stream and its
+// events (feedmemory.go).
 //
 // # Invariants
 //
-//   - Every call to the cluster carries a token, so a member never falls back on the agent's client certificate (caller.go).
-//   - Two callers share a stream only if they showed the same token, or logged in here with the same name and password.
-//   - A watcher gets each event once and in order, however often it changes feeds. A slow client delays no other client.
-//   - While the cluster is reachable, the copy gives no caller a value that was written after the caller lost its permission.
-//   - Nothing of a lost history is served once the agent has adopted a new one: no copy, no account and no watch (history.go).
-//   - No password and no token is written to disk.
+//   - Every call to the cluster carries a token, so a member never falls back on the agent's client
+//     certificate (caller.go).
+//   - Two callers share a stream only if they presented the same token, or logged in through this
+//     proxy with the same name and password.
+//   - A watcher gets each event once and in order, however often it changes feeds. A slow client
+//     does not delay other clients.
+//   - While the cluster is reachable, the copy never returns a value that was written after the
+//     caller lost its permission.
+//   - Once the agent has adopted a new history, it serves no copy, account or watch of the old one
+//     (history.go).
+//   - Passwords and tokens are never written to disk.
 //
 // # Concurrency
 //
-// A Proxy may be used by any number of goroutines. Each stream to the cluster has one goroutine that reads it. Only the budget's lock
-// is taken while another is held, and none is held across a call to the cluster.
+// A Proxy is safe for concurrent use. Each stream to the cluster has one goroutine that reads it.
+// Only the budget's lock is taken while another is held, and no lock is held across a call to the
+// cluster.
 package etcdproxy

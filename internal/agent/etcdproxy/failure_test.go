@@ -28,6 +28,7 @@ import (
 
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/agent/authcache"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 func (r *rig) wantCode(what string, err error, want codes.Code) {
@@ -45,18 +46,18 @@ func TestOnlyRefusalsBeforeExecutionAreRetried(t *testing.T) {
 		err       error
 		retried   bool
 	}{
-		"write without a leader":     {caller{}, leaderless, rpctypes.ErrGRPCNoLeader, true},
-		"caller requires a leader":   {caller{needsLeader: true}, leaderless, rpctypes.ErrGRPCNoLeader, false},
-		"write of unknown outcome":   {caller{}, leaderless, lost, false},
-		"write that timed out":       {caller{}, leaderless, rpctypes.ErrGRPCTimeout, false},
-		"stream that was lost":       {caller{needsLeader: true}, unavailable, lost, true},
-		"stream at a learner":        {caller{}, unavailable, rpctypes.ErrGRPCNotSupportedForLearner, true},
-		"stream without permissions": {caller{}, unavailable, rpctypes.ErrGRPCPermissionDenied, false},
+		"write without a leader":     {caller{}, isNoLeader, rpctypes.ErrGRPCNoLeader, true},
+		"caller requires a leader":   {caller{needsLeader: true}, isNoLeader, rpctypes.ErrGRPCNoLeader, false},
+		"write of unknown outcome":   {caller{}, isNoLeader, lost, false},
+		"write that timed out":       {caller{}, isNoLeader, rpctypes.ErrGRPCTimeout, false},
+		"stream that was lost":       {caller{needsLeader: true}, isUnavailable, lost, true},
+		"stream at a learner":        {caller{}, isUnavailable, rpctypes.ErrGRPCNotSupportedForLearner, true},
+		"stream without permissions": {caller{}, isUnavailable, rpctypes.ErrGRPCPermissionDenied, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			tries, start := 0, time.Now()
 			err := c.caller.retry(t.Context(), c.transient, func() error { tries++; return c.err })
-			if !errors.Is(err, c.err) || (tries > 1) != c.retried || tries > 10 || time.Since(start) > patience {
+			if !errors.Is(err, c.err) || (tries > 1) != c.retried || tries > 10 || time.Since(start) > clusterTimeout {
 				t.Errorf("%s: %v after %d tries and %v", name, err, tries, time.Since(start))
 			}
 		})
@@ -66,34 +67,34 @@ func TestOnlyRefusalsBeforeExecutionAreRetried(t *testing.T) {
 func TestErrorsAreTranslatedForTheCaller(t *testing.T) {
 	needsLeader := callerOf(metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)))
 	for i, c := range [][2]error{
-		{caller{}.explain(rpctypes.ErrGRPCNoLeader), errNoQuorum},
-		{needsLeader.explain(rpctypes.ErrGRPCNoLeader), rpctypes.ErrGRPCNoLeader},
-		{caller{}.explain(rpctypes.ErrGRPCInvalidAuthToken), rpctypes.ErrGRPCUserEmpty},
-		{caller{token: "t"}.explain(rpctypes.ErrGRPCInvalidAuthToken), rpctypes.ErrGRPCInvalidAuthToken},
-		{broken(io.EOF), errSilent},
-		{broken(status.Error(codes.Canceled, "")), errSilent},
-		{broken(rpctypes.ErrGRPCNoSpace), rpctypes.ErrGRPCNoSpace},
+		{caller{}.translateError(rpctypes.ErrGRPCNoLeader), errNoQuorum},
+		{needsLeader.translateError(rpctypes.ErrGRPCNoLeader), rpctypes.ErrGRPCNoLeader},
+		{caller{}.translateError(rpctypes.ErrGRPCInvalidAuthToken), rpctypes.ErrGRPCUserEmpty},
+		{caller{token: "t"}.translateError(rpctypes.ErrGRPCInvalidAuthToken), rpctypes.ErrGRPCInvalidAuthToken},
+		{sharedStreamError(io.EOF), errNoResponse},
+		{sharedStreamError(status.Error(codes.Canceled, "")), errNoResponse},
+		{sharedStreamError(rpctypes.ErrGRPCNoSpace), rpctypes.ErrGRPCNoSpace},
 	} {
 		if !errors.Is(c[0], c[1]) {
 			t.Errorf("case %d: got %v; want %v", i, c[0], c[1])
 		}
 	}
-	if !badToken(rpctypes.ErrGRPCAuthOldRevision.Error()) || badToken(rpctypes.ErrGRPCPermissionDenied.Error()) {
-		t.Error("badToken misjudges a refusal")
+	if !isBadToken(rpctypes.ErrGRPCAuthOldRevision.Error()) || isBadToken(rpctypes.ErrGRPCPermissionDenied.Error()) {
+		t.Error("isBadToken misclassifies an error")
 	}
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	if timeout := status.Error(codes.DeadlineExceeded, ""); !unreachable(t.Context(), timeout) || unreachable(gone, timeout) {
+	if timeout := status.Error(codes.DeadlineExceeded, ""); !isUnreachable(t.Context(), timeout) || isUnreachable(gone, timeout) {
 		t.Error("a timeout is an outage only while the caller still waits")
 	}
 }
 
-func TestASilentLaneIsEnded(t *testing.T) {
+func TestUnresponsiveUpstreamIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &lane{queue: make(chan *renewal, 2)}
+		l := &upstream{queue: make(chan *renewal, 2)}
 		l.ctx, l.end = context.WithCancelCause(t.Context())
 		first, second := l.submit(t.Context(), 1), l.submit(t.Context(), 2)
-		if _, err := first.await(t.Context(), renewalTimeout); !errors.Is(err, errSilent) {
+		if _, err := first.await(t.Context(), renewalTimeout); !errors.Is(err, errNoResponse) {
 			t.Errorf("the first renewal: %v", err)
 		}
 		if _, err := second.await(t.Context(), time.Hour); !errors.Is(err, context.DeadlineExceeded) {
@@ -144,7 +145,7 @@ func TestAFailedSaveRemovesTheAccountsAndIsRetried(t *testing.T) {
 	}
 }
 
-func TestWhatTheCopyRefusesDuringAnOutage(t *testing.T) {
+func TestCopyEnforcesPermissionsDuringOutage(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
 	must(r.direct.RoleGrantPermission(r.root, &pb.AuthRoleGrantPermissionRequest{Name: "eve", Perm: &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("app/k")}}))
@@ -169,12 +170,13 @@ func TestWhatTheCopyRefusesDuringAnOutage(t *testing.T) {
 	}
 	r.wantRefusal(eve, "a permission to write only", rpctypes.ErrGRPCPermissionDenied)
 	md, _ := metadata.FromOutgoingContext(idle)
-	r.proxy.logins.of(caller{token: md["token"][0]}).used.Store(time.Now().Add(-authcache.TokenIdle - time.Second).UnixNano())
+	r.proxy.logins.lookup(caller{token: md["token"][0]}).used.Store(time.Now().Add(-authcache.TokenIdle - time.Second).UnixNano())
 	r.wantRefusal(idle, "an idle token", rpctypes.ErrGRPCInvalidAuthToken)
 	_, _, err := r.get(metadata.AppendToOutgoingContext(alice, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader), "app/k")
 	r.wantCode("a read that requires a leader", err, codes.Unavailable)
 
-	// The agent has heard of a change of roles, but could not confirm the accounts any more.
+	// The agent has seen a change of roles, but lost the cluster before it could confirm the
+	// accounts.
 	r.proxy.local.access.update(func(s *accessState) { s.version.Revision++ })
 	r.wantRefusal(alice, "an outdated account", errUnconfirmed)
 	_, err = r.logIn(r.through, "alice", "alice's")
@@ -196,7 +198,7 @@ func TestAChangeOfRolesThroughTheProxyAppliesAtOnce(t *testing.T) {
 	r.wantError("a wrong password", err, rpctypes.ErrGRPCAuthFailed)
 }
 
-func TestALoginThatIsGivenUpWhileHashingStillEnrolsItsUser(t *testing.T) {
+func TestLoginCanceledWhileHashingStillEnrollsUser(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
 	a := r.proxy.local.access
@@ -204,11 +206,11 @@ func TestALoginThatIsGivenUpWhileHashingStillEnrolsItsUser(t *testing.T) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
 	go func() {
-		for !a.hasher.Busy() && pause(ctx, time.Millisecond) {
+		for !a.hasher.Busy() && retry.Sleep(ctx, time.Millisecond) {
 		}
 		cancel()
 	}()
-	a.enrol(ctx, token, a.logins.add(token, "alice", "alice's"), "alice's")
+	a.enroll(ctx, token, a.logins.add(token, "alice", "alice's"), "alice's")
 	if len(a.state.Load().accounts["alice"].Hash) == 0 {
 		t.Error("the hash was discarded")
 	}
@@ -287,7 +289,7 @@ func TestLimitsAndShutdownReachTheClient(t *testing.T) {
 	r.wantError("a watch at the shutdown", err, errStopping)
 }
 
-func TestAPortSpeaksOnlyItsProtocol(t *testing.T) {
+func TestPortAcceptsOnlyItsProtocol(t *testing.T) {
 	r := newRig(t)
 	id := must(pki.Open(pki.Config{Auto: true, Logger: r.cfg.Logger}, "127.0.0.1"))
 	secure := id.Server("h2")

@@ -17,22 +17,25 @@ import (
 )
 
 const (
-	// A feed stops reading when its fastest watcher has readAhead bytes left to take. It keeps backlog bytes for slower ones.
+	// A feed stops reading when its fastest watcher has readAhead unread bytes. It keeps up to
+	// backlog bytes for slower watchers.
 	readAhead = 64 << 10
 	backlog   = 1 << 20
-	// batchOverhead is what a batch costs besides its bytes.
+	// batchOverhead is the memory that a batch uses in addition to its bytes.
 	batchOverhead = 128
-	// maxFeeds leaves half of a member's default streams for each connection to other calls.
+	// maxFeeds is half of a member's default stream limit per connection, which leaves the rest for
+	// other calls.
 	maxFeeds    = 1 << 15
 	maxWatchers = 1 << 18
-	// createTimeout is how long a member may take to answer a new watch.
+	// createTimeout is how long a member may take to respond to a new watch.
 	createTimeout = 10 * time.Second
-	// createsAtOnce bounds the new watches that members have not answered yet. They would delay all
-	// other calls on the connection.
-	createsAtOnce = 32
-	// askAgain is the pause before a member that was still catching up is asked for progress again.
-	askAgain = 50 * time.Millisecond
-	// noWatch is the id of responses that are about no single watch.
+	// maxConcurrentCreates bounds the new watches that members have not responded to yet. Too many
+	// would delay all other calls on the connection.
+	maxConcurrentCreates = 32
+	// progressRetryDelay is the delay before progress is requested again from a member that was
+	// still catching up.
+	progressRetryDelay = 50 * time.Millisecond
+	// noWatch is the watch ID of responses that do not belong to a single watch.
 	noWatch = -1
 )
 
@@ -42,11 +45,12 @@ type watchHub struct {
 	budget         *budget.Budget
 	waitlist       *grpcbudget.Waitlist
 
-	mu    sync.Mutex        // guards feeds, and the marked fields of every feed, watcher and watchStream
+	// guards feeds, and the marked fields of every feed, watcher and watchStream
+	mu    sync.Mutex
 	feeds map[topic][]*feed // oldest first; watchers only move to older feeds
 }
 
-// topic is equal for watches that get the same events and may share them.
+// topic is equal for watches that receive the same events and may share a feed.
 type topic struct {
 	identity                          identity
 	history                           context.Context // see Proxy.history
@@ -54,50 +58,55 @@ type topic struct {
 	prevKV, noPut, noDelete, fragment bool
 }
 
-// batch holds the events of whole revisions, as the member encoded them. They never change.
+// batch holds the immutable events of whole revisions, as the member encoded them.
 type batch struct {
 	first, last int64
-	parts       []raw // WatchResponses without a watch id; several if the member sent fragments
+	parts       []raw // WatchResponses without a watch ID; several if the member sent fragments
 	size        int
-	paid        atomic.Bool // a stream has been charged for sending it
+	charged     atomic.Bool // whether a stream has been charged for sending the batch
 }
 
-// feed is one watch at a member, on a stream of its own, and the recent events of that watch.
+// feed is one upstream watch on its own stream, together with its recent events.
 //
-// Invariant: log holds every event of the topic from revision base up to and including upto. So a watcher whose next revision lies between
-// base and upto+1 can join without a gap or a repetition.
+// Invariant: log holds every event of the topic from revision base up to and including upto. A
+// watcher whose next revision is between base and upto+1 can therefore join without missing or
+// repeating an event.
 type feed struct {
 	hub     *watchHub
 	topic   topic
-	start   int64             // as requested
+	start   int64             // the requested start revision
 	stream  grpc.ClientStream // nil after dropStream
 	sending sync.Mutex
 	stop    context.CancelCauseFunc
 	room    chan struct{} // wakes a paused reader
 	account string
-	// reserved is the room for the first events, if the feed starts in the past, or for announced ones.
+	// reserved is the reservation for announced events, or for the first events of a feed that
+	// starts in the past.
 	reserved *budget.Hold
 
 	// Guarded by hub.mu.
 	log        []*batch
 	base, upto int64
-	header     *pb.ResponseHeader // the one with the highest revision
+	header     *pb.ResponseHeader // the header with the highest revision
 	watchers   map[*watcher]struct{}
-	waiting    map[*watcher]struct{} // on other feeds, until this one has caught up with them
-	listed     bool                  // in hub.feeds: the member has shown that it still has the start revision
-	paused     bool
-	hold       *budget.Hold
-	charged    int
-	ticks      int   // periodic progress notifications so far
-	want       int64 // ask for progress until upto has reached this
-	// Rounds of asking for progress: begun, answered, and needed.
-	asked, answered, needed int
-	canceled                *pb.WatchResponse // the member has ended the watch
-	err                     error             // the stream has ended
+	waiting    map[*watcher]struct{} // watchers on other feeds that wait for this one to catch up
+	// whether the feed is in hub.feeds, which requires that its start revision is not compacted
+	listed  bool
+	paused  bool
+	hold    *budget.Hold
+	charged int
+	ticks   int   // number of periodic progress notifications received
+	want    int64 // progress is requested until upto reaches this revision
+	// The numbers of progress rounds that were started, were completed and are needed.
+	roundsStarted, roundsDone, roundsNeeded int
+	// set if the member canceled the watch
+	canceled *pb.WatchResponse
+	err      error // set once the stream has ended
 }
 
-// openFeed creates a watch with the caller's own token, and returns the member's first answer. The feed is nil if that is a refusal.
-// The wait for that answer ends with ctx, and the feed with parent.
+// openFeed creates a watch with the caller's own token and returns the member's first response. The
+// feed is nil if the member rejected the watch. ctx bounds the wait for that response, and parent
+// bounds the lifetime of the feed.
 func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start int64) (*feed, *pb.WatchResponse, error) {
 	create := &pb.WatchCreateRequest{Key: []byte(t.key), RangeEnd: []byte(t.end), StartRevision: start, PrevKv: t.prevKV, Fragment: t.fragment, ProgressNotify: true}
 	if t.noPut {
@@ -108,28 +117,28 @@ func (p *Proxy) openFeed(ctx, parent context.Context, c caller, t topic, start i
 	}
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.creating.Enter(ctx, account); err != nil {
-		return nil, new(pb.WatchResponse), errSilent // as if ctx had ended during the call
+		return nil, new(pb.WatchResponse), errNoResponse // as if ctx had ended during the call
 	}
 	defer p.creating.Leave(account)
-	life, stop := context.WithCancelCause(grpcbudget.AskForSizes(c.shared(parent)))
+	streamCtx, stop := context.WithCancelCause(grpcbudget.AskForSizes(c.outgoingShared(parent)))
 	defer context.AfterFunc(ctx, func() { stop(nil) })()
 	defer time.AfterFunc(createTimeout, func() { stop(context.DeadlineExceeded) }).Stop()
 	first := new(pb.WatchResponse)
-	stream, err := p.cluster.NewStream(life, bothWays, pb.Watch_Watch_FullMethodName, withCodec)
+	stream, err := p.cluster.NewStream(streamCtx, bidiStream, pb.Watch_Watch_FullMethodName, withCodec)
 	if err == nil {
 		_ = stream.SendMsg(createRequest(create)) // RecvMsg reports a failure
 		err = stream.RecvMsg(first)
 	}
 	if err != nil || first.Canceled {
 		stop(nil)
-		return nil, first, broken(err)
+		return nil, first, sharedStreamError(err)
 	}
 	f := &feed{
 		hub: &p.watches, topic: t, start: start, stream: stream, stop: stop, room: make(chan struct{}, 1), base: start, header: first.Header,
 		watchers: map[*watcher]struct{}{}, waiting: map[*watcher]struct{}{}, account: account,
 	}
 	if start == 0 {
-		f.base = f.now() + 1
+		f.base = f.storeRevision() + 1
 	}
 	f.upto = f.base - 1
 	return f, first, nil
@@ -139,22 +148,22 @@ func createRequest(r *pb.WatchCreateRequest) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}
 }
 
-// now is the store's revision as far as this feed knows it.
-func (f *feed) now() int64 { return f.header.GetRevision() }
+// storeRevision returns the latest revision of the store that this feed has seen.
+func (f *feed) storeRevision() int64 { return f.header.GetRevision() }
 
-// run puts the first watcher on a new feed and starts to read it.
-func (p *Proxy) run(f *feed, w *watcher) {
+// startFeed attaches the first watcher to a new feed and starts reading the feed.
+func (p *Proxy) startFeed(f *feed, w *watcher) {
 	h := f.hub
 	h.open.Add(1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	w.topic, w.next = f.topic, f.base
 	w.moveLocked(f)
-	if f.base > f.now() {
+	if f.base > f.storeRevision() {
 		f.listLocked()
 		w.mergeLocked()
 	} else {
-		f.reachLocked(f.now())
+		f.advanceToLocked(f.storeRevision())
 	}
 	p.wg.Go(func() {
 		defer h.open.Add(-1)
@@ -162,19 +171,19 @@ func (p *Proxy) run(f *feed, w *watcher) {
 		defer f.dropStream()
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		f.endLocked(broken(err))
+		f.endLocked(sharedStreamError(err))
 	})
 }
 
-// dropStream releases the unread data of a stream that has ended. Watchers keep their feed until
-// there is room for another.
+// dropStream releases the unread data of a stream that has ended. Watchers keep referring to the
+// feed until there is room for a new one.
 func (f *feed) dropStream() {
 	f.sending.Lock()
 	defer f.sending.Unlock()
 	f.stream = nil
 }
 
-// read takes the member's responses until the stream ends.
+// read processes the member's responses until the stream ends.
 func (f *feed) read(copies *local) error {
 	b := new(batch)
 	defer func() { f.reserved.Close() }()
@@ -194,7 +203,7 @@ func (f *feed) read(copies *local) error {
 			continue
 		}
 		if len(r.Events) == 0 {
-			f.control(r)
+			f.handleControl(r)
 			if !r.Created {
 				f.endReservation()
 			}
@@ -208,7 +217,7 @@ func (f *feed) read(copies *local) error {
 			continue
 		}
 		if copies != nil {
-			copies.saw(b.last)
+			copies.observeRevision(b.last)
 		}
 		f.append(b, r.Header)
 		b = new(batch)
@@ -224,18 +233,18 @@ func (f *feed) append(b *batch, header *pb.ResponseHeader) {
 	defer f.hub.mu.Unlock()
 	f.log, f.upto = append(f.log, b), b.last
 	f.listLocked()
-	f.changedLocked(header)
+	f.notifyLocked(header)
 }
 
-func (f *feed) control(r *pb.WatchResponse) {
+func (f *feed) handleControl(r *pb.WatchResponse) {
 	f.hub.mu.Lock()
 	defer f.hub.mu.Unlock()
 	switch {
-	case r.Created: // the end of a round: see askLocked
-		if f.answered++; f.answered < f.needed {
-			f.askLocked(0)
+	case r.Created: // ends a progress round; see startRoundLocked
+		if f.roundsDone++; f.roundsDone < f.roundsNeeded {
+			f.startRoundLocked(0)
 		} else if f.upto < f.want {
-			f.askLocked(askAgain)
+			f.startRoundLocked(progressRetryDelay)
 		}
 	case r.Canceled:
 		f.canceled = r
@@ -247,12 +256,12 @@ func (f *feed) control(r *pb.WatchResponse) {
 		}
 		f.listLocked()
 	}
-	f.changedLocked(r.Header)
+	f.notifyLocked(r.Header)
 }
 
-// changedLocked notes a response's header and wakes the watchers that depend on this feed.
-func (f *feed) changedLocked(header *pb.ResponseHeader) {
-	if header.GetRevision() >= f.now() {
+// notifyLocked records a response's header and wakes the watchers that depend on this feed.
+func (f *feed) notifyLocked(header *pb.ResponseHeader) {
+	if header.GetRevision() >= f.storeRevision() {
 		f.header = header
 	}
 	for w := range f.watchers {
@@ -290,24 +299,26 @@ func (f *feed) trim() bool {
 	return f.paused
 }
 
-// reachLocked has the feed ask for progress until it has every event up to a revision that the store has reached.
-func (f *feed) reachLocked(rev int64) {
+// advanceToLocked requests progress until the feed has every event up to rev, which the store must
+// already have reached.
+func (f *feed) advanceToLocked(rev int64) {
 	if f.want = max(f.want, rev); f.upto < f.want {
-		f.askLocked(0)
+		f.startRoundLocked(0)
 	}
 }
 
-// askLocked begins a round, unless one is under way. A member ignores a progress request while the watch catches up or starts in the future.
-// So an invalid watch follows the request: its refusal always comes, in order and with the present revision.
-func (f *feed) askLocked(delay time.Duration) {
-	if f.asked > f.answered || f.err != nil {
+// startRoundLocked starts a progress round, unless one is running. A member ignores a progress
+// request while the watch is catching up or starts in the future. The request is therefore followed
+// by an invalid watch, whose rejection always arrives, in order and with the current revision.
+func (f *feed) startRoundLocked(delay time.Duration) {
+	if f.roundsStarted > f.roundsDone || f.err != nil {
 		return
 	}
-	f.asked++
-	time.AfterFunc(delay, f.ask)
+	f.roundsStarted++
+	time.AfterFunc(delay, f.requestProgress)
 }
 
-func (f *feed) ask() {
+func (f *feed) requestProgress() {
 	f.sending.Lock()
 	defer f.sending.Unlock()
 	if f.stream == nil {
@@ -324,7 +335,7 @@ func (f *feed) listLocked() {
 	}
 }
 
-// endLocked closes the stream. The log stays for the watchers that have not read it yet.
+// endLocked closes the stream. The log is kept for watchers that have not read it yet.
 func (f *feed) endLocked(err error) {
 	if f.err != nil {
 		return
@@ -337,5 +348,5 @@ func (f *feed) endLocked(err error) {
 	} else {
 		delete(f.hub.feeds, f.topic)
 	}
-	f.changedLocked(f.header)
+	f.notifyLocked(f.header)
 }

@@ -12,22 +12,24 @@ import (
 	"github.com/musterhq/muster/internal/relaylimit"
 )
 
-// This file keeps the feeds within the budget. A feed can always give its memory up, because its
+// This file keeps the feeds within the budget. A feed can always release its memory, because its
 // watchers can read the same events from a member again.
 
 const (
-	// feedUnit is the step in which a feed's log is charged, so that most events take no further lock.
+	// feedUnit is the granularity at which a feed's log is charged, so that most events do not take
+	// the budget's lock.
 	feedUnit = 16 << 10
-	// maxPause is how long a feed leaves its stream unread. The member holds memory for that stream,
-	// on a connection that all callers share.
+	// maxPause is the longest that a feed leaves its stream unread. The member holds memory for
+	// that stream, on a connection that all callers share.
 	maxPause = time.Second
-	// probesAtOnce bounds the batches that members build only for their size to be seen.
-	probesAtOnce = 4
+	// maxConcurrentProbes bounds the batches that members build only so that the proxy can learn
+	// their size.
+	maxConcurrentProbes = 4
 	// catchUpCost is reserved for the first events of a watch that starts in the past.
 	catchUpCost = 2 << 20
 )
 
-// chargeLocked sets the bytes that the feed holds.
+// chargeLocked sets the number of bytes that the feed is charged for.
 func (f *feed) chargeLocked(size int) {
 	if len(f.watchers) == 0 {
 		size = 0
@@ -55,7 +57,8 @@ func (f *feed) evict() {
 	}
 }
 
-// awaitRoom waits until a watcher has taken events, and ends the feed if none does.
+// awaitRoom waits until a watcher has taken events, and ends the feed if that takes longer than
+// maxPause.
 func (f *feed) awaitRoom() {
 	select {
 	case <-f.room:
@@ -66,13 +69,13 @@ func (f *feed) awaitRoom() {
 	}
 }
 
-// reserveCatchUp waits for room for the events that a watch from start has missed. The hold is nil
-// if there are few of them.
+// reserveCatchUp waits for room for the events since revision start. It returns a nil hold if they
+// need no reservation.
 func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) (*budget.Hold, error) {
 	if start <= 0 || s.watches.budget == nil {
 		return nil, nil
 	}
-	if stats := s.watches.budget.Stats(); stats.Used >= stats.Limit/2 && !s.missedMuch(ctx, t, start) {
+	if stats := s.watches.budget.Stats(); stats.Used >= stats.Limit/2 && !s.hasLargeBacklog(ctx, t, start) {
 		return nil, nil
 	}
 	hold := s.watches.budget.Open(s.caller.call.account(), nil) //nolint:contextcheck // the stream's context names the client
@@ -80,7 +83,7 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 	defer cancel()
 	granted := make(chan struct{})
 	go func() {
-		for ctx.Err() == nil { // etcd's clients would give a refused watch up for good
+		for ctx.Err() == nil { // keep trying: etcd's clients never retry a rejected watch
 			if hold.Acquire(ctx, catchUpCost) == nil {
 				close(granted)
 				return
@@ -94,7 +97,7 @@ func (s *watchStream) reserveCatchUp(ctx context.Context, t topic, start int64) 
 			return hold, nil
 		case <-ctx.Done():
 			err = context.Cause(ctx)
-		case <-s.wake: // the stream's other feeds may hold the room
+		case <-s.wake: // the stream's other feeds may be holding the memory
 			err = s.deliverWoken() //nolint:contextcheck // the wait ends with the client's stream
 		}
 		if err != nil {
@@ -110,7 +113,7 @@ func (f *feed) reserveAnnounced(notice *pb.WatchResponse) error {
 	if f.reserved != nil {
 		return nil
 	}
-	const copies = 2 // as received and as decoded
+	const copies = 2 // encoded and decoded
 	ctx, cancel := context.WithTimeout(f.stream.Context(), maxPause)
 	defer cancel()
 	f.reserved = f.hub.budget.Open(f.account, nil)
@@ -128,22 +131,23 @@ func (f *feed) endReservation() {
 	f.reserved = nil
 }
 
-// missedMuch reports whether the first events of a watch from start are a large message.
-func (s *watchStream) missedMuch(ctx context.Context, t topic, start int64) bool {
+// hasLargeBacklog reports whether the first response of a watch from start would be a large
+// message.
+func (s *watchStream) hasLargeBacklog(ctx context.Context, t topic, start int64) bool {
 	account := s.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if s.probing.Enter(ctx, account) != nil {
 		return true // the caller notices that ctx has ended
 	}
 	defer s.probing.Leave(account)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	f, _, _ := s.openFeed(ctx, relaylimit.SmallOnly(ctx), s.caller, t, start)
-	if f == nil { // the real attempt reports why
+	if f == nil { // the real attempt reports the error
 		return false
 	}
 	defer f.stop(nil)
-	for delay := time.Duration(0); start <= f.now(); delay = askAgain {
-		time.AfterFunc(delay, f.ask)
+	for delay := time.Duration(0); start <= f.storeRevision(); delay = progressRetryDelay {
+		time.AfterFunc(delay, f.requestProgress)
 		var m raw
 		r := new(pb.WatchResponse)
 		if err := f.stream.RecvMsg(&m); err != nil || proto.Unmarshal(m, r) != nil || !r.Created {

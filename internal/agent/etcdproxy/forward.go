@@ -15,12 +15,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/core/access"
+	"github.com/musterhq/muster/internal/retry"
 )
 
-// patience is how long a call waits for an election to end, and a stream for any member.
-const patience = 2 * time.Second
+// clusterTimeout is how long a call waits for an election to end, and how long a stream waits for
+// any member.
+const clusterTimeout = 2 * time.Second
 
-var bothWays = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
+var bidiStream = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 
 // handle serves every gRPC call.
 func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
@@ -32,14 +34,14 @@ func (p *Proxy) handle(_ any, s grpc.ServerStream) error {
 		return p.serveHealth(s, method)
 	}
 	if c.history == "" {
-		return c.explain(p.dispatch(s.Context(), s, c))
+		return c.translateError(p.dispatch(s.Context(), s, c))
 	}
 	err := p.dispatchInHistory(s, c)
 	if c.call.unary && method != pb.KV_Range_FullMethodName &&
-		c.needsLeader && errors.Is(err, errSilent) {
+		c.needsLeader && errors.Is(err, errNoResponse) {
 		return rpctypes.ErrGRPCNoLeader // the history check failed, so nothing was executed
 	}
-	return c.explain(err)
+	return c.translateError(err)
 }
 
 func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) error {
@@ -51,28 +53,29 @@ func (p *Proxy) dispatch(ctx context.Context, s grpc.ServerStream, c caller) err
 	case pb.Lease_LeaseKeepAlive_FullMethodName:
 		return p.serveKeepAlive(ctx, s, c)
 	case pb.KV_Range_FullMethodName:
-		return unary(s, func(r *pb.RangeRequest) (any, error) { return p.read(ctx, c, r) })
+		return serveUnary(s, func(r *pb.RangeRequest) (any, error) { return p.read(ctx, c, r) })
 	case pb.Auth_Authenticate_FullMethodName:
-		return unary(s, func(r *pb.AuthenticateRequest) (any, error) { return p.authenticate(ctx, c, r) })
+		return serveUnary(s, func(r *pb.AuthenticateRequest) (any, error) { return p.authenticate(ctx, c, r) })
 	case pb.Cluster_MemberList_FullMethodName:
-		return unary(s, func(r *pb.MemberListRequest) (any, error) { return p.listMembers(ctx, c, r) })
+		return serveUnary(s, func(r *pb.MemberListRequest) (any, error) { return p.listMembers(ctx, c, r) })
 	}
 	switch p.shapes[method] {
 	case access.Unary:
-		return unary(s, func(r *raw) (any, error) { return p.forward(ctx, c, method, r) })
+		return serveUnary(s, func(r *raw) (any, error) { return p.forward(ctx, c, method, r) })
 	case access.ServerStream:
 		return p.forwardStream(ctx, s, c, method)
 	}
 	return status.Errorf(codes.Unimplemented, "muster: the agent does not serve %s", method)
 }
 
-// serveHealth answers for the proxy itself. A registered service would read outside the budget.
+// serveHealth serves the proxy's own gRPC health service. A service registered in the usual way
+// would read its requests outside the budget.
 func (p *Proxy) serveHealth(s grpc.ServerStream, method string) error {
 	switch method {
 	case healthpb.Health_Check_FullMethodName:
-		return unary(s, func(r *healthpb.HealthCheckRequest) (any, error) { return p.health.Check(s.Context(), r) })
+		return serveUnary(s, func(r *healthpb.HealthCheckRequest) (any, error) { return p.health.Check(s.Context(), r) })
 	case healthpb.Health_List_FullMethodName:
-		return unary(s, func(r *healthpb.HealthListRequest) (any, error) { return p.health.List(s.Context(), r) })
+		return serveUnary(s, func(r *healthpb.HealthListRequest) (any, error) { return p.health.List(s.Context(), r) })
 	case healthpb.Health_Watch_FullMethodName:
 		r := new(healthpb.HealthCheckRequest)
 		if err := s.RecvMsg(r); err != nil {
@@ -83,7 +86,7 @@ func (p *Proxy) serveHealth(s grpc.ServerStream, method string) error {
 	return status.Errorf(codes.Unimplemented, "muster: the agent does not serve %s", method)
 }
 
-func unary[Request any](s grpc.ServerStream, serve func(*Request) (any, error)) error {
+func serveUnary[Request any](s grpc.ServerStream, serve func(*Request) (any, error)) error {
 	request := new(Request)
 	if err := s.RecvMsg(request); err != nil {
 		return err
@@ -95,7 +98,7 @@ func unary[Request any](s grpc.ServerStream, serve func(*Request) (any, error)) 
 	return s.SendMsg(reply)
 }
 
-// forward makes a unary call and leaves the reply encoded.
+// forward makes a unary call to the cluster and leaves the reply encoded.
 func (p *Proxy) forward(ctx context.Context, c caller, method string, request any) (*relayed, error) {
 	reply := new(relayed)
 	err := p.invokeWithRoom(ctx, c, method, request, reply)
@@ -108,22 +111,25 @@ func (p *Proxy) forward(ctx context.Context, c caller, method string, request an
 func (p *Proxy) invoke(ctx context.Context, c caller, method string, request, reply any) error {
 	p.forwarded.Inc()
 	ctx = c.outgoing(ctx)
-	return c.retry(ctx, leaderless, func() error { return p.cluster.Invoke(ctx, method, request, reply, withCodec) })
+	return c.retry(ctx, isNoLeader, func() error { return p.cluster.Invoke(ctx, method, request, reply, withCodec) })
 }
 
-// leaderless reports a refusal that precedes execution, so that even a write may be repeated.
-func leaderless(err error) bool { return errors.Is(err, rpctypes.ErrGRPCNoLeader) }
+// isNoLeader reports whether a call failed for lack of a leader. Members return that error before
+// executing a call, so even a write may be retried.
+func isNoLeader(err error) bool { return errors.Is(err, rpctypes.ErrGRPCNoLeader) }
 
-func unavailable(err error) bool {
+func isUnavailable(err error) bool {
 	return status.Code(err) == codes.Unavailable || errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner)
 }
 
-// retry repeats try for errors that may pass, until patience runs out.
-func (c caller) retry(ctx context.Context, passing func(error) bool, try func() error) error {
+// retry calls try until it succeeds, fails with an error that is not transient, or clusterTimeout
+// would be exceeded.
+func (c caller) retry(ctx context.Context, isTransient func(error) bool, try func() error) error {
 	start := time.Now()
-	for wait := 25 * time.Millisecond; ; wait = min(2*wait, patience/4) {
-		err := try()
-		if err == nil || !passing(err) || c.needsLeader && leaderless(err) || time.Since(start)+wait > patience || !pause(ctx, wait) {
+	backoff := retry.Backoff{First: 25 * time.Millisecond, Max: clusterTimeout / 4}
+	for {
+		err, wait := try(), backoff.Next()
+		if err == nil || !isTransient(err) || c.needsLeader && isNoLeader(err) || time.Since(start)+wait > clusterTimeout || !retry.Sleep(ctx, wait) {
 			return err
 		}
 	}
@@ -132,7 +138,7 @@ func (c caller) retry(ctx context.Context, passing func(error) bool, try func() 
 // streamCosts is the memory that bulk streams need for one reply and for reading ahead.
 var streamCosts = map[string]int{pb.KV_RangeStream_FullMethodName: 2 << 20, pb.Maintenance_Snapshot_FullMethodName: 512 << 10}
 
-// forwardStream passes on a call with one request and any number of replies.
+// forwardStream forwards a call that has one request and any number of replies.
 func (p *Proxy) forwardStream(ctx context.Context, s grpc.ServerStream, c caller, method string) error {
 	var m raw
 	if err := s.RecvMsg(&m); err != nil {
@@ -182,15 +188,15 @@ func (p *Proxy) listMembers(ctx context.Context, c caller, r *pb.MemberListReque
 	return list, err
 }
 
-// authenticate passes a login on and remembers whose the token is.
+// authenticate forwards a login and records which user the token belongs to.
 func (p *Proxy) authenticate(ctx context.Context, c caller, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	reply, offline := new(pb.AuthenticateResponse), false
 	err := p.cfg.Logins.Do(ctx, r.Name, r.Password, func() error {
-		asking, cancel := impatient(ctx, p.local != nil && p.local.access.down.Load())
+		callCtx, cancel := withFallbackTimeout(ctx, p.local != nil && p.local.access.down.Load())
 		defer cancel()
-		err := p.invoke(asking, c, pb.Auth_Authenticate_FullMethodName, r, reply)
-		if offline = err != nil && p.local != nil && unreachable(ctx, err); offline {
-			reply, err = p.local.access.logIn(ctx, r)
+		err := p.invoke(callCtx, c, pb.Auth_Authenticate_FullMethodName, r, reply)
+		if offline = err != nil && p.local != nil && isUnreachable(ctx, err); offline {
+			reply, err = p.local.access.logInOffline(ctx, r)
 		}
 		return err
 	})
@@ -202,25 +208,28 @@ func (p *Proxy) authenticate(ctx context.Context, c caller, r *pb.AuthenticateRe
 	}
 	in := p.logins.add(reply.Token, r.Name, r.Password)
 	if p.local != nil {
-		p.local.access.enrol(ctx, reply.Token, in, r.Password)
+		p.local.access.enroll(ctx, reply.Token, in, r.Password)
 	}
 	return reply, nil
 }
 
-// impatient gives the cluster little time if the proxy has an answer of its own to fall back on.
-func impatient(ctx context.Context, fallback bool) (context.Context, context.CancelFunc) {
+// withFallbackTimeout shortens the wait for the cluster if the proxy can fall back on a local
+// response.
+func withFallbackTimeout(ctx context.Context, fallback bool) (context.Context, context.CancelFunc) {
 	if !fallback {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, patience/2)
+	return context.WithTimeout(ctx, clusterTimeout/2)
 }
 
-// unreachable reports whether a call failed for lack of a cluster, while its caller still waits.
-func unreachable(ctx context.Context, err error) bool {
-	return ctx.Err() == nil && (unavailable(err) || status.Code(err) == codes.DeadlineExceeded)
+// isUnreachable reports whether a call failed because the cluster is unreachable, and not because
+// its caller gave up.
+func isUnreachable(ctx context.Context, err error) bool {
+	return ctx.Err() == nil && (isUnavailable(err) || status.Code(err) == codes.DeadlineExceeded)
 }
 
-// streamContext returns a context that also ends when the proxy closes. Its cause is the error for the client.
+// streamContext returns a context that is also canceled when the proxy closes. Its cause is the
+// error to return to the client.
 func (p *Proxy) streamContext(ctx context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(p.ctx, func() { cancel(errStopping) })
@@ -230,10 +239,11 @@ func (p *Proxy) streamContext(ctx context.Context) (context.Context, context.Can
 	}
 }
 
-// broken translates the error of a shared stream. Clients must not see a clean end, or a cancellation that isn't their own.
-func broken(err error) error {
+// sharedStreamError translates the error of a shared stream. Clients must not see a clean end of
+// the stream, or a cancellation that they did not cause.
+func sharedStreamError(err error) error {
 	if errors.Is(err, io.EOF) || status.Code(err) == codes.Canceled {
-		return errSilent
+		return errNoResponse
 	}
 	return err
 }

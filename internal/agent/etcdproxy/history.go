@@ -20,13 +20,13 @@ import (
 
 var errOtherCluster = status.Error(codes.Unavailable, "muster: the cluster behind the agent was restored or replaced")
 
-// history returns a context that ends when the agent adopts another history or cluster. Two results
-// are equal if no adoption lies between them.
+// history returns a context that is canceled when the agent adopts another history or cluster. Two
+// results are equal if no adoption happened between the calls.
 func (p *Proxy) history() context.Context { return p.binding.Current().Context() }
 
-// ping makes a call that needs a quorum and no user. It lets the agent notice a new history.
+// ping makes a call that needs a quorum but no credentials. It lets the agent notice a new history.
 func (p *Proxy) ping(ctx context.Context) (*pb.ResponseHeader, error) {
-	ctx, cancel := context.WithTimeout(caller{}.outgoing(ctx), patience)
+	ctx, cancel := context.WithTimeout(caller{}.outgoing(ctx), clusterTimeout)
 	defer cancel()
 	r, err := pb.NewAuthClient(p.cluster).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	return r.GetHeader(), err
@@ -36,65 +36,68 @@ func (p *Proxy) ping(ctx context.Context) (*pb.ResponseHeader, error) {
 func (p *Proxy) dispatchInHistory(s grpc.ServerStream, c caller) (err error) {
 	ctx := s.Context()
 	if c.history != historyid.Query {
-		if c.expects, err = historyid.Parse(c.history); err != nil {
+		if c.expectedHistory, err = historyid.Parse(c.history); err != nil {
 			return status.Errorf(codes.InvalidArgument, "muster: %v", err)
 		}
 	}
-	if c.expects.Conflicts(p.binding.Current().History) {
-		// The client may have met the new history before the agent. A refusal would send it back.
+	if c.expectedHistory.Conflicts(p.binding.Current().History) {
+		// The client may have seen the new history before the agent. Rejecting it now would send it
+		// back to the old one.
 		if _, err := p.ping(ctx); err != nil {
-			return errSilent
+			return errNoResponse
 		}
-		if err := p.refuseOtherHistory(s, c); err != nil {
+		if err := p.checkHistory(s, c); err != nil {
 			return err
 		}
 	}
-	tagged := &historyStream{ServerStream: s, proxy: p, expects: c.expects}
+	tagged := &historyStream{ServerStream: s, proxy: p, expects: c.expectedHistory}
 	if method, _ := grpc.Method(ctx); p.shapes[method] != access.Unary {
 		tagged.history = p.history()
 		if p.binding.Current().History.Known() {
 			tagged.setHeader()
-			_ = s.SendHeader(nil) // a stream's first message may be far off
+			_ = s.SendHeader(nil) // a stream's first message may come much later
 		}
 	}
 	err = p.dispatch(ctx, tagged, c)
-	if c.expects.Known() && historyRefused(err) {
-		_, _ = p.ping(ctx) // only the adoption matters
-		if err := p.refuseOtherHistory(s, c); err != nil {
+	if c.expectedHistory.Known() && isHistoryMismatch(err) {
+		_, _ = p.ping(ctx) // called only so that the agent adopts the new history
+		if err := p.checkHistory(s, c); err != nil {
 			return err
 		}
-		return errSilent // the member belongs to a cluster that the agent has not adopted
+		return errNoResponse // the member belongs to a cluster that the agent has not adopted
 	}
-	if !c.expects.Conflicts(p.binding.Current().History) {
+	if !c.expectedHistory.Conflicts(p.binding.Current().History) {
 		tagged.setHeader()
 	}
 	return err
 }
 
-// historyRefusal begins the message with which members refuse a client of another history.
-const historyRefusal = "muster: the client expects history"
+// historyMismatch is the prefix of the error with which members reject a client of another history.
+const historyMismatch = "muster: the client expects history"
 
-func historyRefused(err error) bool {
-	return status.Code(err) == codes.FailedPrecondition && strings.Contains(err.Error(), historyRefusal)
+func isHistoryMismatch(err error) bool {
+	return status.Code(err) == codes.FailedPrecondition && strings.Contains(err.Error(), historyMismatch)
 }
 
-// refuseOtherHistory returns a member's refusal if the caller expects another history.
-func (p *Proxy) refuseOtherHistory(s grpc.ServerStream, c caller) error {
-	own := p.binding.Current().History
-	if !c.expects.Conflicts(own) {
+// checkHistory returns the same error as a member if the caller expects another history.
+func (p *Proxy) checkHistory(s grpc.ServerStream, c caller) error {
+	current := p.binding.Current().History
+	if !c.expectedHistory.Conflicts(current) {
 		return nil
 	}
-	s.SetTrailer(metadata.Pairs(historyid.Key, own.String()))
-	_ = s.SetHeader(metadata.Pairs(historyid.Key, own.String())) // fails if a stream has sent its header
-	return status.Errorf(codes.FailedPrecondition, "%s %v, but the cluster has %v: it was restored or replaced", historyRefusal, c.expects, own)
+	s.SetTrailer(metadata.Pairs(historyid.Key, current.String()))
+	// fails if a stream has sent its header
+	_ = s.SetHeader(metadata.Pairs(historyid.Key, current.String()))
+	return status.Errorf(codes.FailedPrecondition, "%s %v, but the cluster has %v: it was restored or replaced", historyMismatch, c.expectedHistory, current)
 }
 
-// historyStream adds the agent's history to the response header, and sends nothing of another one.
+// historyStream adds the agent's history ID to the response header, and stops sending if the
+// history changes.
 type historyStream struct {
 	grpc.ServerStream
 	proxy   *Proxy
 	expects historyid.ID
-	history context.Context // when the stream began; nil for a unary call
+	history context.Context // history at the start of the stream; nil for a unary call
 	tagged  bool
 }
 
@@ -108,7 +111,8 @@ func (s *historyStream) SendMsg(m any) error {
 
 func (s *historyStream) setHeader() {
 	if id := s.proxy.binding.Current().History; id.Known() && !s.tagged {
-		_ = s.SetHeader(metadata.Pairs(historyid.Key, id.String())) // fails only if the call has ended
+		// fails only if the call has ended
+		_ = s.SetHeader(metadata.Pairs(historyid.Key, id.String()))
 	}
 	s.tagged = true
 }
@@ -120,7 +124,7 @@ func (s *watchStream) leaveHistory(ctx context.Context) error {
 		return errOtherCluster // the client learns of the new history when it reconnects
 	}
 	s.history = s.Proxy.history()
-	header, _ := s.ping(ctx) // the watches end without a header, too
+	header, _ := s.ping(ctx) // on failure, the watches are canceled without a header
 	s.header, s.progress = header, progress{}
 	for _, id := range slices.Sorted(maps.Keys(s.watchers)) {
 		if err := s.end(s.watchers[id], lostHistory(header)); err != nil {
@@ -130,7 +134,8 @@ func (s *watchStream) leaveHistory(ctx context.Context) error {
 	return nil
 }
 
-// lostHistory returns the cancellation for a watch of a lost history, given a header of the new one.
+// lostHistory returns the cancellation for a watch of a lost history, given a header of the new
+// one.
 func lostHistory(h *pb.ResponseHeader) *pb.WatchResponse {
 	rev := max(1, h.GetRevision())
 	return &pb.WatchResponse{Header: headerAt(h, rev), CompactRevision: rev}
@@ -139,9 +144,9 @@ func lostHistory(h *pb.ResponseHeader) *pb.WatchResponse {
 // Limits of droppedWatches.
 const maxDroppedRanges, maxDroppedPerRange = 1024, 256
 
-// droppedWatches remembers the watches whose streams ended in an outage. etcd's clients resume them
+// droppedWatches records the watches whose streams ended in an outage. etcd's clients resume them
 // by revision alone, and would not notice that the cluster has come back with another history. A
-// false match costs a client one listing.
+// false match only makes a client list its keys again.
 type droppedWatches struct {
 	mu      sync.Mutex
 	byRange *lru.Cache[[2]string, []droppedWatch]
@@ -149,11 +154,12 @@ type droppedWatches struct {
 
 type droppedWatch struct {
 	history  context.Context
-	from, to int64 // the client resumes at one of these revisions
+	from, to int64 // range of revisions at which the client may resume
 }
 
 func newDroppedWatches() *droppedWatches {
-	byRange, _ := lru.New[[2]string, []droppedWatch](maxDroppedRanges) // fails only for a size below 1
+	// fails only for a size below 1
+	byRange, _ := lru.New[[2]string, []droppedWatch](maxDroppedRanges)
 	return &droppedWatches{byRange: byRange}
 }
 
@@ -166,8 +172,8 @@ func (d *droppedWatches) add(w *watcher) {
 	d.byRange.Add(key, append(all, droppedWatch{w.topic.history, max(1, w.began-1), w.next}))
 }
 
-// resumesLostHistory forgets the dropped watch that a new watcher resumes, if any, and reports
-// whether that watch belonged to another history.
+// resumesLostHistory removes the dropped watch that w resumes, if any, and reports whether that
+// watch belonged to another history.
 func (d *droppedWatches) resumesLostHistory(w *watcher) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

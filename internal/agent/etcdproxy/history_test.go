@@ -68,7 +68,7 @@ func TestTheProxySpeaksTheHistoryProtocolAsAMemberDoes(t *testing.T) {
 		for _, ctx := range []context.Context{r.ctx, r.expecting(historyid.Query), r.expecting(own), r.expecting("1-2"), r.expecting("garbage")} {
 			type result struct {
 				code            codes.Code
-				header, trailer bool // they name the member's history
+				header, trailer bool // whether each carries the member's history ID
 			}
 			try := func(s stubs) result {
 				var header, trailer metadata.MD
@@ -106,7 +106,7 @@ func TestAWriteForALostHistoryIsNotExecutedInTheNewOne(t *testing.T) {
 	}
 }
 
-func TestAClientThatKnowsTheNewHistoryFirstIsNotSentBack(t *testing.T) {
+func TestClientThatSeesNewHistoryFirstIsNotRejected(t *testing.T) {
 	r := newRig(t, "app/")
 	r.awaitCopy(r.put("app/k", "old"))
 	r.wantRefusal(r.ctx, "before the bootstrap", nil)
@@ -114,7 +114,7 @@ func TestAClientThatKnowsTheNewHistoryFirstIsNotSentBack(t *testing.T) {
 	r.bootstrap()
 	r.put("app/k", "new")
 	ctx := r.expecting(r.memberHistory())
-	r.wantRefusal(ctx, "while the agent is cut off", errSilent)
+	r.wantRefusal(ctx, "while the agent is cut off", errNoResponse)
 	r.cut.Store(false)
 	r.await("the read succeeds", func() bool {
 		got, _, err := r.get(ctx, "app/k")
@@ -147,7 +147,7 @@ func TestWatchesOfALostHistoryEndAsCompacted(t *testing.T) {
 	_, err = renewals.Recv()
 	r.wantError("a keep-alive stream", err, errOtherCluster)
 
-	// The stream goes on in the new history, whose revisions are lower.
+	// The stream continues in the new history, whose revisions are lower.
 	first.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/k")}))
 	must(first.Recv())
 	rev := r.put("app/k", "new")
@@ -221,7 +221,7 @@ func TestCopiesAndAccountsOfALostHistoryAreNotUsed(t *testing.T) {
 	r.start()
 
 	r.bootstrap()
-	r.enableUsers() // the same steps lead to the same revision of users and roles
+	r.enableUsers() // the same steps produce the same auth revision
 	rev := r.put("app/k", "new")
 	r.dropLink()
 	r.awaitAdoption()
@@ -243,7 +243,7 @@ func TestCopiesAndAccountsOfALostHistoryAreNotUsed(t *testing.T) {
 	r.wantError("a login that only the lost history accepted", err, errUnconfirmed)
 	r.wantStale(r.as("bob"), "app/k", "new")
 
-	// A crash can leave files of the old history beside the new binding.
+	// A crash can leave files of the old history next to the new binding file.
 	restart(copied, oldCopy)
 	if got, _, err := r.get(r.as("bob"), "app/k"); status.Code(err) != codes.Unavailable {
 		t.Errorf("with the old copy: %q, %v", got, err)
@@ -254,5 +254,5 @@ func TestCopiesAndAccountsOfALostHistoryAreNotUsed(t *testing.T) {
 	restart(accounts, oldAccounts)
 	_, err = r.logIn(r.through, "alice", "alice's")
 	r.wantError("a login with the old accounts", err, errUnconfirmed)
-	r.wantError("a read with the old accounts", r.proxy.local.access.permit(caller{}, &pb.RangeRequest{}), errUnconfirmed)
+	r.wantError("a read with the old accounts", r.proxy.local.access.authorize(caller{}, &pb.RangeRequest{}), errUnconfirmed)
 }

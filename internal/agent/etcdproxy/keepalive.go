@@ -13,65 +13,68 @@ import (
 )
 
 const (
-	// renewalsAtOnce bounds the unanswered renewals of one client stream, and laneDepth those of one lane.
-	renewalsAtOnce = 256
-	laneDepth      = 1024
-	// lanesAtOnce bounds the lanes that are being opened for a single renewal.
-	lanesAtOnce = 128
-	// renewalTimeout is how long a member may take before another is tried. The second try waits longer, for an overloaded cluster.
+	// maxPendingRenewals bounds the unanswered renewals of one client stream, and upstreamDepth
+	// those of one upstream.
+	maxPendingRenewals = 256
+	upstreamDepth      = 1024
+	// maxOpeningUpstreams bounds the upstreams that are being opened for a single renewal.
+	maxOpeningUpstreams = 128
+	// renewalTimeout is how long a member may take before another is tried. Retries wait longer, in
+	// case the cluster is overloaded.
 	renewalTimeout = 1500 * time.Millisecond
 )
 
 // renewalHub holds the shared keep-alive stream of each identity.
 type renewalHub struct {
-	open atomic.Int64 // lanes
+	open atomic.Int64 // number of open upstreams
 
 	mu     sync.Mutex // guards groups and their fields
 	groups map[groupKey]*renewalGroup
 }
 
-// groupKey is equal for clients that may share a lane.
+// groupKey is equal for clients that may share an upstream.
 type groupKey struct {
 	identity identity
 	history  context.Context // see Proxy.history
 }
 
 type renewalGroup struct {
-	clients int
-	lane    *lane // nil or ended: the next client that opens a lane shares it
+	clients  int
+	upstream *upstream // if nil or ended, the next upstream that a client opens replaces it
 }
 
-// lane is a keep-alive stream to a member. The member answers in order, and ends the stream at the first renewal that it refuses.
-type lane struct {
+// upstream is a keep-alive stream to a member. The member replies in order, and ends the stream at
+// the first renewal that it rejects.
+type upstream struct {
 	queue chan *renewal
 	ctx   context.Context
 	end   context.CancelCauseFunc
 }
 
 type renewal struct {
-	lease int64
-	lane  *lane
-	reply chan raw
+	lease    int64
+	upstream *upstream
+	reply    chan raw
 }
 
-func (p *Proxy) openLane(c caller) *lane {
-	l := &lane{queue: make(chan *renewal, laneDepth)}
-	l.ctx, l.end = context.WithCancelCause(c.shared(p.ctx))
+func (p *Proxy) openUpstream(c caller) *upstream {
+	l := &upstream{queue: make(chan *renewal, upstreamDepth)}
+	l.ctx, l.end = context.WithCancelCause(c.outgoingShared(p.ctx))
 	p.renewals.open.Add(1)
 	p.wg.Go(func() {
 		defer p.renewals.open.Add(-1)
-		up, err := p.cluster.NewStream(l.ctx, bothWays, pb.Lease_LeaseKeepAlive_FullMethodName, withCodec)
+		up, err := p.cluster.NewStream(l.ctx, bidiStream, pb.Lease_LeaseKeepAlive_FullMethodName, withCodec)
 		if err == nil {
-			sent := make(chan *renewal, laneDepth)
+			sent := make(chan *renewal, upstreamDepth)
 			p.wg.Go(func() { l.send(up, sent) })
 			err = l.receive(up, sent)
 		}
-		l.end(broken(err))
+		l.end(sharedStreamError(err))
 	})
 	return l
 }
 
-func (l *lane) send(up grpc.ClientStream, sent chan<- *renewal) {
+func (l *upstream) send(up grpc.ClientStream, sent chan<- *renewal) {
 	for {
 		select {
 		case r := <-l.queue:
@@ -86,7 +89,7 @@ func (l *lane) send(up grpc.ClientStream, sent chan<- *renewal) {
 	}
 }
 
-func (l *lane) receive(up grpc.ClientStream, sent <-chan *renewal) error {
+func (l *upstream) receive(up grpc.ClientStream, sent <-chan *renewal) error {
 	for {
 		var reply raw
 		if err := up.RecvMsg(&reply); err != nil {
@@ -96,13 +99,13 @@ func (l *lane) receive(up grpc.ClientStream, sent <-chan *renewal) error {
 		case r := <-sent:
 			r.reply <- reply
 		default:
-			return errSilent // an answer without a question: the order can't be trusted
+			return errNoResponse // an unexpected reply means that the order cannot be trusted
 		}
 	}
 }
 
-func (l *lane) submit(ctx context.Context, lease int64) *renewal {
-	r := &renewal{lease: lease, lane: l, reply: make(chan raw, 1)}
+func (l *upstream) submit(ctx context.Context, lease int64) *renewal {
+	r := &renewal{lease: lease, upstream: l, reply: make(chan raw, 1)}
 	select {
 	case l.queue <- r:
 	case <-l.ctx.Done():
@@ -111,7 +114,7 @@ func (l *lane) submit(ctx context.Context, lease int64) *renewal {
 	return r
 }
 
-// await returns the member's answer. It ends a lane that stays silent.
+// await returns the member's reply. It ends the upstream if the reply takes longer than timeout.
 func (r *renewal) await(ctx context.Context, timeout time.Duration) (raw, error) {
 	select {
 	case reply := <-r.reply:
@@ -119,10 +122,10 @@ func (r *renewal) await(ctx context.Context, timeout time.Duration) (raw, error)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-time.After(timeout):
-		r.lane.end(context.DeadlineExceeded) // this cause makes the relay prefer another member
-		return nil, errSilent
-	case <-r.lane.ctx.Done():
-		if err := context.Cause(r.lane.ctx); !errors.Is(err, context.Canceled) { //nolint:contextcheck // it only reads the cause
+		r.upstream.end(context.DeadlineExceeded) // this cause makes the relay prefer another member
+		return nil, errNoResponse
+	case <-r.upstream.ctx.Done():
+		if err := context.Cause(r.upstream.ctx); !errors.Is(err, context.Canceled) { //nolint:contextcheck // it only reads the cause
 			return nil, err
 		}
 		return nil, errStopping
@@ -134,7 +137,8 @@ type renewer struct {
 	*Proxy
 	caller caller
 	group  *renewalGroup
-	// accepted: a member has accepted this client's own token, so the client may use the group's lane.
+	// accepted is set once a member has accepted this client's own token. Only then may the client
+	// use the group's upstream.
 	accepted bool
 }
 
@@ -146,7 +150,7 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 	group, leave := p.renewals.join(groupKey{p.logins.identify(c), history})
 	defer leave()
 	r := &renewer{Proxy: p, caller: c, group: group, accepted: c.token == ""}
-	requests := receive(ctx, s, renewalsAtOnce, (*pb.LeaseKeepAliveRequest).GetID, cancel)
+	requests := receive(ctx, s, maxPendingRenewals, (*pb.LeaseKeepAliveRequest).GetID, cancel)
 	for {
 		select {
 		case <-ctx.Done():
@@ -156,7 +160,7 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 				return nil
 			}
 			leases := []int64{first}
-			for range min(len(requests), p.renewals.share(group)) {
+			for range min(len(requests), p.renewals.batchLimit(group)) {
 				leases = append(leases, <-requests)
 			}
 			if err := r.renew(ctx, s, leases); err != nil {
@@ -166,8 +170,8 @@ func (p *Proxy) serveKeepAlive(ctx context.Context, s grpc.ServerStream, c calle
 	}
 }
 
-// receive reads a client's requests until the handler returns, and queues what keep returns for
-// each. It closes the channel if the client has no more to send.
+// receive reads a client's requests until the handler returns, and queues the result of keep for
+// each. It closes the channel when the client closes its side of the stream.
 func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int, keep func(*Request) T, fail func(error)) <-chan T {
 	requests := make(chan T, ahead)
 	go func() {
@@ -190,13 +194,14 @@ func receive[Request, T any](ctx context.Context, s grpc.ServerStream, ahead int
 	return requests
 }
 
-// renew answers renewals in order. A failure of the shared lane may be another client's fault, so it never reaches this client: the
-// renewal is repeated alone.
+// renew renews the leases and replies in order. A failure of the shared upstream may have been
+// caused by another client, so it is never reported to this one: the renewal is retried on a new
+// upstream.
 func (r *renewer) renew(ctx context.Context, s grpc.ServerStream, leases []int64) error {
 	for len(leases) > 0 {
-		replies := r.together(ctx, leases)
+		replies := r.renewShared(ctx, leases)
 		if len(replies) == 0 {
-			reply, err := r.alone(ctx, leases[0])
+			reply, err := r.renewAlone(ctx, leases[0])
 			if err != nil {
 				return err
 			}
@@ -212,10 +217,11 @@ func (r *renewer) renew(ctx context.Context, s grpc.ServerStream, leases []int64
 	return nil
 }
 
-// together renews on the shared lane, and returns the answers up to the first failure.
-func (r *renewer) together(ctx context.Context, leases []int64) (replies []raw) {
+// renewShared renews the leases on the shared upstream, and returns the replies up to the first
+// failure.
+func (r *renewer) renewShared(ctx context.Context, leases []int64) (replies []raw) {
 	r.renewals.mu.Lock()
-	l := r.group.lane
+	l := r.group.upstream
 	r.renewals.mu.Unlock()
 	if !r.accepted || l == nil {
 		return nil
@@ -234,45 +240,46 @@ func (r *renewer) together(ctx context.Context, leases []int64) (replies []raw) 
 	return replies
 }
 
-// alone renews on a new lane with the client's own token, and then offers that lane to the group.
-func (r *renewer) alone(ctx context.Context, lease int64) (reply raw, err error) {
+// renewAlone renews a lease on a new upstream with the client's own token, and then offers that
+// upstream to the group.
+func (r *renewer) renewAlone(ctx context.Context, lease int64) (reply raw, err error) {
 	account := r.caller.call.account() //nolint:contextcheck // the stream's context names the client
 	if r.opening.Enter(ctx, account) != nil {
 		return nil, context.Cause(ctx)
 	}
 	defer r.opening.Leave(account)
 	timeout := renewalTimeout
-	err = r.caller.retry(ctx, unavailable, func() error {
-		l := r.openLane(r.caller)
+	err = r.caller.retry(ctx, isUnavailable, func() error {
+		l := r.openUpstream(r.caller)
 		if reply, err = l.submit(ctx, lease).await(ctx, timeout); err != nil || !r.renewals.adopt(r.group, l) {
 			l.end(err)
 		}
 		timeout = 4 * renewalTimeout
 		return err
 	})
-	if err != nil && r.accepted && r.caller.token != "" && badToken(err.Error()) {
+	if err != nil && r.accepted && r.caller.token != "" && isBadToken(err.Error()) {
 		return nil, errLogInAgain
 	}
 	r.accepted = err == nil
 	return reply, err
 }
 
-// share returns how many further renewals a client may submit with its first. The lanes of a group
-// with many clients would otherwise have far more waiting than they can hold.
-func (h *renewalHub) share(g *renewalGroup) int {
+// batchLimit returns how many more renewals a client may submit together with its first. Without
+// it, a group with many clients would queue far more renewals than its upstream can hold.
+func (h *renewalHub) batchLimit(g *renewalGroup) int {
 	const atLeast = 7
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return max(atLeast, 4*laneDepth/g.clients)
+	return max(atLeast, 4*upstreamDepth/g.clients)
 }
 
-func (h *renewalHub) adopt(g *renewalGroup, l *lane) bool {
+func (h *renewalHub) adopt(g *renewalGroup, l *upstream) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if g.lane == nil || g.lane.ctx.Err() != nil {
-		g.lane = l
+	if g.upstream == nil || g.upstream.ctx.Err() != nil {
+		g.upstream = l
 	}
-	return g.lane == l
+	return g.upstream == l
 }
 
 func (h *renewalHub) join(id groupKey) (g *renewalGroup, leave func()) {
@@ -288,8 +295,8 @@ func (h *renewalHub) join(id groupKey) (g *renewalGroup, leave func()) {
 		defer h.mu.Unlock()
 		if g.clients--; g.clients == 0 {
 			delete(h.groups, id)
-			if g.lane != nil {
-				g.lane.end(nil)
+			if g.upstream != nil {
+				g.upstream.end(nil)
 			}
 		}
 	}

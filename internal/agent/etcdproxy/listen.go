@@ -13,21 +13,23 @@ import (
 	"github.com/musterhq/muster/core/access"
 	"github.com/musterhq/muster/core/pki"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/retry"
 )
 
 const (
 	maxConnections = 1 << 14
-	// greetTimeout is how long a new connection may take to show its protocol.
-	greetTimeout = 10 * time.Second
+	// handshakeTimeout is how long a new connection may take to send enough bytes to identify its
+	// protocol.
+	handshakeTimeout = 10 * time.Second
 )
 
-// Port says what a listener speaks: plain text, TLS, or both.
+// Port specifies whether a listener accepts plain text, TLS, or both.
 type Port struct {
 	Plain bool
 	TLS   *tls.Config
 }
 
-// Serve answers gRPC and HTTP on a listener. It returns at once; Close closes the listener.
+// Serve serves gRPC and HTTP on a listener. It returns immediately; Close closes the listener.
 func (p *Proxy) Serve(l net.Listener, port Port) {
 	l = netutil.LimitListener(l, maxConnections)
 	context.AfterFunc(p.ctx, func() { l.Close() })
@@ -40,21 +42,21 @@ func (p *Proxy) Serve(l net.Listener, port Port) {
 			conn, err := l.Accept()
 			switch {
 			case err == nil:
-				p.wg.Go(func() { p.greet(conn, port, calls, requests) })
+				p.wg.Go(func() { p.routeConn(conn, port, calls, requests) })
 			case errors.Is(err, net.ErrClosed) || p.ctx.Err() != nil:
 				return
 			default:
 				p.cfg.Logger.Warn("the etcd endpoint cannot accept connections", "error", err)
-				pause(p.ctx, time.Second)
+				retry.Sleep(p.ctx, time.Second)
 			}
 		}
 	})
 }
 
-// greet hands a connection to the server of its protocol.
-func (p *Proxy) greet(conn net.Conn, port Port, calls, requests *handoff) {
-	const http2, tlsRecord = "PRI", 0x16 // how each begins
-	ctx, cancel := context.WithTimeout(p.ctx, greetTimeout)
+// routeConn detects a connection's protocol and passes the connection to the matching server.
+func (p *Proxy) routeConn(conn net.Conn, port Port, calls, requests *handoff) {
+	const http2, tlsRecord = "PRI", 0x16 // the first bytes of each protocol
+	ctx, cancel := context.WithTimeout(p.ctx, handshakeTimeout)
 	defer cancel()
 	keep := context.AfterFunc(ctx, func() { conn.Close() })
 	c, first := peek(conn, len(http2))
@@ -63,9 +65,9 @@ func (p *Proxy) greet(conn net.Conn, port Port, calls, requests *handoff) {
 	case first == "":
 		return
 	case first[0] != tlsRecord && !port.Plain:
-		err = errors.New("it speaks plain text and only TLS is served here: use https")
+		err = errors.New("the client sent plain text to a port that requires TLS: use https")
 	case first[0] == tlsRecord && port.TLS == nil:
-		err = errors.New("it speaks TLS and only plain text is served here: use http")
+		err = errors.New("the client sent TLS to a plain-text port: use http")
 	case first[0] == tlsRecord:
 		t := tls.Server(c, port.TLS)
 		if err = t.HandshakeContext(ctx); err == nil {
@@ -85,19 +87,20 @@ func (p *Proxy) greet(conn net.Conn, port Port, calls, requests *handoff) {
 	if first == http2 {
 		to, client = calls, grpcbudget.Wrap(c)
 	}
-	if to.give(ctx, client) == nil {
+	if to.put(ctx, client) == nil {
 		keep()
 	}
 }
 
-// peek returns a connection's first n bytes without consuming them, or fewer if it ends before.
+// peek returns a connection's first n bytes without consuming them, or fewer if the connection
+// ends.
 func peek(conn net.Conn, n int) (*clientConn, string) {
 	c := &clientConn{Conn: conn, reader: bufio.NewReaderSize(conn, n), addr: clientAddr{Addr: conn.RemoteAddr()}}
 	first, _ := c.reader.Peek(n)
 	return c, string(first)
 }
 
-// clientConn is a connection whose first bytes have been looked at.
+// clientConn is a connection whose first bytes are buffered by peek.
 type clientConn struct {
 	net.Conn
 	reader *bufio.Reader
@@ -114,7 +117,7 @@ type clientAddr struct {
 	tls        *tls.Conn // nil for plain text
 }
 
-// handoff is a listener that is given its connections.
+// handoff is a listener whose connections are supplied by calls to put.
 type handoff struct {
 	addr   net.Addr
 	conns  chan net.Conn
@@ -127,7 +130,7 @@ func (p *Proxy) newHandoff(addr net.Addr) *handoff {
 	return &handoff{addr, make(chan net.Conn), ctx.Done(), cancel}
 }
 
-func (h *handoff) give(ctx context.Context, c net.Conn) error {
+func (h *handoff) put(ctx context.Context, c net.Conn) error {
 	select {
 	case h.conns <- c:
 		return nil

@@ -23,26 +23,28 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Config says what a Proxy serves. Client, MaxRequestBytes and Logger are required.
+// Config configures a Proxy. Client, MaxRequestBytes and Logger are required.
 type Config struct {
-	// Client reaches the cluster. Its own user reads the Prefixes and does nothing else.
+	// Client connects to the cluster. Its own credentials are used only to read the Prefixes.
 	Client *sdk.Client
-	// Prefixes are kept in a copy that answers serializable reads.
+	// Prefixes are kept in local copies that serve serializable reads.
 	Prefixes []string
-	// Dir holds the copies and the permissions on them. If it is empty, both stay in memory.
+	// Dir is where the copies and their permissions are saved. If it is empty, both stay in memory.
 	Dir string
-	// MaxStale is how long a copy answers without the cluster.
+	// MaxStale is how long a copy serves reads while the cluster is unreachable.
 	MaxStale time.Duration
 	// AdvertiseURL, if set, replaces the client URLs in member lists.
 	AdvertiseURL    string
 	MaxRequestBytes int
-	// Hosts and Origins are the names and web sites that HTTP requests may have, as in door.RouterConfig.
+	// Hosts and Origins are the host names and browser origins that HTTP requests may have, as in
+	// access.RouterConfig.
 	Hosts, Origins []string
 	Logger         *slog.Logger
 	Metrics        *prometheus.Registry
-	// Budget, if set, bounds the memory for clients. Client should be opened with relaylimit.DialOptions.
+	// Budget, if set, bounds the memory for clients. Client should be opened with
+	// relaylimit.DialOptions.
 	Budget *budget.Budget
-	// Logins limits the logins that are passed on. If it is nil, the proxy has a gate of its own.
+	// Logins limits the logins that are forwarded. If it is nil, the proxy creates its own gate.
 	Logins *signin.Gate
 }
 
@@ -63,21 +65,22 @@ type Proxy struct {
 	local    *local // nil without prefixes
 
 	writing, receiving *fairshare.Gate // see writeWithRoom
-	probing            *fairshare.Gate // see missedMuch
+	probing            *fairshare.Gate // see hasLargeBacklog
 	creating           *fairshare.Gate // see openFeed
-	opening            *fairshare.Gate // see renewer.alone
+	opening            *fairshare.Gate // see renewAlone
 	sizing             *budget.Turns   // see invokeWithRoom
 
 	forwarded, answered prometheus.Counter
 
-	ctx  context.Context // ends at Close
+	ctx  context.Context // canceled by Close
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 }
 
 var errStopping = status.Error(codes.Unavailable, "muster: the agent is stopping")
 
-// Open starts a proxy without waiting for the cluster. It runs until Close, whatever happens to ctx.
+// Open starts a proxy without waiting for the cluster. It runs until Close, even if ctx is
+// canceled.
 func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	if cfg.Metrics == nil {
 		cfg.Metrics = prometheus.NewRegistry()
@@ -88,9 +91,9 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	p := &Proxy{cfg: cfg, cluster: cfg.Client.Relay(), shapes: map[string]access.Shape{}, logins: newLogins(), ctx: ctx, stop: stop}
 	p.watches.feeds, p.renewals.groups = map[topic][]*feed{}, map[groupKey]*renewalGroup{}
-	p.watches.budget, p.writing, p.receiving = cfg.Budget, fairshare.NewGate(writesAtOnce), fairshare.NewGate(receivesAtOnce)
-	p.probing, p.creating, p.opening = fairshare.NewGate(probesAtOnce), fairshare.NewGate(createsAtOnce), fairshare.NewGate(lanesAtOnce)
-	p.sizing = budget.NewTurns(sizingsAtOnce)
+	p.watches.budget, p.writing, p.receiving = cfg.Budget, fairshare.NewGate(maxConcurrentWrites), fairshare.NewGate(maxConcurrentReceives)
+	p.probing, p.creating, p.opening = fairshare.NewGate(maxConcurrentProbes), fairshare.NewGate(maxConcurrentCreates), fairshare.NewGate(maxOpeningUpstreams)
+	p.sizing = budget.NewTurns(maxConcurrentSizings)
 	p.binding, p.dropped = binding.Of(cfg.Client.Conn()), newDroppedWatches()
 	for _, m := range access.Methods() {
 		p.shapes["/"+m.Service+"/"+m.Name] = m.Shape
@@ -134,12 +137,12 @@ func (p *Proxy) Close() {
 	}
 }
 
-// Status is what a proxy is doing.
+// Status describes the state of a Proxy.
 type Status struct {
 	Watchers       int          `json:"watchers"`
 	ClusterWatches int          `json:"cluster_watches"`
 	Copies         []CopyStatus `json:"copies,omitempty"`
-	// SaveError is why the accounts could not be written to disk.
+	// SaveError is the error of the last attempt to save the accounts, if it failed.
 	SaveError string `json:"save_error,omitempty"`
 }
 
@@ -153,13 +156,13 @@ type CopyStatus struct {
 	Forbidden bool `json:"forbidden,omitempty"`
 	// Obsolete means that the copy belongs to a history that has been replaced.
 	Obsolete bool `json:"obsolete,omitempty"`
-	// Error is why the copy cannot follow the cluster.
+	// Error is the reason why the copy cannot be updated from the cluster.
 	Error string `json:"error,omitempty"`
-	// SaveError is the problem with the copy's file.
+	// SaveError is the error from reading or writing the copy's file.
 	SaveError string `json:"save_error,omitempty"`
 }
 
-// Status reports the present state.
+// Status returns the current status.
 func (p *Proxy) Status() Status {
 	s := Status{Watchers: int(p.watches.watchers.Load()), ClusterWatches: int(p.watches.open.Load())}
 	if p.local != nil {
@@ -167,7 +170,7 @@ func (p *Proxy) Status() Status {
 			v := c.view.Load()
 			s.Copies = append(s.Copies, CopyStatus{
 				Prefix: c.prefix, Keys: v.keys.Len(), Revision: v.rev, AgeSeconds: p.local.age(c).Seconds(),
-				Forbidden: c.forbidden.Load(), Obsolete: c.obsolete(v), Error: errorText(c.feed.Err()), SaveError: errorText(c.feed.FileError()),
+				Forbidden: c.forbidden.Load(), Obsolete: c.isObsolete(v), Error: errorText(c.feed.Err()), SaveError: errorText(c.feed.FileError()),
 			})
 		}
 		s.SaveError = errorText(p.local.access.file.Err())
@@ -188,11 +191,11 @@ func (p *Proxy) registerMetrics() {
 	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
 		in.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help, ConstLabels: labels}, value)
 	}
-	p.forwarded = in.NewCounter(prometheus.CounterOpts{Name: prefix + "forwarded_calls_total", Help: "Unary calls passed on to the cluster."})
+	p.forwarded = in.NewCounter(prometheus.CounterOpts{Name: prefix + "forwarded_calls_total", Help: "Unary calls forwarded to the cluster."})
 	p.answered = in.NewCounter(prometheus.CounterOpts{Name: prefix + "local_reads_total", Help: "Reads answered from a copy."})
-	gauge("watchers", "Watches that clients have at the etcd endpoint.", nil, func() float64 { return float64(p.watches.watchers.Load()) })
-	gauge("cluster_watches", "Watches that the etcd endpoint has at the cluster.", nil, func() float64 { return float64(p.watches.open.Load()) })
-	gauge("cluster_keepalive_streams", "Keep-alive streams that the etcd endpoint has at the cluster.", nil, func() float64 { return float64(p.renewals.open.Load()) })
+	gauge("watchers", "Open client watches on the etcd endpoint.", nil, func() float64 { return float64(p.watches.watchers.Load()) })
+	gauge("cluster_watches", "Open watches from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.watches.open.Load()) })
+	gauge("cluster_keepalive_streams", "Open keep-alive streams from the etcd endpoint to the cluster.", nil, func() float64 { return float64(p.renewals.open.Load()) })
 	if p.local != nil {
 		for _, c := range p.local.copies {
 			gauge("copy_age_seconds", "Age of a prefix's copy; 0 while the cluster is reachable.", prometheus.Labels{"prefix": c.prefix},
@@ -201,20 +204,10 @@ func (p *Proxy) registerMetrics() {
 	}
 }
 
-// signal leaves a token in a channel of capacity one.
+// signal sends on a channel of capacity one without blocking.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
-	}
-}
-
-// pause waits for d, and reports false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -16,16 +16,17 @@ import (
 
 var histories = flag.Int("histories", 4, "how many random histories of watches to play")
 
-// recorder is a client's stream. It checks what can be checked at once, and keeps the events.
+// recorder is a client's watch stream. It checks each response as it arrives and records the
+// events.
 type recorder struct {
 	pb.Watch_WatchClient
 	reading sync.Mutex // held by the test while the client is stalled
 	stalled bool
 
-	mu      sync.Mutex
-	watches []*recorded // watch id - 1
-	asked   []int64     // for each open progress request, the store's revision before it
-	newest  int64       // the last revision with an event
+	mu           sync.Mutex
+	watches      []*recorded // indexed by watch ID - 1
+	progressRevs []int64     // for each open progress request, the store's revision before it
+	newest       int64       // the last revision with an event
 }
 
 type recorded struct {
@@ -58,10 +59,10 @@ func (c *recorder) record(got *pb.WatchResponse) (problem string) {
 	defer c.mu.Unlock()
 	rev := got.Header.Revision
 	if got.WatchId == noWatch {
-		if rev < c.asked[0] || rev < c.newest {
+		if rev < c.progressRevs[0] || rev < c.newest {
 			problem = "the progress is older than its request, or than an event"
 		}
-		c.asked = c.asked[1:]
+		c.progressRevs = c.progressRevs[1:]
 		for _, w := range c.watches {
 			if w.created && !w.canceled {
 				w.through = rev
@@ -108,9 +109,9 @@ func (c *recorder) create(rng *rand.Rand, rev int64) {
 	c.Send(createRequest(request))
 }
 
-func (c *recorder) askProgress(rev int64) {
+func (c *recorder) requestProgress(rev int64) {
 	c.mu.Lock()
-	c.asked = append(c.asked, rev)
+	c.progressRevs = append(c.progressRevs, rev)
 	c.mu.Unlock()
 	c.Send(progressRequest)
 }
@@ -140,7 +141,8 @@ func randomWrite(rng *rand.Rand) *pb.TxnRequest {
 	return txn
 }
 
-// Clients create and cancel watches, ask for progress and stall, while keys change and the link to the member breaks.
+// Clients create and cancel watches, request progress and stall, while keys change and the link to
+// the member breaks.
 func TestMergedWatchesEqualDirectOnesInRandomHistories(t *testing.T) {
 	t.Parallel()
 	for seed := range *histories {
@@ -166,7 +168,7 @@ func (r *rig) play(rng *rand.Rand) (clients []*recorder) {
 		case n < 20:
 			c.Send(cancelRequest(2 + rng.Int64N(int64(len(c.watches)))))
 		case n < 40:
-			c.askProgress(rev)
+			c.requestProgress(rev)
 		case n < 44:
 			c.stall(!c.stalled)
 		case n < 45:
@@ -177,11 +179,11 @@ func (r *rig) play(rng *rand.Rand) (clients []*recorder) {
 	}
 	for _, c := range clients {
 		c.stall(false)
-		c.askProgress(rev)
+		c.requestProgress(rev)
 		r.await("all progress requests are answered", func() bool {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			return len(c.asked) == 0 || r.Failed()
+			return len(c.progressRevs) == 0 || r.Failed()
 		})
 	}
 	return clients

@@ -22,18 +22,20 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/interval"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// ageHeader is the response metadata that gives a stale answer's age in seconds.
+// ageHeader is the response metadata key for the age of a stale response, in seconds.
 const ageHeader = "muster-age"
 
-// local answers reads from the copies.
+// local serves reads from the copies.
 type local struct {
 	copies []*prefixCopy
 	access *accessCache
-	// floor is the highest revision that the proxy has passed on. While the cluster is reachable, no answer is older.
-	floor atomic.Int64
+	// minRevision is the highest revision that the proxy has returned to a client. While the
+	// cluster is reachable, no response is older.
+	minRevision atomic.Int64
 }
 
 func openLocal(ctx context.Context, p *Proxy) (*local, error) {
@@ -68,7 +70,8 @@ func copyName(prefix string) string {
 	return fmt.Sprintf("etcd-%.8x.copy", sha256.Sum256([]byte(prefix)))
 }
 
-// RemoveUnused deletes from a data directory what was kept for prefixes other than these.
+// RemoveUnused deletes the copies of all other prefixes from a data directory, and the accounts
+// file if there are no prefixes.
 func RemoveUnused(dir string, prefixes []string) error {
 	names, err := fs.Glob(os.DirFS(dir), "etcd-*.copy")
 	if len(prefixes) == 0 {
@@ -88,17 +91,18 @@ func (l *local) close() {
 	}
 }
 
-// poll looks for changes of users and roles: regularly, and whenever a copy has new values to protect.
+// poll checks for changes of users and roles, periodically and whenever a copy receives new values.
 func (l *local) poll(ctx context.Context, changed <-chan struct{}) {
 	for {
-		floor := l.floor.Load()
+		minRevision := l.minRevision.Load()
 		if s, err := l.access.refresh(ctx); err == nil {
-			if rev := s.header.GetRevision(); rev < floor {
-				l.floor.CompareAndSwap(floor, rev) // the cluster was restored to an earlier state
+			if rev := s.header.GetRevision(); rev < minRevision {
+				// the cluster was restored to an earlier state
+				l.minRevision.CompareAndSwap(minRevision, rev)
 			}
 			l.access.reconfirm(ctx)
 		}
-		if !pause(ctx, pollInterval/20) {
+		if !retry.Sleep(ctx, pollInterval/20) {
 			return
 		}
 		select {
@@ -110,42 +114,44 @@ func (l *local) poll(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-func (l *local) saw(rev int64) {
-	for old := l.floor.Load(); rev > old && !l.floor.CompareAndSwap(old, rev); old = l.floor.Load() {
+func (l *local) observeRevision(rev int64) {
+	for old := l.minRevision.Load(); rev > old && !l.minRevision.CompareAndSwap(old, rev); old = l.minRevision.Load() {
 	}
 }
 
-// observe learns from a call that the cluster has answered.
+// observe updates the local state from the result of a forwarded call.
 func (l *local) observe(c caller, method string, reply raw, err error) {
-	l.saw(reply.revision())
+	l.observeRevision(reply.revision())
 	if err == nil && (method == pb.KV_Put_FullMethodName || method == pb.KV_DeleteRange_FullMethodName || method == pb.KV_Txn_FullMethodName) {
 		l.access.down.Store(false)
 	}
-	switch in := l.access.logins.of(c); {
+	switch in := l.access.logins.lookup(c); {
 	case strings.HasPrefix(method, "/etcdserverpb.Auth/"):
-		l.access.doubted.Store(time.Now().UnixNano())
+		l.access.lastAuthCall.Store(time.Now().UnixNano())
 	case in != nil && err == nil && strings.HasPrefix(method, "/etcdserverpb.KV/"):
 		in.used.Store(time.Now().UnixNano())
 	}
 }
 
-// age is 0 while the cluster is reachable, and otherwise how long ago a copy was known to be current.
+// age returns 0 while the cluster is reachable, and otherwise the time since the copy was last
+// known to be current.
 func (l *local) age(c *prefixCopy) time.Duration {
 	age := c.feed.Staleness()
-	if s := l.access.state.Load(); age == 0 && l.access.down.Load() && !s.asked.IsZero() {
-		return time.Since(s.asked) // the feed has not noticed yet
+	if s := l.access.state.Load(); age == 0 && l.access.down.Load() && !s.confirmedAt.IsZero() {
+		return time.Since(s.confirmedAt) // the feed has not noticed the outage yet
 	}
 	return age
 }
 
-// covering returns the freshest copy that may answer a request, or nil. Invalid requests are left to a member.
-func (l *local) covering(r *pb.RangeRequest) (best *prefixCopy) {
+// findCopy returns the freshest copy that can serve a request, or nil. Invalid requests are left to
+// a member.
+func (l *local) findCopy(r *pb.RangeRequest) (best *prefixCopy) {
 	if l == nil || !r.Serializable || r.Revision > 0 || len(r.Key) == 0 || orders[r.SortTarget] == nil || pb.RangeRequest_SortOrder_name[int32(r.SortOrder)] == "" {
 		return nil
 	}
 	span := interval.Of(r.Key, r.RangeEnd)
 	for _, c := range l.copies {
-		if v := c.view.Load(); span.Empty() || !c.span.Covers(span) || v.rev == 0 || c.obsolete(v) {
+		if v := c.view.Load(); span.Empty() || !c.span.Covers(span) || v.rev == 0 || c.isObsolete(v) {
 			continue
 		}
 		if best == nil || l.age(c) < l.age(best) {
@@ -158,47 +164,48 @@ func (l *local) covering(r *pb.RangeRequest) (best *prefixCopy) {
 // read serves a Range call.
 func (p *Proxy) read(ctx context.Context, c caller, r *pb.RangeRequest) (any, error) {
 	l := p.local
-	kept := l.covering(r)
-	if kept == nil {
+	replica := l.findCopy(r)
+	if replica == nil {
 		return p.forward(ctx, c, pb.KV_Range_FullMethodName, r)
 	}
-	if l.age(kept) == 0 {
-		if v := kept.await(ctx, l.floor.Load()); v != nil && l.access.confirm(ctx, c, v.written) && l.access.permit(c, r) == nil && !kept.obsolete(v) {
+	if l.age(replica) == 0 {
+		if v := replica.waitForRevision(ctx, l.minRevision.Load()); v != nil && l.access.confirm(ctx, c, v.written) && l.access.authorize(c, r) == nil && !replica.isObsolete(v) {
 			p.answered.Inc()
-			return answerWithRoom(ctx, c, func() *pb.RangeResponse { return v.answer(r, l.access.state.Load().header) })
+			return buildWithRoom(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
 		}
 	}
 	if c.needsLeader {
 		return p.forward(ctx, c, pb.KV_Range_FullMethodName, r)
 	}
-	// Unless the copy can take over, a member decides: even one without a quorum answers serializable reads.
-	if down, able := l.access.down.Load(), p.refuseStale(c, kept, r) == nil; !down || !able {
-		asking, cancel := impatient(ctx, down || able)
+	// Try a member first, unless the cluster is known to be down and the copy can serve the read.
+	// Even a member without a quorum serves serializable reads.
+	if down, canServe := l.access.down.Load(), p.checkStaleRead(c, replica, r) == nil; !down || !canServe {
+		callCtx, cancel := withFallbackTimeout(ctx, down || canServe)
 		defer cancel()
-		if reply, err := p.forward(asking, c, pb.KV_Range_FullMethodName, r); !unreachable(ctx, err) {
+		if reply, err := p.forward(callCtx, c, pb.KV_Range_FullMethodName, r); !isUnreachable(ctx, err) {
 			return reply, err
 		}
 		l.access.down.Store(true)
 	}
-	if err := p.refuseStale(c, kept, r); err != nil {
+	if err := p.checkStaleRead(c, replica, r); err != nil {
 		return nil, err
 	}
 	p.answered.Inc()
-	age := strconv.Itoa(int(math.Ceil(l.age(kept).Seconds())))
+	age := strconv.Itoa(int(math.Ceil(l.age(replica).Seconds())))
 	if err := grpc.SetHeader(ctx, metadata.Pairs(ageHeader, age)); err != nil {
 		return nil, err
 	}
-	v := kept.view.Load()
-	return answerWithRoom(ctx, c, func() *pb.RangeResponse { return v.answer(r, l.access.state.Load().header) })
+	v := replica.view.Load()
+	return buildWithRoom(ctx, c, func() *pb.RangeResponse { return v.evaluate(r, l.access.state.Load().header) })
 }
 
-// refuseStale returns why a copy may not answer without the cluster, or nil.
-func (p *Proxy) refuseStale(c caller, kept *prefixCopy, r *pb.RangeRequest) error {
-	if kept.obsolete(kept.view.Load()) {
+// checkStaleRead returns an error if the copy must not serve a read during an outage.
+func (p *Proxy) checkStaleRead(c caller, replica *prefixCopy, r *pb.RangeRequest) error {
+	if replica.isObsolete(replica.view.Load()) {
 		return errOtherCluster
 	}
-	if p.local.age(kept) > p.cfg.MaxStale {
+	if p.local.age(replica) > p.cfg.MaxStale {
 		return status.Errorf(codes.Unavailable, "muster: the cluster is unreachable, and the agent's copy is older than its --max-stale of %v", p.cfg.MaxStale)
 	}
-	return p.local.access.permit(c, r)
+	return p.local.access.authorize(c, r)
 }

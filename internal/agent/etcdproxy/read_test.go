@@ -52,7 +52,7 @@ func (r *rig) wantStale(ctx context.Context, key, want string) {
 	}
 }
 
-func TestTheCopyAnswersAsAMemberDoesAndShowsOwnWrites(t *testing.T) {
+func TestCopyMatchesMemberAndReadsOwnWrites(t *testing.T) {
 	r, rng := newRig(t, "k"), rand.New(rand.NewPCG(1, 1))
 	r.awaitCopy(1)
 	key := func() []byte { return fmt.Appendf(nil, "%c%d", "kkkkkkkx"[rng.IntN(8)], rng.IntN(10)) }
@@ -100,7 +100,7 @@ func TestTheCopyShowsNothingWrittenAfterARevocation(t *testing.T) {
 	r.wantRefusal(bob, "bob's old password", rpctypes.ErrGRPCInvalidAuthToken)
 }
 
-func TestPermittedReadsOutliveTheClusterAndARestart(t *testing.T) {
+func TestPermittedReadsSurviveOutageAndRestart(t *testing.T) {
 	r := newRig(t, "app/")
 	r.enableUsers()
 	alice, bob := r.as("alice"), r.as("bob")
@@ -151,7 +151,7 @@ func TestPermittedReadsOutliveTheClusterAndARestart(t *testing.T) {
 	}
 }
 
-func TestADamagedOrOldCopyAnswersNobody(t *testing.T) {
+func TestDamagedOrExpiredCopyServesNoReads(t *testing.T) {
 	r := newRig(t, "app/")
 	r.awaitCopy(r.put("app/k", "v"))
 	r.wantRefusal(r.ctx, "with the cluster", nil)

@@ -19,13 +19,13 @@ func TestReleasedAccountsFileAnswersTheSameUsersInAnOutage(t *testing.T) {
 	must(0, os.WriteFile(file, released, 0o600))
 	a, r := openAccess(p, nil), &rig{T: t}
 
-	_, err := a.logIn(t.Context(), &pb.AuthenticateRequest{Name: "anne", Password: "wrong"})
+	_, err := a.logInOffline(t.Context(), &pb.AuthenticateRequest{Name: "anne", Password: "wrong"})
 	r.wantError("a wrong password", err, rpctypes.ErrGRPCAuthFailed)
-	_, err = a.logIn(t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "secret"})
+	_, err = a.logInOffline(t.Context(), &pb.AuthenticateRequest{Name: "root", Password: "secret"})
 	r.wantError("another user", err, errUnconfirmed)
-	anne := caller{token: must(a.logIn(t.Context(), &pb.AuthenticateRequest{Name: "anne", Password: "secret"})).Token}
-	r.wantError("a permitted key", a.permit(anne, &pb.RangeRequest{Key: []byte("config/limit")}), nil)
-	r.wantError("another key", a.permit(anne, &pb.RangeRequest{Key: []byte("other")}), rpctypes.ErrGRPCPermissionDenied)
+	anne := caller{token: must(a.logInOffline(t.Context(), &pb.AuthenticateRequest{Name: "anne", Password: "secret"})).Token}
+	r.wantError("a permitted key", a.authorize(anne, &pb.RangeRequest{Key: []byte("config/limit")}), nil)
+	r.wantError("another key", a.authorize(anne, &pb.RangeRequest{Key: []byte("other")}), rpctypes.ErrGRPCPermissionDenied)
 
 	// A file written today must be readable after a downgrade.
 	must(0, os.Remove(file))

@@ -13,23 +13,25 @@ import (
 	"github.com/musterhq/muster/internal/relaylimit"
 )
 
-// This file finds room for the replies to unary calls, whose size is unknown until they arrive.
+// This file reserves room in the budget for the replies to unary calls, whose size is unknown until
+// they arrive.
 
 const (
-	// writesAtOnce bounds the writes in flight that may return values. Each may have a flow-control
-	// window of its reply waiting.
-	writesAtOnce = 128
-	// receivesAtOnce bounds how many of their replies are being received.
-	receivesAtOnce = 2
-	// sizingsAtOnce bounds one account's first attempts at transactions that read manyRanges. A member
-	// builds each reply only for its size to be seen, and the calls that have room wait behind them.
-	sizingsAtOnce = 4
-	manyRanges    = 8
+	// maxConcurrentWrites bounds the writes in flight that may return values. Each may have one
+	// flow-control window of its reply buffered.
+	maxConcurrentWrites = 128
+	// maxConcurrentReceives bounds how many of their replies are received at once.
+	maxConcurrentReceives = 2
+	// maxConcurrentSizings bounds one account's first attempts at transactions that read at least
+	// manyRanges ranges. A member builds each reply only so that the proxy can learn its size,
+	// which delays the calls that already have room.
+	maxConcurrentSizings = 4
+	manyRanges           = 8
 )
 
 const leaderMethod, observeMethod = "/v3electionpb.Election/Leader", "/v3electionpb.Election/Observe"
 
-// effects describes a request.
+// effects describes whether a request writes and whether its reply can contain values.
 type effects struct{ writes, returnsValues bool }
 
 func effectsOf(method string, request any) effects {
@@ -52,7 +54,7 @@ func effectsOf(method string, request any) effects {
 	return effects{writes: true}
 }
 
-// The fields of a RequestOp.
+// The field numbers of a RequestOp.
 const (
 	opRange = iota + 1
 	opPut
@@ -60,7 +62,8 @@ const (
 	opTxn
 )
 
-// operationEffects reads an encoded operation. A member refuses one that is malformed.
+// operationEffects returns the effects of an encoded operation. It need not detect malformed ones,
+// because a member rejects them.
 func operationEffects(kind int, m []byte, depth int) effects {
 	const putPrevKV, deletePrevKV, txnSuccess, txnFailure, maxDepth = 4, 3, 2, 3, 16
 	if kind == opRange || depth > maxDepth {
@@ -107,7 +110,8 @@ func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, req
 	wide := readsManyRanges(method, request)
 	return relaylimit.Read(ctx, reserve, func(ctx context.Context) error {
 		if wide {
-			wide = false                                        // a repetition has room, and must not wait for first attempts
+			// a retry has room, and must not wait behind first attempts
+			wide = false
 			leave, err := p.sizing.Enter(ctx, c.call.account()) //nolint:contextcheck // the stream's context names the client
 			if err != nil {
 				return budgetStatus(ctx, err)
@@ -118,7 +122,8 @@ func (p *Proxy) invokeWithRoom(ctx context.Context, c caller, method string, req
 	})
 }
 
-// readsManyRanges reports whether a request is a transaction with at least manyRanges ranges of keys.
+// readsManyRanges reports whether a request is a transaction with at least manyRanges ranges of
+// keys.
 func readsManyRanges(method string, request any) bool {
 	const txnSuccess, txnFailure, rangeEnd = 2, 3, 2
 	m, ok := request.(*raw)
@@ -141,8 +146,8 @@ func readsManyRanges(method string, request any) bool {
 	return n >= manyRanges
 }
 
-// writeWithRoom finds room for a large reply before the write is executed, while it can still be
-// refused.
+// writeWithRoom reserves room for a large reply before the write is executed, while the write can
+// still be rejected.
 func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	err := p.writeWithoutRoom(ctx, c, method, request, reply)
 	size := grpcbudget.RoomNeeded(err)
@@ -155,38 +160,39 @@ func (p *Proxy) writeWithRoom(ctx context.Context, c caller, method string, requ
 	return p.invoke(ctx, c, method, request, reply)
 }
 
-// writeWithoutRoom has the member refuse a write with a large reply. The reply can still be large:
-// the data may have changed, or the member is of an older release. If its size is announced, it is
-// received once it has room, and otherwise in the caller's turn, which lasts until it has.
+// writeWithoutRoom sends a write that the member rejects if it expects a large reply. The reply can
+// still be large if the data has changed or the member runs an older release. If its size is
+// announced, the reply is received once there is room. Otherwise it is received while holding a
+// slot of p.receiving, which is kept until there is room.
 func (p *Proxy) writeWithoutRoom(ctx context.Context, c caller, method string, request any, reply *relayed) error {
 	account := c.call.account() //nolint:contextcheck // the stream's context names the client
 	if err := p.writing.Enter(ctx, account); err != nil {
 		return budgetStatus(ctx, err)
 	}
 	defer p.writing.Leave(account)
-	inTurn := false
+	hasSlot := false
 	await := func(size int) error {
 		switch {
-		case inTurn:
+		case hasSlot:
 		case size > 0:
 			return c.call.awaitRoom(ctx, size)
 		default:
-			inTurn = p.receiving.Enter(ctx, account) == nil // otherwise the call fails too
+			hasSlot = p.receiving.Enter(ctx, account) == nil // if ctx has ended, the call fails too
 		}
 		return nil
 	}
 	err := p.invoke(relaylimit.Write(ctx, method, await), c, method, request, reply)
-	if inTurn {
+	if hasSlot {
 		defer p.receiving.Leave(account)
 	}
-	if err != nil || !inTurn || reply.data.Len() <= budget.Small {
+	if err != nil || !hasSlot || reply.data.Len() <= budget.Small {
 		return err
 	}
 	return c.call.awaitRoom(ctx, reply.data.Len())
 }
 
-// awaitRoom is reserve for the reply to an executed write, which must not be refused. The wait ends
-// because the budget cuts off stalled clients.
+// awaitRoom is like reserve for the reply to an executed write, which must not be rejected. The
+// wait is finite because the budget disconnects stalled clients.
 func (c *call) awaitRoom(ctx context.Context, size int) error {
 	for {
 		if err := c.reserve(ctx, size); !errors.Is(err, errExhausted) {
@@ -195,7 +201,8 @@ func (c *call) awaitRoom(ctx context.Context, size int) error {
 	}
 }
 
-// reserveForObserver reserves room for the first reply of an Observe call, which is that of Leader.
+// reserveForObserver reserves room for the first reply of an Observe call, which equals the reply
+// of Leader.
 func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) error {
 	var reply relayed
 	err := p.invokeWithRoom(ctx, c, leaderMethod, request, &reply)
@@ -206,9 +213,9 @@ func (p *Proxy) reserveForObserver(ctx context.Context, c caller, request *raw) 
 	return nil // the stream reports any other problem
 }
 
-// answerWithRoom answers a read from a copy. A large answer is built again once there is room for
-// it, so that a waiting caller holds nothing.
-func answerWithRoom(ctx context.Context, c caller, build func() *pb.RangeResponse) (*pb.RangeResponse, error) {
+// buildWithRoom builds the response to a read from a copy. A large response is discarded and built
+// again once there is room for it, so that a waiting caller holds no memory.
+func buildWithRoom(ctx context.Context, c caller, build func() *pb.RangeResponse) (*pb.RangeResponse, error) {
 	answer := build()
 	size := proto.Size(answer)
 	if size <= budget.Small {

@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/dialopt"
 	"github.com/musterhq/muster/internal/relaylimit"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -38,7 +39,7 @@ type rig struct {
 	direct, through stubs
 	cut             atomic.Bool
 	target          atomic.Pointer[string] // the address that the proxy's connections reach
-	user            string                 // the proxy's own
+	user            string                 // the user that the proxy logs in as
 	bindingFile     string
 	link            atomic.Pointer[net.Conn]
 }
@@ -51,7 +52,7 @@ type stubs struct {
 	conn *grpc.ClientConn
 }
 
-// must is for calls that only set a test up.
+// must returns v and panics on error. Use it only for test setup.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -72,7 +73,7 @@ func newRig(t *testing.T, prefixes ...string) *rig {
 	return r
 }
 
-// bootstrap starts a new cluster, to which the proxy's next connection leads.
+// bootstrap starts a new cluster and directs the proxy's next connection to it.
 func (r *rig) bootstrap() {
 	cfg := server.Default()
 	cfg.DataDir, cfg.UnsafeNoFsync, cfg.BcryptCost = r.TempDir(), true, 4
@@ -94,7 +95,7 @@ func (r *rig) dial(addr string) stubs {
 	return stubs{pb.NewKVClient(c), pb.NewWatchClient(c), pb.NewLeaseClient(c), pb.NewAuthClient(c), c}
 }
 
-// start runs a proxy with the binding of the one before.
+// start starts a proxy that reuses the previous proxy's binding file.
 func (r *rig) start() {
 	ctx := binding.NewContext(r.ctx, binding.New(binding.Config{Policy: binding.Strict, File: r.bindingFile}))
 	ctx = dialopt.With(ctx, relaylimit.DialOptions(r.cfg.Budget)...)
@@ -134,7 +135,8 @@ func (r *rig) cutLink() {
 	r.dropLink()
 }
 
-// enableUsers gives alice and bob app/, and eve app/eve/, each by a role of the same name. NAME has the password NAME's.
+// enableUsers enables authentication. It grants app/ to alice and bob, and app/eve/ to eve, each
+// through a role of the same name. A user's password is the name followed by "'s".
 func (r *rig) enableUsers() {
 	for name, prefix := range map[string]string{"root": "", "alice": "app/", "bob": "app/", "eve": "app/eve/"} {
 		must(r.direct.UserAdd(r.ctx, &pb.AuthUserAddRequest{Name: name, Password: name + "'s"}))
@@ -167,8 +169,8 @@ func (r *rig) put(key, value string) int64 {
 func (r *rig) await(what string, done func() bool) {
 	r.Helper()
 	for !done() {
-		if !pause(r.ctx, 5*time.Millisecond) {
-			r.Fatalf("waited in vain until %s; %+v", what, r.proxy.Status())
+		if !retry.Sleep(r.ctx, 5*time.Millisecond) {
+			r.Fatalf("timed out waiting until %s; %+v", what, r.proxy.Status())
 		}
 	}
 }

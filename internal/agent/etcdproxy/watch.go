@@ -10,36 +10,39 @@ import (
 	"google.golang.org/grpc"
 )
 
-// maxCompacted is how many ids of compacted watches a stream keeps reserved until the client cancels them, as a member does.
+// maxCompacted is how many IDs of compacted watches a stream keeps reserved until the client
+// cancels them, as a member does.
 const maxCompacted = 256
 
-// watchStream serves one client's Watch stream. One goroutine handles the requests and sends all responses.
+// watchStream serves one client's Watch stream. One goroutine handles the requests and sends all
+// responses.
 type watchStream struct {
 	*Proxy
 	client    grpc.ServerStream
 	caller    caller
 	identity  identity
-	history   context.Context // of all watchers; see Proxy.history
-	accepted  bool            // a member has accepted the caller's token before
+	history   context.Context // history of all watchers; see Proxy.history
+	accepted  bool            // whether a member has accepted the caller's token
 	watchers  map[int64]*watcher
 	nextID    int64
 	compacted []int64
-	header    *pb.ResponseHeader // its revision is the highest that the client has been told
+	header    *pb.ResponseHeader // has the highest revision sent to the client
 	progress  progress
 	wake      chan struct{}
-	stranded  []*watcher // need a new feed
+	stranded  []*watcher // watchers that need a new feed
 
 	woken []*watcher // guarded by watchHub.mu
 }
 
-// progress is the state of the client's progress requests. The answer names one revision for all watchers of the stream, which have
-// different feeds: each watcher must have been sent every event up to that revision, and no later one.
+// progress is the state of the client's progress requests. The response reports one revision for
+// all watchers of the stream, although they have different feeds. Each watcher must have been sent
+// every event up to that revision, and no later one.
 type progress struct {
-	queued, serving int // requests
-	// First one feed is asked for the present revision.
+	queued, serving int // numbers of requests
+	// First, the current revision is requested through one feed.
 	feed  *feed
 	round int
-	// Then later events are held back until all watchers have reached it.
+	// Then later events are held back until all watchers have reached that revision.
 	rev    int64
 	behind []*watcher
 }
@@ -54,7 +57,7 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 			err = errStopping
 		}
 		for _, w := range s.watchers {
-			if unavailable(err) && c.history == "" {
+			if isUnavailable(err) && c.history == "" {
 				p.dropped.add(w)
 			}
 			s.remove(w)
@@ -71,7 +74,7 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 		case r, ok := <-requests:
 			switch {
 			case !ok:
-				requests = nil // the client keeps its watches
+				requests = nil // existing watches stay open
 			case r.GetCreateRequest() != nil:
 				err = s.create(ctx, r.GetCreateRequest())
 			case r.GetCancelRequest() != nil:
@@ -87,7 +90,7 @@ func (p *Proxy) serveWatch(ctx context.Context, client grpc.ServerStream, c call
 	return err
 }
 
-func (s *watchStream) taken(id int64) bool {
+func (s *watchStream) idInUse(id int64) bool {
 	return s.watchers[id] != nil || slices.Contains(s.compacted, id)
 }
 
@@ -95,7 +98,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	refuse := func(reason string) error {
 		return s.send(&pb.WatchResponse{Header: s.lastHeader(), WatchId: noWatch, Created: true, Canceled: true, CancelReason: reason})
 	}
-	if r.WatchId != 0 && s.taken(r.WatchId) {
+	if r.WatchId != 0 && s.idInUse(r.WatchId) {
 		return refuse("mvcc: duplicate watch ID provided on the WatchStream")
 	}
 	if s.watches.watchers.Load() >= maxWatchers || s.watches.open.Load() >= maxFeeds {
@@ -112,7 +115,7 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	if !first.Canceled {
 		w.began = w.next
 		for free := w.id != 0; !free; s.nextID++ {
-			w.id, free = s.nextID, !s.taken(s.nextID)
+			w.id, free = s.nextID, !s.idInUse(s.nextID)
 		}
 		s.watchers[w.id], first.WatchId = w, w.id
 		s.watches.watchers.Add(1)
@@ -124,8 +127,9 @@ func (s *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) erro
 	return s.end(w, lostHistory(first.Header))
 }
 
-// connect gives a watcher a feed of its own, unless the member's answer is a refusal. It returns no
-// answer if it has canceled the watcher because its history is lost.
+// connect gives a watcher its own feed, unless the member rejects the watch, and returns the
+// member's first response. The response is nil if connect canceled the watcher because its history
+// was lost.
 func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (first *pb.WatchResponse, err error) {
 	var f *feed
 	w.topic.history = s.history
@@ -133,11 +137,11 @@ func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (fir
 	if err != nil {
 		return nil, err
 	}
-	err = s.caller.retry(ctx, unavailable, func() error {
+	err = s.caller.retry(ctx, isUnavailable, func() error {
 		f, first, err = s.openFeed(ctx, s.ctx, s.caller, w.topic, start) //nolint:contextcheck // a feed outlives its first watcher
 		return err
 	})
-	if f != nil && start <= f.now() {
+	if f != nil && start <= f.storeRevision() {
 		f.reserved = reserved
 	} else {
 		reserved.Close()
@@ -157,17 +161,17 @@ func (s *watchStream) connect(ctx context.Context, w *watcher, start int64) (fir
 		return nil, err
 	case f != nil:
 		s.accepted = true
-		s.run(f, w) //nolint:contextcheck // a feed outlives its first watcher
-	case badToken(first.CancelReason) && s.accepted:
+		s.startFeed(f, w) //nolint:contextcheck // a feed outlives its first watcher
+	case isBadToken(first.CancelReason) && s.accepted:
 		return nil, errLogInAgain
-	case badToken(first.CancelReason) && s.caller.token == "":
-		first.CancelReason = s.caller.explain(rpctypes.ErrGRPCInvalidAuthToken).Error()
+	case isBadToken(first.CancelReason) && s.caller.token == "":
+		first.CancelReason = s.caller.translateError(rpctypes.ErrGRPCInvalidAuthToken).Error()
 	}
 	return first, nil
 }
 
 func (s *watchStream) cancel(id int64) error {
-	if !s.taken(id) {
+	if !s.idInUse(id) {
 		return nil
 	}
 	if w := s.watchers[id]; w != nil {
@@ -196,7 +200,8 @@ func (s *watchStream) send(r *pb.WatchResponse) error {
 	return s.client.SendMsg(r)
 }
 
-// flush sends what the woken watchers owe, and then the progress that this completes.
+// flush sends the pending events of the woken watchers, and then any progress responses that have
+// become ready.
 func (s *watchStream) flush(ctx context.Context) error {
 	if err := s.deliverWoken(); err != nil { //nolint:contextcheck // the wait ends with the client's stream
 		return err
@@ -226,8 +231,8 @@ func (s *watchStream) deliverWoken() error {
 	return nil
 }
 
-// reconnectOne gives the first stranded watcher a new feed. The others wait until the events that
-// are in memory have been sent.
+// reconnectOne gives the first stranded watcher a new feed. The others wait until the buffered
+// events have been sent.
 func (s *watchStream) reconnectOne(ctx context.Context) error {
 	if len(s.stranded) == 0 {
 		return nil
@@ -281,16 +286,17 @@ func (s *watchStream) deliver(w *watcher) error {
 	return nil
 }
 
-// end cancels a watcher for the reason that a member gave.
-func (s *watchStream) end(w *watcher, why *pb.WatchResponse) error {
+// end cancels a watcher with the reason from a member's response.
+func (s *watchStream) end(w *watcher, reason *pb.WatchResponse) error {
 	s.remove(w)
-	if why.CompactRevision != 0 {
+	if reason.CompactRevision != 0 {
 		s.compacted = append(s.compacted[max(0, len(s.compacted)+1-maxCompacted):], w.id)
 	}
-	return s.send(&pb.WatchResponse{Header: why.Header, WatchId: w.id, Canceled: true, CompactRevision: why.CompactRevision, CancelReason: why.CancelReason})
+	return s.send(&pb.WatchResponse{Header: reason.Header, WatchId: w.id, Canceled: true, CompactRevision: reason.CompactRevision, CancelReason: reason.CancelReason})
 }
 
-// restartProgress queues the requests being served again, because their answer must cover a new watcher.
+// restartProgress requeues the progress requests being served, because their response must also
+// cover a new watcher.
 func (s *watchStream) restartProgress() {
 	if s.progress.serving > 0 {
 		s.watches.mu.Lock()
@@ -308,8 +314,9 @@ func (s *watchStream) finishProgressLocked() {
 	}
 }
 
-// advanceProgress returns how many progress requests can be answered now, and with which revision. Like a member, it drops a request if
-// the stream has no watcher, or one that starts in the future.
+// advanceProgress returns how many progress requests can be answered now, and with which revision.
+// Like a member, it drops the requests if the stream has no watchers, or has a watcher that starts
+// in the future.
 func (s *watchStream) advanceProgress() (rev int64, answers int) {
 	p := &s.progress
 	if p.queued+p.serving == 0 || len(s.watchers) == 0 {
@@ -323,7 +330,7 @@ func (s *watchStream) advanceProgress() (rev int64, answers int) {
 	}
 	for ; len(p.behind) > 0; p.behind = p.behind[1:] {
 		if w := p.behind[0]; w.feed != nil && w.next <= p.rev {
-			w.feed.reachLocked(p.rev)
+			w.feed.advanceToLocked(p.rev)
 			return 0, 0
 		}
 	}
@@ -332,28 +339,30 @@ func (s *watchStream) advanceProgress() (rev int64, answers int) {
 	return rev, answers
 }
 
-// chooseRevisionLocked sets the revision of the answer, once a member has been asked after the request arrived.
+// chooseRevisionLocked sets the revision of the progress response and reports whether it has done
+// so. The revision must be read from a member after the request arrived.
 func (s *watchStream) chooseRevisionLocked() bool {
 	p := &s.progress
-	if p.feed == nil || p.behind[0].feed != p.feed { // not asked yet, or that feed no longer wakes this stream
+	// no round has started, or that feed no longer wakes this stream
+	if p.feed == nil || p.behind[0].feed != p.feed {
 		for _, w := range s.watchers {
-			*p = progress{serving: p.serving + p.queued, feed: w.feed, round: w.feed.asked + 1, behind: []*watcher{w}}
+			*p = progress{serving: p.serving + p.queued, feed: w.feed, round: w.feed.roundsStarted + 1, behind: []*watcher{w}}
 			break
 		}
-		p.feed.needed = p.round
-		p.feed.askLocked(0)
+		p.feed.roundsNeeded = p.round
+		p.feed.startRoundLocked(0)
 	}
-	if p.feed.answered < p.round {
+	if p.feed.roundsDone < p.round {
 		return false
 	}
-	p.rev = max(p.feed.now(), s.header.GetRevision())
+	p.rev = max(p.feed.storeRevision(), s.header.GetRevision())
 	for _, w := range s.watchers {
 		if w.start > p.rev {
 			s.finishProgressLocked()
 			return false
 		}
 		p.behind = append(p.behind, w)
-		w.feed.reachLocked(p.rev)
+		w.feed.advanceToLocked(p.rev)
 	}
 	return true
 }

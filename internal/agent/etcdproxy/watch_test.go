@@ -18,7 +18,7 @@ func cancelRequest(id int64) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}
 }
 
-// watch watches app/ through the proxy, and returns the reason if that is refused.
+// watch opens a watch on app/ through the proxy, and returns the reason if it is rejected.
 func (r *rig) watch(ctx context.Context, start int64) (pb.Watch_WatchClient, string) {
 	s := must(r.through.Watch(ctx))
 	s.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/"), RangeEnd: []byte("app0"), StartRevision: start}))
@@ -41,7 +41,7 @@ func (r *rig) wantEvents(s pb.Watch_WatchClient, from, to int64) {
 	}
 }
 
-func TestAThousandWatchesOfOneUserCostTheMemberOne(t *testing.T) {
+func TestWatchesOfOneUserShareOneUpstreamWatch(t *testing.T) {
 	r := newRig(t)
 	r.enableUsers()
 	first := r.put("app/k", "old")
@@ -95,7 +95,7 @@ func TestARevokedPermissionEndsOnlyThatUsersMergedWatches(t *testing.T) {
 	r.wantEvents(bob, rev, rev)
 }
 
-func TestAWatchEndsWithItsPassword(t *testing.T) {
+func TestPasswordChangeEndsWatch(t *testing.T) {
 	r := newRig(t)
 	r.enableUsers()
 	old, _ := r.watch(r.as("alice"), 0)
@@ -107,7 +107,7 @@ func TestAWatchEndsWithItsPassword(t *testing.T) {
 	r.wantEvents(fresh, rev, rev)
 }
 
-func TestAClientThatDoesNotReadDelaysNobodyAndMissesNothing(t *testing.T) {
+func TestStalledClientDelaysNoOthersAndMissesNoEvents(t *testing.T) {
 	r := newRig(t)
 	slow, _ := r.watch(r.ctx, 0)
 	fast, _ := r.watch(r.ctx, 0)
@@ -128,7 +128,7 @@ func TestAClientThatDoesNotReadDelaysNobodyAndMissesNothing(t *testing.T) {
 	r.awaitMemberWatches(1)
 }
 
-func TestIDsRefusalsAndCompactionAreAsAtAMember(t *testing.T) {
+func TestWatchIDsErrorsAndCompactionMatchMember(t *testing.T) {
 	r := newRig(t)
 	r.put("k", "1")
 	must(r.direct.Compact(r.ctx, &pb.CompactionRequest{Revision: r.put("k", "2"), Physical: true}))
@@ -155,7 +155,8 @@ func TestIDsRefusalsAndCompactionAreAsAtAMember(t *testing.T) {
 func TestOnlyWatchesThatAskForPeriodicProgressGetIt(t *testing.T) {
 	r := newRig(t)
 	rev := r.put("other", "")
-	future, _ := r.watch(r.ctx, rev+1) // a member tells this one nothing
+	// a member sends no progress to a watch that starts in the future
+	future, _ := r.watch(r.ctx, rev+1)
 	s := must(r.through.Watch(r.ctx))
 	s.Send(createRequest(&pb.WatchCreateRequest{Key: []byte("app/"), RangeEnd: []byte("app0"), ProgressNotify: true, WatchId: 7}))
 	must(s.Recv())

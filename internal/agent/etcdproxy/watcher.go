@@ -13,22 +13,23 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// watcher is one watch of a client: a position in a feed. The client's stream pulls from there at its own pace.
+// watcher is one watch of a client, represented as a position in a feed. The client's stream reads
+// from that position at its own pace.
 type watcher struct {
 	stream *watchStream
 	id     int64
 	topic  topic
-	start  int64 // as requested
+	start  int64 // the requested start revision
 	began  int64 // the first revision that the watch covers
-	notify bool  // the client wants periodic progress notifications
+	notify bool  // whether the client wants periodic progress notifications
 	// stranded is set while the watcher waits for a new feed. Only the stream's goroutine uses it.
 	stranded bool
 
 	// Guarded by watchHub.mu, and written only by the stream's goroutine, except for woken.
 	feed  *feed // nil once the watcher has ended
 	next  int64 // every event before this revision has been taken
-	ticks int   // of feed, as far as they were passed on
-	woken bool  // in stream.woken
+	ticks int   // value of feed.ticks that was last forwarded
+	woken bool  // whether the watcher is in stream.woken
 }
 
 func (w *watcher) wakeLocked() {
@@ -38,7 +39,8 @@ func (w *watcher) wakeLocked() {
 	}
 }
 
-// moveLocked puts the watcher on another feed, or on none. A feed ends when its last watcher leaves.
+// moveLocked moves the watcher to another feed, or detaches it if to is nil. A feed ends when its
+// last watcher leaves.
 func (w *watcher) moveLocked(to *feed) {
 	if from := w.feed; from != nil {
 		if delete(from.watchers, w); len(from.watchers) == 0 {
@@ -52,47 +54,48 @@ func (w *watcher) moveLocked(to *feed) {
 	}
 }
 
-// mergeLocked moves the watcher to an older feed that covers its position. Otherwise it has whichever of the two is behind catch up.
+// mergeLocked moves the watcher to an older feed that covers its position. If there is none, it
+// requests progress on whichever feed is behind.
 func (w *watcher) mergeLocked() {
-	own := w.feed
-	if !own.listed {
+	current := w.feed
+	if !current.listed {
 		return
 	}
 	var behind *feed
-	for _, f := range own.hub.feeds[w.topic] {
-		if f == own {
+	for _, f := range current.hub.feeds[w.topic] {
+		if f == current {
 			break
 		}
 		switch {
-		case w.notify && f.start > f.now() && w.start != f.start:
+		case w.notify && f.start > f.storeRevision() && w.start != f.start:
 			// A member sends no progress notifications to a watch that starts in the future.
 		case w.next < f.base:
-			if f.base-1 <= f.now() {
-				own.reachLocked(f.base - 1)
+			if f.base-1 <= f.storeRevision() {
+				current.advanceToLocked(f.base - 1)
 			}
 		case w.next <= f.upto+1:
 			w.moveLocked(f)
 			return
-		case behind == nil && !f.paused && w.next-1 <= own.now():
+		case behind == nil && !f.paused && w.next-1 <= current.storeRevision():
 			behind = f
 		}
 	}
 	if behind != nil {
 		behind.waiting[w] = struct{}{}
-		behind.reachLocked(w.next - 1)
+		behind.advanceToLocked(w.next - 1)
 	}
 }
 
 // maxDelivery bounds the bytes of a delivery with several batches.
 const maxDelivery = 16 << 10
 
-// delivery is what a watcher owes its client.
+// delivery is the data that a watcher must send to its client.
 type delivery struct {
 	batches  []*batch
-	from, to int64              // only these revisions of the batches
-	progress *pb.ResponseHeader // a periodic notification follows
-	canceled *pb.WatchResponse  // the member has ended the watch
-	stranded bool               // the watcher needs a new feed
+	from, to int64              // the range of revisions to send from the batches
+	progress *pb.ResponseHeader // if set, a periodic notification follows the events
+	canceled *pb.WatchResponse  // set if the member canceled the watch
+	stranded bool               // whether the watcher needs a new feed
 }
 
 // takeLocked advances the watcher as far as its feed and the limit allow.
@@ -107,7 +110,8 @@ func (w *watcher) takeLocked(limit int64) (d delivery) {
 	if d.from, d.to = w.next, min(limit, f.upto); d.from <= d.to {
 		first := sort.Search(len(f.log), func(i int) bool { return f.log[i].last >= d.from })
 		end := sort.Search(len(f.log), func(i int) bool { return f.log[i].first > d.to })
-		// A stalled client keeps its delivery in memory, so that has one batch or a few small ones.
+		// A stalled client keeps its delivery in memory, so limit it to one batch or a few small
+		// ones.
 		for i, size := first, 0; i < end; i++ {
 			if size += f.log[i].size; size > maxDelivery && i > first {
 				end, d.to = i, f.log[i-1].last
@@ -136,14 +140,15 @@ func headerAt(h *pb.ResponseHeader, rev int64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: h.GetClusterId(), MemberId: h.GetMemberId(), RaftTerm: h.GetRaftTerm(), Revision: rev}
 }
 
-// messages returns the responses that give a watcher the revisions from..to. A whole batch shares its bytes with all other watchers.
+// messages returns the responses that carry the revisions from through to for a watcher. A whole
+// batch shares its bytes with all other watchers.
 func (b *batch) messages(id, from, to int64) (out []any) {
 	if from <= b.first && b.last <= to {
 		const watchIDField = 2
-		paid := b.paid.Swap(true)
+		charged := b.charged.Swap(true)
 		for _, part := range b.parts {
 			m := events{data: mem.BufferSlice{mem.SliceBuffer(part), mem.SliceBuffer(pbwire.AppendInt(nil, watchIDField, id))}}
-			if paid {
+			if charged {
 				m.shared = len(part)
 			}
 			out = append(out, m)

@@ -26,7 +26,8 @@ import (
 	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
 )
 
-// web is the HTTP side of the endpoint. It turns JSON into calls to the proxy's own gRPC server.
+// web is the HTTP side of the endpoint. It translates JSON requests into calls to the proxy's own
+// gRPC server.
 type web struct {
 	server  *http.Server
 	conn    *grpc.ClientConn
@@ -43,7 +44,7 @@ func openWeb(p *Proxy) (*web, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			ours, theirs := net.Pipe()
-			return ours, inside.give(ctx, theirs)
+			return ours, inside.put(ctx, theirs)
 		}))...)
 	if err != nil {
 		return nil, err
@@ -67,7 +68,7 @@ func openWeb(p *Proxy) (*web, error) {
 		http.Error(w, "the agent does not serve etcd's v2 API: connect to a member", http.StatusNotImplemented)
 	}))
 	return &web{conn: conn, gateway: g, server: &http.Server{
-		ReadHeaderTimeout: greetTimeout, IdleTimeout: 5 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes, ConnState: access.TrackHeaders,
+		ReadHeaderTimeout: handshakeTimeout, IdleTimeout: 5 * time.Minute, MaxHeaderBytes: access.MaxHeaderBytes, ConnState: access.TrackHeaders,
 		WriteTimeout: budget.StallTime, ErrorLog: slog.NewLogLogger(p.cfg.Logger.Handler(), slog.LevelWarn),
 		BaseContext: func(net.Listener) context.Context { return p.ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -77,19 +78,22 @@ func openWeb(p *Proxy) (*web, error) {
 			return ctx
 		},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			q.TLS, _ = q.Context().Value(secureKey{}).(*tls.ConnectionState) // the router checks host names only without TLS
+			// the router checks host names only without TLS
+			q.TLS, _ = q.Context().Value(secureKey{}).(*tls.ConnectionState)
 			router.ServeHTTP(w, q)
 		}),
 	}}, router.Err()
 }
 
-// basicToToken logs in for a request that brings a name and password. If that fails, the request goes on with a token that no member accepts.
+// basicToToken exchanges a request's basic authentication for a token. If the login fails, the
+// request continues with a token that members reject.
 func (p *Proxy) basicToToken(q *http.Request) context.Context {
 	if name, password, ok := q.BasicAuth(); ok {
-		q.Header.Set("Authorization", tokenAfter(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})))
+		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})))
 	}
 	token := strings.TrimPrefix(q.Header.Get("Authorization"), "Bearer ")
-	return access.With(q.Context(), access.Caller{User: p.userOf(caller{token: token})}) // chooses the budget's account
+	// chooses the budget's account
+	return access.With(q.Context(), access.Caller{User: p.userOf(caller{token: token})})
 }
 
 func (w *web) close() {
@@ -98,12 +102,13 @@ func (w *web) close() {
 	w.gateway.Wait()
 }
 
-// Monitoring serves /version, /metrics and /health. The endpoint is healthy while it reaches a quorum.
+// Monitoring returns a handler for /version, /metrics and /health. The endpoint is healthy while it
+// can reach a quorum.
 func (p *Proxy) Monitoring() http.Handler {
 	reply := func(w http.ResponseWriter, code int, body any) {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
-		_ = json.NewEncoder(w).Encode(body) // fails only if the client has gone
+		_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(p.cfg.Metrics, promhttp.HandlerOpts{}))

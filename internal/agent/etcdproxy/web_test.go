@@ -16,8 +16,10 @@ func TestJSONIsServedOnTheSamePortWithTheMembersGuards(t *testing.T) {
 	token := must(r.through.Authenticate(r.ctx, &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})).Token
 	for _, c := range []struct{ method, path, header, value, want string }{
 		{"POST", "/v3/kv/range", "Authorization", token, `"value":"dg=="`},
-		{"POST", "/v3/kv/range", "Authorization", "Basic Ym9iOmJvYidz", `"value":"dg=="`},     // bob:bob's
-		{"POST", "/v3/kv/range", "Authorization", "Basic Ym9iOmJvYg==", "invalid auth token"}, // bob:bob
+		// bob:bob's
+		{"POST", "/v3/kv/range", "Authorization", "Basic Ym9iOmJvYidz", `"value":"dg=="`},
+		// bob:bob
+		{"POST", "/v3/kv/range", "Authorization", "Basic Ym9iOmJvYg==", "invalid auth token"},
 		{"POST", "/v3beta/kv/range", "Authorization", "Bearer " + token, `"value":"dg=="`},
 		{"POST", "/v3/kv/range", "Grpc-Metadata-Token", "", "user name is empty"},
 		{"POST", "/v3/kv/range", "Origin", "https://elsewhere.example", "another web site"},

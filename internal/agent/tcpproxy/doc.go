@@ -1,8 +1,9 @@
-// Package tcpproxy is the TCP proxy behind `muster gateway start` and the agent's --gateway-listen, for programs that
-// can be told one address only. It passes bytes on and knows nothing of what they say; TLS ends at the
-// members.
+// Package tcpproxy is the TCP proxy behind `muster gateway start` and the agent's --gateway-listen,
+// for programs that accept only one address. It forwards bytes without interpreting them; TLS ends
+// at the members.
 //
-// An endpoint that leads back to the gateway, directly or by another one, is refused at the start.
+// An endpoint that leads back to the gateway, directly or through another gateway, is rejected at
+// startup.
 //
-// [Proxy] has one goroutine that accepts and two a connection, all awaited in Serve.
+// A [Proxy] uses one goroutine to accept and two for each connection. Serve waits for all of them.
 package tcpproxy

@@ -9,32 +9,35 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/retry"
 )
 
 // dialTimeout is how long one endpoint may take before the next is tried.
 const dialTimeout = 3 * time.Second
 
-// Proxy hands each connection to one of the endpoints, in turn.
+// Proxy forwards each connection to one of the endpoints, in round-robin order.
 type Proxy struct {
 	Endpoints  []string      // host:port
-	RetryDelay time.Duration // how long one that can't be reached is passed over
+	RetryDelay time.Duration // how long an unreachable endpoint is tried last
 	Logger     *slog.Logger
 
-	circle circle
+	loops loopDetector
 
 	mu struct {
 		sync.Mutex
-		own  net.Addr // where it listens
-		next int
-		away map[string]time.Time // until then
+		addr    net.Addr // address of the listener
+		next    int
+		retryAt map[string]time.Time // when each failed endpoint is preferred again
 	}
 }
 
-// Serve accepts until ctx ends or lis fails, and returns when all connections are closed.
+// Serve accepts connections until ctx is done or lis is closed, and returns once all connections
+// are closed.
 func (p *Proxy) Serve(ctx context.Context, lis net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	p.mu.Lock()
-	p.mu.own = lis.Addr()
+	p.mu.addr = lis.Addr()
 	p.mu.Unlock()
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -47,22 +50,19 @@ func (p *Proxy) Serve(ctx context.Context, lis net.Listener) error {
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return err
-		case err != nil: // out of descriptors, most likely: others may close theirs
+		case err != nil: // probably out of file descriptors; wait for some to be closed
 			p.Logger.Warn("cannot accept connections", "error", err)
-			select {
-			case <-ctx.Done():
-			case <-time.After(100 * time.Millisecond):
-			}
+			retry.Sleep(ctx, 100*time.Millisecond)
 			continue
 		}
-		wg.Go(func() { p.pass(ctx, conn) })
+		wg.Go(func() { p.forward(ctx, conn) })
 	}
 }
 
-func (p *Proxy) pass(ctx context.Context, client net.Conn) {
+func (p *Proxy) forward(ctx context.Context, client net.Conn) {
 	defer client.Close()
 	defer context.AfterFunc(ctx, func() { client.Close() })()
-	first, ok := p.first(client)
+	first, ok := p.readFirst(client)
 	if !ok {
 		return
 	}
@@ -82,45 +82,50 @@ func (p *Proxy) pass(ctx context.Context, client net.Conn) {
 	wg.Wait()
 }
 
-// first takes what a client says first. It is not ok if that is nobody's but this gateway's own, or if he says nothing and goes.
-func (p *Proxy) first(client net.Conn) (first []byte, ok bool) {
-	first = make([]byte, firstBytes)
-	_ = client.SetReadDeadline(time.Now().Add(firstWait)) // a closed one fails below
+// readFirst reads a client's first bytes. It returns false if they are this gateway's own probe, or
+// if the client disconnects without sending anything.
+func (p *Proxy) readFirst(client net.Conn) (first []byte, ok bool) {
+	first = make([]byte, firstReadSize)
+	// if client is closed, the read below fails
+	_ = client.SetReadDeadline(time.Now().Add(firstReadTimeout))
 	n, err := client.Read(first)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, false
 	}
 	_ = client.SetReadDeadline(time.Time{})
-	return first[:n], !p.circle.came(first[:n])
+	return first[:n], !p.loops.isOwnProbe(first[:n])
 }
 
-func (p *Proxy) own() net.Addr {
+func (p *Proxy) listenAddr() net.Addr {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.own
+	return p.mu.addr
 }
 
-// relay copies until one side has said all, and tells the other one.
+// relay copies data until EOF and then half-closes the destination. After an error it closes both
+// connections.
 func relay(to, from net.Conn) {
 	_, err := io.Copy(to, from)
 	if half, ok := to.(interface{ CloseWrite() error }); ok && err == nil {
-		_ = half.CloseWrite() // it may be gone
+		_ = half.CloseWrite() // the peer may have disconnected
 		return
 	}
 	to.Close()
 	from.Close()
 }
 
-// dial connects to the next endpoint that is there. Those that were away lately come last.
+// dial connects to the next reachable endpoint, or returns nil. Endpoints that failed recently are
+// tried last.
 func (p *Proxy) dial(ctx context.Context) net.Conn {
 	d := net.Dialer{Timeout: dialTimeout}
-	for _, e := range p.order(time.Now()) {
+	for _, e := range p.dialOrder(time.Now()) {
 		conn, err := d.DialContext(ctx, "tcp", e)
-		if err == nil && itself(conn, p.own()) { // a name may come to mean this host at any time
+		// a name can start resolving to this host at any time
+		if err == nil && isSelf(conn, p.listenAddr()) {
 			conn.Close()
-			err = errCircle
+			err = errLoop
 		}
-		p.note(e, err)
+		p.recordDial(e, err)
 		if err == nil {
 			return conn
 		}
@@ -132,30 +137,30 @@ func (p *Proxy) dial(ctx context.Context) net.Conn {
 	return nil
 }
 
-func (p *Proxy) order(now time.Time) (there []string) {
+func (p *Proxy) dialOrder(now time.Time) (healthy []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var away []string
+	var failed []string
 	for i := range p.Endpoints {
 		e := p.Endpoints[(p.mu.next+i)%len(p.Endpoints)]
-		if now.Before(p.mu.away[e]) {
-			away = append(away, e)
+		if now.Before(p.mu.retryAt[e]) {
+			failed = append(failed, e)
 		} else {
-			there = append(there, e)
+			healthy = append(healthy, e)
 		}
 	}
 	p.mu.next++
-	return append(there, away...)
+	return append(healthy, failed...)
 }
 
-func (p *Proxy) note(endpoint string, err error) {
+func (p *Proxy) recordDial(endpoint string, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.mu.away, endpoint)
+	delete(p.mu.retryAt, endpoint)
 	if err != nil {
-		if p.mu.away == nil {
-			p.mu.away = map[string]time.Time{}
+		if p.mu.retryAt == nil {
+			p.mu.retryAt = map[string]time.Time{}
 		}
-		p.mu.away[endpoint] = time.Now().Add(p.RetryDelay)
+		p.mu.retryAt[endpoint] = time.Now().Add(p.RetryDelay)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// echo answers with its name and what it was told.
+// echo starts a server that replies with its name and the data that it received.
 func echo(t *testing.T, name string) string {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -40,7 +40,7 @@ func echo(t *testing.T, name string) string {
 	return lis.Addr().String()
 }
 
-func TestConnectionsGoToTheMembersInTurnAndPassOverWhoIsAway(t *testing.T) {
+func TestRoundRobinSkipsUnreachableMembers(t *testing.T) {
 	gone, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func start(t *testing.T, listen string, endpoints ...string) (*Proxy, string) {
 	if len(endpoints) == 0 {
 		p.Endpoints = []string{lis.Addr().String()}
 	}
-	p.mu.own = lis.Addr()
+	p.mu.addr = lis.Addr()
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
 	go func() { served <- p.Serve(ctx, lis) }()
@@ -102,7 +102,8 @@ func start(t *testing.T, listen string, endpoints ...string) (*Proxy, string) {
 	return p, lis.Addr().String()
 }
 
-// Where it isn't noticed, connections go in a circle until there are no descriptors left (etcd: CVE-2020-15114).
+// An undetected loop opens connections until the process runs out of file descriptors (etcd's
+// CVE-2020-15114).
 func TestAGatewayDoesNotLeadToItself(t *testing.T) {
 	own := []string{"127.0.0.1", "127.0.0.2", "localhost", "0.0.0.0", "::", "::1", "::ffff:127.0.0.1"}
 	if addrs, err := net.InterfaceAddrs(); err == nil {
@@ -116,13 +117,13 @@ func TestAGatewayDoesNotLeadToItself(t *testing.T) {
 	_, port, _ := net.SplitHostPort(addr)
 	for _, ip := range own {
 		p := &Proxy{Endpoints: []string{net.JoinHostPort(ip, port)}, RetryDelay: time.Hour, Logger: p.Logger}
-		p.mu.own = &net.TCPAddr{IP: net.IPv6unspecified, Port: mustPort(t, port)}
-		if err := p.Check(t.Context()); !errors.Is(err, errCircle) {
+		p.mu.addr = &net.TCPAddr{IP: net.IPv6unspecified, Port: mustPort(t, port)}
+		if err := p.Check(t.Context()); !errors.Is(err, errLoop) {
 			t.Errorf("%s: %v", ip, err)
 		}
 		if c := p.dial(t.Context()); c != nil {
 			c.Close()
-			t.Errorf("%s is connected to once a name means it", ip)
+			t.Errorf("the proxy connected to itself at %s", ip)
 		}
 	}
 }
@@ -145,11 +146,11 @@ func TestTwoGatewaysDoNotLeadToEachOther(t *testing.T) {
 	member := echo(t, "a member ")
 	_, fine := start(t, "127.0.0.1:0", member)
 	p := &Proxy{Endpoints: []string{member, fine, first}, RetryDelay: time.Hour, Logger: slog.New(slog.DiscardHandler)}
-	p.mu.own = later.Addr()
+	p.mu.addr = later.Addr()
 	ctx, cancel := context.WithCancel(t.Context())
 	served := make(chan error, 1)
 	go func() { served <- p.Serve(ctx, later) }()
-	if err := p.Check(ctx); !errors.Is(err, errCircle) || !strings.HasPrefix(err.Error(), first+" ") || strings.Contains(err.Error(), "\n") {
+	if err := p.Check(ctx); !errors.Is(err, errLoop) || !strings.HasPrefix(err.Error(), first+" ") || strings.Contains(err.Error(), "\n") {
 		t.Errorf("%v; want %s refused alone", err, first)
 	}
 	cancel()

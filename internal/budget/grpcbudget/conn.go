@@ -39,13 +39,14 @@ func Wrap(c net.Conn) net.Conn {
 
 type conn struct {
 	net.Conn
-	writes     atomic.Uint64 // incremented before and after each write, so odd during one
-	reads      atomic.Uint64 // incremented for each read in which a frame begins
-	unread     atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
-	sampled    atomic.Int64  // estimated memory of calls whose tiny replies are queued; see CountUnread
-	resetting  atomic.Bool   // resets is not empty
-	wasReset   atomic.Bool   // a read may have been interrupted
-	inProgress atomic.Int32  // len(requests)
+	writes atomic.Uint64 // incremented before and after each write, so odd during one
+	reads  atomic.Uint64 // incremented for each read in which a frame begins
+	unread atomic.Int64  // bytes of queued replies that are not charged; see TrackReply
+	// estimated memory of calls whose tiny replies are queued; see CountUnread
+	sampled    atomic.Int64
+	resetting  atomic.Bool  // whether resets is non-empty
+	wasReset   atomic.Bool  // a read may have been interrupted
+	inProgress atomic.Int32 // len(requests)
 
 	credited time.Time // owned by the goroutine that writes
 
@@ -56,11 +57,11 @@ type conn struct {
 	mu       sync.Mutex // guards the fields below
 	closed   bool
 	resets   []byte
-	senders  map[*Sender]struct{}    // those with charged bytes
+	senders  map[*Sender]struct{}    // senders that have charged bytes
 	requests map[uint32]*budget.Hold // large requests that are being read, by stream
 }
 
-// localAddr leads from the context of a call to its connection.
+// localAddr carries the connection, so that connOf can find it from a call's context.
 type localAddr struct {
 	net.Addr
 	conn *conn
@@ -99,24 +100,24 @@ func (c *conn) Write(p []byte) (int, error) {
 }
 
 const (
-	// bulkWrite is the size from which a write shows that the client reads large messages.
+	// bulkWrite is the smallest write that shows that the client is reading large messages.
 	bulkWrite      = 16 << 10
 	creditInterval = 100 * time.Millisecond
 )
 
-// creditSenders reports progress for all streams: they divide the link, so that each by itself may
-// seem to stall.
+// creditSenders reports progress for all streams. They share the link, so an individual stream may
+// appear stalled although the client is reading.
 func (c *conn) creditSenders() {
 	c.credited = time.Now()
 	c.mu.Lock()
 	senders := slices.Collect(maps.Keys(c.senders))
 	c.mu.Unlock()
 	for _, s := range senders {
-		s.linkAdvanced()
+		s.onLinkProgress()
 	}
 }
 
-// Read passes the client's frames on, and inserts those of reset between them.
+// Read passes the client's frames through, and inserts the frames queued by reset between them.
 func (c *conn) Read(p []byte) (int, error) {
 	for {
 		into := p
@@ -136,7 +137,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		if err == nil || !c.wasReset.Load() || !isTimeout(err) {
 			return n, err
 		}
-		// Only reset sets a read deadline once there are streams.
+		// Once there are streams, only reset sets a read deadline.
 		if err := c.SetReadDeadline(time.Time{}); err != nil || n > 0 {
 			return n, err
 		}
@@ -168,11 +169,12 @@ func (c *conn) reset(stream uint32) {
 	_ = c.SetReadDeadline(time.Unix(1, 0)) // fails only if the connection is closed
 }
 
-// resetTime is how long a connection has to carry out a reset.
-const resetTime = 2 * time.Second
+// resetTimeout is how long a connection has to carry out a reset.
+const resetTimeout = 2 * time.Second
 
-// abort resets a stream, and calls done once its data must be gone. It closes the connection if
-// that is stuck in one write or one of the client's frames, which stalls all of its streams.
+// abort resets a stream and calls done after resetTimeout, when its data has been dropped. If the
+// connection is stuck in one write or in one of the client's frames, which stalls all of its
+// streams, abort closes it.
 func (c *conn) abort(stream uint32, done func()) {
 	if stream == 0 {
 		_ = c.Close()
@@ -180,7 +182,7 @@ func (c *conn) abort(stream uint32, done func()) {
 	}
 	writes, reads := c.writes.Load(), c.reads.Load()
 	c.reset(stream)
-	time.AfterFunc(resetTime, func() {
+	time.AfterFunc(resetTimeout, func() {
 		if writes%2 == 1 && c.writes.Load() == writes || c.reads.Load() == reads {
 			_ = c.Close()
 		}
@@ -188,7 +190,8 @@ func (c *conn) abort(stream uint32, done func()) {
 	})
 }
 
-// Close also releases what is queued, because grpc-go abandons those buffers without freeing them.
+// Close also releases the charges for queued messages, because grpc-go abandons their buffers
+// without freeing them.
 func (c *conn) Close() error {
 	c.mu.Lock()
 	senders := c.senders
@@ -200,7 +203,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// add registers s, unless the connection is closed.
+// add registers s and reports true, unless the connection is closed.
 func (c *conn) add(s *Sender) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -220,7 +223,7 @@ func (c *conn) remove(s *Sender) {
 	delete(c.senders, s)
 }
 
-// observe reports the DATA frames of a stream to hold as progress. A nil hold ends that.
+// observe reports the DATA frames of a stream to hold as progress. A nil hold stops the reports.
 func (c *conn) observe(stream uint32, hold *budget.Hold) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -241,10 +244,10 @@ func (c *conn) received(stream uint32) {
 	}
 }
 
-// frames follows the frame boundaries in the bytes that a client sends.
+// frames tracks the frame boundaries in the bytes that a client sends.
 type frames struct {
 	header   [9]byte
-	filled   int  // bytes of header
+	filled   int  // bytes of header read so far
 	payload  int  // bytes left of the current frame
 	inHeader bool // a CONTINUATION frame must follow
 }

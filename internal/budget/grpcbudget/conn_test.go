@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// These tests pin what the package assumes of grpc-go. If one fails after an upgrade, stalled
+// These tests check the package's assumptions about grpc-go. If one fails after an upgrade, stalled
 // clients can hold memory again: adapt the package, not the test.
 
 // rawCodec sends buffers as they are.
@@ -69,7 +69,8 @@ func (c windowless) call(id uint32) {
 	var block bytes.Buffer
 	e := hpack.NewEncoder(&block)
 	for _, f := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":authority", "a"}, {":path", "/s/m"}, {"content-type", "application/grpc"}} {
-		_ = e.WriteField(hpack.HeaderField{Name: f[0], Value: f[1], Sensitive: true}) // a Buffer does not fail
+		// a Buffer does not fail
+		_ = e.WriteField(hpack.HeaderField{Name: f[0], Value: f[1], Sensitive: true})
 	}
 	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block.Bytes(), EndHeaders: true, EndStream: true}); err != nil {
 		c.Fatal(err)
@@ -130,7 +131,7 @@ func TestAResetFreesTheQueuedDataOfOneStream(t *testing.T) {
 
 func TestUnreadRepliesClogAConnectionUntilTheyAreRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const calls = cloggedBytes/(sampling*(Tiny+callOverhead)) + 1
+		const calls = cloggedBytes/(sampleRate*(Tiny+callOverhead)) + 1
 		served := make(chan context.Context, calls)
 		c := serveWindowless(t, func(ss grpc.ServerStream) error {
 			served <- ss.Context()

@@ -37,25 +37,26 @@ type Receiver struct {
 	Exhausted error
 	// Waitlist, if set, bounds the large requests that wait for room.
 	Waitlist *Waitlist
-	// Relayed, if set, identifies further calls that a handler within the budget makes.
+	// Relayed, if set, reports whether a call comes from a handler that is already within the
+	// budget, in addition to in-process calls.
 	Relayed func(context.Context) bool
 }
 
 // copies is how many times a handler is assumed to hold the bytes of a request.
 const copies = 2
 
-// headerSize is that of a message's compression flag and length.
+// headerSize is the size of a message's compression flag and length.
 const headerSize = 5
 
 var headers = sync.Pool{New: func() any { return new([headerSize]byte) }}
 
-// Receive reads the next request of the call that ctx belongs to into m. If only is set, the client
-// must send exactly one. Errors are io.EOF or status errors.
+// Receive reads the next request of the call that ctx belongs to into m. If single is set, the
+// client must send exactly one. Errors are io.EOF or status errors.
 //
 // A large request stays charged to the inbound budget until the caller closes the returned hold,
 // which is nil for a small request and after an error. A compressed request counts at its
 // uncompressed size.
-func (r *Receiver) Receive(ctx context.Context, m any, only bool) (_ *budget.Hold, err error) {
+func (r *Receiver) Receive(ctx context.Context, m any, single bool) (_ *budget.Hold, err error) {
 	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream)
 	if !ok {
 		return nil, status.Error(codes.Internal, "the gRPC transport does not support reading within a budget")
@@ -64,7 +65,7 @@ func (r *Receiver) Receive(ctx context.Context, m any, only bool) (_ *budget.Hol
 	defer headers.Put(buf)
 	header := buf[:]
 	if err := stream.ReadMessageHeader(header); err != nil {
-		if only && errors.Is(err, io.EOF) {
+		if single && errors.Is(err, io.EOF) {
 			return nil, status.Error(codes.Internal, "cardinality violation: received no request message from non-client-streaming RPC")
 		}
 		return nil, readError(err)
@@ -77,8 +78,8 @@ func (r *Receiver) Receive(ctx context.Context, m any, only bool) (_ *budget.Hol
 	if compressed && (header[0] != 1 || encoding.GetCompressor(stream.RecvCompress()) == nil) {
 		return nil, status.Errorf(codes.Internal, "grpc: unexpected payload format %d with encoding %q", header[0], stream.RecvCompress())
 	}
-	// A compressed message reserves room for the largest one until its size is known. To wait for
-	// more room while holding some could deadlock.
+	// A compressed message reserves the maximum size until its real size is known. Waiting for more
+	// room while holding some could deadlock.
 	reserved := int(size)
 	if compressed {
 		reserved = r.MaxBytes
@@ -94,7 +95,7 @@ func (r *Receiver) Receive(ctx context.Context, m any, only bool) (_ *budget.Hol
 			hold.Close()
 		}
 	}()
-	data, err := readBody(ctx, stream, header, only, hold)
+	data, err := readBody(ctx, stream, header, single, hold)
 	if err != nil {
 		return nil, err
 	}
@@ -135,8 +136,8 @@ func (r *Receiver) reserve(ctx context.Context, stream transportStream, size int
 	account := r.Account(ctx)
 	hold := r.Budget.Inbound().Open(account, func() { _ = stream.WriteStatus(status.Convert(r.Exhausted)) })
 	if inProcess(ctx) || r.Relayed != nil && r.Relayed(ctx) {
-		// The handler that calls holds room for its own request. If it waited for more, handlers
-		// would wait for each other.
+		// The calling handler already holds room for its own request. If it waited for more,
+		// handlers could deadlock.
 		hold.Charge(copies * size)
 		hold.Busy()
 	} else if err := r.Waitlist.Acquire(ctx, account, hold, copies*size); err != nil {
@@ -149,7 +150,7 @@ func (r *Receiver) reserve(ctx context.Context, stream transportStream, size int
 }
 
 // readBody reads the message that header announces, and reports the client's progress to hold.
-func readBody(ctx context.Context, stream transportStream, header []byte, only bool, hold *budget.Hold) (mem.BufferSlice, error) {
+func readBody(ctx context.Context, stream transportStream, header []byte, single bool, hold *budget.Hold) (mem.BufferSlice, error) {
 	if hold != nil {
 		defer hold.Busy()
 		if c := connOf(ctx); c != nil {
@@ -165,7 +166,7 @@ func readBody(ctx context.Context, stream transportStream, header []byte, only b
 	if err != nil {
 		return nil, readError(err)
 	}
-	if only {
+	if single {
 		if err = stream.ReadMessageHeader(header); err == nil {
 			err = status.Error(codes.Internal, "cardinality violation: received multiple request messages for non-client-streaming RPC")
 		}

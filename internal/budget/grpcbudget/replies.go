@@ -20,15 +20,17 @@ const (
 	// adaptive window would grow to 16 MiB for each stream.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
-	// replyCopies counts a decoded reply, what a handler derives from it, and the encoding. With less,
-	// the budget would admit further calls between the reply and the write.
+	// replyCopies accounts for a decoded reply, the data that a handler derives from it, and the
+	// encoding. With a lower factor, the budget would admit further calls between the reply and the
+	// write.
 	replyCopies = 4
 )
 
 // ReplyMeter charges each large reply of a gRPC call to the HTTP request that the call was
 // made for, until that request's next call.
 type ReplyMeter struct {
-	// Converts is set if the handler encodes each reply and writes it at once. It then takes a turn.
+	// Converts is set if the handler encodes each reply and writes it immediately. The conversion
+	// then waits for a slot; see budget.Convert.
 	Converts bool
 }
 
@@ -54,7 +56,7 @@ func (m ReplyMeter) unary(ctx context.Context, method string, req, reply any, cc
 type meteredCodec struct {
 	encoding.CodecV2
 	meter ReplyMeter
-	ctx   context.Context // of the one call
+	ctx   context.Context // context of the call
 }
 
 func (c meteredCodec) Unmarshal(data mem.BufferSlice, v any) error {
@@ -96,7 +98,7 @@ func (m ReplyMeter) charge(ctx context.Context, size int) {
 type meteredStream struct {
 	grpc.ClientStream
 	meter ReplyMeter
-	ctx   context.Context // the stream's own; ClientStream.Context would disable retries
+	ctx   context.Context // stored because calling ClientStream.Context disables retries
 }
 
 func (s *meteredStream) RecvMsg(m any) error {

@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// messageOverhead is about what the transport keeps for a queued message besides its bytes.
+	// messageOverhead is the approximate memory that the transport uses for a queued message in
+	// addition to its bytes.
 	messageOverhead = 256
 	// batchCost is the cost of the small messages that share one marker.
 	batchCost = 8 << 10
@@ -23,8 +24,9 @@ const (
 	queueCost = 24 << 10
 	// progressStep is the unit in which progress within a message is observed.
 	progressStep = 64 << 10
-	// sharedTime is how long a client may make no progress before it pays for shared bytes in full.
-	sharedTime = 5 * time.Second
+	// sharedTimeout is how long a client may make no progress before it is charged in full for
+	// shared bytes.
+	sharedTimeout = 5 * time.Second
 )
 
 // Sender accounts for the messages of one call. It is safe for concurrent use.
@@ -37,20 +39,20 @@ type Sender struct {
 	account func() string
 	full    atomic.Bool // cost has reached queueCost; written under mu
 
-	mu       sync.Mutex   // guards the fields below
-	hold     *budget.Hold // nil until something is charged
-	conn     *conn        // set with hold; may be nil
-	reserved int
-	queued   int // bytes of the large messages in the transport
-	shared   int // the part of queued that other streams pay for
-	charged  int // the greater of reserved and the copies of queued, less shared
-	batch    int // cost of the messages since the last marker
-	cost     int // of the marked messages in the transport
-	progress time.Time
-	deadline *time.Timer
-	written  chan struct{} // closed when cost falls; nil unless somebody waits
-	patient  bool
-	dropped  bool
+	mu            sync.Mutex   // guards the fields below
+	hold          *budget.Hold // nil until something is charged
+	conn          *conn        // set with hold; may be nil
+	reserved      int
+	queued        int // bytes of the large messages in the transport
+	shared        int // the part of queued that is charged to other streams
+	charged       int // the greater of reserved and the copies of queued, less shared
+	batch         int // cost of the messages since the last marker
+	cost          int // cost of the marked messages in the transport
+	progress      time.Time
+	deadline      *time.Timer
+	written       chan struct{} // closed when cost falls; nil unless a caller is waiting
+	pausesAllowed bool
+	dropped       bool
 }
 
 // NewSender returns the sender of the call that ctx belongs to. It calls account when it first
@@ -71,7 +73,7 @@ func DisableCompression(ctx context.Context) {
 func (s *Sender) AllowPauses() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.patient = true
+	s.pausesAllowed = true
 }
 
 // Reserve waits for room for n bytes that the caller is about to allocate. The reservation covers
@@ -89,7 +91,7 @@ func (s *Sender) Reserve(ctx context.Context, n int) error {
 	s.register()
 	s.reserved += n
 	s.charged += n
-	s.settle()
+	s.reconcile()
 	return nil
 }
 
@@ -101,7 +103,7 @@ func (s *Sender) ReserveNow(n int) {
 	s.open()
 	s.register()
 	s.reserved += n
-	s.settle()
+	s.reconcile()
 }
 
 // withCopies returns the room that a message of n bytes needs. A client in this process is an HTTP
@@ -134,15 +136,15 @@ func (s *Sender) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.reserved = 0
-	s.settle()
+	s.reconcile()
 }
 
-// Close is Release for the end of the handler.
+// Close ends the reservation and undoes AllowPauses. Call it when the handler returns.
 func (s *Sender) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.reserved, s.patient = 0, false
-	s.settle()
+	s.reserved, s.pausesAllowed = 0, false
+	s.reconcile()
 }
 
 // Ready reports whether Wait would return at once.
@@ -178,8 +180,8 @@ func (s *Sender) Track(message mem.BufferSlice) mem.BufferSlice {
 	return s.TrackShared(message, 0)
 }
 
-// TrackShared is Track for a message of which other streams pay for shared bytes, because they send
-// the same memory. A client that stalls is soon charged for these too.
+// TrackShared is like Track for a message that shares memory with other streams. The shared bytes
+// are charged to those streams, unless this stream's client stalls.
 func (s *Sender) TrackShared(message mem.BufferSlice, shared int) mem.BufferSlice {
 	size := message.Len()
 	return s.track(message, size, min(shared, size-1), size > budget.Small)
@@ -196,7 +198,7 @@ func (s *Sender) track(message mem.BufferSlice, size, shared int, charge bool) m
 		bytes, s.shared = size, shared
 		s.open()
 		s.register()
-		message = withSteps(message, size, s.stepped)
+		message = withSteps(message, size, s.onStep)
 	}
 	if s.cost == 0 {
 		s.progress = time.Now()
@@ -204,11 +206,11 @@ func (s *Sender) track(message mem.BufferSlice, size, shared int, charge bool) m
 	}
 	s.batch, s.cost, s.queued = 0, s.cost+cost, s.queued+bytes
 	s.full.Store(s.cost >= queueCost)
-	s.settle()
-	return append(message, newMarker(func() { s.freed(cost, bytes) }))
+	s.reconcile()
+	return append(message, newMarker(func() { s.onFreed(cost, bytes) }))
 }
 
-func (s *Sender) freed(cost, bytes int) {
+func (s *Sender) onFreed(cost, bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cost, s.queued = s.cost-cost, s.queued-bytes
@@ -216,23 +218,24 @@ func (s *Sender) freed(cost, bytes int) {
 	if bytes > 0 {
 		s.shared = 0
 	}
-	s.advance()
-	s.settle()
+	s.recordProgress()
+	s.reconcile()
 	if s.written != nil && s.cost < queueCost {
 		close(s.written)
 		s.written = nil
 	}
 }
 
-func (s *Sender) stepped() {
+func (s *Sender) onStep() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.advance()
+	s.recordProgress()
 }
 
-// linkAdvanced counts the progress of the connection for a stream that may be waiting for its part
-// of the link. A stream that gets none for budget.StallTime is blocked by its own window.
-func (s *Sender) linkAdvanced() {
+// onLinkProgress credits the connection's progress to a stream that may be waiting for its share of
+// the link. A stream that sends nothing for budget.StallTime is blocked by its own window, and gets
+// no more credit.
+func (s *Sender) onLinkProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cost > 0 && !s.dropped && time.Since(s.progress) < budget.StallTime {
@@ -240,7 +243,7 @@ func (s *Sender) linkAdvanced() {
 	}
 }
 
-func (s *Sender) advance() {
+func (s *Sender) recordProgress() {
 	if s.charged > 0 {
 		s.progress = time.Now()
 		s.hold.Progress()
@@ -269,8 +272,8 @@ func (s *Sender) register() {
 	}
 }
 
-// settle brings the hold and the deadline in line with the counts.
-func (s *Sender) settle() {
+// reconcile updates the hold and the deadline to match the counters.
+func (s *Sender) reconcile() {
 	want := max(s.reserved, s.withCopies(s.queued-s.shared))
 	if s.dropped {
 		want = s.reserved
@@ -294,7 +297,7 @@ func (s *Sender) settle() {
 			s.conn.remove(s)
 		}
 	case s.deadline == nil && s.cost > 0:
-		s.deadline = time.AfterFunc(sharedTime, s.checkDeadline)
+		s.deadline = time.AfterFunc(sharedTimeout, s.checkDeadline)
 	}
 }
 
@@ -311,13 +314,13 @@ func (s *Sender) checkDeadline() {
 	if s.deadline != nil && s.cost > 0 {
 		idle = time.Since(s.progress)
 	}
-	if idle >= sharedTime {
+	if idle >= sharedTimeout {
 		s.shared = 0
-		s.settle()
+		s.reconcile()
 	}
-	expired := idle >= budget.StallTime && !s.patient
+	expired := idle >= budget.StallTime && !s.pausesAllowed
 	if s.deadline != nil && !expired {
-		s.deadline.Reset(sharedTime)
+		s.deadline.Reset(sharedTimeout)
 	}
 	s.mu.Unlock()
 	if expired {
@@ -337,7 +340,7 @@ func (s *Sender) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropped = true
-	s.settle()
+	s.reconcile()
 }
 
 const (

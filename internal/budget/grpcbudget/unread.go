@@ -8,17 +8,18 @@ import (
 )
 
 const (
-	// sampling is how many replies one sampled reply stands for.
-	sampling = 64
-	// callOverhead is about what the transport keeps of a call until its reply is written.
+	// sampleRate is the number of replies that one sampled reply represents.
+	sampleRate = 64
+	// callOverhead is the approximate memory that the transport uses for a call until its reply is
+	// written.
 	callOverhead = 2 << 10
-	// cloggedBytes is the memory of such calls at which a connection is clogged.
+	// cloggedBytes is the total memory of such calls at which a connection counts as clogged.
 	cloggedBytes = 12 << 20
 )
 
-// Sampled reports, at random, whether a unary reply is to be passed to CountUnread. Tiny replies
-// are too frequent to follow each of them.
-func Sampled() bool { return rand.N(sampling) == 0 }
+// Sampled randomly selects the unary replies to pass to CountUnread. Tiny replies are too frequent
+// to track individually.
+func Sampled() bool { return rand.N(sampleRate) == 0 }
 
 // CountUnread counts a sampled reply against its connection until the transport has written it.
 func CountUnread(ctx context.Context, reply mem.BufferSlice) mem.BufferSlice {
@@ -26,7 +27,7 @@ func CountUnread(ctx context.Context, reply mem.BufferSlice) mem.BufferSlice {
 	if c == nil || size > Tiny {
 		return reply
 	}
-	cost := int64(sampling * (size + callOverhead))
+	cost := int64(sampleRate * (size + callOverhead))
 	c.sampled.Add(cost)
 	return append(reply, newMarker(func() { c.sampled.Add(-cost) }))
 }

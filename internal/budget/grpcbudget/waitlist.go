@@ -11,23 +11,26 @@ import (
 // Waitlist bounds the streams that wait for room. Each holds a flow-control window of its message,
 // which is not charged. It is safe for concurrent use. A nil Waitlist imposes no bound.
 type Waitlist struct {
-	places int
+	capacity int
 
 	mu       sync.Mutex
 	total    int
 	accounts map[string]int
 }
 
-// NewWaitlist returns a list with the given number of places. When all are taken, each account
-// still gets a few.
-func NewWaitlist(places int) *Waitlist { return &Waitlist{places: places, accounts: map[string]int{}} }
+// NewWaitlist returns a Waitlist with the given capacity. When it is full, each account may still
+// have a few waiters.
+func NewWaitlist(capacity int) *Waitlist {
+	return &Waitlist{capacity: capacity, accounts: map[string]int{}}
+}
 
-// Acquire is hold.Acquire. Without a place it returns budget.ErrExhausted unless there is room at once.
+// Acquire calls hold.Acquire. If the list is full, it returns budget.ErrExhausted unless there is
+// room immediately.
 func (w *Waitlist) Acquire(ctx context.Context, account string, hold *budget.Hold, n int) error {
 	return w.Wait(ctx, account, func(ctx context.Context) error { return hold.Acquire(ctx, n) })
 }
 
-// Wait is Acquire for any function that waits for room.
+// Wait is like Acquire for any function that waits for room.
 func (w *Waitlist) Wait(ctx context.Context, account string, acquire func(context.Context) error) error {
 	if w == nil {
 		return acquire(ctx)
@@ -45,10 +48,10 @@ func (w *Waitlist) Wait(ctx context.Context, account string, acquire func(contex
 }
 
 func (w *Waitlist) enter(account string) bool {
-	const few = 8
+	const minPerAccount = 8
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.total >= w.places && w.accounts[account] >= few {
+	if w.total >= w.capacity && w.accounts[account] >= minPerAccount {
 		return false
 	}
 	w.total++

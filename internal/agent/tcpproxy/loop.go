@@ -1,0 +1,102 @@
+package tcpproxy
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A gateway whose endpoint is itself, or another gateway that leads back to it, would open
+// connections in a loop until it ran out of file descriptors. To detect this under any name or
+// address, the gateway sends each endpoint a unique marker and checks whether the marker comes
+// back.
+
+const (
+	// firstReadTimeout is how long the proxy waits for a client's first bytes before it connects to
+	// a member anyway.
+	firstReadTimeout = 5 * time.Second
+	// firstReadSize is large enough for a gateway's probe request.
+	firstReadSize = 512
+	// probeTimeout is how long a probe waits for a connection, and then for its marker or a
+	// response.
+	probeTimeout = time.Second
+)
+
+var errLoop = errors.New("leads back to this gateway: use the members' addresses")
+
+// loopDetector recognizes the probes that this gateway has sent.
+type loopDetector struct {
+	once     sync.Once
+	mark     string
+	returned sync.Map // endpoints whose probe came back
+}
+
+func (c *loopDetector) marker() string {
+	c.once.Do(func() { c.mark = "muster-gateway-" + rand.Text() })
+	return c.mark
+}
+
+// isOwnProbe reports whether a connection's first bytes are a probe from this gateway, and records
+// the probed endpoint if so.
+func (c *loopDetector) isOwnProbe(first []byte) bool {
+	_, rest, ok := strings.Cut(string(first), c.marker()+"/")
+	if ok {
+		endpoint, _, _ := strings.Cut(rest, "\r")
+		c.returned.Store(endpoint, true)
+	}
+	return ok
+}
+
+// Check returns an error for each endpoint that leads back to this gateway, which must already be
+// serving. It ignores unreachable endpoints.
+func (p *Proxy) Check(ctx context.Context) error {
+	errs := make([]error, len(p.Endpoints))
+	var wg sync.WaitGroup
+	for i, e := range p.Endpoints {
+		wg.Go(func() {
+			if p.leadsBack(ctx, e) {
+				errs[i] = fmt.Errorf("%s %w", e, errLoop)
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+func (p *Proxy) leadsBack(ctx context.Context, endpoint string) bool {
+	d := net.Dialer{Timeout: probeTimeout}
+	conn, err := d.DialContext(ctx, "tcp", endpoint)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	if isSelf(conn, p.listenAddr()) {
+		return true
+	}
+	_ = conn.SetDeadline(time.Now().Add(probeTimeout)) // if conn is closed, the write below fails
+	// A member responds with its health, or with an error if it expects TLS.
+	if _, err := fmt.Fprintf(conn, "GET /health HTTP/1.1\r\nHost: localhost\r\nUser-Agent: %s/%s\r\nConnection: close\r\n\r\n", p.loops.marker(), endpoint); err != nil {
+		return false
+	}
+	_, _ = io.Copy(io.Discard, io.LimitReader(conn, 1<<16))
+	_, back := p.loops.returned.LoadAndDelete(endpoint)
+	return back
+}
+
+// isSelf reports whether conn is connected to listener: either the addresses match, or listener is
+// bound to all addresses and conn leads to this host.
+func isSelf(conn net.Conn, listener net.Addr) bool {
+	to, ok1 := conn.RemoteAddr().(*net.TCPAddr)
+	from, ok2 := conn.LocalAddr().(*net.TCPAddr)
+	own, ok3 := listener.(*net.TCPAddr)
+	if !ok1 || !ok2 || !ok3 || to.Port != own.Port {
+		return false
+	}
+	return to.IP.Equal(own.IP) || own.IP.IsUnspecified() && (to.IP.IsLoopback() || to.IP.Equal(from.IP))
+}

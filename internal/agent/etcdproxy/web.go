@@ -3,12 +3,10 @@ package etcdproxy
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"log/slog"
 	"math"
 	"net"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -22,6 +20,7 @@ import (
 	"github.com/musterhq/muster/core/api/v3json"
 	"github.com/musterhq/muster/internal/budget"
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
+	"github.com/musterhq/muster/internal/httpx"
 	electiongw "github.com/musterhq/muster/recipes/rpc/v3electionpb/gw"
 	lockgw "github.com/musterhq/muster/recipes/rpc/v3lockpb/gw"
 )
@@ -88,11 +87,11 @@ func openWeb(p *Proxy) (*web, error) {
 // basicToToken exchanges a request's basic authentication for a token. If the login fails, the
 // request continues with a token that members reject.
 func (p *Proxy) basicToToken(q *http.Request) context.Context {
-	if name, password, ok := q.BasicAuth(); ok {
-		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: name, Password: password})))
+	if c := httpx.CredentialsOf(q); c.Basic {
+		q.Header.Set("Authorization", tokenFromLogin(p.authenticate(q.Context(), caller{}, &pb.AuthenticateRequest{Name: c.Name, Password: c.Password})))
 	}
-	token := strings.TrimPrefix(q.Header.Get("Authorization"), "Bearer ")
-	// chooses the budget's account
+	token := httpx.CredentialsOf(q).Token
+	// The user selects the budget's account.
 	return access.With(q.Context(), access.Caller{User: p.userOf(caller{token: token})})
 }
 
@@ -105,23 +104,18 @@ func (w *web) close() {
 // Monitoring returns a handler for /version, /metrics and /health. The endpoint is healthy while it
 // can reach a quorum.
 func (p *Proxy) Monitoring() http.Handler {
-	reply := func(w http.ResponseWriter, code int, body any) {
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(code)
-		_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
-	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(p.cfg.Metrics, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
 		minor := version.Cluster(version.Version) + ".0"
-		reply(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: minor, Storage: minor})
+		httpx.WriteJSON(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: minor, Storage: minor})
 	})
 	mux.HandleFunc("GET /health", func(w http.ResponseWriter, q *http.Request) {
 		if _, err := p.ping(q.Context()); err != nil {
-			reply(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": status.Convert(err).Message()})
+			httpx.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": status.Convert(err).Message()})
 			return
 		}
-		reply(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
+		httpx.WriteJSON(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
 	})
 	return mux
 }

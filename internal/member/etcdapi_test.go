@@ -25,16 +25,16 @@ import (
 	"github.com/musterhq/muster/recipes/rpc/v3lockpb"
 )
 
-var rewrite = flag.Bool("write", false, "write docs/reference/etcd-api.md anew")
+var rewrite = flag.Bool("write", false, "regenerate docs/reference/etcd-api.md")
 
 const (
 	apiPage = "../../docs/reference/etcd-api.md"
-	// etcdMetrics are the names that etcd declares, written by make differential-record.
+	// etcdMetrics lists etcd's metric names. make differential-record writes it.
 	etcdMetrics = "testdata/etcd-3.7.3-metrics.txt"
 )
 
-// compared says which field each difference belongs to that the differential tests allow, "" if to no single one.
-// What it is stands in their doc.go.
+// compared maps each difference that the differential tests allow to the affected call or field, or
+// to "" if it is general. The descriptions are in those tests' doc.go.
 func compared() map[string]string {
 	return map[string]string{
 		"text of malformed messages":          "",
@@ -48,43 +48,43 @@ func compared() map[string]string {
 	}
 }
 
-// apart are the differences in calls, fields and metrics that those tests don't see.
+// apart returns the differences that the differential tests do not cover.
 func apart() map[string]string {
 	return map[string]string{
-		"Cluster.MemberUpdate":   "refuses URLs that no member could dial, as MemberAdd does",
-		"Maintenance.Defragment": "answers at once: there is nothing to defragment",
-		"Maintenance.Downgrade":  "checks a target as etcd does, but never begins: members of an earlier etcd couldn't read the data. Restore a snapshot there",
+		"Cluster.MemberUpdate":   "Rejects URLs that no member could dial, as MemberAdd does.",
+		"Maintenance.Defragment": "Returns immediately, because Muster needs no defragmentation.",
+		"Maintenance.Downgrade":  "Validates the target version as etcd does, but never starts a downgrade, because etcd cannot read Muster's data directory. Restore a snapshot into etcd instead.",
 
-		"AuthUserAddRequest.password":                  "an empty one is no password, by which nobody logs in; in etcd who sends an empty one does",
-		"AuthUserChangePasswordRequest.hashedPassword": "refused: the member that is asked hashes the password",
+		"AuthUserAddRequest.password":                  "An empty password disables password login for the user. etcd accepts an empty password at login.",
+		"AuthUserChangePasswordRequest.hashedPassword": "Rejected. The member that receives the request hashes the password.",
 
-		"CompactionRequest.physical":   "the answer comes once the compaction holds, without waiting for memory to be freed",
-		"HashResponse.hash":            "equal on all members, but another number than etcd's, which hashes its database file",
-		"SnapshotResponse.version":     "3.7.0; the file itself says 3.6.0, the first release that looks there, since none has changed the layout",
-		"StatusResponse.dbSize":        "what the state takes, history included: there is no database file",
-		"StatusResponse.dbSizeInUse":   "what of that is live",
-		"StatusResponse.downgradeInfo": "always says that no downgrade is under way",
+		"CompactionRequest.physical":   "The call returns once the compaction takes effect, without waiting for memory to be freed.",
+		"HashResponse.hash":            "The hash is equal on all members, but differs from the hash that etcd computes from its database file.",
+		"SnapshotResponse.version":     "Reports 3.7.0. The snapshot file records 3.6.0, the first etcd release that reads this version; the file layout has not changed since.",
+		"StatusResponse.dbSize":        "The size of the stored data, including history that has not been compacted. Muster has no database file.",
+		"StatusResponse.dbSizeInUse":   "Equal to dbSize, so it includes history too.",
+		"StatusResponse.downgradeInfo": "Always reports that no downgrade is in progress.",
 
-		"etcd_disk_backend_commit_duration_seconds":   "tells of each sync of a checkpoint",
-		"etcd_disk_backend_snapshot_duration_seconds": "tells of whole checkpoints",
-		"etcd_mvcc_db_total_size_in_bytes":            "as StatusResponse.dbSize",
-		"etcd_mvcc_db_total_size_in_use_in_bytes":     "as StatusResponse.dbSizeInUse",
+		"etcd_disk_backend_commit_duration_seconds":   "Measures each sync of a checkpoint file.",
+		"etcd_disk_backend_snapshot_duration_seconds": "Measures the time to write a whole checkpoint.",
+		"etcd_mvcc_db_total_size_in_bytes":            "Same as StatusResponse.dbSize.",
+		"etcd_mvcc_db_total_size_in_use_in_bytes":     "Same as StatusResponse.dbSizeInUse.",
 	}
 }
 
-// absent are the metrics that only etcd has. One that stays at zero here has its reason in core/ops.
+// absent returns the metrics that only etcd has. core/ops explains those that are always zero.
 func absent() map[string]string {
 	const (
-		snapshots = "checkpoints that go from member to member aren't counted"
-		store     = "keys of v2 are ordinary keys, and counted as these"
+		snapshots = "checkpoint transfers between members are not counted"
+		store     = "v2 keys are stored and counted as ordinary keys"
 	)
 	return map[string]string{
-		"etcd_debugging_server_alarms":                         "Alarm lists them",
+		"etcd_debugging_server_alarms":                         "use the Alarm call to list alarms",
 		"etcd_debugging_store_reads_total":                     store,
 		"etcd_debugging_store_writes_total":                    store,
-		"etcd_network_disconnected_peers_total":                "who is missing from etcd_network_active_peers is disconnected",
-		"etcd_network_peer_received_failures_total":            "who sends counts failures, in etcd_network_peer_sent_failures_total",
-		"etcd_network_server_stream_failures_total":            "grpc_server_handled_total has how streams ended",
+		"etcd_network_disconnected_peers_total":                "a peer is disconnected if it is missing from etcd_network_active_peers",
+		"etcd_network_peer_received_failures_total":            "the sender counts failures in etcd_network_peer_sent_failures_total",
+		"etcd_network_server_stream_failures_total":            "grpc_server_handled_total counts streams by their final status",
 		"etcd_network_snapshot_receive_failures":               snapshots,
 		"etcd_network_snapshot_receive_inflights_total":        snapshots,
 		"etcd_network_snapshot_receive_success":                snapshots,
@@ -96,8 +96,8 @@ func absent() map[string]string {
 	}
 }
 
-// TestThePageOfEtcdsAPIIsTrue holds etcd's descriptors, and the metrics that it declares, against a running member, and the
-// page against both. `go test ./internal/member -run APIIsTrue -write` writes the page.
+// TestThePageOfEtcdsAPIIsTrue checks a running member against etcd's descriptors and metrics, and
+// checks that the page is up to date. Pass -write to regenerate the page.
 func TestThePageOfEtcdsAPIIsTrue(t *testing.T) {
 	w, _ := startWhole(t)
 	differ, general, uncompared := differences(t)
@@ -111,15 +111,15 @@ func TestThePageOfEtcdsAPIIsTrue(t *testing.T) {
 	var page strings.Builder
 	page.WriteString(`# etcd's API
 
-Every call, metric and field of etcd 3.7, and where Muster differs. Its flags have [a page of their own](etcd-flags.md).
-This page is generated; a test holds it against a running member and against etcd's own descriptors.
-` + "`make differential`" + ` gives both programs the same requests and compares the answers.
+This page lists every call, metric and field of etcd 3.7 and shows where Muster differs. Flags are on [a separate page](etcd-flags.md).
+A test generates the page from a running member and etcd's protobuf descriptors.
+` + "`make differential`" + ` sends the same requests to both servers and compares the responses.
 
-## Everywhere
+## General differences
 
 `)
 	list(&page, general)
-	page.WriteString("\nNot compared, because etcd doesn't stand it or time decides:\n\n")
+	page.WriteString("\nThe following cases are not compared, because they crash etcd, depend on timing or differ by design:\n\n")
 	list(&page, uncompared)
 	section(&page, "Calls", names(calls), differ).names(&page)
 	section(&page, "Metrics", w.metricNames(differ), differ).names(&page)
@@ -142,14 +142,15 @@ This page is generated; a test holds it against a running member and against etc
 	}
 }
 
-// differences are by call, field or metric; general ones belong to none. What the differential tests know is read from their doc.go.
+// differences returns the differences by call, field or metric, the general differences, and the
+// cases that are not compared. It reads most of them from the differential tests' doc.go.
 func differences(t *testing.T) (differ map[string]string, general, uncompared []string) {
 	t.Helper()
 	doc, err := os.ReadFile("../test/differential/doc.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, told, _ := strings.Cut(string(doc), "# Where Muster answers otherwise, and why")
+	_, told, _ := strings.Cut(string(doc), "# Known differences")
 	told, rest, _ := strings.Cut(told, "// Not compared")
 	inOneLine := func(s string) string { return regexp.MustCompile(`\n//\s+`).ReplaceAllString(s, " ") }
 
@@ -158,24 +159,24 @@ func differences(t *testing.T) (differ map[string]string, general, uncompared []
 		name, why := m[1], inOneLine(m[2])
 		switch field, ok := of[name]; {
 		case !ok:
-			t.Errorf("%q is a difference without a place on the page: give it a line in compared", name)
+			t.Errorf("%q is not on the page: add it to compared", name)
 		case field == "":
-			general = append(general, name+": "+why)
+			general = append(general, why)
 		default:
-			differ[field] = name + ": " + why
+			differ[field] = why
 		}
 		delete(of, name)
 	}
 	for name := range of {
-		t.Errorf("the differential tests' doc.go doesn't tell of %q", name)
+		t.Errorf("the differential tests' doc.go does not describe %q", name)
 	}
-	for _, m := range regexp.MustCompile(`(?m)^//   - (.*(?:\n//     .*)*)[;.]$`).FindAllStringSubmatch(rest, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^//   - (.*(?:\n//     .*)*)$`).FindAllStringSubmatch(rest, -1) {
 		uncompared = append(uncompared, inOneLine(m[1]))
 	}
 	return differ, general, uncompared
 }
 
-// described are the calls that etcd's descriptors have, and the fields of all messages that these take and give.
+// described returns the calls in etcd's descriptors and the fields of all messages that they use.
 func described() (calls []protoreflect.MethodDescriptor, fields []protoreflect.FieldDescriptor) {
 	seen := map[protoreflect.FullName]bool{}
 	var visit func(protoreflect.MessageDescriptor)
@@ -204,7 +205,7 @@ func described() (calls []protoreflect.MethodDescriptor, fields []protoreflect.F
 	return calls, fields
 }
 
-// names are those of calls and fields behind what they belong to, such as KV.Range.
+// names returns the qualified names of calls or fields, such as KV.Range.
 func names[D protoreflect.Descriptor](all []D) (names []string) {
 	for _, d := range all {
 		names = append(names, fmt.Sprintf("%s.%s", d.Parent().Name(), d.Name()))
@@ -212,7 +213,7 @@ func names[D protoreflect.Descriptor](all []D) (names []string) {
 	return names
 }
 
-// serves tells whether a call reaches somebody. One that takes long does: it waits for something to happen.
+// serves reports whether the member implements call. A call that blocks counts as implemented.
 func (w *whole) serves(call protoreflect.MethodDescriptor) bool {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), time.Second)
@@ -222,11 +223,11 @@ func (w *whole) serves(call protoreflect.MethodDescriptor) bool {
 	if err != nil {
 		w.Fatal(err)
 	}
-	_, _ = s.SendMsg(new(emptypb.Empty)), s.CloseSend() // what went wrong is received
+	_, _ = s.SendMsg(new(emptypb.Empty)), s.CloseSend() // RecvMsg reports any error
 	return status.Code(s.RecvMsg(new(emptypb.Empty))) != codes.Unimplemented
 }
 
-// metricNames are etcd's. Those that aren't declared here, or stay at zero, differ.
+// metricNames returns etcd's metric names. It adds those that are missing or always zero to differ.
 func (w *whole) metricNames(differ map[string]string) []string {
 	w.Helper()
 	recorded, err := os.ReadFile(etcdMetrics)
@@ -264,9 +265,10 @@ func list(page *strings.Builder, items []string) {
 	}
 }
 
-// section tells what differs among all, which it takes out of differ, and returns the rest by what it belongs to.
+// section writes the table of names that are in differ and removes them from differ. It returns the
+// other names, grouped by service, message or metric prefix.
 func section(page *strings.Builder, title string, all []string, differ map[string]string) (same groups) {
-	fmt.Fprintf(page, "\n## %s\n\n| otherwise than in etcd | |\n|---|---|\n", title)
+	fmt.Fprintf(page, "\n## %s\n\n| Differs from etcd | Behaviour in Muster |\n|---|---|\n", title)
 	for _, name := range all {
 		owner, own, ok := strings.Cut(name, ".")
 		if !ok {
@@ -282,7 +284,7 @@ func section(page *strings.Builder, title string, all []string, differ map[strin
 	return same
 }
 
-// groups keep the order in which they began.
+// groups holds lists of names, in the order in which each group was first added.
 type groups struct {
 	order []string
 	of    map[string][]string
@@ -299,7 +301,7 @@ func (g *groups) add(to, name string) {
 }
 
 func (g groups) names(page *strings.Builder) {
-	page.WriteString("\n| as in etcd | |\n|---|---|\n")
+	page.WriteString("\n| Same as in etcd | Names |\n|---|---|\n")
 	for _, owner := range g.order {
 		for names := range slices.Chunk(g.of[owner], 4) {
 			fmt.Fprintf(page, "| %s | `%s` |\n", owner, strings.Join(names, "`, `"))
@@ -308,11 +310,11 @@ func (g groups) names(page *strings.Builder) {
 	}
 }
 
-// count is for what would be too long.
+// count writes only the number of names, for lists that are too long to print.
 func (g groups) count(page *strings.Builder) {
 	n := 0
 	for _, fields := range g.of {
 		n += len(fields)
 	}
-	fmt.Fprintf(page, "\nThe other %d fields are as in etcd.\n", n)
+	fmt.Fprintf(page, "\nThe other %d fields behave as in etcd.\n", n)
 }

@@ -1,0 +1,3 @@
+start_server
+#: retry db.example.org A
+#: retry api.corp.example SRV

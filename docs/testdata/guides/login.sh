@@ -1,0 +1,3 @@
+#: background muster server
+#: before user add
+eventually muster ctl endpoint health

@@ -1,0 +1,4 @@
+start_server
+#: background muster agent
+#: background muster registrar
+#: retry cat backends.cfg

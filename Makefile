@@ -217,7 +217,7 @@ differential-record: $(ETCD) ## Record etcd's responses for make test
 	$(GO) test ./internal/test/differential -run TestRecordWhatEtcdAnswers -v -count=1 -args \
 	  -etcd=$(CURDIR)/$(ETCD) -record=$(CURDIR)/internal/test/differential/testdata/etcd-3.7.3.txt
 	$(GO) test ./internal/test/differential -run TestTheGatewayAnswersAsEtcdDid -v -count=1 -args -etcd=$(CURDIR)/$(ETCD) -rewrite
-	cd internal/bench/etcdserver && $(GO) run $(CURDIR)/internal/cli/server/testdata/etcdmetrics.go > $(CURDIR)/internal/cli/server/testdata/etcd-3.7.3-metrics.txt
+	cd internal/bench/etcdserver && $(GO) run $(CURDIR)/internal/member/testdata/etcdmetrics.go > $(CURDIR)/internal/member/testdata/etcd-3.7.3-metrics.txt
 
 # The latest patch release of each earlier minor version. The same main.go builds against all.
 EARLIER = 3.5.36 3.6.17

@@ -28,7 +28,7 @@ const utilities = `
 	internal/waitkey internal/yamlfile`
 
 // clientLibraries are the packages that users import.
-const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... registrar/... internal/linkstate "
+const clientLibraries = " sdk sdk/cache recipes/... discovery/... dnsserver/... registrar/... internal/linkstate internal/httpx/httpstatus "
 
 // layers holds the import rules, from the lowest layer up. The first rule that matches a package
 // applies. Tests may import anything.
@@ -69,20 +69,22 @@ var layers = []rule{
 
 	// Client libraries. They never import the core.
 	{"sdk", "", "the SDK must not link the server"},
+	{"internal/httpx/httpstatus", "sdk", "it maps the SDK's errors to HTTP statuses"},
 	{"internal/cachefile internal/dispatch", "sdk", "these define formats for the client libraries"},
 	{"sdk/cache", "sdk internal/cachefile", "the cache needs only the SDK"},
-	{"sdk/mustertest", "sdk internal/testutil/cluster internal/testutil/program", "it starts the real binary and links none of it"},
+	{"internal/testutil/program", "", "it only runs processes"},
+	{"sdk/mustertest internal/testutil/cluster", "sdk internal/testutil/cluster internal/testutil/program", "they start the real binary and link none of it"},
 	{"recipes/internal/recipetest", "sdk sdk/mustertest", "only tests import it"},
-	{"recipes/rpc/... recipes/httpapi", "sdk recipes/...", "a remote caller can do no more than an SDK client"},
+	{"recipes/rpc/... recipes/httpapi", "sdk recipes/... internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
 	{"recipes/...", "sdk recipes/internal/... internal/dispatch", "recipes need only the SDK"},
 	{"discovery", "sdk", "the registry needs only the SDK"},
 	{"internal/linkstate", "sdk discovery", "links, readers and commands share how links are stored"},
-	{"discovery/httpapi", "sdk discovery discovery/catalog internal/linkstate", "a remote caller can do no more than an SDK client"},
+	{"discovery/httpapi", "sdk discovery discovery/catalog internal/linkstate internal/httpx/httpstatus", "a remote caller can do no more than an SDK client"},
 	{"discovery/balance", "sdk discovery discovery/catalog", "a balancer chooses from the catalog"},
 	{"discovery/link", "sdk discovery internal/linkstate recipes/lock", "a link is a client of two clusters"},
 	{"discovery/...", "sdk sdk/cache discovery internal/linkstate internal/trustedexec", "the registry is a client of the core"},
 	{"dnsserver/...", "sdk sdk/cache discovery/... dnsserver/...", "the DNS server is a client of the core"},
-	{"registrar/...", "sdk sdk/cache discovery/... registrar/... internal/linkstate internal/trustedexec", "the registrar is a client of the core"},
+	{"registrar/...", "sdk sdk/cache discovery/... registrar/... internal/linkstate internal/trustedexec internal/httpx/httpstatus", "the registrar is a client of the core"},
 	{"examples/...", "sdk sdk/cache recipes/... discovery/...", "examples use only what users can"},
 
 	// Programs.

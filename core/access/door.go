@@ -31,8 +31,8 @@ type Users interface {
 	On() bool
 	// Who recognises a caller. No credentials are no error, but nobody.
 	Who(ctx context.Context, c Credentials) (Caller, error)
-	// Admin returns nil if the caller has the root role, else the refusal.
-	Admin(c Caller) error
+	// CheckAdmin returns nil if the caller has the root role, else the refusal.
+	CheckAdmin(c Caller) error
 }
 
 // Door lets calls in.
@@ -79,7 +79,7 @@ func (d *Door) may(a Access, c Caller) error {
 		case c.User == "" && a != Keys:
 			return ErrForbidden // a part of the program reads, and nothing else
 		case a == Admin:
-			return d.users.Admin(c)
+			return d.users.CheckAdmin(c)
 		}
 		return nil
 	}

@@ -32,7 +32,7 @@ func (users) Who(_ context.Context, c Credentials) (Caller, error) {
 	return Caller{}, errors.New("invalid auth token")
 }
 
-func (users) Admin(c Caller) error {
+func (users) CheckAdmin(c Caller) error {
 	if c.User != "root" {
 		return ErrForbidden
 	}

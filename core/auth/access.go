@@ -55,7 +55,7 @@ func (s *State) accessOf(u *authpb.User) *Access {
 // CheckAdmin returns an error unless the user has the root role. As in etcd, it uses the current
 // roles and ignores the revision at which the user was authenticated; otherwise one of two
 // concurrent changes would be rejected.
-func (s *State) Admin(user string) error {
+func (s *State) CheckAdmin(user string) error {
 	if !s.Enabled {
 		return nil
 	}

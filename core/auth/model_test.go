@@ -191,7 +191,7 @@ func (m *model) compareUser(s *auth.State, name string) error {
 	if got, want := s.Added(name), cmp.Or(u, &user{}).added; got != want {
 		return fmt.Errorf("added at %d, want %d", got, want)
 	}
-	if err := s.Admin(name); !errors.Is(err, errIf(!all, cmp.Or(nobody, errIf(u == nil, auth.ErrUserNotFound), auth.ErrPermissionDenied))) {
+	if err := s.CheckAdmin(name); !errors.Is(err, errIf(!all, cmp.Or(nobody, errIf(u == nil, auth.ErrUserNotFound), auth.ErrPermissionDenied))) {
 		return fmt.Errorf("as administrator: %w", err)
 	}
 	a, refused := s.Access(name, m.revision)

@@ -137,8 +137,8 @@ func TestCertificatesAndAdministratorsGoByTheCurrentState(t *testing.T) {
 	for want, admin := range map[access.Caller]error{
 		{}: auth.ErrUserEmpty, {User: "ann", Revision: 7}: nil, {User: "cert", Revision: 7}: access.ErrForbidden, {User: "gone", Revision: 7}: auth.ErrUserNotFound,
 	} {
-		if got, err := m.Who(t.Context(), access.Credentials{CommonName: want.User}); got != want || err != nil || !errors.Is(m.Admin(got), admin) {
-			t.Errorf("%q: %+v, %v; as administrator: %v", want.User, got, err, m.Admin(got))
+		if got, err := m.Who(t.Context(), access.Credentials{CommonName: want.User}); got != want || err != nil || !errors.Is(m.CheckAdmin(got), admin) {
+			t.Errorf("%q: %+v, %v; as administrator: %v", want.User, got, err, m.CheckAdmin(got))
 		}
 	}
 }

@@ -93,9 +93,9 @@ func (u *Users) Who(ctx context.Context, c access.Credentials) (access.Caller, e
 	return access.Caller{}, nil
 }
 
-// Admin returns nil if the caller has the root role, else the refusal.
-func (u *Users) Admin(c access.Caller) error {
-	err := u.cfg.State().Admin(c.User)
+// CheckAdmin returns nil if the caller has the root role, else the refusal.
+func (u *Users) CheckAdmin(c access.Caller) error {
+	err := u.cfg.State().CheckAdmin(c.User)
 	if errors.Is(err, auth.ErrPermissionDenied) {
 		return access.ErrForbidden // which HTTP tells apart from not being known
 	}

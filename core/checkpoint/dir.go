@@ -193,7 +193,7 @@ func (d *Dir) anyDamaged() bool {
 
 // NeedsSpare reports whether damage has left too few intact checkpoints. A new one is then due even
 // if little has changed, because further damage would leave no fallback.
-func (d *Dir) Lacking() bool { return d.anyDamaged() && len(d.List()) < keep }
+func (d *Dir) NeedsSpare() bool { return d.anyDamaged() && len(d.List()) < keep }
 
 // update calls change on a checkpoint's state and reports whether the checkpoint still exists.
 func (d *Dir) update(info Info, change func(*storedFile)) bool {

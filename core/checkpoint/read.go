@@ -189,7 +189,7 @@ func (r *Reader) HasDigest() bool { return r.digest }
 
 // HasPartialTail reports whether the file ends with neither a complete page nor a digest, because
 // it was truncated or appended to.
-func (r *Reader) Frayed() bool { return !r.digest && r.size%sector != 0 }
+func (r *Reader) HasPartialTail() bool { return !r.digest && r.size%sector != 0 }
 
 // Buckets returns the names of all buckets, sorted.
 func (r *Reader) Buckets() []string { return r.names }

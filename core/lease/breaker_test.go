@@ -30,7 +30,7 @@ func TestBreakerTripsOnMassExpiry(t *testing.T) {
 	} {
 		b := lease.Breaker{Share: 0.15, Least: 20, Owners: 2}
 		for _, l := range c.gone {
-			b.Gone(l)
+			b.RecordLoss(l)
 		}
 		if got := b.Trips(30*time.Second, c.atRisk, c.total); got != c.want {
 			t.Errorf("%s: trips %v, want %v", c.why, got, c.want)

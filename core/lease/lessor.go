@@ -102,7 +102,7 @@ func (l *Lessor) Promote(now time.Duration, term uint64, table func() *TableView
 	l.Demote()
 	l.term, l.table, l.extend = term, table, extend
 	l.loading, l.nextToLoad, l.spread = true, 0, newSpread(l.cfg.ExpiryRate)
-	l.TakeIn(now)
+	l.LoadBatch(now)
 }
 
 // loadBatchSize is the number of leases that LoadBatch visits, a few milliseconds of work.
@@ -110,7 +110,7 @@ const loadBatchSize = 10_000
 
 // LoadBatch loads the next batch of the leases that existed at promotion. The caller must call it
 // periodically, because a lease cannot expire until it is loaded.
-func (l *Lessor) TakeIn(now time.Duration) {
+func (l *Lessor) LoadBatch(now time.Duration) {
 	if !l.loading {
 		return
 	}

@@ -255,7 +255,7 @@ func TestPromoteLoadsLeasesInBatchesAndOnDemand(t *testing.T) {
 		if runs > n {
 			t.Fatalf("%d leases are never loaded", n-l.Len())
 		}
-		l.TakeIn(time.Second)
+		l.LoadBatch(time.Second)
 	}
 	expired := l.Expired(62*time.Second, 2*n)
 	if len(expired) != n-2 || slices.Contains(expired, renewed) || slices.Contains(expired, granted) {
@@ -274,15 +274,15 @@ func TestPromoteLoadsAllLeasesUntilDemoted(t *testing.T) {
 		t.Errorf("a lease that is not loaded yet has %v left, %t", left, ok)
 	}
 	l.Demote()
-	if l.TakeIn(0); l.Len() != 0 {
+	if l.LoadBatch(0); l.Len() != 0 {
 		t.Errorf("a follower has loaded %d leases", l.Len())
 	}
 	l.Promote(0, 2, table, 0)
-	if l.TakeIn(0); l.Len() != n || l.Term() != 2 {
+	if l.LoadBatch(0); l.Len() != n || l.Term() != 2 {
 		t.Errorf("%d leases were loaded in term %d", l.Len(), l.Term())
 	}
 	l.Revoked(n)
-	if l.TakeIn(0); l.Len() != n-1 {
+	if l.LoadBatch(0); l.Len() != n-1 {
 		t.Error("the demoted lessor still loads leases")
 	}
 }

@@ -315,7 +315,7 @@ func playBreaker(_ *testing.T, h *modeltest.History) error {
 		}
 		if !trips {
 			for _, l := range risk {
-				b.Gone(l)
+				b.RecordLoss(l)
 			}
 			lost = append(lost, risk...)
 		}

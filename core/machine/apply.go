@@ -36,7 +36,7 @@ func (m *Machine) Apply(index, term uint64, cmd []byte, want bool) Result {
 	used := m.used()
 	body, err := m.execute(&c, index, term, want)
 	if err != nil {
-		if !Fatal(err) {
+		if !IsFatal(err) {
 			m.hash.fold(effectRejected, uint64(c.Kind), errorCode(err))
 		} else if !errors.Is(err, ErrDiverged) {
 			err = fmt.Errorf("%v: %w", c.Kind, err)
@@ -46,7 +46,7 @@ func (m *Machine) Apply(index, term uint64, cmd []byte, want bool) Result {
 	m.settleQuota(used)
 	m.updateSuspectAlarm(c.Member)
 	if err == nil && c.Kind == Txn && m.txnRun.truncated {
-		body, err = nil, ErrLongAnswer
+		body, err = nil, ErrResponseTooLarge
 	}
 	return Result{ID: c.ID, Rev: m.kv.Rev(), Body: body, Err: err}
 }
@@ -358,8 +358,8 @@ func (w *writeTx) put(p *putRequest) (prev mvcc.Record) {
 // deleteRange deletes keys and detaches them from their leases. visit may be nil.
 func (w *writeTx) deleteRange(key, end []byte, o Origin, visit func(prev mvcc.Record)) int64 {
 	if w.recordsOrigin(o) {
-		w.As(int64(o))
-		defer w.As(0)
+		w.SetOrigin(int64(o))
+		defer w.SetOrigin(0)
 	}
 	return w.DeleteRange(key, end, func(prev mvcc.Record) {
 		w.m.content.remove(digest(prev))

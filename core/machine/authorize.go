@@ -165,7 +165,7 @@ func (m *Machine) authorize(c *Encoded) error {
 	case Put, DeleteRange, Txn, LeaseGrant, LeaseRevoke:
 		return m.authorizeKeys(c)
 	case Compact, AuthChange, SetQuota, RemoveQuota:
-		return m.auth.Admin(c.Decode().User)
+		return m.auth.CheckAdmin(c.Decode().User)
 	}
 	// The other commands access no keys. They are internal, or authorized by core/api/v3rpc.
 	return nil

@@ -317,7 +317,7 @@ func (m *Machine) ApplyConfChange(index, term uint64, cc *raftpb.ConfChangeV2, c
 			m.log.Info("members changed", "index", index, "term", term, "op", change.Op, "member", membership.FormatID(change.Member.ID))
 		}
 	}
-	if err != nil && !Fatal(err) {
+	if err != nil && !IsFatal(err) {
 		m.hash.fold(effectRejected, uint64(ConfChange), errorCode(err))
 	}
 	return Result{ID: c.ID, Rev: m.kv.Rev(), Err: err}

@@ -97,7 +97,7 @@ func FuzzMembershipChanges(f *testing.F) {
 			cc := scriptedChange(t, s, index)
 			before := always.Publish().Members
 			allowed := always.CheckConfChange(cc)
-			if machine.Fatal(allowed) {
+			if machine.IsFatal(allowed) {
 				continue // the member would have stopped
 			}
 			if allowed == nil {

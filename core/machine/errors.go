@@ -31,14 +31,14 @@ var (
 
 // ErrResponseTooLarge means that a txn was executed, but its reads exceed the size limit of a
 // response.
-var ErrLongAnswer = errors.New("the txn was executed, but its ranges overlap so much that the response would be larger than the whole store: read them separately")
+var ErrResponseTooLarge = errors.New("the txn was executed, but its ranges overlap so much that the response would be larger than the whole store: read them separately")
 
 // ErrDiverged means that this member's state differs from the majority's at the same index. The
 // member must stop, because it would serve wrong data.
 var ErrDiverged = errors.New("state has diverged from the majority's")
 
 // IsFatal reports whether an error from Apply must stop the member.
-func Fatal(err error) bool {
+func IsFatal(err error) bool {
 	return errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrBadEntry) || errors.Is(err, ErrDiverged)
 }
 

@@ -124,7 +124,7 @@ func (m *Machine) recordCheck(c Checked) {
 
 // TakeChecks returns and clears the results of the hash checks since the last call. They accumulate
 // until it is called.
-func (m *Machine) Checks() []Checked {
+func (m *Machine) TakeChecks() []Checked {
 	f := m.newChecks
 	m.newChecks = nil
 	return f

@@ -33,7 +33,7 @@ func (r *rig) beginHistory(id historyid.ID, now int64) *machine.View {
 // restored returns the state that a member loads from its checkpoint after a restore of v.
 func restored(t *testing.T, v *machine.View, bump int64, advance bool) *rig {
 	t.Helper()
-	m, err := machine.Refound(machine.Config{}, dump(t, v), bump, bump > 0, initialMembers()...)
+	m, err := machine.RestoreAsNewCluster(machine.Config{}, dump(t, v), bump, bump > 0, initialMembers()...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ func TestFeatureLevelOnlyRisesAndStopsOlderMembers(t *testing.T) {
 		t.Errorf("level %d", got)
 	}
 	old := newRig(t, machine.Config{Speaks: machine.FirstLevel})
-	if res := old.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest)); !machine.Fatal(res.Err) {
+	if res := old.apply(machine.RaiseLevel, machine.EncodeRaiseLevel(machine.Latest)); !machine.IsFatal(res.Err) {
 		t.Errorf("a member of the first release did not stop: %v", res.Err)
 	}
 }

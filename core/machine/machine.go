@@ -97,7 +97,7 @@ type Machine struct {
 // SetReplayEnd sets the index up to which entries are being replayed after a restart. Replayed
 // verdicts about other members are neither logged nor counted: they were reported when they
 // happened, and the diverged member may have been replaced since.
-func (m *Machine) Replays(upTo uint64) { m.replayEnd = upTo }
+func (m *Machine) SetReplayEnd(upTo uint64) { m.replayEnd = upTo }
 
 // A LeaseEffect reports a change of a lease to the leader's lessor. If none of Granted,
 // Checkpointed and Suspicion is set, the lease was revoked.
@@ -178,7 +178,7 @@ func (m *Machine) TakeEvents() []mvcc.Event {
 
 // TakeLeaseEffects returns and clears the lease changes since the last call. They accumulate until
 // it is called.
-func (m *Machine) LeaseEffects() []LeaseEffect {
+func (m *Machine) TakeLeaseEffects() []LeaseEffect {
 	e := m.leaseEffects
 	m.leaseEffects = nil
 	return e

@@ -96,7 +96,7 @@ func TestUnknownCommandsStopTheMember(t *testing.T) {
 		"cluster version": {(&machine.Command{Kind: machine.ClusterVersion, Body: machine.EncodeClusterVersion("3.8.0")}).AppendTo(nil), machine.ErrUnknownCommand},
 	} {
 		res := r.m.Apply(1, 1, tt.cmd, true)
-		if !errors.Is(res.Err, tt.want) || !machine.Fatal(res.Err) {
+		if !errors.Is(res.Err, tt.want) || !machine.IsFatal(res.Err) {
 			t.Errorf("%s: %v", name, res.Err)
 		}
 	}
@@ -172,7 +172,7 @@ func TestDivergenceIsNotReportedAgainOnReplay(t *testing.T) {
 			t.Fatal(res.Err)
 		}
 	}
-	r.m.Replays(r.m.Index() + 2)
+	r.m.SetReplayEnd(r.m.Index() + 2)
 	verdict(true)
 	if !strings.Contains(logged.String(), "no majority") {
 		t.Errorf("an unresolved dispute was not logged: %q", &logged)
@@ -204,7 +204,7 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 		if res := b.apply(machine.HashCheck, machine.EncodeHashCheck(index, hash)); res.Err != nil {
 			t.Fatalf("a hash check must not fail: %v", res.Err)
 		}
-		return b.m.Checks()
+		return b.m.TakeChecks()
 	}
 	at := a.m.Publish()
 	if got := check(at.Index, at.Hash); len(got) != 1 || got[0] != (machine.Checked{Index: at.Index, Hash: at.Hash}) {
@@ -253,7 +253,7 @@ func TestDivergedMemberIsDetected(t *testing.T) {
 	if err := verdict(1<<40, theirs); err != nil {
 		t.Fatalf("a verdict about an unknown index: %v", err)
 	}
-	if err := verdict(b2.Index, theirs); !errors.Is(err, machine.ErrDiverged) || !machine.Fatal(err) {
+	if err := verdict(b2.Index, theirs); !errors.Is(err, machine.ErrDiverged) || !machine.IsFatal(err) {
 		t.Fatalf("a verdict about this member: %v", err)
 	}
 }
@@ -359,7 +359,7 @@ func TestRefusedConfigurationChangeChangesNothing(t *testing.T) {
 		t.Fatalf("%+v", v)
 	}
 	res, checked = propose(membership.AddVoter, membership.Member{ID: 3, PeerURLs: []string{"http://b"}})
-	if !errors.Is(res.Err, membership.ErrPeerURLExists) || !errors.Is(checked, membership.ErrPeerURLExists) || machine.Fatal(res.Err) {
+	if !errors.Is(res.Err, membership.ErrPeerURLExists) || !errors.Is(checked, membership.ErrPeerURLExists) || machine.IsFatal(res.Err) {
 		t.Fatalf("%v, %v", res.Err, checked)
 	}
 	if v := r.m.Publish(); len(v.Members) != 2 {

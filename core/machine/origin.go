@@ -36,7 +36,7 @@ const (
 )
 
 // WithDir returns o marked as the deletion of a directory whose path has length pathLen.
-func (o Origin) In(pathLen int) Origin { return o | Origin(pathLen)<<originBits }
+func (o Origin) WithDir(pathLen int) Origin { return o | Origin(pathLen)<<originBits }
 
 // Kind returns the action, without the path length.
 func (o Origin) Kind() Origin { return o & (1<<originBits - 1) }
@@ -49,10 +49,10 @@ func (o Origin) PathLen() int { return int(o >> originBits) }
 const originField = 100
 
 // MarkPut sets the origin of a put in a txn, and returns r.
-func (o Origin) As(r *pb.PutRequest) *pb.PutRequest { return withOrigin(r, o) }
+func (o Origin) MarkPut(r *pb.PutRequest) *pb.PutRequest { return withOrigin(r, o) }
 
 // MarkDelete sets the origin of a delete in a txn, and returns r.
-func (o Origin) AsDelete(r *pb.DeleteRangeRequest) *pb.DeleteRangeRequest { return withOrigin(r, o) }
+func (o Origin) MarkDelete(r *pb.DeleteRangeRequest) *pb.DeleteRangeRequest { return withOrigin(r, o) }
 
 func withOrigin[M proto.Message](r M, o Origin) M {
 	b := protowire.AppendTag(nil, originField, protowire.VarintType)
@@ -98,8 +98,8 @@ func (w *writeTx) putWithOrigin(key, value []byte, lease int64, o Origin) (prev 
 	if !w.recordsOrigin(o) {
 		return w.Put(key, value, lease)
 	}
-	w.As(int64(o))
-	defer w.As(0)
+	w.SetOrigin(int64(o))
+	defer w.SetOrigin(0)
 	if kind := o.Kind(); kind == OriginSet || kind == OriginRefreshingSet {
 		return w.Renew(key, value, lease)
 	}
@@ -111,7 +111,7 @@ func (w *writeTx) expire(key []byte) {
 	o, end := OriginExpire, []byte(nil)
 	if old, ok := w.Get(key); ok && w.recordsOrigin(Origin(old.Origin())) {
 		if end = dirEnd(key, Origin(old.Origin())); end != nil {
-			o = o.In(len(key) - 1)
+			o = o.WithDir(len(key) - 1)
 		}
 	}
 	w.deleteRange(key, end, o, nil)

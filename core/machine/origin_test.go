@@ -16,7 +16,7 @@ import (
 // putAs writes a key as a v2 client does.
 func (r *rig) putAs(o machine.Origin, key string, lease int64) {
 	r.t.Helper()
-	put := o.As(&pb.PutRequest{Key: []byte(key), Lease: lease})
+	put := o.MarkPut(&pb.PutRequest{Key: []byte(key), Lease: lease})
 	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}
 	if err := r.do(machine.Txn, txn, &pb.TxnResponse{}); err != nil {
 		r.t.Fatal(err)
@@ -111,7 +111,7 @@ func TestDirectoryExpiryRequiresPermissionForContents(t *testing.T) {
 		t.Fatal(res.Err)
 	}
 	v := r.m.Publish()
-	put := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: machine.OriginSet.As(&pb.PutRequest{Key: key})}}}}
+	put := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: machine.OriginSet.MarkPut(&pb.PutRequest{Key: key})}}}}
 	for user, may := range map[string]bool{"one": false, "all": true} {
 		p, err := v.Permit(user, v.Auth.Revision)
 		if err != nil {

@@ -190,7 +190,7 @@ func TestARestoredClusterKeepsItsPrefixQuotas(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	mustAll(t, r.put("/a/1", "v", 0), r.setQuota("/a/", 100, 1))
 	v := r.m.Publish()
-	m, err := machine.Refound(machine.Config{}, dump(t, v), 1000, true, initialMembers()...)
+	m, err := machine.RestoreAsNewCluster(machine.Config{}, dump(t, v), 1000, true, initialMembers()...)
 	mustAll(t, err)
 	if got := m.Publish().Quotas; !slices.Equal(got, v.Quotas) {
 		t.Errorf("got %v, want %v", got, v.Quotas)

@@ -101,7 +101,7 @@ type shortage struct {
 
 // ReportedAlarms returns the alarms to report to clients: the active ones, and a NOSPACE alarm that
 // was raised within the last minute.
-func (v *View) Told(now time.Time) []RaisedAlarm {
+func (v *View) ReportedAlarms(now time.Time) []RaisedAlarm {
 	recent := RaisedAlarm{Member: v.shortage.member, Type: pb.AlarmType_NOSPACE}
 	i, found := slices.BinarySearchFunc(v.Alarms, recent, compareAlarms)
 	if v.shortage.time == 0 || now.UnixNano()-v.shortage.time > int64(minAlarmReport) || found {

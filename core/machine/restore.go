@@ -44,7 +44,7 @@ func Restore(cfg Config, src Source) (*Machine, error) {
 //
 // The revision is raised by bump. If markCompacted is set, all earlier revisions are marked
 // compacted, so that clients of the old cluster cannot mistake a new revision for an old one.
-func Refound(cfg Config, src Source, bump int64, markCompacted bool, members ...membership.Member) (*Machine, error) {
+func RestoreAsNewCluster(cfg Config, src Source, bump int64, markCompacted bool, members ...membership.Member) (*Machine, error) {
 	if bump < 0 || bump > math.MaxInt64/2 {
 		return nil, fmt.Errorf("%w: revision bump of %d", ErrBadCheckpoint, bump)
 	}

@@ -55,7 +55,7 @@ func TestRestoreRejectsOverflowingCounters(t *testing.T) {
 		if _, err := machine.Restore(machine.Config{}, src); !errors.Is(err, machine.ErrBadCheckpoint) {
 			t.Errorf("%s %s: got %v, want ErrBadCheckpoint", c.bucket, c.key, err)
 		}
-		if _, err := machine.Refound(machine.Config{}, src, 1<<40, true, initialMembers()...); !errors.Is(err, machine.ErrBadCheckpoint) {
+		if _, err := machine.RestoreAsNewCluster(machine.Config{}, src, 1<<40, true, initialMembers()...); !errors.Is(err, machine.ErrBadCheckpoint) {
 			t.Errorf("%s %s, for a new cluster: got %v, want ErrBadCheckpoint", c.bucket, c.key, err)
 		}
 	}
@@ -90,7 +90,7 @@ func FuzzRestore(f *testing.F) {
 	f.Fuzz(func(t *testing.T, bucket uint8, key, value []byte, remove bool, bump int64) {
 		names := bucketNames()
 		src := base.withPair(names[int(bucket)%len(names)], key, value, remove)
-		if m, err := machine.Refound(machine.Config{}, src, bump, bump > 0, initialMembers()...); err == nil {
+		if m, err := machine.RestoreAsNewCluster(machine.Config{}, src, bump, bump > 0, initialMembers()...); err == nil {
 			exercise(t, m)
 		}
 		m, err := machine.Restore(machine.Config{}, src)

@@ -103,7 +103,7 @@ func TestSnapshotThatEtcdutlBumpedKeepsItsRevision(t *testing.T) {
 
 func TestRestoreAsNewClusterKeepsOnlyData(t *testing.T) {
 	founder := membership.Member{ID: 99, PeerURLs: []string{"http://new"}}
-	m, err := machine.Refound(machine.Config{}, readSnapshot(t, "etcd-3.7.3-snapshot.txt"), 1_000_000, true, founder)
+	m, err := machine.RestoreAsNewCluster(machine.Config{}, readSnapshot(t, "etcd-3.7.3-snapshot.txt"), 1_000_000, true, founder)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestRestoreAsNewClusterKeepsOnlyData(t *testing.T) {
 func TestRestoreAsNewClusterPrefersConfiguredSettings(t *testing.T) {
 	r := newRig(t, machine.Config{})
 	r.apply(machine.SetSettings, machine.Settings{Quota: 8 << 30, MaxTxnOps: 500}.Encode())
-	m, err := machine.Refound(machine.Config{Settings: machine.Settings{Quota: 4 << 30, MaxLearners: 3}}, dump(t, r.m.Publish()), 0, false, initialMembers()...)
+	m, err := machine.RestoreAsNewCluster(machine.Config{Settings: machine.Settings{Quota: 4 << 30, MaxLearners: 3}}, dump(t, r.m.Publish()), 0, false, initialMembers()...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -51,7 +51,7 @@ func TestMachineScripts(t *testing.T) {
 				return ""
 			case "effects":
 				var b strings.Builder
-				for _, e := range r.m.LeaseEffects() {
+				for _, e := range r.m.TakeLeaseEffects() {
 					fmt.Fprintf(&b, "%+v\n", e)
 				}
 				return b.String()

@@ -24,24 +24,24 @@ func TestClearedNoSpaceAlarmIsStillReported(t *testing.T) {
 		r.m.EndEntry(r.index, r.term)
 		return res.Err
 	}
-	if err := put("small"); err != nil || len(r.m.Publish().Told(began)) != 0 {
-		t.Fatalf("%v, alarms %v", err, r.m.Publish().Told(began))
+	if err := put("small"); err != nil || len(r.m.Publish().ReportedAlarms(began)) != 0 {
+		t.Fatalf("%v, alarms %v", err, r.m.Publish().ReportedAlarms(began))
 	}
 	if err := put(strings.Repeat("x", 20<<10)); !errors.Is(err, machine.ErrNoSpace) {
 		t.Fatal(err)
 	}
 	v := r.m.Publish()
-	if reported := v.Told(began.Add(50 * time.Second)); len(v.Alarms) != 0 || len(reported) != 1 || reported[0] != (machine.RaisedAlarm{Member: 7, Type: pb.AlarmType_NOSPACE}) {
+	if reported := v.ReportedAlarms(began.Add(50 * time.Second)); len(v.Alarms) != 0 || len(reported) != 1 || reported[0] != (machine.RaisedAlarm{Member: 7, Type: pb.AlarmType_NOSPACE}) {
 		t.Errorf("active %v, reported %v", v.Alarms, reported)
 	}
-	if reported := v.Told(began.Add(2 * time.Minute)); len(reported) != 0 {
+	if reported := v.ReportedAlarms(began.Add(2 * time.Minute)); len(reported) != 0 {
 		t.Errorf("two minutes later: %v", reported)
 	}
 	if err := put("small"); err != nil {
 		t.Errorf("a put that fits: %v", err)
 	}
 	r.apply(machine.Alarm, marshal(t, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE}))
-	if reported := r.m.Publish().Told(began); len(reported) != 0 {
+	if reported := r.m.Publish().ReportedAlarms(began); len(reported) != 0 {
 		t.Errorf("once it is disarmed: %v", reported)
 	}
 }

@@ -124,7 +124,7 @@ func (m *Machine) allKeysHavePrefix(id int64, prefixes []string) bool {
 	}
 	keys := m.leases.Keys(id)
 	for _, k := range keys {
-		if !Below(string(k), prefixes) {
+		if !HasAnyPrefix(string(k), prefixes) {
 			return false
 		}
 	}
@@ -132,7 +132,7 @@ func (m *Machine) allKeysHavePrefix(id int64, prefixes []string) bool {
 }
 
 // HasAnyPrefix reports whether key has one of the prefixes.
-func Below(key string, prefixes []string) bool {
+func HasAnyPrefix(key string, prefixes []string) bool {
 	for _, p := range prefixes {
 		if strings.HasPrefix(key, p) {
 			return true

@@ -325,7 +325,7 @@ func ReadTxnSized(v *View, r *pb.TxnRequest, size int) (body []byte, err error) 
 	t.next = 0
 	body, err = t.execute(make([]byte, 0, max(128, size)), txn, nil, true)
 	if err == nil && t.truncated {
-		return nil, ErrLongAnswer
+		return nil, ErrResponseTooLarge
 	}
 	return body, err
 }

@@ -23,7 +23,7 @@ const (
 
 // CheckTxnCost rejects an encoded txn whose cost is far out of proportion to its size, before it is
 // decoded. It leaves malformed input for the decoder to reject.
-func WeighTxn(b []byte, maxOps int) error {
+func CheckTxnCost(b []byte, maxOps int) error {
 	w := txnBudget{elements: elementsPerOp * maxOps, scans: scansPerOp * maxOps}
 	w.countTxn(b, 0)
 	if w.elements < 0 || w.scans < 0 {

@@ -38,7 +38,7 @@ func TestCostlyTxnIsRejectedBeforeDecoding(t *testing.T) {
 		flat.Compare = append(flat.Compare, &pb.Compare{Key: []byte("a"), RangeEnd: []byte("b")})
 		flat.Success, flat.Failure = append(flat.Success, readAll()), append(flat.Failure, readAll())
 	}
-	if err := machine.WeighTxn(txnBytes(t, flat), ops); err != nil {
+	if err := machine.CheckTxnCost(txnBytes(t, flat), ops); err != nil {
 		t.Errorf("a txn as large as the cluster allows: %v", err)
 	}
 	flat.Success[0] = nested(readAll(), readAll())
@@ -49,7 +49,7 @@ func TestCostlyTxnIsRejectedBeforeDecoding(t *testing.T) {
 		"reads in nested txns":  txnBytes(t, flat),
 		"more than can be read": append(txnBytes(t, flat), 0xff),
 	} {
-		if err := machine.WeighTxn(b, ops); !errors.Is(err, machine.ErrTooManyOps) {
+		if err := machine.CheckTxnCost(b, ops); !errors.Is(err, machine.ErrTooManyOps) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -70,7 +70,7 @@ func TestTxnReadsAreBounded(t *testing.T) {
 	write := func(value string) *pb.RequestOp {
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("after"), Value: []byte(value)}}}
 	}
-	for reads, want := range map[int]error{60: nil, 100: machine.ErrLongAnswer} {
+	for reads, want := range map[int]error{60: nil, 100: machine.ErrResponseTooLarge} {
 		if _, err := machine.ReadTxn(r.m.Publish(), request(reads)); !errors.Is(err, want) {
 			t.Errorf("%d reads of all: %v, want %v", reads, err, want)
 		}

@@ -12,7 +12,7 @@ import (
 // InitialMembers derives the initial members, their IDs and the cluster ID from --initial-cluster
 // as etcd does, so that all members agree without communicating. self is the ID of the named
 // member.
-func Founders(cluster map[string][]string, token, name string) (_ []Member, self, clusterID uint64, _ error) {
+func InitialMembers(cluster map[string][]string, token, name string) (_ []Member, self, clusterID uint64, _ error) {
 	var members []Member
 	var ids []uint64
 	for _, n := range slices.Sorted(maps.Keys(cluster)) {
@@ -38,7 +38,7 @@ func Founders(cluster map[string][]string, token, name string) (_ []Member, self
 
 // ReplacementHint returns instructions for replacing a member, with commands that can be run as
 // they are.
-func ReplaceBy(members []Member, id uint64, name string) string {
+func ReplacementHint(members []Member, id uint64, name string) string {
 	var self Member
 	var others []string // client URLs of the other voters; this member is unusable
 	for _, m := range members {

@@ -153,7 +153,7 @@ func txnLine(t *testing.T, tx *Tx, f []string) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		tx.As(n)
+		tx.SetOrigin(n)
 		return "as " + f[1]
 	case "del":
 		var prev []string

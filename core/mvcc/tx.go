@@ -64,7 +64,7 @@ func (t *Tx) view() snapshot {
 
 // SetOrigin sets the origin to record with subsequent changes, or 0 for none. The store does not
 // interpret it.
-func (t *Tx) As(origin int64) { t.origin = origin }
+func (t *Tx) SetOrigin(origin int64) { t.origin = origin }
 
 // Put writes key and returns the version that it replaced, or nil. It copies key and value.
 func (t *Tx) Put(key, value []byte, lease int64) (prev Record) {

@@ -85,7 +85,7 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 		}
 		a.Machine.EndEntry(index, term)
 	}
-	done.Leases, done.Checked = a.Machine.LeaseEffects(), a.Machine.Checks()
+	done.Leases, done.Checked = a.Machine.TakeLeaseEffects(), a.Machine.TakeChecks()
 	view := a.Machine.Publish()
 	a.Publish(view)
 	events := a.Machine.TakeEvents()
@@ -114,7 +114,7 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 		if res.Err != nil && errors.Is(res.Err, machine.ErrDiverged) {
 			return txns, a.diverged(res.Err)
 		}
-		if res.Err != nil && machine.Fatal(res.Err) {
+		if res.Err != nil && machine.IsFatal(res.Err) {
 			return txns, fmt.Errorf("entry %d: %w", index, res.Err)
 		}
 		if res.Rev > a.rev && a.Journal != nil {
@@ -138,7 +138,7 @@ func (a *Applier) diverged(err error) error {
 	if i := slices.IndexFunc(members, func(m membership.Member) bool { return m.ID == a.Self }); i >= 0 {
 		name = members[i].Name
 	}
-	return fmt.Errorf("member %s (%s): %w; %s", name, formatID(a.Self), err, membership.ReplaceBy(members, a.Self, name))
+	return fmt.Errorf("member %s (%s): %w; %s", name, formatID(a.Self), err, membership.ReplacementHint(members, a.Self, name))
 }
 
 func (a *Applier) restore(s *raftpb.Snapshot) error {

@@ -53,7 +53,7 @@ func (n *Node) maybeCheckpoint() {
 		n.checkpointFailures = 0
 		n.logBytes.Add(-covered)
 		n.checkpointed.Store(v.Index)
-		n.checkpointLacks.Store(n.Checkpoints.Lacking())
+		n.checkpointLacks.Store(n.Checkpoints.NeedsSpare())
 	})
 }
 

@@ -5,11 +5,11 @@ import "github.com/prometheus/client_golang/prometheus"
 // Why a metric of etcd's stays at zero.
 const (
 	notCounted  = "not counted"
-	noPhases    = "a checkpoint is written whole: there are no phases of a commit"
-	noDefrag    = "there is nothing to defragment"
-	noProxy     = "there is no gRPC proxy"
-	noStore     = "keys of v2 are ordinary keys, and counted as these"
-	checkpoints = "a checkpoint is in etcd_disk_backend_snapshot_duration_seconds"
+	noPhases    = "checkpoints are written in one step and have no commit phases"
+	noDefrag    = "Muster needs no defragmentation"
+	noProxy     = "the agent and muster grpc-proxy export muster_agent_etcd_* metrics instead"
+	noStore     = "v2 keys are stored and counted as ordinary keys"
+	checkpoints = "checkpoints are measured by etcd_disk_backend_snapshot_duration_seconds"
 )
 
 // inertMetric is one of etcd's that stays at zero, without labels.
@@ -50,7 +50,7 @@ func inertMetrics() []inertMetric {
 		{histogram, "etcd_snap_db_fsync_duration_seconds", "The latency distributions of fsyncing .snap.db file", checkpoints},
 		{histogram, "etcd_snap_db_save_total_duration_seconds", "The total latency distributions of v3 snapshot save", checkpoints},
 		{histogram, "etcd_snap_fsync_duration_seconds", "The latency distributions of fsync called by snap.", checkpoints},
-		{gauge, "etcd_debugging_auth_revision", "The current revision of auth store.", "AuthStatus tells it"},
+		{gauge, "etcd_debugging_auth_revision", "The current revision of auth store.", "use the AuthStatus call instead"},
 		{gauge, "etcd_debugging_mvcc_db_compaction_last", "The unix time of the last db compaction. Resets to 0 on start.", notCounted},
 		{gauge, "etcd_debugging_mvcc_total_put_size_in_bytes", "The total size of put kv pairs seen by this member.", notCounted},
 		{gauge, "etcd_debugging_store_watchers", "Count of currently active watchers.", noStore},
@@ -59,12 +59,12 @@ func inertMetrics() []inertMetric {
 		{gauge, "etcd_grpc_proxy_cache_keys_total", "Total number of keys/ranges cached", noProxy},
 		{gauge, "etcd_grpc_proxy_cache_misses_total", "Total number of cache misses", noProxy},
 		{gauge, "etcd_grpc_proxy_watchers_coalescing_total", "Total number of current watchers coalescing", noProxy},
-		{gauge, "etcd_mvcc_db_open_read_transactions", "The number of currently open read transactions", "reads need no transaction"},
+		{gauge, "etcd_mvcc_db_open_read_transactions", "The number of currently open read transactions", "reads do not use database transactions"},
 		{counter, "etcd_debugging_mvcc_db_compaction_keys_total", "Total number of db keys compacted.", notCounted},
 		{counter, "etcd_debugging_store_expires_total", "Total number of expired keys.", noStore},
 		{counter, "etcd_debugging_store_watch_requests_total", "Total number of incoming watch requests (new or reestablished).", noStore},
 		{counter, "etcd_grpc_proxy_events_coalescing_total", "Total number of events coalescing", noProxy},
-		{counter, "etcd_mvcc_range_total", "Total number of ranges seen by this member.", "grpc_server_handled_total says how many"},
+		{counter, "etcd_mvcc_range_total", "Total number of ranges seen by this member.", "use grpc_server_handled_total instead"},
 		{counter, "etcd_server_slow_read_indexes_total", "The total number of pending read indexes not in sync with leader's or timed out read index requests.", notCounted},
 		{counter, "etcd_server_learner_promote_successes", "The total number of successful learner promotions while this member is leader.", notCounted},
 		{counter, "etcd_server_slow_apply_total", "The total number of slow apply requests (likely overloaded from slow disk).", notCounted},
@@ -84,7 +84,7 @@ func inert() []prometheus.Collector {
 func Inert() map[string]string {
 	all := map[string]string{
 		"etcd_server_apply_duration_seconds":   notCounted,
-		"etcd_server_request_duration_seconds": "grpc_server_handling_seconds has it, with --metrics=extensive",
+		"etcd_server_request_duration_seconds": "use grpc_server_handling_seconds instead, with --metrics=extensive",
 		"etcd_server_feature_enabled":          "--feature-gates has no effect",
 	}
 	for _, m := range inertMetrics() {

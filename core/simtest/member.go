@@ -178,7 +178,7 @@ func (m *member) start() {
 	m.updatePeers()
 	m.jobs = m.newJobs(m.life)
 	m.scheduleTick()
-	if m.lacks = n.Checkpoints.Lacking(); m.lacks {
+	if m.lacks = n.Checkpoints.NeedsSpare(); m.lacks {
 		m.checkpoint()
 	}
 	lead := func() { m.step(func(s *node.Stepper) { s.Campaign() }) }

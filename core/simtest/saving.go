@@ -36,7 +36,7 @@ func (m *member) save(v *machine.View) {
 		}
 		return
 	}
-	m.lacks = m.n.Checkpoints.Lacking() || m.lacks && m.disk.damaged
+	m.lacks = m.n.Checkpoints.NeedsSpare() || m.lacks && m.disk.damaged
 	if m.n.Checkpoints.Oldest() != before && v.Index > m.installed {
 		m.savesSince++
 	}

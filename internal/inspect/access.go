@@ -22,7 +22,7 @@ type identity struct {
 
 func (a *API) whoami(ctx context.Context, _ *query) (any, error) {
 	v, user := a.node.View(), access.From(ctx).User
-	me := identity{UsersOn: v.Auth.Enabled, User: user, Root: v.Auth.Admin(user) == nil, Roles: append([]string{}, v.Auth.User(user).GetRoles()...)}
+	me := identity{UsersOn: v.Auth.Enabled, User: user, Root: v.Auth.CheckAdmin(user) == nil, Roles: append([]string{}, v.Auth.User(user).GetRoles()...)}
 	if user != "" || !me.UsersOn {
 		me.Member = explain.MemberName(v.Members, a.node.ID())
 	}
@@ -56,7 +56,7 @@ func (a *API) may(ctx context.Context, q *query) (any, error) {
 	switch {
 	case !state.Enabled:
 		v.Allowed, kind = true, "may.users_off"
-	case state.Admin(user) == nil:
+	case state.CheckAdmin(user) == nil:
 		v.Allowed, v.Roles, kind = true, []string{"root"}, "may.root"
 	case action == "admin":
 		kind = "may.not_root"

@@ -94,7 +94,7 @@ func (a *API) ownHealth() *health {
 
 func alarms(v *machine.View) []string {
 	names := []string{}
-	for _, alarm := range v.Told(time.Now()) {
+	for _, alarm := range v.ReportedAlarms(time.Now()) {
 		if alarm.Type == machine.AlarmSuspect {
 			names = append(names, "SUSPECT")
 		} else {

@@ -72,7 +72,7 @@ func (a *API) read(ctx context.Context, q *query) (r *reader, err error) {
 	if v.HasAlarm(pb.AlarmType_CORRUPT) {
 		return nil, errors.New("the CORRUPT alarm is raised")
 	}
-	r.root = v.Auth.Admin(r.user) == nil
+	r.root = v.Auth.CheckAdmin(r.user) == nil
 	if q.Get("at") != "" {
 		if rev, err = a.revisionAt(ctx, r, when); err != nil {
 			return nil, err

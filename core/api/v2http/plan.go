@@ -186,7 +186,7 @@ func (p *plan) delete(r *request, s *scene, now time.Time) error {
 	p.dir, p.prev = true, s.own.node(now)
 	p.guard(unchanged(s.own.old))
 	p.leave(dirKey(p.key), belowEnd(p.key))
-	whole := p.kind.In(len(p.key))
+	whole := p.kind.WithDir(len(p.key))
 	if r.recursive {
 		if s.own.mark != nil {
 			p.lease = s.own.mark.Lease
@@ -242,7 +242,7 @@ func (p *plan) writeValue(r *request, lease int64) {
 // put writes a key and reads what has come of it.
 func (p *plan) put(r *pb.PutRequest, o machine.Origin) {
 	p.ops = append(p.ops,
-		&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: o.As(r)}},
+		&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: o.MarkPut(r)}},
 		&pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: r.Key}}})
 }
 
@@ -251,7 +251,7 @@ func (p *plan) remove(key, end string, o machine.Origin) {
 	if end != "" {
 		r.RangeEnd = []byte(end)
 	}
-	p.ops = append(p.ops, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: o.AsDelete(r)}})
+	p.ops = append(p.ops, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: o.MarkDelete(r)}})
 }
 
 // leave has the directory that the node lies in stay when nothing else is in it: it gets a key of its own then. from and end are the
@@ -264,7 +264,7 @@ func (p *plan) leave(from, end string) {
 	mark := &pb.PutRequest{Key: []byte(dirKey(dir))}
 	p.stay = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{
 		Compare: []*pb.Compare{none(dirKey(dir), from), none(end, belowEnd(dir))},
-		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: machine.OriginRefresh.As(mark)}}}, // nobody is told
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: machine.OriginRefresh.MarkPut(mark)}}}, // nobody is told
 	}}}
 }
 

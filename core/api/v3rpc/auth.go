@@ -146,7 +146,7 @@ func (a *authServer) read(ctx context.Context, own func(s *auth.State, caller st
 		return nil, toStatus(err)
 	}
 	s, caller := a.node.View().Auth, access.From(ctx).User
-	if err := s.Admin(caller); err != nil && !own(s, caller) {
+	if err := s.CheckAdmin(caller); err != nil && !own(s, caller) {
 		return nil, toStatus(err)
 	}
 	return s, nil

@@ -36,7 +36,7 @@ func (u *fakeUsers) Who(_ context.Context, c access.Credentials) (access.Caller,
 	return access.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 }
 
-func (u *fakeUsers) Admin(c access.Caller) error {
+func (u *fakeUsers) CheckAdmin(c access.Caller) error {
 	if c.User != "root" {
 		return access.ErrForbidden
 	}

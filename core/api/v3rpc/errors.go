@@ -41,7 +41,7 @@ func errorTable() []translation {
 		{machine.ErrInvalidSortOption, rpctypes.ErrGRPCInvalidSortOption},
 		{machine.ErrNoSpace, rpctypes.ErrGRPCNoSpace},
 		{machine.ErrCorrupt, rpctypes.ErrGRPCCorrupt},
-		{machine.ErrLongAnswer, status.Error(codes.ResourceExhausted, "muster: "+machine.ErrLongAnswer.Error())},
+		{machine.ErrResponseTooLarge, status.Error(codes.ResourceExhausted, "muster: "+machine.ErrResponseTooLarge.Error())},
 
 		{lease.ErrNotFound, rpctypes.ErrGRPCLeaseNotFound},
 		{node.ErrLeaseNotFound, rpctypes.ErrGRPCLeaseNotFound},

@@ -90,7 +90,7 @@ func (n *fakeNode) Propose(_ context.Context, kind machine.Kind, body []byte, us
 	n.index++
 	res := n.m.Apply(n.index, fakeTerm, cmd.AppendTo(nil), true)
 	n.m.EndEntry(n.index, fakeTerm)
-	n.m.LeaseEffects()
+	n.m.TakeLeaseEffects()
 	v := n.m.Publish()
 	n.view.Store(v)
 	n.hub.Notify(v.KV.Rev(), n.m.TakeEvents())

@@ -59,7 +59,7 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	if r.Action == pb.AlarmRequest_GET {
 		return &pb.AlarmResponse{Header: m.header(), Alarms: m.alarms(r.Alarm)}, nil
 	}
-	if err := m.node.View().Auth.Admin(access.From(ctx).User); err != nil {
+	if err := m.node.View().Auth.CheckAdmin(access.From(ctx).User); err != nil {
 		return nil, toStatus(err)
 	}
 	resp := new(pb.AlarmResponse)
@@ -82,7 +82,7 @@ func (m *maintenanceServer) Defragment(context.Context, *pb.DefragmentRequest) (
 // take any alarm for a member that isn't well, and AlarmSuspect says that others are not: only who asks for it is told.
 func (m *maintenanceServer) alarms(kind pb.AlarmType) []*pb.AlarmMember {
 	var all []*pb.AlarmMember
-	for _, a := range m.node.View().Told(time.Now()) {
+	for _, a := range m.node.View().ReportedAlarms(time.Now()) {
 		if a.Type == kind || kind == pb.AlarmType_NONE && a.Type != machine.AlarmSuspect {
 			all = append(all, &pb.AlarmMember{MemberID: a.Member, Alarm: a.Type})
 		}

@@ -47,7 +47,7 @@ func (l allowing) Accept() (net.Conn, error) {
 // bounded returns account, or budget.Unbounded for a caller who may do anything to the cluster:
 // root, and everybody without authentication.
 func (l *limits) bounded(account string) string {
-	if state := l.guard.node.View().Auth; !state.Enabled || state.Admin(account) == nil {
+	if state := l.guard.node.View().Auth; !state.Enabled || state.CheckAdmin(account) == nil {
 		return budget.Unbounded
 	}
 	return account

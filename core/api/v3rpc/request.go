@@ -202,7 +202,7 @@ type txnRequest struct {
 func (r *txnRequest) unmarshalWire(data mem.BufferSlice) error {
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
-	if r.tooHeavy = machine.WeighTxn(buf.ReadOnlyData(), r.maxOps); r.tooHeavy != nil {
+	if r.tooHeavy = machine.CheckTxnCost(buf.ReadOnlyData(), r.maxOps); r.tooHeavy != nil {
 		return nil
 	}
 	return proto.Unmarshal(buf.ReadOnlyData(), &r.TxnRequest)

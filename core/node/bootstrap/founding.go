@@ -93,7 +93,7 @@ func (f *Founder) Sought(ctx context.Context, self, clusterID uint64, urls []str
 		}
 		why := fmt.Sprintf("member %s (%q) belongs to cluster %s; here it founded another one, %s, by its first command, which is out of date; %s "+
 			"(a new cluster on these peer URLs needs another --initial-cluster-token)",
-			membership.FormatID(self), f.cfg.Name, membership.FormatID(info.ClusterID), membership.FormatID(clusterID), membership.ReplaceBy(info.Members, self, f.cfg.Name))
+			membership.FormatID(self), f.cfg.Name, membership.FormatID(info.ClusterID), membership.FormatID(clusterID), membership.ReplacementHint(info.Members, self, f.cfg.Name))
 		return errors.Join(fmt.Errorf("%w: %s", join.ErrLostData, why), f.note(why))
 	}
 	return nil
@@ -101,7 +101,7 @@ func (f *Founder) Sought(ctx context.Context, self, clusterID uint64, urls []str
 
 // Begin makes a founding member: its first checkpoint holds the initial members, and its log starts right after it, at datadir.FirstPosition.
 func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Config, ckpts *checkpoint.Dir) (*machine.Machine, error) {
-	members, self, _, err := membership.Founders(cfg.InitialCluster, token, cfg.Name)
+	members, self, _, err := membership.InitialMembers(cfg.InitialCluster, token, cfg.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -20,14 +20,14 @@ import (
 func TestAFoundingMemberThatLostItsDataIsRefused(t *testing.T) {
 	t.Parallel()
 	cluster := map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}, "c": {"http://c:1"}}
-	members, self, clusterID, err := membership.Founders(cluster, "t", "a")
+	members, self, clusterID, err := membership.InitialMembers(cluster, "t", "a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	i := slices.IndexFunc(members, func(m membership.Member) bool { return m.ID == self })
 	named := slices.Clone(members)
 	named[i].Name = "a"
-	old, _, oldID, err := membership.Founders(cluster, "older", "a")
+	old, _, oldID, err := membership.InitialMembers(cluster, "older", "a")
 	if err != nil {
 		t.Fatal(err)
 	}

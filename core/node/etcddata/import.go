@@ -48,7 +48,7 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64
 	if err != nil {
 		return 0, err
 	}
-	if _, _, _, err := membership.Founders(cfg.InitialCluster, cfg.Token, cfg.Name); err != nil {
+	if _, _, _, err := membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name); err != nil {
 		return 0, err
 	}
 	// In the directory itself, which may be a volume of its own: what is around it need not have room.
@@ -111,7 +111,7 @@ func applyEtcd(m *machine.Machine, e *raftpb.Entry, now time.Time) error {
 	c := machine.Command{
 		Kind: kind, ID: 1, Member: 1, User: r.GetHeader().GetUsername(), AuthRevision: r.GetHeader().GetAuthRevision(), Time: now.UnixNano(), Body: body,
 	}
-	if res := m.Apply(e.GetIndex(), e.GetTerm(), c.AppendTo(nil), false); machine.Fatal(res.Err) {
+	if res := m.Apply(e.GetIndex(), e.GetTerm(), c.AppendTo(nil), false); machine.IsFatal(res.Err) {
 		return res.Err
 	}
 	return nil

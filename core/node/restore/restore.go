@@ -87,7 +87,7 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 	if len(cfg.InitialCluster) == 0 {
 		return 0, ErrNoMembers
 	}
-	members, self, clusterID, err := membership.Founders(cfg.InitialCluster, cfg.Token, cfg.Name)
+	members, self, clusterID, err := membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name)
 	if err != nil {
 		return 0, err
 	}
@@ -96,7 +96,7 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 		return 0, err
 	}
 	defer src.Close() //nolint:errcheck // it was only read
-	m, err := machine.Refound(cfg.Machine, src, opts.BumpRevision, opts.MarkCompacted, members...)
+	m, err := machine.RestoreAsNewCluster(cfg.Machine, src, opts.BumpRevision, opts.MarkCompacted, members...)
 	if err != nil {
 		return 0, fmt.Errorf("snapshot %s: %w", file, err)
 	}

@@ -96,7 +96,7 @@ func ReadStatus(fs vfs.FS, file string) (Status, error) {
 		return Status{}, err
 	}
 	defer r.Close()
-	if r.Frayed() {
+	if r.HasPartialTail() {
 		return Status{}, fmt.Errorf("%s: %w", file, ErrCutShort)
 	}
 	st := Status{TotalSize: r.Size(), Verified: r.HasDigest()}
@@ -217,7 +217,7 @@ func Open(fs vfs.FS, file string, skipHash bool) (File, error) {
 			return File{}, err
 		}
 		switch {
-		case r.Frayed():
+		case r.HasPartialTail():
 			err = ErrCutShort
 		case !r.HasDigest():
 			err = ErrNoDigest

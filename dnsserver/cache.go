@@ -11,34 +11,34 @@ import (
 )
 
 const (
-	// redrawAfter is how many uses a packed, hence fixed, random choice is given before it
-	// is drawn anew; more for many records, since drawing costs by their number.
+	// redrawAfter is the number of times that a packed random selection is reused before it is
+	// drawn again. Large record sets are reused more often, because drawing costs more.
 	redrawAfter = 256
-	// entryOverhead is roughly what an entry costs beside its bytes.
+	// entryOverhead is the approximate size of an entry without its key and records.
 	entryOverhead = 256
 	maxNegative   = 4096
 )
 
-// entry is an answer ready to be copied.
+// An entry is a cached answer in wire format.
 type entry struct {
-	gen   uint64 // of the snapshot the entry was last checked against
+	gen   uint64 // generation of the snapshot that the entry was last validated against
 	basis answer.Basis
 	rcode uint8
-	// outside is the answer's (see answer.Answer.Outside).
+	// outside is a copy of answer.Answer.Outside.
 	outside string
-	// far lists the data centres whose copies the answer was made from.
-	far []string
-	// retainedSince and unheardSince are the answer's.
+	// remoteDCs lists the data centres whose replicas the answer was built from.
+	remoteDCs []string
+	// retainedSince and unheardSince are copied from answer.Answer.
 	retainedSince, unheardSince time.Time
 
-	// A fixed message: all after the question, with the header's counts.
+	// A fixed answer: the message after the question section, and the header's record counts.
 	body       []byte
 	an, ns, ar uint16
 	truncated  bool
-	serial     int // where in body the SOA's serial is, -1 if none
-	uses       int // left until it must be drawn anew, -1 for ever
+	serial     int // offset of the SOA serial in body, or -1
+	uses       int // uses left before the records are drawn again, or -1 for no limit
 
-	// Or a set of addresses: records of stride bytes each, drawn from at each use.
+	// Alternatively, an address set: records of stride bytes each, sampled on every use.
 	records []byte
 	stride  int
 	sampler *answer.Sampler
@@ -52,8 +52,8 @@ func (e *entry) cost(key string) int {
 	return n
 }
 
-// cache maps lower-cased wire name, type and size class to entries. It belongs to one
-// responder.
+// A cache maps a lower-case wire name, query type and size class to an entry. Each responder has
+// its own cache.
 type cache struct {
 	positive map[string]*entry
 	negative map[string]*entry
@@ -65,7 +65,7 @@ func newCache(maxBytes int) cache {
 	return cache{positive: map[string]*entry{}, negative: map[string]*entry{}, maxBytes: maxBytes}
 }
 
-// get finds an entry. The conversions don't allocate.
+// get returns the entry for key, or nil. The string conversions do not allocate.
 func (c *cache) get(key []byte) *entry {
 	if e := c.positive[string(key)]; e != nil {
 		return e
@@ -104,11 +104,11 @@ func (c *cache) remove(key []byte) {
 	delete(c.negative, string(key))
 }
 
-// newEntry makes an entry of an answer, packed so that message and question take at most
-// limit bytes. scratch holds at least that many.
+// newEntry packs a into an entry whose message, including the question, takes at most limit bytes.
+// scratch must hold at least limit bytes.
 func newEntry(a *answer.Answer, q answer.Question, limit int, scratch []byte, pick []int32, rnd *rand.Rand) (*entry, error) {
 	s := a.Sampler()
-	if e := addressSet(a, s); e != nil {
+	if e := newAddressEntry(a, s); e != nil {
 		return e, nil
 	}
 	if a.Ordered {
@@ -123,7 +123,7 @@ func newEntry(a *answer.Answer, q answer.Question, limit int, scratch []byte, pi
 		return nil, err
 	}
 	e := &entry{
-		basis: a.Basis, rcode: uint8(a.Rcode), outside: a.Outside, far: a.Far, retainedSince: a.RetainedSince, unheardSince: a.UnheardSince,
+		basis: a.Basis, rcode: uint8(a.Rcode), outside: a.Outside, remoteDCs: a.Far, retainedSince: a.RetainedSince, unheardSince: a.UnheardSince,
 		body: append([]byte(nil), scratch[p.Question:p.Len]...),
 		an:   p.Answers, ns: p.Authority, ar: p.Additional,
 		truncated: p.Truncated, serial: -1, uses: -1,
@@ -137,9 +137,9 @@ func newEntry(a *answer.Answer, q answer.Question, limit int, scratch []byte, pi
 	return e, nil
 }
 
-// addressSet makes an entry of an answer that is nothing but A or AAAA records, nil of any
-// other. Their owner is a pointer at the question's name.
-func addressSet(a *answer.Answer, s *answer.Sampler) *entry {
+// newAddressEntry returns an entry for an answer that has only A or AAAA records, and nil for any
+// other answer. The records' owner name is a compression pointer to the question.
+func newAddressEntry(a *answer.Answer, s *answer.Sampler) *entry {
 	if len(a.Records) == 0 || len(a.Chain) > 0 || len(a.Authority) > 0 || a.Glue != nil {
 		return nil
 	}
@@ -163,13 +163,13 @@ func addressSet(a *answer.Answer, s *answer.Sampler) *entry {
 		records = append(records, data...)
 	}
 	return &entry{
-		basis: a.Basis, far: a.Far, records: records, stride: len(records) / len(a.Records),
+		basis: a.Basis, remoteDCs: a.Far, records: records, stride: len(records) / len(a.Records),
 		sampler: s, serial: -1, uses: -1, retainedSince: a.RetainedSince, unheardSince: a.UnheardSince,
 	}
 }
 
-// revise brings an entry up to a newer snapshot in which its basis holds.
-func (e *entry) revise(gen uint64, rev int64) {
+// revalidate marks the entry as valid for a newer snapshot, and updates its SOA serial.
+func (e *entry) revalidate(gen uint64, rev int64) {
 	e.gen = gen
 	if e.serial >= 0 {
 		binary.BigEndian.PutUint32(e.body[e.serial:], answer.Serial(rev))

@@ -16,70 +16,75 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 )
 
-// Source is where answers come from; *catalog.Catalog is one.
+// A Source provides the catalog snapshots that answers are built from. *catalog.Catalog implements
+// it.
 type Source interface {
-	// Snapshot is the newest state, nil until the first sync.
+	// Snapshot returns the latest snapshot, or nil before the first sync.
 	Snapshot() *catalog.Snapshot
-	// Staleness is 0 while the store is in reach, else how long it hasn't been.
+	// Staleness returns how long the store has been unreachable, or 0 if it is reachable.
 	Staleness() time.Duration
 }
 
-// Config is a server's configuration. Only Source is required.
+// Config configures a Server. Only Source is required.
 type Config struct {
-	// Listen is the address of UDP and TCP, "127.0.0.1:8600" if empty. Port 0 takes a
-	// free one.
+	// Listen is the UDP and TCP listen address. The default is "127.0.0.1:8600". Port 0 selects a
+	// free port.
 	Listen string
-	// UDP and TCP, if both are set, are bound sockets to serve instead of Listen, such as those that a service manager keeps open
-	// across restarts. Close closes them.
+	// UDP and TCP, if both are set, are bound sockets to serve instead of Listen, such as sockets
+	// that a service manager keeps open across restarts. Server.Close closes them.
 	UDP *net.UDPConn
 	TCP *net.TCPListener
-	// Records, if set, has the names that aren't services.
+	// Records, if set, provides the stored records: names that are not services.
 	Records *records.Follower
-	// Zone is the zone answered for, "muster.internal." if empty.
+	// Zone is the zone that the server is authoritative for. The default is "muster.internal.".
 	Zone string
-	// Advertise is the addresses given for the name server ns.dns.<zone>. If empty it is
-	// Listen's, unless that is the wildcard address, which nobody can ask.
+	// Advertise lists the addresses returned for the name server ns.dns.<zone>. The default is the
+	// listen address, unless that is a wildcard address.
 	Advertise []netip.Addr
-	// Source is the catalog.
+	// Source provides the service catalog.
 	Source Source
 	// RecordsStaleness, if set, returns the age of Records while they are not current, otherwise 0.
 	// Without it they count as current whenever Source is.
 	RecordsStaleness func() time.Duration
-	// MaxStale is how long answers go on without the store; 0 means 24 h.
+	// MaxStale is how long the server keeps answering while the store is unreachable. Zero means 24
+	// hours.
 	MaxStale time.Duration
-	// TTL and NegativeTTL in whole seconds and MaxAnswers, MaxSRV are the defaults of
-	// package answer if 0.
+	// TTL and NegativeTTL must be whole seconds. For these and for MaxAnswers and MaxSRV, zero
+	// selects the default of [answer.Config].
 	TTL, NegativeTTL   time.Duration
 	MaxAnswers, MaxSRV int
 
-	// Forward is other resolvers, asked about names outside Zone; nobody is if empty. Only
-	// clients in Networks may have them asked.
+	// Forward lists the upstream resolvers for names outside Zone. If it is empty, forwarding is
+	// disabled. Only queries from clients in Networks are forwarded.
 	Forward []netip.AddrPort
-	// Networks are the own ones; nil means loopback, link-local and private addresses, and 100.64.0.0/10. No
-	// network that could be the world's is taken.
+	// Networks lists the trusted client networks. Nil means loopback, link-local and private
+	// addresses, and 100.64.0.0/10. Public networks larger than /8 (IPv4) or /16 (IPv6) are
+	// rejected.
 	Networks []netip.Prefix
-	// RateLimit bounds the replies a second over UDP to each /24 or /56 outside Networks, but for clients that show a
-	// cookie of this server's. 0 means 200, a negative number no limit.
+	// RateLimit is the maximum number of UDP replies per second to each /24 or /56 outside
+	// Networks. Clients that present a valid server cookie are exempt. Zero means 200, and a
+	// negative value disables the limit.
 	RateLimit int
 
-	// Loops is the number of UDP sockets, each with a goroutine; 0 means GOMAXPROCS.
+	// Loops is the number of UDP sockets, each served by one goroutine. Zero means GOMAXPROCS.
 	Loops int
-	// CacheBytes bounds each loop's packed answers; 0 means 32 MiB.
+	// CacheBytes limits the size of each loop's answer cache. Zero means 32 MiB.
 	CacheBytes int
-	// TCPConns and TCPConnsPerIP bound open TCP connections, all and of one address; 0
-	// means 1024 and 256. TCPIdle is how long one may take to send its next query or to
-	// take in an answer; 0 means 10 s.
+	// TCPConns and TCPConnsPerIP limit the open TCP connections in total and per client address.
+	// Zero means 1024 and 256. TCPIdle is how long a client may take to send its next query or to
+	// read an answer. Zero means 10 seconds.
 	TCPConns, TCPConnsPerIP int
 	TCPIdle                 time.Duration
 
-	// Logger may be nil, which discards. Registerer may be nil: no metrics.
+	// If Logger is nil, logs are discarded. If Registerer is nil, no metrics are registered.
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
-	// Seed gives the loops' random numbers their seeds; nil means a cryptographic source.
+	// Seed returns seeds for the loops' random number generators. If it is nil, crypto/rand is
+	// used.
 	Seed func() uint64
 }
 
-// ErrConfig is wrapped by the errors of a Config that can't work.
+// ErrConfig is wrapped by errors that report an invalid Config.
 var ErrConfig = errors.New("dnsserver: bad configuration")
 
 func (cfg *Config) setDefaults() {
@@ -90,7 +95,7 @@ func (cfg *Config) setDefaults() {
 		cfg.MaxStale = 24 * time.Hour
 	}
 	if cfg.Networks == nil {
-		cfg.Networks = ownNetworks
+		cfg.Networks = defaultNetworks
 	}
 	if cfg.RateLimit == 0 {
 		cfg.RateLimit = 200
@@ -115,21 +120,21 @@ func (cfg *Config) setDefaults() {
 	}
 }
 
-// Validate names the first field that can't work, and the remedy.
+// Validate returns an error that describes the first invalid field and how to correct it.
 func (cfg *Config) Validate() error {
 	switch {
 	case cfg.Source == nil:
-		return fmt.Errorf("%w: Source is missing: give it a catalog", ErrConfig)
+		return fmt.Errorf("%w: Source is missing: set it to a catalog", ErrConfig)
 	case (cfg.UDP == nil) != (cfg.TCP == nil):
 		return fmt.Errorf("%w: only one of UDP and TCP is set: set both, or use Listen", ErrConfig)
 	case cfg.MaxStale < 0:
-		return fmt.Errorf("%w: MaxStale is %v: use 0 for 24h, or a positive time", ErrConfig, cfg.MaxStale)
+		return fmt.Errorf("%w: MaxStale is %v: use 0 for 24h, or a positive duration", ErrConfig, cfg.MaxStale)
 	case cfg.Loops < 0 || cfg.CacheBytes < 0 || cfg.TCPConns < 0 || cfg.TCPConnsPerIP < 0 || cfg.TCPIdle < 0:
-		return fmt.Errorf("%w: Loops, CacheBytes, TCPConns, TCPConnsPerIP and TCPIdle can't be negative: use 0 for the default", ErrConfig)
+		return fmt.Errorf("%w: Loops, CacheBytes, TCPConns, TCPConnsPerIP and TCPIdle must not be negative: use 0 for the default", ErrConfig)
 	}
 	for _, ttl := range []time.Duration{cfg.TTL, cfg.NegativeTTL} {
 		if ttl < 0 || ttl%time.Second != 0 || ttl > (1<<31-1)*time.Second {
-			return fmt.Errorf("%w: a TTL of %v: use whole seconds", ErrConfig, ttl)
+			return fmt.Errorf("%w: invalid TTL %v: use whole seconds", ErrConfig, ttl)
 		}
 	}
 	for _, n := range cfg.Networks {
@@ -139,20 +144,20 @@ func (cfg *Config) Validate() error {
 	}
 	for _, f := range cfg.Forward {
 		if !f.IsValid() || f.Port() == 0 || f.Addr().Unmap().IsUnspecified() {
-			return fmt.Errorf("%w: Forward has %v: use a resolver's address and port, such as 192.0.2.1:53", ErrConfig, f)
+			return fmt.Errorf("%w: invalid Forward address %v: use a resolver's address and port, such as 192.0.2.1:53", ErrConfig, f)
 		}
 	}
 	if cfg.Listen != "" {
-		if _, err := listenAddr(cfg.Listen); err != nil {
+		if _, err := parseListenAddr(cfg.Listen); err != nil {
 			return err
 		}
 	}
-	_, err := cfg.zone(netip.AddrPort{})
+	_, err := cfg.newZone(netip.AddrPort{})
 	return err
 }
 
-// zone is the zone as served on addr.
-func (cfg *Config) zone(addr netip.AddrPort) (*answer.Zone, error) {
+// newZone returns the zone for a server that listens on addr.
+func (cfg *Config) newZone(addr netip.AddrPort) (*answer.Zone, error) {
 	addrs := cfg.Advertise
 	if len(addrs) == 0 && addr.IsValid() && !addr.Addr().IsUnspecified() {
 		addrs = []netip.Addr{addr.Addr()}
@@ -168,8 +173,8 @@ func (cfg *Config) zone(addr netip.AddrPort) (*answer.Zone, error) {
 	return z, nil
 }
 
-// listenAddr parses "ip:port" or ":port".
-func listenAddr(s string) (netip.AddrPort, error) {
+// parseListenAddr parses "ip:port" or ":port".
+func parseListenAddr(s string) (netip.AddrPort, error) {
 	full := s
 	if len(s) > 0 && s[0] == ':' {
 		full = "[::]" + s
@@ -181,8 +186,8 @@ func listenAddr(s string) (netip.AddrPort, error) {
 	return addr, nil
 }
 
-// ParseForward reads resolvers as they are given to a command: IP addresses, with port 53 if
-// they have none.
+// ParseForward parses command-line values for Config.Forward. Each is an IP address with an
+// optional port, which defaults to 53.
 func ParseForward(list []string) ([]netip.AddrPort, error) {
 	var out []netip.AddrPort
 	for _, s := range list {
@@ -192,20 +197,20 @@ func ParseForward(list []string) ([]netip.AddrPort, error) {
 		}
 		addr, err := netip.ParseAddrPort(s)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %q isn't a resolver: use IP addresses such as 192.0.2.1 or 192.0.2.1:5353", ErrConfig, s)
+			return nil, fmt.Errorf("%w: %q is not a resolver address: use IP addresses such as 192.0.2.1 or 192.0.2.1:5353", ErrConfig, s)
 		}
 		out = append(out, addr)
 	}
 	return out, nil
 }
 
-// ParseNetworks reads Config.Networks likewise; of an empty list it makes nil.
+// ParseNetworks parses CIDR prefixes for Config.Networks. It returns nil for an empty list.
 func ParseNetworks(list []string) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, s := range list {
 		n, err := netip.ParsePrefix(s)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %q isn't a network: use one such as 10.0.0.0/8", ErrConfig, s)
+			return nil, fmt.Errorf("%w: %q is not a network: use a CIDR prefix such as 10.0.0.0/8", ErrConfig, s)
 		}
 		if err := checkNetwork(n); err != nil {
 			return nil, err

@@ -37,7 +37,7 @@ func TestTheNameServerHasAnAddressThatCanBeAsked(t *testing.T) {
 		advertised []netip.Addr
 		want       string
 	}{{"192.0.2.1:53", nil, " 192.0.2.1"}, {"0.0.0.0:53", nil, ""}, {"192.0.2.1:53", []netip.Addr{stranger}, " 203.0.113.7"}} {
-		z, err := (&Config{Advertise: c.advertised}).zone(netip.MustParseAddrPort(c.listen))
+		z, err := (&Config{Advertise: c.advertised}).newZone(netip.MustParseAddrPort(c.listen))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,54 +1,56 @@
-// Package dnsserver answers DNS questions about services over UDP and TCP from a
-// watched catalog; no query ever reaches the store.
+// Package dnsserver answers DNS queries about services over UDP and TCP from a watched catalog.
+// Queries never reach the store.
 //
-// Open starts a Server; Config.Source is the catalog it reads. What is answered is
-// package answer's decision; this package moves bytes, remembers packed answers, and
-// refuses what isn't a plain question.
+// [Open] starts a [Server] that reads the catalog in Config.Source. Package answer decides the
+// content of each answer. This package handles the transports, caches packed answers and rejects
+// unsupported messages.
 //
-// # Two ways through
+// # Fast and slow paths
 //
-// A plain query (one question of class IN, at most an OPT without surprises) is parsed
-// in place. Its lower-cased name and type are the key of a map from which a packed answer
-// is copied, id, flags, the asker's own spelling of the name and OPT patched in. Sets of
-// addresses are kept whole and shuffled or sampled at each query. Nothing is allocated.
-// Everything else (other sections, options, garbage) is unpacked by miekg/dns first and
-// then takes the same way, or is refused.
+// A plain query (one question of class IN and at most an OPT record with a cookie) is parsed in
+// place. Its lower-case name and type select a packed answer, which is copied and patched with the
+// ID, the flags, the client's spelling of the name and the OPT record. Address sets are cached
+// whole, and shuffled or sampled for each query. This path does not allocate. Any other message is
+// first unpacked by miekg/dns, and then either takes the same path or is rejected.
 //
-// The map belongs to one loop, so it has no lock. An entry remembers which services it was
-// made from and outlives a new snapshot in which those didn't change; negative answers
-// are kept in a map of their own, so that a flood of made-up names can't push out the
-// names in use. Both are bounded and simply emptied when full.
+// Each loop has its own cache, so the cache needs no lock. An entry records the services that it
+// was built from, and stays valid in later snapshots in which they are unchanged. Negative answers
+// have a separate map, so that a flood of random names cannot evict the names in use. Both maps are
+// bounded, and are emptied when full.
 //
-// # Names of others, and strangers
+// # Forwarding and rate limiting
 //
-// Config.Forward names resolvers that are asked about names outside the zone, and complete what a
-// CNAME of ours begins: package forward does it, and remembers. Such a query leaves the loop as an errand, of
-// which a bounded number is under way. Only Config.Networks may have others asked.
+// Config.Forward lists upstream resolvers, which resolve names outside the zone and the external
+// targets of CNAME records. Package forward sends those queries and caches the replies. Forwarded
+// queries run outside the loop, and their number is bounded. Only clients in Config.Networks may
+// use forwarding.
 //
-// Who isn't in one of them gets no more than RateLimit replies a second over UDP to his /24 or /56: an address there may be
-// forged, and what is sent to it an attack on whose it is. Every second query beyond that is answered with TC, since TCP proves
-// an address, as does a cookie of ours (RFC 7873, RFC 9018).
+// Other clients get at most RateLimit UDP replies per second for each /24 or /56, because a UDP
+// source address can be spoofed to direct replies at a victim. Over the limit, every second query
+// gets an empty reply with the TC bit. The client can then prove its address by using TCP or a
+// server cookie (RFC 7873, RFC 9018).
 //
 // # Concurrency
 //
-// One goroutine for each UDP socket (one a GOMAXPROCS, sharing the port through
-// SO_REUSEPORT), none for a packet but an errand; one accepting TCP, one for each TCP connection, their
-// number bounded. Open starts them, Close stops and awaits them. A TCP connection takes
-// one of a few responders under its lock, never across I/O.
+// One goroutine serves each UDP socket. By default there are GOMAXPROCS sockets, which share the
+// port through SO_REUSEPORT. A UDP query gets its own goroutine only if it is forwarded. One
+// goroutine accepts TCP connections, whose number is bounded, and one serves each connection. Open
+// starts the goroutines, and Close stops them and waits. TCP connections share a few responders,
+// whose locks are never held during I/O.
 //
 // # Invariants
 //
-//   - A message from outside can't make the server panic, nor make it answer more than the
-//     limit: 512 bytes without EDNS, else the client's size but at most 1232, below 64 KiB
-//     over TCP. The bit TC is set if and only if a record of the answer is missing.
+//   - No message makes the server panic or exceed the size limit: 512 bytes without EDNS, the
+//     client's size up to 1232 bytes with EDNS, and less than 64 KiB over TCP. The TC bit is set if
+//     and only if an answer record was omitted.
 //   - The question is echoed byte for byte.
-//   - Before the first sync there are no answers and no denials: SERVFAIL (EDE 14).
-//   - With the store lost, answers go on, marked stale (EDE 3, or 19 for NXDOMAIN), for
-//     MaxStale; then SERVFAIL.
+//   - Before the first sync, the server returns SERVFAIL (EDE 14), never a negative answer.
+//   - While the store is unreachable, answers are marked stale (EDE 3, or 19 for NXDOMAIN). After
+//     MaxStale the server returns SERVFAIL.
 //
-// # Refusals
+// # Rejected messages
 //
-// Responses (QR) are dropped. Other opcodes are NOTIMP, classes other than IN, names of
-// others (EDE 20) unless they are forwarded, zone transfers and signed messages REFUSED, EDNS versions above 0
-// BADVERS, several questions or OPTs FORMERR.
+// Responses (QR) are dropped. Opcodes other than QUERY get NOTIMP. Classes other than IN, zone
+// transfers, signed messages and external names that are not forwarded (EDE 20) get REFUSED. EDNS
+// versions above 0 get BADVERS. Multiple questions or OPT records get FORMERR.
 package dnsserver

@@ -78,7 +78,7 @@ func loop(t testing.TB, src Source, tcp bool) *responder {
 	t.Helper()
 	cfg := Config{Source: src, Advertise: []netip.Addr{netip.MustParseAddr("192.0.2.53")}}
 	cfg.setDefaults()
-	z, err := cfg.zone(netip.AddrPort{})
+	z, err := cfg.newZone(netip.AddrPort{})
 	if err != nil {
 		t.Fatal(err)
 	}

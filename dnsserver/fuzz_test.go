@@ -212,7 +212,7 @@ func questionLen(msg []byte) int {
 // parseAll parses the question of any message.
 func (q *query) parseAll(msg []byte) bool {
 	q.msg = msg
-	return q.question()
+	return q.parseQuestion()
 }
 
 // subset reports whether got, without repetition, is part of all.

@@ -63,8 +63,8 @@ func TestCookiesAreThoseOfRFC9018(t *testing.T) {
 		made := time.Unix(int64(binary.BigEndian.Uint32(want[12:])), 0)
 		ip := netip.MustParseAddr(c.client)
 		q := query{cookie: want[:8]}
-		if jar.renew(&q, ip, made) || hex.EncodeToString(q.answer[:]) != c.cookie {
-			t.Errorf("%s got %x, want %s", c.client, q.answer, c.cookie)
+		if jar.renew(&q, ip, made) || hex.EncodeToString(q.replyCookie[:]) != c.cookie {
+			t.Errorf("%s got %x, want %s", c.client, q.replyCookie, c.cookie)
 		}
 		q = query{cookie: want}
 		for _, at := range []struct {
@@ -80,7 +80,7 @@ func TestCookiesAreThoseOfRFC9018(t *testing.T) {
 			{-5 * time.Minute, false, false},
 		} {
 			known := jar.renew(&q, ip, made.Add(at.age))
-			if same := [24]byte(want) == q.answer; known != at.known || same != at.same {
+			if same := [24]byte(want) == q.replyCookie; known != at.known || same != at.same {
 				t.Errorf("%s after %v: known=%v same=%v", c.client, at.age, known, same)
 			}
 		}
@@ -161,9 +161,9 @@ func TestACookieAloneIsAnswered(t *testing.T) {
 }
 
 func TestHostsBehindACarriersNATBelongHere(t *testing.T) {
-	g := newGuard(&Config{Networks: ownNetworks}, rand.New(rand.NewPCG(1, 2)))
+	g := newGuard(&Config{Networks: defaultNetworks}, rand.New(rand.NewPCG(1, 2)))
 	for ip, own := range map[string]bool{"100.64.0.1": true, "100.127.255.254": true, "100.63.255.255": false, "100.128.0.1": false} {
-		if g.own(netip.MustParseAddr(ip)) != own {
+		if g.isTrusted(netip.MustParseAddr(ip)) != own {
 			t.Errorf("%s belongs here: %v", ip, !own)
 		}
 	}
@@ -185,13 +185,13 @@ func TestAnIPv6NetworkSharesARateThatIdlenessDoesNotRaise(t *testing.T) {
 	l, off, now := newLimiter(2), newLimiter(-1), time.Now()
 	for _, at := range []time.Time{now, now.Add(time.Hour)} {
 		for i, ip := range []string{"2001:db8::1", "2001:db8:0:ff::1", "2001:db8::2", "2001:db8:0:80::1"} {
-			if over := l.over(netip.MustParseAddr(ip), at); over != (i == 3) || off.over(stranger, at) {
+			if over := l.limitExceeded(netip.MustParseAddr(ip), at); over != (i == 3) || off.limitExceeded(stranger, at) {
 				t.Errorf("query %d is over the limit: %t", i, over)
 			}
 		}
 	}
 	// One other network may share its counter by chance, but not two.
-	if l.over(netip.MustParseAddr("2001:db8:0:100::1"), now) && l.over(netip.MustParseAddr("2001:db8:0:200::1"), now) {
+	if l.limitExceeded(netip.MustParseAddr("2001:db8:0:100::1"), now) && l.limitExceeded(netip.MustParseAddr("2001:db8:0:200::1"), now) {
 		t.Error("other networks share the rate")
 	}
 }

@@ -8,18 +8,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// counted are the types with a label of their own; all others are "other", since a
-// label made of what clients send would have no bound.
-var counted = [...]uint16{
+// labelledTypes lists the query types that have their own label value. All others are "other", so
+// that clients cannot create unlimited label values.
+var labelledTypes = [...]uint16{
 	dns.TypeA, dns.TypeAAAA, dns.TypeSRV, dns.TypeTXT, dns.TypeCNAME, dns.TypeNS,
 	dns.TypeSOA, dns.TypePTR, dns.TypeANY, dns.TypeHTTPS, dns.TypeMX,
 }
 
 const maxRcode = dns.RcodeBadVers
 
-// counters are one responder's: no two loops share a cache line's traffic.
+// counters holds the statistics of one responder. It is padded so that loops share no cache line.
 type counters struct {
-	replies                            [len(counted) + 1][maxRcode + 1]atomic.Uint64
+	replies                            [len(labelledTypes) + 1][maxRcode + 1]atomic.Uint64
 	dropped, truncated, built, limited atomic.Uint64
 	_                                  [64]byte
 }
@@ -28,7 +28,7 @@ func (c *counters) count(qtype uint16, rcode int) {
 	c.replies[typeIndex(qtype)][min(rcode, maxRcode)].Add(1)
 }
 
-// Answered is the number of UDP questions that got NOERROR or NXDOMAIN so far.
+// Answered returns the number of UDP queries answered with NOERROR or NXDOMAIN so far.
 func (s *Server) Answered() (n uint64) {
 	for _, c := range s.udpCounters {
 		for t := range c.replies {
@@ -39,12 +39,12 @@ func (s *Server) Answered() (n uint64) {
 }
 
 func typeIndex(qtype uint16) int {
-	for i, t := range counted {
+	for i, t := range labelledTypes {
 		if t == qtype {
 			return i
 		}
 	}
-	return len(counted)
+	return len(labelledTypes)
 }
 
 // collector sums the responders' counters when metrics are gathered.
@@ -52,7 +52,7 @@ type collector struct {
 	s *Server
 
 	responses, truncated, dropped, built *prometheus.Desc
-	limited, asked, unanswered           *prometheus.Desc
+	limited, forwarded, unanswered       *prometheus.Desc
 	revision, staleness, connections     *prometheus.Desc
 }
 
@@ -63,36 +63,36 @@ func newCollector(s *Server) *collector {
 	}
 	return &collector{
 		s:           s,
-		responses:   desc("responses_total", "Replies sent, by transport, type asked for and response code.", "proto", "type", "rcode"),
-		truncated:   desc("truncated_total", "Replies with the bit TC, whose client has to ask again over TCP.", "proto"),
-		dropped:     desc("dropped_total", "Messages not answered at all: responses, or shorter than a header.", "proto"),
-		built:       desc("answers_built_total", "Answers made from the index rather than copied from the cache of packed answers.", "proto"),
-		limited:     desc("limited_total", "Queries from networks that ask more often than the rate limit lets them, dropped or sent to TCP."),
-		asked:       desc("forwarded_total", "Questions that other resolvers were asked."),
-		unanswered:  desc("forward_failures_total", "Questions that no other resolver answered."),
-		revision:    desc("index_revision", "Revision of the index answered from, 0 before the first sync."),
+		responses:   desc("responses_total", "Replies sent, by transport, query type and response code.", "proto", "type", "rcode"),
+		truncated:   desc("truncated_total", "Replies with the TC bit set, which make the client retry over TCP.", "proto"),
+		dropped:     desc("dropped_total", "Messages dropped because they are responses or are shorter than a header.", "proto"),
+		built:       desc("answers_built_total", "Answers built from the index rather than copied from the cache of packed answers.", "proto"),
+		limited:     desc("limited_total", "Queries over the rate limit, which were dropped or redirected to TCP."),
+		forwarded:   desc("forwarded_total", "Queries forwarded to upstream resolvers."),
+		unanswered:  desc("forward_failures_total", "Forwarded queries that no upstream resolver answered."),
+		revision:    desc("index_revision", "Revision of the service index, or 0 before the first sync."),
 		staleness:   desc("index_staleness_seconds", "Time since the index was last known to be up to date with the store."),
 		connections: desc("tcp_connections", "Open TCP connections."),
 	}
 }
 
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.responses, c.truncated, c.dropped, c.built, c.limited, c.asked, c.unanswered, c.revision, c.staleness, c.connections} {
+	for _, d := range []*prometheus.Desc{c.responses, c.truncated, c.dropped, c.built, c.limited, c.forwarded, c.unanswered, c.revision, c.staleness, c.connections} {
 		ch <- d
 	}
 }
 
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
-	c.transport(ch, "udp", c.s.udpCounters)
-	c.transport(ch, "tcp", c.s.tcpCounters)
+	c.collectTransport(ch, "udp", c.s.udpCounters)
+	c.collectTransport(ch, "tcp", c.s.tcpCounters)
 	limited := uint64(0)
 	for _, n := range c.s.udpCounters {
 		limited += n.limited.Load()
 	}
 	ch <- prometheus.MustNewConstMetric(c.limited, prometheus.CounterValue, float64(limited))
 	if c.s.forward != nil {
-		asked, failed := c.s.forward.Counts()
-		ch <- prometheus.MustNewConstMetric(c.asked, prometheus.CounterValue, float64(asked))
+		forwarded, failed := c.s.forward.Counts()
+		ch <- prometheus.MustNewConstMetric(c.forwarded, prometheus.CounterValue, float64(forwarded))
 		ch <- prometheus.MustNewConstMetric(c.unanswered, prometheus.CounterValue, float64(failed))
 	}
 	rev := int64(0)
@@ -104,7 +104,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(c.connections, prometheus.GaugeValue, float64(c.s.connections()))
 }
 
-func (c *collector) transport(ch chan<- prometheus.Metric, proto string, all []*counters) {
+func (c *collector) collectTransport(ch chan<- prometheus.Metric, proto string, all []*counters) {
 	var truncated, dropped, built uint64
 	for _, n := range all {
 		truncated += n.truncated.Load()
@@ -114,25 +114,26 @@ func (c *collector) transport(ch chan<- prometheus.Metric, proto string, all []*
 	ch <- prometheus.MustNewConstMetric(c.truncated, prometheus.CounterValue, float64(truncated), proto)
 	ch <- prometheus.MustNewConstMetric(c.dropped, prometheus.CounterValue, float64(dropped), proto)
 	ch <- prometheus.MustNewConstMetric(c.built, prometheus.CounterValue, float64(built), proto)
-	for t := range len(counted) + 1 {
+	for t := range len(labelledTypes) + 1 {
 		label := "other"
-		if t < len(counted) {
-			label = dns.TypeToString[counted[t]]
+		if t < len(labelledTypes) {
+			label = dns.TypeToString[labelledTypes[t]]
 		}
 		for rcode := range maxRcode + 1 {
 			var sum uint64
 			for _, n := range all {
 				sum += n.replies[t][rcode].Load()
 			}
-			if sum > 0 || toldFromTheStart(rcode) {
+			if sum > 0 || alwaysExported(rcode) {
 				ch <- prometheus.MustNewConstMetric(c.responses, prometheus.CounterValue, float64(sum), proto, label, rcodeLabel(rcode))
 			}
 		}
 	}
 }
 
-// toldFromTheStart tells which codes are told of before there is an answer with them: a rate misses the first one otherwise.
-func toldFromTheStart(rcode int) bool {
+// alwaysExported reports whether the series for rcode is exported while it is still zero. Without
+// the zero sample, rate() would miss the first increment.
+func alwaysExported(rcode int) bool {
 	switch rcode {
 	case dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeServerFailure, dns.RcodeRefused:
 		return true
@@ -142,7 +143,7 @@ func toldFromTheStart(rcode int) bool {
 
 func rcodeLabel(rcode int) string {
 	if rcode == dns.RcodeBadVers {
-		return "BADVERS" // package dns knows 16 as BADSIG, its meaning in TSIG
+		return "BADVERS" // package dns names code 16 BADSIG, its meaning in TSIG
 	}
 	if s, ok := dns.RcodeToString[rcode]; ok {
 		return s

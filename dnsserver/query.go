@@ -11,24 +11,24 @@ import (
 
 const (
 	maxName = 255
-	// optSize is an OPT record without options; staleSize the option added while stale,
-	// cookieSize the one for who sent a cookie. optRoom is kept free for all of it.
+	// optSize is the size of an OPT record without options. staleSize and cookieSize are the sizes
+	// of the extended error and cookie options. optRoom is the space reserved for all three.
 	optSize    = 11
 	staleSize  = 6
 	cookieSize = 4 + clientCookie + serverCookie
 	optRoom    = optSize + staleSize + cookieSize
-	// plainUDP is the most a client without EDNS takes, maxUDP the most that is sent to
-	// any over UDP (what passes nearly every path unfragmented), maxTCP the length prefix's limit.
+	// plainUDP is the maximum reply size without EDNS. maxUDP is the maximum for any UDP reply; it
+	// avoids fragmentation on nearly every path. maxTCP is the limit of the TCP length prefix.
 	plainUDP = 512
 	maxUDP   = 1232
 	maxTCP   = 65535
 )
 
-// query is a message taken apart as far as answering needs.
+// A query holds the parts of a parsed message that are needed to answer it.
 type query struct {
 	msg []byte
-	// name is the question's name in wire form, as spelled; end is the end of the question
-	// in msg, 0 if there is none that can be echoed.
+	// name is the question's name in wire format and original case. end is the offset in msg at
+	// which the question ends, or 0 if there is no question to echo.
 	name   []byte
 	end    int
 	qtype  uint16
@@ -37,43 +37,43 @@ type query struct {
 	edns    bool
 	do      bool
 	version uint8
-	size    int // the client's UDP size, meaningful with edns
-	// cookie is the client's, with what follows it if the client has met us before; nil if it
-	// sent none. answer is the one for the reply.
-	cookie []byte
-	answer [clientCookie + serverCookie]byte
+	size    int // the client's UDP size; valid only if edns is set
+	// cookie is the client cookie, followed by any server cookie, or nil if the query has none.
+	// replyCookie is the cookie to send in the reply.
+	cookie      []byte
+	replyCookie [clientCookie + serverCookie]byte
 	// signed is set for TSIG and SIG(0).
 	signed bool
 }
 
-// verdict is what parsing found.
-type verdict uint8
+// A parseResult classifies a parsed message.
+type parseResult uint8
 
 const (
-	plain     verdict = iota // all is known
-	unusual                  // the question is known, the rest needs unpacking
-	probe                    // no question, but a cookie (RFC 7873 section 5.4)
-	drop                     // not to be answered at all
-	malformed                // FORMERR
-	notImp                   // another opcode
+	plain       parseResult = iota // fully parsed
+	needsUnpack                    // the question is parsed; the rest needs unpacking
+	cookieProbe                    // a cookie without a question (RFC 7873 section 5.4)
+	drop                           // gets no reply
+	malformed                      // FORMERR
+	notImp                         // unsupported opcode
 )
 
-// parse takes a message apart, without copying or allocating.
-func (q *query) parse(msg []byte) verdict {
+// parse parses msg without copying or allocating.
+func (q *query) parse(msg []byte) parseResult {
 	*q = query{msg: msg}
 	if len(msg) < answer.HeaderSize || msg[2]&0x80 != 0 {
 		return drop
 	}
 	counts := binary.BigEndian.Uint64(msg[4:]) // QD, AN, NS, AR
-	if counts>>48 == 1 && !q.question() {
+	if counts>>48 == 1 && !q.parseQuestion() {
 		return malformed
 	}
 	switch {
 	case msg[2]&0x78 != 0:
 		return notImp
 	case counts == 1:
-		if q.opt(answer.HeaderSize) == plain && q.cookie != nil {
-			return probe
+		if q.parseOPT(answer.HeaderSize) == plain && q.cookie != nil {
+			return cookieProbe
 		}
 		q.edns, q.cookie = false, nil
 		return malformed
@@ -82,22 +82,22 @@ func (q *query) parse(msg []byte) verdict {
 	case counts == 1<<48:
 		return plain // bytes after the question are ignored, as is customary
 	case counts == 1<<48|1:
-		return q.opt(q.end)
+		return q.parseOPT(q.end)
 	}
-	return unusual
+	return needsUnpack
 }
 
-// read takes a message apart wholly.
-func (q *query) read(msg []byte) verdict {
+// read parses msg completely, using the slow path if necessary.
+func (q *query) read(msg []byte) parseResult {
 	v := q.parse(msg)
-	if v == unusual {
+	if v == needsUnpack {
 		v = q.unpack()
 	}
 	return v
 }
 
-// question parses the one question and reports whether it is well-formed.
-func (q *query) question() bool {
+// parseQuestion parses the single question and reports whether it is well-formed.
+func (q *query) parseQuestion() bool {
 	off := answer.HeaderSize
 	for {
 		if off >= len(q.msg) {
@@ -108,7 +108,7 @@ func (q *query) question() bool {
 		if n == 0 {
 			break
 		}
-		// A pointer can't stand here: there is no earlier name to point at.
+		// A compression pointer is invalid here, because there is no earlier name.
 		if n > 63 || off+n-answer.HeaderSize >= maxName {
 			return false
 		}
@@ -124,22 +124,22 @@ func (q *query) question() bool {
 	return true
 }
 
-// opt parses an OPT at off that ends the message. Its only option may be a cookie, which
-// dig sends with every query.
-func (q *query) opt(off int) verdict {
+// parseOPT parses an OPT record at off that ends the message. The only option that it handles is a
+// cookie, which dig sends with every query.
+func (q *query) parseOPT(off int) parseResult {
 	o := q.msg[off:]
 	if len(o) < optSize || o[0] != 0 || binary.BigEndian.Uint16(o[1:]) != dns.TypeOPT {
-		return unusual
+		return needsUnpack
 	}
 	data := o[optSize:]
 	if int(binary.BigEndian.Uint16(o[9:])) != len(data) {
-		return unusual
+		return needsUnpack
 	}
 	if len(data) > 0 {
 		if len(data) < 4 || binary.BigEndian.Uint16(data) != dns.EDNS0COOKIE || int(binary.BigEndian.Uint16(data[2:])) != len(data)-4 {
-			return unusual
+			return needsUnpack
 		}
-		if !q.takeCookie(data[4:]) {
+		if !q.setCookie(data[4:]) {
 			return malformed
 		}
 	}
@@ -150,8 +150,8 @@ func (q *query) opt(off int) verdict {
 	return plain
 }
 
-// unpack reads the sections that parse left alone.
-func (q *query) unpack() verdict {
+// unpack parses the sections that parse skipped.
+func (q *query) unpack() parseResult {
 	var m dns.Msg
 	if err := m.Unpack(q.msg); err != nil {
 		return malformed
@@ -164,7 +164,7 @@ func (q *query) unpack() verdict {
 			q.edns, q.size, q.version, q.do = true, int(rr.UDPSize()), rr.Version(), rr.Do()
 			for _, o := range rr.Option {
 				if c, ok := o.(*dns.EDNS0_COOKIE); ok {
-					if data, err := hex.DecodeString(c.Cookie); err != nil || !q.takeCookie(data) {
+					if data, err := hex.DecodeString(c.Cookie); err != nil || !q.setCookie(data) {
 						q.edns = false
 						return malformed
 					}
@@ -181,7 +181,7 @@ func (q *query) unpack() verdict {
 	return plain
 }
 
-// limit is the largest message the client takes.
+// limit returns the size of the largest reply that the client accepts.
 func (q *query) limit(tcp bool) int {
 	switch {
 	case tcp:
@@ -192,9 +192,9 @@ func (q *query) limit(tcp bool) int {
 	return min(max(q.size, plainUDP), maxUDP)
 }
 
-// lower appends name to dst in lower case. A length byte is below 'A', so all bytes may be
-// treated alike.
-func lower(dst, name []byte) []byte {
+// appendLower appends name to dst in lower case. Length bytes are below 'A', so they need no
+// special handling.
+func appendLower(dst, name []byte) []byte {
 	for _, c := range name {
 		if 'A' <= c && c <= 'Z' {
 			c += 'a' - 'A'
@@ -204,9 +204,9 @@ func lower(dst, name []byte) []byte {
 	return dst
 }
 
-// text turns a lower-cased wire name into the dotted form that package answer takes: a byte
-// that no name of ours has becomes '?', so that it can't be taken for a dot.
-func text(name []byte) string {
+// dottedName converts a lower-case wire name to the dotted form that package answer expects. Bytes
+// that no served name contains become '?', so that they cannot be mistaken for dots.
+func dottedName(name []byte) string {
 	buf := make([]byte, 0, maxName)
 	for i := 0; name[i] != 0; {
 		n := int(name[i])

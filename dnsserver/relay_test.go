@@ -55,7 +55,7 @@ func TestAnotherResolversAnswerIsRelayedAsTheClientAsked(t *testing.T) {
 		r.forward = f
 		out := bytes.Repeat([]byte{0xff}, maxTCP)
 		reply := out[:r.serve(client, query, out)]
-		if e := r.errand; e != nil {
+		if e := r.forwarded; e != nil {
 			clear(query) // the loop reuses both buffers
 			clear(out)
 			theirs := *f.Ask(e.question)

@@ -14,31 +14,31 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 )
 
-// Size classes of cached messages, the last byte of their key.
+// Size classes of cached messages. The class is the last byte of the cache key.
 const (
 	classPlain byte = iota // 512 bytes, no OPT
 	classEDNS              // 1232 with room for the OPT
 	classTCP               // below 64 KiB with room for an OPT
 )
 
-// responder turns queries into replies. It belongs to one goroutine at a time.
+// A responder turns queries into replies. It is not safe for concurrent use.
 type responder struct {
 	zone     *answer.Zone
 	source   Source
-	records  *records.Follower // nil: none
+	records  *records.Follower // nil if stored records are not served
 	maxStale time.Duration
 	rnd      *rand.Rand
 	counters *counters
 	tcp      bool
 	guard    *guard
-	forward  *forward.Forwarder // nil: nobody else is asked
+	forward  *forward.Forwarder // nil if forwarding is disabled
 
 	cache   cache
 	snap    *catalog.Snapshot
-	stored  *records.Table // nil until it is known
+	stored  *records.Table // nil until the records are loaded
 	gen     uint64
 	stale   bool
-	age     time.Duration // in whole seconds, and as the text of the extended error
+	age     time.Duration // truncated to seconds; ageText is the extended error text
 	ageText string
 	expired bool
 	// recordsStaleness is Config.RecordsStaleness, and recordsAge its last result.
@@ -46,12 +46,12 @@ type responder struct {
 	recordsAge       time.Duration
 	started          time.Time
 
-	now     time.Time
-	own     bool    // the client is of the own networks
-	errand  *errand // what the query in hand waits for, nil if it is answered
-	slipped bool
+	now       time.Time
+	trusted   bool            // the client is in Config.Networks
+	forwarded *forwardedQuery // set if the current query must be forwarded
+	slipped   bool
 
-	// Scratch.
+	// Scratch space.
 	q    query
 	key  []byte
 	pick []int32
@@ -70,8 +70,8 @@ func newResponder(z *answer.Zone, cfg *Config, g *guard, f *forward.Forwarder, t
 	}
 }
 
-// sync takes the newest snapshot. It is called once for each batch of queries, after they
-// have arrived, so that a reply never shows less than was known when its query came.
+// sync loads the latest snapshot. It is called once per batch, after the queries have arrived, so
+// that a reply is never older than the state known when its query arrived.
 func (r *responder) sync() {
 	if snap := r.source.Snapshot(); snap != r.snap {
 		r.snap = snap
@@ -92,38 +92,39 @@ func (r *responder) sync() {
 	r.now = time.Now()
 }
 
-// serve answers one message from a client into out, which holds maxUDP or maxTCP bytes, and returns
-// the reply's length, 0 for none. If there is none because another resolver must be asked, r.errand says what.
+// serve writes the reply to msg into out, which must hold maxUDP or maxTCP bytes. It returns the
+// length of the reply, or 0 if there is none. If the query must be forwarded, serve returns 0 and
+// sets r.forwarded.
 func (r *responder) serve(from netip.Addr, msg, out []byte) int {
-	r.errand = nil
+	r.forwarded = nil
 	q := &r.q
 	v := q.read(msg)
 	if v == drop {
 		r.counters.dropped.Add(1)
 		return 0
 	}
-	r.own = r.guard.own(from)
-	known := q.cookie != nil && r.guard.cookies.renew(q, from, r.now)
-	if !r.own && !known && !r.tcp && r.guard.limiter.over(from, r.now) {
+	r.trusted = r.guard.isTrusted(from)
+	validCookie := q.cookie != nil && r.guard.cookies.renew(q, from, r.now)
+	if !r.trusted && !validCookie && !r.tcp && r.guard.limiter.limitExceeded(from, r.now) {
 		return r.slip(out)
 	}
 	switch {
 	case v == malformed:
-		return r.refuse(out, dns.RcodeFormatError, 0, "")
+		return r.replyEmpty(out, dns.RcodeFormatError, 0, "")
 	case v == notImp:
-		return r.refuse(out, dns.RcodeNotImplemented, 0, "")
+		return r.replyEmpty(out, dns.RcodeNotImplemented, 0, "")
 	case q.edns && q.version != 0:
-		return r.refuse(out, dns.RcodeBadVers, 0, "")
-	case v == probe:
-		return r.refuse(out, dns.RcodeSuccess, 0, "")
+		return r.replyEmpty(out, dns.RcodeBadVers, 0, "")
+	case v == cookieProbe:
+		return r.replyEmpty(out, dns.RcodeSuccess, 0, "")
 	case q.qclass != dns.ClassINET:
-		return r.refuse(out, dns.RcodeRefused, 0, "")
+		return r.replyEmpty(out, dns.RcodeRefused, 0, "")
 	case q.qtype == dns.TypeAXFR || q.qtype == dns.TypeIXFR:
-		return r.refuse(out, dns.RcodeRefused, dns.ExtendedErrorCodeProhibited, "zone transfer is not offered")
+		return r.replyEmpty(out, dns.RcodeRefused, dns.ExtendedErrorCodeProhibited, "zone transfer is not offered")
 	case q.signed:
-		return r.refuse(out, dns.RcodeRefused, dns.ExtendedErrorCodeNotSupported, "signed messages are not supported")
+		return r.replyEmpty(out, dns.RcodeRefused, dns.ExtendedErrorCodeNotSupported, "signed messages are not supported")
 	}
-	r.key = lower(r.key[:0], q.name)
+	r.key = appendLower(r.key[:0], q.name)
 	class := classPlain
 	switch {
 	case r.tcp:
@@ -134,8 +135,8 @@ func (r *responder) serve(from netip.Addr, msg, out []byte) int {
 	r.key = append(r.key, byte(q.qtype>>8), byte(q.qtype), class)
 
 	if r.snap != nil && !r.expired {
-		if e := r.current(); e != nil {
-			if n := r.reply(out, e); n > 0 || r.errand != nil {
+		if e := r.cachedEntry(); e != nil {
+			if n := r.reply(out, e); n > 0 || r.forwarded != nil {
 				return n
 			}
 		}
@@ -143,8 +144,8 @@ func (r *responder) serve(from netip.Addr, msg, out []byte) int {
 	return r.build(out, class)
 }
 
-// current finds the entry of r.key if it may still be used.
-func (r *responder) current() *entry {
+// cachedEntry returns the entry for r.key, or nil if it is missing or no longer valid.
+func (r *responder) cachedEntry() *entry {
 	e := r.cache.get(r.key)
 	if e == nil {
 		return nil
@@ -153,7 +154,7 @@ func (r *responder) current() *entry {
 		if !e.basis.Holds(r.snap) || !e.basis.HoldsStored(r.stored) {
 			return nil
 		}
-		e.revise(r.gen, r.snap.Rev())
+		e.revalidate(r.gen, r.snap.Rev())
 	}
 	if e.uses == 0 {
 		return nil
@@ -164,36 +165,36 @@ func (r *responder) current() *entry {
 	return e
 }
 
-// build answers what the cache can't: a name not seen before, one of another's zone, one
-// whose cached answer is used up or doesn't fit this client.
+// build handles a cache miss: the name is new or external, or its cached answer is used up or too
+// large for this client.
 func (r *responder) build(out []byte, class byte) int {
 	q := &r.q
-	name := text(r.key[:len(q.name)])
-	ours := r.zone.Contains(name)
-	stored := !ours && answer.IsStored(r.stored, name)
+	name := dottedName(r.key[:len(q.name)])
+	inZone := r.zone.Contains(name)
+	stored := !inZone && answer.IsStored(r.stored, name)
 	switch {
-	case !ours && !stored && !answer.IsReverse(name):
-		return r.foreign(out)
+	case !inZone && !stored && !answer.IsReverse(name):
+		return r.serveExternal(out)
 	case r.snap == nil:
-		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is not synced yet")
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is not synced yet")
 	case r.expired:
-		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is too old")
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "the service index is too old")
 	}
 	r.counters.built.Add(1)
 	question := answer.Question{Name: name, Type: q.qtype, Seed: r.rnd.Uint64(), Whole: r.tcp, Stored: r.stored}
 	var a *answer.Answer
-	if ours || stored {
+	if inZone || stored {
 		a = r.zone.Build(r.snap, question)
 	} else if a = r.zone.BuildReverse(r.snap, question); a == nil {
-		return r.foreign(out)
+		return r.serveExternal(out)
 	}
 	if a.Rcode == dns.RcodeServerFailure {
-		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable copy of that data centre")
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, "no usable copy of that data centre")
 	}
 	if len(a.Records) == 0 && len(a.Chain) == 0 && r.records != nil && r.stored == nil && a.Basis.UsesStored() {
 		return r.refuseUnreadRecords(out)
 	}
-	// Cached is what suits the class's usual client; another limit gets its own.
+	// Only answers packed for the class's usual size limit are cached.
 	usual := plainUDP
 	switch class {
 	case classEDNS:
@@ -203,18 +204,18 @@ func (r *responder) build(out []byte, class byte) int {
 	}
 	limit := min(usual, r.room())
 	e, err := newEntry(a, question, limit, r.pack, r.pick[:0], r.rnd)
-	if err != nil { // the question alone always fits, so only a bug comes here
-		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeOther, "the answer can't be packed")
+	if err != nil { // only a bug causes this, because the question always fits
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeOther, "cannot pack the answer")
 	}
-	e.revise(r.gen, r.snap.Rev())
+	e.revalidate(r.gen, r.snap.Rev())
 	if limit == usual || e.sampler != nil {
 		r.cache.put(r.key, e)
 	}
 	return r.reply(out, e)
 }
 
-// room is the most that header, question and records may take for this client. The room
-// for options is always kept, so that the answer doesn't change with them.
+// room returns the maximum size of header, question and records for this client. Space for EDNS
+// options is always reserved, so that the records do not depend on which options are sent.
 func (r *responder) room() int {
 	limit := r.q.limit(r.tcp)
 	if r.q.edns {
@@ -223,18 +224,19 @@ func (r *responder) room() int {
 	return limit
 }
 
-// reply copies an entry, or returns 0 if it doesn't fit this client.
+// reply writes the reply for e to out and returns its length. It returns 0 if the entry is too
+// large for this client or the query must be forwarded.
 func (r *responder) reply(out []byte, e *entry) int {
-	if why := r.tooOld(e); why != "" {
-		return r.refuse(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, why)
+	if reason := r.expiryReason(e); reason != "" {
+		return r.replyEmpty(out, dns.RcodeServerFailure, dns.ExtendedErrorCodeNotReady, reason)
 	}
-	if e.outside != "" && r.recursive() {
-		return r.complete(out, e)
+	if e.outside != "" && r.shouldForward() {
+		return r.completeUpstream(out, e)
 	}
-	return r.copyOut(out, e)
+	return r.writeEntry(out, e)
 }
 
-func (r *responder) copyOut(out []byte, e *entry) int {
+func (r *responder) writeEntry(out []byte, e *entry) int {
 	q := &r.q
 	room := r.room()
 	off := q.end
@@ -258,7 +260,7 @@ func (r *responder) copyOut(out []byte, e *entry) int {
 			if text = r.ageText; !r.stale || unheard > r.age {
 				text = "age " + unheard.Truncate(time.Second).String()
 			}
-			if off+len(text) > room { // it never displaces a record
+			if off+len(text) > room { // the text must not displace a record
 				text = ""
 			}
 			ede = dns.ExtendedErrorCodeStaleAnswer
@@ -270,12 +272,12 @@ func (r *responder) copyOut(out []byte, e *entry) int {
 		ar++
 	}
 	copy(out, q.msg[:2])
-	out[2] = 0x84 | q.msg[2]&0x01 // QR, AA, RD as asked
+	out[2] = 0x84 | q.msg[2]&0x01 // QR, AA; RD copied from the query
 	if truncated {
 		out[2] |= 0x02
 		r.counters.truncated.Add(1)
 	}
-	out[3] = e.rcode | r.available()
+	out[3] = e.rcode | r.raFlag()
 	binary.BigEndian.PutUint16(out[4:], 1)
 	binary.BigEndian.PutUint16(out[6:], an)
 	binary.BigEndian.PutUint16(out[8:], e.ns)
@@ -285,14 +287,14 @@ func (r *responder) copyOut(out []byte, e *entry) int {
 	return off
 }
 
-// refuse answers without records: header, question if there was one, and if the client
-// speaks EDNS an OPT with an extended error (ede 0: none).
-func (r *responder) refuse(out []byte, rcode int, ede uint16, text string) int {
+// replyEmpty writes a reply without records: the header, the question if there was one, and an OPT
+// record if the client uses EDNS. A non-zero ede adds an extended error.
+func (r *responder) replyEmpty(out []byte, rcode int, ede uint16, text string) int {
 	q := &r.q
 	clear(out[:answer.HeaderSize])
 	copy(out, q.msg[:2])
-	out[2] = 0x80 | q.msg[2]&0x79 // QR, opcode and RD as asked
-	out[3] = byte(rcode&0x0f) | r.available()
+	out[2] = 0x80 | q.msg[2]&0x79 // QR; opcode and RD copied from the query
+	out[3] = byte(rcode&0x0f) | r.raFlag()
 	off := answer.HeaderSize
 	if q.end > 0 {
 		out[5] = 1
@@ -306,19 +308,19 @@ func (r *responder) refuse(out []byte, rcode int, ede uint16, text string) int {
 	return off
 }
 
-// slip answers who is over the limit every second time, with nothing but the request to come again over TCP, where
-// an address can't be forged (or with the cookie just given).
+// slip handles a rate-limited query. It drops every second one and answers the others with an empty
+// TC reply, so that a real client retries over TCP or with the cookie from that reply.
 func (r *responder) slip(out []byte) int {
 	r.counters.limited.Add(1)
 	if r.slipped = !r.slipped; !r.slipped {
 		return 0
 	}
-	n := r.refuse(out, dns.RcodeSuccess, 0, "")
+	n := r.replyEmpty(out, dns.RcodeSuccess, 0, "")
 	out[2] |= 0x02
 	return n
 }
 
-// putOPT writes an OPT record at off and returns its end.
+// putOPT writes an OPT record at off and returns the offset after it.
 func (q *query) putOPT(out []byte, off int, rcodeHigh byte, ede uint16, text string) int {
 	o := out[off:]
 	o[0] = 0
@@ -331,8 +333,8 @@ func (q *query) putOPT(out []byte, off int, rcodeHigh byte, ede uint16, text str
 	end := optSize
 	if q.cookie != nil {
 		binary.BigEndian.PutUint16(o[end:], dns.EDNS0COOKIE)
-		binary.BigEndian.PutUint16(o[end+2:], uint16(len(q.answer)))
-		end += 4 + copy(o[end+4:], q.answer[:])
+		binary.BigEndian.PutUint16(o[end+2:], uint16(len(q.replyCookie)))
+		end += 4 + copy(o[end+4:], q.replyCookie[:])
 	}
 	if ede != 0 {
 		binary.BigEndian.PutUint16(o[end:], dns.EDNS0EDE)

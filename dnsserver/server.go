@@ -23,8 +23,8 @@ import (
 	"github.com/musterhq/muster/dnsserver/mmsg"
 )
 
-// receiveBuffer is asked of the kernel for each UDP socket, which takes twice as much: some three thousand queries. It is the
-// queue in front of a loop, so under overload what is answered has waited for no more than they take, some 30 ms.
+// receiveBuffer is the receive buffer requested for each UDP socket. The kernel doubles it, which
+// holds about 3,000 queries. Under overload this limits the queueing delay to about 30 ms.
 const receiveBuffer = 2 << 20
 
 // Server is a running DNS server.
@@ -40,10 +40,10 @@ type Server struct {
 	tcpCounters []*counters
 	pool        []*lockedResponder
 	unregister  func()
-	forward     *forward.Forwarder // nil: nobody else is asked
+	forward     *forward.Forwarder // nil if forwarding is disabled
 
 	wg        sync.WaitGroup
-	loops     sync.WaitGroup // of UDP
+	loops     sync.WaitGroup // the UDP loops
 	closeOnce sync.Once
 	closeErr  error
 
@@ -55,7 +55,7 @@ type Server struct {
 	}
 }
 
-// Open starts a server. ctx bounds only the opening.
+// Open starts a server. ctx applies only to startup; call [Server.Close] to stop the server.
 func Open(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -68,20 +68,20 @@ func Open(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	var err error
-	if s.zone, err = cfg.zone(s.addr); err != nil {
+	if s.zone, err = cfg.newZone(s.addr); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	if err := s.openForward(); err != nil {
+	if err := s.openForwarder(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	g := newGuard(&s.cfg, s.random())
+	g := newGuard(&s.cfg, s.newRand())
 	loops := make([]*responder, len(s.udp))
 	for i := range loops {
-		loops[i] = newResponder(s.zone, &s.cfg, g, s.forward, false, s.random())
+		loops[i] = newResponder(s.zone, &s.cfg, g, s.forward, false, s.newRand())
 		s.udpCounters = append(s.udpCounters, loops[i].counters)
 	}
 	for range cfg.Loops {
-		r := newResponder(s.zone, &s.cfg, g, s.forward, true, s.random())
+		r := newResponder(s.zone, &s.cfg, g, s.forward, true, s.newRand())
 		s.tcpCounters = append(s.tcpCounters, r.counters)
 		s.pool = append(s.pool, &lockedResponder{responder: r})
 	}
@@ -100,22 +100,22 @@ func Open(ctx context.Context, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// openForward starts asking other resolvers, if there are any.
-func (s *Server) openForward() (err error) {
+// openForwarder creates the forwarder if upstream resolvers are configured.
+func (s *Server) openForwarder() (err error) {
 	if len(s.cfg.Forward) == 0 {
 		return nil
 	}
 	for _, f := range s.cfg.Forward {
-		if s.itself(f) {
-			return fmt.Errorf("%w: Forward has %v, which is this server itself: name another resolver", ErrConfig, f)
+		if s.isOwnAddr(f) {
+			return fmt.Errorf("%w: Forward contains %v, which is this server itself: use another resolver", ErrConfig, f)
 		}
 	}
 	s.forward, err = forward.New(s.cfg.Forward, s.log)
 	return err
 }
 
-// itself tells whether what is sent to an address arrives at this server.
-func (s *Server) itself(a netip.AddrPort) bool {
+// isOwnAddr reports whether packets sent to a arrive at this server.
+func (s *Server) isOwnAddr(a netip.AddrPort) bool {
 	ip, own := a.Addr().Unmap().WithZone(""), s.addr.Addr().Unmap().WithZone("")
 	switch {
 	case a.Port() != s.addr.Port():
@@ -127,27 +127,31 @@ func (s *Server) itself(a netip.AddrPort) bool {
 	case ip.IsLoopback():
 		return true
 	}
-	addrs, _ := net.InterfaceAddrs() // without them, who asks in a circle waits for nothing, and is told so
+	// on error a forwarding loop goes undetected, and its queries time out
+	addrs, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(addrs, func(a net.Addr) bool {
 		n, ok := a.(*net.IPNet)
 		return ok && n.IP.Equal(ip.AsSlice())
 	})
 }
 
-// Addr is the address of UDP and TCP.
+// Addr returns the UDP and TCP listen address.
 func (s *Server) Addr() netip.AddrPort { return s.addr }
 
-// Zone is the zone answered for.
+// Zone returns the name of the zone that the server is authoritative for.
 func (s *Server) Zone() string { return s.zone.Origin() }
 
-// Close stops answering and waits until all has stopped. It may be called again.
+// Close stops the server and waits for its goroutines to exit. It may be called more than once.
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		s.unregister()
-		// Each loop answers the queries that it has received. The rest stay queued, for the next process if the socket outlives this one.
+		// Each loop answers the queries that it has already received. The rest stay queued for the
+		// next process, if the socket outlives this one.
 		for _, c := range s.udp {
-			_ = c.SetReadDeadline(time.Unix(1, 0))                             // fails only if it is closed
-			defer time.AfterFunc(time.Second, func() { _ = c.Close() }).Stop() // a loop that can't send doesn't hold up the end
+			// fails only if c is closed
+			_ = c.SetReadDeadline(time.Unix(1, 0))
+			// A loop that is blocked on sending must not delay Close.
+			defer time.AfterFunc(time.Second, func() { _ = c.Close() }).Stop()
 		}
 		s.loops.Wait()
 		var errs []error
@@ -170,7 +174,7 @@ func (s *Server) Close() error {
 			_ = c.Close() // its goroutine may have closed it first
 		}
 		if s.forward != nil {
-			s.forward.Stop() // connections may wait for it
+			s.forward.Stop() // unblocks connections that wait for an upstream
 		}
 		s.wg.Wait()
 		if s.forward != nil {
@@ -181,7 +185,7 @@ func (s *Server) Close() error {
 	return s.closeErr
 }
 
-func (s *Server) random() *rand.Rand {
+func (s *Server) newRand() *rand.Rand {
 	if s.cfg.Seed != nil {
 		return rand.New(rand.NewPCG(s.cfg.Seed(), s.cfg.Seed()))
 	}
@@ -190,20 +194,20 @@ func (s *Server) random() *rand.Rand {
 	return rand.New(rand.NewPCG(binary.LittleEndian.Uint64(b[:8]), binary.LittleEndian.Uint64(b[8:])))
 }
 
-// portTries bounds the search for a port that is free for both UDP and TCP.
+// portTries limits the attempts to find a port that is free for both UDP and TCP.
 const portTries = 20
 
 // listen binds TCP and all UDP sockets to one address.
 func (s *Server) listen(ctx context.Context) error {
 	if s.cfg.UDP != nil {
-		_ = s.cfg.UDP.SetReadBuffer(receiveBuffer) // a smaller one works too
+		_ = s.cfg.UDP.SetReadBuffer(receiveBuffer) // a smaller buffer also works
 		c, err := mmsg.Adopt(s.cfg.UDP)
 		if err == nil {
 			s.udp, s.tcp, s.addr = []*mmsg.Conn{c}, s.cfg.TCP, c.LocalAddr()
 		}
 		return err
 	}
-	addr, err := listenAddr(s.cfg.Listen)
+	addr, err := parseListenAddr(s.cfg.Listen)
 	if err != nil {
 		return err
 	}
@@ -225,7 +229,7 @@ func (s *Server) listen(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("dnsserver: listen on %s: %w: stop what holds the port (ss -lnptu 'sport = :%d' shows it) or listen elsewhere", addr, err, addr.Port())
+		return fmt.Errorf("dnsserver: listen on %s: %w: stop the process that holds the port (ss -lnptu 'sport = :%d' shows it) or listen elsewhere", addr, err, addr.Port())
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("dnsserver: listen on %s: %w: ports below 1024 need CAP_NET_BIND_SERVICE; grant it or use a port such as 8600", addr, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
@@ -253,8 +257,8 @@ func (s *Server) bind(ctx context.Context, addr netip.AddrPort) error {
 	sockets := s.cfg.Loops
 	reuse := mmsg.CanReusePort && sockets > 1
 	if reuse {
-		// A shared port would also be shared with another process of the same user that
-		// shares it: half the queries would go astray. An unshared socket finds out.
+		// SO_REUSEPORT would also share the port with another process of the same user, which would
+		// then take half of the queries. Binding once without it detects such a process.
 		probe, err := mmsg.Listen(ctx, addr, mmsg.ListenConfig{})
 		if err != nil {
 			return err
@@ -276,14 +280,14 @@ func (s *Server) bind(ctx context.Context, addr netip.AddrPort) error {
 	return nil
 }
 
-// batchSize is how many datagrams one system call moves.
+// batchSize is the maximum number of datagrams per system call.
 const batchSize = 32
 
-// maxQuery is the longest query taken; none that this server understands comes near it.
+// maxQuery is the maximum size of a query. Supported queries are much smaller.
 const maxQuery = 4096
 
-// serveUDP is one loop. It isn't locked to its thread: that was measured and costs a thread
-// switch at each wait, which doubled the latency under light load and gained nothing.
+// serveUDP serves one UDP socket. It is not locked to an OS thread: that costs a thread switch on
+// every wait, which doubled the latency under light load and gained nothing.
 func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 	b := c.NewBatch(batchSize, maxQuery, maxUDP)
 	for {
@@ -292,9 +296,9 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 			if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
-			// An ICMP error of some client's, or no memory for a moment: nothing that the
-			// next call can't do better.
-			s.log.Debug("dns receive", "error", err)
+			// The error is transient, such as an ICMP error from a client or a brief lack of
+			// memory.
+			s.log.Debug("cannot receive DNS queries", "error", err)
 			runtime.Gosched()
 			continue
 		}
@@ -305,8 +309,8 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 				continue
 			}
 			size := r.serve(b.From(i).Addr().Unmap().WithZone(""), b.Packet(i), b.Out())
-			if r.errand != nil {
-				size = s.run(c, b.Sender(i), r, b.Out())
+			if r.forwarded != nil {
+				size = s.forwardUDP(c, b.Sender(i), r, b.Out())
 			}
 			if size > 0 {
 				b.Queue(i, size)
@@ -318,11 +322,12 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 	}
 }
 
-// run has another resolver asked and its answer sent to the client; or answers that there are too many to ask for.
-func (s *Server) run(c *mmsg.Conn, to mmsg.Sender, r *responder, out []byte) int {
-	e := r.errand
-	if s.forward.Go(e.question, func(theirs *forward.Reply) { c.Send(e.reply(theirs), to) }) {
+// forwardUDP forwards the current query in the background and returns 0. If too many queries are in
+// flight, it writes an error reply to out and returns its length.
+func (s *Server) forwardUDP(c *mmsg.Conn, to mmsg.Sender, r *responder, out []byte) int {
+	e := r.forwarded
+	if s.forward.Go(e.question, func(upstream *forward.Reply) { c.Send(e.reply(upstream), to) }) {
 		return 0
 	}
-	return r.busy(out)
+	return r.replyBusy(out)
 }

@@ -192,7 +192,7 @@ func TestAServerDoesNotForwardToItself(t *testing.T) {
 		s := open(t, Config{Source: sourceOf(nil), Listen: listen + "0"})
 		for _, ip := range ips {
 			s.cfg.Forward = []netip.AddrPort{netip.AddrPortFrom(netip.MustParseAddr(ip), s.Addr().Port())}
-			if err := s.openForward(); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "itself") {
+			if err := s.openForwarder(); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "itself") {
 				t.Errorf("on %s, forwarding to %s: %v", s.Addr(), ip, err)
 			}
 		}

@@ -11,23 +11,24 @@ import (
 	"time"
 )
 
-// lockedResponder is shared by TCP connections, one at a time, never across I/O.
+// A lockedResponder is a responder that TCP connections share. Its lock is never held during I/O.
 type lockedResponder struct {
 	mu sync.Mutex
 	*responder
 	out [maxTCP]byte // guarded by mu
 }
 
-// serve appends the reply to msg to dst, or returns what has to be done for it.
-func (l *lockedResponder) serve(dst []byte, from netip.Addr, msg []byte) ([]byte, *errand) {
+// serve appends the reply to msg to dst. If the query must be forwarded, serve appends nothing and
+// returns the query.
+func (l *lockedResponder) serve(dst []byte, from netip.Addr, msg []byte) ([]byte, *forwardedQuery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sync()
 	n := l.responder.serve(from, msg, l.out[:])
-	return appendMessage(dst, l.out[:n]), l.errand
+	return appendMessage(dst, l.out[:n]), l.forwarded
 }
 
-// appendMessage appends a message, if there is one, with its length before it.
+// appendMessage appends msg with its length prefix, unless msg is empty.
 func appendMessage(dst, msg []byte) []byte {
 	if len(msg) == 0 {
 		return dst
@@ -35,8 +36,8 @@ func appendMessage(dst, msg []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, uint16(len(msg))), msg...)
 }
 
-// acceptPause is waited after a failure to accept, such as too many open files.
-const acceptPause = 50 * time.Millisecond
+// acceptBackoff is the delay after Accept fails, for example with too many open files.
+const acceptBackoff = 50 * time.Millisecond
 
 func (s *Server) accept() {
 	next := 0
@@ -46,8 +47,8 @@ func (s *Server) accept() {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			s.log.Warn("dns accept failed; trying again", "error", err)
-			time.Sleep(acceptPause)
+			s.log.Warn("cannot accept a DNS connection; retrying", "error", err)
+			time.Sleep(acceptBackoff)
 			continue
 		}
 		if !s.admit(c) {
@@ -63,9 +64,9 @@ func (s *Server) accept() {
 	}
 }
 
-// admit takes a connection in if there is room for it.
+// admit registers c and returns true, unless the server is closed or a connection limit is reached.
 func (s *Server) admit(c net.Conn) bool {
-	ip := peer(c)
+	ip := peerAddr(c)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed || len(s.mu.conns) >= s.cfg.TCPConns || s.mu.perIP[ip] >= s.cfg.TCPConnsPerIP {
@@ -76,12 +77,12 @@ func (s *Server) admit(c net.Conn) bool {
 	return true
 }
 
-func peer(c net.Conn) netip.Addr {
+func peerAddr(c net.Conn) netip.Addr {
 	return c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap().WithZone("")
 }
 
 func (s *Server) release(c net.Conn) {
-	_ = c.Close() // Close may have been first
+	_ = c.Close() // Server.Close may have closed it already
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ip := s.mu.conns[c]
@@ -97,15 +98,14 @@ func (s *Server) connections() int {
 	return len(s.mu.conns)
 }
 
-// flushAt is how much is gathered for a client that sends many queries at once.
+// flushAt is the number of bytes of pipelined replies that are buffered before a write.
 const flushAt = 32 << 10
 
-// serveTCP answers a connection's queries in their order; those that arrive together are
-// answered in one write. A client that is silent, or doesn't take its answers, for
-// TCPIdle is cut off.
+// serveTCP answers a connection's queries in order. Queries that arrive together are answered in
+// one write. It returns when the client sends nothing, or reads nothing, for TCPIdle.
 func (s *Server) serveTCP(c net.Conn, r *lockedResponder) {
 	in := bufio.NewReaderSize(c, 4096)
-	from := peer(c)
+	from := peerAddr(c)
 	var msg, out []byte
 	write := func() bool {
 		if len(out) == 0 {
@@ -118,7 +118,7 @@ func (s *Server) serveTCP(c net.Conn, r *lockedResponder) {
 			return false
 		}
 		if cap(out) > 2*flushAt {
-			out = nil // one large answer isn't held for the connection's life
+			out = nil // do not keep a large buffer for the life of the connection
 		}
 		out = out[:0]
 		return true
@@ -142,14 +142,14 @@ func (s *Server) serveTCP(c net.Conn, r *lockedResponder) {
 		if _, err := io.ReadFull(in, msg); err != nil {
 			return
 		}
-		var e *errand
+		var e *forwardedQuery
 		if out, e = r.serve(out, from, msg); e != nil {
-			if !write() { // what is answered doesn't wait
+			if !write() { // send finished replies before waiting for the upstream
 				return
 			}
 			out = appendMessage(out, e.reply(s.forward.Ask(e.question)))
 		}
-		if len(out) < flushAt && completeQuery(in) {
+		if len(out) < flushAt && hasBufferedQuery(in) {
 			continue
 		}
 		if !write() {
@@ -158,9 +158,8 @@ func (s *Server) serveTCP(c net.Conn, r *lockedResponder) {
 	}
 }
 
-// completeQuery reports whether a whole query has been read ahead, so that no answer is
-// held back waiting for the client.
-func completeQuery(in *bufio.Reader) bool {
+// hasBufferedQuery reports whether in holds a complete query, so that reading it will not block.
+func hasBufferedQuery(in *bufio.Reader) bool {
 	if in.Buffered() < 2 {
 		return false
 	}

@@ -12,46 +12,48 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 )
 
-// Question is what is asked. The class is IN.
+// A Question is a DNS question of class IN.
 type Question struct {
-	// Name is absolute, in lower case, and inside the zone or stored. Bytes of labels that aren't
-	// letters, digits, '-' or '_' stand as any byte that isn't, such as '?': no such
-	// name exists.
+	// Name is absolute and in lower case, and is either inside the zone or a stored name. The
+	// caller replaces label bytes other than letters, digits, '-' and '_' with a placeholder such
+	// as '?'. Such a name never exists.
 	Name string
 	Type uint16
-	// Seed chooses among several host names where only one CNAME can be answered.
+	// Seed selects one of several host names when only one CNAME can be returned.
 	Seed uint64
-	// Whole asks for all of a service's SRV and PTR records in an order that stays, as there is room for over TCP: who
-	// keeps a list by them would else see instances come and go with each sample.
+	// Whole requests all of a service's SRV and PTR records in a stable order, as is possible over
+	// TCP. With sampling, a client that tracks the list would see instances appear and disappear.
 	Whole bool
-	// Stored has the names that aren't services, nil for none.
+	// Stored holds the stored records: names that are not services. It may be nil.
 	Stored *records.Table
 }
 
-// Answer is all that a snapshot holds for a question.
+// An Answer holds all records that a snapshot has for a question.
 type Answer struct {
-	// Rcode is dns.RcodeSuccess, dns.RcodeNameError or, for a data centre without a usable copy, dns.RcodeServerFailure.
+	// Rcode is dns.RcodeSuccess, dns.RcodeNameError or, for a data centre without a usable copy,
+	// dns.RcodeServerFailure.
 	Rcode int
-	// Chain is the CNAMEs that lead to Records; they stay first.
+	// Chain holds the CNAMEs that lead to Records. They always come first in the message.
 	Chain []dns.RR
-	// Records is the whole set asked for. Max bounds the sample drawn from it, 0 takes
-	// all; Weights (nil: equal) and Tiers are the Sampler's.
+	// Records is the complete record set. Max limits the size of the sample drawn from it; 0
+	// selects all. Weights and Tiers are passed to [NewSampler].
 	Records []dns.RR
 	Max     int
 	Weights []uint32
 	Tiers   []int
-	// Ordered says that Records are answered as they stand, as many as fit.
+	// Ordered means that Records are returned in order, as many as fit, without sampling.
 	Ordered bool
-	// Glue is nil or holds, for each of Records, the records helpful beside it.
+	// Glue is nil, or holds the additional records for each element of Records.
 	Glue [][]dns.RR
-	// Authority is the SOA where there is no answer.
+	// Authority holds the SOA of a negative answer.
 	Authority []dns.RR
-	// Outside is a name that isn't ours and would complete the answer: the last target of Chain, or the
-	// question's own, where an address is denied because nobody registered it. Who may, asks another resolver.
+	// Outside is an external name whose records would complete the answer: the last target of
+	// Chain, or the question's name if there are no local records for it. The caller may forward a
+	// query for it.
 	Outside string
-	// Seeded says that another seed might give another answer.
+	// Seeded means that a different Question.Seed might give a different answer.
 	Seeded bool
-	// Far lists the linked data centres whose copies the answer was made from.
+	// Far lists the linked data centres whose replicas the answer was built from.
 	Far []string
 	// RetainedSince is zero unless the answer depends on instances of an earlier history: see
 	// catalog.ServiceView.RetainedSince.
@@ -59,11 +61,11 @@ type Answer struct {
 	// UnheardSince is zero unless the answer is empty and a stale copy of another data centre might
 	// have instances: see catalog.Route.UnheardSince.
 	UnheardSince time.Time
-	// Basis is what the answer was made from.
+	// Basis records the data that the answer depends on.
 	Basis Basis
 }
 
-// Sampler draws from the answer's records.
+// Sampler returns a new Sampler for the answer's records.
 func (a *Answer) Sampler() *Sampler {
 	return NewSampler(len(a.Records), a.Max, a.Weights, a.Tiers)
 }
@@ -84,66 +86,66 @@ func (b *builder) answer() *Answer {
 
 type builder struct {
 	z    *Zone
-	root *catalog.Snapshot // the own data centre
+	root *catalog.Snapshot // the local data centre
 	scope
 	q Question
 	a *Answer
-	// leftZone is set when a CNAME points outside: what lies there isn't ours to deny.
+	// leftZone is set when a CNAME points outside the zone, where the server cannot deny names.
 	leftZone bool
-	last     string // the name looked up last: the question's, or a CNAME's target
+	last     string // the most recent name looked up: the question or a CNAME target
 }
 
 func (b *builder) build(name string) {
 	b.last = name
 	if !b.z.Contains(name) && IsStored(b.table(), name) {
-		b.elsewhere(name)
+		b.answerStored(name)
 		return
 	}
 	chain := len(b.a.Chain)
 	b.fromRegistry(name)
 	if len(b.a.Records) == 0 && len(b.a.Chain) == chain && cutOf(strings.TrimSuffix(name, b.z.suffix)) == "" {
-		b.inZone(b.z.origin, name)
+		b.answerStoredInZone(b.z.origin, name)
 	}
 }
 
 func (b *builder) fromRegistry(name string) {
-	p := b.locate(name)
+	p := b.parseName(name)
 	switch p.kind {
 	case apex:
-		b.apex()
+		b.answerApex()
 	case cut:
-		if !b.any(name) && b.q.Type == dns.TypeSOA {
+		if !b.answerANY(name) && b.q.Type == dns.TypeSOA {
 			b.a.Records = []dns.RR{b.z.soaFor(name, b.snap.Rev())}
 			b.a.Basis.pin(b.snap)
 		}
 	case nsHost:
-		if !b.any(name) {
+		if !b.answerANY(name) {
 			b.a.Records = b.z.nsAddrs(b.q.Type)
 		}
 	case version:
-		if !b.any(name) && b.q.Type == dns.TypeTXT {
+		if !b.answerANY(name) && b.q.Type == dns.TypeTXT {
 			b.a.Records = []dns.RR{&dns.TXT{Hdr: header(name, dns.TypeTXT, b.z.cfg.TTL), Txt: []string{schemaVersion}}}
 		}
 	case node:
-		b.nodeAddrs(name, p.id)
+		b.answerNode(name, p.id)
 	case zonePort, browse, portKinds, branch:
 		if p.svc == "" && p.alias == "" {
-			b.ofZone(name, p)
+			b.answerZone(name, p)
 			return
 		}
-		b.ofService(name, p)
+		b.answerService(name, p)
 	case unavailable:
 		b.a.Rcode = dns.RcodeServerFailure
 	case unknown:
 		b.a.Rcode = dns.RcodeNameError
 	default:
-		b.ofService(name, p)
+		b.answerService(name, p)
 	}
 }
 
-// any answers the type ANY of a name that exists by as little as may be said (RFC 8482)
-// and reports whether it was asked for.
-func (b *builder) any(name string) bool {
+// answerANY reports whether the question has type ANY, and if so sets the minimal answer of RFC 8482.
+// The name must exist.
+func (b *builder) answerANY(name string) bool {
 	if b.q.Type != dns.TypeANY {
 		return false
 	}
@@ -151,10 +153,10 @@ func (b *builder) any(name string) bool {
 	return true
 }
 
-func (b *builder) apex() {
+func (b *builder) answerApex() {
 	switch b.q.Type {
 	case dns.TypeANY:
-		b.any(b.z.origin)
+		b.answerANY(b.z.origin)
 	case dns.TypeSOA:
 		b.a.Records = []dns.RR{b.z.SOA(b.snap.Rev())}
 		b.a.Basis.pin(b.snap)
@@ -164,18 +166,18 @@ func (b *builder) apex() {
 	}
 }
 
-// ofService answers for a service's name and for all that stands before one.
-func (b *builder) ofService(name string, p place) {
+// answerService answers a service's name or a name below it.
+func (b *builder) answerService(name string, p parsedName) {
 	var v *catalog.ServiceView
 	if p.alias != "" {
-		v = b.alias(p.alias)
+		v = b.lookupAlias(p.alias)
 	} else {
-		v = b.view(p.ns, p.svc)
+		v = b.lookupService(p.ns, p.svc)
 	}
 	if v == nil {
-		// A namespace with services, or a name above an alias, has names below it.
-		if p.single && b.namespace(p.svc) || p.alias != "" && p.kind == service && len(p.filters) == 0 && b.aliasBelow(p.alias) {
-			b.any(name)
+		// A namespace with services, or a parent of an alias, is an empty non-terminal.
+		if p.single && b.hasNamespace(p.svc) || p.alias != "" && p.kind == service && len(p.filters) == 0 && b.hasAliasBelow(p.alias) {
+			b.answerANY(name)
 			return
 		}
 		b.a.Rcode = dns.RcodeNameError
@@ -186,7 +188,7 @@ func (b *builder) ofService(name string, p place) {
 		return
 	}
 	b.noteRetained(v)
-	chosen, found := choose(v.Instances, p)
+	chosen, found := selectInstances(v.Instances, p)
 	serving := slices.ContainsFunc(chosen, func(i *catalog.InstanceView) bool { return i.Serving })
 	external := v.Policy.ExternalName != "" && len(p.filters) == 0
 	switch {
@@ -194,29 +196,29 @@ func (b *builder) ofService(name string, p place) {
 		b.a.Rcode = dns.RcodeNameError
 	case !serving && !(external && p.kind == service) && v.Policy.EmptyAnswer == discovery.EmptyAnswerNXDomain && (p.kind == service || p.kind == port):
 		b.a.Rcode = dns.RcodeNameError
-	case b.any(name):
+	case b.answerANY(name):
 	default:
-		b.records(name, p, v, chosen)
+		b.addRecords(name, p, v, chosen)
 	}
 }
 
-// records answers for a name that exists.
-func (b *builder) records(name string, p place, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
+// addRecords adds the records of a name that exists.
+func (b *builder) addRecords(name string, p parsedName, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
 	match := func(e *discovery.Endpoint) bool { return e.Name == p.port && proto(e) == p.proto }
 	switch p.kind {
 	case service, instance:
-		b.instances(name, p, v, chosen)
+		b.addInstances(name, p, v, chosen)
 	case port:
 		switch b.q.Type {
 		case dns.TypeSRV:
-			b.srv(name, v, chosen, match)
+			b.addSRV(name, v, chosen, match)
 		case dns.TypePTR:
 			b.browsePort(name, b.ttl(v), v, chosen, p)
 		}
 	case portInstance:
 		switch b.q.Type {
 		case dns.TypeSRV:
-			b.srv(name, v, chosen, match)
+			b.addSRV(name, v, chosen, match)
 		case dns.TypeTXT:
 			b.a.Records = []dns.RR{sdText(name, b.ttl(v), chosen[0].Instance.Meta)}
 		}
@@ -227,17 +229,17 @@ func (b *builder) records(name string, p place, v *catalog.ServiceView, chosen [
 	}
 }
 
-func (b *builder) instances(name string, p place, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
+func (b *builder) addInstances(name string, p parsedName, v *catalog.ServiceView, chosen []*catalog.InstanceView) {
 	switch b.q.Type {
 	case dns.TypeA, dns.TypeAAAA, dns.TypeCNAME:
 		external := ""
 		if p.kind == service && len(p.filters) == 0 {
 			external = v.Policy.ExternalName
 		}
-		b.addresses(name, v, chosen, external)
+		b.addAddresses(name, v, chosen, external)
 	case dns.TypeSRV:
 		if p.kind == service {
-			b.srv(name, v, chosen, func(*discovery.Endpoint) bool { return true })
+			b.addSRV(name, v, chosen, func(*discovery.Endpoint) bool { return true })
 		}
 	case dns.TypeTXT:
 		if p.kind == instance && chosen[0].Serving {
@@ -246,14 +248,14 @@ func (b *builder) instances(name string, p place, v *catalog.ServiceView, chosen
 	}
 }
 
-// choose takes the instances that a name means, serving or not, and reports whether the name exists: a name doesn't
-// vanish because what it means is ill.
-func choose(all []*catalog.InstanceView, p place) (chosen []*catalog.InstanceView, found bool) {
+// selectInstances returns the instances that p refers to, serving or not, and reports whether the
+// name exists. A name still exists when all of its instances are unhealthy.
+func selectInstances(all []*catalog.InstanceView, p parsedName) (chosen []*catalog.InstanceView, found bool) {
 	chosen = all
 	if len(p.filters) > 0 || p.kind == instance || p.kind == portInstance {
 		chosen = nil
 		for _, i := range all {
-			if passes(i, p) {
+			if matchesFilters(i, p) {
 				chosen = append(chosen, i)
 			}
 		}
@@ -272,7 +274,7 @@ func choose(all []*catalog.InstanceView, p place) (chosen []*catalog.InstanceVie
 		}
 	case protocol:
 		if p.proto == "udp" && len(p.filters) == 0 {
-			return chosen, true // _services._dns-sd lies below it
+			return chosen, true // _services._dns-sd is below this name
 		}
 		has = func(i *catalog.InstanceView) bool {
 			return hasPort(i, func(e *discovery.Endpoint) bool { return e.Name != "" && proto(e) == p.proto })
@@ -291,7 +293,7 @@ func choose(all []*catalog.InstanceView, p place) (chosen []*catalog.InstanceVie
 	return chosen, slices.ContainsFunc(chosen, has)
 }
 
-func passes(i *catalog.InstanceView, p place) bool {
+func matchesFilters(i *catalog.InstanceView, p parsedName) bool {
 	if p.id != "" && p.kind != filterBranch && i.Instance.ID != p.id {
 		return false
 	}
@@ -320,14 +322,14 @@ func proto(e *discovery.Endpoint) string {
 	return e.Proto
 }
 
-// nodeAddrs answers a node's addresses: those of all that runs there, well or not.
-func (b *builder) nodeAddrs(name, id string) {
-	views := b.node(id)
+// answerNode answers with the addresses of all instances on a node, healthy or not.
+func (b *builder) answerNode(name, id string) {
+	views := b.lookupNode(id)
 	if len(views) == 0 {
 		b.a.Rcode = dns.RcodeNameError
 		return
 	}
-	if b.any(name) {
+	if b.answerANY(name) {
 		return
 	}
 	for _, ip := range addrsOf(views) {
@@ -345,8 +347,8 @@ func (b *builder) ttl(v *catalog.ServiceView) uint32 {
 	return b.z.cfg.TTL
 }
 
-// follow answers a name's CNAME and, inside the zone, what its target holds.
-func (b *builder) follow(name, target string, ttl uint32) {
+// followCNAME adds a CNAME for name and, if the target is served locally, the target's records.
+func (b *builder) followCNAME(name, target string, ttl uint32) {
 	target = b.target(target)
 	rr := &dns.CNAME{Hdr: header(name, dns.TypeCNAME, ttl), Target: target}
 	if b.q.Type == dns.TypeCNAME {
@@ -359,7 +361,7 @@ func (b *builder) follow(name, target string, ttl uint32) {
 		return
 	}
 	if len(b.a.Chain) >= MaxChain {
-		b.leftZone = true // as if: the rest is neither given nor denied
+		b.leftZone = true // treat the target as external: neither resolve nor deny it
 		return
 	}
 	for _, rr := range b.a.Chain {

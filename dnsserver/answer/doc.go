@@ -1,70 +1,69 @@
-// Package answer decides what a DNS question about services is answered: a pure
-// function from (snapshot of the catalog, question) to sections of records, and
-// their packing into a message of a bounded size.
+// Package answer builds the answers to DNS questions about services. It provides a pure function
+// from a catalog snapshot and a question to record sections, and packs those into a message of
+// bounded size.
 //
 // # Names
 //
-// In the zone Z (muster.internal. unless told otherwise), with namespace "default"
-// where none is written:
+// Z is the zone (muster.internal. by default). If a name has no namespace, "default" is used.
 //
-//	S[.ns].svc.Z                      A AAAA SRV     the service's healthy instances
-//	_port._proto.S[.ns].svc.Z         SRV            their port of that name
-//	T.tag.S[.ns].svc.Z                as S           those with the tag T; A.zone. those in the locality A
-//	I.S.ns.svc.Z                      A AAAA TXT     one instance; TXT holds its metadata
-//	N.node.Z                          A AAAA         what runs on a node, well or not
-//	alias.Z                           as S           the service that has this alias
-//	S.service.Z T.S.service.Z         as S           as Consul's clients ask, and _S._T.service.Z
-//	_services._dns-sd._udp.D          PTR            DNS-SD in the domain D: Z, or a service's name
-//	_port._proto.D                    PTR            who has such a port: SRV and TXT are at the names answered
-//	X.D.dc.Z                          as X           any name above, in the data centre D only
-//	X.service.D.Z N.node.D.Z          as X           the same, as Consul's clients ask
-//	Z                                 SOA NS         SOA serial = the catalog's revision
-//	ns.dns.Z                          A AAAA         this server
-//	dns-version.Z                     TXT            version of the Kubernetes schema
-//	in-addr.arpa, ip6.arpa            PTR            who listens at an address
+//	S[.ns].svc.Z                 A AAAA SRV  the service's healthy instances
+//	_port._proto.S[.ns].svc.Z    SRV         the named port of those instances
+//	T.tag.S[.ns].svc.Z           as S        instances with tag T; A.zone. selects locality A
+//	I.S.ns.svc.Z                 A AAAA TXT  one instance; TXT holds its metadata
+//	N.node.Z                     A AAAA      all instances on a node, healthy or not
+//	alias.Z                      as S        the service that has this alias
+//	S.service.Z T.S.service.Z    as S        Consul's forms, including _S._T.service.Z
+//	_services._dns-sd._udp.D     PTR         DNS-SD in domain D, which is Z or a service's name
+//	_port._proto.D               PTR         instances with that port; the targets have SRV and TXT
+//	X.D.dc.Z                     as X        any name above, in data centre D only
+//	X.service.D.Z N.node.D.Z     as X        the same in Consul's forms
+//	Z                            SOA NS      the SOA serial is the catalog's revision
+//	ns.dns.Z                     A AAAA      this server
+//	dns-version.Z                TXT         version of the Kubernetes schema
+//	in-addr.arpa, ip6.arpa       PTR         the instances at an address
 //
-// What stands before S may stand together: _http._tcp.v2.tag.eu-1.zone.web.svc.Z.
+// The prefixes of S can be combined: _http._tcp.v2.tag.eu-1.zone.web.svc.Z.
 //
-// svc.Z, ns.svc.Z, _proto.S.ns.svc.Z, dns.Z and the like hold names but no records: they are
-// answered without data, never NXDOMAIN, which would deny the names below them
-// (RFC 8020). So is a service nobody healthy serves, unless its policy says
-// otherwise, and a type a name doesn't have (a musl libc gives up on a name whose
-// AAAA is NXDOMAIN).
+// Names such as svc.Z, ns.svc.Z, _proto.S.ns.svc.Z and dns.Z are empty non-terminals. They get
+// NODATA, because NXDOMAIN would deny the names below them (RFC 8020). A service without healthy
+// instances also gets NODATA unless its policy says otherwise, and so does a type that a name lacks
+// (musl gives up on a name whose AAAA query returns NXDOMAIN).
 //
-// svc.Z, service.Z, node.Z and dc.Z have a start of authority of their own: a resolver that was told
-// to ask here for one of them alone takes no denial in the name of Z.
+// svc.Z, service.Z, node.Z and dc.Z each have their own SOA, because a resolver that delegates only
+// one of them to this server rejects negative answers that carry the SOA of Z.
 //
-// A name without a data centre follows the service's failover policy (catalog.Snapshot.Route). Instance names never fail over.
+// A name without a data centre follows the service's failover policy (catalog.Snapshot.Route).
+// Instance names never fail over.
 //
-// Where S in the default namespace and a namespace S both exist, S.svc.Z is the service.
+// If both a service S in the default namespace and a namespace S exist, S.svc.Z is the service.
 //
-// An endpoint's address may be a host name: then an A or AAAA question gets a CNAME,
-// followed inside the zone (at most 8, without loops), and an SRV record points at the
-// host itself. A service's external name is one more of these. A CNAME can't share its name with
-// addresses, so where a service has both the addresses alone are answered.
+// An endpoint's address may be a host name. An A or AAAA question then gets a CNAME, which is
+// followed inside the zone (at most 8 steps, without loops), and an SRV record points at the host
+// itself. A service's external name is treated the same way. A CNAME cannot share its name with
+// addresses, so a service that has both returns only the addresses.
 //
-// Names that aren't services come from Question.Stored: in Z where the registry has no answer, and outside Z where IsStored says so.
+// Question.Stored provides names that are not services. They are used inside Z when the registry
+// has no answer, and outside Z when [IsStored] returns true.
 //
 // # From snapshot to message
 //
-//   - Zone.Build gives an Answer: everything the snapshot holds for the question, in a
-//     fixed order, with weights, the largest sample, and the services it depends on.
-//   - Sampler draws from it: all records shuffled, or a weighted sample of Max of them.
-//   - Answer.Pack writes the drawn records as a message no larger than a limit: what is
-//     merely additional is dropped first and silently, then records of the answer are,
-//     which truncates it.
+//   - [Zone.Build] returns an [Answer]: all records for the question in a fixed order, with their
+//     weights, the sample size and the services that they depend on.
+//   - A [Sampler] draws from the Answer: all records shuffled, or a weighted sample of Max records.
+//   - [Answer.Pack] writes the drawn records within a size limit. It silently drops additional
+//     records first. If it must also drop answer records, the message is truncated.
 //
 // # Concurrency and invariants
 //
-// A Zone is immutable. An Answer and a Sampler belong to one goroutine; packing writes
-// into the records' headers, so Build makes fresh ones each time.
+// A Zone is immutable. An Answer or Sampler is not safe for concurrent use. Packing modifies the
+// records' headers, so Build creates new records on every call.
 //
-// Invariant: equal snapshots and questions give equal answers, on every node.
-// Invariant: a message is truncated if and only if a drawn record was left out.
+// Equal snapshots and questions give equal answers on every node. A message is truncated if and
+// only if a drawn record was omitted.
 //
-// # Refusals
+// # Unsupported names
 //
-// A name outside the zone is an error of the caller's (see Zone.Contains). Labels that
-// aren't LDH match nothing. Stored queries and names made of addresses
-// aren't answered: they are NXDOMAIN like any unknown name.
+// The caller must not pass a name that is neither in the zone (see [Zone.Contains]) nor stored.
+// Labels that are not LDH match nothing. Prepared queries and names that encode addresses are not
+// supported, and get NXDOMAIN like any unknown name.
 package answer

@@ -7,33 +7,33 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// kind is what a name below the zone stands for, by its shape alone.
+// A kind classifies a name in the zone by its syntax alone.
 type kind uint8
 
 const (
 	unknown      kind = iota
 	apex              // Z
-	cut               // svc.Z, service.Z, node.Z, dc.Z: names below it, and a start of authority for who delegates only them
-	branch            // dns.Z and the like: names below it, no records
+	cut               // svc.Z, service.Z, node.Z, dc.Z: an empty non-terminal with its own SOA
+	branch            // an empty non-terminal such as dns.Z
 	nsHost            // ns.dns.Z
 	version           // dns-version.Z
 	node              // id.node.Z
-	service           // a service, or the instances of it that the filters let through
-	protocol          // _proto before a service: names below it, no records
+	service           // a service, or its instances that match the filters
+	protocol          // _proto before a service: an empty non-terminal
 	port              // _port._proto before a service
-	filterBranch      // tag or zone before a service: names below it, no records
+	filterBranch      // tag or zone before a service: an empty non-terminal
 	instance          // id.svc.ns
-	browse            // b._dns-sd._udp before a service or the zone: where DNS-SD looks for services
+	browse            // b._dns-sd._udp before a service or the zone: the DNS-SD browsing domain
 	portKinds         // _services._dns-sd._udp before a service or the zone
-	portInstance      // id._port._proto before a service: one that a browser was told of
+	portInstance      // id._port._proto before a service: a DNS-SD service instance name
 	zonePort          // _port._proto.Z: all instances that have such a port
-	unavailable       // any name in a data centre that has no usable copy
+	unavailable       // any name in a data centre that has no usable replica
 )
 
-// place is a name taken apart.
-type place struct {
+// A parsedName is a name split into its components.
+type parsedName struct {
 	kind kind
-	// ns and svc name the service, or alias does, which is a name relative to the zone.
+	// Either ns and svc identify the service, or alias does. alias is relative to the zone.
 	ns, svc, alias string
 	id             string
 	port, proto    string // without their underscores
@@ -41,14 +41,14 @@ type place struct {
 	single         bool // svc was one label and may be a namespace
 }
 
-// filter lets instances through that have a tag or run in a zone.
+// A filter selects instances by tag or locality zone.
 type filter struct {
 	by    string // "tag" or "zone"
 	value string
 }
 
-// cutOf is the label of Z's child that name lies below, or is, and that has a start of authority of its own. A resolver
-// that was given svc.Z alone takes no denial signed by Z.
+// cutOf returns the last label of rel if that child of Z has its own SOA, and "" otherwise. A
+// resolver that delegates only svc.Z rejects negative answers that carry the SOA of Z.
 func cutOf(rel string) string {
 	label := rel[strings.LastIndexByte(rel, '.')+1:]
 	switch label {
@@ -58,52 +58,53 @@ func cutOf(rel string) string {
 	return ""
 }
 
-// locate takes a name inside the zone apart.
-func (z *Zone) locate(name string) place {
+// parseName parses a name inside the zone.
+func (z *Zone) parseName(name string) parsedName {
 	if name == z.origin {
-		return place{kind: apex}
+		return parsedName{kind: apex}
 	}
 	rel := strings.TrimSuffix(name, z.suffix)
 	switch rel {
 	case "svc", "service", "node":
-		return place{kind: cut}
+		return parsedName{kind: cut}
 	case "dns":
-		return place{kind: branch}
+		return parsedName{kind: branch}
 	case "ns.dns":
-		return place{kind: nsHost}
+		return parsedName{kind: nsHost}
 	case "dns-version":
-		return place{kind: version}
+		return parsedName{kind: version}
 	}
 	labels := strings.Split(rel, ".")
 	if slices.Contains(labels, "") {
-		return place{}
+		return parsedName{}
 	}
 	last := len(labels) - 1
 	switch labels[last] {
 	case "node":
 		if last == 1 {
-			return place{kind: node, id: labels[0]}
+			return parsedName{kind: node, id: labels[0]}
 		}
-		return place{}
+		return parsedName{}
 	case "dns", "dns-version":
-		return place{}
+		return parsedName{}
 	case "svc":
-		return inServices(labels[:last])
+		return parseSvcName(labels[:last])
 	case "service":
-		return asConsul(labels[:last])
+		return parseConsulName(labels[:last])
 	}
-	p, rest := front(labels)
+	p, rest := parsePrefix(labels)
 	if len(rest) == 0 {
-		return ofZone(p)
+		return parseZoneWide(p)
 	}
 	p.alias = strings.Join(rest, ".")
 	return p
 }
 
-// front takes apart what may stand before any service's name: an instance and a port, what DNS-SD asks for, and filters.
-// The kind is that of the whole if a service's name follows.
-func front(labels []string) (place, []string) {
-	p := place{kind: service}
+// parsePrefix parses the labels that may precede a service's name: an instance and port, DNS-SD
+// labels and filters. It also returns the remaining labels. The kind assumes that a service's name
+// follows.
+func parsePrefix(labels []string) (parsedName, []string) {
+	p := parsedName{kind: service}
 	under := 0
 	for under < len(labels) && labels[under][0] == '_' {
 		under++
@@ -126,7 +127,7 @@ func front(labels []string) (place, []string) {
 	case under == 3 && labels[0] == "_services" && labels[1] == "_dns-sd" && labels[2] == "_udp":
 		p.kind = portKinds
 	case under > 2:
-		return place{}, labels
+		return parsedName{}, labels
 	}
 	labels = labels[under:]
 	if p.kind == service && len(labels) > 1 && isFilter(labels[0]) && !isFilter(labels[1]) {
@@ -141,70 +142,71 @@ func front(labels []string) (place, []string) {
 
 func isFilter(label string) bool { return label == "tag" || label == "zone" }
 
-// inServices takes apart what stands before svc.Z.
-func inServices(labels []string) place {
-	p, rest := front(labels)
+// parseSvcName parses the labels before svc.Z.
+func parseSvcName(labels []string) parsedName {
+	p, rest := parsePrefix(labels)
 	switch {
 	case len(rest) == 0:
-		return rfc2782(p)
+		return parseRFC2782(p)
 	case len(rest) == 1:
 		p.svc, p.ns, p.single = rest[0], discovery.DefaultNamespace, p.kind == service && len(p.filters) == 0
 	case len(rest) == 2:
 		p.svc, p.ns = rest[0], rest[1]
 	case len(rest) == 3 && p.kind == service && len(p.filters) == 0:
-		return place{kind: instance, id: rest[0], svc: rest[1], ns: rest[2]}
+		return parsedName{kind: instance, id: rest[0], svc: rest[1], ns: rest[2]}
 	default:
-		return place{}
+		return parsedName{}
 	}
 	return p
 }
 
-// asConsul takes apart what stands before service.Z, as Consul's clients ask for it: web, v2.web, _web._v2.
-func asConsul(labels []string) place {
-	p := place{kind: service, ns: discovery.DefaultNamespace, svc: labels[len(labels)-1]}
+// parseConsulName parses the labels before service.Z in Consul's forms: web, v2.web, _web._v2.
+func parseConsulName(labels []string) parsedName {
+	p := parsedName{kind: service, ns: discovery.DefaultNamespace, svc: labels[len(labels)-1]}
 	switch {
 	case labels[0][0] == '_':
-		p, rest := front(labels)
+		p, rest := parsePrefix(labels)
 		if len(rest) > 0 {
-			return place{}
+			return parsedName{}
 		}
-		return rfc2782(p)
+		return parseRFC2782(p)
 	case len(labels) == 2:
 		p.filters = []filter{{"tag", labels[0]}}
 	case len(labels) > 2:
-		return place{}
+		return parsedName{}
 	}
 	return p
 }
 
-// rfc2782 is Consul's way to ask for SRV records: _web._tcp for the service web, _web._v2 for its instances tagged v2.
-func rfc2782(p place) place {
+// parseRFC2782 interprets Consul's SRV names: _web._tcp is the service web, and _web._v2 selects
+// its instances tagged v2.
+func parseRFC2782(p parsedName) parsedName {
 	switch {
 	case len(p.filters) > 0 || p.id != "":
-		return place{}
+		return parsedName{}
 	case p.kind == protocol:
-		return place{kind: branch}
+		return parsedName{kind: branch}
 	case p.kind != port:
-		return place{}
+		return parsedName{}
 	}
-	q := place{kind: service, ns: discovery.DefaultNamespace, svc: p.port}
+	q := parsedName{kind: service, ns: discovery.DefaultNamespace, svc: p.port}
 	if p.proto != "tcp" && p.proto != "udp" {
 		q.filters = []filter{{"tag", p.proto}}
 	}
 	return q
 }
 
-// ofZone is what DNS-SD asks of the zone as a whole.
-func ofZone(p place) place {
+// parseZoneWide interprets p as a DNS-SD name whose domain is the whole zone.
+func parseZoneWide(p parsedName) parsedName {
 	switch {
 	case len(p.filters) > 0:
-		return place{}
+		return parsedName{}
 	case p.kind == port:
 		p.kind = zonePort
 	case p.kind == protocol && (p.proto == "tcp" || p.proto == "udp"):
 		p.kind = branch
 	case p.kind != browse && p.kind != portKinds && p.kind != branch:
-		return place{}
+		return parsedName{}
 	}
 	return p
 }

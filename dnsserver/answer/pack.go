@@ -9,25 +9,26 @@ import (
 // HeaderSize is the length of a message's header.
 const HeaderSize = 12
 
-// Packed is a message made by Pack.
+// Packed describes a message written by [Answer.Pack].
 type Packed struct {
-	// Len is the message's length, Question the end of its question section.
+	// Len is the length of the message. Question is the offset at which its question section ends.
 	Len, Question int
-	// Answers, Authority and Additional count records. The counts in the header are set.
+	// Answers, Authority and Additional are the record counts, as written in the header.
 	Answers, Authority, Additional uint16
-	// Truncated says that a drawn record was left out.
+	// Truncated reports whether a drawn record was omitted.
 	Truncated bool
-	// Serial is where the SOA's serial lies in a message with an SOA as authority, 0 if none.
+	// Serial is the offset of the serial of the SOA in the authority section, or 0 if there is
+	// none.
 	Serial int
 }
 
-// Pack writes the answer as a message of at most limit bytes to buf, with the records
-// of a.Records that pick names, in that order. The header has only counts, the response
-// code and the bits QR, AA and TC; id and the rest are the server's. Owner names point
-// at the question's, so that whatever case the question's bytes are given afterwards is
-// theirs too. There is no OPT: the caller leaves room for it.
+// Pack writes the answer to buf as a message of at most limit bytes. pick lists the indices in
+// a.Records to include, in order. Pack sets only the counts, the response code and the QR, AA and
+// TC bits in the header; the caller sets the rest. Owner names are compression pointers to the
+// question, so they follow later changes to its case. Pack writes no OPT record, so the caller must
+// leave room for one.
 //
-// buf holds at least limit bytes, and limit at least a header with the question.
+// buf must hold at least limit bytes, and limit must cover the header and the question.
 func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, error) {
 	buf = buf[:limit]
 	clear(buf[:HeaderSize])
@@ -47,7 +48,7 @@ func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, 
 	put := func(rr dns.RR) bool {
 		n, err := dns.PackRR(rr, buf, off, names, true)
 		if err != nil {
-			return false // no room; names may now point past the end, so nothing may follow
+			return false // full; names may now point past the end, so nothing may follow
 		}
 		off = n
 		return true
@@ -85,7 +86,7 @@ func (a *Answer) Pack(buf []byte, q Question, pick []int32, limit int) (Packed, 
 			seen[a.Glue[i][0].Header().Name] = true
 			for _, rr := range a.Glue[i] {
 				if !put(rr) {
-					break glue // whole sets only: forget what of this one was written
+					break glue // write only complete sets: discard the partial one
 				}
 			}
 			end = off

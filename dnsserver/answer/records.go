@@ -15,9 +15,9 @@ import (
 // maxTXTString is the longest character-string of a TXT record.
 const maxTXTString = 255
 
-// addresses answers the addresses of instances, or, if none has an address, the host name of
-// one of them or the one outside (external, "" for none) that the service stands for.
-func (b *builder) addresses(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, external string) {
+// addAddresses adds the addresses of the serving instances. If none has an IP address, it adds a
+// CNAME to one of their host names or to external, the service's external name, if not empty.
+func (b *builder) addAddresses(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, external string) {
 	type weighted struct {
 		ip     netip.Addr
 		weight uint32
@@ -55,7 +55,7 @@ func (b *builder) addresses(name string, v *catalog.ServiceView, instances []*ca
 		hosts = slices.Compact(hosts)
 		if len(hosts) > 0 {
 			b.a.Seeded = b.a.Seeded || len(hosts) > 1
-			b.follow(name, hosts[b.q.Seed%uint64(len(hosts))], ttl)
+			b.followCNAME(name, hosts[b.q.Seed%uint64(len(hosts))], ttl)
 		}
 		return
 	}
@@ -75,8 +75,8 @@ func (b *builder) addresses(name string, v *catalog.ServiceView, instances []*ca
 	b.a.Max = cmp.Or(int(v.Policy.MaxAnswers), b.z.cfg.MaxAnswers)
 }
 
-// srv answers one record for each serving instance's endpoint that matches.
-func (b *builder) srv(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, match func(*discovery.Endpoint) bool) {
+// addSRV adds an SRV record for each matching endpoint of each serving instance.
+func (b *builder) addSRV(name string, v *catalog.ServiceView, instances []*catalog.InstanceView, match func(*discovery.Endpoint) bool) {
 	ttl := b.ttl(v)
 	type offer struct {
 		rr   *dns.SRV
@@ -132,7 +132,7 @@ func (b *builder) srv(name string, v *catalog.ServiceView, instances []*catalog.
 	b.limitList(v)
 }
 
-// limitList settles how many of a service's records are answered to who wants a list.
+// limitList sets the maximum number of SRV or PTR records to return for a service.
 func (b *builder) limitList(v *catalog.ServiceView) {
 	if b.q.Whole {
 		b.a.Max = cmp.Or(int(v.Policy.MaxAnswers), b.z.wholeSRV)
@@ -142,12 +142,12 @@ func (b *builder) limitList(v *catalog.ServiceView) {
 	b.a.Max = cmp.Or(int(v.Policy.MaxAnswers), b.z.cfg.MaxSRV)
 }
 
-// instanceName is the name of one instance.
+// instanceName returns the DNS name of an instance.
 func (b *builder) instanceName(r discovery.Ref) string {
 	return r.ID + "." + r.Svc + "." + r.NS + ".svc" + b.suffix()
 }
 
-// instanceAddrs is an instance's addresses of both families, A first.
+// instanceAddrs returns an instance's A records followed by its AAAA records.
 func instanceAddrs(name string, ttl uint32, i *catalog.InstanceView) []dns.RR {
 	ips := addrsOf([]*catalog.InstanceView{i})
 	rrs := make([]dns.RR, 0, len(ips))
@@ -161,7 +161,7 @@ func instanceAddrs(name string, ttl uint32, i *catalog.InstanceView) []dns.RR {
 	return rrs
 }
 
-// addrsOf is the addresses of instances, each once and IPv4 first.
+// addrsOf returns the distinct addresses of the instances, IPv4 first.
 func addrsOf(views []*catalog.InstanceView) []netip.Addr {
 	var ips []netip.Addr
 	for _, i := range views {
@@ -175,8 +175,8 @@ func addrsOf(views []*catalog.InstanceView) []netip.Addr {
 	return slices.Compact(ips)
 }
 
-// metadata is one TXT record "key=value" for each pair (RFC 1464), in order of keys. A
-// pair longer than one character-string is split over several, to be joined.
+// metadata returns one "key=value" TXT record per pair (RFC 1464), sorted by key. A pair that
+// exceeds one character-string is split over several, which the client joins.
 func metadata(name string, ttl uint32, meta map[string]string) []dns.RR {
 	keys := make([]string, 0, len(meta))
 	for k := range meta {
@@ -185,13 +185,13 @@ func metadata(name string, ttl uint32, meta map[string]string) []dns.RR {
 	slices.Sort(keys)
 	var rrs []dns.RR
 	for _, k := range keys {
-		rrs = append(rrs, text(header(name, dns.TypeTXT, ttl), k+"="+meta[k]))
+		rrs = append(rrs, newTXT(header(name, dns.TypeTXT, ttl), k+"="+meta[k]))
 	}
 	return rrs
 }
 
-// text is a TXT record with as many character-strings as it takes.
-func text(hdr dns.RR_Header, s string) *dns.TXT {
+// newTXT returns a TXT record with s split into as many character-strings as necessary.
+func newTXT(hdr dns.RR_Header, s string) *dns.TXT {
 	rr := &dns.TXT{Hdr: hdr}
 	for part := range slices.Chunk([]byte(s), maxTXTString) {
 		rr.Txt = append(rr.Txt, escapeTXT(string(part)))

@@ -13,34 +13,35 @@ import (
 
 // reverseName is a name below in-addr.arpa or ip6.arpa.
 type reverseName struct {
-	addr  netip.Addr // with zeroes for labels that are missing
-	whole bool       // all labels are there
-	// parent is the name one label up from a whole address.
+	addr  netip.Addr // missing labels are zero
+	whole bool       // the name is a complete address
+	// parent is the name without its first label.
 	parent string
 }
 
 const (
 	reverse4 = "in-addr.arpa."
 	reverse6 = "ip6.arpa."
-	// maxPointers bounds the names of one address.
+	// maxPointers limits the PTR records for one address.
 	maxPointers = 16
 )
 
-// parseReverse reads a reverse name (RFC 1035 section 3.5, RFC 3596 section 2.5) and reports whether it is one.
+// parseReverse parses a reverse name (RFC 1035 section 3.5, RFC 3596 section 2.5). ok is false for
+// any other name.
 func parseReverse(name string) (r reverseName, ok bool) {
 	if _, r.parent, ok = strings.Cut(name, "."); !ok {
 		return r, false
 	}
 	if rest, ok := strings.CutSuffix(name, "."+reverse4); ok {
-		return r.read(rest, 4)
+		return r.parseLabels(rest, 4)
 	}
 	if rest, ok := strings.CutSuffix(name, "."+reverse6); ok {
-		return r.read(rest, 32)
+		return r.parseLabels(rest, 32)
 	}
 	return r, false
 }
 
-func (r reverseName) read(rest string, digits int) (reverseName, bool) {
+func (r reverseName) parseLabels(rest string, digits int) (reverseName, bool) {
 	labels := strings.Split(rest, ".")
 	if len(labels) > digits {
 		return r, false
@@ -69,15 +70,16 @@ func (r reverseName) read(rest string, digits int) (reverseName, bool) {
 	return r, true
 }
 
-// IsReverse reports whether name stands for an address or a network.
+// IsReverse reports whether name is the reverse name of an address or a network.
 func IsReverse(name string) bool {
 	_, ok := parseReverse(name)
 	return ok
 }
 
-// BuildReverse answers for an address: with the name of the instance that listens there, with the node's if several of one
-// node do, else with all their names. An address of a private network (RFC 6303) that nobody has registered is denied, any other
-// is not ours to speak of: the result is nil then, as for a name that is no reverse name.
+// BuildReverse answers a reverse lookup. If one instance has the address, the answer is its name.
+// If several do, it is their node's name if they share a node, and otherwise all their names. An
+// unregistered private address (RFC 6303) gets a negative answer. BuildReverse returns nil for an
+// unregistered public address, and for a name that is not a reverse name.
 func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	r, ok := parseReverse(q.Name)
 	if !ok {
@@ -94,9 +96,9 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	case len(refs) == 0 && !private:
 		return nil
 	case len(refs) > 0:
-		if !b.any(q.Name) && q.Type == dns.TypePTR {
+		if !b.answerANY(q.Name) && q.Type == dns.TypePTR {
 			for _, target := range b.namesOf(refs) {
-				b.pointer(q.Name, z.cfg.TTL, target)
+				b.addPTR(q.Name, z.cfg.TTL, target)
 			}
 			b.a.Max = maxPointers
 		}
@@ -108,7 +110,8 @@ func (z *Zone) BuildReverse(snap *catalog.Snapshot, q Question) *Answer {
 	}
 	if len(b.a.Records) == 0 {
 		soa := z.SOA(snap.Rev())
-		// The narrowest zone that the name can lie in: whichever of those above it was delegated, this is not outside.
+		// Use the narrowest zone that can contain the name, so that the SOA is inside whichever
+		// zone was delegated to this server.
 		soa.Hdr.Name = q.Name
 		if r.whole {
 			soa.Hdr.Name = r.parent

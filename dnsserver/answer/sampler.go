@@ -7,15 +7,15 @@ import (
 	"sort"
 )
 
-// Sampler draws records from a set: all of them in random order, or, from a set larger
-// than the most that may be answered, a sample without replacement in which each next
-// record is drawn with a probability proportional to its weight among those left.
+// A Sampler draws records from a set. It returns all of them in random order or, if the set exceeds
+// the maximum, a sample without replacement in which each record is drawn with a probability
+// proportional to its weight among those left.
 //
-// A draw costs what it gives, not what it draws from, and allocates nothing save in
-// the rare draw from weights so unequal that its guesses keep hitting the same record.
+// The cost of a draw depends on the size of the sample, not of the set. A draw does not allocate,
+// except in the rare case of weights so unequal that it keeps hitting the same records.
 type Sampler struct {
 	n, max int
-	tiers  []int // ends of the groups that are exhausted in turn; the last is n
+	tiers  []int // end indices of the groups, which are exhausted in order; the last is n
 	order  []int32
 	// For unequal weights:
 	weights []uint32
@@ -24,9 +24,9 @@ type Sampler struct {
 	round   uint32
 }
 
-// NewSampler prepares draws of at most max (0: all) out of n records. weights may be
-// nil; tiers may be nil, else it gives the ends of groups of records, such as those of
-// one SRV priority, of which earlier ones are preferred.
+// NewSampler returns a Sampler that draws at most maxDraw of n records, or all of them if maxDraw
+// is 0. Nil weights are equal. tiers, if not nil, holds the end indices of groups of records, such
+// as those with the same SRV priority. Earlier groups are preferred.
 func NewSampler(n, maxDraw int, weights []uint32, tiers []int) *Sampler {
 	if maxDraw == 0 || maxDraw > n {
 		maxDraw = n
@@ -58,11 +58,10 @@ func unequal(weights []uint32) bool {
 	return false
 }
 
-// Max is how many records a full draw gives.
+// Max returns the number of records in a full draw.
 func (s *Sampler) Max() int { return s.max }
 
-// Draw appends to dst the indices of at most limit records, fewer only where the
-// sampler has fewer.
+// Draw appends the indices of min(limit, s.Max()) records to dst and returns the extended slice.
 func (s *Sampler) Draw(dst []int32, limit int, rnd *rand.Rand) []int32 {
 	left := min(limit, s.max)
 	start := 0
@@ -75,7 +74,7 @@ func (s *Sampler) Draw(dst []int32, limit int, rnd *rand.Rand) []int32 {
 		if s.sums == nil || k == end-start {
 			dst = s.shuffle(dst, start, end, k, rnd)
 		} else {
-			dst = s.weighted(dst, start, end, k, rnd)
+			dst = s.drawWeighted(dst, start, end, k, rnd)
 		}
 		left -= k
 		start = end
@@ -83,8 +82,8 @@ func (s *Sampler) Draw(dst []int32, limit int, rnd *rand.Rand) []int32 {
 	return dst
 }
 
-// shuffle takes k of [start, end) evenly. The order kept between draws stays a
-// permutation, and a uniform choice from any permutation is uniform.
+// shuffle draws k indices uniformly from [start, end). s.order need not be reset between draws,
+// because a uniform choice from any permutation is uniform.
 func (s *Sampler) shuffle(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
 	for i := start; i < start+k; i++ {
 		j := i + int(rnd.Uint32N(uint32(end-i)))
@@ -94,11 +93,11 @@ func (s *Sampler) shuffle(dst []int32, start, end, k int, rnd *rand.Rand) []int3
 	return dst
 }
 
-// weighted takes k of [start, end), k < end-start, by drawing and rejecting what has
-// been drawn before, which gives the same chances as drawing from what is left.
-func (s *Sampler) weighted(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
+// drawWeighted draws k indices from [start, end), where k < end-start. It rejects repeats, which
+// gives the same probabilities as drawing from the remaining records.
+func (s *Sampler) drawWeighted(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
 	s.round++
-	if s.round == 0 { // wrapped: forget all marks
+	if s.round == 0 { // the counter wrapped around
 		clear(s.drawn)
 		s.round = 1
 	}
@@ -118,15 +117,14 @@ func (s *Sampler) weighted(dst []int32, start, end, k int, rnd *rand.Rand) []int
 		k--
 	}
 	if k > 0 {
-		dst = s.remaining(dst, start, end, k, rnd)
+		dst = s.drawRemaining(dst, start, end, k, rnd)
 	}
 	return dst
 }
 
-// remaining finishes a weighted draw over everything not yet drawn, by the exponential
-// keys of Efraimidis and Spirakis (2006): the k smallest -ln(u)/w. Records of weight 0
-// come last.
-func (s *Sampler) remaining(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
+// drawRemaining finishes a weighted draw from the records not yet drawn, using the exponential keys
+// of Efraimidis and Spirakis (2006): the k smallest -ln(u)/w. Records of weight 0 come last.
+func (s *Sampler) drawRemaining(dst []int32, start, end, k int, rnd *rand.Rand) []int32 {
 	type keyed struct {
 		key float64
 		i   int32

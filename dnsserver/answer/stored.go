@@ -13,7 +13,7 @@ import (
 // skyZone is SkyDNS's default zone. It needs no name server record to be a zone.
 const skyZone = "skydns.local."
 
-// table returns the stored records, nil for none, and notes that the answer depends on them.
+// table returns the stored records, which may be nil, and records the dependency.
 func (b *builder) table() *records.Table {
 	b.a.Basis.stored, b.a.Basis.readStored = b.q.Stored, true
 	return b.q.Stored
@@ -22,15 +22,16 @@ func (b *builder) table() *records.Table {
 // HoldsStored reports whether the answer would be the same with these stored records.
 func (b *Basis) HoldsStored(t *records.Table) bool { return !b.readStored || b.stored == t }
 
-// UsesStored reports whether stored records had a say in the answer, or would have had.
+// UsesStored reports whether the answer depends on the stored records, or on their absence.
 func (b *Basis) UsesStored() bool { return b.readStored }
 
-// IsStored reports whether stored records speak for a name outside the zone. Zone.Build answers such names, too.
+// IsStored reports whether the stored records cover name, which is outside the zone. [Zone.Build]
+// also answers such names.
 func IsStored(t *records.Table, name string) bool {
 	return t != nil && t.Len() > 0 && (len(t.Owned(name)) > 0 || storedZone(t, name) != "")
 }
 
-// storedZone is the stored zone that a name lies in, or "".
+// storedZone returns the stored zone that contains name, or "".
 func storedZone(t *records.Table, name string) string {
 	for ; name != ""; _, name, _ = strings.Cut(name, ".") {
 		if name == skyZone || len(t.NameServers(name)) > 0 {
@@ -40,7 +41,7 @@ func storedZone(t *records.Table, name string) string {
 	return ""
 }
 
-// authority is the SOA that denies a name, or a type of it.
+// authority returns the SOA for a negative answer about name.
 func (b *builder) authority(name string) *dns.SOA {
 	if b.z.Contains(name) || !IsStored(b.table(), name) {
 		return b.z.soaFor(name, b.root.Rev())
@@ -50,11 +51,12 @@ func (b *builder) authority(name string) *dns.SOA {
 	return soa
 }
 
-// elsewhere answers a name for which IsStored holds.
-func (b *builder) elsewhere(name string) {
+// answerStored answers a name for which IsStored returns true.
+func (b *builder) answerStored(name string) {
 	switch zone := storedZone(b.table(), name); {
 	case zone == "":
-		// The name is part of somebody else's zone, and types that aren't stored are theirs. An address of one family denies the other.
+		// The name is in an external zone, which answers for the types that are not stored. A
+		// stored address of one family denies the other family.
 		owned, chain := b.table().Owned(name), len(b.a.Chain)
 		b.fromStored(name, owned)
 		denied := (b.q.Type == dns.TypeA || b.q.Type == dns.TypeAAAA) && slices.ContainsFunc(owned, hasAddr)
@@ -68,17 +70,17 @@ func (b *builder) elsewhere(name string) {
 		b.collect(b.table().NameServers(zone), func(r *records.Record, hdr dns.RR_Header) dns.RR { return &dns.NS{Hdr: hdr, Ns: r.Owner()} })
 	default:
 		b.a.Rcode = dns.RcodeNameError
-		b.inZone(zone, name)
+		b.answerStoredInZone(zone, name)
 	}
 }
 
-// inZone answers a name inside a zone from stored records, if they have it.
-func (b *builder) inZone(zone, name string) {
+// answerStoredInZone answers a name inside zone from the stored records, if they have it.
+func (b *builder) answerStoredInZone(zone, name string) {
 	t := b.table()
 	if t == nil {
 		return
 	}
-	if name == zone { // it doesn't stand for the whole zone, as other names do for what is below them
+	if name == zone { // unlike other names, the apex does not include the records below it
 		apex, _ := t.Lookup("apex.dns." + zone)
 		b.fromStored(name, append(apex, t.Owned(name)...))
 	} else if found, exists := t.Lookup(name); exists {
@@ -88,13 +90,13 @@ func (b *builder) inZone(zone, name string) {
 
 func hasAddr(r *records.Record) bool { return r.Addr().IsValid() }
 
-// is reports whether a record with a host may answer as a type.
-func is(r *records.Record, rrtype string) bool {
+// servesType reports whether r has a host and may answer queries of type rrtype.
+func servesType(r *records.Record, rrtype string) bool {
 	return r.Host != "" && (r.Type == "" || r.Type == rrtype)
 }
 
-// recordTarget returns the name under which a record's host is found. TargetStrip shortens it only
-// inside a zone, where a name stands for the records below it.
+// recordTarget returns the name that resolves to a record's host. TargetStrip shortens it only
+// inside a zone, where a name includes the records below it.
 func (b *builder) recordTarget(r *records.Record) string {
 	if !hasAddr(r) {
 		return r.Host
@@ -117,55 +119,57 @@ func (b *builder) recordTarget(r *records.Record) string {
 	return name
 }
 
-// storedOverAlias reports whether the name of an alias, whose policy was changed at revision rev,
-// belongs to stored records. Records of [records.Set] always keep their name, and those of other
-// programs if they are older. Records of subdomains don't count.
+// storedOverAlias reports whether stored records take precedence over an alias whose policy changed
+// at revision rev. Records from [records.Set] always do, and those from other programs do if they
+// are older. Records of subdomains are ignored.
 func (b *builder) storedOverAlias(alias string, rev int64) bool {
 	t := b.table()
 	if t == nil || b.dc != "" {
 		return false
 	}
 	found, _ := t.Lookup(alias + b.z.suffix)
-	depth := strings.Count(records.Prefix, "/") + strings.Count(alias+b.z.suffix, ".") // of a key directly below the name's
+	// depth of a key directly below the name's key
+	depth := strings.Count(records.Prefix, "/") + strings.Count(alias+b.z.suffix, ".")
 	return slices.ContainsFunc(found, func(r *records.Record) bool {
 		return r.Host != "" && (r.Type != "" || r.CreateRevision < rev && strings.Count(r.Key, "/") <= depth)
 	})
 }
 
-// fromStored answers a name that exists.
+// fromStored builds the answer for an existing name from its stored records.
 func (b *builder) fromStored(name string, found []*records.Record) {
 	b.a.Rcode = dns.RcodeSuccess
-	if b.any(name) {
+	if b.answerANY(name) {
 		return
 	}
-	// A host name without a type is a CNAME only for addresses, as it is the target of SRV, MX and PTR, too.
-	asksHost := slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}, b.q.Type) && !slices.ContainsFunc(found, hasAddr) && !IsReverse(name)
+	// An untyped host name is a CNAME only in address queries, because it is also the target of
+	// SRV, MX and PTR records.
+	wantsHost := slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME}, b.q.Type) && !slices.ContainsFunc(found, hasAddr) && !IsReverse(name)
 	for _, r := range found {
-		if is(r, "CNAME") && !hasAddr(r) && (r.Type != "" || asksHost && !r.Mail) {
-			b.follow(name, r.Host, cmp.Or(r.TTL, b.z.cfg.TTL))
+		if servesType(r, "CNAME") && !hasAddr(r) && (r.Type != "" || wantsHost && !r.Mail) {
+			b.followCNAME(name, r.Host, cmp.Or(r.TTL, b.z.cfg.TTL))
 			return
 		}
 	}
-	weights := map[uint16]int{} // SkyDNS tells a weight as its share of all of its priority
+	weights := map[uint16]int{} // SkyDNS reports a weight as a percentage of its priority's total
 	for _, r := range found {
-		if is(r, "") && r.Port >= 0 {
+		if servesType(r, "") && r.Port >= 0 {
 			weights[priority(r)] += cmp.Or(int(r.Weight), 100)
 		}
 	}
 	b.collect(found, func(r *records.Record, hdr dns.RR_Header) dns.RR {
 		switch {
-		case hdr.Rrtype == dns.TypeSRV && is(r, "SRV") && r.Port >= 0:
+		case hdr.Rrtype == dns.TypeSRV && servesType(r, "SRV") && r.Port >= 0:
 			rr := &dns.SRV{Hdr: hdr, Priority: priority(r), Weight: r.Weight, Port: uint16(r.Port), Target: b.recordTarget(r)}
 			if r.Type == "" {
 				rr.Weight = uint16(max(1, 100*cmp.Or(int(r.Weight), 100)/weights[rr.Priority]))
 			}
 			return rr
-		case hdr.Rrtype == dns.TypeMX && is(r, "MX") && r.Mail:
+		case hdr.Rrtype == dns.TypeMX && servesType(r, "MX") && r.Mail:
 			return &dns.MX{Hdr: hdr, Preference: priority(r), Mx: b.recordTarget(r)}
-		case hdr.Rrtype == dns.TypePTR && is(r, "PTR") && !hasAddr(r) && r.Owner() == name:
+		case hdr.Rrtype == dns.TypePTR && servesType(r, "PTR") && !hasAddr(r) && r.Owner() == name:
 			return &dns.PTR{Hdr: hdr, Ptr: r.Host}
 		case hdr.Rrtype == dns.TypeTXT && r.Text != "":
-			return text(hdr, r.Text)
+			return newTXT(hdr, r.Text)
 		}
 		return address(name, hdr.Rrtype, hdr.Ttl, r.Addr())
 	})
@@ -178,7 +182,8 @@ func priority(r *records.Record) uint16 {
 	return r.Priority
 }
 
-// collect answers what convert makes of each record, equal ones once and all with the smallest TTL (RFC 2181 section 5).
+// collect adds the result of convert for each record to the answer. It removes duplicates and gives
+// all records the smallest TTL (RFC 2181 section 5).
 func (b *builder) collect(found []*records.Record, convert func(*records.Record, dns.RR_Header) dns.RR) {
 	ttl, seen, glue := uint32(1<<31-1), map[string]bool{}, map[string][]dns.RR{}
 	var targets []string

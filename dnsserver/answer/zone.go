@@ -27,16 +27,16 @@ const (
 type Config struct {
 	// Zone is the zone's name; a missing final dot is added.
 	Zone string
-	// Addrs are this server's own addresses, answered for ns.dns.Z.
+	// Addrs lists the server's addresses, which are returned for ns.dns.Z.
 	Addrs []netip.Addr
-	// TTL in seconds of records whose service states none. 0 means 5.
+	// TTL is the TTL in seconds for services whose policy sets none. Zero means 5.
 	TTL uint32
-	// NegativeTTL in seconds is the SOA's TTL and MINIMUM: how long resolvers may
-	// remember that a name isn't there, so how long a new service may stay unseen.
-	// 0 means 5.
+	// NegativeTTL is the SOA's TTL and MINIMUM in seconds. Resolvers may cache a negative answer,
+	// and so miss a new service, for this long. Zero means 5.
 	NegativeTTL uint32
-	// MaxAnswers and MaxSRV bound the records of one answer where the service's
-	// policy doesn't: above, a weighted sample is answered. 0 means 16 and 64, and all SRV records over TCP.
+	// MaxAnswers and MaxSRV limit the address and SRV records in one answer, unless the service's
+	// policy sets a limit. Larger sets are sampled by weight. Zero means 16 addresses, and 64 SRV
+	// records over UDP or all of them over TCP.
 	MaxAnswers, MaxSRV int
 }
 
@@ -47,10 +47,10 @@ type Zone struct {
 	nsName     string
 	hostmaster string
 	cfg        Config
-	wholeSRV   int // MaxSRV as it was given
+	wholeSRV   int // MaxSRV before the default is applied
 }
 
-// NewZone checks cfg and fills in its defaults.
+// NewZone validates cfg, applies its defaults and returns the zone.
 func NewZone(cfg Config) (*Zone, error) {
 	if cfg.Zone == "" {
 		cfg.Zone = DefaultZone
@@ -73,7 +73,7 @@ func NewZone(cfg Config) (*Zone, error) {
 		cfg.MaxSRV = DefaultMaxSRV
 	}
 	if cfg.MaxAnswers < 0 || cfg.MaxSRV < 0 {
-		return nil, fmt.Errorf("answer: the largest number of answers can't be negative: use 0 for the default")
+		return nil, fmt.Errorf("answer: the maximum number of answers must not be negative: use 0 for the default")
 	}
 	cfg.Zone = origin
 	return &Zone{
@@ -83,10 +83,10 @@ func NewZone(cfg Config) (*Zone, error) {
 	}, nil
 }
 
-// checkOrigin refuses what would not survive as plain labels.
+// checkOrigin rejects zone names that are too long or do not consist of plain labels.
 func checkOrigin(origin string) error {
 	if origin == "." {
-		return fmt.Errorf("the root can't be served: name a zone such as %s", DefaultZone)
+		return fmt.Errorf("cannot serve the root zone: use a zone such as %s", DefaultZone)
 	}
 	if len(origin) > 200 {
 		return fmt.Errorf("it has %d characters, which leaves too few for names below it: use at most 200", len(origin))
@@ -100,7 +100,7 @@ func checkOrigin(origin string) error {
 	return nil
 }
 
-// Origin is the zone's name, absolute and in lower case.
+// Origin returns the zone's name, absolute and in lower case.
 func (z *Zone) Origin() string { return z.origin }
 
 // Contains reports whether name (absolute, lower-case) is the zone or below it.
@@ -108,8 +108,8 @@ func (z *Zone) Contains(name string) bool {
 	return name == z.origin || strings.HasSuffix(name, z.suffix)
 }
 
-// SOA is the zone's start-of-authority record at a revision. The serial is the
-// revision, not a clock, so that nodes agree.
+// SOA returns the zone's SOA record at revision rev. The serial is the revision, not a timestamp,
+// so that all nodes agree.
 func (z *Zone) SOA(rev int64) *dns.SOA {
 	return &dns.SOA{
 		Hdr: header(z.origin, dns.TypeSOA, z.cfg.NegativeTTL),
@@ -118,7 +118,7 @@ func (z *Zone) SOA(rev int64) *dns.SOA {
 	}
 }
 
-// soaFor is the one that speaks for name, which may be a cut's (see cutOf).
+// soaFor returns the SOA of the closest zone cut above name (see cutOf), or of the zone.
 func (z *Zone) soaFor(name string, rev int64) *dns.SOA {
 	soa := z.SOA(rev)
 	if name != z.origin {
@@ -129,10 +129,10 @@ func (z *Zone) soaFor(name string, rev int64) *dns.SOA {
 	return soa
 }
 
-// Serial is the SOA serial at a revision: the revision modulo 2³² (RFC 1982).
+// Serial returns the SOA serial for a revision: the revision modulo 2³² (RFC 1982).
 func Serial(rev int64) uint32 { return uint32(rev) }
 
-// ns is the zone's NS record set and its glue.
+// ns returns the zone's NS record set and its glue.
 func (z *Zone) ns() *Answer {
 	return &Answer{
 		Records: []dns.RR{&dns.NS{Hdr: header(z.origin, dns.TypeNS, z.cfg.TTL), Ns: z.nsName}},
@@ -154,7 +154,7 @@ func header(name string, rrtype uint16, ttl uint32) dns.RR_Header {
 	return dns.RR_Header{Name: name, Rrtype: rrtype, Class: dns.ClassINET, Ttl: ttl}
 }
 
-// address is a's record of the wanted type, nil if a is of the other family.
+// address returns an A or AAAA record for a, or nil if a does not match qtype.
 func address(name string, qtype uint16, ttl uint32, a netip.Addr) dns.RR {
 	a = a.Unmap()
 	switch {

@@ -1,25 +1,26 @@
-// Package forward asks other resolvers about names that aren't ours, and remembers
-// what they said.
+// Package forward sends DNS queries to upstream resolvers and caches their replies.
 //
-// A Forwarder hands a Question to the first of its upstreams that answers, the one
-// that answered last before the others, over UDP and, if the answer is cut short, TCP.
-// A Reply is kept packed, so that it is copied to the next who asks with its TTLs aged.
+// A [Forwarder] tries its upstreams in turn, starting with the one that answered last. It uses UDP,
+// and retries over TCP if the reply is truncated. A [Reply] is cached in wire format and copied to
+// later clients with its TTLs reduced by its age.
 //
 // # Concurrency
 //
-// All methods may be called by many goroutines. Known never waits. Go starts a goroutine
-// for a question, of which there is a bounded number; equal questions share one exchange.
-// Close ends what is under way and awaits it.
+// A Forwarder is safe for concurrent use. Known never blocks. Go starts a goroutine per question,
+// up to a limit, and identical questions share one exchange. Close cancels the exchanges in flight
+// and waits for them.
 //
 // # Invariants
 //
-//   - An answer is kept for its TTL, at most an hour, a denial for at most 30 s, a failure 5 s.
-//   - While no upstream answers, addresses and the like are given for a day beyond their
-//     TTL (RFC 8767), after 1.8 s at the latest. A denial never is: a name that has come to be would stay hidden.
-//   - What doesn't answer the question is passed over, and the answer awaited (RFC 5452).
+//   - An answer is cached for its TTL, at most one hour; a negative answer for at most 30 seconds;
+//     a failure for 5 seconds.
+//   - While no upstream responds, expired answers are served for up to a day (RFC 8767), after a
+//     delay of at most 1.8 seconds. Expired negative answers are never served, because they would
+//     hide new names.
+//   - Messages that do not match the question are ignored, and the wait continues (RFC 5452).
 //
-// # Refusals
+// # Special names
 //
-// localhost, invalid and onion (RFC 6761, RFC 7686) are answered here and never asked about. Who
-// may ask at all is the caller's decision.
+// Names under localhost, invalid and onion (RFC 6761, RFC 7686) are answered locally and never
+// forwarded. The caller decides which clients may use forwarding.
 package forward

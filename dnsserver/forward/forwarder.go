@@ -19,32 +19,31 @@ import (
 )
 
 const (
-	// maxEntries and maxBody bound the memory of what is remembered: 40 MB if all
-	// answers were as long as one may be.
+	// maxEntries and maxBody limit the cache to about 40 MB.
 	maxEntries = 10000
 	maxBody    = 4096
-	// maxWaiting bounds the questions under way.
+	// maxWaiting limits the questions in flight.
 	maxWaiting = 1000
-	// patience is how long one upstream has to answer, and clientPatience how long who asks waits for
-	// all of them where an answer from before can be given instead (RFC 8767, section 5).
-	patience       = 2 * time.Second
-	clientPatience = 1800 * time.Millisecond
-	udpSize        = 1232
+	// upstreamTimeout is the timeout for one upstream. clientTimeout is how long a client waits for
+	// all upstreams if a stale answer is available (RFC 8767, section 5).
+	upstreamTimeout = 2 * time.Second
+	clientTimeout   = 1800 * time.Millisecond
+	udpSize         = 1232
 )
 
-// Forwarder asks upstreams.
+// A Forwarder sends queries to upstream resolvers and caches their replies.
 type Forwarder struct {
-	upstreams []string
-	log       *slog.Logger
-	now       func() time.Time
-	sooner    time.Duration // clientPatience, but in tests
+	upstreams  []string
+	log        *slog.Logger
+	now        func() time.Time
+	staleAfter time.Duration // clientTimeout, except in tests
 
-	mu      sync.Mutex // held to change cache, which has a lock of its own for each step
+	mu      sync.Mutex // makes the check and update in cacheReply atomic
 	cache   *lru.Cache[string, *Reply]
 	flights singleflight.Group
 	// preferred is the index of the upstream that answered last.
 	preferred atomic.Int32
-	asked     atomic.Uint64
+	forwarded atomic.Uint64
 	failed    atomic.Uint64
 
 	waiting chan struct{}
@@ -53,16 +52,16 @@ type Forwarder struct {
 	wg      sync.WaitGroup
 }
 
-// New makes a Forwarder that asks the upstreams, of which there is at least one.
+// New returns a Forwarder for the given upstreams. There must be at least one.
 func New(upstreams []netip.AddrPort, log *slog.Logger) (*Forwarder, error) {
 	if len(upstreams) == 0 {
-		return nil, fmt.Errorf("forward: nobody to ask: name a resolver")
+		return nil, fmt.Errorf("forward: no upstream resolvers: specify at least one")
 	}
 	cache, err := lru.New[string, *Reply](maxEntries)
 	if err != nil {
 		return nil, err
 	}
-	f := &Forwarder{log: log, now: time.Now, sooner: clientPatience, cache: cache, waiting: make(chan struct{}, maxWaiting)}
+	f := &Forwarder{log: log, now: time.Now, staleAfter: clientTimeout, cache: cache, waiting: make(chan struct{}, maxWaiting)}
 	for _, u := range upstreams {
 		f.upstreams = append(f.upstreams, u.String())
 	}
@@ -70,29 +69,29 @@ func New(upstreams []netip.AddrPort, log *slog.Logger) (*Forwarder, error) {
 	return f, nil
 }
 
-// Stop ends all exchanges, also those to come: who waits for one hears of a failure.
+// Stop cancels current and future exchanges. Waiting callers get a stale answer or SERVFAIL.
 func (f *Forwarder) Stop() { f.cancel() }
 
-// Close stops, and awaits the goroutines of Go, which is called no more.
+// Close calls Stop and waits for the goroutines started by Go. Go must not be called afterwards.
 func (f *Forwarder) Close() {
 	f.cancel()
 	f.wg.Wait()
 }
 
-// Counts are how many questions upstreams were asked, and how many none answered.
-func (f *Forwarder) Counts() (asked, failed uint64) { return f.asked.Load(), f.failed.Load() }
+// Counts returns the number of questions sent upstream, and how many of them no upstream answered.
+func (f *Forwarder) Counts() (asked, failed uint64) { return f.forwarded.Load(), f.failed.Load() }
 
-// Known is the answer if it takes no asking, else nil.
+// Known returns the reply to q if it is cached or q is a special name. Otherwise it returns nil.
 func (f *Forwarder) Known(q Question) *Reply {
 	now := f.now()
 	if r, ok := f.cache.Get(q.key()); ok && r.fresh(now) {
 		return r
 	}
-	return special(q, now)
+	return specialReply(q, now)
 }
 
-// Go asks and hands the answer to then, on a goroutine of its own. It reports false, and does
-// nothing, when too many questions are under way.
+// Go resolves q in a new goroutine and passes the reply to then. If too many questions are in
+// flight, it does nothing and returns false.
 func (f *Forwarder) Go(q Question, then func(*Reply)) bool {
 	select {
 	case f.waiting <- struct{}{}:
@@ -106,7 +105,7 @@ func (f *Forwarder) Go(q Question, then func(*Reply)) bool {
 	return true
 }
 
-// Ask waits for an answer. There always is one, if only SERVFAIL.
+// Ask resolves q and returns the reply, which is never nil. A failure is reported as SERVFAIL.
 func (f *Forwarder) Ask(q Question) *Reply {
 	if r := f.Known(q); r != nil {
 		return r
@@ -114,76 +113,76 @@ func (f *Forwarder) Ask(q Question) *Reply {
 	key := q.key()
 	r, _, _ := f.flights.Do(key, func() (any, error) {
 		if f.stale(key) == nil {
-			return f.renew(q, key), nil
+			return f.refresh(q, key), nil
 		}
 		renewed := make(chan *Reply, 1)
-		f.wg.Go(func() { renewed <- f.renew(q, key) })
-		late := time.NewTimer(f.sooner)
+		f.wg.Go(func() { renewed <- f.refresh(q, key) })
+		late := time.NewTimer(f.staleAfter)
 		defer late.Stop()
 		select {
 		case r := <-renewed:
 			return r, nil
 		case <-late.C:
-			r := f.instead(key)
-			f.remember(key, r) // nobody else need wait; what is still on its way replaces it
+			r := f.fallback(key)
+			f.cacheReply(key, r) // spares later clients the wait; the pending refresh replaces it
 			return r, nil
 		}
 	})
 	return r.(*Reply)
 }
 
-// renew asks the upstreams and remembers what came of it.
-func (f *Forwarder) renew(q Question, key string) *Reply {
+// refresh queries the upstreams and caches the result.
+func (f *Forwarder) refresh(q Question, key string) *Reply {
 	r, err := f.exchange(q)
 	if err != nil {
 		f.failed.Add(1)
 		f.log.Debug("no resolver answered", "type", dns.TypeToString[q.Type], "error", err)
-		r = f.instead(key)
+		r = f.fallback(key)
 	}
-	f.remember(key, r)
+	f.cacheReply(key, r)
 	return r
 }
 
-// remember keeps an answer, unless there is one by now that an upstream gave later.
-func (f *Forwarder) remember(key string, r *Reply) {
+// cacheReply caches r, unless it is too large or the cache holds a more recent reply.
+func (f *Forwarder) cacheReply(key string, r *Reply) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if have, ok := f.cache.Peek(key); len(r.body) <= maxBody && (!ok || !have.asked.After(r.asked)) {
+	if have, ok := f.cache.Peek(key); len(r.body) <= maxBody && (!ok || !have.received.After(r.received)) {
 		f.cache.Add(key, r)
 	}
 }
 
-// stale is what an upstream said before, if that was no denial and not too long ago.
+// stale returns the cached positive reply for key if it is younger than maxStale, or nil.
 func (f *Forwarder) stale(key string) *Reply {
-	if old, ok := f.cache.Peek(key); ok && !old.negative && f.now().Sub(old.asked) < maxStale {
+	if old, ok := f.cache.Peek(key); ok && !old.negative && f.now().Sub(old.received) < maxStale {
 		return old
 	}
 	return nil
 }
 
-// instead is what is said when no upstream answers.
-func (f *Forwarder) instead(key string) *Reply {
+// fallback returns the reply to use when no upstream responds: a stale answer or SERVFAIL.
+func (f *Forwarder) fallback(key string) *Reply {
 	now := f.now()
 	if old := f.stale(key); old != nil {
 		again := *old
-		again.Stale, again.kept, again.ttl = true, now, staleTTL
+		again.Stale, again.cached, again.ttl = true, now, staleTTL
 		return &again
 	}
-	return &Reply{Rcode: dns.RcodeServerFailure, negative: true, asked: now, kept: now, ttl: failureTTL}
+	return &Reply{Rcode: dns.RcodeServerFailure, negative: true, received: now, cached: now, ttl: failureTTL}
 }
 
-// exchange asks one upstream after the other until one knows.
+// exchange queries the upstreams in turn until one answers.
 func (f *Forwarder) exchange(q Question) (*Reply, error) {
 	name, _, err := dns.UnpackDomainName([]byte(q.Name), 0)
 	if err != nil {
 		return nil, err
 	}
-	f.asked.Add(1)
+	f.forwarded.Add(1)
 	first := int(f.preferred.Load())
 	for i := range f.upstreams {
 		at := (first + i) % len(f.upstreams)
 		var r *Reply
-		if r, err = f.askOne(f.upstreams[at], name, q); err == nil {
+		if r, err = f.queryUpstream(f.upstreams[at], name, q); err == nil {
 			f.preferred.Store(int32(at))
 			return r, nil
 		}
@@ -191,7 +190,7 @@ func (f *Forwarder) exchange(q Question) (*Reply, error) {
 	return nil, err
 }
 
-func (f *Forwarder) askOne(upstream, name string, q Question) (*Reply, error) {
+func (f *Forwarder) queryUpstream(upstream, name string, q Question) (*Reply, error) {
 	m := new(dns.Msg)
 	m.SetQuestion(name, q.Type)
 	m.CheckingDisabled = q.Unchecked
@@ -213,9 +212,10 @@ func (f *Forwarder) askOne(upstream, name string, q Question) (*Reply, error) {
 	return newReply(in, f.now())
 }
 
-// send has a port of its own for each exchange, which who would forge an answer has to guess as well as the id.
+// send uses a new source port for each exchange, so that an attacker must guess both the port and
+// the ID to forge a reply.
 func (f *Forwarder) send(network, upstream string, m *dns.Msg) (*dns.Msg, error) {
-	dialer := net.Dialer{Timeout: patience}
+	dialer := net.Dialer{Timeout: upstreamTimeout}
 	c, err := dialer.DialContext(f.ctx, network, upstream)
 	if err != nil {
 		return nil, err
@@ -223,7 +223,7 @@ func (f *Forwarder) send(network, upstream string, m *dns.Msg) (*dns.Msg, error)
 	conn := &dns.Conn{Conn: c, UDPSize: udpSize}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(f.ctx, func() { _ = conn.Close() })()
-	if err := errors.Join(conn.SetDeadline(time.Now().Add(patience)), conn.WriteMsg(m)); err != nil {
+	if err := errors.Join(conn.SetDeadline(time.Now().Add(upstreamTimeout)), conn.WriteMsg(m)); err != nil {
 		return nil, err
 	}
 	for {
@@ -234,15 +234,16 @@ func (f *Forwarder) send(network, upstream string, m *dns.Msg) (*dns.Msg, error)
 		case err != nil:
 			return nil, err
 		}
-		if in := answerTo(m, raw); in != nil {
+		if in := parseResponse(m, raw); in != nil {
 			return in, nil
 		}
 	}
 }
 
-// answerTo reads a message, if it answers the question of m. Anything else may be by whoever would like to be taken for
-// the upstream, or late: it is passed over, and the answer awaited (RFC 5452, section 4).
-func answerTo(m *dns.Msg, raw []byte) *dns.Msg {
+// parseResponse returns the parsed message if raw is a response to m, and nil otherwise. Other
+// messages may be forged or late, so the caller ignores them and keeps waiting (RFC 5452, section
+// 4).
+func parseResponse(m *dns.Msg, raw []byte) *dns.Msg {
 	if binary.BigEndian.Uint16(raw) != m.Id {
 		return nil
 	}
@@ -250,12 +251,12 @@ func answerTo(m *dns.Msg, raw []byte) *dns.Msg {
 	if err := in.Unpack(raw); err != nil || !in.Response || in.Opcode != m.Opcode {
 		return nil
 	}
-	// Some who refuse leave out the question.
+	// Some servers omit the question from error responses.
 	if len(in.Question) == 0 && in.Rcode != dns.RcodeSuccess && in.Rcode != dns.RcodeNameError {
 		return in
 	}
-	asked := m.Question[0]
-	if len(in.Question) != 1 || !strings.EqualFold(in.Question[0].Name, asked.Name) || in.Question[0].Qtype != asked.Qtype || in.Question[0].Qclass != asked.Qclass {
+	question := m.Question[0]
+	if len(in.Question) != 1 || !strings.EqualFold(in.Question[0].Name, question.Name) || in.Question[0].Qtype != question.Qtype || in.Question[0].Qclass != question.Qclass {
 		return nil
 	}
 	return in

@@ -298,7 +298,7 @@ func TestAnAnswerFromBeforeIsGivenBeforeUpstreamsHaveTakenTheirTime(t *testing.T
 	f := open(t, u)
 	var later atomic.Int64
 	f.now = func() time.Time { return time.Now().Add(time.Duration(later.Load())) }
-	f.sooner = time.Millisecond
+	f.staleAfter = time.Millisecond
 	q := question("www.example.", dns.TypeA)
 	f.Ask(q)
 	later.Store(int64(time.Hour))

@@ -14,20 +14,21 @@ const (
 	maxTTL      = time.Hour
 	maxNegative = 30 * time.Second
 	failureTTL  = 5 * time.Second
-	// staleTTL is what answers beyond their TTL are given with, and how long upstreams
-	// are left alone after one was (RFC 8767).
+	// staleTTL is the TTL of stale answers, and the time before upstreams are queried again after
+	// one is served (RFC 8767).
 	staleTTL = 30 * time.Second
 	maxStale = 24 * time.Hour
-	// headerSize is a message's header, after which its question stands.
+	// headerSize is the length of a message header.
 	headerSize = 12
 )
 
-// Question is what is asked, in class IN.
+// A Question is a DNS question of class IN.
 type Question struct {
 	// Name is in wire form and lower case.
 	Name string
 	Type uint16
-	// DNSSEC asks for signatures, Unchecked for what has not been validated as well.
+	// DNSSEC sets the DO bit, which requests signatures. Unchecked sets the CD bit, which disables
+	// validation.
 	DNSSEC, Unchecked bool
 }
 
@@ -42,29 +43,30 @@ func (q Question) key() string {
 	return q.Name + string([]byte{byte(q.Type >> 8), byte(q.Type), flags})
 }
 
-// Reply is what an upstream said, or that none did. It is immutable.
+// A Reply is an upstream's response, or a record that no upstream responded. It is immutable.
 type Reply struct {
 	Rcode uint8
-	// Authentic says that the upstream has validated the answer.
+	// Authentic reports whether the upstream validated the answer.
 	Authentic bool
-	// Stale says that the answer is older than its TTL.
+	// Stale reports whether the answer is older than its TTL.
 	Stale bool
-	// Answers, Authority and Additional count the records of Append, in this order.
+	// Answers, Authority and Additional count the records that Append writes, in this order.
 	Answers, Authority, Additional uint16
 
 	body     []byte
-	ttls     []int // where in body they are
+	ttls     []int // offsets of the TTL fields in body
 	negative bool
-	asked    time.Time // when an upstream said so
-	kept     time.Time // since when it is kept, for ttl
+	received time.Time // when the upstream responded
+	cached   time.Time // start of the ttl period
 	ttl      time.Duration
 }
 
-// Append writes the reply's records, which follow the question in a message: their names may point at it.
+// Append appends the reply's records to dst, with their TTLs reduced by the reply's age. dst must
+// end with the question section, because the records' names may point into it.
 func (r *Reply) Append(dst []byte, now time.Time) []byte {
 	start := len(dst)
 	dst = append(dst, r.body...)
-	age := uint32(max(now.Sub(r.asked), 0) / time.Second)
+	age := uint32(max(now.Sub(r.received), 0) / time.Second)
 	for _, at := range r.ttls {
 		ttl := dst[start+at:]
 		left := uint32(staleTTL / time.Second)
@@ -77,38 +79,39 @@ func (r *Reply) Append(dst []byte, now time.Time) []byte {
 	return dst
 }
 
-// Len is the length of what Append writes.
+// Len returns the number of bytes that Append writes.
 func (r *Reply) Len() int { return len(r.body) }
 
-func (r *Reply) fresh(now time.Time) bool { return now.Sub(r.kept) < r.ttl }
+func (r *Reply) fresh(now time.Time) bool { return now.Sub(r.cached) < r.ttl }
 
-// newReply packs a message that answers q.
+// newReply packs an upstream's response into a Reply.
 func newReply(m *dns.Msg, now time.Time) (*Reply, error) {
-	r := &Reply{Rcode: uint8(m.Rcode), Authentic: m.AuthenticatedData, asked: now, kept: now, ttl: maxTTL}
+	r := &Reply{Rcode: uint8(m.Rcode), Authentic: m.AuthenticatedData, received: now, cached: now, ttl: maxTTL}
 	extra := m.Extra[:0:0]
 	for _, rr := range m.Extra {
 		switch rr.Header().Rrtype {
-		case dns.TypeOPT, dns.TypeTSIG, dns.TypeSIG: // said between the upstream and us
+		case dns.TypeOPT, dns.TypeTSIG, dns.TypeSIG: // hop-by-hop records
 		default:
 			extra = append(extra, rr)
 		}
 	}
 	m.Extra = extra
 	r.negative = m.Rcode != dns.RcodeSuccess || len(m.Answer) == 0
-	proof := false
+	hasSOA := false
 	for i, section := range [][]dns.RR{m.Answer, m.Ns, m.Extra} {
 		for _, rr := range section {
 			h := rr.Header()
 			h.Ttl = min(h.Ttl, uint32(maxTTL/time.Second))
-			if soa, ok := rr.(*dns.SOA); ok && i == 1 { // beside a denial
+			// an SOA in the authority section marks a negative answer
+			if soa, ok := rr.(*dns.SOA); ok && i == 1 {
 				h.Ttl = min(h.Ttl, soa.Minttl, uint32(maxNegative/time.Second))
-				r.negative, proof = true, true
+				r.negative, hasSOA = true, true
 			}
 			r.ttl = min(r.ttl, time.Duration(h.Ttl)*time.Second)
 		}
 	}
-	if r.negative && !proof {
-		r.ttl = 0 // nobody says how long that holds (RFC 2308 section 5)
+	if r.negative && !hasSOA {
+		r.ttl = 0 // a negative answer without an SOA is not cached (RFC 2308 section 5)
 	}
 	m.Compress = true
 	msg, err := m.Pack()
@@ -128,7 +131,7 @@ func newReply(m *dns.Msg, now time.Time) (*Reply, error) {
 			return nil, err
 		}
 		if next <= off {
-			return nil, errors.New("a record without end")
+			return nil, errors.New("malformed record in the upstream's reply")
 		}
 		off = next
 		r.ttls = append(r.ttls, next-int(rr.Header().Rdlength)-6-start)
@@ -136,8 +139,8 @@ func newReply(m *dns.Msg, now time.Time) (*Reply, error) {
 	return r, nil
 }
 
-// special answers for names that are the same everywhere, nil for all others.
-func special(q Question, now time.Time) *Reply {
+// specialReply returns the fixed reply for a special-use name, or nil for any other name.
+func specialReply(q Question, now time.Time) *Reply {
 	name, _, err := dns.UnpackDomainName([]byte(q.Name), 0)
 	if err != nil {
 		return nil

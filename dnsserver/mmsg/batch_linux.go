@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CanReusePort says whether ListenConfig.ReusePort works here.
+// CanReusePort reports whether this platform supports ListenConfig.ReusePort.
 const CanReusePort = true
 
 func setOptions(fd uintptr, reusePort, pktinfo, v6 bool) error {
@@ -38,37 +38,37 @@ type mmsghdr struct {
 	len uint32
 }
 
-// controlSize holds the larger of the two pktinfo messages.
+// controlSize is large enough for an IPv4 or IPv6 pktinfo control message.
 const controlSize = 64
 
-// Batch is the buffers of one loop: for every slot a datagram received and the
-// address it came from, and room for as many datagrams to send.
+// A Batch holds the buffers of one receive loop. Each slot holds a received datagram and its source
+// address, and has room for one reply.
 type Batch struct {
 	conn            *Conn
 	size            int
 	inSize, outSize int
 	in, out         []byte
-	names           []unix.RawSockaddrInet6 // large enough for IPv4's too
+	names           []unix.RawSockaddrInet6 // also large enough for IPv4 addresses
 	control         []byte
 
 	recvHdrs []mmsghdr
 	recvIovs []unix.Iovec
 	sendHdrs []mmsghdr
 	sendIovs []unix.Iovec
-	queued   []train
-	written  int // bytes of out
-	sent     int // of queued
+	queued   []message
+	written  int // bytes used in out
+	sent     int // elements of queued already sent
 
-	trainControl []byte
+	gsoControl []byte
 
-	// The closures RawConn wants, made once, and what they report.
+	// The RawConn callbacks, allocated once, and their results.
 	recvFn, sendFn func(fd uintptr) bool
 	received       int
 	errno          syscall.Errno
 }
 
-// NewBatch makes a batch of size slots whose received datagrams hold up to inSize
-// bytes and whose sent ones up to outSize.
+// NewBatch returns a batch with size slots. Received datagrams may have up to inSize bytes, and
+// sent datagrams up to outSize bytes.
 func (c *Conn) NewBatch(size, inSize, outSize int) *Batch {
 	b := &Batch{
 		conn: c, size: size, inSize: inSize, outSize: outSize,
@@ -76,13 +76,13 @@ func (c *Conn) NewBatch(size, inSize, outSize int) *Batch {
 		names:    make([]unix.RawSockaddrInet6, size),
 		recvHdrs: make([]mmsghdr, size), recvIovs: make([]unix.Iovec, size),
 		sendHdrs: make([]mmsghdr, size), sendIovs: make([]unix.Iovec, size),
-		queued: make([]train, 0, size),
+		queued: make([]message, 0, size),
 	}
 	if c.wildcard {
 		b.control = make([]byte, size*controlSize)
 	}
 	if !c.dialled {
-		b.trainControl = make([]byte, size*(controlSize+segmentSpace))
+		b.gsoControl = make([]byte, size*(controlSize+segmentSpace))
 	}
 	for i := range size {
 		b.recvIovs[i].Base = &b.in[i*inSize]
@@ -94,11 +94,11 @@ func (c *Conn) NewBatch(size, inSize, outSize int) *Batch {
 	return b
 }
 
-// Size is the number of slots.
+// Size returns the number of slots.
 func (b *Batch) Size() int { return b.size }
 
-// Recv waits for at least one datagram and takes as many as have arrived, up to
-// the batch's size. Replies queued and not flushed are forgotten.
+// Recv waits for at least one datagram, receives up to Size datagrams and returns their number. It
+// discards replies that were queued but not flushed.
 func (b *Batch) Recv() (int, error) {
 	for i := range b.size {
 		h := &b.recvHdrs[i].hdr
@@ -111,7 +111,7 @@ func (b *Batch) Recv() (int, error) {
 		}
 	}
 	b.received, b.errno = 0, 0
-	b.forget()
+	b.resetQueue()
 	if err := b.conn.raw.Read(b.recvFn); err != nil {
 		return 0, err
 	}
@@ -139,16 +139,16 @@ func (b *Batch) recvmmsg(fd uintptr) bool {
 	}
 }
 
-// Packet is the datagram received in slot i, valid until the next Recv.
+// Packet returns the datagram in slot i. It is valid until the next Recv.
 func (b *Batch) Packet(i int) []byte {
 	n := min(int(b.recvHdrs[i].len), b.inSize)
 	return b.in[i*b.inSize : i*b.inSize+n : i*b.inSize+n]
 }
 
-// Truncated says whether the datagram in slot i was longer than its buffer.
+// Truncated reports whether the datagram in slot i was longer than its buffer.
 func (b *Batch) Truncated(i int) bool { return b.recvHdrs[i].hdr.Flags&unix.MSG_TRUNC != 0 }
 
-// From is the address slot i's datagram came from.
+// From returns the source address of the datagram in slot i.
 func (b *Batch) From(i int) netip.AddrPort {
 	sa := &b.names[i]
 	port := binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(&sa.Port))[:])
@@ -158,32 +158,32 @@ func (b *Batch) From(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom16(sa.Addr), port)
 }
 
-// Sender is slot i's, for Conn.Send.
+// Sender returns the sender of the datagram in slot i, for use with [Conn.Send].
 func (b *Batch) Sender(i int) Sender {
 	to := Sender{addr: b.From(i)}
 	if scope := b.names[i].Scope_id; b.names[i].Family == unix.AF_INET6 && scope != 0 {
 		to.addr = netip.AddrPortFrom(to.addr.Addr().WithZone(strconv.FormatUint(uint64(scope), 10)), to.addr.Port())
 	}
 	if n := int(b.recvHdrs[i].hdr.Controllen); b.control != nil && n > 0 {
-		b.forgetInterface(i)
+		b.clearInterface(i)
 		to.control = slices.Clone(b.control[i*controlSize : i*controlSize+n])
 	}
 	return to
 }
 
-// Out is where the next datagram to send is written, before it is queued.
+// Out returns the buffer in which to write the next datagram before calling Queue.
 func (b *Batch) Out() []byte { return b.out[b.written : b.written+b.outSize : b.written+b.outSize] }
 
-// Queue makes the first n bytes of Out one datagram of the next Flush, to the
-// sender of slot i's datagram, or, on a dialled Conn, to its peer. It is called once a slot.
+// Queue adds the first n bytes of Out as a datagram for the next Flush. It is addressed to the
+// sender of slot i or, on a dialled Conn, to the peer. Call Queue at most once per slot.
 func (b *Batch) Queue(i, n int) {
 	at := b.written
 	b.written += n
-	if b.couple(i, n) {
+	if b.coalesce(i, n) {
 		return
 	}
 	m := len(b.queued)
-	b.queued = append(b.queued, train{slot: i, size: n, length: 1})
+	b.queued = append(b.queued, message{slot: i, size: n, length: 1})
 	b.sendIovs[m].Base = &b.out[at]
 	b.sendIovs[m].SetLen(n)
 	b.sendHdrs[m].hdr = unix.Msghdr{Iov: &b.sendIovs[m]}
@@ -195,15 +195,15 @@ func (b *Batch) Queue(i, n int) {
 	from := &b.recvHdrs[i].hdr
 	h.Name, h.Namelen = from.Name, from.Namelen
 	if b.control != nil && from.Controllen > 0 {
-		b.forgetInterface(i)
+		b.clearInterface(i)
 		h.Control, h.Controllen = from.Control, from.Controllen
 	}
 }
 
-// forgetInterface clears the interface index of a received pktinfo, so that the
-// reply takes its source address from it but its way from the routing table. A
-// link-local address means nothing without its interface and keeps it.
-func (b *Batch) forgetInterface(i int) {
+// clearInterface clears the interface index of a received pktinfo, so that it sets the reply's
+// source address but the routing table selects the route. A link-local address keeps its interface,
+// without which it is ambiguous.
+func (b *Batch) clearInterface(i int) {
 	c := b.control[i*controlSize : (i+1)*controlSize]
 	h := (*unix.Cmsghdr)(unsafe.Pointer(&c[0]))
 	data := c[unix.CmsgLen(0):]
@@ -217,25 +217,24 @@ func (b *Batch) forgetInterface(i int) {
 	}
 }
 
-// Flush sends what was queued. A datagram the kernel refuses (no route, a port of
-// zero, a peer's earlier ICMP error) is dropped, as the network might have.
+// Flush sends the queued datagrams. It silently drops any that the kernel rejects (no route, port
+// zero, an earlier ICMP error from the peer), as the network might.
 func (b *Batch) Flush() error {
-	defer b.forget()
+	defer b.resetQueue()
 	for b.sent < len(b.queued) {
 		b.errno = 0
 		if err := b.conn.raw.Write(b.sendFn); err != nil {
 			return err
 		}
 		if b.errno != 0 {
-			b.uncouple(b.sent)
+			b.sendSeparately(b.sent)
 			b.sent++
 		}
 	}
 	return nil
 }
 
-// forget drops what is queued.
-func (b *Batch) forget() { b.queued, b.written, b.sent = b.queued[:0], 0, 0 }
+func (b *Batch) resetQueue() { b.queued, b.written, b.sent = b.queued[:0], 0, 0 }
 
 func (b *Batch) sendmmsg(fd uintptr) bool {
 	for {

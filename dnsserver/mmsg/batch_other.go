@@ -6,14 +6,14 @@ import (
 	"net/netip"
 )
 
-// CanReusePort says whether ListenConfig.ReusePort works here.
+// CanReusePort reports whether this platform supports ListenConfig.ReusePort.
 const CanReusePort = false
 
 func setOptions(uintptr, bool, bool, bool) error { return nil }
 
-func cutsTrains(uintptr) bool { return false }
+func supportsGSO(uintptr) bool { return false }
 
-// Batch is the buffers of one loop: here of one datagram, whatever was asked.
+// A Batch holds the buffers of one receive loop. On this platform it has a single slot.
 type Batch struct {
 	conn    *Conn
 	in, out []byte
@@ -22,12 +22,12 @@ type Batch struct {
 	queued  int
 }
 
-// NewBatch makes a batch; this system moves one datagram at a time.
+// NewBatch returns a batch with one slot, regardless of the requested size.
 func (c *Conn) NewBatch(_, inSize, outSize int) *Batch {
 	return &Batch{conn: c, in: make([]byte, inSize+1), out: make([]byte, outSize)}
 }
 
-// Size is the number of slots.
+// Size returns the number of slots.
 func (b *Batch) Size() int { return 1 }
 
 // Recv waits for one datagram.
@@ -41,25 +41,25 @@ func (b *Batch) Recv() (int, error) {
 	return 1, nil
 }
 
-// Packet is the datagram received, valid until the next Recv.
+// Packet returns the received datagram. It is valid until the next Recv.
 func (b *Batch) Packet(int) []byte { return b.in[:min(b.n, len(b.in)-1)] }
 
-// Truncated says whether the datagram was longer than its buffer.
+// Truncated reports whether the datagram was longer than its buffer.
 func (b *Batch) Truncated(int) bool { return b.n == len(b.in) }
 
-// From is the address the datagram came from.
+// From returns the source address of the datagram.
 func (b *Batch) From(int) netip.AddrPort { return b.from }
 
-// Sender is the datagram's, for Conn.Send.
+// Sender returns the sender of the datagram, for use with [Conn.Send].
 func (b *Batch) Sender(int) Sender { return Sender{addr: b.from} }
 
-// Out is where the datagram to send is written.
+// Out returns the buffer in which to write the reply before calling Queue.
 func (b *Batch) Out() []byte { return b.out }
 
-// Queue makes the first n bytes of Out the datagram of the next Flush.
+// Queue selects the first n bytes of Out as the datagram for the next Flush.
 func (b *Batch) Queue(_, n int) { b.queued = n }
 
-// Flush sends what was queued; a datagram the system refuses is dropped.
+// Flush sends the queued datagram. It silently drops a datagram that the system rejects.
 func (b *Batch) Flush() error {
 	if b.queued == 0 {
 		return nil

@@ -15,18 +15,19 @@ import (
 type Conn struct {
 	udp *net.UDPConn
 	raw syscall.RawConn
-	// wildcard is set when replies must name the address they leave from.
+	// wildcard is set if the socket is bound to a wildcard address, so replies must specify their
+	// source address.
 	wildcard bool
 	// dialled sockets send to their peer and need no address.
 	dialled bool
-	// trains tells that the kernel cuts large messages into datagrams, see couple.
-	trains atomic.Bool
+	// gso is set if the kernel supports UDP segmentation offload; see coalesce.
+	gso atomic.Bool
 }
 
-// ListenConfig says how a server's socket is opened.
+// ListenConfig holds the options for [Listen].
 type ListenConfig struct {
-	// ReusePort lets several sockets of this process share the address, the kernel
-	// spreading clients over them. Refused where CanReusePort is false.
+	// ReusePort lets several sockets share the address; the kernel distributes clients among them.
+	// Listen fails if it is set and CanReusePort is false.
 	ReusePort bool
 	// ReadBuffer is the kernel's receive buffer in bytes; 0 keeps the system's
 	// default. The system may grant less.
@@ -36,7 +37,7 @@ type ListenConfig struct {
 // Listen opens a socket bound to addr.
 func Listen(ctx context.Context, addr netip.AddrPort, cfg ListenConfig) (*Conn, error) {
 	if cfg.ReusePort && !CanReusePort {
-		return nil, fmt.Errorf("mmsg: this system does not share a UDP port among sockets: open one socket")
+		return nil, fmt.Errorf("mmsg: this system cannot share a UDP port among sockets: open one socket")
 	}
 	wildcard := addr.Addr().IsUnspecified()
 	v6 := addr.Addr().Is6()
@@ -51,7 +52,7 @@ func Listen(ctx context.Context, addr netip.AddrPort, cfg ListenConfig) (*Conn, 
 	if v6 {
 		network = "udp6"
 		if wildcard {
-			network = "udp" // [::] takes IPv4 as well, as net.Listen does for TCP
+			network = "udp" // [::] also accepts IPv4, as net.Listen does for TCP
 		}
 	}
 	pc, err := lc.ListenPacket(ctx, network, addr.String())
@@ -60,13 +61,13 @@ func Listen(ctx context.Context, addr netip.AddrPort, cfg ListenConfig) (*Conn, 
 	}
 	udp := pc.(*net.UDPConn)
 	if cfg.ReadBuffer > 0 {
-		// The kernel caps this at net.core.rmem_max; less head-room is no failure.
+		// The kernel caps this at net.core.rmem_max. A smaller buffer is not an error.
 		_ = udp.SetReadBuffer(cfg.ReadBuffer)
 	}
 	return newConn(udp, wildcard, false)
 }
 
-// Adopt takes over a bound socket. It closes the socket if it fails.
+// Adopt returns a Conn that takes ownership of a bound socket. On error it closes the socket.
 func Adopt(udp *net.UDPConn) (*Conn, error) {
 	ip := udp.LocalAddr().(*net.UDPAddr).AddrPort().Addr()
 	c, err := newConn(udp, ip.IsUnspecified(), false)
@@ -80,8 +81,7 @@ func Adopt(udp *net.UDPConn) (*Conn, error) {
 	return c, nil
 }
 
-// Dial opens a socket connected to addr: queued datagrams go there and only its
-// datagrams are received.
+// Dial opens a socket connected to addr. It sends to and receives from only that address.
 func Dial(ctx context.Context, addr netip.AddrPort) (*Conn, error) {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "udp", addr.String())
@@ -99,30 +99,31 @@ func newConn(udp *net.UDPConn, wildcard, dialled bool) (*Conn, error) {
 	}
 	c := &Conn{udp: udp, raw: raw, wildcard: wildcard, dialled: dialled}
 	if !dialled {
-		_ = raw.Control(func(fd uintptr) { c.trains.Store(cutsTrains(fd)) }) // without them it works as well
+		_ = raw.Control(func(fd uintptr) { c.gso.Store(supportsGSO(fd)) }) // GSO is optional
 	}
 	return c, nil
 }
 
-// LocalAddr is the address the socket is bound to.
+// LocalAddr returns the address that the socket is bound to.
 func (c *Conn) LocalAddr() netip.AddrPort {
 	return c.udp.LocalAddr().(*net.UDPAddr).AddrPort()
 }
 
-// SetReadDeadline bounds the wait of Recv; the zero time waits for ever.
+// SetReadDeadline sets the deadline for Recv. The zero time means no deadline.
 func (c *Conn) SetReadDeadline(t time.Time) error { return c.udp.SetReadDeadline(t) }
 
-// Close closes the socket and unblocks its users.
+// Close closes the socket and unblocks pending calls.
 func (c *Conn) Close() error { return c.udp.Close() }
 
-// Sender is who sent a datagram and where it arrived, for an answer that takes longer than
-// its batch.
+// A Sender holds a datagram's source and destination addresses, so that a reply can be sent after
+// its batch has been reused.
 type Sender struct {
 	addr    netip.AddrPort
 	control []byte
 }
 
-// Send sends one datagram back to a sender, at once. One that the kernel refuses is dropped.
+// Send immediately sends one datagram to a sender. It silently drops a datagram that the kernel
+// rejects.
 func (c *Conn) Send(p []byte, to Sender) {
 	_, _, _ = c.udp.WriteMsgUDPAddrPort(p, to.control, to.addr)
 }

@@ -1,21 +1,19 @@
-// Package mmsg moves UDP datagrams in batches: on Linux one recvmmsg and one
-// sendmmsg carry up to a batch of datagrams each, elsewhere the same interface
-// is served one datagram at a time.
+// Package mmsg receives and sends UDP datagrams in batches. On Linux it uses one recvmmsg or
+// sendmmsg call per batch. On other systems the same API handles one datagram at a time.
 //
-// A DNS answer costs less to compute than to receive and send: 85–90 % of a bare
-// UDP echo's CPU is the kernel's, so fewer system calls are the one thing that
-// helps. golang.org/x/net has batches too, but allocates an address per datagram;
-// here the raw socket address stays in the batch and the reply goes back to it, so
-// a steady state allocates nothing. An echo on x/net's took a tenth more processor
-// time a datagram, and two allocations of 64 bytes together (batches of 32, means of eight).
+// A DNS answer costs less to compute than to receive and send: a bare UDP echo server spends 85–90
+// % of its CPU time in the kernel, so only fewer system calls help. golang.org/x/net also has
+// batches, but allocates an address per datagram. This package keeps the raw socket address in the
+// batch and reuses it for the reply, so the steady state does not allocate. With batches of 32, an
+// echo server on x/net took 10 % more CPU time per datagram and made two allocations totalling 64
+// bytes (means of eight runs).
 //
-// Replies of one length that go to one client are one message to the kernel, see train_linux.go.
+// On Linux, consecutive replies of equal length to one client are passed to the kernel as a single
+// message (UDP segmentation offload).
 //
-// The main types are Conn, a socket, and Batch, the buffers of one loop over it.
+// A [Conn] is a socket, and is safe for concurrent use. A [Batch] holds the buffers of one loop
+// over a Conn, and is not. Close unblocks Recv and Flush, which then return net.ErrClosed.
 //
-// Concurrency: a Conn may be used by many goroutines, a Batch by one at a time.
-// Close unblocks Recv and Flush, which then report net.ErrClosed.
-//
-// Invariant: a queued reply leaves from the address its query arrived at, also on
-// a socket bound to the wildcard address of a host with many addresses.
+// A queued reply is sent from the address at which its query arrived, even if the socket is bound
+// to the wildcard address of a host with several addresses.
 package mmsg

@@ -11,43 +11,44 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// Follower keeps the newest Table. Its methods may be called from any goroutine.
+// A Follower maintains the latest [Table]. It is safe for concurrent use.
 type Follower struct {
 	table  atomic.Pointer[Table]
 	known  chan struct{}
 	denied atomic.Bool
 }
 
-// NewFollower returns one that knows nothing yet.
+// NewFollower returns a Follower that has no table yet.
 func NewFollower() *Follower { return &Follower{known: make(chan struct{})} }
 
-// Follow watches the records until the feed is closed. Call it once; it sets cfg.Prefix. A user who may not read the records has an
-// empty table, or keeps the last one if the permission was withdrawn.
+// Follow watches the records until the returned feed is closed. It overrides cfg.Prefix and must be
+// called only once. If the user may not read the records, the table is empty; if the permission is
+// revoked later, the last table is kept.
 func (f *Follower) Follow(ctx context.Context, cfg cache.Config) (*cache.Feed, error) {
 	cfg.Prefix = Prefix
-	return cache.Follow(ctx, cfg, &mirror{to: f, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))})
+	return cache.Follow(ctx, cfg, &mirror{follower: f, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))})
 }
 
-// Table is nil until Known is closed.
+// Table returns the latest table, or nil until Known is closed.
 func (f *Follower) Table() *Table { return f.table.Load() }
 
-// Known is closed once the store or the copy on disk has been read.
+// Known returns a channel that is closed once the store or the cache file has been read.
 func (f *Follower) Known() <-chan struct{} { return f.known }
 
-// Denied reports whether the user may not read the records.
+// Denied reports whether the user lacks permission to read the records.
 func (f *Follower) Denied() bool { return f.denied.Load() }
 
 // mirror builds the tables in the feed's goroutine.
 type mirror struct {
-	to      *Follower
-	log     *slog.Logger
-	next    *Table
-	changed bool
-	first   sync.Once
+	follower *Follower
+	log      *slog.Logger
+	next     *Table
+	changed  bool
+	first    sync.Once
 }
 
-func (m *mirror) Begin(anew bool) {
-	if anew {
+func (m *mirror) Begin(reset bool) {
+	if reset {
 		m.next, m.changed = newTable(), true
 	}
 }
@@ -60,7 +61,7 @@ func (m *mirror) Apply(ev sdk.Event) {
 	}
 	r, err := Decode(ev.KV.Key, ev.KV.Value)
 	if err != nil {
-		m.log.Warn("a DNS record is not answered", "key", ev.KV.Key, "error", err)
+		m.log.Warn("ignoring an invalid DNS record", "key", ev.KV.Key, "error", err)
 		return
 	}
 	r.CreateRevision = ev.KV.CreateRevision
@@ -68,22 +69,22 @@ func (m *mirror) Apply(ev sdk.Event) {
 }
 
 func (m *mirror) Commit(int64) {
-	m.to.denied.Store(false)
+	m.follower.denied.Store(false)
 	m.publish()
 }
 
 func (m *mirror) publish() {
 	if m.changed {
 		m.changed = false
-		m.to.table.Store(&Table{m.next.byKey.Copy(), m.next.byOwner.Copy(), m.next.byZone.Copy()})
-		m.first.Do(func() { close(m.to.known) })
+		m.follower.table.Store(&Table{m.next.byKey.Copy(), m.next.byOwner.Copy(), m.next.byZone.Copy()})
+		m.first.Do(func() { close(m.follower.known) })
 	}
 }
 
 // Refused implements cache.Optional.
 func (m *mirror) Refused() {
-	m.to.denied.Store(true)
-	if m.to.Table() == nil {
+	m.follower.denied.Store(true)
+	if m.follower.Table() == nil {
 		m.Begin(true)
 		m.publish()
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Prefix begins the keys of all records.
+// Prefix is the key prefix of all records.
 const Prefix = "/skydns/"
 
 // maxText bounds a TXT record's text, and maxValue a stored value.
@@ -18,15 +18,16 @@ const (
 	maxValue = 32 << 10
 )
 
-// Record is one stored value.
+// A Record is one stored DNS record.
 type Record struct {
-	// Key is where it is stored.
+	// Key is the record's key in the store.
 	Key string `json:"-"`
-	// Type is set by [Set] alone. A record with a type answers only that type, and only at its owner. One without follows SkyDNS's rules.
+	// Type is set only by [Set]. A typed record answers only queries of that type for its owner
+	// name. An untyped record follows SkyDNS's rules.
 	Type string `json:"type,omitempty"`
 	// Host is an address or a name.
 	Host string `json:"host,omitempty"`
-	// Port is -1 for a record that stays out of SRV answers.
+	// Port is the SRV port. The value -1 excludes the record from SRV answers.
 	Port     int    `json:"port,omitempty"`
 	Priority uint16 `json:"priority,omitempty"`
 	Weight   uint16 `json:"weight,omitempty"`
@@ -34,8 +35,8 @@ type Record struct {
 	// Mail makes the host a mail exchanger.
 	Mail bool   `json:"mail,omitempty"`
 	TTL  uint32 `json:"ttl,omitempty"`
-	// TargetStrip counts the last parts of the key that aren't part of the name of an SRV or MX
-	// target. At most one is left out of the owner's name.
+	// TargetStrip is the number of trailing key segments to omit from the name of an SRV or MX
+	// target. At most one is omitted from the owner name.
 	TargetStrip uint8 `json:"targetstrip,omitempty"`
 	// Group hides deeper records of other groups.
 	Group string `json:"group,omitempty"`
@@ -43,21 +44,22 @@ type Record struct {
 	CreateRevision int64 `json:"-"`
 }
 
-// IsRecord reports whether a key below Prefix is meant as a record. SkyDNS's settings and the directories of etcd's v2 API aren't.
+// IsRecord reports whether a key below Prefix holds a record, rather than SkyDNS's settings or an
+// etcd v2 directory.
 func IsRecord(key string) bool { return key != Prefix+"config" && !strings.HasSuffix(key, "/") }
 
-// Decode reads a stored record.
+// Decode parses and validates a stored record.
 func Decode(key string, value []byte) (*Record, error) {
 	r := &Record{Key: key}
 	if len(value) > maxValue || json.Unmarshal(value, r) != nil {
 		return nil, errors.New(`the value is not JSON such as {"host": "10.0.0.5", "port": 80}`)
 	}
-	if _, err := absolute(r.Owner()); err != nil {
+	if _, err := canonicalName(r.Owner()); err != nil {
 		return nil, err
 	}
 	switch {
 	case r.Owner() != strings.ToLower(r.Owner()):
-		return nil, errors.New("the key has capital letters, and names are looked up in small ones")
+		return nil, errors.New("the key has capital letters, but names are looked up in lower case")
 	case r.Host == "" && r.Text == "":
 		return nil, errors.New("the value has neither host nor text")
 	case len(r.Text) > maxText:
@@ -67,21 +69,22 @@ func Decode(key string, value []byte) (*Record, error) {
 	}
 	if !r.Addr().IsValid() && r.Host != "" {
 		var err error
-		if r.Host, err = absolute(r.Host); err != nil {
+		if r.Host, err = canonicalName(r.Host); err != nil {
 			return nil, err
 		}
 	}
 	return r, nil
 }
 
-// Addr is the host's address. It is not valid if the host is a name.
+// Addr returns Host as an IP address, or the zero Addr if Host is a name.
 func (r *Record) Addr() netip.Addr {
 	addr, _ := netip.ParseAddr(r.Host)
 	return addr.Unmap()
 }
 
-// Owner is the absolute name that the record belongs to: that of its key or, with TargetStrip, of
-// the key's directory. A value can't move a record out of the prefix that its writer was granted.
+// Owner returns the absolute name that the record belongs to. It derives from the key or, with
+// TargetStrip, from the key's directory, so a value cannot move a record outside the prefix that
+// its writer was granted.
 func (r *Record) Owner() string {
 	labels := strings.Split(strings.TrimPrefix(r.Key, Prefix), "/")
 	labels = labels[:max(1, len(labels)-min(1, int(r.TargetStrip)))]
@@ -89,7 +92,8 @@ func (r *Record) Owner() string {
 	return strings.Join(labels, ".") + "."
 }
 
-// Zone is the zone that the record is a name server of, or "". SkyDNS keeps name servers at and below ns.dns.ZONE.
+// Zone returns the zone for which the record is a name server, or "". SkyDNS stores name servers at
+// and below ns.dns.ZONE.
 func (r *Record) Zone() string {
 	_, zone, _ := strings.Cut("."+r.Owner(), "."+nameServers)
 	return zone
@@ -97,15 +101,15 @@ func (r *Record) Zone() string {
 
 const nameServers = "ns.dns."
 
-// path is the key of an absolute name.
-func path(name string) string {
+// keyOf returns the key of an absolute name.
+func keyOf(name string) string {
 	labels := strings.Split(strings.TrimSuffix(name, "."), ".")
 	slices.Reverse(labels)
 	return Prefix + strings.Join(labels, "/")
 }
 
-// absolute checks a name and returns it in small letters with a final dot.
-func absolute(name string) (string, error) {
+// canonicalName validates name and returns it in lower case with a trailing dot.
+func canonicalName(name string) (string, error) {
 	bare := strings.ToLower(strings.TrimSuffix(name, "."))
 	if len(bare) > 253 {
 		return "", fmt.Errorf("the name has %d characters, and DNS allows 253", len(bare))

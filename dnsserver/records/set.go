@@ -15,19 +15,20 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// maxSet is the number of values that one name and type may have. They are replaced in one transaction.
+// maxSet is the maximum number of values per name and type. They are replaced in one transaction.
 const maxSet = 64
 
-// ErrInvalid is wrapped by errors about a name, type or value that can't be stored.
+// ErrInvalid is wrapped by errors that report an invalid name, type or value.
 var ErrInvalid = errors.New("invalid record")
 
-// examples has a value of each supported type.
+// examples maps each supported type to an example value.
 var examples = map[string]string{
 	"A": "10.0.0.5", "AAAA": "2001:db8::5", "CNAME": "db.example.org", "PTR": "db.example.org", "TXT": "'any text'",
 	"MX": "'10 mail.example.org'", "SRV": "'10 100 5432 db.example.org'", "NS": "10.0.0.1, the address of a Muster DNS server",
 }
 
-// set is the records of one name and type. Their keys are the stem and a number of two digits.
+// A set identifies the records of one name and type. Each key is the set's prefix followed by two
+// digits.
 type set struct{ owner, rrtype string }
 
 func newSet(name, rrtype string) (set, error) {
@@ -42,7 +43,7 @@ func newSet(name, rrtype string) (set, error) {
 		name = nameServers + name
 	}
 	var err error
-	if s.owner, err = absolute(name); err != nil {
+	if s.owner, err = canonicalName(name); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	if strings.Count(s.owner, ".") < 2 {
@@ -51,12 +52,13 @@ func newSet(name, rrtype string) (set, error) {
 	return s, nil
 }
 
-// stems begins the keys of all of the name's sets. No label has an @, so no other name's keys begin so.
-func (s set) stems() string    { return path(s.owner) + "/@" }
-func (s set) stem() string     { return s.stems() + strings.ToLower(s.rrtype) + "-" }
-func (s set) key(i int) string { return fmt.Sprintf("%s%02d", s.stem(), i) }
+// namePrefix returns the key prefix of all of the name's sets. Labels cannot contain '@', so no
+// other name has keys with this prefix.
+func (s set) namePrefix() string { return keyOf(s.owner) + "/@" }
+func (s set) prefix() string     { return s.namePrefix() + strings.ToLower(s.rrtype) + "-" }
+func (s set) key(i int) string   { return fmt.Sprintf("%s%02d", s.prefix(), i) }
 
-// encode turns a value, written as in a zone file, into its stored form.
+// encode converts a value in zone file syntax to its stored form.
 func (s set) encode(value string, ttl uint32) ([]byte, error) {
 	r := Record{Type: s.rrtype, TTL: ttl, TargetStrip: 1, Mail: s.rrtype == "MX"}
 	var port uint16
@@ -95,8 +97,9 @@ func (s set) encode(value string, ttl uint32) ([]byte, error) {
 	return stored, nil
 }
 
-// Set replaces, at once, the values that Set gave a name and type before. Records of other writers stay. The name of a PTR record may be
-// an address. With a TTL of 0 seconds the DNS server chooses one.
+// Set atomically replaces the values that earlier calls to Set stored for a name and type. Records
+// written by other programs are kept. For a PTR record, name may be an IP address. ttl is in
+// seconds; 0 selects the DNS server's default.
 func Set(ctx context.Context, c *sdk.Client, name, rrtype string, ttl uint32, values ...string) error {
 	s, err := newSet(name, rrtype)
 	if err != nil {
@@ -120,17 +123,17 @@ func Set(ctx context.Context, c *sdk.Client, name, rrtype string, ttl uint32, va
 	}
 	r, err := c.Txn(ctx, t)
 	if err == nil && !r.Succeeded {
-		err = fmt.Errorf("%s would have a CNAME beside other records, which DNS forbids: delete what it has first", name)
+		err = fmt.Errorf("%s would have a CNAME beside other records, which DNS forbids: delete its existing records first", name)
 	}
 	return err
 }
 
-// Delete removes the values that [Set] gave a name and type, and returns their number.
+// Delete removes the values that [Set] stored for a name and type, and returns how many it removed.
 func Delete(ctx context.Context, c *sdk.Client, name, rrtype string) (int64, error) {
 	s, err := newSet(name, rrtype)
 	if err != nil {
 		return 0, err
 	}
-	r, err := c.Delete(ctx, s.stem(), sdk.WithPrefix())
+	r, err := c.Delete(ctx, s.prefix(), sdk.WithPrefix())
 	return r.Deleted, err
 }

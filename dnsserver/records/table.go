@@ -10,11 +10,12 @@ import (
 // maxLookup bounds the records that one lookup visits.
 const maxLookup = 2000
 
-// Table is all records at one moment. It never changes, and neither may the records that it returns.
+// A Table is an immutable snapshot of all records. Callers must not modify the records that it
+// returns.
 type Table struct {
 	byKey   *btree.Map[string, *Record]
-	byOwner *btree.Map[string, *Record] // owner, a space, key
-	byZone  *btree.Map[string, *Record] // name servers: zone, a space, key
+	byOwner *btree.Map[string, *Record] // keyed by "owner key"
+	byZone  *btree.Map[string, *Record] // name servers, keyed by "zone key"
 }
 
 func newTable() *Table {
@@ -47,30 +48,31 @@ func scan(index *btree.Map[string, *Record], prefix string) (found []*Record) {
 	return found
 }
 
-// Len is the number of records.
+// Len returns the number of records.
 func (t *Table) Len() int { return t.byKey.Len() }
 
-// Owned returns the records whose owner is an absolute name in small letters.
+// Owned returns the records whose owner is name, which must be absolute and in lower case.
 func (t *Table) Owned(name string) []*Record { return scan(t.byOwner, name+" ") }
 
-// NameServers returns the name servers of a zone. A name without any is no zone.
+// NameServers returns the name servers of a zone. A name without name servers is not a zone.
 func (t *Table) NameServers(zone string) []*Record { return scan(t.byZone, zone+" ") }
 
-// Lookup finds a name's records inside a zone: those that [Set] gave it and, as SkyDNS does, all other writers' records below it or
-// else the one at its key. A name exists without records if there are names below it.
+// Lookup returns the records of a name inside a zone. These are the records that [Set] stored for
+// it and, as in SkyDNS, all untyped records below it or, if there are none, the record at its key.
+// A name without records exists if there are names below it.
 func (t *Table) Lookup(name string) (found []*Record, exists bool) {
-	below := scan(t.byKey, path(name)+"/")
+	below := scan(t.byKey, keyOf(name)+"/")
 	exists = len(below) > 0
 	below = slices.DeleteFunc(below, func(r *Record) bool { return r.Type != "" })
-	if r, ok := t.byKey.Get(path(name)); ok && len(below) == 0 {
+	if r, ok := t.byKey.Get(keyOf(name)); ok && len(below) == 0 {
 		below, exists = []*Record{r}, true
 	}
 	found = slices.DeleteFunc(t.Owned(name), func(r *Record) bool { return r.Type == "" })
-	return append(found, grouped(below)...), exists
+	return append(found, filterByGroup(below)...), exists
 }
 
-// grouped leaves out the records of other groups than that of the topmost records, if these agree on one.
-func grouped(all []*Record) []*Record {
+// filterByGroup removes the records of other groups if all topmost records have the same group.
+func filterByGroup(all []*Record) []*Record {
 	group, top := "", 0
 	for _, r := range all {
 		switch depth := strings.Count(r.Key, "/"); {

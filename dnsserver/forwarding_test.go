@@ -112,11 +112,11 @@ func TestStrangersHaveNothingLookedUp(t *testing.T) {
 	}
 	defer f.Close()
 	r.forward = f
-	if r.askFrom(t, client, packed(t, "www.example.", dns.TypeA)); r.errand == nil {
+	if r.askFrom(t, client, packed(t, "www.example.", dns.TypeA)); r.forwarded == nil {
 		t.Fatal("nor have friends")
 	}
-	f.Ask(r.errand.question)
-	if m := r.askFrom(t, stranger, packed(t, "www.example.", dns.TypeA)); m.Rcode != dns.RcodeRefused || m.RecursionAvailable || r.errand != nil {
+	f.Ask(r.forwarded.question)
+	if m := r.askFrom(t, stranger, packed(t, "www.example.", dns.TypeA)); m.Rcode != dns.RcodeRefused || m.RecursionAvailable || r.forwarded != nil {
 		t.Errorf("got %v", m)
 	}
 }

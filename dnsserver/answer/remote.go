@@ -11,23 +11,23 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// consulDC is the name that Consul's clients use for a cluster that has none.
+// consulDC is the data centre name that Consul clients use for an unnamed cluster.
 const consulDC = "dc1"
 
 // scope is the data centre in which a builder looks names up.
 type scope struct {
 	snap  *catalog.Snapshot
-	basis *Basis // notes what is read from snap
-	dc    string // empty for the own data centre
+	basis *Basis // records the dependencies on snap
+	dc    string // empty for the local data centre
 	named bool   // the question named the data centre, so no service fails over
 }
 
-// newBuilder starts an answer in the own data centre.
+// newBuilder returns a builder whose scope is the local data centre.
 func (z *Zone) newBuilder(snap *catalog.Snapshot, q Question, a *Answer) builder {
 	return builder{z: z, root: snap, scope: scope{snap: snap, basis: &a.Basis}, q: q, a: a}
 }
 
-// suffix ends the names of the present scope.
+// suffix returns the suffix of names in the current scope.
 func (b *builder) suffix() string {
 	if b.dc == "" {
 		return b.z.suffix
@@ -35,38 +35,39 @@ func (b *builder) suffix() string {
 	return "." + b.dc + ".dc" + b.z.suffix
 }
 
-// locate takes a name apart, and enters the data centre that it names: X.eu.dc, or in Consul's forms X.service.eu and X.node.eu.
-func (b *builder) locate(name string) place {
+// parseName parses name and enters the data centre that it specifies, if any: X.eu.dc, or Consul's
+// X.service.eu and X.node.eu.
+func (b *builder) parseName(name string) parsedName {
 	b.scope = scope{snap: b.root, basis: &b.a.Basis}
 	rel := strings.TrimSuffix(name, b.z.suffix)
 	rest, dc := cutLast(rel)
 	switch _, before := cutLast(rest); {
 	case rel == "dc":
-		return place{kind: cut}
+		return parsedName{kind: cut}
 	case dc == "dc":
 		rest, dc = cutLast(rest)
 	case rest != "" && before != "service" && before != "node", cutOf(rel) != "":
-		return b.z.locate(name)
+		return b.z.parseName(name)
 	case !b.isDC(dc) && b.linksKnown(), rest == "" && b.isAlias(name):
-		return b.z.locate(name)
+		return b.z.parseName(name)
 	case rest == "" && !b.isDC(dc):
-		// It may turn out to be a data centre, and NXDOMAIN would deny every name below it.
-		return place{kind: branch}
+		// The label may turn out to be a data centre, and NXDOMAIN would deny all names below it.
+		return parsedName{kind: branch}
 	}
 	if err := b.enter(dc); errors.Is(err, catalog.ErrUnknownDC) {
-		return place{}
+		return parsedName{}
 	} else if err != nil {
-		return place{kind: unavailable}
+		return parsedName{kind: unavailable}
 	}
 	b.named = true
 	if rest == "" {
-		return place{kind: branch}
+		return parsedName{kind: branch}
 	}
-	switch p := b.z.locate(rest + b.z.suffix); p.kind {
+	switch p := b.z.parseName(rest + b.z.suffix); p.kind {
 	case cut:
-		return place{kind: branch}
+		return parsedName{kind: branch}
 	case nsHost, version:
-		return place{}
+		return parsedName{}
 	default:
 		return p
 	}
@@ -78,8 +79,8 @@ func cutLast(name string) (rest, label string) {
 	return name[:max(i, 0)], name[i+1:]
 }
 
-// in is Snapshot.In with Consul's name for a cluster without one.
-func in(s *catalog.Snapshot, dc string) (*catalog.Snapshot, error) {
+// snapshotIn is like Snapshot.In, but also accepts consulDC for an unnamed cluster.
+func snapshotIn(s *catalog.Snapshot, dc string) (*catalog.Snapshot, error) {
 	switch {
 	case dc == "":
 		return nil, catalog.ErrUnknownDC
@@ -89,15 +90,15 @@ func in(s *catalog.Snapshot, dc string) (*catalog.Snapshot, error) {
 	return s.In(dc)
 }
 
-// isDC reports whether label names the own or a linked data centre.
+// isDC reports whether label names the local or a linked data centre.
 func (b *builder) isDC(label string) bool {
 	is := func(s *catalog.Snapshot) bool {
 		_, linked := s.Link(label)
 		return linked || label == cmp.Or(s.DC(), consulDC)
 	}
-	was := is(b.root)
-	b.depend(func(s *catalog.Snapshot) bool { return is(s) == was })
-	return was
+	result := is(b.root)
+	b.depend(func(s *catalog.Snapshot) bool { return is(s) == result })
+	return result
 }
 
 // linksKnown reports whether the linked data centres are known, and notes the dependency.
@@ -107,47 +108,49 @@ func (b *builder) linksKnown() bool {
 	return known
 }
 
-// isAlias reports whether name is a service's alias. An alias keeps its meaning when a data centre of the same name is linked.
+// isAlias reports whether name is a service's alias. An alias keeps its meaning when a data centre
+// of the same name is linked.
 func (b *builder) isAlias(name string) bool {
-	alias := b.z.locate(name).alias
-	return alias != "" && b.alias(alias) != nil
+	alias := b.z.parseName(name).alias
+	return alias != "" && b.lookupAlias(alias) != nil
 }
 
-// enter moves from the own data centre's scope to that of dc.
+// enter changes the scope from the local data centre to dc.
 func (b *builder) enter(dc string) error {
-	snap, err := in(b.root, dc)
+	snap, err := snapshotIn(b.root, dc)
 	if err != nil {
 		b.depend(func(s *catalog.Snapshot) bool {
-			_, now := in(s, dc)
+			_, now := snapshotIn(s, dc)
 			return errors.Is(err, catalog.ErrUnknownDC) && errors.Is(now, catalog.ErrUnknownDC)
 		})
 		return err
 	}
-	own, basis := snap == b.root, &Basis{pinned: -1}
+	local, basis := snap == b.root, &Basis{pinned: -1}
 	b.depend(func(s *catalog.Snapshot) bool {
-		now, err := in(s, dc)
-		return err == nil && (now == s) == own && basis.Holds(now)
+		now, err := snapshotIn(s, dc)
+		return err == nil && (now == s) == local && basis.Holds(now)
 	})
 	b.scope = scope{snap: snap, basis: basis}
-	if !own {
+	if !local {
 		b.dc, b.a.Far = dc, append(b.a.Far, dc)
 	}
 	return nil
 }
 
-// failover returns the service that answers for v, and enters its data centre. The own policy still shapes the answer. It returns nil
-// if only a copy could answer and the copies have not been read yet: resolvers would keep an empty answer.
-func (b *builder) failover(v *catalog.ServiceView, p place) *catalog.ServiceView {
+// failover returns the service that answers for v, and enters its data centre. The local policy
+// still applies to the answer. failover returns nil if only a replica could answer and the replicas
+// are not loaded yet, because resolvers would cache an empty answer.
+func (b *builder) failover(v *catalog.ServiceView, p parsedName) *catalog.ServiceView {
 	if len(v.Policy.Failover) == 0 || b.named || p.kind == instance || p.kind == portInstance {
 		return v
 	}
 	b.linksKnown()
 	for _, dc := range v.Policy.Failover {
-		was := standingOf(b.root, dc, v)
-		b.depend(func(s *catalog.Snapshot) bool { return standingOf(s, dc, v) == was })
+		input := routeInputOf(b.root, dc, v)
+		b.depend(func(s *catalog.Snapshot) bool { return routeInputOf(s, dc, v) == input })
 	}
 	route := b.root.Route(v.NS, v.Name, func(i *catalog.InstanceView) bool {
-		_, found := choose([]*catalog.InstanceView{i}, p)
+		_, found := selectInstances([]*catalog.InstanceView{i}, p)
 		return found && len(i.Instance.Endpoints) > 0
 	})
 	if v.Policy.ExternalName == "" {
@@ -160,34 +163,36 @@ func (b *builder) failover(v *catalog.ServiceView, p place) *catalog.ServiceView
 	if site.DC == "" || b.enter(site.DC) != nil {
 		return site.Service
 	}
-	there := *site.Service
-	there.Policy = v.Policy
-	return &there
+	remote := *site.Service
+	remote.Policy = v.Policy
+	return &remote
 }
 
-// standing is all that a route depends on in one data centre.
-type standing struct {
+// A routeInput holds everything in one data centre that a route depends on.
+type routeInput struct {
 	service       *catalog.ServiceView
 	linked, stale bool
-	heard         int64 // of a stale copy, in nanoseconds since 1970; 0 before the first copy is complete
+	// last contact of a stale replica in Unix nanoseconds; 0 before the first sync
+	heard int64
 }
 
-func standingOf(s *catalog.Snapshot, dc string, v *catalog.ServiceView) standing {
+func routeInputOf(s *catalog.Snapshot, dc string, v *catalog.ServiceView) routeInput {
 	link, linked := s.Link(dc)
 	if !linked {
-		return standing{}
+		return routeInput{}
 	}
-	now := standing{linked: true, stale: link.Stale}
+	now := routeInput{linked: true, stale: link.Stale}
 	if link.Stale && !link.Heard.IsZero() {
 		now.heard = link.Heard.UnixNano()
 	}
-	if there, err := s.In(dc); err == nil {
-		now.service = there.Service(v.NS, v.Name)
+	if remote, err := s.In(dc); err == nil {
+		now.service = remote.Service(v.NS, v.Name)
 	}
 	return now
 }
 
-// target makes a host name absolute. Where a far record names a service or node of the zone, it means the one in its own data centre.
+// target returns host as an absolute name. If a remote record names a service or node in the zone,
+// the result refers to that record's data centre.
 func (b *builder) target(host string) string {
 	host = strings.ToLower(dns.Fqdn(host))
 	rel, inZone := strings.CutSuffix(host, b.z.suffix)

@@ -14,8 +14,9 @@ import (
 
 const maxLinks = 40
 
-// rootOwned follows the path as the kernel does, and checks every folder, link and file on the way.
-func rootOwned(path string) error {
+// checkRootOwned resolves path as the kernel does, and checks that only root can modify each
+// directory, link and file along it.
+func checkRootOwned(path string) error {
 	if !filepath.IsAbs(path) {
 		wd, err := os.Getwd()
 		if err != nil {
@@ -56,7 +57,7 @@ func rootOwned(path string) error {
 	return nil
 }
 
-func ownGroup(cmd *exec.Cmd) {
+func setProcessGroup(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 }

@@ -34,7 +34,7 @@ func TestRepliesOfOneLengthTravelTogether(t *testing.T) {
 				for i := range 2 * each {
 					b.Queue(i, copy(b.Out(), strings.Repeat(string(b.Packet(i)), lengths[i%each])))
 				}
-				if server.trains.Load() && len(b.queued) != 6 {
+				if server.gso.Load() && len(b.queued) != 6 {
 					t.Errorf("%d messages, want 6", len(b.queued))
 				}
 				if refused {

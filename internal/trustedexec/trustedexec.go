@@ -1,5 +1,6 @@
-// Package trustedexec runs the commands that configuration files name. Only a file that root controls may name one: ReadFile
-// reports whether a file qualifies, and Run runs a command without a shell.
+// Package trustedexec runs the commands that configuration files name. Only a file that root
+// controls may name one: ReadFile reports whether a file qualifies, and Run runs a command without
+// a shell.
 package trustedexec
 
 import (
@@ -21,14 +22,16 @@ const (
 // File is the content of a configuration file.
 type File struct {
 	Data []byte
-	// Untrusted says why the file may not name commands. It is nil if only root can change or replace the file.
+	// Untrusted is the reason why the file may not specify commands. It is nil if only root can
+	// change or replace the file.
 	Untrusted error
 }
 
 // ReadFile reads a file of at most 4 MiB.
 func ReadFile(path string) (File, error) {
-	// The path is checked first: once it has passed, only root can change what it leads to.
-	untrusted := rootOwned(path)
+	// Check the path before opening it: if it passes, only root can change the file that it refers
+	// to.
+	untrusted := checkRootOwned(path)
 	f, err := os.Open(path)
 	if err != nil {
 		return File{}, err
@@ -41,13 +44,14 @@ func ReadFile(path string) (File, error) {
 	return File{data, untrusted}, err
 }
 
-// Run runs a command and returns the first 4 KiB of its output. An exit code other than 0 is an *exec.ExitError. When ctx ends, the
-// command's process group is killed. The command doesn't inherit Muster's own variables, which may hold a password.
+// Run runs a command and returns the first 4 KiB of its output. An exit code other than 0 is an
+// *exec.ExitError. When ctx ends, the command's process group is killed. The command doesn't
+// inherit Muster's own variables, which may hold a password.
 func Run(ctx context.Context, argv []string) (string, error) {
 	if len(argv) == 0 {
 		return "", errors.New("the command is empty")
 	}
-	var out head
+	var out limitedBuffer
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay, cmd.Env = &out, &out, time.Second, []string{}
 	for _, v := range os.Environ() {
@@ -55,10 +59,11 @@ func Run(ctx context.Context, argv []string) (string, error) {
 			cmd.Env = append(cmd.Env, v)
 		}
 	}
-	ownGroup(cmd)
+	setProcessGroup(cmd)
 	err := cmd.Run()
 	switch {
-	case errors.Is(err, exec.ErrWaitDelay): // it succeeded, and left a daemon that holds its output open
+	case errors.Is(err, exec.ErrWaitDelay):
+		// the command succeeded, but a daemon that it started holds its output open
 		err = nil
 	case err != nil && ctx.Err() != nil:
 		err = fmt.Errorf("%s was killed: %w", argv[0], ctx.Err())
@@ -66,10 +71,10 @@ func Run(ctx context.Context, argv []string) (string, error) {
 	return strings.ToValidUTF8(string(out), ""), err
 }
 
-// head keeps the beginning of what is written to it.
-type head []byte
+// A limitedBuffer keeps the first maxOutput bytes written to it.
+type limitedBuffer []byte
 
-func (h *head) Write(p []byte) (int, error) {
+func (h *limitedBuffer) Write(p []byte) (int, error) {
 	*h = append(*h, p[:min(len(p), maxOutput-len(*h))]...)
 	return len(p), nil
 }

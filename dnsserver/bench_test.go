@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// BenchmarkServe is one query's work without sockets.
+// BenchmarkServe measures one cached query, without sockets.
 func BenchmarkServe(b *testing.B) {
 	for _, n := range []int{3, 16, 1000} {
-		src := sourceOf(catalog.NewSnapshot(7, copies("web", n, false)...))
+		src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", n, false)...))
 		for _, q := range []struct {
 			name  string
 			qtype uint16
@@ -25,7 +25,7 @@ func BenchmarkServe(b *testing.B) {
 			{"elsewhere.example.", dns.TypeA, []opt{edns(1232)}},
 		} {
 			b.Run(fmt.Sprintf("instances=%d/%s/%s/edns=%v", n, q.name, dns.TypeToString[q.qtype], q.opts != nil), func(b *testing.B) {
-				r := loop(b, src, false)
+				r := newTestResponder(b, src, false)
 				msg := packed(b, q.name, q.qtype, q.opts...)
 				out := make([]byte, maxUDP)
 				b.ReportAllocs()
@@ -37,11 +37,11 @@ func BenchmarkServe(b *testing.B) {
 	}
 }
 
-// BenchmarkServeUncached is what a name not in the cache costs.
+// BenchmarkServeUncached measures a cache miss.
 func BenchmarkServeUncached(b *testing.B) {
 	for _, qtype := range []uint16{dns.TypeA, dns.TypeSRV} {
 		b.Run(dns.TypeToString[qtype], func(b *testing.B) {
-			r := loop(b, sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...)), false)
+			r := newTestResponder(b, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, false)...)), false)
 			msg := packed(b, "web.svc.muster.internal.", qtype, edns(1232))
 			out := make([]byte, maxUDP)
 			b.ReportAllocs()
@@ -54,9 +54,9 @@ func BenchmarkServeUncached(b *testing.B) {
 	}
 }
 
-// BenchmarkServeUnusual is a query that miekg/dns has to unpack.
+// BenchmarkServeUnusual measures a query that miekg/dns has to unpack.
 func BenchmarkServeUnusual(b *testing.B) {
-	r := loop(b, sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...)), false)
+	r := newTestResponder(b, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, false)...)), false)
 	msg := packed(b, "web.svc.muster.internal.", dns.TypeSRV, edns(1232), func(m *dns.Msg) {
 		m.IsEdns0().Option = append(m.IsEdns0().Option, &dns.EDNS0_NSID{Code: dns.EDNS0NSID})
 	})

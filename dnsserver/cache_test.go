@@ -11,10 +11,10 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-func TestOnlyARandomChoiceIsDrawnAnew(t *testing.T) {
-	hosts := copies("hosts", 2, false)
+func TestOnlyRandomSelectionsAreRedrawn(t *testing.T) {
+	hosts := makeInstances("hosts", 2, false)
 	hosts[0].Endpoints[0].Addr, hosts[1].Endpoints[0].Addr = "a.example", "b.example"
-	snap := catalog.NewSnapshot(7, append(copies("web", 2, false), hosts...)...)
+	snap := catalog.NewSnapshot(7, append(makeInstances("web", 2, false), hosts...)...)
 	for _, c := range []struct {
 		name           string
 		qtype          uint16
@@ -27,9 +27,9 @@ func TestOnlyARandomChoiceIsDrawnAnew(t *testing.T) {
 		{"web.svc", dns.TypeA, false, 1, 2},
 		{"i0000._http._tcp.web.svc", dns.TypeSRV, false, 1, 1},
 	} {
-		r, msg, out, seen := loop(t, sourceOf(snap), c.tcp), packed(t, c.name+zone, c.qtype), make([]byte, maxTCP), map[string]bool{}
+		r, msg, out, seen := newTestResponder(t, sourceOf(snap), c.tcp), packed(t, c.name+zone, c.qtype), make([]byte, maxTCP), map[string]bool{}
 		for range 8*(redrawAfter+1) + 1 {
-			r.gen++ // other services change all the time
+			r.gen++ // simulate changes to other services
 			seen[string(out[:r.serve(client, msg, out)])] = true
 		}
 		if built := r.counters.built.Load(); int(built) != c.built || len(seen) != c.replies {
@@ -38,13 +38,13 @@ func TestOnlyARandomChoiceIsDrawnAnew(t *testing.T) {
 	}
 }
 
-func TestAClientGetsWhatFitsHimWhoeverAskedBefore(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 80, false)...).WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 80}))
+func TestCachedAnswerRespectsEachClientsSizeLimit(t *testing.T) {
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 80, false)...).WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 80}))
 	for qtype, built := range map[uint16]uint64{dns.TypeA: 2, dns.TypeSRV: 4} {
-		r := loop(t, src, false)
+		r := newTestResponder(t, src, false)
 		for _, opts := range [][]opt{{edns(700)}, nil, {edns(1232)}, {edns(700)}, {edns(4096)}, nil} {
 			msg := packed(t, web, qtype, opts...)
-			if got, want := r.ask(t, msg), loop(t, src, false).ask(t, msg); len(got.Answer) != len(want.Answer) {
+			if got, want := r.ask(t, msg), newTestResponder(t, src, false).ask(t, msg); len(got.Answer) != len(want.Answer) {
 				t.Errorf("type %d: %d answers, and %d without a cache", qtype, len(got.Answer), len(want.Answer))
 			}
 		}
@@ -53,9 +53,9 @@ func TestAClientGetsWhatFitsHimWhoeverAskedBefore(t *testing.T) {
 		}
 	}
 
-	// The age's text is left out where it doesn't fit.
+	// The age text is omitted if it does not fit.
 	src.stale.Store(int64(time.Hour))
-	r, out := loop(t, src, false), make([]byte, maxUDP)
+	r, out := newTestResponder(t, src, false), make([]byte, maxUDP)
 	for size := 600; size < 616; size++ {
 		if n := r.serve(client, packed(t, web, dns.TypeA, edns(uint16(size)), cookie("0102030405060708")), out); n > size || n <= size-16 {
 			t.Errorf("%d bytes for a client that takes %d", n, size)
@@ -63,7 +63,7 @@ func TestAClientGetsWhatFitsHimWhoeverAskedBefore(t *testing.T) {
 	}
 }
 
-func TestAnEntryReplacesTheLastAndDenialsPushOutNoAnswer(t *testing.T) {
+func TestCacheReplacesEntriesAndNegativesEvictNoPositives(t *testing.T) {
 	c, key := newCache(1000), []byte("k")
 	for i, e := range []*entry{{an: 1, body: key}, {an: 1}, {}, {an: 1}} {
 		if c.put(key, e); c.get(key) != e || len(c.positive)+len(c.negative) != 1 || c.bytes != int(e.an)*e.cost("k") {
@@ -73,7 +73,7 @@ func TestAnEntryReplacesTheLastAndDenialsPushOutNoAnswer(t *testing.T) {
 	if c.put([]byte("big"), &entry{an: 1, body: make([]byte, 1000)}); c.get(key) == nil || len(c.positive) != 1 {
 		t.Errorf("after an entry that is too large: %+v", c)
 	}
-	r := loop(t, sourceOf(catalog.NewSnapshot(7, copies("web", 1, false)...)), false)
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 1, false)...)), false)
 	for range 2 {
 		r.ask(t, packed(t, web, dns.TypeA))
 		r.ask(t, packed(t, web, dns.TypeSRV))

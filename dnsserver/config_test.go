@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/dnsserver/answer"
 )
 
-func TestEachSettingReachesTheAnswers(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 5, false)...))
+func TestSettingsAffectAnswers(t *testing.T) {
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 5, false)...))
 	s := open(t, Config{Source: src, Zone: "z", TTL: 7 * time.Second, NegativeTTL: 9 * time.Second, MaxAnswers: 2, MaxSRV: 3, MaxStale: time.Minute})
 	for _, network := range []string{"udp", "tcp"} {
 		c := dial(t, network, s)
@@ -31,12 +31,12 @@ func TestEachSettingReachesTheAnswers(t *testing.T) {
 	}
 }
 
-func TestTheNameServerHasAnAddressThatCanBeAsked(t *testing.T) {
+func TestNameServerAddressIsNeverAWildcard(t *testing.T) {
 	for _, c := range []struct {
 		listen     string
 		advertised []netip.Addr
 		want       string
-	}{{"192.0.2.1:53", nil, " 192.0.2.1"}, {"0.0.0.0:53", nil, ""}, {"192.0.2.1:53", []netip.Addr{stranger}, " 203.0.113.7"}} {
+	}{{"192.0.2.1:53", nil, " 192.0.2.1"}, {"0.0.0.0:53", nil, ""}, {"192.0.2.1:53", []netip.Addr{untrusted}, " 203.0.113.7"}} {
 		z, err := (&Config{Advertise: c.advertised}).newZone(netip.MustParseAddrPort(c.listen))
 		if err != nil {
 			t.Fatal(err)
@@ -48,7 +48,7 @@ func TestTheNameServerHasAnAddressThatCanBeAsked(t *testing.T) {
 	}
 }
 
-func TestResolversAndNetworksAreReadAsTyped(t *testing.T) {
+func TestParseForwardAndNetworks(t *testing.T) {
 	if got := fmt.Sprint(ParseForward([]string{"192.0.2.1", "[2001:db8::1]:5353"})); got != "[192.0.2.1:53 [2001:db8::1]:5353] <nil>" {
 		t.Errorf("resolvers: %s", got)
 	}

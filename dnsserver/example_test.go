@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/dnsserver"
 )
 
-// fixed is a source that never changes; a program uses a *catalog.Catalog.
+// fixed is a Source that never changes. A real program would use a *catalog.Catalog.
 type fixed struct{ snap *catalog.Snapshot }
 
 func (f fixed) Snapshot() *catalog.Snapshot { return f.snap }

@@ -33,9 +33,9 @@ func sourceOf(snap *catalog.Snapshot) *fakeSource {
 	return f
 }
 
-// copies makes n instances i0001… of a service with an http endpoint each, and a second
-// address family if both is set.
-func copies(svc string, n int, both bool) []discovery.Instance {
+// makeInstances returns n instances, i0001 and so on, with one http endpoint each. If both is set,
+// they have addresses of both families.
+func makeInstances(svc string, n int, both bool) []discovery.Instance {
 	var out []discovery.Instance
 	for i := range n {
 		v4 := netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)})
@@ -53,7 +53,7 @@ func copies(svc string, n int, both bool) []discovery.Instance {
 	return out
 }
 
-// client is one in the own networks.
+// client is an address in the trusted networks.
 var client = netip.MustParseAddr("127.0.0.1")
 
 func open(t testing.TB, cfg Config) *Server {
@@ -73,8 +73,8 @@ func open(t testing.TB, cfg Config) *Server {
 	return s
 }
 
-// loop is a responder as one UDP or TCP loop has it, without sockets.
-func loop(t testing.TB, src Source, tcp bool) *responder {
+// newTestResponder returns the responder of a UDP or TCP loop, without sockets.
+func newTestResponder(t testing.TB, src Source, tcp bool) *responder {
 	t.Helper()
 	cfg := Config{Source: src, Advertise: []netip.Addr{netip.MustParseAddr("192.0.2.53")}}
 	cfg.setDefaults()
@@ -88,7 +88,7 @@ func loop(t testing.TB, src Source, tcp bool) *responder {
 	return r
 }
 
-// ask sends a message through a responder and unpacks the reply; nil for none.
+// ask passes a message to the responder and returns the unpacked reply, or nil.
 func (r *responder) ask(t testing.TB, msg []byte) *dns.Msg {
 	t.Helper()
 	r.sync()

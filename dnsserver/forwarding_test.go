@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/dnsserver/forward"
 )
 
-// resolver is another resolver, on UDP, that knows addresses of www.example and an address's name. What is
-// asked for below "silent." it never answers.
+// resolver starts a UDP upstream that has the addresses of www.example and one PTR record. It never
+// answers queries below "silent.".
 func resolver(t testing.TB) netip.AddrPort {
 	t.Helper()
 	pc, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -68,12 +68,12 @@ func exchange(t testing.TB, c *dns.Conn, msg []byte) *dns.Msg {
 	return m
 }
 
-func TestOtherResolversAnswerForNamesOfOthers(t *testing.T) {
-	snap := catalog.NewSnapshot(7, copies("web", 3, false)...).WithPolicy(discovery.Service{NS: "default", Name: "mail", ExternalName: "www.example"})
+func TestExternalNamesAreForwarded(t *testing.T) {
+	snap := catalog.NewSnapshot(7, makeInstances("web", 3, false)...).WithPolicy(discovery.Service{NS: "default", Name: "mail", ExternalName: "www.example"})
 	s := open(t, Config{Source: sourceOf(snap), Listen: ":0", Forward: []netip.AddrPort{resolver(t)}})
 	for _, network := range []string{"udp", "tcp"} {
 		t.Run(network, func(t *testing.T) {
-			// Another address than the one the system would answer from.
+			// Use an address other than the system's default source address.
 			conn, err := net.Dial(network, netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), s.Addr().Port()).String())
 			if err != nil {
 				t.Fatal(err)
@@ -81,7 +81,7 @@ func TestOtherResolversAnswerForNamesOfOthers(t *testing.T) {
 			defer conn.Close()
 			_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
 			c := &dns.Conn{Conn: conn, UDPSize: 4096}
-			for range 2 { // asked for, then remembered
+			for range 2 { // forwarded, then cached
 				m := exchange(t, c, packed(t, "wWw.example.", dns.TypeA, edns(1232)))
 				if len(m.Answer) != 1 || m.Answer[0].Header().Name != "wWw.example." || !m.RecursionAvailable || m.Authoritative {
 					t.Errorf("got %v", m)
@@ -92,10 +92,10 @@ func TestOtherResolversAnswerForNamesOfOthers(t *testing.T) {
 				t.Errorf("an external name isn't followed: %v", m)
 			}
 			if m := exchange(t, c, packed(t, "9.0.0.10.in-addr.arpa.", dns.TypePTR)); len(m.Answer) != 1 {
-				t.Errorf("who has an address that nobody registered: %v", m)
+				t.Errorf("PTR query for an unregistered address: %v", m)
 			}
 			if m := exchange(t, c, packed(t, web, dns.TypeA)); len(m.Answer) != 3 || !m.RecursionAvailable {
-				t.Errorf("own name: %v", m)
+				t.Errorf("local name: %v", m)
 			}
 			if m := exchange(t, c, packed(t, "www.example.", dns.TypeA, func(m *dns.Msg) { m.RecursionDesired = false })); m.Rcode != dns.RcodeRefused {
 				t.Errorf("who wants no recursion may look into what others asked: %v", m)
@@ -104,8 +104,8 @@ func TestOtherResolversAnswerForNamesOfOthers(t *testing.T) {
 	}
 }
 
-func TestStrangersHaveNothingLookedUp(t *testing.T) {
-	r := loop(t, sourceOf(catalog.NewSnapshot(7)), false)
+func TestUntrustedClientsCannotUseForwarding(t *testing.T) {
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7)), false)
 	f, err := forward.New([]netip.AddrPort{resolver(t)}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -113,17 +113,18 @@ func TestStrangersHaveNothingLookedUp(t *testing.T) {
 	defer f.Close()
 	r.forward = f
 	if r.askFrom(t, client, packed(t, "www.example.", dns.TypeA)); r.forwarded == nil {
-		t.Fatal("nor have friends")
+		t.Fatal("a trusted client's query was not forwarded")
 	}
 	f.Ask(r.forwarded.question)
-	if m := r.askFrom(t, stranger, packed(t, "www.example.", dns.TypeA)); m.Rcode != dns.RcodeRefused || m.RecursionAvailable || r.forwarded != nil {
+	if m := r.askFrom(t, untrusted, packed(t, "www.example.", dns.TypeA)); m.Rcode != dns.RcodeRefused || m.RecursionAvailable || r.forwarded != nil {
 		t.Errorf("got %v", m)
 	}
 }
 
-// CoreDNS starts a goroutine for each packet: when its upstream hung it had 2.8 million of them and 60 GB (coredns#6573).
-func TestTrapGoroutinePerPacket(t *testing.T) {
-	s := open(t, Config{Source: sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...)), Forward: []netip.AddrPort{resolver(t)}})
+// The number of goroutines must be bounded when an upstream hangs. CoreDNS once reached 2.8 million
+// goroutines and 60 GB this way (coredns#6573).
+func TestForwardingGoroutinesAreBounded(t *testing.T) {
+	s := open(t, Config{Source: sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, false)...)), Forward: []netip.AddrPort{resolver(t)}})
 	before := runtime.NumGoroutine()
 	flood := dial(t, "udp", s)
 	for i := range 5000 {
@@ -131,10 +132,10 @@ func TestTrapGoroutinePerPacket(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i%500 == 499 {
-			// In step with the server, so that it has taken all that the kernel didn't drop.
+			// Wait for the server, so that it has read every packet that the kernel did not drop.
 			c := dial(t, "udp", s)
 			if m := exchange(t, c, packed(t, web, dns.TypeA)); len(m.Answer) != 3 {
-				t.Fatalf("own names aren't answered under load: %v", m)
+				t.Fatalf("local names are not answered under load: %v", m)
 			}
 		}
 	}
@@ -145,7 +146,7 @@ func TestTrapGoroutinePerPacket(t *testing.T) {
 	for {
 		m, err := flood.ReadMsg()
 		if err != nil {
-			t.Fatalf("nobody was told that too many questions wait: %v", err)
+			t.Fatalf("no reply reported too many waiting queries: %v", err)
 		}
 		if m.Rcode == dns.RcodeServerFailure && edeOf(m) == dns.ExtendedErrorCodeNetworkError {
 			return

@@ -18,14 +18,15 @@ import (
 	"github.com/musterhq/muster/dnsserver/answer"
 )
 
-// expected is what the reference, made of nothing but miekg/dns and answer.Build, wants of
-// a reply: the sections in full, from which a reply may leave out what sizes and samples say.
+// expected is the reply according to the reference implementation, which uses only miekg/dns and
+// answer.Build. It holds complete sections; a real reply may omit records because of size limits
+// and sampling.
 type expected struct {
 	drop    bool
 	rcode   int
 	ede     uint16
 	answers []string
-	most    int // how many of answers a reply without TC holds
+	most    int // number of answer records in a reply without TC
 	ns      []string
 	extra   []string
 	edns    bool
@@ -43,9 +44,9 @@ func reference(z *answer.Zone, src Source, msg []byte, tcp bool) expected {
 	var m dns.Msg
 	err := m.Unpack(msg)
 	if err == nil && binary.BigEndian.Uint16(msg[4:]) == 1 && len(m.Question) == 0 {
-		err = dns.ErrBuf // package dns lets a message end after its header
+		err = dns.ErrBuf // package dns accepts a message that ends after its header
 	}
-	// The rest of a message of another opcode isn't looked at.
+	// The rest of a message with another opcode is ignored.
 	if msg[2]&0x78 != 0 {
 		want.rcode = dns.RcodeNotImplemented
 		return want
@@ -72,7 +73,7 @@ func reference(z *answer.Zone, src Source, msg []byte, tcp bool) expected {
 		}
 	}
 	if err == nil && opts == 1 && len(m.Question)+len(m.Answer)+len(m.Ns) == 0 && len(m.Extra) == 1 && cookies == 1 && options == 1 {
-		want.edns = true // a cookie alone
+		want.edns = true // a cookie without a question
 		if o.Version() != 0 {
 			want.rcode = dns.RcodeBadVers
 		}
@@ -119,7 +120,8 @@ func reference(z *answer.Zone, src Source, msg []byte, tcp bool) expected {
 		ede(dns.ExtendedErrorCodeNotReady)
 	default:
 		if strings.Contains(name, `\`) {
-			// No name of ours needs escaping; who denies it depends on the branch it would be in.
+			// Served names never need escaping. The SOA of the negative answer depends on the
+			// name's branch.
 			labels := dns.SplitDomainName(name)
 			above := labels[len(labels)-dns.CountLabel(z.Origin())-1]
 			name = "?." + z.Origin()
@@ -158,7 +160,7 @@ func lowerAll(ss []string) []string {
 	return ss
 }
 
-// compare says what about the reply isn't as the reference wants it, "" if nothing.
+// compare describes how the reply differs from want, or returns "".
 func compare(want expected, query, reply []byte) string {
 	if want.drop || len(reply) == 0 {
 		if want.drop != (len(reply) == 0) {
@@ -215,7 +217,7 @@ func (q *query) parseAll(msg []byte) bool {
 	return q.parseQuestion()
 }
 
-// subset reports whether got, without repetition, is part of all.
+// subset reports whether got is a subset of all and has no duplicates.
 func subset(got, all []string) bool {
 	for i, s := range got {
 		if i > 0 && got[i-1] == s || !slices.Contains(all, s) {
@@ -225,9 +227,9 @@ func subset(got, all []string) bool {
 	return true
 }
 
-// world is a snapshot with something of everything.
+// world returns a snapshot with every kind of data.
 func world() *catalog.Snapshot {
-	in := append(copies("web", 5, true), copies("big", 200, true)...)
+	in := append(makeInstances("web", 5, true), makeInstances("big", 200, true)...)
 	in = append(in, []discovery.Instance{
 		{
 			ID: "h1", NS: "prod", Svc: "db", Node: "n1", Tags: []string{"v2"}, Meta: map[string]string{"a": "b", "long": strings.Repeat(`x\"`, 200)},
@@ -304,8 +306,8 @@ func randomQuery(t testing.TB, rnd *rand.Rand) []byte {
 	})
 }
 
-// TestRepliesAgreeWithTheReference is the differential test of the packed, cached way
-// against unpacking, building and comparing with miekg/dns alone.
+// TestRepliesAgreeWithTheReference compares the packed, cached path with the reference
+// implementation.
 func TestRepliesAgreeWithTheReference(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(11, 12))
 	rounds := 18000
@@ -314,7 +316,7 @@ func TestRepliesAgreeWithTheReference(t *testing.T) {
 	}
 	src := sourceOf(world())
 	for _, tcp := range []bool{false, true} {
-		r := loop(t, src, tcp)
+		r := newTestResponder(t, src, tcp)
 		out := make([]byte, len(r.pack))
 		for i := range rounds {
 			switch rnd.IntN(500) {
@@ -340,8 +342,8 @@ func TestRepliesAgreeWithTheReference(t *testing.T) {
 	}
 }
 
-// FuzzServe throws bytes at a responder: nothing may panic, and what miekg/dns makes of the
-// same bytes must be what is answered.
+// FuzzServe sends arbitrary bytes to a responder. It must not panic, and its reply must match
+// miekg/dns's interpretation of the bytes.
 func FuzzServe(f *testing.F) {
 	rnd := rand.New(rand.NewPCG(13, 14))
 	for range 200 {
@@ -355,7 +357,7 @@ func FuzzServe(f *testing.F) {
 		if len(msg) > maxQuery {
 			return
 		}
-		r := loop(t, src, tcp)
+		r := newTestResponder(t, src, tcp)
 		out := make([]byte, len(r.pack))
 		for range 2 {
 			n := r.serve(client, msg, out)
@@ -367,7 +369,7 @@ func FuzzServe(f *testing.F) {
 				if n > 0 && out[3]&15 != dns.RcodeFormatError {
 					t.Fatalf("rcode %d for a question that can't be read", out[3]&15)
 				}
-				continue // a compressed question name, which package dns takes
+				continue // a compressed question name, which only package dns accepts
 			}
 			if diff := compare(reference(r.zone, src, msg, tcp), msg, out[:n]); diff != "" {
 				t.Fatalf("%s\nquery %x\nreply %x", diff, msg, out[:n])
@@ -376,8 +378,8 @@ func FuzzServe(f *testing.F) {
 	})
 }
 
-// FuzzAnyRegistration serves whatever stands in the registry, written by hand perhaps: replies can be read and keep to
-// their size, and what is valid is served in full.
+// FuzzAnyRegistration serves arbitrary registry values. Replies must be well-formed and within
+// their size limit, and valid registrations must be served in full.
 func FuzzAnyRegistration(f *testing.F) {
 	ref := discovery.Ref{NS: "default", Svc: "web", ID: "x"}
 	for _, in := range []string{
@@ -418,7 +420,7 @@ func FuzzAnyRegistration(f *testing.F) {
 		valid := n.Validate(discovery.Naming{}) == nil && (perr != nil || p.Validate() == nil)
 		src := sourceOf(snap)
 		for _, tcp := range []bool{false, true} {
-			r := loop(t, src, tcp)
+			r := newTestResponder(t, src, tcp)
 			out := make([]byte, len(r.pack))
 			for range 2 { // built, then from the cache
 				got := out[:r.serve(client, msg, out)]

@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// stranger is a client outside the own networks.
-var stranger = netip.MustParseAddr("203.0.113.7")
+// untrusted is a client outside the trusted networks.
+var untrusted = netip.MustParseAddr("203.0.113.7")
 
-// askFrom is ask for a client elsewhere.
+// askFrom is like ask, but takes the client's address.
 func (r *responder) askFrom(t testing.TB, from netip.Addr, msg []byte) *dns.Msg {
 	t.Helper()
 	out := make([]byte, len(r.pack))
@@ -52,7 +52,7 @@ func cookieOf(m *dns.Msg) string {
 	return ""
 }
 
-func TestCookiesAreThoseOfRFC9018(t *testing.T) {
+func TestCookiesMatchRFC9018(t *testing.T) {
 	for _, c := range []struct{ secret, client, cookie string }{
 		{"e5e973e5a6b2a43f48e7dc849e37bfcf", "198.51.100.100", "2464c4abcf10c957010000005cf79f111f8130c3eee29480"},
 		{"dd3bdf9344b678b185a6f5cb60fca715", "2001:db8:220:1:59de:d0f4:8769:82b8", "22681ab97d52c298010000005cf7c57926556bd0934c72f8"},
@@ -84,15 +84,15 @@ func TestCookiesAreThoseOfRFC9018(t *testing.T) {
 				t.Errorf("%s after %v: known=%v same=%v", c.client, at.age, known, same)
 			}
 		}
-		if jar.renew(&q, stranger, made) {
-			t.Error("somebody else's cookie was taken")
+		if jar.renew(&q, untrusted, made) {
+			t.Error("another client's cookie was accepted")
 		}
 	}
 }
 
-func TestStrangersAreHeldToARateAndMayComeOverTCPOrWithACookie(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...))
-	r := loop(t, src, false)
+func TestRateLimitExemptsTCPAndValidCookies(t *testing.T) {
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, false)...))
+	r := newTestResponder(t, src, false)
 	full, cut, none := 0, 0, 0
 	ask := func(from netip.Addr, opts ...opt) {
 		switch m := r.askFrom(t, from, packed(t, web, dns.TypeA, opts...)); {
@@ -105,7 +105,7 @@ func TestStrangersAreHeldToARateAndMayComeOverTCPOrWithACookie(t *testing.T) {
 		}
 	}
 	for range 400 {
-		ask(stranger)
+		ask(untrusted)
 	}
 	if full < 200 || full > 202 || cut == 0 || none == 0 || cut-none > 1 || none-cut > 1 {
 		t.Errorf("of 400 queries %d were answered, %d sent to TCP, %d dropped", full, cut, none)
@@ -123,53 +123,53 @@ func TestStrangersAreHeldToARateAndMayComeOverTCPOrWithACookie(t *testing.T) {
 		ask(client)
 	}
 	if full != 401 {
-		t.Errorf("%d of 401 queries from another network and the own one were answered", full)
+		t.Errorf("%d of 401 queries from another network and a trusted one were answered", full)
 	}
 
 	var given string
 	for given == "" { // every second query over the limit is dropped
-		if m := r.askFrom(t, stranger, packed(t, web, dns.TypeA, cookie("0102030405060708"))); m != nil {
+		if m := r.askFrom(t, untrusted, packed(t, web, dns.TypeA, cookie("0102030405060708"))); m != nil {
 			if given = cookieOf(m); len(m.Answer) > 0 {
 				t.Error("any cookie lifts the limit")
 			}
 		}
 	}
-	if m := r.askFrom(t, stranger, packed(t, web, dns.TypeA, cookie(given))); m == nil || len(m.Answer) != 3 {
-		t.Errorf("who shows our cookie %s isn't answered: %v", given, m)
+	if m := r.askFrom(t, untrusted, packed(t, web, dns.TypeA, cookie(given))); m == nil || len(m.Answer) != 3 {
+		t.Errorf("a client with the valid cookie %s got no answer: %v", given, m)
 	}
-	tcp := loop(t, src, true)
+	tcp := newTestResponder(t, src, true)
 	tcp.guard, tcp.now = r.guard, r.now
-	if m := tcp.askFrom(t, stranger, packed(t, web, dns.TypeA)); m == nil || len(m.Answer) != 3 {
+	if m := tcp.askFrom(t, untrusted, packed(t, web, dns.TypeA)); m == nil || len(m.Answer) != 3 {
 		t.Errorf("over TCP: %v", m)
 	}
 	r.now = r.now.Add(time.Second)
 	full = 0
-	if ask(stranger); full != 1 {
+	if ask(untrusted); full != 1 {
 		t.Error("the limit doesn't end")
 	}
 }
 
-func TestACookieAloneIsAnswered(t *testing.T) {
-	r := loop(t, sourceOf(catalog.NewSnapshot(7)), false)
+func TestCookieWithoutQuestionIsAnswered(t *testing.T) {
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7)), false)
 	m := r.ask(t, packed(t, web, dns.TypeA, cookie("0102030405060708"), func(m *dns.Msg) { m.Question = nil }))
 	if m.Rcode != dns.RcodeSuccess || len(cookieOf(m)) != 48 {
 		t.Errorf("got %v", m)
 	}
 	if m := r.ask(t, packed(t, web, dns.TypeA, cookie("010203"))); m.Rcode != dns.RcodeFormatError {
-		t.Errorf("a cookie cut short: %v", m)
+		t.Errorf("truncated cookie: %v", m)
 	}
 }
 
-func TestHostsBehindACarriersNATBelongHere(t *testing.T) {
+func TestSharedAddressSpaceIsTrusted(t *testing.T) {
 	g := newGuard(&Config{Networks: defaultNetworks}, rand.New(rand.NewPCG(1, 2)))
 	for ip, own := range map[string]bool{"100.64.0.1": true, "100.127.255.254": true, "100.63.255.255": false, "100.128.0.1": false} {
 		if g.isTrusted(netip.MustParseAddr(ip)) != own {
-			t.Errorf("%s belongs here: %v", ip, !own)
+			t.Errorf("%s is trusted: %v", ip, !own)
 		}
 	}
 }
 
-func TestNobodysNetworkIsRefused(t *testing.T) {
+func TestLargePublicNetworksAreRejected(t *testing.T) {
 	for network, ok := range map[string]bool{
 		"0.0.0.0/0": false, "::/0": false, "128.0.0.0/1": false, "2000::/3": false, "10.0.0.0/7": false, "2002::/15": false, "44.0.0.0/8": true, "2002::/16": true,
 		"203.0.113.0/24": true, "10.0.0.0/8": true, "fc00::/7": true, "2001:db8::/32": true,
@@ -181,11 +181,11 @@ func TestNobodysNetworkIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnIPv6NetworkSharesARateThatIdlenessDoesNotRaise(t *testing.T) {
+func TestIPv6NetworkSharesRateLimitWithBoundedBurst(t *testing.T) {
 	l, off, now := newLimiter(2), newLimiter(-1), time.Now()
 	for _, at := range []time.Time{now, now.Add(time.Hour)} {
 		for i, ip := range []string{"2001:db8::1", "2001:db8:0:ff::1", "2001:db8::2", "2001:db8:0:80::1"} {
-			if over := l.limitExceeded(netip.MustParseAddr(ip), at); over != (i == 3) || off.limitExceeded(stranger, at) {
+			if over := l.limitExceeded(netip.MustParseAddr(ip), at); over != (i == 3) || off.limitExceeded(untrusted, at) {
 				t.Errorf("query %d is over the limit: %t", i, over)
 			}
 		}

@@ -17,10 +17,10 @@ import (
 
 const zone = ".muster.internal."
 
-// names is the registry as DNS shows it: what stands at each name. What has names below it exists, too (RFC 8020).
+// names maps each existing DNS name to its addresses. Empty non-terminals also exist (RFC 8020).
 type names map[string][]string
 
-// add gives a name addresses, perhaps none.
+// add adds a name with zero or more addresses.
 func (n names) add(name string, addrs ...string) {
 	n[name+zone] = append(n[name+zone], addrs...)
 	for _, rest, ok := strings.Cut(name, "."); ok; _, rest, ok = strings.Cut(rest, ".") {
@@ -28,10 +28,10 @@ func (n names) add(name string, addrs ...string) {
 	}
 }
 
-// listener is where an instance is, and the tag that it has, if any.
+// listener holds an instance's address, host and optional tag.
 type listener struct{ addr, host, tag string }
 
-// dnsModel is what is registered, and the other names of services.
+// dnsModel models the registered instances and the services' aliases.
 type dnsModel struct {
 	instances map[discovery.Ref]listener
 	sick      map[discovery.Ref]bool
@@ -49,7 +49,7 @@ func (m *dnsModel) names() names {
 	}
 	for ref, at := range m.instances {
 		service := discovery.Ref{NS: ref.NS, Svc: ref.Svc}
-		n.add(at.host+".node", at.addr) // well or not
+		n.add(at.host+".node", at.addr) // healthy or not
 		well := []string{at.addr}
 		if m.sick[ref] {
 			well = nil
@@ -75,7 +75,8 @@ func (m *dnsModel) names() names {
 	return n
 }
 
-// at are the names of an address: that of the instance which listens there, that of the host on which all do, or theirs.
+// at returns the PTR targets of an address: the name of its only instance, of the host that all its
+// instances share, or of each instance.
 func (m *dnsModel) at(addr string) (targets []string) {
 	hosts := map[string]bool{}
 	for ref, l := range m.instances {
@@ -91,8 +92,8 @@ func (m *dnsModel) at(addr string) (targets []string) {
 	return targets
 }
 
-// asked are names that come and go.
-var asked = []string{
+// queriedNames lists the names that the test queries as they appear and disappear.
+var queriedNames = []string{
 	"web.svc", "api.svc", "web.default.svc", "api.shop.svc", "shop.svc", "a.web.default.svc", "b.api.shop.svc", "h0.node", "h1.node",
 	"pay", "pay.eu", "eu", "x.pay.eu", "web.service", "nothing.svc",
 	"blue.tag.web.svc", "tag.web.svc", "green.tag.api.shop.svc",
@@ -101,7 +102,7 @@ var asked = []string{
 func playNames(store *registrytest.Store) modeltest.Play {
 	return func(t *testing.T, h *modeltest.History) error {
 		cat := store.Begin(t, nil)
-		r := loop(t, cat, false)
+		r := newTestResponder(t, cat, false)
 		m := &dnsModel{instances: map[discovery.Ref]listener{}, sick: map[discovery.Ref]bool{}, aliases: map[discovery.Ref]string{}}
 		for s, more := h.Next(); more; s, more = h.Next() {
 			ref := discovery.Ref{NS: []string{"default", "shop"}[s[1]&1], Svc: []string{"web", "api"}[s[1]>>1&1], ID: string('a' + rune(s[1]>>2&1))}
@@ -134,7 +135,7 @@ func playNames(store *registrytest.Store) modeltest.Play {
 				alias := []string{"", "pay", "pay.eu", "x.pay.eu"}[s[2]&3]
 				for other, has := range m.aliases {
 					if has == alias && other != service {
-						alias = "" // of several that claim a name one has it; that is another test's
+						alias = "" // conflicting aliases are covered by another test
 					}
 				}
 				h.Say("%v has the other name %q", service, alias)
@@ -151,7 +152,7 @@ func playNames(store *registrytest.Store) modeltest.Play {
 					return err
 				}
 			default:
-				name := asked[int(s[1])%len(asked)] + zone
+				name := queriedNames[int(s[1])%len(queriedNames)] + zone
 				h.Say("ask for %s", name)
 				if err := m.check(name, r.ask(t, packed(t, name, dns.TypeA))); err != nil {
 					return err
@@ -178,7 +179,7 @@ func (m *dnsModel) reverse(addr byte, reply *dns.Msg) error {
 
 func (m *dnsModel) check(name string, reply *dns.Msg) error {
 	all := m.names()
-	if at, ok := strings.CutSuffix(name, ".service"+zone); ok { // Consul's form of the same
+	if at, ok := strings.CutSuffix(name, ".service"+zone); ok { // Consul's form of the same name
 		all[name] = all[at+".svc"+zone]
 		if _, exists := all[at+".svc"+zone]; !exists {
 			delete(all, name)
@@ -199,6 +200,6 @@ func (m *dnsModel) check(name string, reply *dns.Msg) error {
 	return nil
 }
 
-func TestNamesComeAndGoWithWhatTheModelHas(t *testing.T) {
+func TestAnswersMatchTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 150, Runs: 40}, playNames(registrytest.Open(t)), simbug.DenialStands, simbug.NamespaceDenied, simbug.LastAnswerStands)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/dnsserver/forward"
 )
 
-func TestAnotherResolversAnswerIsRelayedAsTheClientAsked(t *testing.T) {
+func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 	f, err := forward.New([]netip.AddrPort{resolver(t)}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,8 @@ func TestAnotherResolversAnswerIsRelayedAsTheClientAsked(t *testing.T) {
 		name string
 		how  opt
 		tcp  bool
-		want string // whether DNSSEC and unchecked data were asked for; the reply's code, flags, sections and extended error
+		// the upstream query's DO and CD bits; the reply's code, flags, sections and extended error
+		want string
 	}{
 		{"WWW.example.", edns(1232), false, "false false: NOERROR rd ra 1/0/1 3"},
 		{"www.example.", plain, false, "known: NOERROR rd ra 1/0/0 0"},
@@ -51,7 +52,7 @@ func TestAnotherResolversAnswerIsRelayedAsTheClientAsked(t *testing.T) {
 		{"none.svc" + zone, plain, false, "false false: NXDOMAIN aa rd ra 1/1/0 0"},
 		{"many.svc" + zone, plain, false, "false false: NOERROR aa tc rd ra 28/0/0 0"},
 	} {
-		r, query, got := loop(t, sourceOf(snap), c.tcp), packed(t, c.name, dns.TypeA, c.how, func(m *dns.Msg) { m.Id = 7 }), "known"
+		r, query, got := newTestResponder(t, sourceOf(snap), c.tcp), packed(t, c.name, dns.TypeA, c.how, func(m *dns.Msg) { m.Id = 7 }), "known"
 		r.forward = f
 		out := bytes.Repeat([]byte{0xff}, maxTCP)
 		reply := out[:r.serve(client, query, out)]

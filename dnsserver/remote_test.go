@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestOnlyAnswersFromAStaleCopySaySo(t *testing.T) {
+func TestOnlyAnswersFromStaleReplicaAreMarkedStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := membertest.Open(t).Client(t)
 		cat, err := catalog.Open(t.Context(), catalog.Config{Client: store})
@@ -24,7 +24,7 @@ func TestOnlyAnswersFromAStaleCopySaySo(t *testing.T) {
 		}
 		defer cat.Close()
 		cat.FollowLinks()
-		r := loop(t, cat, false)
+		r := newTestResponder(t, cat, false)
 		r.maxStale = time.Minute
 		put := func(key string, value []byte) {
 			if _, err := store.Txn(t.Context(), sdk.Txn{Then: []sdk.Op{sdk.OpPut(key, value)}}); err != nil {
@@ -39,13 +39,14 @@ func TestOnlyAnswersFromAStaleCopySaySo(t *testing.T) {
 				t.Errorf("want %q, extended error %t:\n%s", want, extended, got)
 			}
 		}
-		own, other := copies("web", 2, false)[0], copies("web", 2, false)[1]
+		own, other := makeInstances("web", 2, false)[0], makeInstances("web", 2, false)[1]
 		put(own.Ref().InstanceKey(), own.Encode())
 		answers("web.service.dc1", "10.1.0.0", false)
 		answers("web.service.eu", "NXDOMAIN", false)
 		put(linkstate.NameKey, []byte("us"))
 		put(linkstate.Key("eu", other.Ref().InstanceKey()), other.Encode())
-		put(linkstate.CursorKey("eu"), linkstate.Cursor{Heard: time.Now().Add(time.Hour)}.Encode()) // a clock that is ahead gains nothing
+		// a timestamp in the future must not extend freshness
+		put(linkstate.CursorKey("eu"), linkstate.Cursor{Heard: time.Now().Add(time.Hour)}.Encode())
 		answers("web.service.dc1", "NXDOMAIN", false)
 		answers("web.service.eu", "10.1.0.1", false)
 

@@ -18,8 +18,8 @@ import (
 
 const web = "web.default.svc.muster.internal."
 
-func TestOddMessagesGetTheirCode(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...))
+func TestRcodesOfUnsupportedMessages(t *testing.T) {
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, false)...))
 	second := func(m *dns.Msg) { m.Question = append(m.Question, m.Question[0]) }
 	for _, c := range []struct {
 		name  string
@@ -56,7 +56,7 @@ func TestOddMessagesGetTheirCode(t *testing.T) {
 		{"opt cut off", packed(t, web, dns.TypeA, edns(1232))[:len(packed(t, web, dns.TypeA))+4], dns.RcodeFormatError, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			m := loop(t, src, false).ask(t, c.query)
+			m := newTestResponder(t, src, false).ask(t, c.query)
 			if m == nil {
 				t.Fatal("no reply")
 			}
@@ -85,8 +85,8 @@ func edeOf(m *dns.Msg) uint16 {
 	return 0
 }
 
-func TestResponsesAndScrapsAreDropped(t *testing.T) {
-	r := loop(t, sourceOf(catalog.NewSnapshot(7)), false)
+func TestResponsesAndShortMessagesAreDropped(t *testing.T) {
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7)), false)
 	for _, msg := range [][]byte{
 		nil,
 		{1},
@@ -103,7 +103,7 @@ func TestResponsesAndScrapsAreDropped(t *testing.T) {
 }
 
 func TestFlagsOfAReply(t *testing.T) {
-	r := loop(t, sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...)), false)
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, false)...)), false)
 	for _, rd := range []bool{true, false} {
 		for _, do := range []bool{true, false} {
 			m := r.ask(t, packed(t, web, dns.TypeA, func(m *dns.Msg) {
@@ -124,9 +124,9 @@ func TestFlagsOfAReply(t *testing.T) {
 }
 
 func TestQuestionIsEchoedByteForByteAndOwnersFollowItsCase(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 3, false)...))
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, false)...))
 	for _, qtype := range []uint16{dns.TypeA, dns.TypeSRV, dns.TypeTXT, dns.TypeANY} {
-		r := loop(t, src, false)
+		r := newTestResponder(t, src, false)
 		for _, name := range []string{"wEb.DEFAULT.sVc.muSter.InternaL.", web, strings.ToUpper(web)} {
 			query := packed(t, name, qtype, edns(1232))
 			out := make([]byte, maxUDP)
@@ -153,11 +153,11 @@ func TestQuestionIsEchoedByteForByteAndOwnersFollowItsCase(t *testing.T) {
 	}
 }
 
-// TestTrapEmptyPushAfterRestart: a server that knows nothing yet doesn't say that there is nothing.
-func TestTrapEmptyPushAfterRestart(t *testing.T) {
+// A server that has not synced yet must not return negative answers.
+func TestNoNegativeAnswerBeforeFirstSync(t *testing.T) {
 	src := &fakeSource{}
 	src.stale.Store(int64(time.Hour))
-	r := loop(t, src, false)
+	r := newTestResponder(t, src, false)
 	for _, name := range []string{web, "muster.internal.", "nope.muster.internal."} {
 		m := r.ask(t, packed(t, name, dns.TypeA, edns(1232)))
 		if m.Rcode != dns.RcodeServerFailure || edeOf(m) != dns.ExtendedErrorCodeNotReady {
@@ -167,7 +167,7 @@ func TestTrapEmptyPushAfterRestart(t *testing.T) {
 	if m := r.ask(t, packed(t, "example.com.", dns.TypeA)); m.Rcode != dns.RcodeRefused {
 		t.Errorf("foreign name: got %s, want REFUSED", dns.RcodeToString[m.Rcode])
 	}
-	src.snap.Store(catalog.NewSnapshot(1, copies("web", 1, false)...))
+	src.snap.Store(catalog.NewSnapshot(1, makeInstances("web", 1, false)...))
 	src.stale.Store(0)
 	if m := r.ask(t, packed(t, web, dns.TypeA, edns(1232))); m.Rcode != dns.RcodeSuccess || edeOf(m) != 0 || len(m.Answer) != 1 {
 		t.Errorf("after the sync: %v", m)
@@ -175,8 +175,8 @@ func TestTrapEmptyPushAfterRestart(t *testing.T) {
 }
 
 func TestStaleAnswersAreMarkedAndEndAtMaxStale(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(1, copies("web", 1, false)...))
-	r := loop(t, src, false)
+	src := sourceOf(catalog.NewSnapshot(1, makeInstances("web", 1, false)...))
+	r := newTestResponder(t, src, false)
 	check := func(name string, rcode int, ede uint16) {
 		t.Helper()
 		m := r.ask(t, packed(t, name, dns.TypeA, edns(1232)))
@@ -198,9 +198,9 @@ func TestStaleAnswersAreMarkedAndEndAtMaxStale(t *testing.T) {
 	check(web, dns.RcodeSuccess, 0)
 }
 
-func TestAChangeIsAnsweredAtOnceAndOthersKeepTheirCache(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(1, append(copies("web", 1, false), copies("api", 1, false)...)...))
-	r := loop(t, src, false)
+func TestChangeInvalidatesOnlyAffectedEntries(t *testing.T) {
+	src := sourceOf(catalog.NewSnapshot(1, append(makeInstances("web", 1, false), makeInstances("api", 1, false)...)...))
+	r := newTestResponder(t, src, false)
 	api := "api.default.svc.muster.internal."
 	for _, name := range []string{web, api, "nope.default.svc.muster.internal."} {
 		r.ask(t, packed(t, name, dns.TypeA))
@@ -219,9 +219,9 @@ func TestAChangeIsAnsweredAtOnceAndOthersKeepTheirCache(t *testing.T) {
 	}
 }
 
-func TestCachedDenialsShowTheSerialOfNow(t *testing.T) {
+func TestCachedNegativeAnswersHaveCurrentSerial(t *testing.T) {
 	src := sourceOf(catalog.NewSnapshot(5))
-	r := loop(t, src, false)
+	r := newTestResponder(t, src, false)
 	for _, rev := range []int64{5, 6, 1<<32 + 9} {
 		src.snap.Store(catalog.NewSnapshot(rev))
 		for _, q := range []struct {
@@ -240,13 +240,12 @@ func TestCachedDenialsShowTheSerialOfNow(t *testing.T) {
 	}
 }
 
-// TestSizeMatrix asks for 1 to 5000 instances over every transport and size, of a service
-// that leaves nothing out by sampling.
-// TestTrapTruncation: answers were trimmed to nothing, longer than they may be, or cut without saying so.
-func TestTrapTruncation(t *testing.T) {
+// TestTruncation queries a service of 1 to 5000 instances, without sampling, over every
+// transport and size. Answers must not be empty, too long, or cut without the TC bit.
+func TestTruncation(t *testing.T) {
 	type transport struct {
 		tcp  bool
-		size int // of EDNS, 0 for none
+		size int // EDNS size, or 0 for no EDNS
 	}
 	transports := []transport{{false, 0}, {true, 0}, {true, 1232}}
 	for _, size := range []int{0, 100, 511, 512, 513, 700, 1000, 1231, 1232, 1233, 4096, 65535} {
@@ -257,9 +256,9 @@ func TestTrapTruncation(t *testing.T) {
 		counts = []int{1, 29, 73, 1000}
 	}
 	for _, n := range counts {
-		snap := catalog.NewSnapshot(7, copies("web", n, true)...).
+		snap := catalog.NewSnapshot(7, makeInstances("web", n, true)...).
 			WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 100000})
-		udp, tcp := loop(t, sourceOf(snap), false), loop(t, sourceOf(snap), true)
+		udp, tcp := newTestResponder(t, sourceOf(snap), false), newTestResponder(t, sourceOf(snap), true)
 		for _, tr := range transports {
 			for qtype, all := range map[uint16]int{dns.TypeA: n, dns.TypeAAAA: n, dns.TypeSRV: 2 * n} {
 				var opts []opt
@@ -297,7 +296,7 @@ func TestTrapTruncation(t *testing.T) {
 						t.Errorf("%s: additional records while answers are missing", where)
 					}
 					if next := 28 + 60; m.Truncated && size+next < limit-staleSize {
-						t.Errorf("%s: room for more", where)
+						t.Errorf("%s: truncated although more records would fit", where)
 					}
 				}
 			}
@@ -306,14 +305,14 @@ func TestTrapTruncation(t *testing.T) {
 }
 
 func TestAboveMaxAnswersASampleIsAnsweredWithoutTC(t *testing.T) {
-	snap := catalog.NewSnapshot(7, copies("web", 300, false)...)
+	snap := catalog.NewSnapshot(7, makeInstances("web", 300, false)...)
 	limited := snap.WithPolicy(discovery.Service{NS: "default", Name: "web", MaxAnswers: 64})
 	for _, c := range []struct {
 		snap  *catalog.Snapshot
 		qtype uint16
 		want  int
 	}{{snap, dns.TypeA, 16}, {limited, dns.TypeSRV, 64}} {
-		r := loop(t, sourceOf(c.snap), true)
+		r := newTestResponder(t, sourceOf(c.snap), true)
 		seen := map[string]bool{}
 		for range 1500 { // a sample of 300 records is used 1456 times
 			m := r.ask(t, packed(t, web, c.qtype, edns(1232)))
@@ -328,18 +327,18 @@ func TestAboveMaxAnswersASampleIsAnsweredWithoutTC(t *testing.T) {
 			t.Errorf("only %d of 300 instances were ever answered", len(seen))
 		}
 		if c.qtype == dns.TypeSRV && len(seen) <= c.want {
-			t.Error("the sample of SRV records is never drawn anew")
+			t.Error("the sample of SRV records is never redrawn")
 		}
 	}
 }
 
-// HAProxy and Prometheus keep a list of servers by these answers.
+// HAProxy and Prometheus build their server lists from these answers.
 func TestServicesAreListedWholeAndInOrderOverTCP(t *testing.T) {
-	snap := catalog.NewSnapshot(7, copies("web", 300, false)...)
+	snap := catalog.NewSnapshot(7, makeInstances("web", 300, false)...)
 	for _, name := range []string{web, "_http._tcp." + web} {
 		var first []string
-		for range 3 { // each server begins with other random numbers
-			r := loop(t, sourceOf(snap), true)
+		for range 3 { // each server has a different random seed
+			r := newTestResponder(t, sourceOf(snap), true)
 			r.rnd = rand.New(rand.NewPCG(uint64(len(first)), 7))
 			m := r.ask(t, packed(t, name, dns.TypeSRV))
 			var got []string
@@ -347,7 +346,7 @@ func TestServicesAreListedWholeAndInOrderOverTCP(t *testing.T) {
 				got = append(got, rr.String())
 			}
 			if len(got) != 300 || m.Truncated || first != nil && !slices.Equal(got, first) {
-				t.Errorf("%s: %d answers, TC %v, in the order of before: %v", name, len(got), m.Truncated, slices.Equal(got, first))
+				t.Errorf("%s: %d answers, TC %v, same order as before: %v", name, len(got), m.Truncated, slices.Equal(got, first))
 			}
 			first = got
 		}
@@ -355,7 +354,7 @@ func TestServicesAreListedWholeAndInOrderOverTCP(t *testing.T) {
 }
 
 func TestEachAddressComesFirstEquallyOften(t *testing.T) {
-	r := loop(t, sourceOf(catalog.NewSnapshot(7, copies("web", 4, false)...)), false)
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 4, false)...)), false)
 	first := map[string]int{}
 	msg := packed(t, web, dns.TypeA)
 	const asked = 4000
@@ -373,8 +372,8 @@ func TestEachAddressComesFirstEquallyOften(t *testing.T) {
 }
 
 func TestCachesStayWithinTheirBounds(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 200, false)...))
-	r := loop(t, src, false)
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 200, false)...))
+	r := newTestResponder(t, src, false)
 	r.cache.maxBytes = 8 << 10
 	for i := range 3 * maxNegative {
 		r.ask(t, packed(t, fmt.Sprintf("n%d.svc.muster.internal.", i), dns.TypeA))
@@ -392,7 +391,7 @@ func TestCachesStayWithinTheirBounds(t *testing.T) {
 }
 
 func TestFastQueriesAllocateNothing(t *testing.T) {
-	r := loop(t, sourceOf(catalog.NewSnapshot(7, copies("web", 100, true)...)), false)
+	r := newTestResponder(t, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 100, true)...)), false)
 	out := make([]byte, maxUDP)
 	for _, name := range []string{web, "i0001." + web, "nope.muster.internal.", "svc.muster.internal."} {
 		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeTXT} {

@@ -21,7 +21,7 @@ import (
 )
 
 func TestServerAnswersOverUDPAndTCP(t *testing.T) {
-	s := open(t, Config{Source: sourceOf(catalog.NewSnapshot(7, copies("web", 3, true)...)), Loops: 2})
+	s := open(t, Config{Source: sourceOf(catalog.NewSnapshot(7, makeInstances("web", 3, true)...)), Loops: 2})
 	for _, network := range []string{"udp", "tcp"} {
 		c := dial(t, network, s)
 		for _, q := range []struct {
@@ -45,15 +45,15 @@ func TestServerAnswersOverUDPAndTCP(t *testing.T) {
 	}
 }
 
-func TestWildcardSocketRepliesFromTheAddressItWasAskedAt(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 1, false)...))
+func TestWildcardSocketRepliesFromQueriedAddress(t *testing.T) {
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 1, false)...))
 	for _, listen := range []string{"0.0.0.0:0", ":0"} {
 		s := open(t, Config{Listen: listen, Source: src})
 		for _, ip := range []string{"127.0.0.1", "127.0.0.2", "::1"} {
 			if ip == "::1" && listen != ":0" {
 				continue
 			}
-			// A connected socket takes replies only from where it asked.
+			// A connected socket accepts replies only from the address that it sent to.
 			conn, err := net.Dial("udp", netip.AddrPortFrom(netip.MustParseAddr(ip), s.Addr().Port()).String())
 			if err != nil {
 				t.Skip(err)
@@ -75,7 +75,7 @@ func TestWildcardSocketRepliesFromTheAddressItWasAskedAt(t *testing.T) {
 }
 
 func TestTCPQueriesArePipelined(t *testing.T) {
-	s := open(t, Config{Source: sourceOf(catalog.NewSnapshot(7, copies("web", 40, true)...))})
+	s := open(t, Config{Source: sourceOf(catalog.NewSnapshot(7, makeInstances("web", 40, true)...))})
 	c := dial(t, "tcp", s)
 	const queries = 300
 	var all []byte
@@ -84,7 +84,7 @@ func TestTCPQueriesArePipelined(t *testing.T) {
 		all = binary.BigEndian.AppendUint16(all, uint16(len(b)))
 		all = append(all, b...)
 	}
-	// In two writes that cut a query in half, all before the first answer is read.
+	// Send all queries before reading any answer, in two writes that split one query.
 	go func() {
 		_, _ = c.Conn.Write(all[:1001])
 		_, _ = c.Conn.Write(all[1001:])
@@ -145,15 +145,15 @@ func TestTCPConnectionsAreBounded(t *testing.T) {
 	}
 }
 
-func TestPortTakenIsSaidWithARemedy(t *testing.T) {
+func TestPortInUseErrorHasRemedy(t *testing.T) {
 	src := sourceOf(catalog.NewSnapshot(7))
 	first := open(t, Config{Source: src, Loops: 2})
-	// Both share ports; the second must notice all the same.
+	// Both servers use SO_REUSEPORT, but the second must still detect the conflict.
 	_, err := Open(t.Context(), Config{Source: src, Loops: 2, Listen: first.Addr().String()})
 	if !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "listen elsewhere") {
 		t.Errorf("got %v", err)
 	}
-	// Only UDP taken.
+	// Only the UDP port is in use.
 	pc, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -180,7 +180,7 @@ func TestBadConfigurationsNameTheFieldAndTheRemedy(t *testing.T) {
 	}
 }
 
-// In whatever form it is written: what is sent there would go in a circle.
+// Every spelling of the server's own address must be rejected, because it would cause a loop.
 func TestAServerDoesNotForwardToItself(t *testing.T) {
 	own := []string{"127.0.0.1", "127.0.0.2", "::1", "::ffff:127.0.0.1"}
 	if addrs, err := net.InterfaceAddrs(); err == nil {
@@ -226,8 +226,8 @@ func TestCloseEndsOpenConnectionsAndMayBeRepeated(t *testing.T) {
 	}
 }
 
-func TestManyClientsAskWhileTheCatalogChanges(t *testing.T) {
-	src := sourceOf(catalog.NewSnapshot(1, copies("web", 20, true)...))
+func TestConcurrentQueriesDuringCatalogChanges(t *testing.T) {
+	src := sourceOf(catalog.NewSnapshot(1, makeInstances("web", 20, true)...))
 	s := open(t, Config{Source: src, Loops: 2, Registerer: prometheus.NewRegistry()})
 	var stop atomic.Bool
 	var churn, clients sync.WaitGroup
@@ -244,7 +244,8 @@ func TestManyClientsAskWhileTheCatalogChanges(t *testing.T) {
 				for _, qtype := range []uint16{dns.TypeA, dns.TypeSRV} {
 					var m dns.Msg
 					m.SetQuestion(web, qtype).SetEdns0(4096, false)
-					// For this question: on a busy machine all of them take longer.
+					// Set a deadline per query, because the whole test can be slow on a busy
+					// machine.
 					if err := errors.Join(c.SetDeadline(time.Now().Add(10*time.Second)), c.WriteMsg(&m)); err != nil {
 						t.Error(err)
 						return
@@ -254,7 +255,7 @@ func TestManyClientsAskWhileTheCatalogChanges(t *testing.T) {
 						t.Errorf("%v, %v", got, err)
 						return
 					}
-					// One snapshot to an answer: its TTLs agree.
+					// An answer comes from one snapshot, so its TTLs agree.
 					for _, rr := range got.Answer {
 						if rr.Header().Ttl != got.Answer[0].Header().Ttl {
 							t.Errorf("TTLs of two snapshots in one answer: %v", got)
@@ -272,7 +273,7 @@ func TestManyClientsAskWhileTheCatalogChanges(t *testing.T) {
 
 func TestMetricsCountRepliesByProtoTypeAndRcode(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	src := sourceOf(catalog.NewSnapshot(7, copies("web", 100, false)...))
+	src := sourceOf(catalog.NewSnapshot(7, makeInstances("web", 100, false)...))
 	src.stale.Store(int64(2 * time.Second))
 	s := open(t, Config{Source: src, Registerer: reg, MaxAnswers: 100})
 	udp, tcp := dial(t, "udp", s), dial(t, "tcp", s)

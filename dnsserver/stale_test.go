@@ -39,7 +39,7 @@ func withReplaceable(t *testing.T, steps []string, test func(*replaceable)) {
 			t.Fatal(err)
 		}
 		defer s.catalog.Close()
-		s.r = loop(t, s.catalog, false)
+		s.r = newTestResponder(t, s.catalog, false)
 		<-time.After(time.Second)
 		test(s)
 	})
@@ -55,8 +55,8 @@ func (s *replaceable) bootstrap(steps ...string) {
 	<-time.After(15 * time.Second)
 }
 
-// want requires the summary of an answer, up to the age in its extended error. A name without a
-// final dot is in the zone.
+// want checks the summary of an answer, ignoring the age in its extended error. A name without a
+// trailing dot is relative to the zone.
 func (s *replaceable) want(qtype uint16, name, want string) {
 	s.Helper()
 	synctest.Wait()
@@ -92,7 +92,7 @@ func TestAnswersFollowANewHistoryWithTheSameRevision(t *testing.T) {
 	})
 }
 
-func TestNothingIsDeniedThatAnUnloadedCopyMayHave(t *testing.T) {
+func TestNoNegativeAnswerBeforeReplicasLoad(t *testing.T) {
 	steps := []string{"key dc/name us", "inst web/a 10.0.0.1:80", `svc web {"failover_dcs":["eu"]}`, "inst eu:web/e 10.2.0.1:80 tags=x", "heard eu never"}
 	withReplaceable(t, steps, func(s *replaceable) {
 		unloaded := func() {
@@ -119,7 +119,7 @@ func TestNothingIsDeniedThatAnUnloadedCopyMayHave(t *testing.T) {
 	})
 }
 
-func TestAnswersFromStaleStoredRecordsSaySo(t *testing.T) {
+func TestAnswersFromStaleStoredRecordsAreMarkedStale(t *testing.T) {
 	withReplaceable(t, []string{"inst web/a 10.0.0.1:80", `key /skydns/internal/muster/db {"host":"10.9.0.1"}`}, func(s *replaceable) {
 		s.r.records = records.NewFollower()
 		feed, err := s.r.records.Follow(s.Context(), watched.Config{Client: s.client})
@@ -146,8 +146,8 @@ func TestNamesAreNotForwardedWhileStoredRecordsAreExpected(t *testing.T) {
 	if m := exchange(t, conn, packed(t, "db.example.", dns.TypeA)); m.Rcode != dns.RcodeServerFailure {
 		t.Errorf("got %s, want SERVFAIL", dns.RcodeToString[m.Rcode])
 	}
-	// Without the store the records may never come, and the host must still resolve names.
-	r := loop(t, &fakeSource{}, false)
+	// Without the store the records may never arrive, and the host must still resolve names.
+	r := newTestResponder(t, &fakeSource{}, false)
 	r.records = records.NewFollower()
 	for after, want := range map[time.Duration]bool{0: true, recordsGrace: false} {
 		if r.now = r.started.Add(after); r.recordsPending() != want {

@@ -25,7 +25,7 @@ type storedNames struct {
 
 func withStoredNames(t *testing.T, test func(storedNames)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := storedNames{t, loop(t, sourceOf(catalog.NewSnapshot(7, copies("web", 1, false)...)), true), membertest.Open(t).Client(t)}
+		s := storedNames{t, newTestResponder(t, sourceOf(catalog.NewSnapshot(7, makeInstances("web", 1, false)...)), true), membertest.Open(t).Client(t)}
 		s.r.records = records.NewFollower()
 		s.want("db.muster.internal A", "SERVFAIL")
 		feed, err := s.r.records.Follow(t.Context(), watched.Config{Client: s.client})
@@ -45,7 +45,8 @@ func (s storedNames) set(name, rrtype string, values ...string) {
 	}
 }
 
-// want compares the data of answer and glue, sorted; or, without an answer, the response code and the SOA's owner.
+// want checks the sorted data of the answer and glue records or, for a negative answer, the
+// response code and the SOA's owner.
 func (s storedNames) want(question, want string) {
 	s.Helper()
 	synctest.Wait()
@@ -66,7 +67,7 @@ func (s storedNames) want(question, want string) {
 	}
 }
 
-func TestNamesThatAreSetComeAndGo(t *testing.T) {
+func TestSetAndDeleteStoredRecords(t *testing.T) {
 	withStoredNames(t, func(s storedNames) {
 		s.want("db.eu.muster.internal A", "NXDOMAIN, muster.internal.")
 		s.set("DB.eu.muster.internal.", "a", "10.0.0.5", "10.0.0.6")
@@ -122,7 +123,7 @@ func TestNamesThatAreSetComeAndGo(t *testing.T) {
 	})
 }
 
-func TestRecordsOfOtherProgramsAreAnsweredAsSkyDNSDoes(t *testing.T) {
+func TestUntypedRecordsFollowSkyDNSRules(t *testing.T) {
 	withStoredNames(t, func(s storedNames) {
 		for key, value := range map[string]string{
 			"local/skydns/api/x1":      `{"host": "10.0.0.1", "port": 80, "weight": 300, "group": "a"}`,

@@ -16,8 +16,9 @@ import (
 	watched "github.com/musterhq/muster/sdk/cache"
 )
 
-// A step "TYPE NAME…" asks one responder, and prints whether the answer had to be built. "away 5s" sets the store's staleness.
-func TestCachedAnswersAgeAsTheTranscriptSays(t *testing.T) {
+// The step "TYPE NAME…" queries the responder and prints whether it was a cache miss. The step
+// "away 5s" sets the store's staleness.
+func TestCacheAgeingTranscript(t *testing.T) {
 	golden.Play(t, "testdata/ageing.txt", func(t *testing.T) func(string) string {
 		store, src := membertest.Open(t).Client(t), &fakeSource{}
 		cat, err := catalog.Open(t.Context(), catalog.Config{Client: store})
@@ -29,7 +30,7 @@ func TestCachedAnswersAgeAsTheTranscriptSays(t *testing.T) {
 			t.Fatal(err)
 		}
 		cat.FollowLinks()
-		r := loop(t, src, false)
+		r := newTestResponder(t, src, false)
 		r.maxStale, r.records = 2*time.Minute, records.NewFollower()
 		return func(step string) (out string) {
 			synctest.Wait()
@@ -59,7 +60,7 @@ func TestCachedAnswersAgeAsTheTranscriptSays(t *testing.T) {
 	})
 }
 
-// summary is a reply's code, the last field of each answer, and its options.
+// summary returns a reply's code, the last field of each answer, and its options.
 func summary(m *dns.Msg) string {
 	out := dns.RcodeToString[m.Rcode]
 	for _, rr := range m.Answer {

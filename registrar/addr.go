@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// isSpec reports whether an address must be found out on this machine.
-func isSpec(s string) bool {
+// isAddrSpec reports whether s is an address specification that must be resolved on this host.
+func isAddrSpec(s string) bool {
 	return s == "" || strings.HasPrefix(s, "iface:") || strings.HasPrefix(s, "cidr:")
 }
 
-// unbracketed takes the brackets away that an IPv6 address has beside a port.
-func unbracketed(addr string) string {
+// trimBrackets removes the brackets around an IPv6 address.
+func trimBrackets(addr string) string {
 	if inner, ok := strings.CutPrefix(addr, "["); ok && strings.HasSuffix(inner, "]") {
 		return inner[:len(inner)-1]
 	}
@@ -26,7 +26,7 @@ func unbracketed(addr string) string {
 func checkAddrSpec(s string) error {
 	switch kind, arg, _ := strings.Cut(s, ":"); {
 	case kind == "cloud":
-		return fmt.Errorf("%q: asking a cloud for the address is not supported yet", s)
+		return fmt.Errorf("%q: cloud address discovery is not supported yet", s)
 	case kind == "iface" && (arg == "" || strings.ContainsAny(arg, "/ ")):
 		return fmt.Errorf("%q names no interface", s)
 	case kind == "cidr":
@@ -37,10 +37,11 @@ func checkAddrSpec(s string) error {
 	return nil
 }
 
-// resolver finds out this machine's addresses.
+// A resolver resolves address specifications to addresses of this host.
 type resolver struct {
 	reach discovery.Reach
-	// addrs lists an interface's addresses, all interfaces' if the name is empty. It is replaced in tests.
+	// addrs lists the addresses of an interface, or of all interfaces if iface is empty. Tests
+	// replace it.
 	addrs func(iface string) ([]netip.Prefix, error)
 }
 
@@ -48,10 +49,12 @@ func newResolver(endpoints []string, members func() ([]string, error)) *resolver
 	return &resolver{reach: discovery.Reach{Endpoints: endpoints, Members: members}, addrs: systemAddrs}
 }
 
-// ErrNoAddress: this machine has no address of the kind asked for, maybe not yet.
+// ErrNoAddress means that this host has no address that matches the specification. The condition
+// may be temporary.
 var ErrNoAddress = errors.New("no address found")
 
-// resolve turns a specification into an address, IPv4 before IPv6, never a link-local one.
+// resolve returns the address for a specification. It prefers IPv4 and never returns a link-local
+// address.
 func (r *resolver) resolve(spec string) (string, error) {
 	kind, arg, _ := strings.Cut(spec, ":")
 	switch kind {
@@ -66,7 +69,7 @@ func (r *resolver) resolve(spec string) (string, error) {
 	default:
 		ip, err := r.reach.Addr()
 		if err != nil {
-			return "", fmt.Errorf("%w: %w: say which with node.addr or --addr", ErrNoAddress, err)
+			return "", fmt.Errorf("%w: %w: set the address with node.addr or --addr", ErrNoAddress, err)
 		}
 		return ip.String(), nil
 	}
@@ -77,7 +80,7 @@ func (r *resolver) pick(spec, iface string, ok func(netip.Addr) bool) (string, e
 	if err != nil {
 		return "", fmt.Errorf("%w: %s: %w", ErrNoAddress, spec, err)
 	}
-	var six string
+	var ipv6 string
 	for _, p := range prefixes {
 		ip := p.Addr().Unmap()
 		if !ok(ip) || ip.IsLinkLocalUnicast() || ip.IsMulticast() {
@@ -86,14 +89,14 @@ func (r *resolver) pick(spec, iface string, ok func(netip.Addr) bool) (string, e
 		if ip.Is4() {
 			return ip.String(), nil
 		}
-		if six == "" {
-			six = ip.String()
+		if ipv6 == "" {
+			ipv6 = ip.String()
 		}
 	}
-	if six == "" {
+	if ipv6 == "" {
 		return "", fmt.Errorf("%w: %s", ErrNoAddress, spec)
 	}
-	return six, nil
+	return ipv6, nil
 }
 
 func systemAddrs(iface string) ([]netip.Prefix, error) {

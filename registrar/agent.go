@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// agent holds the lease and carries out plans. All of it belongs to one goroutine.
+// An agent holds the lease and applies plans to the store. Except for its atomic fields, it is used
+// only by the goroutine of Registrar.run.
 type agent struct {
 	store  Store
 	file   *leaseFile
@@ -23,7 +24,8 @@ type agent struct {
 	ttl    time.Duration
 	owner  string
 	epoch  uint64
-	awaits func(source string) bool // reports whether a source may still call Set for the first time
+	// reports whether a source may still call Set for the first time
+	awaits func(source string) bool
 	// nodeAddr returns this host's address.
 	nodeAddr func() (string, error)
 
@@ -32,48 +34,49 @@ type agent struct {
 	stranded       []int64
 	removedEarlier atomic.Bool // a drain has removed a record of another lease
 
-	history      historyid.ID // in which the lease was granted
+	history      historyid.ID // the history in which the lease was granted
 	inherited    bool         // the lease comes from the lease file
 	rebooted     bool         // the lease was reclaimed after a reboot
 	leaseChecked bool         // the lease was renewed in this pass after a denial
 	former       formerLease
-	shared       int64 // a lease that was left to a clone, for as long as it lives
-	draining     bool  // as in the lease file
-	saveErr      error // the last attempt to write the lease file
+	shared       int64 // a lease left to a cloned host; 0 once it has ended
+	draining     bool  // as saved in the lease file
+	saveErr      error // result of the last write of the lease file
 	rejected     map[discovery.Ref]*rejection
 
-	lease   int64
-	granted time.Duration // what the store made of ttl
-	renewAt time.Time
-	stored  map[discovery.Ref]held
-	known   bool // stored is what the store says; otherwise everything is read anew first
-	resync  time.Time
-	refused map[discovery.Ref]discovery.State // in another registrar's hands, by the state they were offered in
-	told    map[discovery.Ref]string          // the refusals that the log has
-	adopted map[discovery.Ref]bool
-	tallies map[discovery.Ref]*tally
-	later   time.Time // when held-back health may be written
+	lease      int64
+	grantedTTL time.Duration // the TTL that the store granted
+	renewAt    time.Time
+	stored     map[discovery.Ref]storedRecord
+	synced     bool // stored matches the store; if false, the next pass rereads all records
+	resyncAt   time.Time
+	// instances held by another registrar, with the state that was attempted
+	conflicts map[discovery.Ref]discovery.State
+	logged    map[discovery.Ref]string // conflicts that were already logged
+	adopted   map[discovery.Ref]bool
+	trackers  map[discovery.Ref]*healthTracker
+	healthDue time.Time // when rate-limited health may be written
 
-	failures int
-	retryAt  time.Time
-	lastErr  error
-	heard    atomic.Int64 // when the store last answered, in nanoseconds since 1970
+	failures    int
+	retryAt     time.Time
+	lastErr     error
+	lastContact atomic.Int64 // when the store last responded, in Unix nanoseconds
 }
 
-// resyncEvery is how often everything is read anew although nothing seems wrong.
+// resyncEvery is the interval between routine rereads of all records.
 const resyncEvery = 60 * time.Second
 
-// timeout bounds one call, so that several fit between two renewals.
+// timeout returns the timeout of one store call, short enough for several calls between renewals.
 func (a *agent) timeout() time.Duration {
 	return min(5*time.Second, max(time.Second, a.ttl/6))
 }
 
 func (a *agent) call(ctx context.Context, fn func(context.Context) error) error {
-	return a.bulk(ctx, 0, fn)
+	return a.callBatch(ctx, 0, fn)
 }
 
-// bulk is call for something that takes a transaction for every fifty instances.
-func (a *agent) bulk(ctx context.Context, n int, fn func(context.Context) error) error {
+// callBatch is like call, but extends the timeout for n instances, which take one transaction per 50.
+func (a *agent) callBatch(ctx context.Context, n int, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout()+time.Duration(n/50)*100*time.Millisecond)
 	defer cancel()
 	if a.historyChanged() {
@@ -81,7 +84,7 @@ func (a *agent) bulk(ctx context.Context, n int, fn func(context.Context) error)
 	}
 	err := fn(ctx)
 	if err == nil || isRejection(err) {
-		a.heard.Store(time.Now().UnixNano())
+		a.lastContact.Store(time.Now().UnixNano())
 	}
 	if a.historyChanged() {
 		return errNewHistory
@@ -94,13 +97,14 @@ func (a *agent) backoff(failures int) time.Duration {
 	return backoff(failures, min(maxBackoff, a.ttl/3), a.random())
 }
 
-// step does what is due and returns when it wants to be called again; wishes is asked for what should be stored, after
-// the lease is certain. A failure is remembered, and nothing is tried before the backoff has passed.
-func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, now func() time.Time) (next time.Time, done bool) {
-	if a.file.doubtful != nil && len(wishes()) == 0 {
-		_ = a.reclaim(ctx, nil) // the next step tries again
+// step does the work that is due and returns when it should be called next. done reports whether
+// the store no longer misdirects traffic. The desired state is read after the lease is confirmed.
+// After a failure, step does nothing until the backoff has passed.
+func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (next time.Time, done bool) {
+	if a.file.unverified != nil && len(desired()) == 0 {
+		_ = a.reclaim(ctx, nil) // the next step retries
 	}
-	if a.lease == 0 && len(wishes()) == 0 { // a host that only resolves needs no lease
+	if a.lease == 0 && len(desired()) == 0 { // a host without services needs no lease
 		a.failures, a.lastErr = 0, nil
 		clear(a.stored)
 		clear(a.rejected)
@@ -112,17 +116,17 @@ func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 	if t := now(); a.retryAt.After(t) {
 		return a.retryAt, false
 	}
-	err := a.work(ctx, wishes, now)
+	err := a.runPass(ctx, desired, now)
 	if ctx.Err() != nil {
 		return now(), false
 	}
 	if err != nil {
 		a.failures++
 		if a.failures == 1 || err.Error() != errorText(a.lastErr) {
-			a.logger.Warn("registration failed; trying again", "error", err, "failures", a.failures)
+			a.logger.Warn("registration failed; retrying", "error", err, "failures", a.failures)
 		}
 		a.lastErr = err
-		a.known = false // at the reconnect everything is read anew
+		a.synced = false // reread everything after reconnecting
 		a.retryAt = now().Add(a.backoff(a.failures))
 		return a.retryAt, false
 	}
@@ -131,11 +135,11 @@ func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 	}
 	a.failures, a.lastErr = 0, nil
 	next = a.renewAt
-	if a.resync.Before(next) {
-		next = a.resync
+	if a.resyncAt.Before(next) {
+		next = a.resyncAt
 	}
-	if !a.later.IsZero() && a.later.Before(next) {
-		next = a.later
+	if !a.healthDue.IsZero() && a.healthDue.Before(next) {
+		next = a.healthDue
 	}
 	for _, r := range a.rejected {
 		if at := now().Add(max(r.retryAt.Sub(now()), minBackoff)); at.Before(next) {
@@ -145,7 +149,7 @@ func (a *agent) step(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 	if a.draining && len(a.stranded) > 0 {
 		return minTime(next, now().Add(strandedPoll)), false
 	}
-	return next, len(a.rejected) == 0 || len(a.misleading(wishes())) == 0
+	return next, len(a.rejected) == 0 || len(a.misleading(desired())) == 0
 }
 
 func errorText(err error) string {
@@ -155,23 +159,24 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// maxRestarts bounds how often one call of work starts over.
+// maxRestarts limits how often one call of runPass starts over.
 const maxRestarts = 3
 
-// work renews, reads and writes as is due. It starts over if the lease is lost or has to be replaced.
-func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, now func() time.Time) (err error) {
-	if a.file.doubtful != nil {
-		if err := a.reclaim(ctx, wishes()); err != nil {
+// runPass renews the lease, and reads and writes records, as due. It starts over if the lease is
+// lost or has to be replaced.
+func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (err error) {
+	if a.file.unverified != nil {
+		if err := a.reclaim(ctx, desired()); err != nil {
 			return err
 		}
 	}
 	for range 1 + maxRestarts {
 		a.leaseChecked = false
-		if err = a.hold(ctx, now); err == nil {
-			err = a.reconcile(ctx, wishes, now)
+		if err = a.ensureLease(ctx, now); err == nil {
+			err = a.reconcile(ctx, desired, now)
 		}
-		if err == nil && a.hasOldTTL() && a.replaceLease(ctx, wishes(), now) == nil {
-			err = a.reconcile(ctx, wishes, now)
+		if err == nil && a.hasOldTTL() && a.replaceLease(ctx, desired(), now) == nil {
+			err = a.reconcile(ctx, desired, now)
 		}
 		switch {
 		case err == nil:
@@ -186,14 +191,14 @@ func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 			a.dropLease()
 		case errors.Is(err, errLeaseDenied):
 			a.logger.Warn("registering under a new lease", "reason", err)
-			if err := a.replaceLease(ctx, wishes(), now); err != nil {
+			if err := a.replaceLease(ctx, desired(), now); err != nil {
 				return err
 			}
 		case errors.Is(err, sdk.ErrLeaseNotFound):
-			a.logger.Warn("lease is gone; registering anew", "lease", a.lease)
+			a.logger.Warn("lease is gone; registering again", "lease", a.lease)
 			a.dropLease()
 		case errors.Is(err, discovery.ErrNotHeld):
-			a.known = false
+			a.synced = false
 		default:
 			return err
 		}
@@ -201,44 +206,45 @@ func (a *agent) work(ctx context.Context, wishes func() map[discovery.Ref]wish, 
 	return err
 }
 
-// reconcile makes the store match the wishes. An instance that the store rejects delays no other.
-func (a *agent) reconcile(ctx context.Context, wish func() map[discovery.Ref]wish, now func() time.Time) error {
-	wishes, records := wish(), map[discovery.Ref]discovery.Record{}
-	reread := !a.known || !now().Before(a.resync)
+// reconcile makes the store match the desired state. An instance that the store rejects does not
+// delay the others.
+func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.Ref]desiredRecord, now func() time.Time) error {
+	desired, records := getDesired(), map[discovery.Ref]discovery.Record{}
+	reread := !a.synced || !now().Before(a.resyncAt)
 	if reread {
 		var err error
-		if records, err = a.read(ctx, wishes, now); err != nil {
+		if records, err = a.read(ctx, desired, now); err != nil {
 			return err
 		}
-		wishes = wish() // what is found registered isn't only starting
-		a.resync = now().Add(time.Duration(float64(resyncEvery) * (0.9 + 0.2*a.random())))
+		desired = getDesired() // read may have adopted instances, which changes their desired state
+		a.resyncAt = now().Add(time.Duration(float64(resyncEvery) * (0.9 + 0.2*a.random())))
 	}
-	p := diff(wishes, a.stored, a.refused, now())
-	a.later = p.later
+	p := diff(desired, a.stored, a.conflicts, now())
+	a.healthDue = p.healthDue
 	a.forgetRejections(p)
-	if err := a.write(ctx, wishes, p.deregister, now, func(refs []discovery.Ref) error { return a.deregister(ctx, refs) }); err != nil {
+	if err := a.write(ctx, desired, p.deregister, now, func(refs []discovery.Ref) error { return a.deregister(ctx, refs) }); err != nil {
 		return err
 	}
-	if err := a.write(ctx, wishes, p.health, now, func(refs []discovery.Ref) error { return a.setHealth(ctx, wishes, refs, now) }); err != nil {
+	if err := a.write(ctx, desired, p.health, now, func(refs []discovery.Ref) error { return a.setHealth(ctx, desired, refs, now) }); err != nil {
 		return err
 	}
-	if err := a.write(ctx, wishes, p.register, now, func(refs []discovery.Ref) error { return a.register(ctx, wishes, refs, records) }); err != nil {
+	if err := a.write(ctx, desired, p.register, now, func(refs []discovery.Ref) error { return a.register(ctx, desired, refs, records) }); err != nil {
 		return err
 	}
-	removed, err := a.removeEarlier(ctx, wishes)
+	removed, err := a.removeEarlier(ctx, desired)
 	if err == nil {
-		err = a.write(ctx, wishes, removed, now, func(refs []discovery.Ref) error { return a.register(ctx, wishes, refs, nil) })
+		err = a.write(ctx, desired, removed, now, func(refs []discovery.Ref) error { return a.register(ctx, desired, refs, nil) })
 	}
 	if err != nil {
 		return err
 	}
-	if again := now().Add(a.granted / 10); len(a.refused) > 0 && again.Before(a.resync) {
-		a.resync = again // the other registrar may leave at any time
+	if again := now().Add(a.grantedTTL / 10); len(a.conflicts) > 0 && again.Before(a.resyncAt) {
+		a.resyncAt = again // the other registrar may exit at any time
 	}
-	if err := a.withdraw(ctx, wishes, now); err != nil {
+	if err := a.withdraw(ctx, desired, now); err != nil {
 		return err
 	}
-	a.retireFormer(ctx, wishes)
+	a.retireFormer(ctx, desired)
 	if reread || a.draining {
 		a.revokeStranded(ctx)
 	}
@@ -250,7 +256,7 @@ func (a *agent) deregister(ctx context.Context, refs []discovery.Ref) error {
 		return err
 	}
 	for _, ref := range refs {
-		delete(a.told, ref)
+		delete(a.logged, ref)
 		delete(a.rejected, ref)
 		a.logger.Info("deregistered", "instance", ref.String())
 	}
@@ -259,7 +265,7 @@ func (a *agent) deregister(ctx context.Context, refs []discovery.Ref) error {
 
 // remove deletes the keys of instances. The transaction has no put, so a full store accepts it.
 func (a *agent) remove(ctx context.Context, refs []discovery.Ref) error {
-	if err := a.bulk(ctx, len(refs), func(ctx context.Context) error { return a.store.Deregister(ctx, a.lease, refs...) }); err != nil {
+	if err := a.callBatch(ctx, len(refs), func(ctx context.Context) error { return a.store.Deregister(ctx, a.lease, refs...) }); err != nil {
 		return err
 	}
 	for _, ref := range refs {
@@ -269,8 +275,8 @@ func (a *agent) remove(ctx context.Context, refs []discovery.Ref) error {
 	return nil
 }
 
-// read fetches the records of all wished instances and of whatever else the lease holds.
-func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish, now func() time.Time) (map[discovery.Ref]discovery.Record, error) {
+// read fetches the records of all desired instances and of all others that the lease holds.
+func (a *agent) read(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) (map[discovery.Ref]discovery.Record, error) {
 	keys, err := a.leaseKeys(ctx)
 	if err != nil {
 		return nil, err
@@ -280,8 +286,8 @@ func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish, now fun
 			a.shared = 0
 		}
 	}
-	refs := make(map[discovery.Ref]bool, len(wishes))
-	for ref := range wishes {
+	refs := make(map[discovery.Ref]bool, len(desired))
+	for ref := range desired {
 		if a.rejected[ref] == nil {
 			refs[ref] = true
 		}
@@ -291,12 +297,13 @@ func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish, now fun
 	}
 	records := map[discovery.Ref]discovery.Record{}
 	if err := a.isolate(ctx, sortedRefs(refs), now, func(refs []discovery.Ref) error {
-		return a.bulk(ctx, len(refs), func(ctx context.Context) error {
+		return a.callBatch(ctx, len(refs), func(ctx context.Context) error {
 			some, err := a.store.Fetch(ctx, refs...)
 			maps.Copy(records, some)
 			return err
 		})
-	}, func(discovery.Ref, error) {}); err != nil { // the write of an unreadable instance reports the cause
+	}, func(discovery.Ref, error) {}); err != nil {
+		// the write of an unreadable instance reports the cause
 		return nil, err
 	}
 	for _, rec := range records {
@@ -304,63 +311,63 @@ func (a *agent) read(ctx context.Context, wishes map[discovery.Ref]wish, now fun
 			return nil, errLeaseShared
 		}
 	}
-	stored := make(map[discovery.Ref]held, len(records))
+	stored := make(map[discovery.Ref]storedRecord, len(records))
 	for ref, rec := range records {
 		h, ok := fromRecord(rec, a.lease)
-		if _, wished := wishes[ref]; !ok && !wished && rec.HealthLease == a.lease {
-			stored[ref] = held{} // health without an instance: to be removed
+		if _, isDesired := desired[ref]; !ok && !isDesired && rec.HealthLease == a.lease {
+			stored[ref] = storedRecord{} // a health key without an instance must be removed
 		}
 		if !ok {
 			continue
 		}
 		if old, ok := a.stored[ref]; ok {
 			h.wrote = old.wrote
-		} else if h.state != discovery.StateStarting && (a.tallies[ref] == nil || !a.tallies[ref].opened) {
+		} else if h.state != discovery.StateStarting && (a.trackers[ref] == nil || !a.trackers[ref].passedOnce) {
 			a.adopted[ref] = true
 		}
 		stored[ref] = h
 	}
 	// An adopted instance waits for its checks only while its record exists.
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { _, ok := stored[ref]; return !ok })
-	a.stored, a.known, a.refused = stored, true, map[discovery.Ref]discovery.State{}
+	a.stored, a.synced, a.conflicts = stored, true, map[discovery.Ref]discovery.State{}
 	return records, nil
 }
 
 func (a *agent) register(
-	ctx context.Context, wishes map[discovery.Ref]wish, refs []discovery.Ref, records map[discovery.Ref]discovery.Record,
+	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, records map[discovery.Ref]discovery.Record,
 ) error {
 	regs := make([]discovery.Registration, 0, len(refs))
-	theirs := map[discovery.Ref]bool{} // in the hands of an earlier registrar of this node
+	takenOver := map[discovery.Ref]bool{} // held by an earlier registrar of this node
 	for _, ref := range refs {
-		reg := discovery.Registration{Instance: wishes[ref].instance, Health: wishes[ref].health}
+		reg := discovery.Registration{Instance: desired[ref].instance, Health: desired[ref].health}
 		if rec, ok := records[ref]; ok {
 			reg.Prev = &rec
-			theirs[ref] = rec.Lease != 0 && rec.Lease != a.lease && rec.Instance.Owner == a.owner
+			takenOver[ref] = rec.Lease != 0 && rec.Lease != a.lease && rec.Instance.Owner == a.owner
 		}
-		theirs[ref] = theirs[ref] || a.refused[ref] == discovery.StateStarting
-		delete(a.refused, ref)
+		takenOver[ref] = takenOver[ref] || a.conflicts[ref] == discovery.StateStarting
+		delete(a.conflicts, ref)
 		regs = append(regs, reg)
 	}
-	err := a.bulk(ctx, len(regs), func(ctx context.Context) error { return a.store.Register(ctx, a.lease, regs...) })
+	err := a.callBatch(ctx, len(regs), func(ctx context.Context) error { return a.store.Register(ctx, a.lease, regs...) })
 	conflicts, rest := discovery.Conflicts(err)
-	a.refuse(conflicts, wishes)
+	a.noteConflicts(conflicts, desired)
 	if rest != nil {
 		if len(refs) == 1 && len(conflicts) == 0 {
-			a.noteStatusStored(refs[0], wishes[refs[0]], rest)
+			a.noteStatusStored(refs[0], desired[refs[0]], rest)
 		}
 		return rest
 	}
 	taken := 0
 	for _, ref := range refs {
 		delete(a.rejected, ref)
-		if _, ok := a.refused[ref]; ok {
+		if _, ok := a.conflicts[ref]; ok {
 			continue
 		}
-		w := wishes[ref]
+		w := desired[ref]
 		old, again := a.stored[ref]
-		a.stored[ref] = held{encoded: string(w.instance.EncodeKnown()), state: w.instance.State, source: w.instance.Source, health: w.health}
-		delete(a.told, ref)
-		if theirs[ref] {
+		a.stored[ref] = storedRecord{encoded: string(w.instance.EncodeKnown()), state: w.instance.State, source: w.instance.Source, health: w.health}
+		delete(a.logged, ref)
+		if takenOver[ref] {
 			taken++
 		}
 		switch {
@@ -385,23 +392,23 @@ func endpoints(in *discovery.Instance) string {
 	return strings.Join(all, " ")
 }
 
-// refuse notes what is in another registrar's hands, and tells of it once.
-func (a *agent) refuse(conflicts []*discovery.ConflictError, wishes map[discovery.Ref]wish) {
+// noteConflicts records the instances that another registrar holds, and logs each conflict once.
+func (a *agent) noteConflicts(conflicts []*discovery.ConflictError, desired map[discovery.Ref]desiredRecord) {
 	superseded := 0
 	for _, c := range conflicts {
-		a.refused[c.Ref] = wishes[c.Ref].instance.State
+		a.conflicts[c.Ref] = desired[c.Ref].instance.State
 		delete(a.stored, c.Ref)
-		if a.told[c.Ref] == c.Error() {
+		if a.logged[c.Ref] == c.Error() {
 			continue
 		}
-		a.told[c.Ref] = c.Error()
+		a.logged[c.Ref] = c.Error()
 		switch {
 		case c.Superseded:
 			superseded++
 		case c.Serving:
 			a.logger.Info("not in traffic yet", "reason", c)
 		default:
-			a.logger.Error("instance can't be registered", "error", c)
+			a.logger.Error("cannot register an instance", "error", c)
 		}
 	}
 	if superseded > 0 {
@@ -410,17 +417,17 @@ func (a *agent) refuse(conflicts []*discovery.ConflictError, wishes map[discover
 	}
 }
 
-func (a *agent) setHealth(ctx context.Context, wishes map[discovery.Ref]wish, refs []discovery.Ref, now func() time.Time) error {
+func (a *agent) setHealth(ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, now func() time.Time) error {
 	health := make(map[discovery.Ref]discovery.Health, len(refs))
 	for _, ref := range refs {
-		health[ref] = *wishes[ref].health
+		health[ref] = *desired[ref].health
 	}
-	if err := a.bulk(ctx, len(refs), func(ctx context.Context) error { return a.store.SetHealth(ctx, a.lease, health) }); err != nil {
+	if err := a.callBatch(ctx, len(refs), func(ctx context.Context) error { return a.store.SetHealth(ctx, a.lease, health) }); err != nil {
 		return err
 	}
 	for _, ref := range refs {
 		h := a.stored[ref]
-		h.health, h.wrote = wishes[ref].health, now()
+		h.health, h.wrote = desired[ref].health, now()
 		a.stored[ref] = h
 		delete(a.rejected, ref)
 		if h.state == discovery.StateStarting {

@@ -13,14 +13,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// alias probes an alias check. To the check, services that its registrant may not read do not exist.
-// Any user can choose any ID, so an ID that another user has chosen counts only if no service has
-// that name.
-func (r *Registrar) alias(ctx context.Context, c discovery.Check) probe.Result {
+// probeAlias runs an alias check. Services that the check's registrant may not read are treated as
+// absent. Any user can choose any ID, so another user's ID matches only if no service has that
+// name.
+func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Result {
 	user := fairshare.User(ctx)
 	var matches, others []definition
 	for _, d := range r.definitions() {
-		byName := names(c.Target, &d.instance)
+		byName := targetMatches(c.Target, &d.instance)
 		if !byName && c.Target != d.instance.OriginalID && c.Target != d.instance.OriginalName {
 			continue
 		}
@@ -45,7 +45,7 @@ func (r *Registrar) alias(ctx context.Context, c discovery.Check) probe.Result {
 	case err != nil:
 		res = unconfirmed(c.Target, err)
 	default:
-		res, found = r.askProvider(ctx, c, "this host has no service "+c.Target)
+		res, found = r.runProvided(ctx, c, "this host has no service "+c.Target)
 	}
 	if len(others) > 0 && (!found || res.NotFound || res.Undecided) {
 		return r.bestOf(c.Target, others)
@@ -84,8 +84,8 @@ func (r *Registrar) bestOf(target string, defs []definition) probe.Result {
 	return res
 }
 
-// names reports whether target, as SERVICE[.NAMESPACE][/ID], includes an instance.
-func names(target string, in *discovery.Instance) bool {
+// targetMatches reports whether target, of the form SERVICE[.NAMESPACE][/ID], includes an instance.
+func targetMatches(target string, in *discovery.Instance) bool {
 	service, id, one := strings.Cut(strings.ToLower(target), "/")
 	named := service == in.Svc+"."+in.NS || service == in.Svc && in.NS == discovery.DefaultNamespace
 	return named && (!one || id == in.ID)

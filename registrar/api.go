@@ -15,28 +15,28 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// API returns the handler by which the services of this machine talk to the registrar:
+// API returns the HTTP handler through which local services communicate with the registrar:
 //
-//	PUT /v1/pass/<check>, /v1/warn/<check>, /v1/fail/<check>   feed a ttl check; the body is its output
-//	GET /v1/status                                             Status and the checks, as JSON
-//	GET /ready                                                 200 if all is registered and well, else 503
+//	PUT /v1/pass/<check>, /v1/warn/<check>, /v1/fail/<check>  report a ttl check; the body is its output
+//	GET /v1/status                                            Status and the checks, as JSON
+//	GET /ready                                                200 if Status.Ready is set, otherwise 503
 //
-// A check is named ns/service/id/check, or by as many of the last parts as make it unambiguous. There is no
-// authentication: the listener must be a unix socket or on loopback. Requests that a browser made for some page are
-// refused, so that no page can speak for a service.
+// A check is named ns/service/id/check, or by any unambiguous suffix of those parts. The handler
+// does not authenticate, so it must listen on a Unix socket or on loopback. It rejects requests
+// from browsers, so that a web page cannot report for a service.
 func (r *Registrar) API() http.Handler {
 	mux := http.NewServeMux()
 	for verb, status := range map[string]discovery.Status{
 		"pass": discovery.StatusPassing, "warn": discovery.StatusWarning, "fail": discovery.StatusCritical,
 	} {
-		feed := func(w http.ResponseWriter, req *http.Request) { r.feed(w, req, status) }
+		feed := func(w http.ResponseWriter, req *http.Request) { r.serveReport(w, req, status) }
 		mux.HandleFunc("PUT /v1/"+verb+"/{check...}", feed)
 		mux.HandleFunc("POST /v1/"+verb+"/{check...}", feed)
 	}
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) { r.serveStatus(w) })
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
 		if s := r.Status(); !s.Ready {
-			http.Error(w, "not ready: "+s.why(), http.StatusServiceUnavailable)
+			http.Error(w, "not ready: "+s.notReadyReason(), http.StatusServiceUnavailable)
 			return
 		}
 		_, _ = io.WriteString(w, "ready\n")
@@ -50,7 +50,7 @@ func (r *Registrar) API() http.Handler {
 	})
 }
 
-func (s Status) why() string {
+func (s Status) notReadyReason() string {
 	switch {
 	case s.Draining:
 		return "draining"
@@ -59,7 +59,7 @@ func (s Status) why() string {
 	case len(s.Rejected) > 0:
 		return strings.Join(s.Problems, "; ")
 	case len(s.Blocked) > 0:
-		return "in another registrar's hands: " + strings.Join(s.Blocked, ", ")
+		return "held by another registrar: " + strings.Join(s.Blocked, ", ")
 	case len(s.Pending) > 0:
 		return "waiting for an address or a first pass: " + strings.Join(s.Pending, ", ")
 	case len(s.Problems) > 0:
@@ -68,7 +68,7 @@ func (s Status) why() string {
 	return "a check is critical"
 }
 
-func (r *Registrar) feed(w http.ResponseWriter, req *http.Request, status discovery.Status) {
+func (r *Registrar) serveReport(w http.ResponseWriter, req *http.Request, status discovery.Status) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, probe.MaxOutput))
 	if err != nil {
 		http.Error(w, fmt.Sprintf("output: %v: send at most %d bytes", err, probe.MaxOutput), http.StatusRequestEntityTooLarge)
@@ -90,9 +90,9 @@ func (r *Registrar) feed(w http.ResponseWriter, req *http.Request, status discov
 	}
 }
 
-var errAmbiguous = errors.New("several checks are named so: put service, id or namespace before it")
+var errAmbiguous = errors.New("several checks have this name: prefix it with the id, service or namespace")
 
-// findCheck finds a check by the last parts of its name.
+// findCheck returns the check whose name ends with the given path segments.
 func (r *Registrar) findCheck(name string) (probe.Key, error) {
 	var found []probe.Key
 	for k := range r.runner.States() {
@@ -100,7 +100,7 @@ func (r *Registrar) findCheck(name string) (probe.Key, error) {
 			found = append(found, k)
 		}
 	}
-	// The checks that users register must not make the name of the host's own check ambiguous.
+	// Prefer the host's own checks, so that users cannot make their names ambiguous.
 	if own := slices.DeleteFunc(slices.Clone(found), func(k probe.Key) bool { return r.registrantOf(k) != "" }); len(own) > 0 {
 		found = own
 	}

@@ -15,34 +15,36 @@ import (
 	"github.com/musterhq/muster/internal/redact"
 )
 
-// CheckConfig is one check. It has exactly one of HTTP, TCP, UDP, GRPC, Exec, TTL, Container and Alias. Lists and maps are behind
-// pointers so that the type stays comparable.
+// CheckConfig configures a health check. Exactly one of HTTP, TCP, UDP, GRPC, Exec, TTL, Container
+// and Alias must be set. Slices and maps are behind pointers so that the type stays comparable.
 type CheckConfig struct {
-	// HTTP is a URL, or a path on the service's own address and its port "http", else its only port.
+	// HTTP is a URL or a path. A path is requested from the service's own address, on the port
+	// named "http" or on its only port.
 	HTTP string `yaml:"http"`
 	// TCP is host:port, or the name of one of the service's ports.
 	TCP string `yaml:"tcp"`
-	// TTL is how long a report is believed.
+	// TTL is how long a report to the check stays valid.
 	TTL time.Duration `yaml:"ttl"`
-	// ID names the check, its kind if empty. It is a DNS label.
+	// ID names the check and must be a DNS label. The default is the check's kind.
 	ID       string        `yaml:"id"`
 	Interval time.Duration `yaml:"interval"`
 	Timeout  time.Duration `yaml:"timeout"`
 	Rise     int           `yaml:"rise"`
 	Fall     int           `yaml:"fall"`
 
-	// UDP and GRPC are written as TCP is. GRPC may end in /SERVICE.
+	// UDP and GRPC have the same syntax as TCP. GRPC may end in /SERVICE.
 	UDP  string `yaml:"udp"`
 	GRPC string `yaml:"grpc"`
 	// Exec is a program and its arguments. The service must have TrustRoot.
 	Exec *[]string `yaml:"exec"`
 	// Container is the name or id of a container whose own health the check follows.
 	Container string `yaml:"container"`
-	// Alias is a service (db, db.shop) or an instance (db/h1-db) whose health the check follows. The original name or id of a service
-	// on this host works too.
+	// Alias is a service (db, db.shop) or an instance (db/h1-db) whose health the check follows.
+	// The original name or id of a service on this host works too.
 	Alias string `yaml:"alias"`
 
-	// Damp is how long a flapping check must stay healthy before it counts as healthy again. 0 turns damping off.
+	// Damp is how long a flapping check must stay healthy before it counts as healthy again. 0
+	// turns damping off.
 	Damp time.Duration `yaml:"damp"`
 	// Initial is the status before the first result: passing, warning or critical (the default).
 	Initial string `yaml:"initial"`
@@ -55,20 +57,20 @@ type CheckConfig struct {
 	Expect    *ExpectConfig       `yaml:"expect"`
 	TLS       *discovery.CheckTLS `yaml:"tls"`
 
-	// Registrant is the user who defined the check. If it is empty, that of the service applies.
+	// Registrant is the user who defined the check. The default is the service's registrant.
 	Registrant string `yaml:"-" json:",omitempty"`
 }
 
-// ExpectConfig describes the answer with which a check passes.
+// ExpectConfig describes the response that makes a check pass.
 type ExpectConfig struct {
 	// Status lists codes such as 200 or 3xx.
 	Status []string `yaml:"status"`
-	// Body is a regular expression.
+	// Body is a regular expression that the response must match.
 	Body string `yaml:"body"`
 }
 
-// check makes a check of its configuration, filling in the instance's address where only a path or a port is given.
-func (c *CheckConfig) check(in *discovery.Instance) (ch discovery.Check, err error) {
+// toCheck converts c to a Check. It adds the instance's address if c has only a path or a port.
+func (c *CheckConfig) toCheck(in *discovery.Instance) (ch discovery.Check, err error) {
 	ch = discovery.Check{
 		ID: c.ID, TTL: c.TTL, Interval: c.Interval, Timeout: c.Timeout, Rise: c.Rise, Fall: c.Fall, Damp: c.Damp, Options: c.options(),
 	}
@@ -103,7 +105,7 @@ func (c *CheckConfig) check(in *discovery.Instance) (ch discovery.Check, err err
 	return ch, nil
 }
 
-// validateCheck is Check.Validate with an error that repeats no credentials from the check's target.
+// validateCheck is like Check.Validate, but its error omits credentials in the check's target.
 func validateCheck(ch discovery.Check) error {
 	err := ch.Validate()
 	shown := redact.URL(ch.Target)
@@ -117,7 +119,7 @@ func validateCheck(ch discovery.Check) error {
 	return fmt.Errorf("%s: %w: %q has characters that are not allowed: encode them", ch.Kind, discovery.ErrInvalid, shown)
 }
 
-// options is nil if none is given.
+// options returns the check's options, or nil if none is set.
 func (c *CheckConfig) options() *discovery.CheckOptions {
 	o := discovery.CheckOptions{Method: strings.ToUpper(c.Method), Send: c.Send, Redirects: c.Redirects, TLS: c.TLS}
 	if c.Headers != nil {
@@ -146,22 +148,22 @@ func (c *CheckConfig) target(in *discovery.Instance) (string, error) {
 		if c.TLS != nil {
 			scheme = "https"
 		}
-		addr, err := address(in, scheme, "tcp")
+		addr, err := portAddress(in, scheme, "tcp")
 		return scheme + "://" + addr + path.RequestURI(), err
 	case c.TCP != "":
-		return address(in, c.TCP, "tcp")
+		return portAddress(in, c.TCP, "tcp")
 	case c.UDP != "":
-		return address(in, c.UDP, "udp")
+		return portAddress(in, c.UDP, "udp")
 	case c.GRPC != "":
 		port, _, _ := strings.Cut(c.GRPC, "/")
-		addr, err := address(in, port, "tcp")
+		addr, err := portAddress(in, port, "tcp")
 		return addr + c.GRPC[len(port):], err
 	}
 	return cmp.Or(c.HTTP, c.Container, c.Alias), nil
 }
 
-// address turns the name of a port into host:port. The name of a protocol also stands for the only port.
-func address(in *discovery.Instance, name, proto string) (string, error) {
+// portAddress returns host:port for a port name. A protocol name also selects the only port.
+func portAddress(in *discovery.Instance, name, proto string) (string, error) {
 	if strings.Contains(name, ":") {
 		return name, nil
 	}

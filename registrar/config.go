@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ErrConfig is what every error of a configuration is. Their texts leave it out: they begin with the line or the field,
-// and whoever reads the file puts its name before that.
+// ErrConfig matches every configuration error with [errors.Is]. Its text is not part of their
+// messages, which begin with the line or field so that the caller can prefix the file name.
 var ErrConfig = errors.New("invalid registrar configuration")
 
 type configError struct{ error }
@@ -25,7 +25,7 @@ func (configError) Is(target error) bool { return target == ErrConfig }
 
 func invalid(format string, args ...any) error { return configError{fmt.Errorf(format, args...)} }
 
-// The defaults of Config.
+// Defaults and limits of Config.
 const (
 	DefaultTTL          = 30 * time.Second
 	MinTTL              = 3 * time.Second
@@ -35,7 +35,7 @@ const (
 	maxServices         = 1000
 )
 
-// Config is the registrar's configuration, in the file's own shape.
+// Config is the registrar's configuration. Its structure mirrors the YAML file.
 type Config struct {
 	Store    StoreConfig     `yaml:"store"`
 	Node     NodeConfig      `yaml:"node"`
@@ -45,73 +45,77 @@ type Config struct {
 	Services []ServiceConfig `yaml:"services"`
 }
 
-// StoreConfig says how to reach the cluster.
+// StoreConfig configures the connection to the cluster.
 type StoreConfig struct {
-	// Endpoints are the members', each an endpoint or a list of them: see sdk.ParseEndpoints.
+	// Endpoints lists the members' endpoints. Each element may itself be a list; see
+	// sdk.ParseEndpoints.
 	Endpoints []string  `yaml:"endpoints"`
 	TLS       TLSConfig `yaml:"tls"`
-	// User is a user's name; the password is the first line of PasswordFile.
+	// User is the user name. The password is the first line of PasswordFile.
 	User         string `yaml:"user"`
 	PasswordFile string `yaml:"password_file"`
 }
 
-// TLSConfig names PEM files.
+// TLSConfig holds the paths of PEM files.
 type TLSConfig struct {
 	CA   string `yaml:"ca"`
 	Cert string `yaml:"cert"`
 	Key  string `yaml:"key"`
 }
 
-// NodeConfig says where the services run.
+// NodeConfig describes the host on which the services run.
 type NodeConfig struct {
 	// Name is the node's name, and the owner of the registrations. The default is the host name's
 	// first label, or in Kubernetes the pod's whole name.
 	Name string `yaml:"name"`
-	// Addr is the address of services that don't give their own: an IP address, a host name, iface:NAME,
-	// cidr:PREFIX, or empty for the address from which the store is reached.
+	// Addr is the default address of services: an IP address, a host name, iface:NAME or
+	// cidr:PREFIX. If it is empty, the local address of the route to the store is used.
 	Addr     string         `yaml:"addr"`
 	Locality LocalityConfig `yaml:"locality"`
-	// TaggedAddrs are those of services that don't give their own.
+	// TaggedAddrs holds the default tagged addresses of services.
 	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
 }
 
-// LocalityConfig says where the node stands.
+// LocalityConfig describes the node's location.
 type LocalityConfig struct {
 	Region string            `yaml:"region"`
 	Zone   string            `yaml:"zone"`
 	Labels map[string]string `yaml:"labels"`
 }
 
-// LeaseConfig is about the registrar's one lease.
+// LeaseConfig configures the lease that holds all of the registrar's instances.
 type LeaseConfig struct {
-	// TTL is how long registrations outlive a registrar that died.
+	// TTL is how long registrations remain after the registrar dies.
 	TTL time.Duration `yaml:"ttl"`
-	// File, if set, remembers the lease across a crash, so that the next registrar adopts it.
+	// File, if set, is where the lease ID is saved, so that the registrar can adopt it after a
+	// crash.
 	File string `yaml:"file"`
 }
 
-// DrainConfig is about leaving.
+// DrainConfig configures graceful shutdown.
 type DrainConfig struct {
-	// Delay is between taking the instances out of traffic and deregistering them: at least the DNS TTL and a bit. Nil
-	// takes the default; 0s doesn't wait.
+	// Delay is the time between taking the instances out of traffic and deregistering them. It
+	// should be somewhat longer than the DNS TTL. Nil selects DefaultDrainDelay; zero means no
+	// delay.
 	Delay *time.Duration `yaml:"delay"`
-	// Timeout bounds each of: writing the drain, stopping the command, deregistering.
+	// Timeout limits each step: storing the drain, stopping the command and deregistering.
 	Timeout time.Duration `yaml:"timeout"`
 }
 
-// APIConfig says where services feed their ttl checks.
+// APIConfig configures the listeners on which services report to their ttl checks.
 type APIConfig struct {
-	// Unix is the path of a socket, HTTP a loopback host:port. Both may be empty: no API.
+	// Unix is a socket path, and HTTP is a loopback host:port. If both are empty, no API is served.
 	Unix string `yaml:"unix"`
 	HTTP string `yaml:"http"`
 }
 
-// ServiceConfig is one instance of one service on this node. Without ports it is a worker. A name or id that is no DNS label is
-// mapped to one, and the original is stored with the instance.
+// ServiceConfig describes one service instance on this node. An instance without ports is a worker.
+// A name or ID that is not a DNS label is mapped to one, and the original is stored with the
+// instance.
 type ServiceConfig struct {
 	Name string `yaml:"name"`
 	NS   string `yaml:"ns"`
-	// ID is the instance's id, <node>-<name> if empty.
+	// ID is the instance's ID. The default is <node>-<name>.
 	ID         string            `yaml:"id"`
 	Version    string            `yaml:"version"`
 	Addr       string            `yaml:"addr"`
@@ -121,39 +125,41 @@ type ServiceConfig struct {
 	Weight     uint32            `yaml:"weight"`
 	WarnWeight uint32            `yaml:"warn_weight"`
 	Priority   uint32            `yaml:"priority"`
-	// Zero tells which of the three are 0 because somebody said so. Otherwise 0 stands for the default.
+	// Zero records which of Weight, WarnWeight and Priority were explicitly set to 0. Otherwise 0
+	// selects the default.
 	Zero   discovery.Zeros `yaml:"-"`
 	Checks []CheckConfig   `yaml:"checks"`
 	// TaggedAddrs are other addresses of the instance by name, such as "wan".
 	TaggedAddrs map[string]string `yaml:"tagged_addrs"`
-	// DeregisterAfter removes the instance from the store once a check has been critical for that long. It returns when it recovers.
+	// DeregisterAfter removes the instance from the store once a check has been critical for that
+	// long. The instance is registered again when it recovers.
 	DeregisterAfter time.Duration `yaml:"deregister_after"`
 
-	// Foreign gives Name and ID the meaning that they have in Consul: both are free text, and ID, which defaults to Name, is unique on
-	// this host only.
+	// Foreign gives Name and ID the meaning that they have in Consul: both are free text, and ID,
+	// which defaults to Name, is unique on this host only.
 	Foreign bool `yaml:"-"`
 	// Draining keeps the instance registered but out of traffic.
 	Draining bool `yaml:"-"`
-	// Trust says what its checks may do.
+	// Trust limits the targets and kinds of the service's checks.
 	Trust Trust `yaml:"-"`
 	// Registrant is the user who registered the service through an API, if known. Users get equal
-	// shares of a source's services and of the probes, and see through alias checks only what
-	// [Options.MayFollow] allows.
+	// shares of a source's services and of the probes. Their alias checks see only the services
+	// that [Options.MayFollow] allows.
 	Registrant string `yaml:"-" json:",omitempty"`
 }
 
-// Port is a port with its protocol; in YAML a number, or "53/udp".
+// Port is a port number and protocol. In YAML it is a number, or a string such as "53/udp".
 type Port struct {
 	Number uint32
 	Proto  string
 }
 
-// ParsePort reads "8080" or "53/udp".
+// ParsePort parses a port such as "8080" or "53/udp".
 func ParsePort(s string) (Port, error) {
 	num, proto, ok := strings.Cut(strings.ToLower(strings.TrimSpace(s)), "/")
 	n, err := strconv.ParseUint(num, 10, 16)
 	if err != nil || n == 0 || ok && proto == "" {
-		return Port{}, invalid("port %q: write a number of 1 to 65535, or NUMBER/udp", s)
+		return Port{}, invalid("port %q: write a number from 1 to 65535, or NUMBER/udp", s)
 	}
 	if !ok {
 		proto = discovery.DefaultProto
@@ -161,7 +167,7 @@ func ParsePort(s string) (Port, error) {
 	return Port{uint32(n), proto}, nil
 }
 
-// UnmarshalYAML reads what ParsePort does.
+// UnmarshalYAML accepts the forms that [ParsePort] accepts.
 func (p *Port) UnmarshalYAML(unmarshal func(any) error) error {
 	var s string
 	if err := unmarshal(&s); err != nil {
@@ -172,11 +178,11 @@ func (p *Port) UnmarshalYAML(unmarshal func(any) error) error {
 	return err
 }
 
-// MarshalYAML writes the form that UnmarshalYAML reads.
+// MarshalYAML returns the port as "NUMBER/PROTO".
 func (p Port) MarshalYAML() (any, error) { return fmt.Sprintf("%d/%s", p.Number, p.Proto), nil }
 
-// Normalize fills in the defaults. The node's name comes from the host's. Capital letters in names are the same as small ones, as in
-// DNS.
+// Normalize fills in the defaults, deriving the node name from the host name. It converts names to
+// lower case, because they are case-insensitive in DNS.
 func (c *Config) Normalize() error {
 	endpoints, err := sdk.ParseEndpoints(c.Store.Endpoints...)
 	if err != nil {
@@ -193,7 +199,7 @@ func (c *Config) Normalize() error {
 		c.Node.Name = defaultNodeName(host, os.Getenv, os.ReadFile)
 	}
 	c.Node.Name = strings.ToLower(c.Node.Name)
-	c.Node.Addr = unbracketed(c.Node.Addr)
+	c.Node.Addr = trimBrackets(c.Node.Addr)
 	if c.Lease.TTL == 0 {
 		c.Lease.TTL = DefaultTTL
 	}
@@ -210,7 +216,7 @@ func (c *Config) Normalize() error {
 	return nil
 }
 
-// Validate checks a normalized configuration. All problems are reported.
+// Validate checks a normalized configuration and reports all problems in one error.
 func (c *Config) Validate() error {
 	var errs []error
 	add := func(field, problem, remedy string) {
@@ -229,7 +235,7 @@ func (c *Config) Validate() error {
 		add("store.tls", "has only one of cert and key", "give both or none")
 	}
 	if (c.Store.User == "") != (c.Store.PasswordFile == "") {
-		add("store.user", "user and password_file belong together", "give both or none")
+		add("store.user", "has only one of user and password_file", "give both or none")
 	}
 	if err := checkLoopback(c.API.HTTP); err != nil {
 		errs = append(errs, err)
@@ -240,16 +246,16 @@ func (c *Config) Validate() error {
 	if len(c.Services) > maxServices {
 		add("services", fmt.Sprintf("has %d entries", len(c.Services)), fmt.Sprintf("use at most %d", maxServices))
 	}
-	// An address is needed to check the rest; which one doesn't matter.
-	if _, err := c.definitions(anyAddress); err != nil {
+	// Validation needs an address, but any address will do.
+	if _, err := c.definitions(placeholderAddr); err != nil {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
-func anyAddress(string) (string, error) { return "192.0.2.1", nil }
+func placeholderAddr(string) (string, error) { return "192.0.2.1", nil }
 
-// checkLoopback refuses an address of the API that other machines could reach.
+// checkLoopback rejects an API address that other hosts could reach.
 func checkLoopback(addr string) error {
 	if addr == "" {
 		return nil

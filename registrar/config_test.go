@@ -83,7 +83,7 @@ func TestAnEmptyConfigurationHasDefaults(t *testing.T) {
 	}
 }
 
-func TestEndpointsAreReadAsPeopleWriteThem(t *testing.T) {
+func TestEndpointFormats(t *testing.T) {
 	for _, list := range []string{`["a:1", " b:2", "HTTP://c:3", ""]`, `["a:1, b:2 ,HTTP://c:3,"]`} {
 		c := config(t, "services: []\nstore: {endpoints: "+list+"}")
 		if got := strings.Join(c.Store.Endpoints, " "); got != "a:1 b:2 http://c:3" {
@@ -92,13 +92,13 @@ func TestEndpointsAreReadAsPeopleWriteThem(t *testing.T) {
 	}
 }
 
-func TestWhatIsWrongIsNamedWithItsLineAndRemedy(t *testing.T) {
+func TestConfigErrorsHaveLineAndRemedy(t *testing.T) {
 	for _, c := range []struct{ yaml, want string }{
 		{"nodes: {}", "line 1: unknown field \"nodes\""},
 		{"node:\n  name: h1\n  adr: x", "line 3: node: unknown field \"adr\": there are name, addr, locality"},
 		{"services:\n  - name: a\n    port: 1", "line 3: services[0]: unknown field \"port\""},
-		{"services:\n  - name: a\n    ports: {http: 0}", "write a number of 1 to 65535"},
-		{"services:\n  - name: a\n    ports: {http: 80/}", "write a number of 1 to 65535"},
+		{"services:\n  - name: a\n    ports: {http: 0}", "write a number from 1 to 65535"},
+		{"services:\n  - name: a\n    ports: {http: 80/}", "write a number from 1 to 65535"},
 		{"lease: {ttl: fast}", `line 1: lease.ttl: "fast" can't be read: write a duration such as 5s, 500ms`},
 		{"services:\n- checks:\n  - {tcp: x, interval: [1]}", "line 3: services[0].checks[0].interval: it is a list"},
 		{"lease: {ttl: 1s}", "lease.ttl: 1s is out of range: use 3s to 1h"},
@@ -112,13 +112,13 @@ func TestWhatIsWrongIsNamedWithItsLineAndRemedy(t *testing.T) {
 		{"services:\n  - name: a\n    ports: {http: 1}\n    deregister_after: -1s", "deregister_after: -1s is too short"},
 		{"services:\n  - name: a\n    checks:\n      - {h2ping: \"h:1\"}", "line 4: services.checks.h2ping: h2ping is not supported yet: remove it; checks are http, tcp,"},
 		{"services:\n  - name: a\n    checks:\n      - exec: [rm, -rf]", "checks[0]: exec: not allowed: commands may only come from a local file that root owns"},
-		{"node: {addr: \"cloud:aws\"}", "asking a cloud for the address is not supported yet"},
+		{"node: {addr: \"cloud:aws\"}", "cloud address discovery is not supported yet"},
 		{"node: {addr: \"cidr:x\"}", "is not a prefix"},
 		{"api: {http: \"0.0.0.0:8521\"}", "is not a loopback address: write 127.0.0.1:PORT"},
 		{"api: {http: \":8521\"}", "is not a loopback address"},
 		{"store: {endpoints: [db1]}", "store.endpoints: "},
 		{"store: {endpoints: [db1]}", "has no port; write db1:2379"},
-		{"store: {user: x}", "user and password_file belong together"},
+		{"store: {user: x}", "has only one of user and password_file"},
 		{"store: {tls: {cert: x}}", "give both or none"},
 		{"node: {name: H1.example}\nservices: [{name: a, ports: {http: 1}}]", "node: \"h1.example\" is not a DNS label"},
 		{"services: [{name: web.shop}]", "give the namespace as ns"},
@@ -140,7 +140,7 @@ func TestWhatIsWrongIsNamedWithItsLineAndRemedy(t *testing.T) {
 	}
 }
 
-func TestValuesAreWhatWasTyped(t *testing.T) {
+func TestValuesKeepTheirLiteralText(t *testing.T) {
 	c := config(t, `
 node: {name: H1, addr: "[2001:db8::1]", locality: {zone: 010}}
 lease: {ttl: 30}
@@ -180,13 +180,13 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
-		if _, err := c.definitions(anyAddress); err != nil {
+		if _, err := c.definitions(placeholderAddr); err != nil {
 			t.Fatalf("accepted, but: %v", err)
 		}
 	})
 }
 
-func TestAddressesAreFoundOnThisMachine(t *testing.T) {
+func TestResolveAddressSpecs(t *testing.T) {
 	r := &resolver{
 		reach: discovery.Reach{
 			Endpoints: []string{"unreachable:2379", "https://s1:2379"},
@@ -225,7 +225,7 @@ func TestAddressesAreFoundOnThisMachine(t *testing.T) {
 		}
 	}
 	r.reach.Endpoints = r.reach.Endpoints[:1]
-	if _, err := r.resolve(""); !errors.Is(err, ErrNoAddress) || !strings.Contains(err.Error(), "say which with node.addr") {
+	if _, err := r.resolve(""); !errors.Is(err, ErrNoAddress) || !strings.Contains(err.Error(), "set the address with node.addr") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -243,7 +243,7 @@ func TestBackoffIsCappedAndRenewalSpread(t *testing.T) {
 	}
 }
 
-func TestThePlanIsTheDifference(t *testing.T) {
+func TestDiff(t *testing.T) {
 	at := time.Unix(1000, 0)
 	in := func(id, version string) discovery.Instance {
 		return discovery.Instance{ID: id, NS: "default", Svc: "web", Version: version}
@@ -251,7 +251,7 @@ func TestThePlanIsTheDifference(t *testing.T) {
 	r := func(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: id} }
 	enc := func(id string) string { i := in(id, "1"); return string(i.EncodeKnown()) }
 	ok, bad := &discovery.Health{Status: discovery.StatusPassing}, &discovery.Health{Status: discovery.StatusCritical}
-	p := diff(map[discovery.Ref]wish{
+	p := diff(map[discovery.Ref]desiredRecord{
 		r("same"):    {instance: in("same", "1"), health: ok},
 		r("new"):     {instance: in("new", "1")},
 		r("changed"): {instance: in("changed", "2")},
@@ -261,7 +261,7 @@ func TestThePlanIsTheDifference(t *testing.T) {
 		r("pending"): {instance: in("pending", "1"), pending: true},
 		r("kept"):    {instance: in("kept", "2"), pending: true},
 		r("blocked"): {instance: in("blocked", "1")},
-	}, map[discovery.Ref]held{
+	}, map[discovery.Ref]storedRecord{
 		r("same"):    {encoded: enc("same"), health: ok},
 		r("changed"): {encoded: enc("changed")},
 		r("sick"):    {encoded: enc("sick"), health: ok, wrote: at.Add(-2 * time.Second)},
@@ -272,7 +272,7 @@ func TestThePlanIsTheDifference(t *testing.T) {
 	}, map[discovery.Ref]discovery.State{r("blocked"): discovery.StateUnset}, at)
 	want := plan{
 		register: []discovery.Ref{r("changed"), r("checked"), r("new")}, health: []discovery.Ref{r("sick")},
-		deregister: []discovery.Ref{r("gone")}, later: at.Add(700 * time.Millisecond),
+		deregister: []discovery.Ref{r("gone")}, healthDue: at.Add(700 * time.Millisecond),
 	}
 	if !reflect.DeepEqual(p, want) {
 		t.Fatalf("got  %+v\nwant %+v", p, want)

@@ -12,29 +12,31 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// definition is one instance to keep registered, with its checks by id.
+// A definition is an instance to keep registered, with its checks by ID.
 type definition struct {
 	instance discovery.Instance
 	checks   map[string]discovery.Check
-	// unresolved: its address isn't known yet. It is not registered, but not deregistered either.
+	// unresolved is set while the address is unknown. The instance is then neither registered nor
+	// deregistered.
 	unresolved      bool
-	spec            string   // its address as it was given
-	order           []string // the ids of its checks as they were given
+	spec            string   // the address as configured
+	order           []string // check IDs in configuration order
 	deregisterAfter time.Duration
 	registrant      string
-	definers        map[string]string // the registrants of its checks by id, where known
-	heldBack        string            // why it is not registered; see Registrar.HoldBack
+	definers        map[string]string // the registrant of each check by ID, if known
+	heldBack        string            // why the instance is not registered; see Registrar.HoldBack
 }
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
 
-// lapsed reports whether one of its checks has failed for so long that the instance is deregistered.
+// lapsed reports whether a check in state s has failed for so long that the instance is
+// deregistered.
 func (d *definition) lapsed(s probe.State, now time.Time) bool {
 	return d.deregisterAfter > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= d.deregisterAfter
 }
 
-// definitions makes what is to be registered of the configuration. resolve turns an address specification (empty, iface:
-// or cidr:) into an address.
+// definitions returns the definitions of the configured services. resolve converts an address
+// specification (empty, iface: or cidr:) to an address.
 func (c *Config) definitions(resolve func(spec string) (string, error)) (map[discovery.Ref]definition, error) {
 	out := make(map[discovery.Ref]definition, len(c.Services))
 	var errs []error
@@ -67,7 +69,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 		return definition{}, fmt.Errorf("addr: %w", err)
 	}
 	addr := spec
-	if isSpec(spec) {
+	if isAddrSpec(spec) {
 		var err error
 		if addr, err = resolve(spec); err != nil {
 			return definition{}, err
@@ -109,7 +111,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	d := definition{instance: in, checks: map[string]discovery.Check{}, spec: spec, deregisterAfter: s.DeregisterAfter, registrant: s.Registrant}
 	d.definers = map[string]string{}
 	for k := range s.Checks {
-		ch, err := s.Checks[k].check(&in)
+		ch, err := s.Checks[k].toCheck(&in)
 		if err == nil {
 			err = validateCheck(ch)
 		}
@@ -129,8 +131,9 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	return d, nil
 }
 
-// templated refuses what the fuller reference would expand, rather than registering it literally.
-func templated(s *ServiceConfig) error {
+// rejectPlaceholders rejects {{…}} and ${…}, which are reserved for expansion and would otherwise
+// be registered literally.
+func rejectPlaceholders(s *ServiceConfig) error {
 	fields := append([]string{s.ID, s.Name, s.NS, s.Version, s.Addr}, s.Tags...)
 	for _, v := range s.Meta {
 		fields = append(fields, v)
@@ -143,41 +146,41 @@ func templated(s *ServiceConfig) error {
 	return nil
 }
 
-// normalize fills in the defaults. It may be called again.
+// normalize fills in the defaults. It is idempotent.
 func (s *ServiceConfig) normalize(node string) {
-	s.NS, s.Addr = strings.ToLower(cmp.Or(s.NS, discovery.DefaultNamespace)), unbracketed(s.Addr)
+	s.NS, s.Addr = strings.ToLower(cmp.Or(s.NS, discovery.DefaultNamespace)), trimBrackets(s.Addr)
 	if s.Foreign {
 		s.ID = cmp.Or(s.ID, s.Name)
 		return
 	}
-	if !s.mapped(s.Name) {
+	if !s.isFreeText(s.Name) {
 		s.Name = strings.ToLower(s.Name)
 	}
-	if !s.mapped(s.ID) {
+	if !s.isFreeText(s.ID) {
 		s.ID = cmp.Or(strings.ToLower(s.ID), discovery.LocalID(node, s.Name))
 	}
 }
 
-// mapped reports whether the service's name or id is free text, and not meant as a DNS label.
-func (s *ServiceConfig) mapped(name string) bool {
+// isFreeText reports whether a name or ID of the service must be mapped to a DNS label.
+func (s *ServiceConfig) isFreeText(name string) bool {
 	return s.Foreign || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789-") != ""
 }
 
-// ref is the name under which a normalized service is stored.
+// ref returns the name under which a normalized service is stored.
 func (s *ServiceConfig) ref(node string) discovery.Ref {
 	ref := discovery.Ref{NS: s.NS, Svc: s.Name, ID: s.ID}
-	if s.mapped(s.Name) {
+	if s.isFreeText(s.Name) {
 		ref.Svc = discovery.Label(s.Name)
 	}
-	if s.mapped(s.ID) {
+	if s.isFreeText(s.ID) {
 		ref.ID = discovery.LocalID(node, s.ID)
 	}
 	return ref
 }
 
-// validate refuses what the validation of an instance doesn't see.
+// validate makes the checks that Instance.Validate does not cover.
 func (s *ServiceConfig) validate() error {
-	if err := refuseExec(s); err != nil {
+	if err := rejectExec(s); err != nil {
 		return err
 	}
 	switch {
@@ -190,5 +193,5 @@ func (s *ServiceConfig) validate() error {
 	case strings.Contains(s.Name, "."):
 		return fmt.Errorf("name: %q is not a DNS label, and its dot would be read as SERVICE.NAMESPACE: give the namespace as ns", s.Name)
 	}
-	return templated(s)
+	return rejectPlaceholders(s)
 }

@@ -10,57 +10,58 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// wish is what should be stored for one instance.
-type wish struct {
+// A desiredRecord is the state that should be stored for one instance.
+type desiredRecord struct {
 	instance discovery.Instance
-	health   *discovery.Health // nil: it has no checks
-	// pending: nothing can be said of it yet, for its address isn't known, or it was registered before a crash and its
-	// checks have not decided. A record that is already there stays as it is.
+	health   *discovery.Health // nil if the instance has no checks
+	// pending is set while the desired state is unknown: the address is unresolved, or the instance
+	// was adopted and its checks have not decided. An existing record is left unchanged.
 	pending bool
-	failed  bool // its checks have decided that it fails
+	failed  bool // the checks have decided that the instance is unhealthy
 	// undecided is set for an adopted instance whose checks have not decided.
 	undecided bool
 	// unreported and probing are set while a ttl check or a probed check has no result.
 	unreported, probing bool
 }
 
-// same reports whether two wishes have the same record and the same statuses.
-func (w wish) same(other wish) bool {
+// same reports whether w and other have the same record and the same statuses.
+func (w desiredRecord) same(other desiredRecord) bool {
 	return bytes.Equal(w.instance.Encode(), other.instance.Encode()) && w.health.SameStatus(other.health)
 }
 
-// tally remembers of an instance what its checks alone don't tell.
-type tally struct {
-	opened      bool // the first pass has been; until then it is registered as starting
-	assumed     bool // it has been healthy, if only by its checks' initial status
+// A healthTracker holds the health history of an instance, which its check states do not include.
+type healthTracker struct {
+	// the checks have passed once; until then the instance is registered as starting
+	passedOnce  bool
+	wasHealthy  bool // the instance has been healthy, if only through its checks' initial status
 	status      discovery.Status
 	since       time.Time
 	transitions uint32
 }
 
-// desire computes the wishes from the definitions and the checks' states. adopted tells which instances were found
-// registered at start; tallies are carried from call to call, and forgotten for instances that are gone. It reads no
-// clock and does no I/O.
-func desire(
+// computeDesired computes the desired records from the definitions and the check states. adopted
+// lists the instances that were already registered at startup. trackers persists between calls;
+// entries of removed instances are deleted. computeDesired reads no clock and does no I/O.
+func computeDesired(
 	defs map[discovery.Ref]definition, states map[probe.Key]probe.State, adopted map[discovery.Ref]bool,
-	tallies map[discovery.Ref]*tally, draining bool, epoch uint64, now time.Time,
-) map[discovery.Ref]wish {
-	for ref := range tallies {
+	trackers map[discovery.Ref]*healthTracker, draining bool, epoch uint64, now time.Time,
+) map[discovery.Ref]desiredRecord {
+	for ref := range trackers {
 		if _, ok := defs[ref]; !ok {
-			delete(tallies, ref)
+			delete(trackers, ref)
 		}
 	}
-	out := make(map[discovery.Ref]wish, len(defs))
+	out := make(map[discovery.Ref]desiredRecord, len(defs))
 	for ref, d := range defs {
 		if d.heldBack != "" {
 			continue
 		}
-		t := tallies[ref]
+		t := trackers[ref]
 		if t == nil {
-			t = &tally{since: now}
-			tallies[ref] = t
+			t = &healthTracker{since: now}
+			trackers[ref] = t
 		}
-		w := wish{instance: d.instance, pending: d.unresolved}
+		w := desiredRecord{instance: d.instance, pending: d.unresolved}
 		w.instance.Epoch = epoch
 		if draining {
 			w.instance.State = discovery.StateDraining
@@ -68,9 +69,9 @@ func desire(
 		switch {
 		case d.unresolved:
 		case len(d.checks) == 0:
-			t.opened = true
+			t.passedOnce = true
 		default:
-			v := judge(&d, states, t, now)
+			v := summarizeChecks(&d, states, t, now)
 			w.unreported, w.probing = v.unreported, v.probing
 			if t.apply(&w, v, adopted[ref], now); v.lapsed {
 				continue
@@ -81,23 +82,24 @@ func desire(
 	return out
 }
 
-// verdict is what the checks of one instance say together.
-type verdict struct {
+// A checkSummary is the combined result of an instance's checks.
+type checkSummary struct {
 	health          discovery.Health
-	failing, output string // the first check that doesn't pass, and the first line of its output
-	decided         bool   // the status rests on results: all checks have decided, or one has failed
+	failing, output string // the first non-passing check and the first line of its output
+	decided         bool   // all checks have decided, or one has failed
 	lapsed          bool
 	unreported      bool // a ttl check has not decided
 	probing         bool // a probed check has not decided
 }
 
-func judge(d *definition, states map[probe.Key]probe.State, t *tally, now time.Time) verdict {
-	v := verdict{health: discovery.Health{Status: discovery.StatusPassing, Checks: make(map[string]discovery.Status, len(d.checks))}}
+func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, now time.Time) checkSummary {
+	v := checkSummary{health: discovery.Health{Status: discovery.StatusPassing, Checks: make(map[string]discovery.Status, len(d.checks))}}
 	all, failed := true, false
 	for _, id := range sortedIDs(d.checks) {
 		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
-		if t.opened && st.At.IsZero() && d.checks[id].Kind != discovery.CheckTTL {
-			st.Status = cmp.Or(t.status, discovery.StatusPassing) // a new or changed check changes nothing before its first probe
+		if t.passedOnce && st.At.IsZero() && d.checks[id].Kind != discovery.CheckTTL {
+			// a new or changed check has no effect before its first probe
+			st.Status = cmp.Or(t.status, discovery.StatusPassing)
 		}
 		st.Status = cmp.Or(st.Status, discovery.StatusCritical)
 		v.health.Checks[id], v.health.Status = st.Status, discovery.Worst(v.health.Status, st.Status)
@@ -117,23 +119,25 @@ func judge(d *definition, states map[probe.Key]probe.State, t *tally, now time.T
 	return v
 }
 
-// apply completes a wish with a verdict. An adopted instance keeps its stored health until its checks have decided, so that a restart
-// of the registrar moves nothing into or out of traffic.
-func (t *tally) apply(w *wish, v verdict, adopted bool, now time.Time) {
+// apply sets the state and health of w from v. An adopted instance keeps its stored health until
+// its checks have decided, so that restarting the registrar does not move instances into or out of
+// traffic.
+func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, now time.Time) {
 	h, reason := v.health, ""
-	t.assumed = t.assumed || h.Status.Serving()
-	t.opened = t.opened || v.decided && (t.assumed || adopted)
-	open := t.opened || t.assumed || adopted
-	w.undecided = !t.opened && adopted
+	t.wasHealthy = t.wasHealthy || h.Status.Serving()
+	t.passedOnce = t.passedOnce || v.decided && (t.wasHealthy || adopted)
+	open := t.passedOnce || t.wasHealthy || adopted
+	w.undecided = !t.passedOnce && adopted
 	w.pending = w.undecided && w.instance.State != discovery.StateDraining
 	w.failed = v.decided && !h.Status.Serving()
 	if !open {
-		w.instance.State = discovery.StateStarting // also while draining: it never got traffic
-		reason = waitsFor(v.failing, v.output, len(h.Checks) > 1)
+		// even during a drain, because it never received traffic
+		w.instance.State = discovery.StateStarting
+		reason = startingReason(v.failing, v.output, len(h.Checks) > 1)
 	} else if v.failing != "" {
 		reason = v.failing + ": " + v.output
 	}
-	if t.opened && t.status != h.Status {
+	if t.passedOnce && t.status != h.Status {
 		if t.status != discovery.StatusUnknown {
 			t.transitions++
 		}
@@ -143,20 +147,21 @@ func (t *tally) apply(w *wish, v verdict, adopted bool, now time.Time) {
 	w.health = &h
 }
 
-// overAdopted returns what to store in place of the adopted record h while the checks of w have not
-// decided. A ttl check may take hours to do so, and neither a reboot nor a drain waits for that.
-func (w wish) overAdopted(h held, rebooted bool) wish {
+// overAdopted returns the record to store in place of the adopted record h while the checks of w
+// have not decided. A ttl check may take hours to decide, and neither a reboot nor a drain waits
+// for that.
+func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
 	case rebooted && w.unreported:
-		w.pending = false // the stored health rests on a report from before the reboot
+		w.pending = false // the stored health is based on a report from before the reboot
 	case w.instance.State == discovery.StateDraining, h.state == discovery.StateDraining && !w.probing:
 		w.pending, w.health = false, cmp.Or(h.health, w.health)
 	}
 	return w
 }
 
-// waitsFor tells everybody why an instance is not in traffic yet.
-func waitsFor(check, output string, several bool) string {
+// startingReason returns the health reason of an instance that is not in traffic yet.
+func startingReason(check, output string, several bool) string {
 	if output == "" {
 		output = "no result yet"
 	}

@@ -18,7 +18,7 @@ func TestTheExampleOfChecksIsValid(t *testing.T) {
 	}
 }
 
-// The page's example is read by the registrar itself, and names every field there is.
+// The example on the documentation page must parse and must contain every field.
 func TestTheConfigurationPageIsTrueAndComplete(t *testing.T) {
 	page, err := os.ReadFile("../docs/guides/registrar.md")
 	if err != nil {

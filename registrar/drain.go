@@ -9,19 +9,20 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// ErrStoreAway: nothing was heard of the store for so long that leaving went on without it.
+// ErrStoreAway means that Drain gave up because the store did not respond.
 var ErrStoreAway = errors.New("the store doesn't answer")
 
 const (
-	// storeSilence is how long somebody who leaves waits for a store that says nothing, awaySilence once it has been
-	// silent for that long.
-	storeSilence = 3 * time.Second
-	awaySilence  = 500 * time.Millisecond
+	// storeTimeout is how long Drain and Close wait for an unresponsive store. Close uses
+	// shortStoreTimeout if Drain has already timed out.
+	storeTimeout      = 3 * time.Second
+	shortStoreTimeout = 500 * time.Millisecond
 )
 
-// Drain takes the instances out of traffic: they are stored as DRAINING, so that DNS and watchers leave them out, and
-// Drain returns after the configured delay from then. It waits no longer than drain.timeout for the store, and a few
-// seconds if nothing is heard of it (ErrStoreAway). If ctx ends it returns at once; the instances stay draining.
+// Drain takes the instances out of traffic. It stores them as DRAINING, so that DNS and watchers
+// omit them, and then waits for the configured delay. It waits at most drain.timeout for the write,
+// and returns [ErrStoreAway] after a few seconds if the store does not respond at all. If ctx is
+// done, Drain returns immediately and the instances stay draining.
 func (r *Registrar) Drain(ctx context.Context) error {
 	r.mu.Lock()
 	if r.mu.closed {
@@ -35,12 +36,12 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	r.mu.draining = true
 	drained, served := r.mu.drained, len(r.mu.status.Registered) > 0
 	r.mu.Unlock()
-	r.poke()
+	r.wakeAgent()
 	if err := r.awaitDrained(ctx, drained, timeout); err != nil {
 		return err
 	}
 	if !served && len(r.Status().Registered) == 0 && !r.agent.removedEarlier.Swap(false) {
-		return nil // nobody was sent here
+		return nil // no instance received traffic
 	}
 	if !retry.Sleep(ctx, delay) {
 		return ctx.Err()
@@ -48,31 +49,31 @@ func (r *Registrar) Drain(ctx context.Context) error {
 	return nil
 }
 
-// Undrain ends a Drain: the instances get traffic again as their checks allow.
+// Undrain cancels a drain. The instances receive traffic again if their checks allow it.
 func (r *Registrar) Undrain() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.draining, r.mu.away = false, false
-	r.poke()
+	r.wakeAgent()
 }
 
-// awaitDrained waits until draining is stored, as long as there is hope.
+// awaitDrained waits until the drain is stored, the timeout passes or the store stops responding.
 func (r *Registrar) awaitDrained(ctx context.Context, drained <-chan struct{}, timeout time.Duration) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("draining was not stored within %v: %w", timeout, context.DeadlineExceeded))
 	defer cancel()
 	for {
-		hope := time.Until(began.Add(storeSilence))
-		if heard := time.Unix(0, r.agent.heard.Load()); heard.After(began) {
-			hope = time.Until(heard.Add(storeSilence))
+		remaining := time.Until(began.Add(storeTimeout))
+		if lastContact := time.Unix(0, r.agent.lastContact.Load()); lastContact.After(began) {
+			remaining = time.Until(lastContact.Add(storeTimeout))
 		}
-		if hope <= 0 {
+		if remaining <= 0 {
 			r.mu.Lock()
 			r.mu.away = true
 			r.mu.Unlock()
 			return ErrStoreAway
 		}
-		timer := time.NewTimer(hope)
+		timer := time.NewTimer(remaining)
 		select {
 		case <-drained:
 			timer.Stop()

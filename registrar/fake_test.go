@@ -23,27 +23,27 @@ var discard = slog.New(slog.DiscardHandler)
 
 var errDown = errors.New("store is down")
 
-// fake is a store with leases that run out by the clock of the bubble, and with faults on command.
+// fake is an in-memory Store with injectable faults. Its leases expire by the synctest clock.
 type fake struct {
 	mu       sync.Mutex
 	rev      int64
 	nextID   int64
-	leases   map[int64]time.Time // expiry
+	leases   map[int64]time.Time // expiry times
 	ttl      map[int64]time.Duration
 	recs     map[discovery.Ref]discovery.Record
 	down     bool
 	members  []string
-	writes   int // transactions that wrote
+	writes   int // number of write transactions
 	grants   int
 	renewals []time.Time
-	health   []string // SetHealth, as ref=status
+	health   []string // SetHealth calls, as ref=status
 }
 
 func newFake() *fake {
 	return &fake{leases: map[int64]time.Time{}, ttl: map[int64]time.Duration{}, recs: map[discovery.Ref]discovery.Record{}, nextID: 100}
 }
 
-// enter locks, lets leases run out, and fails if the store is down.
+// enter takes the lock, expires leases, and returns an error if the store is down.
 func (f *fake) enter() error {
 	f.mu.Lock()
 	for id, at := range f.leases {
@@ -215,14 +215,14 @@ func (f *fake) Members(context.Context) ([]string, error) {
 	return f.members, nil
 }
 
-// set changes the store from outside.
+// set runs fn with the lock held, to change the store behind the registrar's back.
 func (f *fake) set(fn func(*fake)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fn(f)
 }
 
-// view renders what a client of the store would see now.
+// view formats the store's content as a client would see it.
 func (f *fake) view() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

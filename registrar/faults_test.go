@@ -19,7 +19,7 @@ type strictStore struct {
 
 	rules   sync.Mutex
 	denied  []string         // services that may be neither read nor written
-	refused map[string]error // by service, the error of a put
+	refused map[string]error // the error that a put returns, by service
 	full    bool
 	history string
 	puts    int
@@ -49,7 +49,7 @@ func (s *strictStore) History() (id string) {
 	return id
 }
 
-// admit refuses a request for refs, or one that depends on a lease with a denied key.
+// admit returns the error for a request that involves refs, or a lease with a denied key.
 func (s *strictStore) admit(put bool, lease int64, refs ...discovery.Ref) error {
 	var attached []discovery.Ref
 	for ref, rec := range s.snapshot() {
@@ -138,7 +138,7 @@ func (s *strictStore) Fetch(ctx context.Context, refs ...discovery.Ref) (map[dis
 	return s.fake.Fetch(ctx, refs...)
 }
 
-// open starts a registrar of the node h1 that logs to the store. leaseFile may be empty.
+// open starts a registrar for the node h1 that writes its log to s. leaseFile may be empty.
 func (s *strictStore) open(t *testing.T, leaseFile, services string, edit ...func(*Config)) *Registrar {
 	t.Helper()
 	cfg := config(t, bareConfig+"services: ["+services+"]")

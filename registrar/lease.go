@@ -17,8 +17,8 @@ import (
 var (
 	errNewHistory  = errors.New("the cluster was restored or replaced")
 	errLeaseShared = errors.New("another registrar writes under this lease")
-	// A member refuses to renew a lease, or to attach a key to it, unless the caller may write all of
-	// its keys.
+	// A member refuses to renew a lease, or to attach a key to it, unless the caller may write all
+	// of its keys.
 	errLeaseDenied = errors.New("the lease holds a key for which this user has lost permission")
 )
 
@@ -30,16 +30,16 @@ type formerLease struct {
 	revoke bool
 }
 
-// remember takes over the lease file's lease, which is tried before another is granted.
-func (a *agent) remember(m memory) {
+// adoptLease takes over the lease from the lease file. It is tried before a new one is granted.
+func (a *agent) adoptLease(m leaseState) {
 	if id := m.id(); id != 0 {
-		a.lease, a.granted, a.history, a.inherited = id, a.ttl, m.History, true
+		a.lease, a.grantedTTL, a.history, a.inherited = id, a.ttl, m.History, true
 		for lease := range strings.FieldsSeq(m.Stranded) {
-			if id := (memory{Lease: lease}).id(); id != 0 {
+			if id := (leaseState{Lease: lease}).id(); id != 0 {
 				a.stranded = append(a.stranded, id)
 			}
 		}
-		a.save() // with the new epoch
+		a.save() // records the new epoch
 	}
 }
 
@@ -56,11 +56,11 @@ func (a *agent) storeHistory() historyid.ID {
 	return id
 }
 
-// historyChanged reports whether the lease belongs to another history than the store's.
+// historyChanged reports whether the store's history has changed since the lease was granted.
 func (a *agent) historyChanged() bool { return a.lease != 0 && a.history.Conflicts(a.storeHistory()) }
 
-// hold grants a lease if there is none, and renews one that is due.
-func (a *agent) hold(ctx context.Context, now func() time.Time) error {
+// ensureLease grants a lease if there is none, or renews it if it is due.
+func (a *agent) ensureLease(ctx context.Context, now func() time.Time) error {
 	if a.lease == 0 {
 		return a.grant(ctx, now)
 	}
@@ -76,13 +76,13 @@ func (a *agent) hold(ctx context.Context, now func() time.Time) error {
 	} else if a.saveErr != nil {
 		a.save()
 	}
-	if !a.known {
-		return nil // everything is about to be read
+	if !a.synced {
+		return nil // all records are about to be read anyway
 	}
 	return a.verify(ctx)
 }
 
-// grant takes a new lease, under which nothing is stored yet.
+// grant obtains a new, empty lease.
 func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 	var l sdk.Lease
 	sent := now()
@@ -96,8 +96,8 @@ func (a *agent) grant(ctx context.Context, now func() time.Time) error {
 	if err != nil {
 		return err
 	}
-	a.lease, a.granted, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
-	a.stored, a.known, a.file.doubtful = map[discovery.Ref]held{}, false, nil
+	a.lease, a.grantedTTL, a.history, a.inherited = l.ID, l.TTL, a.storeHistory(), false
+	a.stored, a.synced, a.file.unverified = map[discovery.Ref]storedRecord{}, false, nil
 	a.renewAt = sent.Add(renewAfter(l.TTL, a.random()))
 	for _, r := range a.rejected {
 		r.retryAt = time.Time{}
@@ -112,7 +112,7 @@ func (a *agent) renew(ctx context.Context, now func() time.Time) error {
 	err := a.call(ctx, func(ctx context.Context) error {
 		l, err := a.store.KeepAlive(ctx, a.lease)
 		if err == nil && l.TTL > 0 {
-			a.granted = l.TTL
+			a.grantedTTL = l.TTL
 		}
 		return err
 	})
@@ -120,7 +120,7 @@ func (a *agent) renew(ctx context.Context, now func() time.Time) error {
 		return errLeaseDenied
 	}
 	if err == nil {
-		a.renewAt = sent.Add(renewAfter(a.granted, a.random()))
+		a.renewAt = sent.Add(renewAfter(a.grantedTTL, a.random()))
 	}
 	return err
 }
@@ -171,26 +171,26 @@ func (a *agent) verify(ctx context.Context) error {
 			missing = missing || !have[ref.HealthKey()]
 		}
 		if missing {
-			a.logger.Warn("a registration is missing from the store; reading everything anew", "instance", ref.String())
-			a.known = false
+			a.logger.Warn("a registration is missing from the store; rereading all records", "instance", ref.String())
+			a.synced = false
 			return nil
 		}
 	}
 	if len(refsOf(keys)) != want {
-		a.known = false
+		a.synced = false
 	}
 	return nil
 }
 
-// dropLease forgets the lease, so that hold grants another.
-func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]held{} }
+// dropLease forgets the lease, so that ensureLease grants a new one.
+func (a *agent) dropLease() { a.lease, a.stored = 0, map[discovery.Ref]storedRecord{} }
 
 // hasOldTTL reports whether the lease was adopted from a process with another TTL setting.
-func (a *agent) hasOldTTL() bool { return a.inherited && (a.granted-a.ttl).Abs() >= time.Second }
+func (a *agent) hasOldTTL() bool { return a.inherited && (a.grantedTTL-a.ttl).Abs() >= time.Second }
 
 // replaceLease takes a new lease. It copies the instances whose state is not known yet, and leaves
 // the others to reconcile. If the grant fails, the old lease stays.
-func (a *agent) replaceLease(ctx context.Context, wishes map[discovery.Ref]wish, now func() time.Time) error {
+func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	old, stored := a.lease, a.stored
 	if err := a.grant(ctx, now); err != nil {
 		return err
@@ -200,7 +200,7 @@ func (a *agent) replaceLease(ctx context.Context, wishes map[discovery.Ref]wish,
 	a.save()
 	for _, ref := range a.former.refs {
 		in, err := discovery.DecodeInstance(ref, []byte(stored[ref].encoded))
-		if err != nil || !wishes[ref].pending {
+		if err != nil || !desired[ref].pending {
 			continue
 		}
 		err = a.call(ctx, func(ctx context.Context) error {
@@ -214,8 +214,8 @@ func (a *agent) replaceLease(ctx context.Context, wishes map[discovery.Ref]wish,
 }
 
 // retireFormer removes the unwanted instances of the former lease. It ignores errors, because that
-// lease expires by itself.
-func (a *agent) retireFormer(ctx context.Context, wishes map[discovery.Ref]wish) {
+// lease will expire.
+func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desiredRecord) {
 	former := a.former
 	if a.former = (formerLease{}); former.id == 0 || former.id == a.lease {
 		return
@@ -226,11 +226,11 @@ func (a *agent) retireFormer(ctx context.Context, wishes map[discovery.Ref]wish)
 	keys, _ := a.keysOf(ctx, former.id)
 	unwanted := map[discovery.Ref]bool{}
 	for _, ref := range slices.Concat(former.refs, refsOf(keys)) {
-		if _, wanted := wishes[ref]; !wanted {
+		if _, wanted := desired[ref]; !wanted {
 			unwanted[ref] = true
 		}
 	}
-	_ = a.bulk(ctx, 50*min(len(unwanted), 10), func(ctx context.Context) error {
+	_ = a.callBatch(ctx, 50*min(len(unwanted), 10), func(ctx context.Context) error {
 		for ref := range unwanted {
 			records, _ := a.store.Fetch(ctx, ref)
 			if in := records[ref].Instance; in.Owner == a.owner && in.Epoch <= a.epoch && !a.awaits(in.Source) {
@@ -241,7 +241,7 @@ func (a *agent) retireFormer(ctx context.Context, wishes map[discovery.Ref]wish)
 	})
 }
 
-// leave deregisters all instances and revokes the lease. If it fails, the lease expires by itself.
+// leave deregisters all instances and revokes the lease. If it fails, the lease is left to expire.
 func (a *agent) leave(ctx context.Context) error {
 	a.draining = false
 	if a.lease == 0 || a.historyChanged() {
@@ -263,7 +263,7 @@ func (a *agent) leave(ctx context.Context) error {
 
 // save writes the lease file. A failure is reported and retried, and delays nothing.
 func (a *agent) save() {
-	m := memory{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
+	m := leaseState{Version: leaseFileVersion, Epoch: a.epoch, Owner: a.owner, Host: a.file.host, Inode: a.file.inode, Draining: a.draining}
 	if a.lease != 0 {
 		m.Lease, m.History = hex(a.lease), a.history
 		for _, id := range a.stranded {
@@ -272,7 +272,7 @@ func (a *agent) save() {
 	}
 	err := a.file.save(m)
 	if err != nil && a.saveErr == nil {
-		a.logger.Error("lease file can't be written; after a crash the lease won't be adopted", "error", err)
+		a.logger.Error("cannot write the lease file; the lease will not be adopted after a crash", "error", err)
 	}
 	a.saveErr = err
 }

@@ -19,10 +19,11 @@ import (
 
 const leaseFileVersion = 1
 
-// memory is the content of the lease file. Earlier releases wrote only Lease, Epoch and Owner.
-type memory struct {
+// leaseState is the content of the lease file. Earlier releases wrote only Lease, Epoch and Owner.
+type leaseState struct {
 	Version int `json:"version,omitempty"`
-	// Lease is the lease in hexadecimal, as etcdctl prints it; empty after a clean end.
+	// Lease is the lease ID in hexadecimal, as etcdctl prints it. It is empty after a clean
+	// shutdown.
 	Lease string `json:"lease,omitempty"`
 	// Epoch and Owner identify the registrar that wrote the file.
 	Epoch uint64 `json:"epoch"`
@@ -31,7 +32,7 @@ type memory struct {
 	History historyid.ID `json:"history,omitzero"`
 	// Host is the leaseFile.host of the writer.
 	Host string `json:"host,omitempty"`
-	// Inode is that of the writer's lock file. Unlike Host, it survives a reboot.
+	// Inode is the inode of the writer's lock file. Unlike Host, it survives a reboot.
 	Inode uint64 `json:"inode,omitempty"`
 	// Stranded lists agent.stranded in hexadecimal, separated by spaces.
 	Stranded string `json:"stranded,omitempty"`
@@ -39,7 +40,7 @@ type memory struct {
 	Draining bool `json:"draining,omitempty"`
 }
 
-func (m memory) id() int64 {
+func (m leaseState) id() int64 {
 	id, err := strconv.ParseInt(m.Lease, 16, 64)
 	if err != nil {
 		return 0
@@ -50,57 +51,58 @@ func (m memory) id() int64 {
 // ErrLeaseFile means that the lease file cannot be used.
 var ErrLeaseFile = errors.New("lease file")
 
-// leaseFile is the file and its lock. The zero leaseFile (no path) remembers nothing.
+// A leaseFile is the lease file and its lock. A leaseFile without a path stores nothing.
 type leaseFile struct {
 	path string
 	lock *os.File
 	// host changes when the file is copied to another directory or machine, and at each boot.
 	host  string
 	inode uint64
-	// doubtful is set if the file was damaged (a zero memory) or written before a reboot. The previous
-	// process's lease may then be reclaimed.
-	doubtful *memory
+	// unverified is set if the file was damaged (a zero leaseState) or written before a reboot. The
+	// previous process's lease may then be reclaimed.
+	unverified *leaseState
 }
 
-// openLeaseFile locks the file against a second registrar and reads it. It returns a zero memory for
-// a file that is absent, damaged or of another owner, and only the epoch for a copied file.
-func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, memory, error) {
+// openLeaseFile locks the file against a second registrar and reads it. It returns a zero
+// leaseState if the file is absent, damaged or has another owner, and only the epoch if it was
+// copied.
+func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState, error) {
 	f := &leaseFile{path: path}
 	if path == "" {
-		return f, memory{}, nil
+		return f, leaseState{}, nil
 	}
 	lock, err := os.OpenFile(path+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if errors.Is(err, syscall.ENOSPC) {
-		return f, memory{}, nil // save reports the full disk
+		return f, leaseState{}, nil // save reports the full disk
 	}
 	if err != nil {
-		return nil, memory{}, fmt.Errorf("%w: %w: create its folder or change lease.file", ErrLeaseFile, err)
+		return nil, leaseState{}, fmt.Errorf("%w: %w: create its directory or change lease.file", ErrLeaseFile, err)
 	}
 	if err := lockFile(lock); err != nil {
 		_ = lock.Close()
-		return nil, memory{}, fmt.Errorf("%w %s is in use by another registrar (%w): give each its own", ErrLeaseFile, path, err)
+		return nil, leaseState{}, fmt.Errorf("%w %s is in use by another registrar (%w): give each its own", ErrLeaseFile, path, err)
 	}
 	f.lock, f.host, f.inode = lock, hostFingerprint(lock), inodeOf(lock)
 	m, err := f.read()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		statefile.SetAside(path, err, log)
-		f.doubtful = &memory{}
+		f.unverified = &leaseState{}
 	}
 	if err != nil || m.Owner != owner {
-		return f, memory{}, nil
+		return f, leaseState{}, nil
 	}
 	if m.Host != "" && f.host != "" && m.Host != f.host {
 		if m.Lease != "" && m.Inode == f.inode {
-			f.doubtful = &m
+			f.unverified = &m
 		} else if m.Lease != "" {
 			log.Warn("lease file was copied from elsewhere; taking a new lease", "file", path, "node", owner)
 		}
-		return f, memory{Epoch: m.Epoch, Owner: owner}, nil
+		return f, leaseState{Epoch: m.Epoch, Owner: owner}, nil
 	}
 	return f, m, nil
 }
 
-func (f *leaseFile) read() (m memory, err error) {
+func (f *leaseFile) read() (m leaseState, err error) {
 	data, err := os.ReadFile(f.path)
 	if err == nil {
 		err = json.Unmarshal(data, &m)
@@ -128,7 +130,7 @@ func hostFingerprint(lock *os.File) string {
 }
 
 // save replaces the file durably.
-func (f *leaseFile) save(m memory) error {
+func (f *leaseFile) save(m leaseState) error {
 	if f.path == "" {
 		return nil
 	}

@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// FuzzLeaseFile starts a registrar over any lease file. Either it is set aside, or
-// what it remembers is this owner's and whole: a lease, if it names one, that can
-// be taken over; and it is read again as it was saved.
+// FuzzLeaseFile opens arbitrary lease files. Each must either be set aside or yield a valid state
+// for this owner, with a usable lease ID if it has one. The state must survive a save and reload.
 func FuzzLeaseFile(f *testing.F) {
 	path := filepath.Join(f.TempDir(), "lease")
 	f.Add([]byte(`{"lease":"7b","epoch":5,"owner":"h1"}`))
@@ -28,8 +27,8 @@ func FuzzLeaseFile(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer file.close()
-		if m != (memory{}) && m.Owner != "h1" {
-			t.Fatalf("%s: took over what is another's: %+v", content, m)
+		if m != (leaseState{}) && m.Owner != "h1" {
+			t.Fatalf("%s: adopted another owner's state: %+v", content, m)
 		}
 		if m.Lease != "" && m.id() == 0 {
 			t.Fatalf("%s: lease %q would be left to expire", content, m.Lease)

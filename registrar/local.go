@@ -8,17 +8,19 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// Service is a service of this host as the registrar sees it, whether or not the store has it yet.
+// Service is the registrar's view of a local service, whether or not it has been stored yet.
 type Service struct {
 	// Source is the name given to Set, or "config".
 	Source string
-	// Instance has empty addresses until this host's address is known. The caller must not change what it points to.
+	// Instance has empty addresses until this host's address is known. The caller must not modify
+	// its slices and maps.
 	Instance discovery.Instance
 	// Checks are in the order of ServiceConfig.Checks.
 	Checks []ServiceCheck
-	// Lapsed reports that the instance is deregistered because it has failed for ServiceConfig.DeregisterAfter.
+	// Lapsed reports that the instance is deregistered because it has failed for
+	// ServiceConfig.DeregisterAfter.
 	Lapsed bool
-	// Registrant is that of the ServiceConfig.
+	// Registrant is ServiceConfig.Registrant.
 	Registrant string
 
 	heldBack bool
@@ -30,7 +32,8 @@ type ServiceCheck struct {
 	State probe.State
 }
 
-// Status is the worst status of the service's checks, or StatusDraining. A service that is held back is critical.
+// Status returns the worst status of the service's checks, or StatusDraining. A service that is
+// held back is critical.
 func (s *Service) Status() discovery.Status {
 	if s.Instance.State == discovery.StateDraining {
 		return discovery.StatusDraining
@@ -45,7 +48,8 @@ func (s *Service) Status() discovery.Status {
 	return worst
 }
 
-// Services lists the services of the configuration and of all sources, sorted by namespace, name and id.
+// Services lists the services of the configuration and of all sources, sorted by namespace, name
+// and id.
 func (r *Registrar) Services() []Service {
 	defs := r.definitions()
 	out := make([]Service, 0, len(defs))
@@ -75,8 +79,8 @@ func (r *Registrar) service(d definition) Service {
 	return s
 }
 
-// Provide installs the probe for a kind of check that needs outside knowledge: discovery.CheckContainer, or discovery.CheckAlias for
-// services on other hosts.
+// Provide installs the probe for a kind of check that the registrar cannot run itself:
+// discovery.CheckContainer, or discovery.CheckAlias for services on other hosts.
 func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, discovery.Check) probe.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,25 +89,27 @@ func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, d
 
 type probeFunc = func(context.Context, discovery.Check) probe.Result
 
-// probes adds alias and container checks to those that the network answers.
-func (r *Registrar) probes(network probeFunc) probeFunc {
+// withLocalProbes returns a probe that handles alias and container checks, and passes all others to
+// network.
+func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 	if network == nil {
 		network = new(probe.Prober).Probe
 	}
 	return func(ctx context.Context, c discovery.Check) probe.Result {
 		switch c.Kind {
 		case discovery.CheckAlias:
-			return r.alias(ctx, c)
+			return r.probeAlias(ctx, c)
 		case discovery.CheckContainer:
-			res, _ := r.askProvider(ctx, c, "container checks need muster agent --docker")
+			res, _ := r.runProvided(ctx, c, "container checks need muster agent --docker")
 			return res
 		}
 		return network(ctx, c)
 	}
 }
 
-// askProvider runs the probe that Provide has installed. Without one, the check fails with the output missing.
-func (r *Registrar) askProvider(ctx context.Context, c discovery.Check, missing string) (_ probe.Result, provided bool) {
+// runProvided runs the probe installed by Provide. If there is none, the check fails and its output
+// is the missing argument.
+func (r *Registrar) runProvided(ctx context.Context, c discovery.Check, missing string) (_ probe.Result, provided bool) {
 	r.mu.Lock()
 	fn := r.mu.provided[c.Kind]
 	r.mu.Unlock()

@@ -19,7 +19,7 @@ func defaultNodeName(host string, getenv func(string) string, readFile func(stri
 		return discovery.Label(pod)
 	}
 	if pod == "" && host != first && !strings.Contains(host, ".svc.") {
-		// The kubelet writes another first line for a pod that has its node's host name.
+		// The kubelet writes a different first line for a pod that uses its node's host name.
 		if hosts, _ := readFile("/etc/hosts"); strings.HasPrefix(string(hosts), "# Kubernetes-managed hosts file.\n") {
 			return discovery.Label(host)
 		}

@@ -12,10 +12,9 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// What a registrar does while its store is away, and after it was away itself.
+// These tests cover store outages and registrar crashes.
 
-// TestWhateverHappensToTheStoreItIsBackWithinTwoRenewals is trap 1 of the reference.
-func TestWhateverHappensToTheStoreItIsBackWithinTwoRenewals(t *testing.T) {
+func TestStoreFaultsAreRepairedWithinTwoRenewals(t *testing.T) {
 	const twoRenewals = 2 * 11 * time.Second
 	web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
 	for _, c := range []struct {
@@ -72,7 +71,7 @@ func TestWhateverHappensToTheStoreItIsBackWithinTwoRenewals(t *testing.T) {
 	}
 }
 
-func TestALongOutageIsMadeGoodWithinTwoRenewals(t *testing.T) {
+func TestLongOutageIsRepairedWithinTwoRenewals(t *testing.T) {
 	for _, outage := range []time.Duration{15 * time.Second, 45 * time.Second, 5 * time.Minute, 48 * time.Hour} {
 		t.Run(outage.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -99,7 +98,7 @@ func TestALongOutageIsMadeGoodWithinTwoRenewals(t *testing.T) {
 	}
 }
 
-func TestTheStoreMayBeAwayAtStart(t *testing.T) {
+func TestStartWithUnreachableStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		f.down = true
@@ -110,7 +109,7 @@ func TestTheStoreMayBeAwayAtStart(t *testing.T) {
 	})
 }
 
-func TestChecksRunWhileTheStoreIsAway(t *testing.T) {
+func TestChecksRunWhileStoreIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
 		f.down = true
@@ -151,17 +150,18 @@ func TestAfterACrashTheLeaseIsAdopted(t *testing.T) {
 		}
 		second.Abandon()
 
-		// The service died with the registrar: it is found out, although it never passed since.
+		// The service died with the registrar. Its failure is detected although it has not passed
+		// since.
 		c.set("10.0.0.1:8080", discovery.StatusCritical)
 		third := start(t, f, c, cfg)
 		synctest.Wait()
 		if f.view() != "[default/web/h1-web PASSING]" {
-			t.Fatalf("judged before the checks were: %s", f.view())
+			t.Fatalf("health changed before the checks had decided: %s", f.view())
 		}
 		eventually(t, f, "[default/web/h1-web CRITICAL]", 5*time.Second)
 		third.Abandon()
 
-		// Too late: the lease has ended.
+		// Restart after the lease has expired.
 		pass(time.Minute)
 		c.set("10.0.0.1:8080", discovery.StatusPassing)
 		fourth := start(t, f, c, cfg)
@@ -179,14 +179,14 @@ func TestAfterACrashTheLeaseIsAdopted(t *testing.T) {
 	})
 }
 
-func TestALeaseFileOfAnotherOwnerOrOfGarbage(t *testing.T) {
+func TestForeignOrCorruptLeaseFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "lease.json")
 	if err := os.WriteFile(path, []byte(`{"lease":"7b","epoch":5,"owner":"h2"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f, m, err := openLeaseFile(path, "h1", discard)
-	if err != nil || m != (memory{}) {
+	if err != nil || m != (leaseState{}) {
 		t.Fatalf("%+v, %v", m, err)
 	}
 	f.close()
@@ -200,7 +200,7 @@ func TestALeaseFileOfAnotherOwnerOrOfGarbage(t *testing.T) {
 			t.Fatal(err)
 		}
 		f, m, err := openLeaseFile(path, "h1", discard)
-		if kept, _ := os.ReadFile(path + ".damaged"); err != nil || m != (memory{}) || string(kept) != garbage {
+		if kept, _ := os.ReadFile(path + ".damaged"); err != nil || m != (leaseState{}) || string(kept) != garbage {
 			t.Fatalf("%s: got %+v, %v; set aside: %q", garbage, m, err, kept)
 		}
 		f.close()

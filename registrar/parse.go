@@ -10,12 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
-// maxConfig bounds the file: a thousand services with checks have room in it.
+// maxConfig limits the size of the file. It is enough for a thousand services with checks.
 const maxConfig = 4 << 20
 
-// planned returns the fields of the fuller reference that this release refuses by name in the
-// section at path. Fields that nobody has heard of are refused by the reader.
-func planned(path string) []string {
+// reservedFields returns the fields of the section at path that are reserved for future features.
+// The decoder rejects all other unknown fields.
+func reservedFields(path string) []string {
 	switch path {
 	case "":
 		return []string{"dns", "proxy", "sources", "templates", "include", "limits"}
@@ -31,8 +31,9 @@ func planned(path string) []string {
 	return nil
 }
 
-// Parse reads a configuration, lets override change it (flags over file), and normalizes and validates it. Text is taken as it was
-// typed. Unknown fields are refused with their line; known ones that aren't supported yet are refused as such.
+// Parse parses a YAML configuration, applies the override functions (for example, from flags), and
+// normalizes and validates the result. String fields keep their literal text. Errors name the line
+// of an unknown field, and distinguish fields that are not supported yet.
 func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	var c Config
 	if len(data) > maxConfig {
@@ -40,7 +41,7 @@ func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	}
 	file, err := yamlfile.Parse(data)
 	if err == nil {
-		err = errors.Join(unsupported(file, "")...)
+		err = errors.Join(findUnsupported(file, "")...)
 	}
 	if err == nil {
 		err = file.Decode(&c)
@@ -57,27 +58,27 @@ func Parse(data []byte, override ...func(*Config)) (Config, error) {
 	return c, c.Validate()
 }
 
-// UnmarshalYAML reads a service and sets Zero.
+// UnmarshalYAML decodes a service and sets Zero.
 func (s *ServiceConfig) UnmarshalYAML(read func(any) error) error {
 	type plain ServiceConfig
 	if err := read((*plain)(s)); err != nil {
 		return err
 	}
-	again := plain{Weight: 1, WarnWeight: 1, Priority: 1} // what is left out stays 1
+	again := plain{Weight: 1, WarnWeight: 1, Priority: 1} // omitted fields stay 1
 	err := read(&again)
 	s.Zero = discovery.Zeros{Weight: again.Weight == 0, WarnWeight: again.WarnWeight == 0, Priority: again.Priority == 0}
 	return err
 }
 
-// unsupported finds, in a section or in those of a list, what planned names.
-func unsupported(v yamlfile.Value, path string) (found []error) {
+// findUnsupported returns an error for each reserved field in v, recursively.
+func findUnsupported(v yamlfile.Value, path string) (found []error) {
 	for _, item := range v.Items {
-		found = append(found, unsupported(item, path)...)
+		found = append(found, findUnsupported(item, path)...)
 	}
 	for _, f := range v.Fields {
 		sub := strings.TrimPrefix(path+"."+f.Name, ".")
-		if !slices.Contains(planned(path), f.Name) {
-			found = append(found, unsupported(f.Value, sub)...)
+		if !slices.Contains(reservedFields(path), f.Name) {
+			found = append(found, findUnsupported(f.Value, sub)...)
 			continue
 		}
 		e := &yamlfile.Error{Line: f.Line, Field: sub, Problem: fmt.Sprintf("%s is not supported yet", f.Name), Remedy: "remove it"}

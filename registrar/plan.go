@@ -10,17 +10,17 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// held is what the agent knows to be stored under its lease for one instance.
-type held struct {
-	encoded string // the instance as Encode gives it, without unknown fields
+// A storedRecord is the agent's copy of an instance that is stored under its lease.
+type storedRecord struct {
+	encoded string // the result of Instance.EncodeKnown
 	state   discovery.State
 	source  string
 	health  *discovery.Health
-	wrote   time.Time // when its health alone was last written by this process
+	wrote   time.Time // when this process last wrote the health alone
 }
 
 // misleads reports whether leaving the stored record in place of w could misdirect traffic.
-func (h held) misleads(w wish) bool {
+func (h storedRecord) misleads(w desiredRecord) bool {
 	if h.state == discovery.StateStarting || h.state == discovery.StateDraining {
 		return false
 	}
@@ -34,7 +34,7 @@ func (h held) misleads(w wish) bool {
 
 // outdated reports whether an adopted record must not wait for the checks of d to decide: d has
 // other endpoints, and a check needs more than its first probe.
-func (h held) outdated(d definition, states map[probe.Key]probe.State) bool {
+func (h storedRecord) outdated(d definition, states map[probe.Key]probe.State) bool {
 	ref, slow := d.instance.Ref(), false
 	for id, c := range d.checks {
 		s := states[probe.Key{Instance: ref, Check: id}]
@@ -44,37 +44,38 @@ func (h held) outdated(d definition, states map[probe.Key]probe.State) bool {
 		return false
 	}
 	in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
-	return err == nil && !samePlace(&in, &d.instance)
+	return err == nil && !sameAddresses(&in, &d.instance)
 }
 
-// plan is what must be done so that the store says what is wished.
+// A plan lists the writes that bring the store to the desired state.
 type plan struct {
 	register   []discovery.Ref
 	health     []discovery.Ref
 	deregister []discovery.Ref
-	// later is when a health record that was held back may be written; zero if none was.
-	later time.Time
+	// healthDue is when a rate-limited health record may be written, or zero if there is none.
+	healthDue time.Time
 }
 
-// healthGap bounds the health writes of one instance.
+// healthGap is the minimum time between health writes for one instance.
 const healthGap = time.Second
 
-// diff compares. refused are instances in another registrar's hands, by the state they were offered in: they aren't
-// offered so again until everything is read anew.
-func diff(wishes map[discovery.Ref]wish, stored map[discovery.Ref]held, refused map[discovery.Ref]discovery.State, now time.Time) plan {
+// diff returns the plan that turns stored into desired. conflicts lists the instances that another
+// registrar holds, with the state that was attempted. That state is not attempted again until all
+// records are reread.
+func diff(desired map[discovery.Ref]desiredRecord, stored map[discovery.Ref]storedRecord, conflicts map[discovery.Ref]discovery.State, now time.Time) plan {
 	var p plan
-	for _, ref := range sortedRefs(wishes) {
-		w := wishes[ref]
+	for _, ref := range sortedRefs(desired) {
+		w := desired[ref]
 		h, ok := stored[ref]
-		offered, refusal := refused[ref]
+		offered, conflict := conflicts[ref]
 		switch {
-		case w.pending || refusal && offered == w.instance.State:
+		case w.pending || conflict && offered == w.instance.State:
 		case !ok || h.encoded != string(w.instance.Encode()) || (w.health == nil) != (h.health == nil):
 			p.register = append(p.register, ref)
 		case !w.health.SameStatus(h.health) || h.state == discovery.StateStarting && w.health != nil && w.health.Reason != h.health.Reason:
 			if at := h.wrote.Add(healthGap); at.After(now) {
-				if p.later.IsZero() || at.Before(p.later) {
-					p.later = at
+				if p.healthDue.IsZero() || at.Before(p.healthDue) {
+					p.healthDue = at
 				}
 				continue
 			}
@@ -82,7 +83,7 @@ func diff(wishes map[discovery.Ref]wish, stored map[discovery.Ref]held, refused 
 		}
 	}
 	for _, ref := range sortedRefs(stored) {
-		if _, ok := wishes[ref]; !ok {
+		if _, ok := desired[ref]; !ok {
 			p.deregister = append(p.deregister, ref)
 		}
 	}
@@ -97,13 +98,13 @@ func sortedRefs[V any](m map[discovery.Ref]V) []discovery.Ref {
 
 func sortedIDs(m map[string]discovery.Check) []string { return slices.Sorted(maps.Keys(m)) }
 
-// fromRecord is what a record read from the store amounts to, if it is under the lease.
-func fromRecord(rec discovery.Record, lease int64) (held, bool) {
+// fromRecord converts a record from the store. It returns false unless the record is under lease.
+func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
 	if rec.Rev == 0 || rec.Lease != lease {
-		return held{}, false
+		return storedRecord{}, false
 	}
 	if rec.Err != nil || rec.Health != nil && rec.HealthLease != lease {
-		return held{}, true // rewrite it
+		return storedRecord{}, true // the zero value forces a rewrite
 	}
-	return held{encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, source: rec.Instance.Source, health: rec.Health}, true
+	return storedRecord{encoded: string(rec.Instance.EncodeKnown()), state: rec.Instance.State, source: rec.Instance.Source, health: rec.Health}, true
 }

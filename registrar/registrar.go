@@ -17,31 +17,33 @@ import (
 	"github.com/musterhq/muster/internal/ctxutil"
 )
 
-// Options are what a Registrar needs besides its Config. Store is needed.
+// Options holds a Registrar's dependencies and optional settings. Only Store is required.
 type Options struct {
 	Store  Store
 	Logger *slog.Logger
-	// Probe replaces the network of the checks.
+	// Probe, if set, replaces the default prober for all checks except alias and container checks.
 	Probe func(context.Context, discovery.Check) probe.Result
-	// Random gives numbers in [0,1) for jitter; math/rand if nil. It must be safe for concurrent use.
+	// Random returns numbers in [0,1) for jitter. It must be safe for concurrent use. The default
+	// uses math/rand.
 	Random func() float64
-	// Parallel bounds the probes running at once; 64 if 0.
+	// Parallel limits the number of concurrent probes. Zero means 64.
 	Parallel int
 	// ResumeDrain continues a drain that the previous process did not finish with Close or Undrain,
 	// unless the host has rebooted since. It needs a lease file.
 	ResumeDrain bool
-	// MayFollow, if set, returns nil if a registrant may read a service, and sdk.ErrPermissionDenied if
-	// not. It is called before each probe of an alias check that has a registrant.
+	// MayFollow, if set, returns nil if a registrant may read a service, and
+	// sdk.ErrPermissionDenied if not. It is called before each probe of an alias check that has a
+	// registrant.
 	MayFollow func(ctx context.Context, registrant string, service discovery.Ref) error
 }
 
 // ErrClosed is returned by methods of a Registrar that was closed.
 var ErrClosed = errors.New("registrar is closed")
 
-// ErrRestart: a reload changed something that only a restart can.
+// ErrRestart means that Reload was given a change that requires a restart.
 var ErrRestart = errors.New("can't be changed by a reload: restart the registrar")
 
-// Registrar keeps instances registered. See the package comment.
+// A Registrar keeps this host's instances registered. It is safe for concurrent use.
 type Registrar struct {
 	store   Store
 	logger  *slog.Logger
@@ -56,7 +58,7 @@ type Registrar struct {
 
 	mayFollow func(context.Context, string, discovery.Ref) error // may be nil
 
-	// These belong to the agent's goroutine: where addresses come from, and which were found out when.
+	// The address resolver and its cache. Only the agent's goroutine uses them.
 	resolver   *resolver
 	resolved   map[string]string
 	resolvedAt time.Time
@@ -66,15 +68,15 @@ type Registrar struct {
 	defining struct { // serializes changes of the definitions and their checks; taken before mu
 		sync.Mutex
 		sources map[string]map[discovery.Ref]ServiceConfig
-		addrs   map[string]string // by specification, the last address found
-		// holds has the arguments of HoldBack, by source.
+		addrs   map[string]string // the last address found for each specification
+		// holds stores the arguments of HoldBack by source.
 		holds map[string]map[string]string
 		// batches counts the open calls of Batch; leaving has the definitions removed during them.
 		batches int
 		leaving map[discovery.Ref]definition
 	}
 
-	mu struct { // guards what the agent's goroutine and the methods share
+	mu struct { // guards the state that the agent's goroutine shares with the methods
 		sync.Mutex
 		cfg  Config
 		defs map[discovery.Ref]definition
@@ -82,18 +84,18 @@ type Registrar struct {
 		registrants map[probe.Key]string
 		provided    map[discovery.CheckKind]probeFunc
 		draining    bool
-		away        bool // the drain was not stored: the store is silent
+		away        bool // Drain timed out because the store did not respond
 		closed      bool
 		drained     chan struct{} // closed when the draining state is stored
 		status      Status
 	}
 }
 
-// Open starts registering. It fails only for what trying again can't help: a bad configuration, a lease file that cannot be locked.
-// ctx bounds nothing after Open has returned.
+// Open starts a registrar. It does not wait for the store, and fails only on permanent errors such
+// as an invalid configuration or a lease file that cannot be locked. ctx applies only to the call.
 func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	if opts.Store == nil {
-		return nil, invalid("Options.Store is needed")
+		return nil, invalid("Options.Store is required")
 	}
 	if err := cfg.Normalize(); err != nil {
 		return nil, err
@@ -120,43 +122,43 @@ func Open(ctx context.Context, cfg Config, opts Options) (*Registrar, error) {
 	r.cancel = cancel
 	r.agent = &agent{
 		store: opts.Store, file: file, logger: opts.Logger, random: opts.Random, ttl: cfg.Lease.TTL, owner: cfg.Node.Name,
-		// Later incarnations have greater epochs, also if the file was lost.
+		// The clock makes epochs increase across restarts even if the file is lost.
 		epoch:  max(mem.Epoch+1, uint64(max(0, time.Now().UnixMilli()))),
-		stored: map[discovery.Ref]held{}, refused: map[discovery.Ref]discovery.State{}, told: map[discovery.Ref]string{},
-		adopted: map[discovery.Ref]bool{}, tallies: map[discovery.Ref]*tally{}, rejected: map[discovery.Ref]*rejection{},
+		stored: map[discovery.Ref]storedRecord{}, conflicts: map[discovery.Ref]discovery.State{}, logged: map[discovery.Ref]string{},
+		adopted: map[discovery.Ref]bool{}, trackers: map[discovery.Ref]*healthTracker{}, rejected: map[discovery.Ref]*rejection{},
 		draining: opts.ResumeDrain && mem.Draining, nodeAddr: r.nodeAddr,
 		awaits: r.Awaits,
 	}
 	r.mu.draining = r.agent.draining
-	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.poke)
-	r.agent.remember(mem)
+	r.reports = openReportFile(file, opts.Logger, r.checksToSave, r.wakeAgent)
+	r.agent.adoptLease(mem)
 	r.resolver = newResolver(cfg.Store.Endpoints, func() (urls []string, err error) {
 		err = r.agent.call(actx, func(ctx context.Context) (err error) {
-			urls, err = members(ctx, r.store)
+			urls, err = memberURLs(ctx, r.store)
 			return err
 		})
 		return urls, err
 	})
 	r.runner, err = probe.Open(ctx, probe.Config{
-		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.probes(opts.Probe), Random: opts.Random,
+		Logger: opts.Logger, Parallel: opts.Parallel, Probe: r.withLocalProbes(opts.Probe), Random: opts.Random,
 		OnChange: r.checkChanged, Resume: r.reports.resume, Owner: r.registrantOf,
 	})
 	if err == nil {
-		err = r.redefine()
+		err = r.rebuildDefinitions()
 	}
 	if err != nil {
 		cancel()
 		file.close()
 		return nil, err
 	}
-	r.warnOfTags(cfg)
+	r.warnAboutCommaTags(cfg)
 	r.reports.save(true)
 	go r.run(actx)
 	return r, nil
 }
 
-// poke wakes the agent.
-func (r *Registrar) poke() {
+// wakeAgent wakes the agent's goroutine without blocking.
+func (r *Registrar) wakeAgent() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
@@ -166,35 +168,37 @@ func (r *Registrar) poke() {
 // run is the agent's goroutine.
 func (r *Registrar) run(ctx context.Context) {
 	defer close(r.ended)
-	said := ""
+	lastLogged := ""
 	for ctx.Err() == nil {
-		// The checks run whether or not the store is there.
-		rerr := r.locate()
+		// The checks run even if the store is unreachable.
+		resolveErr := r.resolveAddrs()
 		r.mu.Lock()
 		draining := r.mu.draining
 		r.mu.Unlock()
 		if draining != r.agent.draining {
-			r.agent.retryAt, r.agent.draining = time.Time{}, draining // a drain cannot wait for a backoff
+			// a drain cannot wait for a backoff
+			r.agent.retryAt, r.agent.draining = time.Time{}, draining
 			r.agent.save()
 		}
-		if text := errorText(rerr); text != said {
-			if said = text; rerr != nil && !draining {
-				r.logger.Warn("services wait for an address to be registered at", "error", rerr)
+		if text := errorText(resolveErr); text != lastLogged {
+			if lastLogged = text; resolveErr != nil && !draining {
+				r.logger.Warn("services cannot be registered until this host has an address", "error", resolveErr)
 			}
 		}
-		next, done := r.agent.step(ctx, func() map[discovery.Ref]wish { return r.wishes(draining) }, time.Now)
-		if rerr != nil { // an address that isn't there yet
+		next, done := r.agent.step(ctx, func() map[discovery.Ref]desiredRecord { return r.desiredRecords(draining) }, time.Now)
+		if resolveErr != nil { // an address is not available yet
 			next = minTime(next, time.Now().Add(time.Second))
 		}
-		r.publish(draining && done, rerr)
+		r.publish(draining && done, resolveErr)
 		r.wait(ctx, next)
 	}
 }
 
 const (
-	// historyPoll is how often an idle registrar looks whether its client has adopted a new history.
+	// historyPoll is how often an idle registrar checks whether its client has adopted a new
+	// history.
 	historyPoll = time.Second
-	// historyJitter spreads the registrations of all hosts after that.
+	// historyJitter spreads out the hosts' registrations after a history change.
 	historyJitter = time.Second
 )
 
@@ -245,7 +249,7 @@ func checksOf(defs map[discovery.Ref]definition) map[probe.Key]discovery.Check {
 	return out
 }
 
-// Checks returns how the checks stand.
+// Checks returns the state of all checks.
 func (r *Registrar) Checks() map[probe.Key]probe.State { return r.runner.States() }
 
 // startsHealthy reports whether a check's initial status gives its instance traffic.
@@ -253,7 +257,8 @@ func (r *Registrar) startsHealthy(k probe.Key) bool {
 	return r.definitions()[k.Instance].checks[k.Check].Initial.Serving()
 }
 
-// checksToSave returns the ttl checks, and the failed checks that a restart would take for healthy.
+// checksToSave returns the ttl checks, and the failed checks that would start as healthy after a
+// restart.
 func (r *Registrar) checksToSave() map[probe.Key]probe.State {
 	states := r.Checks()
 	maps.DeleteFunc(states, func(k probe.Key, s probe.State) bool {
@@ -263,7 +268,7 @@ func (r *Registrar) checksToSave() map[probe.Key]probe.State {
 }
 
 func (r *Registrar) checkChanged(k probe.Key, s probe.State) {
-	r.poke()
+	r.wakeAgent()
 	if s.Deadline.IsZero() && s.Decided && r.startsHealthy(k) {
 		r.reports.save(true)
 	}
@@ -280,15 +285,16 @@ func (r *Registrar) Report(k probe.Key, s discovery.Status, output string) error
 	return nil
 }
 
-// Config returns the configuration in force.
+// Config returns the current configuration.
 func (r *Registrar) Config() Config {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.cfg
 }
 
-// Reload replaces the configuration. All of it is validated first; on an error nothing has changed. The lease stays,
-// and with it everything that is the same. Store, node name, lease and API can't be changed without a restart.
+// Reload replaces the configuration. It validates all of cfg first, and changes nothing on error.
+// The lease and unchanged instances are kept. Changing the store, node name, lease or API settings
+// returns [ErrRestart].
 func (r *Registrar) Reload(cfg Config) error {
 	if err := cfg.Normalize(); err != nil {
 		return err
@@ -301,7 +307,7 @@ func (r *Registrar) Reload(cfg Config) error {
 	defer r.defining.Unlock()
 	for _, services := range r.defining.sources {
 		for _, s := range services {
-			if _, err := cfg.definition(&s, anyAddress); err != nil {
+			if _, err := cfg.definition(&s, placeholderAddr); err != nil {
 				return invalid("node: service %q: %w", s.Name, err)
 			}
 		}
@@ -309,8 +315,8 @@ func (r *Registrar) Reload(cfg Config) error {
 	if err := r.configure(cfg); err != nil {
 		return err
 	}
-	defer r.poke()
-	return r.redefine()
+	defer r.wakeAgent()
+	return r.rebuildDefinitions()
 }
 
 // configure replaces the configuration unless that needs a restart.
@@ -337,54 +343,56 @@ func (r *Registrar) configure(cfg Config) error {
 		}
 	}
 	r.mu.cfg = cfg
-	r.warnOfTags(cfg)
+	r.warnAboutCommaTags(cfg)
 	return nil
 }
 
-// warnOfTags tells of tags that look like several. One with = in it is a setting for some program, such as Traefik.
-func (r *Registrar) warnOfTags(cfg Config) {
+// warnAboutCommaTags logs tags that look like a comma-separated list. A tag that contains '=' is
+// exempt, because it is a setting for a program such as Traefik.
+func (r *Registrar) warnAboutCommaTags(cfg Config) {
 	for _, s := range cfg.Services {
 		for _, tag := range s.Tags {
 			if strings.Contains(tag, ",") && !strings.Contains(tag, "=") {
-				r.logger.Warn("a tag with a comma is one tag, which DNS can't find by its parts: if several are meant, give each its own --tag, or its own place in the list",
+				r.logger.Warn("a tag with a comma is one tag, and DNS cannot look up its parts: for several tags, repeat --tag or use separate list items",
 					"service", s.Name, "tag", tag)
 			}
 		}
 	}
 }
 
-// Close ends the lease, and the registrations with it, and stops. It waits a few seconds for the store, or as long as
-// ctx lasts if that is less, though a second at least; if it fails, the error says so and the lease runs out by itself. It may be called again.
+// Close deregisters all instances, revokes the lease and stops the registrar. It waits a few
+// seconds for the store, or until ctx is done, but for at least one second. If it returns an error,
+// the lease is left to expire. Close may be called more than once.
 func (r *Registrar) Close(ctx context.Context) error {
-	if !r.halt(false) {
+	if !r.stop(false) {
 		return nil
 	}
-	patience := storeSilence
+	timeout := storeTimeout
 	r.mu.Lock()
 	if r.mu.away {
-		patience = awaySilence
+		timeout = shortStoreTimeout
 	}
 	r.mu.Unlock()
 	ctx, release := ctxutil.Context(ctx, ctxutil.Grace)
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := r.agent.leave(ctx)
 	r.file.close()
 	return err
 }
 
-// Abandon stops without a word to the store: the registrations stay until the lease ends, or a registrar with the same
-// lease file adopts it.
+// Abandon stops the registrar without contacting the store. The registrations remain until the
+// lease expires or a registrar with the same lease file adopts it.
 func (r *Registrar) Abandon() {
-	if r.halt(true) {
+	if r.stop(true) {
 		r.file.close()
 	}
 }
 
-// halt stops the goroutines and reports whether this call did. keepReports leaves the state of ttl
-// checks to the next process.
-func (r *Registrar) halt(keepReports bool) bool {
+// stop stops the goroutines and reports whether this was the first call. keepReports saves the
+// state of ttl checks for the next process.
+func (r *Registrar) stop(keepReports bool) bool {
 	r.closing.Lock()
 	defer r.closing.Unlock()
 	r.mu.Lock()

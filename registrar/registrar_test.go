@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// checks answers probes by target.
+// checks is a fake prober with a status per target.
 type checks struct {
 	mu sync.Mutex
 	by map[string]discovery.Status
@@ -83,14 +83,14 @@ func start(t *testing.T, f *fake, c *checks, cfg Config) *Registrar {
 	return r
 }
 
-// pass lets time go by in the bubble, and everything finish that falls due at
-// the very end of it: so the fake's fields may be read.
+// pass advances the synctest clock and waits until all goroutines block, so that the fake's fields
+// can be read.
 func pass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// eventually waits in the bubble until the store shows want, at most for within.
+// eventually waits up to within for the store to show want, and returns the time taken.
 func eventually(t *testing.T, f *fake, want string, within time.Duration) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -144,7 +144,7 @@ func TestServicesWithoutChecksAreRegisteredAtOnceUnderOneLease(t *testing.T) {
 	})
 }
 
-func TestWhoWaitsForTheFirstPassIsSeenWithTheReasonAndHealthIsWrittenOnTransitionsOnly(t *testing.T) {
+func TestStartingReasonIsStoredAndHealthIsWrittenOnlyOnTransitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
 		r := start(t, f, c, config(t, checkedConfig))
@@ -164,7 +164,8 @@ func TestWhoWaitsForTheFirstPassIsSeenWithTheReasonAndHealthIsWrittenOnTransitio
 			t.Fatalf("%d writes", f.writes)
 		}
 		c.set("10.0.0.1:8080", discovery.StatusCritical)
-		eventually(t, f, "[default/web/h1-web CRITICAL]", 3*time.Second+100*time.Millisecond) // interval × fall
+		// interval × fall
+		eventually(t, f, "[default/web/h1-web CRITICAL]", 3*time.Second+100*time.Millisecond)
 		pass(time.Minute)
 		c.set("10.0.0.1:8080", discovery.StatusWarning)
 		eventually(t, f, "[default/web/h1-web WARNING]", 2*time.Second+100*time.Millisecond)
@@ -210,7 +211,8 @@ func TestDrainComesBeforeDeregistration(t *testing.T) {
 		if f.view() != "[default/web/h1-web DRAINING]" {
 			t.Fatalf("while draining: %s", f.view())
 		}
-		c.set("10.0.0.1:8080", discovery.StatusCritical) // a failing check doesn't undo it
+		// a failing check does not cancel the drain
+		c.set("10.0.0.1:8080", discovery.StatusCritical)
 		if err := <-done; err != nil || time.Since(began) != 10*time.Second {
 			t.Fatalf("%v after %v", err, time.Since(began))
 		}
@@ -225,7 +227,7 @@ func TestDrainComesBeforeDeregistration(t *testing.T) {
 	})
 }
 
-func TestDrainCanBeCutShortAndDoesNotWaitForAStoreThatIsAway(t *testing.T) {
+func TestDrainStopsOnCancelOrUnreachableStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		r := start(t, f, &checks{}, config(t, plainConfig))
@@ -249,13 +251,13 @@ func TestDrainCanBeCutShortAndDoesNotWaitForAStoreThatIsAway(t *testing.T) {
 		f.down = true
 		r := start(t, f, &checks{}, config(t, plainConfig))
 		began := time.Now()
-		if err := r.Drain(t.Context()); !errors.Is(err, ErrStoreAway) || time.Since(began) != storeSilence {
+		if err := r.Drain(t.Context()); !errors.Is(err, ErrStoreAway) || time.Since(began) != storeTimeout {
 			t.Fatalf("%v after %v", err, time.Since(began))
 		}
 	})
 }
 
-func TestOfTwoRegistrarsOfANodeTheEarlierTakesItsInstancesBack(t *testing.T) {
+func TestOlderRegistrarReclaimsInstancesWhenNewerExits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, c := newFake(), &checks{}
 		c.set("10.0.0.1:8080", discovery.StatusPassing)
@@ -263,7 +265,7 @@ func TestOfTwoRegistrarsOfANodeTheEarlierTakesItsInstancesBack(t *testing.T) {
 		eventually(t, f, "[default/web/h1-web PASSING]", 2*time.Second)
 		lease := first.Status().Lease
 
-		// A later one whose check fails ends nobody's traffic.
+		// A newer registrar whose check fails does not take the instance out of traffic.
 		sick := start(t, f, &checks{}, config(t, checkedConfig))
 		pass(time.Minute)
 		web := discovery.Ref{NS: "default", Svc: "web", ID: "h1-web"}
@@ -279,7 +281,7 @@ func TestOfTwoRegistrarsOfANodeTheEarlierTakesItsInstancesBack(t *testing.T) {
 		writes := f.writes
 		pass(time.Minute)
 		if f.writes != writes {
-			t.Fatalf("they go on overwriting each other: %d writes", f.writes-writes)
+			t.Fatalf("the registrars keep overwriting each other: %d writes", f.writes-writes)
 		}
 		if s := first.Status(); f.snapshot()[web].Lease == lease || fmt.Sprint(s.Blocked) != "[default/web/h1-web]" {
 			t.Fatalf("%s, %+v", f.view(), s)
@@ -291,7 +293,7 @@ func TestOfTwoRegistrarsOfANodeTheEarlierTakesItsInstancesBack(t *testing.T) {
 	})
 }
 
-func TestReloadChangesWhatIsDesiredAndKeepsTheLease(t *testing.T) {
+func TestReloadAppliesChangesAndKeepsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		r := start(t, f, &checks{}, config(t, plainConfig))
@@ -322,11 +324,11 @@ func TestReloadChangesWhatIsDesiredAndKeepsTheLease(t *testing.T) {
 	})
 }
 
-func TestATagThatLooksLikeSeveralIsToldOf(t *testing.T) {
+func TestTagWithCommaLogsWarning(t *testing.T) {
 	for tag, warned := range map[string]bool{"v2": false, "v1,v2": true, "traefik.http.routers.web.middlewares=a,b": false} {
 		var log strings.Builder
 		r := Registrar{logger: slog.New(slog.NewTextHandler(&log, nil))}
-		r.warnOfTags(Config{Services: []ServiceConfig{{Name: "web", Tags: []string{tag}}}})
+		r.warnAboutCommaTags(Config{Services: []ServiceConfig{{Name: "web", Tags: []string{tag}}}})
 		if strings.Contains(log.String(), tag) != warned {
 			t.Errorf("%s: the log says %q", tag, log.String())
 		}
@@ -355,7 +357,7 @@ func TestAnInstanceOfAnotherOwnerIsLeftAloneAndTheOthersAreRegistered(t *testing
 	})
 }
 
-func TestAnAddressThatComesLateIsWaitedFor(t *testing.T) {
+func TestRegistrationWaitsForAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		cfg := config(t, strings.Replace(plainConfig, "10.0.0.1", "iface:nosuch0", 1))
@@ -369,7 +371,7 @@ func TestAnAddressThatComesLateIsWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(t, f, bothUp, time.Second)
-		// Its loss deregisters nothing.
+		// Losing the address does not deregister the instance.
 		if err := r.Reload(cfg); err != nil {
 			t.Fatal(err)
 		}
@@ -380,7 +382,7 @@ func TestAnAddressThatComesLateIsWaitedFor(t *testing.T) {
 	})
 }
 
-func TestTheAPIFeedsTTLChecks(t *testing.T) {
+func TestAPIReportsToTTLChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		r := start(t, f, &checks{}, config(t, `
@@ -406,7 +408,7 @@ services:
 			header       []string
 			want         int
 		}{
-			{"PUT", "/v1/pass/self", nil, http.StatusConflict}, // of two services
+			{"PUT", "/v1/pass/self", nil, http.StatusConflict}, // ambiguous between two services
 			{"PUT", "/v1/pass/h1-web/self", nil, http.StatusNoContent},
 			{"POST", "/v1/pass/default/web/h1-web/self", nil, http.StatusNoContent},
 			{"PUT", "/v1/pass/tcp", nil, http.StatusConflict}, // not a ttl check
@@ -433,15 +435,15 @@ services:
 	})
 }
 
-func TestReadyTellsWhyNot(t *testing.T) {
+func TestReadyEndpointGivesReason(t *testing.T) {
 	for want, s := range map[string]Status{
-		"draining":               {Draining: true},
-		"boom":                   {Error: "boom"},
-		"in another registrar's": {Blocked: []string{"a"}},
-		"a first pass: a, b":     {Pending: []string{"a", "b"}},
-		"a check is critical":    {},
+		"draining":                  {Draining: true},
+		"boom":                      {Error: "boom"},
+		"held by another registrar": {Blocked: []string{"a"}},
+		"a first pass: a, b":        {Pending: []string{"a", "b"}},
+		"a check is critical":       {},
 	} {
-		if got := s.why(); !strings.Contains(got, want) {
+		if got := s.notReadyReason(); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -19,9 +19,9 @@ const noSpaceRemedy = "compact the store or raise --quota-backend-bytes; 'muster
 
 // rejection records that the store refused a write for one instance.
 type rejection struct {
-	overQuota bool   // the cause is the quota on a prefix
-	problem   string // the instance, the cause and the remedy
-	offered   wish   // a different wish is tried at once
+	overQuota bool          // the cause is the quota on a prefix
+	problem   string        // names the instance, the cause and the remedy
+	offered   desiredRecord // the rejected record; a different one is tried immediately
 	noSpace   bool
 	failures  int
 	retryAt   time.Time
@@ -43,7 +43,7 @@ func isRejection(err error) bool {
 
 // describeRejection returns the line for the log and the status. It omits the member's address, so
 // that the line is the same at each attempt.
-func describeRejection(ref discovery.Ref, w wish, err error) string {
+func describeRejection(ref discovery.Ref, w desiredRecord, err error) string {
 	cause := err.Error()
 	if e, ok := errors.AsType[*sdk.Error](err); ok {
 		cause = e.Status.Message()
@@ -52,7 +52,8 @@ func describeRejection(ref discovery.Ref, w wish, err error) string {
 	case errors.Is(err, sdk.ErrPermissionDenied):
 		const grant = "'muster ctl role grant-permission ROLE readwrite %s --prefix'"
 		cause = fmt.Sprintf("permission denied: run "+grant+" and "+grant, service.InstanceKey(), service.HealthKey())
-	case errors.Is(err, sdk.ErrQuotaExceeded): // the member's message has the prefix, the use, the limit and the remedy
+	case errors.Is(err, sdk.ErrQuotaExceeded):
+		// the member's message includes the prefix, usage, limit and remedy
 	case errors.Is(err, sdk.ErrNoSpace):
 		cause = "the store's quota is used up: " + noSpaceRemedy
 	case status.Code(err) != codes.Unknown:
@@ -62,8 +63,8 @@ func describeRejection(ref discovery.Ref, w wish, err error) string {
 	return fmt.Sprintf("%s cannot be stored: %s", ref, cause)
 }
 
-// isolate calls do for refs. If the store rejects the call, isolate halves refs until it has found
-// the instances that are the cause, and passes each of them to rejected. Any other error ends it.
+// isolate calls do for refs. If the store rejects the call, isolate bisects refs to find the
+// instances that cause it, and passes each of them to rejected. It returns any other error.
 func (a *agent) isolate(
 	ctx context.Context, refs []discovery.Ref, now func() time.Time,
 	do func([]discovery.Ref) error, rejected func(discovery.Ref, error),
@@ -80,7 +81,8 @@ func (a *agent) isolate(
 	if err == nil || !isRejection(err) {
 		return err
 	}
-	// A denial may be due to the lease, which a renewal reveals. A long search must renew it too.
+	// A denial may be caused by the lease, which a renewal reveals. A long search must also keep
+	// the lease alive.
 	if errors.Is(err, sdk.ErrPermissionDenied) && !a.leaseChecked || !now().Before(a.renewAt) {
 		a.leaseChecked = true
 		renewAt := a.renewAt
@@ -104,21 +106,22 @@ func (a *agent) isolate(
 // retryBudget bounds the time that one pass spends on instances that were rejected before.
 const retryBudget = 250 * time.Millisecond
 
-// write calls do for refs, and records the instances that the store rejects. Those rejected before
-// are written last, one at a time, when their backoff has passed or their wish has changed.
+// write calls do for refs, and records the instances that the store rejects. A previously rejected
+// instance is retried last and alone once its backoff has passed, or with the others if its desired
+// state has changed.
 func (a *agent) write(
-	ctx context.Context, wishes map[discovery.Ref]wish, refs []discovery.Ref, now func() time.Time, do func([]discovery.Ref) error,
+	ctx context.Context, desired map[discovery.Ref]desiredRecord, refs []discovery.Ref, now func() time.Time, do func([]discovery.Ref) error,
 ) error {
 	var fresh, retries []discovery.Ref
 	for _, ref := range refs {
 		switch r := a.rejected[ref]; {
-		case r == nil || !r.offered.same(wishes[ref]):
+		case r == nil || !r.offered.same(desired[ref]):
 			fresh = append(fresh, ref)
 		case !now().Before(r.retryAt):
 			retries = append(retries, ref)
 		}
 	}
-	rejected := func(ref discovery.Ref, err error) { a.reject(ref, wishes[ref], err, now()) }
+	rejected := func(ref discovery.Ref, err error) { a.reject(ref, desired[ref], err, now()) }
 	if err := a.isolate(ctx, fresh, now, do, rejected); err != nil {
 		return err
 	}
@@ -132,13 +135,13 @@ func (a *agent) write(
 }
 
 // reject records a rejection and schedules the next attempt. It logs each cause once.
-func (a *agent) reject(ref discovery.Ref, w wish, err error, now time.Time) {
+func (a *agent) reject(ref discovery.Ref, w desiredRecord, err error, now time.Time) {
 	r := a.rejected[ref]
 	if r == nil {
 		r = &rejection{}
 		a.rejected[ref] = r
 	}
-	// The use that a quota's refusal names changes between attempts.
+	// The usage in a quota error changes between attempts, so its text cannot be compared.
 	problem, overQuota := describeRejection(ref, w, err), errors.Is(err, sdk.ErrQuotaExceeded)
 	if problem != r.problem && (!overQuota || !r.overQuota) {
 		a.logger.Error("the store rejected an instance; the others are not affected", "problem", problem)
@@ -149,9 +152,9 @@ func (a *agent) reject(ref discovery.Ref, w wish, err error, now time.Time) {
 	r.retryAt = now.Add(a.backoff(r.failures))
 }
 
-// noteStatusStored updates what the agent knows after Register has failed with err. If a quota has
-// refused only the new record, the stored one has received the state and health of w.
-func (a *agent) noteStatusStored(ref discovery.Ref, w wish, err error) {
+// noteStatusStored updates a.stored after Register has failed with err. If a quota rejected only
+// the new record, the stored record has still received the state and health of w.
+func (a *agent) noteStatusStored(ref discovery.Ref, w desiredRecord, err error) {
 	h, stored := a.stored[ref]
 	if !stored || !errors.Is(err, sdk.ErrQuotaExceeded) || errors.Is(err, discovery.ErrRemoved) {
 		return
@@ -180,13 +183,13 @@ func (a *agent) forgetRejections(p plan) {
 }
 
 // misleading returns the rejected instances whose stored record sends traffic to the wrong place.
-func (a *agent) misleading(wishes map[discovery.Ref]wish) (refs []discovery.Ref) {
+func (a *agent) misleading(desired map[discovery.Ref]desiredRecord) (refs []discovery.Ref) {
 	for _, ref := range sortedRefs(a.rejected) {
 		h, stored := a.stored[ref]
 		if simbug.On(simbug.FullStoreFreezes) {
 			stored = stored && !a.rejected[ref].noSpace
 		}
-		if w, wanted := wishes[ref]; stored && wanted && h.misleads(w) {
+		if w, wanted := desired[ref]; stored && wanted && h.misleads(w) {
 			refs = append(refs, ref)
 		}
 	}
@@ -195,8 +198,8 @@ func (a *agent) misleading(wishes map[discovery.Ref]wish) (refs []discovery.Ref)
 
 // withdraw deregisters the instances whose failure, drain or new address was rejected. A full store
 // still accepts deletes. The instances are registered again once the store accepts them.
-func (a *agent) withdraw(ctx context.Context, wishes map[discovery.Ref]wish, now func() time.Time) error {
-	return a.isolate(ctx, a.misleading(wishes), now, func(refs []discovery.Ref) error {
+func (a *agent) withdraw(ctx context.Context, desired map[discovery.Ref]desiredRecord, now func() time.Time) error {
+	return a.isolate(ctx, a.misleading(desired), now, func(refs []discovery.Ref) error {
 		if err := a.remove(ctx, refs); err != nil {
 			return err
 		}
@@ -204,5 +207,5 @@ func (a *agent) withdraw(ctx context.Context, wishes map[discovery.Ref]wish, now
 			a.logger.Warn("deregistered, because its new state cannot be stored", "instance", ref.String())
 		}
 		return nil
-	}, func(discovery.Ref, error) {}) // each is reported already, and retried with its write
+	}, func(discovery.Ref, error) {}) // each was already reported, and is retried with its write
 }

@@ -54,7 +54,7 @@ func TestRejectedInstanceDelaysNoOther(t *testing.T) {
 			set(t, r, "a", "{name: db}")
 			eventually(t, s.fake, shown("db PASSING", "web PASSING"), 0)
 			wantProblem(t, r, remedy)
-			if st := r.Status(); st.Ready || fmt.Sprint(st.Rejected) != "[default/bad/h1-bad]" || len(st.Pending) > 0 || !strings.Contains(st.why(), remedy) {
+			if st := r.Status(); st.Ready || fmt.Sprint(st.Rejected) != "[default/bad/h1-bad]" || len(st.Pending) > 0 || !strings.Contains(st.notReadyReason(), remedy) {
 				t.Fatalf("status %+v", st)
 			}
 			reportTo(t, r, "web", discovery.StatusCritical)
@@ -110,7 +110,7 @@ func TestRevokedGrantMovesTheOthersToANewLease(t *testing.T) {
 	})
 }
 
-func TestFullStoreDeregistersWhatMustNotGetTraffic(t *testing.T) {
+func TestFullStoreDeregistersFailedOrDrainedInstances(t *testing.T) {
 	const service = "{name: web, ports: {http: 80}, checks: [{ttl: 1h, initial: passing}]}"
 	for name, c := range map[string]struct {
 		event         func(*testing.T, *Registrar)

@@ -18,7 +18,7 @@ import (
 
 const (
 	reportsSuffix = ".checks" // appended to the lease file's name
-	// reportGap is the least time between two writes that only move deadlines.
+	// reportGap is the minimum time between writes that only extend deadlines.
 	reportGap = time.Second
 	// reportRetry is the time between attempts to write the file after a failure.
 	reportRetry = 5 * time.Second
@@ -79,7 +79,7 @@ type reportFile struct {
 	host   string
 	opened time.Time
 	states func() map[probe.Key]probe.State
-	// changed is called when a write begins or ceases to fail.
+	// changed is called when writes start or stop failing.
 	changed func()
 	problem atomic.Pointer[string]
 
@@ -99,8 +99,8 @@ type reportFile struct {
 	}
 }
 
-// openReportFile loads the saved checks. It drops the healthy reports of another boot or host: the
-// service that sent them is not the one that runs here now.
+// openReportFile loads the saved checks. It drops healthy reports from another boot or host,
+// because they came from a different process of the service.
 func openReportFile(lease *leaseFile, log *slog.Logger, states func() map[probe.Key]probe.State, changed func()) *reportFile {
 	f := &reportFile{logger: log, host: lease.host, opened: time.Now(), states: states, changed: changed}
 	if lease.path != "" {
@@ -121,7 +121,7 @@ func (f *reportFile) resume(key probe.Key) (probe.State, bool) {
 	return c.state(), ok && time.Since(f.opened) < sourceGrace
 }
 
-// snapshot returns what the file should hold.
+// snapshot returns the checks to save.
 func (f *reportFile) snapshot() map[string]savedCheck {
 	checks := map[string]savedCheck{}
 	if time.Since(f.opened) < sourceGrace {
@@ -172,7 +172,8 @@ func (f *reportFile) writeLocked(checks map[string]savedCheck) {
 	if len(checks) > 0 {
 		err = f.table.Save(checks)
 	}
-	if len(checks) == 0 || err != nil { // an outdated file could revive a check that has failed since
+	// an outdated file could revive a check that has failed since
+	if len(checks) == 0 || err != nil {
 		if removeErr := os.Remove(f.table.Path); err == nil && !errors.Is(removeErr, fs.ErrNotExist) {
 			err = removeErr
 		}

@@ -45,7 +45,7 @@ func TestTTLDeadlineSurvivesRestarts(t *testing.T) {
 			pass(reportGap)
 			crash(t, r)
 			pass(downtime)
-			s.open(t, file, "").Abandon() // its source never spoke
+			s.open(t, file, "").Abandon() // its source never called Set
 			set(t, s.open(t, file, ""), "a", job)
 			throughout(t, s.fake, shown("job WARNING"), time.Second)
 			pass(time.Until(deadline) - 100*time.Millisecond)

@@ -5,14 +5,14 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// maxSharedServices bounds the services of a source that has several registrants. Nobody's services
-// are evicted, so a user who arrives at a full source needs room beyond maxServices.
+// maxSharedServices limits the services of a source that has several registrants. Services are
+// never evicted, so a new user of a full source needs room beyond maxServices.
 const maxSharedServices = 4 * maxServices
 
-// checkCount refuses more services than a source may ever have.
+// checkCount enforces the hard limits on the number of services in a source.
 func checkCount(source string, services []ServiceConfig) error {
 	if len(services) > maxSharedServices {
-		return invalid("%d services come from %s: at most %d are allowed of each user, and %d of all", len(services), source, maxServices, maxSharedServices)
+		return invalid("%d services come from %s: at most %d are allowed per user, and %d in total", len(services), source, maxServices, maxSharedServices)
 	}
 	counts := map[string]int{}
 	for i := range services {
@@ -26,7 +26,8 @@ func checkCount(source string, services []ServiceConfig) error {
 	return nil
 }
 
-// checkShares refuses a new service in a full source, unless its registrant stays within an equal share.
+// checkShares rejects a new service in a full source, unless its registrant stays within an equal
+// share.
 func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error {
 	if len(next) <= max(maxServices, len(old)) {
 		return nil

@@ -13,17 +13,20 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// sourceGrace is how long a restarted registrar keeps the instances of a source that has not called Set yet.
+// sourceGrace is how long a restarted registrar keeps the instances of a source that has not called
+// Set yet.
 const sourceGrace = time.Minute
 
 // ErrDuplicate means that another source has an instance of the same name and id.
 var ErrDuplicate = errors.New("already defined")
 
-// Set replaces the services of a source, such as "docker". If one of them is refused, nothing changes. When Set returns, the checks
-// run and Services lists them; the store follows in the background. Unchanged checks keep their state. The caller must not change
-// what the services point to afterwards.
+// Set replaces the services of a source, such as "docker". If any service is rejected, nothing
+// changes. When Set returns, the checks are running and Services lists the new services; the store
+// is updated in the background. Unchanged checks keep their state. The caller must not modify the
+// services' slices and maps afterwards.
 //
-// After a restart, the stored instances of a source stay untouched until its first Set, for a minute at most.
+// After a restart, the stored instances of a source are kept until its first Set, for at most a
+// minute.
 func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	if source == "" {
 		return invalid("the source has no name")
@@ -51,8 +54,8 @@ func (r *Registrar) Set(source string, services []ServiceConfig) error {
 		return err
 	}
 	r.defining.sources[source] = next
-	defer r.poke()
-	return r.redefine()
+	defer r.wakeAgent()
+	return r.rebuildDefinitions()
 }
 
 // Batch postpones the removal of instances until done is called. An instance that moves from one
@@ -67,8 +70,9 @@ func (r *Registrar) Batch() (done func()) {
 		defer r.defining.Unlock()
 		if r.defining.batches--; r.defining.batches == 0 {
 			clear(r.defining.leaving)
-			_ = r.redefine() // the calls that changed the definitions have returned its errors
-			r.poke()
+			// the calls that changed the definitions already returned any error
+			_ = r.rebuildDefinitions()
+			r.wakeAgent()
 		}
 	})
 }
@@ -83,9 +87,9 @@ func (r *Registrar) withLeaving(defs map[discovery.Ref]definition) map[discovery
 	return all
 }
 
-// HoldBack keeps services of the configuration and of other sources unregistered, because source has
-// a check for them that cannot run. reasons maps a service's ID, as Consul's service_id gives it, to
-// the cause and the remedy. It replaces the source's earlier reasons.
+// HoldBack keeps services of the configuration and of other sources unregistered, because source
+// has a check for them that cannot run. reasons maps a service's ID, as Consul's service_id gives
+// it, to the cause and the remedy. It replaces the source's earlier reasons.
 func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
 	r.defining.Lock()
 	defer r.defining.Unlock()
@@ -93,8 +97,8 @@ func (r *Registrar) HoldBack(source string, reasons map[string]string) error {
 		return nil
 	}
 	r.defining.holds[source] = maps.Clone(reasons)
-	defer r.poke()
-	return r.redefine()
+	defer r.wakeAgent()
+	return r.rebuildDefinitions()
 }
 
 // holdReason returns why an instance is held back, or "". The caller holds r.defining.
@@ -102,15 +106,15 @@ func (r *Registrar) holdReason(in *discovery.Instance) (reason string) {
 	for source, reasons := range r.defining.holds {
 		for id, text := range reasons {
 			if source != in.Source && (id == in.OriginalID || id == in.ID || discovery.LocalID(in.Node, id) == in.ID) {
-				reason = max(reason, text) // the same one at each call
+				reason = max(reason, text) // max makes the choice deterministic
 			}
 		}
 	}
 	return reason
 }
 
-// Vet returns the name under which Set would register a service, or why Set would refuse it. A source uses it to leave one bad
-// service out and keep the others.
+// Vet returns the name under which Set would register a service, or the error that Set would
+// return. A source can use it to skip one invalid service and keep the others.
 func (r *Registrar) Vet(source string, s ServiceConfig) (discovery.Ref, error) {
 	r.defining.Lock()
 	defer r.defining.Unlock()
@@ -126,7 +130,7 @@ func (r *Registrar) vet(source string, s *ServiceConfig) (discovery.Ref, error) 
 	if had && reflect.DeepEqual(old, *s) {
 		return ref, nil
 	}
-	d, err := cfg.definition(s, anyAddress)
+	d, err := cfg.definition(s, placeholderAddr)
 	if err == nil && s.Trust == TrustNone {
 		err = cfg.confine(s, d)
 	}
@@ -139,21 +143,21 @@ func (r *Registrar) vet(source string, s *ServiceConfig) (discovery.Ref, error) 
 	return ref, nil
 }
 
-// definitions returns what is to be registered. The map is never changed, only replaced.
+// definitions returns the current definitions. The map is immutable.
 func (r *Registrar) definitions() map[discovery.Ref]definition {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.defs
 }
 
-// redefine merges the configuration and the sources, and runs their checks. The configuration wins where a reload has made them
-// overlap. The caller holds r.defining.
-func (r *Registrar) redefine() error {
+// rebuildDefinitions merges the configuration and the sources, and updates the running checks. If a
+// reload has made them overlap, the configuration wins. The caller holds r.defining.
+func (r *Registrar) rebuildDefinitions() error {
 	cfg := r.Config()
 	defs := map[discovery.Ref]definition{}
 	var errs []error
 	add := func(source string, s ServiceConfig) {
-		d, err := r.located(&cfg, source, s)
+		d, err := r.defineService(&cfg, source, s)
 		if errs = append(errs, err); err == nil {
 			d.heldBack = r.holdReason(&d.instance)
 			defs[d.instance.Ref()] = d
@@ -183,18 +187,19 @@ func (r *Registrar) redefine() error {
 	return errors.Join(errs...)
 }
 
-// located defines a service with the addresses found so far. Until its address is known, only its ttl checks run.
-func (r *Registrar) located(cfg *Config, source string, s ServiceConfig) (definition, error) {
+// defineService returns the definition of s, using the addresses resolved so far. Until its address
+// is known, only its ttl checks run.
+func (r *Registrar) defineService(cfg *Config, source string, s ServiceConfig) (definition, error) {
 	known := true
 	d, err := cfg.definition(&s, func(spec string) (addr string, err error) {
 		if addr, known = r.defining.addrs[spec]; known {
 			return addr, nil
 		}
-		return anyAddress(spec)
+		return placeholderAddr(spec)
 	})
 	d.instance.Source, d.unresolved = source, !known
 	if old, ok := r.definitions()[d.instance.Ref()]; ok && !known && !old.unresolved {
-		old.spec = d.spec // it stays at its old address, and checked, until the new one is found
+		old.spec = d.spec // keep the old address and checks until the new address is resolved
 		return old, err
 	}
 	for id, c := range d.checks {
@@ -204,18 +209,19 @@ func (r *Registrar) located(cfg *Config, source string, s ServiceConfig) (defini
 	return d, err
 }
 
-// addressAge is how long an address that was found is used before it is looked up again.
+// addressAge is how long a resolved address is cached.
 const addressAge = 30 * time.Second
 
-// locate looks up the addresses that services need: an interface may get its address late, and may change it. Where a lookup fails,
-// the last address stays. It belongs to the agent's goroutine.
-func (r *Registrar) locate() error {
+// resolveAddrs resolves the addresses that services need. It is called repeatedly, because an
+// interface may get its address late or change it. If a lookup fails, the previous address is kept.
+// Only the agent's goroutine may call it.
+func (r *Registrar) resolveAddrs() error {
 	if time.Since(r.resolvedAt) > addressAge {
 		r.resolvedAt, r.resolved = time.Now(), map[string]string{}
 	}
 	needed := map[string]bool{}
 	for _, d := range r.definitions() {
-		if isSpec(d.spec) {
+		if isAddrSpec(d.spec) {
 			needed[d.spec] = true
 		}
 	}
@@ -230,7 +236,7 @@ func (r *Registrar) locate() error {
 			r.defining.Lock()
 			if r.defining.addrs[spec] != addr {
 				r.defining.addrs[spec] = addr
-				err = r.redefine()
+				err = r.rebuildDefinitions()
 			}
 			r.defining.Unlock()
 		}
@@ -239,22 +245,22 @@ func (r *Registrar) locate() error {
 	return errors.Join(errs...)
 }
 
-// nodeAddr returns this host's address. It belongs to the agent's goroutine.
+// nodeAddr returns this host's address. Only the agent's goroutine may call it.
 func (r *Registrar) nodeAddr() (string, error) {
 	spec := r.Config().Node.Addr
-	if !isSpec(spec) {
+	if !isAddrSpec(spec) {
 		return spec, nil
 	}
 	return r.resolver.resolve(spec)
 }
 
-// wishes returns what should be stored now. It belongs to the agent's goroutine.
-func (r *Registrar) wishes(draining bool) map[discovery.Ref]wish {
-	r.defining.Lock() // definitions and the checks' states must belong together
+// desiredRecords returns the current desired state. Only the agent's goroutine may call it.
+func (r *Registrar) desiredRecords(draining bool) map[discovery.Ref]desiredRecord {
+	r.defining.Lock() // keeps the definitions consistent with the check states
 	defer r.defining.Unlock()
 	a, defs, states := r.agent, r.withLeaving(r.definitions()), r.runner.States()
 	maps.DeleteFunc(a.adopted, func(ref discovery.Ref, _ bool) bool { return a.stored[ref].outdated(defs[ref], states) })
-	out := desire(defs, states, a.adopted, a.tallies, draining, a.epoch, time.Now())
+	out := computeDesired(defs, states, a.adopted, a.trackers, draining, a.epoch, time.Now())
 	for ref, h := range a.stored {
 		if w := out[ref]; w.undecided {
 			out[ref] = w.overAdopted(h, a.rebooted)
@@ -264,7 +270,7 @@ func (r *Registrar) wishes(draining bool) map[discovery.Ref]wish {
 		}
 		in, err := discovery.DecodeInstance(ref, []byte(h.encoded))
 		in.State = discovery.StateDraining // written only by a drain
-		out[ref] = wish{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
+		out[ref] = desiredRecord{instance: in, health: h.health, pending: err != nil || !draining || h.state == discovery.StateStarting}
 	}
 	return out
 }
@@ -279,6 +285,6 @@ func (r *Registrar) Awaits(source string) bool {
 
 // awaits is Awaits for a caller that holds r.defining.
 func (r *Registrar) awaits(source string) bool {
-	_, spoken := r.defining.sources[source]
-	return source != "" && !spoken && time.Since(r.opened) < sourceGrace
+	_, hasSet := r.defining.sources[source]
+	return source != "" && !hasSet && time.Since(r.opened) < sourceGrace
 }

@@ -32,7 +32,7 @@ func set(t *testing.T, r *Registrar, source, text string) {
 	}
 }
 
-// shown is the store's view of services of h1, each given as "web PASSING".
+// shown returns the expected view of the store for services of h1, each given as "web PASSING".
 func shown(all ...string) string {
 	for i, s := range all {
 		all[i] = "default/" + strings.Fields(s)[0] + "/h1-" + s
@@ -40,7 +40,7 @@ func shown(all ...string) string {
 	return fmt.Sprint(all)
 }
 
-// throughout fails if the store shows anything else within d.
+// throughout fails the test unless the store shows want for all of d.
 func throughout(t *testing.T, f *fake, want string, d time.Duration) {
 	t.Helper()
 	for range d / (50 * time.Millisecond) {
@@ -71,7 +71,7 @@ func TestEachSourceChangesOnlyItsOwnInstances(t *testing.T) {
 	})
 }
 
-func TestARestartChangesNothingUntilSourcesAndChecksHaveSpoken(t *testing.T) {
+func TestRestartChangesNothingUntilSourcesAndChecksReport(t *testing.T) {
 	const late = `{name: ill, checks: [{tcp: "10.0.0.1:81", initial: passing, interval: 1s}]},
 		{name: job, checks: [{ttl: 1m, initial: passing}]}, {name: proxy, checks: [{alias: web}]}, {name: web, checks: [{tcp: "10.0.0.1:80"}]}`
 	synctest.Test(t, func(t *testing.T) {
@@ -135,7 +135,7 @@ func TestALongFailureDeregistersUntilRecoveryAndAnAliasFollows(t *testing.T) {
 	})
 }
 
-func TestTrapAFlapIsDampedAndRewritesNoSibling(t *testing.T) {
+func TestFlapIsDampedAndRewritesNoSibling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake()
 		r := start(t, f, &checks{}, config(t, bareConfig))
@@ -178,7 +178,7 @@ func TestAnUntrustedCheckReachesOnlyItsOwnInstance(t *testing.T) {
 			{far, `tcp: "127.0.0.1:80"`, TrustLocal},
 			{far, `http: "http://:80/"`, TrustLocal},
 			{"", `http: /up, tls: {ca: ca.pem}`, TrustLocal},
-			{"169.254.7.7", `http: /up`, TrustLocal}, // Vet dials nothing
+			{"169.254.7.7", `http: /up`, TrustLocal}, // Vet does not connect to the address
 			{"", `exec: ["true"]`, TrustRoot},
 		} {
 			s := services(t, fmt.Sprintf("{name: web, addr: %q, ports: {http: 80}, checks: [{%s}]}", c.addr, c.check))[0]

@@ -13,20 +13,21 @@ import (
 type Status struct {
 	// Lease is 0 if none is held.
 	Lease int64 `json:"lease"`
-	// Registered are the instances that were given traffic, Pending those waiting for their first pass
-	// or an address, and Blocked those that another registrar holds.
+	// Registered lists the instances that were put into traffic, Pending those waiting for their
+	// first pass or an address, and Blocked those that another registrar holds.
 	Registered []string `json:"registered"`
 	Pending    []string `json:"pending"`
 	Blocked    []string `json:"blocked"`
-	// Rejected are the instances whose last write the store refused. Problems has the causes.
+	// Rejected lists the instances whose last write the store rejected. Problems gives the causes.
 	Rejected []string `json:"rejected,omitempty"`
 	Draining bool     `json:"draining"`
-	// Ready reports that all instances are registered and pass or warn, and that all state is saved.
+	// Ready reports that all instances are registered and pass or warn, and that all state is
+	// saved.
 	Ready bool `json:"ready"`
 	// Error is the last error that stopped all writes, empty if there is none.
 	Error string `json:"error,omitempty"`
-	// Problems describes each rejected instance, state file that is damaged or cannot be written, and
-	// cloned host, with the remedy.
+	// Problems describes each rejected instance, state file that is damaged or cannot be written,
+	// and cloned host, with the remedy.
 	Problems []string `json:"problems,omitempty"`
 }
 
@@ -43,15 +44,15 @@ func (r *Registrar) Status() Status {
 }
 
 // publish updates the status from the agent's state, and wakes Drain if drained is set.
-func (r *Registrar) publish(drained bool, rerr error) {
+func (r *Registrar) publish(drained bool, resolveErr error) {
 	a := r.agent
-	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(rerr, a.lastErr))}
+	s := Status{Lease: a.lease, Registered: []string{}, Blocked: []string{}, Error: errorText(errors.Join(resolveErr, a.lastErr))}
 	for ref, h := range a.stored {
 		if h.state != discovery.StateStarting {
 			s.Registered = append(s.Registered, ref.String())
 		}
 	}
-	for ref, offered := range a.refused {
+	for ref, offered := range a.conflicts {
 		if offered != discovery.StateStarting {
 			s.Blocked = append(s.Blocked, ref.String())
 		}
@@ -77,9 +78,9 @@ func (r *Registrar) publish(drained bool, rerr error) {
 			s.Problems = append(s.Problems, fmt.Sprintf("%s is held back: %s", ref, d.heldBack))
 		}
 		h, ok := a.stored[ref]
-		offered, refused := a.refused[ref]
-		t := a.tallies[ref]
-		unreported := a.rebooted && t != nil && !t.opened && h.health != nil && !h.health.Status.Serving()
+		offered, refused := a.conflicts[ref]
+		t := a.trackers[ref]
+		unreported := a.rebooted && t != nil && !t.passedOnce && h.health != nil && !h.health.Status.Serving()
 		if !ok && !refused && a.rejected[ref] == nil || unreported || h.state == discovery.StateStarting || offered == discovery.StateStarting {
 			s.Pending = append(s.Pending, ref.String())
 		}

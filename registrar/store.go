@@ -8,37 +8,38 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Store is what a Registrar needs of the store: one lease, and registrations under it. Calls end with ctx. A lease that
-// is gone gives sdk.ErrLeaseNotFound. One that is a [MemberLister], too, spares a registrar beside a member from
-// registering a loopback address.
+// Store is the Registrar's interface to the cluster: one lease and the registrations under it.
+// Methods must return when ctx is done, and report an expired or revoked lease as
+// sdk.ErrLeaseNotFound. If a Store also implements [MemberLister], a registrar on the same host as
+// a member can avoid registering a loopback address.
 type Store interface {
 	Grant(ctx context.Context, ttl time.Duration) (sdk.Lease, error)
 	KeepAlive(ctx context.Context, lease int64) (sdk.Lease, error)
 	// Keys lists the keys that the lease holds.
 	Keys(ctx context.Context, lease int64) ([]string, error)
 	Revoke(ctx context.Context, lease int64) error
-	// The rest is as discovery.Registry has it.
+	// The remaining methods behave like those of discovery.Registry.
 	Register(ctx context.Context, lease int64, regs ...discovery.Registration) error
 	SetHealth(ctx context.Context, lease int64, health map[discovery.Ref]discovery.Health) error
 	Deregister(ctx context.Context, lease int64, refs ...discovery.Ref) error
 	Fetch(ctx context.Context, refs ...discovery.Ref) (map[discovery.Ref]discovery.Record, error)
 }
 
-// MemberLister is what a Store may be besides, as that of [NewStore] is.
+// MemberLister is an optional interface of a [Store]. The result of [NewStore] implements it.
 type MemberLister interface {
-	// Members lists the URLs under which the cluster's members say that they are reached, by clients and by each other.
+	// Members returns the client and peer URLs that the cluster's members advertise.
 	Members(ctx context.Context) ([]string, error)
 }
 
-// members asks a store that can tell. Of others nothing is known.
-func members(ctx context.Context, s Store) ([]string, error) {
+// memberURLs returns the members' URLs, or nil if s is not a MemberLister.
+func memberURLs(ctx context.Context, s Store) ([]string, error) {
 	if lister, ok := s.(MemberLister); ok {
 		return lister.Members(ctx)
 	}
 	return nil, nil
 }
 
-// NewStore makes a Store of a client. The client is not closed by the registrar.
+// NewStore returns a Store that uses c. The registrar does not close c.
 func NewStore(c *sdk.Client) Store {
 	return clientStore{discovery.NewRegistry(discovery.RegistryConfig{Store: c}), c}
 }

@@ -14,24 +14,27 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// Trust says what the checks of a service may do.
+// Trust limits the targets and kinds of a service's checks.
 type Trust uint8
 
 // The levels of trust. The services of a Config have at least TrustLocal.
 const (
-	// TrustNone is for services from an API or a label. Their checks may only reach the instance's own addresses, and read no files.
+	// TrustNone is for services from an API or a label. Their checks may connect only to the
+	// instance's own addresses, and may not read files.
 	TrustNone Trust = iota
 	// TrustLocal is for services from local files and flags. Their checks may reach any address.
 	TrustLocal
-	// TrustRoot is for services from files that only root can change. Their checks may also run commands.
+	// TrustRoot is for services from files that only root can change. Their checks may also run
+	// commands.
 	TrustRoot
 )
 
-// ErrForbidden means that a check does more than its service's Trust allows.
+// ErrForbidden means that a check exceeds its service's Trust.
 var ErrForbidden = errors.New("not allowed")
 
-// refuseExec comes before all other validation, so that a command is refused as such whatever else is wrong.
-func refuseExec(s *ServiceConfig) error {
+// rejectExec rejects command checks without TrustRoot. It runs before all other validation, so that
+// this error takes precedence.
+func rejectExec(s *ServiceConfig) error {
 	k := slices.IndexFunc(s.Checks, func(c CheckConfig) bool { return c.Exec != nil })
 	if k < 0 || s.Trust == TrustRoot {
 		return nil
@@ -42,7 +45,7 @@ func refuseExec(s *ServiceConfig) error {
 // maxChecks bounds the checks of a service from an API or a label.
 const maxChecks = 32
 
-// confine refuses the checks that a service with TrustNone may not have. d is its definition.
+// confine rejects the checks that a service with TrustNone may not have. d is its definition.
 func (c *Config) confine(s *ServiceConfig, d definition) error {
 	if len(s.Checks) > maxChecks {
 		return fmt.Errorf("checks: has %d entries: use at most %d", len(s.Checks), maxChecks)
@@ -52,11 +55,11 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 		if t := given.TLS; t != nil && t.CA+t.Cert+t.Key != "" {
 			return fmt.Errorf("checks[%d]: tls: %w: only a local file may name certificate files", k, ErrForbidden)
 		}
-		host := namedHost(given, d.checks[id])
+		host := explicitHost(given, d.checks[id])
 		if given.HTTP+given.TCP+given.UDP+given.GRPC != "" && net.ParseIP(cmp.Or(host, s.Addr)).IsLinkLocalUnicast() {
 			return fmt.Errorf("checks[%d]: %w: only a check from a local file may reach a link-local address", k, ErrForbidden)
 		}
-		if host == "" || sameHost(host, s.Addr) || (isSpec(s.Addr) || c.thisHost(s.Addr)) && c.thisHost(host) {
+		if host == "" || sameHost(host, s.Addr) || (isAddrSpec(s.Addr) || c.isLocalHost(s.Addr)) && c.isLocalHost(host) {
 			continue
 		}
 		return fmt.Errorf("checks[%d]: %w: %s is not an address of this instance: check its own address, or define the service in a local file",
@@ -65,8 +68,9 @@ func (c *Config) confine(s *ServiceConfig, d definition) error {
 	return nil
 }
 
-// namedHost is the host that a check spells out. It is empty for a path or the name of a port, which mean the instance's own address.
-func namedHost(given CheckConfig, ch discovery.Check) string {
+// explicitHost returns the host in a check's target. It returns "" for a path or a port name, which
+// refer to the instance's own address.
+func explicitHost(given CheckConfig, ch discovery.Check) string {
 	if given.HTTP != "" && given.HTTP[0] != '/' {
 		if u, err := url.Parse(ch.Target); err == nil && u.Hostname() != "" {
 			return u.Hostname()
@@ -83,8 +87,9 @@ func sameHost(a, b string) bool {
 	return strings.EqualFold(a, b) || ip != nil && ip.Equal(net.ParseIP(b))
 }
 
-// thisHost reports whether an address or a name is this host's. It resolves no names, since their owners could change the answer.
-func (c *Config) thisHost(host string) bool {
+// isLocalHost reports whether an address or name refers to this host. It does not resolve names,
+// because their owners could change the result later.
+func (c *Config) isLocalHost(host string) bool {
 	if name, _ := os.Hostname(); sameHost(host, "localhost") || sameHost(host, name) || sameHost(host, c.Node.Addr) {
 		return true
 	}
@@ -92,6 +97,6 @@ func (c *Config) thisHost(host string) bool {
 	if err != nil {
 		return false
 	}
-	own, _ := systemAddrs("") // without the list, the check is refused
+	own, _ := systemAddrs("") // on error the check is rejected
 	return ip.IsUnspecified() || slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr().Unmap() == ip.Unmap() })
 }

@@ -23,8 +23,8 @@ func testZone(t testing.TB) *Zone {
 	return z
 }
 
-// TestZoneFiles runs testdata/zones: "snapshot" gives the registrations, "ask" the questions,
-// answered as zone-file lines.
+// TestZoneFiles runs the scripts in testdata/zones. "snapshot" sets the registrations, and "ask"
+// prints answers in zone file format.
 func TestZoneFiles(t *testing.T) {
 	datadriven.Walk(t, "testdata/zones", func(t *testing.T, path string) {
 		z := testZone(t)
@@ -188,7 +188,7 @@ func parseSnapshot(rev int64, text string) (*catalog.Snapshot, error) {
 	return snap, nil
 }
 
-// matrix is names and whether each exists, in the snapshot of TestTrapNXDOMAINForAnExistingName.
+// matrix records whether each name exists in the snapshot of TestExistingNamesNeverGetNXDOMAIN.
 var matrix = map[string]bool{
 	"@": true, "svc": true, "dns": true, "ns.dns": true, "dns-version": true, "node": true, "service": true,
 	"web.svc": true, "web.default.svc": true, "api.prod.svc": true,
@@ -196,7 +196,7 @@ var matrix = map[string]bool{
 	"_tcp.web.svc": true, "_tcp.web.default.svc": true, "_http._tcp.web.svc": true, "_http._tcp.web.default.svc": true,
 	"a.web.default.svc": true, "ill.svc": true, "ill.default.svc": true, "bare.svc": true,
 
-	// Tags and localities, also of who is ill, alone and with a port before them.
+	// Tags and localities, including those of unhealthy instances, with and without a port.
 	"tag.web.svc": true, "v2.tag.web.svc": true, "v2.tag.web.default.svc": true, "_tcp.v2.tag.web.svc": true, "_http._tcp.v2.tag.web.svc": true,
 	"zone.web.svc": true, "eu-1.zone.web.svc": true, "v2.tag.eu-1.zone.web.svc": true, "tag.eu-1.zone.web.svc": true, "old.tag.ill.svc": true,
 	"v3.tag.web.svc": false, "us-1.zone.web.svc": false, "v2.tag.us-1.zone.web.svc": false, "tag.ill2.svc": false, "zone.ill.svc": false,
@@ -204,7 +204,7 @@ var matrix = map[string]bool{
 
 	"h1.node": true, "h2.node": false, "x.h1.node": false,
 
-	// Other names of services.
+	// Service aliases.
 	"db": true, "_tcp.db": true, "_http._tcp.db": true, "v2.tag.db": true, "deep.er.name": true, "er.name": true, "name": true,
 	"x.db": false, "x.er.name": false, "_tcp.er.name": false, "v3.tag.db": false,
 
@@ -217,7 +217,7 @@ var matrix = map[string]bool{
 	"_tcp": true, "_udp": true, "_http._tcp": true, "_dns-sd._udp": true, "_services._dns-sd._udp": true, "b._dns-sd._udp": true, "lb._dns-sd._udp": true,
 	"_grpc._tcp": false, "_sctp": false, "x._dns-sd._udp": false, "a._http._tcp": false,
 
-	// As Consul's clients ask.
+	// Consul's forms.
 	"web.service": true, "v2.web.service": true, "_web._tcp.service": true, "_web._v2.service": true, "_tcp.service": true,
 	"_web._tcp.svc": true, "_web._v2.svc": true, "_tcp.svc": true,
 	"v3.web.service": false, "_web._v3.service": false, "_nope._tcp.service": false, "x.v2.web.service": false, "_web._tcp.x.service": false, "nope.service": false,
@@ -230,8 +230,8 @@ var matrix = map[string]bool{
 	"_http._tcp._x.web.svc": false, ".svc": false, "_._tcp.bare.svc": false, "_": false, "._tcp": false, "tag": false, "x.tag": false,
 }
 
-// TestTrapNXDOMAINForAnExistingName: musl gives up on a name if one of its types is denied.
-func TestTrapNXDOMAINForAnExistingName(t *testing.T) {
+// musl gives up on a name if the query for any of its types returns NXDOMAIN.
+func TestExistingNamesNeverGetNXDOMAIN(t *testing.T) {
 	z := testZone(t)
 	snap, err := parseSnapshot(3, `
 inst default/web/a 10.0.0.1:80/http tag=v2 zone=EU-1 node=h1
@@ -292,7 +292,7 @@ inst default/web/c [2001:db8::1]:80/http [2001:db8::1]:81/admin`)
 	}
 }
 
-func TestAnswerHoldsUntilSomethingItWasMadeFromChanges(t *testing.T) {
+func TestBasisHoldsUntilDependencyChanges(t *testing.T) {
 	z := testZone(t)
 	base := "inst default/web/a 10.0.0.1:80/http\ninst default/other/a 10.0.0.2:80/http\n"
 	snap, err := parseSnapshot(1, base)
@@ -315,7 +315,7 @@ func TestAnswerHoldsUntilSomethingItWasMadeFromChanges(t *testing.T) {
 		{"a.web.default.svc", dns.TypeA, policyOf("default", "web"), false},
 		{"nope.svc", dns.TypeA, policyOf("default", "other"), true},
 		{"nope.svc", dns.TypeA, policyOf("default", "nope"), false},
-		{"nope.svc", dns.TypeA, policyOf("nope", "x"), false}, // now a name with names below it
+		{"nope.svc", dns.TypeA, policyOf("nope", "x"), false}, // becomes an empty non-terminal
 		{"@", dns.TypeNS, policyOf("default", "web"), true},
 	} {
 		a := z.Build(snap, Question{Name: absolute(z, c.name), Type: c.qtype})
@@ -355,7 +355,7 @@ func TestHostNamesAreChosenBySeed(t *testing.T) {
 	}
 }
 
-func TestZonesThatCanNotBeServedAreRefused(t *testing.T) {
+func TestInvalidZonesAreRejected(t *testing.T) {
 	for _, zone := range []string{".", "a..b.", "-x.", "x-.", strings.Repeat("x", 64), "x_y!.", strings.Repeat("abcdefgh.", 30)} {
 		if _, err := NewZone(Config{Zone: zone}); err == nil {
 			t.Errorf("zone %q was accepted", zone)

@@ -11,7 +11,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-func TestAtEveryLimitGlueGoesFirstInWholeSetsAndLostRecordsTruncate(t *testing.T) {
+func TestPackDropsGlueSetsBeforeTruncating(t *testing.T) {
 	z := testZone(t)
 	snap, err := parseSnapshot(77, `
 inst default/web/a 10.0.0.1:80/http [2001:db8::1]:81/admin
@@ -75,7 +75,7 @@ func TestLongMetadataIsSplitOrLeftOut(t *testing.T) {
 	}
 }
 
-func TestByDefaultOnlyListsOverTCPAreWhole(t *testing.T) {
+func TestByDefaultOnlyTCPListsAreUnsampled(t *testing.T) {
 	z, err := NewZone(Config{Addrs: []netip.Addr{netip.MustParseAddr("::ffff:192.0.2.53")}})
 	if err != nil {
 		t.Fatal(err)

@@ -7,13 +7,14 @@ import (
 	"testing"
 )
 
-func TestDrawNeverRepeatsAndGivesWhatIsAskedFor(t *testing.T) {
+func TestDrawReturnsRequestedNumberOfDistinctRecords(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	for range 500 {
 		n := 1 + rnd.IntN(60)
 		weights := make([]uint32, n)
 		for i := range weights {
-			weights[i] = uint32(rnd.IntN(4) * rnd.IntN(30000)) // zeros and giants
+			// include zero and very large weights
+			weights[i] = uint32(rnd.IntN(4) * rnd.IntN(30000))
 		}
 		if rnd.IntN(3) == 0 {
 			weights = nil
@@ -58,8 +59,8 @@ func TestEarlierTiersAreExhaustedFirst(t *testing.T) {
 	}
 }
 
-// TestFirstDrawFollowsWeights checks frequencies against expectation within six standard
-// deviations; the seed is fixed, so it can't fail now and then.
+// TestFirstDrawFollowsWeights checks that frequencies are within six standard deviations. The seed
+// is fixed, so the test is not flaky.
 func TestFirstDrawFollowsWeights(t *testing.T) {
 	const draws = 60000
 	for _, weights := range [][]uint32{nil, {10, 10, 10, 10, 10}, {1, 2, 3, 4, 90}} {
@@ -85,9 +86,9 @@ func TestFirstDrawFollowsWeights(t *testing.T) {
 	}
 }
 
-// TestSecondDrawIsProportionalAmongWhatIsLeft holds guessing with rejection, and the
-// fallback, to the exact chance of the pair (giant, small).
-func TestSecondDrawIsProportionalAmongWhatIsLeft(t *testing.T) {
+// TestSecondDrawFollowsRemainingWeights compares rejection sampling and its fallback with the exact
+// probability of drawing a very large and then a small weight.
+func TestSecondDrawFollowsRemainingWeights(t *testing.T) {
 	const draws = 40000
 	weights := []uint32{60000, 1, 3, 4}
 	s := NewSampler(4, 2, weights, nil)
@@ -137,7 +138,7 @@ func TestWeightsCountWithinALaterTierAndZerosComeLast(t *testing.T) {
 		}
 	}
 	if got := NewSampler(3, 1, []uint32{0, 0, 1}, []int{2, 3}).Draw(nil, 1, rnd); got[0] == 2 {
-		t.Error("a tier without weights is passed over")
+		t.Error("a tier without weights was skipped")
 	}
 	if second[2]+second[3] != 2000 || second[2] < 400 || second[2] > 600 {
 		t.Errorf("second were %v, want about 500 and 1500", second)

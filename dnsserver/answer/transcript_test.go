@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// world is all that answers are made from, after a step.
+// world holds all inputs of an answer after one step.
 type world struct {
 	step   string
 	snap   *catalog.Snapshot
@@ -31,8 +31,9 @@ func (w world) ask(z *Zone, q Question) *Answer {
 	return z.BuildReverse(w.snap, q)
 }
 
-// A step "TYPE NAME…" asks; TYPE/tcp asks for the whole list. At the end, all of a file's questions are asked in all of its states.
-func TestQuestionsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
+// The step "TYPE NAME…" sends a question; TYPE/tcp requests the whole list. Finally, every question
+// in a file is checked against every state in it.
+func TestTranscripts(t *testing.T) {
 	z, err := NewZone(Config{Zone: "z", TTL: 6, NegativeTTL: 4, MaxAnswers: 2, MaxSRV: 3})
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +82,8 @@ func TestQuestionsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
 	})
 }
 
-// checkBasis wants an answer to hold where it was made, and in no later state that would give another.
+// checkBasis checks that a Basis holds in its own state, and in no later state whose answer
+// differs.
 func checkBasis(t *testing.T, z *Zone, q Question, worlds []world) {
 	answers, texts := make([]*Answer, len(worlds)), make([]string, len(worlds))
 	for i, w := range worlds {
@@ -99,7 +101,8 @@ func checkBasis(t *testing.T, z *Zone, q Question, worlds []world) {
 	}
 }
 
-// brief is all of an answer in one line, without the serial of a denial. Glue stands in brackets.
+// brief formats an answer as one line, with glue in brackets and without the SOA serial of a
+// negative answer.
 func brief(q Question, a *Answer) string {
 	if a == nil {
 		return "not ours"

@@ -25,7 +25,7 @@ type upstream struct {
 	say   func(m *dns.Msg, tcp bool)
 }
 
-func (u *upstream) saying(say func(m *dns.Msg, tcp bool)) {
+func (u *upstream) setHandler(say func(m *dns.Msg, tcp bool)) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.say = say
@@ -85,7 +85,7 @@ func question(name string, qtype uint16) Question {
 	return Question{Name: string(wire[:end]), Type: qtype}
 }
 
-// message puts a reply behind its question, as a server would.
+// message returns the DNS message that a server would build from a question and its reply.
 func message(t testing.TB, q Question, r *Reply, now time.Time) *dns.Msg {
 	t.Helper()
 	wire := make([]byte, headerSize)
@@ -120,14 +120,14 @@ func denied(m *dns.Msg, _ bool) {
 	m.Ns = []dns.RR{record("example. 3600 SOA ns.example. me.example. 1 2 3 4 3600")}
 }
 
-func TestAnAnswerIsRememberedForItsTTLAndAges(t *testing.T) {
+func TestAnswerIsCachedWithDecreasingTTL(t *testing.T) {
 	u := startUpstream(t, found)
 	f := open(t, u)
 	now := time.Now()
 	f.now = func() time.Time { return now }
 	q := question("www.example.", dns.TypeA)
 	if f.Known(q) != nil {
-		t.Fatal("known before it was asked for")
+		t.Fatal("cached before the first query")
 	}
 	f.Ask(q)
 	now = now.Add(150 * time.Second)
@@ -139,12 +139,13 @@ func TestAnAnswerIsRememberedForItsTTLAndAges(t *testing.T) {
 		t.Errorf("the upstream was asked %d times, want once", n)
 	}
 	if now = now.Add(50 * time.Second); f.Known(q) != nil {
-		t.Error("still known when a TTL has passed")
+		t.Error("still cached after its TTL")
 	}
 }
 
-// CoreDNS's serve_stale kept a denial for ever while it was asked for: coredns#3586.
-func TestTrapServeStaleKeepsNXDOMAINForEver(t *testing.T) {
+// An expired negative answer must not be served. CoreDNS's serve_stale kept one for as long as it
+// was queried (coredns#3586).
+func TestNegativeAnswersAreNeverServedStale(t *testing.T) {
 	u := startUpstream(t, denied)
 	f := open(t, u)
 	now := time.Now()
@@ -154,26 +155,26 @@ func TestTrapServeStaleKeepsNXDOMAINForEver(t *testing.T) {
 		t.Fatalf("rcode %d", r.Rcode)
 	}
 	down := func(m *dns.Msg, _ bool) { m.Rcode = dns.RcodeServerFailure }
-	u.saying(down)
+	u.setHandler(down)
 	if now = now.Add(maxNegative); f.Ask(q).Rcode != dns.RcodeServerFailure {
 		t.Error("a denial outlived its TTL")
 	}
-	u.saying(found)
+	u.setHandler(found)
 	if now = now.Add(failureTTL); f.Ask(q).Answers != 2 {
 		t.Error("a new name stays hidden")
 	}
-	u.saying(down)
+	u.setHandler(down)
 	now = now.Add(time.Hour)
 	r := f.Ask(q)
 	if m := message(t, q, r, now); !r.Stale || len(m.Answer) != 2 || m.Answer[0].Header().Ttl != 30 {
 		t.Errorf("addresses aren't served beyond their TTL: %v", m)
 	}
 	if now = now.Add(maxStale); f.Ask(q).Rcode != dns.RcodeServerFailure {
-		t.Error("a stale answer has no end")
+		t.Error("a stale answer never expires")
 	}
 }
 
-func TestTheNextUpstreamIsAskedWhenOneFails(t *testing.T) {
+func TestFailoverToNextUpstream(t *testing.T) {
 	bad := startUpstream(t, func(m *dns.Msg, _ bool) { m.Rcode = dns.RcodeRefused })
 	good := startUpstream(t, found)
 	f := open(t, bad, good)
@@ -187,7 +188,7 @@ func TestTheNextUpstreamIsAskedWhenOneFails(t *testing.T) {
 	}
 }
 
-func TestWhatIsCutShortIsAskedForOverTCP(t *testing.T) {
+func TestTruncatedReplyIsRetriedOverTCP(t *testing.T) {
 	f := open(t, startUpstream(t, func(m *dns.Msg, tcp bool) {
 		if found(m, tcp); !tcp {
 			m.Truncated, m.Answer = true, nil
@@ -198,7 +199,7 @@ func TestWhatIsCutShortIsAskedForOverTCP(t *testing.T) {
 	}
 }
 
-func TestSpecialNamesAreNotAskedAbout(t *testing.T) {
+func TestSpecialNamesAreNotForwarded(t *testing.T) {
 	u := startUpstream(t, found)
 	f := open(t, u)
 	for name, want := range map[string]string{"localhost.": "127.0.0.1", "x.localhost.": "127.0.0.1", "x.onion.": "", "invalid.": ""} {
@@ -244,7 +245,7 @@ func FuzzAnyUpstreamAnswer(f *testing.F) {
 	})
 }
 
-func TestWhatAnswersAnotherQuestionIsPassedOver(t *testing.T) {
+func TestMismatchedResponsesAreIgnored(t *testing.T) {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -293,7 +294,7 @@ func TestWhatAnswersAnotherQuestionIsPassedOver(t *testing.T) {
 	}
 }
 
-func TestAnAnswerFromBeforeIsGivenBeforeUpstreamsHaveTakenTheirTime(t *testing.T) {
+func TestStaleAnswerIsServedBeforeUpstreamTimeout(t *testing.T) {
 	u := startUpstream(t, found)
 	f := open(t, u)
 	var later atomic.Int64
@@ -303,17 +304,17 @@ func TestAnAnswerFromBeforeIsGivenBeforeUpstreamsHaveTakenTheirTime(t *testing.T
 	f.Ask(q)
 	later.Store(int64(time.Hour))
 	answering := make(chan struct{})
-	u.saying(func(m *dns.Msg, tcp bool) { <-answering; found(m, tcp) })
+	u.setHandler(func(m *dns.Msg, tcp bool) { <-answering; found(m, tcp) })
 	if r := f.Ask(q); !r.Stale || r.Answers != 2 {
-		t.Errorf("while the upstream takes its time: %+v", r)
+		t.Errorf("while the upstream is slow: %+v", r)
 	}
 	if r := f.Known(q); r == nil || !r.Stale {
-		t.Errorf("the next who asks waits again: %+v", r)
+		t.Errorf("the next client had to wait again: %+v", r)
 	}
 	close(answering)
 	for deadline := time.Now().Add(10 * time.Second); f.Known(q).Stale; <-time.After(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("what the upstream says in the end is lost")
+			t.Fatal("the upstream's late reply was not cached")
 		}
 	}
 }

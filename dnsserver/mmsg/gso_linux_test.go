@@ -8,8 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Replies of one length to one client are one message, whatever becomes of it.
-func TestRepliesOfOneLengthTravelTogether(t *testing.T) {
+// Replies of equal length to one client are queued as one message, whether or not sending it
+// succeeds.
+func TestEqualLengthRepliesAreCoalesced(t *testing.T) {
 	for listens, second := range map[string]string{"127.0.0.1:0": "127.0.0.1", "0.0.0.0:0": "127.0.0.2", "[::]:0": "127.0.0.2"} {
 		for _, refused := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s refused %v", listens, refused), func(t *testing.T) {
@@ -30,7 +31,7 @@ func TestRepliesOfOneLengthTravelTogether(t *testing.T) {
 				if n, err := b.Recv(); n != 2*each || err != nil {
 					t.Fatal(n, err)
 				}
-				lengths := [each]int{9, 9, 9, 5, 9, 10} // trains of four, one and one
+				lengths := [each]int{9, 9, 9, 5, 9, 10} // messages of four, one and one replies
 				for i := range 2 * each {
 					b.Queue(i, copy(b.Out(), strings.Repeat(string(b.Packet(i)), lengths[i%each])))
 				}
@@ -40,7 +41,8 @@ func TestRepliesOfOneLengthTravelTogether(t *testing.T) {
 				if refused {
 					for m := range b.queued {
 						if h := &b.sendHdrs[m].hdr; b.queued[m].length > 1 {
-							h.Name, h.Namelen = nil, unix.SizeofSockaddrInet6 // nobody to send it to
+							// an invalid destination makes the send fail
+							h.Name, h.Namelen = nil, unix.SizeofSockaddrInet6
 						}
 					}
 				}

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func TestOnlyAFileThatRootAloneControlsIsTrusted(t *testing.T) {
+func TestOnlyRootControlledFilesAreTrusted(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("changing owners needs root")
 	}
@@ -32,7 +32,7 @@ func TestOnlyAFileThatRootAloneControlsIsTrusted(t *testing.T) {
 	}
 }
 
-func TestACommandGetsNoShellNoPasswordAndBoundedRoom(t *testing.T) {
+func TestRunHasNoShellNoPasswordAndBoundedOutput(t *testing.T) {
 	t.Setenv("MUSTER_PASSWORD", "secret")
 	t.Setenv("MUSTERCTL_PASSWORD", "secret")
 	if out, err := Run(t.Context(), []string{"sh", "-c", `echo "$MUSTER_PASSWORD$MUSTERCTL_PASSWORD$0"; seq 100000`, "$HOME;"}); err != nil ||

@@ -23,11 +23,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// apiVersion is the Consul release that clients are told they talk to.
+// apiVersion is the Consul version reported to clients.
 const apiVersion = "1.15.0"
 
 func (a *API) self(r *request) error {
-	if err := a.ready(r.Context(), false); err != nil { // clients keep the data centre's name for good
+	// clients cache the data centre's name forever
+	if err := a.ready(r.Context(), false); err != nil {
 		return err
 	}
 	node, address := a.cfg.Registrar.Config().Node, "127.0.0.1"
@@ -45,13 +46,14 @@ func (a *API) self(r *request) error {
 	})
 }
 
-// local lists this host's services of all sources in the request's namespace.
+// local returns this host's services in the request's namespace, from all sources.
 func (a *API) local(r *request) []registrar.Service {
 	ns := r.namespace()
 	return slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return s.Lapsed || s.Instance.NS != ns })
 }
 
-// readable is local without the services of which the caller may not read all these kinds of keys.
+// readable is like local, but returns only the services whose keys of all the given kinds the
+// caller may read.
 func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
 	services := a.local(r)
 	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
@@ -100,7 +102,7 @@ func (r *request) decode(into any) error {
 	return nil
 }
 
-// mayChange requires the permissions that the caller would need to write an instance without the agent.
+// mayChange checks that the caller has the permissions to write the instance directly.
 func (a *API) mayChange(r *request, ref discovery.Ref) error {
 	if err := a.cfg.MayWrite(r.Context(), ref.InstanceKey()); err != nil {
 		return err
@@ -116,8 +118,8 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 	}
 	switch {
 	case errors.Is(err, registrar.ErrForbidden):
-		return ref, refuse(http.StatusForbidden, "%v", err)
-	case errors.Is(err, registrar.ErrDuplicate): // it shows that the instance exists
+		return ref, statusError(http.StatusForbidden, "%v", err)
+	case errors.Is(err, registrar.ErrDuplicate): // the error would reveal that the instance exists
 		return ref, cmp.Or(a.mayChange(r, ref), badRequest("%v", err))
 	case err != nil:
 		return ref, badRequest("%v", err)
@@ -125,15 +127,17 @@ func (a *API) admit(r *request, reg registration) (ref discovery.Ref, err error)
 	return ref, a.mayChange(r, ref)
 }
 
-// edit replaces the registration with an id by the result of change. nil stands for none on both sides. The caller needs permission for
-// both registrations, since the new one may belong to another service.
+// edit replaces the registration for id with the result of change. Nil means no registration, both
+// as argument and as result. The caller needs permission for the old and the new registration,
+// because they may belong to different services.
 func (a *API) edit(r *request, ns, id string, defined definitions, change func(old *registration) (*registration, error)) error {
 	key := tableKey(ns, id)
 	own := (*a.registrations.table.Load())[key]
 	for _, s := range a.cfg.Registrar.Services() {
-		// Another service that got the same ID later must not lock the registration.
+		// A service from another source that later got the same ID must not block this
+		// registration.
 		if keyOf(&s) == key && s.Source != Source && (own == nil || discovery.Label(own.Service.Name) == s.Instance.Svc) {
-			return cmp.Or(a.mayChange(r, s.Instance.Ref()), otherSource(id, s.Source))
+			return cmp.Or(a.mayChange(r, s.Instance.Ref()), errOtherSource(id, s.Source))
 		}
 	}
 	if left, ok := a.registrations.leftOut()[key]; ok {
@@ -147,7 +151,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 		var ref discovery.Ref
 		for _, reg := range []*registration{old, next} {
 			if err == nil && reg != nil {
-				ref, err = a.admit(r, *reg) // asks the cluster, so no lock is held
+				ref, err = a.admit(r, *reg) // may call the cluster, so no lock is held
 			}
 		}
 		if err == nil && next != nil {
@@ -157,7 +161,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 			err = a.registrations.swap(key, old, next)
 		}
 		if err == nil {
-			a.awaitStored(r.Context(), ref, func(i *catalog.InstanceView) bool { return shows(i, next) })
+			a.awaitStored(r.Context(), ref, func(i *catalog.InstanceView) bool { return reflects(i, next) })
 		}
 		if !errors.Is(err, errRaced) {
 			return err
@@ -165,7 +169,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 	}
 }
 
-func otherSource(id, source string) error {
+func errOtherSource(id, source string) error {
 	return badRequest("service ID %q comes from the agent's source %q: change it there, or use muster ctl service drain", id, source)
 }
 
@@ -187,7 +191,8 @@ func (a *API) claim(r *request, old, next *registration, defined definitions) er
 		definer := user
 		if old != nil && !slices.Contains(defined.checks, c.CheckID) {
 			definer = cmp.Or(old.Definers[c.CheckID], old.Registrant)
-		} else if user == "" && !unchanged { // the probes cannot check an unknown user's permissions
+		} else if user == "" && !unchanged {
+			// the probes cannot check an unknown user's permissions
 			if err := aliases.Permit(r.Context(), a.cfg.MayRead, c.AliasService); err != nil {
 				return err
 			}
@@ -202,16 +207,16 @@ func (a *API) claim(r *request, old, next *registration, defined definitions) er
 	return nil
 }
 
-// unknown returns 404 with a message, unless the caller's credentials are refused.
-func (a *API) unknown(r *request, format, id string) error {
+// notFound returns a 404 error, unless the caller's credentials are rejected.
+func (a *API) notFound(r *request, format, id string) error {
 	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
 		return err
 	}
-	return refuse(http.StatusNotFound, format, id)
+	return statusError(http.StatusNotFound, format, id)
 }
 
-// shows tells whether the stored instance reflects a registration.
-func shows(i *catalog.InstanceView, reg *registration) bool {
+// reflects reports whether the stored instance matches a registration.
+func reflects(i *catalog.InstanceView, reg *registration) bool {
 	if i == nil || reg == nil {
 		return i == nil && reg == nil
 	}
@@ -226,17 +231,18 @@ func shows(i *catalog.InstanceView, reg *registration) bool {
 		(state == discovery.StateStarting || (state == discovery.StateDraining) == want.Draining)
 }
 
-// storeTime bounds awaitStored. The registrar writes an instance's health at most once a second.
-const storeTime = 2 * time.Second
+// storeTimeout limits awaitStored. The registrar writes an instance's health at most once a second.
+const storeTimeout = 2 * time.Second
 
-// awaitStored lets a client read its own write, as it can from Consul. The write is safe on disk, so waiting in vain is no error.
+// awaitStored waits until the catalog shows a write, so that clients read their own writes as in
+// Consul. The write is already on disk, so a timeout is not an error.
 func (a *API) awaitStored(ctx context.Context, ref discovery.Ref, stored func(*catalog.InstanceView) bool) {
-	woken, leave := a.indexes.join(topic{service: catalog.ServiceName{NS: ref.NS, Name: ref.Svc}})
+	woken, leave := a.indexes.subscribe(topic{service: catalog.ServiceName{NS: ref.NS, Name: ref.Svc}})
 	defer leave()
-	ctx, cancel := context.WithTimeout(ctx, storeTime)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	for ctx.Err() == nil && a.cfg.Catalog.Staleness() == 0 {
-		if snap := a.indexes.now(a.cfg.Catalog).snap; snap != nil && stored(snap.Instance(ref.NS, ref.Svc, ref.ID)) {
+		if snap := a.indexes.latest(a.cfg.Catalog).snap; snap != nil && stored(snap.Instance(ref.NS, ref.Svc, ref.ID)) {
 			return
 		}
 		select {
@@ -272,11 +278,11 @@ func (a *API) register(r *request) error {
 	})
 }
 
-// editKnown is edit for a registration that must exist.
+// editKnown is like edit, but the registration must exist.
 func (a *API) editKnown(r *request, id string, defined definitions, change func(registration) *registration) error {
 	return a.edit(r, r.namespace(), id, defined, func(old *registration) (*registration, error) {
 		if old == nil {
-			return nil, a.unknown(r, "Unknown service ID %q: give the ID, not the name, and ask the agent that it was registered with", id)
+			return nil, a.notFound(r, "Unknown service ID %q: give the ID, not the name, and ask the agent that it was registered with", id)
 		}
 		return change(*old), nil
 	})

@@ -23,49 +23,55 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Config is what an API needs. The fields up to MayWrite are required.
+// Config configures an API. The fields from Catalog to MayWrite are required.
 type Config struct {
 	// Catalog answers lookups. Its changes must be passed to [API.Changed].
 	Catalog *catalog.Catalog
-	// Revision asks a quorum for the store's revision.
+	// Revision returns the store's revision from a linearizable read.
 	Revision func(ctx context.Context) (int64, error)
 	// Registrar keeps the clients' services registered.
 	Registrar *registrar.Registrar
-	// Identify returns a request's context with its caller. token is Consul's token, empty if the request has none.
+	// Identify returns the request's context with the caller's identity added. token is the Consul
+	// token, or empty if the request has none.
 	Identify func(q *http.Request, token string) context.Context
-	// Client acts as the caller that a context carries. MayRead and MayWrite check that caller's permissions.
+	// Client must act as the caller identified by each call's context. MayRead and MayWrite check
+	// that caller's permissions.
 	Client   *sdk.Client
 	MayRead  func(ctx context.Context, prefix string) error
 	MayWrite func(ctx context.Context, key string) error
 	// File, if set, keeps the clients' registrations across restarts.
 	File string
-	// Hosts are the names that requests may be for, besides localhost and addresses.
+	// Hosts lists the accepted Host header names, in addition to localhost and IP addresses.
 	Hosts []string
-	// MaxStale is how long lookups are answered while the cluster is out of reach; a day if 0.
+	// MaxStale is how long lookups are served while the cluster is unreachable. Zero means 24
+	// hours.
 	MaxStale time.Duration
 	Logger   *slog.Logger
 }
 
-// API is the HTTP handler. It must not be put behind an http.ServeMux, which redirects keys that contain "//".
+// API is an http.Handler for Consul's HTTP API. It must not be mounted on an http.ServeMux, which
+// redirects keys that contain "//".
 type API struct {
-	cfg        Config
-	routes     []route
-	indexes    indexes
-	bodies     bodies
-	retention  retention
-	keyNumbers numbering    // apart from the indexes' own, because the two clients change history at different times
-	room       atomic.Int64 // for more requests
+	cfg       Config
+	routes    []route
+	indexes   indexes
+	bodies    bodyCache
+	retention retention
+	// separate from indexes.numbers, because the two clients change history at different times
+	keyNumbers numbering
+	freeSlots  atomic.Int64 // maxRequests minus the requests in flight
 	users      userRequests
 
 	registrations registrations
 	stop          context.CancelFunc
-	reaping       sync.WaitGroup
+	wg            sync.WaitGroup
 }
 
-// maxRequests bounds the requests under way. One Prometheus holds one open for each service.
+// maxRequests limits the requests in flight. A Prometheus server holds one open for each service.
 const maxRequests = 16384
 
-// Open hands the saved registrations to the registrar. It does not wait for the cluster, and ctx bounds nothing after it has returned.
+// Open returns an API and passes the saved registrations to the registrar. It does not wait for the
+// cluster. ctx applies only to the call.
 func Open(ctx context.Context, cfg Config) (*API, error) {
 	if cfg.Catalog == nil || cfg.Revision == nil || cfg.Registrar == nil || cfg.Identify == nil || cfg.Client == nil || cfg.MayRead == nil || cfg.MayWrite == nil {
 		return nil, errors.New("consul: set all fields of Config from Catalog to MayWrite")
@@ -75,33 +81,34 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	}
 	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
 	a := &API{cfg: cfg, registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
-	a.routes = routes() //nolint:contextcheck // each request has its own
+	a.routes = routes() //nolint:contextcheck // each request has its own context
 	cfg.Logger.Debug("mounted Consul routes", "patterns", patterns(a.routes))
-	a.room.Store(maxRequests)
+	a.freeSlots.Store(maxRequests)
 	if err := a.registrations.load(); err != nil {
 		return nil, err
 	}
 	ctx, a.stop = context.WithCancel(context.WithoutCancel(ctx))
-	a.reaping.Go(func() { a.registrations.reap(ctx) })
-	a.reaping.Go(func() { a.watchStaleness(ctx) })
+	a.wg.Go(func() { a.registrations.reap(ctx) })
+	a.wg.Go(func() { a.watchStaleness(ctx) })
 	return a, nil
 }
 
-// Close ends the API's goroutines. The services stay registered.
+// Close stops the API's goroutines. The services stay registered.
 func (a *API) Close() {
 	a.stop()
-	a.reaping.Wait()
+	a.wg.Wait()
 }
 
-// Changed wakes the blocking queries whose results may have changed. It is for catalog.Config.OnChange.
+// Changed wakes the blocking queries whose results may have changed. Call it from
+// catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
-	if ch.Old == nil { // a copy from disk shows which indexes an earlier process handed out
+	if ch.Old == nil { // a snapshot from disk shows which indexes an earlier process returned
 		a.keyNumbers.observe(ch.New.History(), ch.New.Rev())
 	}
 	a.indexes.advance(ch)
 }
 
-// request is one call with its caller in its context.
+// A request is an HTTP request whose context identifies the caller.
 type request struct {
 	*http.Request
 	w     http.ResponseWriter
@@ -111,7 +118,7 @@ type request struct {
 
 func (a *API) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if err := a.serve(w, q); err != nil { //nolint:contextcheck // Identify derives it from the request's
+	if err := a.serve(w, q); err != nil { //nolint:contextcheck // Identify derives it from the request's context
 		code, text := describe(err)
 		a.cfg.Logger.Debug("request on the Consul port failed", "method", q.Method, "path", q.URL.Path, "status", code, "error", err)
 		http.Error(w, text, code)
@@ -119,12 +126,12 @@ func (a *API) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 }
 
 func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
-	if err := a.refuseWebPages(q); err != nil {
+	if err := a.rejectWebPages(q); err != nil {
 		return err
 	}
 	query, err := url.ParseQuery(strings.ReplaceAll(q.URL.RawQuery, ";", "%3B"))
 	if err != nil {
-		return badRequest("the query can't be read: %v", err)
+		return badRequest("invalid query string: %v", err)
 	}
 	r := &request{Request: q, w: w, query: query}
 	serve, err := a.route(r)
@@ -132,17 +139,18 @@ func (a *API) serve(w http.ResponseWriter, q *http.Request) error {
 		return err
 	}
 	r.Request = q.WithContext(a.cfg.Identify(q, cmp.Or(query.Get("token"), q.Header.Get("X-Consul-Token"))))
-	leave, ok := a.takeRoom(r.Context())
+	leave, ok := a.acquireSlot(r.Context())
 	defer leave()
 	if !ok {
 		w.Header().Set("Retry-After", "1")
-		return refuse(http.StatusTooManyRequests, "this agent has %d requests under way: try again, or watch fewer services", maxRequests)
+		return statusError(http.StatusTooManyRequests, "this agent has %d requests in flight: try again, or watch fewer services", maxRequests)
 	}
 	return serve(a, r)
 }
 
-// refuseWebPages turns away requests that a page made a browser send, and those for a name that a page's owner may have pointed at loopback.
-func (a *API) refuseWebPages(q *http.Request) error {
+// rejectWebPages rejects requests that a web page made a browser send, and requests for unknown
+// host names, which could be DNS rebinding attacks.
+func (a *API) rejectWebPages(q *http.Request) error {
 	if httpx.NoPages.Check(q) != nil {
 		return errWebPage
 	}
@@ -150,17 +158,17 @@ func (a *API) refuseWebPages(q *http.Request) error {
 	if trusted {
 		return nil
 	}
-	return refuse(http.StatusMisdirectedRequest, "this agent is not known as %q: use its address, or add the name to --host-whitelist", host)
+	return statusError(http.StatusMisdirectedRequest, "this agent is not known as %q: use its address, or add the name to --host-whitelist", host)
 }
 
-var errWebPage = refuse(http.StatusForbidden, "web pages may not call the Consul port")
+var errWebPage = statusError(http.StatusForbidden, "web pages may not call the Consul port")
 
-func refuse(code int, format string, args ...any) error {
+func statusError(code int, format string, args ...any) error {
 	return httpx.Errorf(code, format, args...)
 }
 
 func badRequest(format string, args ...any) error {
-	return refuse(http.StatusBadRequest, format, args...)
+	return statusError(http.StatusBadRequest, format, args...)
 }
 
 var statuses = []httpstatus.Rule{
@@ -168,8 +176,8 @@ var statuses = []httpstatus.Rule{
 	{Err: registrar.ErrConfig, Status: http.StatusBadRequest},
 }
 
-// describe returns the status and the text that report err in Consul's form. Clients look for the
-// words "ACL not found" and "Permission denied", and expect 500 if the cluster fails.
+// describe returns the HTTP status and text for err in Consul's form. Clients look for the words
+// "ACL not found" and "Permission denied", and expect 500 if the cluster fails.
 func describe(err error) (int, string) {
 	if e, ok := errors.AsType[*httpx.Error](err); ok {
 		return e.Status, e.Error()
@@ -185,7 +193,7 @@ func describe(err error) (int, string) {
 	return http.StatusInternalServerError, err.Error()
 }
 
-// flag reads a parameter that is true when it has no value.
+// flag returns a boolean query parameter. A parameter without a value is true.
 func (r *request) flag(name string) (bool, error) {
 	if r.query.Get(name) == "" {
 		return r.query.Has(name), nil
@@ -202,13 +210,13 @@ func (r *request) namespace() string {
 }
 
 const (
-	maxBody      = 512 << 10 // Consul's limit for a value
-	transferTime = 30 * time.Second
+	maxBody         = 512 << 10 // Consul's limit for a value
+	transferTimeout = 30 * time.Second
 )
 
 func (r *request) body() ([]byte, error) {
 	control := http.NewResponseController(r.w)
-	_ = control.SetReadDeadline(time.Now().Add(transferTime))
+	_ = control.SetReadDeadline(time.Now().Add(transferTimeout))
 	data, err := httpx.ReadBody(http.MaxBytesReader(r.w, r.Body, maxBody))
 	if err != nil {
 		return nil, err
@@ -236,6 +244,6 @@ func (r *request) reply(v any) error {
 func (r *request) send(contentType string, data []byte) {
 	r.w.Header().Set("Content-Type", contentType)
 	r.w.Header().Set("Content-Length", strconv.Itoa(len(data)))
-	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTime))
-	_, _ = r.w.Write(data) // a failure means that the client has gone
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout))
+	_, _ = r.w.Write(data) // fails only if the client has disconnected
 }

@@ -43,7 +43,7 @@ func TestBadRequestsAreRefusedAndChangeNothing(t *testing.T) {
 			}
 		}
 		must(0, os.MkdirAll(r.cfg.File+".tmp/full", 0o700))
-		r.do(register+`{"Name":"a"}`).is(500, "can't save")
+		r.do(register+`{"Name":"a"}`).is(500, "cannot save")
 		r.pass(time.Second)
 		r.do("GET catalog/services").is(200, `={"web":[]}`)
 		r.do("GET kv/?keys").is(200, "=[]")
@@ -63,7 +63,7 @@ func TestWebPagesAreRefused(t *testing.T) {
 	})
 }
 
-// The table of routes is walked, so that a new one can't forget to ask.
+// The test iterates over the routing table, so that it also covers the permissions of new routes.
 func TestNoRouteShowsOrChangesAnotherUsersService(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.register("db", `,"Tags":["secret"]`)
@@ -155,7 +155,7 @@ func TestKeys(t *testing.T) {
 		index := r.do("GET kv/app/?recurse").index()
 		r.do("DELETE kv/app/sub/b").is(200, "=true")
 		r.do("PUT kv/-other")
-		for range 2 { // the deletion is found in the history, and then without it
+		for range 2 { // the deletion is detected from the history, and again after compaction
 			if r.do("GET kv/app/?recurse&index="+index).is(200, "!sub/b").index() == index {
 				r.Error("a deletion did not end the wait")
 			}

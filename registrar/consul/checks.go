@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// registered returns the registration behind a service of this host, an empty one if it has another source.
+// registered returns the registration of a local service, or an empty one if it has another source.
 func (a *API) registered(s *registrar.Service) *registration {
 	if reg := (*a.registrations.table.Load())[keyOf(s)]; reg != nil && s.Source == Source {
 		return reg
@@ -46,7 +46,8 @@ func (a *API) localChecks(r *request) error {
 		for _, running := range s.Checks {
 			c, given := e.Check(running.Check.ID, running.State.Status, running.State.Output), reg.definition(running.Check.ID)
 			c.CheckID, c.Name, c.Notes, c.Type = cmp.Or(given.CheckID, c.CheckID), cmp.Or(given.Name, c.Name), given.Notes, running.Check.Kind.String()
-			if cmp.Or(reg.Definers[given.CheckID], s.Registrant) != user { // a client may have named the check after its URL
+			// a client may have named the check after its URL
+			if cmp.Or(reg.Definers[given.CheckID], s.Registrant) != user {
 				c.CheckID, c.Name, c.Notes = redact.Text(c.CheckID), redact.Text(c.Name), redact.Text(c.Notes)
 			}
 			if s.Source != Source {
@@ -63,7 +64,8 @@ func (a *API) localChecks(r *request) error {
 	}
 	out := map[string]consulview.Check{}
 	for _, c := range checks {
-		// If two services use one ID, the one that it is derived from keeps it, and otherwise the first.
+		// If two services use one ID, the one that it is derived from keeps it, and otherwise the
+		// first.
 		if other, taken := out[c.CheckID]; taken {
 			if isDefaultID(c.ServiceID, c.CheckID) {
 				out[c.CheckID], c = c, other
@@ -75,15 +77,15 @@ func (a *API) localChecks(r *request) error {
 	return r.reply(out)
 }
 
-// match is a check that a request may mean.
+// A match is a check that a request may refer to.
 type match struct {
 	service *registrar.Service
 	check   registrar.ServiceCheck
-	exact   bool // it was registered with that very ID
+	exact   bool // it was registered with exactly that ID
 }
 
-// matches returns the checks with the id in the path: the one that they were defined with, or the one
-// that /v1/health shows.
+// matches returns the checks that have the ID in the path, either as registered or as shown by
+// /v1/health.
 func (a *API) matches(r *request) (found []match) {
 	for _, s := range a.local(r) {
 		id := consulview.ServiceID(&s.Instance)
@@ -97,12 +99,13 @@ func (a *API) matches(r *request) (found []match) {
 	return found
 }
 
-// findCheck finds the check that the path names, among those whose health the caller may write. The
-// caller's own checks come first, and then the host's, so that no other user can capture an ID.
+// findCheck returns the check that the path names, among those whose health the caller may write.
+// It prefers the caller's own checks and then the host's, so that another user cannot capture an
+// ID.
 func (a *API) findCheck(r *request) (service *registrar.Service, check registrar.ServiceCheck, err error) {
 	found := a.matches(r)
 	if len(found) == 0 {
-		return nil, check, a.unknown(r, "Unknown check ID %q: GET /v1/agent/checks lists this agent's checks", r.name)
+		return nil, check, a.notFound(r, "Unknown check ID %q: GET /v1/agent/checks lists this agent's checks", r.name)
 	}
 	found = slices.DeleteFunc(found, func(m match) bool {
 		denied := a.cfg.MayWrite(r.Context(), m.service.Instance.Ref().HealthKey())
@@ -194,7 +197,7 @@ func (a *API) deregisterCheck(r *request) error {
 	}
 	id := consulview.ServiceID(&s.Instance)
 	if s.Source != Source {
-		return cmp.Or(a.mayChange(r, s.Instance.Ref()), otherSource(id, s.Source))
+		return cmp.Or(a.mayChange(r, s.Instance.Ref()), errOtherSource(id, s.Source))
 	}
 	return a.editKnown(r, id, definitions{}, func(reg registration) *registration {
 		reg.Service = reg.Service.Without(reg.definition(c.Check.ID).CheckID)

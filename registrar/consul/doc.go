@@ -1,20 +1,25 @@
-// Package consul serves the part of Consul's HTTP API that service discovery and configuration use, so that Consul's clients work unchanged.
+// Package consul serves the parts of Consul's HTTP API that are used for service discovery and
+// configuration, so that Consul clients work unchanged.
 //
-//   - /v1/health and /v1/catalog are answered from the catalog in memory (reads.go), with blocking queries (blocking.go).
-//   - /v1/agent registers services with this host's registrar and keeps the registrations on disk (agent.go, registrations.go).
+//   - /v1/health and /v1/catalog are served from the in-memory catalog (reads.go), with blocking
+//     queries (blocking.go).
+//   - /v1/agent registers services with this host's registrar and saves the registrations on disk
+//     (agent.go, registrations.go).
 //   - /v1/kv reads and writes the store's keys that do not begin with a slash (kv.go).
 //
-// Sessions, transactions, the service mesh and the other routes are refused by name. routes.go has the table.
+// Sessions, transactions, the service mesh and other routes return an error that names them as
+// unsupported. routes.go has the routing table.
 //
 // # Invariants
 //
-//   - A request needs its caller's permissions. They are checked after the answer's state was taken, so that a blocked query tells nothing
-//     that happened after a permission was revoked.
-//   - A result's index is never 0 and rises with every change. It is normally the revision of that
-//     change: see indexes and numbering.
-//   - An answer that is not known is an error, never an empty list.
+//   - A request is subject to its caller's permissions. They are checked after the response's
+//     snapshot is taken, so that a blocked query reveals nothing that happened after a permission
+//     was revoked.
+//   - A result's index is never 0 and increases with every change. It is normally the revision of
+//     that change; see indexes.go and numbering.go.
+//   - If a result is unknown, the response is an error, never an empty list.
 //   - A registration is on disk before it is acknowledged.
-//   - Requests from web pages are refused.
+//   - Requests from web pages are rejected.
 //
-// An API may be used from any goroutine.
+// An API is safe for concurrent use.
 package consul

@@ -22,7 +22,7 @@ func TestOnlyHealthOfAServiceFailsOverAndOnlyOnRequest(t *testing.T) {
 		r.do("GET "+failingOver).is(200, localAddr, `"Datacenter":"us"`, "!"+remoteAddr).current()
 		r.do("GET "+failingOver+"tag=X").is(200, remoteAddr)
 		r.write("health web/a CRITICAL")
-		for range 2 { // the second round finds the shared encodings
+		for range 2 { // the second round uses the cached bodies
 			r.do("GET "+failingOver).is(200, remoteAddr, `"Datacenter":"eu"`, "!"+localAddr).current()
 			r.do("GET health/service/web?failover=true").is(200, remoteAddr)
 			for _, local := range []string{"health/service/web?passing", "health/service/web?passing&failover=false", failingOver + "dc=us", failingOver + "tag=y"} {
@@ -64,7 +64,7 @@ func TestABlockingQueryFollowsFailoverWithARisingIndex(t *testing.T) {
 	})
 }
 
-func TestACopyBecomesStaleAndExpiresWithoutAWrite(t *testing.T) {
+func TestReplicaBecomesStaleAndExpiresWithoutAWrite(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.link()
 		r.write("health web/a CRITICAL", "heard eu 30s")
@@ -85,7 +85,7 @@ func TestACopyBecomesStaleAndExpiresWithoutAWrite(t *testing.T) {
 	})
 }
 
-func TestCopiesThatAreNotLoadedAreNeverAnEmptyList(t *testing.T) {
+func TestUnloadedReplicaIsNeverAnEmptyList(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.link()
 		r.stop()
@@ -143,7 +143,7 @@ func TestABlockingQueryFollowsANamedDataCentre(t *testing.T) {
 	})
 }
 
-// The catalog announces no change for a copy without services.
+// The catalog reports no change for a replica without services.
 func TestAnEmptyResultBecomesStaleWithAnEmptyCopy(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write("key dc/name us", `svc web {"failover_dcs":["eu"]}`, "heard eu 40s")

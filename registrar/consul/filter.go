@@ -23,7 +23,7 @@ func filtered[T any](r *request, items []T) (out []T, err error) {
 	if len(expression) > maxFilter {
 		return nil, badRequest("filter: is longer than %d bytes", maxFilter)
 	}
-	expression = overChecks(expression)
+	expression = expandChecksClauses(expression)
 	meter := &filterMeter{ctx: r.Context(), left: baseSteps + stepsPerItem*len(items)}
 	if meter.patternSize, err = patternSize(expression); err != nil {
 		return nil, err
@@ -33,7 +33,9 @@ func filtered[T any](r *request, items []T) (out []T, err error) {
 		case nil:
 		case filterStopped:
 			err = p.err
-		default: // the library works by reflection, and panics at an operator that doesn't fit a field's type
+		default:
+			// the library works by reflection, and panics at an operator that doesn't fit a field's
+			// type
 			err = badRequest("filter: an operator doesn't fit its field: %v", p)
 		}
 	}()
@@ -59,12 +61,14 @@ const (
 	checksField = `\bChecks\.[A-Z]\w*`
 )
 
-// checksClause matches a comparison with a field of Checks. It also matches other strings whole, so that nothing inside them is rewritten.
+// checksClause matches a comparison with a field of Checks. It also matches other strings whole, so
+// that nothing inside them is rewritten.
 var checksClause = regexp.MustCompile(`(` + checksField + `\s*(?:==|!=|(?:not\s+)?(?:contains|matches)|is(?:\s+not)?)\s*` + operand +
 	`|` + operand + `\s+(?:not\s+)?in\s+` + checksField + `)|` + quoted)
 
-// overChecks spells out that, in Consul, a comparison such as Checks.Status == warning holds if it holds for any check.
-func overChecks(expression string) string {
+// expandChecksClauses rewrites comparisons such as Checks.Status == warning to explicit "any"
+// expressions, because in Consul they hold if they hold for any check.
+func expandChecksClauses(expression string) string {
 	return checksClause.ReplaceAllStringFunc(expression, func(clause string) string {
 		if checksClause.FindStringSubmatch(clause)[1] == "" {
 			return clause

@@ -75,7 +75,8 @@ func patternsIn(node any) int {
 		return patternsIn(n.Inner)
 	case *grammar.MatchExpression:
 		if n.Operator == grammar.MatchMatches || n.Operator == grammar.MatchNotMatches {
-			if re, err := syntax.Parse(n.Value.Raw, syntax.Perl); err == nil { // the evaluation reports an error
+			// an invalid pattern is reported by the evaluation
+			if re, err := syntax.Parse(n.Value.Raw, syntax.Perl); err == nil {
 				return expandedSize(re)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
-// populate writes one instance and one key, after so many other writes.
+// populate makes the given number of unrelated writes, then writes one instance and one key.
 func (r *rig) populate(m *membertest.Member, others int, value string) {
 	c := m.Client(r.T)
 	for range others {
@@ -109,7 +109,7 @@ func TestNumberingOffsetsOnlyRevisionsThatMayRepeat(t *testing.T) {
 		{"", 5, 0},
 		{id(1, 1), 10, 0},     // an upgrade supplies the ID
 		{"", 10, 0},           // an older member does not
-		{id(1, 2), 100, 0},    // a restore that continues above
+		{id(1, 2), 100, 0},    // a restore that continues at a higher revision
 		{id(1, 3), 100, 100},  // a restore that repeats a revision
 		{id(1, 3), 110, 100},  // the same history
 		{id(2, 4), 1000, 210}, // a bootstrap, whose older keys may have any revision
@@ -129,7 +129,7 @@ func TestAChangeWithoutARevisionRaisesTheIndex(t *testing.T) {
 	snap := catalog.NewSnapshot(5, discovery.Instance{NS: "default", Svc: "web", ID: "a"})
 	for want := int64(6); want <= 7; want++ {
 		x.advance(catalog.Change{Old: snap, New: snap, Services: []catalog.ServiceName{web.service}})
-		if got := x.of(nil, web).index; got != want || x.numbers.highest != want {
+		if got := x.stateOf(nil, web).index; got != want || x.numbers.highest != want {
 			t.Errorf("the index is %d and the highest %d, want %d", got, x.numbers.highest, want)
 		}
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/registrar/internal/consulview"
 )
 
-// topic is what a result depends on.
+// A topic identifies the data that a result depends on.
 type topic struct {
 	kind    topicKind
-	service catalog.ServiceName // of oneService and routed
+	service catalog.ServiceName // set for oneService and routed
 }
 
 type topicKind uint8
@@ -21,7 +21,7 @@ const (
 	oneService topicKind = iota
 	allRecords           // all instances, but not their health
 	allHealth            // all instances and their health
-	linked               // the copies of other data centres
+	linked               // the replicas of other data centres
 	routed               // one service, here and in the data centres that it fails over to
 	keys                 // the key-value store, which has its own indexes
 )
@@ -38,9 +38,10 @@ type state struct {
 
 // indexes follows the catalog and wakes blocked queries by topic.
 //
-// A topic's index is normally the revision of its last change. Some changes bring no higher
-// revision: a copy expires, retained instances are dropped, or the copies lag behind the registry.
-// They add one to the index, because clients ignore a result whose index they already hold.
+// A topic's index is normally the revision of its last change. Some changes have no higher
+// revision: a replica expires, retained instances are dropped, or the replicas lag behind the
+// registry. These increment the index, because clients ignore a result whose index they already
+// have.
 type indexes struct {
 	numbers numbering
 
@@ -56,11 +57,11 @@ type indexes struct {
 	waiting map[topic]map[chan struct{}]bool
 }
 
-// now returns the newest state of all instances and their health.
-func (x *indexes) now(c *catalog.Catalog) state { return x.of(c, topic{kind: allHealth}) }
+// latest returns the latest state of all instances and their health.
+func (x *indexes) latest(c *catalog.Catalog) state { return x.stateOf(c, topic{kind: allHealth}) }
 
-// of returns the newest state of a topic. Its snapshot is nil until the catalog has one.
-func (x *indexes) of(c *catalog.Catalog, t topic) state {
+// stateOf returns the latest state of a topic. Its snapshot is nil until the catalog has one.
+func (x *indexes) stateOf(c *catalog.Catalog, t topic) state {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.snap == nil {
@@ -90,7 +91,7 @@ func (x *indexes) resetLocked(snap *catalog.Snapshot) {
 	for kind := range x.last {
 		x.last[kind] = max(1, snap.Rev()+x.offset)
 	}
-	x.last[linked] = max(x.last[linked], x.copiesRevLocked())
+	x.last[linked] = max(x.last[linked], x.replicaIndexLocked())
 	for v := range snap.Services("") {
 		if len(v.Policy.Failover) > 0 {
 			x.raised[topic{routed, catalog.ServiceName{NS: v.NS, Name: v.Name}}] = x.last[linked]
@@ -100,9 +101,9 @@ func (x *indexes) resetLocked(snap *catalog.Snapshot) {
 	x.wakeAllLocked()
 }
 
-// copiesRevLocked returns the index that the copies of other data centres have reached. They are
-// followed apart from the registry.
-func (x *indexes) copiesRevLocked() (index int64) {
+// replicaIndexLocked returns the index that the replicas of other data centres have reached. They
+// are watched separately from the registry.
+func (x *indexes) replicaIndexLocked() (index int64) {
 	for _, l := range x.snap.Links() {
 		if copied, err := x.snap.In(l.Name); err == nil {
 			index = max(index, copied.Rev()+x.offset)
@@ -111,8 +112,8 @@ func (x *indexes) copiesRevLocked() (index int64) {
 	return index
 }
 
-// join returns a channel that receives after changes of a topic. leave must be called.
-func (x *indexes) join(t topic) (woken chan struct{}, leave func()) {
+// subscribe returns a channel that is signalled when t changes. The caller must call leave.
+func (x *indexes) subscribe(t topic) (woken chan struct{}, leave func()) {
 	woken = make(chan struct{}, 1)
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -176,31 +177,31 @@ func (x *indexes) applyLocked(ch catalog.Change) {
 	}
 	x.snap = ch.New
 	x.numbers.observe(ch.New.History(), ch.New.Rev())
-	rev, copies := ch.New.Rev()+x.offset, x.copiesRevLocked()
+	rev, replicas := ch.New.Rev()+x.offset, x.replicaIndexLocked()
 	for t, old := range before {
-		x.raiseLocked(t, old+1, rev, copies)
+		x.raiseLocked(t, old+1, rev, replicas)
 		x.numbers.reserve(x.indexLocked(t))
 		x.wakeLocked(t)
 	}
 }
 
-// raiseLocked gives a changed topic an index of least or more. rev and copies are the indexes that
-// the registry and the copies have reached.
-func (x *indexes) raiseLocked(t topic, least, rev, copies int64) {
+// raiseLocked sets the index of a changed topic to at least minIndex. rev and replicas are the
+// indexes that the registry and the replicas have reached.
+func (x *indexes) raiseLocked(t topic, minIndex, rev, replicas int64) {
 	delete(x.raised, t)
 	switch {
 	case t.kind == linked:
-		x.last[linked] = max(least, copies)
+		x.last[linked] = max(minIndex, replicas)
 	case t.kind == allRecords, t.kind == allHealth, x.snap.Service(t.service.NS, t.service.Name) == nil:
 		kind := t.kind
 		if kind == routed {
 			kind = oneService
 		}
-		x.last[kind] = max(x.last[kind], least, rev)
+		x.last[kind] = max(x.last[kind], minIndex, rev)
 	case t.kind == routed && len(x.snap.Service(t.service.NS, t.service.Name).Policy.Failover) > 0:
-		x.raised[t] = max(least, copies)
-	case x.indexLocked(t) < least:
-		x.raised[t] = least
+		x.raised[t] = max(minIndex, replicas)
+	case x.indexLocked(t) < minIndex:
+		x.raised[t] = minIndex
 	}
 }
 

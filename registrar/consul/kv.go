@@ -17,12 +17,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// flagsPrefix + key holds a key's flags, so that values stay as they are for etcd's clients. The flags count only if they were written at the
-// same revision as the value. A write without flags therefore needs no permission here.
+// flagsPrefix + key stores a key's flags, so that etcd clients see unmodified values. The flags are
+// valid only if they were written at the same revision as the value, so a write without flags needs
+// no permission for this prefix.
 const flagsPrefix = "/muster/consul/flags/"
 
-// keyRange is one key, or with prefix all keys that begin with it. Consul's keys never begin with a slash. The registry's and Kubernetes' do,
-// so that listing or deleting "everything" does not touch them.
+// A keyRange is one key or, if prefix is set, all keys that begin with it. Consul's keys never
+// begin with a slash, while the registry's and Kubernetes' keys do, so listing or deleting all keys
+// does not touch those.
 type keyRange struct {
 	key    string
 	prefix bool
@@ -38,12 +40,13 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 	case r.namespace() != discovery.DefaultNamespace:
 		return k, badRequest("keys have no namespaces: use a prefix")
 	case !a.isLocal(r):
-		return k, refuse(http.StatusInternalServerError, "No path to datacenter: this agent serves the keys of %s only", a.datacenter())
+		return k, statusError(http.StatusInternalServerError, "No path to datacenter: this agent serves the keys of %s only", a.datacenter())
 	}
 	return k, nil
 }
 
-// ops applies sdk.OpGet or sdk.OpDelete to the range. The last operation is that on the flags.
+// ops returns the sdk.OpGet or sdk.OpDelete operations for the range. The last one covers the
+// flags.
 func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option) []sdk.Op {
 	with := func(o sdk.Option) []sdk.Option { return append([]sdk.Option{o}, opts...) }
 	switch {
@@ -55,7 +58,8 @@ func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option)
 	return []sdk.Op{op(k.key, opts...), op(flagsPrefix+k.key, opts...)}
 }
 
-// txn runs the result of ops. It leaves the flags out for a caller who has no permission for them.
+// txn runs operations from keyRange.ops. It omits the flags if the caller lacks permission for
+// them.
 func (a *API) txn(ctx context.Context, conditions []sdk.Cmp, ops []sdk.Op) (sdk.TxnResult, error) {
 	res, err := a.cfg.Client.Txn(ctx, sdk.Txn{If: conditions, Then: ops})
 	if errors.Is(err, sdk.ErrPermissionDenied) {
@@ -64,7 +68,7 @@ func (a *API) txn(ctx context.Context, conditions []sdk.Cmp, ops []sdk.Op) (sdk.
 	return res, err
 }
 
-// read runs a transaction that only reads. A large result waits for room in the agent's budget.
+// read runs a read-only transaction. A large result waits for room in the agent's memory budget.
 func (a *API) read(ctx context.Context, ops []sdk.Op) (res sdk.TxnResult, err error) {
 	err = relaylimit.ReadForClient(ctx, func(ctx context.Context) error {
 		res, err = a.txn(ctx, nil, ops)
@@ -81,8 +85,8 @@ type pair struct {
 	CreateIndex, ModifyIndex int64
 }
 
-// listing is a range at one moment. Its numbers and those of its pairs are indexes: revisions plus
-// offset.
+// A listing is the content of a range at one revision. rev, index and the pairs' indexes are Consul
+// indexes: revisions plus offset.
 type listing struct {
 	pairs      []pair
 	rev, index int64
@@ -112,7 +116,7 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	}
 	history := a.cfg.Client.History()
 	res, err := a.read(ctx, k.ops(sdk.OpGet, opts...))
-	if now := a.cfg.Client.History(); now != history { // the result could be of either
+	if now := a.cfg.Client.History(); now != history { // the result could belong to either history
 		history = now
 		res, err = a.read(ctx, k.ops(sdk.OpGet, opts...))
 	}
@@ -140,7 +144,7 @@ func (a *API) list(ctx context.Context, k keyRange, keysOnly, stale bool) (listi
 	return l, nil
 }
 
-// awaitListing lists a range once it has changed after the request's index, or the wait is over.
+// awaitListing lists a range once it has changed after the request's index or the wait times out.
 func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blocking) (listing, error) {
 	wasStale := a.cfg.Catalog.Staleness() > 0
 	l, err := a.list(ctx, k, keysOnly, b.stale)
@@ -161,10 +165,10 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	}
 	budget.Yield(ctx)
 	waiting, cancel := context.WithDeadline(ctx, b.until)
-	var noticing sync.WaitGroup
-	defer noticing.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
-	noticing.Go(func() {
+	wg.Go(func() {
 		a.awaitStaleness(waiting, !wasStale)
 		cancel()
 	})
@@ -175,7 +179,8 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 		return l, ctx.Err()
 	case changed:
 		return a.list(ctx, k, keysOnly, false)
-	case wasStale || a.cfg.Catalog.Staleness() > 0: // a silent watch proves nothing during an outage
+	case wasStale || a.cfg.Catalog.Staleness() > 0:
+		// a silent watch proves nothing during an outage
 		return a.list(ctx, k, keysOnly, b.stale)
 	case dropped:
 		if l, err = a.list(ctx, k, keysOnly, b.stale); err != nil || l.offset >= b.index {
@@ -193,11 +198,11 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	if k.prefix {
 		opts = append(opts, sdk.WithPrefix())
 	}
-	// The size of a large event is proof enough, and many queries may wait for the same one.
+	// An oversized event proves a change without being read, and many queries may wait for it.
 	for batch, err := range a.cfg.Client.Watch(relaylimit.SmallOnly(ctx), k.key, opts...) {
 		switch {
 		case ctx.Err() != nil:
-			return false, nil //nolint:nilerr // the end of the wait is no failure
+			return false, nil //nolint:nilerr // the end of the wait is not an error
 		case errors.Is(err, sdk.ErrCompacted), relaylimit.Rejected(err), slices.ContainsFunc(batch.Events, func(e sdk.Event) bool { return e.KV.Key[0] != '/' }):
 			return true, nil
 		case err != nil:
@@ -207,10 +212,9 @@ func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, err
 	return false, nil
 }
 
-// awaitStaleness returns when ctx ends, or once the catalog is stale if stale is set, and current
-// otherwise.
+// awaitStaleness waits until the catalog's staleness equals stale, or ctx is done.
 func (a *API) awaitStaleness(ctx context.Context, stale bool) {
-	woken, leave := a.indexes.join(topic{kind: keys})
+	woken, leave := a.indexes.subscribe(topic{kind: keys})
 	defer leave()
 	for (a.cfg.Catalog.Staleness() > 0) != stale {
 		select {
@@ -239,12 +243,12 @@ func (a *API) getKeys(r *request) error {
 	if err != nil {
 		return err
 	}
-	r.stamp(l.index, l.age)
+	r.setIndexHeaders(l.index, l.age)
 	switch {
 	case len(l.pairs) == 0 && (!keysOnly || k.key != ""):
 		r.w.WriteHeader(http.StatusNotFound)
 	case keysOnly:
-		return r.reply(names(l.pairs, k.key, r.query.Get("separator")))
+		return r.reply(keyNames(l.pairs, k.key, r.query.Get("separator")))
 	case r.query.Has("raw") && !k.prefix:
 		r.w.Header().Set("Content-Security-Policy", "sandbox")
 		r.send("text/plain", l.pairs[0].Value)
@@ -254,8 +258,8 @@ func (a *API) getKeys(r *request) error {
 	return nil
 }
 
-// names lists keys up to the first separator after the prefix.
-func names(pairs []pair, prefix, separator string) []string {
+// keyNames returns the distinct keys, each cut after the first separator that follows prefix.
+func keyNames(pairs []pair, prefix, separator string) []string {
 	out := []string{}
 	for _, p := range pairs {
 		if folder, _, found := strings.Cut(p.Key[len(prefix):], separator); found && separator != "" {
@@ -313,7 +317,7 @@ func (a *API) putKey(r *request) error {
 	}
 	res, err := a.cfg.Client.Txn(r.Context(), t)
 	if flags != 0 && errors.Is(err, sdk.ErrPermissionDenied) {
-		return refuse(http.StatusForbidden, "Permission denied: a write with flags needs permission for %q and %q", k.key, flagsPrefix+k.key)
+		return statusError(http.StatusForbidden, "Permission denied: a write with flags needs permission for %q and %q", k.key, flagsPrefix+k.key)
 	}
 	if err != nil {
 		return err
@@ -335,7 +339,7 @@ func (a *API) deleteKeys(r *request) error {
 	if err != nil {
 		return err
 	}
-	if !res.Succeeded { // Consul answers true if the key is gone already
+	if !res.Succeeded { // Consul returns true if the key is already gone
 		l, err := a.list(r.Context(), k, true, false)
 		res.Succeeded = err == nil && len(l.pairs) == 0
 	}

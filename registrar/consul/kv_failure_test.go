@@ -15,11 +15,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// faultyMember forwards transactions to the real member, except for the reads that it spoils.
+// faultyMember forwards transactions to the real member, but injects faults into reads.
 type faultyMember struct {
 	pb.UnimplementedKVServer
 	member pb.KVClient
-	// frozen answers all serializable reads. It is the response to the first one.
+	// frozen is the response to the first serializable read, and is returned for all later ones.
 	frozen    atomic.Pointer[pb.TxnResponse]
 	failReads atomic.Bool
 }

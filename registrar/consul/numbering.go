@@ -24,7 +24,7 @@ func (n *numbering) observe(history string, rev int64) (offset int64) {
 	id, _ := historyid.Parse(history) // an invalid ID counts as unknown
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	// A restore normally continues above the old revisions, and its older keys are the same writes.
+	// A restore normally continues above the old revisions, and its older keys keep their indexes.
 	if n.history.Conflicts(id) && (id.Lineage != n.history.Lineage || rev+n.offset <= n.highest) {
 		n.offset = n.highest
 	}

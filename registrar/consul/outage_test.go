@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// noticed is how long the catalog and the API take to notice an outage or its end.
+// noticed is the time that the catalog and the API need to detect the start or end of an outage.
 const noticed = 15 * time.Second
 
 func TestBlockedLookupsReportAnOutageAndFailAtMaxStale(t *testing.T) {
@@ -81,10 +81,11 @@ func TestStatusNamesTheLeaderAndThePeers(t *testing.T) {
 		r.do("GET status/leader").is(200, `="m:1"`)
 		r.do("GET status/peers").is(200, `=["m:1"]`)
 		r.member.EnableAuth(r.T)
-		r.do("GET status/leader").is(200, `="localhost"`) // the caller is unknown, but the cluster is up
+		// the caller is unknown, but the cluster is up
+		r.do("GET status/leader").is(200, `="localhost"`)
 		r.do("GET status/peers").is(403, "ACL not found")
 		r.do("GET kv/a").is(403, "ACL not found")
-		r.pass(noticed) // now the agent itself is locked out
+		r.pass(noticed) // now the agent's own user is rejected too
 		r.do("GET status/leader").is(500, "No cluster leader")
 	})
 }
@@ -93,7 +94,7 @@ func TestAConsistentLookupWaitsForTheCatalog(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write("inst web/a 10.0.0.1:80")
 		r.do("GET health/service/web").is(200, "10.0.0.1")
-		api := r.api.Swap(nil) // the catalog's announcements no longer arrive
+		api := r.api.Swap(nil) // the API no longer receives the catalog's changes
 		r.write("inst web/a 10.0.0.2:80")
 		r.api.Store(api)
 		r.do("GET health/service/web?consistent").is(200, "10.0.0.2")
@@ -113,7 +114,7 @@ func TestAWaitIsBounded(t *testing.T) {
 				r.Errorf("%q waited for %v, want about %v", wait, took, want)
 			}
 		}
-		if room := r.api.Load().room.Load(); room != maxRequests {
+		if room := r.api.Load().freeSlots.Load(); room != maxRequests {
 			r.Errorf("room for %d requests is left, want %d", room, maxRequests)
 		}
 		r.do("GET health/service/web?filter="+strings.Repeat("x", maxFilter+1)).is(400, "longer than")

@@ -42,7 +42,8 @@ func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.
 	})
 }
 
-// zoneFirst also shuffles, because clients that ask for near instances use only the first few.
+// zoneFirst returns the entries in zone followed by the others. It shuffles both groups, because
+// clients that request near instances use only the first few.
 func zoneFirst(entries []consulview.Entry, zone string) []consulview.Entry {
 	var near, far []consulview.Entry
 	for _, i := range rand.Perm(len(entries)) {
@@ -197,6 +198,6 @@ func (a *API) datacenters(r *request) error {
 	if err := a.checkAge(age); err != nil {
 		return err
 	}
-	r.stampAge(age)
+	r.setAgeHeaders(age)
 	return r.reply(names)
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
-// Source is this API's name at the registrar.
+// Source is the source name of services registered through this API.
 const Source = "consul"
 
 // registration is a service that a client has registered.
@@ -32,7 +32,7 @@ type registration struct {
 	Reason      string             `json:"reason,omitempty"`
 	// Registrant is the user who last defined the service, if known.
 	Registrant string `json:"registrant,omitempty"`
-	// Definers has the user of each check that another than Registrant has defined, by CheckID.
+	// Definers maps a CheckID to the user who defined the check, if that is not Registrant.
 	Definers map[string]string `json:"definers,omitempty"`
 }
 
@@ -56,14 +56,15 @@ func keyOf(s *registrar.Service) string {
 
 const tableVersion = 1
 
-// registrations keeps the table, its file and the registrar in step. Consul's clients register once and expect the agent to remember.
+// registrations keeps the table, its file and the registrar consistent. The file is needed because
+// Consul clients register once and expect the agent to persist the registration.
 type registrations struct {
 	registrar *registrar.Registrar
 	file      string
 	logger    *slog.Logger
 
-	turn       sync.Mutex            // serializes changes and guards unrestored
-	table      atomic.Pointer[table] // replaced, never changed
+	mu         sync.Mutex            // serializes changes and guards unrestored
+	table      atomic.Pointer[table] // each table is immutable
 	unrestored map[string]unrestored
 }
 
@@ -88,11 +89,11 @@ func (g *registrations) load() error {
 	return g.restore()
 }
 
-// restore registers the saved services that are valid now. One may fail for a while, for example
-// until the address that its check names is assigned to this host.
+// restore registers the saved services that are valid now. A service may be temporarily invalid,
+// for example until the address of its check is assigned to this host.
 func (g *registrations) restore() error {
-	g.turn.Lock()
-	defer g.turn.Unlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	next, left := maps.Clone(*g.table.Load()), map[string]unrestored{}
 	for key, old := range g.unrestored {
 		cfg, err := old.registration.config()
@@ -102,7 +103,7 @@ func (g *registrations) restore() error {
 			continue
 		}
 		if old.err == nil {
-			g.logger.Error("a service that was registered on the Consul port is left out", "id", key, "error", err)
+			g.logger.Error("cannot restore a service that was registered on the Consul port", "id", key, "error", err)
 		}
 		left[key] = unrestored{old.registration, ref, err}
 	}
@@ -116,20 +117,20 @@ func (g *registrations) restore() error {
 
 // leftOut returns the saved registrations that are not restored.
 func (g *registrations) leftOut() map[string]unrestored {
-	g.turn.Lock()
-	defer g.turn.Unlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	return maps.Clone(g.unrestored)
 }
 
 // forget removes a registration that was not restored.
 func (g *registrations) forget(key string) error {
-	g.turn.Lock()
-	defer g.turn.Unlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	before := maps.Clone(g.unrestored)
 	delete(g.unrestored, key)
 	if err := g.save(*g.table.Load()); err != nil {
 		g.unrestored = before
-		return fmt.Errorf("the agent can't save its registrations: %w", err)
+		return fmt.Errorf("the agent cannot save its registrations: %w", err)
 	}
 	return nil
 }
@@ -164,17 +165,17 @@ func (g *registrations) save(t table) error {
 	return g.stateFile().Save(all)
 }
 
-// change lets edit change a copy of the table, and puts that into effect. After an error nothing has changed.
+// change calls edit on a copy of the table, then saves and applies it. On error it changes nothing.
 func (g *registrations) change(edit func(table) error) error {
-	g.turn.Lock()
-	defer g.turn.Unlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	old := *g.table.Load()
 	next := maps.Clone(old)
 	if err := edit(next); err != nil || reflect.DeepEqual(old, next) {
 		return err
 	}
 	if err := g.save(next); err != nil {
-		return fmt.Errorf("the agent can't save its registrations: %w", err)
+		return fmt.Errorf("the agent cannot save its registrations: %w", err)
 	}
 	if err := g.set(next); err != nil {
 		return errors.Join(err, g.save(old))
@@ -184,9 +185,10 @@ func (g *registrations) change(edit func(table) error) error {
 	return nil
 }
 
-var errRaced = errors.New("the registration has changed meanwhile")
+var errRaced = errors.New("the registration was changed concurrently")
 
-// swap replaces a registration if it is still old. nil stands for none.
+// swap replaces the registration old with next, or returns errRaced if it has changed. Nil means no
+// registration.
 func (g *registrations) swap(key string, old, next *registration) error {
 	return g.change(func(t table) error {
 		if t[key] != old {
@@ -197,9 +199,10 @@ func (g *registrations) swap(key string, old, next *registration) error {
 		}
 		for _, other := range t {
 			for _, c := range next.Service.Checks {
-				// Another user cannot block a service by taking the IDs that its checks get by default.
+				// Another user cannot block a service by taking the IDs that its checks get by
+				// default.
 				entitled := other.Registrant != next.Registrant && isDefaultID(next.Service.ID, c.CheckID) && !isDefaultID(other.Service.ID, c.CheckID)
-				kept := old != nil && old.Service.Has(c.CheckID) // nor by doing so later
+				kept := old != nil && old.Service.Has(c.CheckID) // nor by taking them later
 				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled && !kept {
 					return badRequest("CheckID %q belongs to another service of this agent: give each check its own ID", c.CheckID)
 				}
@@ -217,8 +220,8 @@ func isDefaultID(serviceID, checkID string) bool {
 
 const reapEvery = 5 * time.Second
 
-// reap forgets services that DeregisterCriticalServiceAfter has removed. The registrar alone would bring one back as soon as another program
-// listens on its port.
+// reap deletes the registrations that DeregisterCriticalServiceAfter has removed. Otherwise the
+// registrar would register one again as soon as another program listened on its port.
 func (g *registrations) reap(ctx context.Context) {
 	for retry.Sleep(ctx, reapEvery) {
 		err := g.change(func(t table) error {
@@ -230,10 +233,10 @@ func (g *registrations) reap(ctx context.Context) {
 			return nil
 		})
 		if err != nil {
-			g.logger.Warn("services that stayed critical can't be forgotten yet", "error", err)
+			g.logger.Warn("cannot remove services that stayed critical", "error", err)
 		}
 		if len(g.leftOut()) > 0 {
-			_ = g.restore() // Problems keeps the causes
+			_ = g.restore() // Problems reports the causes
 		}
 	}
 }

@@ -84,7 +84,7 @@ func TestUnrestoredRegistrationWaitsUntilItIsValidOrRemoved(t *testing.T) {
 
 		r.do("PUT agent/service/deregister/db", tokenHeader, "web").is(403)
 		repair := r.breakDisk()
-		r.do("PUT agent/service/deregister/db").is(500, "can't save")
+		r.do("PUT agent/service/deregister/db").is(500, "cannot save")
 		r.wantProblems("default/db", "default/job", "default/web")
 		repair()
 		r.do("PUT agent/service/deregister/db").is(200)
@@ -110,7 +110,7 @@ func TestChangeThatCannotBeSavedChangesNothing(t *testing.T) {
 			`PUT agent/service/register {"Name":"db"}`, "PUT agent/service/deregister/web", "PUT agent/service/maintenance/web?enable=true",
 			`PUT agent/check/register {"Name":"more","ServiceID":"web","TTL":"1h"}`, "PUT agent/check/deregister/service:web",
 		} {
-			r.do(line).is(500, "can't save")
+			r.do(line).is(500, "cannot save")
 		}
 		r.register("web", "") // unchanged, so nothing is written
 		r.do("GET agent/services").is(200, `"web"`, `!"db"`)
@@ -201,7 +201,8 @@ func TestEachChangeNeedsBothKeysAndIsReadBackAtOnce(t *testing.T) {
 		r.do("PUT agent/check/fail/service:web", tokenHeader, "/inst/").is(403)
 		for _, c := range []struct{ change, want string }{
 			{"check/fail/service:web", `"critical"`},
-			{`check/update/service:web {"Status":"warning"}`, `"warning"`}, // held back for a second
+			// the health write is delayed by a second
+			{`check/update/service:web {"Status":"warning"}`, `"warning"`},
 			{"service/maintenance/web?enable=true", "_service_maintenance"},
 			{`service/register {"Name":"web","Port":81}`, "_service_maintenance"},
 			{"service/maintenance/web?enable=false", "!_service_maintenance"},
@@ -212,7 +213,7 @@ func TestEachChangeNeedsBothKeysAndIsReadBackAtOnce(t *testing.T) {
 		} {
 			began := time.Now()
 			r.do("PUT agent/" + c.change).is(200)
-			if r.do("GET health/service/web").is(200, c.want); time.Since(began) >= storeTime {
+			if r.do("GET health/service/web").is(200, c.want); time.Since(began) >= storeTimeout {
 				r.Errorf("%s waited until its timeout", c.change)
 			}
 		}

@@ -22,7 +22,7 @@ import (
 func TestErrorsHaveTheStatusesThatClientsExpect(t *testing.T) {
 	for err, want := range map[error]int{
 		sdk.ErrUnauthenticated: 403, sdk.ErrPermissionDenied: 403, discovery.ErrInvalid: 400, registrar.ErrConfig: 400,
-		sdk.ErrTooManyRequests: 429, sdk.ErrUnavailable: 500, sdk.ErrNoSpace: 500, refuse(418, "own"): 418,
+		sdk.ErrTooManyRequests: 429, sdk.ErrUnavailable: 500, sdk.ErrNoSpace: 500, statusError(418, "own"): 418,
 	} {
 		if got, text := describe(fmt.Errorf("call: %w", err)); got != want || text == "" {
 			t.Errorf("%v: got %d %q, want %d", err, got, text, want)
@@ -90,7 +90,8 @@ func TestAClientThatLeavesEndsItsWait(t *testing.T) {
 	})
 }
 
-// Each request would get the previous one's encoding if its parameter were not part of the key.
+// If a parameter were missing from the cache key, its request would get the previous request's
+// body.
 func TestSharedEncodingsAreNotMixedUp(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.write("inst web/a 10.0.0.1:80 node=h1 zone=z1 tags=x", "inst web/b 10.0.0.2:80 node=h2 zone=z2", "inst web.shop/c 10.0.0.3:80", "health web/b CRITICAL")
@@ -107,7 +108,7 @@ func TestSharedEncodingsAreNotMixedUp(t *testing.T) {
 				}
 			}
 		}
-		long := strings.Repeat("x", zipFrom/2)
+		long := strings.Repeat("x", minGzipSize/2)
 		r.write(fmt.Sprintf(`inst big/a 10.0.0.4:80 {"meta":{"a":%q,"b":%[1]q}}`, long))
 		for accepted, want := range map[string]string{"": "", "gzip;q=0": "", "br, gzip": "gzip"} {
 			if got := r.do("GET health/service/big", "Accept-Encoding", accepted).is(200).Header().Get("Content-Encoding"); got != want {
@@ -128,7 +129,8 @@ func TestRoutesNameTheirAlternatives(t *testing.T) {
 		for _, line := range []string{"GET catalog/services?partition=a", "GET catalog/services?sameness-group=a", "PUT kv/a?release=s", "PUT catalog/deregister {}"} {
 			r.do(line).is(400)
 		}
-		r.do("GET catalog/services?token=/web/", "X-Consul-Token", "/muster/").is(403) // the parameter wins
+		// the parameter wins
+		r.do("GET catalog/services?token=/web/", "X-Consul-Token", "/muster/").is(403)
 	})
 }
 

@@ -24,7 +24,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig is the API on a real member, catalog and registrar, in a bubble. A token stands for a user who may use the keys that contain it.
+// rig runs the API on a real member, catalog and registrar under synctest. A token identifies a
+// user who may use the keys that contain the token.
 type rig struct {
 	*testing.T
 	cfg     Config
@@ -35,7 +36,7 @@ type rig struct {
 	member  *membertest.Member
 	network membertest.Network
 	direct  *sdk.Client // reaches the member even while the network is cut
-	// noLinks keeps the next catalog from reading the copies of other data centres.
+	// noLinks keeps the next catalog from reading the replicas of other data centres.
 	noLinks bool
 }
 
@@ -73,13 +74,13 @@ func inBubble(t *testing.T, test func(*rig)) {
 
 const memberAddress = "member:1"
 
-// connect puts a member at the cluster's address.
+// connect routes the cluster's address to m.
 func (r *rig) connect(m *membertest.Member) {
 	r.member, r.direct = m, m.Client(r.T)
 	r.network.Set(memberAddress, m)
 }
 
-// write applies steps in the notation of package transcript.
+// write applies steps in the notation of the golden transcripts.
 func (r *rig) write(steps ...string) {
 	r.Helper()
 	for _, step := range steps {
@@ -150,7 +151,8 @@ func (r *rig) do(line string, headers ...string) answer {
 	return a
 }
 
-// is requires a status and parts of the body. A part that begins with ! must be absent, one with = is the whole body.
+// is checks the status and substrings of the body. A part that begins with ! must be absent, and
+// one that begins with = must be the whole body.
 func (a answer) is(code int, parts ...string) answer {
 	a.rig.Helper()
 	body, ok := a.Body.String(), a.Code == code
@@ -172,8 +174,8 @@ func (a answer) is(code int, parts ...string) answer {
 
 func (a answer) index() string { return a.Header().Get("X-Consul-Index") }
 
-// aged requires the headers of a result that is between least and most old. Both are 0 for a
-// current result.
+// aged checks that the headers report an age between least and most. Both are 0 for a current
+// result.
 func (a answer) aged(least, most time.Duration) answer {
 	a.rig.Helper()
 	ms, err := strconv.Atoi(a.Header().Get("X-Consul-LastContact"))
@@ -189,7 +191,7 @@ func (a answer) current() answer {
 	return a.aged(0, 0)
 }
 
-// after requires an index that is higher than an earlier answer's.
+// after checks that the index is higher than that of an earlier response.
 func (a answer) after(earlier answer) answer {
 	a.rig.Helper()
 	if now, _ := strconv.Atoi(a.index()); now <= must(strconv.Atoi(earlier.index())) {
@@ -198,7 +200,7 @@ func (a answer) after(earlier answer) answer {
 	return a
 }
 
-// watch starts a blocking query at the path's present index. The path ends in ? or &.
+// watch starts a blocking query at the path's current index. The path must end in ? or &.
 func (r *rig) watch(path string) chan answer {
 	r.Helper()
 	done, index := make(chan answer, 1), r.do("GET "+path).index()

@@ -14,7 +14,7 @@ type handler func(*API, *request) error
 type route struct {
 	method, path string
 	serve        handler
-	filters      bool // it takes ?filter
+	filters      bool // the route accepts ?filter
 	// alsoGET is for writes that clients of Consul before 1.0, such as python-consul, send as GET.
 	alsoGET bool
 }
@@ -31,16 +31,16 @@ func routes() []route {
 		{method: get, path: "catalog/nodes", serve: (*API).nodes, filters: true},
 		{method: get, path: "catalog/node/", serve: (*API).node, filters: true},
 		{method: get, path: "catalog/datacenters", serve: (*API).datacenters},
-		{method: put, path: "catalog/register", serve: refuseCatalogWrite},
-		{method: put, path: "catalog/deregister", serve: refuseCatalogWrite},
+		{method: put, path: "catalog/register", serve: rejectCatalogWrite},
+		{method: put, path: "catalog/deregister", serve: rejectCatalogWrite},
 		{method: get, path: "status/leader", serve: (*API).leader},
 		{method: get, path: "status/peers", serve: (*API).peers},
 		{method: get, path: "kv/", serve: (*API).getKeys},
 		{method: put, path: "kv/", serve: (*API).putKey},
 		{method: http.MethodDelete, path: "kv/", serve: (*API).deleteKeys},
 		{method: get, path: "agent/self", serve: (*API).self},
-		{method: get, path: "agent/services", serve: inTurn((*API).localServices), filters: true},
-		{method: get, path: "agent/checks", serve: inTurn((*API).localChecks), filters: true},
+		{method: get, path: "agent/services", serve: withBudget((*API).localServices), filters: true},
+		{method: get, path: "agent/checks", serve: withBudget((*API).localChecks), filters: true},
 		{method: put, path: "agent/service/register", serve: (*API).register},
 		{method: put, path: "agent/service/deregister/", serve: (*API).deregister, alsoGET: true},
 		{method: put, path: "agent/service/maintenance/", serve: (*API).maintenance},
@@ -65,8 +65,8 @@ func patterns(routes []route) string {
 	return strings.Join(all, ",")
 }
 
-// inTurn makes a handler whose answer may be large wait for the request's turn.
-func inTurn(serve handler) handler {
+// withBudget makes a handler whose response may be large wait for budget.Build first.
+func withBudget(serve handler) handler {
 	return func(a *API, r *request) error {
 		if err := budget.Build(r.Context()); err != nil {
 			return err
@@ -90,7 +90,8 @@ func (a *API) route(r *request) (handler, error) {
 		case !ok || !named && name != "":
 		case r.Method != route.method && !asGET:
 			allowed = append(allowed, route.method)
-		case asGET && strings.HasPrefix(r.UserAgent(), "Mozilla/"): // an image or a link may come without any other sign of a page
+		case asGET && strings.HasPrefix(r.UserAgent(), "Mozilla/"):
+			// an image or link request may have no other sign of a web page
 			return nil, errWebPage
 		case named && name == "" && route.path != "kv/":
 			return nil, badRequest("a name is missing after %s", r.URL.Path)
@@ -105,16 +106,16 @@ func (a *API) route(r *request) (handler, error) {
 	}
 	if len(allowed) > 0 {
 		r.w.Header().Set("Allow", strings.Join(allowed, ", "))
-		return nil, refuse(http.StatusMethodNotAllowed, "method %s not allowed: use %s", r.Method, strings.Join(allowed, " or "))
+		return nil, statusError(http.StatusMethodNotAllowed, "method %s not allowed: use %s", r.Method, strings.Join(allowed, " or "))
 	}
 	if strings.HasPrefix(path, "session/") {
-		return nil, refuse(http.StatusNotFound, noSessions)
+		return nil, statusError(http.StatusNotFound, noSessions)
 	}
-	return nil, refuse(http.StatusNotFound, "Muster does not serve %q: docs/reference/consul.md lists the supported part of Consul's API", r.URL.Path)
+	return nil, statusError(http.StatusNotFound, "Muster does not serve %q: docs/reference/consul.md lists the supported part of Consul's API", r.URL.Path)
 }
 
 const noSessions = "Consul's sessions are not supported: use Muster's locks and elections, or the program's etcd backend"
 
-func refuseCatalogWrite(*API, *request) error {
+func rejectCatalogWrite(*API, *request) error {
 	return badRequest("the catalog can't be written directly, since nothing would ever expire: use /v1/agent/service/register and deregister")
 }

@@ -37,8 +37,9 @@ func voterAddresses(members []sdk.Member) []string {
 	return addresses
 }
 
-// leader is what clients use as a ping, often without a token, as Consul needs none here. A caller who may not ask the cluster gets the
-// agent's own address for as long as the cluster has a leader.
+// leader serves /v1/status/leader. Clients use it as a ping, often without a token, because Consul
+// requires none. A caller that may not query the cluster gets the agent's own address as long as
+// the cluster has a leader.
 func (a *API) leader(r *request) error {
 	address, err := a.leaderAddress(r.Context())
 	if (errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrTooManyRequests)) && a.cfg.Catalog.Staleness() == 0 {

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
-// APIName is the name of the source API.
+// APIName is the source name of services registered through an [API].
 const APIName = "api"
 
 const (
@@ -26,25 +26,27 @@ const (
 	sweepEvery   = 5 * time.Second
 )
 
-// APIConfig configures an API. All fields are needed.
+// APIConfig configures an API. All fields are required.
 type APIConfig struct {
 	Registrar *registrar.Registrar
 	Logger    *slog.Logger
-	// File keeps the services across restarts.
+	// File is where the services are saved across restarts.
 	File string
-	// MayRead and MayWrite return nil if a request's caller may read a prefix of the store, or write a key. The registrar writes as its
-	// own user, so these are what holds a caller to its permissions.
+	// MayRead and MayWrite return nil if the request's caller may read a key prefix or write a key.
+	// The registrar writes as its own user, so these functions alone enforce the caller's
+	// permissions.
 	MayRead, MayWrite func(ctx context.Context, key string) error
 }
 
-// API takes services over HTTP, below /v1/agent/services. The router that mounts it must keep web pages out.
+// API registers services over HTTP, below /v1/agent/services. The router that mounts it must reject
+// requests from web pages.
 type API struct {
 	cfg  APIConfig
-	file statefile.Table[string] // the requests' bodies by id
+	file statefile.Table[string] // request bodies by ID
 
 	mu struct { // held while a change is saved and applied
 		sync.Mutex
-		entries    map[string]entry // by the caller's id
+		entries    map[string]entry // keyed by the ID in the request path
 		unrestored map[string]unrestored
 	}
 }
@@ -63,7 +65,7 @@ type unrestored struct {
 	err error
 }
 
-// OpenAPI registers the services that the file has kept. It sets a damaged file aside.
+// OpenAPI returns an API and registers the services saved in cfg.File. A damaged file is renamed.
 func OpenAPI(cfg APIConfig) (*API, error) {
 	a := &API{cfg: cfg, file: statefile.Table[string]{Path: cfg.File, Field: "services", Version: savedVersion}}
 	a.mu.entries, a.mu.unrestored = map[string]entry{}, map[string]unrestored{}
@@ -74,8 +76,8 @@ func OpenAPI(cfg APIConfig) (*API, error) {
 	return a, a.restore()
 }
 
-// restore registers the saved services that are valid now. One may fail for a while, for example
-// until the address that its check names is assigned to this host.
+// restore registers the saved services that are valid now. A service may be temporarily invalid,
+// for example until the address of its check is assigned to this host.
 func (a *API) restore() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -121,12 +123,13 @@ func (a *API) forget(id string) error {
 	delete(a.mu.unrestored, id)
 	if err := a.saveLocked(a.mu.entries); err != nil {
 		a.mu.unrestored[id] = old
-		return httpx.Errorf(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
+		return httpx.Errorf(http.StatusInsufficientStorage, "cannot save the change: %w", err)
 	}
 	return nil
 }
 
-// Run forgets the services whose deregister_after has passed, until ctx ends. Programs that crash would otherwise fill the file.
+// Run periodically removes the services whose deregister_after has passed, until ctx is done.
+// Otherwise programs that crash would fill the file.
 func (a *API) Run(ctx context.Context) error {
 	tick := time.NewTicker(sweepEvery)
 	defer tick.Stop()
@@ -137,10 +140,10 @@ func (a *API) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 		if err := a.change(a.dropLapsed); err != nil {
-			a.cfg.Logger.Warn("failed services were not forgotten", "error", err)
+			a.cfg.Logger.Warn("cannot remove services that stayed critical", "error", err)
 		}
 		if a.incomplete() {
-			_ = a.restore() // Problems keeps the causes
+			_ = a.restore() // Problems reports the causes
 		}
 	}
 }
@@ -176,7 +179,7 @@ func (a *API) parse(id, body string) (e entry, err error) {
 	return e, err
 }
 
-// change edits a copy of the entries, saves it, and then applies it. On an error nothing has changed.
+// change edits a copy of the entries, saves it and then applies it. On error it changes nothing.
 func (a *API) change(edit func(map[string]entry) error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -185,7 +188,7 @@ func (a *API) change(edit func(map[string]entry) error) error {
 		return err
 	}
 	if err := a.saveLocked(next); err != nil {
-		return httpx.Errorf(http.StatusInsufficientStorage, "the change can't be saved: %w", err)
+		return httpx.Errorf(http.StatusInsufficientStorage, "cannot save the change: %w", err)
 	}
 	if err := a.set(next); err != nil {
 		return errors.Join(err, a.saveLocked(a.mu.entries))

@@ -27,20 +27,20 @@ const (
 	maxDiscard = 1 << 20
 )
 
-// A handler returns the value to answer with, or nil for none.
+// A handler returns the value of the response, or nil for an empty response.
 type handler func(q *http.Request, body []byte) (any, error)
 
-// Mount adds the routes to a router, with the patterns of http.ServeMux.
+// Mount calls mount for each route, with a pattern in the syntax of http.ServeMux.
 func (a *API) Mount(mount func(pattern string, h http.Handler) error) error {
 	return errors.Join(
-		mount("GET /v1/agent/services", declare(a.list)),
-		mount("PUT /v1/agent/services/{id}", declare(a.register)),
-		mount("DELETE /v1/agent/services/{id}", declare(a.deregister)),
-		mount("PUT /v1/agent/services/{id}/checks/{check}", declare(a.report)),
+		mount("GET /v1/agent/services", newRoute(a.list)),
+		mount("PUT /v1/agent/services/{id}", newRoute(a.register)),
+		mount("DELETE /v1/agent/services/{id}", newRoute(a.deregister)),
+		mount("PUT /v1/agent/services/{id}/checks/{check}", newRoute(a.report)),
 	)
 }
 
-func declare(h handler) httpx.Route {
+func newRoute(h handler) httpx.Route {
 	return httpx.Route{Handler: httpx.Handler{HandlerFunc: h.serve}, Access: httpx.Delegated, Body: maxDiscard, Large: true}
 }
 
@@ -52,7 +52,7 @@ func (h handler) serve(w http.ResponseWriter, q *http.Request) {
 		// Closing a connection with unread bytes resets it, and the client would miss the error.
 		_, _ = io.CopyN(io.Discard, q.Body, maxDiscard)
 	case !utf8.Valid(body):
-		err = httpx.Errorf(http.StatusBadRequest, "the body can't be read: send JSON in UTF-8")
+		err = httpx.Errorf(http.StatusBadRequest, "the body is not valid UTF-8: send JSON in that encoding")
 	case q.URL.RawQuery != "":
 		err = httpx.Errorf(http.StatusBadRequest, "this route takes no parameters: put the settings in the body")
 	default:
@@ -77,8 +77,9 @@ var statuses = []httpstatus.Rule{
 	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
 }
 
-// described is a service in an answer. It has no output of checks, which may hold what only the host's owner should see.
-type described struct {
+// serviceInfo is a service in a response. It omits check output, which may contain data that only
+// the host's owner should see.
+type serviceInfo struct {
 	ID        string            `json:"id"`
 	Service   string            `json:"service"`
 	Namespace string            `json:"namespace"`
@@ -88,16 +89,16 @@ type described struct {
 	Checks    map[string]string `json:"checks,omitempty"`
 }
 
-// localID is the id by which the routes know a service.
+// localID returns the ID that identifies a service in request paths.
 func localID(s registrar.Service) string { return cmp.Or(s.Instance.OriginalID, s.Instance.ID) }
 
 func (a *API) list(q *http.Request, _ []byte) (any, error) {
 	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); err != nil {
 		return nil, err
 	}
-	all := []described{}
+	all := []serviceInfo{}
 	for _, s := range a.cfg.Registrar.Services() {
-		d := described{localID(s), s.Instance.Svc, s.Instance.NS, s.Instance.ID, s.Source, s.Status().String(), map[string]string{}}
+		d := serviceInfo{localID(s), s.Instance.Svc, s.Instance.NS, s.Instance.ID, s.Source, s.Status().String(), map[string]string{}}
 		for _, c := range s.Checks {
 			d.Checks[c.Check.ID] = c.State.Status.String()
 		}
@@ -106,7 +107,7 @@ func (a *API) list(q *http.Request, _ []byte) (any, error) {
 	return map[string]any{"services": all}, nil
 }
 
-// permit requires what a caller needs to register the instance itself.
+// permit checks that the caller has the permissions to register the instance directly.
 func (a *API) permit(q *http.Request, ref discovery.Ref) error {
 	if err := a.cfg.MayWrite(q.Context(), ref.InstanceKey()); err != nil {
 		return err
@@ -119,7 +120,8 @@ func (a *API) register(q *http.Request, body []byte) (any, error) {
 		return nil, httpx.Errorf(http.StatusBadRequest, `the body is empty: send the service, such as {"ports": {"http": 8080}}`)
 	}
 	e, err := a.parse(q.PathValue("id"), string(body))
-	if err == nil || errors.Is(err, registrar.ErrDuplicate) { // a duplicate shows that the instance exists
+	// a duplicate error would reveal that the instance exists
+	if err == nil || errors.Is(err, registrar.ErrDuplicate) {
 		err = cmp.Or(a.permit(q, e.ref), err)
 	}
 	if err == nil {
@@ -128,11 +130,11 @@ func (a *API) register(q *http.Request, body []byte) (any, error) {
 	if err == nil {
 		err = a.replace(q, &e)
 	}
-	return described{ID: e.service.ID, Service: e.ref.Svc, Namespace: e.ref.NS, Instance: e.ref.ID, Source: APIName}, err
+	return serviceInfo{ID: e.service.ID, Service: e.ref.Svc, Namespace: e.ref.NS, Instance: e.ref.ID, Source: APIName}, err
 }
 
-// claim makes the caller the registrant of e. It refuses an id that another source uses for a service
-// which the caller may not change.
+// claim makes the caller the registrant of e. It rejects an ID that another source uses for a
+// service that the caller may not change.
 func (a *API) claim(q *http.Request, e *entry) error {
 	services := a.cfg.Registrar.Services()
 	isNew := !slices.ContainsFunc(services, func(s registrar.Service) bool { return s.Source == APIName && s.Instance.Ref() == e.ref })
@@ -154,8 +156,8 @@ func (a *API) claim(q *http.Request, e *entry) error {
 	return nil
 }
 
-// unknown returns 404 with a message, unless the caller's credentials are refused.
-func (a *API) unknown(q *http.Request, format, id string) error {
+// notFound returns a 404 error, unless the caller's credentials are rejected.
+func (a *API) notFound(q *http.Request, format, id string) error {
 	if err := a.cfg.MayRead(q.Context(), discovery.Prefix); errors.Is(err, sdk.ErrUnauthenticated) || errors.Is(err, sdk.ErrTooManyRequests) {
 		return err
 	}
@@ -164,7 +166,8 @@ func (a *API) unknown(q *http.Request, format, id string) error {
 
 func (a *API) deregister(q *http.Request, _ []byte) (any, error) { return nil, a.replace(q, nil) }
 
-// replace puts e, or nothing, in place of the entry that the request names, if the caller may remove that.
+// replace replaces the entry named in the request with e, or deletes it if e is nil. The caller
+// must have permission to change the existing entry.
 func (a *API) replace(q *http.Request, e *entry) error {
 	id := q.PathValue("id")
 	a.mu.Lock()
@@ -180,7 +183,7 @@ func (a *API) replace(q *http.Request, e *entry) error {
 		}
 	}
 	if e == nil && !had {
-		return a.unknown(q, "no service %.80q was registered through this API", id)
+		return a.notFound(q, "no service %.80q was registered through this API", id)
 	}
 	if had {
 		if err := a.permit(q, old.ref); err != nil {
@@ -202,28 +205,29 @@ func (a *API) replace(q *http.Request, e *entry) error {
 	})
 }
 
-// report feeds a ttl check of a service from any source.
+// report sets the status of a ttl check of a service from any source.
 func (a *API) report(q *http.Request, body []byte) (any, error) {
-	var said struct{ Status, Output string }
-	err := httpx.DecodeJSON(body, &said)
+	var update struct{ Status, Output string }
+	err := httpx.DecodeJSON(body, &update)
 	status, known := map[string]discovery.Status{
 		"": discovery.StatusPassing, "passing": discovery.StatusPassing, "warning": discovery.StatusWarning, "critical": discovery.StatusCritical,
-	}[strings.ToLower(said.Status)]
+	}[strings.ToLower(update.Status)]
 	if !known || err != nil && len(body) > 0 {
 		return nil, httpx.Errorf(http.StatusBadRequest, `send no body to pass, or {"status": "passing|warning|critical", "output": "…"}`)
 	}
 	id := q.PathValue("id")
 	found := slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return localID(s) != id })
 	if len(found) == 0 {
-		return nil, a.unknown(q, "this host has no service %.80q: register it again", id)
+		return nil, a.notFound(q, "this host has no service %.80q: register it again", id)
 	}
-	// Sources may use the same id. Another user's service must not get in the way of the caller's.
-	found = slices.DeleteFunc(found, func(s registrar.Service) bool { //nolint:contextcheck // it is the request's
+	// Sources may use the same ID. Another user's service must not shadow the caller's.
+	found = slices.DeleteFunc(found, func(s registrar.Service) bool { //nolint:contextcheck // uses the request's context
 		err = a.cfg.MayWrite(q.Context(), s.Instance.Ref().HealthKey())
 		return err != nil
 	})
 	if len(found) > 1 {
-		for _, user := range []string{fairshare.User(q.Context()), ""} { // the caller's own, and then the host's
+		// prefer the caller's services, then the host's
+		for _, user := range []string{fairshare.User(q.Context()), ""} {
 			if own := slices.DeleteFunc(slices.Clone(found), func(s registrar.Service) bool { return s.Registrant != user }); len(own) > 0 {
 				found = own
 			}
@@ -233,7 +237,7 @@ func (a *API) report(q *http.Request, body []byte) (any, error) {
 	case 0:
 		return nil, err
 	case 1:
-		return nil, a.cfg.Registrar.Report(probe.Key{Instance: found[0].Instance.Ref(), Check: q.PathValue("check")}, status, said.Output)
+		return nil, a.cfg.Registrar.Report(probe.Key{Instance: found[0].Instance.Ref(), Check: q.PathValue("check")}, status, update.Output)
 	}
 	return nil, httpx.Errorf(http.StatusConflict, "%d services have the id %.80q: give each its own", len(found), id)
 }

@@ -22,22 +22,23 @@ import (
 	"github.com/musterhq/muster/registrar/internal/statefile"
 )
 
-// DirName is the name of the source Dir.
+// DirName is the source name of services loaded by a [Dir].
 const DirName = "files"
 
 const (
 	pollEvery   = time.Second
-	rereadEvery = time.Minute // catches what times and sizes don't show, such as a new owner
+	rereadEvery = time.Minute // detects changes that times and sizes miss, such as a new owner
 )
 
-// Dir registers the services of the files in a folder. A file with a mistake keeps the services of its last good version.
+// Dir registers the services defined by the files in a directory. If a file becomes invalid, the
+// services of its last good version stay registered.
 type Dir struct {
 	path  string
 	reg   *registrar.Registrar
 	log   *slog.Logger
-	state statefile.Table[serviceFile] // by file name: the folder's path may be spelled differently
+	state statefile.Table[serviceFile] // keyed by base name, because the directory's path may vary
 
-	mu struct { // held while the folder is read
+	mu struct { // held while the directory is read
 		sync.Mutex
 		good     map[string]serviceFile // by path
 		unsaved  bool                   // good differs from the state file
@@ -45,13 +46,13 @@ type Dir struct {
 	}
 }
 
-// OpenDir reads a folder once. Run follows its changes.
+// OpenDir loads a directory once. Call [Dir.Run] to follow its changes.
 func OpenDir(path string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 	return ResumeDir(path, "", reg, log)
 }
 
-// ResumeDir is like OpenDir, but keeps in stateFile the last good version of each file, and which
-// file owns each instance, so that a restart changes neither.
+// ResumeDir is like OpenDir, but saves the last good version of each file, and which file owns each
+// instance, in stateFile, so that both survive a restart.
 func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logger) *Dir {
 	d := &Dir{path: path, reg: reg, log: log, state: statefile.Table[serviceFile]{Path: stateFile, Field: "files", Version: 1}}
 	saved := d.state.Load(log)
@@ -68,11 +69,12 @@ func ResumeDir(path, stateFile string, reg *registrar.Registrar, log *slog.Logge
 	return d
 }
 
-// Run polls the folder until ctx ends. It reads a change once two polls agree, so that it doesn't act on a file that is being saved.
+// Run polls the directory until ctx is done. It loads a change only after two polls agree, so that
+// it does not read a file that is still being written.
 func (d *Dir) Run(ctx context.Context) error {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
-	var last, read, readRivals string
+	var last, read, readConflicts string
 	var readAt time.Time
 	for {
 		select {
@@ -81,17 +83,18 @@ func (d *Dir) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 		_, stamp, _ := listFiles(d.path) // Reload reports the error
-		rivals := d.rivals()
-		if stamp == last && (stamp != read || rivals != readRivals || time.Since(readAt) > rereadEvery) {
+		conflicts := d.conflictStamp()
+		if stamp == last && (stamp != read || conflicts != readConflicts || time.Since(readAt) > rereadEvery) {
 			d.Reload()
-			read, readRivals, readAt = stamp, rivals, time.Now()
+			read, readConflicts, readAt = stamp, conflicts, time.Now()
 		}
 		last = stamp
 	}
 }
 
-// rivals returns a stamp of the instances of the sources that files have yielded to.
-func (d *Dir) rivals() string {
+// conflictStamp returns a string that changes with the instances of the sources that files conflict
+// with.
+func (d *Dir) conflictStamp() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	awaited := map[string]bool{}
@@ -112,8 +115,8 @@ func (d *Dir) rivals() string {
 	return fmt.Sprint(awaited, refs)
 }
 
-// Check reports the mistakes in the folder's files, and changes nothing. It joins the errors. That
-// of a file without a last good version is an [fs.PathError] whose Op is "load".
+// Check returns the joined errors of the directory's files without applying them. The error for a
+// file that has no last good version is an [fs.PathError] whose Op is "load".
 func (d *Dir) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -129,7 +132,7 @@ func (d *Dir) Check() error {
 	return errors.Join(slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, registrar.ErrDuplicate) })...)
 }
 
-// Reload reads the folder now.
+// Reload loads the directory immediately.
 func (d *Dir) Reload() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -172,24 +175,24 @@ func (d *Dir) Problems() []string {
 	return slices.Concat(d.mu.problems, statefile.Problems(d.state.Path, "the last good versions of service files may be lost"))
 }
 
-// folder is the result of reading all files.
-type folder struct {
+// dirContents is the result of reading all files.
+type dirContents struct {
 	good map[string]serviceFile // by path
 	// unloaded maps a service ID to a file that has a check for it and could not be loaded.
 	unloaded map[string]string
-	// refused has the service IDs of the versions that are not applied.
+	// refused holds the service IDs in file versions that were rejected.
 	refused map[string]bool
-	// neverGood has the refused files without a last good version, by the index of their error.
+	// neverGood holds the rejected files that have no last good version, keyed by error index.
 	neverGood map[int]string
 }
 
-// readLocked returns the last good version of each file, or nil if the folder can't be read.
-func (d *Dir) readLocked() (files *folder, errs []error) {
+// readLocked returns the last good version of each file, or nil if the directory cannot be read.
+func (d *Dir) readLocked() (files *dirContents, errs []error) {
 	paths, _, err := listFiles(d.path)
 	if err != nil {
 		return nil, []error{err}
 	}
-	files = &folder{good: map[string]serviceFile{}, unloaded: map[string]string{}, refused: map[string]bool{}, neverGood: map[int]string{}}
+	files = &dirContents{good: map[string]serviceFile{}, unloaded: map[string]string{}, refused: map[string]bool{}, neverGood: map[int]string{}}
 	unapplied := map[string]serviceFile{}
 	keepPrevious := func(path string, file serviceFile, err error) {
 		for _, s := range file.services {
@@ -246,9 +249,9 @@ func (d *Dir) readLocked() (files *folder, errs []error) {
 	return files, errs
 }
 
-// vetChecksLocked adds the checks of the files in paths to s, which the file home defines. If that
-// makes s invalid, it returns the changed file that is the cause.
-func (d *Dir) vetChecksLocked(files *folder, s registrar.ServiceConfig, home string, paths []string) (culprit string, err error) {
+// vetChecksLocked adds the checks from the files in paths to s, which is defined in the file home.
+// If that makes s invalid, it returns the changed file that causes the error.
+func (d *Dir) vetChecksLocked(files *dirContents, s registrar.ServiceConfig, home string, paths []string) (culprit string, err error) {
 	changed := func(path string) bool {
 		now, before := files.good[path], d.mu.good[path]
 		return now.Trusted != before.Trusted || !bytes.Equal(now.Data, before.Data)
@@ -283,7 +286,7 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	if err := file.parse(path); err != nil {
 		return file, err
 	}
-	var duplicate error // any other mistake comes first, because a reload may end a duplicate
+	var duplicate error // other errors take precedence, because a reload may resolve a duplicate
 	for _, s := range file.services {
 		switch ref, err := d.reg.Vet(DirName, s); {
 		case errors.Is(err, registrar.ErrForbidden):

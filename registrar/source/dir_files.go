@@ -21,7 +21,8 @@ type serviceFile struct {
 	Trusted bool `json:"trusted,omitempty"`
 	// Owns lists the instances that the file keeps if another file defines them too.
 	Owns []string `json:"owns,omitempty"`
-	// YieldedTo names the source that has an instance for which the current version was refused.
+	// YieldedTo names the source whose conflicting instance caused the current version to be
+	// rejected.
 	YieldedTo string `json:"yielded_to,omitempty"`
 
 	services []registrar.ServiceConfig
@@ -74,7 +75,7 @@ func parseYAML(data []byte) ([]registrar.ServiceConfig, error) {
 	return file.Services, err
 }
 
-// listFiles returns the service files of a folder, and a stamp that changes when they do.
+// listFiles returns the service files in dir, and a stamp that changes when they do.
 func listFiles(dir string) (files []string, stamp string, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

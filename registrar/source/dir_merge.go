@@ -22,7 +22,7 @@ func (f *serviceFile) defines(id string) bool {
 	return slices.ContainsFunc(f.services, func(s registrar.ServiceConfig) bool { return consulID(s) == id })
 }
 
-func (f *folder) defines(id string) bool {
+func (f *dirContents) defines(id string) bool {
 	for _, file := range f.good {
 		if file.defines(id) {
 			return true
@@ -31,8 +31,8 @@ func (f *folder) defines(id string) bool {
 	return false
 }
 
-// noteUnloaded records the services that lack a check because a version of a file was refused.
-func (f *folder) noteUnloaded(path string, refused serviceFile) {
+// noteUnloaded records the services that lack a check because a version of a file was rejected.
+func (f *dirContents) noteUnloaded(path string, refused serviceFile) {
 	if ext := strings.ToLower(filepath.Ext(path)); ext != ".json" && ext != ".hcl" {
 		return // only Consul's formats have service_id
 	}
@@ -50,7 +50,7 @@ func (f *folder) noteUnloaded(path string, refused serviceFile) {
 }
 
 // supplies reports whether a good file has a check with the ID and the service of c.
-func (f *folder) supplies(c consuljson.ExternalCheck) bool {
+func (f *dirContents) supplies(c consuljson.ExternalCheck) bool {
 	sameID := func(other registrar.CheckConfig) bool { return other.ID != "" && other.ID == c.Check.ID }
 	for _, file := range f.good {
 		if slices.ContainsFunc(file.checks, func(o consuljson.ExternalCheck) bool { return o.ServiceID == c.ServiceID && sameID(o.Check) }) ||
@@ -65,7 +65,7 @@ func (f *folder) supplies(c consuljson.ExternalCheck) bool {
 
 // addChecks adds the checks that the files in paths define for s. The result is trusted only as far
 // as all of its files are.
-func (f *folder) addChecks(s registrar.ServiceConfig, paths []string) (registrar.ServiceConfig, error) {
+func (f *dirContents) addChecks(s registrar.ServiceConfig, paths []string) (registrar.ServiceConfig, error) {
 	if path, ok := f.unloaded[consulID(s)]; ok {
 		return s, fmt.Errorf("service %q is held back, because its check in %s could not be loaded: correct or remove that file", s.Name, path)
 	}
@@ -90,8 +90,9 @@ func (f *serviceFile) addChecks(s registrar.ServiceConfig) registrar.ServiceConf
 	return s
 }
 
-// strayChecks returns, for Registrar.HoldBack, the service IDs that a check names and no file defines.
-func (f *folder) strayChecks() map[string]string {
+// strayChecks returns, for Registrar.HoldBack, the service IDs that a check names and no file
+// defines.
+func (f *dirContents) strayChecks() map[string]string {
 	paths, reasons := maps.Clone(f.unloaded), map[string]string{}
 	for path, file := range f.good {
 		for _, c := range file.checks {
@@ -107,8 +108,8 @@ func (f *folder) strayChecks() map[string]string {
 }
 
 // merge returns the services of all files, and updates which instances each file owns. An instance
-// stays with the file that has it, so that a copy of a file takes nothing over.
-func (d *Dir) merge(files *folder) (services []registrar.ServiceConfig, errs []error) {
+// stays with its current file, so that a copy of a file cannot take it over.
+func (d *Dir) merge(files *dirContents) (services []registrar.ServiceConfig, errs []error) {
 	type claim struct {
 		path, ref string
 		service   registrar.ServiceConfig

@@ -1,11 +1,12 @@
-// Package source tells a registrar which services a host has. Each source states the instances it wants through Registrar.Set,
-// and does nothing else: the registrar runs the checks and writes to the store.
+// Package source provides the sources of a registrar's services. A source only declares its
+// instances through Registrar.Set; the registrar runs the checks and writes to the store.
 //
-//   - Dir follows a folder of service files, in Muster's YAML or Consul's JSON.
-//   - API takes services over HTTP and keeps them in a file.
-//   - ParseFlag reads a service from the command line, and Pod from a Kubernetes pod's annotations.
+//   - [Dir] follows a directory of service files in Muster's YAML or Consul's JSON.
+//   - [API] accepts services over HTTP and saves them in a file.
+//   - [ParseFlag] reads a service from the command line, and [Pod] reads services from a Kubernetes
+//     pod's annotations.
 //   - Package docker follows containers.
 //
-// One bad file or request never affects another service. Services from the API and from annotations have registrar.TrustNone.
-// All methods may be called from any goroutine.
+// An invalid file or request never affects other services. Services from the API and from
+// annotations have registrar.TrustNone. All methods are safe for concurrent use.
 package source

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// ParseFlag reads a service as a command line gives it:
+// ParseFlag parses a service in command-line syntax:
 //
 //	mailer                           a worker
 //	db:5432                          a port with a tcp check
@@ -22,7 +22,7 @@ func ParseFlag(text string) (registrar.ServiceConfig, error) {
 		return s, err
 	}
 	name, rest, hasPort := strings.Cut(text, ":")
-	if strings.ContainsAny(name, "=,/ ") { // it would become a worker with an odd name
+	if strings.ContainsAny(name, "=,/ ") { // otherwise a typo would register an oddly named worker
 		return s, errors.New("write NAME:PORT, NAME:PORT/PATH, NAME or {name: NAME, …}")
 	}
 	s.Name, s.NS, _ = strings.Cut(name, ".")

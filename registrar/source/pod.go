@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/registrar/source/internal/labels"
 )
 
-// Pod returns the services that a pod's muster.* annotations describe. annotations is the file that Kubernetes' downward API writes.
-// The variables POD_NAME, POD_NAMESPACE and POD_IP are needed, and NODE_NAME is optional.
+// Pod returns the services described by a pod's muster.* annotations. annotations is the content of
+// the file that the Kubernetes downward API writes. The variables POD_NAME, POD_NAMESPACE and
+// POD_IP are required, and NODE_NAME is optional.
 func Pod(annotations []byte, getenv func(string) string) ([]registrar.ServiceConfig, error) {
 	name, namespace := getenv("POD_NAME"), getenv("POD_NAMESPACE")
 	ip, err := netip.ParseAddr(getenv("POD_IP"))
@@ -22,7 +23,8 @@ func Pod(annotations []byte, getenv func(string) string) ([]registrar.ServiceCon
 		return nil, errors.New("POD_NAME, POD_NAMESPACE and POD_IP are needed: set them from metadata.name, metadata.namespace and status.podIP")
 	}
 	w := labels.Workload{
-		ID: namespace, Labels: map[string]string{}, // the node is named after the pod, but that name is unique only in its namespace
+		// the node is named after the pod, but that name is unique only in its namespace
+		ID: namespace, Labels: map[string]string{},
 		Locate: func(p registrar.Port) (string, registrar.Port, error) { return ip.String(), p, nil },
 	}
 	for line := range strings.Lines(string(annotations)) {

@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// host has a folder and an API as the sources of one registrar, in a bubble.
+// host is a registrar with a Dir and an API as sources, running under synctest.
 type host struct {
 	*testing.T
 	client       *sdk.Client
@@ -77,7 +77,7 @@ func (h *host) restart() {
 	h.stop = func() { cancel(); synctest.Wait(); h.reg.Abandon() }
 }
 
-// write replaces a file, or removes it if text is empty, and reloads the folder.
+// write replaces a file, or removes it if text is empty, and reloads the directory.
 func (h *host) write(name, text string) {
 	if path := filepath.Join(h.files, name); text == "" {
 		h.must(os.Remove(path))
@@ -95,7 +95,7 @@ func (h *host) request(code int, method, id, body string) {
 	}
 }
 
-// has requires the services, each as NAME:PORT/CHECKS, and a part of the problems ("" for none).
+// has checks the services, each as NAME:PORT/CHECKS, and a substring of the problems ("" for none).
 func (h *host) has(want, problem string) {
 	h.Helper()
 	var got []string
@@ -108,7 +108,7 @@ func (h *host) has(want, problem string) {
 	}
 }
 
-// keeps is has, before and after a restart.
+// keeps calls has before and after a restart.
 func (h *host) keeps(want, problem string) {
 	h.Helper()
 	h.has(want, problem)

@@ -17,30 +17,32 @@ import (
 	"github.com/musterhq/muster/internal/trustedexec"
 )
 
-// File describes one file to keep up to date, in the shape of the agent's configuration.
+// File describes one file to keep up to date. Its structure mirrors the agent's configuration.
 type File struct {
-	// Source is the template's path, Contents its text. Exactly one is needed.
+	// Source is the template's path, and Contents is its text. Exactly one must be set.
 	Source   string `yaml:"source"`
 	Contents string `yaml:"contents"`
-	// Dest is the file to write. Its folder must exist.
+	// Dest is the file to write. Its directory must exist.
 	Dest string `yaml:"dest"`
 	// Perms (octal), User and Group default to those of the existing file. A new file has 0644.
 	Perms string `yaml:"perms"`
 	User  string `yaml:"user"`
 	Group string `yaml:"group"`
-	// Check must succeed before the output is installed. {{.Path}} in it stands for the temporary file.
+	// Check must succeed before the output is installed. {{.Path}} in its arguments is replaced
+	// with the path of the temporary file.
 	Check Command `yaml:"check"`
 	// Command runs after the file has changed.
 	Command Command `yaml:"command"`
-	// Timeout bounds each command; 30 s if 0.
+	// Timeout limits each command. Zero means 30 seconds.
 	Timeout time.Duration `yaml:"timeout"`
-	// Wait delays rendering until nothing has changed for Min (200 ms if 0), but no longer than Max (four times Min if 0).
+	// Wait delays rendering until nothing has changed for Min (200 ms if 0), but no longer than Max
+	// (four times Min if 0).
 	Wait struct {
 		Min time.Duration `yaml:"min"`
 		Max time.Duration `yaml:"max"`
 	} `yaml:"wait"`
-	// OnEmpty says what the template sees once a service's last instances have expired or failed: "keep" (the default) those
-	// instances, "render" an empty list.
+	// OnEmpty selects the list that the template sees after a service's last instances have expired
+	// or failed: those instances for "keep" (the default), or an empty list for "render".
 	OnEmpty string `yaml:"on_empty"`
 	// Failover makes the service function follow a service's failover policy, as DNS does, unless
 	// the query names a data centre or asks for instances that get no traffic.
@@ -50,7 +52,7 @@ type File struct {
 // Command is a program and its arguments. In YAML it is a list, or words separated by spaces.
 type Command []string
 
-// UnmarshalYAML reads either form, and refuses a line that only a shell could run.
+// UnmarshalYAML accepts a list or a string. It rejects a string that needs a shell.
 func (c *Command) UnmarshalYAML(read func(any) error) error {
 	var line string
 	if read(&line) != nil {
@@ -69,9 +71,9 @@ const pathMark = "{{.Path}}"
 type job struct {
 	File
 	parsed   *template.Template
-	mode     fs.FileMode // 0: unchanged
-	uid, gid int         // -1: unchanged
-	// loadErr says why the template or its owner could not be loaded. parsed is nil then.
+	mode     fs.FileMode // 0 keeps the existing mode
+	uid, gid int         // -1 keeps the existing owner or group
+	// loadErr is the error from loading the template or its owner. If it is set, parsed is nil.
 	loadErr error
 }
 
@@ -187,19 +189,20 @@ func (j *job) readSource() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A template decides what the commands load, and a server's configuration can run programs.
+	// The template controls the file that the commands load, and a server's configuration can run
+	// programs.
 	if source.Untrusted != nil && len(j.Check)+len(j.Command) > 0 {
 		return nil, fmt.Errorf("%w: a template with a check or a command must be writable by root alone", source.Untrusted)
 	}
 	text, err := textfile.Unmark(source.Data)
-	// A full disk or a crash leaves such a file.
+	// An empty file is usually the result of a full disk or a crash.
 	if err == nil && len(bytes.Trim(text, " \t\r\n\x00")) == 0 {
 		err = fmt.Errorf("%s is empty: restore it, or write {{/* empty */}} in it to render an empty file", j.Source)
 	}
 	return text, err
 }
 
-// numericID is the id of a user or group that is given by name or number, and -1 for none.
+// numericID returns the ID of a user or group given by name or number, or -1 if name is empty.
 func numericID[T any](name string, lookup func(string) (T, error), id func(T) string) (int, error) {
 	if n, err := strconv.Atoi(cmp.Or(name, "-1")); err == nil {
 		return n, nil

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
-func TestMistakesInTheConfigurationAreNamed(t *testing.T) {
+func TestConfigErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		`{contents: x}`:              "dest: is missing",
 		`{dest: a}`:                  "either source",

@@ -1,19 +1,26 @@
-// Package template keeps files up to date from Go templates over services and keys, with consul-template's function names.
+// Package template keeps files up to date from Go templates over services and keys, with
+// consul-template's function names.
 //
-// A [Renderer] has one goroutine for each [File]. That goroutine renders the template, runs the check command on a temporary file, renames the
-// temporary file over the destination and runs the reload command. It then waits for a change of anything that the template has read.
+// A [Renderer] has one goroutine for each [File]. That goroutine renders the template, runs the
+// check command on a temporary file, renames it over the destination and runs the reload command.
+// It then waits for a change in any data that the template read.
 //
 // # Invariants
 //
 //   - One rendering sees one snapshot of the registry, and all keys at one revision.
-//   - An existing file is left alone while the cluster is out of reach, a required key is missing, or the template or its check fails.
-//   - A list of instances becomes empty only on purpose: by deregistration, a drain or a change of tags. If the last instances expire or fail
-//     their checks, the template goes on seeing them, and the rest of the file is still updated (retain.go).
-//   - An unusable copy of another data centre, or a key that may no longer be read, does not stop the rest of the file. The
-//     template sees the last known result, and the status says so (remote.go).
-//   - Each installed file is followed by a successful reload. A failed reload is repeated, also after a restart.
+//   - An existing file is left unchanged while the cluster is unreachable, a required key is
+//     missing, or the template or its check fails.
+//   - A list of instances becomes empty only on purpose: by deregistration, a drain or a change of
+//     tags. If the last instances expire or fail their checks, the template still sees them, and
+//     the rest of the file is still updated (retain.go).
+//   - An unusable replica of another data centre, or a key that may no longer be read, does not
+//     block the rest of the file. The template sees the last known result, and the status reports
+//     this (remote.go).
+//   - Each installed file is followed by a successful reload. A failed reload is retried, even
+//     after a restart.
 //
-// Commands run without a shell. The caller must take them from a file that only an administrator can write.
+// Commands run without a shell. The caller must take them from a file that only an administrator
+// can write.
 //
-// A Renderer's methods may be called from any goroutine.
+// A Renderer is safe for concurrent use.
 package template

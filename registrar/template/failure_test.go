@@ -22,7 +22,7 @@ import (
 func (r *rig) write(path, text string) { must(0, os.WriteFile(path, []byte(text), 0o600)) }
 
 func (r *rig) statePath() string {
-	return loadMemory(r.dir, r.file.Dest, r.renderer.Load().cfg.Logger).path
+	return loadState(r.dir, r.file.Dest, r.renderer.Load().cfg.Logger).path
 }
 
 func TestWaitCountsEveryChangeOfAKey(t *testing.T) {
@@ -35,7 +35,7 @@ func TestWaitCountsEveryChangeOfAKey(t *testing.T) {
 			r.expect("0", "current")
 		}
 		r.put("app/6", "")
-		r.expect("7", "current") // max has passed
+		r.expect("7", "current") // wait.max has passed
 		r.put("app/7", "")
 		r.expect("7", "current")
 		r.expect("8", "current")
@@ -229,7 +229,7 @@ func TestAnEditedFileIsRepairedAndALinkIsNotReplaced(t *testing.T) {
 		r.expect("good", "failed: "+r.file.Dest+" is not a regular file")
 		r.file.Dest = filepath.Join(r.dir, "missing", "out")
 		r.start()
-		r.expect("", "failed: the file can't be written")
+		r.expect("", "failed: cannot write the file")
 		must(0, os.Mkdir(filepath.Dir(r.file.Dest), 0o700))
 		<-time.After(staleRecheck)
 		r.expect("new", "current")

@@ -23,16 +23,17 @@ import (
 	"github.com/musterhq/muster/internal/yamlfile"
 )
 
-// helpers are the functions that read nothing from the cluster. Names and the order of arguments are consul-template's: the piped value is last.
+// helpers returns the template functions that do not read from the cluster. Their names and
+// argument order follow consul-template: the piped value comes last.
 func helpers() template.FuncMap {
 	return template.FuncMap{
 		"byTag": byTag, "byKey": byKey, "explode": explode, "loop": loop, "indent": indent,
 		"in":             in,
 		"contains":       func(item, list any) bool { return in(list, item) },
-		"containsAll":    func(items, list any) bool { return !some(items, func(i any) bool { return !in(list, i) }) },
-		"containsNotAll": func(items, list any) bool { return some(items, func(i any) bool { return !in(list, i) }) },
-		"containsAny":    func(items, list any) bool { return some(items, func(i any) bool { return in(list, i) }) },
-		"containsNone":   func(items, list any) bool { return !some(items, func(i any) bool { return in(list, i) }) },
+		"containsAll":    func(items, list any) bool { return !anyItem(items, func(i any) bool { return !in(list, i) }) },
+		"containsNotAll": func(items, list any) bool { return anyItem(items, func(i any) bool { return !in(list, i) }) },
+		"containsAny":    func(items, list any) bool { return anyItem(items, func(i any) bool { return in(list, i) }) },
+		"containsNone":   func(items, list any) bool { return !anyItem(items, func(i any) bool { return in(list, i) }) },
 
 		"env": os.Getenv, "envOrDefault": envOrDefault, "mustEnv": mustEnv,
 
@@ -46,11 +47,11 @@ func helpers() template.FuncMap {
 		"regexMatch": regexMatch, "regexReplaceAll": regexReplaceAll,
 		"hostPort": func(host string, port any) string { return net.JoinHostPort(host, fmt.Sprint(port)) },
 
-		"parseBool":  private("true or false", func(s string) (bool, error) { return strconv.ParseBool(cmp.Or(s, "false")) }),
-		"parseInt":   private("a 64-bit integer", func(s string) (int64, error) { return strconv.ParseInt(cmp.Or(s, "0"), 10, 64) }),
-		"parseUint":  private("an unsigned 64-bit integer", func(s string) (uint64, error) { return strconv.ParseUint(cmp.Or(s, "0"), 10, 64) }),
-		"parseFloat": private("a number", func(s string) (float64, error) { return strconv.ParseFloat(cmp.Or(s, "0"), 64) }),
-		"parseJSON":  private("valid JSON", parser(json.Unmarshal)), "parseYAML": private("valid YAML", parser(yamlfile.Unmarshal)),
+		"parseBool":  hideInput("true or false", func(s string) (bool, error) { return strconv.ParseBool(cmp.Or(s, "false")) }),
+		"parseInt":   hideInput("a 64-bit integer", func(s string) (int64, error) { return strconv.ParseInt(cmp.Or(s, "0"), 10, 64) }),
+		"parseUint":  hideInput("an unsigned 64-bit integer", func(s string) (uint64, error) { return strconv.ParseUint(cmp.Or(s, "0"), 10, 64) }),
+		"parseFloat": hideInput("a number", func(s string) (float64, error) { return strconv.ParseFloat(cmp.Or(s, "0"), 64) }),
+		"parseJSON":  hideInput("valid JSON", parser(json.Unmarshal)), "parseYAML": hideInput("valid YAML", parser(yamlfile.Unmarshal)),
 
 		"toJSON":       func(v any) (string, error) { return text(json.Marshal(v)) },
 		"toJSONPretty": func(v any) (string, error) { return text(json.MarshalIndent(v, "", "  ")) },
@@ -106,7 +107,7 @@ func split(sep, s string) []string {
 	return strings.Split(s, sep)
 }
 
-var compile = private("a valid regular expression", regexp.Compile)
+var compile = hideInput("a valid regular expression", regexp.Compile)
 
 func regexMatch(pattern, s string) (bool, error) {
 	re, err := compile(pattern)
@@ -123,7 +124,7 @@ func regexReplaceAll(pattern, to, s string) (string, error) {
 
 func indent(spaces int, s string) (string, error) {
 	if spaces < 0 || spaces > 1000 {
-		return "", errors.New("it takes 0 to 1000 spaces")
+		return "", errors.New("expected 0 to 1000 spaces")
 	}
 	var b strings.Builder
 	for line := range strings.Lines(s) {
@@ -135,8 +136,8 @@ func indent(spaces int, s string) (string, error) {
 	return b.String(), nil
 }
 
-// some tells whether list is a slice with an item that matches.
-func some(list any, match func(any) bool) bool {
+// anyItem reports whether list is a slice with an item that matches.
+func anyItem(list any, match func(any) bool) bool {
 	if v := reflect.ValueOf(list); v.Kind() == reflect.Slice {
 		for _, item := range v.Seq2() {
 			if match(item.Interface()) {
@@ -147,13 +148,13 @@ func some(list any, match func(any) bool) bool {
 	return false
 }
 
-// in looks for an item in a list, or for a part in a string.
+// in reports whether list contains item. If list is a string, item is a substring.
 func in(list, item any) bool {
 	if s, ok := list.(string); ok {
 		part, ok := item.(string)
 		return ok && strings.Contains(s, part)
 	}
-	return some(list, func(other any) bool {
+	return anyItem(list, func(other any) bool {
 		a, aIsNumber := number[float64](item)
 		b, bIsNumber := number[float64](other)
 		return aIsNumber && bIsNumber && a == b || reflect.DeepEqual(item, other)
@@ -177,12 +178,12 @@ func byTag(list any) (map[string][]any, error) {
 			add(s, s.Tags)
 		}
 	default:
-		return nil, errors.New("it takes the result of service or services")
+		return nil, errors.New("expected the result of service or services")
 	}
 	return groups, nil
 }
 
-// byKey groups pairs by their first folder.
+// byKey groups pairs by the first segment of their keys.
 func byKey(pairs []pair) map[string]map[string]pair {
 	groups := map[string]map[string]pair{}
 	for _, p := range pairs {
@@ -224,12 +225,12 @@ func loop(args ...any) ([]int64, error) {
 		args = []any{0, args[0]}
 	}
 	if len(args) != 2 {
-		return nil, errors.New("it takes an end, or a start and an end")
+		return nil, errors.New("expected an end, or a start and an end")
 	}
 	from, badFrom := strconv.ParseInt(fmt.Sprint(args[0]), 10, 32)
 	to, badTo := strconv.ParseInt(fmt.Sprint(args[1]), 10, 32)
 	if badFrom != nil || badTo != nil || to-from > maxLoop {
-		return nil, fmt.Errorf("it takes whole numbers at most %d apart", maxLoop)
+		return nil, fmt.Errorf("expected whole numbers at most %d apart", maxLoop)
 	}
 	var out []int64
 	for i := from; i < to; i++ {
@@ -250,7 +251,8 @@ func number[T int64 | float64](x any) (T, bool) {
 	return 0, false
 }
 
-// arithmetic makes a function whose result is whole if both operands are. "a | subtract b" is a - b.
+// arithmetic returns a template function for op, whose result is an integer if both operands are.
+// "a | subtract b" is a - b.
 func arithmetic(op byte) func(b, a any) (any, error) {
 	return func(b, a any) (any, error) {
 		if reflect.ValueOf(a).CanFloat() || reflect.ValueOf(b).CanFloat() {
@@ -265,7 +267,7 @@ func calculate[T int64 | float64](left any, op byte, right any) (T, error) {
 	b, bIsNumber := number[T](right)
 	switch {
 	case !aIsNumber || !bIsNumber:
-		return 0, errors.New("it takes two numbers: use parseInt or parseFloat on text")
+		return 0, errors.New("expected two numbers: use parseInt or parseFloat on text")
 	case op == '+':
 		return a + b, nil
 	case op == '-':
@@ -284,7 +286,8 @@ func calculate[T int64 | float64](left any, op byte, right any) (T, error) {
 	return a - b*T(int64(a/b)), nil
 }
 
-// scratch holds a template's own values during one rendering. Methods that set return "", so that they print nothing.
+// scratch holds a template's variables during one rendering. The setters return "", so that they
+// print nothing.
 type scratch map[string]any
 
 func (s scratch) Get(key string) any { return s[key] }

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// install replaces the destination with data, unless it has that content and the configured mode and owner already. It calls
-// before once the check has passed. A crash leaves the old file or the new one.
+// install atomically replaces the destination with data, unless it already has that content and the
+// configured mode and owner. It calls before after the check has passed and before the rename.
 func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, before func()) (changed bool, err error) {
 	mode, uid, gid := cmp.Or(j.mode, 0o644), j.uid, j.gid
 	switch info, err := os.Lstat(j.Dest); {
@@ -37,26 +37,27 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 				return false, nil
 			}
 		}
-		if uid < 0 && os.Geteuid() == 0 { // only root may give a file away
+		if uid < 0 && os.Geteuid() == 0 { // only root may change a file's owner
 			uid = oldUID
 		}
 		if gid < 0 && mayUseGroup(oldGID) {
 			gid = oldGID
 		}
 	}
-	// The name is hidden and has its own extension, so that "include conf.d/*.conf" never reads unchecked output.
-	fresh := filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
+	// The name is hidden and has its own extension, so that "include conf.d/*.conf" never reads
+	// unchecked output.
+	temp := filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
 	var checkErr error
 	err = atomicfile.WriteFile(j.Dest, atomicfile.Options{
-		Temp: fresh,
+		Temp: temp,
 		SetOwner: func(f atomicfile.OSFile) error {
-			if err := giveTo(f, uid, gid); err != nil {
+			if err := setOwner(f, uid, gid); err != nil {
 				return err
 			}
 			return f.Chmod(mode) // Options.Mode cannot express mode 0
 		},
 		BeforeRename: func() error {
-			if checkErr = j.Check.run(ctx, j.Timeout, fresh, redactor{j.parsed, read, data}); checkErr == nil {
+			if checkErr = j.Check.run(ctx, j.Timeout, temp, redactor{j.parsed, read, data}); checkErr == nil {
 				before()
 			}
 			return checkErr
@@ -66,13 +67,14 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 	case checkErr != nil:
 		return false, fmt.Errorf("the output failed its check and was not installed: %w", checkErr)
 	case err != nil:
-		return false, fmt.Errorf("the file can't be written: %w", err)
+		return false, fmt.Errorf("cannot write the file: %w", err)
 	}
 	return true, nil
 }
 
-// giveTo changes the owner only if it differs, because a sandbox such as systemd's may forbid the call.
-func giveTo(f atomicfile.OSFile, uid, gid int) error {
+// setOwner changes the owner only if it differs, because a sandbox such as systemd's may forbid the
+// call.
+func setOwner(f atomicfile.OSFile, uid, gid int) error {
 	info, err := f.Stat()
 	if err != nil || ownedBy(info, uid, gid) {
 		return err
@@ -90,8 +92,8 @@ func mayUseGroup(gid int) bool {
 	return os.Geteuid() == 0 || slices.Contains(groups, gid)
 }
 
-// run runs the command, if there is one, for the file at path. An error has the beginning of its output,
-// without the values that the template has read.
+// run runs the command, if there is one, for the file at path. The error includes the start of the
+// command's output, without the values that the template read.
 func (c Command) run(ctx context.Context, timeout time.Duration, path string, redact redactor) error {
 	if len(c) == 0 {
 		return nil

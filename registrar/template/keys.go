@@ -11,19 +11,20 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// span is one key, or all keys that begin with it.
+// A span is one key or, if prefix is set, all keys that begin with it.
 type span struct {
 	key    string
 	prefix bool
 }
 
-// keys holds what a template has read, all as of one revision, and watches it. The first change drops all of it.
+// keys caches and watches the keys that a template has read, all at one revision. The first change
+// invalidates the whole cache.
 type keys struct {
 	client *sdk.Client
-	poke   func()
+	notify func()
 
 	rev      int64
-	history  string // that rev belongs to
+	history  string // the history that rev belongs to
 	read     map[span][]sdk.KV
 	cancels  []context.CancelFunc
 	watching sync.WaitGroup
@@ -33,11 +34,11 @@ type keys struct {
 // begin starts a rendering.
 func (k *keys) begin() {
 	if k.outdated.Load() || otherHistory(k.history, k.client.History()) {
-		k.forget()
+		k.reset()
 	}
 }
 
-func (k *keys) forget() {
+func (k *keys) reset() {
 	for _, cancel := range k.cancels {
 		cancel()
 	}
@@ -46,7 +47,8 @@ func (k *keys) forget() {
 	k.outdated.Store(false)
 }
 
-// errReadAgain ends a rendering that needs a key which the last one did not. The held revision may be long past by now.
+// errReadAgain restarts a rendering that needs a key that is not cached, because the cached
+// revision may be very old by now.
 var errReadAgain = errors.New("keys must be read again")
 
 func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
@@ -74,7 +76,7 @@ func (k *keys) get(ctx context.Context, s span) ([]sdk.KV, error) {
 		for batch, err := range changes {
 			if ctx.Err() == nil && (err != nil || len(batch.Events) > 0) {
 				k.outdated.Store(true)
-				k.poke()
+				k.notify()
 			}
 		}
 	})
@@ -95,7 +97,7 @@ func (p *pass) get(s span) ([]sdk.KV, error) {
 		}
 		var err error
 		if kvs, err = p.w.keys.get(p.ctx, s); err != nil {
-			last, known := p.w.memory.keys[s]
+			last, known := p.w.state.keys[s]
 			if !known || !errors.Is(err, sdk.ErrPermissionDenied) {
 				return nil, err
 			}
@@ -137,7 +139,8 @@ type pair struct {
 	CreateIndex, ModifyIndex int64
 }
 
-// lister makes ls (not deep) and tree, and their safe forms, which wait while the folder is empty.
+// lister returns the template function ls, or tree if deep is set. The safe variants wait while the
+// prefix has no keys.
 func (p *pass) lister(deep, safe bool) func(string) ([]pair, error) {
 	return func(folder string) ([]pair, error) {
 		if folder != "" {

@@ -11,27 +11,28 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// pass is one rendering of a template. Its methods are the template's functions, which is why it holds a context.
+// pass is one rendering of a template. Its methods are the template's functions, which is why it
+// holds a context.
 type pass struct {
 	ctx      context.Context
 	w        *worker
 	snap     *catalog.Snapshot
 	heldKeys bool // the keys were read by an earlier rendering
-	depth    int  // of executeTemplate
+	depth    int  // nesting depth of executeTemplate
 
-	read    map[catalog.ServiceName]bool
-	readAll bool
-	asked   bool // some query was one whose result may be retained
-	lists   map[string][]instance
-	remote  map[string]json.RawMessage
-	keys    map[span][]sdk.KV
-	kept    []string
-	stale   []string
+	read       map[catalog.ServiceName]bool
+	readAll    bool
+	retainable bool // some query's result is eligible for retention
+	lists      map[string][]instance
+	remote     map[string]json.RawMessage
+	keys       map[span][]sdk.KV
+	kept       []string
+	stale      []string
 
-	followed bool  // some service query was answered from a usable registry
-	missing  error // why some query has neither a current nor an earlier result
-	loading  bool  // one such query needs a copy that is not loaded yet
-	unsure   bool  // the cause of some removal could not be read
+	followed     bool  // some service query was answered from a usable registry
+	missing      error // why some query has neither a current nor an earlier result
+	loading      bool  // such a query needs a replica that is not loaded yet
+	causeUnknown bool  // the cause of some removal could not be read
 }
 
 func newPass(ctx context.Context, w *worker, snap *catalog.Snapshot) *pass {
@@ -56,7 +57,7 @@ func (p *pass) render() ([]byte, error) {
 	var out output
 	err := p.w.parsed.Funcs(p.funcs()).Execute(&out, nil)
 	if errors.Is(err, errReadAgain) {
-		p.w.keys.forget()
+		p.w.keys.reset()
 		*p = *newPass(p.ctx, p.w, p.snap)
 		return p.render()
 	}

@@ -13,8 +13,8 @@ import (
 // A template may read secrets with the agent's permissions, while its errors go to the log and to
 // the agent's status. This file keeps values out of those errors.
 
-// private wraps a parser so that its error does not quote the input.
-func private[T any](want string, parse func(string) (T, error)) func(string) (T, error) {
+// hideInput wraps a parser so that its error does not quote the input.
+func hideInput[T any](want string, parse func(string) (T, error)) func(string) (T, error) {
 	return func(s string) (T, error) {
 		v, err := parse(s)
 		if err != nil {
@@ -29,14 +29,14 @@ var quotesValue = regexp.MustCompile(`(?s)(range can't iterate over|can't use|no
 
 const hidden = "[value]"
 
-// A word is a run of the characters of which names, tokens and base64 consist. Those of fewer
-// than four are too common to be recognised.
+// word matches a run of the characters used in names, tokens and base64. Runs shorter than four
+// characters are too common to identify a secret.
 var (
 	word   = regexp.MustCompile(`[\pL\pN_+-]{4,}`)
 	quoted = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
-// redactor removes from messages what one rendering has read from keys.
+// A redactor removes the key values that a rendering has read from messages.
 type redactor struct {
 	template *template.Template
 	read     map[span][]sdk.KV

@@ -11,8 +11,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// loadGrace is how long a file waits for a copy that is not loaded yet before it follows its other
-// services without that copy.
+// loadGrace is how long a file waits for a replica to load before it is rendered without it.
 const loadGrace = 5 * time.Second
 
 // noteStale records that the rendering uses input that may be outdated.
@@ -20,16 +19,17 @@ func (p *pass) noteStale(format string, args ...any) {
 	p.stale = append(p.stale, fmt.Sprintf(format, args...))
 }
 
-// noteLink records that the copy of dc is stale, if it is.
+// noteLink records that the replica of dc is stale, if it is.
 func (p *pass) noteLink(dc string) {
 	if link, _ := p.snap.Link(dc); link.Stale {
 		p.noteStale("the copy of data centre %s is stale: see 'muster ctl dc list'", dc)
 	}
 }
 
-// answer returns the result of compute, which needs the data centre of q. If that has no usable
-// copy, it returns the result that the installed file was rendered with, or else the zero value.
-func answer[T any](p *pass, key string, q query, compute func() T) (result T, err error) {
+// computeOrLast returns the result of compute, which needs the data centre of q. If that has no
+// usable replica, it returns the result that the installed file was rendered with, or else the zero
+// value.
+func computeOrLast[T any](p *pass, key string, q query, compute func() T) (result T, err error) {
 	if q.unavailable == nil {
 		if result = compute(); q.remote {
 			p.noteLink(q.dc)
@@ -40,13 +40,13 @@ func answer[T any](p *pass, key string, q query, compute func() T) (result T, er
 	link, _ := p.snap.Link(q.dc)
 	loading := !link.Expired && !errors.Is(q.unavailable, catalog.ErrUnknownDC)
 	// The key of the services function is the prefix of its lists.
-	for k, list := range p.w.memory.Lists {
+	for k, list := range p.w.state.Lists {
 		if k == key || strings.HasSuffix(key, " ") && strings.HasPrefix(k, key) {
 			p.lists[k] = list
 		}
 	}
-	last, known := p.w.memory.Remote[key]
-	if list, kept := p.lists[key]; !known && kept { // state of an earlier release
+	last, known := p.w.state.Remote[key]
+	if list, kept := p.lists[key]; !known && kept { // state saved by an earlier release
 		last, err = json.Marshal(list)
 		known = err == nil
 	}
@@ -63,15 +63,15 @@ func answer[T any](p *pass, key string, q query, compute func() T) (result T, er
 	return result, nil
 }
 
-// noteMissing records that a query has an empty result only because a copy is unusable.
+// noteMissing records that a query has an empty result only because a replica is unusable.
 func (p *pass) noteMissing(cause error, loading bool) {
 	p.missing, p.loading = cmp.Or(p.missing, cause), p.loading || loading
 	p.noteStale("%v; the file lists nothing from there", cause)
 }
 
-// awaitCopies returns an error if a rendering with missing results must not be installed: it has no
-// other service to follow, or the missing copy may be loaded in a moment.
-func (w *worker) awaitCopies(p *pass) error {
+// awaitReplicas returns an error if a rendering with missing results must not be installed yet,
+// because it has no other service to follow or the missing replica may load soon.
+func (w *worker) awaitReplicas(p *pass) error {
 	if !p.loading {
 		w.loadingSince = time.Time{}
 	} else if w.loadingSince.IsZero() {

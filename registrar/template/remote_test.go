@@ -15,7 +15,7 @@ import (
 
 const listBoth = listWeb + `[{{range service "web@eu"}}{{.ID}}{{end}}]`
 
-// link names the cluster, and gives it a copy of eu with the instance web9.
+// link names the cluster, and gives it a replica of eu with the instance web9.
 func (r *rig) link() {
 	r.put(linkstate.NameKey, "us")
 	r.registerFar("web9")
@@ -48,7 +48,7 @@ func TestLocalBackendsAreFollowedWhateverHappensToACopy(t *testing.T) {
 		r.heard(2 * time.Hour)
 		r.register("web2", 0, up)
 		r.expect("[web1web2][web8web9]", `stale: no usable copy of the data centre "eu": it was last heard`)
-		r.openCatalog() // restarted, and the copies can't be read
+		r.openCatalog() // simulate a restart after which the replicas cannot be read
 		r.deregister("web1")
 		r.start()
 		r.expect("[web2][web8web9]", `stale: no usable copy of the data centre "eu": /muster/far/ has not been read`)
@@ -72,7 +72,7 @@ func TestEveryFunctionKeepsItsLastResultFromALostCopy(t *testing.T) {
 		r.start()
 		r.expect("web 1 e1 1 [eu us][]", "current")
 		r.openCatalog()
-		r.file.OnEmpty = "render" // not loaded is not the same as empty
+		r.file.OnEmpty = "render" // an unloaded replica must not count as empty
 		r.start()
 		r.register("web1", 0, up)
 		r.expect("web 1 e1 1 [eu us][web1]", "stale")

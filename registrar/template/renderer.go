@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Config is what a Renderer needs. Catalog and Client are required.
+// Config configures a Renderer. Catalog and Client are required.
 type Config struct {
 	// Catalog supplies the services. Its changes must be passed to [Renderer.Changed].
 	Catalog *catalog.Catalog
@@ -20,18 +20,20 @@ type Config struct {
 	Client *sdk.Client
 	// Node is this host's name.
 	Node string
-	// StateDir, if set, is an existing folder in which retained instances and pending reloads outlive the process.
+	// StateDir, if set, is an existing directory in which retained instances and pending reloads
+	// are saved across restarts.
 	StateDir string
 	Logger   *slog.Logger
 }
 
-// Status tells how one file stands.
+// Status describes the state of one file.
 type Status struct {
 	Dest string `json:"dest"`
 	// State is "current", "stale" (the file is updated, but some of its input may be outdated),
-	// "kept" (the file lists instances that expired or fail), "waiting" (an answer is unknown) or "failed".
+	// "kept" (the file lists instances that expired or fail), "waiting" (an answer is unknown) or
+	// "failed".
 	State string `json:"state"`
-	// Reason explains each state but "current".
+	// Reason explains any state other than "current".
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -43,16 +45,16 @@ const (
 	stateFailed  = "failed"
 )
 
-// Renderer keeps files up to date. See the package comment.
+// A Renderer keeps files up to date. It is safe for concurrent use.
 type Renderer struct {
 	cfg     Config
 	workers atomic.Pointer[[]*worker]
 
-	turn sync.Mutex // serializes Set and Close, and guards stop
-	stop func()     // ends the workers and waits for them; nil after Close
+	mu   sync.Mutex // serializes Set and Close, and guards stop
+	stop func()     // stops the workers and waits for them; nil after Close
 }
 
-// New makes a Renderer without files.
+// New returns a Renderer with no files.
 func New(cfg Config) (*Renderer, error) {
 	if cfg.Catalog == nil || cfg.Client == nil {
 		return nil, errors.New("template: set Config.Catalog and Config.Client")
@@ -65,8 +67,8 @@ func New(cfg Config) (*Renderer, error) {
 	return r, nil
 }
 
-// Set replaces the list of files, reads their templates and starts rendering. After an error nothing has changed. It does not wait for the
-// cluster, and ctx bounds nothing after it has returned.
+// Set replaces the list of files, reads their templates and starts rendering. On error it changes
+// nothing. It does not wait for the cluster. ctx applies only to the call.
 func (r *Renderer) Set(ctx context.Context, files []File) error {
 	jobs, err := prepareAll(files)
 	if err = errors.Join(err, loadErrors(jobs)); err != nil {
@@ -76,9 +78,9 @@ func (r *Renderer) Set(ctx context.Context, files []File) error {
 }
 
 // Update is like [Renderer.Set], but a template that is missing, empty or invalid, or whose user or
-// group is unknown, affects only its own destination. That one keeps its previous template and
-// settings, if it has any, and has the state "failed" until it can be loaded. skipped describes
-// these files. After err nothing has changed.
+// group is unknown, affects only its own destination. That destination keeps its previous template
+// and settings, if any, and has the state "failed" until it can be loaded. skipped describes these
+// files. If err is not nil, nothing has changed.
 func (r *Renderer) Update(ctx context.Context, files []File) (skipped, err error) {
 	jobs, err := prepareAll(files)
 	if err != nil {
@@ -89,8 +91,8 @@ func (r *Renderer) Update(ctx context.Context, files []File) (skipped, err error
 
 // start replaces the workers.
 func (r *Renderer) start(ctx context.Context, jobs []job) error {
-	r.turn.Lock()
-	defer r.turn.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.stop == nil {
 		return errors.New("template: the renderer is closed")
 	}
@@ -116,10 +118,11 @@ func (r *Renderer) start(ctx context.Context, jobs []job) error {
 	return nil
 }
 
-// Close stops rendering and leaves the files in place. A running reload command has a few seconds to finish.
+// Close stops rendering and leaves the files in place. A running reload command has a few seconds
+// to finish.
 func (r *Renderer) Close() {
-	r.turn.Lock()
-	defer r.turn.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.stop != nil {
 		r.stop()
 		r.stop = nil
@@ -129,7 +132,8 @@ func (r *Renderer) Close() {
 // reloadGrace is how long a reload command may run even if its worker is stopped.
 const reloadGrace = 5 * time.Second
 
-// Changed is for catalog.Config.OnChange. It does not block.
+// Changed wakes the files that depend on a catalog change. Call it from catalog.Config.OnChange. It
+// does not block.
 func (r *Renderer) Changed(ch catalog.Change) {
 	relinked := ch.Old != nil && (ch.Old.DC() != ch.New.DC() || ch.Old.LinksKnown() != ch.New.LinksKnown())
 	for _, w := range *r.workers.Load() {
@@ -137,18 +141,18 @@ func (r *Renderer) Changed(ch catalog.Change) {
 			w.keys.outdated.Store(true)
 		}
 		if relinked || w.dependsOn(ch) {
-			w.poke()
+			w.notify()
 		}
 	}
 }
 
-// Status lists the files in the order of the configuration.
+// Status returns the status of each file, in configuration order.
 func (r *Renderer) Status() []Status {
 	var out []Status
 	for _, w := range *r.workers.Load() {
 		s := *w.status.Load()
 		if s.State != stateFailed && s.State != stateWaiting && r.cfg.Catalog.Staleness() > 0 {
-			s.State, s.Reason = stateWaiting, errAway.Error()
+			s.State, s.Reason = stateWaiting, errUnreachable.Error()
 		}
 		out = append(out, s)
 	}

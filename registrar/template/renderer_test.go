@@ -18,12 +18,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig is a real member, a catalog and a renderer with one file, in a bubble.
+// rig runs a real member, a catalog and a renderer with one file under synctest.
 type rig struct {
 	*testing.T
 	member   *membertest.Member
 	client   *sdk.Client
-	reader   *sdk.Client // the renderer's
+	reader   *sdk.Client // the renderer's client
 	catalog  *catalog.Catalog
 	dir      string
 	file     File
@@ -95,7 +95,7 @@ func (r *rig) deregister(id string) { must(r.client.Delete(r.Context(), refOf(id
 
 func (r *rig) lease() int64 { return must(r.client.Grant(r.Context(), 10*time.Second)).ID }
 
-// expect lets three seconds pass. status is the beginning of "state: reason".
+// expect waits three seconds and checks the file. status is a prefix of "state: reason".
 func (r *rig) expect(content, status string) {
 	r.Helper()
 	<-time.After(3 * time.Second)
@@ -112,7 +112,7 @@ const (
 	listWeb = `[{{range service "web"}}{{.ID}}{{end}}]`
 )
 
-func TestExpiredInstancesStayWhileTheRestOfTheFileMovesOn(t *testing.T) {
+func TestExpiredInstancesAreKeptWhileFileIsUpdated(t *testing.T) {
 	inBubble(t, `{{range services}}{{.Name}}[{{range service .Name}}{{.ID}}{{end}}]{{end}}`, func(r *rig) {
 		lease := r.lease()
 		r.register("web1", lease, up)
@@ -134,7 +134,7 @@ func TestExpiredInstancesStayWhileTheRestOfTheFileMovesOn(t *testing.T) {
 	})
 }
 
-func TestOnlyWhatIsDoneOnPurposeEmptiesAList(t *testing.T) {
+func TestOnlyDeliberateRemovalEmptiesAList(t *testing.T) {
 	for name, c := range map[string]struct {
 		end             func(r *rig, lease int64)
 		content, status string
@@ -180,7 +180,7 @@ func TestOnlyWhatIsDoneOnPurposeEmptiesAList(t *testing.T) {
 	}
 }
 
-func TestAFileStaysWhileTheAnswerIsUnknown(t *testing.T) {
+func TestFileIsUnchangedWhileInputIsUnknown(t *testing.T) {
 	inBubble(t, `{{key "a"}}`+listWeb, func(r *rig) {
 		must(0, os.WriteFile(r.file.Dest, []byte("old"), 0o600))
 		r.start()
@@ -222,7 +222,7 @@ func TestOutputIsCheckedInstalledAndReloadedOnce(t *testing.T) {
 		r.expect("good1", "failed: the file is installed, but its command failed")
 		r.stop()
 		must(0, os.Mkdir(filepath.Dir(log), 0o700))
-		r.start() // still owes the reload
+		r.start() // the reload is still pending
 		r.expect("good1", "current")
 		r.put("a", "bad")
 		r.expect("good1", "failed: the output failed its check and was not installed: grep: exit status 1")

@@ -19,17 +19,17 @@ import (
 
 func (j *job) retains() bool { return j.OnEmpty != "render" }
 
-// retain remembers a query's result under key. If the result is empty, the template gets the instances of the installed file instead,
-// except those that left on purpose.
+// retain records a query's result under key and returns it. If the result is empty, it returns the
+// instances in the installed file instead, except those that were removed on purpose.
 func (p *pass) retain(key string, q query, list []instance) []instance {
 	if !p.w.retains() || !q.wants(consulview.Passing) {
 		return list
 	}
-	if p.asked = true; len(list) > 0 {
+	if p.retainable = true; len(list) > 0 {
 		p.lists[key] = list
 		return list
 	}
-	name, before := consulview.Name(q.ns, q.name), p.w.memory.Lists[key]
+	name, before := consulview.Name(q.ns, q.name), p.w.state.Lists[key]
 	find := func(i instance) *catalog.InstanceView {
 		if there, err := q.view.Snapshot.In(i.DC); err == nil {
 			return there.Instance(name.NS, name.Name, i.Instance)
@@ -38,26 +38,27 @@ func (p *pass) retain(key string, q query, list []instance) []instance {
 	}
 	gone := func(i instance) bool { return i.DC == "" && find(i) == nil }
 	deregistered := false
-	if slices.ContainsFunc(before, gone) && !q.remote { // a copy of another data centre doesn't say why instances left
+	// a replica does not record why instances were removed
+	if slices.ContainsFunc(before, gone) && !q.remote {
 		var err error
 		if deregistered, err = p.lastRemovalWasDeliberate(q, discovery.Ref{NS: name.NS, Svc: name.Name}); err != nil {
-			deregistered, p.unsure = false, true
+			deregistered, p.causeUnknown = false, true
 			p.noteStale("it is not known yet why the instances of %s left: %v", q.name, err)
 		}
 	}
-	why := "expired"
+	reason := "expired"
 	for _, old := range before {
 		switch now := find(old); {
 		case old.DC != "" && !p.mayFailOver(q, name, old.DC):
 		case now == nil && !deregistered:
 			list = append(list, old)
 		case now != nil && !consulview.Drained(now) && q.tagged(&now.Instance):
-			list, why = append(list, old), "fail their checks"
+			list, reason = append(list, old), "fail their checks"
 		}
 	}
 	if len(list) > 0 {
 		p.lists[key] = list
-		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the file still lists the last ones", list[0].Name, why))
+		p.kept = append(p.kept, fmt.Sprintf("all instances of %s %s, so the file still lists the last ones", list[0].Name, reason))
 	}
 	return list
 }
@@ -68,14 +69,14 @@ func (p *pass) mayFailOver(q query, name catalog.ServiceName, dc string) bool {
 	return p.w.Failover && s != nil && slices.Contains(s.Policy.Failover, dc)
 }
 
-// lastRemovalWasDeliberate looks at the removals since the installed file was rendered. A lease that ends while its instance drains is a
-// graceful shutdown.
+// lastRemovalWasDeliberate reports whether the last removal since the installed file was rendered
+// was a deregistration. A lease that ends while its instance is draining also counts as one.
 func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliberate bool, err error) {
-	from := p.w.memory.Rev + 1
-	if otherHistory(p.w.memory.History, p.snap.History()) {
-		from = 1 // all of the new history is later than the file
+	from := p.w.state.Rev + 1
+	if otherHistory(p.w.state.History, p.snap.History()) {
+		from = 1 // the entire new history is newer than the file
 	}
-	err = deletions(p.ctx, p.w.cfg.Client, service.InstanceKey(), from, p.snap.Rev(), func(e *mvccpb.Event) {
+	err = forEachDeletion(p.ctx, p.w.cfg.Client, service.InstanceKey(), from, p.snap.Rev(), func(e *mvccpb.Event) {
 		_, ref, _ := discovery.ParseKey(string(e.GetKv().GetKey()))
 		if in, err := discovery.DecodeInstance(ref, e.GetPrevKv().GetValue()); err != nil || q.tagged(&in) {
 			deliberate = !leaseEnded(e.GetKv()) || in.State == discovery.StateDraining
@@ -84,7 +85,8 @@ func (p *pass) lastRemovalWasDeliberate(q query, service discovery.Ref) (deliber
 	return deliberate, err
 }
 
-// leaseEnded reads the field that members add to etcd's KeyValue to say what caused a change (core/machine.Origin).
+// leaseEnded reports whether a lease's end caused the change. It reads the origin field that
+// members add to etcd's KeyValue (core/machine.Origin).
 func leaseEnded(kv *mvccpb.KeyValue) bool {
 	const originField, kindBits, expired = 15, 0xf, 7
 	for rest := []byte(kv.ProtoReflect().GetUnknown()); ; {
@@ -100,15 +102,15 @@ func leaseEnded(kv *mvccpb.KeyValue) bool {
 	}
 }
 
-const historyTime = 10 * time.Second
+const historyTimeout = 10 * time.Second
 
-// deletions passes on the deletions below a prefix between two revisions, as far as they are not compacted. It uses etcd's messages
-// because the SDK's events leave out the origin.
-func deletions(ctx context.Context, c *sdk.Client, prefix string, from, to int64, fn func(*mvccpb.Event)) error {
+// forEachDeletion calls fn for each uncompacted deletion below prefix between two revisions. It
+// uses the gRPC API directly, because the SDK's events omit the origin.
+func forEachDeletion(ctx context.Context, c *sdk.Client, prefix string, from, to int64, fn func(*mvccpb.Event)) error {
 	if from > to {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, historyTime)
+	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
 	// A plain call renews an expired token, which a bare stream would not.
 	if _, err := c.Get(ctx, prefix, sdk.WithCountOnly()); err != nil {
@@ -118,7 +120,8 @@ func deletions(ctx context.Context, c *sdk.Client, prefix string, from, to int64
 	if err != nil {
 		return err
 	}
-	go func() { // ends with ctx. A member says how far a watch is only once it has caught up.
+	// Ends with ctx. A member answers a progress request only once the watch has caught up.
+	go func() {
 		next := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 			Key: []byte(prefix), RangeEnd: []byte(sdk.PrefixEnd(prefix)), StartRevision: from, PrevKv: true,
 			Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT},
@@ -133,7 +136,7 @@ func deletions(ctx context.Context, c *sdk.Client, prefix string, from, to int64
 		case err != nil:
 			return err
 		case r.GetCompactRevision() != 0:
-			return deletions(ctx, c, prefix, max(from+1, r.GetCompactRevision()), to, fn)
+			return forEachDeletion(ctx, c, prefix, max(from+1, r.GetCompactRevision()), to, fn)
 		case r.GetCanceled():
 			return fmt.Errorf("%w: %s", sdk.ErrWatchCanceled, r.GetCancelReason())
 		case !r.GetCreated() && len(r.GetEvents()) == 0 && r.GetHeader().GetRevision() >= to:

@@ -29,7 +29,8 @@ type instance struct {
 
 	Instance, Version string // Instance is the stored id, which is unique in the cluster
 	Ports             map[string]int
-	DC                string `json:",omitempty" yaml:",omitempty"` // the data centre that the service has failed over to
+	// the data centre that the service has failed over to
+	DC string `json:",omitempty" yaml:",omitempty"`
 }
 
 // summary is an item of the services function.
@@ -63,7 +64,7 @@ type query struct {
 	statuses      []string
 	dc            string // empty unless the query names one
 	view          consulview.View
-	remote        bool  // view is a copy of another data centre
+	remote        bool  // view is a replica of another data centre
 	unavailable   error // why there is no view
 }
 
@@ -92,7 +93,7 @@ func (q *query) wants(status string) bool {
 	return slices.Contains(q.statuses, status) || slices.Contains(q.statuses, "any")
 }
 
-// failsOver reports whether the query asks where traffic should go, in any data centre.
+// failsOver reports whether the query selects only serving instances and names no data centre.
 func (q *query) failsOver() bool {
 	return q.dc == "" && !slices.ContainsFunc(q.statuses, func(s string) bool { return s != consulview.Passing && s != consulview.Warning })
 }
@@ -111,7 +112,7 @@ func (p *pass) service(args ...string) ([]instance, error) {
 	if list, ok := p.lists[key]; ok && q.unavailable == nil {
 		return list, nil
 	}
-	list, err := answer(p, key, q, func() []instance { return p.resolve(key, q, name) })
+	list, err := computeOrLast(p, key, q, func() []instance { return p.resolve(key, q, name) })
 	if list == nil {
 		list = []instance{}
 	}
@@ -157,7 +158,8 @@ func (p *pass) noteRetained(s *catalog.ServiceView) {
 	}
 }
 
-// services lists a service whose instances have expired for as long as the service function does.
+// services implements the template function. It lists a service whose instances have expired for as
+// long as the service function retains them.
 func (p *pass) services(args ...string) ([]summary, error) {
 	q, err := p.query(args)
 	if err != nil {
@@ -165,14 +167,14 @@ func (p *pass) services(args ...string) ([]summary, error) {
 	}
 	p.readAll, q.statuses = true, []string{"any"}
 	prefix := fmt.Sprintf("services %q ", args)
-	return answer(p, prefix, q, func() []summary { return p.summarize(prefix, q) })
+	return computeOrLast(p, prefix, q, func() []summary { return p.summarize(prefix, q) })
 }
 
 // summarize lists the services of a namespace. It retains each one's instances under prefix.
 func (p *pass) summarize(prefix string, q query) []summary {
 	p.followed = true
 	lists := map[string][]instance{}
-	for key := range p.w.memory.Lists {
+	for key := range p.w.state.Lists {
 		if name, ok := strings.CutPrefix(key, prefix); ok {
 			lists[name] = nil
 		}
@@ -211,7 +213,7 @@ func (p *pass) node(args ...string) (host, error) {
 		return host{}, err
 	}
 	p.readAll = true
-	return answer(p, fmt.Sprintf("node %q", args), q, func() (h host) {
+	return computeOrLast(p, fmt.Sprintf("node %q", args), q, func() (h host) {
 		if h.Node, h.Services = q.view.Node(q.ns, cmp.Or(q.name, p.w.cfg.Node)); h.Node == nil && q.name == "" {
 			h.Node = &consulview.Node{ID: consulview.NodeID(p.w.cfg.Node), Node: p.w.cfg.Node, Datacenter: q.view.DC}
 		}
@@ -225,7 +227,7 @@ func (p *pass) nodes(args ...string) ([]consulview.Node, error) {
 		return nil, err
 	}
 	p.readAll = true
-	return answer(p, fmt.Sprintf("nodes %q", args), q, func() []consulview.Node {
+	return computeOrLast(p, fmt.Sprintf("nodes %q", args), q, func() []consulview.Node {
 		for s := range q.view.Snapshot.Services("") {
 			p.noteRetained(s)
 		}
@@ -238,5 +240,5 @@ func (p *pass) datacenters() ([]string, error) {
 	if p.readAll = true; !p.snap.LinksKnown() {
 		q.unavailable = errors.New("the linked data centres have not been read yet; the agent needs read permission for /muster/far/")
 	}
-	return answer(p, "datacenters", q, func() []string { return slices.Sorted(slices.Values(consulview.Datacenters(p.snap))) })
+	return computeOrLast(p, "datacenters", q, func() []string { return slices.Sorted(slices.Values(consulview.Datacenters(p.snap))) })
 }

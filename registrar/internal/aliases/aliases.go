@@ -18,8 +18,8 @@ func Service(target string) discovery.Ref {
 	return discovery.Ref{NS: ns, Svc: svc}
 }
 
-// Permit returns nil if the caller of ctx may read the service that target names, or if target is
-// empty. It is for a registration without a registrant, whose probes cannot check that.
+// Permit returns nil if target is empty or the caller in ctx may read the service that it names. It
+// is used for registrations without a registrant, whose probes cannot check permissions.
 func Permit(ctx context.Context, mayRead func(context.Context, string) error, target string) error {
 	if target == "" {
 		return nil

@@ -31,7 +31,7 @@ func (c *Check) UnmarshalJSON(data []byte) error {
 	return decodeFields(data, c, "token", "namespace", "outputmaxsize", "failuresbeforewarning")
 }
 
-// OwnID is the CheckID of a check that is defined apart from its service.
+// OwnID returns the CheckID of a check that is defined separately from its service.
 func (c Check) OwnID() string { return cmp.Or(c.CheckID, c.ID, c.Name) }
 
 // DefaultCheck is the stored id of the check that Consul calls service:ID.
@@ -58,7 +58,8 @@ func CheckID(serviceID, stored string) string {
 	return "service:" + serviceID + ":" + stored
 }
 
-// config keeps Consul's defaults where Muster's differ: one result changes the status, and redirects are followed.
+// config translates the check. It keeps Consul's defaults where Muster's differ: one result changes
+// the status, and redirects are followed.
 func (c Check) config(serviceID string) (registrar.CheckConfig, error) {
 	out := registrar.CheckConfig{
 		ID: StoredID(serviceID, c.CheckID), Initial: c.Status, Rise: max(1, int(c.SuccessBeforePassing)), Fall: max(1, int(c.FailuresBeforeCritical)),

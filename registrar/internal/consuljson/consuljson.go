@@ -1,8 +1,9 @@
-// Package consuljson reads Consul's service and check definitions, from its configuration files and from its HTTP API, and translates them
-// for the registrar.
+// Package consuljson parses Consul's service and check definitions, from its configuration files
+// and its HTTP API, and translates them for the registrar.
 //
-// Field names may have any case, with or without underscores. An unsupported field is refused by name unless it is empty.
-// The results have registrar.TrustNone: a caller that has read a file raises that.
+// Field names are case-insensitive and may contain underscores. An unsupported field is an error
+// unless it is empty. The results have registrar.TrustNone; a caller that read them from a file may
+// raise it.
 package consuljson
 
 import (
@@ -86,7 +87,7 @@ func CheckedServices(data []byte) (ids []string) {
 	return ids
 }
 
-// Unmarshal is json.Unmarshal with errors for people.
+// Unmarshal is like json.Unmarshal, but returns user-friendly errors.
 func Unmarshal(data []byte, into any) error {
 	data, badEncoding := textfile.Unmark(data)
 	if badEncoding != nil {
@@ -118,7 +119,8 @@ func (m *many[T]) UnmarshalJSON(data []byte) error {
 	return Unmarshal(data, (*[]T)(m))
 }
 
-// decodeFields fills a struct from an object. Fields that are named in skip, in lower case, have no effect in Muster.
+// decodeFields decodes an object into a struct. It ignores the fields in skip, which are in lower
+// case.
 func decodeFields(data []byte, into any, skip ...string) error {
 	var fields map[string]json.RawMessage
 	if err := Unmarshal(data, &fields); err != nil {
@@ -141,7 +143,8 @@ func decodeFields(data []byte, into any, skip ...string) error {
 	return nil
 }
 
-// isEmpty is false for an object in an object: {"sidecar_service": {}} asks for a proxy.
+// isEmpty reports whether a JSON value is zero. An object that contains an object is not, because
+// {"sidecar_service": {}} requests a proxy.
 func isEmpty(v any) bool {
 	switch v := v.(type) {
 	case map[string]any:

@@ -37,7 +37,7 @@ func TestAFileKeepsConsulsMeaning(t *testing.T) {
 	}
 }
 
-func TestMistakesAreNamed(t *testing.T) {
+func TestParseErrors(t *testing.T) {
 	for file, want := range map[string]string{
 		``:                                       "line 1",
 		"{\n\"service\": }":                      "line 2",
@@ -58,7 +58,7 @@ func TestMistakesAreNamed(t *testing.T) {
 	}
 }
 
-// The agent stores registrations in this form, so each must mean the same after a restart.
+// The agent saves registrations as JSON, so each must be unchanged by a round trip.
 func FuzzConsulService(f *testing.F) {
 	f.Add(web)
 	f.Fuzz(func(t *testing.T, text string) {

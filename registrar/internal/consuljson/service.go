@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// Service is a service definition. After decoding it has an ID, and all its checks are in Checks with their CheckID set.
-// It survives encoding and decoding.
+// Service is a service definition. After decoding it has an ID, and all its checks are in Checks
+// with their CheckID set. It survives encoding and decoding.
 type Service struct {
 	ID, Name, Namespace, Address string             `json:",omitempty"`
 	Port                         uint16             `json:",omitempty"`
@@ -41,7 +41,8 @@ type address struct {
 
 type weights struct{ Passing, Warning uint16 }
 
-// PortSuffix follows a tagged address's name in the key that holds its port, where that differs from the service's.
+// PortSuffix follows a tagged address's name in the key that holds its port, where that differs
+// from the service's.
 const PortSuffix = ":port"
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -61,12 +62,12 @@ func (s *Service) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// Has tells whether the service has a check with that CheckID.
+// Has reports whether the service has a check with the given CheckID.
 func (s Service) Has(id string) bool {
 	return slices.ContainsFunc(s.Checks, func(c Check) bool { return c.CheckID == id })
 }
 
-// Without returns a copy without a check.
+// Without returns a copy of s without the check that has the given CheckID.
 func (s Service) Without(id string) Service {
 	s.Checks = slices.DeleteFunc(slices.Clone(s.Checks), func(c Check) bool { return c.CheckID == id })
 	return s
@@ -119,7 +120,8 @@ func (s Service) Config() (registrar.ServiceConfig, error) {
 		}
 		out.Checks = append(out.Checks, check)
 		if c.DeregisterCriticalServiceAfter > 0 {
-			after := max(time.Duration(c.DeregisterCriticalServiceAfter), time.Minute) // Consul's minimum
+			// Consul's minimum
+			after := max(time.Duration(c.DeregisterCriticalServiceAfter), time.Minute)
 			out.DeregisterAfter = min(after, cmp.Or(out.DeregisterAfter, after))
 		}
 	}

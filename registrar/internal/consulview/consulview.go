@@ -1,6 +1,8 @@
-// Package consulview shows the registry in Consul's terms: nodes, services and checks. Consul's HTTP API and templates both use it.
+// Package consulview shows the registry in Consul's terms: nodes, services and checks. Consul's
+// HTTP API and templates both use it.
 //
-// Its functions are pure. Results share tags and metadata with the snapshot, and those must not be changed.
+// Its functions are pure. Results share tags and metadata with the snapshot, and those must not be
+// changed.
 package consulview
 
 import (
@@ -16,11 +18,12 @@ import (
 type View struct {
 	Snapshot *catalog.Snapshot
 	DC       string
-	// Redacted leaves out why an instance gets no traffic, for callers who may read only its registration.
+	// Redacted omits the reason why an instance gets no traffic, for callers that may read only its
+	// registration.
 	Redacted bool
 }
 
-// Datacenter is the cluster's name, or Consul's default if it has none. snap may be nil.
+// Datacenter returns the cluster's name, or Consul's default if it has none. snap may be nil.
 func Datacenter(snap *catalog.Snapshot) string {
 	if snap == nil || snap.DC() == "" {
 		return "dc1"
@@ -28,7 +31,7 @@ func Datacenter(snap *catalog.Snapshot) string {
 	return snap.DC()
 }
 
-// Datacenters lists the own data centre, then the linked ones.
+// Datacenters returns the local data centre followed by the linked ones.
 func Datacenters(snap *catalog.Snapshot) []string {
 	names := []string{Datacenter(snap)}
 	for _, l := range snap.Links() {
@@ -37,7 +40,7 @@ func Datacenters(snap *catalog.Snapshot) []string {
 	return names
 }
 
-// In returns the view of a data centre, the own one if dc is empty.
+// In returns the view of a data centre, or of the local one if dc is empty.
 func In(snap *catalog.Snapshot, dc string) (v View, err error) {
 	v = View{Snapshot: snap, DC: cmp.Or(strings.ToLower(dc), Datacenter(snap))}
 	if v.DC != Datacenter(snap) {
@@ -46,12 +49,13 @@ func In(snap *catalog.Snapshot, dc string) (v View, err error) {
 	return v, err
 }
 
-// Name is the stored name of a service.
+// Name returns the stored name of a service.
 func Name(ns, name string) catalog.ServiceName {
 	return catalog.ServiceName{NS: ns, Name: discovery.Label(name)}
 }
 
-// Instances includes those without a port, as Consul does. s may be nil.
+// Instances returns the instances of s, including those without a port, as Consul does. s may be
+// nil.
 func Instances(s *catalog.ServiceView) []*catalog.InstanceView {
 	if s == nil {
 		return nil
@@ -98,7 +102,8 @@ func (v View) All(ns string) (entries []Entry) {
 	return entries
 }
 
-// Node finds a node by name or id, with its services in a namespace. It is nil if nothing runs there.
+// Node returns the node with the given name or ID, and its services in a namespace. The node is nil
+// if it has no instances.
 func (v View) Node(ns, name string) (node *Node, services []Service) {
 	for _, e := range v.All("") {
 		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {
@@ -119,7 +124,7 @@ func Nodes(entries []Entry) (nodes []Node) {
 	return slices.CompactFunc(nodes, func(a, b Node) bool { return a.Node == b.Node })
 }
 
-// HasTag ignores case, as Consul does.
+// HasTag reports whether tags contains tag. It ignores case, as Consul does.
 func HasTag(tags []string, tag string) bool {
 	return slices.ContainsFunc(tags, func(t string) bool { return strings.EqualFold(t, tag) })
 }

@@ -21,7 +21,8 @@ const (
 	Critical = "critical"
 )
 
-// Entry is an instance. Its types have the JSON form of Consul's API, in which lists and maps are never null.
+// Entry is an instance. Its types have the JSON form of Consul's API, in which lists and maps are
+// never null.
 type Entry struct {
 	Node    Node
 	Service Service
@@ -37,7 +38,7 @@ type Node struct {
 
 // Service is an instance's registration.
 type Service struct {
-	Kind                     string `json:",omitempty"` // always empty, but filters ask for it
+	Kind                     string `json:",omitempty"` // always empty, but filters may refer to it
 	ID, Service              string
 	Tags                     []string
 	Address                  string
@@ -68,7 +69,7 @@ type Port struct {
 // Weights are an instance's weights by status.
 type Weights struct{ Passing, Warning int }
 
-// Check is the state of a check. That of a node has no ServiceID.
+// Check is the state of a check. A node check has no ServiceID.
 type Check struct {
 	Node, CheckID, Name, Status, Notes, Output string
 	ServiceID, ServiceName                     string
@@ -77,7 +78,7 @@ type Check struct {
 	CreateIndex, ModifyIndex                   int64
 }
 
-// Status is the worst status of the checks.
+// Status returns the worst status of the checks.
 func (e *Entry) Status() string {
 	worst := Passing
 	for _, c := range e.Checks {
@@ -104,13 +105,13 @@ func statusName(s discovery.Status) string {
 	return Critical
 }
 
-// NodeID is a UUID made from a node's name.
+// NodeID returns a UUID derived from a node's name.
 func NodeID(name string) string {
 	h := sha256.Sum256([]byte(name))
 	return fmt.Sprintf("%x-%x-%x-%x-%x", h[:4], h[4:6], h[6:8], h[8:10], h[10:16])
 }
 
-// ServiceID is the id by which Consul's clients know an instance.
+// ServiceID returns the ID by which Consul clients identify an instance.
 func ServiceID(in *discovery.Instance) string { return cmp.Or(in.OriginalID, in.ID) }
 
 // Entry translates an instance.
@@ -186,7 +187,7 @@ func serviceOf(i *catalog.InstanceView) Service {
 	return s
 }
 
-// Drained tells that an instance was taken out of traffic on purpose.
+// Drained reports whether an instance was taken out of traffic on purpose.
 func Drained(i *catalog.InstanceView) bool {
 	return i.Status == discovery.StatusDraining || i.Status == discovery.StatusMaintenance
 }
@@ -202,7 +203,7 @@ func (e *Entry) addChecks(i *catalog.InstanceView) {
 			if c.Status != Passing {
 				c.Output = strings.TrimPrefix(h.Reason, id+": ")
 			}
-			if c.Status == Critical && i.Serving { // clients must choose the instances that DNS does
+			if c.Status == Critical && i.Serving { // clients must select the same instances as DNS
 				c.Status, c.Notes = Passing, "critical, but kept in traffic by the service's policy or an operator"
 			}
 			e.Checks = append(e.Checks, c)
@@ -217,7 +218,7 @@ func (e *Entry) addChecks(i *catalog.InstanceView) {
 	}
 }
 
-// Check makes a check of the entry's service from its stored id.
+// Check returns a check of the entry's service, given its stored ID.
 func (e *Entry) Check(id string, status discovery.Status, output string) Check {
 	s := &e.Service
 	return Check{
@@ -226,7 +227,7 @@ func (e *Entry) Check(id string, status discovery.Status, output string) Check {
 	}
 }
 
-// Maintenance makes the check by which clients recognise a drained instance.
+// Maintenance returns the check by which clients recognise a drained instance.
 func (e *Entry) Maintenance(reason string) Check {
 	c := e.Check("", discovery.StatusCritical, "")
 	c.CheckID, c.Name, c.Type, c.Notes = "_service_maintenance:"+c.ServiceID, "Service Maintenance Mode", "maintenance", cmp.Or(reason, "drained")

@@ -46,7 +46,7 @@ type Table[V any] struct {
 	Version int
 }
 
-// usersField is optional, and has the users whom entries belong to. Earlier releases ignore it.
+// usersField is the optional field that maps entries to their users. Earlier releases ignore it.
 const usersField = "users"
 
 // Load returns the entries of the file, or an empty map if there is none. It sets a damaged file
@@ -56,7 +56,7 @@ func (t Table[V]) Load(log *slog.Logger) map[string]V {
 	return entries
 }
 
-// LoadWithUsers is Load that also returns the users given to SaveWithUsers.
+// LoadWithUsers is like Load, but also returns the users passed to SaveWithUsers.
 func (t Table[V]) LoadWithUsers(log *slog.Logger) (entries map[string]V, users map[string]string) {
 	entries = map[string]V{}
 	if t.Path == "" {
@@ -113,7 +113,8 @@ func (t Table[V]) decode(data []byte, entries map[string]V, users *map[string]st
 	return errors.Join(invalid, err)
 }
 
-// decodeObject calls decodeValue for each key of the next object. It treats null as an empty object.
+// decodeObject calls decodeValue for each key of the next object. It treats null as an empty
+// object.
 func decodeObject(dec *json.Decoder, decodeValue func(key string) error) error {
 	token, err := dec.Token()
 	if err != nil || token == nil {
@@ -138,8 +139,8 @@ func decodeObject(dec *json.Decoder, decodeValue func(key string) error) error {
 // Save replaces the file atomically.
 func (t Table[V]) Save(entries map[string]V) error { return t.SaveWithUsers(entries, nil) }
 
-// SaveWithUsers is Save that also stores a user for some of the keys. The users come first, so that
-// no entry survives a truncation without its user.
+// SaveWithUsers is like Save, but also stores a user for some of the keys. The users come first, so
+// that no entry survives a truncation without its user.
 func (t Table[V]) SaveWithUsers(entries map[string]V, users map[string]string) error {
 	if t.Path == "" {
 		return nil

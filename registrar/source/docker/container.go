@@ -17,11 +17,12 @@ import (
 	"github.com/musterhq/muster/registrar/source/internal/labels"
 )
 
-// stopGrace is how long, beyond its stop timeout, a container stays drained if it ignores the signal to stop.
+// stopGrace is how long, beyond its stop timeout, a container stays drained if it ignores the
+// signal to stop.
 const stopGrace = 2 * time.Minute
 
-// running is what is kept of a container that runs.
-type running struct {
+// A runningContainer holds the relevant state of a running container.
+type runningContainer struct {
 	id, name    string
 	started     time.Time
 	stopSignal  string
@@ -32,33 +33,35 @@ type running struct {
 	problem     string
 }
 
-// signal is one that a container was sent.
+// A signal identifies a signal that was sent to a container.
 type signal struct{ container, name string }
 
-// signalName gives one spelling to the signals that images stop with. The numbers are Linux's.
+// signalName returns the canonical name of a stop signal. Signal numbers are those of Linux.
 func signalName(s string) string {
 	names := map[string]string{"1": "HUP", "2": "INT", "3": "QUIT", "9": "KILL", "10": "USR1", "12": "USR2", "15": "TERM", "28": "WINCH", "30": "PWR", "37": "RTMIN+3"}
 	return cmp.Or(names[s], strings.TrimPrefix(strings.ToUpper(s), "SIG"))
 }
 
-// toldToStop ignores signals that programs reload on, and those from before the container's last start.
-func (c *running) toldToStop(signalled map[signal]time.Time) bool {
+// isStopping reports whether the container has received a stop signal since it last started. It
+// ignores the signals that programs use for reloading.
+func (c *runningContainer) isStopping(signalled map[signal]time.Time) bool {
 	return slices.ContainsFunc([]string{c.stopSignal, "TERM", "INT", "KILL"}, func(name string) bool {
 		return signalled[signal{c.id, name}].After(c.started)
 	})
 }
 
-// describe reads an inspection, and reports whether the container runs.
-func (cfg *Config) describe(in *container.InspectResponse, node string) (running, bool) {
+// describe converts an inspection response, and reports whether the container is running.
+func (cfg *Config) describe(in *container.InspectResponse, node string) (runningContainer, bool) {
 	if in.State == nil || in.Config == nil {
-		return running{}, false
+		return runningContainer{}, false
 	}
 	draining := in.State.Paused || in.State.Status == "stopping"
 	if !in.State.Running && !draining || in.State.Restarting {
-		return running{}, false
+		return runningContainer{}, false
 	}
-	c := running{id: in.ID, name: strings.TrimPrefix(in.Name, "/"), draining: draining, stopSignal: signalName(cmp.Or(in.Config.StopSignal, "TERM"))}
-	started, _ := time.Parse(time.RFC3339Nano, in.State.StartedAt) // without it, every signal counts
+	c := runningContainer{id: in.ID, name: strings.TrimPrefix(in.Name, "/"), draining: draining, stopSignal: signalName(cmp.Or(in.Config.StopSignal, "TERM"))}
+	// on error, signals of any age count
+	started, _ := time.Parse(time.RFC3339Nano, in.State.StartedAt)
 	c.started = started.UTC()
 	if t := in.Config.StopTimeout; t != nil {
 		c.stopTimeout = time.Duration(max(0, *t)) * time.Second
@@ -67,7 +70,7 @@ func (cfg *Config) describe(in *container.InspectResponse, node string) (running
 		ID: c.name, Name: cmp.Or(in.Config.Labels["com.docker.compose.service"], c.name), Labels: in.Config.Labels,
 		Host: node, Image: in.Config.Image, Env: in.Config.Env, All: cfg.All,
 	}
-	cfg.reach(in, &w)
+	cfg.setPorts(in, &w)
 	var err error
 	if c.services, err = w.Services(); err != nil {
 		c.problem = probe.Clip(err.Error(), 1<<10)
@@ -91,12 +94,12 @@ func portOf(p network.Port) registrar.Port {
 	return registrar.Port{Number: uint32(p.Num()), Proto: string(p.Proto())}
 }
 
-// reach fills in how clients reach the container's ports.
-func (cfg *Config) reach(in *container.InspectResponse, w *labels.Workload) {
+// setPorts sets the ports of w and the function that maps them to client addresses.
+func (cfg *Config) setPorts(in *container.InspectResponse, w *labels.Workload) {
 	settings := cmp.Or(in.NetworkSettings, new(container.NetworkSettings))
 	onHost := in.HostConfig != nil && in.HostConfig.NetworkMode == "host"
 	if !onHost && cfg.Network == "" {
-		published(settings.Ports, w)
+		setPublishedPorts(settings.Ports, w)
 		return
 	}
 	for p := range in.Config.ExposedPorts {
@@ -115,7 +118,7 @@ func (cfg *Config) reach(in *container.InspectResponse, w *labels.Workload) {
 	}
 }
 
-func published(ports network.PortMap, w *labels.Workload) {
+func setPublishedPorts(ports network.PortMap, w *labels.Workload) {
 	bound := map[registrar.Port]network.PortBinding{}
 	for p, bindings := range ports {
 		if len(bindings) > 0 {

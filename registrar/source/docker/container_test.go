@@ -10,7 +10,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// inspected is a container with two published ports. Words are labels, or variables if they begin with $.
+// inspected returns a container with two published ports. Each word is a label, or an environment
+// variable if it begins with $.
 func inspected(t testing.TB, words string) *container.InspectResponse {
 	var in container.InspectResponse
 	if err := json.Unmarshal([]byte(`{"Id": "abc", "Name": "/box", "State": {"Running": true, "StartedAt": "2000-01-01T00:00:00Z"}, "HostConfig": {},
@@ -30,7 +31,7 @@ func inspected(t testing.TB, words string) *container.InspectResponse {
 	return &in
 }
 
-func render(c running, _ bool) string {
+func render(c runningContainer, _ bool) string {
 	out := ""
 	for _, s := range c.services {
 		out += fmt.Sprint(s.Name, " ", s.ID, " ", s.Addr, s.Ports, s.Tags, s.Meta)
@@ -58,7 +59,7 @@ func TestLabelsBecomeServices(t *testing.T) {
 	}
 }
 
-func TestWrongLabelsAreNamed(t *testing.T) {
+func TestInvalidLabelErrors(t *testing.T) {
 	for words, want := range map[string]string{
 		"muster.enable=true": "has 2 ports", "muster.port=81": "not published", "muster.prot=80": `"prot" is unknown`,
 		"muster.addr=10.0.0.2": `"addr" is unknown`, "muster.weight=much": `weight: "much" can't be read`,
@@ -72,7 +73,7 @@ func TestWrongLabelsAreNamed(t *testing.T) {
 	}
 }
 
-func TestAContainerIsReachedAsItsNetworkAllows(t *testing.T) {
+func TestContainerAddressFollowsNetworkMode(t *testing.T) {
 	in := inspected(t, "")
 	cfg := Config{Network: "back", All: true}
 	if got := render(cfg.describe(in, "h1")); got != "nginx h1:box:80 10.1.0.2[:{80 tcp}];" {
@@ -84,13 +85,13 @@ func TestAContainerIsReachedAsItsNetworkAllows(t *testing.T) {
 	}
 }
 
-func TestTrapSIGHUPDeregistersAContainer(t *testing.T) {
+func TestOnlyStopSignalsDrainAContainer(t *testing.T) {
 	in := inspected(t, "")
 	in.Config.StopSignal = "SIGQUIT"
 	c, _ := new(Config).describe(in, "h1")
 	for name, drains := range map[string]bool{"1": false, "SIGHUP": false, "10": false, "": false, "3": true, "15": true, "SIGKILL": true} {
 		at := func(d time.Duration) bool {
-			return c.toldToStop(map[signal]time.Time{{"abc", signalName(name)}: c.started.Add(d)})
+			return c.isStopping(map[signal]time.Time{{"abc", signalName(name)}: c.started.Add(d)})
 		}
 		if at(time.Second) != drains || at(-time.Second) {
 			t.Errorf("signal %q: drains %t, and from before the start %t", name, at(time.Second), at(-time.Second))

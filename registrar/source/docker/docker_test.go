@@ -24,7 +24,8 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// memoryEngine has one container and no events. It is away while it holds nil. The tests against Podman can't wait for minutes.
+// memoryEngine is a fake engine with one container and no events. It is unreachable while it holds
+// nil. It covers timeouts that are too long for the tests against Podman.
 type memoryEngine struct {
 	atomic.Pointer[container.InspectResponse]
 }
@@ -41,7 +42,7 @@ func (e *memoryEngine) RoundTrip(q *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(body)), Request: q}, err
 }
 
-func TestADrainAndTheGraceForASilentEngineBothEnd(t *testing.T) {
+func TestStopGraceAndEngineGraceExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg, err := registrar.Open(t.Context(), registrar.Config{Node: registrar.NodeConfig{Name: "h1", Addr: "10.0.0.1"}}, registrar.Options{
 			Store: registrar.NewStore(membertest.Open(t).Client(t)),
@@ -76,7 +77,7 @@ func TestADrainAndTheGraceForASilentEngineBothEnd(t *testing.T) {
 		after(time.Second, "", 1)
 		engine.Store(inspected(t, "muster.bare.port=80 muster.web.port=80 muster.web.check.tcp=true"))
 		after(5*time.Second, "bare=PASSING web=PASSING", 0)
-		s.note(events.Message{Action: "kill", TimeNano: time.Now().UnixNano(), Actor: events.Actor{ID: "abc", Attributes: map[string]string{"signal": "15"}}})
+		s.handleEvent(events.Message{Action: "kill", TimeNano: time.Now().UnixNano(), Actor: events.Actor{ID: "abc", Attributes: map[string]string{"signal": "15"}}})
 		after(stopGrace-time.Second, "bare=DRAINING web=DRAINING", 0)
 		after(DefaultResync, "bare=PASSING web=PASSING", 0)
 		in := engine.Swap(nil)

@@ -33,10 +33,10 @@ type box struct {
 	*container.InspectResponse
 	unlisted bool
 	broken   bool          // inspections fail
-	delay    time.Duration // before an inspection's answer is sent
+	delay    time.Duration // delay before an inspection responds
 }
 
-// faultyEngine fails in ways that a real engine cannot be made to, on a fake clock.
+// faultyEngine is a fake engine that injects faults that a real engine cannot be made to produce.
 type faultyEngine struct {
 	mu     sync.Mutex
 	boxes  map[string]*box
@@ -129,7 +129,8 @@ func (h *host) run() {
 	h.Cleanup(h.stop)
 }
 
-// change edits a container, which it creates if needed with one service of the same name.
+// change edits a container. If necessary, it first creates the container with one service of the
+// same name.
 func (h *host) change(name string, edit func(*box)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -160,7 +161,7 @@ func (h *host) emit(name, action, signal string) {
 	}
 }
 
-// after waits, and checks the services' statuses and a part of each problem.
+// after waits for d, then checks the services' statuses and a substring of each problem.
 func (h *host) after(d time.Duration, want string, problems ...string) {
 	h.Helper()
 	<-time.After(d)
@@ -236,7 +237,7 @@ func TestAChangeDuringAnInspectionIsNotLost(t *testing.T) {
 	})
 }
 
-func TestLostEventsAreMadeUpFor(t *testing.T) {
+func TestResyncRecoversFromLostEvents(t *testing.T) {
 	withHost(t, func(h *host) {
 		h.change("gone", nil)
 		h.change("paused", nil)
@@ -270,11 +271,11 @@ func TestOnlyAStopSignalSinceTheStartDrains(t *testing.T) {
 			h.after(time.Second, "a=PASSING")
 		}
 		h.emit("a", "kill", "3")
-		h.source.note(events.Message{Action: "kill", Time: 1, Actor: events.Actor{ID: "a", Attributes: map[string]string{"signal": "3"}}})
+		h.source.handleEvent(events.Message{Action: "kill", Time: 1, Actor: events.Actor{ID: "a", Attributes: map[string]string{"signal": "3"}}})
 		h.after(stopGrace+590*time.Second, "a=DRAINING")
-		h.source.askResync()
+		h.source.requestResync()
 		h.after(20*time.Second, "a=DRAINING")
-		h.source.askResync()
+		h.source.requestResync()
 		h.after(time.Second, "a=PASSING")
 	})
 }
@@ -348,7 +349,7 @@ func TestStoppingTheSourceChangesNothing(t *testing.T) {
 		h.run()
 		h.after(time.Second, "a=PASSING")
 		h.change("a", func(b *box) { b.unlisted, b.delay = true, time.Hour })
-		h.source.askResync()
+		h.source.requestResync()
 		synctest.Wait()
 		h.stop()
 		h.after(time.Second, "a=PASSING")

@@ -14,18 +14,18 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-// engineGrace is how long containers are taken to run on while their engine doesn't answer. After that, a service stays only if a
-// check of its own can tell.
+// engineGrace is how long containers are assumed to keep running while the engine is unreachable.
+// After that, a service stays registered only if it has a check that does not depend on the engine.
 const engineGrace = time.Minute
 
-// Problems lists what keeps containers from being registered.
+// Problems returns the reasons why containers are not registered.
 func (s *Source) Problems() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.problems
 }
 
-// publishLocked tells the registrar what is wanted now.
+// publishLocked passes the current services to the registrar.
 func (s *Source) publishLocked() {
 	s.health.Store(s.healthLocked())
 	services, problems := s.wantedLocked()
@@ -43,29 +43,32 @@ func (s *Source) publishLocked() {
 	}
 	for i, p := range problems {
 		if problems[i] = strings.ReplaceAll(p, "\n", "; "); !slices.Contains(s.mu.problems, problems[i]) {
-			s.log.Warn("containers are not all registered", "problem", problems[i])
+			s.log.Warn("some containers are not registered", "problem", problems[i])
 		}
 	}
 	s.mu.problems = problems
 }
 
-// blindLocked reports whether the engine has said nothing about a container for engineGrace.
-func (s *Source) blindLocked(id string) bool {
+// isUnknownLocked reports whether the engine has given no information on a container for
+// engineGrace.
+func (s *Source) isUnknownLocked(id string) bool {
 	expired := func(since time.Time) bool { return !since.IsZero() && time.Since(since) > engineGrace }
 	return expired(s.mu.awaySince) || expired(s.mu.failed[id].since)
 }
 
 func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []string) {
-	var serving, draining []running
+	var serving, draining []runningContainer
 	for _, c := range s.mu.running {
-		if c.draining = c.draining || c.toldToStop(s.mu.signalled); c.draining {
+		if c.draining = c.draining || c.isStopping(s.mu.signalled); c.draining {
 			draining = append(draining, c)
 		} else {
 			serving = append(serving, c)
 		}
 	}
-	// Of two containers with the same instance id, the older has it until it drains.
-	byAge := func(a, b running) int { return cmp.Or(a.started.Compare(b.started), strings.Compare(a.id, b.id)) }
+	// If two containers have the same instance ID, the older one keeps it until it drains.
+	byAge := func(a, b runningContainer) int {
+		return cmp.Or(a.started.Compare(b.started), strings.Compare(a.id, b.id))
+	}
 	slices.SortFunc(serving, byAge)
 	slices.SortFunc(draining, byAge)
 	owners := map[discovery.Ref]string{}
@@ -80,7 +83,7 @@ func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []
 				problems = append(problems, fmt.Sprintf("container %s: %v", c.name, err))
 			case owners[ref] != "":
 				problems = append(problems, fmt.Sprintf("container %s: %s belongs to container %s: give it another id", c.name, ref, owners[ref]))
-			case !s.blindLocked(c.id) || slices.ContainsFunc(service.Checks, func(c registrar.CheckConfig) bool { return c.Container+c.Alias == "" }):
+			case !s.isUnknownLocked(c.id) || slices.ContainsFunc(service.Checks, func(c registrar.CheckConfig) bool { return c.Container+c.Alias == "" }):
 				owners[ref], services = c.name, append(services, service)
 			}
 		}
@@ -88,22 +91,24 @@ func (s *Source) wantedLocked() (services []registrar.ServiceConfig, problems []
 	return services, problems
 }
 
-// health is what container checks read. They must not take Source.mu: Registrar.Set is called under it, and waits for them.
+// health is the snapshot that container checks read. They must not take Source.mu, because
+// Registrar.Set is called with it held and waits for them.
 type health struct {
 	known  map[string]probe.Result // by id, short id and name
 	absent probe.Result
 }
 
 func (s *Source) healthLocked() *health {
-	blind := s.blindLocked("")
+	unknown := s.isUnknownLocked("")
 	h := &health{known: map[string]probe.Result{}}
 	h.absent = probe.Result{Status: discovery.StatusCritical, Output: "the container is not running"}
-	if blind || !s.mu.synced {
-		h.absent.Output, h.absent.Undecided = "the container engine has not answered", !blind
+	if unknown || !s.mu.synced {
+		h.absent.Output, h.absent.Undecided = "the container engine has not answered", !unknown
 	}
 	for id, c := range s.mu.running {
-		// Labelled services ask by id. Those that remain without the engine are judged by their other check.
-		if h.known[id] = c.health; !s.blindLocked(id) {
+		// Labelled services look up the full ID. While the engine is unreachable, their other check
+		// decides their health.
+		if h.known[id] = c.health; !s.isUnknownLocked(id) {
 			h.known[id[:min(12, len(id))]], h.known[c.name] = c.health, c.health
 		}
 	}

@@ -1,8 +1,8 @@
-// Package labels turns the labels of a container, or the annotations of a pod, into services. It reads Muster's own (muster.*) and
-// registrator's (SERVICE_*). It is pure.
+// Package labels converts container labels or pod annotations to services. It reads Muster's labels
+// (muster.*) and registrator's (SERVICE_*), and does no I/O.
 //
-// Labels come with images, so they are not trusted: they can't set an address, and their checks name only paths and the service's
-// own ports.
+// Labels can come from images, so they are not trusted: they cannot set an address, and their
+// checks can name only paths and the service's own ports.
 package labels
 
 import (
@@ -23,12 +23,13 @@ const maxServices = 64
 
 // Workload is a container or a pod.
 type Workload struct {
-	// ID is unique on the host. Name is the service's name where the labels give none.
+	// ID is unique on the host. Name is the default service name.
 	ID, Name string
 	Labels   map[string]string
 	// Ports are the workload's own ports that clients can reach.
 	Ports []registrar.Port
-	// Locate returns where clients reach one of its ports. An empty address is the host's.
+	// Locate returns the address and port at which clients reach one of the workload's ports. An
+	// empty address means the host's address.
 	Locate func(registrar.Port) (string, registrar.Port, error)
 
 	// Host, Image and Env are for registrator's rules. All registers Ports even without labels.
@@ -37,12 +38,13 @@ type Workload struct {
 	All         bool
 }
 
-// fields are the words that may follow "muster.". Any other word there names one of several services.
+// fields are the words that may follow "muster.". Any other word there names one of several
+// services.
 var fields = []string{
 	"enable", "name", "id", "ns", "version", "port", "ports", "tags", "meta", "weight", "warn_weight", "priority", "deregister_after", "check",
 }
 
-// Services returns the services that are described correctly, and the mistakes in the others.
+// Services returns the valid services, and the joined errors of the invalid ones.
 func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 	groups := map[string]map[string]string{}
 	for label, value := range w.Labels {
@@ -65,7 +67,7 @@ func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 	if len(groups) == 0 {
 		return w.build(w.registrator())
 	}
-	if _, said := groups[""]["enable"]; said && len(groups[""]) == 1 && len(groups) > 1 {
+	if _, ok := groups[""]["enable"]; ok && len(groups[""]) == 1 && len(groups) > 1 {
 		delete(groups, "")
 	}
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
@@ -78,8 +80,8 @@ func (w *Workload) Services() ([]registrar.ServiceConfig, error) {
 	return w.build(groups)
 }
 
-// looksLikeCheck reports whether a group of labels names a kind of check where a service's field
-// belongs, as the misspelled muster.checks.http does.
+// looksLikeCheck reports whether a group of labels has a check kind in place of a service field, as
+// the misspelled muster.checks.http does.
 func looksLikeCheck(keys map[string]string) bool {
 	kinds := []string{"http", "https", "tcp", "udp", "grpc", "ttl", "exec", "alias", "container"}
 	found := false
@@ -106,13 +108,13 @@ func (w *Workload) build(groups map[string]map[string]string) (services []regist
 		return nil, fmt.Errorf("it has %d services: at most %d are allowed", len(groups), maxServices)
 	}
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
-		on, wrong := enabled(groups[group])
+		on, invalid := enabled(groups[group])
 		var s registrar.ServiceConfig
 		if on {
-			s, wrong = w.service(group, groups[group])
+			s, invalid = w.service(group, groups[group])
 		}
-		if wrong != nil {
-			err = errors.Join(err, fmt.Errorf("service %.80q: %w", cmp.Or(groups[group]["name"], group, w.Name), wrong))
+		if invalid != nil {
+			err = errors.Join(err, fmt.Errorf("service %.80q: %w", cmp.Or(groups[group]["name"], group, w.Name), invalid))
 		} else if on {
 			services = append(services, s)
 		}
@@ -165,7 +167,7 @@ func put(section *yamlfile.Value, path, text string) {
 	section.Fields = append(section.Fields, yamlfile.Field{Name: name, Value: yamlfile.Value{Kind: yamlfile.Text, Text: text}})
 }
 
-// decode reads labels as the fields of a file, which they mirror. Labels have no line numbers.
+// decode decodes labels like the fields of a service file. It removes line numbers from errors.
 func decode(v yamlfile.Value, into any) error {
 	if err := v.Decode(into); err != nil {
 		return errors.New(strings.ReplaceAll(err.Error(), "line 0: ", ""))
@@ -191,7 +193,8 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 	return c, nil
 }
 
-// locate replaces the workload's own ports by those that clients use. port is the label "port".
+// locate replaces the workload's own ports with those that clients use. port is the value of the
+// "port" label.
 func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
 	switch {
 	case port != "" && s.Ports != nil:

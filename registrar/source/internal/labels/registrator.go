@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/parse"
 )
 
-// attributes maps registrator's attributes to our labels.
+// attributes maps registrator's attributes to Muster's labels.
 var attributes = map[string]string{
 	"name": "name", "id": "id", "tags": "tags",
 	"check_http": "check.http", "check_https": "check.http", "check_http_method": "check.method", "check_https_method": "check.method",
@@ -24,18 +24,19 @@ var attributes = map[string]string{
 // unknownCheck is the attribute that holds the name of an unknown SERVICE_CHECK_* variable.
 const unknownCheck = "check_?"
 
-// registrator translates SERVICE_* variables and labels into ours: one service for each port, with registrator's names and ids.
+// registrator translates SERVICE_* variables and labels to Muster's labels. It yields one service
+// per port, with registrator's names and IDs.
 func (w *Workload) registrator() map[string]map[string]string {
 	byPort := w.attributesByPort()
 	groups := map[string]map[string]string{}
 	for _, p := range w.Ports {
-		own, said := byPort[p.Number], map[string]string{}
-		maps.Copy(said, byPort[0])
-		maps.Copy(said, own)
-		if said["ignore"] != "" || len(said) == 0 && !w.All {
+		own, attrs := byPort[p.Number], map[string]string{}
+		maps.Copy(attrs, byPort[0])
+		maps.Copy(attrs, own)
+		if attrs["ignore"] != "" || len(attrs) == 0 && !w.All {
 			continue
 		}
-		keys := translate(said)
+		keys := translate(attrs)
 		image, _, _ := strings.Cut(strings.ReplaceAll(path.Base(w.Image), "@", ":"), ":")
 		keys["name"] = cmp.Or(keys["name"], image)
 		if len(w.Ports) > 1 && own["name"] == "" {
@@ -51,8 +52,9 @@ func (w *Workload) registrator() map[string]map[string]string {
 	return groups
 }
 
-// attributesByPort collects the attributes; those for all ports are at 0. Labels win over variables. Unknown variables are ignored,
-// where registrator publishes them: SERVICE_PASSWORD must not end up in DNS.
+// attributesByPort returns the attributes by port; key 0 holds those for all ports. Labels override
+// variables. Unlike registrator, it ignores unknown variables, so that SERVICE_PASSWORD does not
+// end up in DNS.
 func (w *Workload) attributesByPort() map[uint32]map[string]string {
 	byPort := map[uint32]map[string]string{}
 	add := func(name, value string, isLabel bool) {
@@ -84,29 +86,30 @@ func (w *Workload) attributesByPort() map[uint32]map[string]string {
 	return byPort
 }
 
-func translate(said map[string]string) map[string]string {
+func translate(attrs map[string]string) map[string]string {
 	keys := map[string]string{}
-	for name, value := range said {
+	for name, value := range attrs {
 		if key, known := attributes[name]; !known && name != unknownCheck {
 			keys["meta."+name] = value
 		} else if key != "" && value != "" {
 			keys[key] = value
 		}
 	}
-	if secure, _ := parse.Bool(said["check_grpc_use_tls"]); secure || said["check_https"] != "" {
-		keys["check.http"] = said["check_https"]
-		keys["check.tls.skip_verify"] = cmp.Or(said["check_tls_skip_verify"], "false")
+	if secure, _ := parse.Bool(attrs["check_grpc_use_tls"]); secure || attrs["check_https"] != "" {
+		keys["check.http"] = attrs["check_https"]
+		keys["check.tls.skip_verify"] = cmp.Or(attrs["check_tls_skip_verify"], "false")
 	}
-	// Settings for all ports may meet a port that has a ttl check, or none.
+	// Settings for all ports may not apply to a port with a ttl check or without a check.
 	if keys["check.http"]+keys["check.tcp"]+keys["check.grpc"]+keys["check.exec"] == "" {
 		ttl := keys["check.ttl"] != ""
 		maps.DeleteFunc(keys, func(key, _ string) bool {
 			return strings.HasPrefix(key, "check.") && !(ttl && (key == "check.ttl" || key == "check.initial"))
 		})
-		// An unknown kind of check becomes an unknown key, so that the service is not served unchecked.
-		for name := range said {
+		// An unknown kind of check becomes an unknown key, so that the service is not served
+		// unchecked.
+		for name := range attrs {
 			if _, known := attributes[name]; !ttl && !known && strings.HasPrefix(name, "check_") {
-				keys[cmp.Or(said[unknownCheck], "SERVICE_"+strings.ToUpper(name))] = ""
+				keys[cmp.Or(attrs[unknownCheck], "SERVICE_"+strings.ToUpper(name))] = ""
 			}
 		}
 	}

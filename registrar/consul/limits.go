@@ -7,17 +7,17 @@ import (
 	"github.com/musterhq/muster/internal/fairshare"
 )
 
-// reservedRequests is how many requests a known user may have under way although others have used
-// up maxRequests.
+// reservedRequests is the number of requests that a known user may have in flight even if others
+// have used up maxRequests.
 const reservedRequests = 256
 
-// userRequests counts the requests under way of each known user.
+// userRequests counts each known user's requests in flight.
 type userRequests struct {
 	mu     sync.Mutex
 	byUser map[string]int
 }
 
-// add changes the count of a user and returns it.
+// add adds n to a user's count and returns the new count.
 func (u *userRequests) add(user string, n int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -30,12 +30,12 @@ func (u *userRequests) add(user string, n int) int {
 	return u.byUser[user]
 }
 
-// takeRoom counts a request until leave is called, and reports whether there is room for it.
-func (a *API) takeRoom(ctx context.Context) (leave func(), ok bool) {
+// acquireSlot counts a request until leave is called, and reports whether it is within the limits.
+func (a *API) acquireSlot(ctx context.Context) (leave func(), ok bool) {
 	user := fairshare.User(ctx)
-	free, own := a.room.Add(-1), a.users.add(user, 1)
+	free, own := a.freeSlots.Add(-1), a.users.add(user, 1)
 	return func() {
-		a.room.Add(1)
+		a.freeSlots.Add(1)
 		a.users.add(user, -1)
 	}, free >= 0 || user != "" && own <= reservedRequests
 }

@@ -10,28 +10,28 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// This file deals with the records that this host has left under earlier leases.
+// This file handles the records that this host left under earlier leases.
 
 // strandedPoll is how often a drain checks whether the stranded leases have ended.
 const strandedPoll = time.Second
 
-// reclaim adopts the previous process's lease after a reboot or a damaged lease file. A cloned machine
-// looks like a rebooted one, so the lease must hold an instance at this host's address.
-func (a *agent) reclaim(ctx context.Context, wishes map[discovery.Ref]wish) error {
-	m := a.file.doubtful
+// reclaim adopts the previous process's lease after a reboot or a damaged lease file. A cloned
+// machine looks like a rebooted one, so the lease must hold an instance at this host's address.
+func (a *agent) reclaim(ctx context.Context, desired map[discovery.Ref]desiredRecord) error {
+	m := a.file.unverified
 	if m == nil || a.lease != 0 {
 		return nil
 	}
 	addr, err := a.nodeAddr()
 	if err != nil {
-		for _, w := range wishes {
+		for _, w := range desired {
 			if !w.pending {
 				return nil // an instance with its own address does not wait for the host's
 			}
 		}
 		return err
 	}
-	refs := sortedRefs(wishes)
+	refs := sortedRefs(desired)
 	if m.id() != 0 {
 		keys, err := a.keysOf(ctx, m.id())
 		if err != nil && !isRejection(err) && !errors.Is(err, sdk.ErrLeaseNotFound) {
@@ -45,10 +45,10 @@ func (a *agent) reclaim(ctx context.Context, wishes map[discovery.Ref]wish) erro
 			return err
 		}
 		local := rec.Instance.Addr == addr || slices.ContainsFunc(rec.Instance.Endpoints, func(e discovery.Endpoint) bool { return e.Addr == addr })
-		if w := wishes[ref]; ok && local && (rec.Lease == m.id() || m.id() == 0 && samePlace(&rec.Instance, &w.instance)) {
+		if w := desired[ref]; ok && local && (rec.Lease == m.id() || m.id() == 0 && sameAddresses(&rec.Instance, &w.instance)) {
 			a.logger.Info("reclaimed the previous process's lease", "lease", rec.Lease)
-			a.file.doubtful, a.rebooted = nil, m.Host != ""
-			a.remember(memory{Lease: hex(rec.Lease), History: m.History, Stranded: m.Stranded})
+			a.file.unverified, a.rebooted = nil, m.Host != ""
+			a.adoptLease(leaseState{Lease: hex(rec.Lease), History: m.History, Stranded: m.Stranded})
 			return nil
 		}
 	}
@@ -69,19 +69,20 @@ func (a *agent) earlierRecord(ctx context.Context, ref discovery.Ref) (rec disco
 	return rec, rec.Lease != 0 && rec.Lease != a.lease && rec.Instance.Owner == a.owner && rec.Instance.Epoch <= a.epoch, nil
 }
 
-func samePlace(x, y *discovery.Instance) bool {
+func sameAddresses(x, y *discovery.Instance) bool {
 	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
 }
 
-// removeEarlier removes the records that other leases hold of failed or drained instances, and returns
-// those instances. A record with other endpoints belongs to a clone or a predecessor, and stays.
-func (a *agent) removeEarlier(ctx context.Context, wishes map[discovery.Ref]wish) (removed []discovery.Ref, err error) {
+// removeEarlier removes the records that other leases hold of failed or drained instances, and
+// returns those instances. A record with other endpoints belongs to a clone or a predecessor, and
+// stays.
+func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
 	if a.file.path == "" {
-		return nil, nil // no lock shows that the earlier registrar has ended
+		return nil, nil // without the file lock, the earlier registrar may still be running
 	}
-	for ref, w := range wishes {
+	for ref, w := range desired {
 		_, stored := a.stored[ref]
-		blocked := a.refused[ref] == discovery.StateStarting || a.rejected[ref] != nil
+		blocked := a.conflicts[ref] == discovery.StateStarting || a.rejected[ref] != nil
 		if stored || !blocked || !w.failed && !a.draining {
 			continue
 		}
@@ -89,7 +90,7 @@ func (a *agent) removeEarlier(ctx context.Context, wishes map[discovery.Ref]wish
 		if err != nil {
 			return nil, err
 		}
-		if !ok || !samePlace(&rec.Instance, &w.instance) {
+		if !ok || !sameAddresses(&rec.Instance, &w.instance) {
 			continue
 		}
 		err = a.call(ctx, func(ctx context.Context) error { return a.store.Deregister(ctx, rec.Lease, ref) })
@@ -101,7 +102,7 @@ func (a *agent) removeEarlier(ctx context.Context, wishes map[discovery.Ref]wish
 		}
 		a.logger.Warn("removed the earlier record of a failed or drained instance", "instance", ref.String())
 		a.removedEarlier.Store(a.draining)
-		delete(a.refused, ref)
+		delete(a.conflicts, ref)
 		removed = append(removed, ref)
 	}
 	return removed, nil

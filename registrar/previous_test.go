@@ -85,7 +85,7 @@ func TestFailingClonedMachineLeavesTheOriginalAlone(t *testing.T) {
 		r := s.open(t, file, "{name: db}, "+silentWeb)
 		reportTo(t, r, "web", discovery.StatusPassing)
 		eventually(t, s.fake, shown("db PASSING", "web PASSING"), time.Second)
-		r.Abandon() // frees the lock; its lease lives on
+		r.Abandon() // releases the file lock but keeps the lease
 		noError(t, os.Remove(file+reportsSuffix))
 		reboot(t, file)
 		clone := s.open(t, file, silentWeb, func(c *Config) { c.Node.Addr = "192.0.2.99" })

@@ -9,9 +9,9 @@ import (
 
 func TestOneUsersRequestsLeaveRoomForAnother(t *testing.T) {
 	a := new(API)
-	a.room.Store(maxRequests)
+	a.freeSlots.Store(maxRequests)
 	takeRoom := func(user string) bool {
-		_, ok := a.takeRoom(fairshare.WithUser(t.Context(), func(context.Context) string { return user }))
+		_, ok := a.acquireSlot(fairshare.WithUser(t.Context(), func(context.Context) string { return user }))
 		return ok
 	}
 	for i := range maxRequests {

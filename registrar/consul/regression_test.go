@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// The tests here are named after mistakes that Consul or its imitations have made.
+// These tests guard against known bugs of Consul and of other implementations of its API.
 
-func TestTrapAChangeWakesOnlyItsOwnWatchersAndCheckOutputNone(t *testing.T) {
+func TestChangeWakesOnlyItsWatchersAndCheckOutputWakesNone(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.register("web", "")
 		r.register("db", "")
@@ -29,7 +29,7 @@ func TestTrapAChangeWakesOnlyItsOwnWatchersAndCheckOutputNone(t *testing.T) {
 		r.woken(web).is(200, "!critical")
 		r.woken(state).is(200, "!critical")
 		r.blocked(db, absent, list)
-		r.register("web", `,"Meta":{"a":"b"}`) // Gloo needs the list's index to rise
+		r.register("web", `,"Meta":{"a":"b"}`) // Gloo requires the list's index to increase
 		r.woken(list).is(200, `={"db":[],"web":[]}`)
 		r.do("PUT agent/service/deregister/db").is(200)
 		r.woken(db).is(200, "=[]")
@@ -39,7 +39,7 @@ func TestTrapAChangeWakesOnlyItsOwnWatchersAndCheckOutputNone(t *testing.T) {
 	})
 }
 
-func TestTrapAThousandWatchersShareOneEncodingAndTheLimitIsSaid(t *testing.T) {
+func TestWatchersShareOneEncodingAndLimitIsReported(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		var built atomic.Int64
 		api := r.api.Load()
@@ -51,9 +51,9 @@ func TestTrapAThousandWatchersShareOneEncodingAndTheLimitIsSaid(t *testing.T) {
 			go func() { done <- r.do(fmt.Sprintf("GET counted?index=%s&wait=%ds", index, 100+i)) }()
 		}
 		r.blocked(done)
-		room := api.room.Swap(0)
-		r.do("GET counted").is(429, "requests under way")
-		api.room.Store(room)
+		room := api.freeSlots.Swap(0)
+		r.do("GET counted").is(429, "requests in flight")
+		api.freeSlots.Store(room)
 		long := strings.Repeat("x", 8000)
 		r.register("web", fmt.Sprintf(`,"Meta":{"a":%q,"b":%q,"c":%q}`, long, long, long))
 		for range cap(done) {
@@ -67,7 +67,7 @@ func TestTrapAThousandWatchersShareOneEncodingAndTheLimitIsSaid(t *testing.T) {
 	})
 }
 
-func TestTrapOddKeysAreAccepted(t *testing.T) {
+func TestUnusualKeysAreAccepted(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		keys := []string{"traefik/qmslkjdfmqlskdjfmqlksjazçueznbvbwzlkajzebvkwjdcqmlsfj", "a//b", "a/b", "a/../b", "b", "a%20b%3F", "dir/", "%FF"}
 		for _, key := range keys {
@@ -78,7 +78,7 @@ func TestTrapOddKeysAreAccepted(t *testing.T) {
 	})
 }
 
-func TestTrapListCatalogAndHealthAreInStep(t *testing.T) {
+func TestListCatalogAndHealthAreConsistent(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		for i := range 10 {
 			name, list := fmt.Sprint("s", i), r.watch("catalog/services?")
@@ -91,7 +91,7 @@ func TestTrapListCatalogAndHealthAreInStep(t *testing.T) {
 	})
 }
 
-func TestTrapATagWithACommaIsOneTagAndMetaIsOffered(t *testing.T) {
+func TestTagWithCommaIsOneTagAndMetaIsReturned(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.register("web", `,"Tags":["a,b"],"Meta":{"list":"a,b"}`)
 		r.do("GET health/service/web?tag=a,b").is(200, `"Tags":["a,b"]`, `"Meta":{"list":"a,b"}`)
@@ -99,14 +99,15 @@ func TestTrapATagWithACommaIsOneTagAndMetaIsOffered(t *testing.T) {
 	})
 }
 
-func TestTrapHeartbeatsGoOnAfterARestartWithoutRegisteringAgain(t *testing.T) {
+func TestHeartbeatsWorkAfterRestartWithoutReregistering(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		for _, name := range []string{"web", "db", "gone"} {
 			r.register(name, "")
 		}
 		r.do("PUT agent/service/maintenance/db?enable=true&reason=disk").is(200)
 		r.do("PUT agent/service/deregister/gone").is(200)
-		for _, down := range []time.Duration{0, time.Minute} { // within the lease, and beyond it
+		// shorter and longer than the lease TTL
+		for _, down := range []time.Duration{0, time.Minute} {
 			r.stop()
 			r.pass(down)
 			r.start()
@@ -118,13 +119,13 @@ func TestTrapHeartbeatsGoOnAfterARestartWithoutRegisteringAgain(t *testing.T) {
 	})
 }
 
-func TestTrapAnUnknownAnswerIsNeverAnEmptyList(t *testing.T) {
+func TestUnknownResultIsNeverAnEmptyList(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.register("web", "")
 		r.cfg.Client.Close()
 		r.pass(20 * time.Second)
 		if h := r.do("GET health/service/web").is(200, `"ID":"web"`).Header(); h.Get("X-Consul-KnownLeader") != "false" || len(h.Get("X-Consul-LastContact")) != 5 {
-			r.Errorf("the age isn't told: %v", h)
+			r.Errorf("the headers do not report the age: %v", h)
 		}
 		r.do("GET health/service/web?consistent").is(500, "No cluster leader")
 		r.do("GET kv/a").is(500)
@@ -136,7 +137,7 @@ func TestTrapAnUnknownAnswerIsNeverAnEmptyList(t *testing.T) {
 	})
 }
 
-func TestAWaitEndsEarlyWithTheClientsIndexAndAForeignIndexAtOnce(t *testing.T) {
+func TestWaitTimeoutKeepsIndexAndForeignIndexReturnsImmediately(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.register("web", "")
 		r.do("PUT kv/a 1")

@@ -16,16 +16,18 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-const memoryVersion = 1
+const stateVersion = 1
 
-// memory is what a worker knows about the installed file. It outlives reloads and, with a state folder, restarts.
-type memory struct {
+// fileState holds a worker's knowledge of the installed file. It survives reloads and, with
+// Config.StateDir, restarts.
+type fileState struct {
 	record
 	path  string
 	saved []byte
 	// saveErr is the result of the last save.
 	saveErr error
-	// keys are the keys that the installed file was rendered with. They may be secrets, and are not saved.
+	// keys are the keys that the installed file was rendered with. They may be secrets, and are not
+	// saved.
 	keys map[span][]sdk.KV
 }
 
@@ -42,8 +44,8 @@ type record struct {
 	Remote map[string]json.RawMessage `json:"remote,omitempty"`
 }
 
-func loadMemory(dir, dest string, logger *slog.Logger) *memory {
-	m := &memory{record: record{Version: memoryVersion}}
+func loadState(dir, dest string, logger *slog.Logger) *fileState {
+	m := &fileState{record: record{Version: stateVersion}}
 	if dir == "" {
 		return m
 	}
@@ -53,7 +55,7 @@ func loadMemory(dir, dest string, logger *slog.Logger) *memory {
 	if err == nil {
 		err = json.Unmarshal(data, &r)
 	}
-	if err == nil && r.Version != memoryVersion {
+	if err == nil && r.Version != stateVersion {
 		err = fmt.Errorf("format version %d is unknown", r.Version)
 	}
 	if err == nil {
@@ -61,13 +63,14 @@ func loadMemory(dir, dest string, logger *slog.Logger) *memory {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		logger.Warn("a template's state is unreadable and will be replaced", "file", m.path, "error", err)
 		_, err = os.Stat(dest)
-		m.ReloadDue = err == nil // the lost state may have owed one
+		m.ReloadDue = err == nil // the lost state may have had a reload pending
 	}
 	return m
 }
 
-// save only records a failure: a full state disk must not keep a load balancer's configuration from being updated.
-func (m *memory) save() {
+// save writes the state file. On failure it only sets saveErr, because a full state disk must not
+// block updates of a load balancer's configuration.
+func (m *fileState) save() {
 	if m.path == "" {
 		return
 	}

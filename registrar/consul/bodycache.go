@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// bodies shares encoded results, so that a change is encoded once however many clients wait for it.
-type bodies struct {
+// bodyCache caches encoded results, so that a change is encoded once however many clients wait for
+// it.
+type bodyCache struct {
 	mu    sync.Mutex // guards the fields below
 	known map[string]*body
 	bytes int // encoded since known was last emptied
@@ -22,7 +23,7 @@ type bodies struct {
 
 const maxBodyBytes = 8 << 20
 
-// version tells the results of one query apart.
+// A version distinguishes the successive results of one query.
 type version struct {
 	index   int64
 	rewinds int
@@ -33,7 +34,7 @@ type body struct {
 	version version
 	plain   func() ([]byte, error)
 	zipped  func() []byte
-	small   atomic.Bool // it has been encoded, and is shorter than zipFrom
+	small   atomic.Bool // set once the body is encoded and is shorter than minGzipSize
 }
 
 // result describes the answer to a lookup.
@@ -41,13 +42,13 @@ type result struct {
 	version  version
 	shared   bool // an equal request may use the same body
 	redacted bool
-	costly   bool // building it needs a turn
+	costly   bool // building it must wait for budget.Build
 	build    func() (any, error)
 }
 
-// get returns an encoded result. It waits for the request's turn unless the body is small, and is
-// either known or cheap to build.
-func (c *bodies) get(r *request, res result) (*body, error) {
+// get returns an encoded result. It waits for budget.Build unless the body is small and is either
+// cached or cheap to build.
+func (c *bodyCache) get(r *request, res result) (*body, error) {
 	q := r.query
 	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), res.version.dc, q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), res.redacted)
 	c.mu.Lock()
@@ -67,7 +68,7 @@ func (c *bodies) get(r *request, res result) (*body, error) {
 	return c.encode(r, key, res)
 }
 
-func (c *bodies) findLocked(key string, res result) *body {
+func (c *bodyCache) findLocked(key string, res result) *body {
 	if b := c.known[key]; res.shared && b != nil && b.version == res.version {
 		return b
 	}
@@ -75,15 +76,15 @@ func (c *bodies) findLocked(key string, res result) *body {
 }
 
 // encode returns the body of an equal request, or builds one.
-func (c *bodies) encode(r *request, key string, res result) (*body, error) {
+func (c *bodyCache) encode(r *request, key string, res result) (*body, error) {
 	for {
 		b := c.findOrAdd(r, key, res)
 		data, err := b.plain()
-		b.small.Store(err == nil && len(data) < zipFrom)
+		b.small.Store(err == nil && len(data) < minGzipSize)
 		if !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 			return b, err
 		}
-		// The client of the request that built it has left.
+		// The request that was building the body was cancelled.
 		c.mu.Lock()
 		if c.known[key] == b {
 			delete(c.known, key)
@@ -95,7 +96,7 @@ func (c *bodies) encode(r *request, key string, res result) (*body, error) {
 	}
 }
 
-func (c *bodies) findOrAdd(r *request, key string, res result) *body {
+func (c *bodyCache) findOrAdd(r *request, key string, res result) *body {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if b := c.findLocked(key, res); b != nil {
@@ -126,28 +127,28 @@ func newBody(v version, encode func() ([]byte, error)) *body {
 	b.zipped = sync.OnceValue(func() []byte {
 		data, _ := b.plain()
 		var out bytes.Buffer
-		z := zippers.Get().(*gzip.Writer)
-		defer zippers.Put(z)
+		z := gzipWriters.Get().(*gzip.Writer)
+		defer gzipWriters.Put(z)
 		z.Reset(&out)
-		_, _ = z.Write(data) // to memory
+		_, _ = z.Write(data) // writing to memory cannot fail
 		_ = z.Close()
 		return out.Bytes()
 	})
 	return b
 }
 
-// zippers are reused because each takes a megabyte.
-var zippers = sync.Pool{New: func() any {
+// gzipWriters pools the writers, because each takes a megabyte.
+var gzipWriters = sync.Pool{New: func() any {
 	z, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed)
 	return z
 }}
 
-// zipFrom is the size from which compression pays on loopback.
-const zipFrom = 16 << 10
+// minGzipSize is the smallest body worth compressing on loopback.
+const minGzipSize = 16 << 10
 
 func (b *body) send(r *request) {
 	data, _ := b.plain()
-	if accepted := r.Header.Get("Accept-Encoding"); len(data) >= zipFrom && strings.Contains(accepted, "gzip") && !strings.Contains(accepted, "gzip;") {
+	if accepted := r.Header.Get("Accept-Encoding"); len(data) >= minGzipSize && strings.Contains(accepted, "gzip") && !strings.Contains(accepted, "gzip;") {
 		r.w.Header().Set("Content-Encoding", "gzip")
 		data = b.zipped()
 	}

@@ -1,6 +1,7 @@
 package dnsserver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -88,36 +89,18 @@ type Config struct {
 var ErrConfig = errors.New("dnsserver: bad configuration")
 
 func (cfg *Config) setDefaults() {
-	if cfg.Listen == "" {
-		cfg.Listen = "127.0.0.1:8600"
-	}
-	if cfg.MaxStale == 0 {
-		cfg.MaxStale = 24 * time.Hour
-	}
+	cfg.Listen = cmp.Or(cfg.Listen, "127.0.0.1:8600")
+	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
 	if cfg.Networks == nil {
 		cfg.Networks = defaultNetworks
 	}
-	if cfg.RateLimit == 0 {
-		cfg.RateLimit = 200
-	}
-	if cfg.Loops == 0 {
-		cfg.Loops = runtime.GOMAXPROCS(0)
-	}
-	if cfg.CacheBytes == 0 {
-		cfg.CacheBytes = 32 << 20
-	}
-	if cfg.TCPConns == 0 {
-		cfg.TCPConns = 1024
-	}
-	if cfg.TCPConnsPerIP == 0 {
-		cfg.TCPConnsPerIP = 256
-	}
-	if cfg.TCPIdle == 0 {
-		cfg.TCPIdle = 10 * time.Second
-	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.RateLimit = cmp.Or(cfg.RateLimit, 200)
+	cfg.Loops = cmp.Or(cfg.Loops, runtime.GOMAXPROCS(0))
+	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, 32<<20)
+	cfg.TCPConns = cmp.Or(cfg.TCPConns, 1024)
+	cfg.TCPConnsPerIP = cmp.Or(cfg.TCPConnsPerIP, 256)
+	cfg.TCPIdle = cmp.Or(cfg.TCPIdle, 10*time.Second)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 }
 
 // Validate returns an error that describes the first invalid field and how to correct it.

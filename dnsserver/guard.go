@@ -6,6 +6,7 @@ import (
 	"hash/maphash"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -49,10 +50,7 @@ func checkNetwork(n netip.Prefix) error {
 	if n.Addr().Is6() {
 		minBits = 16
 	}
-	private := false
-	for _, p := range defaultNetworks {
-		private = private || p.Contains(n.Addr()) && p.Bits() <= n.Bits()
-	}
+	private := slices.ContainsFunc(defaultNetworks, func(p netip.Prefix) bool { return p.Contains(n.Addr()) && p.Bits() <= n.Bits() })
 	if !n.IsValid() || n.Bits() < minBits && !private {
 		return fmt.Errorf("%w: %s is not a network of your own: list only the networks whose hosts may use this server as a resolver", ErrConfig, n)
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -165,10 +166,7 @@ func (s *Server) Close() error {
 		}
 		s.mu.Lock()
 		s.mu.closed = true
-		open := make([]net.Conn, 0, len(s.mu.conns))
-		for c := range s.mu.conns {
-			open = append(open, c)
-		}
+		open := slices.Collect(maps.Keys(s.mu.conns))
 		s.mu.Unlock()
 		for _, c := range open {
 			_ = c.Close() // its goroutine may have closed it first
@@ -316,7 +314,7 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 				b.Queue(i, size)
 			}
 		}
-		if err := b.Flush(); err != nil && errors.Is(err, net.ErrClosed) {
+		if err := b.Flush(); errors.Is(err, net.ErrClosed) {
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/historyid"
+	"github.com/musterhq/muster/internal/retry"
 	"github.com/musterhq/muster/sdk"
 )
 
@@ -92,9 +93,17 @@ func (a *agent) callBatch(ctx context.Context, n int, fn func(context.Context) e
 	return err
 }
 
-// backoff returns the time to wait after a number of consecutive failures.
+const (
+	minBackoff = 200 * time.Millisecond
+	maxBackoff = 10 * time.Second
+)
+
+// backoff returns the delay after a number of consecutive failures. It is jittered, so that
+// registrars do not retry in step.
 func (a *agent) backoff(failures int) time.Duration {
-	return backoff(failures, min(maxBackoff, a.ttl/3), a.random())
+	b := retry.Jittered(minBackoff, min(maxBackoff, a.ttl/3))
+	b.Rand = a.random
+	return b.Delay(failures - 1)
 }
 
 // step does the work that is due and returns when it should be called next. done reports whether
@@ -134,17 +143,12 @@ func (a *agent) step(ctx context.Context, desired func() map[discovery.Ref]desir
 		a.logger.Info("registration works again", "failures", a.failures)
 	}
 	a.failures, a.lastErr = 0, nil
-	next = a.renewAt
-	if a.resyncAt.Before(next) {
-		next = a.resyncAt
-	}
-	if !a.healthDue.IsZero() && a.healthDue.Before(next) {
-		next = a.healthDue
+	next = minTime(a.resyncAt, a.renewAt)
+	if !a.healthDue.IsZero() {
+		next = minTime(a.healthDue, next)
 	}
 	for _, r := range a.rejected {
-		if at := now().Add(max(r.retryAt.Sub(now()), minBackoff)); at.Before(next) {
-			next = at
-		}
+		next = minTime(now().Add(max(r.retryAt.Sub(now()), minBackoff)), next)
 	}
 	if a.draining && len(a.stranded) > 0 {
 		return minTime(next, now().Add(strandedPoll)), false

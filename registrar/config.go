@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -200,16 +201,9 @@ func (c *Config) Normalize() error {
 	}
 	c.Node.Name = strings.ToLower(c.Node.Name)
 	c.Node.Addr = trimBrackets(c.Node.Addr)
-	if c.Lease.TTL == 0 {
-		c.Lease.TTL = DefaultTTL
-	}
-	if c.Drain.Delay == nil {
-		d := DefaultDrainDelay
-		c.Drain.Delay = &d
-	}
-	if c.Drain.Timeout == 0 {
-		c.Drain.Timeout = DefaultDrainTimeout
-	}
+	c.Lease.TTL = cmp.Or(c.Lease.TTL, DefaultTTL)
+	c.Drain.Delay = cmp.Or(c.Drain.Delay, new(DefaultDrainDelay))
+	c.Drain.Timeout = cmp.Or(c.Drain.Timeout, DefaultDrainTimeout)
 	for i := range c.Services {
 		c.Services[i].normalize(c.Node.Name)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -96,12 +97,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	if s.Draining {
 		in.State = discovery.StateDraining
 	}
-	names := make([]string, 0, len(s.Ports))
-	for name := range s.Ports {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(s.Ports)) {
 		in.Endpoints = append(in.Endpoints, discovery.Endpoint{Name: strings.ToLower(name), Proto: s.Ports[name].Proto, Addr: addr, Port: s.Ports[name].Number})
 	}
 	in.Normalize()
@@ -135,10 +131,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 // be registered literally.
 func rejectPlaceholders(s *ServiceConfig) error {
 	fields := append([]string{s.ID, s.Name, s.NS, s.Version, s.Addr}, s.Tags...)
-	for _, v := range s.Meta {
-		fields = append(fields, v)
-	}
-	for _, v := range fields {
+	for _, v := range slices.AppendSeq(fields, maps.Values(s.Meta)) {
 		if strings.Contains(v, "{{") || strings.Contains(v, "${") {
 			return fmt.Errorf("%q: expansion of {{…}} and ${…} is not supported yet: write the value out", v)
 		}

@@ -3,6 +3,8 @@ package registrar
 import (
 	"bytes"
 	"cmp"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -95,7 +97,7 @@ type checkSummary struct {
 func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthTracker, now time.Time) checkSummary {
 	v := checkSummary{health: discovery.Health{Status: discovery.StatusPassing, Checks: make(map[string]discovery.Status, len(d.checks))}}
 	all, failed := true, false
-	for _, id := range sortedIDs(d.checks) {
+	for _, id := range slices.Sorted(maps.Keys(d.checks)) {
 		st := states[probe.Key{Instance: d.instance.Ref(), Check: id}]
 		if t.passedOnce && st.At.IsZero() && d.checks[id].Kind != discovery.CheckTTL {
 			// a new or changed check has no effect before its first probe

@@ -73,17 +73,13 @@ func (r *Registrar) awaitDrained(ctx context.Context, drained <-chan struct{}, t
 			r.mu.Unlock()
 			return ErrStoreAway
 		}
-		timer := time.NewTimer(remaining)
 		select {
 		case <-drained:
-			timer.Stop()
 			return nil
-		case <-timer.C:
+		case <-time.After(remaining):
 		case <-ctx.Done():
-			timer.Stop()
 			return context.Cause(ctx)
 		case <-r.ended:
-			timer.Stop()
 			return ErrClosed
 		}
 	}

@@ -276,3 +276,8 @@ func (a *agent) save() {
 	}
 	a.saveErr = err
 }
+
+// renewAfter returns the time until a lease is renewed: a third of its TTL, ±10 %.
+func renewAfter(ttl time.Duration, random float64) time.Duration {
+	return time.Duration(float64(ttl) / 3 * (0.9 + 0.2*random))
+}

@@ -96,8 +96,6 @@ func sortedRefs[V any](m map[discovery.Ref]V) []discovery.Ref {
 	})
 }
 
-func sortedIDs(m map[string]discovery.Check) []string { return slices.Sorted(maps.Keys(m)) }
-
 // fromRecord converts a record from the store. It returns false unless the record is under lease.
 func fromRecord(rec discovery.Record, lease int64) (storedRecord, bool) {
 	if rec.Rev == 0 || rec.Lease != lease {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -175,11 +176,7 @@ func (a *agent) forgetRejections(p plan) {
 	for _, ref := range slices.Concat(p.register, p.health, p.deregister) {
 		needed[ref] = true
 	}
-	for ref := range a.rejected {
-		if !needed[ref] {
-			delete(a.rejected, ref)
-		}
-	}
+	maps.DeleteFunc(a.rejected, func(ref discovery.Ref, _ *rejection) bool { return !needed[ref] })
 }
 
 // misleading returns the rejected instances whose stored record sends traffic to the wrong place.

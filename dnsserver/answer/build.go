@@ -1,6 +1,7 @@
 package answer
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -73,11 +74,7 @@ func (a *Answer) Sampler() *Sampler {
 // Build answers a question from a snapshot.
 func (z *Zone) Build(snap *catalog.Snapshot, q Question) *Answer {
 	b := z.newBuilder(snap, q, &Answer{Basis: Basis{pinned: -1}})
-	return b.answer()
-}
-
-func (b *builder) answer() *Answer {
-	b.build(b.q.Name)
+	b.build(q.Name)
 	if len(b.a.Records) == 0 && !b.leftZone {
 		b.a.Authority = []dns.RR{b.authority(b.last)}
 	}
@@ -161,8 +158,8 @@ func (b *builder) answerApex() {
 		b.a.Records = []dns.RR{b.z.SOA(b.snap.Rev())}
 		b.a.Basis.pin(b.snap)
 	case dns.TypeNS:
-		ns := b.z.ns()
-		b.a.Records, b.a.Glue = ns.Records, ns.Glue
+		b.a.Records = []dns.RR{&dns.NS{Hdr: header(b.z.origin, dns.TypeNS, b.z.cfg.TTL), Ns: b.z.nsName}}
+		b.a.Glue = [][]dns.RR{append(b.z.nsAddrs(dns.TypeA), b.z.nsAddrs(dns.TypeAAAA)...)}
 	}
 }
 
@@ -316,10 +313,7 @@ func hasPort(i *catalog.InstanceView, match func(*discovery.Endpoint) bool) bool
 }
 
 func proto(e *discovery.Endpoint) string {
-	if e.Proto == "" {
-		return discovery.DefaultProto
-	}
-	return e.Proto
+	return cmp.Or(e.Proto, discovery.DefaultProto)
 }
 
 // answerNode answers with the addresses of all instances on a node, healthy or not.
@@ -341,10 +335,7 @@ func (b *builder) answerNode(name, id string) {
 }
 
 func (b *builder) ttl(v *catalog.ServiceView) uint32 {
-	if v.Policy.DNSTTL != 0 {
-		return v.Policy.DNSTTL
-	}
-	return b.z.cfg.TTL
+	return cmp.Or(v.Policy.DNSTTL, b.z.cfg.TTL)
 }
 
 // followCNAME adds a CNAME for name and, if the target is served locally, the target's records.
@@ -360,15 +351,9 @@ func (b *builder) followCNAME(name, target string, ttl uint32) {
 		b.leftZone, b.a.Outside = true, target
 		return
 	}
-	if len(b.a.Chain) >= MaxChain {
+	if len(b.a.Chain) >= MaxChain || slices.ContainsFunc(b.a.Chain, func(rr dns.RR) bool { return rr.Header().Name == target }) {
 		b.leftZone = true // treat the target as external: neither resolve nor deny it
 		return
-	}
-	for _, rr := range b.a.Chain {
-		if rr.Header().Name == target {
-			b.leftZone = true
-			return
-		}
 	}
 	b.build(target)
 }

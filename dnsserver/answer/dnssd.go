@@ -1,6 +1,7 @@
 package answer
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/miekg/dns"
@@ -94,14 +95,9 @@ func (b *builder) browseZone(name string, p parsedName) {
 // sdText returns an instance's metadata in DNS-SD format: a single TXT record with all pairs, which
 // exists even if there are none.
 func sdText(name string, ttl uint32, meta map[string]string) *dns.TXT {
-	keys := make([]string, 0, len(meta))
-	for k := range meta {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
 	rr := &dns.TXT{Hdr: header(name, dns.TypeTXT, ttl)}
 	size := 0
-	for _, k := range keys {
+	for _, k := range slices.Sorted(maps.Keys(meta)) {
 		pair := k + "=" + meta[k]
 		if len(pair) > maxTXTString || size+len(pair)+1 > maxSDText {
 			continue // the instance's own TXT records have the complete metadata

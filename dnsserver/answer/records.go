@@ -2,6 +2,7 @@ package answer
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -178,13 +179,8 @@ func addrsOf(views []*catalog.InstanceView) []netip.Addr {
 // metadata returns one "key=value" TXT record per pair (RFC 1464), sorted by key. A pair that
 // exceeds one character-string is split over several, which the client joins.
 func metadata(name string, ttl uint32, meta map[string]string) []dns.RR {
-	keys := make([]string, 0, len(meta))
-	for k := range meta {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
 	var rrs []dns.RR
-	for _, k := range keys {
+	for _, k := range slices.Sorted(maps.Keys(meta)) {
 		rrs = append(rrs, newTXT(header(name, dns.TypeTXT, ttl), k+"="+meta[k]))
 	}
 	return rrs

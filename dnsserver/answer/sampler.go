@@ -1,6 +1,7 @@
 package answer
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -50,12 +51,7 @@ func NewSampler(n, maxDraw int, weights []uint32, tiers []int) *Sampler {
 }
 
 func unequal(weights []uint32) bool {
-	for _, w := range weights {
-		if w != weights[0] {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(weights, func(w uint32) bool { return w != weights[0] })
 }
 
 // Max returns the number of records in a full draw.
@@ -140,15 +136,7 @@ func (s *Sampler) drawRemaining(dst []int32, start, end, k int, rnd *rand.Rand) 
 		}
 		keys = append(keys, keyed{key, int32(i)})
 	}
-	slices.SortFunc(keys, func(a, b keyed) int {
-		switch {
-		case a.key < b.key:
-			return -1
-		case a.key > b.key:
-			return 1
-		}
-		return 0
-	})
+	slices.SortFunc(keys, func(a, b keyed) int { return cmp.Compare(a.key, b.key) })
 	for _, e := range keys[:k] {
 		dst = append(dst, e.i)
 	}

@@ -1,6 +1,7 @@
 package answer
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -52,26 +53,16 @@ type Zone struct {
 
 // NewZone validates cfg, applies its defaults and returns the zone.
 func NewZone(cfg Config) (*Zone, error) {
-	if cfg.Zone == "" {
-		cfg.Zone = DefaultZone
-	}
+	cfg.Zone = cmp.Or(cfg.Zone, DefaultZone)
 	origin := strings.ToLower(dns.Fqdn(cfg.Zone))
 	if err := checkOrigin(origin); err != nil {
 		return nil, fmt.Errorf("answer: zone %q: %w", cfg.Zone, err)
 	}
-	if cfg.TTL == 0 {
-		cfg.TTL = DefaultTTL
-	}
-	if cfg.NegativeTTL == 0 {
-		cfg.NegativeTTL = DefaultTTL
-	}
-	if cfg.MaxAnswers == 0 {
-		cfg.MaxAnswers = DefaultMaxAnswers
-	}
+	cfg.TTL = cmp.Or(cfg.TTL, DefaultTTL)
+	cfg.NegativeTTL = cmp.Or(cfg.NegativeTTL, DefaultTTL)
+	cfg.MaxAnswers = cmp.Or(cfg.MaxAnswers, DefaultMaxAnswers)
 	whole := cfg.MaxSRV
-	if cfg.MaxSRV == 0 {
-		cfg.MaxSRV = DefaultMaxSRV
-	}
+	cfg.MaxSRV = cmp.Or(cfg.MaxSRV, DefaultMaxSRV)
 	if cfg.MaxAnswers < 0 || cfg.MaxSRV < 0 {
 		return nil, fmt.Errorf("answer: the maximum number of answers must not be negative: use 0 for the default")
 	}
@@ -131,14 +122,6 @@ func (z *Zone) soaFor(name string, rev int64) *dns.SOA {
 
 // Serial returns the SOA serial for a revision: the revision modulo 2³² (RFC 1982).
 func Serial(rev int64) uint32 { return uint32(rev) }
-
-// ns returns the zone's NS record set and its glue.
-func (z *Zone) ns() *Answer {
-	return &Answer{
-		Records: []dns.RR{&dns.NS{Hdr: header(z.origin, dns.TypeNS, z.cfg.TTL), Ns: z.nsName}},
-		Glue:    [][]dns.RR{append(z.nsAddrs(dns.TypeA), z.nsAddrs(dns.TypeAAAA)...)},
-	}
-}
 
 func (z *Zone) nsAddrs(qtype uint16) []dns.RR {
 	var rrs []dns.RR

@@ -117,12 +117,10 @@ func (f *Forwarder) Ask(q Question) *Reply {
 		}
 		renewed := make(chan *Reply, 1)
 		f.wg.Go(func() { renewed <- f.refresh(q, key) })
-		late := time.NewTimer(f.staleAfter)
-		defer late.Stop()
 		select {
 		case r := <-renewed:
 			return r, nil
-		case <-late.C:
+		case <-time.After(f.staleAfter):
 			r := f.fallback(key)
 			f.cacheReply(key, r) // spares later clients the wait; the pending refresh replaces it
 			return r, nil

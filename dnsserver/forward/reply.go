@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -87,15 +88,10 @@ func (r *Reply) fresh(now time.Time) bool { return now.Sub(r.cached) < r.ttl }
 // newReply packs an upstream's response into a Reply.
 func newReply(m *dns.Msg, now time.Time) (*Reply, error) {
 	r := &Reply{Rcode: uint8(m.Rcode), Authentic: m.AuthenticatedData, received: now, cached: now, ttl: maxTTL}
-	extra := m.Extra[:0:0]
-	for _, rr := range m.Extra {
-		switch rr.Header().Rrtype {
-		case dns.TypeOPT, dns.TypeTSIG, dns.TypeSIG: // hop-by-hop records
-		default:
-			extra = append(extra, rr)
-		}
-	}
-	m.Extra = extra
+	m.Extra = slices.DeleteFunc(m.Extra, func(rr dns.RR) bool {
+		t := rr.Header().Rrtype
+		return t == dns.TypeOPT || t == dns.TypeTSIG || t == dns.TypeSIG // hop-by-hop records
+	})
 	r.negative = m.Rcode != dns.RcodeSuccess || len(m.Answer) == 0
 	hasSOA := false
 	for i, section := range [][]dns.RR{m.Answer, m.Ns, m.Extra} {

@@ -76,9 +76,7 @@ func Open(ctx context.Context, cfg Config) (*API, error) {
 	if cfg.Catalog == nil || cfg.Revision == nil || cfg.Registrar == nil || cfg.Identify == nil || cfg.Client == nil || cfg.MayRead == nil || cfg.MayWrite == nil {
 		return nil, errors.New("consul: set all fields of Config from Catalog to MayWrite")
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.MaxStale = cmp.Or(cfg.MaxStale, 24*time.Hour)
 	a := &API{cfg: cfg, registrations: registrations{registrar: cfg.Registrar, file: cfg.File, logger: cfg.Logger}}
 	a.routes = routes() //nolint:contextcheck // each request has its own context

@@ -1,6 +1,7 @@
 package template
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -59,9 +60,7 @@ func New(cfg Config) (*Renderer, error) {
 	if cfg.Catalog == nil || cfg.Client == nil {
 		return nil, errors.New("template: set Config.Catalog and Config.Client")
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	r := &Renderer{cfg: cfg, stop: func() {}}
 	r.workers.Store(new([]*worker))
 	return r, nil

@@ -70,11 +70,6 @@ func (v View) append(entries []Entry, s *catalog.ServiceView) []Entry {
 	return entries
 }
 
-// Service lists a service's instances.
-func (v View) Service(n catalog.ServiceName) []Entry {
-	return v.append(nil, v.Snapshot.Service(n.NS, n.Name))
-}
-
 // Route applies a service's failover policy for a reader that lists only the instances that match
 // and whose status it accepts. It selects the same site as DNS, unless the reader would find
 // nothing there: the policy is then applied to the acceptable instances alone. v must be the view

@@ -75,6 +75,8 @@ var statuses = []httpstatus.Rule{
 	{Err: probe.ErrNoCheck, Status: http.StatusNotFound},
 	{Err: registrar.ErrConfig, Status: http.StatusBadRequest},
 	{Err: discovery.ErrInvalid, Status: http.StatusBadRequest},
+	// These writes are idempotent, and released clients retry on 503 but not on 504.
+	{Err: sdk.ErrUnknownOutcome, Status: http.StatusServiceUnavailable},
 }
 
 // serviceInfo is a service in a response. It omits check output, which may contain data that only

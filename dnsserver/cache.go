@@ -52,8 +52,7 @@ func (e *entry) cost(key string) int {
 	return n
 }
 
-// A cache maps a lower-case wire name, query type and size class to an entry. Each responder has
-// its own cache.
+// A cache maps a lower-case wire name, query type and size class to an entry, for one responder.
 type cache struct {
 	positive map[string]*entry
 	negative map[string]*entry

@@ -17,8 +17,7 @@ import (
 	"github.com/musterhq/muster/dnsserver/records"
 )
 
-// A Source provides the catalog snapshots that answers are built from. *catalog.Catalog implements
-// it.
+// A Source provides catalog snapshots. *catalog.Catalog implements it.
 type Source interface {
 	// Snapshot returns the latest snapshot, or nil before the first sync.
 	Snapshot() *catalog.Snapshot
@@ -28,8 +27,7 @@ type Source interface {
 
 // Config configures a Server. Only Source is required.
 type Config struct {
-	// Listen is the UDP and TCP listen address. The default is "127.0.0.1:8600". Port 0 selects a
-	// free port.
+	// Listen is the UDP and TCP address, "127.0.0.1:8600" by default. Port 0 selects a free port.
 	Listen string
 	// UDP and TCP, if both are set, are bound sockets to serve instead of Listen, such as sockets
 	// that a service manager keeps open across restarts. Server.Close closes them.
@@ -47,8 +45,7 @@ type Config struct {
 	// RecordsStaleness, if set, returns the age of Records while they are not current, otherwise 0.
 	// Without it they count as current whenever Source is.
 	RecordsStaleness func() time.Duration
-	// MaxStale is how long the server keeps answering while the store is unreachable. Zero means 24
-	// hours.
+	// MaxStale is how long answers continue while the store is unreachable. Zero means 24 hours.
 	MaxStale time.Duration
 	// TTL and NegativeTTL must be whole seconds. For these and for MaxAnswers and MaxSRV, zero
 	// selects the default of [answer.Config].
@@ -58,9 +55,8 @@ type Config struct {
 	// Forward lists the upstream resolvers for names outside Zone. If it is empty, forwarding is
 	// disabled. Only queries from clients in Networks are forwarded.
 	Forward []netip.AddrPort
-	// Networks lists the trusted client networks. Nil means loopback, link-local and private
-	// addresses, and 100.64.0.0/10. Public networks larger than /8 (IPv4) or /16 (IPv6) are
-	// rejected.
+	// Networks lists the trusted client networks. Nil means loopback, link-local, private and
+	// 100.64.0.0/10. Public networks larger than /8 (IPv4) or /16 (IPv6) are rejected.
 	Networks []netip.Prefix
 	// RateLimit is the maximum number of UDP replies per second to each /24 or /56 outside
 	// Networks. Clients that present a valid server cookie are exempt. Zero means 200, and a
@@ -80,8 +76,7 @@ type Config struct {
 	// If Logger is nil, logs are discarded. If Registerer is nil, no metrics are registered.
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
-	// Seed returns seeds for the loops' random number generators. If it is nil, crypto/rand is
-	// used.
+	// Seed returns seeds for the loops' random number generators. The default uses crypto/rand.
 	Seed func() uint64
 }
 
@@ -169,8 +164,7 @@ func parseListenAddr(s string) (netip.AddrPort, error) {
 	return addr, nil
 }
 
-// ParseForward parses command-line values for Config.Forward. Each is an IP address with an
-// optional port, which defaults to 53.
+// ParseForward parses values for Config.Forward: IP addresses with an optional port (default 53).
 func ParseForward(list []string) ([]netip.AddrPort, error) {
 	var out []netip.AddrPort
 	for _, s := range list {

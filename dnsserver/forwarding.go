@@ -17,8 +17,7 @@ type forwardedQuery struct {
 	question forward.Question
 	tcp      bool
 	counters *counters
-	// partial is the local part of the answer: CNAMEs that lead outside the zone. It is nil if the
-	// whole query is forwarded.
+	// partial holds the local CNAMEs of the answer, or nil if the whole query is forwarded.
 	partial []byte
 }
 

@@ -13,8 +13,7 @@ import (
 	"github.com/dchest/siphash"
 )
 
-// A guard holds the client checks that all loops share: trusted networks, cookies and the rate
-// limit.
+// A guard holds the client checks that all loops share: trusted networks, cookies and rate limit.
 type guard struct {
 	networks []netip.Prefix
 	cookies  cookies
@@ -43,8 +42,7 @@ func (g *guard) isTrusted(from netip.Addr) bool {
 	return false
 }
 
-// checkNetwork rejects large public networks, because an open resolver can be abused for
-// amplification attacks.
+// checkNetwork rejects large public networks, because open resolvers enable amplification attacks.
 func checkNetwork(n netip.Prefix) error {
 	minBits := 8
 	if n.Addr().Is6() {
@@ -80,8 +78,7 @@ func (q *query) setCookie(data []byte) bool {
 	return true
 }
 
-// renew sets the reply's cookie and reports whether the query had a valid server cookie for this
-// client.
+// renew sets the reply's cookie and reports whether the query's server cookie was valid.
 func (c *cookies) renew(q *query, from netip.Addr, now time.Time) bool {
 	copy(q.replyCookie[:], q.cookie[:clientCookie])
 	if len(q.cookie) == len(q.replyCookie) && q.cookie[clientCookie] == 1 {
@@ -119,8 +116,7 @@ func (c *cookies) sign(cookie *[24]byte, from netip.Addr) {
 	binary.LittleEndian.PutUint64(cookie[16:], siphash.Hash(c.k0, c.k1, buf[:n]))
 }
 
-// limiterSize is the number of counters in a limiter (512 KiB). Networks that hash to the same
-// counter share one rate limit.
+// limiterSize is the number of counters (512 KiB). Networks whose hashes collide share a limit.
 const limiterSize = 1 << 16
 
 // A limiter limits the replies to each /24 or /56, so that spoofed queries cannot flood a victim.
@@ -139,8 +135,7 @@ func newLimiter(rate int) limiter {
 	return limiter{interval: time.Second / time.Duration(rate), seed: maphash.MakeSeed(), counters: make([]atomic.Int64, limiterSize)}
 }
 
-// limitExceeded reports whether the client's /24 or /56 exceeds its rate limit; otherwise it counts
-// one reply.
+// limitExceeded reports whether the client's /24 or /56 is over its limit, or else counts a reply.
 func (l *limiter) limitExceeded(from netip.Addr, now time.Time) bool {
 	if l.interval == 0 {
 		return false

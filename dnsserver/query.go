@@ -192,8 +192,7 @@ func (q *query) limit(tcp bool) int {
 	return min(max(q.size, plainUDP), maxUDP)
 }
 
-// appendLower appends name to dst in lower case. Length bytes are below 'A', so they need no
-// special handling.
+// appendLower appends name to dst in lower case. Length bytes are below 'A', so they are unchanged.
 func appendLower(dst, name []byte) []byte {
 	for _, c := range name {
 		if 'A' <= c && c <= 'Z' {

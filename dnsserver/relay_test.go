@@ -59,9 +59,9 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 		if e := r.forwarded; e != nil {
 			clear(query) // the loop reuses both buffers
 			clear(out)
-			theirs := *f.Ask(e.question)
-			theirs.Authentic, theirs.Stale = true, true
-			got, reply = fmt.Sprint(e.question.DNSSEC, e.question.Unchecked), e.reply(&theirs)
+			upstream := *f.Ask(e.question)
+			upstream.Authentic, theirs.Stale = true, true
+			got, reply = fmt.Sprint(e.question.DNSSEC, e.question.Unchecked), e.reply(&upstream)
 		}
 		var m dns.Msg
 		if err := m.Unpack(reply); err != nil || m.Id != 7 || m.Question[0].Name != c.name {

@@ -92,9 +92,8 @@ func (r *responder) sync() {
 	r.now = time.Now()
 }
 
-// serve writes the reply to msg into out, which must hold maxUDP or maxTCP bytes. It returns the
-// length of the reply, or 0 if there is none. If the query must be forwarded, serve returns 0 and
-// sets r.forwarded.
+// serve writes the reply to msg into out, which holds maxUDP or maxTCP bytes, and returns its
+// length, or 0 for no reply. If the query must be forwarded, serve returns 0 and sets r.forwarded.
 func (r *responder) serve(from netip.Addr, msg, out []byte) int {
 	r.forwarded = nil
 	q := &r.q
@@ -165,8 +164,7 @@ func (r *responder) cachedEntry() *entry {
 	return e
 }
 
-// build handles a cache miss: the name is new or external, or its cached answer is used up or too
-// large for this client.
+// build answers a query whose cached answer is missing, used up or too large for this client.
 func (r *responder) build(out []byte, class byte) int {
 	q := &r.q
 	name := dottedName(r.key[:len(q.name)])

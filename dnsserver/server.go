@@ -294,8 +294,7 @@ func (s *Server) serveUDP(c *mmsg.Conn, r *responder) {
 			if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
-			// The error is transient, such as an ICMP error from a client or a brief lack of
-			// memory.
+			// The error is transient, such as an ICMP error or a brief lack of memory.
 			s.log.Debug("cannot receive DNS queries", "error", err)
 			runtime.Gosched()
 			continue

@@ -18,8 +18,7 @@ type lockedResponder struct {
 	out [maxTCP]byte // guarded by mu
 }
 
-// serve appends the reply to msg to dst. If the query must be forwarded, serve appends nothing and
-// returns the query.
+// serve appends the reply to msg to dst, or returns the query if it must be forwarded.
 func (l *lockedResponder) serve(dst []byte, from netip.Addr, msg []byte) ([]byte, *forwardedQuery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -40,8 +40,7 @@ func checkAddrSpec(s string) error {
 // A resolver resolves address specifications to addresses of this host.
 type resolver struct {
 	reach discovery.Reach
-	// addrs lists the addresses of an interface, or of all interfaces if iface is empty. Tests
-	// replace it.
+	// addrs lists the addresses of iface, or of all interfaces if it is empty. Tests replace it.
 	addrs func(iface string) ([]netip.Prefix, error)
 }
 
@@ -49,12 +48,10 @@ func newResolver(endpoints []string, members func() ([]string, error)) *resolver
 	return &resolver{reach: discovery.Reach{Endpoints: endpoints, Members: members}, addrs: systemAddrs}
 }
 
-// ErrNoAddress means that this host has no address that matches the specification. The condition
-// may be temporary.
+// ErrNoAddress means that this host has no matching address. The condition may be temporary.
 var ErrNoAddress = errors.New("no address found")
 
-// resolve returns the address for a specification. It prefers IPv4 and never returns a link-local
-// address.
+// resolve returns the address for spec. It prefers IPv4 and never returns a link-local address.
 func (r *resolver) resolve(spec string) (string, error) {
 	kind, arg, _ := strings.Cut(spec, ":")
 	switch kind {

@@ -98,8 +98,7 @@ const (
 	maxBackoff = 10 * time.Second
 )
 
-// backoff returns the delay after a number of consecutive failures. It is jittered, so that
-// registrars do not retry in step.
+// backoff returns the jittered delay after a number of consecutive failures.
 func (a *agent) backoff(failures int) time.Duration {
 	b := retry.Jittered(minBackoff, min(maxBackoff, a.ttl/3))
 	b.Rand = a.random
@@ -166,8 +165,7 @@ func errorText(err error) string {
 // maxRestarts limits how often one call of runPass starts over.
 const maxRestarts = 3
 
-// runPass renews the lease, and reads and writes records, as due. It starts over if the lease is
-// lost or has to be replaced.
+// runPass does the renewals, reads and writes that are due. It starts over if the lease changes.
 func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]desiredRecord, now func() time.Time) (err error) {
 	if a.file.unverified != nil {
 		if err := a.reclaim(ctx, desired()); err != nil {
@@ -210,8 +208,7 @@ func (a *agent) runPass(ctx context.Context, desired func() map[discovery.Ref]de
 	return err
 }
 
-// reconcile makes the store match the desired state. An instance that the store rejects does not
-// delay the others.
+// reconcile makes the store match the desired state. A rejected instance does not delay the others.
 func (a *agent) reconcile(ctx context.Context, getDesired func() map[discovery.Ref]desiredRecord, now func() time.Time) error {
 	desired, records := getDesired(), map[discovery.Ref]discovery.Record{}
 	reread := !a.synced || !now().Before(a.resyncAt)

@@ -13,9 +13,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// probeAlias runs an alias check. Services that the check's registrant may not read are treated as
-// absent. Any user can choose any ID, so another user's ID matches only if no service has that
-// name.
+// probeAlias runs an alias check. Services that its registrant may not read count as absent. Any
+// user can choose any ID, so another user's ID matches only if no service has that name.
 func (r *Registrar) probeAlias(ctx context.Context, c discovery.Check) probe.Result {
 	user := fairshare.User(ctx)
 	var matches, others []definition

@@ -43,8 +43,7 @@ type CheckConfig struct {
 	// The original name or id of a service on this host works too.
 	Alias string `yaml:"alias"`
 
-	// Damp is how long a flapping check must stay healthy before it counts as healthy again. 0
-	// turns damping off.
+	// Damp is how long a flapping check must stay healthy to count as healthy. Zero disables it.
 	Damp time.Duration `yaml:"damp"`
 	// Initial is the status before the first result: passing, warning or critical (the default).
 	Initial string `yaml:"initial"`

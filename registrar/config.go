@@ -48,8 +48,7 @@ type Config struct {
 
 // StoreConfig configures the connection to the cluster.
 type StoreConfig struct {
-	// Endpoints lists the members' endpoints. Each element may itself be a list; see
-	// sdk.ParseEndpoints.
+	// Endpoints lists the members' endpoints, in the syntax of sdk.ParseEndpoints.
 	Endpoints []string  `yaml:"endpoints"`
 	TLS       TLSConfig `yaml:"tls"`
 	// User is the user name. The password is the first line of PasswordFile.
@@ -88,16 +87,14 @@ type LocalityConfig struct {
 type LeaseConfig struct {
 	// TTL is how long registrations remain after the registrar dies.
 	TTL time.Duration `yaml:"ttl"`
-	// File, if set, is where the lease ID is saved, so that the registrar can adopt it after a
-	// crash.
+	// File, if set, stores the lease ID, so that the registrar can adopt the lease after a crash.
 	File string `yaml:"file"`
 }
 
 // DrainConfig configures graceful shutdown.
 type DrainConfig struct {
 	// Delay is the time between taking the instances out of traffic and deregistering them. It
-	// should be somewhat longer than the DNS TTL. Nil selects DefaultDrainDelay; zero means no
-	// delay.
+	// should exceed the DNS TTL. Nil selects DefaultDrainDelay; zero means no delay.
 	Delay *time.Duration `yaml:"delay"`
 	// Timeout limits each step: storing the drain, stopping the command and deregistering.
 	Timeout time.Duration `yaml:"timeout"`
@@ -111,8 +108,7 @@ type APIConfig struct {
 }
 
 // ServiceConfig describes one service instance on this node. An instance without ports is a worker.
-// A name or ID that is not a DNS label is mapped to one, and the original is stored with the
-// instance.
+// A name or ID that is not a DNS label is mapped to one, and the original is also stored.
 type ServiceConfig struct {
 	Name string `yaml:"name"`
 	NS   string `yaml:"ns"`
@@ -126,8 +122,7 @@ type ServiceConfig struct {
 	Weight     uint32            `yaml:"weight"`
 	WarnWeight uint32            `yaml:"warn_weight"`
 	Priority   uint32            `yaml:"priority"`
-	// Zero records which of Weight, WarnWeight and Priority were explicitly set to 0. Otherwise 0
-	// selects the default.
+	// Zero marks an explicit 0 in Weight, WarnWeight or Priority. Otherwise 0 selects the default.
 	Zero   discovery.Zeros `yaml:"-"`
 	Checks []CheckConfig   `yaml:"checks"`
 	// TaggedAddrs are other addresses of the instance by name, such as "wan".

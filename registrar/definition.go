@@ -17,8 +17,7 @@ import (
 type definition struct {
 	instance discovery.Instance
 	checks   map[string]discovery.Check
-	// unresolved is set while the address is unknown. The instance is then neither registered nor
-	// deregistered.
+	// unresolved is set while the address is unknown. The stored record is then left unchanged.
 	unresolved      bool
 	spec            string   // the address as configured
 	order           []string // check IDs in configuration order
@@ -30,8 +29,7 @@ type definition struct {
 
 func (d *definition) source() string { return cmp.Or(d.instance.Source, "config") }
 
-// lapsed reports whether a check in state s has failed for so long that the instance is
-// deregistered.
+// lapsed reports whether a check in state s has been failing for deregisterAfter.
 func (d *definition) lapsed(s probe.State, now time.Time) bool {
 	return d.deregisterAfter > 0 && s.Decided && !s.Status.Serving() && now.Sub(s.Since) >= d.deregisterAfter
 }
@@ -127,8 +125,7 @@ func (c *Config) definition(s *ServiceConfig, resolve func(string) (string, erro
 	return d, nil
 }
 
-// rejectPlaceholders rejects {{…}} and ${…}, which are reserved for expansion and would otherwise
-// be registered literally.
+// rejectPlaceholders rejects {{…}} and ${…}, which would otherwise be registered literally.
 func rejectPlaceholders(s *ServiceConfig) error {
 	fields := append([]string{s.ID, s.Name, s.NS, s.Version, s.Addr}, s.Tags...)
 	for _, v := range slices.AppendSeq(fields, maps.Values(s.Meta)) {

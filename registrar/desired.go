@@ -122,8 +122,7 @@ func summarizeChecks(d *definition, states map[probe.Key]probe.State, t *healthT
 }
 
 // apply sets the state and health of w from v. An adopted instance keeps its stored health until
-// its checks have decided, so that restarting the registrar does not move instances into or out of
-// traffic.
+// its checks have decided, so that a restart does not move instances into or out of traffic.
 func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, now time.Time) {
 	h, reason := v.health, ""
 	t.wasHealthy = t.wasHealthy || h.Status.Serving()
@@ -150,8 +149,7 @@ func (t *healthTracker) apply(w *desiredRecord, v checkSummary, adopted bool, no
 }
 
 // overAdopted returns the record to store in place of the adopted record h while the checks of w
-// have not decided. A ttl check may take hours to decide, and neither a reboot nor a drain waits
-// for that.
+// are undecided. A ttl check may take hours to decide, and reboots and drains do not wait for it.
 func (w desiredRecord) overAdopted(h storedRecord, rebooted bool) desiredRecord {
 	switch {
 	case rebooted && w.unreported:

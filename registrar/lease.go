@@ -17,8 +17,7 @@ import (
 var (
 	errNewHistory  = errors.New("the cluster was restored or replaced")
 	errLeaseShared = errors.New("another registrar writes under this lease")
-	// A member refuses to renew a lease, or to attach a key to it, unless the caller may write all
-	// of its keys.
+	// Renewing a lease, or attaching a key to it, requires write permission for all of its keys.
 	errLeaseDenied = errors.New("the lease holds a key for which this user has lost permission")
 )
 
@@ -213,8 +212,7 @@ func (a *agent) replaceLease(ctx context.Context, desired map[discovery.Ref]desi
 	return nil
 }
 
-// retireFormer removes the unwanted instances of the former lease. It ignores errors, because that
-// lease will expire.
+// retireFormer removes the former lease's unwanted instances. On error they are left to expire.
 func (a *agent) retireFormer(ctx context.Context, desired map[discovery.Ref]desiredRecord) {
 	former := a.former
 	if a.former = (formerLease{}); former.id == 0 || former.id == a.lease {

@@ -22,8 +22,7 @@ const leaseFileVersion = 1
 // leaseState is the content of the lease file. Earlier releases wrote only Lease, Epoch and Owner.
 type leaseState struct {
 	Version int `json:"version,omitempty"`
-	// Lease is the lease ID in hexadecimal, as etcdctl prints it. It is empty after a clean
-	// shutdown.
+	// Lease is the ID in hexadecimal, as etcdctl prints it. It is empty after a clean shutdown.
 	Lease string `json:"lease,omitempty"`
 	// Epoch and Owner identify the registrar that wrote the file.
 	Epoch uint64 `json:"epoch"`
@@ -63,9 +62,8 @@ type leaseFile struct {
 	unverified *leaseState
 }
 
-// openLeaseFile locks the file against a second registrar and reads it. It returns a zero
-// leaseState if the file is absent, damaged or has another owner, and only the epoch if it was
-// copied.
+// openLeaseFile locks the file against a second registrar and reads it. The state is zero if the
+// file is absent, damaged or has another owner, and has only the epoch if the file was copied.
 func openLeaseFile(path, owner string, log *slog.Logger) (*leaseFile, leaseState, error) {
 	f := &leaseFile{path: path}
 	if path == "" {

@@ -12,13 +12,11 @@ import (
 type Service struct {
 	// Source is the name given to Set, or "config".
 	Source string
-	// Instance has empty addresses until this host's address is known. The caller must not modify
-	// its slices and maps.
+	// Instance has empty addresses until this host's address is known. It must not be modified.
 	Instance discovery.Instance
 	// Checks are in the order of ServiceConfig.Checks.
 	Checks []ServiceCheck
-	// Lapsed reports that the instance is deregistered because it has failed for
-	// ServiceConfig.DeregisterAfter.
+	// Lapsed reports that the instance was deregistered by ServiceConfig.DeregisterAfter.
 	Lapsed bool
 	// Registrant is ServiceConfig.Registrant.
 	Registrant string
@@ -32,8 +30,7 @@ type ServiceCheck struct {
 	State probe.State
 }
 
-// Status returns the worst status of the service's checks, or StatusDraining. A service that is
-// held back is critical.
+// Status returns StatusDraining or the worst status of the checks. A held-back service is critical.
 func (s *Service) Status() discovery.Status {
 	if s.Instance.State == discovery.StateDraining {
 		return discovery.StatusDraining
@@ -48,8 +45,7 @@ func (s *Service) Status() discovery.Status {
 	return worst
 }
 
-// Services lists the services of the configuration and of all sources, sorted by namespace, name
-// and id.
+// Services returns the configured services and those of all sources, sorted by namespace/name/ID.
 func (r *Registrar) Services() []Service {
 	defs := r.definitions()
 	out := make([]Service, 0, len(defs))
@@ -89,8 +85,7 @@ func (r *Registrar) Provide(kind discovery.CheckKind, fn func(context.Context, d
 
 type probeFunc = func(context.Context, discovery.Check) probe.Result
 
-// withLocalProbes returns a probe that handles alias and container checks, and passes all others to
-// network.
+// withLocalProbes returns a probe that runs alias and container checks, and delegates the others.
 func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 	if network == nil {
 		network = new(probe.Prober).Probe
@@ -107,8 +102,7 @@ func (r *Registrar) withLocalProbes(network probeFunc) probeFunc {
 	}
 }
 
-// runProvided runs the probe installed by Provide. If there is none, the check fails and its output
-// is the missing argument.
+// runProvided runs the probe installed by Provide. If there is none, the check fails.
 func (r *Registrar) runProvided(ctx context.Context, c discovery.Check, missing string) (_ probe.Result, provided bool) {
 	r.mu.Lock()
 	fn := r.mu.provided[c.Kind]

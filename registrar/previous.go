@@ -73,9 +73,8 @@ func sameAddresses(x, y *discovery.Instance) bool {
 	return x.Addr == y.Addr && endpoints(x) == endpoints(y)
 }
 
-// removeEarlier removes the records that other leases hold of failed or drained instances, and
-// returns those instances. A record with other endpoints belongs to a clone or a predecessor, and
-// stays.
+// removeEarlier removes the records of failed or drained instances under other leases, and returns
+// those instances. It keeps records with other endpoints, which belong to a clone or predecessor.
 func (a *agent) removeEarlier(ctx context.Context, desired map[discovery.Ref]desiredRecord) (removed []discovery.Ref, err error) {
 	if a.file.path == "" {
 		return nil, nil // without the file lock, the earlier registrar may still be running

@@ -24,8 +24,7 @@ type Options struct {
 	Logger *slog.Logger
 	// Probe, if set, replaces the default prober for all checks except alias and container checks.
 	Probe func(context.Context, discovery.Check) probe.Result
-	// Random returns numbers in [0,1) for jitter. It must be safe for concurrent use. The default
-	// uses math/rand.
+	// Random replaces math/rand.Float64 for jitter. It must be safe for concurrent use.
 	Random func() float64
 	// Parallel limits the number of concurrent probes. Zero means 64.
 	Parallel int
@@ -194,8 +193,7 @@ func (r *Registrar) run(ctx context.Context) {
 }
 
 const (
-	// historyPoll is how often an idle registrar checks whether its client has adopted a new
-	// history.
+	// historyPoll is how often an idle registrar checks its client for a new history.
 	historyPoll = time.Second
 	// historyJitter spreads out the hosts' registrations after a history change.
 	historyJitter = time.Second
@@ -256,8 +254,7 @@ func (r *Registrar) startsHealthy(k probe.Key) bool {
 	return r.definitions()[k.Instance].checks[k.Check].Initial.Serving()
 }
 
-// checksToSave returns the ttl checks, and the failed checks that would start as healthy after a
-// restart.
+// checksToSave returns the ttl checks, and the failed checks whose initial status is healthy.
 func (r *Registrar) checksToSave() map[probe.Key]probe.State {
 	states := r.Checks()
 	maps.DeleteFunc(states, func(k probe.Key, s probe.State) bool {

@@ -82,8 +82,7 @@ func (a *agent) isolate(
 	if err == nil || !isRejection(err) {
 		return err
 	}
-	// A denial may be caused by the lease, which a renewal reveals. A long search must also keep
-	// the lease alive.
+	// A renewal reveals whether the lease caused the denial. A long search must also renew it.
 	if errors.Is(err, sdk.ErrPermissionDenied) && !a.leaseChecked || !now().Before(a.renewAt) {
 		a.leaseChecked = true
 		renewAt := a.renewAt

@@ -24,8 +24,7 @@ const (
 	reportRetry = 5 * time.Second
 )
 
-// savedCheck is the stored state of one check. Times are Unix milliseconds. A probed check has only
-// a Status.
+// savedCheck is a check's saved state. Times are Unix milliseconds. A probed check has only Status.
 type savedCheck struct {
 	Status   string `json:"status"`
 	Served   bool   `json:"served,omitempty"`

@@ -26,8 +26,7 @@ func checkCount(source string, services []ServiceConfig) error {
 	return nil
 }
 
-// checkShares rejects a new service in a full source, unless its registrant stays within an equal
-// share.
+// checkShares rejects a new service in a full source if its registrant exceeds an equal share.
 func checkShares(source string, old, next map[discovery.Ref]ServiceConfig) error {
 	if len(next) <= max(maxServices, len(old)) {
 		return nil

@@ -13,8 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery/probe"
 )
 
-// sourceGrace is how long a restarted registrar keeps the instances of a source that has not called
-// Set yet.
+// sourceGrace is how long a restarted registrar waits for each source's first call of Set.
 const sourceGrace = time.Minute
 
 // ErrDuplicate means that another source has an instance of the same name and id.
@@ -25,8 +24,7 @@ var ErrDuplicate = errors.New("already defined")
 // is updated in the background. Unchanged checks keep their state. The caller must not modify the
 // services' slices and maps afterwards.
 //
-// After a restart, the stored instances of a source are kept until its first Set, for at most a
-// minute.
+// After a restart, a source's stored instances are kept until its first Set, for up to a minute.
 func (r *Registrar) Set(source string, services []ServiceConfig) error {
 	if source == "" {
 		return invalid("the source has no name")

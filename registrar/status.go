@@ -21,8 +21,7 @@ type Status struct {
 	// Rejected lists the instances whose last write the store rejected. Problems gives the causes.
 	Rejected []string `json:"rejected,omitempty"`
 	Draining bool     `json:"draining"`
-	// Ready reports that all instances are registered and pass or warn, and that all state is
-	// saved.
+	// Ready reports that all instances are registered and pass or warn, and all state is saved.
 	Ready bool `json:"ready"`
 	// Error is the last error that stopped all writes, empty if there is none.
 	Error string `json:"error,omitempty"`

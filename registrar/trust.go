@@ -24,16 +24,14 @@ const (
 	TrustNone Trust = iota
 	// TrustLocal is for services from local files and flags. Their checks may reach any address.
 	TrustLocal
-	// TrustRoot is for services from files that only root can change. Their checks may also run
-	// commands.
+	// TrustRoot is for services from files that only root can change. Checks may run commands.
 	TrustRoot
 )
 
 // ErrForbidden means that a check exceeds its service's Trust.
 var ErrForbidden = errors.New("not allowed")
 
-// rejectExec rejects command checks without TrustRoot. It runs before all other validation, so that
-// this error takes precedence.
+// rejectExec rejects command checks without TrustRoot. Its error precedes all other errors.
 func rejectExec(s *ServiceConfig) error {
 	k := slices.IndexFunc(s.Checks, func(c CheckConfig) bool { return c.Exec != nil })
 	if k < 0 || s.Trust == TrustRoot {

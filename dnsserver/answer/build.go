@@ -31,8 +31,7 @@ type Question struct {
 
 // An Answer holds all records that a snapshot has for a question.
 type Answer struct {
-	// Rcode is dns.RcodeSuccess, dns.RcodeNameError or, for a data centre without a usable copy,
-	// dns.RcodeServerFailure.
+	// Rcode is NOERROR, NXDOMAIN or, for a data centre without a usable replica, SERVFAIL.
 	Rcode int
 	// Chain holds the CNAMEs that lead to Records. They always come first in the message.
 	Chain []dns.RR
@@ -48,9 +47,8 @@ type Answer struct {
 	Glue [][]dns.RR
 	// Authority holds the SOA of a negative answer.
 	Authority []dns.RR
-	// Outside is an external name whose records would complete the answer: the last target of
-	// Chain, or the question's name if there are no local records for it. The caller may forward a
-	// query for it.
+	// Outside is an external name that would complete the answer: the last target of Chain, or the
+	// question's name if it has no local records. The caller may forward a query for it.
 	Outside string
 	// Seeded means that a different Question.Seed might give a different answer.
 	Seeded bool
@@ -140,8 +138,7 @@ func (b *builder) fromRegistry(name string) {
 	}
 }
 
-// answerANY reports whether the question has type ANY, and if so sets the minimal answer of RFC 8482.
-// The name must exist.
+// answerANY reports whether the type is ANY, and if so sets the minimal answer of RFC 8482.
 func (b *builder) answerANY(name string) bool {
 	if b.q.Type != dns.TypeANY {
 		return false

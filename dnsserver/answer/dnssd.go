@@ -10,9 +10,8 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// DNS-SD (RFC 6763) clients query for the kinds of port, then for the instances with one kind, and
-// then for each instance's SRV and TXT records. The browsing domain is a service's name or the
-// zone.
+// DNS-SD (RFC 6763) clients query the kinds of port, then the instances with one kind, then each
+// instance's SRV and TXT records. The browsing domain is a service's name or the zone.
 
 // maxSDText bounds the TXT record of one instance, as RFC 6763 section 6.2 recommends.
 const maxSDText = 1300
@@ -92,8 +91,7 @@ func (b *builder) browseZone(name string, p parsedName) {
 	b.a.Max, b.a.Ordered = b.z.cfg.MaxSRV, false
 }
 
-// sdText returns an instance's metadata in DNS-SD format: a single TXT record with all pairs, which
-// exists even if there are none.
+// sdText returns metadata in DNS-SD format: exactly one TXT record, even if there are no pairs.
 func sdText(name string, ttl uint32, meta map[string]string) *dns.TXT {
 	rr := &dns.TXT{Hdr: header(name, dns.TypeTXT, ttl)}
 	size := 0

@@ -100,9 +100,8 @@ func (z *Zone) parseName(name string) parsedName {
 	return p
 }
 
-// parsePrefix parses the labels that may precede a service's name: an instance and port, DNS-SD
-// labels and filters. It also returns the remaining labels. The kind assumes that a service's name
-// follows.
+// parsePrefix parses the labels that may precede a service's name (instance, port, DNS-SD labels,
+// filters) and returns the remaining labels. The kind assumes that a service's name follows.
 func parsePrefix(labels []string) (parsedName, []string) {
 	p := parsedName{kind: service}
 	under := 0
@@ -178,8 +177,7 @@ func parseConsulName(labels []string) parsedName {
 	return p
 }
 
-// parseRFC2782 interprets Consul's SRV names: _web._tcp is the service web, and _web._v2 selects
-// its instances tagged v2.
+// parseRFC2782 parses Consul's SRV names: _web._tcp is the service web, and _web._v2 its tag v2.
 func parseRFC2782(p parsedName) parsedName {
 	switch {
 	case len(p.filters) > 0 || p.id != "":

@@ -17,8 +17,7 @@ type Packed struct {
 	Answers, Authority, Additional uint16
 	// Truncated reports whether a drawn record was omitted.
 	Truncated bool
-	// Serial is the offset of the serial of the SOA in the authority section, or 0 if there is
-	// none.
+	// Serial is the offset of the SOA serial in the authority section, or 0 if there is none.
 	Serial int
 }
 

@@ -35,8 +35,7 @@ func (b *builder) suffix() string {
 	return "." + b.dc + ".dc" + b.z.suffix
 }
 
-// parseName parses name and enters the data centre that it specifies, if any: X.eu.dc, or Consul's
-// X.service.eu and X.node.eu.
+// parseName parses name and enters its data centre, if any: X.eu.dc, X.service.eu or X.node.eu.
 func (b *builder) parseName(name string) parsedName {
 	b.scope = scope{snap: b.root, basis: &b.a.Basis}
 	rel := strings.TrimSuffix(name, b.z.suffix)
@@ -108,8 +107,7 @@ func (b *builder) linksKnown() bool {
 	return known
 }
 
-// isAlias reports whether name is a service's alias. An alias keeps its meaning when a data centre
-// of the same name is linked.
+// isAlias reports whether name is a service's alias. Aliases take precedence over data centres.
 func (b *builder) isAlias(name string) bool {
 	alias := b.z.parseName(name).alias
 	return alias != "" && b.lookupAlias(alias) != nil

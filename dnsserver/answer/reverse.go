@@ -26,8 +26,7 @@ const (
 	maxPointers = 16
 )
 
-// parseReverse parses a reverse name (RFC 1035 section 3.5, RFC 3596 section 2.5). ok is false for
-// any other name.
+// parseReverse parses a reverse name (RFC 1035 section 3.5, RFC 3596 section 2.5).
 func parseReverse(name string) (r reverseName, ok bool) {
 	if _, r.parent, ok = strings.Cut(name, "."); !ok {
 		return r, false

@@ -23,8 +23,7 @@ const (
 	schemaVersion = "1.1.0"
 )
 
-// Config describes the zone. The zero Config is the default zone without addresses
-// for its name server.
+// Config describes the zone. The zero value is the default zone with no name server addresses.
 type Config struct {
 	// Zone is the zone's name; a missing final dot is added.
 	Zone string
@@ -99,8 +98,7 @@ func (z *Zone) Contains(name string) bool {
 	return name == z.origin || strings.HasSuffix(name, z.suffix)
 }
 
-// SOA returns the zone's SOA record at revision rev. The serial is the revision, not a timestamp,
-// so that all nodes agree.
+// SOA returns the zone's SOA record. Its serial is the revision rev, so that all nodes agree.
 func (z *Zone) SOA(rev int64) *dns.SOA {
 	return &dns.SOA{
 		Hdr: header(z.origin, dns.TypeSOA, z.cfg.NegativeTTL),

@@ -210,8 +210,7 @@ func (f *Forwarder) queryUpstream(upstream, name string, q Question) (*Reply, er
 	return newReply(in, f.now())
 }
 
-// send uses a new source port for each exchange, so that an attacker must guess both the port and
-// the ID to forge a reply.
+// send uses a new source port for each exchange, so that a forger must guess the port and the ID.
 func (f *Forwarder) send(network, upstream string, m *dns.Msg) (*dns.Msg, error) {
 	dialer := net.Dialer{Timeout: upstreamTimeout}
 	c, err := dialer.DialContext(f.ctx, network, upstream)
@@ -238,9 +237,8 @@ func (f *Forwarder) send(network, upstream string, m *dns.Msg) (*dns.Msg, error)
 	}
 }
 
-// parseResponse returns the parsed message if raw is a response to m, and nil otherwise. Other
-// messages may be forged or late, so the caller ignores them and keeps waiting (RFC 5452, section
-// 4).
+// parseResponse returns the parsed message if raw is a response to m, or nil. Other messages may be
+// forged or late, so the caller ignores them and keeps waiting (RFC 5452, section 4).
 func parseResponse(m *dns.Msg, raw []byte) *dns.Msg {
 	if binary.BigEndian.Uint16(raw) != m.Id {
 		return nil

@@ -15,8 +15,7 @@ const (
 	maxTTL      = time.Hour
 	maxNegative = 30 * time.Second
 	failureTTL  = 5 * time.Second
-	// staleTTL is the TTL of stale answers, and the time before upstreams are queried again after
-	// one is served (RFC 8767).
+	// staleTTL is the TTL of stale answers, and the delay before the next refresh (RFC 8767).
 	staleTTL = 30 * time.Second
 	maxStale = 24 * time.Hour
 	// headerSize is the length of a message header.
@@ -28,8 +27,7 @@ type Question struct {
 	// Name is in wire form and lower case.
 	Name string
 	Type uint16
-	// DNSSEC sets the DO bit, which requests signatures. Unchecked sets the CD bit, which disables
-	// validation.
+	// DNSSEC requests signatures (the DO bit). Unchecked disables validation (the CD bit).
 	DNSSEC, Unchecked bool
 }
 

@@ -15,8 +15,7 @@ import (
 type Conn struct {
 	udp *net.UDPConn
 	raw syscall.RawConn
-	// wildcard is set if the socket is bound to a wildcard address, so replies must specify their
-	// source address.
+	// wildcard is set if the socket has a wildcard address, so replies must specify their source.
 	wildcard bool
 	// dialled sockets send to their peer and need no address.
 	dialled bool
@@ -29,8 +28,7 @@ type ListenConfig struct {
 	// ReusePort lets several sockets share the address; the kernel distributes clients among them.
 	// Listen fails if it is set and CanReusePort is false.
 	ReusePort bool
-	// ReadBuffer is the kernel's receive buffer in bytes; 0 keeps the system's
-	// default. The system may grant less.
+	// ReadBuffer is the requested receive buffer size in bytes. Zero keeps the system's default.
 	ReadBuffer int
 }
 
@@ -115,15 +113,13 @@ func (c *Conn) SetReadDeadline(t time.Time) error { return c.udp.SetReadDeadline
 // Close closes the socket and unblocks pending calls.
 func (c *Conn) Close() error { return c.udp.Close() }
 
-// A Sender holds a datagram's source and destination addresses, so that a reply can be sent after
-// its batch has been reused.
+// A Sender holds a datagram's addresses, so that a reply can be sent after its batch is reused.
 type Sender struct {
 	addr    netip.AddrPort
 	control []byte
 }
 
-// Send immediately sends one datagram to a sender. It silently drops a datagram that the kernel
-// rejects.
+// Send immediately sends one datagram to a sender. It drops a datagram that the kernel rejects.
 func (c *Conn) Send(p []byte, to Sender) {
 	_, _, _ = c.udp.WriteMsgUDPAddrPort(p, to.control, to.addr)
 }

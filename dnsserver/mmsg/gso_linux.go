@@ -33,8 +33,7 @@ func supportsGSO(fd uintptr) bool {
 	return err == nil
 }
 
-// coalesce tries to append slot i's reply of n bytes to the last queued message, and reports
-// whether it did.
+// coalesce appends slot i's reply of n bytes to the last queued message, or returns false.
 func (b *Batch) coalesce(i, n int) bool {
 	m := len(b.queued) - 1
 	if m < 0 || !b.conn.gso.Load() {

@@ -44,8 +44,7 @@ type Record struct {
 	CreateRevision int64 `json:"-"`
 }
 
-// IsRecord reports whether a key below Prefix holds a record, rather than SkyDNS's settings or an
-// etcd v2 directory.
+// IsRecord reports whether a key below Prefix is a record, not SkyDNS's settings or a v2 directory.
 func IsRecord(key string) bool { return key != Prefix+"config" && !strings.HasSuffix(key, "/") }
 
 // Decode parses and validates a stored record.
@@ -92,8 +91,7 @@ func (r *Record) Owner() string {
 	return strings.Join(labels, ".") + "."
 }
 
-// Zone returns the zone for which the record is a name server, or "". SkyDNS stores name servers at
-// and below ns.dns.ZONE.
+// Zone returns ZONE if the record is a name server, stored at or below ns.dns.ZONE, or else "".
 func (r *Record) Zone() string {
 	_, zone, _ := strings.Cut("."+r.Owner(), "."+nameServers)
 	return zone

@@ -10,8 +10,7 @@ import (
 // maxLookup bounds the records that one lookup visits.
 const maxLookup = 2000
 
-// A Table is an immutable snapshot of all records. Callers must not modify the records that it
-// returns.
+// A Table is an immutable snapshot of all records. Callers must not modify its records.
 type Table struct {
 	byKey   *btree.Map[string, *Record]
 	byOwner *btree.Map[string, *Record] // keyed by "owner key"

@@ -1,6 +1,5 @@
-// Package trustedexec runs the commands that configuration files name. Only a file that root
-// controls may name one: ReadFile reports whether a file qualifies, and Run runs a command without
-// a shell.
+// Package trustedexec runs commands from configuration files. Only a file that root controls may
+// name one: ReadFile reports whether a file qualifies, and Run runs a command without a shell.
 package trustedexec
 
 import (
@@ -22,15 +21,13 @@ const (
 // File is the content of a configuration file.
 type File struct {
 	Data []byte
-	// Untrusted is the reason why the file may not specify commands. It is nil if only root can
-	// change or replace the file.
+	// Untrusted is nil if only root can change the file. Otherwise it says why others can.
 	Untrusted error
 }
 
 // ReadFile reads a file of at most 4 MiB.
 func ReadFile(path string) (File, error) {
-	// Check the path before opening it: if it passes, only root can change the file that it refers
-	// to.
+	// Check the path before opening it: if it passes, only root can change its target.
 	untrusted := checkRootOwned(path)
 	f, err := os.Open(path)
 	if err != nil {

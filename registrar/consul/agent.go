@@ -52,8 +52,7 @@ func (a *API) local(r *request) []registrar.Service {
 	return slices.DeleteFunc(a.cfg.Registrar.Services(), func(s registrar.Service) bool { return s.Lapsed || s.Instance.NS != ns })
 }
 
-// readable is like local, but returns only the services whose keys of all the given kinds the
-// caller may read.
+// readable is like local, but omits services for which the caller may not read all the given keys.
 func (a *API) readable(r *request, keys ...func(discovery.Ref) string) ([]registrar.Service, error) {
 	services := a.local(r)
 	if err := a.cfg.MayRead(r.Context(), discovery.Prefix); !errors.Is(err, sdk.ErrPermissionDenied) {
@@ -134,8 +133,7 @@ func (a *API) edit(r *request, ns, id string, defined definitions, change func(o
 	key := tableKey(ns, id)
 	own := (*a.registrations.table.Load())[key]
 	for _, s := range a.cfg.Registrar.Services() {
-		// A service from another source that later got the same ID must not block this
-		// registration.
+		// Another source's service that later got the same ID must not block this one.
 		if keyOf(&s) == key && s.Source != Source && (own == nil || discovery.Label(own.Service.Name) == s.Instance.Svc) {
 			return cmp.Or(a.mayChange(r, s.Instance.Ref()), errOtherSource(id, s.Source))
 		}

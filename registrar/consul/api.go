@@ -34,8 +34,7 @@ type Config struct {
 	// Identify returns the request's context with the caller's identity added. token is the Consul
 	// token, or empty if the request has none.
 	Identify func(q *http.Request, token string) context.Context
-	// Client must act as the caller identified by each call's context. MayRead and MayWrite check
-	// that caller's permissions.
+	// Client must act as the caller in each context. MayRead and MayWrite check its permissions.
 	Client   *sdk.Client
 	MayRead  func(ctx context.Context, prefix string) error
 	MayWrite func(ctx context.Context, key string) error
@@ -43,8 +42,7 @@ type Config struct {
 	File string
 	// Hosts lists the accepted Host header names, in addition to localhost and IP addresses.
 	Hosts []string
-	// MaxStale is how long lookups are served while the cluster is unreachable. Zero means 24
-	// hours.
+	// MaxStale is how long lookups continue while the cluster is unreachable. Zero means 24 hours.
 	MaxStale time.Duration
 	Logger   *slog.Logger
 }
@@ -97,8 +95,7 @@ func (a *API) Close() {
 	a.wg.Wait()
 }
 
-// Changed wakes the blocking queries whose results may have changed. Call it from
-// catalog.Config.OnChange.
+// Changed wakes the affected blocking queries. Call it from catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
 	if ch.Old == nil { // a snapshot from disk shows which indexes an earlier process returned
 		a.keyNumbers.observe(ch.New.History(), ch.New.Rev())

@@ -13,8 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// bodyCache caches encoded results, so that a change is encoded once however many clients wait for
-// it.
+// bodyCache caches encoded results, so that a change is encoded once for all waiting clients.
 type bodyCache struct {
 	mu    sync.Mutex // guards the fields below
 	known map[string]*body
@@ -46,8 +45,7 @@ type result struct {
 	build    func() (any, error)
 }
 
-// get returns an encoded result. It waits for budget.Build unless the body is small and is either
-// cached or cheap to build.
+// get returns an encoded result. It waits for budget.Build if the body is large or costly to build.
 func (c *bodyCache) get(r *request, res result) (*body, error) {
 	q := r.query
 	key := fmt.Sprintf("%q%q%q%q%q%q%q%q%t%t", r.URL.Path, r.namespace(), res.version.dc, q["failover"], q["passing"], q["tag"], q["node-meta"], q["filter"], q.Has("pretty"), res.redacted)

@@ -64,8 +64,8 @@ func (a *API) localChecks(r *request) error {
 	}
 	out := map[string]consulview.Check{}
 	for _, c := range checks {
-		// If two services use one ID, the one that it is derived from keeps it, and otherwise the
-		// first.
+		// If two services use one ID, the service that it derives from, or else the first, keeps
+		// it.
 		if other, taken := out[c.CheckID]; taken {
 			if isDefaultID(c.ServiceID, c.CheckID) {
 				out[c.CheckID], c = c, other
@@ -84,8 +84,7 @@ type match struct {
 	exact   bool // it was registered with exactly that ID
 }
 
-// matches returns the checks that have the ID in the path, either as registered or as shown by
-// /v1/health.
+// matches returns the checks with the ID in the path, as registered or as shown by /v1/health.
 func (a *API) matches(r *request) (found []match) {
 	for _, s := range a.local(r) {
 		id := consulview.ServiceID(&s.Instance)
@@ -100,8 +99,7 @@ func (a *API) matches(r *request) (found []match) {
 }
 
 // findCheck returns the check that the path names, among those whose health the caller may write.
-// It prefers the caller's own checks and then the host's, so that another user cannot capture an
-// ID.
+// It prefers the caller's checks and then the host's, so that another user cannot capture an ID.
 func (a *API) findCheck(r *request) (service *registrar.Service, check registrar.ServiceCheck, err error) {
 	found := a.matches(r)
 	if len(found) == 0 {

@@ -34,8 +34,7 @@ func filtered[T any](r *request, items []T) (out []T, err error) {
 		case filterStopped:
 			err = p.err
 		default:
-			// the library works by reflection, and panics at an operator that doesn't fit a field's
-			// type
+			// The library panics if an operator does not fit a field's type.
 			err = badRequest("filter: an operator doesn't fit its field: %v", p)
 		}
 	}()

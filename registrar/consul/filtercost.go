@@ -10,8 +10,7 @@ import (
 )
 
 const (
-	// A filter may take baseSteps, and stepsPerItem more for each item of the list. A step is about
-	// the work of reading one field.
+	// A filter may take baseSteps plus stepsPerItem per item. A step is about one field read.
 	baseSteps    = 200_000
 	stepsPerItem = 1000
 	// maxPatternSize bounds the instructions of all regular expressions in a filter.
@@ -48,8 +47,7 @@ func (m *filterMeter) visit(v reflect.Value) reflect.Value {
 	return v
 }
 
-// patternSize estimates the instructions of an expression's regular expressions without compiling
-// them.
+// patternSize estimates the compiled size of the regular expressions in an expression.
 func patternSize(expression string) (int, error) {
 	if !strings.Contains(expression, "matches") {
 		return 0, nil

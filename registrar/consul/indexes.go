@@ -38,10 +38,9 @@ type state struct {
 
 // indexes follows the catalog and wakes blocked queries by topic.
 //
-// A topic's index is normally the revision of its last change. Some changes have no higher
-// revision: a replica expires, retained instances are dropped, or the replicas lag behind the
-// registry. These increment the index, because clients ignore a result whose index they already
-// have.
+// A topic's index is normally the revision of its last change. Some changes have no new revision: a
+// replica expires, retained instances are dropped, or the replicas lag behind the registry. These
+// increment the index, because clients ignore a result whose index they already have.
 type indexes struct {
 	numbers numbering
 

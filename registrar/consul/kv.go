@@ -45,8 +45,7 @@ func (a *API) keyRange(r *request, prefix bool) (keyRange, error) {
 	return k, nil
 }
 
-// ops returns the sdk.OpGet or sdk.OpDelete operations for the range. The last one covers the
-// flags.
+// ops returns the get or delete operations for the range. The last one covers the flags.
 func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option) []sdk.Op {
 	with := func(o sdk.Option) []sdk.Option { return append([]sdk.Option{o}, opts...) }
 	switch {
@@ -58,8 +57,7 @@ func (k keyRange) ops(op func(string, ...sdk.Option) sdk.Op, opts ...sdk.Option)
 	return []sdk.Op{op(k.key, opts...), op(flagsPrefix+k.key, opts...)}
 }
 
-// txn runs operations from keyRange.ops. It omits the flags if the caller lacks permission for
-// them.
+// txn runs operations from keyRange.ops. It omits the flags if the caller may not access them.
 func (a *API) txn(ctx context.Context, conditions []sdk.Cmp, ops []sdk.Op) (sdk.TxnResult, error) {
 	res, err := a.cfg.Client.Txn(ctx, sdk.Txn{If: conditions, Then: ops})
 	if errors.Is(err, sdk.ErrPermissionDenied) {
@@ -191,8 +189,7 @@ func (a *API) awaitListing(ctx context.Context, k keyRange, keysOnly bool, b blo
 	return l, nil
 }
 
-// awaitChange reports whether a range may have changed after a revision. It returns false when ctx
-// ends.
+// awaitChange reports whether a range may have changed after rev. It returns false when ctx ends.
 func (a *API) awaitChange(ctx context.Context, k keyRange, rev int64) (bool, error) {
 	opts := []sdk.Option{sdk.WithRev(rev + 1)}
 	if k.prefix {

@@ -7,8 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/fairshare"
 )
 
-// reservedRequests is the number of requests that a known user may have in flight even if others
-// have used up maxRequests.
+// reservedRequests is how many requests a known user may have in flight despite maxRequests.
 const reservedRequests = 256
 
 // userRequests counts each known user's requests in flight.

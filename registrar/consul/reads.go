@@ -25,8 +25,7 @@ func (s selection) narrow(entries []consulview.Entry) []consulview.Entry {
 
 func (s selection) all() []consulview.Entry { return s.narrow(s.All(s.request.namespace())) }
 
-// lookupService answers from the instances of the service that the path names. kind is oneService
-// or routed.
+// lookupService serves a lookup of the service in the path. kind is oneService or routed.
 func (a *API) lookupService(r *request, kind topicKind, build func([]consulview.Entry) (any, error)) error {
 	name := consulview.Name(r.namespace(), r.name)
 	return a.lookup(r, topic{kind, name}, func(s selection) (any, error) {

@@ -187,8 +187,7 @@ func (g *registrations) change(edit func(table) error) error {
 
 var errRaced = errors.New("the registration was changed concurrently")
 
-// swap replaces the registration old with next, or returns errRaced if it has changed. Nil means no
-// registration.
+// swap replaces old with next, or returns errRaced if old is outdated. Nil means no registration.
 func (g *registrations) swap(key string, old, next *registration) error {
 	return g.change(func(t table) error {
 		if t[key] != old {
@@ -199,8 +198,7 @@ func (g *registrations) swap(key string, old, next *registration) error {
 		}
 		for _, other := range t {
 			for _, c := range next.Service.Checks {
-				// Another user cannot block a service by taking the IDs that its checks get by
-				// default.
+				// Another user cannot block a service by taking its default check IDs.
 				entitled := other.Registrant != next.Registrant && isDefaultID(next.Service.ID, c.CheckID) && !isDefaultID(other.Service.ID, c.CheckID)
 				kept := old != nil && old.Service.Has(c.CheckID) // nor by taking them later
 				if other.Service.Namespace == next.Service.Namespace && other.Service.Has(c.CheckID) && !entitled && !kept {

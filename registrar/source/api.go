@@ -32,14 +32,12 @@ type APIConfig struct {
 	Logger    *slog.Logger
 	// File is where the services are saved across restarts.
 	File string
-	// MayRead and MayWrite return nil if the request's caller may read a key prefix or write a key.
-	// The registrar writes as its own user, so these functions alone enforce the caller's
-	// permissions.
+	// MayRead and MayWrite return nil if the caller may read a key prefix or write a key. The
+	// registrar writes as its own user, so only these functions enforce the caller's permissions.
 	MayRead, MayWrite func(ctx context.Context, key string) error
 }
 
-// API registers services over HTTP, below /v1/agent/services. The router that mounts it must reject
-// requests from web pages.
+// API registers services below /v1/agent/services. Its router must reject requests from web pages.
 type API struct {
 	cfg  APIConfig
 	file statefile.Table[string] // request bodies by ID

@@ -79,8 +79,7 @@ var statuses = []httpstatus.Rule{
 	{Err: sdk.ErrUnknownOutcome, Status: http.StatusServiceUnavailable},
 }
 
-// serviceInfo is a service in a response. It omits check output, which may contain data that only
-// the host's owner should see.
+// serviceInfo is a service in a response. It omits check output, which may be confidential.
 type serviceInfo struct {
 	ID        string            `json:"id"`
 	Service   string            `json:"service"`

@@ -92,8 +92,7 @@ func (d *Dir) Run(ctx context.Context) error {
 	}
 }
 
-// conflictStamp returns a string that changes with the instances of the sources that files conflict
-// with.
+// conflictStamp returns a string that changes with the instances of conflicting sources.
 func (d *Dir) conflictStamp() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -302,8 +301,7 @@ func (d *Dir) readFile(path string) (serviceFile, error) {
 	return file, duplicate
 }
 
-// sourceOf returns the source that defines an instance, or "" for the configuration, which is known
-// from the start.
+// sourceOf returns the source that defines an instance, or "" for the configuration.
 func (d *Dir) sourceOf(ref discovery.Ref) string {
 	for _, s := range d.reg.Services() {
 		if s.Instance.Ref() == ref {

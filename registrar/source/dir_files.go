@@ -21,8 +21,7 @@ type serviceFile struct {
 	Trusted bool `json:"trusted,omitempty"`
 	// Owns lists the instances that the file keeps if another file defines them too.
 	Owns []string `json:"owns,omitempty"`
-	// YieldedTo names the source whose conflicting instance caused the current version to be
-	// rejected.
+	// YieldedTo names the source whose instance conflicts with the file's current version.
 	YieldedTo string `json:"yielded_to,omitempty"`
 
 	services []registrar.ServiceConfig

@@ -63,8 +63,7 @@ func (f *dirContents) supplies(c consuljson.ExternalCheck) bool {
 	return false
 }
 
-// addChecks adds the checks that the files in paths define for s. The result is trusted only as far
-// as all of its files are.
+// addChecks adds the checks that paths define for s. The result has the lowest trust of its files.
 func (f *dirContents) addChecks(s registrar.ServiceConfig, paths []string) (registrar.ServiceConfig, error) {
 	if path, ok := f.unloaded[consulID(s)]; ok {
 		return s, fmt.Errorf("service %q is held back, because its check in %s could not be loaded: correct or remove that file", s.Name, path)
@@ -90,8 +89,7 @@ func (f *serviceFile) addChecks(s registrar.ServiceConfig) registrar.ServiceConf
 	return s
 }
 
-// strayChecks returns, for Registrar.HoldBack, the service IDs that a check names and no file
-// defines.
+// strayChecks returns a HoldBack reason for each service ID that a check names and no file defines.
 func (f *dirContents) strayChecks() map[string]string {
 	paths, reasons := maps.Clone(f.unloaded), map[string]string{}
 	for path, file := range f.good {

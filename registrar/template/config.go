@@ -189,8 +189,7 @@ func (j *job) readSource() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The template controls the file that the commands load, and a server's configuration can run
-	// programs.
+	// The template controls the file that the commands load, and such a file can run programs.
 	if source.Untrusted != nil && len(j.Check)+len(j.Command) > 0 {
 		return nil, fmt.Errorf("%w: a template with a check or a command must be writable by root alone", source.Untrusted)
 	}

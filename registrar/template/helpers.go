@@ -251,8 +251,8 @@ func number[T int64 | float64](x any) (T, bool) {
 	return 0, false
 }
 
-// arithmetic returns a template function for op, whose result is an integer if both operands are.
-// "a | subtract b" is a - b.
+// arithmetic returns the template function for op. Integers yield integers; "a | subtract b" is
+// a-b.
 func arithmetic(op byte) func(b, a any) (any, error) {
 	return func(b, a any) (any, error) {
 		if reflect.ValueOf(a).CanFloat() || reflect.ValueOf(b).CanFloat() {
@@ -286,8 +286,7 @@ func calculate[T int64 | float64](left any, op byte, right any) (T, error) {
 	return a - b*T(int64(a/b)), nil
 }
 
-// scratch holds a template's variables during one rendering. The setters return "", so that they
-// print nothing.
+// scratch holds a template's variables for one rendering. The setters return "" to print nothing.
 type scratch map[string]any
 
 func (s scratch) Get(key string) any { return s[key] }

@@ -44,8 +44,7 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 			gid = oldGID
 		}
 	}
-	// The name is hidden and has its own extension, so that "include conf.d/*.conf" never reads
-	// unchecked output.
+	// The name is hidden and has its own extension, so "include conf.d/*.conf" never matches it.
 	temp := filepath.Join(filepath.Dir(j.Dest), "."+filepath.Base(j.Dest)+".muster-new")
 	var checkErr error
 	err = atomicfile.WriteFile(j.Dest, atomicfile.Options{
@@ -72,8 +71,7 @@ func (j *job) install(ctx context.Context, data []byte, read map[span][]sdk.KV, 
 	return true, nil
 }
 
-// setOwner changes the owner only if it differs, because a sandbox such as systemd's may forbid the
-// call.
+// setOwner changes the owner only if it differs, because a sandbox may forbid the call.
 func setOwner(f atomicfile.OSFile, uid, gid int) error {
 	info, err := f.Stat()
 	if err != nil || ownedBy(info, uid, gid) {

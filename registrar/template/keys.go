@@ -17,8 +17,7 @@ type span struct {
 	prefix bool
 }
 
-// keys caches and watches the keys that a template has read, all at one revision. The first change
-// invalidates the whole cache.
+// keys caches and watches a template's keys, all at one revision. Any change invalidates all.
 type keys struct {
 	client *sdk.Client
 	notify func()
@@ -139,8 +138,7 @@ type pair struct {
 	CreateIndex, ModifyIndex int64
 }
 
-// lister returns the template function ls, or tree if deep is set. The safe variants wait while the
-// prefix has no keys.
+// lister returns the function ls, or tree if deep is set. If safe is set, it waits for a key.
 func (p *pass) lister(deep, safe bool) func(string) ([]pair, error) {
 	return func(folder string) ([]pair, error) {
 		if folder != "" {

@@ -11,8 +11,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// pass is one rendering of a template. Its methods are the template's functions, which is why it
-// holds a context.
+// pass is one rendering. It holds a context because its methods are the template's functions.
 type pass struct {
 	ctx      context.Context
 	w        *worker

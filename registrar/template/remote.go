@@ -26,9 +26,8 @@ func (p *pass) noteLink(dc string) {
 	}
 }
 
-// computeOrLast returns the result of compute, which needs the data centre of q. If that has no
-// usable replica, it returns the result that the installed file was rendered with, or else the zero
-// value.
+// computeOrLast returns the result of compute, which needs the data centre of q. Without a usable
+// replica, it returns the result that the installed file was rendered with, or the zero value.
 func computeOrLast[T any](p *pass, key string, q query, compute func() T) (result T, err error) {
 	if q.unavailable == nil {
 		if result = compute(); q.remote {

@@ -21,8 +21,8 @@ type Config struct {
 	Client *sdk.Client
 	// Node is this host's name.
 	Node string
-	// StateDir, if set, is an existing directory in which retained instances and pending reloads
-	// are saved across restarts.
+	// StateDir, if set, is an existing directory that stores retained instances and pending
+	// reloads.
 	StateDir string
 	Logger   *slog.Logger
 }
@@ -117,8 +117,7 @@ func (r *Renderer) start(ctx context.Context, jobs []job) error {
 	return nil
 }
 
-// Close stops rendering and leaves the files in place. A running reload command has a few seconds
-// to finish.
+// Close stops rendering and leaves the files. A running reload command has a few seconds to finish.
 func (r *Renderer) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,8 +130,7 @@ func (r *Renderer) Close() {
 // reloadGrace is how long a reload command may run even if its worker is stopped.
 const reloadGrace = 5 * time.Second
 
-// Changed wakes the files that depend on a catalog change. Call it from catalog.Config.OnChange. It
-// does not block.
+// Changed wakes the affected files without blocking. Call it from catalog.Config.OnChange.
 func (r *Renderer) Changed(ch catalog.Change) {
 	relinked := ch.Old != nil && (ch.Old.DC() != ch.New.DC() || ch.Old.LinksKnown() != ch.New.LinksKnown())
 	for _, w := range *r.workers.Load() {

@@ -18,16 +18,14 @@ import (
 
 const stateVersion = 1
 
-// fileState holds a worker's knowledge of the installed file. It survives reloads and, with
-// Config.StateDir, restarts.
+// fileState describes the installed file. It survives reloads and, with Config.StateDir, restarts.
 type fileState struct {
 	record
 	path  string
 	saved []byte
 	// saveErr is the result of the last save.
 	saveErr error
-	// keys are the keys that the installed file was rendered with. They may be secrets, and are not
-	// saved.
+	// keys holds the keys that the file was rendered with. They may be secret, and are not saved.
 	keys map[span][]sdk.KV
 }
 

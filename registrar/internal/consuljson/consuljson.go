@@ -1,9 +1,8 @@
 // Package consuljson parses Consul's service and check definitions, from its configuration files
 // and its HTTP API, and translates them for the registrar.
 //
-// Field names are case-insensitive and may contain underscores. An unsupported field is an error
-// unless it is empty. The results have registrar.TrustNone; a caller that read them from a file may
-// raise it.
+// Field names are case-insensitive and may contain underscores. A non-empty unsupported field is an
+// error. The results have registrar.TrustNone; a caller that read them from a file may raise it.
 package consuljson
 
 import (
@@ -119,8 +118,7 @@ func (m *many[T]) UnmarshalJSON(data []byte) error {
 	return Unmarshal(data, (*[]T)(m))
 }
 
-// decodeFields decodes an object into a struct. It ignores the fields in skip, which are in lower
-// case.
+// decodeFields decodes an object into a struct. It ignores the lower-case field names in skip.
 func decodeFields(data []byte, into any, skip ...string) error {
 	var fields map[string]json.RawMessage
 	if err := Unmarshal(data, &fields); err != nil {

@@ -41,8 +41,7 @@ type address struct {
 
 type weights struct{ Passing, Warning uint16 }
 
-// PortSuffix follows a tagged address's name in the key that holds its port, where that differs
-// from the service's.
+// PortSuffix ends the key that holds a tagged address's port, if it is not the service's port.
 const PortSuffix = ":port"
 
 // UnmarshalJSON implements json.Unmarshaler.

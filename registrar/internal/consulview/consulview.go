@@ -1,8 +1,7 @@
 // Package consulview shows the registry in Consul's terms: nodes, services and checks. Consul's
 // HTTP API and templates both use it.
 //
-// Its functions are pure. Results share tags and metadata with the snapshot, and those must not be
-// changed.
+// Its functions are pure. Results share tags and metadata with the snapshot; do not modify them.
 package consulview
 
 import (
@@ -18,8 +17,7 @@ import (
 type View struct {
 	Snapshot *catalog.Snapshot
 	DC       string
-	// Redacted omits the reason why an instance gets no traffic, for callers that may read only its
-	// registration.
+	// Redacted omits why an instance gets no traffic, for callers that may not read its health.
 	Redacted bool
 }
 
@@ -54,8 +52,7 @@ func Name(ns, name string) catalog.ServiceName {
 	return catalog.ServiceName{NS: ns, Name: discovery.Label(name)}
 }
 
-// Instances returns the instances of s, including those without a port, as Consul does. s may be
-// nil.
+// Instances returns the instances of s, which may be nil. Like Consul, it includes workers.
 func Instances(s *catalog.ServiceView) []*catalog.InstanceView {
 	if s == nil {
 		return nil
@@ -97,8 +94,7 @@ func (v View) All(ns string) (entries []Entry) {
 	return entries
 }
 
-// Node returns the node with the given name or ID, and its services in a namespace. The node is nil
-// if it has no instances.
+// Node returns the node with the given name or ID, or nil, and its services in a namespace.
 func (v View) Node(ns, name string) (node *Node, services []Service) {
 	for _, e := range v.All("") {
 		if strings.EqualFold(e.Node.Node, name) || e.Node.ID == name {

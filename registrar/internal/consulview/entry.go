@@ -21,8 +21,7 @@ const (
 	Critical = "critical"
 )
 
-// Entry is an instance. Its types have the JSON form of Consul's API, in which lists and maps are
-// never null.
+// Entry is an instance in the JSON form of Consul's API, in which lists and maps are never null.
 type Entry struct {
 	Node    Node
 	Service Service

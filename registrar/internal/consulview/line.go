@@ -77,8 +77,7 @@ func oneLine(s string) string {
 	}, s)
 }
 
-// oneLineMap returns a copy of m with converted values, without the keys that have control
-// characters.
+// oneLineMap returns a copy of m with converted values. It drops keys with control characters.
 func oneLineMap(m map[string]string, convert func(string) string) map[string]string {
 	out := make(map[string]string, len(m))
 	for key, value := range m {

@@ -26,8 +26,7 @@ func SetAside(path string, cause error, log *slog.Logger) {
 	log.Error("damaged state file was set aside", "file", path, "kept_as", path+damagedSuffix, "cause", cause)
 }
 
-// Problems returns one line while a damaged version of path exists. consequence describes what was
-// lost.
+// Problems returns one line if a damaged version of path exists. consequence describes the loss.
 func Problems(path, consequence string) []string {
 	if path == "" {
 		return nil
@@ -38,8 +37,7 @@ func Problems(path, consequence string) []string {
 	return []string{fmt.Sprintf("%s was damaged and set aside, so %s: delete %s to clear this message", path, consequence, path+damagedSuffix)}
 }
 
-// Table is a file of the form {"version": Version, Field: {KEY: VALUE, ...}}. With an empty Path it
-// stores nothing.
+// Table is a file {"version": Version, Field: {KEY: VALUE, ...}}. An empty Path disables it.
 type Table[V any] struct {
 	Path    string
 	Field   string
@@ -113,8 +111,7 @@ func (t Table[V]) decode(data []byte, entries map[string]V, users *map[string]st
 	return errors.Join(invalid, err)
 }
 
-// decodeObject calls decodeValue for each key of the next object. It treats null as an empty
-// object.
+// decodeObject calls decodeValue for each key of the next object. Null counts as an empty object.
 func decodeObject(dec *json.Decoder, decodeValue func(key string) error) error {
 	token, err := dec.Token()
 	if err != nil || token == nil {

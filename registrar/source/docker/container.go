@@ -17,8 +17,7 @@ import (
 	"github.com/musterhq/muster/registrar/source/internal/labels"
 )
 
-// stopGrace is how long, beyond its stop timeout, a container stays drained if it ignores the
-// signal to stop.
+// stopGrace is how long past its stop timeout a container that ignores the signal stays drained.
 const stopGrace = 2 * time.Minute
 
 // A runningContainer holds the relevant state of a running container.

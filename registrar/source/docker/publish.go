@@ -49,8 +49,7 @@ func (s *Source) publishLocked() {
 	s.mu.problems = problems
 }
 
-// isUnknownLocked reports whether the engine has given no information on a container for
-// engineGrace.
+// isUnknownLocked reports whether a container's state has been unavailable for engineGrace.
 func (s *Source) isUnknownLocked(id string) bool {
 	expired := func(since time.Time) bool { return !since.IsZero() && time.Since(since) > engineGrace }
 	return expired(s.mu.awaySince) || expired(s.mu.failed[id].since)

@@ -38,8 +38,7 @@ type Workload struct {
 	All         bool
 }
 
-// fields are the words that may follow "muster.". Any other word there names one of several
-// services.
+// fields lists the words that may follow "muster.". Any other word names one of several services.
 var fields = []string{
 	"enable", "name", "id", "ns", "version", "port", "ports", "tags", "meta", "weight", "warn_weight", "priority", "deregister_after", "check",
 }
@@ -193,8 +192,7 @@ func readCheck(v yamlfile.Value) (c registrar.CheckConfig, err error) {
 	return c, nil
 }
 
-// locate replaces the workload's own ports with those that clients use. port is the value of the
-// "port" label.
+// locate replaces the workload's ports with those that clients use. port is the "port" label.
 func (w *Workload) locate(s *registrar.ServiceConfig, port string) error {
 	switch {
 	case port != "" && s.Ports != nil:

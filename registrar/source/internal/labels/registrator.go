@@ -52,9 +52,8 @@ func (w *Workload) registrator() map[string]map[string]string {
 	return groups
 }
 
-// attributesByPort returns the attributes by port; key 0 holds those for all ports. Labels override
-// variables. Unlike registrator, it ignores unknown variables, so that SERVICE_PASSWORD does not
-// end up in DNS.
+// attributesByPort returns the attributes by port, with 0 for all ports. Labels override variables.
+// Unlike registrator, it ignores unknown variables, so that SERVICE_PASSWORD stays out of DNS.
 func (w *Workload) attributesByPort() map[uint32]map[string]string {
 	byPort := map[uint32]map[string]string{}
 	add := func(name, value string, isLabel bool) {
@@ -105,8 +104,7 @@ func translate(attrs map[string]string) map[string]string {
 		maps.DeleteFunc(keys, func(key, _ string) bool {
 			return strings.HasPrefix(key, "check.") && !(ttl && (key == "check.ttl" || key == "check.initial"))
 		})
-		// An unknown kind of check becomes an unknown key, so that the service is not served
-		// unchecked.
+		// Report an unknown kind of check as an unknown key, rather than serve without it.
 		for name := range attrs {
 			if _, known := attributes[name]; !ttl && !known && strings.HasPrefix(name, "check_") {
 				keys[cmp.Or(attrs[unknownCheck], "SERVICE_"+strings.ToUpper(name))] = ""

@@ -60,7 +60,7 @@ func TestUpstreamReplyIsRelayedWithClientFlags(t *testing.T) {
 			clear(query) // the loop reuses both buffers
 			clear(out)
 			upstream := *f.Ask(e.question)
-			upstream.Authentic, theirs.Stale = true, true
+			upstream.Authentic, upstream.Stale = true, true
 			got, reply = fmt.Sprint(e.question.DNSSEC, e.question.Unchecked), e.reply(&upstream)
 		}
 		var m dns.Msg

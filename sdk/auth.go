@@ -14,25 +14,26 @@ import (
 	"github.com/musterhq/muster/internal/signin"
 )
 
-// A TokenSource supplies the token of each call from the call's context. It must be safe for concurrent use.
+// A TokenSource supplies the token of each call from the call's context. It must be safe for
+// concurrent use.
 type TokenSource interface {
 	// Token returns the token to send. An error fails the call.
 	Token(ctx context.Context) (string, error)
-	// Refused reports that a member refused a token; the token is empty for a stream. If it returns true, the client asks for a
-	// token again and repeats the call.
+	// Refused reports that a member refused a token; the token is empty for a stream. If it returns
+	// true, the client asks for a token again and repeats the call.
 	Refused(ctx context.Context, token string) (retry bool)
 }
 
-// renews reports whether another token can take the place of a refused one.
-func (f *failover) renews(ctx context.Context, refused string) bool {
+// canRenewToken reports whether a rejected token can be replaced by a new one.
+func (f *failover) canRenewToken(ctx context.Context, refused string) bool {
 	if f.cfg.Tokens != nil {
 		return f.cfg.Tokens.Refused(ctx, refused)
 	}
 	return f.cfg.Username != ""
 }
 
-// authenticator keeps the token of Config.Username. A cluster with authentication off gives none, which is kept as the
-// empty token until a member asks for a name.
+// authenticator caches the token of Config.Username. If authentication is disabled, the empty token
+// is cached until a member requires a user.
 type authenticator struct {
 	account *signin.Account // lets one goroutine at a time fetch a token
 	last    string          // the last password from Config.PasswordFrom; guarded by account
@@ -43,13 +44,13 @@ type authenticator struct {
 	}
 }
 
-func (a *authenticator) kept() (string, bool) {
+func (a *authenticator) cachedToken() (string, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.mu.token, a.mu.known
 }
 
-// drop forgets the token unless another took its place already.
+// drop discards token unless it has already been replaced.
 func (a *authenticator) drop(token string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -58,18 +59,18 @@ func (a *authenticator) drop(token string) {
 	}
 }
 
-// forget drops whatever token there is.
+// forget discards the cached token.
 func (a *authenticator) forget() {
-	t, _ := a.kept()
+	t, _ := a.cachedToken()
 	a.drop(t)
 }
 
-// token fetches one through the fail-over connection if there is none.
+// token returns the cached token, or fetches one through the failover connection.
 func (a *authenticator) token(ctx context.Context, f *failover) (string, error) {
 	return a.fetch(ctx, f, nil, f.cfg)
 }
 
-// tokenFrom fetches one from the member itself, for calls that must not touch another.
+// tokenFrom is like token but logs in at m only.
 func (a *authenticator) tokenFrom(ctx context.Context, m *member, cfg Config) (string, error) {
 	return a.fetch(ctx, nil, m, cfg)
 }
@@ -82,7 +83,7 @@ func (a *authenticator) fetch(ctx context.Context, f *failover, m *member, cfg C
 	if cfg.Username == "" {
 		return "", nil
 	}
-	if t, ok := a.kept(); ok {
+	if t, ok := a.cachedToken(); ok {
 		return t, nil
 	}
 	return a.logIn(ctx, f, m, cfg.Username, func() string { return a.password(cfg) })
@@ -95,7 +96,7 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 	}
 	err := a.account.LogIn(ctx, signin.Login{
 		Password: password,
-		Done:     func() (ok bool) { token, ok = a.kept(); return ok },
+		Done:     func() (ok bool) { token, ok = a.cachedToken(); return ok },
 		Authenticate: func(ctx context.Context, password string) error {
 			resp, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
 			if err != nil && status.Convert(err).Message() != rpctypes.ErrorDesc(rpctypes.ErrGRPCAuthNotEnabled) {
@@ -108,13 +109,13 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 			return nil
 		},
 		Status: func(ctx context.Context) (_ *pb.AuthStatusResponse, err error) {
-			asked := m
-			if asked == nil {
-				if asked, err = f.pick(ctx); err != nil {
+			target := m
+			if target == nil {
+				if target, err = f.pick(ctx); err != nil {
 					return nil, err
 				}
 			}
-			return pb.NewAuthClient(asked.cc).AuthStatus(withRequireLeader(ctx), &pb.AuthStatusRequest{})
+			return pb.NewAuthClient(target.cc).AuthStatus(withRequireLeader(ctx), &pb.AuthStatusRequest{})
 		},
 	})
 	const method = pb.Auth_Authenticate_FullMethodName
@@ -132,7 +133,7 @@ func (a *authenticator) logIn(ctx context.Context, f *failover, m *member, name 
 		return "", newError(ctx, method, endpoint, err, ErrTooManyRequests)
 	case described:
 		return "", err
-	case judge(err, false, true) == elsewhere:
+	case classify(err, false, true) == tryNext:
 		return "", newError(ctx, method, endpoint, err, ErrUnavailable)
 	}
 	return "", newError(ctx, method, endpoint, err)

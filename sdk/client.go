@@ -17,43 +17,48 @@ const (
 	connectTimeout = 3 * time.Second
 )
 
-// Config says how to reach a cluster. Only Endpoints is needed.
+// Config configures a [Client]. Only Endpoints is required.
 type Config struct {
-	// Endpoints are client addresses of members: host:port, http://, https://, unix:// or unixs://. They are read as
-	// [ParseEndpoints] does it.
+	// Endpoints lists the client addresses of members: host:port, http://, https://, unix:// or
+	// unixs://. They are parsed as by [ParseEndpoints].
 	Endpoints []string
-	// TLS is used for https endpoints and for those without a scheme; nil there means plain text.
+	// TLS is used for https endpoints and for endpoints without a scheme. If it is nil, endpoints
+	// without a scheme use plain text.
 	TLS *tls.Config
-	// TLSFrom takes the place of TLS: it is asked by Open, which fails with its error, and again for each new connection, so that
-	// replaced certificates and authorities are used without a restart. [TLSFiles] makes one. While it fails, what it
-	// gave last goes on, and the Logger hears of it.
+	// TLSFrom is an alternative to TLS that picks up replaced certificates without a restart; see
+	// [TLSFiles]. Open calls it and fails if it fails. It is called again for each new connection.
+	// If it fails then, the error is logged and the previous result is used.
 	TLSFrom func() (*tls.Config, error)
-	// Username and Password authenticate; a token is fetched when first needed and renewed when refused.
+	// Username and Password are the client's credentials. The client fetches a token when it first
+	// needs one, and again when a member rejects the token.
 	Username, Password string
-	// PasswordFrom, if set, is called before each login, so that a changed password is used without a restart.
-	// If it fails, the login uses its last result, or Password.
+	// PasswordFrom, if set, is called before each login, so that a changed password is used without
+	// a restart. If it fails, the login uses its last result, or Password.
 	PasswordFrom func() (string, error)
 	// Tokens replaces Username and Password in a program that makes calls for several users.
 	// Recipes then share no requests between calls, so a busy queue is slower.
 	Tokens TokenSource
-	// DialTimeout, if set, makes Open wait this long for a first connection and fail without one.
+	// DialTimeout, if set, makes Open wait this long for a connection and fail if there is none.
 	DialTimeout time.Duration
-	// Timeout is the deadline of a unary call whose context has none; 5 s if zero.
+	// Timeout limits a unary call whose context has no deadline. The default is 5 s.
 	Timeout time.Duration
-	// Logger gets reconnects and lost sessions; none if nil.
+	// Logger receives reconnects and lost sessions. If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Dial replaces the network, for in-process servers; addr is the endpoint without its scheme.
+	// Dial, if set, opens connections, for example to an in-process server. addr is the endpoint
+	// without its scheme.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// AnyCluster takes answers of whichever cluster is behind the endpoints, also while the first one may live: for programs that
-	// mirror what is there, or repeat what they want. A restore at the same address doesn't need it.
+	// AnyCluster accepts responses from any cluster behind the endpoints, even while the first
+	// cluster may still be running. It suits programs that only mirror the store or rewrite their
+	// desired state. It is not needed to follow a restore at the same addresses.
 	AnyCluster bool
-	// MaxMsgSize bounds a received message in bytes; unbounded if zero.
+	// MaxMsgSize limits the size of a received message in bytes. Zero means no limit.
 	MaxMsgSize int
 }
 
-// Validate names the first field that can't be used.
+// Validate returns an error that names the first invalid field. The error matches [ErrInvalid] or
+// [ErrNoEndpoints].
 func (cfg Config) Validate() error {
-	if _, err := configured(cfg.Endpoints); err != nil {
+	if _, err := expandEndpoints(cfg.Endpoints); err != nil {
 		return err
 	}
 	switch {
@@ -75,7 +80,8 @@ func (cfg Config) Validate() error {
 
 func (cfg *Config) usesTLS() bool { return cfg.TLS != nil || cfg.TLSFrom != nil }
 
-// Client talks to one cluster. See the package comment for its rules.
+// A Client is a connection to one cluster. It is safe for concurrent use. The package comment
+// describes failover, retries and errors.
 type Client struct {
 	cfg  Config
 	conn *failover
@@ -84,8 +90,9 @@ type Client struct {
 	revoker *revoker
 }
 
-// Open makes a client. Unless Config.DialTimeout asks for it, it doesn't wait for a connection: members are dialed when
-// the first call needs one.
+// Open returns a client, or an error if cfg is invalid. By default it does not block: members are
+// dialed by the first call. If Config.DialTimeout is set, Open waits for a connection and returns
+// [ErrUnavailable] if there is none in time.
 func Open(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultTimeout
@@ -114,25 +121,26 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close ends all connections, calls and watches, and waits for the client's goroutines. Sessions should be closed
-// first: without a connection they can only expire.
+// Close ends all connections, calls and watches, and waits for the client's goroutines. Close
+// sessions first; otherwise their leases remain until they expire.
 func (c *Client) Close() error {
 	c.revoker.close()
 	return c.conn.close()
 }
 
-// Endpoints lists the configured endpoints.
+// Endpoints returns the configured endpoints.
 func (c *Client) Endpoints() []string { return c.conn.endpoints() }
 
-// SetEndpoints replaces the endpoints. Connections to those that stay are kept; calls under way on the others fail over.
+// SetEndpoints replaces the endpoints. Connections to endpoints that remain stay open, and calls in
+// progress on removed endpoints fail over.
 func (c *Client) SetEndpoints(endpoints ...string) error { return c.conn.setEndpoints(endpoints) }
 
-// Conn is the fail-over connection, for generated stubs: deadlines, retries, authentication and errors are as for the
-// Client's own calls.
+// Conn returns the failover connection for use with generated gRPC stubs. Deadlines, retries,
+// authentication and errors are the same as for the Client's methods.
 func (c *Client) Conn() grpc.ClientConnInterface { return c.conn }
 
-// ConnTo is a connection to one endpoint, whether configured or not: no fail-over, no repeating, no demand for a
-// leader. It lives as long as the client.
+// ConnTo returns a connection to one endpoint, which need not be configured. Its calls do not fail
+// over, are not retried and do not require a leader. It is closed with the client.
 func (c *Client) ConnTo(endpoint string) (grpc.ClientConnInterface, error) {
 	return c.conn.pinned(endpoint)
 }

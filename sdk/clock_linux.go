@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newClock reads CLOCK_BOOTTIME, which goes on while the machine is suspended, as Go's own monotonic clock doesn't.
+// newClock returns a reader of CLOCK_BOOTTIME, which, unlike Go's monotonic clock, advances while
+// the machine is suspended.
 func newClock() func() time.Duration {
 	return func() time.Duration {
 		var ts unix.Timespec

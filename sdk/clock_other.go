@@ -4,8 +4,8 @@ package sdk
 
 import "time"
 
-// newClock reads Go's monotonic clock. On some systems it stands still while the machine is suspended; a session that
-// slept through its lease is then noticed only when its next renewal is refused.
+// newClock returns a reader of Go's monotonic clock. On some systems that clock stops while the
+// machine is suspended, so a session notices an expired lease only when its next renewal fails.
 func newClock() func() time.Duration {
 	origin := time.Now()
 	return func() time.Duration { return time.Since(origin) }

@@ -14,7 +14,7 @@ type Member struct {
 	Learner              bool
 }
 
-// MemberStatus is what one member says of itself.
+// MemberStatus is the status that a member reports about itself.
 type MemberStatus struct {
 	Header                 Header
 	Version                string
@@ -27,7 +27,7 @@ type MemberStatus struct {
 	DBSizeQuota            int64
 }
 
-// MemberList lists the members, as agreed by the quorum.
+// MemberList returns the members of the cluster. The read is linearizable.
 func (c *Client) MemberList(ctx context.Context) ([]Member, error) {
 	resp, err := pb.NewClusterClient(c.conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 	if err != nil {
@@ -42,7 +42,7 @@ func (c *Client) MemberList(ctx context.Context) ([]Member, error) {
 	return out, nil
 }
 
-// Status asks the member at one endpoint.
+// Status returns the status of the member at endpoint. It does not fail over.
 func (c *Client) Status(ctx context.Context, endpoint string) (MemberStatus, error) {
 	cc, err := c.ConnTo(endpoint)
 	if err != nil {

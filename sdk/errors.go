@@ -16,48 +16,54 @@ import (
 var (
 	// ErrClosed is returned by calls on a closed Client.
 	ErrClosed = errors.New("sdk: client is closed")
-	// ErrNoEndpoints: the configuration names no endpoint.
+	// ErrNoEndpoints reports that the configuration has no endpoint.
 	ErrNoEndpoints = errors.New("sdk: no endpoints; set Config.Endpoints, such as [\"127.0.0.1:2379\"]")
-	// ErrUnknownOutcome: a write was sent and its answer is missing, so it may or may not have been executed, now or
-	// later. See [Client.Txn] before repeating it.
+	// ErrUnknownOutcome reports that a write was sent but no response arrived. The write may have
+	// been executed, or may be executed later. See [Client.Txn] before retrying it.
 	ErrUnknownOutcome = errors.New("sdk: outcome of the write is unknown")
-	// ErrUnavailable: no member took the call before its deadline. It was not executed.
+	// ErrUnavailable reports that no member accepted the call before its deadline. The call was not
+	// executed.
 	ErrUnavailable = errors.New("sdk: no member could serve the call")
-	// ErrNoLeader: the member sees no leader; the call was refused before it was executed.
+	// ErrNoLeader reports that the member has no leader. The call was not executed.
 	ErrNoLeader = errors.New("sdk: cluster has no leader")
-	// ErrCompacted: the revision asked for is compacted away. See also [CompactedError].
+	// ErrCompacted reports that the requested revision has been compacted. See also
+	// [CompactedError].
 	ErrCompacted = errors.New("sdk: revision has been compacted")
-	// ErrFutureRevision: the revision asked for doesn't exist yet.
+	// ErrFutureRevision reports that the requested revision does not exist yet.
 	ErrFutureRevision = errors.New("sdk: revision is in the future")
-	// ErrLeaseNotFound: the lease has expired, was revoked, or never existed.
+	// ErrLeaseNotFound reports that the lease has expired, was revoked, or never existed.
 	ErrLeaseNotFound = errors.New("sdk: lease not found")
-	// ErrLeaseExists: a lease with the wished id exists.
+	// ErrLeaseExists reports that a lease with the requested ID already exists.
 	ErrLeaseExists = errors.New("sdk: lease already exists")
-	// ErrPermissionDenied: the user lacks a permission for the range.
+	// ErrPermissionDenied reports that the user lacks a permission for the key or range.
 	ErrPermissionDenied = errors.New("sdk: permission denied")
-	// ErrUnauthenticated: name or password are wrong or missing.
+	// ErrUnauthenticated reports that the user name or password is wrong or missing.
 	ErrUnauthenticated = errors.New("sdk: not authenticated")
-	// ErrNoSpace: the cluster's quota is exceeded, or that of a prefix (see [ErrQuotaExceeded]).
+	// ErrNoSpace reports that the quota of the cluster or of a prefix is exceeded. See also
+	// [ErrQuotaExceeded].
 	ErrNoSpace = errors.New("sdk: database space exceeded")
-	// ErrQuotaExceeded: the write would exceed the quota on a prefix and was not executed. The text
-	// names the prefix, its use and its limit. Such an error also matches [ErrNoSpace].
+	// ErrQuotaExceeded reports that a write was rejected because it would exceed a prefix quota.
+	// The message names the prefix, its usage and its limit. The error also matches [ErrNoSpace].
 	ErrQuotaExceeded = errors.New("sdk: prefix quota exceeded")
-	// ErrTooManyRequests: the member sheds load; the call was not executed.
+	// ErrTooManyRequests reports that the member is overloaded. The call was not executed.
 	ErrTooManyRequests = errors.New("sdk: too many requests")
-	// ErrKeyNotFound: a put WithIgnoreValue or WithIgnoreLease found no key.
+	// ErrKeyNotFound reports that the key of a put with WithIgnoreValue or WithIgnoreLease does not
+	// exist.
 	ErrKeyNotFound = errors.New("sdk: key not found")
-	// ErrWatchCanceled: the member ended a watch for good, for the reason in the text.
+	// ErrWatchCanceled reports that the member ended a watch permanently. The message gives the
+	// reason.
 	ErrWatchCanceled = errors.New("sdk: watch canceled by the member")
 	// ErrSessionLost is the cause of a session's context once its lease can no longer be relied on.
 	ErrSessionLost = binding.ErrSessionLost
 	// ErrSessionClosed is the cause of a session's context after Close or Orphan.
 	ErrSessionClosed = errors.New("sdk: session is closed")
-	// ErrInvalid: an argument or option can't be used as given; nothing was sent.
+	// ErrInvalid reports an invalid argument or option. No request was sent.
 	ErrInvalid = errors.New("sdk: invalid argument")
 )
 
-// sentinels translates the messages a member sends, which are part of the wire.
-func sentinel(s *status.Status) error {
+// sentinelFor returns the sentinel error for a status, or nil. The messages are part of the
+// protocol.
+func sentinelFor(s *status.Status) error {
 	switch s.Message() {
 	case rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted):
 		return ErrCompacted
@@ -94,17 +100,19 @@ func sentinel(s *status.Status) error {
 	return nil
 }
 
-// Error is what every failed call returns. errors.Is sees the sentinels of this package, context errors and the gRPC
-// status error; status.FromError sees the status as the member sent it.
+// An Error describes a failed call. errors.Is matches it against this package's sentinel errors,
+// context errors and the gRPC status error. status.FromError returns the status that the member
+// sent.
 type Error struct {
 	Method   string // full gRPC method, "/etcdserverpb.KV/Put"
-	Endpoint string // where it went; empty if nowhere
+	Endpoint string // the member that was called; empty if none
 	Status   *status.Status
 	kinds    []error
 	subject  string // the user and keys of a denied call
 }
 
-// Error gives the member's message, preceded by what is known about the outcome.
+// Error returns the member's message, prefixed with the outcome if that is unknown or no member was
+// available.
 func (e *Error) Error() string {
 	var b strings.Builder
 	for _, k := range e.kinds {
@@ -123,22 +131,22 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// GRPCStatus makes status.FromError and status.Code work.
+// GRPCStatus returns e.Status, for status.FromError and status.Code.
 func (e *Error) GRPCStatus() *status.Status { return e.Status }
 
-// Unwrap makes errors.Is work.
+// Unwrap returns the status error and the sentinel and context errors that e matches.
 func (e *Error) Unwrap() []error { return append([]error{e.Status.Err()}, e.kinds...) }
 
-// orBetter chooses what is told of several failed attempts: the latest of those that say most. What a member answered
-// says more than a connection that failed, and that more than time running out.
+// orBetter returns the more informative error of two failed attempts, and next in a tie. A member's
+// response ranks above a connection failure, which ranks above a timeout.
 func (e *Error) orBetter(next *Error) *Error {
-	if e == nil || next.telling() >= e.telling() {
+	if e == nil || next.rank() >= e.rank() {
 		return next
 	}
 	return e
 }
 
-func (e *Error) telling() int {
+func (e *Error) rank() int {
 	switch {
 	case strings.HasPrefix(e.Status.Message(), "etcdserver: "):
 		return 2
@@ -148,13 +156,13 @@ func (e *Error) telling() int {
 	return 0
 }
 
-// newError describes err, which ended a call of method on endpoint, with the extra kinds.
+// newError wraps the error of a call of method on endpoint. The result also matches kinds.
 func newError(ctx context.Context, method, endpoint string, err error, kinds ...error) *Error {
 	s, ok := status.FromError(err)
 	if !ok {
 		s = status.FromContextError(err)
 	}
-	if k := sentinel(s); k != nil {
+	if k := sentinelFor(s); k != nil {
 		kinds = append(kinds, k)
 	}
 	if s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "etcdserver: prefix quota exceeded") {
@@ -177,20 +185,20 @@ func newError(ctx context.Context, method, endpoint string, err error, kinds ...
 	return &Error{Method: method, Endpoint: endpoint, Status: s, kinds: kinds}
 }
 
-// CompactedError ends a watch whose next revision is compacted. It is [ErrCompacted].
+// A CompactedError ends a watch whose next revision has been compacted. It matches [ErrCompacted].
 type CompactedError struct {
-	// CompactRevision is the oldest revision a watch or read may still ask for.
+	// CompactRevision is the oldest revision that can still be read or watched.
 	CompactRevision int64
 }
 
 func (e *CompactedError) Error() string {
-	return fmt.Sprintf("%v; read the state anew and watch from there, at or above revision %d", ErrCompacted, e.CompactRevision)
+	return fmt.Sprintf("%v; read the state again and watch from there, at or above revision %d", ErrCompacted, e.CompactRevision)
 }
 
-// Is reports that it is ErrCompacted.
+// Is reports whether target is [ErrCompacted].
 func (e *CompactedError) Is(target error) bool { return target == ErrCompacted }
 
-// GRPCStatus gives the status a unary read at that revision would have had.
+// GRPCStatus returns the status of a unary read at a compacted revision.
 func (e *CompactedError) GRPCStatus() *status.Status {
 	return status.New(codes.OutOfRange, rpctypes.ErrorDesc(rpctypes.ErrGRPCCompacted))
 }

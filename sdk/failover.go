@@ -18,27 +18,27 @@ import (
 )
 
 const (
-	// headStart is how long a connecting member is waited for before the next one is dialed too.
-	headStart = 250 * time.Millisecond
-	// grudge is how long a member that failed a call is passed over while others serve.
-	grudge = 3 * time.Second
+	// dialStagger is how long to wait for a connecting member before also dialing the next one.
+	dialStagger = 250 * time.Millisecond
+	// demotionPeriod is how long other members are preferred after a member fails a call.
+	demotionPeriod = 3 * time.Second
 )
 
 // failover chooses a member for each call. It is the grpc.ClientConnInterface behind Client.
 //
 // Locks: mu guards what is grouped with it and is never held across a call.
 type failover struct {
-	cfg     Config
-	secured credentials.TransportCredentials // for endpoints that speak TLS
-	log     *slog.Logger
-	root    context.Context // parent of the members' watching goroutines; never ends by itself
-	auth    authenticator
-	binding *binding.Binding
+	cfg      Config
+	tlsCreds credentials.TransportCredentials // for TLS endpoints
+	log      *slog.Logger
+	root     context.Context // parent of the members' goroutines; never canceled
+	auth     authenticator
+	binding  *binding.Binding
 
 	mu struct {
 		sync.Mutex
 		members []*member
-		side    map[string]*member // asked for by ConnTo only
+		side    map[string]*member // members used only by ConnTo
 		current int                // preferred member
 		changed chan struct{}      // closed and replaced when any connection changes state
 		closed  bool
@@ -46,11 +46,11 @@ type failover struct {
 }
 
 func newFailover(root context.Context, cfg Config, log *slog.Logger) (*failover, error) {
-	secured, err := secured(&cfg, log)
+	secured, err := tlsCredentials(&cfg, log)
 	if err != nil {
 		return nil, err
 	}
-	f := &failover{cfg: cfg, secured: secured, log: log, root: root, binding: newBinding(root, &cfg)}
+	f := &failover{cfg: cfg, tlsCreds: secured, log: log, root: root, binding: newBinding(root, &cfg)}
 	f.auth.account = signin.NewAccount()
 	f.mu.changed = make(chan struct{})
 	f.mu.side = make(map[string]*member)
@@ -94,9 +94,10 @@ func (f *failover) endpoints() []string {
 	return out
 }
 
-// setEndpoints starts from a random one, so that many clients with one configuration spread over the members.
+// setEndpoints replaces the members. It prefers a random one, so that clients with the same
+// configuration spread over the cluster.
 func (f *failover) setEndpoints(names []string) error {
-	names, err := configured(names)
+	names, err := expandEndpoints(names)
 	if err != nil {
 		return err
 	}
@@ -119,22 +120,22 @@ func (f *failover) setEndpoints(names []string) error {
 }
 
 // swap installs the members and returns those to close.
-func (f *failover) swap(parsed []endpoint) (gone []*member, err error) {
+func (f *failover) swap(parsed []endpoint) (removed []*member, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.closed {
 		return nil, ErrClosed
 	}
-	gone = f.mu.members
-	var fresh []*member // closed again if a later one can't be made
+	removed = f.mu.members
+	var fresh []*member // closed if a later member cannot be created
 	next := make([]*member, 0, len(parsed))
 	for _, e := range parsed {
-		if i := slices.IndexFunc(gone, func(m *member) bool { return m.endpoint == e }); i >= 0 {
-			next = append(next, gone[i])
-			gone = slices.Delete(slices.Clone(gone), i, i+1)
+		if i := slices.IndexFunc(removed, func(m *member) bool { return m.endpoint == e }); i >= 0 {
+			next = append(next, removed[i])
+			removed = slices.Delete(slices.Clone(removed), i, i+1)
 			continue
 		}
-		m, err := newMember(f.root, e, f.cfg, f.secured, f.log, f.signal)
+		m, err := newMember(f.root, e, f.cfg, f.tlsCreds, f.log, f.signal)
 		if err != nil {
 			return fresh, err
 		}
@@ -142,12 +143,12 @@ func (f *failover) swap(parsed []endpoint) (gone []*member, err error) {
 	}
 	f.mu.members = next
 	f.mu.current = rand.IntN(len(next))
-	return gone, nil
+	return removed, nil
 }
 
-// memberFor finds or makes the member of one endpoint.
+// memberFor returns the member for an endpoint, creating it if necessary.
 func (f *failover) memberFor(name string) (*member, error) {
-	name = tidy(name)
+	name = normalizeEndpoint(name)
 	e, err := parseEndpoint(name, f.cfg.usesTLS())
 	if err != nil {
 		return nil, err
@@ -165,21 +166,21 @@ func (f *failover) memberFor(name string) (*member, error) {
 	if m := f.mu.side[name]; m != nil {
 		return m, nil
 	}
-	m, err := newMember(f.root, e, f.cfg, f.secured, f.log, f.signal)
+	m, err := newMember(f.root, e, f.cfg, f.tlsCreds, f.log, f.signal)
 	if err == nil {
 		f.mu.side[name] = m
 	}
 	return m, err
 }
 
-// demote passes the member over for a while, since it failed a call.
-func (f *failover) demote(m *member, why error) {
+// demote makes calls avoid m for demotionPeriod.
+func (f *failover) demote(m *member, cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m.avoid = time.Now().Add(grudge)
+	m.avoid = time.Now().Add(demotionPeriod)
 	if len(f.mu.members) > 1 && f.mu.members[f.mu.current] == m {
 		f.mu.current = (f.mu.current + 1) % len(f.mu.members)
-		f.log.Debug("sdk: preferring another member", "left", m.name, "for", f.mu.members[f.mu.current].name, "because", why)
+		f.log.Debug("sdk: preferring another member", "left", m.name, "for", f.mu.members[f.mu.current].name, "because", cause)
 	}
 }
 
@@ -199,8 +200,9 @@ func (f *failover) membersExcept(m *member) []*member {
 	return slices.DeleteFunc(slices.Clone(f.mu.members), func(other *member) bool { return other == m })
 }
 
-// pick waits for a member to send to: the preferred one if it is connected, else the first to be. If all connections
-// fail it gives one of them, so that the call fails with the connection's own error.
+// pick waits for a usable member: the preferred one if it is connected, or else the first to
+// connect. If all connections fail, it returns a failing member, so that the call reports the
+// connection's error.
 func (f *failover) pick(ctx context.Context) (*member, error) {
 	start := time.Now()
 	for {
@@ -208,13 +210,14 @@ func (f *failover) pick(ctx context.Context) (*member, error) {
 		if m != nil || err != nil {
 			return m, err
 		}
-		if err := wait(ctx, headStart, changed); err != nil {
+		if err := wait(ctx, dialStagger, changed); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// choose decides for pick; it returns the channel to wait on if the decision has to wait.
+// choose makes one attempt for pick. If no member can be chosen yet, it returns a channel to wait
+// on.
 func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -235,14 +238,14 @@ func (f *failover) choose(waited time.Duration) (*member, <-chan struct{}, error
 			if second == nil {
 				second = m
 			}
-		case m.pending(!pending || waited >= time.Duration(i)*headStart):
+		case m.pending(!pending || waited >= time.Duration(i)*dialStagger):
 			pending = true
 		case failing == nil:
 			failing = m
 		}
 	}
 	switch {
-	case pending && (second == nil || waited < headStart):
+	case pending && (second == nil || waited < dialStagger):
 		return nil, f.mu.changed, nil
 	case second != nil:
 		return second, nil, nil
@@ -269,7 +272,8 @@ func (f *failover) waitReady(ctx context.Context) error {
 	}
 }
 
-// backoff waits before the next attempt, less if a connection comes up; false if ctx ended.
+// backoff waits before the next attempt, or until a connection changes state. It returns false if
+// ctx has ended.
 func (f *failover) backoff(ctx context.Context, attempt int) bool {
 	f.mu.Lock()
 	changed, n, closed := f.mu.changed, len(f.mu.members), f.mu.closed

@@ -8,32 +8,34 @@ import (
 	"sync"
 )
 
-// ErrStaleToken: somebody with a greater token has been here, so the lock has passed on.
-var ErrStaleToken = errors.New("sdk: stale fencing token; a later holder has been here")
+// ErrStaleToken reports that a [Fence] has seen a greater token, so the lock has a new holder.
+var ErrStaleToken = errors.New("sdk: stale fencing token; the lock has a newer holder")
 
 // TokenHeader is the HTTP header that carries a token.
 const TokenHeader = "Muster-Fencing-Token"
 
-// Fence stands before what a lock protects and keeps earlier holders out: it remembers the greatest token that it has seen.
-// Calls with one token run side by side, calls with different ones never do: a greater token ends the context of those that
-// run, and waits for them. The zero Fence has seen no token.
+// A Fence protects a resource from former holders of a lock by remembering the greatest token that
+// it has seen. Calls with the same token run concurrently; calls with different tokens never do. A
+// call with a greater token cancels the running calls and waits for them to return. The zero Fence
+// is ready to use.
 //
-// It remembers for as long as the process lives. What outlives that, such as a database, has to keep the token beside the data
-// and compare the two in the same write; examples/fencing/price.sh does.
+// A Fence keeps its state in memory. A resource that outlives the process, such as a database, must
+// store the token with the data and compare it in the same write. See examples/fencing/price.sh.
 type Fence struct {
 	mu struct {
 		sync.Mutex
 		greatest Token
-		running  map[*fencedCall]struct{} // all of one token
-		holder   Token                    // theirs
-		idle     chan struct{}            // closed once none of them runs
+		running  map[*fencedCall]struct{} // all have the same token
+		holder   Token                    // the token of the running calls
+		idle     chan struct{}            // closed when running becomes empty
 	}
 }
 
 type fencedCall struct{ cancel context.CancelCauseFunc }
 
-// Do runs fn unless a greater token has been seen: then it returns ErrStaleToken. If one comes while fn runs, its context ends,
-// with that cause.
+// Do calls fn and returns its error, or returns [ErrStaleToken] if the fence has seen a token
+// greater than t. It first waits for calls with smaller tokens to return, or for ctx to end. If a
+// greater token arrives while fn runs, fn's context is canceled with the cause ErrStaleToken.
 func (f *Fence) Do(ctx context.Context, t Token, fn func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -55,7 +57,8 @@ func (f *Fence) Do(ctx context.Context, t Token, fn func(context.Context) error)
 	}
 }
 
-// enter lets a call run, or tells what it has to wait for: the end of those that it made stale.
+// enter admits c. If calls with an older token are running, it instead cancels them and returns a
+// channel that is closed when they have returned.
 func (f *Fence) enter(c *fencedCall, t Token) (before <-chan struct{}, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,8 +91,8 @@ func staleAfter(t, greater Token) error {
 	return fmt.Errorf("%w: %v after %v", ErrStaleToken, t, greater)
 }
 
-// Handler is Do for HTTP: the client sends its token in TokenHeader, and gets 409 Conflict if it is stale, 428 Precondition
-// Required if there is none.
+// Handler wraps next in [Fence.Do], reading the token from [TokenHeader]. It responds with 409 if
+// the token is stale, 428 if it is missing, and 400 if it is malformed.
 func (f *Fence) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text := r.Header.Get(TokenHeader)

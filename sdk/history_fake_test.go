@@ -36,7 +36,7 @@ func TestHistoryAppearsAndChangesOnOneConnection(t *testing.T) {
 			return put(ctx, r)
 		}
 		c := openFake(t, Config{}, m)
-		life := c.life()
+		life := c.historyContext()
 		for i, id := range []historyid.ID{{}, {Lineage: 1, History: 1}, {Lineage: 1, History: 2}} {
 			history = id.String()
 			if _, err := c.Put(t.Context(), "k", nil); err != nil || c.History() != history || writes != i+1 {
@@ -76,7 +76,7 @@ func TestQuietMemberKeepsAWatchFromTheNextRevision(t *testing.T) {
 			t.Errorf("%d streams to a quiet member, want 1", m.calls.Load())
 		}
 		frozen.Store(true)
-		if time.Sleep(quiet + patience + time.Second); m.calls.Load() != 2 {
+		if time.Sleep(watchIdleTime + progressTimeout + time.Second); m.calls.Load() != 2 {
 			t.Errorf("%d streams after the member fell silent, want 2", m.calls.Load())
 		}
 	})

@@ -29,8 +29,8 @@ var ErrOtherCluster = binding.ErrOtherCluster
 // compare the two later. etcd and older members report no history.
 func (c *Client) History() string { return c.conn.binding.Current().ID }
 
-// life returns a context that ends when the client adopts another cluster.
-func (c *Client) life() context.Context { return c.conn.binding.Current().Context() }
+// historyContext returns a context that ends when the client adopts another cluster.
+func (c *Client) historyContext() context.Context { return c.conn.binding.Current().Context() }
 
 // newBinding returns the binding that ctx carries, or one for this client alone.
 func newBinding(ctx context.Context, cfg *Config) *binding.Binding {
@@ -50,8 +50,8 @@ func (e *otherCluster) GRPCStatus() *status.Status {
 	return status.New(codes.FailedPrecondition, e.Error())
 }
 
-// sighting is the identity that a member last reported on its current connection.
-type sighting struct {
+// memberIdentity is the identity that a member last reported on its current connection.
+type memberIdentity struct {
 	binding.Identity
 	epoch *binding.Epoch // in which the member was accepted; nil if it was rejected
 }
@@ -83,7 +83,7 @@ func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, se
 	if !seen.Known() {
 		return nil
 	}
-	if s := m.shown.Load(); s != nil && s.epoch == e && !s.Conflicts(seen) && (s.History.Known() || !seen.History.Known()) {
+	if s := m.identity.Load(); s != nil && s.epoch == e && !s.Conflicts(seen) && (s.History.Known() || !seen.History.Known()) {
 		return nil // the usual case
 	}
 	if replaced := e.Replaced(); replaced != nil {
@@ -92,14 +92,14 @@ func (f *failover) identify(ctx context.Context, m *member, e *binding.Epoch, se
 			return &otherCluster{replaced} // a late response must not revive the old cluster
 		}
 	}
-	if s := m.shown.Load(); s != nil && s.epoch != nil && s.epoch.Replaced() == nil && !s.Conflicts(seen) && !seen.History.Known() {
+	if s := m.identity.Load(); s != nil && s.epoch != nil && s.epoch.Replaced() == nil && !s.Conflicts(seen) && !seen.History.Known() {
 		seen.History = s.History // only the first message of a stream has a header
 	}
 	accepted, err := f.binding.Check(ctx, f, m.name, seen)
 	if err == nil && f.binding.MissesHistory(m.name, seen) {
 		return nil // the member has not caught up, so the next call checks it again
 	}
-	m.shown.Store(&sighting{seen, accepted})
+	m.identity.Store(&memberIdentity{seen, accepted})
 	if mismatch, ok := errors.AsType[*binding.Mismatch](err); ok {
 		f.demote(m, err)
 		return &otherCluster{mismatch}
@@ -123,23 +123,23 @@ func (f *failover) rejectedHistory(ctx context.Context, m *member, e *binding.Ep
 	return &otherCluster{&binding.Mismatch{Bound: e.Identity, Seen: seen, Reason: "the client has adopted the new one"}}
 }
 
-// introduce checks a member's identity once for each connection, before the member gets a call.
-// Members that report no history would execute a call meant for another cluster.
-func (f *failover) introduce(ctx context.Context, m *member, token string) error {
+// verifyMember checks a member's identity once per connection, before the member gets a call.
+// Members that report no history would otherwise execute a call meant for another cluster.
+func (f *failover) verifyMember(ctx context.Context, m *member, token string) error {
 	e := f.binding.Current()
-	if s := m.shown.Load(); s != nil && s.epoch == e || !e.Known() && !f.strict() {
+	if s := m.identity.Load(); s != nil && s.epoch == e || !e.Known() && !f.strict() {
 		return nil
 	}
-	probing, cancelBound := f.bounded(ctx)
+	probing, cancelBound := f.withDefaultTimeout(ctx)
 	defer cancelBound()
-	probing, cancelShare := f.share(probing)
+	probing, cancelShare := f.withAttemptTimeout(probing)
 	defer cancelShare()
 	a, err := m.probe(probing, token)
 	switch code := status.Code(err); {
 	case err == nil && a.Known():
 		return f.identify(ctx, m, e, a.Identity)
 	case err == nil, code == codes.Unimplemented:
-		m.shown.Store(&sighting{epoch: e})
+		m.identity.Store(&memberIdentity{epoch: e})
 	case f.strict(), code == codes.Unavailable, code == codes.DeadlineExceeded, code == codes.Canceled:
 		return err
 	}
@@ -219,12 +219,12 @@ func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {
 	m := members[i]
 	if !m.ready() {
 		var err error
-		if m, err = newMember(ctx, m.endpoint, f.cfg, f.secured, f.log, func() {}); err != nil {
+		if m, err = newMember(ctx, m.endpoint, f.cfg, f.tlsCreds, f.log, func() {}); err != nil {
 			return binding.Answer{}
 		}
 		defer m.close() //nolint:errcheck // nothing was written
 	}
-	token, _ := f.auth.kept()
+	token, _ := f.auth.cachedToken()
 	a, err := m.probe(ctx, token)
 	if err == nil {
 		if a.HasLeader && f.binding.MissesHistory(endpoint, a.Identity) {
@@ -232,19 +232,19 @@ func (f *failover) Probe(ctx context.Context, endpoint string) binding.Answer {
 		}
 		return a
 	}
-	if s := m.shown.Load(); s != nil && status.Code(err) == codes.DeadlineExceeded {
+	if s := m.identity.Load(); s != nil && status.Code(err) == codes.DeadlineExceeded {
 		return binding.Answer{Identity: s.Identity} // slow, but still connected
 	}
 	return binding.Answer{}
 }
 
-// within is a context that ends with one and has the values of another.
-type within struct {
+// mergedContext is a context that also has the values of a second context.
+type mergedContext struct {
 	context.Context
 	values context.Context
 }
 
-func (w within) Value(key any) any {
+func (w mergedContext) Value(key any) any {
 	if v := w.Context.Value(key); v != nil {
 		return v
 	}

@@ -42,7 +42,7 @@ func TestTheClientGoesOnAfterARestoreAndWhatWasHeldEnds(t *testing.T) {
 			if _, err := c.Get(t.Context(), "k"); err != nil {
 				t.Fatal(err)
 			}
-			life := c.life()
+			life := c.historyContext()
 			watched := make(chan error, 1)
 			go func() {
 				for _, err := range c.Watch(t.Context(), "k", WithRev(7)) {
@@ -98,7 +98,7 @@ func TestEndpointsThatMixTwoClustersAreRefusedByName(t *testing.T) {
 			t.Errorf("put: got %v, written to the other cluster: %v; want ErrOtherCluster with both ids", err, wrong)
 		}
 		first.start()
-		time.Sleep(grudge)
+		time.Sleep(demotionPeriod)
 		if r, err := c.Put(t.Context(), "k", nil); err != nil || r.Header.ClusterID != 0xa1 || wrong {
 			t.Errorf("with the first cluster back: %+v, %v, written to the other one: %v", r.Header, err, wrong)
 		}

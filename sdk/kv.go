@@ -26,7 +26,9 @@ func (r *request) delete() *pb.DeleteRangeRequest {
 	return &pb.DeleteRangeRequest{Key: r.key, RangeEnd: r.end, PrevKv: r.prevKV}
 }
 
-// Put sets key to value. It is repeated only if it certainly wasn't executed.
+// Put sets key to value and waits until the write is committed. If it returns [ErrUnknownOutcome],
+// the write may have been executed. It returns [ErrLeaseNotFound] if the lease given to [WithLease]
+// does not exist, and [ErrNoSpace] if a quota is exceeded.
 func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...Option) (PutResult, error) {
 	r, err := newRequest(onPut, key, value, opts)
 	if err != nil {
@@ -39,7 +41,9 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, opts ...Opti
 	return putResult(resp), nil
 }
 
-// Get reads a key or a range: the latest revision, agreed by the quorum, unless options say otherwise.
+// Get reads a key or a range. By default the read is linearizable and returns the latest revision.
+// A missing key is not an error. With [WithRev], Get may return [ErrCompacted] or
+// [ErrFutureRevision].
 func (c *Client) Get(ctx context.Context, key string, opts ...Option) (GetResult, error) {
 	r, err := newRequest(onGet, key, nil, opts)
 	if err != nil {
@@ -55,7 +59,8 @@ func (c *Client) Get(ctx context.Context, key string, opts ...Option) (GetResult
 	return getResult(resp), nil
 }
 
-// Delete removes a key or a range.
+// Delete deletes a key or a range and waits until the write is committed. A missing key is not an
+// error. If Delete returns [ErrUnknownOutcome], the write may have been executed.
 func (c *Client) Delete(ctx context.Context, key string, opts ...Option) (DeleteResult, error) {
 	r, err := newRequest(onDelete, key, nil, opts)
 	if err != nil {
@@ -68,7 +73,8 @@ func (c *Client) Delete(ctx context.Context, key string, opts ...Option) (Delete
 	return deleteResult(resp), nil
 }
 
-// Compact drops the history before rev.
+// Compact discards the history before rev. It returns [ErrCompacted] if rev is already compacted,
+// and [ErrFutureRevision] if rev does not exist yet.
 func (c *Client) Compact(ctx context.Context, rev int64, opts ...Option) error {
 	r, err := newRequest(onCompact, "", nil, opts)
 	if err != nil {

@@ -11,23 +11,23 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Lease is a granted lease. TTL is what the member granted, in whole seconds, maybe more than was asked.
+// Lease is a granted lease. TTL is in whole seconds and may be longer than requested.
 type Lease struct {
 	ID  int64
 	TTL time.Duration
 }
 
-// LeaseInfo is a lease's present state.
+// LeaseInfo is the current state of a lease.
 type LeaseInfo struct {
 	ID        int64
 	Remaining time.Duration
 	Granted   time.Duration
-	Keys      []string // only if asked for
+	Keys      []string // set only if requested
 }
 
-// Grant makes a lease that ends after ttl, rounded up to whole seconds, unless kept alive.
-// After [ErrUnknownOutcome] the client revokes the lease in the background, unless the caller chose
-// its ID with [WithLeaseID].
+// Grant creates a lease that expires after ttl, rounded up to whole seconds, unless it is kept
+// alive. After [ErrUnknownOutcome] the client revokes the lease in the background, unless the
+// caller chose its ID with [WithLeaseID].
 func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (Lease, error) {
 	r, err := newRequest(onGrant, "", nil, opts)
 	if err != nil {
@@ -51,19 +51,21 @@ func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...Option) (
 // reply was lost.
 func newLeaseID() int64 { return rand.Int64N(1<<62) + 1 }
 
-// Revoke ends a lease and deletes its keys.
+// Revoke ends a lease and deletes its keys. It returns [ErrLeaseNotFound] if the lease does not
+// exist.
 func (c *Client) Revoke(ctx context.Context, id int64) error {
 	_, err := pb.NewLeaseClient(c.conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
 	return err
 }
 
-// KeepAliveOnce renews a lease; ErrLeaseNotFound if it is gone. Repeating is always safe.
+// KeepAliveOnce renews a lease once, retrying transient failures until the deadline. It returns
+// [ErrLeaseNotFound] if the lease does not exist. It is always safe to repeat.
 func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
-	ctx, cancel := c.conn.bounded(ctx)
+	ctx, cancel := c.conn.withDefaultTimeout(ctx)
 	defer cancel()
 	for attempt := 0; ; attempt++ {
 		l, err := c.keepAlive(ctx, id)
-		if err == nil || ctx.Err() != nil || !c.conn.passing(ctx, err) {
+		if err == nil || ctx.Err() != nil || !c.conn.canReopen(ctx, err) {
 			return l, err
 		}
 		if !c.conn.backoff(ctx, attempt) {
@@ -72,16 +74,16 @@ func (c *Client) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 	}
 }
 
-// keepAlive asks one member once. A stream a renewal costs a little more than one kept open, but nothing lingers
-// on either side between renewals and each goes to whichever member works.
+// keepAlive sends one renewal to one member. A new stream per renewal costs slightly more than a
+// long-lived one, but holds no resources between renewals and always goes to a working member.
 func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
-	ctx, cancel := c.conn.share(ctx)
+	ctx, cancel := c.conn.withAttemptTimeout(ctx)
 	defer cancel()
 	stream, err := pb.NewLeaseClient(c.conn).LeaseKeepAlive(ctx)
 	if err != nil {
 		return Lease{}, err
 	}
-	// A send that fails shows its reason on Recv.
+	// If Send fails, Recv returns the cause.
 	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil {
 		_ = stream.CloseSend()
 	}
@@ -96,7 +98,8 @@ func (c *Client) keepAlive(ctx context.Context, id int64) (Lease, error) {
 	return Lease{ID: resp.GetID(), TTL: time.Duration(resp.GetTTL()) * time.Second}, nil
 }
 
-// TimeToLive tells how long a lease has left, and its keys if asked; ErrLeaseNotFound if it is gone.
+// TimeToLive returns the remaining time of a lease and, if withKeys is set, its keys. It returns
+// [ErrLeaseNotFound] if the lease does not exist.
 func (c *Client) TimeToLive(ctx context.Context, id int64, withKeys bool) (LeaseInfo, error) {
 	resp, err := pb.NewLeaseClient(c.conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id, Keys: withKeys})
 	if err != nil {
@@ -116,7 +119,7 @@ func (c *Client) TimeToLive(ctx context.Context, id int64, withKeys bool) (Lease
 	return out, nil
 }
 
-// Leases lists the ids of all leases.
+// Leases returns the IDs of all leases.
 func (c *Client) Leases(ctx context.Context) ([]int64, error) {
 	resp, err := pb.NewLeaseClient(c.conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 	if err != nil {
@@ -129,5 +132,5 @@ func (c *Client) Leases(ctx context.Context) ([]int64, error) {
 	return out, nil
 }
 
-// seconds rounds up: a lease is never shorter than wished.
+// seconds rounds d up, so that a lease is never shorter than requested.
 func seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }

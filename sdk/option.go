@@ -37,14 +37,15 @@ func (k kind) String() string {
 	return "txn"
 }
 
-// Option changes one call or Op. An option that doesn't apply is refused by name when the call is made.
+// An Option modifies a call or an [Op]. If it does not apply to the operation, the call fails with
+// [ErrInvalid].
 type Option struct {
 	name  string
 	on    kind
 	apply func(*request)
 }
 
-// request gathers a call's arguments and options, for whichever operation.
+// request holds the arguments and options of a call.
 type request struct {
 	kind       kind
 	key, value []byte
@@ -63,7 +64,7 @@ type request struct {
 	progress, noPut, noDelete, fragment        bool
 	created, requireLeader, physical, wantsEnd bool
 
-	ask <-chan struct{}
+	progressOn <-chan struct{}
 }
 
 func newRequest(k kind, key string, value []byte, opts []Option) (*request, error) {
@@ -108,12 +109,12 @@ const (
 	Descending = SortOrder(pb.RangeRequest_DESCEND)
 )
 
-// WithLease binds the key to a lease: it is deleted when the lease ends.
+// WithLease attaches the key to a lease. The key is deleted when the lease ends.
 func WithLease(id int64) Option {
 	return Option{"WithLease", onPut, func(r *request) { r.lease = id }}
 }
 
-// WithPrefix takes all keys that begin with the key; with an empty key, all keys.
+// WithPrefix selects all keys that begin with the given key. An empty key selects all keys.
 func WithPrefix() Option {
 	return Option{"WithPrefix", onGet | onDelete | onWatch, func(r *request) {
 		r.wantsEnd = true
@@ -121,7 +122,7 @@ func WithPrefix() Option {
 	}}
 }
 
-// WithRange takes the keys from key up to, not including, end.
+// WithRange selects the keys from the given key up to, but not including, end.
 func WithRange(end string) Option {
 	return Option{"WithRange", onGet | onDelete | onWatch, func(r *request) {
 		r.wantsEnd = true
@@ -129,7 +130,7 @@ func WithRange(end string) Option {
 	}}
 }
 
-// WithFromKey takes all keys equal to or after the key.
+// WithFromKey selects all keys greater than or equal to the given key.
 func WithFromKey() Option {
 	return Option{"WithFromKey", onGet | onDelete | onWatch, func(r *request) {
 		r.wantsEnd = true
@@ -142,17 +143,18 @@ func WithRev(rev int64) Option {
 	return Option{"WithRev", onGet | onWatch, func(r *request) { r.rev = rev }}
 }
 
-// WithLimit returns at most n keys; 0 is no limit.
+// WithLimit limits the result to n keys. Zero means no limit.
 func WithLimit(n int64) Option {
 	return Option{"WithLimit", onGet, func(r *request) { r.limit = n }}
 }
 
-// WithSerializable answers from the member's own state, which may be behind, without asking the quorum.
+// WithSerializable reads the member's local state without contacting a quorum. The result may be
+// stale.
 func WithSerializable() Option {
 	return Option{"WithSerializable", onGet, func(r *request) { r.serializable = true }}
 }
 
-// WithKeysOnly leaves the values out.
+// WithKeysOnly omits the values from the result.
 func WithKeysOnly() Option {
 	return Option{"WithKeysOnly", onGet, func(r *request) { r.keysOnly = true }}
 }
@@ -162,99 +164,106 @@ func WithCountOnly() Option {
 	return Option{"WithCountOnly", onGet, func(r *request) { r.countOnly = true }}
 }
 
-// WithPrevKV adds the key as it was before.
+// WithPrevKV also returns the previous version of each changed key.
 func WithPrevKV() Option {
 	return Option{"WithPrevKV", onPut | onDelete | onWatch, func(r *request) { r.prevKV = true }}
 }
 
-// WithSort sorts on the member. Any target but SortByKey makes it look at the whole range.
+// WithSort sorts the result on the member. Any target other than SortByKey makes the member read
+// the whole range.
 func WithSort(target SortTarget, order SortOrder) Option {
 	return Option{"WithSort", onGet, func(r *request) { r.sortTarget, r.sortOrder = target, order }}
 }
 
-// WithIgnoreValue keeps the key's present value; the key must exist and the given value be empty.
+// WithIgnoreValue keeps the key's current value. The key must exist, and the given value must be
+// empty.
 func WithIgnoreValue() Option {
 	return Option{"WithIgnoreValue", onPut, func(r *request) { r.ignoreValue = true }}
 }
 
-// WithIgnoreLease keeps the key's present lease; the key must exist.
+// WithIgnoreLease keeps the key's current lease. The key must exist.
 func WithIgnoreLease() Option {
 	return Option{"WithIgnoreLease", onPut, func(r *request) { r.ignoreLease = true }}
 }
 
-// WithMinModRev leaves out keys last changed before rev.
+// WithMinModRev omits keys last modified before rev.
 func WithMinModRev(rev int64) Option {
 	return Option{"WithMinModRev", onGet, func(r *request) { r.minMod = rev }}
 }
 
-// WithMaxModRev leaves out keys last changed after rev.
+// WithMaxModRev omits keys last modified after rev.
 func WithMaxModRev(rev int64) Option {
 	return Option{"WithMaxModRev", onGet, func(r *request) { r.maxMod = rev }}
 }
 
-// WithMinCreateRev leaves out keys created before rev.
+// WithMinCreateRev omits keys created before rev.
 func WithMinCreateRev(rev int64) Option {
 	return Option{"WithMinCreateRev", onGet, func(r *request) { r.minCreate = rev }}
 }
 
-// WithMaxCreateRev leaves out keys created after rev.
+// WithMaxCreateRev omits keys created after rev.
 func WithMaxCreateRev(rev int64) Option {
 	return Option{"WithMaxCreateRev", onGet, func(r *request) { r.maxCreate = rev }}
 }
 
-// WithProgressNotify yields, now and then, a batch without events whose Header.Revision says how far the watch is.
+// WithProgressNotify makes an idle watch periodically yield a batch without events. Its
+// Header.Revision is the revision that the watch has reached.
 func WithProgressNotify() Option {
 	return Option{"WithProgressNotify", onWatch, func(r *request) { r.progress = true }}
 }
 
-// WithProgressOn has the member asked how far the watch is whenever ask yields. The answer is a batch as WithProgressNotify's,
-// once the watch has caught up; a member that is behind the others tells how far it is itself.
+// WithProgressOn requests a progress batch, as for [WithProgressNotify], each time a value is
+// received from ask. The batch arrives once the watch has caught up with its member, which may lag
+// behind the cluster.
 func WithProgressOn(ask <-chan struct{}) Option {
-	return Option{"WithProgressOn", onWatch, func(r *request) { r.ask = ask }}
+	return Option{"WithProgressOn", onWatch, func(r *request) { r.progressOn = ask }}
 }
 
-// WithFilterPut leaves put events out.
+// WithFilterPut omits put events.
 func WithFilterPut() Option {
 	return Option{"WithFilterPut", onWatch, func(r *request) { r.noPut = true }}
 }
 
-// WithFilterDelete leaves delete events out.
+// WithFilterDelete omits delete events.
 func WithFilterDelete() Option {
 	return Option{"WithFilterDelete", onWatch, func(r *request) { r.noDelete = true }}
 }
 
-// WithFragment lets the member send a big batch in parts. They are joined before they are yielded.
+// WithFragment lets the member send a large batch in fragments. The client reassembles them before
+// it yields the batch.
 func WithFragment() Option {
 	return Option{"WithFragment", onWatch, func(r *request) { r.fragment = true }}
 }
 
-// WithCreatedNotify yields one batch with Created set once the watch stands, whose Header.Revision is the revision it
-// starts after. It is yielded once, not on reconnects.
+// WithCreatedNotify yields a batch with Created set once the watch is established. Its
+// Header.Revision is the revision after which the watch starts. Reconnects do not repeat it.
 func WithCreatedNotify() Option {
 	return Option{"WithCreatedNotify", onWatch, func(r *request) { r.created = true }}
 }
 
-// WithRequireLeader refuses the call at once on a member that sees no leader. It is the default for all but
-// serializable reads, for which this option turns it on.
+// WithRequireLeader makes a member without a leader reject the call at once. This is the default
+// for all calls except serializable reads.
 func WithRequireLeader() Option {
 	return Option{"WithRequireLeader", onGet | onWatch, func(r *request) { r.requireLeader = true }}
 }
 
-// WithPhysical waits until the member has freed the space.
+// WithPhysical makes Compact wait until the member has freed the space.
 func WithPhysical() Option {
 	return Option{"WithPhysical", onCompact, func(r *request) { r.physical = true }}
 }
 
-// WithLeaseID wishes for this lease id. With an id of one's own, repeating a grant after ErrUnknownOutcome is safe:
-// ErrLeaseExists then tells that it had happened.
+// WithLeaseID sets the ID of the lease to grant. This makes it safe to retry a grant after
+// [ErrUnknownOutcome]: [ErrLeaseExists] then means that the first attempt succeeded.
 func WithLeaseID(id int64) Option {
 	return Option{"WithLeaseID", onGrant, func(r *request) { r.lease = id }}
 }
 
-// PrefixEnd is the end of the range of all keys that begin with prefix, for WithRange.
+// PrefixEnd returns the end of the range of all keys that begin with prefix, for use with
+// [WithRange].
 func PrefixEnd(prefix string) string { return string(prefixEnd([]byte(prefix))) }
 
-// prefixEnd is the smallest key after all that begin with prefix, in etcd's wire form: "\x00" is the end of all keys.
+// prefixEnd returns the smallest key greater than all keys with the prefix, or "\x00", which in
+// etcd's API means no upper bound.
 func prefixEnd(prefix []byte) []byte {
 	for i := len(prefix) - 1; i >= 0; i-- {
 		if prefix[i] < 0xff {

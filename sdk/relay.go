@@ -17,13 +17,15 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-// Relay is a connection for proxies, which pass on the calls of other programs. Like [Client.Conn] it moves off members that fail, and
-// never repeats a write that may have been executed. Unlike Conn it tries each member once at most, adds no deadline and no token, accepts
-// any cluster, and returns gRPC's codes and messages unchanged. If a write reached no member,
-// its status has a detail that says so. A proxy should pass the status on: this package's clients
-// then repeat the write instead of returning [ErrUnknownOutcome].
+// Relay returns a connection for proxies, which forward the calls of other programs. Like
+// [Client.Conn], it fails over and never retries a write that may have been executed. Unlike Conn,
+// it tries each member at most once, adds no deadline or token, accepts any cluster, and returns
+// gRPC codes and messages unchanged. If a write reached no member, its status has a detail that
+// says so. A proxy should forward the status, so that this package's clients retry the write
+// instead of returning [ErrUnknownOutcome].
 //
-// It shares the client's TLS connections: a member takes a call without a token for one by the user of the client's certificate.
+// The connection uses the client's TLS settings, so a member attributes a call without a token to
+// the user in the client's certificate.
 func (c *Client) Relay() grpc.ClientConnInterface { return relay{c.conn} }
 
 type relay struct{ f *failover }
@@ -38,11 +40,11 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 		connecting, cancel = beforeDeadline(ctx)
 		defer cancel()
 	}
-	last := elsewhere // the verdict on the last attempt that was sent
+	last := tryNext // the verdict on the last attempt that was sent
 	err := r.eachMember(connecting, func(m *member) (verdict, error) {
 		call, err := r.prepare(ctx, connecting, m)
 		if err != nil {
-			return elsewhere, err
+			return tryNext, err
 		}
 		var p peer.Peer
 		var trailer metadata.MD
@@ -51,12 +53,12 @@ func (r relay) Invoke(ctx context.Context, method string, args, reply any, opts 
 			return final, nil
 		}
 		if rejected := call.rejected(err, trailer); rejected != nil {
-			return elsewhere, rejected
+			return tryNext, rejected
 		}
-		last = judge(err, p.Addr != nil, read)
+		last = classify(err, p.Addr != nil, read)
 		return last, err
 	})
-	if err == nil || read || last != elsewhere {
+	if err == nil || read || last != tryNext {
 		return err
 	}
 	if status.Code(err) == codes.DeadlineExceeded && ctx.Err() == nil {
@@ -69,11 +71,11 @@ func (r relay) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 	err = r.eachMember(ctx, func(m *member) (verdict, error) {
 		call, err := r.prepare(ctx, ctx, m)
 		if err != nil {
-			return elsewhere, err
+			return tryNext, err
 		}
 		s, err := r.f.openStream(call.ctx, m, desc, method, opts) //nolint:contextcheck // call.ctx derives from ctx
 		if err != nil {
-			return judge(err, false, true), err
+			return classify(err, false, true), err
 		}
 		opened = &relayedStream{ClientStream: s, call: call}
 		return final, nil
@@ -98,7 +100,7 @@ func (r relay) prepare(ctx, connecting context.Context, m *member) (*relayedCall
 	if !r.f.strict() {
 		return call, nil
 	}
-	token, _ := r.f.auth.kept()
+	token, _ := r.f.auth.cachedToken()
 	var err error
 	if call.epoch, err = r.f.prepare(connecting, m, token, true); err != nil {
 		return nil, unavailable(connecting, m, err)
@@ -136,7 +138,7 @@ func unavailable(ctx context.Context, m *member, err error) error {
 	return err
 }
 
-// eachMember calls try until a member has taken the call or each has had its turn.
+// eachMember calls try until a member accepts the call or all members have been tried.
 func (r relay) eachMember(ctx context.Context, try func(*member) (verdict, error)) error {
 	for attempt := 1; ; attempt++ {
 		m, err := r.f.pick(ctx)
@@ -150,15 +152,15 @@ func (r relay) eachMember(ctx context.Context, try func(*member) (verdict, error
 		if err == nil {
 			return nil
 		}
-		r.blame(ctx, m, err)
-		if v != elsewhere || ctx.Err() != nil || attempt >= len(r.f.endpoints()) {
+		r.demoteOnFailure(ctx, m, err)
+		if v != tryNext || ctx.Err() != nil || attempt >= len(r.f.endpoints()) {
 			return err
 		}
 	}
 }
 
-// blame demotes a member that can't serve, or that stayed silent until the caller's time ran out.
-func (r relay) blame(ctx context.Context, m *member, err error) {
+// demoteOnFailure demotes m if it is unavailable or did not respond before the caller's deadline.
+func (r relay) demoteOnFailure(ctx context.Context, m *member, err error) {
 	// A remote caller's cancellation often arrives just before its deadline passes here.
 	const slack = 20 * time.Millisecond
 	deadline, bounded := ctx.Deadline()
@@ -183,7 +185,7 @@ func (s *relayedStream) RecvMsg(msg any) error {
 		return unavailable(c.ctx, c.m, c.epoch.Replaced())
 	}
 	if err != nil {
-		c.blame(c.ctx, c.m, err)
+		c.demoteOnFailure(c.ctx, c.m, err)
 	}
 	return err
 }

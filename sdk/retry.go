@@ -15,31 +15,31 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// verdict is what to do about a failed attempt.
+// verdict classifies a failed attempt.
 type verdict uint8
 
 const (
-	final          verdict = iota // the answer: hand it to the caller
-	elsewhere                     // certainly not executed, or harmless to repeat: try the next member
-	reauthenticate                // refused for its token: get a new one and repeat
+	final          verdict = iota // return the error to the caller
+	tryNext                       // not executed, or safe to repeat: try another member
+	reauthenticate                // token rejected: fetch a new one and retry
 	unknown                       // a write that may have been executed
 )
 
-// judge decides from how the attempt failed. sent tells whether the request may have reached a member; read, whether
-// executing it twice is harmless.
-func judge(err error, sent, read bool) verdict {
+// classify returns the verdict for a failed attempt. sent reports whether the request may have
+// reached a member, and read whether it is safe to execute twice.
+func classify(err error, sent, read bool) verdict {
 	if o := (*otherCluster)(nil); errors.As(err, &o) {
 		if read || !sent {
-			return elsewhere
+			return tryNext
 		}
 		return final
 	}
 	s, _ := status.FromError(err)
 	switch s.Message() {
-	// These are refusals made before a request is proposed, so even a write may go elsewhere.
+	// Members return these errors before they propose a request, so even a write can be retried.
 	case rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader), rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner):
-		return elsewhere
-	// The leader holds a change of the members against its rules before it proposes it; nobody else has other rules.
+		return tryNext
+	// The leader rejected a membership change as unsafe. Any other member would do the same.
 	case rpctypes.ErrorDesc(rpctypes.ErrGRPCUnhealthy):
 		return final
 	// The token is checked before execution, too.
@@ -52,42 +52,43 @@ func judge(err error, sent, read bool) verdict {
 		codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented, codes.DataLoss:
 		return final
 	case codes.ResourceExhausted:
-		// gRPC's own, such as an answer bigger than MaxMsgSize, comes after execution; a member's is a refusal.
+		// A member returns this code before execution. gRPC itself can return it afterwards, for
+		// example for a response larger than MaxMsgSize.
 		if read || strings.HasPrefix(s.Message(), "etcdserver: ") {
 			return final
 		}
 		return unknown
 	}
 	if !sent || isUnsent(s) {
-		return elsewhere
+		return tryNext
 	}
 	if !read {
 		return unknown
 	}
 	switch s.Code() {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
-		return elsewhere
+		return tryNext
 	}
 	return final
 }
 
-// isLearner tells whether a member refused because it has no vote.
+// isLearner reports whether a member rejected the call because it is a learner.
 func isLearner(err error) bool {
 	s, _ := status.FromError(err)
 	return s.Message() == rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner)
 }
 
-// passing tells whether a stream that failed with err may work when opened again, on this member or another.
-func (f *failover) passing(ctx context.Context, err error) bool {
+// canReopen reports whether a stream that failed with err may succeed if it is opened again.
+func (f *failover) canReopen(ctx context.Context, err error) bool {
 	if errors.Is(err, ErrClosed) || errors.Is(err, ErrCompacted) {
 		return false
 	}
 	s, _ := status.FromError(err)
-	switch judge(err, true, true) {
-	case elsewhere:
+	switch classify(err, true, true) {
+	case tryNext:
 		return true
 	case reauthenticate:
-		return f.renews(ctx, "")
+		return f.canRenewToken(ctx, "")
 	}
 	switch s.Code() {
 	case codes.Internal, codes.Unknown, codes.Aborted:
@@ -98,7 +99,7 @@ func (f *failover) passing(ctx context.Context, err error) bool {
 	return false
 }
 
-// isRead tells whether executing the call twice is harmless and tells the same.
+// isRead reports whether the call has no side effects and can safely be executed twice.
 func isRead(method string, args any) bool {
 	switch method {
 	case pb.KV_Range_FullMethodName,
@@ -140,8 +141,8 @@ func readOnly(t *pb.TxnRequest) bool {
 // queueDispatchMethod is the stream on which a busy queue sends its writes.
 const queueDispatchMethod = "/musterpb.Queue/Dispatch"
 
-// needsLeader tells whether a member without a leader should refuse the call rather than let it wait. What a single
-// member can answer by itself is left alone.
+// needsLeader reports whether a member without a leader should reject the call instead of blocking.
+// It is false for calls that a member serves locally.
 func needsLeader(method string, args any) bool {
 	switch {
 	case method == pb.KV_Range_FullMethodName:
@@ -157,7 +158,7 @@ func needsLeader(method string, args any) bool {
 		strings.HasPrefix(method, "/v3electionpb.") || method == queueDispatchMethod || strings.HasPrefix(method, "/musterpb.Quota/")
 }
 
-// withRequireLeader asks the member to refuse when it sees no leader.
+// withRequireLeader adds the metadata that makes a member without a leader reject the call.
 func withRequireLeader(ctx context.Context) context.Context {
 	if md, ok := metadata.FromOutgoingContext(ctx); ok && len(md.Get(rpctypes.MetadataRequireLeaderKey)) > 0 {
 		return ctx
@@ -165,8 +166,9 @@ func withRequireLeader(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-// backoffDelay is how long to wait before the attempt after the given one, once every member has been tried: 25 ms
-// doubling to a second, of which jitter (0 to 1) spreads the upper half.
+// backoffDelay returns the delay after an attempt. It is zero until every member has been tried,
+// then doubles from 25 ms to 1 s. jitter, from 0 to 1, selects a point in the upper half of the
+// delay.
 func backoffDelay(attempt, members int, jitter float64) time.Duration {
 	round := attempt + 1 - members
 	if round < 0 {

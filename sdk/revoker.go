@@ -95,7 +95,7 @@ func (r *revoker) close() {
 	pending := r.mu.pending
 	r.mu.pending = nil
 	r.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), grace)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), closeGrace)
 	defer cancel()
 	var last sync.WaitGroup
 	for _, v := range pending {

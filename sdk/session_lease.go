@@ -14,7 +14,7 @@ import (
 func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Duration, l Lease, err error) {
 	sent = s.now()
 	if cfg.lease != 0 {
-		l, err = s.keeper.KeepAliveOnce(ctx, cfg.lease)
+		l, err = s.leases.KeepAliveOnce(ctx, cfg.lease)
 	} else {
 		l, err = s.grant(ctx, cfg.ttl)
 	}
@@ -24,7 +24,7 @@ func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Durati
 	// The call waited, so an unknown part of the TTL is left.
 	id := l.ID
 	sent = s.now()
-	if l, err = s.keeper.KeepAliveOnce(ctx, id); err != nil && cfg.lease == 0 {
+	if l, err = s.leases.KeepAliveOnce(ctx, id); err != nil && cfg.lease == 0 {
 		s.revokeLater(revocation{id: id})
 	}
 	return sent, l, err
@@ -33,21 +33,21 @@ func (s *Session) open(ctx context.Context, cfg sessionConfig) (sent time.Durati
 // grant grants a lease, repeating a request of unknown outcome under the same ID. If it fails, it
 // leaves no lease behind.
 func (s *Session) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
-	id, doubt := newLeaseID(), false
+	id, uncertain := newLeaseID(), false
 	for {
 		// An attempt is bounded so that a frozen member cannot use up a long deadline.
 		attempt, cancel := context.WithTimeout(ctx, max(defaultTimeout, ttl/2))
-		l, err := s.keeper.Grant(attempt, ttl, WithLeaseID(id))
-		if doubt && errors.Is(err, ErrLeaseExists) {
-			l, err = s.keeper.KeepAliveOnce(attempt, id) // an earlier attempt was executed
+		l, err := s.leases.Grant(attempt, ttl, WithLeaseID(id))
+		if uncertain && errors.Is(err, ErrLeaseExists) {
+			l, err = s.leases.KeepAliveOnce(attempt, id) // an earlier attempt was executed
 		}
 		cancel()
-		doubt = doubt || errors.Is(err, ErrUnknownOutcome)
-		again := IsTransient(err) || doubt && (errors.Is(err, ErrLeaseNotFound) || errors.Is(err, context.DeadlineExceeded))
+		uncertain = uncertain || errors.Is(err, ErrUnknownOutcome)
+		again := IsTransient(err) || uncertain && (errors.Is(err, ErrLeaseNotFound) || errors.Is(err, context.DeadlineExceeded))
 		if again && retry.Sleep(ctx, 20*time.Millisecond+rand.N(80*time.Millisecond)) {
 			continue
 		}
-		if err != nil && doubt {
+		if err != nil && uncertain {
 			s.revokeLater(revocation{id: id, unconfirmed: true})
 		}
 		return l, err
@@ -73,14 +73,14 @@ func (s *Session) abandon() {
 	s.revokeLater(revocation{id: s.id, due: time.Now().Add(delay)})
 }
 
-// grace is how long Close waits for the lease's end although its context has ended: it is deferred, mostly, and the process
-// ends right after it.
-const grace = time.Second
+// closeGrace is the minimum time that Close waits for a revocation, even if its context has ended.
+// Close is usually deferred, and the process exits directly afterwards.
+const closeGrace = time.Second
 
-// Close ends the session and revokes its lease, so that what is bound to it is deleted at once, also if ctx has ended: then it
-// waits for a second at most. If the cluster is unreachable, Close returns an error, and the client
-// revokes the lease when the cluster is back, unless it has been closed by then. Close may be
-// called again.
+// Close ends the session and revokes its lease, which deletes the attached keys. It blocks until
+// the lease is revoked. If ctx has ended, it still waits for up to a second. If the cluster is
+// unreachable, Close returns an error, and the client revokes the lease in the background until the
+// client is closed. Close may be called more than once.
 func (s *Session) Close(ctx context.Context) error {
 	s.end()
 	s.mu.Lock()
@@ -91,7 +91,7 @@ func (s *Session) Close(ctx context.Context) error {
 	}
 	outcome := make(chan error, 1)
 	go func() { outcome <- s.revoke(context.WithoutCancel(ctx)) }()
-	least := time.NewTimer(grace)
+	least := time.NewTimer(closeGrace)
 	defer least.Stop()
 	select {
 	case err := <-outcome:
@@ -110,7 +110,7 @@ func (s *Session) Close(ctx context.Context) error {
 // then.
 func (s *Session) revoke(ctx context.Context) error {
 	for {
-		err := s.keeper.Revoke(ctx, s.id)
+		err := s.leases.Revoke(ctx, s.id)
 		if err == nil || errors.Is(err, ErrLeaseNotFound) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -130,7 +130,8 @@ func (s *Session) revoke(ctx context.Context) error {
 	}
 }
 
-// Orphan ends the session but leaves the lease to whoever else keeps it alive, or to its TTL.
+// Orphan ends the session without revoking its lease. The lease expires unless another client keeps
+// it alive.
 func (s *Session) Orphan() {
 	s.mu.Lock()
 	s.mu.orphaned = true
@@ -144,5 +145,5 @@ func (s *Session) Orphan() {
 // end waits for the session's goroutines.
 func (s *Session) end() {
 	s.cancel(fmt.Errorf("%w: lease %x", ErrSessionClosed, s.id))
-	s.owners.Wait()
+	s.workers.Wait()
 }

@@ -29,7 +29,7 @@ func TestDeadlineCountsFromTheSendTimeOfTheLastAnswer(t *testing.T) {
 		t.Errorf("an answer to an older renewal moved the deadline to %v; want %v", tm.deadline, want)
 	}
 	tm.renewed(103*time.Second, 2*time.Second)
-	if want := 104800 * time.Millisecond; tm.deadline != want || tm.over(want-1) || !tm.over(want) {
+	if want := 104800 * time.Millisecond; tm.deadline != want || tm.expired(want-1) || !tm.expired(want) {
 		t.Errorf("a shorter TTL gives deadline %v; want %v", tm.deadline, want)
 	}
 }
@@ -78,7 +78,7 @@ type fakeKeeper struct {
 	ttl     time.Duration
 }
 
-func (k *fakeKeeper) life() context.Context { return context.Background() }
+func (k *fakeKeeper) historyContext() context.Context { return context.Background() }
 
 func (k *fakeKeeper) Grant(_ context.Context, ttl time.Duration, opts ...Option) (Lease, error) {
 	r, err := newRequest(onGrant, "", nil, opts)

@@ -17,13 +17,14 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// TLSFiles makes a [Config.TLSFrom] of the files that [LoadTLS] takes.
+// TLSFiles returns a function for [Config.TLSFrom] that calls [LoadTLS] with the given files.
 func TLSFiles(ca, cert, key string) func() (*tls.Config, error) {
 	return func() (*tls.Config, error) { return LoadTLS(ca, cert, key) }
 }
 
-// LoadTLS makes a [Config.TLS] of PEM files as they are now: authorities to verify members with (empty: the system's),
-// and a client certificate with its key (empty: none). For a client that outlives its certificates use [TLSFiles].
+// LoadTLS reads PEM files and returns a configuration for [Config.TLS]. ca holds the CA
+// certificates that verify members; if it is empty, the system's CAs are used. cert and key are an
+// optional client certificate and its key. Use [TLSFiles] to pick up renewed certificates.
 func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
@@ -33,14 +34,14 @@ func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 		}
 		cfg.RootCAs = x509.NewCertPool()
 		if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s: no certificate in it: give a PEM file", ca)
+			return nil, fmt.Errorf("%s: no certificate in it; use a PEM file", ca)
 		}
 	}
 	if cert == "" && key == "" {
 		return cfg, nil
 	}
 	if cert == "" || key == "" {
-		return nil, fmt.Errorf("client certificate %q and key %q: give both", cert, key)
+		return nil, fmt.Errorf("client certificate %q and key %q: both are required", cert, key)
 	}
 	c, err := readPEM(cert)
 	k, keyErr := readPEM(key)
@@ -51,12 +52,13 @@ func LoadTLS(ca, cert, key string) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client certificate %s with key %s: %w", cert, key, err)
 	}
-	// Shown whatever authorities the member names, which can then say what is wrong with it.
+	// Always present the certificate, even if the member does not list its CA, so that the member
+	// can report why it is rejected.
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	return cfg, nil
 }
 
-// readPEM reads a file that an editor may have saved: behind a byte order mark, a first certificate wouldn't be found.
+// readPEM reads a file and removes a byte order mark, which would hide the first certificate.
 func readPEM(file string) ([]byte, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -68,16 +70,15 @@ func readPEM(file string) ([]byte, error) {
 	return b, nil
 }
 
-// secured is how connections to endpoints that speak TLS are made. With no configuration of one's own the system's
-// authorities are trusted.
-func secured(cfg *Config, log *slog.Logger) (credentials.TransportCredentials, error) {
+// tlsCredentials returns the credentials for TLS endpoints. By default they trust the system's CAs.
+func tlsCredentials(cfg *Config, log *slog.Logger) (credentials.TransportCredentials, error) {
 	switch {
 	case cfg.TLSFrom != nil:
 		first, err := cfg.TLSFrom()
 		if err != nil {
 			return nil, err
 		}
-		r := &renewed{TransportCredentials: credentials.NewTLS(first), from: cfg.TLSFrom, log: log}
+		r := &reloadingCredentials{TransportCredentials: credentials.NewTLS(first), from: cfg.TLSFrom, log: log}
 		r.last.Store(&r.TransportCredentials)
 		return r, nil
 	case cfg.TLS != nil:
@@ -86,8 +87,8 @@ func secured(cfg *Config, log *slog.Logger) (credentials.TransportCredentials, e
 	return credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS12}), nil
 }
 
-// renewed asks for its configuration at each handshake. What is embedded answers all else.
-type renewed struct {
+// reloadingCredentials reloads its TLS configuration for each handshake.
+type reloadingCredentials struct {
 	credentials.TransportCredentials
 	from func() (*tls.Config, error)
 	last atomic.Pointer[credentials.TransportCredentials]
@@ -96,10 +97,10 @@ type renewed struct {
 	conns sync.Map // the latest net.Conn to each member, by authority and address
 }
 
-func (r *renewed) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (r *reloadingCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	r.conns.Store(fmt.Sprint(authority, " ", conn.RemoteAddr()), conn)
-	if t, err := r.from(); err != nil { // half written, perhaps
-		r.log.Warn("sdk: changed TLS settings are not used yet; the last ones go on", "error", err)
+	if t, err := r.from(); err != nil { // the files may be partly written
+		r.log.Warn("sdk: cannot reload the TLS settings; using the previous ones", "error", err)
 	} else {
 		c := credentials.NewTLS(t)
 		r.last.Store(&c)
@@ -107,14 +108,14 @@ func (r *renewed) ClientHandshake(ctx context.Context, authority string, conn ne
 	return (*r.last.Load()).ClientHandshake(ctx, authority, conn)
 }
 
-// Clone gives the same: nothing here is changed from outside.
-func (r *renewed) Clone() credentials.TransportCredentials { return r }
+// Clone returns r, because callers never modify it.
+func (r *reloadingCredentials) Clone() credentials.TransportCredentials { return r }
 
 // RenewTLS closes the connections that were made with [Config.TLSFrom], so that replaced
 // certificates take effect now instead of at the next connection. Calls in progress are handled as
 // after any lost connection. Without TLSFrom it does nothing.
 func (c *Client) RenewTLS() {
-	r, ok := c.conn.secured.(*renewed)
+	r, ok := c.conn.tlsCreds.(*reloadingCredentials)
 	if !ok {
 		return
 	}

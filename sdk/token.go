@@ -6,21 +6,24 @@ import (
 	"strings"
 )
 
-// Token fences: of two holders of one lock or leadership, the later has the greater token. Pass it on with every
-// request to what the lock protects, and let that refuse a token less than one it has seen, with a [Fence] for instance.
+// A Token is a fencing token: of two holders of a lock or leadership, the later one has the greater
+// token. Send it with every request to the protected resource, which should reject a token less
+// than one it has seen. [Fence] implements that check.
 //
-// Revision is the create revision of the holder's key, which only rises while a store lives and over a restore that
-// raises the revision, as Muster's does. Epoch is for those that don't: the operator raises it.
+// Revision is the create revision of the holder's key. It increases over the life of a store, and
+// across a restore that raises the revision, as Muster's does. After any other restore, the
+// operator must raise Epoch.
 type Token struct{ Epoch, Revision int64 }
 
-// Less orders tokens by epoch, then revision.
+// Less reports whether t is older than u, comparing the epoch and then the revision.
 func (t Token) Less(u Token) bool {
 	return t.Epoch < u.Epoch || t.Epoch == u.Epoch && t.Revision < u.Revision
 }
 
+// String formats t as EPOCH.REVISION.
 func (t Token) String() string { return fmt.Sprintf("%d.%d", t.Epoch, t.Revision) }
 
-// ParseToken reads what Token.String wrote.
+// ParseToken parses the result of [Token.String]. Its error matches [ErrInvalid].
 func ParseToken(s string) (Token, error) {
 	epoch, revision, ok := strings.Cut(s, ".")
 	e, err := strconv.ParseUint(epoch, 10, 63)
@@ -30,5 +33,5 @@ func ParseToken(s string) (Token, error) {
 			return Token{Epoch: int64(e), Revision: int64(r)}, nil
 		}
 	}
-	return Token{}, fmt.Errorf("%w: %q is no token; it looks like %v", ErrInvalid, s, Token{Revision: 17})
+	return Token{}, fmt.Errorf("%w: %q is not a token; use the form %v", ErrInvalid, s, Token{Revision: 17})
 }

@@ -7,8 +7,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// Txn is an atomic change: if all compares of If hold, Then runs, otherwise Else. All of it takes one revision. A
-// transaction that only reads is repeated like a read.
+// A Txn is an atomic transaction. If all comparisons in If hold, the operations in Then run;
+// otherwise those in Else run. All writes get the same revision. A read-only transaction is retried
+// like a read.
 type Txn struct {
 	If         []Cmp
 	Then, Else []Op
@@ -20,7 +21,7 @@ type Op struct {
 	err error
 }
 
-// OpPut sets a key.
+// OpPut returns an operation that sets a key.
 func OpPut(key string, value []byte, opts ...Option) Op {
 	r, err := newRequest(onPut, key, value, opts)
 	if err != nil {
@@ -29,7 +30,7 @@ func OpPut(key string, value []byte, opts ...Option) Op {
 	return Op{req: &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: r.put()}}}
 }
 
-// OpGet reads a key or range, as it is when the operation's turn comes.
+// OpGet returns an operation that reads a key or range. It sees earlier writes of the transaction.
 func OpGet(key string, opts ...Option) Op {
 	r, err := newRequest(onGet, key, nil, opts)
 	if err != nil {
@@ -38,7 +39,7 @@ func OpGet(key string, opts ...Option) Op {
 	return Op{req: &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r.get()}}}
 }
 
-// OpDelete removes a key or range.
+// OpDelete returns an operation that deletes a key or range.
 func OpDelete(key string, opts ...Option) Op {
 	r, err := newRequest(onDelete, key, nil, opts)
 	if err != nil {
@@ -47,7 +48,7 @@ func OpDelete(key string, opts ...Option) Op {
 	return Op{req: &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r.delete()}}}
 }
 
-// OpTxn nests a transaction.
+// OpTxn returns an operation that runs a nested transaction.
 func OpTxn(t Txn) Op {
 	r, err := t.request()
 	if err != nil {
@@ -56,14 +57,14 @@ func OpTxn(t Txn) Op {
 	return Op{req: &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}}
 }
 
-// Cmp is a condition on a key. A key that doesn't exist has create revision, mod revision, version and lease 0; a
-// compare of its value never holds.
+// A Cmp is a condition on a key. For a missing key, the create revision, mod revision, version and
+// lease are 0, and a comparison of the value is always false.
 type Cmp struct {
 	cmp *pb.Compare
 	err error
 }
 
-// CmpValue compares a key's value by op, one of = != < >.
+// CmpValue compares a key's value with value. op is "=", "!=", "<" or ">".
 func CmpValue(key, op string, value []byte) Cmp {
 	c := newCmp(key, op, pb.Compare_VALUE)
 	c.cmp.TargetUnion = &pb.Compare_Value{Value: value}
@@ -91,17 +92,17 @@ func CmpMod(key, op string, rev int64) Cmp {
 	return c
 }
 
-// CmpLease compares the lease a key is bound to.
+// CmpLease compares the ID of a key's lease.
 func CmpLease(key, op string, lease int64) Cmp {
 	c := newCmp(key, op, pb.Compare_LEASE)
 	c.cmp.TargetUnion = &pb.Compare_Lease{Lease: lease}
 	return c
 }
 
-// WithRange demands the condition of every key from the compare's key up to, not including, end.
+// WithRange applies the condition to every key from c's key up to, but not including, end.
 func (c Cmp) WithRange(end string) Cmp { return c.ranged([]byte(end)) }
 
-// WithPrefix demands the condition of every key that begins with the compare's key.
+// WithPrefix applies the condition to every key that begins with c's key.
 func (c Cmp) WithPrefix() Cmp { return c.ranged(prefixEnd(c.cmp.GetKey())) }
 
 func (c Cmp) ranged(end []byte) Cmp {

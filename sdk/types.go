@@ -5,8 +5,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// KV is one version of a key. Revisions count from 1; Version counts from 1 since the key was last created; Lease is 0
-// for none.
+// KV is one version of a key. Revisions start at 1. Version starts at 1 each time the key is
+// created. Lease is 0 if the key has no lease.
 type KV struct {
 	Key            string
 	Value          []byte
@@ -16,20 +16,21 @@ type KV struct {
 	Lease          int64
 }
 
-// Header tells who answered and at which revision its store was.
+// Header identifies the responding member and the revision of its store.
 type Header struct {
 	ClusterID, MemberID uint64
 	Revision            int64
 	RaftTerm            uint64
 }
 
-// PutResult answers a put. Prev is nil unless WithPrevKV was given and the key existed.
+// PutResult is the result of a put. Prev is nil unless WithPrevKV was given and the key existed.
 type PutResult struct {
 	Header Header
 	Prev   *KV
 }
 
-// GetResult answers a get. Count is the number of keys in the range whatever the limit; More tells that the limit cut.
+// GetResult is the result of a get. Count is the number of keys in the range, regardless of the
+// limit. More reports whether the limit truncated KVs.
 type GetResult struct {
 	Header Header
 	KVs    []KV
@@ -37,7 +38,7 @@ type GetResult struct {
 	More   bool
 }
 
-// First returns the first key, if there is any.
+// First returns the first key and reports whether there is one.
 func (r GetResult) First() (KV, bool) {
 	if len(r.KVs) == 0 {
 		return KV{}, false
@@ -45,21 +46,22 @@ func (r GetResult) First() (KV, bool) {
 	return r.KVs[0], true
 }
 
-// DeleteResult answers a delete. Prev is filled only WithPrevKV.
+// DeleteResult is the result of a delete. Prev is set only if WithPrevKV was given.
 type DeleteResult struct {
 	Header  Header
 	Deleted int64
 	Prev    []KV
 }
 
-// TxnResult answers a transaction. Results has one entry for each Op of the branch that ran.
+// TxnResult is the result of a transaction. Results has one entry for each Op of the branch that
+// ran.
 type TxnResult struct {
 	Header    Header
 	Succeeded bool
 	Results   []OpResult
 }
 
-// OpResult holds exactly one non-nil result, that of the Op at the same place.
+// OpResult is the result of one Op. Exactly one field is non-nil.
 type OpResult struct {
 	Put    *PutResult
 	Get    *GetResult
@@ -117,7 +119,8 @@ func txnResult(r *pb.TxnResponse) TxnResult {
 	return out
 }
 
-// opResult gives every part the transaction's full header: members fill only the revision in the inner ones.
+// opResult converts op and sets its header to h, because members fill in only the revision of
+// nested headers.
 func opResult(op *pb.ResponseOp, h Header) OpResult {
 	switch v := op.GetResponse().(type) {
 	case *pb.ResponseOp_ResponsePut:

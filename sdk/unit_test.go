@@ -64,8 +64,8 @@ func TestEndpointsAreReadAsPeopleWriteThem(t *testing.T) {
 		"::1:27379":        "write [ADDRESS]:PORT",
 		"a:1 b:2":          "separate endpoints by commas",
 		"a:1;b:2":          "separate endpoints by commas",
-		`"a:1`:             "has quotation marks",
-		"a:99999":          "there are 1 to 65535",
+		`"a:1`:             "contains quotation marks",
+		"a:99999":          "use 1 to 65535",
 		"http://a:1/v3":    "is not host:port",
 		"etcd://a:1":       "use http, https, unix or unixs",
 		"http://u:pw@h:1/": "is not host:port",
@@ -176,10 +176,10 @@ func TestJudgeRepeatsOnlyWhatIsSafe(t *testing.T) {
 		sent, read bool
 		want       verdict
 	}{
-		{plain(codes.Unavailable, "connection error"), false, false, elsewhere},
-		{plain(codes.DeadlineExceeded, "waiting for a connection"), false, false, elsewhere},
+		{plain(codes.Unavailable, "connection error"), false, false, tryNext},
+		{plain(codes.DeadlineExceeded, "waiting for a connection"), false, false, tryNext},
 		{plain(codes.Unavailable, "connection reset"), true, false, unknown},
-		{plain(codes.Unavailable, "connection reset"), true, true, elsewhere},
+		{plain(codes.Unavailable, "connection reset"), true, true, tryNext},
 		{plain(codes.DeadlineExceeded, "late"), true, false, unknown},
 		{plain(codes.Canceled, "caller left"), true, false, unknown},
 		{plain(codes.Internal, "stream reset"), true, false, unknown},
@@ -188,8 +188,8 @@ func TestJudgeRepeatsOnlyWhatIsSafe(t *testing.T) {
 		{plain(codes.ResourceExhausted, "grpc: received message larger than max"), true, true, final},
 		{rpctypes.ErrGRPCRequestTooManyRequests, true, false, final},
 		{rpctypes.ErrGRPCNoSpace, true, false, final},
-		{rpctypes.ErrGRPCNoLeader, true, false, elsewhere},
-		{rpctypes.ErrGRPCNotSupportedForLearner, true, false, elsewhere},
+		{rpctypes.ErrGRPCNoLeader, true, false, tryNext},
+		{rpctypes.ErrGRPCNotSupportedForLearner, true, false, tryNext},
 		{rpctypes.ErrGRPCUnhealthy, true, false, final}, // a change of the members that was not proposed
 		{rpctypes.ErrGRPCLeaderChanged, true, false, unknown},
 		{rpctypes.ErrGRPCTimeout, true, false, unknown},
@@ -198,7 +198,7 @@ func TestJudgeRepeatsOnlyWhatIsSafe(t *testing.T) {
 		{rpctypes.ErrGRPCAuthFailed, true, false, final},
 		{rpctypes.ErrGRPCCompacted, true, true, final},
 	} {
-		if got := judge(tc.err, tc.sent, tc.read); got != tc.want {
+		if got := classify(tc.err, tc.sent, tc.read); got != tc.want {
 			t.Errorf("judge(%v, sent %v, read %v) = %d; want %d", tc.err, tc.sent, tc.read, got, tc.want)
 		}
 	}

@@ -119,7 +119,7 @@ func (u *update) attempt(change func(map[string][]byte) error) (int64, error) {
 	}
 	// Revisions mean nothing in another history, so no request may follow the client there. The
 	// context has no deadline, which bounds each request by Config.Timeout.
-	ctx, cancel := context.WithCancelCause(within{u.client.life(), context.WithoutCancel(u.caller)})
+	ctx, cancel := context.WithCancelCause(mergedContext{u.client.historyContext(), context.WithoutCancel(u.caller)})
 	defer cancel(nil)
 	defer context.AfterFunc(u.caller, func() { cancel(context.Cause(u.caller)) })()
 

@@ -66,7 +66,7 @@ func (u *update) decide(ctx context.Context) (int64, error) {
 // findCommit returns the revision of the witness's next change if that is the commit, and
 // errConflict if it is not.
 func (u *update) findCommit(ctx context.Context) (int64, error) {
-	// While nobody has written since, the present state decides, even after a compaction.
+	// If there has been no later write, the current state decides, even after a compaction.
 	kvs, _, err := u.read(ctx, 0)
 	if err != nil {
 		return 0, err
@@ -105,7 +105,7 @@ func (u *update) nextChange(ctx context.Context) (int64, error) {
 	if _, err := u.client.Get(ctx, u.witness, WithRev(u.rev), WithCountOnly()); err != nil {
 		return 0, err // compacted, for example
 	}
-	ctx, cancel := u.client.conn.bounded(ctx)
+	ctx, cancel := u.client.conn.withDefaultTimeout(ctx)
 	defer cancel()
 	for batch, err := range u.client.Watch(ctx, u.witness, WithRev(u.rev+1)) {
 		if errors.Is(err, context.DeadlineExceeded) {

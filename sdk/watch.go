@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/dialopt"
 )
 
-// EventType tells a put from a delete.
+// EventType distinguishes puts from deletes.
 type EventType uint8
 
 // The types of events.
@@ -37,19 +37,20 @@ func (t EventType) String() string {
 	return "PUT"
 }
 
-// Event is one change. For a delete, KV has only Key and ModRevision, the revision of the delete. Prev is filled
-// WithPrevKV, unless the key is new or its earlier version is compacted.
+// An Event is a change to one key. For a delete, KV has only Key and ModRevision, the revision of
+// the delete. Prev is set if WithPrevKV was given, unless the key is new or its previous version is
+// compacted.
 type Event struct {
 	Type EventType
 	KV   KV
 	Prev *KV
 }
 
-// IsCreate tells whether the event made a key that wasn't there.
+// IsCreate reports whether the event created the key.
 func (e Event) IsCreate() bool { return e.Type == Put && e.KV.CreateRevision == e.KV.ModRevision }
 
-// WatchBatch is what a watch yields: all of its events of one or more whole revisions, in order. Progress batches have
-// no events and say that all events up to Header.Revision have been yielded.
+// A WatchBatch holds a watch's events for one or more complete revisions, in order. A progress
+// batch has no events and means that all events up to Header.Revision have been yielded.
 type WatchBatch struct {
 	Header   Header
 	Events   []Event
@@ -57,13 +58,14 @@ type WatchBatch struct {
 	Created  bool
 }
 
-// Watch yields the changes of a key or range from now on, or from WithRev. Lost connections and members are replaced
-// without gap or repetition. It ends when the loop is left, or after yielding one error: the context's, a
-// [CompactedError], which is [ErrOtherCluster] as well if the cluster was replaced by another, [ErrPermissionDenied],
-// [ErrWatchCanceled], or [ErrClosed].
+// Watch returns an iterator over the changes to a key or range, starting now or at the revision
+// given to [WithRev]. After a lost connection it resumes without missing or repeating events. It
+// blocks until the loop exits or it has yielded one of these errors: the context's error, a
+// [CompactedError] (which also matches [ErrOtherCluster] if the cluster was replaced),
+// [ErrPermissionDenied], [ErrWatchCanceled] or [ErrClosed].
 //
-// The watch runs in the goroutine that ranges; while the loop's body runs nothing is received, and the member holds the
-// events back. The sequence may be ranged over again; each time it starts anew.
+// The watch runs in the calling goroutine. While the loop body runs, the member holds back further
+// events. Each range over the iterator starts a new watch.
 func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq2[WatchBatch, error] {
 	r, err := newRequest(onWatch, key, nil, opts)
 	given := c.conn.binding.Current()
@@ -79,7 +81,7 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 		for attempt, stream := 0, ctx; ; attempt++ {
 			begun := time.Now()
 			err := w.run(stream, c.conn) //nolint:contextcheck // it derives from ctx
-			if w.left {
+			if w.stopped {
 				return
 			}
 			if ctx.Err() != nil {
@@ -94,11 +96,11 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 				attempt = -1
 				continue
 			}
-			if stream = ctx; !c.conn.passing(ctx, err) {
+			if stream = ctx; !c.conn.canReopen(ctx, err) {
 				yield(WatchBatch{}, err)
 				return
 			}
-			// A stream that held for a while starts the delays over; one that breaks as soon as it stands doesn't.
+			// Reset the backoff only if the stream lasted for a while.
 			if time.Since(begun) > time.Second {
 				attempt = 0
 			}
@@ -108,15 +110,16 @@ func (c *Client) Watch(ctx context.Context, key string, opts ...Option) iter.Seq
 	}
 }
 
-// watcher is one range over a watch, across the streams it takes.
+// watcher is the state of one iteration of a watch, which may use several streams.
 //
-// Invariant: every event below next has been yielded and none at or above it; next is 0 until the start is known.
+// Invariant: every event below next has been yielded, and none at or above it. next is 0 until the
+// start revision is known.
 type watcher struct {
 	req      *request
 	next     int64
 	epoch    *binding.Epoch // to which next belongs
 	yield    func(WatchBatch, error) bool
-	left     bool    // the consumer has left the loop
+	stopped  bool    // the consumer has left the loop
 	notified bool    // the Created batch has been yielded
 	parts    []Event // fragments of an unfinished batch
 }
@@ -152,7 +155,7 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		return &otherCluster{replaced}
 	}
 	w.parts = nil
-	// A send that fails shows its reason on Recv.
+	// If Send fails, Recv returns the cause.
 	if err := s.Send(w.req.watch(w.next)); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -162,11 +165,12 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		defer sending.Unlock()
 		_ = s.Send(r)
 	}
-	if w.req.ask != nil {
-		asking.Go(func() { onRequest(ctx, w.req.ask, func() { send(progressRequest()) }) })
+	if w.req.progressOn != nil {
+		asking.Go(func() { onRequest(ctx, w.req.progressOn, func() { send(progressRequest()) }) })
 	}
 	// etcd and older members ignore progress requests until they reach the watch's start revision.
-	// Until then the watchdog adds an invalid request, whose refusal shows that the member is alive.
+	// Until then the watchdog adds an invalid request, whose refusal shows that the member is
+	// alive.
 	start, created := w.next, false
 	var beforeStart atomic.Bool
 	dog := newWatchdog(func() {
@@ -175,18 +179,18 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 			send(invalidWatchRequest())
 		}
 	}, cancel)
-	defer dog.stop()
+	defer dog.disarm()
 	for {
 		dog.arm()
 		resp, err := s.Recv()
-		dog.rest()
+		dog.disarm()
 		if errors.Is(err, io.EOF) {
 			return status.Error(codes.Unavailable, "sdk: watch: the member has closed the stream")
 		}
 		if err != nil {
 			return err
 		}
-		// A member that is further behind than the watch has already been is not merely quiet.
+		// A member that lags behind the watch's earlier progress is not treated as merely idle.
 		rev := resp.GetHeader().GetRevision()
 		beforeStart.Store(rev == start-1 || rev < start && start == w.req.rev)
 		if created && resp.GetCreated() && resp.GetCanceled() {
@@ -194,14 +198,14 @@ func (w *watcher) run(ctx context.Context, f *failover) error {
 		}
 		created = created || resp.GetCreated()
 		if resp.GetCanceled() {
-			err := canceled(ctx, resp)
-			if judge(err, true, true) == reauthenticate {
+			err := cancelError(ctx, resp)
+			if classify(err, true, true) == reauthenticate {
 				f.auth.forget()
 			}
 			return f.explainDenial(err, w.req.watch(0).GetCreateRequest())
 		}
 		if b, ok := w.accept(resp); ok && !w.yield(b, nil) {
-			w.left = true
+			w.stopped = true
 			return nil
 		}
 	}
@@ -216,21 +220,22 @@ func (w *watcher) lost() error {
 	return nil
 }
 
-// lostHistory ends a watch whose cluster is gone. Whoever reads anew after a compaction, does the right thing.
+// lostHistory ends a watch whose cluster was replaced. It is a CompactedError too, because the
+// remedy is the same: read the state again.
 type lostHistory struct {
 	compacted CompactedError
 	other     otherCluster
 }
 
 func (e *lostHistory) Error() string {
-	return fmt.Sprintf("sdk: watch: revision lost: %v; read the state anew and watch from there", &e.other)
+	return fmt.Sprintf("sdk: watch: revision lost: %v; read the state again and watch from there", &e.other)
 }
 
 func (e *lostHistory) Unwrap() []error { return []error{&e.compacted, &e.other} }
 
 func (e *lostHistory) GRPCStatus() *status.Status { return e.compacted.GRPCStatus() }
 
-// accept takes one response in and returns the batch to yield, if there is one.
+// accept processes a response and returns the batch to yield, if any.
 func (w *watcher) accept(resp *pb.WatchResponse) (WatchBatch, bool) {
 	b := WatchBatch{Header: headerFrom(resp.GetHeader())}
 	switch {
@@ -243,14 +248,14 @@ func (w *watcher) accept(resp *pb.WatchResponse) (WatchBatch, bool) {
 		return b, b.Created
 	case len(resp.GetEvents()) == 0 && !resp.GetFragment():
 		if len(w.parts) > 0 {
-			return b, false // it came between fragments, so it isn't about them
+			return b, false // progress between fragments does not cover them
 		}
 		w.next = max(w.next, b.Header.Revision+1)
 		b.Progress = true
-		return b, w.req.progress || w.req.ask != nil
+		return b, w.req.progress || w.req.progressOn != nil
 	}
 	for _, e := range resp.GetEvents() {
-		// A member may begin with revisions this watch has had; they are dropped rather than repeated.
+		// Drop events that this watch has already yielded.
 		if e.GetKv().GetModRevision() >= w.next {
 			w.parts = append(w.parts, eventFrom(e))
 		}
@@ -271,15 +276,15 @@ func eventFrom(e *mvccpb.Event) Event {
 	return out
 }
 
-// onRequest calls ask whenever the consumer wishes, until the stream ends.
-func onRequest(ctx context.Context, wish <-chan struct{}, ask func()) {
+// onRequest calls send for each value from requests, until that is closed or ctx ends.
+func onRequest(ctx context.Context, requests <-chan struct{}, send func()) {
 	for {
 		select {
-		case _, ok := <-wish:
+		case _, ok := <-requests:
 			if !ok {
 				return
 			}
-			ask()
+			send()
 		case <-ctx.Done():
 			return
 		}
@@ -295,13 +300,13 @@ func invalidWatchRequest() *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}}
 }
 
-// canceled turns a member's last word on a watch into an error.
-func canceled(ctx context.Context, resp *pb.WatchResponse) error {
+// cancelError returns the error for a response that cancels a watch.
+func cancelError(ctx context.Context, resp *pb.WatchResponse) error {
 	if rev := resp.GetCompactRevision(); rev != 0 {
 		return &CompactedError{CompactRevision: rev}
 	}
 	reason := resp.GetCancelReason()
-	// The reason is the text of the error a unary call would have had, sometimes with gRPC's wrapping around it.
+	// The reason contains the message of the equivalent unary error, sometimes with a gRPC prefix.
 	for _, known := range []error{
 		rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision,
 		rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCNoLeader,
@@ -318,10 +323,12 @@ func canceled(ctx context.Context, resp *pb.WatchResponse) error {
 }
 
 const (
-	// quiet is how long a watch may be silent before the member is asked how far it is. The answer also moves the point
-	// to resume from, so that a quiet watch isn't overtaken by compaction.
-	quiet = 30 * time.Second
-	// patience is how long the answer may take before another member is tried. Members that are catching up don't
-	// answer, so it is generous: frozen members are found sooner by health checks.
-	patience = 20 * time.Second
+	// watchIdleTime is how long a watch may be silent before the client requests its progress. The
+	// response also advances the resume revision, so that compaction does not overtake an idle
+	// watch.
+	watchIdleTime = 30 * time.Second
+	// progressTimeout is how long the response may take before another member is tried. It is long
+	// because members do not respond while they catch up. Health checks detect frozen members
+	// sooner.
+	progressTimeout = 20 * time.Second
 )

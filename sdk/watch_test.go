@@ -215,8 +215,8 @@ func TestSilentWatchIsAskedAndThenMoved(t *testing.T) {
 			}
 			break
 		}
-		if took := time.Since(begun); asked.Load() != 2 || took < 2*quiet+patience || took > 2*quiet+patience+time.Second {
-			t.Errorf("asked %d times, moved after %v; want 2 and %v", asked.Load(), took, 2*quiet+patience)
+		if took := time.Since(begun); asked.Load() != 2 || took < 2*watchIdleTime+progressTimeout || took > 2*watchIdleTime+progressTimeout+time.Second {
+			t.Errorf("asked %d times, moved after %v; want 2 and %v", asked.Load(), took, 2*watchIdleTime+progressTimeout)
 		}
 		if start != 9 {
 			t.Errorf("resumed at %d; want 9, after the progress it had", start)
@@ -238,7 +238,7 @@ func TestSlowConsumerIsNotTakenForASilentMember(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(10 * (quiet + patience)) // virtual: the consumer is busy
+			time.Sleep(10 * (watchIdleTime + progressTimeout)) // virtual: the consumer is busy
 			if b.Events[0].KV.ModRevision == 6 {
 				break
 			}

@@ -8,13 +8,13 @@ import (
 	"github.com/musterhq/muster/internal/clientinfo"
 )
 
-// errSilent is the cause of a stream's end by a watchdog: the member is to blame, not the caller.
+// errSilent is the cause with which a watchdog cancels a stream. It counts against the member.
 var errSilent = clientinfo.ErrSilent
 
-// watchdog watches over a stream while its reader waits: after quiet it asks, after patience without anything it
-// cancels the stream. While the reader is busy with the consumer it rests.
+// watchdog detects a silent stream. After watchIdleTime it sends a probe, and after another
+// progressTimeout it cancels the stream. It is armed only while the reader waits for a message.
 type watchdog struct {
-	ask    func()
+	probe  func()
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
 
@@ -24,8 +24,8 @@ type watchdog struct {
 	}
 }
 
-func newWatchdog(ask func(), cancel context.CancelCauseFunc) *watchdog {
-	d := &watchdog{ask: ask, cancel: cancel}
+func newWatchdog(probe func(), cancel context.CancelCauseFunc) *watchdog {
+	d := &watchdog{probe: probe, cancel: cancel}
 	d.timer = time.AfterFunc(time.Hour, d.fire)
 	d.timer.Stop()
 	return d
@@ -35,26 +35,25 @@ func (d *watchdog) arm() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.armed, d.mu.asked = true, false
-	d.timer.Reset(quiet)
+	d.timer.Reset(watchIdleTime)
 }
 
-func (d *watchdog) rest() {
+func (d *watchdog) disarm() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.armed = false
 	d.timer.Stop()
 }
 
-func (d *watchdog) stop() { d.rest() }
-
 func (d *watchdog) fire() {
 	if d.due() {
-		// Only one fire at a time gets here: the next can't be due before patience has passed.
-		d.ask()
+		// Probes do not overlap: the timer fires again only after progressTimeout.
+		d.probe()
 	}
 }
 
-// due tells whether it is time to ask; when that was done in vain it cancels instead.
+// due reports whether to send a probe. If the last probe went unanswered, it cancels the stream
+// instead.
 func (d *watchdog) due() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -66,6 +65,6 @@ func (d *watchdog) due() bool {
 		return false
 	}
 	d.mu.asked = true
-	d.timer.Reset(patience)
+	d.timer.Reset(progressTimeout)
 	return true
 }

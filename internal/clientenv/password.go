@@ -8,31 +8,30 @@ import (
 	"unicode/utf8"
 )
 
-// longestFile is how much of one is read: a password is a line.
-const longestFile = 64 << 10
+// maxPasswordFile limits the bytes read from a password file.
+const maxPasswordFile = 64 << 10
 
-// mark is what some editors write at a file's beginning.
-const mark = "\uFEFF"
+const byteOrderMark = "\uFEFF"
 
-// ReadPassword is the first line of a file, however its editor ended it and marked the file's beginning.
+// ReadPassword returns the first line of a file, without a byte order mark or line ending.
 func ReadPassword(file string) (string, error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return "", fmt.Errorf("password file: %w", err)
 	}
 	defer func() { _ = f.Close() }()
-	text, err := io.ReadAll(io.LimitReader(f, longestFile))
+	text, err := io.ReadAll(io.LimitReader(f, maxPasswordFile))
 	if err != nil {
 		return "", fmt.Errorf("password file: %w", err)
 	}
-	text = bytes.TrimPrefix(text, []byte(mark))
+	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	line = bytes.TrimSuffix(line, []byte("\r"))
 	switch {
 	case len(line) == 0:
 		return "", fmt.Errorf("password file %s: the first line is empty: write the password there", file)
 	case bytes.IndexByte(line, 0) >= 0 || !utf8.Valid(line):
-		return "", fmt.Errorf("password file %s: it isn't UTF-8: save it in that encoding", file)
+		return "", fmt.Errorf("password file %s: it isn't UTF-8: save it as UTF-8", file)
 	}
 	return string(line), nil
 }

@@ -17,10 +17,10 @@ type batch struct {
 	prefix string
 	calls  []*call
 	txn    sdk.Txn
-	count  bool // also count the ready items and the seats
+	count  bool // also count ready items and waiter keys
 }
 
-// item adds what each put needs.
+// item adds the condition and the items/ key that every put needs.
 func (b *batch) item(put *call) {
 	key := b.prefix + "items/" + put.ID
 	b.calls = append(b.calls, put)
@@ -28,11 +28,11 @@ func (b *batch) item(put *call) {
 	b.txn.Then = append(b.txn.Then, sdk.OpPut(key, nil))
 }
 
-// consumer adds what each wait needs.
+// consumer adds the conditions on the lease marker that every wait needs.
 func (b *batch) consumer(wait *call) {
 	b.calls = append(b.calls, wait)
-	mark := b.prefix + "marks/" + wait.Owner
-	b.txn.If = append(b.txn.If, sdk.CmpCreate(mark, "=", wait.Rev), sdk.CmpMod(mark, "<", wait.Seen+1))
+	marker := b.prefix + "marks/" + wait.Owner
+	b.txn.If = append(b.txn.If, sdk.CmpCreate(marker, "=", wait.Rev), sdk.CmpMod(marker, "<", wait.Seen+1))
 }
 
 func (b *batch) put(c *call) {
@@ -40,7 +40,7 @@ func (b *batch) put(c *call) {
 	b.txn.Then = append(b.txn.Then, sdk.OpPut(b.prefix+"ready/"+c.ID, c.Value))
 }
 
-func (b *batch) seat(c *call) {
+func (b *batch) addWaiter(c *call) {
 	b.consumer(c)
 	b.txn.Then = append(b.txn.Then, sdk.OpPut(b.prefix+"waiting/"+c.Owner+"/"+c.ID, nil, sdk.WithLease(c.Lease)))
 }

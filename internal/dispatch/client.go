@@ -36,8 +36,8 @@ const (
 )
 
 // Client sends the requests for one queue. It has a stream and goroutines only while it is busy, so
-// it needs no closing. It is safe for concurrent use. The stream has the credentials of the call that
-// opened it, so calls that may be for another user are declined.
+// it needs no closing. It is safe for concurrent use. The stream has the credentials of the call
+// that opened it, so calls that may be for another user are declined.
 type Client struct {
 	store  *sdk.Client
 	prefix string
@@ -73,7 +73,7 @@ func NewClient(store *sdk.Client, prefix string) *Client {
 	return &Client{store: store, prefix: prefix}
 }
 
-// Do has the member execute r. The error is [ErrDeclined] or matches
+// Do sends r to the member and waits for the result. The error is [ErrDeclined] or matches
 // sdk.ErrUnknownOutcome.
 func (c *Client) Do(ctx context.Context, r Request) (Result, error) {
 	if ctx.Err() != nil || !r.valid() || !clientinfo.Allowed(ctx, c.store.Conn()) {
@@ -202,7 +202,7 @@ func (c *Client) run(ctx context.Context) error {
 }
 
 // supervise returns when s has been inactive for quietTime, or ctx has ended. It returns
-// sharing.ErrSilent as soon as a reply is overdue. One timer serves all requests, because a timer
+// clientinfo.ErrSilent as soon as a reply is overdue. One timer serves all requests, because a timer
 // for each would slow them down.
 func (c *Client) supervise(ctx context.Context, s *stream) error {
 	const checks = 5

@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// holdTime is how long a wait is kept in memory for a put, before its seat is written.
+	// holdTime is how long a wait is kept in memory for a put before its waiter key is written.
 	holdTime = 50 * time.Millisecond
 	// The queue is counted every countInterval while puts arrive. The result is used for countTime.
 	countInterval = 5 * time.Millisecond
 	countTime     = 50 * time.Millisecond
-	// shareEvery makes every so many items go to ready/ if consumers wait at seats. Otherwise those
-	// without a stream to this member would get no work.
+	// One in shareEvery items goes to ready/ if waiter keys exist. Otherwise consumers without a
+	// stream to this member would get no work.
 	shareEvery = 32
 	// A transaction starts when the previous one has ended or has run for overlapTime, or when it
 	// is full. A slow disk or network thus adds no round trip to a request.
@@ -39,13 +39,13 @@ type group struct {
 	// Only run uses these.
 	counts    counts
 	requested time.Time // when counts were last requested
-	paired    int       // items since one was last left to the keeper
+	paired    int       // items since one was last left to the dispatcher
 }
 
 // counts is the numbers of keys under ready/ and waiting/ at a revision.
 type counts struct {
-	ready, seats, rev int64
-	received          time.Time
+	ready, waiters, rev int64
+	received            time.Time
 }
 
 func newGroup(store *sdk.Client, prefix string) *group {
@@ -122,21 +122,21 @@ func (g *group) full() bool {
 	return len(g.writes) >= batchLen
 }
 
-// plan removes the calls for the next transaction. If waits remain, due is the time until the
-// first of them needs a seat.
+// plan removes the calls for the next transaction. If waits remain, due is the time until the first
+// of them needs a waiter key.
 func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.writes, g.waits = slices.DeleteFunc(g.writes, declineIfDeaf), slices.DeleteFunc(g.waits, declineIfDeaf)
+	g.writes, g.waits = slices.DeleteFunc(g.writes, declineIfUnreachable), slices.DeleteFunc(g.waits, declineIfUnreachable)
 	// A new item may bypass ready/ only if there is a consumer for each item that is already there.
-	bypass := now.Sub(g.counts.received) < countTime && g.counts.ready <= g.counts.seats
+	bypass := now.Sub(g.counts.received) < countTime && g.counts.ready <= g.counts.waiters
 	b = &batch{prefix: g.prefix}
 	n := 0
 	for ; n < len(g.waits) && len(b.calls) < batchLen/2; n++ {
 		if due = holdTime - now.Sub(g.waits[n].arrived); bypass && due > 0 {
 			break
 		}
-		b.seat(g.waits[n])
+		b.addWaiter(g.waits[n])
 	}
 	g.waits = slices.Delete(g.waits, 0, n)
 	for n = 0; n < len(g.writes) && len(b.calls) < batchLen; n++ {
@@ -148,7 +148,7 @@ func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 		if now.Sub(g.requested) >= countInterval {
 			b.count, g.requested = true, now
 		}
-		if !bypass || len(g.waits) == 0 || g.paired >= shareEvery && g.counts.seats > g.counts.ready {
+		if !bypass || len(g.waits) == 0 || g.paired >= shareEvery && g.counts.waiters > g.counts.ready {
 			b.put(c)
 			g.paired = 0
 			continue
@@ -163,13 +163,14 @@ func (g *group) plan(now time.Time) (b *batch, due time.Duration) {
 	return b, due
 }
 
-// declineIfDeaf answers c if its client would not receive a reply, and reports whether it did.
-func declineIfDeaf(c *call) bool {
-	deaf := c.peer.deaf()
-	if deaf {
+// declineIfUnreachable declines c if its client would not receive a reply, and reports whether it
+// did.
+func declineIfUnreachable(c *call) bool {
+	unreachable := c.peer.unreachable()
+	if unreachable {
 		c.answer(declined, Result{})
 	}
-	return deaf
+	return unreachable
 }
 
 func (g *group) declineAll() {

@@ -201,8 +201,8 @@ func (p *peer) admit(seq uint64) error {
 	return nil
 }
 
-// deaf reports whether the stream has ended or its client does not read its replies.
-func (p *peer) deaf() bool {
+// unreachable reports whether the stream has ended or its client does not read its replies.
+func (p *peer) unreachable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.replies) > maxUnsent || p.ctx.Err() != nil

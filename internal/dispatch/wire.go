@@ -31,8 +31,9 @@ const (
 	Put Kind = iota + 1
 	// Ack deletes the item ID and its claim held/Owner, if the claim has the mod revision Rev.
 	Ack
-	// Wait either claims a new item as held/Owner/=ID+ITEM, or takes the seat ID under Lease. The
-	// mark Owner must have the create revision Rev, and must not have been written after Seen.
+	// Wait either claims a new item as held/Owner/=ID+ITEM, or creates the waiter key ID under
+	// Lease. The lease marker Owner must have the create revision Rev, and must not have been
+	// written after Seen.
 	Wait
 )
 
@@ -48,7 +49,8 @@ type Request struct {
 // Result describes an executed request.
 type Result struct {
 	Rev int64
-	// ID and Value are the item that a Wait has claimed and its state. ID is empty if there is none.
+	// ID and Value are the item that a Wait has claimed and its state. ID is empty if there is
+	// none.
 	ID    string
 	Value []byte
 }
@@ -69,7 +71,7 @@ func (r *Request) valid() bool {
 	return (r.Kind == Ack || r.Kind == Wait) && r.Owner != "" && r.Rev > 0
 }
 
-// outcome is what became of a request.
+// outcome is the result of a request.
 type outcome uint8
 
 const (

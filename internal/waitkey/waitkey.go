@@ -1,5 +1,5 @@
-// Package waitkey defines what members, recipes and commands agree on about the keys of those who
-// wait for a lock.
+// Package waitkey defines the key format of lock waiters, which members, recipes and commands
+// share.
 //
 // Members apply [Owner], [MaxParked], [Marked] and [Mark.Signer] to the replicated log from feature
 // level 3 on. Changing them changes the result of old log entries, and needs a new feature level.
@@ -65,8 +65,8 @@ func Marked(mark string) (m Mark, ok bool) {
 	return Mark{Key: rest[:slash], Revision: rev, Name: rest[slash+1:]}, true
 }
 
-// Signature returns the end of the name of a user's mark. It includes the history, which nobody
-// knew while earlier releases still let others write such a mark.
+// Signature returns the suffix of the name of a user's mark. It includes the history ID, which was
+// not yet known when earlier releases let other users write such a mark.
 func Signature(history, user string) string {
 	return "." + hex.EncodeToString([]byte(history+" "+user))
 }

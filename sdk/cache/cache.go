@@ -16,26 +16,26 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// View is a prefix at one revision. It never changes.
+// A View is an immutable snapshot of a prefix at one revision.
 type View struct {
 	rev  int64
 	keys *btree.Map[string, sdk.KV]
 
-	identity   binding.Identity
-	remembered bool // from the file: see Config.File
+	identity binding.Identity
+	fromFile bool // loaded from Config.File
 }
 
-// Rev is the revision.
+// Rev returns the view's revision.
 func (v *View) Rev() int64 { return v.rev }
 
 // History returns the ID of the history that Rev belongs to, or "" if it is unknown: see
 // [sdk.Client.History].
 func (v *View) History() string { return v.identity.History.String() }
 
-// Len is the number of keys.
+// Len returns the number of keys.
 func (v *View) Len() int { return v.keys.Len() }
 
-// Get returns a key as it was; false if it wasn't there. Its value must not be changed.
+// Get returns a key and reports whether it exists. The caller must not modify the value.
 func (v *View) Get(key string) (sdk.KV, bool) { return v.keys.Get(key) }
 
 // List yields the keys that begin with prefix, sorted.
@@ -45,11 +45,12 @@ func (v *View) List(prefix string) iter.Seq[sdk.KV] {
 	}
 }
 
-// Cache is a prefix kept in memory. See the package comment.
+// A Cache keeps the keys of a prefix in memory. It is safe for concurrent use.
 type Cache struct {
 	feed *Feed
 
-	// The feed's alone: the keys as far as they are applied, of which each view has a copy-on-write copy.
+	// keys is the current state, used only by the feed's goroutine. Each view has a copy-on-write
+	// copy.
 	keys     *btree.Map[string, sdk.KV]
 	changed  bool             // since the last view
 	identity binding.Identity // of the last listing
@@ -57,12 +58,12 @@ type Cache struct {
 	mu struct {
 		sync.Mutex
 		view *View         // nil until the first listing
-		next chan struct{} // closed when there is another one
+		next chan struct{} // closed when view is replaced
 	}
 }
 
-// Open starts to keep the prefix. It doesn't wait for the store: Wait does. ctx bounds nothing after Open has returned; Close
-// ends the copy.
+// Open starts caching the prefix. It does not block; use [Cache.Wait] to wait for data. It returns
+// [ErrNoSource] if cfg has no Client or Source. The cache runs until Close, regardless of ctx.
 func Open(ctx context.Context, cfg Config) (*Cache, error) {
 	c := newCache()
 	var err error
@@ -79,7 +80,8 @@ func newCache() *Cache {
 	return c
 }
 
-// Close ends the copy and waits for its goroutines. The last view stays readable. It may be called again.
+// Close stops the cache and waits for its goroutines. The last view stays readable. Close may be
+// called more than once.
 func (c *Cache) Close() { c.feed.Close() }
 
 // Staleness returns 0 while the view is current, and otherwise its age: see [Feed.Staleness].
@@ -88,7 +90,7 @@ func (c *Cache) Staleness() time.Duration { return c.feed.Staleness() }
 // Err returns the error that keeps the view from being current, or nil if none is known.
 func (c *Cache) Err() error { return c.feed.Err() }
 
-// View is the newest view, nil until the first listing.
+// View returns the latest view, or nil before the first listing. It does not block.
 func (c *Cache) View() *View {
 	v, _ := c.state()
 	return v
@@ -100,20 +102,22 @@ func (c *Cache) state() (*View, <-chan struct{}) {
 	return c.mu.view, c.mu.next
 }
 
-// askAfter is how long an awaited revision may take to arrive as a change; then the store is asked how far it is, more and
-// more seldom.
-const askAfter = 20 * time.Millisecond
+// progressDelay is how long await waits for an event before it starts to request progress, with
+// backoff.
+const progressDelay = 20 * time.Millisecond
 
-// Wait returns a view at revision rev or later, or ctx's error. With the revision that a write returned the view has the
-// write in it; with 0 it is the first there is, be it from [Config.File].
+// Wait blocks until there is a view at revision rev or later and returns it, or returns ctx's
+// error. Pass the revision of a write to read that write. With rev 0, any view qualifies, including
+// one from [Config.File].
 //
 // Wait waits through an outage, but fails at once with [sdk.ErrUnauthenticated],
-// [sdk.ErrPermissionDenied] or [sdk.ErrClosed]. The cache keeps trying, so a later call may succeed.
+// [sdk.ErrPermissionDenied] or [sdk.ErrClosed]. The cache keeps trying, so a later call may
+// succeed.
 func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 	var v *View
 	err := c.feed.await(ctx, func() (done bool, next <-chan struct{}) {
 		v, next = c.state()
-		return v != nil && v.rev >= rev && (rev == 0 || !v.remembered && !c.feed.replaced(v.identity)), next
+		return v != nil && v.rev >= rev && (rev == 0 || !v.fromFile && !c.feed.replaced(v.identity)), next
 	})
 	if err != nil {
 		return nil, err
@@ -124,7 +128,7 @@ func (c *Cache) Wait(ctx context.Context, rev int64) (*View, error) {
 // await waits until check reports done, the feed fails permanently, or ctx ends. check also returns
 // a channel that is closed when its result may have changed.
 func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan struct{})) error {
-	backoff := retry.Backoff{First: askAfter, Max: time.Second}
+	backoff := retry.Backoff{First: progressDelay, Max: time.Second}
 	timer := time.NewTimer(backoff.Next())
 	defer timer.Stop()
 	for {
@@ -149,9 +153,9 @@ func (f *Feed) await(ctx context.Context, check func() (done bool, next <-chan s
 	}
 }
 
-// Views yields the view as it is, as soon as there is one, and from then on the newest each time keys have changed; those
-// that came and went while the loop's body ran are passed over. It ends with ctx. It reports no
-// errors: call [Cache.Wait] first to learn of a wrong password or a missing grant.
+// Views yields the current view as soon as there is one, and then the latest view after each change
+// of the keys, until ctx ends. Views that are replaced while the loop body runs are skipped. It
+// reports no errors: call [Cache.Wait] first to detect a wrong password or a missing permission.
 func (c *Cache) Views(ctx context.Context) iter.Seq[*View] {
 	return func(yield func(*View) bool) {
 		var last *View
@@ -174,11 +178,11 @@ func (c *Cache) Views(ctx context.Context) iter.Seq[*View] {
 	}
 }
 
-// mirror is the Cache as its feed sees it.
+// mirror adapts a Cache to [Mirror].
 type mirror struct{ *Cache }
 
-func (m mirror) Begin(anew bool) {
-	if anew {
+func (m mirror) Begin(reset bool) {
+	if reset {
 		m.keys, m.changed = new(btree.Map[string, sdk.KV]), true
 	}
 }
@@ -192,11 +196,11 @@ func (m mirror) Apply(ev sdk.Event) {
 	}
 }
 
-func (m mirror) Commit(rev int64) { m.show(&View{rev: rev}) }
+func (m mirror) Commit(rev int64) { m.publish(&View{rev: rev}) }
 
-func (m mirror) Remember(rev int64, _ time.Time) { m.show(&View{rev: rev, remembered: true}) }
+func (m mirror) Remember(rev int64, _ time.Time) { m.publish(&View{rev: rev, fromFile: true}) }
 
-func (m mirror) show(v *View) {
+func (m mirror) publish(v *View) {
 	v.identity = m.identity
 	if m.changed {
 		v.keys, m.changed = m.keys.Copy(), false

@@ -1,4 +1,4 @@
-// Package cache keeps a prefix of the store in memory: read it as often as you like, without a request.
+// Package cache keeps a prefix of the store in memory, so that reads need no request.
 //
 //	c, err := cache.Open(ctx, cache.Config{Client: client, Prefix: "app/config/"})
 //	if err != nil {
@@ -8,41 +8,41 @@
 //	if _, err := c.Wait(ctx, 0); err != nil { // a wrong password, for example
 //		return err
 //	}
-//	for view := range c.Views(ctx) { // as it is, then each time it has changed
+//	for view := range c.Views(ctx) { // the current view, then one after each change
 //		limit, _ := view.Get("app/config/limit")
 //		…
 //	}
 //
 // # Types
 //
-//   - [Cache] holds the copy. [Cache.View] is it as it is now, [Cache.Wait] as of a revision at least: pass that of your own
-//     write to read it back. [Cache.Staleness] tells how old its news may be.
-//   - [View] is the prefix at one revision. It never changes, so what is read from it fits together.
+//   - [Cache] holds the keys. [Cache.View] returns the latest view, [Cache.Wait] waits for a
+//     revision, and [Cache.Staleness] reports how old the data may be.
+//   - [View] is an immutable, consistent snapshot of the prefix at one revision.
 //   - [Value] is one key decoded into a type, for configuration that is reloaded while the program
 //     runs. It keeps the last valid value.
-//   - [Feed] and [Mirror] are what a Cache is made of, for those who keep the same keys in another shape: the service
-//     catalog stands on them.
+//   - [Feed] and [Mirror] are the parts of a Cache. Use them to keep the keys in another data
+//     structure, as the service catalog does.
 //
 // # How it works
 //
-// The prefix is listed in pages at one revision, and watched from the next one on. A watch that breaks is resumed by the client; what is
-// known stays readable meanwhile, and Staleness grows. If the history that the watch needs has been compacted, or the store
-// has a new history after a restore or a new bootstrap, the prefix is listed anew. So it is when the
-// watch stops advancing although the store does.
+// The cache lists the prefix in pages at one revision and watches it from the next. While a broken
+// watch is being resumed, the data stays readable and Staleness grows. The cache lists the prefix
+// again if the watch's revision has been compacted, if the store has a new history after a restore
+// or bootstrap, or if the watch stalls while the store advances.
 //
-// # Without the store
+// # Starting without the store
 //
-// With [Config.File] the copy is on disk as well: written when keys have changed, every few seconds at most, and at the end. A program that
-// starts while the store is out of reach begins with it, and Staleness says how old that is. The first listing replaces all of it, whatever
-// its revision.
+// With [Config.File], the cache is also saved to disk: at most every few seconds when keys have
+// changed, and on Close. A program that starts while the store is unreachable uses the saved data,
+// and Staleness reports its age. The first listing replaces that data, regardless of its revision.
 //
 // # Invariants
 //
-// Views fall on revision boundaries: what one transaction wrote appears together. Their revision rises, except after the
-// store itself was restored or replaced: see [View.History]. A file is used as it was written, or not at all.
+// The writes of one transaction appear in a view together. The revision of views increases unless
+// the store is restored or replaced; see [View.History]. A damaged file is never used in part.
 //
 // # Concurrency
 //
-// One goroutine owns the copy, a second receives the watch, a third asks the store for a sign of life, a fourth writes the file; Close awaits them. All
-// methods may be called by any number of goroutines.
+// All methods are safe for concurrent use. Background goroutines apply changes, receive the watch,
+// ping the store and write the file. Close waits for them.
 package cache

@@ -20,28 +20,29 @@ const (
 	DefaultMaxAge       = 24 * time.Hour
 )
 
-// Config says what to keep. Client or Source is needed; everything else has a default.
+// Config configures a [Cache] or a [Feed]. Either Client or Source is required.
 type Config struct {
-	// Client reads the store. It is not closed by the copy.
+	// Client reads the store. The cache does not close it.
 	Client *sdk.Client
-	// Prefix is what the keys begin with; all keys if empty.
+	// Prefix selects the keys to cache. An empty prefix selects all keys.
 	Prefix string
-	// Source replaces Client and Prefix: a test's script, or another way to the store.
+	// Source, if set, supplies the keys in place of Client and Prefix, for example in a test.
 	Source Source
 	Logger *slog.Logger
-	// PingInterval is how often the store is asked for a sign of life.
+	// PingInterval is how often the feed checks that the store is reachable.
 	PingInterval time.Duration
 	// MinBackoff and MaxBackoff bound the jittered wait after a failed listing.
 	MinBackoff, MaxBackoff time.Duration
-	// File, if set, keeps the copy on disk, for its owner's eyes alone: who opens it again begins with that, and Staleness says how
-	// old it is, until the store has been listed. A file that is damaged or of something else is left aside. Its folder must exist, and
-	// no two copies may share a file.
+	// File, if set, is the path at which the cache is saved, readable only by its owner. A new
+	// cache serves the file's content until it has listed the store. A file that is damaged or
+	// belongs to another prefix is moved aside. The directory must exist, and caches must not share
+	// a file.
 	File string
-	// MaxAge is how old the copy on disk may be to begin with.
+	// MaxAge is the age beyond which File is ignored at startup.
 	MaxAge time.Duration
 }
 
-// ErrNoSource is returned without a Client or Source.
+// ErrNoSource reports that the configuration has neither a Client nor a Source.
 var ErrNoSource = errors.New("cache: no store; set Config.Client")
 
 func (cfg Config) withDefaults() (Config, error) {
@@ -69,20 +70,22 @@ func (cfg Config) withDefaults() (Config, error) {
 	return cfg, nil
 }
 
-// Mirror is what a feed keeps up to date. Its methods are called by one goroutine.
+// A Mirror is a data structure that a [Feed] keeps up to date. One goroutine calls its methods.
 type Mirror interface {
-	// Begin starts a change: of what there is or, if anew, of nothing, because everything is about to be listed. What was
-	// begun and not committed is void.
-	Begin(anew bool)
+	// Begin starts a change and discards any uncommitted one. If reset is true, a full listing
+	// follows, and the change starts from an empty state.
+	Begin(reset bool)
 	Apply(ev sdk.Event)
-	// Commit makes what was applied since Begin the state at revision rev. It must not block.
+	// Commit publishes the events applied since Begin as the state at revision rev. It must not
+	// block.
 	Commit(rev int64)
 }
 
-// Rememberer is what a Mirror may be besides, to tell what the store said earlier from what it says.
+// A Rememberer is a Mirror that distinguishes data loaded from Config.File from live data.
 type Rememberer interface {
-	// Remember takes the place of Commit for what Config.File had: it was so at that time. It is called before Follow returns. The first
-	// listing replaces it, and may be of another history in which the same revisions mean something else.
+	// Remember is called instead of Commit for the content of Config.File, which was current at the
+	// given time. It is called before Follow returns. The first listing replaces this state and may
+	// belong to another history, whose revisions are unrelated.
 	Remember(rev int64, at time.Time)
 }
 
@@ -94,9 +97,10 @@ type HistoryObserver interface {
 	ObserveHistory(id string, replaced bool)
 }
 
-// Optional is a Mirror that can do without its prefix.
+// Optional is a Mirror that can work without access to its prefix.
 type Optional interface {
-	// Refused says that the user may not read the prefix. The feed logs that once, and goes on trying.
+	// Refused is called when the user may not read the prefix. The feed logs that once and keeps
+	// retrying.
 	Refused()
 }
 
@@ -104,17 +108,17 @@ type Optional interface {
 type Feed struct {
 	cfg    Config
 	mirror Mirror
-	kept   *kept // nil without a file
+	file   *diskCache // nil without a file
 
 	binding  *binding.Binding // the client's; with Config.Source, one that never changes
-	observer HistoryObserver  // nil if the mirror is none
+	observer HistoryObserver  // nil if the mirror does not implement it
 	keys     *Cache           // the mirror or the file's keys; nil if neither is a Cache
 	identity binding.Identity // of the mirror's state; used by the goroutine that feeds it
 
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	resync chan struct{} // the pinger's wish for a full listing
-	ask    chan struct{} // the wish to know how far the watch is
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
+	resync   chan struct{} // requests a full listing
+	progress chan struct{} // requests the watch's progress
 
 	mu struct { // the feed and the pinger write, Staleness reads
 		sync.Mutex
@@ -122,7 +126,8 @@ type Feed struct {
 	}
 }
 
-// Follow starts feeding m. It doesn't wait for the store. ctx bounds nothing after it has returned; Close ends the feed.
+// Follow starts a feed that keeps m up to date. It does not block. It returns [ErrNoSource] if cfg
+// has no Client or Source. The feed runs until Close, regardless of ctx.
 func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -131,7 +136,7 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Feed{cfg: cfg, mirror: m, resync: make(chan struct{}, 1), ask: make(chan struct{}, 1)}
+	f := &Feed{cfg: cfg, mirror: m, resync: make(chan struct{}, 1), progress: make(chan struct{}, 1)}
 	f.binding = binding.New(binding.Config{})
 	if s, ok := cfg.Source.(clientSource); ok {
 		f.binding = binding.Of(s.client.Conn())
@@ -141,14 +146,14 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 		f.keys = own.Cache
 	}
 	f.mu.pingOK = true
-	f.mu.heard = time.Now()
+	f.mu.confirmed = time.Now()
 	if cfg.File != "" {
-		f.mirror = f.keep(m)
+		f.mirror = f.openFile(m)
 	}
 	ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	f.wg.Go(func() { f.run(ctx, m) })
 	f.wg.Go(func() { f.ping(ctx) })
-	if f.kept != nil {
+	if f.file != nil {
 		f.wg.Go(func() { f.save(ctx) })
 	}
 	return f, nil
@@ -158,8 +163,8 @@ func Follow(ctx context.Context, cfg Config, m Mirror) (*Feed, error) {
 func (f *Feed) Close() {
 	f.cancel()
 	f.wg.Wait()
-	if f.kept != nil {
-		f.kept.save(true)
+	if f.file != nil {
+		f.file.save(true)
 	}
 }
 
@@ -172,7 +177,7 @@ func (f *Feed) save(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			f.kept.save(false)
+			f.file.save(false)
 		}
 	}
 }
@@ -180,19 +185,20 @@ func (f *Feed) save(ctx context.Context) {
 // FileError returns why [Config.File] cannot be written, or that it was found damaged, with a
 // remedy. It returns nil if there is no such problem.
 func (f *Feed) FileError() error {
-	if f.kept == nil {
+	if f.file == nil {
 		return nil
 	}
-	return f.kept.problem()
+	return f.file.problem()
 }
 
-// Ask has the mirror told how far the store is, though nothing may have changed under the prefix.
-func (f *Feed) Ask() { wish(f.ask) }
+// Ask requests a progress notification, so that the mirror learns the store's revision even if no
+// key under the prefix has changed. It does not block.
+func (f *Feed) Ask() { signal(f.progress) }
 
-func wish(c chan struct{}) {
+func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
-	default: // it is wished for already
+	default: // a signal is already pending
 	}
 }
 
@@ -203,8 +209,8 @@ func (f *Feed) commit(rev int64) {
 	f.mirror.Commit(rev)
 }
 
-// identify tells the mirror which history the listing in progress belongs to.
-func (f *Feed) identify(id binding.Identity) {
+// setIdentity tells the mirror which history the listing in progress belongs to.
+func (f *Feed) setIdentity(id binding.Identity) {
 	if f.observer != nil {
 		f.observer.ObserveHistory(id.History.String(), id.Conflicts(f.identity))
 	}
@@ -235,23 +241,23 @@ func (f *Feed) run(ctx context.Context, m Mirror) {
 		if ctx.Err() != nil {
 			return
 		}
-		f.broke(err)
+		f.recordFailure(err)
 		switch {
 		case errors.Is(err, errResync):
-			continue // asked for by the pinger, at its pace
+			continue // the ping interval limits the rate
 		case errors.Is(err, errReplaced), errors.Is(err, sdk.ErrCompacted) && errors.Is(err, sdk.ErrOtherCluster):
 			log.Info("the store has a new history; listing it again", "prefix", f.cfg.Prefix)
 			backoff.Reset()
 		case optional != nil && errors.Is(err, sdk.ErrPermissionDenied):
 			if !refused {
-				log.Info("the user may not read this prefix; going on without it", "prefix", f.cfg.Prefix)
+				log.Info("the user may not read this prefix; continuing without it", "prefix", f.cfg.Prefix)
 				optional.Refused()
 			}
 			refused = true
 		case errors.Is(err, sdk.ErrCompacted):
-			log.Info("history that the copy needs was compacted; listing it anew", "prefix", f.cfg.Prefix, "error", err)
+			log.Info("the watch's revision was compacted; listing the prefix again", "prefix", f.cfg.Prefix, "error", err)
 		default:
-			log.Warn("feed of the copy broke; serving what is known", "prefix", f.cfg.Prefix, "error", err)
+			log.Warn("cannot update the cache; serving cached data", "prefix", f.cfg.Prefix, "error", err)
 		}
 		backoff.Wait(ctx)
 	}
@@ -280,7 +286,7 @@ func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.identify(epoch.Identity)
+	f.setIdentity(epoch.Identity)
 	f.mirror.Commit(rev)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -288,7 +294,7 @@ func (f *Feed) list(ctx context.Context) (*binding.Epoch, error) {
 	return epoch, nil
 }
 
-// item is what the watch yields.
+// item is one result of the watch.
 type item struct {
 	batch sdk.WatchBatch
 	err   error
@@ -302,9 +308,10 @@ func (f *Feed) follow(ctx context.Context, epoch *binding.Epoch) error {
 	from := f.rev() + 1
 	watching.Go(func() {
 		defer close(items)
-		for b, err := range f.cfg.Source.Watch(ctx, from, f.ask) {
+		for b, err := range f.cfg.Source.Watch(ctx, from, f.progress) {
 			if epoch.Replaced() != nil {
-				b, err = sdk.WatchBatch{}, errReplaced // the watch may have begun in the new history
+				// the watch may have begun in the new history
+				b, err = sdk.WatchBatch{}, errReplaced
 			}
 			select {
 			case items <- item{b, err}:
@@ -320,7 +327,7 @@ func (f *Feed) follow(ctx context.Context, epoch *binding.Epoch) error {
 	for {
 		select {
 		case it, ok := <-items:
-			if err := f.take(it, ok, items); err != nil {
+			if err := f.applyBurst(it, ok, items); err != nil {
 				return err
 			}
 		case <-f.resync:
@@ -331,13 +338,14 @@ func (f *Feed) follow(ctx context.Context, epoch *binding.Epoch) error {
 	}
 }
 
-// maxCoalesced bounds the batches committed together, so that a flood can't hold back the first change.
+// maxCoalesced bounds the batches committed together, so that a flood can't hold back the first
+// change.
 const maxCoalesced = 256
 
 var errWatchEnded = errors.New("watch ended without an error")
 
-// take applies an item and all that have arrived behind it: a burst costs the mirror one change.
-func (f *Feed) take(it item, ok bool, items <-chan item) error {
+// applyBurst applies an item and those queued behind it as one change of the mirror.
+func (f *Feed) applyBurst(it item, ok bool, items <-chan item) error {
 	old := f.rev()
 	rev := old
 	f.mirror.Begin(false)
@@ -361,7 +369,7 @@ func (f *Feed) take(it item, ok bool, items <-chan item) error {
 		break
 	}
 	if ok && it.err == nil || rev > old {
-		f.heardNow()
+		f.recordResponse()
 	}
 	if rev > old {
 		f.commit(rev)

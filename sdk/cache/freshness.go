@@ -28,7 +28,7 @@ type freshness struct {
 
 	feedOK, pingOK   bool
 	feedErr, pingErr error
-	heard            time.Time // when the mirror was last known to be current
+	confirmed        time.Time // when the mirror was last known to be current
 
 	// A ping at targetAt reported the revision target, which the watch has not reached. target is
 	// 0 if it has. behind is set once the watch is overdue.
@@ -43,8 +43,8 @@ func (s *freshness) ok() bool {
 
 // confirm records that the mirror was current at a time, unless something is wrong.
 func (s *freshness) confirm(at time.Time) {
-	if s.ok() && at.After(s.heard) {
-		s.heard = at
+	if s.ok() && at.After(s.confirmed) {
+		s.confirmed = at
 	}
 }
 
@@ -72,7 +72,7 @@ func (s *freshness) advance(rev int64) {
 func (f *Feed) Staleness() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	age := time.Since(f.mu.heard)
+	age := time.Since(f.mu.confirmed)
 	if f.mu.ok() && age <= max(3*f.cfg.PingInterval, minSilence) {
 		return 0
 	}
@@ -94,15 +94,15 @@ func (f *Feed) Err() error {
 	return nil
 }
 
-// lastHeard returns when the mirror was last known to be current.
-func (f *Feed) lastHeard() time.Time {
+// lastConfirmed returns when the mirror was last known to be current.
+func (f *Feed) lastConfirmed() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.heard
+	return f.mu.confirmed
 }
 
-// heardNow records a response of the watch. While the watch is catching up, that proves nothing.
-func (f *Feed) heardNow() {
+// recordResponse records a response of the watch. While the watch is catching up, that proves nothing.
+func (f *Feed) recordResponse() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.target == 0 {
@@ -110,8 +110,8 @@ func (f *Feed) heardNow() {
 	}
 }
 
-// broke records the end of a listing or a watch.
-func (f *Feed) broke(err error) {
+// recordFailure records the end of a listing or a watch.
+func (f *Feed) recordFailure(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.feedOK, f.mu.feedErr = false, err
@@ -143,20 +143,20 @@ func (f *Feed) ping(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		f.pinged(&before, start, rev, err)
+		f.recordPing(&before, start, rev, err)
 	}
 }
 
-// pinged records the result of a ping that began at start, when the state was before.
-func (f *Feed) pinged(before *freshness, start time.Time, rev int64, err error) {
+// recordPing records the result of a ping that began at start, when the state was before.
+func (f *Feed) recordPing(before *freshness, start time.Time, rev int64, err error) {
 	log := f.cfg.Logger
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := &f.mu.freshness
 	if s.pingOK && err != nil && s.feedErr == nil {
-		log.Warn("store is out of reach; serving what is known", "prefix", f.cfg.Prefix, "error", err)
+		log.Warn("store is unreachable; serving cached data", "prefix", f.cfg.Prefix, "error", err)
 	} else if !s.pingOK && err == nil {
-		log.Info("store is in reach again", "prefix", f.cfg.Prefix)
+		log.Info("store is reachable again", "prefix", f.cfg.Prefix)
 	}
 	s.pingOK, s.pingErr = err == nil, err
 	if err != nil || !s.feedOK || s.epoch != before.epoch || s.epoch.Replaced() != nil {
@@ -165,11 +165,12 @@ func (f *Feed) pinged(before *freshness, start time.Time, rev int64, err error) 
 	_, reportsProgress := f.cfg.Source.(clientSource)
 	switch {
 	case rev < before.rev && rev < s.rev:
-		// A linearizable read is older than an earlier one: the store was rolled back without a
-		// new history, and the watch would wait for revisions that are long in coming.
-		log.Warn("store went back in time; listing it anew", "prefix", f.cfg.Prefix, "had_revision", before.rev, "revision", rev)
+		// A linearizable read returned an older revision than an earlier one, so the store was
+		// rolled back without a new history. The watch would miss changes until the store reached
+		// its old revision.
+		log.Warn("the store's revision has decreased; listing the prefix again", "prefix", f.cfg.Prefix, "had_revision", before.rev, "revision", rev)
 		s.feedOK = false
-		wish(f.resync)
+		signal(f.resync)
 	case rev <= s.rev || !reportsProgress:
 		s.confirm(start)
 	case s.target == 0:
@@ -177,12 +178,12 @@ func (f *Feed) pinged(before *freshness, start time.Time, rev int64, err error) 
 		f.Ask()
 	case start.Sub(s.targetAt) >= stuckAfter && start.Sub(s.advanced) >= stuckAfter:
 		log.Warn("the watch has stalled behind the store; listing it again", "prefix", f.cfg.Prefix, "had_revision", s.rev, "revision", rev)
-		wish(f.resync)
+		signal(f.resync)
 	default:
 		s.behind = s.behind || start.Sub(s.targetAt) >= minLag
 		f.Ask()
 	}
 	if f.binding.Current().ID != s.epoch.ID {
-		wish(f.resync) // an upgrade has supplied the history ID, which the mirror needs
+		signal(f.resync) // an upgrade has supplied the history ID, which the mirror needs
 	}
 }

@@ -7,15 +7,16 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Source is what a feed needs of the store. Config.Client makes one; tests script their own.
+// A Source supplies a feed with keys and events. By default a feed reads from Config.Client.
 type Source interface {
-	// List calls fn for every key, in key order, all as of one revision, which it returns. After an error fn may have been
-	// called for a part.
+	// List calls fn for every key at one revision, in key order, and returns that revision. If it
+	// fails, fn may have been called for some of the keys.
 	List(ctx context.Context, fn func(sdk.KV)) (int64, error)
-	// Watch yields what happens from revision rev on, in order, resuming by itself after a loss of connection, and how far it
-	// is when ask yields. It ends with an error, sdk.ErrCompacted if the history from rev on is gone.
+	// Watch yields the events from revision rev on, in order, and a progress batch for each value
+	// received from ask. It must resume after a lost connection. It ends with an error, which is
+	// sdk.ErrCompacted if rev has been compacted.
 	Watch(ctx context.Context, rev int64, ask <-chan struct{}) iter.Seq2[sdk.WatchBatch, error]
-	// Revision asks a quorum for the store's present revision: a sign of life.
+	// Revision returns the store's current revision with a linearizable read.
 	Revision(ctx context.Context) (int64, error)
 }
 
@@ -34,12 +35,12 @@ func (s clientSource) options(opts ...sdk.Option) []sdk.Option {
 	return append(opts, sdk.WithPrefix())
 }
 
-// page is how many keys are asked for at once: small enough for any message limit, large enough that a hundred
-// thousand keys take fifty calls.
-const page = 2000
+// pageSize is the number of keys per request when listing. It keeps responses small and lists
+// 100,000 keys in 50 calls.
+const pageSize = 2000
 
 func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) {
-	r, err := s.client.Get(ctx, s.prefix, s.options(sdk.WithLimit(page))...)
+	r, err := s.client.Get(ctx, s.prefix, s.options(sdk.WithLimit(pageSize))...)
 	if err != nil {
 		return 0, err
 	}
@@ -52,7 +53,7 @@ func (s clientSource) List(ctx context.Context, fn func(sdk.KV)) (int64, error) 
 			return rev, nil
 		}
 		next := r.KVs[len(r.KVs)-1].Key + "\x00"
-		if r, err = s.client.Get(ctx, next, sdk.WithRange(sdk.PrefixEnd(s.prefix)), sdk.WithLimit(page), sdk.WithRev(rev)); err != nil {
+		if r, err = s.client.Get(ctx, next, sdk.WithRange(sdk.PrefixEnd(s.prefix)), sdk.WithLimit(pageSize), sdk.WithRev(rev)); err != nil {
 			return 0, err
 		}
 	}

@@ -103,7 +103,8 @@ func (v *Value[T]) Get() T { return v.state().value }
 // error that keeps the store from being read. It returns nil otherwise.
 func (v *Value[T]) Err() error { return errors.Join(v.state().err, v.feed.Err()) }
 
-// Staleness returns 0 while the store is followed, and otherwise the age of the last news from it.
+// Staleness returns 0 while the value is known to be current, and otherwise how long ago it last
+// was.
 func (v *Value[T]) Staleness() time.Duration { return v.feed.Staleness() }
 
 // Changes yields the current value, and then the newest one after each change of the key. If the
@@ -139,7 +140,7 @@ type valueMirror[T any] struct {
 	last    sdk.Event // the last one that was committed
 }
 
-func (m *valueMirror[T]) Begin(anew bool)    { m.listing, m.pending = anew, nil }
+func (m *valueMirror[T]) Begin(reset bool)    { m.listing, m.pending = reset, nil }
 func (m *valueMirror[T]) Apply(ev sdk.Event) { m.pending = append(m.pending, ev) }
 
 func (m *valueMirror[T]) Commit(int64) {

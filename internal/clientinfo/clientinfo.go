@@ -1,5 +1,5 @@
-// Package clientinfo gives code that combines the work of several calls what it must know about an SDK
-// client, without exporting that from the SDK. The conn of each function is the client's Conn.
+// Package clientinfo exposes internal properties of an SDK client to code that batches the work of
+// several calls. The conn argument of each function is the result of the client's Conn method.
 package clientinfo
 
 import (

@@ -8,11 +8,11 @@ import (
 
 var _ clientinfo.Conn = (*failover)(nil)
 
-// OneUser implements [sharing.Conn].
+// OneUser implements [clientinfo.Conn].
 func (f *failover) OneUser() bool {
 	_, fixed := f.cfg.Tokens.(fixedToken)
 	return fixed || f.cfg.Tokens == nil
 }
 
-// CallTimeout implements [sharing.Conn].
+// CallTimeout implements [clientinfo.Conn].
 func (f *failover) CallTimeout() time.Duration { return f.cfg.Timeout }

@@ -12,38 +12,39 @@ import (
 )
 
 var (
-	// ErrNotHeld: the barrier was held, or the party inside, and isn't any more.
+	// ErrNotHeld reports that a hold on the barrier, or a participant's key, has been lost.
 	ErrNotHeld = errors.New("barrier: not held any more")
 	// ErrReleased is the cause of a context after Release or Leave.
 	ErrReleased = errors.New("barrier: released")
 )
 
-var words = waitqueue.Words{Recipe: "barrier", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
+var errorSet = waitqueue.ErrorSet{Recipe: "barrier", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
 
-// What a barrier's key says. No key is as good as a lowered one.
+// Values of a barrier's key. A missing key means lowered.
 const (
 	raised  = "raised"
 	lowered = "lowered"
 )
 
-// Barrier is a barrier by name.
+// A Barrier is a named barrier that blocks [Barrier.Wait] while it is raised or held.
 type Barrier struct {
 	client *sdk.Client
 	name   string
-	prefix string // of those who hold it
+	prefix string // of the holders' keys
 }
 
-// New names a barrier; nothing is sent yet. A slash at the end of name makes no difference.
+// New returns the barrier with the given name. It sends no request. A trailing slash in name is
+// ignored.
 func New(c *sdk.Client, name string) *Barrier {
 	name = strings.TrimSuffix(name, "/")
 	return &Barrier{client: c, name: name, prefix: name + "/"}
 }
 
-// Raise puts the barrier up, until somebody lowers it. It may be up already.
+// Raise closes the barrier until Lower is called. Raising a raised barrier has no effect.
 func (b *Barrier) Raise(ctx context.Context) error { return b.set(ctx, raised) }
 
-// Lower undoes Raise, also if ctx has ended: it tries for a second at least, since nothing else would ever lower the barrier.
-// Those who Hold it still keep it up.
+// Lower undoes Raise. Because a raised barrier never expires, Lower tries for at least a second
+// even if ctx has ended. The barrier stays closed while any [Hold] exists.
 func (b *Barrier) Lower(ctx context.Context) error {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
@@ -54,7 +55,7 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 	for {
 		r, err := b.client.Get(ctx, b.name)
 		if err != nil {
-			return words.Describe(b.name, err)
+			return errorSet.Describe(b.name, err)
 		}
 		kv, ok := r.First()
 		if (ok && string(kv.Value) == raised) == (to == raised) {
@@ -65,26 +66,29 @@ func (b *Barrier) set(ctx context.Context, to string) error {
 			Then: []sdk.Op{sdk.OpPut(b.name, []byte(to))},
 		})
 		if err != nil {
-			return words.Describe(b.name, err)
+			return errorSet.Describe(b.name, err)
 		}
-		// After a lost response, the change may be this call's. Writing again could undo a later one.
+		// After a lost response, the change may be this call's. Writing again could undo a later
+		// one.
 		if t.Succeeded || doubt {
 			return nil
 		}
 	}
 }
 
-// Hold keeps the barrier up until Release, or until the session ends. Any number may hold it at once.
+// Hold closes the barrier until the hold is released or the session ends. It does not wait for
+// other holders; any number of holds may exist at once.
 func (b *Barrier) Hold(ctx context.Context, s *sdk.Session) (*Hold, error) {
-	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: s, Prefix: b.prefix, Wait: waitqueue.Anywhere})
-	h, err := words.Hold(p, err, b.name, 0)
+	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: s, Prefix: b.prefix, Wait: waitqueue.SkipWait})
+	h, err := errorSet.Hold(p, err, b.name, 0)
 	if err != nil {
 		return nil, err
 	}
 	return &Hold{h}, nil
 }
 
-// Wait returns nil once the barrier is open: neither raised nor held, at one revision. Else it tells why it can't wait.
+// Wait blocks until the barrier is neither raised nor held at one revision. It waits through
+// outages, and returns an error if ctx ends or the failure is permanent.
 func (b *Barrier) Wait(ctx context.Context) error {
 	for {
 		r, _, err := outcome.WaitTxn(ctx, b.client, sdk.Txn{Then: []sdk.Op{
@@ -92,13 +96,13 @@ func (b *Barrier) Wait(ctx context.Context) error {
 			sdk.OpGet(b.prefix, sdk.WithPrefix(), sdk.WithLimit(1)),
 		}})
 		if err != nil {
-			return words.Describe(b.name, err)
+			return errorSet.Describe(b.name, err)
 		}
 		state, _ := r.Results[0].Get.First()
 		holder, held := r.Results[1].Get.First()
 		switch {
 		case string(state.Value) == raised:
-			err = waitqueue.Until(ctx, b.client, b.name, r.Header.Revision, nil)
+			err = waitqueue.AwaitEvent(ctx, b.client, b.name, r.Header.Revision, nil)
 		case held:
 			if err = waitqueue.CheckLeased(holder); err == nil {
 				err = waitqueue.AwaitRelease(ctx, b.client, holder, r.Header.Revision)
@@ -107,33 +111,34 @@ func (b *Barrier) Wait(ctx context.Context) error {
 			return nil
 		}
 		if err != nil {
-			return words.Describe(b.name, err)
+			return errorSet.Describe(b.name, err)
 		}
 	}
 }
 
-// Hold keeps a barrier up.
+// A Hold keeps a barrier closed.
 type Hold struct{ held *waitqueue.Held }
 
-// Context ends when the barrier may no longer be up: at the session's local deadline (cause sdk.ErrSessionLost), or with
-// Release (cause ErrReleased).
-//
-// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
-// ends it too, but may go unnoticed until the key changes.
+// Context returns a context that ends when the hold can no longer be relied on. Its cause is
+// sdk.ErrSessionLost at the session's deadline, which precedes the expiry of the lease, ErrReleased
+// after Release, or ErrNotHeld if the key is deleted. Losing permission to read the key also ends
+// it, but possibly only when the key next changes.
 func (h *Hold) Context() context.Context { return h.held.Context() }
 
-// Token is greater than that of everybody who began to hold the barrier earlier.
+// Token returns a fencing token that is greater than those of all earlier holds.
 func (h *Hold) Token() sdk.Token { return h.held.Token() }
 
-// Key is the own key in the store.
+// Key returns the key that represents the hold.
 func (h *Hold) Key() string { return h.held.Key() }
 
-// Guard gives the compares to put into a transaction's If, so that it does nothing once the barrier isn't held any more.
+// Guard returns comparisons for [sdk.Txn.If] that fail once the hold ends.
 func (h *Hold) Guard() []sdk.Cmp { return h.held.Guard() }
 
-// Verify asks the quorum whether the barrier is still held: nil, ErrNotHeld, sdk.ErrSessionLost, or why it can't tell.
+// Verify checks with a linearizable read that the hold still exists. It returns nil if so,
+// ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (h *Hold) Verify(ctx context.Context) error { return h.held.Verify(ctx) }
 
-// Release lets go of the barrier, also if ctx has ended: what can't be done in time goes on in the background until the session
-// ends. Calling it again is harmless, and tells what came of it.
+// Release ends the hold. It waits for the key to be deleted until ctx ends, or for 5 s if ctx has
+// no deadline, and allows a second even if ctx has already ended. An unfinished deletion continues
+// in the background until the session ends. Release may be called again to get the result.
 func (h *Hold) Release(ctx context.Context) error { return h.held.Leave(ctx) }

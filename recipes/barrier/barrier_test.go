@@ -138,7 +138,7 @@ func rounds(t *testing.T, c *sdk.Client) {
 		})
 	}
 	wg.Wait()
-	recipetest.Standing(t, c, "rounds", 0)
+	recipetest.AwaitKeys(t, c, "rounds", 0)
 }
 
 // entered is what came of Enter.
@@ -161,13 +161,13 @@ func replaced(t *testing.T, c *sdk.Client) {
 	first := enter(t.Context(), d)
 	ctx, cancel := context.WithCancel(t.Context())
 	impatient := enter(ctx, d)
-	recipetest.Standing(t, c, "replaced", 2)
+	recipetest.AwaitKeys(t, c, "replaced", 2)
 	cancel()
 	if e := <-impatient; !errors.Is(e.err, context.Canceled) {
 		t.Errorf("got %v; want context.Canceled", e.err)
 	}
 	second := enter(t.Context(), d)
-	recipetest.Standing(t, c, "replaced", 2)
+	recipetest.AwaitKeys(t, c, "replaced", 2)
 	select {
 	case e := <-first:
 		t.Errorf("two were enough for three: %v", e.err)
@@ -206,7 +206,7 @@ func breaks(t *testing.T, c *sdk.Client) {
 	if err := <-leaving; !errors.Is(err, barrier.ErrBroken) {
 		t.Errorf("got %v; want ErrBroken", err)
 	}
-	recipetest.Standing(t, c, "breaks", 0)
+	recipetest.AwaitKeys(t, c, "breaks", 0)
 }
 
 func overtaken(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
@@ -243,7 +243,7 @@ func overtaken(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		})
 	}
 	wg.Wait()
-	cut.Mend()
+	cut.Restore()
 	if err := <-leaving; !errors.Is(err, barrier.ErrNotHeld) {
 		t.Errorf("got %v; want ErrNotHeld", err)
 	}
@@ -253,7 +253,7 @@ func size(t *testing.T, c *sdk.Client) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := recipetest.Session(t, c)
 	first := enter(ctx, barrier.NewDouble(s, "size", 3))
-	recipetest.Standing(t, c, "size", 1)
+	recipetest.AwaitKeys(t, c, "size", 1)
 	for _, n := range []int{0, 1, 4} {
 		if _, err := barrier.NewDouble(s, "size", n).Enter(t.Context()); !errors.Is(err, barrier.ErrSize) {
 			t.Errorf("%d: got %v; want ErrSize", n, err)

@@ -1,45 +1,50 @@
-// Package barrier keeps processes waiting until something is ready, or until all of them are.
+// Package barrier blocks processes until a condition is met or until all of them have arrived.
 //
-// A [Barrier] is up or open:
+// A [Barrier] is either closed or open:
 //
 //	b := barrier.New(client, "migration")
-//	err := b.Raise(ctx) // from now on Wait waits
+//	err := b.Raise(ctx) // Wait now blocks
 //	…
-//	err = b.Lower(ctx)  // everybody goes on
+//	err = b.Lower(ctx)  // all waiters continue
 //
-// A [Double] barrier has n processes begin together and end together:
+// A [Double] barrier makes n processes start together and finish together:
 //
 //	in, err := barrier.NewDouble(session, "rehearsal", 3).Enter(ctx) // waits for three
 //	if err != nil {
 //		return err
 //	}
-//	// work; the others do, too
-//	err = in.Leave(ctx) // waits until all three are done; ErrBroken: one of them was lost
+//	// do the work
+//	err = in.Leave(ctx) // waits for all three; ErrBroken if one was lost
 //
 // # How it works
 //
-// Barrier: the key NAME says "raised" or "lowered", so a shell can do it too; each change is tied to the last one, so a late
-// copy of a request changes nothing. [Barrier.Hold] keeps it up with a key NAME/LEASE-NONCE that goes with its session. It is
-// open once, at one revision, the key isn't raised and nobody holds.
+// A Barrier stores "raised" or "lowered" in the key NAME, which a shell script can also write. Each
+// change is conditional on the previous one, so a delayed request has no effect. [Barrier.Hold]
+// adds a key NAME/LEASE-NONCE on the session's lease. The barrier is open when, at one revision, it
+// is not raised and has no such key.
 //
-// Double: each participant puts a key NAME/LEASE-NONCE. Any participant that sees n such keys at one revision writes the last
-// admitted create revision into the key NAME, and later that all are ready to leave. No step depends on one participant staying
-// alive. A latecomer waits for the next round, which begins when this one is empty.
+// In a Double, each participant puts a key NAME/LEASE-NONCE. Any participant that sees n such keys
+// at one revision writes the last admitted create revision into the key NAME, and later records
+// that all are ready to leave. No step depends on one participant staying alive. A late participant
+// waits for the next round, which begins when the current one is empty.
 //
 // A user needs permission for the prefix NAME/ and for the key NAME, which holds the state.
 //
-// # What it promises
+// # Guarantees
 //
-// Wait and Enter return nil only for what was seen in the store: never because a watch broke, a member was lost or time ran out.
-// A double barrier opens only if n stood before it at once.
+// Wait and Enter succeed only after they have seen the required state in the store, never because
+// of a broken watch, a lost member or a timeout. A double barrier opens only if n participants were
+// waiting at the same time.
 //
-// # When something fails
+// # Failures
 //
-// A participant that dies before a double barrier opens stops counting after 5 s, and the others wait for a
-// replacement. A participant that dies inside, or gives up just as the barrier opens, breaks the round: the others get
-// [ErrBroken] when they leave. A raised barrier survives any death. A held barrier opens when the holder's lease ends.
+// A participant that dies before a double barrier opens stops counting after 5 s, and the others
+// wait for a replacement. A participant that dies inside, or gives up just as the barrier opens,
+// breaks the round: the others get [ErrBroken] when they leave. A raised barrier stays raised if
+// its owner dies. A held barrier opens when the holder's lease ends.
 //
 // # Concurrency
 //
-// All types may be used by any number of goroutines; each Hold and Enter counts for itself, also on one session.
+// All types are safe for concurrent use. Each call of Hold or Enter counts separately, even on one
+// session.
 package barrier

@@ -15,67 +15,69 @@ import (
 )
 
 var (
-	// ErrBroken: one of those who were inside was lost before all had come to leave.
+	// ErrBroken reports that a participant was lost before all participants had called Leave.
 	ErrBroken = errors.New("barrier: a participant was lost")
-	// ErrSize: others who wait expect another number of participants.
+	// ErrSize reports that the number of participants is below 1 or differs from that of other
+	// waiters.
 	ErrSize = errors.New("barrier: others wait for another number")
 )
 
-// Double is a double barrier by name.
+// A Double is a named barrier that its participants enter together and leave together.
 type Double struct {
 	session *sdk.Session
-	name    string // the key of the party's state
+	name    string // the key of the round's state
 	prefix  string // of the participants' keys
 	n       int
 }
 
-// NewDouble names a barrier for n participants; nothing is sent yet. A slash at the end of name makes no difference.
+// NewDouble returns the double barrier with the given name for n participants. It sends no request.
+// A trailing slash in name is ignored.
 func NewDouble(s *sdk.Session, name string, n int) *Double {
 	name = strings.TrimSuffix(name, "/")
 	return &Double{session: s, name: name, prefix: name + "/", n: n}
 }
 
-// The states of a party. Each begins with the one before it, so the key NAME holds the state and the create revision of
-// the party's last participant: who has a greater one belongs to the next party.
+// The states of a round. The key NAME holds the state and the create revision of the round's last
+// participant. Keys with a greater create revision belong to the next round.
 //
-//	open 17     all who stand with a create revision of at most 17 are inside
-//	done 17     all of them came to leave
-//	broken 17   one was lost before that
+//	open 17     all participants with a create revision up to 17 are inside
+//	done 17     all of them have called Leave
+//	broken 17   one of them was lost first
 const (
 	open   = "open"
 	done   = "done"
 	broken = "broken"
 )
 
-// party is what the store says at a revision.
-type party struct {
+// round is the barrier's state at one revision.
+type round struct {
 	state string
-	last  int64 // create revision of the last one inside
+	last  int64 // create revision of the last participant inside
 	mod   int64 // of the key NAME
 	rev   int64
-	all   []sdk.KV // who stands, in order of arrival
+	all   []sdk.KV // the participants' keys, in order of arrival
 }
 
-func (d *Double) look(ctx context.Context) (party, error) {
+func (d *Double) readRound(ctx context.Context) (round, error) {
 	r, _, err := outcome.WaitTxn(ctx, d.session.Client(), sdk.Txn{Then: []sdk.Op{
 		sdk.OpGet(d.name),
 		sdk.OpGet(d.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending)),
 	}})
 	if err != nil {
-		return party{}, err
+		return round{}, err
 	}
-	p := party{rev: r.Header.Revision, all: r.Results[1].Get.KVs}
+	p := round{rev: r.Header.Revision, all: r.Results[1].Get.KVs}
 	if kv, ok := r.Results[0].Get.First(); ok {
 		p.mod = kv.ModRevision
 		if _, err := fmt.Sscanf(string(kv.Value), "%s %d", &p.state, &p.last); err != nil {
-			return party{}, fmt.Errorf("key %q holds %q, which is no state of a double barrier; delete it", kv.Key, kv.Value)
+			return round{}, fmt.Errorf("key %q holds %q, which is not the state of a double barrier; delete it", kv.Key, kv.Value)
 		}
 	}
 	return p, nil
 }
 
-// become writes the party's next state, unless somebody else has written one.
-func (d *Double) become(ctx context.Context, p party, state string, last int64) error {
+// setState writes the next state of the round, unless the state has changed since p was read.
+func (d *Double) setState(ctx context.Context, p round, state string, last int64) error {
 	_, _, err := outcome.WaitTxn(ctx, d.session.Client(), sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(d.name, "=", p.mod)},
 		Then: []sdk.Op{sdk.OpPut(d.name, fmt.Appendf(nil, "%s %d", state, last))},
@@ -83,31 +85,33 @@ func (d *Double) become(ctx context.Context, p party, state string, last int64) 
 	return err
 }
 
-// Enter waits until n participants stand before the barrier, and nobody is inside any more of those who went in earlier.
-// When ctx or the session ends first, it gives its place up and returns the reason.
+// Enter blocks until n participants are waiting and the previous round has left. If ctx or the
+// session ends first, it withdraws and returns the cause. It returns [ErrSize] if other waiters
+// expect a different n.
 func (d *Double) Enter(ctx context.Context) (*Inside, error) {
 	if d.n < 1 {
-		return nil, fmt.Errorf("%w: %s: %d; it takes at least one", ErrSize, d.name, d.n)
+		return nil, fmt.Errorf("%w: %s: %d; at least one participant is required", ErrSize, d.name, d.n)
 	}
 	var last int64
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{
 		Session: d.session, Prefix: d.prefix, Value: []byte(strconv.Itoa(d.n)), Park: true,
-		Wait: func(ctx context.Context, own *waitqueue.Place) (err error) {
+		Wait: func(ctx context.Context, own *waitqueue.Waiter) (err error) {
 			last, err = d.wait(ctx, own)
 			return err
 		},
 	})
-	h, err := words.Hold(p, err, d.name, 0)
+	h, err := errorSet.Hold(p, err, d.name, 0)
 	if err != nil {
 		return nil, err
 	}
-	return &Inside{held: h, of: d, last: last}, nil
+	return &Inside{held: h, barrier: d, last: last}, nil
 }
 
-// wait returns once the place is inside, and who is the last one there.
-func (d *Double) wait(ctx context.Context, own *waitqueue.Place) (last int64, err error) {
+// wait blocks until own is admitted, and returns the create revision of the round's last
+// participant.
+func (d *Double) wait(ctx context.Context, own *waitqueue.Waiter) (last int64, err error) {
 	for {
-		p, err := d.look(ctx)
+		p, err := d.readRound(ctx)
 		switch {
 		case err != nil:
 			return 0, err
@@ -116,10 +120,10 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Place) (last int64, er
 		case own.Rev <= p.last && p.state == open:
 			return p.last, nil
 		case own.Rev <= p.last:
-			return 0, ErrBroken // it was opened and is over, without this one
+			return 0, ErrBroken // the round ended without this participant
 		}
 		arrived := p.all[slices.IndexFunc(p.all, func(kv sdk.KV) bool { return kv.CreateRevision > p.last }):]
-		// Only the previous party and the next one can keep the barrier closed.
+		// Only the previous round and the next one can keep the barrier closed.
 		for _, kv := range p.all[:len(p.all)-max(len(arrived)-d.n, 0)] {
 			if err := waitqueue.CheckLeased(kv); err != nil {
 				return 0, err
@@ -132,7 +136,7 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Place) (last int64, er
 			err = d.admit(ctx, p, arrived[:d.n])
 		} else {
 			err = own.Block(ctx, func(ctx context.Context) error {
-				return waitqueue.UntilNamed(ctx, d.session.Client(), d.name, p.rev, d.opener(p, own))
+				return waitqueue.AwaitNamedEvent(ctx, d.session.Client(), d.name, p.rev, d.wakeFilter(p, own))
 			})
 		}
 		if err != nil {
@@ -143,7 +147,7 @@ func (d *Double) wait(ctx context.Context, own *waitqueue.Place) (last int64, er
 
 // admit opens the barrier for the participants. If it finds a parked key whose session has ended,
 // it deletes that key instead.
-func (d *Double) admit(ctx context.Context, p party, participants []sdk.KV) error {
+func (d *Double) admit(ctx context.Context, p round, participants []sdk.KV) error {
 	c := d.session.Client()
 	for _, kv := range participants {
 		lease := waitqueue.SessionLease(kv)
@@ -159,16 +163,16 @@ func (d *Double) admit(ctx context.Context, p party, participants []sdk.KV) erro
 			return err
 		}
 	}
-	return d.become(ctx, p, open, participants[len(participants)-1].CreateRevision)
+	return d.setState(ctx, p, open, participants[len(participants)-1].CreateRevision)
 }
 
-// opener follows who comes and goes, and tells when there is something to do for own: the state has changed, or
-// the barrier is to be opened and it is the first in line. Others would only do the same beside it; and who comes
-// last looks by itself.
-func (d *Double) opener(p party, own *waitqueue.Place) func(sdk.Event) bool {
-	standing := make(map[string]int64, len(p.all))
+// wakeFilter returns an event filter that tracks arrivals and departures. It fires when the state
+// changes, when own is deleted, or when own is first and enough participants are waiting. Other
+// waiters stay asleep to avoid duplicate work; the last to arrive checks the state itself.
+func (d *Double) wakeFilter(p round, own *waitqueue.Waiter) func(sdk.Event) bool {
+	waiting := make(map[string]int64, len(p.all))
 	for _, kv := range p.all {
-		standing[kv.Key] = kv.CreateRevision
+		waiting[kv.Key] = kv.CreateRevision
 	}
 	return func(e sdk.Event) bool {
 		switch {
@@ -177,58 +181,59 @@ func (d *Double) opener(p party, own *waitqueue.Place) func(sdk.Event) bool {
 		case !strings.HasPrefix(e.KV.Key, d.prefix):
 			return false
 		case e.Type == sdk.Delete:
-			delete(standing, e.KV.Key)
+			delete(waiting, e.KV.Key)
 		default:
-			standing[e.KV.Key] = e.KV.CreateRevision
+			waiting[e.KV.Key] = e.KV.CreateRevision
 		}
-		if standing[own.Key] == 0 {
-			return true // somebody deleted it
+		if waiting[own.Key] == 0 {
+			return true // own was deleted
 		}
-		for _, rev := range standing {
+		for _, rev := range waiting {
 			if rev < own.Rev {
 				return false
 			}
 		}
-		return len(standing) >= d.n
+		return len(waiting) >= d.n
 	}
 }
 
-// Inside is one participant between Enter and Leave.
+// Inside represents a participant between Enter and Leave.
 type Inside struct {
-	held *waitqueue.Held
-	of   *Double
-	last int64 // create revision of the party's last participant
+	held    *waitqueue.Held
+	barrier *Double
+	last    int64 // create revision of the round's last participant
 
-	leaving outcome.Duty
+	leaving outcome.Finalizer
 }
 
-// Context ends when the others may take this participant for lost: at the session's local deadline (cause
-// sdk.ErrSessionLost); or when it has left (cause ErrReleased).
-//
-// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
-// ends it too, but may go unnoticed until the key changes.
+// Context returns a context that ends when the participant may count as lost. Its cause is
+// sdk.ErrSessionLost at the session's deadline, which precedes the expiry of the lease, ErrReleased
+// after Leave, or ErrNotHeld if the key is deleted. Losing permission to read the key also ends it,
+// but possibly only when the key next changes.
 func (i *Inside) Context() context.Context { return i.held.Context() }
 
-// Token is greater than that of everybody in earlier parties.
+// Token returns a fencing token that is greater than all tokens of earlier rounds.
 func (i *Inside) Token() sdk.Token { return i.held.Token() }
 
-// Key is the own key in the store.
+// Key returns the participant's key.
 func (i *Inside) Key() string { return i.held.Key() }
 
-// Guard gives the compares to put into a transaction's If, so that it does nothing once this participant has left.
+// Guard returns comparisons for [sdk.Txn.If] that fail once the participant has left.
 func (i *Inside) Guard() []sdk.Cmp { return i.held.Guard() }
 
-// Verify asks the quorum whether this participant still counts: nil, ErrNotHeld, sdk.ErrSessionLost, or why it can't tell.
+// Verify checks with a linearizable read that the participant is still inside. It returns nil if
+// so, ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (i *Inside) Verify(ctx context.Context) error { return i.held.Verify(ctx) }
 
-// Leave says that this participant is done, and waits for the others. It returns ErrBroken if one of them was lost. If ctx
-// ends first it may be called again to learn that; the others don't wait for it.
+// Leave marks this participant as done and blocks until all others are. It returns [ErrBroken] if a
+// participant was lost. If ctx ends first, the others are not held up, and Leave may be called
+// again to get the result.
 func (i *Inside) Leave(ctx context.Context) error {
-	return i.leaving.Do(ctx, i.of.session.Done(), i.leave)
+	return i.leaving.Do(ctx, i.barrier.session.Done(), i.leave)
 }
 
 func (i *Inside) leave(ctx context.Context) error {
-	d := i.of
+	d := i.barrier
 	if errors.Is(context.Cause(i.Context()), ErrReleased) {
 		return i.held.Leave(ctx)
 	}
@@ -238,34 +243,35 @@ func (i *Inside) leave(ctx context.Context) error {
 	waiting, cancel := waitqueue.Join(ctx, d.session)
 	defer cancel()
 	for {
-		p, err := d.look(waiting)
+		p, err := d.readRound(waiting)
 		if err != nil {
-			return cmp.Or(i.held.Over(), words.Describe(d.name, err))
+			return cmp.Or(i.held.Err(), errorSet.Describe(d.name, err))
 		}
 		inside := slices.DeleteFunc(p.all, func(kv sdk.KV) bool { return kv.CreateRevision > p.last })
 		switch {
 		case p.last != i.last:
-			// The next party is inside already, so this participant was lost. How its own party ended nobody can say.
-			return errors.Join(words.Describe(d.name, waitqueue.ErrGone), i.held.Leave(ctx))
+			// The next round has begun, so this participant was lost. The outcome of its own round
+			// is unknown.
+			return errors.Join(errorSet.Describe(d.name, waitqueue.ErrGone), i.held.Leave(ctx))
 		case p.state == done:
 			return i.held.Leave(ctx)
 		case p.state == broken:
 			return errors.Join(fmt.Errorf("%w: %s", ErrBroken, d.name), i.held.Leave(ctx))
 		case len(inside) < d.n:
-			err = d.become(waiting, p, broken, p.last)
+			err = d.setState(waiting, p, broken, p.last)
 		case !slices.ContainsFunc(inside, func(kv sdk.KV) bool { return !strings.HasSuffix(string(kv.Value), done) }):
-			err = d.become(waiting, p, done, p.last)
+			err = d.setState(waiting, p, done, p.last)
 		default:
-			// Who comes last to leave finds that all have, and says so in NAME.
-			err = waitqueue.UntilNamed(waiting, d.session.Client(), d.name, p.rev, d.ends)
+			// The last participant to call Leave records the end of the round in NAME.
+			err = waitqueue.AwaitNamedEvent(waiting, d.session.Client(), d.name, p.rev, d.mayEndRound)
 		}
 		if err != nil {
-			return cmp.Or(i.held.Over(), words.Describe(d.name, err))
+			return cmp.Or(i.held.Err(), errorSet.Describe(d.name, err))
 		}
 	}
 }
 
-// ends tells what can end the waiting for the others.
-func (d *Double) ends(e sdk.Event) bool {
+// mayEndRound reports whether e can end the wait in Leave.
+func (d *Double) mayEndRound(e sdk.Event) bool {
 	return e.KV.Key == d.name || e.Type == sdk.Delete && strings.HasPrefix(e.KV.Key, d.prefix)
 }

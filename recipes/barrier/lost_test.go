@@ -14,7 +14,7 @@ func TestARaiseWithALostResponseDoesNotUndoALaterLower(t *testing.T) {
 		m := membertest.Open(t)
 		other := m.Client(t)
 		c, wire := recipetest.Wired(t, m.Dial)
-		wire.At("put b", recipetest.After(recipetest.LoseAnswer, func() {
+		wire.At("put b", recipetest.After(recipetest.LoseResponse, func() {
 			if err := barrier.New(other, "b").Lower(t.Context()); err != nil {
 				t.Error(err)
 			}

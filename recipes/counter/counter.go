@@ -13,22 +13,23 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ErrOverflow: the sum doesn't fit into 64 bits.
+// ErrOverflow reports that the sum does not fit in an int64.
 var ErrOverflow = errors.New("counter: the sum would overflow")
 
-// Counter is a number by name.
+// A Counter is a named integer in the store. It is safe for concurrent use.
 type Counter struct {
 	session *sdk.Session
 	name    string
-	note    string        // the key of what this Counter did last
-	turn    chan struct{} // held while adding, and guards the rest
+	note    string        // the key that records this Counter's last addition
+	turn    chan struct{} // held during Add; guards the fields below
 
 	additions uint64
 	value     int64 // the sum as last seen
-	mod       int64 // and the revision of its last change
+	mod       int64 // the mod revision of value
 }
 
-// New names a counter, which is 0 until something is added; nothing is sent yet. A slash at the end of name makes no difference.
+// New returns the counter with the given name, whose initial value is 0. It sends no request. A
+// trailing slash in name is ignored.
 func New(s *sdk.Session, name string) *Counter {
 	name = strings.TrimSuffix(name, "/")
 	id := identity{s, name}
@@ -48,39 +49,41 @@ type identity struct {
 	name    string
 }
 
-// Get asks the quorum for the sum.
+// Get returns the counter's value with a linearizable read.
 func (c *Counter) Get(ctx context.Context) (int64, error) {
 	r, err := c.session.Client().Get(ctx, c.name)
 	if err != nil {
-		return 0, c.failed(err)
+		return 0, c.wrapError(err)
 	}
 	kv, _ := r.First()
-	n, err := c.number(kv)
+	n, err := c.parseValue(kv)
 	if err != nil {
-		return 0, c.failed(err)
+		return 0, c.wrapError(err)
 	}
 	return n, nil
 }
 
-// Add adds delta, which may be negative, and returns the sum with it.
+// Add adds delta, which may be negative, and returns the new value. It waits through outages until
+// ctx or the session ends. After sdk.ErrUnknownOutcome the addition may have been applied. After
+// any other error, such as [ErrOverflow], it was not.
 func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	select {
 	case c.turn <- struct{}{}:
 		defer func() { <-c.turn }()
 	case <-ctx.Done():
-		return 0, c.failed(context.Cause(ctx))
+		return 0, c.wrapError(context.Cause(ctx))
 	}
 	c.additions++
 	ctx, cancel := waitqueue.Join(ctx, c.session)
 	defer cancel()
-	maybe := false                       // added, by a try of an earlier round
-	for fresh := false; ; fresh = true { // what is known of the number is of this call
+	maybe := false                       // an earlier attempt may have been applied
+	for fresh := false; ; fresh = true { // fresh: c.value was read by this call
 		sum := c.value + delta
 		if delta != 0 && (delta > 0) != (sum > c.value) {
 			if fresh {
-				return 0, c.failed(ErrOverflow)
+				return 0, c.wrapError(ErrOverflow)
 			}
-			sum = c.value // changes nothing, and the next round knows
+			sum = c.value // force a failed comparison, which reads the value
 			c.mod = -1
 		}
 		r, doubt, err := outcome.WaitTxn(ctx, c.session.Client(), sdk.Txn{
@@ -96,17 +99,18 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 			if maybe && !errors.Is(err, sdk.ErrUnknownOutcome) {
 				err = fmt.Errorf("%w: %w", sdk.ErrUnknownOutcome, err)
 			}
-			return 0, c.failed(err)
+			return 0, c.wrapError(err)
 		}
 		if r.Succeeded {
 			c.value, c.mod = sum, r.Header.Revision
 			return sum, nil
 		}
-		if err := c.learn(r); err != nil {
-			return 0, c.failed(err)
+		if err := c.recordValue(r); err != nil {
+			return 0, c.wrapError(err)
 		}
-		// If it wasn't this call that changed the number, no late copy of its try is executed any more. Without a note it may
-		// have been: that goes with the lease.
+		// The value has changed, so no delayed copy of the attempt can be executed. The note shows
+		// whether the attempt made that change. A missing note proves nothing, because it expires
+		// with the lease.
 		note, noted := r.Results[1].Get.First()
 		if which, sum, _ := strings.Cut(string(note.Value), " "); doubt && which == strconv.FormatUint(c.additions, 10) {
 			return strconv.ParseInt(sum, 10, 64)
@@ -115,25 +119,25 @@ func (c *Counter) Add(ctx context.Context, delta int64) (int64, error) {
 	}
 }
 
-// learn takes in what the sum is now.
-func (c *Counter) learn(r sdk.TxnResult) (err error) {
+// recordValue stores the value that a failed transaction read.
+func (c *Counter) recordValue(r sdk.TxnResult) (err error) {
 	kv, _ := r.Results[0].Get.First()
 	c.mod = kv.ModRevision
-	c.value, err = c.number(kv)
+	c.value, err = c.parseValue(kv)
 	return err
 }
 
-func (c *Counter) number(kv sdk.KV) (int64, error) {
+func (c *Counter) parseValue(kv sdk.KV) (int64, error) {
 	if kv.ModRevision == 0 {
 		return 0, nil
 	}
 	n, err := strconv.ParseInt(string(kv.Value), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("the key holds %q, which is no number; put one", kv.Value)
+		return 0, fmt.Errorf("the key holds %q, which is not a number; set it to an integer", kv.Value)
 	}
 	return n, nil
 }
 
-func (c *Counter) failed(err error) error {
-	return waitqueue.Words{Recipe: "counter", UsesName: true}.Describe(c.name, err)
+func (c *Counter) wrapError(err error) error {
+	return waitqueue.ErrorSet{Recipe: "counter", UsesName: true}.Describe(c.name, err)
 }

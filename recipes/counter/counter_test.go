@@ -121,7 +121,7 @@ func inDoubt(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	faulty, cut := recipetest.Cuttable(cluster)
 	s := recipetest.Session(t, faulty, sdk.WithTTL(time.Hour))
 	n := counter.New(s, "in doubt")
-	cut.AtAnswer()
+	cut.AtResponse()
 	added := make(chan error)
 	go func() {
 		_, err := n.Add(t.Context(), 1)
@@ -131,7 +131,7 @@ func inDoubt(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {
 		t.Fatal(err)
 	}
-	cut.Mend()
+	cut.Restore()
 	if err := <-added; !errors.Is(err, sdk.ErrUnknownOutcome) {
 		t.Errorf("got %v; want ErrUnknownOutcome", err)
 	}

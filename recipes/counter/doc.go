@@ -1,29 +1,30 @@
 // Package counter is a distributed counter that applies each addition exactly once.
 //
 //	visits := counter.New(session, "visits")
-//	n, err := visits.Add(ctx, 1) // n is the sum with this one: nobody else gets the same
+//	n, err := visits.Add(ctx, 1) // no other call gets the same n
 //
 // # How it works
 //
-// The sum is the key NAME, a plain number that everybody can read. An addition is a transaction on the condition that the
-// number is the one that was read; beside it, in a key NAME/LEASE-NONCE that goes with the session, it notes which addition
-// this was and what came out. If the answer is lost, the note tells whether it was executed, and the condition keeps a late copy
-// from being so a second time.
+// The key NAME holds the value as a decimal number. An addition is a transaction that succeeds only
+// if the key is unchanged since it was read. The transaction also records the addition and its
+// result in a key NAME/LEASE-NONCE on the session's lease. If the response is lost, that record
+// shows whether the transaction was executed, and the condition prevents a second execution.
 //
-// A user needs permission for the prefix NAME/ and for the key NAME, which holds the sum.
+// A user needs permission for the prefix NAME/ and for the key NAME.
 //
-// # What it promises
+// # Guarantees
 //
-// The counter is the sum of all additions that were acknowledged, and of some of those that ended with an error. Each sum that
-// Add returns was the counter's value at one revision, so additions of one give unique, rising numbers.
+// The value is the sum of all successful additions and of some that ended with an unknown outcome.
+// Each result of Add was the counter's value at one revision, so adding 1 yields unique, increasing
+// numbers.
 //
-// # When something fails
+// # Failures
 //
-// Add repeats until it knows what happened, or ctx or the session ends. An error that is sdk.ErrUnknownOutcome leaves it open;
-// any other means that nothing was added.
+// Add retries until it knows the outcome, or until ctx or the session ends. After
+// sdk.ErrUnknownOutcome the addition may have been applied; after any other error it was not.
 //
 // # Concurrency
 //
-// A Counter may be used by any number of goroutines, which take turns. Where many clients add at once, one of them succeeds per
-// round trip: it counts jobs, not packets.
+// A Counter is safe for concurrent use, and serializes its additions. When many clients add at
+// once, one succeeds per round trip, so a counter is not suitable for high rates.
 package counter

@@ -1,4 +1,5 @@
-// Package election chooses one leader among candidates, each with a value that everybody can read.
+// Package election elects one leader among candidates. Each candidate has a value that observers
+// can read.
 //
 // [Run] campaigns, calls a function while leading, and campaigns again after a loss:
 //
@@ -14,32 +15,32 @@
 //		return err
 //	}
 //	defer l.Resign(ctx)
-//	// lead while l.Context() lives
+//	// lead until l.Context() ends
 //
-// Anybody may follow along, without a session:
+// Observing an election needs no session:
 //
 //	for ev, err := range election.NewObserver(client, "service/primary").Observe(ctx) { … }
 //
 // # How it works
 //
-// Candidates stand in the same kind of line as waiters for a lock (see package lock): keys NAME/LEASE-NONCE in order of
-// create revision, the first of them leads. etcd's clients (etcdctl elect, the concurrency package, v3election) may
-// stand in the same election and see the same leader. Campaign returns only after the quorum has confirmed that the own key
-// stands, so a candidate whose lease ran out while it waited never believes itself leader.
+// Candidates form a wait queue, as in package lock: each puts a key NAME/LEASE-NONCE, and the key
+// with the lowest create revision leads. etcd's clients (etcdctl elect, the concurrency package,
+// v3election) can take part in the same election and see the same leader. Campaign returns only
+// after a quorum has confirmed that the candidate's key exists, so a candidate whose lease expired
+// while it waited is never elected.
 //
-// A candidate that had to wait rewrites its key when it is elected. Observers that use etcd's client
-// or an earlier release may therefore report that leader twice, with the same key and value.
+// A candidate that had to wait rewrites its key when it is elected. Observers that use etcd's
+// client or an earlier release may therefore report that leader twice, with the same key and value.
 //
-// # What it promises
+// # Guarantees
 //
-// At most one candidate's key is first. A leader that is stopped for longer than its TTL may still act on what it
-// believed; tokens and guards fence it off, as for locks.
+// At most one candidate leads in the store. A leader that is suspended for longer than its TTL may
+// still act as the leader when it resumes. Use tokens and guards to fence it off, as for locks.
+//
+// An Election never replaces a lost session: Campaign returns sdk.ErrSessionLost.
 //
 // # Concurrency
 //
-// All types may be used by any number of goroutines. Each Campaign is a candidate of its own, also on one session.
-//
-// # Refused
-//
-// An Election never replaces a lost session: Campaign returns sdk.ErrSessionLost, never a leadership.
+// All types are safe for concurrent use. Each call of Campaign is a separate candidate, even on one
+// session.
 package election

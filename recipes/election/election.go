@@ -11,18 +11,18 @@ import (
 )
 
 var (
-	// ErrNotLeader: the leadership was held and isn't any more.
+	// ErrNotLeader reports that the leadership has been lost or given up.
 	ErrNotLeader = errors.New("election: not the leader any more")
 	// ErrResigned is the cause of a leadership's context after Resign.
 	ErrResigned = errors.New("election: resigned")
 )
 
-var words = waitqueue.Words{Recipe: "election", Lost: ErrNotLeader, Left: ErrResigned}
+var errorSet = waitqueue.ErrorSet{Recipe: "election", Lost: ErrNotLeader, Left: ErrResigned}
 
-// Token fences: see sdk.Token.
+// Token is a fencing token; see [sdk.Token].
 type Token = sdk.Token
 
-// Option changes an Election or Observer.
+// An Option configures an Election or an Observer.
 type Option struct{ apply func(*config) }
 
 type config struct {
@@ -31,23 +31,24 @@ type config struct {
 	ttl    time.Duration
 }
 
-// WithEpoch sets the epoch of tokens, for clusters that were restored without raising the revision: one more after
-// each such restore, the same in all clients.
+// WithEpoch sets the epoch of fencing tokens. After each restore that does not raise the revision,
+// increment it in all clients.
 func WithEpoch(epoch int64) Option { return Option{func(c *config) { c.epoch = epoch }} }
 
-// WithSessionKey gives all campaigns of one session the key NAME/LEASE, as etcd's clients do: a second Campaign on the
-// same session is the same candidate, with the first one's value, until the first of them resigns, or the one that created
-// the key is cancelled.
+// WithSessionKey makes all campaigns of one session share the key NAME/LEASE, as etcd's clients do.
+// A second Campaign on the session is then the same candidate and keeps the first one's value. The
+// candidacy ends when any of them resigns, or when the Campaign that created the key is canceled.
 func WithSessionKey() Option { return Option{func(c *config) { c.shared = true }} }
 
-// Election is an election by name, seen by somebody with a session to stand in it.
+// An Election is a named election in which a session can campaign.
 type Election struct {
 	*Observer
 	session *sdk.Session
 	shared  bool
 }
 
-// New names an election; nothing is sent yet. A slash at the end of name makes no difference.
+// New returns the election with the given name. It sends no request. A trailing slash in name is
+// ignored.
 func New(s *sdk.Session, name string, opts ...Option) *Election {
 	c := configure(opts)
 	return &Election{Observer: &Observer{client: s.Client(), prefix: prefix(name), epoch: c.epoch}, session: s, shared: c.shared}
@@ -63,47 +64,49 @@ func configure(opts []Option) config {
 
 func prefix(name string) string { return strings.TrimSuffix(name, "/") + "/" }
 
-// Campaign stands as a candidate with the value and waits to be elected. When ctx or the session ends first, it
-// withdraws and returns the reason; if no member takes that for 5 s, withdrawing goes on in the background until the
-// session ends.
+// Campaign registers a candidate with the given value and blocks until it is elected. If ctx or the
+// session ends first, it withdraws the candidate and returns the cause. If the cluster is
+// unreachable for 5 s, the withdrawal continues in the background until the session ends.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: e.session, Prefix: e.prefix, Value: value, Shared: e.shared, Strict: true, Park: true})
-	h, err := words.Hold(p, err, e.prefix, e.epoch)
+	h, err := errorSet.Hold(p, err, e.prefix, e.epoch)
 	if err != nil {
 		return nil, err
 	}
 	return &Leadership{h}, nil
 }
 
-// Leadership is won and not yet resigned.
+// A Leadership is the result of a successful campaign.
 type Leadership struct{ held *waitqueue.Held }
 
-// Context ends when the leadership can no longer be relied on: at the session's local deadline, before the lease can
-// end (cause sdk.ErrSessionLost), or with Resign (cause ErrResigned). Lead under it.
-//
-// It also ends, with cause ErrNotLeader, when the key is deleted. A lost permission to read the key
-// ends it too, but may go unnoticed until the key changes.
+// Context returns a context for the leader's work, which ends when the leadership can no longer be
+// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, which precedes the expiry
+// of the lease, ErrResigned after Resign, or ErrNotLeader if the key is deleted. Losing permission
+// to read the key also ends it, but possibly only when the key next changes.
 func (l *Leadership) Context() context.Context { return l.held.Context() }
 
-// Token is greater than that of every earlier leader.
+// Token returns a fencing token that is greater than those of all earlier leaders.
 func (l *Leadership) Token() Token { return l.held.Token() }
 
-// Key is the own key in the store.
+// Key returns the leader's key.
 func (l *Leadership) Key() string { return l.held.Key() }
 
-// Guard gives the compares to put into a transaction's If, so that it does nothing once another leads.
+// Guard returns comparisons for [sdk.Txn.If] that fail once the leadership ends.
 func (l *Leadership) Guard() []sdk.Cmp { return l.held.Guard() }
 
-// Verify asks the quorum: nil, ErrNotLeader, sdk.ErrSessionLost, or why it can't tell.
+// Verify checks with a linearizable read that the caller still leads. It returns nil if so,
+// ErrNotLeader or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (l *Leadership) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
-// Proclaim changes the leader's value, if the leadership is still held. A Proclaim that returned before another began
-// can't overwrite it, not even if its outcome was unknown.
+// Proclaim changes the leader's value. It returns [ErrNotLeader] if the leadership has ended. A
+// delayed request of an earlier Proclaim never overwrites a later one, even if its outcome was
+// unknown.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	return l.held.Update(ctx, value)
 }
 
-// Resign ends Context and lets the next candidate lead, also if ctx has ended: then it waits for a second at most, and what is
-// left goes on in the background until the session ends, after which the next one leads, too. Calling it again is harmless,
-// and tells what came of it.
+// Resign ends Context and lets the next candidate lead. It waits for the key to be deleted until
+// ctx ends, or for 5 s if ctx has no deadline, and allows a second even if ctx has already ended.
+// An unfinished deletion continues in the background until the session ends. Resign may be called
+// again to get the result.
 func (l *Leadership) Resign(ctx context.Context) error { return l.held.Leave(ctx) }

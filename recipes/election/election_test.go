@@ -64,7 +64,7 @@ func order(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	var waiting []<-chan won
 	for i := range 3 {
 		waiting = append(waiting, campaign(t.Context(), e, fmt.Sprint(i)))
-		recipetest.Standing(t, c, "order", int64(i)+1)
+		recipetest.AwaitKeys(t, c, "order", int64(i)+1)
 	}
 	var last election.Token
 	for i, ch := range waiting {
@@ -101,7 +101,7 @@ func failover(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(first.err)
 	}
 	second := campaign(t.Context(), election.New(recipetest.Session(t, c), "failover"), "b")
-	recipetest.Standing(t, c, "failover", 2)
+	recipetest.AwaitKeys(t, c, "failover", 2)
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func phantom(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	}
 	s := recipetest.Session(t, c, sdk.WithTTL(time.Hour)) // the next renewal is far: only the check of the key can tell
 	second := campaign(t.Context(), election.New(s, "phantom"), "b")
-	recipetest.Standing(t, c, "phantom", 2)
+	recipetest.AwaitKeys(t, c, "phantom", 2)
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func interop(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(err)
 	}
 	next := campaign(t.Context(), ours, "ours")
-	recipetest.Standing(t, c, "interop", 2)
+	recipetest.AwaitKeys(t, c, "interop", 2)
 	if l, ok, err := ours.Leader(t.Context()); err != nil || !ok || string(l.Value) != "theirs" {
 		t.Errorf("leader %+v, %v, %v; want etcd's candidate", l, ok, err)
 	}

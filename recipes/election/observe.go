@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Leader is who leads, at Revision of the store.
+// Leader describes the leader of an election at a revision of the store.
 type Leader struct {
 	Key      string
 	Value    []byte
@@ -21,25 +21,25 @@ type Leader struct {
 	Revision int64
 }
 
-// Event is a state of the election: led by Leader, or by nobody if it is nil.
+// An Event is a state of the election. Leader is nil if there is no leader.
 type Event struct {
 	Leader   *Leader
 	Revision int64
 }
 
-// Observer sees an election without standing in it.
+// An Observer reads an election without taking part in it.
 type Observer struct {
 	client *sdk.Client
 	prefix string
 	epoch  int64
 }
 
-// NewObserver names an election to look at.
+// NewObserver returns an observer of the named election. It sends no request.
 func NewObserver(c *sdk.Client, name string, opts ...Option) *Observer {
 	return &Observer{client: c, prefix: prefix(name), epoch: configure(opts).epoch}
 }
 
-// Leader asks the quorum who leads; false if nobody does.
+// Leader returns the current leader with a linearizable read, and reports whether there is one.
 func (o *Observer) Leader(ctx context.Context) (Leader, bool, error) {
 	r, err := o.read(ctx)
 	kv, ok := r.First()
@@ -65,8 +65,9 @@ func (o *Observer) leader(kv sdk.KV, rev int64) *Leader {
 	}
 }
 
-// Observe yields the present state, then each change: another leader, another value of the same one, or nobody. Leaders
-// that came and went while nobody listened may be left out; what is yielded never goes back. It ends with one error.
+// Observe yields the current state and then each change of the leader or its value, in order.
+// Short-lived leaders may be skipped. It waits through outages, and ends by yielding an error when
+// ctx ends or a failure is permanent.
 func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		var last summary
@@ -86,7 +87,7 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 				return
 			}
 			if !led {
-				err = waitqueue.Until(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
+				err = waitqueue.AwaitEvent(ctx, o.client, o.prefix, rev, nil, sdk.WithPrefix(), sdk.WithFilterDelete())
 			} else {
 				var left bool
 				if left, err = o.follow(ctx, &last, rev, yield); left {
@@ -101,8 +102,8 @@ func (o *Observer) Observe(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
-// summary identifies the leader that an observer last reported. It holds a hash instead of the value,
-// because a server runs an observer for each of its clients.
+// summary identifies the leader that an observer last reported. It holds a hash instead of the
+// value, because a server runs an observer for each of its clients.
 type summary struct {
 	key            string
 	created, lease int64

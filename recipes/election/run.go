@@ -25,7 +25,7 @@ func WithTTL(ttl time.Duration) Option { return Option{func(c *config) { c.ttl =
 // a permanent error, such as a wrong password or a missing permission, at once.
 func Run(ctx context.Context, c *sdk.Client, name string, value []byte, lead func(context.Context, *Leadership) error, opts ...Option) error {
 	task := waitqueue.Task{
-		Client: c, Words: words, Name: prefix(name), TTL: configure(opts).ttl,
+		Client: c, ErrorSet: errorSet, Name: prefix(name), TTL: configure(opts).ttl,
 		Acquire: func(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
 			l, err := New(s, name, opts...).Campaign(ctx, value)
 			if err != nil {

@@ -7,30 +7,33 @@
 //	}
 //	defer me.Leave(ctx)
 //
-//	for view, err := range workers.Watch(ctx) { // everybody may look, without a session
+//	for view, err := range workers.Watch(ctx) { // needs no session
 //		joined, left := view.Since(last)
 //		…
 //	}
 //
 // # How it works
 //
-// A member is a key NAME/LEASE-NONCE bound to its session's lease, with a value of its choice. Members are told apart by
-// these keys, so a process that starts again is a new member, and its old self leaves when the lease ends.
+// A member is a key NAME/LEASE-NONCE on its session's lease, with an arbitrary value. The key
+// identifies the member, so a restarted process is a new member, and its previous incarnation
+// leaves when the old lease ends.
 //
-// # What it promises
+// # Guarantees
 //
-// A [View] is the membership as the store had it at one revision; those that Watch yields rise and none is skipped unless
-// history was compacted meanwhile: then the next is the present one. Two watchers see the same views, so the revision names one, and
-// every watcher that sorts work by view agrees with the others that have the same. Members are in order of joining.
+// A [View] is the membership at one revision, in order of joining. Watch yields views in order and
+// skips none, unless the history has been compacted; it then continues with the current view. All
+// watchers see the same view for a revision, so they can use it to divide work consistently.
 //
-// # When something fails
+// # Failures
 //
-// A dead process is a member until its lease ends. A member whose session is lost is told by [Membership.Context] before the others see
-// it leave. Watch ends with an error, never silently.
+// A dead process remains a member until its lease ends. If a member's session is lost,
+// [Membership.Context] ends before the others see it leave. Watch always ends with an error.
 //
 // # Concurrency
 //
-// All types may be used by any number of goroutines; each Join is a member of its own, also on one session.
+// All types are safe for concurrent use. Each call of Join adds a separate member, even on one
+// session.
 //
-// Where members are to be found by name, over DNS or with health checks, register them as a service (package discovery).
+// To find members through DNS or to check their health, register them as a service with package
+// discovery.
 package group

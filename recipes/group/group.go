@@ -14,26 +14,28 @@ import (
 )
 
 var (
-	// ErrNotMember: it was a member and isn't any more.
+	// ErrNotMember reports that the membership has ended.
 	ErrNotMember = errors.New("group: not a member any more")
 	// ErrLeft is the cause of a membership's context after Leave.
 	ErrLeft = errors.New("group: left")
 )
 
-var words = waitqueue.Words{Recipe: "group", Lost: ErrNotMember, Left: ErrLeft}
+var errorSet = waitqueue.ErrorSet{Recipe: "group", Lost: ErrNotMember, Left: ErrLeft}
 
-// Group is who is here, by name.
+// A Group is a named set of processes.
 type Group struct {
 	client *sdk.Client
 	prefix string
 }
 
-// New names a group; nothing is sent yet. A slash at the end of name makes no difference.
+// New returns the group with the given name. It sends no request. A trailing slash in name is
+// ignored.
 func New(c *sdk.Client, name string) *Group {
 	return &Group{client: c, prefix: strings.TrimSuffix(name, "/") + "/"}
 }
 
-// Member is one of a group. Joined is the revision at which it came, Changed that of its present value.
+// A Member is one member of a group. Joined is the revision at which it joined, and Changed is the
+// revision of its current value.
 type Member struct {
 	Key             string
 	Value           []byte
@@ -41,39 +43,40 @@ type Member struct {
 	Joined, Changed int64
 }
 
-// View is who was here at a revision, in order of joining.
+// A View lists the members at a revision, in order of joining.
 type View struct {
 	Revision int64
 	Members  []Member
 }
 
-// Since compares a view with an earlier one, such as the zero View.
+// Since returns the members that joined and left between earlier and v. earlier may be the zero
+// View.
 func (v View) Since(earlier View) (joined, left []Member) {
 	return without(v.Members, earlier.Members), without(earlier.Members, v.Members)
 }
 
 func without(members, others []Member) (out []Member) {
-	type life struct {
+	type incarnation struct {
 		key    string
 		joined int64
 	}
-	known := make(map[life]bool, len(others))
+	known := make(map[incarnation]bool, len(others))
 	for _, m := range others {
-		known[life{m.Key, m.Joined}] = true
+		known[incarnation{m.Key, m.Joined}] = true
 	}
 	for _, m := range members {
-		if !known[life{m.Key, m.Joined}] {
+		if !known[incarnation{m.Key, m.Joined}] {
 			out = append(out, m)
 		}
 	}
 	return out
 }
 
-// Members asks the quorum who is here.
+// Members returns the current view with a linearizable read.
 func (g *Group) Members(ctx context.Context) (View, error) {
 	r, err := g.client.Get(ctx, g.prefix, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending))
 	if err != nil {
-		return View{}, words.Describe(g.prefix, err)
+		return View{}, errorSet.Describe(g.prefix, err)
 	}
 	v := View{Revision: r.Header.Revision}
 	for _, kv := range r.KVs {
@@ -86,8 +89,9 @@ func member(kv sdk.KV) Member {
 	return Member{Key: kv.Key, Value: kv.Value, Lease: kv.Lease, Joined: kv.CreateRevision, Changed: kv.ModRevision}
 }
 
-// Watch yields the present view, then one for each change: somebody joined or left, or has another value. It ends with one
-// error.
+// Watch yields the current view, and a new one whenever a member joins, leaves or changes its
+// value. It waits through outages, and ends by yielding an error when ctx ends or a failure is
+// permanent.
 func (g *Group) Watch(ctx context.Context) iter.Seq2[View, error] {
 	return func(yield func(View, error) bool) {
 		var last View
@@ -106,7 +110,7 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[View, error] {
 					break
 				}
 				if err != nil {
-					yield(View{}, words.Describe(g.prefix, err))
+					yield(View{}, errorSet.Describe(g.prefix, err))
 					return
 				}
 				for events := b.Events; len(events) > 0; {
@@ -124,7 +128,8 @@ func same(a, b View) bool {
 	return slices.EqualFunc(a.Members, b.Members, func(a, b Member) bool { return a.Changed == b.Changed })
 }
 
-// next is the view after the first revision of some events, and the events after that.
+// next applies the events of the first revision in events, and returns the new view and the
+// remaining events.
 func (v View) next(events []sdk.Event) (View, []sdk.Event) {
 	out := View{Revision: events[0].KV.ModRevision, Members: slices.Clone(v.Members)}
 	for len(events) > 0 && events[0].KV.ModRevision == out.Revision {
@@ -145,43 +150,47 @@ func (v View) next(events []sdk.Event) (View, []sdk.Event) {
 	return out, events
 }
 
-// Join makes the caller a member, with a value that everybody sees, until Leave or until the session ends.
+// Join adds the caller to the group with the given value, until Leave is called or the session
+// ends. It waits through outages until ctx or the session ends.
 func (g *Group) Join(ctx context.Context, s *sdk.Session, value []byte) (*Membership, error) {
-	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: s, Prefix: g.prefix, Value: value, Wait: waitqueue.Anywhere})
-	h, err := words.Hold(p, err, g.prefix, 0)
+	p, err := waitqueue.Enter(ctx, waitqueue.Config{Session: s, Prefix: g.prefix, Value: value, Wait: waitqueue.SkipWait})
+	h, err := errorSet.Hold(p, err, g.prefix, 0)
 	if err != nil {
 		return nil, err
 	}
 	return &Membership{h}, nil
 }
 
-// Membership is that of the caller.
+// A Membership is the caller's handle on its entry in a group.
 type Membership struct{ held *waitqueue.Held }
 
-// Context ends when others may see the member leave: at the session's local deadline (cause sdk.ErrSessionLost), or with
-// Leave (cause ErrLeft).
-//
-// It also ends, with cause ErrNotMember, when the key is deleted. A lost permission to read the key
-// ends it too, but may go unnoticed until the key changes.
+// Context returns a context that ends before others can see the member leave. Its cause is
+// sdk.ErrSessionLost at the session's deadline, which precedes the expiry of the lease, ErrLeft
+// after Leave, or ErrNotMember if the key is deleted. Losing permission to read the key also ends
+// it, but possibly only when the key next changes.
 func (m *Membership) Context() context.Context { return m.held.Context() }
 
-// Token is greater than that of everybody who joined earlier. Its revision is the member's Joined.
+// Token returns a fencing token that is greater than those of all earlier members. Its revision is
+// [Member.Joined].
 func (m *Membership) Token() sdk.Token { return m.held.Token() }
 
-// Key is the own key in the store, and the member's.
+// Key returns the member's key, as in [Member.Key].
 func (m *Membership) Key() string { return m.held.Key() }
 
-// Guard gives the compares to put into a transaction's If, so that it does nothing once the member has left.
+// Guard returns comparisons for [sdk.Txn.If] that fail once the member has left.
 func (m *Membership) Guard() []sdk.Cmp { return m.held.Guard() }
 
-// Verify asks the quorum whether the caller still is a member: nil, ErrNotMember, sdk.ErrSessionLost, or why it can't tell.
+// Verify checks with a linearizable read that the caller is still a member. It returns nil if so,
+// ErrNotMember or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (m *Membership) Verify(ctx context.Context) error { return m.held.Verify(ctx) }
 
-// Update changes the member's value. One that returned before another began can't overwrite it.
+// Update changes the member's value. It returns [ErrNotMember] if the membership has ended. A
+// delayed request of an earlier Update never overwrites a later one.
 func (m *Membership) Update(ctx context.Context, value []byte) error {
 	return m.held.Update(ctx, value)
 }
 
-// Leave ends the membership, also if ctx has ended: then it waits for a second at most, and what is left goes on in the
-// background until the session ends, which the others see, too. Calling it again is harmless, and tells what came of it.
+// Leave ends the membership. It waits for the key to be deleted until ctx ends, or for 5 s if ctx
+// has no deadline, and allows a second even if ctx has already ended. An unfinished deletion
+// continues in the background until the session ends. Leave may be called again to get the result.
 func (m *Membership) Leave(ctx context.Context) error { return m.held.Leave(ctx) }

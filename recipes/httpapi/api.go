@@ -30,20 +30,22 @@ const (
 	closeTimeout = 2 * time.Second
 )
 
-// Config is what an API needs.
+// Config configures an [API].
 type Config struct {
 	// Client makes the calls to the store, each with its request's context. It is required.
 	Client *sdk.Client
-	// Lasting, if set, replaces a request's context by one whose credentials stay usable for as long as the request lasts.
+	// Lasting, if set, replaces a request's context by one whose credentials stay usable for as
+	// long as the request lasts.
 	Lasting func(context.Context) context.Context
 }
 
 // API serves the recipes. See the package comment.
 type API struct {
-	cfg     Config
-	topics  *lru.Cache[topicKey, *topic.Topic] // publishers of one topic take turns instead of competing
-	joins   *fairshare.Gate                    // by queue; see join
-	waiters *budget.Turns                      // see awaitTurn
+	cfg Config
+	// shared, so that publishers of one topic do not compete
+	topics  *lru.Cache[topicKey, *topic.Topic]
+	joins   *fairshare.Gate // by queue; see join
+	waiters *budget.Turns   // see awaitTurn
 
 	server   context.Context
 	life     context.Context
@@ -52,7 +54,7 @@ type API struct {
 	requests sync.WaitGroup
 }
 
-// New makes an API. The end of ctx means that the server stops, as Close does.
+// New returns an API. When ctx ends, the API stops as if Close had been called.
 func New(ctx context.Context, cfg Config) *API {
 	a := &API{cfg: cfg, server: ctx, joins: fairshare.NewGate(joinsAtOnce), waiters: budget.NewTurns(waitersAtOnce)}
 	a.topics, _ = lru.New[topicKey, *topic.Topic](256) // fails only for a size below 1
@@ -60,8 +62,9 @@ func New(ctx context.Context, cfg Config) *API {
 	return a
 }
 
-// Close ends all requests. Call it before the HTTP server closes its connections: their holds then stay until their leases run out, and
-// are not passed on while the holders may still be working.
+// Close ends all requests and waits up to 2 s for them. Call it before the HTTP server closes its
+// connections. Their holds then remain until their leases expire, instead of passing to other
+// clients while the holders may still be working.
 func (a *API) Close() {
 	a.entering.Lock()
 	a.stop()
@@ -109,7 +112,8 @@ func (mounted) Refuse(w http.ResponseWriter, q *http.Request, code int, err erro
 	fail(w, q, &httpx.Error{Status: code, Err: err})
 }
 
-// stopping looks at the server's context too: its end may reach a request's context before it reaches life.
+// stopping reports whether the API is shutting down. It also checks the server's context, whose
+// cancellation may reach a request before it reaches life.
 func (a *API) stopping() bool { return a.server.Err() != nil || a.life.Err() != nil }
 
 func (a *API) enter() bool {
@@ -159,13 +163,13 @@ func (a *API) serve(r *route, w http.ResponseWriter, q *http.Request) {
 
 var (
 	errStopping = httpx.Errorf(http.StatusServiceUnavailable, "this server is stopping: use another one, or try again")
-	errNotHeld  = httpx.Errorf(http.StatusNotFound, "not held with this lease: it has expired or was given back, so stop the work that it protected")
+	errNotHeld  = httpx.Errorf(http.StatusNotFound, "not held with this lease: it has expired or was released, so stop the work that it protected")
 	errBusy     = httpx.Errorf(http.StatusConflict, "held by another client: try again, or wait longer with ?wait=30s")
 )
 
-// failure is the body of every refusal.
+// failure is the body of an error response.
 type failure struct {
-	Error string `json:"error" doc:"What is wrong, and what to do."`
+	Error string `json:"error" doc:"The error and its remedy."`
 }
 
 var statuses = []httpstatus.Rule{
@@ -190,7 +194,7 @@ func explain(err error) error {
 	case http.StatusUnauthorized:
 		return httpx.Errorf(code, "not authenticated: send a user's name and password, or a valid token")
 	case http.StatusForbidden:
-		return httpx.Errorf(code, "permission denied: have it granted by muster ctl role grant-permission ROLE readwrite NAME --prefix")
+		return httpx.Errorf(code, "permission denied: grant it with muster ctl role grant-permission ROLE readwrite NAME --prefix")
 	case http.StatusNotFound:
 		return errNotHeld
 	default:
@@ -202,7 +206,8 @@ func fail(w http.ResponseWriter, q *http.Request, err error) {
 	err = explain(err)
 	code := httpstatus.Of(err)
 	if httpx.IsTransient(code) && q.Method == http.MethodGet && httpx.WantsEvents(q) {
-		// A browser's EventSource reconnects after a stream, but gives up at any other answer.
+		// A browser's EventSource reconnects after a stream ends, but gives up after any other
+		// response.
 		_ = (&httpx.EventStream{W: w}).Event("ended", "", failure{err.Error()})
 		return
 	}

@@ -19,7 +19,7 @@ import (
 
 const (
 	maxText = 1024
-	// maxValue leaves room for the keys in a request of a member's default size.
+	// maxValue leaves room for keys within a member's default request size limit.
 	maxValue = 1 << 20
 )
 
@@ -29,7 +29,7 @@ type param struct {
 	kind      kind
 	required  bool
 	// The bounds and the default of a number, or of a duration in nanoseconds.
-	least, most, otherwise int64
+	minimum, maximum, fallback int64
 }
 
 type kind uint8
@@ -48,17 +48,17 @@ func (p *param) parse(s string) (n int64, err error) {
 			return 0, fmt.Errorf("use at most %d bytes", maxText)
 		}
 	case number:
-		if n, err = strconv.ParseInt(s, 10, 64); err != nil || n < p.least || n > p.most {
-			return 0, fmt.Errorf("write a whole number from %d to %d", p.least, p.most)
+		if n, err = strconv.ParseInt(s, 10, 64); err != nil || n < p.minimum || n > p.maximum {
+			return 0, fmt.Errorf("write a whole number from %d to %d", p.minimum, p.maximum)
 		}
 	case duration:
 		d, err := parse.Duration(s)
-		if n = int64(d); err != nil || n < p.least || n > p.most {
-			return 0, fmt.Errorf("write a duration such as 30 or 30s, from %v to %v", time.Duration(p.least), time.Duration(p.most))
+		if n = int64(d); err != nil || n < p.minimum || n > p.maximum {
+			return 0, fmt.Errorf("write a duration such as 30 or 30s, from %v to %v", time.Duration(p.minimum), time.Duration(p.maximum))
 		}
 	case leaseID:
 		if n, err = strconv.ParseInt(s, 16, 64); err != nil || n <= 0 {
-			return 0, errors.New("pass the lease exactly as the answer gave it")
+			return 0, errors.New("pass the lease exactly as the response gave it")
 		}
 	}
 	return n, nil
@@ -91,18 +91,18 @@ func (c *call) parse(r *route) (err error) {
 		return err
 	}
 	if given := bytes.TrimSpace(c.body); r.body == "" && len(given) > 0 && string(given) != "{}" {
-		return httpx.Errorf(http.StatusBadRequest, "this request has no body: %s", r.takes())
+		return httpx.Errorf(http.StatusBadRequest, "this request has no body: %s", r.describeParams())
 	}
 	return nil
 }
 
 func (c *call) parseQuery(r *route) (err error) {
 	if c.query, err = url.ParseQuery(c.q.URL.RawQuery); err != nil {
-		return fmt.Errorf("the query can't be read: %w", err)
+		return fmt.Errorf("cannot parse the query: %w", err)
 	}
 	for name := range c.query {
 		if !slices.ContainsFunc(r.query, func(p *param) bool { return p.name == name }) {
-			return fmt.Errorf("parameter %.100q is unknown: %s", name, r.takes())
+			return fmt.Errorf("parameter %.100q is unknown: %s", name, r.describeParams())
 		}
 	}
 	c.numbers = map[*param]int64{}
@@ -111,7 +111,7 @@ func (c *call) parseQuery(r *route) (err error) {
 		case len(given) > 1 || len(given) == 0 && p.required:
 			return fmt.Errorf("give parameter %s once. %s", p.name, p.doc)
 		case len(given) == 0:
-			c.numbers[p] = p.otherwise
+			c.numbers[p] = p.fallback
 		default:
 			if c.numbers[p], err = p.parse(given[0]); err != nil {
 				return fmt.Errorf("%s=%.100q: %w", p.name, given[0], err)
@@ -121,7 +121,7 @@ func (c *call) parseQuery(r *route) (err error) {
 	return nil
 }
 
-func (c *call) answer(body any, err error) error {
+func (c *call) respond(body any, err error) error {
 	switch {
 	case err != nil:
 	case body == nil:
@@ -132,7 +132,7 @@ func (c *call) answer(body any, err error) error {
 	return err
 }
 
-// payload is a user's bytes in JSON.
+// payload is the JSON form of a user's value.
 type payload struct {
 	Value  *string `json:"value,omitempty" doc:"The value, if it is UTF-8."`
 	Base64 string  `json:"value_base64,omitempty" doc:"The value in base64, if it is not UTF-8."`

@@ -1,16 +1,19 @@
-// Package httpapi serves locks, semaphores, elections, queues and topics over HTTP, for programs in any language. Members and agents mount
-// it; docs/guides/http-recipes.md is the manual. It uses the same keys as the Go recipes, so both kinds of client can share a lock or a queue.
+// Package httpapi serves locks, semaphores, elections, queues and topics over HTTP, for programs in
+// any language. Members and agents mount it; docs/guides/http-recipes.md is the manual. It uses the
+// same keys as the Go recipes, so both kinds of client can share a lock or a queue.
 //
 // # Holds
 //
-// A lock, permits, a leadership and a claimed item are holds. Each has a lease of its own and a fencing token. Either the caller renews the
-// lease, or the caller asks for a stream of events and the server renews it until the connection closes.
+// A hold is an acquired lock, set of permits, leadership or queue item. Each has its own lease and
+// a fencing token. Either the caller renews the lease, or the caller requests an event stream and
+// the server renews the lease until the connection closes.
 //
 // # Invariants
 //
 //   - All state is in the store, so any server can renew or end a hold that another one granted.
 //   - Every call to the store carries the request's context, and with it the caller's permissions.
-//   - A request that fails or is abandoned revokes its lease. A server that stops leaves granted holds to their leases.
+//   - A request that fails or is abandoned revokes its lease. When a server stops, granted holds
+//     remain until their leases expire.
 //
 // # Concurrency
 //

@@ -19,7 +19,7 @@ import (
 // retryDelay separates the attempts of a waiting request during an outage.
 const retryDelay = 200 * time.Millisecond
 
-// hold is the answer to a client that has acquired or renewed something.
+// hold is the response to a successful acquisition or renewal.
 type hold struct {
 	Token    string `json:"token" doc:"The fencing token, as EPOCH.REVISION."`
 	Revision int64  `json:"revision" doc:"The token as a number: a later holder has a greater one."`
@@ -34,14 +34,14 @@ func holdOf(token sdk.Token, lease sdk.Lease, key string) hold {
 
 func leaseOf(s *sdk.Session) sdk.Lease { return sdk.Lease{ID: s.Lease(), TTL: s.TTL()} }
 
-// acquired is what a recipe has granted.
+// acquired is the result of an acquisition.
 type acquired struct {
-	answer any
-	verify func(context.Context) error
+	response any
+	verify   func(context.Context) error
 }
 
-// grant runs acquire under a new lease, and leaves the result with the client: to its renewals, or
-// to its connection. During an outage it starts over until the request's wait has passed.
+// grant runs acquire under a new lease, which then lasts while the client renews it or stays
+// connected. During an outage it starts over until the request's wait has passed.
 func (c *call) grant(ctx context.Context, acquire func(*sdk.Session) (acquired, error)) error {
 	for {
 		err := c.grantOnce(ctx, acquire)
@@ -78,31 +78,31 @@ func (c *call) grantOnce(ctx context.Context, acquire func(*sdk.Session) (acquir
 		return err
 	}
 	endTurn()
-	// The wait has used up a part of the lease, and the answer promises all of it.
+	// The wait has used part of the TTL, but the response promises all of it.
 	if _, err := c.cfg.Client.KeepAliveOnce(ctx, s.Lease()); err != nil {
 		return err
 	}
 	if !httpx.WantsEvents(c.q) {
 		s.Orphan()
-		return c.answer(got.answer, nil)
+		return c.respond(got.response, nil)
 	}
-	err = c.keep(ctx, s, got)
+	err = c.holdWhileConnected(ctx, s, got)
 	if (c.q.Context().Err() == nil || c.stopping()) && !errors.Is(explain(err), errNotHeld) {
-		s.Orphan() // the client has not let go, and may need the rest of the lease to notice
+		s.Orphan() // the client has not released the hold and may need the remaining TTL to stop
 	}
 	return err
 }
 
-// keep holds for as long as the connection, the session and the key last.
-func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
+// holdWhileConnected blocks until the connection, the session or the key ends.
+func (c *call) holdWhileConnected(ctx context.Context, s *sdk.Session, got acquired) error {
 	ctx, cancel := waitqueue.Join(ctx, s)
 	defer cancel()
 	deleted := make(chan error, 1)
-	if h, ok := got.answer.(hold); ok {
+	if h, ok := got.response.(hold); ok {
 		go func() { deleted <- waitqueue.AwaitDeletion(ctx, c.cfg.Client, h.Key, h.Revision) }()
 	}
-	err := c.events.Event("acquired", "", got.answer)
-	got.answer = nil // a claim's is large, and the holder may stay for long
+	err := c.events.Event("acquired", "", got.response)
+	got.response = nil // free a claimed value, which may be large
 	budget.Yield(ctx)
 	for err == nil {
 		select {
@@ -115,13 +115,14 @@ func (c *call) keep(ctx context.Context, s *sdk.Session, got acquired) error {
 		if err = got.verify(ctx); err == nil {
 			err = c.events.Comment("alive")
 		} else if httpstatus.Of(err, statuses...) >= http.StatusTooManyRequests {
-			err = nil // the session ends in time if the store stays out of reach
+			err = nil // the session expires if the store stays unreachable
 		}
 	}
 	return err
 }
 
-// await calls try as the request's wait parameter says. try returns errBusy if it would have to wait and may not.
+// await calls try according to the request's wait parameter. If wait is false, try returns errBusy
+// instead of blocking.
 func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wait bool) (T, error)) (T, error) {
 	ctx = waitqueue.WithParking(ctx)
 	deadline, limited := c.waitDeadline()
@@ -130,7 +131,7 @@ func await[T any](ctx context.Context, c *call, try func(ctx context.Context, wa
 	}
 	waiting, stop := context.WithDeadline(ctx, deadline)
 	defer stop()
-	// However short the wait, the client gets what is free.
+	// Try once without blocking, so that even a very short wait acquires a free resource.
 	first, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	got, busy := try(first, false)

@@ -20,7 +20,7 @@ import (
 // lock serves locks and elections: a leader holds a lock whose key has a value.
 func (c *call) lock(ctx context.Context) error {
 	return c.grant(ctx, func(s *sdk.Session) (acquired, error) {
-		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Place, error) {
+		place, err := await(ctx, c, func(ctx context.Context, wait bool) (*waitqueue.Waiter, error) {
 			enter := waitqueue.EnterIfEmpty
 			if wait {
 				enter = waitqueue.Enter
@@ -69,8 +69,8 @@ func (c *call) acquirePermits(ctx context.Context) error {
 	})
 }
 
-// held finds the key that the request's lease has in the line.
-func (c *call) held(ctx context.Context) (sdk.KV, error) {
+// findHeldKey returns the key in the wait queue that belongs to the request's lease.
+func (c *call) findHeldKey(ctx context.Context) (sdk.KV, error) {
 	r, err := c.cfg.Client.Get(ctx, fmt.Sprintf("%s/%x-", c.name, c.numbers[lease]), sdk.WithPrefix(), sdk.WithLimit(1))
 	kv, ok := r.First()
 	if err == nil && !ok {
@@ -80,25 +80,25 @@ func (c *call) held(ctx context.Context) (sdk.KV, error) {
 }
 
 func (c *call) renew(ctx context.Context) error {
-	kv, err := c.held(ctx)
+	kv, err := c.findHeldKey(ctx)
 	if err != nil {
 		return err
 	}
 	renewed, err := c.cfg.Client.KeepAliveOnce(ctx, kv.Lease)
-	return c.answer(holdOf(sdk.Token{Revision: kv.CreateRevision}, renewed, kv.Key), err)
+	return c.respond(holdOf(sdk.Token{Revision: kv.CreateRevision}, renewed, kv.Key), err)
 }
 
 func (c *call) release(ctx context.Context) error {
-	kv, err := c.held(ctx)
+	kv, err := c.findHeldKey(ctx)
 	if err == nil {
 		err = c.remove(ctx, kv)
 	}
-	return c.answer(nil, err)
+	return c.respond(nil, err)
 }
 
 // remove deletes a holder's key, and revokes its lease unless other keys are attached to it.
 func (c *call) remove(ctx context.Context, kv sdk.KV) error {
-	ctx, cancel := ctxutil.Context(ctx, closeTimeout) // the client may not wait for the answer
+	ctx, cancel := ctxutil.Context(ctx, closeTimeout) // finish even if the client disconnects
 	defer cancel()
 	client := c.cfg.Client
 	if _, _, err := outcome.Txn(ctx, client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(kv.Key)}}); err != nil {
@@ -112,16 +112,16 @@ func (c *call) remove(ctx context.Context, kv sdk.KV) error {
 
 func (c *call) proclaim(ctx context.Context) error {
 	for {
-		kv, err := c.held(ctx)
+		kv, err := c.findHeldKey(ctx)
 		if err != nil {
 			return err
 		}
-		// Tied to the last change, so that a delayed copy can't bring an older value back.
+		// The write is conditional, so that a delayed request cannot restore an older value.
 		r, err := c.cfg.Client.Txn(ctx, sdk.Txn{
 			If: []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)}, Then: []sdk.Op{sdk.OpPut(kv.Key, c.body, sdk.WithLease(kv.Lease))},
 		})
 		if err != nil || r.Succeeded {
-			return c.answer(nil, err)
+			return c.respond(nil, err)
 		}
 	}
 }
@@ -154,5 +154,5 @@ func (c *call) observe(ctx context.Context) error {
 		err = httpx.Errorf(http.StatusNotFound, "%q has no holder", c.name)
 	}
 	awaitEncoding(ctx, leader.Value)
-	return c.answer(holderOf(&leader), err)
+	return c.respond(holderOf(&leader), err)
 }

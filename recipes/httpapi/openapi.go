@@ -10,7 +10,7 @@ import (
 
 type object = map[string]any
 
-// OpenAPI describes the routes as an OpenAPI 3.1 document.
+// OpenAPI returns an OpenAPI 3.1 document for the routes, as JSON.
 func OpenAPI() []byte {
 	schemas, paths := openapi.Schemas{All: object{}}, map[string]object{}
 	for _, r := range routes() {
@@ -42,7 +42,7 @@ func (r *route) parameters() (all []object) {
 	for _, p := range r.query {
 		schema := object{"type": "string"}
 		if p.kind == number {
-			schema = object{"type": "integer", "format": "int64", "minimum": p.least, "maximum": p.most}
+			schema = object{"type": "integer", "format": "int64", "minimum": p.minimum, "maximum": p.maximum}
 		}
 		all = append(all, object{"name": p.name, "in": "query", "required": p.required, "description": p.doc, "schema": schema})
 	}
@@ -51,9 +51,9 @@ func (r *route) parameters() (all []object) {
 
 func (r *route) responses(schemas openapi.Schemas) object {
 	asJSON := func(v any) object { return object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(v))}} }
-	all, content := object{"default": object{"description": "Refused; the body says why.", "content": asJSON(failure{})}}, object{}
-	if r.answer != nil {
-		content = asJSON(r.answer)
+	all, content := object{"default": object{"description": "An error. The body describes it.", "content": asJSON(failure{})}}, object{}
+	if r.response != nil {
+		content = asJSON(r.response)
 	}
 	if r.events != "" {
 		content["text/event-stream"] = object{"schema": object{"type": "string", "description": r.events}}

@@ -37,7 +37,7 @@ func (c *call) queue() *queue.Queue {
 
 func (c *call) stats(ctx context.Context) error {
 	s, err := c.queue().Stats(ctx)
-	return c.answer(queueStats{s.Ready, s.Working, s.Delayed, s.Dead}, err)
+	return c.respond(queueStats{s.Ready, s.Working, s.Delayed, s.Dead}, err)
 }
 
 func (c *call) put(ctx context.Context) error {
@@ -47,7 +47,7 @@ func (c *call) put(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(queuedItem{ids[0]}, nil)
+	return c.respond(queuedItem{ids[0]}, nil)
 }
 
 // joinsAtOnce bounds the consumers that are joining a queue.
@@ -96,7 +96,7 @@ func (c *call) claim(ctx context.Context) error {
 		return acquired{claimedItem{item.ID, value, item.Attempt, holdOf(item.Token(), leaseOf(s), "")}, item.Verify}, nil
 	})
 	if errors.Is(err, errBusy) {
-		return c.answer(nil, nil)
+		return c.respond(nil, nil)
 	}
 	return err
 }
@@ -117,23 +117,23 @@ func (c *call) withItem(ctx context.Context, do func(*sdk.Session, *queue.Item) 
 
 func (c *call) renewItem(ctx context.Context) error {
 	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error {
-		return c.answer(holdOf(item.Token(), leaseOf(s), ""), nil)
+		return c.respond(holdOf(item.Token(), leaseOf(s), ""), nil)
 	})
 }
 
 func (c *call) ack(ctx context.Context) error {
-	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error { return c.settled(ctx, s, item.Ack(ctx)) })
+	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error { return c.finishItem(ctx, s, item.Ack(ctx)) })
 }
 
 func (c *call) nack(ctx context.Context) error {
 	return c.withItem(ctx, func(s *sdk.Session, item *queue.Item) error {
-		return c.settled(ctx, s, item.Nack(ctx, c.duration(delay), c.query.Get(reason.name)))
+		return c.finishItem(ctx, s, item.Nack(ctx, c.duration(delay), c.query.Get(reason.name)))
 	})
 }
 
-func (c *call) settled(ctx context.Context, s *sdk.Session, err error) error {
+func (c *call) finishItem(ctx context.Context, s *sdk.Session, err error) error {
 	if err == nil {
-		_ = s.Close(ctx) // the lease holds nothing any more, and runs out otherwise
+		_ = s.Close(ctx) // the lease has no keys left and expires on failure
 	}
-	return c.answer(nil, err)
+	return c.respond(nil, err)
 }

@@ -15,14 +15,14 @@ type route struct {
 	method, path string
 	id, summary  string
 	query        []*param
-	body         string // what the body is; empty if there is none
-	answer       any    // a value of the JSON answer's type; nil if there is none
-	empty        string // when the answer is 204
-	events       string // the events of its stream; empty if it has none, and never waits for another client
+	body         string // describes the request body; empty if there is none
+	response     any    // a value of the JSON response's type; nil if there is none
+	empty        string // describes the 204 response
+	events       string // describes the event stream; empty if the route never waits or streams
 	serve        func(*call, context.Context) error
 }
 
-func (r *route) takes() string {
+func (r *route) describeParams() string {
 	if len(r.query) == 0 {
 		return "it takes no parameters"
 	}
@@ -41,26 +41,26 @@ const (
 var (
 	ttl = &param{
 		name: "ttl", doc: "How long the hold lasts without a renewal, as 30 or 30s; 30 s if left out.",
-		kind: duration, least: int64(time.Second), most: day, otherwise: int64(30 * time.Second),
+		kind: duration, minimum: int64(time.Second), maximum: day, fallback: int64(30 * time.Second),
 	}
-	wait    = &param{name: "wait", doc: "How long to wait; 0 doesn't wait. Without it, there is no limit.", kind: duration, most: day, otherwise: -1}
-	lease   = &param{name: "lease", doc: "The lease of the answer that granted the hold.", kind: leaseID, required: true}
-	limit   = &param{name: "limit", doc: "How many permits there are. The first client must give it.", kind: number, least: 1, most: 1 << 20}
-	permits = &param{name: "permits", doc: "How many to take; 1 if left out.", kind: number, least: 1, most: 1 << 20, otherwise: 1}
+	wait    = &param{name: "wait", doc: "How long to wait; 0 doesn't wait. Without it, there is no limit.", kind: duration, maximum: day, fallback: -1}
+	lease   = &param{name: "lease", doc: "The lease from the response that granted the hold.", kind: leaseID, required: true}
+	limit   = &param{name: "limit", doc: "The total number of permits. The first client must specify it.", kind: number, minimum: 1, maximum: 1 << 20}
+	permits = &param{name: "permits", doc: "The number of permits to acquire; 1 by default.", kind: number, minimum: 1, maximum: 1 << 20, fallback: 1}
 
-	priority    = &param{name: "priority", doc: "Items with a greater one come first.", kind: number, least: math.MinInt8, most: math.MaxInt8}
-	delay       = &param{name: "delay", doc: "How long the item can't be claimed.", kind: duration, most: year}
+	priority    = &param{name: "priority", doc: "Items with a higher priority are delivered first.", kind: number, minimum: math.MinInt8, maximum: math.MaxInt8}
+	delay       = &param{name: "delay", doc: "The time until the item can be claimed.", kind: duration, maximum: year}
 	dedupID     = &param{name: "dedup_id", doc: "Puts nothing if an item with this id was put in the last five minutes."}
-	maxDepth    = &param{name: "max_depth", doc: "Answers 429 if the queue has this many items already.", kind: number, most: math.MaxInt32}
+	maxDepth    = &param{name: "max_depth", doc: "Answers 429 if the queue has this many items already.", kind: number, maximum: math.MaxInt32}
 	reason      = &param{name: "reason", doc: "Why the work failed; a dead letter keeps it."}
 	maxAttempts = &param{
 		name: "max_attempts", doc: "Claims until an item is a dead letter; 0 for no limit. If left out: 10 for a claim, and the claim's limit for a nack.",
-		kind: number, most: math.MaxInt32, otherwise: queue.DefaultMaxAttempts,
+		kind: number, maximum: math.MaxInt32, fallback: queue.DefaultMaxAttempts,
 	}
 
-	maxCount = &param{name: "max_count", doc: "Keeps this many messages.", kind: number, most: 1 << 50}
-	maxBytes = &param{name: "max_bytes", doc: "Keeps this many bytes of messages.", kind: number, most: 1 << 50}
-	maxAge   = &param{name: "max_age", doc: "Keeps this message for so long.", kind: duration, most: year}
+	maxCount = &param{name: "max_count", doc: "Keeps this many messages.", kind: number, maximum: 1 << 50}
+	maxBytes = &param{name: "max_bytes", doc: "Keeps this many bytes of messages.", kind: number, maximum: 1 << 50}
+	maxAge   = &param{name: "max_age", doc: "How long to keep this message.", kind: duration, maximum: year}
 	from     = &param{name: "from", doc: "now (the default), oldest, or the id of the last event seen. The header Last-Event-ID overrides it."}
 )
 
@@ -71,51 +71,51 @@ func routes() []route {
 		queues, item, topics         = "/v1/queues/{name}", "/v1/queues/{name}/items/{id}", "/v1/topics/{name}"
 
 		done      = "Done."
-		holding   = "The connection holds. The event acquired has the JSON answer as data; ended says why the hold can no longer be relied on."
+		holding   = "The hold lasts while the connection is open. The event acquired has the JSON response as data; the event ended reports why the hold was lost."
 		observing = "The events holder and vacant give the present state, and then each change."
 	)
 	taking, held := []*param{ttl, wait}, []*param{lease}
 	return []route{
-		{method: post, path: locks, id: "acquireLock", summary: "Acquire a lock", query: taking, answer: hold{}, events: holding, serve: (*call).lock},
-		{method: post, path: locks + "/renew", id: "renewLock", summary: "Renew a lock", query: held, answer: hold{}, serve: (*call).renew},
+		{method: post, path: locks, id: "acquireLock", summary: "Acquire a lock", query: taking, response: hold{}, events: holding, serve: (*call).lock},
+		{method: post, path: locks + "/renew", id: "renewLock", summary: "Renew a lock", query: held, response: hold{}, serve: (*call).renew},
 		{method: remove, path: locks, id: "releaseLock", summary: "Release a lock", query: held, empty: done, serve: (*call).release},
-		{method: get, path: locks, id: "findLockHolder", summary: "Look a lock's holder up", answer: holder{}, events: observing, serve: (*call).observe},
+		{method: get, path: locks, id: "findLockHolder", summary: "Get a lock's holder", response: holder{}, events: observing, serve: (*call).observe},
 
 		{
 			method: post, path: semaphores, id: "acquirePermits", summary: "Acquire permits of a semaphore",
-			query: []*param{limit, permits, ttl, wait}, answer: hold{}, events: holding, serve: (*call).acquirePermits,
+			query: []*param{limit, permits, ttl, wait}, response: hold{}, events: holding, serve: (*call).acquirePermits,
 		},
-		{method: post, path: semaphores + "/renew", id: "renewPermits", summary: "Renew permits", query: held, answer: hold{}, serve: (*call).renew},
+		{method: post, path: semaphores + "/renew", id: "renewPermits", summary: "Renew permits", query: held, response: hold{}, serve: (*call).renew},
 		{method: remove, path: semaphores, id: "releasePermits", summary: "Release permits", query: held, empty: done, serve: (*call).release},
 
 		{
 			method: post, path: elections, id: "campaign", summary: "Wait to become the leader",
-			query: taking, body: "The value that observers see.", answer: hold{}, events: holding, serve: (*call).lock,
+			query: taking, body: "The value that observers see.", response: hold{}, events: holding, serve: (*call).lock,
 		},
-		{method: post, path: elections + "/renew", id: "renewLeadership", summary: "Renew a leadership", query: held, answer: hold{}, serve: (*call).renew},
+		{method: post, path: elections + "/renew", id: "renewLeadership", summary: "Renew a leadership", query: held, response: hold{}, serve: (*call).renew},
 		{method: put, path: elections, id: "proclaim", summary: "Change the leader's value", query: held, body: "The value.", empty: done, serve: (*call).proclaim},
-		{method: remove, path: elections, id: "resign", summary: "Give a leadership up", query: held, empty: done, serve: (*call).release},
-		{method: get, path: elections, id: "findLeader", summary: "Look the leader up", answer: holder{}, events: observing, serve: (*call).observe},
+		{method: remove, path: elections, id: "resign", summary: "Resign as the leader", query: held, empty: done, serve: (*call).release},
+		{method: get, path: elections, id: "findLeader", summary: "Get the leader", response: holder{}, events: observing, serve: (*call).observe},
 
-		{method: get, path: queues, id: "countItems", summary: "Count a queue's items", answer: queueStats{}, serve: (*call).stats},
+		{method: get, path: queues, id: "countItems", summary: "Count a queue's items", response: queueStats{}, serve: (*call).stats},
 		{
 			method: post, path: queues + "/items", id: "putItem", summary: "Put an item into a queue",
-			query: []*param{priority, delay, dedupID, maxDepth}, body: "The item.", answer: queuedItem{}, serve: (*call).put,
+			query: []*param{priority, delay, dedupID, maxDepth}, body: "The item.", response: queuedItem{}, serve: (*call).put,
 		},
 		{
 			method: post, path: queues + "/claim", id: "claimItem", summary: "Claim the next item",
-			query: []*param{ttl, wait, maxAttempts}, answer: claimedItem{}, empty: "No item came within the wait.", events: holding, serve: (*call).claim,
+			query: []*param{ttl, wait, maxAttempts}, response: claimedItem{}, empty: "No item came within the wait.", events: holding, serve: (*call).claim,
 		},
-		{method: post, path: item + "/renew", id: "renewItem", summary: "Renew a claim", query: held, answer: hold{}, serve: (*call).renewItem},
+		{method: post, path: item + "/renew", id: "renewItem", summary: "Renew a claim", query: held, response: hold{}, serve: (*call).renewItem},
 		{method: post, path: item + "/ack", id: "ackItem", summary: "Remove an item that is done", query: held, empty: done, serve: (*call).ack},
 		{
-			method: post, path: item + "/nack", id: "nackItem", summary: "Give an item back",
+			method: post, path: item + "/nack", id: "nackItem", summary: "Requeue an item",
 			query: []*param{lease, delay, reason, maxAttempts}, empty: done, serve: (*call).nack,
 		},
 
 		{
 			method: post, path: topics, id: "publish", summary: "Publish a message",
-			query: []*param{maxCount, maxBytes, maxAge}, body: "The message.", answer: topicMessage{}, serve: (*call).publish,
+			query: []*param{maxCount, maxBytes, maxAge}, body: "The message.", response: topicMessage{}, serve: (*call).publish,
 		},
 		{
 			method: get, path: topics, id: "subscribe", summary: "Subscribe to a topic", query: []*param{from},

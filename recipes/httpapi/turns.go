@@ -7,14 +7,14 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// waitersAtOnce bounds the requests of one account that wait in the store for one lock, semaphore or
-// queue. Each has leases, a watch and about ten goroutines, and takes several calls to join and to
-// leave. Further requests wait here, in order, at almost no cost.
+// waitersAtOnce bounds the requests of one account that wait in the store for one lock, semaphore
+// or queue. Each has leases, a watch and about ten goroutines, and takes several calls to join and
+// to leave. Further requests wait here, in order, at almost no cost.
 const waitersAtOnce = 256
 
-// awaitTurn waits until the request may join the waiters in the store. When its wait has passed, it
-// goes on without a turn, to take what is free. The returned function ends the turn, and may be
-// called more than once.
+// awaitTurn waits until the request may join the waiters in the store. When the request's wait has
+// passed, it returns without a turn, so that a free resource can still be acquired. The returned
+// function ends the turn, and may be called more than once.
 func (c *call) awaitTurn(ctx context.Context) (end func()) {
 	if deadline, limited := c.waitDeadline(); limited {
 		var cancel context.CancelFunc

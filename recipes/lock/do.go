@@ -24,7 +24,7 @@ func WithTTL(ttl time.Duration) Option { return Option{func(m *Mutex) { m.ttl = 
 func Do(ctx context.Context, c *sdk.Client, name string, fn func(context.Context, *Lock) error, opts ...Option) error {
 	m := NewMutex(nil, name, opts...)
 	lost, err := waitqueue.Task{
-		Client: c, Words: words, Name: m.prefix, TTL: m.ttl,
+		Client: c, ErrorSet: errorSet, Name: m.prefix, TTL: m.ttl,
 		Acquire: func(ctx context.Context, s *sdk.Session) (*waitqueue.Held, error) {
 			l, err := NewMutex(s, name, opts...).Lock(ctx)
 			if err != nil {

@@ -11,32 +11,32 @@ import (
 )
 
 var (
-	// ErrLocked is TryLock's answer when somebody holds the lock or waits for it.
+	// ErrLocked is returned by TryLock if the lock has a holder or a waiter.
 	ErrLocked = errors.New("lock: held by another")
-	// ErrNotHeld: the lock was held and isn't any more.
+	// ErrNotHeld reports that the lock has been lost or released.
 	ErrNotHeld = errors.New("lock: not held any more")
 	// ErrUnlocked is the cause of a lock's context after Unlock.
 	ErrUnlocked = errors.New("lock: unlocked")
 )
 
-var words = waitqueue.Words{Recipe: "lock", Lost: ErrNotHeld, Left: ErrUnlocked}
+var errorSet = waitqueue.ErrorSet{Recipe: "lock", Lost: ErrNotHeld, Left: ErrUnlocked}
 
-// Token fences: see sdk.Token.
+// Token is a fencing token; see [sdk.Token].
 type Token = sdk.Token
 
-// Option changes a Mutex.
+// An Option configures a Mutex.
 type Option struct{ apply func(*Mutex) }
 
-// WithEpoch sets the epoch of tokens, for clusters that were restored without raising the revision: one more after
-// each such restore, the same in all clients.
+// WithEpoch sets the epoch of fencing tokens. After each restore that does not raise the revision,
+// increment it in all clients.
 func WithEpoch(epoch int64) Option { return Option{func(m *Mutex) { m.epoch = epoch }} }
 
-// WithSessionKey gives all locks of one session the key NAME/LEASE, as etcd's clients do. Then a second Lock on the
-// same session succeeds at once, holding the same place; etcd's v3lock service promises that. As there, the place is given
-// up for all of them by the first that unlocks it, or whose Lock created it and is cancelled.
+// WithSessionKey makes all locks of one session share the key NAME/LEASE, as etcd's clients and its
+// v3lock service do. A second Lock on the holder's session then succeeds at once. All of them lose
+// the lock when any of them unlocks, or when the Lock call that created the key is canceled.
 func WithSessionKey() Option { return Option{func(m *Mutex) { m.shared = true }} }
 
-// Mutex is a lock by name.
+// A Mutex is a named lock that is acquired with a session.
 type Mutex struct {
 	session *sdk.Session
 	prefix  string
@@ -45,7 +45,8 @@ type Mutex struct {
 	ttl     time.Duration
 }
 
-// NewMutex names a lock; nothing is sent yet. A slash at the end of name makes no difference.
+// NewMutex returns the mutex with the given name. It sends no request. A trailing slash in name is
+// ignored.
 func NewMutex(s *sdk.Session, name string, opts ...Option) *Mutex {
 	m := &Mutex{session: s, prefix: strings.TrimSuffix(name, "/") + "/"}
 	for _, o := range opts {
@@ -54,57 +55,60 @@ func NewMutex(s *sdk.Session, name string, opts ...Option) *Mutex {
 	return m
 }
 
-// Lock waits for its turn, first come first served. When ctx or the session ends first, it leaves the queue and
-// returns the reason; if no member takes that for 5 s, leaving goes on in the background until the session ends.
+// Lock blocks until it acquires the lock. Waiters are served in order of arrival. If ctx or the
+// session ends first, Lock withdraws from the queue and returns the cause. If the cluster is
+// unreachable for 5 s, the withdrawal continues in the background until the session ends.
 func (m *Mutex) Lock(ctx context.Context) (*Lock, error) {
-	p, err := waitqueue.Enter(ctx, m.line())
-	return m.held(p, err)
+	p, err := waitqueue.Enter(ctx, m.queueConfig())
+	return m.newLock(p, err)
 }
 
-// TryLock takes the lock if nobody holds it or waits for it, and returns ErrLocked otherwise.
+// TryLock acquires the lock if it has no holder or waiter, and returns [ErrLocked] otherwise. It
+// does not wait for the lock.
 func (m *Mutex) TryLock(ctx context.Context) (*Lock, error) {
-	p, err := waitqueue.EnterIfEmpty(ctx, m.line())
+	p, err := waitqueue.EnterIfEmpty(ctx, m.queueConfig())
 	if errors.Is(err, waitqueue.ErrTaken) {
 		return nil, waitqueue.Busy(ErrLocked, m.prefix, err)
 	}
-	return m.held(p, err)
+	return m.newLock(p, err)
 }
 
-func (m *Mutex) line() waitqueue.Config {
+func (m *Mutex) queueConfig() waitqueue.Config {
 	return waitqueue.Config{Session: m.session, Prefix: m.prefix, Shared: m.shared, Strict: true, Park: true}
 }
 
-func (m *Mutex) held(p *waitqueue.Place, err error) (*Lock, error) {
-	h, err := words.Hold(p, err, m.prefix, m.epoch)
+func (m *Mutex) newLock(p *waitqueue.Waiter, err error) (*Lock, error) {
+	h, err := errorSet.Hold(p, err, m.prefix, m.epoch)
 	if err != nil {
 		return nil, err
 	}
 	return &Lock{h}, nil
 }
 
-// Lock is a held lock.
+// A Lock is an acquired mutex.
 type Lock struct{ held *waitqueue.Held }
 
-// Context ends when the lock can no longer be relied on: at the session's local deadline, before the lease can end
-// (cause sdk.ErrSessionLost), or with Unlock (cause ErrUnlocked). Do the protected work under it.
-//
-// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
-// ends it too, but may go unnoticed until the key changes.
+// Context returns a context for the protected work, which ends when the lock can no longer be
+// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, which precedes the expiry
+// of the lease, ErrUnlocked after Unlock, or ErrNotHeld if the key is deleted. Losing permission to
+// read the key also ends it, but possibly only when the key next changes.
 func (l *Lock) Context() context.Context { return l.held.Context() }
 
-// Token is greater than that of every earlier holder.
+// Token returns a fencing token that is greater than those of all earlier holders.
 func (l *Lock) Token() Token { return l.held.Token() }
 
-// Key is the own key in the store.
+// Key returns the holder's key.
 func (l *Lock) Key() string { return l.held.Key() }
 
-// Guard gives the compares to put into a transaction's If, so that it does nothing once the lock has passed on.
+// Guard returns comparisons for [sdk.Txn.If] that fail once the lock is lost or released.
 func (l *Lock) Guard() []sdk.Cmp { return l.held.Guard() }
 
-// Verify asks the quorum whether the lock is still held: nil, ErrNotHeld, sdk.ErrSessionLost, or why it can't tell.
+// Verify checks with a linearizable read that the lock is still held. It returns nil if so,
+// ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (l *Lock) Verify(ctx context.Context) error { return l.held.Verify(ctx) }
 
-// Unlock ends Context and passes the lock on, also if ctx has ended: then it waits for a second at most, and what is left goes
-// on in the background until the session ends, which passes the lock on, too. Calling it again is harmless, and tells what
-// came of it.
+// Unlock ends Context and releases the lock. It waits for the key to be deleted until ctx ends, or
+// for 5 s if ctx has no deadline, and allows a second even if ctx has already ended. An unfinished
+// deletion continues in the background until the session ends. Unlock may be called again to get
+// the result.
 func (l *Lock) Unlock(ctx context.Context) error { return l.held.Leave(ctx) }

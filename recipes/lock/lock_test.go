@@ -131,7 +131,7 @@ func fifo(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 				t.Error(err)
 			}
 		})
-		recipetest.Standing(t, c, "fifo", int64(i)+2)
+		recipetest.AwaitKeys(t, c, "fifo", int64(i)+2)
 	}
 	if err := l.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
@@ -151,7 +151,7 @@ func tryLock(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	if _, err := m.TryLock(t.Context()); !errors.Is(err, lock.ErrLocked) {
 		t.Errorf("second: %v; want ErrLocked", err)
 	}
-	recipetest.Standing(t, c, "try", 1) // the refused one left no key
+	recipetest.AwaitKeys(t, c, "try", 1) // the refused one left no key
 	if err := l.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -171,12 +171,12 @@ func canceledWaiter(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		_, err := m.Lock(ctx)
 		failed <- err
 	}()
-	recipetest.Standing(t, c, "cancel", 2)
+	recipetest.AwaitKeys(t, c, "cancel", 2)
 	cancel()
 	if err := <-failed; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v; want context.Canceled", err)
 	}
-	recipetest.Standing(t, c, "cancel", 1)
+	recipetest.AwaitKeys(t, c, "cancel", 1)
 }
 
 func TestAWaiterBehindOneThatLeavesGoesOnWaiting(t *testing.T) {
@@ -224,7 +224,7 @@ func lostSession(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		_, err := m.Lock(t.Context())
 		failed <- err
 	}()
-	recipetest.Standing(t, c, "lost", 2)
+	recipetest.AwaitKeys(t, c, "lost", 2)
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {
 		t.Fatal(err)
 	}
@@ -293,7 +293,7 @@ func deletedWaiter(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		_, err := m.Lock(t.Context())
 		failed <- err
 	}()
-	recipetest.Standing(t, c, "phantom", 2)
+	recipetest.AwaitKeys(t, c, "phantom", 2)
 	r, err := c.Get(t.Context(), "phantom/", sdk.WithPrefix())
 	if err != nil {
 		t.Fatal(err)
@@ -381,7 +381,7 @@ func interop(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	}
 	locked := make(chan error)
 	go func() { locked <- theirs.Lock(t.Context()) }()
-	recipetest.Standing(t, c, "interop", 2)
+	recipetest.AwaitKeys(t, c, "interop", 2)
 	if err := l.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -395,7 +395,7 @@ func interop(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		_, err := ours.Lock(t.Context())
 		locked <- err
 	}()
-	recipetest.Standing(t, c, "interop", 2)
+	recipetest.AwaitKeys(t, c, "interop", 2)
 	if err := theirs.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}

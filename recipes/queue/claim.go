@@ -16,23 +16,24 @@ import (
 
 const (
 	windowLen = 128
-	// A look at the queue is used for a moment only, so that what is more urgent comes first. When others compete it is
-	// used longer: then looks are what costs most, and the order is theirs as much as one's own.
+	// A window is used only briefly, so that new urgent items come first. Under contention it is
+	// used longer, because reads then dominate the cost and the order is loose anyway.
 	windowTime     = 10 * time.Millisecond
 	windowTimeBusy = 100 * time.Millisecond
 	crowdedTime    = 250 * time.Millisecond
-	// choices is how many items are tried for each that is wanted: others may have taken the first.
+	// choices is the number of candidates per wanted item, since other consumers may take some
+	// first.
 	choices = 3
 )
 
-// window is the front of the queue as it was a moment ago.
+// window caches the front of the ready items.
 type window struct {
-	mu     sync.Mutex
-	kvs    []sdk.KV
-	read   time.Time
-	spread int       // how many places behind the front to choose from: the more, the more others compete
-	scarce bool      // items are, so it is better to wait than to compete
-	met    time.Time // when other waiters were last seen
+	mu        sync.Mutex
+	kvs       []sdk.KV
+	read      time.Time
+	spread    int       // extra positions to choose from; grows with contention
+	scarce    bool      // items are scarce, so waiting is cheaper than competing
+	contended time.Time // when other waiters were last seen
 }
 
 // expect notes whether a new waiter found ready items, and other waiters. At first there seem to be
@@ -41,30 +42,31 @@ func (w *window) expect(items, others bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.scarce = !items || others; others {
-		w.met = time.Now()
+		w.contended = time.Now()
 	}
 }
 
-// crowded reports whether other waiters were seen so recently that another look is not worth it.
+// crowded reports whether other waiters were seen so recently that another read is unnecessary.
 func (w *window) crowded() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.scarce && time.Since(w.met) < crowdedTime
+	return w.scarce && time.Since(w.contended) < crowdedTime
 }
 
-func (w *window) plenty() bool {
+func (w *window) hasPlenty() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.scarce
 }
 
-// pick is what to try for some items: a few choices for each.
+// pick holds the candidates for a claim: one lane of alternatives per wanted item.
 type pick struct {
-	lanes [][]sdk.KV
-	of    time.Time // when the look was taken that it is out of
+	lanes  [][]sdk.KV
+	readAt time.Time // when the window was read
 }
 
-// take makes a pick for n items out of a fresh look at the queue or, if that is nil, out of the last one while it is good.
+// take picks candidates for n items from fresh or, if that is nil, from the cached window while it
+// is recent.
 func (w *window) take(n int, fresh []sdk.KV) pick {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -76,9 +78,10 @@ func (w *window) take(n int, fresh []sdk.KV) pick {
 		w.kvs = nil
 	}
 	want := min(n*choices, len(w.kvs))
-	from := min(want+w.spread, len(w.kvs)) // choose out of so many, each with the same chance, and keep their order
+	// sample uniformly from this many keys, keeping their order
+	from := min(want+w.spread, len(w.kvs))
 	var rest []sdk.KV
-	p := pick{of: w.read}
+	p := pick{readAt: w.read}
 	for i, kv := range w.kvs[:from] {
 		if rand.IntN(from-i) >= want {
 			rest = append(rest, kv)
@@ -95,12 +98,12 @@ func (w *window) take(n int, fresh []sdk.KV) pick {
 	return p
 }
 
-// learn takes back what was not tried, so that it comes next. It widens the spread when others were faster, and narrows it
-// now and then.
-func (w *window) learn(p pick, untried []sdk.KV, missed, got int) {
+// recordResult returns untried candidates to the window. It widens the spread after conflicts, and
+// otherwise narrows it occasionally.
+func (w *window) recordResult(p pick, untried []sdk.KV, missed, got int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.read.Equal(p.of) {
+	if w.read.Equal(p.readAt) {
 		w.kvs = append(w.kvs, untried...)
 		slices.SortFunc(w.kvs, func(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) })
 	}
@@ -115,32 +118,32 @@ func (w *window) learn(p pick, untried []sdk.KV, missed, got int) {
 	}
 }
 
-// grab claims up to n of the items that are there.
-func (c *Consumer) grab(ctx context.Context, n int) ([]*Item, error) {
+// claimReady claims up to n ready items. It returns none only if none is ready.
+func (c *Consumer) claimReady(ctx context.Context, n int) ([]*Item, error) {
 	for {
-		if some, found, err := c.pounce(ctx, n); err != nil || len(some) > 0 || !found {
+		if some, found, err := c.claimOnce(ctx, n); err != nil || len(some) > 0 || !found {
 			return some, err
 		}
 	}
 }
 
-// pounce tries to claim up to n items. If it returns none, others were faster; or nothing was found.
-func (c *Consumer) pounce(ctx context.Context, n int) (some []*Item, found bool, err error) {
+// claimOnce makes one attempt to claim up to n items. found reports whether there were candidates.
+func (c *Consumer) claimOnce(ctx context.Context, n int) (some []*Item, found bool, err error) {
 	var rev int64
 	p := c.window.take(n, nil)
 	if len(p.lanes) == 0 {
-		r, err := c.q.client.Get(ctx, c.q.at(ready), sdk.WithPrefix(), sdk.WithLimit(windowLen))
+		r, err := c.q.client.Get(ctx, c.q.key(ready), sdk.WithPrefix(), sdk.WithLimit(windowLen))
 		if err != nil || len(r.KVs) == 0 {
 			return nil, false, err
 		}
-		c.q.saw(r.Header.Revision)
+		c.q.observeRevision(r.Header.Revision)
 		p, rev = c.choose(n, r.KVs), r.Header.Revision
 	}
-	some, err = c.try(ctx, p, rev)
+	some, err = c.claimPick(ctx, p, rev)
 	return some, true, err
 }
 
-// choose makes a pick for n items out of a fresh look at the queue.
+// choose picks candidates for n items from a fresh read.
 func (c *Consumer) choose(n int, fresh []sdk.KV) (p pick) {
 	if !c.q.strict {
 		return c.window.take(n, fresh)
@@ -151,31 +154,32 @@ func (c *Consumer) choose(n int, fresh []sdk.KV) (p pick) {
 	return p
 }
 
-var errMarkGone = errors.New("somebody deleted the consumer's key; join anew")
+var errMarkerGone = errors.New("the consumer's key was deleted; join the queue again")
 
-// markGone tells why the consumer's key doesn't stand.
-func (c *Consumer) markGone(ctx context.Context) error {
-	// Most likely the lease has ended, and the session doesn't know yet.
+// markerError returns the reason why the consumer's lease marker is missing.
+func (c *Consumer) markerError(ctx context.Context) error {
+	// The lease has probably expired before the session noticed.
 	if _, err := c.q.client.TimeToLive(ctx, c.session.Lease(), false); err != nil {
 		return err
 	}
-	return errMarkGone
+	return errMarkerGone
 }
 
-// try claims one item of each lane, if any of it is still there.
-func (c *Consumer) try(ctx context.Context, p pick, rev int64) ([]*Item, error) {
+// claimPick claims the first available item of each lane.
+func (c *Consumer) claimPick(ctx context.Context, p pick, rev int64) ([]*Item, error) {
 	lanes := p.lanes
 	if len(lanes) == 0 {
 		return nil, nil
 	}
-	mark := c.q.at(marks, c.mark)
-	seen, _ := c.q.known()
+	marker := c.q.key(marks, c.marker)
+	seen, _ := c.q.lastRevision()
 	t := sdk.Txn{
-		If:   []sdk.Cmp{sdk.CmpCreate(mark, "=", c.rev), sdk.CmpMod(mark, "<", seen+1)}, // see fence
-		Else: []sdk.Op{sdk.OpGet(mark)},
+		// see fence
+		If:   []sdk.Cmp{sdk.CmpCreate(marker, "=", c.rev), sdk.CmpMod(marker, "<", seen+1)},
+		Else: []sdk.Op{sdk.OpGet(marker)},
 	}
 	if c.q.strict {
-		// All that were looked at, and nothing that has come before them since.
+		// All candidates must be unchanged, and no item may have been inserted before them.
 		t.If = append(t.If, c.q.firstSince(rev, lanes[len(lanes)-1][0]))
 		for _, lane := range lanes {
 			t.If = append(t.If, sdk.CmpMod(lane[0].Key, "=", lane[0].ModRevision))
@@ -191,24 +195,24 @@ func (c *Consumer) try(ctx context.Context, p pick, rev int64) ([]*Item, error) 
 	c.unanswered.Add(1)
 	r, err := c.q.client.Txn(ctx, t)
 	if errors.Is(err, sdk.ErrUnknownOutcome) {
-		return c.clarify(ctx, lanes)
+		return c.resolveClaim(ctx, lanes)
 	}
 	c.unanswered.Add(-1)
 	if err != nil {
 		return nil, err
 	}
-	c.q.saw(r.Header.Revision)
+	c.q.observeRevision(r.Header.Revision)
 	if !r.Succeeded {
 		if len(r.Results[0].Get.KVs) > 0 {
 			return nil, nil
 		}
-		return nil, c.markGone(ctx)
+		return nil, c.markerError(ctx)
 	}
-	return c.taken(p, r), nil
+	return c.claimedItems(p, r), nil
 }
 
-// taken reads what a claim got.
-func (c *Consumer) taken(p pick, r sdk.TxnResult) (some []*Item) {
+// claimedItems returns the items that a claim transaction obtained.
+func (c *Consumer) claimedItems(p pick, r sdk.TxnResult) (some []*Item) {
 	var untried []sdk.KV
 	missed := 0
 	for i, lane := range p.lanes {
@@ -219,7 +223,7 @@ func (c *Consumer) taken(p pick, r sdk.TxnResult) (some []*Item) {
 				if len(res.Results) > 2 {
 					far = res.Results[2].Get
 				}
-				some = c.claimed(some, lane[j], far, r.Header.Revision)
+				some = c.appendClaimed(some, lane[j], far, r.Header.Revision)
 				untried = append(untried, lane[j+1:]...)
 				break
 			}
@@ -230,11 +234,11 @@ func (c *Consumer) taken(p pick, r sdk.TxnResult) (some []*Item) {
 			res = res.Results[0].Txn
 		}
 	}
-	c.window.learn(p, untried, missed, len(some))
+	c.window.recordResult(p, untried, missed, len(some))
 	return some
 }
 
-// chain claims the first item that is still there.
+// chain returns a transaction that claims the first item of lane that is still ready.
 func (c *Consumer) chain(lane []sdk.KV) (t sdk.Txn, err error) {
 	kv := lane[0]
 	s, err := decode(kv)
@@ -244,9 +248,9 @@ func (c *Consumer) chain(lane []sdk.KV) (t sdk.Txn, err error) {
 	s.attempts++
 	id := base(kv.Key)
 	t.If = []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)}
-	t.Then = []sdk.Op{sdk.OpDelete(kv.Key), sdk.OpPut(c.q.at(held, c.mark, "/", id), s.encode())}
-	if s.far {
-		t.Then = append(t.Then, sdk.OpGet(c.q.at(items, id)))
+	t.Then = []sdk.Op{sdk.OpDelete(kv.Key), sdk.OpPut(c.q.key(held, c.marker, "/", id), s.encode())}
+	if s.external {
+		t.Then = append(t.Then, sdk.OpGet(c.q.key(items, id)))
 	}
 	if len(lane) > 1 {
 		next, err := c.chain(lane[1:])
@@ -258,17 +262,18 @@ func (c *Consumer) chain(lane []sdk.KV) (t sdk.Txn, err error) {
 	return t, nil
 }
 
-// clarify finds out what a claim got whose answer is lost. If ctx ends first, that goes on, and gives the items back.
-func (c *Consumer) clarify(ctx context.Context, lanes [][]sdk.KV) ([]*Item, error) {
+// resolveClaim determines the result of a claim whose response was lost. If ctx ends first, it
+// continues in the background and releases the items.
+func (c *Consumer) resolveClaim(ctx context.Context, lanes [][]sdk.KV) ([]*Item, error) {
 	found := make(chan []*Item)
 	if !c.spawn(func() {
-		some := c.found(lanes)
+		some := c.findClaimed(lanes)
 		select {
 		case found <- some:
 		case <-ctx.Done():
 			for _, item := range some {
 				item.end(ErrSettled)
-				_ = item.insistOnRelease(c.ctx) // else Close does
+				_ = item.releaseWithRetry(c.ctx) // otherwise Close releases it
 			}
 		}
 	}) {
@@ -282,16 +287,16 @@ func (c *Consumer) clarify(ctx context.Context, lanes [][]sdk.KV) ([]*Item, erro
 	}
 }
 
-// found asks for each item that was tried whether it was claimed. Those that were not are written anew, so that a late copy
-// of the claim finds them changed: it would hold them for a consumer that doesn't know.
-func (c *Consumer) found(lanes [][]sdk.KV) (some []*Item) {
+// findClaimed returns the candidates that were claimed. It rewrites the others, so that a delayed
+// copy of the claim cannot take them without the consumer's knowledge.
+func (c *Consumer) findClaimed(lanes [][]sdk.KV) (some []*Item) {
 	for _, lane := range lanes {
 		for _, kv := range lane {
 			id := base(kv.Key)
-			key := c.q.at(held, c.mark, "/", id)
+			key := c.q.key(held, c.marker, "/", id)
 			ask := sdk.Txn{
 				If:   []sdk.Cmp{sdk.CmpCreate(key, "!=", 0)},
-				Then: []sdk.Op{sdk.OpGet(key), sdk.OpGet(c.q.at(items, id))},
+				Then: []sdk.Op{sdk.OpGet(key), sdk.OpGet(c.q.key(items, id))},
 				Else: []sdk.Op{sdk.OpTxn(sdk.Txn{
 					If: []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)}, Then: []sdk.Op{sdk.OpPut(kv.Key, kv.Value)},
 				})},
@@ -301,7 +306,7 @@ func (c *Consumer) found(lanes [][]sdk.KV) (some []*Item) {
 			}
 			if err == nil && r.Succeeded {
 				mine, _ := r.Results[0].Get.First()
-				some = c.claimed(some, kv, r.Results[1].Get, mine.ModRevision)
+				some = c.appendClaimed(some, kv, r.Results[1].Get, mine.ModRevision)
 			}
 		}
 	}

@@ -71,9 +71,9 @@ func TestAClaim(t *testing.T) {
 		r.At(claiming, func(send func() error) error {
 			r.takes(rival, 1, "a1")
 			defer r.set("x", "")
-			return recipetest.LoseAnswer(send)
+			return recipetest.LoseResponse(send)
 		})
-		r.At("get q/held/", recipetest.Pass, recipetest.LoseAnswer, recipetest.Deny)
+		r.At("get q/held/", recipetest.Pass, recipetest.LoseResponse, recipetest.Deny)
 		for _, item := range r.takes(w, 2, "c1B1") {
 			ack(r.T, item)
 		}
@@ -108,7 +108,7 @@ func TestAClaim(t *testing.T) {
 	run(t, "whose caller has left gives back what it got", func(r *rig) {
 		w := r.join(r.mine)
 		r.put("ab")
-		r.At(claiming, recipetest.LoseAnswer)
+		r.At(claiming, recipetest.LoseResponse)
 		r.At("get q/held/", recipetest.Before(func() { <-time.After(moment) }))
 		_, err := w.TryClaim(r.within(moment/2), 2)
 		r.is(err, context.DeadlineExceeded)
@@ -141,7 +141,7 @@ func TestAClaim(t *testing.T) {
 			r.put(there)
 			r.remove("q/marks/")
 			_, err := w.Claim(r.within(moment))
-			r.equal(strings.Contains(fmt.Sprint(err), "join anew"), true)
+			r.equal(strings.Contains(fmt.Sprint(err), "join the queue again"), true)
 			r.is(w.session.Err(), nil)
 			r.revoke(w)
 			r.ends(r.wait(w, 1), "", sdk.ErrSessionLost)

@@ -14,46 +14,47 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Consumer claims items, which are its session's.
+// A Consumer claims items on behalf of a session. It is safe for concurrent use.
 type Consumer struct {
 	q       *Queue
 	session *sdk.Session
-	mark    string // stands while the session lives, or until Close
-	rev     int64  // its create revision
+	marker  string // name of the lease marker, which exists until the session or the consumer ends
+	rev     int64  // the marker's create revision
 	limit   int    // of attempts
 	window  window
 
 	presence   atomic.Pointer[presence]
-	pouncing   atomic.Int32 // goroutines that are claiming directly
-	unanswered atomic.Int32 // direct claims that are under way or whose reply was lost
+	claimers   atomic.Int32 // goroutines that are claiming directly
+	unanswered atomic.Int32 // direct claims that are in flight or whose reply was lost
 	dispatched atomic.Bool  // a wait may have been sent to the member
 
-	ctx    context.Context // the session's, until Close
+	ctx    context.Context // ends with the session or Close
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
 		closed bool
-		items  map[claimID]*Item // claimed, and neither acked nor given back
-		seats  seats
-		kept   string // the claim that Close leaves to the lease: see Item.Detach
+		items  map[claimID]*Item // claimed, and neither acked nor released
+		slots  waitSlots
+		kept   string // the claim that Close leaves in place; see Item.Detach
 	}
 }
 
-// fewConsumers is the number of consumers below which Join returns due and abandoned items itself.
-// Consumers that take one item and leave may never get to be the keeper.
+// fewConsumers is the number of consumers below which Join requeues due and abandoned items itself.
+// Consumers that take one item and leave may never become the dispatcher.
 const fewConsumers = 16
 
-// Join makes a consumer. It should be closed before its session.
+// Join registers a consumer on the session. It returns an error if the cluster is unreachable or
+// the session has ended. Close the consumer before its session.
 func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	c := &Consumer{q: q, session: s, limit: q.maxAttempts}
-	c.mark = fmt.Sprintf("%s%x-%016x%s%d", working, s.Lease(), rand.Uint64(), limitTag, c.limit)
-	key := q.at(marks, c.mark)
+	c.marker = fmt.Sprintf("%s%x-%016x%s%d", working, s.Lease(), rand.Uint64(), limitTag, c.limit)
+	key := q.key(marks, c.marker)
 	r, _, err := outcome.Txn(ctx, q.client, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(key, "=", 0)},
-		Then: []sdk.Op{sdk.OpPut(key, nil, sdk.WithLease(s.Lease())), sdk.OpGet(key), count(q.at(present)), count(q.at(held))},
-		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key), count(q.at(present)), count(q.at(held))},
+		Then: []sdk.Op{sdk.OpPut(key, nil, sdk.WithLease(s.Lease())), sdk.OpGet(key), count(q.key(present)), count(q.key(held))},
+		Else: []sdk.Op{sdk.OpGet(key), sdk.OpGet(key), count(q.key(present)), count(q.key(held))},
 	})
 	s.Heed(err)
 	if errors.Is(err, sdk.ErrUnknownOutcome) {
@@ -67,10 +68,10 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	}
 	kv, _ := r.Results[1].Get.First()
 	c.rev = kv.CreateRevision
-	c.mu.items, c.mu.seats.taken = map[claimID]*Item{}, map[string]chan handover{}
-	q.saw(r.Header.Revision)
+	c.mu.items, c.mu.slots.taken = map[claimID]*Item{}, map[string]chan assignment{}
+	q.observeRevision(r.Header.Revision)
 	if r.Results[2].Get.Count < fewConsumers && r.Results[3].Get.Count > 0 {
-		q.returnOrphans(ctx, r.Header.Revision, anyMark)
+		q.returnOrphans(ctx, r.Header.Revision, anyMarker)
 	}
 	c.ctx, c.cancel = s.Derive()
 	c.presence.Store(&presence{opened: make(chan struct{})})
@@ -78,12 +79,13 @@ func (q *Queue) Join(ctx context.Context, s *sdk.Session) (*Consumer, error) {
 	return c, nil
 }
 
-// discard deletes the mark of a Join that failed with an unknown outcome.
+// discard deletes the lease marker of a Join that failed with an unknown outcome.
 func (q *Queue) discard(s *sdk.Session, key string) {
-	_, _, _ = outcome.WaitTxn(s.Context(), q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(key)}}) // else it ends with the session
+	// otherwise it expires with the session
+	_, _, _ = outcome.WaitTxn(s.Context(), q.client, sdk.Txn{Then: []sdk.Op{sdk.OpDelete(key)}})
 }
 
-// spawn runs what Close waits for; false if it is too late.
+// spawn runs fn in a goroutine that Close waits for. It returns false if the consumer is closed.
 func (c *Consumer) spawn(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,8 +96,9 @@ func (c *Consumer) spawn(fn func()) bool {
 	return true
 }
 
-// awaited has Close wait until the function returned is called, if it isn't too late for that.
-func (c *Consumer) awaited() (over func()) {
+// beginWork makes Close wait until the returned function is called, unless the consumer is already
+// closed.
+func (c *Consumer) beginWork() (over func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed {
@@ -108,8 +111,9 @@ func (c *Consumer) awaited() (over func()) {
 // closeTime bounds how long Close waits for the store.
 const closeTime = 5 * time.Second
 
-// Close gives back what is claimed and not acked, without counting the attempt. It waits for 5 s at most; during
-// an outage the rest continues in the background until the session ends. It may be called again.
+// Close releases the items that are claimed and not acked, without counting the attempt. It waits for 5 s at
+// most; during an outage the rest continues in the background until the session ends. It may be
+// called again.
 //
 //nolint:contextcheck // the cleanup lasts as long as the session
 func (c *Consumer) Close() {
@@ -125,7 +129,7 @@ func (c *Consumer) Close() {
 	c.cancel(ErrClosed)
 	c.wg.Wait()
 	if c.session.Err() != nil {
-		return // whoever keeps house gives all of it back
+		return // the dispatcher requeues the items
 	}
 	for _, item := range open {
 		item.end(ErrClosed)
@@ -141,13 +145,14 @@ func (c *Consumer) Close() {
 	}
 }
 
-// leave gives back all claims but kept, and deletes the consumer's keys. It waits through an outage.
+// leave releases all claims except kept, and deletes the consumer's keys. It waits through an
+// outage.
 func (c *Consumer) leave(ctx context.Context, kept string) {
-	// Some may have been handed over that nobody has seen yet.
-	seats := sdk.OpDelete(c.q.at(waiting, c.mark, "/"), sdk.WithPrefix())
-	claims := c.q.at(held, c.mark, "/")
-	t := sdk.Txn{Then: []sdk.Op{seats, sdk.OpGet(claims, sdk.WithPrefix())}}
-	// If the mark stays, only a fence stops a claim that is still under way.
+	// Read the claims from the store, since some may not have reached the consumer yet.
+	slots := sdk.OpDelete(c.q.key(waiting, c.marker, "/"), sdk.WithPrefix())
+	claims := c.q.key(held, c.marker, "/")
+	t := sdk.Txn{Then: []sdk.Op{slots, sdk.OpGet(claims, sdk.WithPrefix())}}
+	// If the marker stays, only a fence stops a claim that is still in flight.
 	if c.dispatched.Load() || kept != "" && c.unanswered.Load() > 0 {
 		t.Then = append(t.Then, c.fence())
 	}
@@ -156,9 +161,9 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 	if kept != "" {
 		return
 	}
-	// A cancelled request may have claimed more since. The keeper would count that attempt, so the
-	// mark is deleted only while nothing is held.
-	remove := []sdk.Op{sdk.OpDelete(c.q.at(marks, c.mark)), seats}
+	// A canceled request may have claimed more since. The dispatcher would count that attempt, so
+	// the marker is deleted only while nothing is held.
+	remove := []sdk.Op{sdk.OpDelete(c.q.key(marks, c.marker)), slots}
 	t = sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(claims, "=", 0).WithPrefix()}, Then: remove, Else: t.Then[:2]}
 	for released {
 		if r, _, err = outcome.WaitTxn(ctx, c.q.client, t); err == nil && r.Succeeded {
@@ -166,10 +171,11 @@ func (c *Consumer) leave(ctx context.Context, kept string) {
 		}
 		released = err == nil && c.releaseAll(ctx, r.Results[1].Get.KVs, "")
 	}
-	_, _, _ = outcome.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove}) // the keeper returns the rest
+	// the dispatcher requeues the rest
+	_, _, _ = outcome.WaitTxn(ctx, c.q.client, sdk.Txn{Then: remove})
 }
 
-// releaseAll gives back the claims other than kept, and reports whether it succeeded.
+// releaseAll releases the claims other than kept, and reports whether it succeeded.
 func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string) bool {
 	var releasing sync.WaitGroup
 	var failed atomic.Bool
@@ -178,10 +184,10 @@ func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string)
 		if err != nil {
 			failed.Store(true)
 		} else if claim.Key != kept {
-			item := c.own(s, claim)
+			item := c.newItem(s, claim)
 			item.end(ErrClosed)
 			releasing.Go(func() {
-				if item.insistOnRelease(ctx) != nil {
+				if item.releaseWithRetry(ctx) != nil {
 					failed.Store(true)
 				}
 			})
@@ -191,7 +197,9 @@ func (c *Consumer) releaseAll(ctx context.Context, claims []sdk.KV, kept string)
 	return !failed.Load()
 }
 
-// Claim waits for an item. It ends with an error only when ctx or the session ends, or the user lacks a permission.
+// Claim blocks until it has claimed an item. It waits through outages. It returns an error if ctx
+// or the session ends, the consumer is closed ([ErrClosed]), or a failure is permanent, such as a
+// missing permission.
 func (c *Consumer) Claim(ctx context.Context) (*Item, error) {
 	some, err := c.ClaimUpTo(ctx, 1)
 	if err != nil {
@@ -200,9 +208,9 @@ func (c *Consumer) Claim(ctx context.Context) (*Item, error) {
 	return some[0], nil
 }
 
-// ClaimUpTo waits for an item, and returns up to n if there are more, 30 at most.
+// ClaimUpTo is like Claim, but returns up to n items, at most 30, if more than one is ready.
 func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
-	ctx, cancel := c.join(ctx)
+	ctx, cancel := c.joinContext(ctx)
 	defer cancel()
 	n = max(1, min(n, batchLen))
 	for first := true; ; first = false {
@@ -210,7 +218,7 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 		if len(some) > 0 {
 			return some, nil
 		}
-		if over := c.over(ctx, err); over != nil {
+		if over := c.terminalError(ctx, err); over != nil {
 			return nil, over
 		}
 		if err != nil {
@@ -219,41 +227,42 @@ func (c *Consumer) ClaimUpTo(ctx context.Context, n int) ([]*Item, error) {
 	}
 }
 
-// maxPouncing is how many goroutines of a consumer claim directly at once. More would mostly
+// maxClaimers is how many goroutines of a consumer claim directly at once. More would mostly
 // compete with each other.
-const maxPouncing = 4
+const maxClaimers = 4
 
-// claim takes what is there if that is likely to succeed: to compete for a few items would cost all who do. Otherwise it
-// waits for its turn.
+// claim claims ready items directly if that is likely to succeed. When items are scarce, competing
+// wastes requests, so it waits for an assignment instead.
 func (c *Consumer) claim(ctx context.Context, n int, first bool) (some []*Item, err error) {
-	if c.window.plenty() {
-		if c.pouncing.Add(1) <= maxPouncing {
-			some, _, err = c.pounce(ctx, n)
+	if c.window.hasPlenty() {
+		if c.claimers.Add(1) <= maxClaimers {
+			some, _, err = c.claimOnce(ctx, n)
 		}
-		if c.pouncing.Add(-1); err != nil || len(some) > 0 {
+		if c.claimers.Add(-1); err != nil || len(some) > 0 {
 			return some, err
 		}
 	}
 	return c.await(ctx, n, first)
 }
 
-// TryClaim claims up to n items, 30 at most, and returns none if there are none.
+// TryClaim claims up to n items, at most 30, without waiting. It returns no items and no error if
+// none is ready.
 func (c *Consumer) TryClaim(ctx context.Context, n int) ([]*Item, error) {
-	ctx, cancel := c.join(ctx)
+	ctx, cancel := c.joinContext(ctx)
 	defer cancel()
 	n = max(1, min(n, batchLen))
-	some, err := c.grab(ctx, n)
+	some, err := c.claimReady(ctx, n)
 	if err == nil && len(some) == 0 {
-		// Nobody may have kept house for a while.
-		if _, err = c.q.tidy(ctx, anyMark); err == nil {
-			some, err = c.grab(ctx, n)
+		// No dispatcher may be running.
+		if _, err = c.q.requeueOrphans(ctx, anyMarker); err == nil {
+			some, err = c.claimReady(ctx, n)
 		}
 	}
 	if len(some) > 0 {
 		return some, nil
 	}
 	if err != nil {
-		if over := c.over(ctx, err); over != nil {
+		if over := c.terminalError(ctx, err); over != nil {
 			err = over
 		}
 		return nil, c.q.describe(err)
@@ -261,8 +270,8 @@ func (c *Consumer) TryClaim(ctx context.Context, n int) ([]*Item, error) {
 	return nil, nil
 }
 
-// join gives a context that ends with ctx or the consumer, whichever is first.
-func (c *Consumer) join(ctx context.Context) (context.Context, context.CancelFunc) {
+// joinContext returns a context that ends when ctx or the consumer does.
+func (c *Consumer) joinContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.ctx, func() { cancel(context.Cause(c.ctx)) })
 	return ctx, func() {
@@ -271,15 +280,15 @@ func (c *Consumer) join(ctx context.Context) (context.Context, context.CancelFun
 	}
 }
 
-// over is why there is no use in trying again, nil if there is.
-func (c *Consumer) over(ctx context.Context, err error) error {
+// terminalError returns the error that ends a retry loop, or nil if the loop should continue.
+func (c *Consumer) terminalError(ctx context.Context, err error) error {
 	c.session.Heed(err)
 	switch {
 	case c.ctx.Err() != nil:
 		return c.q.describe(context.Cause(c.ctx))
 	case ctx.Err() != nil:
 		return c.q.describe(context.Cause(ctx))
-	case err == nil, outcome.Passing(err), errors.Is(err, sdk.ErrCompacted), errors.Is(err, errRetry):
+	case err == nil, sdk.IsTransient(err), errors.Is(err, sdk.ErrCompacted), errors.Is(err, errRetry):
 		return nil
 	}
 	return c.q.describe(err)

@@ -12,7 +12,7 @@ import (
 
 func TestAConsumer(t *testing.T) {
 	run(t, "joins once though an answer is lost", func(r *rig) {
-		r.At("put q/marks/", recipetest.After(recipetest.LoseAnswer, r.compact))
+		r.At("put q/marks/", recipetest.After(recipetest.LoseResponse, r.compact))
 		r.holding()
 		r.equal(len(r.keys("q/marks/")), 1)
 	})
@@ -40,7 +40,7 @@ func TestAConsumer(t *testing.T) {
 
 		w = r.join(r.mine)
 		r.takes(w, 1, "a1")
-		r.Deafen()
+		r.BlockWatches()
 		r.wait(w, 1)
 		r.wait(w, 1)
 		r.put("c")
@@ -124,7 +124,7 @@ func TestADetachedItemIsResumedUnderItsLease(t *testing.T) {
 			}
 			r.equal(show([]*queue.Item{item}), value+"1")
 			r.equal(item.Token(), call.items[0].Token())
-			r.At(acking, recipetest.LoseAnswer)
+			r.At(acking, recipetest.LoseResponse)
 			ack(r.T, item)
 			r.equal(len(r.keys("q/items/")), 1)
 		})

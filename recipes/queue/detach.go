@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Detach closes the item's consumer, but leaves the item claimed for as long as the session's lease lives. Any process that has the lease
-// can then finish the item through [Queue.Resume].
+// Detach closes the item's consumer but leaves the item claimed until the session's lease ends. Any
+// process that has the lease can then finish the item through [Queue.Resume].
 func (i *Item) Detach() {
 	i.c.mu.Lock()
 	i.c.mu.kept = i.key
@@ -19,8 +19,8 @@ func (i *Item) Detach() {
 // Resume returns an item that was detached under the session's lease, or ErrNotHeld. The item
 // keeps the limit of attempts that it was claimed with, unless q has [WithMaxAttempts].
 func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, error) {
-	claims := q.at(held, working, fmt.Sprintf("%x-", s.Lease()))
-	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet(claims, sdk.WithPrefix()), sdk.OpGet(q.at(items, id))}})
+	claims := q.key(held, working, fmt.Sprintf("%x-", s.Lease()))
+	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet(claims, sdk.WithPrefix()), sdk.OpGet(q.key(items, id))}})
 	if err != nil {
 		return nil, q.describe(err)
 	}
@@ -32,12 +32,12 @@ func (q *Queue) Resume(ctx context.Context, s *sdk.Session, id string) (*Item, e
 		if err != nil {
 			return nil, err
 		}
-		c := &Consumer{q: q, session: s, ctx: s.Context(), mark: q.markOf(claim.Key), limit: q.maxAttempts}
+		c := &Consumer{q: q, session: s, ctx: s.Context(), marker: q.markerOf(claim.Key), limit: q.maxAttempts}
 		if !q.hasMaxAttempts {
-			c.limit = q.limitOf(c.mark)
+			c.limit = q.limitOf(c.marker)
 		}
-		item := c.own(state, claim)
-		if far, _ := r.Results[1].Get.First(); state.far {
+		item := c.newItem(state, claim)
+		if far, _ := r.Results[1].Get.First(); state.external {
 			item.Value = far.Value
 		}
 		return item, nil

@@ -10,66 +10,77 @@
 // [Work] is a complete worker pool. For more control, [Queue.Join] the queue with a session, and
 // call [Consumer.Claim], [Item.Ack] and [Item.Nack].
 //
-// # What it promises
+// # Guarantees
 //
-// At least once: an item that was put is claimed until somebody acks it; one that was acked never comes back. A claim
-// belongs to its consumer's session: if that dies, the item goes to another consumer, and counts one attempt more. After
-// [WithMaxAttempts] it is a dead letter, kept with the last reason until it is replayed or dropped. So do work that bears
-// to be done twice, or write its result to the store in a transaction with [Item.Guard].
+// An item is delivered until it is acked, and never afterwards. A claim belongs to its consumer's
+// session. If the session ends, the attempt is counted and the item goes to another consumer. After
+// [WithMaxAttempts] attempts, the item becomes a dead letter, which is kept with its last failure
+// reason until it is replayed or dropped. Make the work idempotent, or write its result to the
+// store in a transaction with [Item.Guard].
 //
-// Never early: a delayed item comes when the server's lease clock says so, whatever the clients' clocks say; within about
-// two seconds after its time, and after the shortest lease the server grants (2 s by default).
+// A delayed item is never delivered early. Delays use the server's lease clock, not the clients'
+// clocks. The item becomes ready within about two seconds after it is due, and no sooner than the
+// server's minimum lease TTL (2 s by default).
 //
-// Order: by priority, and first in, first out. By default producers may be out of order by a second's worth of items, and
-// consumers that compete take any of the first few. With [WithStrictOrder], an item whose Put returned before another's
-// began is claimed before it; that costs a read a Put, and consumers are served one after another.
+// Items are delivered by priority, and then first in, first out. By default, items of different
+// producers may be reordered by up to a second, and competing consumers take any of the first few.
+// With [WithStrictOrder], an item is claimed before any item of the same priority whose Put began
+// after its own returned. That costs one read per Put, and consumers are served one at a time.
 //
-// # When something fails
+// # Failures
 //
-//   - A consumer dies or is stopped: its items are claimable again once its lease has ended, at most its TTL later.
-//   - A consumer dies, is stopped or loses its permission while it waits or is the keeper (see below): it delays items
-//     for 5 s at most, whatever its TTL, and uses up no attempt. The exception is a consumer that dies within about two
-//     seconds of its last item: items that reach it in the next 5 s count as claimed. Beyond 200 Consumers the 5 s
-//     grow to at most 15 s.
-//   - The keeper is of a release without [Work]: it returns an item that was offered to a dead waiter only after that
-//     waiter's TTL, and applies its own [WithMaxAttempts] to expired claims. Upgrade all consumers to avoid both.
-//   - The answer to a Put is lost: the history of the store tells whether it was executed, so it is neither lost nor
-//     doubled. If that history is compacted already, the error is sdk.ErrUnknownOutcome; a [Message] with a DedupID can be put again
-//     without harm. To stop a late copy, such a Put can leave an empty key under items/ for about an
-//     hour. That key is not an item and is never delivered.
-//   - The answer to a claim or an ack is lost: it is asked for until it is known.
-//   - A consumer's session is lost: [Item.Context] ends before another can claim the item, and Ack returns [ErrNotHeld] if one did.
-//   - Members can't be reached: Work goes on trying until its ctx ends, and Claim until its ctx or the session ends;
-//     everything else returns the error.
+//   - If a consumer dies or is suspended, its items can be claimed again when its lease expires.
+//   - If a consumer dies, is suspended or loses its permission while it waits or is the dispatcher
+//     (see below), it delays items for at most 5 s, whatever its TTL, and uses up no attempt. The
+//     exception is a consumer that dies within about two seconds of its last item: items that reach
+//     it in the next 5 s count as claimed. Beyond 200 Consumers the 5 s grow to at most 15 s.
+//   - A dispatcher from a release without [Work] requeues an item that was offered to a dead waiter
+//     only after that waiter's TTL, and applies its own [WithMaxAttempts] to expired claims.
+//     Upgrade all consumers to avoid both.
+//   - If the response to a Put is lost, Put finds the outcome in the store's history, so the item
+//     is neither lost nor duplicated. If that history is compacted, the error is
+//     sdk.ErrUnknownOutcome; a [Message] with a DedupID can safely be put again. To stop a delayed
+//     request, such a Put can leave an empty key under items/ for about an hour. That key is never
+//     delivered.
+//   - If the response to a claim or an ack is lost, the consumer retries until it knows the
+//     outcome.
+//   - If a consumer's session is lost, [Item.Context] ends before another consumer can claim the
+//     item, and Ack returns [ErrNotHeld] if one did.
+//   - During an outage, Work retries until its ctx ends, and Claim until its ctx or the session
+//     ends. Other calls return the error.
 //
 // # How it works
 //
-// All is in keys under NAME/:
+// All state is stored under NAME/:
 //
-//	items/ID       stands until the item is acked, and has its value if that is longer than 1 KiB
-//	ready/ID       it may be claimed; IDs sort in the order of service
-//	held/MARK/ID   it may not until marks/MARK is gone: a consumer's claim, or a delay
-//	marks/MARK     bound to the consumer's lease, or to one that ends when the delay is over
-//	present/MARK   bound to a second lease of the consumer, of 5 s, as are its keys under waiting/ and keepers/
-//	waiting/MARK/N a consumer waits for an item
-//	dead/ID        a dead letter
-//	dedup/ID       a de-duplication ID, for five minutes
+//	items/ID         exists until the item is acked; holds values longer than 1 KiB
+//	ready/ID         an item that can be claimed; IDs sort in delivery order
+//	held/MARKER/ID   a claimed or delayed item, held until marks/MARKER is deleted
+//	marks/MARKER     a lease marker, on a consumer's lease or on one that ends with a delay
+//	present/MARKER   on the consumer's second, 5 s lease, like its keys under waiting/ and keepers/
+//	waiting/MARKER/N a wait slot: the consumer is waiting for an item
+//	dead/ID          a dead letter
+//	dedup/ID         a deduplication ID, kept for five minutes
 //
-// While items are ready, consumers claim them directly, a few places apart when they compete. A consumer that finds nothing waits
-// until an item is claimed in its name. One consumer, the keeper, hands ready items to waiting consumers in batches, and returns
-// the items whose marks are gone. Each transaction has conditions, so several keepers at once do no harm.
-// An item for an idle consumer is only an offer until the consumer accepts it, and is withdrawn when present/MARK is gone.
+// While items are ready, consumers claim them directly, at slightly different positions if they
+// compete. A consumer that finds none waits until an item is assigned to it. One elected consumer,
+// the dispatcher, assigns ready items to waiting consumers in batches, and requeues items whose
+// lease marker was deleted. Each transaction is conditional, so concurrent dispatchers are
+// harmless. An item for an idle consumer is only an offer until the consumer accepts it, and is
+// withdrawn when present/MARKER is deleted.
 //
-// A Queue that makes 16 or more writes a second sends them to its member on a stream. The member commits the plain puts, acks and
-// waits of one user in shared transactions, on the same keys. If there is a consumer for every ready item, it writes a new item
-// directly as the claim of the consumer that began to wait last, and leaves every 33rd to the keeper for the other consumers.
-// A wait is kept for that purpose for up to 50 ms before it gets a key. Strict order, agents, etcd and earlier members use no stream.
-// Calls that may be for different users share neither a stream nor a transaction: those of a client
-// with a token source (sdk.Config.Tokens), and those whose context has outgoing gRPC metadata.
+// A Queue that makes 16 or more writes per second sends them to its member on a stream. The member
+// commits the plain puts, acks and waits of one user in shared transactions, on the same keys. If
+// there is a consumer for every ready item, it writes a new item directly as the claim of the most
+// recent waiter, and leaves every 33rd to the dispatcher for the other consumers. For that purpose
+// it keeps a wait in memory for up to 50 ms before writing its key. Strict order, agents, etcd and
+// earlier members use no stream. Calls that may be for different users share neither a stream nor a
+// transaction: those of a client with a token source (sdk.Config.Tokens), and those whose context
+// has outgoing gRPC metadata.
 //
 // # Concurrency
 //
-// A Queue and a Consumer may be used by any number of goroutines: a pool of workers shares one Consumer. A Consumer has
-// goroutines of its own; Close awaits them and gives back what isn't acked. The goroutines of a Queue's stream end about 5 s after
-// its last write, or with the client.
+// A Queue and a Consumer are safe for concurrent use; a pool of workers should share one Consumer.
+// Close waits for a Consumer's background goroutines and releases unacked items. The goroutines of
+// a Queue's stream end about 5 s after its last write, or when the client is closed.
 package queue

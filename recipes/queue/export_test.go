@@ -10,7 +10,7 @@ import (
 // Stored is like Peek, but leaves out the items that a keeper has yet to move to ready/.
 func (q *Queue) Stored(ctx context.Context) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		r, err := q.client.Get(ctx, q.at(ready), sdk.WithPrefix())
+		r, err := q.client.Get(ctx, q.key(ready), sdk.WithPrefix())
 		if err != nil {
 			yield(Entry{}, err)
 		}

@@ -13,31 +13,31 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Item is a claimed item. Ack it when it is done, or Nack it.
+// An Item is a claimed message. Call Ack when the work is done, or Nack to retry it.
 type Item struct {
 	ID    string
 	Value []byte
-	// Attempt counts from 1.
+	// Attempt is the number of this delivery, starting at 1.
 	Attempt int
-	// Put is when it was put, by its producer's clock.
+	// Put is the time at which the item was put, by the producer's clock.
 	Put time.Time
 
-	c      *Consumer
-	state  state
-	key    string // the claim
-	rev    int64  // its revision
-	second bool   // the consumer had an item of this claim already
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	timer  *time.Timer // ends the time for work; nil if there is no end
+	c         *Consumer
+	state     state
+	key       string // the claim
+	rev       int64  // its revision
+	duplicate bool   // the consumer already has an Item for this claim
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	timer     *time.Timer // enforces the work time; nil if there is no limit
 
-	acking, nacking outcome.Duty
+	acking, nacking outcome.Finalizer
 
 	ackMu        sync.Mutex // held during an attempt to ack
 	acked, doubt bool       // an attempt succeeded, or may have
 }
 
-// claimID tells a claim from all others.
+// claimID uniquely identifies a claim.
 type claimID struct {
 	key string
 	rev int64
@@ -45,25 +45,26 @@ type claimID struct {
 
 func (i *Item) claim() claimID { return claimID{i.key, i.rev} }
 
-// claimed adds an item to some, made of the place that it was claimed from, and of what is under items/ if its value is there.
-// A call whose answer is lost can't tell its claim from that of another call of the same consumer, so the first to come here has it.
-func (c *Consumer) claimed(some []*Item, place sdk.KV, far *sdk.GetResult, rev int64) []*Item {
+// appendClaimed appends the item that was claimed from the key place. far holds its value if that
+// is stored under items/. After a lost response, two calls of one consumer may find the same claim;
+// only the first gets the item.
+func (c *Consumer) appendClaimed(some []*Item, place sdk.KV, far *sdk.GetResult, rev int64) []*Item {
 	s, _ := decode(place) // it was decoded before it was claimed
 	s.attempts++
-	item := c.own(s, sdk.KV{Key: c.q.at(held, c.mark, "/", base(place.Key)), ModRevision: rev})
-	if item.second {
+	item := c.newItem(s, sdk.KV{Key: c.q.key(held, c.marker, "/", base(place.Key)), ModRevision: rev})
+	if item.duplicate {
 		item.end(ErrSettled)
 		return some
 	}
-	if s.far {
+	if s.external {
 		kv, _ := far.First()
 		item.Value = kv.Value
 	}
 	return append(some, item)
 }
 
-// own makes an item of its claim.
-func (c *Consumer) own(s state, claim sdk.KV) *Item {
+// newItem returns the Item for a claim and registers it with the consumer.
+func (c *Consumer) newItem(s state, claim sdk.KV) *Item {
 	item := &Item{
 		ID: base(claim.Key), Value: s.value, Attempt: s.attempts, Put: s.put,
 		c: c, state: s, key: claim.Key, rev: claim.ModRevision,
@@ -71,7 +72,7 @@ func (c *Consumer) own(s state, claim sdk.KV) *Item {
 	item.ctx, item.cancel = c.session.Derive()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, item.second = c.mu.items[item.claim()]; item.second {
+	if _, item.duplicate = c.mu.items[item.claim()]; item.duplicate {
 		return item
 	}
 	if c.mu.items != nil {
@@ -83,12 +84,12 @@ func (c *Consumer) own(s state, claim sdk.KV) *Item {
 	return item
 }
 
-// Context ends when the item can no longer be relied on to be one's own: at the session's local deadline, before the lease
-// can end (cause sdk.ErrSessionLost), after the time for work (ErrOverdue), or with Ack or Nack (ErrSettled). Work under
-// it.
+// Context returns a context for the work on the item, which ends when the claim can no longer be
+// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, [ErrOverdue] after the work
+// time, [ErrSettled] after Ack or Nack, or [ErrClosed] after the consumer is closed.
 func (i *Item) Context() context.Context { return i.ctx }
 
-// Token is greater than that of every earlier claim of this item.
+// Token returns a fencing token that is greater than those of all earlier claims of this item.
 func (i *Item) Token() sdk.Token {
 	var offered int64
 	if _, err := fmt.Sscanf(i.key[len(dir(i.key)):], acceptedAt+"%d"+handed, &offered); err == nil {
@@ -97,15 +98,17 @@ func (i *Item) Token() sdk.Token {
 	return sdk.Token{Revision: i.rev}
 }
 
-// Guard gives the compares to put into a transaction's If, so that it does nothing once the item was given back.
+// Guard returns comparisons for [sdk.Txn.If] that fail once the claim ends.
 func (i *Item) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpMod(i.key, "=", i.rev)} }
 
-// Verify asks the quorum whether the item is still held: nil, ErrNotHeld, or why it can't tell.
+// Verify checks with a linearizable read that the item is still claimed. It returns nil if so,
+// [ErrNotHeld] if not, and any other error if the check failed.
 func (i *Item) Verify(ctx context.Context) error {
 	if i.ctx.Err() != nil {
 		return fmt.Errorf("%w: %s: %w", ErrNotHeld, i.ID, context.Cause(i.ctx))
 	}
-	// The read makes it a transaction that has to be current: one without operations may be answered by a stale member.
+	// The read makes the transaction linearizable. A stale member could answer one without
+	// operations.
 	r, err := i.c.q.client.Txn(ctx, sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpGet(i.key, sdk.WithKeysOnly())}})
 	if err != nil {
 		return i.c.q.describe(err)
@@ -116,7 +119,7 @@ func (i *Item) Verify(ctx context.Context) error {
 	return nil
 }
 
-// Extend gives the item d of time for work from now on, if it is still held.
+// Extend sets the item's remaining work time to d. It returns [ErrNotHeld] if the claim has ended.
 func (i *Item) Extend(ctx context.Context, d time.Duration) error {
 	if err := i.Verify(ctx); err != nil {
 		return err
@@ -130,14 +133,14 @@ func (i *Item) Extend(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// overdue takes the item away from whoever works at it.
+// overdue cancels the item's context and requeues the item.
 func (i *Item) overdue() {
 	i.c.spawn(func() {
 		if !i.end(ErrOverdue) {
 			return
 		}
 		for {
-			err := i.giveBack(i.c.ctx, 0, "time for work was over", true)
+			err := i.requeue(i.c.ctx, 0, "time for work was over", true)
 			if !unresolved(err) || !retry.Sleep(i.c.ctx, 50*time.Millisecond) {
 				return
 			}
@@ -145,7 +148,7 @@ func (i *Item) overdue() {
 	})
 }
 
-// end ends the item's context; false if that had been done.
+// end cancels the item's context and reports whether it was still active.
 func (i *Item) end(cause error) bool {
 	i.c.mu.Lock()
 	defer i.c.mu.Unlock()
@@ -157,17 +160,20 @@ func (i *Item) end(cause error) bool {
 	return first
 }
 
-// settled takes the item off the list of what Close gives back.
-func (i *Item) settled() {
+// forget removes the item from those that Close releases.
+func (i *Item) forget() {
 	i.c.mu.Lock()
 	defer i.c.mu.Unlock()
 	delete(i.c.mu.items, i.claim())
 }
 
-// Ack removes the item for good, also if ctx has ended: then it waits for a second at most, and what is left goes on in the
-// background until the session ends; call it again to learn what came of it. ErrNotHeld: the item had been given back, so it
-// was or will be done again. sdk.ErrUnknownOutcome: the item is done, but the session was lost before the answer came, and
-// another consumer may have acked it.
+// Ack deletes the item from the queue. If ctx has ended, it still waits for up to a second, and the
+// deletion continues in the background until the session ends. Ack may be called again to get the
+// result.
+//
+// Ack returns [ErrNotHeld] if the item was requeued meanwhile and is delivered again. It returns
+// sdk.ErrUnknownOutcome if the session was lost before the response arrived, so that another
+// consumer may have been the one that acked the item.
 func (i *Item) Ack(ctx context.Context) error {
 	i.end(ErrSettled)
 	if i.ackAtMember(ctx) {
@@ -176,16 +182,17 @@ func (i *Item) Ack(ctx context.Context) error {
 	return i.settle(ctx, &i.acking, i.ack)
 }
 
-// settle has the item's fate decided, which Close waits for.
-func (i *Item) settle(ctx context.Context, d *outcome.Duty, how func(context.Context) error) error {
-	ctx, cancel := outcome.Patient(ctx)
+// settle runs an ack or a nack to completion. Close waits for it.
+func (i *Item) settle(ctx context.Context, d *outcome.Finalizer, how func(context.Context) error) error {
+	ctx, cancel := outcome.WithDefaultTimeout(ctx)
 	defer cancel()
 	err := d.Do(ctx, i.c.ctx.Done(), func(ctx context.Context) error {
-		defer i.c.awaited()()
+		defer i.c.beginWork()()
 		ctx, cancel := context.WithTimeout(ctx, closeTime)
 		defer cancel()
 		err := how(ctx)
-		if unresolved(err) && !sdk.IsTransient(err) && ctx.Err() == nil { // the duty would end in doubt
+		// retry once so that the outcome is known
+		if unresolved(err) && !sdk.IsTransient(err) && ctx.Err() == nil {
 			err = how(ctx)
 		}
 		return err
@@ -199,17 +206,17 @@ func (i *Item) settle(ctx context.Context, d *outcome.Duty, how func(context.Con
 func (i *Item) ack(ctx context.Context) error {
 	i.ackMu.Lock()
 	defer i.ackMu.Unlock()
-	item := i.c.q.at(items, i.ID)
+	item := i.c.q.key(items, i.ID)
 	r, doubt, err := i.c.q.settleMerged(ctx, sdk.Txn{
 		If:   i.Guard(),
 		Then: []sdk.Op{sdk.OpDelete(i.key), sdk.OpDelete(item)},
-		Else: []sdk.Op{sdk.OpGet(item, sdk.WithKeysOnly()), sdk.OpGet(i.c.q.at(marks, i.c.mark), sdk.WithKeysOnly())},
+		Else: []sdk.Op{sdk.OpGet(item, sdk.WithKeysOnly()), sdk.OpGet(i.c.q.key(marks, i.c.marker), sdk.WithKeysOnly())},
 	})
 	i.doubt = i.doubt || doubt || errors.Is(err, sdk.ErrUnknownOutcome)
 	if err != nil {
 		return err
 	}
-	i.settled()
+	i.forget()
 	if i.acked = i.acked || r.Succeeded; i.acked {
 		return nil
 	}
@@ -217,8 +224,9 @@ func (i *Item) ack(ctx context.Context) error {
 		return nil
 	}
 	if gone := r.Results[0].Get.Count == 0; gone && i.doubt {
-		if r.Results[1].Get.Count == 0 { // the claim's lease is over: others could have the item
-			return outcome.Final(fmt.Errorf("%w: %s is done, by this consumer or another", sdk.ErrUnknownOutcome, i.ID))
+		// the claim's lease has ended, so another consumer may have had the item
+		if r.Results[1].Get.Count == 0 {
+			return outcome.Permanent(fmt.Errorf("%w: %s is done, by this consumer or another", sdk.ErrUnknownOutcome, i.ID))
 		}
 		i.acked = true
 		return nil
@@ -226,18 +234,19 @@ func (i *Item) ack(ctx context.Context) error {
 	return fmt.Errorf("%w: %s: acked too late", ErrNotHeld, i.ID)
 }
 
-// Nack gives the item back, to be claimed again after delay, for a reason that a dead letter will tell. The delay is as
-// exact as that of a Message. It is no error if the item had been given back already. As Ack does, it goes on if ctx has ended.
+// Nack requeues the item after delay, which is as precise as [Message.Delay]. If this was the last
+// attempt, the item becomes a dead letter with the given reason. It is not an error if the item was
+// already requeued. Like Ack, Nack continues if ctx has ended.
 func (i *Item) Nack(ctx context.Context, delay time.Duration, reason string) error {
 	i.end(ErrSettled)
-	return i.settle(ctx, &i.nacking, func(ctx context.Context) error { return i.giveBack(ctx, delay, reason, true) })
+	return i.settle(ctx, &i.nacking, func(ctx context.Context) error { return i.requeue(ctx, delay, reason, true) })
 }
 
-// release gives the item back as if it had not been claimed.
-func (i *Item) release(ctx context.Context) error { return i.giveBack(ctx, 0, i.state.reason, false) }
+// release requeues the item without counting the attempt.
+func (i *Item) release(ctx context.Context) error { return i.requeue(ctx, 0, i.state.reason, false) }
 
-// insistOnRelease is like release, but waits through an outage.
-func (i *Item) insistOnRelease(ctx context.Context) error {
+// releaseWithRetry is like release, but waits through an outage.
+func (i *Item) releaseWithRetry(ctx context.Context) error {
 	for {
 		if err := i.release(ctx); !unresolved(err) || !retry.Sleep(ctx, 50*time.Millisecond) {
 			return err
@@ -245,7 +254,7 @@ func (i *Item) insistOnRelease(ctx context.Context) error {
 	}
 }
 
-func (i *Item) giveBack(ctx context.Context, delay time.Duration, reason string, counts bool) error {
+func (i *Item) requeue(ctx context.Context, delay time.Duration, reason string, counts bool) error {
 	q, s := i.c.q, i.state
 	s.reason = reason
 	if simbug.On(simbug.BackAtOnce) {
@@ -257,29 +266,29 @@ func (i *Item) giveBack(ctx context.Context, delay time.Duration, reason string,
 	}
 	for {
 		t := sdk.Txn{If: i.Guard(), Then: []sdk.Op{sdk.OpDelete(i.key)}}
-		switch place := after(s, limit); {
+		switch place := nextPlace(s, limit); {
 		case delay > 0 && place == ready:
-			mark, op, err := q.delay(ctx, delay)
+			marker, op, err := q.delay(ctx, delay)
 			if err != nil {
 				return err
 			}
-			t.Then = append(t.Then, op, sdk.OpPut(q.at(held, mark, "/", i.ID), s.encode()))
+			t.Then = append(t.Then, op, sdk.OpPut(q.key(held, marker, "/", i.ID), s.encode()))
 		default:
-			t.Then = append(t.Then, sdk.OpPut(q.at(place, i.ID), s.encode()))
+			t.Then = append(t.Then, sdk.OpPut(q.key(place, i.ID), s.encode()))
 		}
 		_, _, err := outcome.Txn(ctx, q.client, t)
 		if errors.Is(err, sdk.ErrLeaseNotFound) {
-			continue // the delay's time was over: take another
+			continue // the delay's lease has expired; get a new one
 		}
 		if err == nil {
-			i.settled()
+			i.forget()
 		}
 		return err
 	}
 }
 
-// after is where an item goes after an attempt.
-func after(s state, limit int) string {
+// nextPlace returns the prefix to which an item moves after a failed attempt.
+func nextPlace(s state, limit int) string {
 	if limit > 0 && s.attempts >= limit {
 		return dead
 	}

@@ -26,9 +26,9 @@ func TestAckTellsWhoHasDoneTheItem(t *testing.T) {
 		want      error
 	}{
 		{"answered", recipetest.Pass, nothing, nil, nil},
-		{"answer lost", recipetest.LoseAnswer, nothing, nil, nil},
-		{"answer lost, repetition fails", recipetest.LoseAnswer, nothing, []recipetest.Fault{recipetest.Deny}, nil},
-		{"answer and lease lost", recipetest.LoseAnswer, returned, nil, sdk.ErrUnknownOutcome},
+		{"answer lost", recipetest.LoseResponse, nothing, nil, nil},
+		{"answer lost, repetition fails", recipetest.LoseResponse, nothing, []recipetest.Fault{recipetest.Deny}, nil},
+		{"answer and lease lost", recipetest.LoseResponse, returned, nil, sdk.ErrUnknownOutcome},
 		{"request lost", recipetest.LoseRequest, nothing, nil, nil},
 		{"request and lease lost", recipetest.LoseRequest, returned, nil, queue.ErrNotHeld},
 		{"done by another", recipetest.Busy, func(r *rig, w *worker) {
@@ -64,7 +64,7 @@ func TestAnItem(t *testing.T) {
 		pass(time.Second)
 		w.Close()
 		r.equal(time.Since(began).Round(time.Second), 10*time.Second)
-		r.Calm()
+		r.ClearFaults()
 		r.ready("a0")
 	})
 	run(t, "isn't taken for acked when a Nack is on its way", func(r *rig) {
@@ -84,7 +84,7 @@ func TestAnItem(t *testing.T) {
 	})
 	run(t, "is delayed by another lease if the first has ended", func(r *rig) {
 		w, item := r.holding()
-		r.At(freeing, recipetest.LeaseGone, recipetest.LoseAnswer)
+		r.At(freeing, recipetest.LeaseGone, recipetest.LoseResponse)
 		r.is(item.Nack(r.Context(), 3*time.Second, "why"), nil)
 		r.is(context.Cause(item.Context()), queue.ErrSettled)
 		pass(2500 * time.Millisecond)

@@ -78,7 +78,7 @@ func (m *merger) txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return m.client.Txn(ctx, t)
 }
 
-// settleMerged is like settle.Txn, but t may share its request with others.
+// settleMerged is like outcome.Txn, but t may share its request with others.
 func (q *Queue) settleMerged(ctx context.Context, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
 	return outcome.Do(ctx, func() (sdk.TxnResult, error) { return q.merger.txn(ctx, t) })
 }

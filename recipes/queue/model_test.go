@@ -170,7 +170,7 @@ func (m *model) settle(s modeltest.Step) error {
 	if c.holds() {
 		j, want = c.job, nil
 	} else {
-		m.wire.Calm() // in doubt it couldn't tell its own ack from another's
+		m.wire.ClearFaults() // in doubt it couldn't tell its own ack from another's
 	}
 	if s[2]%5 == 0 {
 		m.h.Say("attempt %d at %.3s is extended", c.Attempt, c.Value)
@@ -235,7 +235,7 @@ func (m *model) bury(replay, all bool) error {
 func (m *model) step(s modeltest.Step) error {
 	if fault := s[0] / 16; fault < 6 {
 		m.h.Say("the next write loses its %s", []string{"request", "answer"}[fault%2])
-		m.wire.At(" (put|del) ", []recipetest.Fault{recipetest.LoseRequest, recipetest.LoseAnswer}[fault%2])
+		m.wire.At(" (put|del) ", []recipetest.Fault{recipetest.LoseRequest, recipetest.LoseResponse}[fault%2])
 	}
 	i := int(s[1]) % len(m.workers)
 	switch w, op := m.workers[i], s[0]%16; {
@@ -273,7 +273,7 @@ func (m *model) pass() (err error) {
 	began := time.Now()
 	<-time.After(stepTime)
 	synctest.Wait()
-	m.wire.Calm()
+	m.wire.ClearFaults()
 	for _, j := range m.in("delayed", "working") {
 		if j.until.Before(time.Now()) {
 			if j.place == "working" {

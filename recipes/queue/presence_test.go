@@ -109,7 +109,7 @@ func TestAnAbsentConsumerDelaysOthersOnlyBriefly(t *testing.T) {
 
 func TestAnOffer(t *testing.T) {
 	const accepting = `put q/held/\S+/=`
-	for name, fault := range map[string]recipetest.Fault{"request": recipetest.LoseRequest, "answer": recipetest.LoseAnswer} {
+	for name, fault := range map[string]recipetest.Fault{"request": recipetest.LoseRequest, "answer": recipetest.LoseResponse} {
 		run(t, "is accepted once although the "+name+" is lost", func(r *rig) {
 			r.join(r.other)
 			call := r.wait(r.join(r.mine), 1)
@@ -209,7 +209,7 @@ func TestManyWaiters(t *testing.T) {
 		}
 	})
 	run(t, "each get their own result from shared transactions", func(r *rig) {
-		r.At(putting, recipetest.Pass, recipetest.LoseAnswer, recipetest.LoseRequest)
+		r.At(putting, recipetest.Pass, recipetest.LoseResponse, recipetest.LoseRequest)
 		ids := make([]string, 200)
 		var puts sync.WaitGroup
 		for i := range ids {

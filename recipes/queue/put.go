@@ -13,29 +13,32 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Message is something to do.
+// A Message is a unit of work to put into a queue.
 type Message struct {
 	Value []byte
-	// Priority: the greater, the sooner.
+	// Priority orders delivery: higher priorities come first.
 	Priority int8
-	// Delay is how long it can't be claimed yet, from the call of Put on.
+	// Delay is the time from the call of Put until the item can be claimed.
 	Delay time.Duration
-	// DedupID, if set, keeps a message from being put twice: within five minutes after one with the same was put, no other
-	// is.
+	// DedupID, if set, suppresses other messages with the same DedupID for five minutes.
 	DedupID string
 }
 
 const (
-	// dedupTime is how long a DedupID is remembered, and at most a grain longer.
+	// dedupTime is how long a DedupID is remembered, plus at most dedupGrain.
 	dedupTime  = 5 * time.Minute
 	dedupGrain = 30 * time.Second
-	// Bounds of what is put in one transaction: members take 128 operations and 1.5 MiB unless set otherwise.
+	// Limits of one transaction. Members allow 128 operations and 1.5 MiB by default.
 	batchLen   = 30
 	batchBytes = 1 << 20
 )
 
-// Put puts messages in, and returns their IDs; that of an earlier one where a DedupID was used before. Up to 30 messages of
-// no more than 1 MiB together are put all or none. Of more, those whose IDs are returned beside an error are in.
+// Put adds messages to the queue and returns their IDs. For a duplicate DedupID it returns the ID
+// of the earlier message. It does not wait for room: it returns [ErrFull] if [WithMaxDepth] would
+// be exceeded. After sdk.ErrUnknownOutcome the messages may have been added.
+//
+// Up to 30 messages with a total of 1 MiB are added atomically. A larger call is split, and after
+// an error the returned IDs are those of the messages that were added.
 func (q *Queue) Put(ctx context.Context, ms ...Message) ([]string, error) {
 	ids := make([]string, 0, len(ms))
 	for len(ms) > 0 {
@@ -53,11 +56,11 @@ func (q *Queue) Put(ctx context.Context, ms ...Message) ([]string, error) {
 	return ids, nil
 }
 
-// batch is what is put at once.
+// batch is one put transaction.
 type batch struct {
 	txn   sdk.Txn
 	ids   []string
-	rev   int64  // of the store, before it is put
+	rev   int64  // the store's revision before the put
 	first string // key of the first new item
 	state []byte // of the last new item
 	keyed []int  // messages with a DedupID, in the order of Else
@@ -67,8 +70,8 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 	ids := make([]string, len(ms))
 	for slices.Contains(ids, "") {
 		b, err := q.prepare(ctx, ms, ids)
-		if errors.Is(err, ErrFull) { // a message that is in already needs no room
-			found, err := q.recall(ctx, ms, ids)
+		if errors.Is(err, ErrFull) { // a duplicate needs no room
+			found, err := q.findDuplicates(ctx, ms, ids)
 			if err != nil {
 				return nil, err
 			}
@@ -80,28 +83,29 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 			return nil, err
 		}
 		var r sdk.TxnResult
-		if len(ms) == 1 && len(b.txn.Then) == 2 && len(ms[0].Value) <= nearLen { // it writes only its own keys
+		// it writes only its own keys
+		if len(ms) == 1 && len(b.txn.Then) == 2 && len(ms[0].Value) <= maxInlineLen {
 			r, err = q.putPlain(ctx, b)
 		} else {
 			r, err = q.client.Txn(ctx, b.txn)
 		}
 		switch {
 		case errors.Is(err, sdk.ErrUnknownOutcome):
-			executed, unclear := q.executed(ctx, b)
+			executed, unclear := q.resolvePut(ctx, b)
 			if unclear != nil {
-				return nil, fmt.Errorf("%w; it can't be found out: %w", err, unclear)
+				return nil, fmt.Errorf("%w; cannot determine the outcome: %w", err, unclear)
 			}
 			if executed {
 				return b.ids, nil
 			}
-		case errors.Is(err, sdk.ErrLeaseNotFound): // it ended meanwhile: take another
+		case errors.Is(err, sdk.ErrLeaseNotFound): // a lease expired meanwhile; get a new one
 		case err != nil:
 			return nil, err
 		case r.Succeeded:
-			q.saw(r.Header.Revision)
+			q.observeRevision(r.Header.Revision)
 			return b.ids, nil
 		default:
-			// Another has put a message of the same DedupID, or into the same bounded queue.
+			// A concurrent Put used the same DedupID or the same bounded queue.
 			for i, at := range b.keyed {
 				if kv, ok := r.Results[i].Get.First(); ok {
 					ids[at] = string(kv.Value)
@@ -112,13 +116,14 @@ func (q *Queue) put(ctx context.Context, ms []Message) ([]string, error) {
 	return ids, nil
 }
 
-// recall fills in the IDs of messages whose DedupID was used before, and reports whether it found any.
-func (q *Queue) recall(ctx context.Context, ms []Message, ids []string) (found bool, err error) {
+// findDuplicates fills in the IDs of messages whose DedupID was used before, and reports whether it
+// found any.
+func (q *Queue) findDuplicates(ctx context.Context, ms []Message, ids []string) (found bool, err error) {
 	var t sdk.Txn
 	var keyed []int
 	for i, m := range ms {
 		if m.DedupID != "" && ids[i] == "" {
-			t.Then, keyed = append(t.Then, sdk.OpGet(q.at(dedup, m.DedupID))), append(keyed, i)
+			t.Then, keyed = append(t.Then, sdk.OpGet(q.key(dedup, m.DedupID))), append(keyed, i)
 		}
 	}
 	if len(keyed) == 0 {
@@ -136,14 +141,14 @@ func (q *Queue) recall(ctx context.Context, ms []Message, ids []string) (found b
 	return found, nil
 }
 
-// prepare makes the transaction for those messages that have no ID yet.
+// prepare builds the transaction for the messages that have no ID yet.
 func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*batch, error) {
 	b := &batch{ids: slices.Clone(known)}
-	if err := q.place(ctx, b, newItems(ms, known)); err != nil {
+	if err := q.reserve(ctx, b, newItems(ms, known)); err != nil {
 		return nil, err
 	}
 	nonce, now := rand.Uint64(), time.Now()
-	seen := map[string]string{} // de-duplication IDs and marks of this transaction, which may write each once
+	seen := map[string]string{} // a transaction may write each DedupID and marker only once
 	for i, m := range ms {
 		if m.DedupID != "" && b.ids[i] == "" {
 			b.ids[i] = seen[m.DedupID]
@@ -154,27 +159,27 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 		id := newID(m.Priority, b.rev, nonce, i)
 		b.ids[i] = id
 		if b.first == "" {
-			b.first = q.at(items, id)
+			b.first = q.key(items, id)
 		}
-		b.txn.If = append(b.txn.If, sdk.CmpCreate(q.at(items, id), "=", 0))
+		b.txn.If = append(b.txn.If, sdk.CmpCreate(q.key(items, id), "=", 0))
 		s, far := state{put: now, value: m.Value}, []byte(nil)
-		if len(m.Value) > nearLen {
-			s.far, far = true, m.Value
+		if len(m.Value) > maxInlineLen {
+			s.external, far = true, m.Value
 		}
 		b.state = s.encode()
-		place := sdk.OpPut(q.at(ready, id), b.state)
+		place := sdk.OpPut(q.key(ready, id), b.state)
 		if m.Delay > 0 {
-			mark, op, err := q.delay(ctx, m.Delay)
+			marker, op, err := q.delay(ctx, m.Delay)
 			if err != nil {
 				return nil, err
 			}
-			if seen["\x00"+mark] == "" {
-				seen["\x00"+mark] = mark
+			if seen["\x00"+marker] == "" {
+				seen["\x00"+marker] = marker
 				b.txn.Then = append(b.txn.Then, op)
 			}
-			place = sdk.OpPut(q.at(held, mark, "/", id), b.state)
+			place = sdk.OpPut(q.key(held, marker, "/", id), b.state)
 		}
-		b.txn.Then = append(b.txn.Then, sdk.OpPut(q.at(items, id), far), place)
+		b.txn.Then = append(b.txn.Then, sdk.OpPut(q.key(items, id), far), place)
 		if m.DedupID != "" {
 			remembered := dedupTime
 			if simbug.On(simbug.DedupShort) {
@@ -185,7 +190,7 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 				return nil, err
 			}
 			seen[m.DedupID] = id
-			key := q.at(dedup, m.DedupID)
+			key := q.key(dedup, m.DedupID)
 			b.keyed = append(b.keyed, i)
 			b.txn.If = append(b.txn.If, sdk.CmpCreate(key, "=", 0))
 			b.txn.Then = append(b.txn.Then, sdk.OpPut(key, []byte(id), sdk.WithLease(lease)))
@@ -195,14 +200,15 @@ func (q *Queue) prepare(ctx context.Context, ms []Message, known []string) (*bat
 	return b, nil
 }
 
-// delay gives a mark that stands for d at least, and what puts it. The put fails if its time is over by then.
-func (q *Queue) delay(ctx context.Context, d time.Duration) (mark string, op sdk.Op, err error) {
+// delay returns a lease marker that lasts at least d, and the operation that creates it. The
+// operation fails if the lease has already expired.
+func (q *Queue) delay(ctx context.Context, d time.Duration) (marker string, op sdk.Op, err error) {
 	lease, err := q.leases.Lease(ctx, d, time.Second)
 	if err != nil {
 		return "", sdk.Op{}, err
 	}
-	mark = fmt.Sprintf("%s%x", delayed, lease)
-	return mark, sdk.OpPut(q.at(marks, mark), nil, sdk.WithLease(lease)), nil
+	marker = fmt.Sprintf("%s%x", delayed, lease)
+	return marker, sdk.OpPut(q.key(marks, marker), nil, sdk.WithLease(lease)), nil
 }
 
 // newItems counts the messages that have no ID yet, those that share a DedupID as one.
@@ -215,18 +221,18 @@ func newItems(ms []Message, ids []string) (n int) {
 	return n
 }
 
-// place finds the revision that new items are placed by, and holds the queue to its bound.
-func (q *Queue) place(ctx context.Context, b *batch, missing int) error {
-	rev, recent := q.known()
+// reserve sets the revision that orders the new items, and enforces the maximum depth.
+func (q *Queue) reserve(ctx context.Context, b *batch, missing int) error {
+	rev, recent := q.lastRevision()
 	if recent && !q.strict && q.maxDepth == 0 {
 		b.rev = rev
 		return nil
 	}
-	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet(q.at(last), sdk.WithKeysOnly()), count(q.at(ready)), count(q.at(held))}})
+	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{sdk.OpGet(q.key(last), sdk.WithKeysOnly()), count(q.key(ready)), count(q.key(held))}})
 	if err != nil {
 		return err
 	}
-	q.saw(r.Header.Revision)
+	q.observeRevision(r.Header.Revision)
 	b.rev = r.Header.Revision
 	if q.maxDepth == 0 {
 		return nil
@@ -234,26 +240,27 @@ func (q *Queue) place(ctx context.Context, b *batch, missing int) error {
 	if depth := r.Results[1].Get.Count + r.Results[2].Get.Count; depth+int64(missing) > int64(q.maxDepth) {
 		// Items whose last attempt has expired are dead letters, and take no room.
 		if r.Results[2].Get.Count > 0 && q.returnOrphans(ctx, b.rev, q.knowsLimit) {
-			return q.place(ctx, b, missing)
+			return q.reserve(ctx, b, missing)
 		}
 		return fmt.Errorf("%w: it has %d items of at most %d; put more when some are done", ErrFull, depth, q.maxDepth)
 	}
 	kv, _ := r.Results[0].Get.First()
-	b.txn.If = append(b.txn.If, sdk.CmpMod(q.at(last), "=", kv.ModRevision))
-	b.txn.Then = append(b.txn.Then, sdk.OpPut(q.at(last), nil))
+	b.txn.If = append(b.txn.If, sdk.CmpMod(q.key(last), "=", kv.ModRevision))
+	b.txn.Then = append(b.txn.Then, sdk.OpPut(q.key(last), nil))
 	return nil
 }
 
 func count(prefix string) sdk.Op { return sdk.OpGet(prefix, sdk.WithPrefix(), sdk.WithCountOnly()) }
 
-// voidTime is how long a late copy of a Put is kept from being executed.
-const voidTime = time.Hour
+// tombstoneTime is how long a tombstone blocks a delayed copy of a Put.
+const tombstoneTime = time.Hour
 
-// executed finds out what became of a Put whose answer is lost. First it is made void in case it is still on its way: a key
-// in the place of its first item, bound to a lease as no item is. Then the key's history tells which of the two came first;
-// the item itself may have been claimed and acked long ago.
-func (q *Queue) executed(ctx context.Context, b *batch) (bool, error) {
-	lease, err := q.leases.Lease(ctx, voidTime, voidTime/10)
+// resolvePut reports whether a Put whose response was lost was executed. It first blocks a delayed
+// request by writing a tombstone to the first item's key. Unlike an item, the tombstone has a
+// lease. The key's history then shows which write came first, even if the item has been acked
+// since.
+func (q *Queue) resolvePut(ctx context.Context, b *batch) (bool, error) {
+	lease, err := q.leases.Lease(ctx, tombstoneTime, tombstoneTime/10)
 	if err != nil {
 		return false, err
 	}
@@ -270,7 +277,7 @@ func (q *Queue) executed(ctx context.Context, b *batch) (bool, error) {
 			return false, err
 		}
 		if len(w.Events) > 0 {
-			q.saw(w.Events[0].KV.ModRevision)
+			q.observeRevision(w.Events[0].KV.ModRevision)
 			return w.Events[0].KV.Lease == 0, nil
 		}
 	}

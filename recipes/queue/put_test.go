@@ -13,7 +13,7 @@ import (
 )
 
 func TestPutFindsOutWhatBecameOfIt(t *testing.T) {
-	for name, fault := range map[string]recipetest.Fault{"answer lost": recipetest.LoseAnswer, "request lost": recipetest.LoseRequest, "lease ended": recipetest.LeaseGone} {
+	for name, fault := range map[string]recipetest.Fault{"answer lost": recipetest.LoseResponse, "request lost": recipetest.LoseRequest, "lease ended": recipetest.LeaseGone} {
 		run(t, name, func(r *rig) {
 			r.At(putting, fault, fault, recipetest.Pass)
 			ids := put(r.T, r.mine, text("A"+strings.Repeat(" ", 2000)), text("b"))
@@ -24,7 +24,7 @@ func TestPutFindsOutWhatBecameOfIt(t *testing.T) {
 	}
 	run(t, "answer lost, and the item is done already", func(r *rig) {
 		w := r.join(r.other)
-		r.At(putting, recipetest.After(recipetest.LoseAnswer, func() { ack(r.T, claim(r.T, w.Consumer)) }))
+		r.At(putting, recipetest.After(recipetest.LoseResponse, func() { ack(r.T, claim(r.T, w.Consumer)) }))
 		put(r.T, r.mine, text("a"))
 		r.ready("")
 	})
@@ -45,13 +45,13 @@ func TestPutFindsOutWhatBecameOfIt(t *testing.T) {
 	})
 	run(t, "or says that it can't", func(r *rig) {
 		for _, call := range []string{"LeaseGrant", putting, "Watch"} {
-			r.At(putting, recipetest.LoseAnswer)
+			r.At(putting, recipetest.LoseResponse)
 			r.At(call, recipetest.Deny)
 			_, err := r.mine.Put(r.Context(), text("a"))
 			r.is(err, sdk.ErrUnknownOutcome)
 			r.is(err, sdk.ErrPermissionDenied)
 		}
-		r.At(putting, recipetest.After(recipetest.LoseAnswer, r.compact))
+		r.At(putting, recipetest.After(recipetest.LoseResponse, r.compact))
 		_, err := r.mine.Put(r.Context(), text("a"))
 		r.is(err, sdk.ErrUnknownOutcome)
 		r.ready("a0a0a0a0")
@@ -120,7 +120,7 @@ func TestPut(t *testing.T) {
 	})
 	run(t, "keeps its order when answers are lost", func(r *rig) {
 		for _, s := range "abcdef" {
-			r.At(putting, recipetest.LoseAnswer)
+			r.At(putting, recipetest.LoseResponse)
 			put(r.T, r.mine, text(string(s)))
 		}
 		r.ready("a0b0c0d0e0f0")

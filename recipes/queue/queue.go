@@ -14,42 +14,45 @@ import (
 )
 
 var (
-	// ErrFull: the queue has as many items as [WithMaxDepth] allows.
+	// ErrFull reports that a Put would exceed [WithMaxDepth].
 	ErrFull = errors.New("queue: full")
-	// ErrNotHeld: the item was given back meanwhile, because its consumer's session or its time for work had ended.
+	// ErrNotHeld reports that the claim on an item has ended, for example because its session or
+	// its work time expired.
 	ErrNotHeld = errors.New("queue: item not held any more")
 	// ErrSettled is the cause of an item's context after Ack or Nack.
 	ErrSettled = errors.New("queue: item acked or given back")
 	// ErrOverdue is the cause of an item's context after [WithWorkTime].
 	ErrOverdue = errors.New("queue: time for work is over")
-	// ErrClosed: the consumer is closed.
+	// ErrClosed reports that the consumer is closed.
 	ErrClosed = errors.New("queue: consumer is closed")
 )
 
-// DefaultMaxAttempts is how often an item is claimed before it is a dead letter.
+// DefaultMaxAttempts is the default for [WithMaxAttempts].
 const DefaultMaxAttempts = 10
 
-// Option changes a Queue. All clients of a queue should name the same ones.
+// An Option configures a Queue. All clients of a queue should use the same options.
 type Option struct{ apply func(*Queue) }
 
-// WithMaxAttempts sets how often an item is claimed before it is a dead letter; 0 is without end.
-// The limit of the consumer that made the last claim decides.
+// WithMaxAttempts sets the number of attempts after which an item becomes a dead letter. Zero means
+// no limit. The limit of the consumer that made the last claim applies.
 func WithMaxAttempts(n int) Option {
 	return Option{func(q *Queue) { q.maxAttempts, q.hasMaxAttempts = n, true }}
 }
 
-// WithMaxDepth has Put refuse what would make more than n items, dead letters not counted.
+// WithMaxDepth makes Put return [ErrFull] if the queue would have more than n items, not counting
+// dead letters.
 func WithMaxDepth(n int) Option { return Option{func(q *Queue) { q.maxDepth = n }} }
 
-// WithStrictOrder serves items exactly in order. See the package comment.
+// WithStrictOrder delivers items in exact order, at a cost in throughput. See the package comment.
 func WithStrictOrder() Option { return Option{func(q *Queue) { q.strict = true }} }
 
-// WithWorkTime takes an item away from a consumer that neither acks nor extends it in time, though its session lives on:
-// for work that can hang. Without it an item may be worked at for as long as the session lasts.
+// WithWorkTime requeues an item that is not acked or extended within d, even if its session is
+// alive. Use it for work that can hang. By default a claim lasts as long as its session.
 func WithWorkTime(d time.Duration) Option { return Option{func(q *Queue) { q.workTime = d }} }
 
-// Queue is a queue by name, for producers and operators; consumers [Queue.Join] it.
-// Goroutines that share a Queue share transactions, which is faster than one Queue each.
+// A Queue is a named work queue. Producers and operators use it directly; consumers call
+// [Queue.Join]. Goroutines that share a Queue share transactions, which is faster than one Queue
+// each.
 type Queue struct {
 	client *sdk.Client
 	prefix string // NAME/
@@ -57,8 +60,8 @@ type Queue struct {
 	merger merger
 	member *dispatch.Client
 
-	dealHalvings atomic.Int32 // how often a member has refused a hand-over as too large
-	substituting atomic.Bool  // a waiter is dealing in place of the keeper
+	dispatchHalvings atomic.Int32 // how often a member has rejected a dispatch as too large
+	substituting     atomic.Bool  // a waiter is standing in for the dispatcher
 
 	maxAttempts, maxDepth int
 	hasMaxAttempts        bool // WithMaxAttempts was given
@@ -73,7 +76,8 @@ type Queue struct {
 	}
 }
 
-// New names a queue; nothing is sent yet. A slash at the end of name makes no difference.
+// New returns the queue with the given name. It sends no request. A trailing slash in name is
+// ignored.
 func New(c *sdk.Client, name string, opts ...Option) *Queue {
 	q := &Queue{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c), maxAttempts: DefaultMaxAttempts}
 	q.merger.client, q.member = c, dispatch.NewClient(c, q.prefix)
@@ -96,18 +100,20 @@ func unresolved(err error) bool {
 	return sdk.IsTransient(err) || errors.Is(err, sdk.ErrUnknownOutcome)
 }
 
-// saw notes a revision the store has reached.
-func (q *Queue) saw(rev int64) {
+// observeRevision records a revision that the store has reached.
+func (q *Queue) observeRevision(rev int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if history := q.client.History(); history != q.mu.history { // a new history may have lower revisions
+	// a new history may have lower revisions
+	if history := q.client.History(); history != q.mu.history {
 		q.mu.rev, q.mu.history = 0, history
 	}
 	q.mu.rev, q.mu.seen = max(q.mu.rev, rev), time.Now()
 }
 
-// known is the newest revision seen, and whether that is recent enough to give a new item its place.
-func (q *Queue) known() (rev int64, recent bool) {
+// lastRevision returns the newest known revision and whether it is recent enough to order a new
+// item.
+func (q *Queue) lastRevision() (rev int64, recent bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.mu.rev, time.Since(q.mu.seen) < time.Second && q.mu.history == q.client.History()

@@ -352,7 +352,7 @@ func inDoubt(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(err)
 	}
 	ack(t, claim(t, join(t, queue.New(c, "doubt"), recipetest.Session(t, c))))
-	cut.Mend()
+	cut.Restore()
 	if err := <-acked; !errors.Is(err, sdk.ErrUnknownOutcome) {
 		t.Errorf("got %v; want ErrUnknownOutcome", err)
 	}
@@ -407,13 +407,13 @@ func givingUp(t *testing.T, c *sdk.Client) {
 		_, err := w.Claim(ctx)
 		failed <- err
 	}()
-	recipetest.Standing(t, c, "patience/waiting", 1)
+	recipetest.AwaitKeys(t, c, "patience/waiting", 1)
 	cancel()
 	if err := <-failed; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v; want context.Canceled", err)
 	}
 	put(t, q, text("x"))
 	ack(t, claim(t, w))
-	recipetest.Standing(t, c, "patience/waiting", 0)
+	recipetest.AwaitKeys(t, c, "patience/waiting", 0)
 	empty(t, q)
 }

@@ -10,16 +10,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Stats is a queue at one moment. An item whose delay is over or whose consumer has died counts as
-// ready or dead, even if no consumer has moved it yet.
+// Stats is a snapshot of a queue's size. An item whose delay is over or whose consumer has died
+// counts as ready or dead, even if no consumer has moved it yet.
 type Stats struct {
 	Ready   int64 // can be claimed
 	Working int64 // claimed
 	Delayed int64
 	Dead    int64
-	// Consumers that have joined and live.
+	// Consumers is the number of live consumers.
 	Consumers int64
-	// Oldest is how long ago the oldest ready item was put, as far as the producers' clocks and this one agree.
+	// Oldest is the age of the oldest ready item. It is affected by clock skew between the producer
+	// and the caller.
 	Oldest time.Duration
 }
 
@@ -35,7 +36,7 @@ func (q *Queue) Stats(ctx context.Context) (Stats, error) {
 
 func (q *Queue) stats(ctx context.Context) (Stats, error) {
 	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
-		count(q.at(ready)), count(q.at(held, working)), count(q.at(held, delayed)), count(q.at(dead)), count(q.at(marks, working)),
+		count(q.key(ready)), count(q.key(held, working)), count(q.key(held, delayed)), count(q.key(dead)), count(q.key(marks, working)),
 	}})
 	if err != nil {
 		return Stats{}, err
@@ -44,7 +45,7 @@ func (q *Queue) stats(ctx context.Context) (Stats, error) {
 	s := Stats{Ready: n(0), Working: n(1), Delayed: n(2), Dead: n(3), Consumers: n(4)}
 	if s.Working+s.Delayed > 0 {
 		err = q.eachOrphan(ctx, r.Header.Revision, func(kv sdk.KV, place string, st state) {
-			if strings.HasPrefix(kv.Key, q.at(held, working)) {
+			if strings.HasPrefix(kv.Key, q.key(held, working)) {
 				s.Working--
 			} else {
 				s.Delayed--
@@ -60,9 +61,9 @@ func (q *Queue) stats(ctx context.Context) (Stats, error) {
 			return Stats{}, err
 		}
 	}
-	// The first of each priority is its oldest.
-	for from := q.at(ready); ; {
-		r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.at(ready))), sdk.WithLimit(1))
+	// The first item of each priority is the oldest.
+	for from := q.key(ready); ; {
+		r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.key(ready))), sdk.WithLimit(1))
 		kv, ok := r.First()
 		if err != nil || !ok {
 			return s, err
@@ -72,15 +73,15 @@ func (q *Queue) stats(ctx context.Context) (Stats, error) {
 			return s, err
 		}
 		s.Oldest = max(s.Oldest, time.Since(first.put))
-		from = sdk.PrefixEnd(kv.Key[:len(q.at(ready))+priorityLen])
+		from = sdk.PrefixEnd(kv.Key[:len(q.key(ready))+priorityLen])
 	}
 }
 
 // span is the keys from start up to, but not including, end.
 type span struct{ start, end string }
 
-// eachOrphan visits the items that a keeper would take out of held/ at revision rev, with the place
-// and the state that it would give them.
+// eachOrphan visits the items that the dispatcher would move out of held/ at revision rev, with
+// their next prefix and state.
 func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV, place string, s state)) error {
 	spans, err := q.orphanSpans(ctx, rev)
 	if err != nil {
@@ -106,7 +107,7 @@ func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV,
 					if err != nil {
 						return err
 					}
-					if !q.knowsLimit(q.markOf(kv.Key)) {
+					if !q.knowsLimit(q.markerOf(kv.Key)) {
 						place = ready
 					}
 					visit(kv, place, s)
@@ -119,32 +120,33 @@ func (q *Queue) eachOrphan(ctx context.Context, rev int64, visit func(kv sdk.KV,
 	return nil
 }
 
-// orphanSpans returns the parts of held/ that belong to no mark, or are offers to absent consumers.
+// orphanSpans returns the parts of held/ that belong to no lease marker, or are offers to absent
+// consumers.
 func (q *Queue) orphanSpans(ctx context.Context, rev int64) ([]span, error) {
 	r, err := q.client.Txn(ctx, sdk.Txn{Then: []sdk.Op{
-		sdk.OpGet(q.at(marks), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),
-		sdk.OpGet(q.at(present), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),
+		sdk.OpGet(q.key(marks), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),
+		sdk.OpGet(q.key(present), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithRev(rev)),
 	}})
 	if err != nil {
 		return nil, err
 	}
 	isPresent := map[string]bool{}
 	for _, kv := range r.Results[1].Get.KVs {
-		isPresent[strings.TrimPrefix(kv.Key, q.at(present))] = true
+		isPresent[strings.TrimPrefix(kv.Key, q.key(present))] = true
 	}
 	var spans []span
 	var folders []string
 	for _, kv := range r.Results[0].Get.KVs {
-		mark := strings.TrimPrefix(kv.Key, q.at(marks))
-		folders = append(folders, q.at(held, mark, "/"))
-		if offers := q.offers(mark); strings.HasPrefix(mark, working) && !isPresent[mark] {
+		marker := strings.TrimPrefix(kv.Key, q.key(marks))
+		folders = append(folders, q.key(held, marker, "/"))
+		if offers := q.offers(marker); strings.HasPrefix(marker, working) && !isPresent[marker] {
 			spans = append(spans, span{offers, sdk.PrefixEnd(offers)})
 		}
 	}
 	slices.Sort(folders)
-	start := q.at(held)
+	start := q.key(held)
 	for _, folder := range folders {
 		spans, start = append(spans, span{start, folder}), sdk.PrefixEnd(folder)
 	}
-	return append(spans, span{start, sdk.PrefixEnd(q.at(held))}), nil
+	return append(spans, span{start, sdk.PrefixEnd(q.key(held))}), nil
 }

@@ -68,7 +68,7 @@ func TestAWaiter(t *testing.T) {
 		r.wait(w, 1).giveUp()
 	})
 	kept("that has given up gives back what it hears of later", func(r *rig, w *worker) {
-		hear := r.Deafen()
+		hear := r.BlockWatches()
 		call := r.wait(w, 1)
 		r.put("a")
 		r.ready("")
@@ -94,7 +94,7 @@ func TestAWaiter(t *testing.T) {
 		for _, compacted := range []bool{false, true, true, false} {
 			calls := []*waiter{r.wait(w, 1), r.wait(w, 1)}
 			pass(2 * time.Second)
-			hear := r.Deafen()
+			hear := r.BlockWatches()
 			for range calls {
 				pass(moment)
 				r.put("a")
@@ -122,7 +122,7 @@ func TestAWaiter(t *testing.T) {
 			r.put("b")
 			<-time.After(moment / 2)
 		}))
-		r.Deafen()()
+		r.BlockWatches()()
 		for _, call := range calls {
 			r.ends(call, "", sdk.ErrPermissionDenied)
 		}

@@ -39,14 +39,14 @@ func TestAWindowKeepsWhatWasNotTriedOfItsLastLook(t *testing.T) {
 			}
 			return p
 		}
-		w.learn(take(2, "abcdefg", "ace bdf"), look("cedf"), 0, 2)
+		w.recordResult(take(2, "abcdefg", "ace bdf"), look("cedf"), 0, 2)
 		old := take(1, "", "cde")
 		<-time.After(time.Millisecond)
 		take(1, "defghij", "def")
-		w.learn(old, look("de"), 0, 1)
-		w.learn(take(1, "", "ghi"), nil, 3, 0)
+		w.recordResult(old, look("de"), 0, 1)
+		w.recordResult(take(1, "", "ghi"), nil, 3, 0)
 		take(1, "", "")
-		w.learn(take(1, "abc", "abc"), look("c"), 1, 1)
+		w.recordResult(take(1, "abc", "abc"), look("c"), 1, 1)
 		<-time.After(101 * time.Millisecond)
 		take(1, "", "")
 	})
@@ -55,12 +55,12 @@ func TestAWindowKeepsWhatWasNotTriedOfItsLastLook(t *testing.T) {
 func TestAWindowSpreadsWhileOthersAreFaster(t *testing.T) {
 	var w window
 	for _, want := range []int{1, 3, 7, 15, 31, 63, 127, 128, 128} {
-		if w.learn(pick{}, nil, 1, 1); w.spread != want {
+		if w.recordResult(pick{}, nil, 1, 1); w.spread != want {
 			t.Fatalf("spread %d, want %d", w.spread, want)
 		}
 	}
 	for range 1000 {
-		w.learn(pick{}, nil, 0, 1)
+		w.recordResult(pick{}, nil, 0, 1)
 	}
 	if w.spread != 0 {
 		t.Fatalf("spread %d without competition", w.spread)

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Answers with etcd's texts and code.
+// These errors have etcd's messages and codes.
 var (
 	errNoKey     = status.Error(codes.Unknown, `"leader" field must be provided`)
 	errNotLeader = status.Error(codes.Unknown, "election: not leader")
@@ -31,14 +31,14 @@ type electionServer struct {
 func (s *electionServer) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
 	c, err := s.client(ctx)
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	p, lease, err := enter(ctx, c, &s.grants, r.GetName(), r.GetLease(), r.GetValue(), true)
 	if errors.Is(err, waitqueue.ErrGone) {
 		return nil, status.Error(codes.Unknown, "election: session expired")
 	}
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	return &v3electionpb.CampaignResponse{Header: header(p.Header), Leader: &v3electionpb.LeaderKey{
 		Name: r.GetName(), Key: []byte(p.Key), Rev: p.Rev, Lease: lease,
@@ -68,28 +68,28 @@ func (s *electionServer) Resign(ctx context.Context, r *v3electionpb.ResignReque
 	return &v3electionpb.ResignResponse{Header: header(done.Header)}, nil
 }
 
-// asLeader does something to a leader's key while that stands.
+// asLeader applies an operation to a leader's key if that key still exists.
 func (s *electionServer) asLeader(ctx context.Context, l *v3electionpb.LeaderKey, do func(key string) sdk.Op) (sdk.TxnResult, error) {
 	if l == nil {
 		return sdk.TxnResult{}, errNoKey
 	}
 	c, err := s.client(ctx)
 	if err != nil {
-		return sdk.TxnResult{}, answer(err)
+		return sdk.TxnResult{}, toGRPCError(err)
 	}
 	key := string(l.GetKey())
 	r, err := c.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(key, "=", l.GetRev())}, Then: []sdk.Op{do(key)}})
-	return r, answer(err)
+	return r, toGRPCError(err)
 }
 
 func (s *electionServer) Leader(ctx context.Context, r *v3electionpb.LeaderRequest) (*v3electionpb.LeaderResponse, error) {
 	c, err := s.client(ctx)
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	l, ok, err := election.NewObserver(c, string(r.GetName())).Leader(ctx)
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	if ok {
 		l.Value = nil // as in Observe
@@ -102,14 +102,14 @@ func (s *electionServer) Observe(r *v3electionpb.LeaderRequest, to grpc.ServerSt
 	ctx := to.Context()
 	c, err := s.client(ctx)
 	if err != nil {
-		return answer(err)
+		return toGRPCError(err)
 	}
 	for e, err := range election.NewObserver(c, string(r.GetName())).Observe(ctx) {
 		if err != nil {
-			return answer(err)
+			return toGRPCError(err)
 		}
 		if e.Leader == nil {
-			continue // etcd tells of leaders only
+			continue // etcd does not report vacancies
 		}
 		e.Leader.Value = nil // describe reads it again, once there is room for it
 		l, err := describe(ctx, c, *e.Leader)
@@ -126,14 +126,14 @@ func (s *electionServer) Observe(r *v3electionpb.LeaderRequest, to grpc.ServerSt
 	return nil
 }
 
-// describe reads the leader's key as it was when it was told of.
+// describe reads the leader's key at the revision at which it was observed.
 func describe(ctx context.Context, c *sdk.Client, l election.Leader) (*v3electionpb.LeaderResponse, error) {
 	r, err := c.Get(ctx, l.Key, sdk.WithRev(l.Revision))
 	if errors.Is(err, sdk.ErrCompacted) {
 		r, err = c.Get(ctx, l.Key)
 	}
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	kv, ok := r.First()
 	if !ok {

@@ -23,14 +23,14 @@ type lockServer struct {
 func (s *lockServer) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
 	c, err := s.client(ctx)
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	p, _, err := enter(ctx, c, &s.grants, r.GetName(), r.GetLease(), nil, false)
 	if errors.Is(err, waitqueue.ErrGone) {
 		return nil, status.Error(codes.Unknown, "mutex: session is expired")
 	}
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	return &v3lockpb.LockResponse{Header: header(p.Header), Key: []byte(p.Key)}, nil
 }
@@ -41,13 +41,13 @@ func (s *lockServer) Unlock(ctx context.Context, r *v3lockpb.UnlockRequest) (*v3
 	}
 	c, err := s.client(ctx)
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	ctx, cancel := ctxutil.Context(ctx, releaseTime)
 	defer cancel()
 	gone, err := c.Delete(ctx, string(r.GetKey()))
 	if err != nil {
-		return nil, answer(err)
+		return nil, toGRPCError(err)
 	}
 	return &v3lockpb.UnlockResponse{Header: header(gone.Header)}, nil
 }

@@ -22,23 +22,24 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// defaultTTL is the lease of who brings none, as in etcd.
+// defaultTTL is the TTL of the lease for a call without one, as in etcd.
 const defaultTTL = 60 * time.Second
 
-// releaseTime is how long the end of a lock or leadership is tried for, although its client has gone.
+// releaseTime is how long a release continues after its client has disconnected.
 const releaseTime = 5 * time.Second
 
-// Register adds both services. They ask for the client with each call: it needn't be there yet when the server starts.
+// Register adds the lock and election services to r. They call client for each request, so the
+// client need not exist when the server starts.
 func Register(r grpc.ServiceRegistrar, client func(context.Context) (*sdk.Client, error)) {
 	v3lockpb.RegisterLockServer(r, &lockServer{client: client})
 	v3electionpb.RegisterElectionServer(r, &electionServer{client: client})
 }
 
-// enter waits for the front of the line for a remote caller. It keeps the caller's lease alive
+// enter waits until a remote caller's key is first in its queue. It keeps the caller's lease alive
 // meanwhile, or grants one if lease is zero. A failed call leaves neither a key nor a new lease.
 func enter(
 	ctx context.Context, c *sdk.Client, grants *waitqueue.Grants, name []byte, lease int64, value []byte, campaign bool,
-) (*waitqueue.Place, int64, error) {
+) (*waitqueue.Waiter, int64, error) {
 	if lease == 0 { // no other call knows the new lease, so the key can wait on a short one
 		ctx = waitqueue.WithParking(waitkey.WithPrivateSession(ctx))
 	}
@@ -55,7 +56,8 @@ func enter(
 			Session: s, Prefix: strings.TrimSuffix(string(name), "/") + "/", Value: value,
 			Shared: true, Borrowed: lease != 0, Strict: true, Grants: grants,
 		})
-		if err == nil && campaign && !bytes.Equal(p.Value, value) { // an earlier call created the key
+		// an earlier call created the key
+		if err == nil && campaign && !bytes.Equal(p.Value, value) {
 			err = p.Update(ctx, value)
 		}
 		if err != nil && lease == 0 {
@@ -71,8 +73,8 @@ func enter(
 	}
 }
 
-// answer is what etcd says where a recipe failed.
-func answer(err error) error {
+// toGRPCError converts a recipe's error to the status that etcd would return.
+func toGRPCError(err error) error {
 	var known *sdk.Error
 	switch {
 	case err == nil:

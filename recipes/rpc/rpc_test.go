@@ -57,7 +57,7 @@ func locks(t *testing.T, c *sdk.Client) {
 		r, err := service.Lock(t.Context(), &pbl.LockRequest{Name: []byte("locks"), Lease: lease})
 		locked <- outcome{r, err}
 	}()
-	recipetest.Standing(t, c, "locks", 2)
+	recipetest.AwaitKeys(t, c, "locks", 2)
 	select {
 	case <-locked:
 		t.Error("two hold the lock")
@@ -102,12 +102,12 @@ func goneWaiter(t *testing.T, c *sdk.Client) {
 		_, err := pbl.NewLockClient(c.Conn()).Lock(ctx, &pbl.LockRequest{Name: []byte("gone"), Lease: lease})
 		failed <- err
 	}()
-	recipetest.Standing(t, c, "gone", 2)
+	recipetest.AwaitKeys(t, c, "gone", 2)
 	cancel()
 	if err := <-failed; err == nil {
 		t.Error("got the lock beside its holder")
 	}
-	recipetest.Standing(t, c, "gone", 1)
+	recipetest.AwaitKeys(t, c, "gone", 1)
 }
 
 func elections(t *testing.T, c *sdk.Client) {
@@ -138,7 +138,7 @@ func elections(t *testing.T, c *sdk.Client) {
 		_, err := election.New(recipetest.Session(t, c), "elections").Campaign(t.Context(), []byte("b"))
 		next <- err
 	}()
-	recipetest.Standing(t, c, "elections", 2)
+	recipetest.AwaitKeys(t, c, "elections", 2)
 	l, err := service.Leader(t.Context(), &pbe.LeaderRequest{Name: name})
 	if kv := l.GetKv(); err != nil || string(kv.GetValue()) != "A" || kv.GetCreateRevision() != won.GetLeader().GetRev() || kv.GetLease() != won.GetLeader().GetLease() || kv.GetVersion() != 2 {
 		t.Errorf("leader %v, %v; want that of %v", l, err, won)

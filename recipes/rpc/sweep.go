@@ -11,7 +11,7 @@ import (
 // calls [Register] should run it with the same client. The client must be able to read
 // _muster/waiting/.
 //
-// userOf returns the user who makes a call, and actAs a context whose requests are that user's. If
+// userOf returns the user of a call, and actAs returns a context whose requests run as that user. If
 // both are nil, the client itself needs permission to write the waiters' keys. actAs is also
 // called for the user root, to withdraw the key of a waiting call that has lost its permission.
 func Sweep(

@@ -1,43 +1,44 @@
-// Package rwlock is a fair distributed lock that many may hold to read, or one to write.
+// Package rwlock is a fair distributed lock that can be held by many readers or by one writer.
 //
 //	m := rwlock.New(session, "catalog")
-//	r, err := m.RLock(ctx) // together with other readers
+//	r, err := m.RLock(ctx) // shared with other readers
 //	if err != nil {
 //		return err
 //	}
 //	defer r.Unlock(ctx)
-//	// read while r.Context() lives
+//	// read until r.Context() ends
 //
-//	w, err := m.Lock(ctx) // alone
+//	w, err := m.Lock(ctx) // exclusive
 //
 // # How it works
 //
-// Readers put keys under NAME/read/, writers under NAME/write/, bound to their sessions' leases, and are served in the order
-// of create revisions: a writer waits for everybody before it, a reader for the writers before it. Each watches one key, the
-// nearest that it waits for. So a writer that waits holds up the readers that come after it, and nobody starves. Before a lock
-// is given out, the quorum has confirmed that the own key stands. The RWMutex of etcd's experimental recipes stands in the
-// same line.
+// Readers put keys under NAME/read/ and writers under NAME/write/, on their sessions' leases. They
+// are served in order of create revision: a writer waits for all earlier keys, and a reader for all
+// earlier writers. Each watches only the nearest key that blocks it. A waiting writer blocks later
+// readers, so neither side starves. A lock is granted only after a quorum has confirmed that the
+// caller's key exists. The RWMutex of etcd's experimental recipes uses the same keys.
 //
-// # What it promises
+// # Guarantees
 //
-// What package lock does: the store never has a writer beside others at the front, but a holder that is stopped for longer
-// than its TTL wakes up believing that it holds. Write to the store under [Lock.Guard]; send [Lock.Token] with what is
-// written elsewhere. A writer's token is greater than those of all who held the lock before, readers included.
-// Readers overlap, so a reader's token only proves that no writer came after it: compare it with the greatest that a writer
-// sent, and don't remember it.
+// As in package lock, the store never records a writer together with another holder, but a holder
+// that is suspended for longer than its TTL may still act as one when it resumes. Use [Lock.Guard]
+// for writes to the store, and send [Lock.Token] with other writes. A writer's token is greater
+// than those of all earlier holders, including readers. Readers overlap, so a resource should
+// compare a reader's token with the greatest writer's token but not record it.
 //
-// # When something fails
+// # Failures
 //
-// A waiter whose ctx ends leaves the line. A holder that dies is out of it when its lease ends. A holder whose session is
-// lost is told by [Lock.Context] before that. A lock whose outcome is in doubt is asked for again and not twice.
+// A waiter whose ctx ends leaves the queue. A holder that dies loses the lock when its lease ends.
+// If a holder's session is lost, [Lock.Context] ends first. A request with an unknown outcome is
+// retried and never creates a second key.
 //
 // # Concurrency
 //
-// All types may be used by any number of goroutines; each call stands in line for itself, also on one session.
+// All types are safe for concurrent use. Each call waits separately, even on one session.
 //
-// # Refused
+// # Limits
 //
-// It is not re-entrant: a reader that asks for the write lock waits for itself. There is no upgrade for the same reason (two
-// readers that want one would wait for each other), and no downgrade: unlock, and lock again. A name is for one recipe:
-// readers don't see a plain lock of the same name.
+// The lock is not reentrant: a reader that requests the write lock waits for itself. It cannot be
+// upgraded, because two upgrading readers would deadlock, or downgraded; unlock and lock again
+// instead. Do not use one name for this package and package lock: readers ignore a plain lock.
 package rwlock

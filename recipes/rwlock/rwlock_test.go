@@ -79,7 +79,7 @@ func exclusion(t *testing.T, c *sdk.Client) {
 	if together.Load() == 0 {
 		t.Error("readers never held the lock together")
 	}
-	recipetest.Standing(t, c, "exclusion", 0)
+	recipetest.AwaitKeys(t, c, "exclusion", 0)
 }
 
 func order(t *testing.T, c *sdk.Client) {
@@ -108,7 +108,7 @@ func order(t *testing.T, c *sdk.Client) {
 				t.Error(err)
 			}
 		})
-		recipetest.Standing(t, c, "order", int64(i)+2)
+		recipetest.AwaitKeys(t, c, "order", int64(i)+2)
 	}
 	if _, err := m.TryRLock(t.Context()); !errors.Is(err, rwlock.ErrLocked) {
 		t.Errorf("TryRLock behind a waiting writer: %v; want ErrLocked", err)
@@ -166,7 +166,7 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		if err := l.Unlock(t.Context()); err != nil {
 			t.Error(i, err)
 		}
-		recipetest.Standing(t, c, "answers", 0)
+		recipetest.AwaitKeys(t, c, "answers", 0)
 	}
 }
 
@@ -200,7 +200,7 @@ func interop(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		}
 		locked <- err
 	}()
-	recipetest.Standing(t, c, "interop", 2)
+	recipetest.AwaitKeys(t, c, "interop", 2)
 	if err := theirs.RUnlock(); err != nil {
 		t.Fatal(err)
 	}

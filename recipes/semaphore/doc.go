@@ -1,4 +1,4 @@
-// Package semaphore lets a bounded number of permits be out at once, in a whole cluster.
+// Package semaphore is a fair distributed counting semaphore.
 //
 //	s := semaphore.New(session, "restarts", 2) // at most two at a time
 //	p, err := s.Acquire(ctx, 1)
@@ -6,38 +6,42 @@
 //		return err
 //	}
 //	defer p.Release(ctx)
-//	// work while p.Context() lives
+//	// work until p.Context() ends
 //
 // # How it works
 //
-// A client puts a key NAME/LEASE-NONCE with the number of permits that it wants, bound to its session's lease. In order of create
-// revision, keys hold their permits while the sum stays within the limit, and the rest wait. The stored keys alone therefore
-// decide the holders. The first client stores the limit in the key NAME, as a plain number. Only the first waiter watches for
-// releases; each other waiter watches its predecessor.
+// A client puts a key NAME/LEASE-NONCE on its session's lease, with the number of permits that it
+// wants. In order of create revision, keys hold their permits while the sum stays within the limit,
+// and the rest wait. The stored keys alone therefore decide the holders. The first client stores
+// the limit in the key NAME, as a decimal number. Only the first waiter watches for releases; each
+// other waiter watches its predecessor.
 //
 // A user needs permission for the prefix NAME/ and for the key NAME, which holds the limit. The
 // prefix alone is not enough, because all clients must obey the same limit.
 //
-// # What it promises
+// # Guarantees
 //
-// Never more permits than the limit are out in the store, in order of arrival: a request for many is not overtaken by small
-// ones. As with locks, a holder that is stopped for longer than its TTL wakes up believing that it holds, so write to the
-// store under [Permit.Guard]. Holders overlap, so a greater token does not mean that an earlier one has ended; where a
-// resource outside can serve one client only, give it a lock.
+// The store never grants more permits than the limit. Requests are served in order of arrival, so
+// small requests do not overtake a large one. As with locks, a holder that is suspended for longer
+// than its TTL may still act as one when it resumes, so use [Permit.Guard] for writes to the store.
+// Holders overlap, so a greater token does not mean that an earlier holder has finished. Use a lock
+// for an external resource that can serve only one client.
 //
-// # When something fails
+// # Failures
 //
-// A holder that dies gives its permits back when its lease ends; a waiter that dies or is cut off leaves the line after 5 s. A
-// holder whose session is lost is told by [Permit.Context] before its permits are given to others. A waiter whose ctx ends
-// leaves the line.
+// The permits of a dead holder are released when its lease ends. A waiter that dies or is cut off
+// leaves the queue after 5 s, and one whose ctx ends leaves at once. If a holder's session is lost,
+// [Permit.Context] ends before its permits are granted to others.
 //
 // # The limit
 //
-// Clients that name another limit than the stored one get [ErrLimit]; with 0 they take what is stored. To change it, put the
-// key: `muster ctl put restarts 3`. A greater one is in force at once, for waiters too; under a smaller one nobody gets a permit
-// until enough have come back.
+// A client whose limit differs from the stored one gets [ErrLimit]. A limit of 0 accepts the stored
+// one. To change the limit, write the key: `muster ctl put restarts 3`. A higher limit applies at
+// once, including to waiters. After a decrease, no permit is granted until enough have been
+// released.
 //
 // # Concurrency
 //
-// All types may be used by any number of goroutines; each Acquire stands in line for itself, also on one session.
+// All types are safe for concurrent use. Each call of Acquire waits separately, even on one
+// session.
 package semaphore

@@ -12,89 +12,93 @@ import (
 )
 
 var (
-	// ErrBusy is TryAcquire's answer when it would have to wait.
+	// ErrBusy is returned by TryAcquire if it would have to wait.
 	ErrBusy = errors.New("semaphore: no permits left")
-	// ErrLimit: the semaphore's limit isn't what was expected.
+	// ErrLimit reports that the limit is missing, differs from the stored one, or does not allow
+	// the request.
 	ErrLimit = errors.New("semaphore: wrong limit")
-	// ErrNotHeld: the permits were held and aren't any more.
+	// ErrNotHeld reports that the permits have been lost or released.
 	ErrNotHeld = errors.New("semaphore: permits not held any more")
 	// ErrReleased is the cause of a permit's context after Release.
 	ErrReleased = errors.New("semaphore: permits released")
 )
 
-var words = waitqueue.Words{Recipe: "semaphore", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
+var errorSet = waitqueue.ErrorSet{Recipe: "semaphore", Lost: ErrNotHeld, Left: ErrReleased, UsesName: true}
 
-// Semaphore is a number of permits by name.
+// A Semaphore is a named pool of permits.
 type Semaphore struct {
 	session *sdk.Session
 	name    string // the key of the limit
-	prefix  string // the line
+	prefix  string // of the wait queue
 	limit   int
 }
 
-// New names a semaphore of so many permits, or of as many as are stored if limit is 0. Nothing is sent yet. A slash at the end
-// of name makes no difference.
+// New returns the semaphore with the given name and number of permits. A limit of 0 uses the stored
+// limit. It sends no request. A trailing slash in name is ignored.
 func New(s *sdk.Session, name string, limit int) *Semaphore {
 	name = strings.TrimSuffix(name, "/")
 	return &Semaphore{session: s, name: name, prefix: name + "/", limit: limit}
 }
 
-// Acquire waits for n permits and takes them all at once, first come first served. When ctx or the session ends first, it
-// leaves the line and returns the reason. ErrLimit: there are not as many, or not as many as New was told.
+// Acquire blocks until it can acquire n permits at once. Waiters are served in order of arrival. If
+// ctx or the session ends first, Acquire withdraws from the queue and returns the cause. It returns
+// [ErrLimit] if n is below 1 or above the limit, or if the stored limit differs from the one given
+// to New.
 func (s *Semaphore) Acquire(ctx context.Context, n int) (*Permit, error) {
 	return s.enter(ctx, n, true)
 }
 
-// TryAcquire takes n permits if they are free and nobody waits, and returns ErrBusy otherwise.
+// TryAcquire acquires n permits if they are free and there is no waiter, and returns [ErrBusy]
+// otherwise.
 func (s *Semaphore) TryAcquire(ctx context.Context, n int) (*Permit, error) {
 	return s.enter(ctx, n, false)
 }
 
-func (s *Semaphore) enter(ctx context.Context, n int, patient bool) (*Permit, error) {
+func (s *Semaphore) enter(ctx context.Context, n int, block bool) (*Permit, error) {
 	if n < 1 || s.limit < 0 {
-		return nil, fmt.Errorf("%w: %s: %d of %d permits; ask for at least one", ErrLimit, s.name, n, s.limit)
+		return nil, fmt.Errorf("%w: %s: %d of %d permits; request at least one", ErrLimit, s.name, n, s.limit)
 	}
 	value := []byte(strconv.Itoa(n))
 	p, err := waitqueue.Enter(ctx, waitqueue.Config{
-		Session: s.session, Prefix: s.prefix, Value: value, NoWait: !patient, Park: true,
-		Wait: func(ctx context.Context, p *waitqueue.Place) error { return s.wait(ctx, p, value, n, patient) },
+		Session: s.session, Prefix: s.prefix, Value: value, NoWait: !block, Park: true,
+		Wait: func(ctx context.Context, p *waitqueue.Waiter) error { return s.wait(ctx, p, value, n, block) },
 	})
 	if errors.Is(err, waitqueue.ErrTaken) {
 		return nil, fmt.Errorf("%w: %s", ErrBusy, s.name)
 	}
-	h, err := words.Hold(p, err, s.name, 0)
+	h, err := errorSet.Hold(p, err, s.name, 0)
 	if err != nil {
 		return nil, err
 	}
 	return &Permit{h}, nil
 }
 
-// wait returns once the place is served.
-func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Place, value []byte, n int, patient bool) error {
+// wait blocks until p holds its permits.
+func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Waiter, value []byte, n int, block bool) error {
 	for first := true; ; first = false {
-		v, err := s.look(ctx, p, n)
+		v, err := s.readView(ctx, p, n)
 		if err != nil {
 			return err
 		}
 		if first && s.limit != 0 && v.limit != s.limit && !v.resized {
-			return fmt.Errorf("%w: it is %d and not %d; name the same everywhere, or change the key %q", ErrLimit, v.limit, s.limit, s.name)
+			return fmt.Errorf("%w: it is %d and not %d; use the same limit in all clients, or change the key %q", ErrLimit, v.limit, s.limit, s.name)
 		}
 		switch {
 		case n > v.limit:
-			return fmt.Errorf("%w: %d permits were asked for and there are %d", ErrLimit, n, v.limit)
+			return fmt.Errorf("%w: %d permits were requested, but the limit is %d", ErrLimit, n, v.limit)
 		case v.served && first && v.last:
 			return nil
 		case v.served:
-			// Who stands behind may have seen a waiter here: the change of its key says that it is one no more.
+			// Rewrite the key to wake a successor that saw this key waiting.
 			return p.Update(ctx, value)
-		case !patient:
+		case !block:
 			return waitqueue.ErrTaken
 		}
 		err = p.Block(ctx, func(ctx context.Context) error {
 			if v.next {
-				return waitqueue.UntilNamed(ctx, s.session.Client(), s.name, v.rev, s.matters)
+				return waitqueue.AwaitNamedEvent(ctx, s.session.Client(), s.name, v.rev, s.mayFreePermits)
 			}
-			return waitqueue.Until(ctx, s.session.Client(), v.ahead, v.rev, nil)
+			return waitqueue.AwaitEvent(ctx, s.session.Client(), v.ahead, v.rev, nil)
 		})
 		if err != nil {
 			return &waitqueue.Blocked{Key: v.ahead, Err: err}
@@ -102,24 +106,24 @@ func (s *Semaphore) wait(ctx context.Context, p *waitqueue.Place, value []byte, 
 	}
 }
 
-// matters tells what can serve the first waiter: somebody left, or the limit was changed.
-func (s *Semaphore) matters(e sdk.Event) bool {
+// mayFreePermits reports whether e is a release or a change of the limit.
+func (s *Semaphore) mayFreePermits(e sdk.Event) bool {
 	return e.KV.Key == s.name || e.Type == sdk.Delete && strings.HasPrefix(e.KV.Key, s.prefix)
 }
 
-// view is how a place stands at a revision.
+// view is the state of a waiter at one revision.
 type view struct {
 	limit   int
-	served  bool   // the permits are its own
-	next    bool   // everybody ahead is served, or may have been under an earlier limit
-	last    bool   // nobody stands behind it
+	served  bool   // it holds its permits
+	next    bool   // all earlier keys are served, or may have been under an earlier limit
+	last    bool   // it has no successor
 	resized bool   // the limit was changed after it entered
-	ahead   string // the key right before it
+	ahead   string // its predecessor's key
 	rev     int64
 }
 
-// look reads limit and line at one revision.
-func (s *Semaphore) look(ctx context.Context, p *waitqueue.Place, n int) (view, error) {
+// readView reads the limit and the wait queue at one revision.
+func (s *Semaphore) readView(ctx context.Context, p *waitqueue.Waiter, n int) (view, error) {
 	for window := max(s.limit, 8); ; {
 		r, err := p.Read(ctx, sdk.Txn{Then: []sdk.Op{
 			sdk.OpGet(s.name),
@@ -133,24 +137,24 @@ func (s *Semaphore) look(ctx context.Context, p *waitqueue.Place, n int) (view, 
 		}
 		stored, ok := r.Results[0].Get.First()
 		if !ok {
-			if err := s.establish(ctx); err != nil {
+			if err := s.storeLimit(ctx); err != nil {
 				return view{}, err
 			}
 			continue
 		}
 		v := view{rev: r.Header.Revision, resized: stored.Version > 1 && stored.ModRevision > p.Rev}
-		if v.limit, err = number(stored); err != nil {
+		if v.limit, err = parsePermits(stored); err != nil {
 			return view{}, err
 		}
 		if v.limit > window {
-			window = v.limit // each of those served has at least one permit, so more aren't needed
+			window = v.limit // each holder has at least one permit, so this covers all holders
 			continue
 		}
 		if len(r.Results[1].Get.KVs) == 0 {
 			return view{}, waitqueue.ErrGone
 		}
 		if ahead, ok := r.Results[3].Get.First(); ok {
-			// A key without a lease has no owner who would rewrite it when it is served.
+			// A key without a lease has no owner to rewrite it when it is served.
 			v.ahead, v.next = ahead.Key, ahead.CreateRevision < stored.ModRevision || ahead.Lease == 0
 		}
 		front := r.Results[2].Get
@@ -159,13 +163,13 @@ func (s *Semaphore) look(ctx context.Context, p *waitqueue.Place, n int) (view, 
 	}
 }
 
-// serve gives the permits out, in order of arrival, and sees who gets some.
-// A key without a lease, such as the limit of a nested semaphore, counts as a holder that never
-// leaves. It is an error only if such keys leave too few permits for this request.
+// serve assigns permits in order of arrival to determine whether own is served. A key without a
+// lease, such as the limit of a nested semaphore, counts as a permanent holder. It is an error only
+// if such keys leave too few permits for this request.
 func (v *view) serve(front []sdk.KV, own string, want int) error {
 	left, attainable := v.limit, v.limit
 	for _, kv := range front {
-		n, err := number(kv)
+		n, err := parsePermits(kv)
 		if err != nil && left >= 0 {
 			return err
 		}
@@ -184,52 +188,53 @@ func (v *view) serve(front []sdk.KV, own string, want int) error {
 	return nil
 }
 
-func number(kv sdk.KV) (int, error) {
+func parsePermits(kv sdk.KV) (int, error) {
 	n, err := strconv.Atoi(string(kv.Value))
 	if err != nil || n < 1 {
-		return 0, fmt.Errorf("key %q holds %q, which is no number of permits; delete it", kv.Key, kv.Value)
+		return 0, fmt.Errorf("key %q holds %q, which is not a number of permits; delete it", kv.Key, kv.Value)
 	}
 	return n, nil
 }
 
-// establish stores the limit unless there is one.
-func (s *Semaphore) establish(ctx context.Context) error {
+// storeLimit stores the limit unless one exists.
+func (s *Semaphore) storeLimit(ctx context.Context) error {
 	if s.limit == 0 {
-		return fmt.Errorf("%w: none is stored; name one, or put the key %q", ErrLimit, s.name)
+		return fmt.Errorf("%w: none is stored; specify one, or put the key %q", ErrLimit, s.name)
 	}
 	_, err := s.session.Client().Txn(ctx, sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpCreate(s.name, "=", 0)},
 		Then: []sdk.Op{sdk.OpPut(s.name, []byte(strconv.Itoa(s.limit)))},
 	})
 	if sdk.IsTransient(err) {
-		return nil // the next look tells
+		return nil // the caller reads the limit again
 	}
 	return err
 }
 
-// Permit is what was acquired at once: one permit, or several.
+// A Permit is one or more permits that were acquired together.
 type Permit struct{ held *waitqueue.Held }
 
-// Context ends when the permits can no longer be relied on: at the session's local deadline, before the lease can end
-// (cause sdk.ErrSessionLost), or with Release (cause ErrReleased). Work under it.
-//
-// It also ends, with cause ErrNotHeld, when the key is deleted. A lost permission to read the key
-// ends it too, but may go unnoticed until the key changes.
+// Context returns a context for the protected work, which ends when the permits can no longer be
+// relied on. Its cause is sdk.ErrSessionLost at the session's deadline, which precedes the expiry
+// of the lease, ErrReleased after Release, or ErrNotHeld if the key is deleted. Losing permission
+// to read the key also ends it, but possibly only when the key next changes.
 func (p *Permit) Context() context.Context { return p.held.Context() }
 
-// Token rises in the order in which permits were asked for. Its epoch is 0.
+// Token returns a token that increases in the order in which permits were requested. Its epoch is 0.
 func (p *Permit) Token() sdk.Token { return p.held.Token() }
 
-// Key is the own key in the store.
+// Key returns the holder's key.
 func (p *Permit) Key() string { return p.held.Key() }
 
-// Guard gives the compares to put into a transaction's If, so that it does nothing once the permits are given back.
+// Guard returns comparisons for [sdk.Txn.If] that fail once the permits are lost or released.
 func (p *Permit) Guard() []sdk.Cmp { return p.held.Guard() }
 
-// Verify asks the quorum whether the permits are still held: nil, ErrNotHeld, sdk.ErrSessionLost, or why it can't tell.
+// Verify checks with a linearizable read that the permits are still held. It returns nil if so,
+// ErrNotHeld or sdk.ErrSessionLost if not, and any other error if the check failed.
 func (p *Permit) Verify(ctx context.Context) error { return p.held.Verify(ctx) }
 
-// Release ends Context and gives the permits back, also if ctx has ended: then it waits for a second at most, and what is left
-// goes on in the background until the session ends, which frees them, too. Calling it again is harmless, and tells what came
-// of it.
+// Release ends Context and releases the permits. It waits for the key to be deleted until ctx ends,
+// or for 5 s if ctx has no deadline, and allows a second even if ctx has already ended. An
+// unfinished deletion continues in the background until the session ends. Release may be called
+// again to get the result.
 func (p *Permit) Release(ctx context.Context) error { return p.held.Leave(ctx) }

@@ -72,7 +72,7 @@ func bound(t *testing.T, c *sdk.Client) {
 	if most.Load() < 2 {
 		t.Errorf("at most %d permits were out at once: that is a lock", most.Load())
 	}
-	recipetest.Standing(t, c, "bound", 0)
+	recipetest.AwaitKeys(t, c, "bound", 0)
 }
 
 // acquire waits in the background and sends the permit.
@@ -111,12 +111,12 @@ func order(t *testing.T, c *sdk.Client) {
 	s := semaphore.New(recipetest.Session(t, c), "order/", 3)
 	a, b := take(t, s, 1), take(t, s, 1)
 	all := acquire(t.Context(), t, s, 3)
-	recipetest.Standing(t, c, "order", 3)
+	recipetest.AwaitKeys(t, c, "order", 3)
 	if _, err := s.TryAcquire(t.Context(), 1); !errors.Is(err, semaphore.ErrBusy) {
 		t.Errorf("overtaking: %v; want ErrBusy", err)
 	}
 	one, another := acquire(t.Context(), t, s, 1), acquire(t.Context(), t, s, 1)
-	recipetest.Standing(t, c, "order", 5)
+	recipetest.AwaitKeys(t, c, "order", 5)
 	release(t, b)
 	release(t, a)
 	p := <-all
@@ -151,7 +151,7 @@ func limits(t *testing.T, c *sdk.Client) {
 			t.Errorf("%d of %d where there are 2: %v; want ErrLimit", wrong[1], wrong[0], err)
 		}
 	}
-	recipetest.Standing(t, c, "limits", 0)
+	recipetest.AwaitKeys(t, c, "limits", 0)
 }
 
 func resize(t *testing.T, c *sdk.Client) {
@@ -166,7 +166,7 @@ func resize(t *testing.T, c *sdk.Client) {
 	var waiting []<-chan *semaphore.Permit
 	for i := range 4 {
 		waiting = append(waiting, acquire(t.Context(), t, s, 1))
-		recipetest.Standing(t, c, "resize", int64(i)+2)
+		recipetest.AwaitKeys(t, c, "resize", int64(i)+2)
 	}
 	set(3)
 	for _, w := range waiting[:2] {
@@ -191,23 +191,23 @@ func givingUp(t *testing.T, c *sdk.Client) {
 	held := take(t, s, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	both := acquire(ctx, t, s, 2)
-	recipetest.Standing(t, c, "giving up", 2)
+	recipetest.AwaitKeys(t, c, "giving up", 2)
 	behind := acquire(t.Context(), t, s, 1)
-	recipetest.Standing(t, c, "giving up", 3)
+	recipetest.AwaitKeys(t, c, "giving up", 3)
 	cancel()
 	if p := <-both; p != nil {
 		t.Error("permits for who gave up")
 	}
 	release(t, <-behind)
 	release(t, held)
-	recipetest.Standing(t, c, "giving up", 0)
+	recipetest.AwaitKeys(t, c, "giving up", 0)
 }
 
 func lost(t *testing.T, c *sdk.Client) {
 	dying := recipetest.Session(t, c, sdk.WithTTL(2*time.Second))
 	p := take(t, semaphore.New(dying, "lost", 1), 1)
 	next := acquire(t.Context(), t, semaphore.New(recipetest.Session(t, c), "lost", 1), 1)
-	recipetest.Standing(t, c, "lost", 2)
+	recipetest.AwaitKeys(t, c, "lost", 2)
 	if err := c.Revoke(t.Context(), dying.Lease()); err != nil {
 		t.Fatal(err)
 	}

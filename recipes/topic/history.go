@@ -47,14 +47,14 @@ func (s *subscription) checkNumbering(ctx context.Context, last, tailRev, rev in
 	}
 	kv, ok := r.First()
 	if ok && kv.Key < s.log(s.seq+1) { // the message is still there
-		if s.anew(kv.CreateRevision) {
+		if s.wasRecreated(kv.CreateRevision) {
 			return errNewHistory
 		}
 		return nil
 	}
 	// The next message normally has a later revision, so that alone is no sign of a restore.
-	maybeRestored := ok && s.anew(kv.CreateRevision) && kv.CreateRevision >= minRestoredRevision
-	if s.unproven && (maybeRestored || last == s.seq && s.anew(tailRev)) {
+	maybeRestored := ok && s.wasRecreated(kv.CreateRevision) && kv.CreateRevision >= minRestoredRevision
+	if s.unproven && (maybeRestored || last == s.seq && s.wasRecreated(tailRev)) {
 		return errNewHistory
 	}
 	return nil
@@ -75,17 +75,17 @@ func (s *subscription) rejoin(ctx context.Context) error {
 	}
 	var last tail
 	if kv, ok := r.First(); ok {
-		if last, err = parse(kv); err != nil {
+		if last, err = parseTail(kv); err != nil {
 			return err
 		}
 	}
-	r, err = outcome.Get(ctx, s.client, s.all(), sdk.WithPrefix(), sdk.WithMinCreateRev(since), sdk.WithLimit(1), sdk.WithRev(rev), sdk.WithKeysOnly())
+	r, err = outcome.Get(ctx, s.client, s.logPrefix(), sdk.WithPrefix(), sdk.WithMinCreateRev(since), sdk.WithLimit(1), sdk.WithRev(rev), sdk.WithKeysOnly())
 	if err != nil {
 		return err
 	}
 	seq := last.Seq
 	if kv, ok := r.First(); ok {
-		first, err := s.message(kv)
+		first, err := s.parseMessage(kv)
 		if err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ import (
 // Publishers that compete do not retry against each other. Each puts an entry under inbox/, and the
 // one that finds the inbox empty appends all entries to the log in one transaction (sequence.go).
 // The others watch for their receipt. Any publisher may do that work, since the transaction is
-// conditional, so one that dies delays the others only for their patience.
+// conditional, so one that dies delays the others only by takeoverDelay.
 
 const (
 	// Larger publications do not go through the inbox.
@@ -30,11 +30,12 @@ const (
 	crowdedTime = time.Second
 	// entryTTL bounds how long the entry of a publisher that has died stays in the store.
 	entryTTL = 10 * time.Second
-	// patience is how long a publisher leaves its entry to others. It waits patienceEach longer
-	// for each entry in the inbox, so that they do not all step in at once.
-	patience     = 250 * time.Millisecond
-	patienceEach = 20 * time.Millisecond
-	// withdrawTime bounds the time spent on finding out what became of an entry.
+	// takeoverDelay is how long a publisher leaves its entry to others. It waits
+	// takeoverDelayPerEntry longer for each entry in the inbox, so that the publishers do not all
+	// take over at once.
+	takeoverDelay         = 250 * time.Millisecond
+	takeoverDelayPerEntry = 20 * time.Millisecond
+	// withdrawTime bounds the time spent on determining an entry's outcome.
 	withdrawTime = 10 * time.Second
 )
 
@@ -72,7 +73,7 @@ func (e entry) fitsInbox() bool {
 func (t *Topic) inbox() string            { return t.prefix + "inbox/" }
 func (t *Topic) receipt(id string) string { return t.prefix + "receipts/" + id }
 
-// entryLease returns the lease for entries and their receipts. Nobody renews it.
+// entryLease returns the lease for entries and their receipts. It is never renewed.
 func (t *Topic) entryLease(ctx context.Context) (int64, error) {
 	if t.lease == 0 || time.Since(t.granted) > entryTTL/2 {
 		began := time.Now()
@@ -131,8 +132,8 @@ func (t *Topic) submit(ctx context.Context, e entry) (int64, error) {
 	return 0, err
 }
 
-// awaitReceipt returns the number in the receipt of the entry id, which has just been put into an
-// inbox of so many entries. It returns 0 if it cannot tell what became of the entry.
+// awaitReceipt returns the number in the receipt of the entry id. entries is the size of the inbox
+// after the entry was put. It returns 0 if the outcome is unknown.
 func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, entryTTL/2)
 	var watching sync.WaitGroup
@@ -169,7 +170,7 @@ func (t *Topic) awaitReceipt(ctx context.Context, id string, entries int64) (seq
 				t.seen, t.crowded = kv.ModRevision, time.Now()
 				return seq, nil
 			}
-		case <-time.After(patience + time.Duration(entries)*patienceEach):
+		case <-time.After(takeoverDelay + time.Duration(entries)*takeoverDelayPerEntry):
 			if gone {
 				return 0, nil
 			}
@@ -200,7 +201,7 @@ func (t *Topic) withdraw(ctx context.Context, id string, since int64) (int64, er
 	}
 	defer func() {
 		t.lease = 0
-		_ = t.client.Revoke(ctx, lease) // else it runs out
+		_ = t.client.Revoke(ctx, lease) // otherwise it expires
 	}()
 	end := sdk.OpPut(t.receipt(id), []byte(withdrawn), sdk.WithLease(lease))
 	if _, _, err := outcome.WaitTxn(ctx, t.client, sdk.Txn{Then: []sdk.Op{end}}); err != nil {

@@ -63,7 +63,7 @@ func TestCompetingPublishersGetTheNumbersOfTheirMessages(t *testing.T) {
 
 func TestAPublicationInTheInbox(t *testing.T) {
 	const x = `{"version":1,"values":["eA=="]}`
-	for name, fault := range map[string]recipetest.Fault{"request": recipetest.LoseRequest, "answer": recipetest.LoseAnswer} {
+	for name, fault := range map[string]recipetest.Fault{"request": recipetest.LoseRequest, "answer": recipetest.LoseResponse} {
 		for _, call := range []string{submitting, sequencing, finishing} {
 			run(t, fmt.Sprintf("is published once if the %s of %s is lost", name, call), func(r *rig) {
 				r.abandon(x)

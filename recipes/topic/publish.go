@@ -12,17 +12,19 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// maxBatch is how many messages are published at once: members take 128 operations in a transaction unless set otherwise.
+// maxBatch limits the messages of one Publish. Members allow 128 operations per transaction by
+// default.
 const maxBatch = 100
 
-// tail is the end of the log. Whoever publishes moves it on, so that there is one order.
+// tail describes the end of the log. Every publication updates it conditionally, which yields a
+// single order.
 type tail struct {
 	Seq int64 `json:"seq"`
-	// Bytes is how many were ever published.
+	// Bytes is the total size of all messages ever published.
 	Bytes int64 `json:"bytes"`
-	// Cut is the first message that trimming by count and bytes has left.
+	// Cut is the first message that remains after trimming by count and size.
 	Cut int64 `json:"cut"`
-	// Marks are messages here and there with the bytes published before them, so that trimming by bytes needs no reading.
+	// Marks records the byte offsets of some messages, so that trimming by size needs no reads.
 	Marks []mark `json:"marks,omitempty"`
 }
 
@@ -31,17 +33,17 @@ type mark struct {
 	Bytes int64 `json:"bytes"`
 }
 
-func parse(kv sdk.KV) (l tail, err error) {
+func parseTail(kv sdk.KV) (l tail, err error) {
 	if err := json.Unmarshal(kv.Value, &l); err != nil {
 		return l, fmt.Errorf("key %q holds %q: %w", kv.Key, kv.Value, err)
 	}
 	return l, nil
 }
 
-// marksPerBound is how many marks lie within the bound of bytes.
+// marksPerBound is the number of marks within the size limit.
 const marksPerBound = 8
 
-// add gives the tail after so many messages and bytes more.
+// add returns the tail after n more messages with a total of size bytes.
 func (l tail) add(n, size, maxCount, maxBytes int64) tail {
 	first := l.Seq + 1
 	next := tail{Seq: l.Seq + n, Bytes: l.Bytes + size, Cut: max(l.Cut, 1)}
@@ -58,11 +60,13 @@ func (l tail) add(n, size, maxCount, maxBytes int64) tail {
 		}
 		next.Cut, next.Marks = max(next.Cut, marks[0].Seq), marks
 	}
-	next.Cut = min(next.Cut, first) // what is being published stays
+	next.Cut = min(next.Cut, first) // never trim the new messages
 	return next
 }
 
-// Publish appends messages, all or none, and returns the number of the last.
+// Publish appends messages atomically and returns the sequence number of the last one. It blocks
+// until they are committed. It returns [ErrTooMany] for more than 100 messages. After
+// sdk.ErrUnknownOutcome the messages may have been published.
 func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 	if len(values) > maxBatch {
 		return 0, t.describe(fmt.Errorf("%w: %d; publish %d at most", ErrTooMany, len(values), maxBatch))
@@ -88,7 +92,7 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 				e.direct, err = true, nil
 			}
 		} else if seq, err = t.append(ctx, e); seq == 0 && err == nil {
-			// The first conflict only shows that somebody has published since the last call.
+			// The first conflict only shows that another client has published since the last call.
 			if conflicts++; conflicts > 1 {
 				t.crowded = time.Now()
 			}
@@ -96,7 +100,7 @@ func (t *Topic) Publish(ctx context.Context, values ...[]byte) (int64, error) {
 		if seq > 0 {
 			return seq, nil
 		}
-		// If only the lease has ended meanwhile, take another.
+		// If the lease has expired meanwhile, retry with a new one.
 		if err != nil && (!errors.Is(err, sdk.ErrLeaseNotFound) || errors.Is(err, sdk.ErrUnknownOutcome)) {
 			return 0, t.describe(err)
 		}
@@ -117,16 +121,16 @@ func (t *Topic) tailUnchanged() []sdk.Cmp {
 func (t *Topic) advance(next tail, record []byte) []sdk.Op {
 	ops := []sdk.Op{sdk.OpPut(t.prefix+"tail", record)}
 	if next.Cut > max(t.tail.Cut, 1) {
-		ops = append(ops, sdk.OpDelete(t.all(), sdk.WithRange(t.log(next.Cut))))
+		ops = append(ops, sdk.OpDelete(t.logPrefix(), sdk.WithRange(t.log(next.Cut))))
 	}
 	return ops
 }
 
-// learn records the tail as it was read at a revision. kv is empty if there is none.
-func (t *Topic) learn(kv sdk.KV, rev int64) (err error) {
+// recordTail records the tail as it was read at a revision. kv is empty if there is none.
+func (t *Topic) recordTail(kv sdk.KV, rev int64) (err error) {
 	var now tail
 	if kv.Key != "" {
-		if now, err = parse(kv); err != nil {
+		if now, err = parseTail(kv); err != nil {
 			return err
 		}
 	}
@@ -167,7 +171,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 		return next.Seq, nil
 	}
 	kv, _ := r.Results[0].Get.First()
-	if err := t.learn(kv, r.Header.Revision); err != nil {
+	if err := t.recordTail(kv, r.Header.Revision); err != nil {
 		return 0, err
 	}
 	first, there := r.Results[1].Get.First()
@@ -176,7 +180,7 @@ func (t *Topic) append(ctx context.Context, e entry) (int64, error) {
 	case there && first.Key == t.key(before+1, nonce): // an earlier try was executed
 		return next.Seq, nil
 	case !there && t.tail.Seq > before:
-		return 0, fmt.Errorf("%w: what was published then is trimmed already", sdk.ErrUnknownOutcome)
+		return 0, fmt.Errorf("%w: the messages at that position have already been trimmed", sdk.ErrUnknownOutcome)
 	}
 	if r.Results[2].Get.Count > 0 {
 		t.crowded = time.Now()

@@ -21,9 +21,9 @@ func TestPublishFindsOutWhatBecameOfIt(t *testing.T) {
 		err       error
 		log       string
 	}{
-		{"answer lost", recipetest.LoseAnswer, "", 3, nil, "1:a 2:b 3:c 4:d"},
-		{"answer lost, another follows", recipetest.LoseAnswer, "x", 3, nil, "1:a 2:b 3:c 4:x 5:d"},
-		{"answer lost, trimmed", recipetest.LoseAnswer, "xy", 0, sdk.ErrUnknownOutcome, "1:a 2:b 3:c 4:x 5:y 6:d"},
+		{"answer lost", recipetest.LoseResponse, "", 3, nil, "1:a 2:b 3:c 4:d"},
+		{"answer lost, another follows", recipetest.LoseResponse, "x", 3, nil, "1:a 2:b 3:c 4:x 5:d"},
+		{"answer lost, trimmed", recipetest.LoseResponse, "xy", 0, sdk.ErrUnknownOutcome, "1:a 2:b 3:c 4:x 5:y 6:d"},
 		{"request lost", recipetest.LoseRequest, "", 3, nil, "1:a 2:b 3:c 4:d"},
 		{"request lost, another takes the place", recipetest.LoseRequest, "x", 4, nil, "1:a 2:x 3:b 4:c 5:d"},
 		{"busy, the place is trimmed", recipetest.Busy, "xy zz", 7, nil, "1:a 2:x 3:y 4:z 5:z 6:b 7:c 8:d"},
@@ -41,7 +41,7 @@ func TestPublishFindsOutWhatBecameOfIt(t *testing.T) {
 		}, topic.WithMaxCount(3), topic.WithMaxAge(time.Hour))
 	}
 	run(t, "answer lost, then the topic is deleted", func(r *rig) {
-		r.At("Txn", recipetest.LoseAnswer)
+		r.At("Txn", recipetest.LoseResponse)
 		publish(r.T, r.mine, "a")
 		r.remove("t/")
 		r.equal(publish(r.T, r.mine, "b"), int64(1))

@@ -105,7 +105,7 @@ func (r *rig) tells(from topic.Start, want string) []topic.Message {
 // away does something in a second from now, while subscribers hear nothing, and compacts it out of the history.
 func (r *rig) away(do func()) {
 	time.AfterFunc(time.Second, func() {
-		defer r.Deafen()()
+		defer r.BlockWatches()()
 		<-time.After(time.Millisecond)
 		do()
 		r.compact()

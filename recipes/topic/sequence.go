@@ -18,7 +18,8 @@ import (
 const (
 	// maxOps is how many operations for entries fit in a transaction, beside those for the tail.
 	maxOps = 120
-	// maxEntries is how many entries that is at most: each needs a message, a receipt and a deletion.
+	// maxEntries is how many entries that is at most: each needs a message, a receipt and a
+	// deletion.
 	maxEntries = maxOps / 3
 )
 
@@ -42,7 +43,7 @@ func (t *Topic) sequence(ctx context.Context, id string) (seq int64, gone bool, 
 	r, err := t.client.Txn(ctx, sdk.Txn{Then: look})
 	for alone := false; err == nil; {
 		end, _ := r.Results[0].Get.First()
-		if err := t.learn(end, r.Header.Revision); err != nil {
+		if err := t.recordTail(end, r.Header.Revision); err != nil {
 			return 0, false, err
 		}
 		own, waiting := r.Results[1].Get.KVs, r.Results[2].Get.KVs
@@ -135,5 +136,6 @@ func (t *Topic) finish(ctx context.Context, receipts []string, successor []sdk.K
 	}
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
-	_, _ = t.client.Txn(ctx, txn) // else the receipts end with their leases, and the successor's patience ends
+	// on failure the receipts expire and the successor takes over after its delay
+	_, _ = t.client.Txn(ctx, txn)
 }

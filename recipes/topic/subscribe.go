@@ -11,35 +11,37 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Start is where a subscription begins.
+// A Start is the position at which a subscription begins.
 type Start struct {
 	oldest  bool
 	rev     int64
-	seq     int64 // of the message at rev that was seen last; 0 if all were
+	seq     int64 // the last message seen at rev; 0 if all were seen
 	cursor  string
 	history string // of rev; "" if unknown
 }
 
-// FromNow begins with the first message published after the loop began.
+// FromNow starts with the first message that is published after the loop begins.
 func FromNow() Start { return Start{} }
 
-// FromOldest begins with the oldest message that is kept.
+// FromOldest starts with the oldest retained message.
 func FromOldest() Start { return Start{oldest: true} }
 
-// FromRevision begins after a revision of the store: with that of a read, what has happened since.
+// FromRevision starts with the first message published after revision rev of the store, such as the
+// revision of an earlier read.
 func FromRevision(rev int64) Start { return Start{rev: rev} }
 
-// FromMessage begins after a message or gap that an earlier subscription yielded. Only its Seq, Revision and
-// History count.
+// FromMessage starts after a message or gap that an earlier subscription yielded. It uses only m's
+// Seq, Revision and History.
 func FromMessage(m Message) Start { return Start{rev: m.Revision, seq: m.Seq, history: m.History} }
 
-// FromCursor begins after what was last saved under this name, or with the oldest message if nothing was.
+// FromCursor starts after the message last passed to [Topic.Save] with this name, or with the
+// oldest message if the cursor does not exist.
 func FromCursor(name string) Start { return Start{cursor: name} }
 
-// subscription is how far one is.
+// subscription is the state of one Subscribe loop.
 //
-// Invariant: every message up to seq was yielded, as itself or in a gap, and so was everything published before revision
-// next.
+// Invariant: every message up to seq, and every message published before revision next, has been
+// yielded or reported in a gap.
 type subscription struct {
 	*Topic
 	yield   func(Message, error) bool
@@ -51,16 +53,17 @@ type subscription struct {
 	unproven bool
 }
 
-// errLeft: the consumer has left the loop.
-var errLeft = errors.New("left")
+// errStopped means that the consumer has left the loop.
+var errStopped = errors.New("left")
 
-// Subscribe yields messages as they are published, and ends with ctx or a permanent error. It waits through outages. While the loop's body runs nothing
-// is received, and the member holds the messages back.
+// Subscribe yields the messages after from, and blocks while it waits for new ones. It waits
+// through outages, and ends by yielding an error when ctx ends or a failure is permanent, such as
+// [ErrAhead]. While the loop body runs, the member holds back further messages.
 func (t *Topic) Subscribe(ctx context.Context, from Start) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		s := &subscription{Topic: t, yield: yield, seq: -1, history: from.history}
 		err := s.start(ctx, from)
-		for !errors.Is(err, errLeft) {
+		for !errors.Is(err, errStopped) {
 			switch {
 			case err == nil:
 				err = s.watch(ctx)
@@ -90,7 +93,7 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 		if _, err := fmt.Sscanf(string(kv.Value), "%d %d", &s.seq, &s.rev); err != nil {
 			return fmt.Errorf("cursor %s is %q: %w; delete key %q", from.cursor, kv.Value, err, kv.Key)
 		}
-		s.next = s.rev // from the same revision on: it may have more messages
+		s.next = s.rev // the same revision may have more messages
 		if simbug.On(simbug.CursorCutsBatch) {
 			s.next++
 		}
@@ -112,13 +115,13 @@ func (s *subscription) start(ctx context.Context, from Start) error {
 	return nil
 }
 
-// watch yields what is published, out of the store's history as long as that reaches back.
+// watch yields messages from a watch, until it fails or its revision is compacted.
 func (s *subscription) watch(ctx context.Context) error {
 	opts := []sdk.Option{sdk.WithPrefix(), sdk.WithFilterDelete(), sdk.WithCreatedNotify()}
 	if s.next > 0 {
 		opts = append(opts, sdk.WithRev(s.next))
 	}
-	for b, err := range s.client.Watch(ctx, s.all(), opts...) {
+	for b, err := range s.client.Watch(ctx, s.logPrefix(), opts...) {
 		if err != nil {
 			return err
 		}
@@ -137,14 +140,14 @@ func (s *subscription) watch(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// deliver yields a message unless it was, and before it the gap if there is one.
+// deliver yields a message, preceded by any gap. It skips a message that was already yielded.
 func (s *subscription) deliver(kv sdk.KV) error {
-	m, err := s.message(kv)
+	m, err := s.parseMessage(kv)
 	if err != nil {
 		return err
 	}
 	if m.Seq <= s.seq {
-		if !s.anew(m.Revision) {
+		if !s.wasRecreated(m.Revision) {
 			return nil
 		}
 		s.seq = 0
@@ -157,32 +160,33 @@ func (s *subscription) deliver(kv sdk.KV) error {
 	s.seq, s.rev, s.next = m.Seq, m.Revision, m.Revision
 	m.History, s.unproven = s.history, false
 	if !s.yield(m, nil) {
-		return errLeft
+		return errStopped
 	}
 	return nil
 }
 
-// anew tells whether the topic was deleted and begun anew, given a revision at which a number up to seq was published. The next
-// revision says nothing: a deletion takes one of its own, and a gap that ends within a batch has the revision before it.
-func (s *subscription) anew(rev int64) bool { return rev > s.rev+1 }
+// wasRecreated reports whether the topic was deleted and created again, given the revision of a
+// message whose number is at most seq. Revision s.rev+1 is no evidence: a deletion needs a revision
+// of its own, and a gap that ends within a batch has the revision before the batch.
+func (s *subscription) wasRecreated(rev int64) bool { return rev > s.rev+1 }
 
-// gap yields that messages up to seq are missed.
+// gap yields a gap that ends at seq.
 func (s *subscription) gap(seq, missed, rev int64) error {
 	s.seq, s.rev, s.unproven = seq, rev, false
 	if simbug.On(simbug.GapUntold) {
 		return nil
 	}
 	if !s.yield(Message{Seq: seq, Revision: rev, Missed: missed, History: s.history}, nil) {
-		return errLeft
+		return errStopped
 	}
 	return nil
 }
 
-// page is how many messages are read at once.
-const page = 32
+// pageSize is the number of messages per read.
+const pageSize = 32
 
-// read yields what is kept of the messages that the history doesn't have any more, as of one revision, and goes on
-// behind that.
+// read yields the retained messages at one revision, for when a watch cannot supply them, and sets
+// the watch to continue after that revision.
 func (s *subscription) read(ctx context.Context, oldest bool) error {
 	r, err := outcome.Get(ctx, s.client, s.prefix+"tail")
 	if err != nil {
@@ -197,12 +201,12 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 		s.next = rev + 1
 		return nil // nothing was published yet
 	}
-	last, err := parse(end)
+	last, err := parseTail(end)
 	if err != nil {
 		return err
 	}
-	if s.seq > 0 && s.anew(end.CreateRevision) {
-		s.seq = 0 // the topic was begun anew
+	if s.seq > 0 && s.wasRecreated(end.CreateRevision) {
+		s.seq = 0 // the topic was recreated
 	}
 	if last.Seq < s.seq { // the store was restored: report that, and repeat all that is kept
 		if err := s.gap(0, -1, end.CreateRevision-1); err != nil {
@@ -214,7 +218,7 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	}
 	from, first := s.log(s.seq+1), true
 	for more := true; more; first = false {
-		opts := []sdk.Option{sdk.WithRange(sdk.PrefixEnd(s.all())), sdk.WithLimit(page), sdk.WithRev(rev)}
+		opts := []sdk.Option{sdk.WithRange(sdk.PrefixEnd(s.logPrefix())), sdk.WithLimit(pageSize), sdk.WithRev(rev)}
 		if s.seq < 0 && !oldest {
 			opts = append(opts, sdk.WithMinCreateRev(s.next))
 		}
@@ -226,7 +230,7 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 			return err
 		}
 		if first && !oldest && end.ModRevision >= s.next {
-			if err := s.behind(ctx, r.KVs, last.Seq, rev); err != nil {
+			if err := s.reportHiddenGap(ctx, r.KVs, last.Seq, rev); err != nil {
 				return err
 			}
 		}
@@ -242,9 +246,9 @@ func (s *subscription) read(ctx context.Context, oldest bool) error {
 	return nil
 }
 
-// behind tells of a gap that the numbers of what is kept don't show: because nothing is kept of what was published, or
-// because no number is known yet.
-func (s *subscription) behind(ctx context.Context, kept []sdk.KV, last, rev int64) error {
+// reportHiddenGap yields a gap that deliver cannot detect, because no later message is retained or
+// no sequence number is known yet.
+func (s *subscription) reportHiddenGap(ctx context.Context, kept []sdk.KV, last, rev int64) error {
 	switch {
 	case len(kept) == 0 && s.seq >= 0 && last > s.seq:
 		return s.gap(last, last-s.seq, rev)
@@ -253,7 +257,7 @@ func (s *subscription) behind(ctx context.Context, kept []sdk.KV, last, rev int6
 	case len(kept) == 0 || s.seq >= 0:
 		return nil
 	}
-	m, err := s.message(kept[0])
+	m, err := s.parseMessage(kept[0])
 	if err != nil || m.Seq == 1 {
 		return err
 	}

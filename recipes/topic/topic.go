@@ -13,31 +13,33 @@ import (
 )
 
 var (
-	// ErrAhead: a cursor is ahead of the topic.
+	// ErrAhead reports that a cursor is ahead of the store, for example after a restore.
 	ErrAhead = errors.New("topic: cursor is ahead of the topic")
-	// ErrTooMany: more than 100 messages at once.
+	// ErrTooMany reports a Publish of more than 100 messages.
 	ErrTooMany = errors.New("topic: too many messages at once")
 )
 
-// Option changes a Topic. All publishers of a topic should name the same ones; subscribers need none.
+// An Option configures a Topic. All publishers of a topic should use the same options. Subscribers
+// need none.
 type Option struct{ apply func(*Topic) }
 
 // WithMaxCount keeps the last n messages.
 func WithMaxCount(n int64) Option { return Option{func(t *Topic) { t.maxCount = n }} }
 
-// WithMaxBytes keeps the last messages of no more than n bytes together, and of no fewer than 7/8 of that.
+// WithMaxBytes limits the total size of the retained messages to n bytes. Trimming may remove up to
+// n/8 bytes more than necessary.
 func WithMaxBytes(n int64) Option { return Option{func(t *Topic) { t.maxBytes = n }} }
 
 // WithMaxAge keeps messages for d by the server's clock, and up to a tenth longer.
 func WithMaxAge(d time.Duration) Option { return Option{func(t *Topic) { t.maxAge = d }} }
 
-// Topic is a sequence of messages by name. In the store there are
+// A Topic is a named sequence of messages. It uses these keys:
 //
-//	NAME/log/SEQ-NONCE   a message; its value is the key's
-//	NAME/tail            the last number, and what trimming needs to know
-//	NAME/cursors/CURSOR  how far a subscriber is: SEQ REVISION
+//	NAME/log/SEQ-NONCE   a message
+//	NAME/tail            the last sequence number and the state of trimming
+//	NAME/cursors/CURSOR  a subscriber's position: SEQ REVISION
 //	NAME/inbox/ID        messages of a competing publisher that have no numbers yet
-//	NAME/receipts/ID     for a moment, the number that they were given
+//	NAME/receipts/ID     briefly, the number that they were given
 type Topic struct {
 	client *sdk.Client
 	prefix string // NAME/
@@ -46,19 +48,20 @@ type Topic struct {
 	maxCount, maxBytes int64
 	maxAge             time.Duration
 
-	turn chan struct{} // held by who publishes; it guards what follows
+	turn chan struct{} // held during Publish; guards the fields below
 	tail tail          // as last seen
 	mod  int64         // its revision
 	raw  []byte        // its stored form, or nil if there is no tail
 	seen int64         // the store's revision in the last response
 
 	halvings int       // how often a member has refused a round as too large
-	crowded  time.Time // when another publisher was last met
+	crowded  time.Time // when contention was last seen
 	lease    int64     // for the inbox; 0 if there is none
 	granted  time.Time
 }
 
-// New names a topic; nothing is sent yet. A slash at the end of name makes no difference.
+// New returns the topic with the given name. It sends no request. A trailing slash in name is
+// ignored.
 func New(c *sdk.Client, name string, opts ...Option) *Topic {
 	t := &Topic{client: c, prefix: strings.TrimSuffix(name, "/") + "/", leases: expiry.New(c), turn: make(chan struct{}, 1)}
 	for _, o := range opts {
@@ -74,14 +77,14 @@ func (t *Topic) describe(err error) error {
 	return fmt.Errorf("topic %s: %w", strings.TrimSuffix(t.prefix, "/"), err)
 }
 
-// Message is what was published, or a gap.
+// A Message is a published value, or a gap if Missed is not 0.
 type Message struct {
-	// Seq counts a topic's messages from 1.
+	// Seq is the sequence number, starting at 1.
 	Seq int64
-	// Revision is that of the store when it was published.
+	// Revision is the store's revision at which the message was published.
 	Revision int64
 	Value    []byte
-	// Missed is not 0 if this is a gap: so many messages, the last of them Seq, were trimmed before they could be
+	// Missed is the number of messages, ending with Seq, that were trimmed before they could be
 	// delivered. It is -1 if the number is unknown, as after a restore of the store.
 	Missed int64
 	// History identifies the history of the store that Seq and Revision belong to; see
@@ -89,8 +92,8 @@ type Message struct {
 	History string
 }
 
-// Save stores how far a subscriber is, for FromCursor. It ignores a message from before a restore of
-// the store, because the restored cursor matches the restored messages.
+// Save stores m as the position of the named cursor, for [FromCursor]. It ignores a message from
+// before a restore of the store, because the restored cursor matches the restored messages.
 func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 	if t.isForeign(m.History) {
 		return nil
@@ -107,20 +110,18 @@ func (t *Topic) Save(ctx context.Context, cursor string, m Message) error {
 
 func (t *Topic) cursor(name string) string { return t.prefix + "cursors/" + name }
 
-// log is the key of a message without its nonce, and where those from seq on begin.
+// log returns the key of message seq without its nonce.
 func (t *Topic) log(seq int64) string { return fmt.Sprintf("%slog/%016x", t.prefix, seq) }
 
-// key is the key of a message. The nonce tells one's own message from another's in the same place.
+// key returns the key of a message. The nonce lets a publisher recognize its own message.
 func (t *Topic) key(seq int64, nonce uint32) string { return fmt.Sprintf("%s-%08x", t.log(seq), nonce) }
 
-// all is what the keys of messages begin with.
-func (t *Topic) all() string { return t.prefix + "log/" }
+func (t *Topic) logPrefix() string { return t.prefix + "log/" }
 
-// message is a key of the log.
-func (t *Topic) message(kv sdk.KV) (Message, error) {
+func (t *Topic) parseMessage(kv sdk.KV) (Message, error) {
 	m := Message{Revision: kv.CreateRevision, Value: kv.Value}
-	if _, err := fmt.Sscanf(strings.TrimPrefix(kv.Key, t.all()), "%16x-", &m.Seq); err != nil {
-		return m, fmt.Errorf("key %q is no message: %w", kv.Key, err)
+	if _, err := fmt.Sscanf(strings.TrimPrefix(kv.Key, t.logPrefix()), "%16x-", &m.Seq); err != nil {
+		return m, fmt.Errorf("key %q is not a message: %w", kv.Key, err)
 	}
 	return m, nil
 }

@@ -1,5 +1,5 @@
-// Package expiry has leases that nobody renews. What is bound to one is deleted when its time is over, which the server's
-// clock decides: neither early, whatever the clients' clocks say, nor only when some client comes by.
+// Package expiry provides leases that are never renewed, as timers. The server deletes their keys
+// on time, independently of the clients' clocks and of whether any client is running.
 package expiry
 
 import (
@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Leases shares leases among what is due at about the same time, so that there is one a moment and not one a key. It may be
-// used by any number of goroutines.
+// Leases shares one lease among keys that are due at about the same time. It is safe for concurrent
+// use.
 type Leases struct {
 	client *sdk.Client
 	begun  time.Time
@@ -24,21 +24,22 @@ type Leases struct {
 	}
 }
 
-// slot is a moment as this process counts time. That only chooses a lease to try: the server says whether it will do.
+// slot is an expiry time on the local clock. It only selects a candidate lease, whose remaining
+// time the server confirms.
 type slot struct {
 	grain time.Duration
 	end   time.Duration // since begun
 }
 
-// New has no leases yet.
+// New returns an empty set of leases.
 func New(c *sdk.Client) *Leases {
 	l := &Leases{client: c, begun: time.Now()}
 	l.mu.due = map[slot]int64{}
 	return l
 }
 
-// Lease gives a lease that ends no earlier than d from now, and hardly later than that and a grain. A lease is
-// shared only if its remaining time, asked of the server, covers d.
+// Lease returns a lease that expires after at least d and at most about d + grain. It reuses a
+// lease only if the server reports that at least d remains.
 func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, error) {
 	now := time.Since(l.begun)
 	s := slot{grain, (now+d)/grain*grain + grain}
@@ -54,7 +55,7 @@ func (l *Leases) Lease(ctx context.Context, d, grain time.Duration) (int64, erro
 			return 0, err
 		}
 	}
-	// A grant whose answer was lost leaves a lease that ends unused.
+	// If a response is lost, that lease expires unused.
 	granted, _, err := outcome.Do(ctx, func() (sdk.Lease, error) { return l.client.Grant(ctx, s.end-now) })
 	if err != nil {
 		return 0, err

@@ -43,7 +43,7 @@ func TestALeaseIsSharedWhileItCoversTheTime(t *testing.T) {
 		}
 		// By the server's clock less is left than by this one.
 		wire.At("LeaseTimeToLive", recipetest.Before(func() { <-time.After(2 * time.Second) }))
-		wire.At("LeaseGrant", recipetest.LoseAnswer)
+		wire.At("LeaseGrant", recipetest.LoseResponse)
 		if lease(16, 10, 17) == second {
 			t.Error("a lease is shared that ends too early")
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// Cut cuts a client off at a chosen moment, until Mend.
+// A Cut disconnects a client at a chosen moment, until Restore.
 type Cut struct {
 	request atomic.Pointer[string]
 	answer  atomic.Bool
@@ -19,7 +19,7 @@ type Cut struct {
 	pending atomic.Bool
 }
 
-// Cuttable opens a client with one connection at a time that can be cut.
+// Cuttable returns a client and the Cut that controls its connection.
 func Cuttable(cluster *mustertest.Cluster) (*sdk.Client, *Cut) {
 	c := &Cut{off: make(chan struct{}, 1), mend: make(chan struct{})}
 	return cluster.Open(sdk.Config{Dial: func(ctx context.Context, addr string) (net.Conn, error) {
@@ -36,17 +36,17 @@ func Cuttable(cluster *mustertest.Cluster) (*sdk.Client, *Cut) {
 	}}), c
 }
 
-// AtRequest loses the next request that has this text in it.
+// AtRequest drops the next request that contains text.
 func (c *Cut) AtRequest(text string) { c.request.Store(&text) }
 
-// AtAnswer loses the next message from the server.
-func (c *Cut) AtAnswer() { c.answer.Store(true) }
+// AtResponse drops the next message from the server.
+func (c *Cut) AtResponse() { c.answer.Store(true) }
 
 // Await returns once the client is cut off.
 func (c *Cut) Await() { <-c.off }
 
-// Mend lets the client connect again.
-func (c *Cut) Mend() {
+// Restore lets the client connect again.
+func (c *Cut) Restore() {
 	c.pending.Store(false)
 	close(c.mend)
 }
@@ -78,9 +78,9 @@ func (c cuttable) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// hasMessage tells whether there is a message among HTTP/2's frames, and not only what keeps the connection going.
+// hasMessage reports whether the HTTP/2 frames include a DATA frame.
 func hasMessage(frames []byte) bool {
-	const header, data = 9, 0 // the size of a frame's header, and the type
+	const header, data = 9, 0 // frame header size, DATA frame type
 	for len(frames) > header {
 		if frames[3] == data {
 			return true

@@ -1,4 +1,4 @@
-// Package recipetest is what the recipes' tests share. Only tests import it.
+// Package recipetest provides helpers for the recipes' tests.
 package recipetest
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// OnEach runs a test on Muster and, where the machine has it built (`make bench-etcd` does), on a real etcd.
+// OnEach runs a test against Muster and, if `make bench-etcd` has built it, against etcd.
 func OnEach(t *testing.T, test func(*testing.T, *mustertest.Cluster)) {
 	t.Run("muster", func(t *testing.T) { test(t, mustertest.Start(t, 1)) })
 	t.Run("etcd", func(t *testing.T) {
@@ -26,7 +26,7 @@ func OnEach(t *testing.T, test func(*testing.T, *mustertest.Cluster)) {
 	})
 }
 
-// root is the module's folder.
+// root returns the module's root directory.
 func root(t *testing.T) string {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -53,8 +53,8 @@ func Session(t *testing.T, c *sdk.Client, opts ...sdk.SessionOption) *sdk.Sessio
 	return s
 }
 
-// Standing waits until n keys stand under name.
-func Standing(t *testing.T, c *sdk.Client, name string, n int64) {
+// AwaitKeys waits until exactly n keys exist under name/.
+func AwaitKeys(t *testing.T, c *sdk.Client, name string, n int64) {
 	t.Helper()
 	for _, err := range c.Watch(t.Context(), name+"/", sdk.WithPrefix(), sdk.WithCreatedNotify()) {
 		if err != nil {
@@ -70,8 +70,8 @@ func Standing(t *testing.T, c *sdk.Client, name string, n int64) {
 	}
 }
 
-// Lossy opens a client that loses answers: while lose is positive, a connection breaks when something arrives on it, and lose
-// falls by one.
+// Lossy returns a client that loses responses. While lose is positive, each read decrements it and
+// breaks the connection.
 func Lossy(cluster *mustertest.Cluster) (c *sdk.Client, lose *atomic.Int32) {
 	lose = new(atomic.Int32)
 	return cluster.Open(sdk.Config{Dial: func(ctx context.Context, addr string) (net.Conn, error) {

@@ -26,8 +26,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Wire stands between a client and its member, in memory, and has faults happen to chosen calls. Calls are chosen by
-// regular expressions over lines such as "Txn del KEY put KEY get KEY", "Range KEY", "Watch KEY" or "LeaseGrant".
+// A Wire is an in-memory proxy that injects faults between a client and its member. Regular
+// expressions select the calls, by matching lines such as "Txn del KEY put KEY get KEY", "Range
+// KEY", "Watch KEY" or "LeaseGrant".
 type Wire struct {
 	member *grpc.ClientConn
 	// NoHistory makes the member report no history, as earlier releases do.
@@ -35,14 +36,14 @@ type Wire struct {
 
 	mu struct {
 		sync.Mutex
-		script  []cue
+		script  []scriptedFault
 		calls   []string
 		watches []context.CancelFunc
-		deaf    chan struct{} // closed when watches may go on; nil if they never had to wait
+		deaf    chan struct{} // closed when watches may proceed; nil if never blocked
 	}
 }
 
-type cue struct {
+type scriptedFault struct {
 	call  *regexp.Regexp
 	fault Fault
 }
@@ -53,16 +54,16 @@ type Fault func(send func() error) error
 // Pass lets a call through.
 func Pass(send func() error) error { return send() }
 
-// LoseRequest leaves the client in doubt about a call that wasn't executed.
+// LoseRequest reports a timeout without executing the call.
 func LoseRequest(func() error) error { return rpctypes.ErrGRPCTimeout }
 
-// LoseAnswer leaves the client in doubt about a call that was executed.
-func LoseAnswer(send func() error) error {
+// LoseResponse executes the call and reports a timeout.
+func LoseResponse(send func() error) error {
 	_ = send()
 	return rpctypes.ErrGRPCTimeout
 }
 
-// Hold leaves the client in doubt about a call, and passes on what sends it later.
+// Hold reports a timeout and passes late a function that executes the call.
 func Hold(late chan<- func() error) Fault {
 	return func(send func() error) error {
 		late <- send
@@ -70,16 +71,16 @@ func Hold(late chan<- func() error) Fault {
 	}
 }
 
-// Busy refuses a call for now.
+// Busy rejects a call with a transient error.
 func Busy(func() error) error { return rpctypes.ErrGRPCRequestTooManyRequests }
 
-// Deny refuses a call for good.
+// Deny rejects a call with a permission error.
 func Deny(func() error) error { return rpctypes.ErrGRPCPermissionDenied }
 
 // LeaseGone refuses a call as if its lease had just ended.
 func LeaseGone(func() error) error { return rpctypes.ErrGRPCLeaseNotFound }
 
-// Before does something while the request is on its way.
+// Before calls do before the request is forwarded.
 func Before(do func()) Fault {
 	return func(send func() error) error {
 		do()
@@ -87,7 +88,7 @@ func Before(do func()) Fault {
 	}
 }
 
-// After does something while the answer is on its way.
+// After calls do after f, before the client gets the response.
 func After(f Fault, do func()) Fault {
 	return func(send func() error) error {
 		defer do()
@@ -95,7 +96,8 @@ func After(f Fault, do func()) Fault {
 	}
 }
 
-// Wired opens a client of the member that dial reaches. The test fails if it ends with a fault that hasn't happened.
+// Wired returns a client that reaches a member through a Wire. The test fails if it ends with
+// unused faults.
 func Wired(t *testing.T, dial func(context.Context, string) (net.Conn, error)) (*sdk.Client, *Wire) {
 	t.Helper()
 	member, err := grpc.NewClient("passthrough:member", grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -116,24 +118,24 @@ func Wired(t *testing.T, dial func(context.Context, string) (net.Conn, error)) (
 		c.Close()
 		_ = member.Close()
 		server.Stop()
-		if left := w.Calm(); len(left) > 0 {
+		if left := w.ClearFaults(); len(left) > 0 {
 			t.Errorf("these calls were never made: %q", left)
 		}
 	})
 	return c, w
 }
 
-// At has faults happen to the next calls that match, one to each, after the faults that were asked for earlier.
+// At appends faults to the script. Each applies to the next call that matches.
 func (w *Wire) At(call string, faults ...Fault) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, f := range faults {
-		w.mu.script = append(w.mu.script, cue{regexp.MustCompile(call), f})
+		w.mu.script = append(w.mu.script, scriptedFault{regexp.MustCompile(call), f})
 	}
 }
 
-// Calm drops the faults that haven't happened, and returns the calls that they were meant for.
-func (w *Wire) Calm() (left []string) {
+// ClearFaults discards the unused faults and returns their patterns.
+func (w *Wire) ClearFaults() (left []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range w.mu.script {
@@ -143,7 +145,7 @@ func (w *Wire) Calm() (left []string) {
 	return left
 }
 
-// Count is how many calls that match were made since the last Count.
+// Count returns the number of matching calls since the last Count.
 func (w *Wire) Count(call string) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -152,16 +154,16 @@ func (w *Wire) Count(call string) int {
 	return len(all) - len(slices.DeleteFunc(all, regexp.MustCompile(call).MatchString))
 }
 
-// Deafen breaks the client's watches, and holds new ones back until hear is called.
-func (w *Wire) Deafen() (hear func()) {
+// BlockWatches breaks the client's watches and blocks new ones until unblock is called.
+func (w *Wire) BlockWatches() (unblock func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, end := range w.mu.watches {
 		end()
 	}
-	deaf := make(chan struct{})
-	w.mu.deaf, w.mu.watches = deaf, nil
-	return func() { close(deaf) }
+	blocked := make(chan struct{})
+	w.mu.deaf, w.mu.watches = blocked, nil
+	return func() { close(blocked) }
 }
 
 func (w *Wire) fault(call string) Fault {
@@ -176,7 +178,7 @@ func (w *Wire) fault(call string) Fault {
 	return s[0].fault
 }
 
-// serve passes a call on. An Empty carries any message, as fields that it doesn't know.
+// serve forwards a call. An Empty preserves any message as unknown fields.
 func (w *Wire) serve(_ any, client grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(client)
 	var request any = new(emptypb.Empty)
@@ -236,21 +238,21 @@ func (w *Wire) stream(client grpc.ServerStream, method string, request any) erro
 	return err
 }
 
-// admit notes how a watch is broken, and waits until the client may hear.
+// admit registers a watch and waits until watches are unblocked.
 func (w *Wire) admit(ctx context.Context, end context.CancelFunc) {
 	w.mu.Lock()
-	deaf := w.mu.deaf
+	blocked := w.mu.deaf
 	w.mu.watches = append(w.mu.watches, end)
 	w.mu.Unlock()
-	if deaf != nil {
+	if blocked != nil {
 		select {
-		case <-deaf:
+		case <-blocked:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// keys says what a request is about.
+// keys describes the keys of a request.
 func keys(request any) (s string) {
 	switch r := request.(type) {
 	case *pb.RangeRequest:

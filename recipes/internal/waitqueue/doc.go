@@ -1,37 +1,40 @@
-// Package waitqueue is the queue that locks, elections and their like stand in: keys under one prefix, bound to leases, served in
-// the order of their create revisions, as etcd's own lock and election clients do, which may stand in the same line.
+// Package waitqueue implements the wait queue of locks, elections and similar recipes. Waiters are
+// keys under one prefix, attached to leases and served in order of create revision. etcd's lock and
+// election clients use the same scheme and can share a queue.
 //
 // # Types
 //
-// A [Place] is one key in the line; [Enter] waits for the front, [EnterIfEmpty] doesn't. Config names session, prefix and
-// value, and whom to wait for, where that isn't everybody ahead. Place.Rev, the key's create revision, is what fencing tokens
-// are made of. [Held] is a place that was served, as recipes hand it to their users; [Words] are their names for its errors.
+// A [Waiter] is one key in the queue. [Enter] waits until the key is first; [EnterIfEmpty] does not
+// wait. [Config] gives the session, prefix and value, and optionally which keys to wait for.
+// Waiter.Rev, the key's create revision, is the basis of fencing tokens. [Held] is a waiter that
+// has been served, which recipes wrap for their users. An [ErrorSet] holds a recipe's errors.
 //
 // # Invariants
 //
-// A Place's key is new for every acquisition (unless Config.Shared), so two goroutines on one session have two places,
-// and its creation can be repeated after an error that leaves the outcome open. Nobody is at the front until a quorum
-// has confirmed that the own key still stands: with the answer to its creation, or by Verify after waiting.
+// Each acquisition uses a new key (unless Config.Shared is set), so two goroutines on one session
+// are two waiters, and the creation can be retried after an unknown outcome. A waiter is served
+// only after a quorum has confirmed that its key still exists: in the response to its creation, or
+// by a linearizable read after waiting.
 //
 // # Concurrency
 //
-// A Place is used by one goroutine at a time, but Guard and Verify by any number. A
-// Held is safe for concurrent use. Background goroutines watch a held key and finish a cleanup that
-// an outage delayed. They end with the session, unless Config.Borrowed is set.
+// A Waiter is used by one goroutine at a time, except for Guard and Verify. A Held is safe for
+// concurrent use. Background goroutines watch a held key and finish a cleanup that an outage
+// delayed. They end with the session, unless Config.Borrowed is set.
 //
 // # Failures
 //
-// A lost session is an error, never a place. Permission for the prefix is sufficient.
+// A lost session always results in an error. Permission for the prefix is sufficient.
 //
 // A key that has to wait is parked on a 5 s lease that the waiters of a client share, and moves
 // back to the session's lease before it is held. Every such move is conditional on the key's last
-// change, so a delayed request cannot park a held key. The move back passes in a full store; keys are
-// not parked on members without that rule. A Shared key is parked only if its session is private.
-// Otherwise a server marks it, and [Sweep] deletes it when the mark expires.
+// change, so a delayed request cannot park a held key. The move back succeeds in a full store; keys
+// are not parked on members without that rule. A Shared key is parked only if its session is
+// private. Otherwise a server marks it, and [SweepFor] deletes it when the mark expires.
 //
 // After a creation with an unknown outcome, a delayed copy of the request may still arrive. Leaving
 // therefore sets a fence, the key NAME\x00NONCE, which makes that copy fail. The fence is deleted
-// after 4 s, and is skipped if the user's grants do not cover it. For ten minutes, a copy that meets
-// no fence is deleted as soon as it appears; if the client has exited, it stays until its lease ends.
-// A Shared key has neither protection, because its name is reused.
+// after 4 s, and is skipped if the user's grants do not cover it. For ten minutes, a copy that
+// meets no fence is deleted as soon as it appears; if the client has exited, it stays until its
+// lease ends. A Shared key has neither protection, because its name is reused.
 package waitqueue

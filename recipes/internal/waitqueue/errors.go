@@ -9,10 +9,10 @@ import (
 )
 
 var (
-	// ErrGone means that the place's key no longer exists.
+	// ErrGone means that the waiter's key no longer exists.
 	ErrGone = errors.New("the key was deleted")
 	// ErrTaken means that another key is ahead.
-	ErrTaken = errors.New("the line is not empty")
+	ErrTaken = errors.New("the wait queue is not empty")
 	// ErrUnrelated means that a key under the prefix belongs to no holder or waiter.
 	ErrUnrelated = errors.New("blocked by an unrelated key")
 )
@@ -28,7 +28,7 @@ func (b *Blocked) Error() string { return fmt.Sprintf("%v (behind key %q)", b.Er
 func (b *Blocked) Unwrap() error { return b.Err }
 
 // CheckLeased returns ErrUnrelated if kv has no lease. Every holder and waiter has one, so such a
-// key would block the line forever. It cannot be skipped, because etcd's clients wait for it.
+// key would block the queue forever. It cannot be skipped, because etcd's clients wait for it.
 func CheckLeased(kv sdk.KV) error {
 	if kv.Lease != 0 {
 		return nil

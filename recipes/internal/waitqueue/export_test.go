@@ -11,9 +11,9 @@ import (
 
 // DelayCreation records a creation of unknown outcome. The returned function sends it, and reports
 // whether it created the key.
-func (p *Place) DelayCreation() func(context.Context) (bool, error) {
+func (p *Waiter) DelayCreation() func(context.Context) (bool, error) {
 	p.doubts++
-	late := newPlace(context.Background(), p.cfg)
+	late := newWaiter(context.Background(), p.cfg)
 	late.Key, late.fence = p.Key, p.fence
 	return func(ctx context.Context) (bool, error) {
 		late.Rev = 0
@@ -24,7 +24,7 @@ func (p *Place) DelayCreation() func(context.Context) (bool, error) {
 
 func TestAPulseRemembersASuspension(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := startPulse()
+		p := startStallDetector()
 		defer p.stop()
 		<-time.After(time.Minute + pulseInterval/2)
 		if p.stalled() {

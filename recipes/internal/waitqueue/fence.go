@@ -21,17 +21,17 @@ const fenceTime = 4 * time.Second
 
 // narrowGrants remembers the clients and prefixes for which a fence was denied. Forgetting one
 // costs a denied request.
-var narrowGrants [1024]atomic.Pointer[lineUser]
+var narrowGrants [1024]atomic.Pointer[queueUser]
 
-// lineUser is a client of one line. The weak pointer differs from that of a later client at the
-// same address.
-type lineUser struct {
+// queueUser identifies a client of one wait queue. The weak pointer differs from that of a later
+// client at the same address.
+type queueUser struct {
 	client weak.Pointer[sdk.Client]
 	prefix string
 }
 
-func narrowSlot(c Config) (*atomic.Pointer[lineUser], lineUser) {
-	user := lineUser{weak.Make(c.Session.Client()), c.Prefix}
+func narrowSlot(c Config) (*atomic.Pointer[queueUser], queueUser) {
+	user := queueUser{weak.Make(c.Session.Client()), c.Prefix}
 	return &narrowGrants[maphash.Comparable(grantSeed, user)%uint64(len(narrowGrants))], user
 }
 
@@ -42,9 +42,9 @@ func hasNarrowGrant(c Config) bool {
 	return known != nil && *known == user
 }
 
-// besideLine returns the key NAME\x00suffix for the prefix NAME/. It cannot be under the prefix,
-// where every key blocks the line.
-func besideLine(prefix, suffix string) string {
+// siblingKey returns the key NAME\x00suffix for the prefix NAME/. It cannot be under the prefix,
+// where every key blocks the queue.
+func siblingKey(prefix, suffix string) string {
 	return strings.TrimSuffix(prefix, "/") + "\x00" + suffix
 }
 
@@ -54,12 +54,12 @@ func fenceKey(ctx context.Context, c Config, name string) string {
 	if hasNarrowGrant(c) || isRemote(ctx) || waitkey.HasPrivateSession(ctx) {
 		return ""
 	}
-	return besideLine(c.Prefix, name)
+	return siblingKey(c.Prefix, name)
 }
 
 // writeFenced sends a creation once, on the condition that the fence does not exist. If the user's
 // grants do not cover the fence, it sends the creation without that condition.
-func (p *Place) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+func (p *Waiter) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	if p.fence == "" {
 		return p.write(ctx, t)
 	}
@@ -79,7 +79,7 @@ func (p *Place) writeFenced(ctx context.Context, t sdk.Txn) (sdk.TxnResult, erro
 
 // removeInDoubt deletes a key that a delayed request could create again. It sets the fence in the
 // same transaction, unless permissions or a full store prevent that.
-func (p *Place) removeInDoubt(ctx context.Context, first bool) error {
+func (p *Waiter) removeInDoubt(ctx context.Context, first bool) error {
 	s := p.cfg.Session
 	plain := sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(p.Key, ">", 0)}, Then: []sdk.Op{sdk.OpDelete(p.Key)}}
 	// If the only creation in doubt turns out to have been executed, none is left.
@@ -108,7 +108,7 @@ func (p *Place) removeInDoubt(ctx context.Context, first bool) error {
 
 // removeLateCopies deletes the fence after fenceTime. From then on, it deletes the key whenever a
 // delayed request has created it after a revision.
-func (p *Place) removeLateCopies(ctx context.Context, after int64, fenced bool) {
+func (p *Waiter) removeLateCopies(ctx context.Context, after int64, fenced bool) {
 	ctx, cancel := context.WithTimeout(ctx, lateTime)
 	defer cancel()
 	ctx, stop := Join(ctx, p.cfg.Session)
@@ -124,7 +124,7 @@ func (p *Place) removeLateCopies(ctx context.Context, after int64, fenced bool) 
 	if fenced && (!retry.Sleep(ctx, fenceTime) || !remove(p.fence)) {
 		return
 	}
-	for Until(ctx, c, p.Key, after, nil, sdk.WithFilterDelete()) == nil {
+	for AwaitEvent(ctx, c, p.Key, after, nil, sdk.WithFilterDelete()) == nil {
 		if !remove(p.Key) {
 			return
 		}

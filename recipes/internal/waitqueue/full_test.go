@@ -46,7 +46,7 @@ func TestAWaiterGetsItsTurnInAFullStore(t *testing.T) {
 				}
 				fillStore(t, m)
 				if event == "response lost" {
-					wire.At("put job/", recipetest.LoseAnswer)
+					wire.At("put job/", recipetest.LoseResponse)
 				}
 				if err := errors.Join(holder.Leave(t.Context()), <-call); err != nil {
 					t.Fatal(err)

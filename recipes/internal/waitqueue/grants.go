@@ -14,7 +14,7 @@ type Grants struct {
 
 var grantSeed = maphash.MakeSeed()
 
-func (g *Grants) slot(p *Place) (slot *atomic.Uint64, hash uint64) {
+func (g *Grants) slot(p *Waiter) (slot *atomic.Uint64, hash uint64) {
 	type grant struct {
 		key string
 		rev int64
@@ -22,14 +22,14 @@ func (g *Grants) slot(p *Place) (slot *atomic.Uint64, hash uint64) {
 	return &g.hashes[p.Rev%int64(len(g.hashes))], maphash.Comparable(grantSeed, grant{p.Key, p.Rev})
 }
 
-func (g *Grants) add(p *Place) {
+func (g *Grants) add(p *Waiter) {
 	if g != nil {
 		slot, hash := g.slot(p)
 		slot.Store(hash)
 	}
 }
 
-func (g *Grants) contains(p *Place) bool {
+func (g *Grants) contains(p *Waiter) bool {
 	if g == nil {
 		return false
 	}

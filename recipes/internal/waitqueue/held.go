@@ -11,19 +11,19 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Words are what a recipe says of its places.
-type Words struct {
-	Recipe string // at the head of its errors
-	Lost   error  // held once, and not any more
+// An ErrorSet holds the errors that a recipe reports for its waiters.
+type ErrorSet struct {
+	Recipe string // the prefix of error messages
+	Lost   error  // the key is no longer held
 	Left   error  // the cause of a context that ended by Leave
 	// UsesName is set if the recipe keeps state in the key NAME, beside the prefix NAME/.
 	UsesName bool
 }
 
-// Describe gives the error of what was done to a name.
-func (w Words) Describe(name string, err error) error {
+// Describe wraps err with the recipe and the name.
+func (w ErrorSet) Describe(name string, err error) error {
 	if errors.Is(err, ErrGone) {
-		return fmt.Errorf("%w: %s: the key was deleted by another", w.Lost, name)
+		return fmt.Errorf("%w: %s: the key was deleted by another client", w.Lost, name)
 	}
 	if w.UsesName && errors.Is(err, sdk.ErrPermissionDenied) {
 		err = fmt.Errorf("%w; %s", err, GrantsFor(name))
@@ -31,24 +31,24 @@ func (w Words) Describe(name string, err error) error {
 	return fmt.Errorf("%s: %s: %w", w.Recipe, name, err)
 }
 
-// Held is a place that its holder has been served at. Its methods may be called concurrently.
+// Held is a waiter that has been served. It is safe for concurrent use.
 type Held struct {
-	words  Words
+	errs   ErrorSet
 	name   string
-	place  *Place
+	waiter *Waiter
 	token  sdk.Token
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	turn   chan struct{} // held by Update: one change at a time
-	leave  outcome.Duty
+	turn   chan struct{} // serializes Update
+	leave  outcome.Finalizer
 }
 
-// Hold makes the handle of a place that was reached, or tells why it wasn't.
-func (w Words) Hold(p *Place, err error, name string, epoch int64) (*Held, error) {
+// Hold converts the results of [Enter] into a Held or the recipe's error.
+func (w ErrorSet) Hold(p *Waiter, err error, name string, epoch int64) (*Held, error) {
 	if err != nil {
 		return nil, w.Describe(name, err)
 	}
-	h := &Held{words: w, name: name, place: p, token: sdk.Token{Epoch: epoch, Revision: p.Rev}, turn: make(chan struct{}, 1)}
+	h := &Held{errs: w, name: name, waiter: p, token: sdk.Token{Epoch: epoch, Revision: p.Rev}, turn: make(chan struct{}, 1)}
 	h.ctx, h.cancel = p.cfg.Session.Derive()
 	h.scheduleWatch()
 	return h, nil
@@ -58,115 +58,117 @@ func (w Words) Hold(p *Place, err error, name string, epoch int64) (*Held, error
 // loss of the session.
 func (h *Held) lose(ctx context.Context, err error) {
 	if !errors.Is(err, ErrGone) {
-		h.cancel(fmt.Errorf("%w: %s: cannot watch the key: %w", h.words.Lost, h.name, err))
+		h.cancel(fmt.Errorf("%w: %s: cannot watch the key: %w", h.errs.Lost, h.name, err))
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 	defer cancel()
-	s := h.place.cfg.Session
+	s := h.waiter.cfg.Session
 	_, leaseErr := s.Client().KeepAliveOnce(ctx, s.Lease())
 	s.Heed(leaseErr)
-	h.cancel(h.words.Describe(h.name, err))
+	h.cancel(h.errs.Describe(h.name, err))
 }
 
-// Context ends with the session, at its local deadline, when the key is deleted, or with Leave.
+// Context returns a context that ends with the session, with Leave, or when the key is deleted.
 func (h *Held) Context() context.Context { return h.ctx }
 
-// Token is made of the key's create revision.
+// Token returns the fencing token, which is based on the key's create revision.
 func (h *Held) Token() sdk.Token { return h.token }
 
-// Key is the own key in the store.
-func (h *Held) Key() string { return h.place.Key }
+// Key returns the holder's key.
+func (h *Held) Key() string { return h.waiter.Key }
 
-// Guard gives the compares that hold while the key stands.
-func (h *Held) Guard() []sdk.Cmp { return h.place.Guard() }
+// Guard returns comparisons that hold while the key exists.
+func (h *Held) Guard() []sdk.Cmp { return h.waiter.Guard() }
 
-// Over is nil while the place can be relied on, as far as is known here.
-func (h *Held) Over() error {
+// Err returns nil until the key is known to be lost or released. It sends no request.
+func (h *Held) Err() error {
 	if h.ctx.Err() == nil {
 		return nil
 	}
 	cause := context.Cause(h.ctx)
-	if errors.Is(cause, h.words.Lost) {
+	if errors.Is(cause, h.errs.Lost) {
 		return cause
 	}
-	return fmt.Errorf("%w: %s: %w", h.words.Lost, h.name, cause)
+	return fmt.Errorf("%w: %s: %w", h.errs.Lost, h.name, cause)
 }
 
-// Verify asks the quorum whether the key stands.
+// Verify checks with a linearizable read that the key exists.
 func (h *Held) Verify(ctx context.Context) error {
-	if err := h.Over(); err != nil {
+	if err := h.Err(); err != nil {
 		return err
 	}
-	return h.heed(ctx, h.place.Verify(ctx))
+	return h.handleError(ctx, h.waiter.Verify(ctx))
 }
 
-// heed describes the error of a call, and ends the context if the call found the key deleted.
-func (h *Held) heed(ctx context.Context, err error) error {
+// handleError describes the error of a call, and ends the context if the call found the key
+// deleted.
+func (h *Held) handleError(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
 	if errors.Is(err, ErrGone) {
 		h.lose(ctx, err)
 	}
-	return h.words.Describe(h.name, err)
+	return h.errs.Describe(h.name, err)
 }
 
-// Update sets the key's value if the place is still held. One that returned before another began can't overwrite it, not
-// even if its outcome was unknown.
+// Update sets the key's value if it is still held. A delayed request of an earlier Update never
+// overwrites a later one.
 func (h *Held) Update(ctx context.Context, value []byte) error {
 	select {
 	case h.turn <- struct{}{}:
 		defer func() { <-h.turn }()
 	case <-ctx.Done():
-		return h.words.Describe(h.name, context.Cause(ctx))
+		return h.errs.Describe(h.name, context.Cause(ctx))
 	}
-	if err := h.Over(); err != nil {
+	if err := h.Err(); err != nil {
 		return err
 	}
-	return h.heed(ctx, h.place.Update(ctx, value))
+	return h.handleError(ctx, h.waiter.Update(ctx, value))
 }
 
-// Leave ends Context and gives the place up, also if ctx has ended: whoever waits behind it would wait for as long as the session
-// lives. What can't be done while the caller waits goes on in the background. It may be called again.
+// Leave ends Context and deletes the key, even if ctx has ended, because the key would otherwise
+// block its successors until the session ends. An unfinished deletion continues in the background.
+// Leave may be called again.
 func (h *Held) Leave(ctx context.Context) error {
 	h.End()
-	defer h.place.awaitRevocation()
+	defer h.waiter.awaitRevocation()
 	endless := ctx.Done() == nil
-	ctx, cancel := outcome.Patient(ctx)
+	ctx, cancel := outcome.WithDefaultTimeout(ctx)
 	defer cancel()
 	// The first attempt runs on this goroutine, which saves most of the cost of a short hold.
-	if h.place.removals.Load() == 0 {
+	if h.waiter.removals.Load() == 0 {
 		attempt := ctx
 		if !endless {
 			var stop context.CancelFunc
 			attempt, stop = ctxutil.Context(ctx, ctxutil.Grace)
 			defer stop()
 		}
-		switch err := h.place.remove(attempt); {
+		switch err := h.waiter.remove(attempt); {
 		case err == nil:
 			return nil
 		case attempt.Err() != nil:
-			return h.words.Describe(h.name, h.leave.Detach(ctx, h.place.cfg.Session.Done(), h.place.Leave))
+			return h.errs.Describe(h.name, h.leave.Detach(ctx, h.waiter.cfg.Session.Done(), h.waiter.Leave))
 		case !sdk.IsTransient(err):
-			return h.words.Describe(h.name, err)
+			return h.errs.Describe(h.name, err)
 		}
 	}
-	if err := h.leave.Do(ctx, h.place.cfg.Session.Done(), h.place.Leave); err != nil {
-		return h.words.Describe(h.name, err)
+	if err := h.leave.Do(ctx, h.waiter.cfg.Session.Done(), h.waiter.Leave); err != nil {
+		return h.errs.Describe(h.name, err)
 	}
 	return nil
 }
 
-// End ends Context alone.
+// End ends Context without deleting the key.
 func (h *Held) End() {
 	h.cancelWatch()
-	h.cancel(left{h})
+	h.cancel(leftError{h})
 }
 
-// left is the cause of a context that ended by Leave. It is formatted only if it is printed.
-type left struct{ held *Held }
+// leftError is the cause of a context that ended by Leave. It is formatted only if it is printed.
+type leftError struct{ held *Held }
 
-func (l left) Error() string { return l.held.words.Left.Error() + ": " + l.held.name }
+func (l leftError) Error() string { return l.held.errs.Left.Error() + ": " + l.held.name }
 
-func (l left) Unwrap() error { return l.held.words.Left }
+func (l leftError) Unwrap() error { return l.held.errs.Left }

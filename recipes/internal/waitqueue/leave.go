@@ -20,9 +20,9 @@ const (
 	lateTime = 10 * time.Minute
 )
 
-// Leave deletes the key if it is still this place's. It retries until ctx or the session ends,
-// because a key that stays blocks every waiter behind it.
-func (p *Place) Leave(ctx context.Context) error {
+// Leave deletes the key if it still belongs to p. It retries until ctx or the session ends, because
+// a remaining key blocks every later waiter.
+func (p *Waiter) Leave(ctx context.Context) error {
 	s := p.cfg.Session
 	retrying, cancel := Join(ctx, s)
 	defer cancel()
@@ -30,11 +30,11 @@ func (p *Place) Leave(ctx context.Context) error {
 	return err
 }
 
-// remove makes one attempt to delete the key. A shared key is deleted only if it is still
-// this place's. Any other key has a name that is used once, so a plain deletion is enough.
-func (p *Place) remove(ctx context.Context) error {
+// remove makes one attempt to delete the key. A shared key is deleted only if it still belongs to
+// p. Any other key has a name that is used once, so a plain deletion is enough.
+func (p *Waiter) remove(ctx context.Context) error {
 	c := p.cfg.Session.Client()
-	first := p.removals.Add(1) == 1 // a later attempt cannot tell who deleted the key
+	first := p.removals.Add(1) == 1 // a later attempt cannot tell which request deleted the key
 	if p.cfg.Shared {
 		r, err := c.Txn(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpDelete(p.Key)}})
 		if first && err == nil && !r.Succeeded {
@@ -52,9 +52,9 @@ func (p *Place) remove(ctx context.Context) error {
 	return err
 }
 
-// cleanUp gives up the place of a failed call. The session may live on, so a deletion that takes
+// cleanUp deletes the key of a failed call. The session may live on, so a deletion that takes
 // longer than cleanupTime continues in the background.
-func (p *Place) cleanUp(ctx context.Context) {
+func (p *Waiter) cleanUp(ctx context.Context) {
 	s := p.cfg.Session
 	short := p.parking.lease
 	p.unpark()
@@ -70,16 +70,16 @@ func (p *Place) cleanUp(ctx context.Context) {
 		return
 	}
 	ctx = context.WithoutCancel(ctx)
-	patience := cleanupTime
+	limit := cleanupTime
 	var cancel context.CancelFunc
 	switch {
 	case p.cfg.Borrowed:
 		ctx, cancel = context.WithTimeout(ctx, lateTime)
 	case s.Err() != nil && !p.parked():
-		return // the key goes with the session's lease
+		return // the key expires with the session's lease
 	case s.Err() != nil:
-		patience = writeGrace
-		ctx, cancel = context.WithTimeout(ctx, patience)
+		limit = writeGrace
+		ctx, cancel = context.WithTimeout(ctx, limit)
 	case p.cfg.Shared: // a later call on the session may use the key again
 		ctx, cancel = context.WithTimeout(ctx, cleanupTime)
 	default:
@@ -111,7 +111,7 @@ func (p *Place) cleanUp(ctx context.Context) {
 			}
 		}
 	}()
-	timeout := time.NewTimer(patience)
+	timeout := time.NewTimer(limit)
 	defer timeout.Stop()
 	select {
 	case <-done:

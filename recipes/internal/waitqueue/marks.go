@@ -90,7 +90,7 @@ func asRoot(ctx context.Context, c *sdk.Client) (context.Context, bool) {
 }
 
 // marks returns the prefix of the key's marks.
-func (p *Place) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
+func (p *Waiter) marks() string { return fmt.Sprintf("%s%d/%s/", waitkey.MarksPrefix, p.Rev, p.Key) }
 
 // signer returns a context of the user who wrote a mark, or ctx if the mark has no signature.
 func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (context.Context, error) {
@@ -110,12 +110,12 @@ func (s *sweeper) signer(ctx context.Context, c *sdk.Client, m waitkey.Mark) (co
 }
 
 // removeUnmarked deletes the key that a deleted mark names, unless it has another mark or is first
-// in its line, where it may be held.
+// in its queue, where it may be held.
 func (s *sweeper) removeUnmarked(ctx context.Context, c *sdk.Client, m waitkey.Mark) (bool, error) {
 	key := m.Key
-	p := &Place{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
+	p := &Waiter{cfg: Config{Prefix: key[:strings.LastIndexByte(key, '/')+1]}, Key: key, Rev: m.Revision}
 	if p.cfg.Prefix == "" {
-		return false, fmt.Errorf("key %q is in no line", key)
+		return false, fmt.Errorf("key %q is not in a wait queue", key)
 	}
 	ctx, err := s.signer(ctx, c, m)
 	if err != nil {
@@ -143,7 +143,7 @@ type marking struct {
 
 // mark makes one attempt to attach the call's mark to a short lease that is being renewed. It
 // returns that lease, or nil if the key gets no mark.
-func (p *Place) mark(ctx context.Context) (*shortLease, error) {
+func (p *Waiter) mark(ctx context.Context) (*shortLease, error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	running, ok := sweepers.Load(c)
 	if !ok || len(p.Key) > waitkey.MaxMarked {
@@ -165,12 +165,12 @@ func (p *Place) mark(ctx context.Context) (*shortLease, error) {
 	defer context.AfterFunc(ctx, cancel)()
 	err := p.putMark(own, user) //nolint:contextcheck // see above
 	if isRefusal(err) {
-		return nil, nil // the call's own requests show whether it may go on
+		return nil, nil // the call's own requests will report the error
 	}
 	return m.lease, err
 }
 
-func (p *Place) putMark(ctx context.Context, user string) (err error) {
+func (p *Waiter) putMark(ctx context.Context, user string) (err error) {
 	c, m := p.cfg.Session.Client(), &p.marking
 	if m.lease != nil && m.lease.life.Err() != nil {
 		m.lease.release()
@@ -187,7 +187,7 @@ func (p *Place) putMark(ctx context.Context, user string) (err error) {
 	return replaceIfDenied(ctx, &m.lease, func() error { return p.writeMark(ctx, user) })
 }
 
-func (p *Place) writeMark(ctx context.Context, user string) error {
+func (p *Waiter) writeMark(ctx context.Context, user string) error {
 	c, m := p.cfg.Session.Client(), &p.marking
 	t := sdk.Txn{If: p.Guard()}
 	if m.key == "" {
@@ -213,7 +213,7 @@ func (p *Place) writeMark(ctx context.Context, user string) error {
 }
 
 // unmark deletes the call's mark in the background. If that fails, the mark expires.
-func (p *Place) unmark() {
+func (p *Waiter) unmark() {
 	m := p.marking
 	p.marking = marking{}
 	if m.lease == nil {

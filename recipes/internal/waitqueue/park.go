@@ -43,9 +43,9 @@ type parking struct {
 	suspects []int64
 }
 
-// Block calls watch, which returns when the line is worth another look. Meanwhile it parks or marks
+// Block calls watch, which returns when the queue should be read again. Meanwhile it parks or marks
 // the key. It returns nil early if that has to be repeated.
-func (p *Place) Block(ctx context.Context, watch func(context.Context) error) error {
+func (p *Waiter) Block(ctx context.Context, watch func(context.Context) error) error {
 	if p.cfg.Session.TTL() <= ParkTTL || !p.cfg.Park && !p.cfg.Borrowed && !isRemote(ctx) {
 		return watch(ctx)
 	}
@@ -63,7 +63,7 @@ func (p *Place) Block(ctx context.Context, watch func(context.Context) error) er
 	}
 	var again <-chan struct{}
 	var retry <-chan time.Time
-	switch short, err := p.showLife(ctx); {
+	switch short, err := p.attachShortLease(ctx); {
 	case errors.Is(err, ErrGone), isRefusal(err):
 		stop()
 		<-done //nolint:errcheck // the watch was cancelled
@@ -89,9 +89,9 @@ func (p *Place) Block(ctx context.Context, watch func(context.Context) error) er
 	return nil
 }
 
-// showLife ties the waiter to a short lease, and returns that lease if there is one. A shared key
-// is never parked, because a call that adopts it would lose it with the short lease.
-func (p *Place) showLife(ctx context.Context) (*shortLease, error) {
+// attachShortLease ties the waiter to a short lease, and returns that lease if there is one. A
+// shared key is never parked, because a call that adopts it would lose it with the short lease.
+func (p *Waiter) attachShortLease(ctx context.Context) (*shortLease, error) {
 	if p.cfg.Shared {
 		return p.mark(ctx)
 	}
@@ -113,7 +113,7 @@ func checkSession(ctx context.Context, s *sdk.Session) {
 }
 
 // park makes one attempt to attach the key to a short lease that is being renewed.
-func (p *Place) park(ctx context.Context) error {
+func (p *Waiter) park(ctx context.Context) error {
 	c, k := p.cfg.Session.Client(), &p.parking
 	if k.lease != nil && k.lease.life.Err() != nil {
 		p.unpark()
@@ -128,7 +128,7 @@ func (p *Place) park(ctx context.Context) error {
 	return replaceIfDenied(ctx, &k.lease, func() error { return p.moveToShortLease(ctx) })
 }
 
-func (p *Place) moveToShortLease(ctx context.Context) error {
+func (p *Waiter) moveToShortLease(ctx context.Context) error {
 	c, k := p.cfg.Session.Client(), &p.parking
 	ctx, cancel := context.WithTimeout(ctx, ParkTTL)
 	defer cancel()
@@ -157,10 +157,10 @@ func (p *Place) moveToShortLease(ctx context.Context) error {
 }
 
 // parked reports whether the key may be attached to a short lease.
-func (p *Place) parked() bool { return len(p.parking.suspects) > 0 }
+func (p *Waiter) parked() bool { return len(p.parking.suspects) > 0 }
 
 // unpark ends the use of the short lease. It does not move the key.
-func (p *Place) unpark() {
+func (p *Waiter) unpark() {
 	if l := p.parking.lease; l != nil {
 		p.parking.lease = nil
 		p.parking.revoked = l.release()
@@ -169,7 +169,7 @@ func (p *Place) unpark() {
 
 // awaitRevocation waits briefly for the short lease to be revoked, so that a program that exits
 // next leaves no lease behind.
-func (p *Place) awaitRevocation() {
+func (p *Waiter) awaitRevocation() {
 	if p.parking.revoked != nil {
 		select {
 		case <-p.parking.revoked:
@@ -178,8 +178,8 @@ func (p *Place) awaitRevocation() {
 	}
 }
 
-// claimFront moves a parked key to the session's lease if it is the first in the whole line.
-func (p *Place) claimFront(ctx context.Context) (bool, error) {
+// claimFront moves a parked key to the session's lease if it is first in the whole queue.
+func (p *Waiter) claimFront(ctx context.Context) (bool, error) {
 	t := sdk.Txn{
 		If:   []sdk.Cmp{sdk.CmpMod(p.Key, "=", p.Mod), p.isFirst()},
 		Then: []sdk.Op{p.moveTo(p.cfg.Session.Lease())},
@@ -196,7 +196,7 @@ func (p *Place) claimFront(ctx context.Context) (bool, error) {
 }
 
 // expired reports whether a short lease of the missing key has ended.
-func (p *Place) expired(ctx context.Context) bool {
+func (p *Waiter) expired(ctx context.Context) bool {
 	return slices.ContainsFunc(slices.Concat(p.parking.suspects, p.marking.leases), func(id int64) bool {
 		_, err := outcome.Retry(ctx, func() (sdk.LeaseInfo, error) { return p.cfg.Session.Client().TimeToLive(ctx, id, false) })
 		return errors.Is(err, sdk.ErrLeaseNotFound)

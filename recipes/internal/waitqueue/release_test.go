@@ -90,7 +90,7 @@ func TestWhatIsHeldIsGivenBackAlthoughTheContextHasEnded(t *testing.T) {
 				}
 				return
 			}
-			recipetest.Standing(t, client, under, 0)
+			recipetest.AwaitKeys(t, client, under, 0)
 		})
 	}
 	if err := session.Err(); err != nil {
@@ -121,7 +121,7 @@ func TestAReleaseGoesOnInTheBackground(t *testing.T) {
 		t.Errorf("got %v; want the context's error", err)
 	}
 	cluster.Resume(0)
-	recipetest.Standing(t, cluster.Client(), "busy", 0)
+	recipetest.AwaitKeys(t, cluster.Client(), "busy", 0)
 	if err := l.Unlock(t.Context()); err != nil {
 		t.Errorf("again: %v", err)
 	}

@@ -15,26 +15,26 @@ import (
 // retryDelay separates attempts that each need a new session.
 const retryDelay = 100 * time.Millisecond
 
-// Task is a function that runs while a place is held, on a session of its own.
+// Task is a function that runs while a key is held, on a session of its own.
 type Task struct {
-	Client *sdk.Client
-	Words  Words
-	Name   string
-	TTL    time.Duration // of the session; zero means the SDK's default
-	// Acquire waits for the place.
+	Client   *sdk.Client
+	ErrorSet ErrorSet
+	Name     string
+	TTL      time.Duration // of the session; zero means the SDK's default
+	// Acquire waits until the key is held.
 	Acquire func(context.Context, *sdk.Session) (*Held, error)
-	// Work is called with a context that ends when the caller's does or the place is lost.
+	// Work is called with a context that ends when the caller's context does or the key is lost.
 	Work func(context.Context, *Held) error
 }
 
-// Run acquires the place, calls Work once and releases the place, even if Work panics. It starts
-// over with a new session if the session or the key is lost while waiting. err is the result of
-// Work or the reason why Work was not called. lost is non-nil if the place was lost during Work.
+// Run acquires the key, calls Work once and releases the key, even if Work panics. It starts over
+// with a new session if the session or the key is lost while waiting. err is the result of Work or
+// the reason why Work was not called. lost is non-nil if the key was lost during Work.
 func (t Task) Run(ctx context.Context) (lost, err error) {
 	for {
 		var started bool
 		started, lost, err = t.attempt(ctx)
-		if started || !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, t.Words.Lost) {
+		if started || !errors.Is(err, sdk.ErrSessionLost) && !errors.Is(err, t.ErrorSet.Lost) {
 			return lost, err
 		}
 		if err := t.Backoff(ctx); err != nil {
@@ -46,7 +46,7 @@ func (t Task) Run(ctx context.Context) (lost, err error) {
 // Backoff waits before another attempt. It returns an error if ctx ends first.
 func (t Task) Backoff(ctx context.Context) error {
 	if !retry.Sleep(ctx, retryDelay) {
-		return t.Words.Describe(t.Name, withContextError(ctx, context.Cause(ctx)))
+		return t.ErrorSet.Describe(t.Name, withContextError(ctx, context.Cause(ctx)))
 	}
 	return nil
 }
@@ -58,7 +58,7 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 	}
 	s, err := outcome.NewSession(ctx, t.Client, opts...)
 	if err != nil {
-		return false, nil, t.Words.Describe(t.Name, err)
+		return false, nil, t.ErrorSet.Describe(t.Name, err)
 	}
 	defer func() {
 		ctx, cancel := context.WithTimeout(ctx, cleanupTime)
@@ -70,7 +70,7 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 		return false, nil, err
 	}
 	defer h.End()
-	if err := h.Over(); err != nil {
+	if err := h.Err(); err != nil {
 		return false, nil, err
 	}
 	inner, cancel := context.WithCancelCause(ctx)
@@ -78,13 +78,13 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 	work := workContext{inner, cancel, h}
 	defer context.AfterFunc(h.ctx, work.check)()
 	err = t.Work(work, h)
-	if errors.Is(context.Cause(h.ctx), t.Words.Left) { // Work released the place itself
-		if h.place.missing.Load() {
-			lost = t.Words.Describe(t.Name, ErrGone)
+	if errors.Is(context.Cause(h.ctx), t.ErrorSet.Left) { // Work released the key itself
+		if h.waiter.missing.Load() {
+			lost = t.ErrorSet.Describe(t.Name, ErrGone)
 		}
 		return true, lost, err
 	}
-	if lost := h.Over(); lost != nil {
+	if lost := h.Err(); lost != nil {
 		return true, lost, err
 	}
 	cancel(nil)
@@ -92,23 +92,23 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 }
 
 // release deletes the key, and returns an error if it was already gone: the watch of a held key
-// starts late and may lag. It makes one attempt, because a retry could not tell who deleted the
+// starts late and may lag. It makes one attempt, because a retry could not tell which request deleted the
 // key. If that attempt fails, the key goes with the session.
 func (h *Held) release(ctx context.Context) error {
 	h.End()
-	defer h.place.awaitRevocation()
+	defer h.waiter.awaitRevocation()
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	ctx, stop := context.WithTimeout(ctx, cleanupTime)
 	defer stop()
-	if r, err := h.place.cfg.Session.Client().Delete(ctx, h.place.Key); err == nil && r.Deleted == 0 {
-		return h.words.Describe(h.name, ErrGone)
+	if r, err := h.waiter.cfg.Session.Client().Delete(ctx, h.waiter.Key); err == nil && r.Deleted == 0 {
+		return h.errs.Describe(h.name, ErrGone)
 	}
 	return nil
 }
 
-// workContext ends when a place is lost. Like a session's context, it checks the clock in Err, so
-// a process that was suspended sees the loss before any timer fires.
+// workContext ends when the key is lost. Like a session's context, it checks the clock in Err, so a
+// process that was suspended sees the loss before any timer fires.
 type workContext struct {
 	context.Context
 	cancel context.CancelCauseFunc
@@ -116,7 +116,7 @@ type workContext struct {
 }
 
 func (w workContext) check() {
-	if err := w.held.Over(); err != nil {
+	if err := w.held.Err(); err != nil {
 		w.cancel(err)
 	}
 }

@@ -25,21 +25,22 @@ const (
 	stallTime     = pulseInterval + 750*time.Millisecond
 )
 
-// pulse notices when the process has not run for a while. A retry may have adopted the key then.
-type pulse struct {
+// stallDetector notices when the process has not run for a while. A retry may have adopted the key
+// then.
+type stallDetector struct {
 	begun   time.Time
 	last    atomic.Int64 // time of the last beat, since begun
 	resumed atomic.Int64 // time of the last beat that was late, or zero
 	stopped atomic.Bool
 }
 
-func startPulse() *pulse {
-	p := &pulse{begun: time.Now()}
+func startStallDetector() *stallDetector {
+	p := &stallDetector{begun: time.Now()}
 	time.AfterFunc(pulseInterval, p.beat)
 	return p
 }
 
-func (p *pulse) beat() {
+func (p *stallDetector) beat() {
 	if p.stopped.Load() {
 		return
 	}
@@ -51,19 +52,19 @@ func (p *pulse) beat() {
 	time.AfterFunc(pulseInterval, p.beat)
 }
 
-func (p *pulse) stop() {
+func (p *stallDetector) stop() {
 	p.stopped.Store(true)
 }
 
 // stalled reports whether the process was suspended within the last few seconds.
-func (p *pulse) stalled() bool {
+func (p *stallDetector) stalled() bool {
 	last, resumed := time.Duration(p.last.Load()), time.Duration(p.resumed.Load())
 	now := time.Since(p.begun)
 	return now-last > stallTime || resumed != 0 && now-resumed < cleanupTime
 }
 
 // join counts this call as a waiter on a shared key that another call created.
-func (p *Place) join(ctx context.Context) error {
+func (p *Waiter) join(ctx context.Context) error {
 	if !p.cfg.Borrowed || !p.found || p.front {
 		return nil
 	}
@@ -78,12 +79,12 @@ func (p *Place) join(ctx context.Context) error {
 
 // withdrawal gives up a failed call's share of a shared key.
 type withdrawal struct {
-	place   *Place
+	place   *Waiter
 	begun   time.Time
 	counted int64 // the key's last revision before this call's departure was sent, or zero
 }
 
-// try makes one attempt. It returns nil if nothing more is to be done.
+// try makes one attempt. It returns nil if the withdrawal is complete.
 //
 // If the caller has lost its permission, the server undoes the call's own write as root. It then
 // never deletes a key at the front, which may be held.
@@ -119,7 +120,7 @@ func (w *withdrawal) withdraw(ctx context.Context, evenFirst bool) error {
 		case p.cfg.Borrowed && kv.Version%2 == 0:
 			w.counted, t.Then = kv.ModRevision, []sdk.Op{p.moveTo(kv.Lease)}
 			if r, err = c.Txn(ctx, t); errors.Is(err, sdk.ErrNoSpace) && !evenFirst {
-				// No sweep can act for a user without permission, so the key goes now.
+				// No sweep can act for a user without permission, so delete the key now.
 				t.Then = []sdk.Op{sdk.OpDelete(p.Key)}
 				_, err = c.Txn(ctx, p.unlessFirst(t))
 				return err
@@ -145,11 +146,11 @@ func (w *withdrawal) mayDeleteFirst() bool {
 	if w.place.front {
 		window = cleanupTime
 	}
-	return !w.place.found && time.Since(w.begun) < window && !w.place.pulse.stalled()
+	return !w.place.found && time.Since(w.begun) < window && !w.place.stalls.stalled()
 }
 
 // unlessFirst returns a transaction that runs t only while an older key exists.
-func (p *Place) unlessFirst(t sdk.Txn) sdk.Txn {
+func (p *Waiter) unlessFirst(t sdk.Txn) sdk.Txn {
 	return sdk.Txn{If: []sdk.Cmp{p.isFirst()}, Else: []sdk.Op{sdk.OpTxn(t)}}
 }
 

@@ -34,7 +34,7 @@ type shortLease struct {
 // leaseUser identifies the waiters that share a short lease.
 type leaseUser struct {
 	client *sdk.Client
-	user   string // for whom a server's client acts
+	user   string // the user for which a server's client acts
 }
 
 // shortLeases holds the leases that waiters share.

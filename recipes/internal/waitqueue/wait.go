@@ -11,10 +11,10 @@ import (
 )
 
 // wait waits for the nearest key ahead to be deleted, and repeats until there is none.
-func (p *Place) wait(ctx context.Context) error {
+func (p *Waiter) wait(ctx context.Context) error {
 	for checkHead := p.cfg.Strict; ; checkHead = false {
 		t := sdk.Txn{If: p.Guard(), Then: []sdk.Op{
-			sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
+			sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithMaxCreateRev(p.Rev-1),
 				sdk.WithSort(sdk.SortByCreate, sdk.Descending), sdk.WithLimit(1), sdk.WithKeysOnly()),
 		}}
 		if checkHead {
@@ -46,7 +46,7 @@ func (p *Place) wait(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if p.parked() && p.cfg.Behind == "" {
+		if p.parked() && p.cfg.WaitsFor == "" {
 			if served, err := p.claimFront(ctx); served || err != nil {
 				return err
 			}
@@ -57,7 +57,7 @@ func (p *Place) wait(ctx context.Context) error {
 // AwaitRelease returns nil once the blocking key kv may have been deleted after a revision. Its
 // errors name the key.
 func AwaitRelease(ctx context.Context, c *sdk.Client, kv sdk.KV, after int64) error {
-	if err := Until(ctx, c, kv.Key, after, nil, sdk.WithFilterPut()); err != nil {
+	if err := AwaitEvent(ctx, c, kv.Key, after, nil, sdk.WithFilterPut()); err != nil {
 		return &Blocked{Key: kv.Key, Err: err}
 	}
 	return nil
@@ -76,7 +76,7 @@ func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64
 		}
 		deleted := false
 		isDeletion := func(sdk.Event) bool { deleted = true; return true }
-		if err := Until(ctx, c, key, r.Header.Revision, isDeletion, sdk.WithFilterPut()); err != nil {
+		if err := AwaitEvent(ctx, c, key, r.Header.Revision, isDeletion, sdk.WithFilterPut()); err != nil {
 			return err
 		}
 		if deleted {
@@ -85,9 +85,10 @@ func AwaitDeletion(ctx context.Context, c *sdk.Client, key string, created int64
 	}
 }
 
-// Until returns once something has happened after a revision that is worth a new look: an event that counts (any, if that
-// is nil), or the compaction of events that might have. It is never nil because a watch broke or ctx ended.
-func Until(ctx context.Context, c *sdk.Client, key string, after int64, counts func(sdk.Event) bool, opts ...sdk.Option) error {
+// AwaitEvent blocks until an event after the given revision satisfies matches, or until such events
+// may have been compacted. A nil matches accepts any event. It returns an error if ctx ends or the
+// watch fails.
+func AwaitEvent(ctx context.Context, c *sdk.Client, key string, after int64, matches func(sdk.Event) bool, opts ...sdk.Option) error {
 	for b, err := range c.Watch(ctx, key, append(opts, sdk.WithRev(after+1))...) {
 		if errors.Is(err, sdk.ErrCompacted) {
 			return nil
@@ -95,22 +96,23 @@ func Until(ctx context.Context, c *sdk.Client, key string, after int64, counts f
 		if err != nil {
 			return err
 		}
-		if counts == nil && len(b.Events) > 0 || counts != nil && slices.ContainsFunc(b.Events, counts) {
+		if matches == nil && len(b.Events) > 0 || matches != nil && slices.ContainsFunc(b.Events, matches) {
 			return nil
 		}
 	}
 	return context.Cause(ctx)
 }
 
-// UntilNamed is Until for any change of the key name and for the events under name/ that count. It
-// uses two watches, because one range would include, and need permission for, keys such as name-2.
-func UntilNamed(ctx context.Context, c *sdk.Client, name string, after int64, counts func(sdk.Event) bool) error {
+// AwaitNamedEvent is like AwaitEvent for any change of the key name and for matching events under
+// name/. It uses two watches, because one range would include, and need permission for, keys such
+// as name-2.
+func AwaitNamedEvent(ctx context.Context, c *sdk.Client, name string, after int64, matches func(sdk.Event) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var watches sync.WaitGroup
 	defer watches.Wait()
 	defer cancel()
 	first := make(chan error, 2)
-	watches.Go(func() { first <- Until(ctx, c, name, after, nil) })
-	watches.Go(func() { first <- Until(ctx, c, name+"/", after, counts, sdk.WithPrefix()) })
+	watches.Go(func() { first <- AwaitEvent(ctx, c, name, after, nil) })
+	watches.Go(func() { first <- AwaitEvent(ctx, c, name+"/", after, matches, sdk.WithPrefix()) })
 	return <-first
 }

@@ -87,7 +87,7 @@ func TestWaitersShareALeaseButNotALostPermission(t *testing.T) {
 		root := m.EnableAuth(t, "app")
 		membertest.Grant(t, root, "app", authpb.Permission_READWRITE, "job0/", "job1/", "job2/")
 		holder, s := longSession(t, root), longSession(t, m.Login(t, "app"))
-		var holders []*waitqueue.Place
+		var holders []*waitqueue.Waiter
 		var calls []<-chan error
 		for i := range 3 {
 			prefix := fmt.Sprintf("job%d/", i)
@@ -174,7 +174,7 @@ func TestALateCreationIsFencedOrDeleted(t *testing.T) {
 func TestALostResponseLeavesNoFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
-		wire.At("put job/", recipetest.LoseAnswer)
+		wire.At("put job/", recipetest.LoseResponse)
 		if err := must(lock.NewMutex(longSession(t, c), "job").Lock(t.Context()))(t).Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}

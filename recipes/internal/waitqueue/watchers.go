@@ -7,11 +7,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// watchDelay is how long a place is held, at most, before its key is watched.
+// watchDelay is the longest time that a key is held before it is watched.
 const watchDelay = 100 * time.Millisecond
 
-// unwatched holds the places of each session whose keys are not watched yet. They share one timer,
-// because starting a timer wakes a thread, which is a large part of the cost of a short hold.
+// unwatched holds each session's held keys that are not watched yet. They share one timer, because
+// starting a timer wakes a thread, which is a large part of the cost of a short hold.
 var unwatched = struct {
 	sync.Mutex
 	of map[*sdk.Session]map[*Held]struct{}
@@ -19,7 +19,7 @@ var unwatched = struct {
 
 // scheduleWatch starts watchKey within watchDelay, unless cancelWatch is called first.
 func (h *Held) scheduleWatch() {
-	s := h.place.cfg.Session
+	s := h.waiter.cfg.Session
 	unwatched.Lock()
 	defer unwatched.Unlock()
 	if unwatched.of[s] == nil {
@@ -32,7 +32,7 @@ func (h *Held) scheduleWatch() {
 func (h *Held) cancelWatch() {
 	unwatched.Lock()
 	defer unwatched.Unlock()
-	delete(unwatched.of[h.place.cfg.Session], h)
+	delete(unwatched.of[h.waiter.cfg.Session], h)
 }
 
 func startWatches(s *sdk.Session) {
@@ -46,7 +46,7 @@ func startWatches(s *sdk.Session) {
 
 // watchKey ends the context when the key is deleted, or when it can no longer be watched.
 func (h *Held) watchKey() {
-	if err := AwaitDeletion(h.ctx, h.place.cfg.Session.Client(), h.place.Key, h.place.Rev); h.ctx.Err() == nil {
+	if err := AwaitDeletion(h.ctx, h.waiter.cfg.Session.Client(), h.waiter.Key, h.waiter.Rev); h.ctx.Err() == nil {
 		h.lose(h.ctx, err)
 	}
 }

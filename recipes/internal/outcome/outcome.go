@@ -1,5 +1,5 @@
-// Package outcome finds out what became of a write. A write whose answer is lost may have been executed, or may yet be; made
-// conditional so that it takes effect once, it is sent again until somebody says.
+// Package outcome retries writes until their outcome is known. A write whose response is lost may
+// have been executed or may still be, so it must be conditional and take effect at most once.
 package outcome
 
 import (
@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Do repeats a call while its outcome is unknown or members are too busy, until ctx ends. doubt tells that an earlier try may
-// have been executed: then the last one's answer can be that of a repetition, and its error is sdk.ErrUnknownOutcome, too.
+// Do retries call while its outcome is unknown or the member is overloaded, until ctx ends. doubt
+// reports that an earlier attempt may have been executed. The result may then be that of a
+// repetition, and any error also matches sdk.ErrUnknownOutcome.
 func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, err error) {
 	backoff := newBackoff(10 * time.Millisecond)
 	for {
@@ -29,7 +30,7 @@ func Do[T any](ctx context.Context, call func() (T, error)) (r T, doubt bool, er
 	}
 }
 
-// uncertain adds to an error that something may have been done all the same.
+// uncertain wraps err in sdk.ErrUnknownOutcome if doubt is set.
 func uncertain(doubt bool, err error) error {
 	if err == nil || !doubt || errors.Is(err, sdk.ErrUnknownOutcome) {
 		return err
@@ -42,6 +43,3 @@ func uncertain(doubt bool, err error) error {
 func Txn(ctx context.Context, c *sdk.Client, t sdk.Txn) (r sdk.TxnResult, doubt bool, err error) {
 	return Do(ctx, func() (sdk.TxnResult, error) { return c.Txn(ctx, t) })
 }
-
-// Passing reports whether err is transient. It is [sdk.IsTransient].
-func Passing(err error) bool { return sdk.IsTransient(err) }

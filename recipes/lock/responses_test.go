@@ -64,7 +64,7 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	recipetest.Standing(t, c, "cut", 1)
+	recipetest.AwaitKeys(t, c, "cut", 1)
 	if n := armed.Load(); n > 0 {
 		t.Errorf("%d answers were not lost", n)
 	}
@@ -78,7 +78,7 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	if _, err := m.TryLock(t.Context()); err != nil {
 		t.Errorf("try: %v", err)
 	}
-	recipetest.Standing(t, c, "cut", 1)
+	recipetest.AwaitKeys(t, c, "cut", 1)
 }
 
 // noSpace has a holder, the answer to whose first try was lost, give its lock back while nothing may be written any more.
@@ -110,7 +110,7 @@ func noSpace(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	if err := l.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	recipetest.Standing(t, c, "cut", 0)
+	recipetest.AwaitKeys(t, c, "cut", 0)
 }
 
 // parking holds a request back: when it is armed, what is written from the first mention of the lock on is kept, and
@@ -268,18 +268,18 @@ func lateGivingUp(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		_, err := lock.NewMutex(s, "deaf").Lock(ctx)
 		failed <- err
 	}()
-	recipetest.Standing(t, c, "deaf", 2)
+	recipetest.AwaitKeys(t, c, "deaf", 2)
 	armed.Store(true)
 	cancel()
 	if err := <-failed; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v; want context.Canceled", err)
 	}
-	recipetest.Standing(t, c, "deaf", 2)
+	recipetest.AwaitKeys(t, c, "deaf", 2)
 	armed.Store(false)
 	if err := holder.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	recipetest.Standing(t, c, "deaf", 0)
+	recipetest.AwaitKeys(t, c, "deaf", 0)
 	if s.Err() != nil {
 		t.Errorf("the session has ended meanwhile: %v", s.Err())
 	}

@@ -12,29 +12,31 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Entry is an item as one sees it without claiming it.
+// An Entry describes an item without claiming it.
 type Entry struct {
 	ID       string
 	Value    []byte
 	Attempts int       // so far
 	Put      time.Time // by its producer's clock
-	Reason   string    // why it was last given back
+	Reason   string    // the reason of the last failure
 }
 
-// Peek yields the items that can be claimed, in the order of service.
+// Peek yields the ready items in delivery order, without claiming them. It ends after the first
+// error.
 func (q *Queue) Peek(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, ready) }
 
-// Dead yields the dead letters.
+// Dead yields the dead letters. It ends after the first error.
 func (q *Queue) Dead(ctx context.Context) iter.Seq2[Entry, error] { return q.list(ctx, dead) }
 
-// list yields the items of a place, including those that a keeper has yet to move there.
+// list yields the items under the prefix place, including those that the dispatcher has yet to move
+// there.
 func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		var orphans []sdk.KV
-		for from, first := q.at(place), true; ; first = false {
-			r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.at(place))), sdk.WithLimit(batchLen))
+		for from, first := q.key(place), true; ; first = false {
+			r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(q.key(place))), sdk.WithLimit(batchLen))
 			if err == nil && first {
-				orphans, err = q.boundFor(ctx, place, r.Header.Revision)
+				orphans, err = q.pendingFor(ctx, place, r.Header.Revision)
 			}
 			if err != nil {
 				yield(Entry{}, q.describe(err))
@@ -51,7 +53,7 @@ func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] 
 			for _, kv := range slices.CompactFunc(page, func(a, b sdk.KV) bool { return a.Key == b.Key }) {
 				e, ok, err := q.entry(ctx, kv)
 				if !ok && err == nil {
-					continue // done meanwhile
+					continue // acked meanwhile
 				}
 				if !yield(e, err) || err != nil {
 					return
@@ -66,11 +68,11 @@ func (q *Queue) list(ctx context.Context, place string) iter.Seq2[Entry, error] 
 
 func byKey(a, b sdk.KV) int { return strings.Compare(a.Key, b.Key) }
 
-// boundFor returns the keys that a keeper would add to a place at revision rev, in order.
-func (q *Queue) boundFor(ctx context.Context, place string, rev int64) (kvs []sdk.KV, err error) {
+// pendingFor returns the keys that the dispatcher would add under place at revision rev, in order.
+func (q *Queue) pendingFor(ctx context.Context, place string, rev int64) (kvs []sdk.KV, err error) {
 	err = q.eachOrphan(ctx, rev, func(kv sdk.KV, next string, s state) {
 		if next == place {
-			kvs = append(kvs, sdk.KV{Key: q.at(place, base(kv.Key)), Value: s.encode()})
+			kvs = append(kvs, sdk.KV{Key: q.key(place, base(kv.Key)), Value: s.encode()})
 		}
 	})
 	slices.SortFunc(kvs, byKey)
@@ -83,10 +85,10 @@ func (q *Queue) entry(ctx context.Context, place sdk.KV) (Entry, bool, error) {
 		return Entry{}, false, err
 	}
 	e := Entry{ID: base(place.Key), Value: s.value, Attempts: s.attempts, Put: s.put, Reason: s.reason}
-	if !s.far {
+	if !s.external {
 		return e, true, nil
 	}
-	r, err := q.client.Get(ctx, q.at(items, e.ID))
+	r, err := q.client.Get(ctx, q.key(items, e.ID))
 	if err != nil {
 		return Entry{}, false, q.describe(err)
 	}
@@ -95,26 +97,28 @@ func (q *Queue) entry(ctx context.Context, place sdk.KV) (Entry, bool, error) {
 	return e, ok, nil
 }
 
-// Replay has dead letters claimed again, with all their attempts before them: those with the given IDs, or all. It returns
-// how many there were.
+// Replay requeues the dead letters with the given IDs, or all if none is given, and resets their
+// attempts. It ignores unknown IDs and returns the number of items requeued, even with an error.
 func (q *Queue) Replay(ctx context.Context, ids ...string) (int, error) {
-	return q.bury(ctx, ids, func(id string, s state) sdk.Op {
+	return q.removeDead(ctx, ids, func(id string, s state) sdk.Op {
 		if simbug.On(simbug.ReplayedWorn) {
-			return sdk.OpPut(q.at(ready, id), s.encode())
+			return sdk.OpPut(q.key(ready, id), s.encode())
 		}
 		s.attempts = 0
-		return sdk.OpPut(q.at(ready, id), s.encode())
+		return sdk.OpPut(q.key(ready, id), s.encode())
 	})
 }
 
-// Drop deletes dead letters: those with the given IDs, or all. It returns how many there were.
+// Drop deletes the dead letters with the given IDs, or all if none is given. It ignores unknown IDs
+// and returns the number of items deleted, even with an error.
 func (q *Queue) Drop(ctx context.Context, ids ...string) (int, error) {
-	return q.bury(ctx, ids, func(id string, _ state) sdk.Op { return sdk.OpDelete(q.at(items, id)) })
+	return q.removeDead(ctx, ids, func(id string, _ state) sdk.Op { return sdk.OpDelete(q.key(items, id)) })
 }
 
-// bury does away with dead letters, and does with each what then says.
-func (q *Queue) bury(ctx context.Context, ids []string, then func(string, state) sdk.Op) (n int, err error) {
-	if _, err := q.tidy(ctx, q.knowsLimit); err != nil { // dead letters may still be under held/
+// removeDead deletes keys under dead/, each in one transaction with the operation that then
+// returns.
+func (q *Queue) removeDead(ctx context.Context, ids []string, then func(string, state) sdk.Op) (n int, err error) {
+	if _, err := q.requeueOrphans(ctx, q.knowsLimit); err != nil { // dead letters may still be under held/
 		return 0, q.describe(err)
 	}
 	if len(ids) == 0 {
@@ -126,7 +130,7 @@ func (q *Queue) bury(ctx context.Context, ids []string, then func(string, state)
 		}
 	}
 	for _, id := range ids {
-		key := q.at(dead, id)
+		key := q.key(dead, id)
 		r, err := q.client.Get(ctx, key)
 		if err != nil {
 			return n, q.describe(err)

@@ -123,7 +123,7 @@ func TestTheMemberDispatchesABusyQueue(t *testing.T) {
 func TestFaultsOfTheMembersTransactionsLoseAndDoubleNothing(t *testing.T) {
 	for name, call := range map[string]string{"pair": pairing, "ack": acking, "seat": sitting} {
 		for kind, fault := range map[string]recipetest.Fault{
-			"lost request": recipetest.LoseRequest, "lost answer": recipetest.LoseAnswer,
+			"lost request": recipetest.LoseRequest, "lost answer": recipetest.LoseResponse,
 			"denied": recipetest.Deny, "lease gone": recipetest.LeaseGone,
 		} {
 			runBusy(t, name+", "+kind, func(b *busy) {

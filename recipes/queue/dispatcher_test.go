@@ -70,7 +70,7 @@ func TestTheKeeper(t *testing.T) {
 	})
 	for _, compacted := range []bool{false, true} {
 		run(t, fmt.Sprintf("catches up with all that it missed, compacted %t", compacted), func(r *rig) {
-			hear := r.Deafen()
+			hear := r.BlockWatches()
 			r.join(r.mine)
 			w := r.join(r.other)
 			call := r.wait(w, 1)
@@ -111,7 +111,7 @@ func TestTheKeeper(t *testing.T) {
 		r.equal(len(r.keys("q/keepers/")), len(keeper)-1)
 	})
 	run(t, "doesn't forget a failure over what it hears at the same time", func(r *rig) {
-		hear := r.Deafen()
+		hear := r.BlockWatches()
 		r.join(r.mine)
 		w, idle := r.join(r.other), r.join(r.other)
 		r.put("a")

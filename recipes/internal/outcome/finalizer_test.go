@@ -22,10 +22,10 @@ func TestADutyIsTriedUntilItIsDecided(t *testing.T) {
 	disableJitter(t)
 	passing := slices.Repeat([]error{sdk.ErrUnavailable, sdk.ErrNoLeader, sdk.ErrUnknownOutcome, sdk.ErrTooManyRequests}, 2)
 	synctest.Test(t, func(t *testing.T) {
-		var d Duty
+		var d Finalizer
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		for _, last := range []error{nil, sdk.ErrNoSpace, Final(sdk.ErrUnknownOutcome)} {
+		for _, last := range []error{nil, sdk.ErrNoSpace, Permanent(sdk.ErrUnknownOutcome)} {
 			began, answers := time.Now(), append(slices.Clone(passing), last)
 			err := d.Do(ended, nil, func(ctx context.Context) (err error) {
 				err, answers = answers[0], answers[1:]
@@ -54,7 +54,7 @@ func TestPatienceEndsOnlyWhatHasNoDeadline(t *testing.T) {
 			end   time.Duration
 			cause error
 		}{{t.Context(), 5 * time.Second, sdk.ErrUnavailable}, {long, time.Minute, context.DeadlineExceeded}} {
-			ctx, cancel := Patient(tc.ctx)
+			ctx, cancel := WithDefaultTimeout(tc.ctx)
 			<-ctx.Done()
 			cancel()
 			if time.Since(began) != tc.end || !errors.Is(context.Cause(ctx), tc.cause) {

@@ -32,67 +32,68 @@ func (i *Item) ackAtMember(ctx context.Context) bool {
 	if i.acked || i.doubt {
 		return i.acked
 	}
-	defer i.c.awaited()()
+	defer i.c.beginWork()()
 	_, err := q.member.Do(ctx, dispatch.Request{Kind: dispatch.Ack, ID: i.ID, Owner: i.key[len(q.prefix)+len(held):], Rev: i.rev})
 	if i.acked, i.doubt = err == nil, errors.Is(err, sdk.ErrUnknownOutcome); i.acked {
-		i.settled()
+		i.forget()
 	}
 	return i.acked
 }
 
-// waitAtMember asks the member for an item or, failing that, to write the key of a seat. It reports
-// whether the member took the request. An item reaches the waiter through the seat.
+// waitAtMember asks the member for an item or, failing that, to write the key of a wait slot. It
+// reports whether the member accepted the request. An item reaches the waiter through the slot.
 //
 //nolint:contextcheck // a lost reply is resolved for as long as the consumer lasts
-func (c *Consumer) waitAtMember(ctx context.Context, seat string, lease int64) bool {
+func (c *Consumer) waitAtMember(ctx context.Context, slot string, lease int64) bool {
 	if c.q.strict {
 		return false
 	}
 	c.dispatched.Store(true)
-	seen, _ := c.q.known()
-	r, err := c.q.member.Do(ctx, dispatch.Request{Kind: dispatch.Wait, ID: seat, Owner: c.mark, Rev: c.rev, Lease: lease, Seen: seen})
+	seen, _ := c.q.lastRevision()
+	r, err := c.q.member.Do(ctx, dispatch.Request{Kind: dispatch.Wait, ID: slot, Owner: c.marker, Rev: c.rev, Lease: lease, Seen: seen})
 	switch {
 	case errors.Is(err, dispatch.ErrDeclined):
 		return false
 	case err != nil:
-		c.spawn(func() { c.deliver(seat, c.resolveWait(seat)) }) // else Close gives the item back
+		// otherwise Close releases the item
+		c.spawn(func() { c.deliver(slot, c.resolveWait(slot)) })
 		return true
 	}
-	c.q.saw(r.Rev)
+	c.q.observeRevision(r.Rev)
 	if r.ID != "" {
 		c.mu.Lock()
-		c.mu.seats.served = time.Now()
+		c.mu.slots.served = time.Now()
 		c.mu.Unlock()
-		c.deliver(seat, handover{claim: sdk.KV{Key: c.claimedAt(seat) + r.ID, Value: r.Value, ModRevision: r.Rev}})
+		c.deliver(slot, assignment{claim: sdk.KV{Key: c.claimedAt(slot) + r.ID, Value: r.Value, ModRevision: r.Rev}})
 	}
 	return true
 }
 
 // claimedAt returns the prefix of the claim that the member makes for a wait.
-func (c *Consumer) claimedAt(seat string) string {
-	return c.q.at(held, c.mark, "/", accepted, seat, handed)
+func (c *Consumer) claimedAt(slot string) string {
+	return c.q.key(held, c.marker, "/", accepted, slot, handed)
 }
 
 // fence returns an operation after which no member can execute the consumer's earlier waits and
 // claims.
 func (c *Consumer) fence() sdk.Op {
-	mark := c.q.at(marks, c.mark)
+	marker := c.q.key(marks, c.marker)
 	return sdk.OpTxn(sdk.Txn{
-		If:   []sdk.Cmp{sdk.CmpCreate(mark, "=", c.rev)},
-		Then: []sdk.Op{sdk.OpPut(mark, nil, sdk.WithLease(c.session.Lease()))},
+		If:   []sdk.Cmp{sdk.CmpCreate(marker, "=", c.rev)},
+		Then: []sdk.Op{sdk.OpPut(marker, nil, sdk.WithLease(c.session.Lease()))},
 	})
 }
 
 // resolveWait returns the item that was claimed for a wait whose reply was lost, or errRetry.
-func (c *Consumer) resolveWait(seat string) handover {
-	t := sdk.Txn{Then: []sdk.Op{c.fence(), sdk.OpGet(c.claimedAt(seat), sdk.WithPrefix())}}
+func (c *Consumer) resolveWait(slot string) assignment {
+	t := sdk.Txn{Then: []sdk.Op{c.fence(), sdk.OpGet(c.claimedAt(slot), sdk.WithPrefix())}}
 	r, _, err := outcome.WaitTxn(c.ctx, c.q.client, t)
 	if err != nil {
-		return handover{err: err}
+		return assignment{err: err}
 	}
-	c.q.saw(r.Header.Revision)
+	c.q.observeRevision(r.Header.Revision)
 	if claim, ok := r.Results[1].Get.First(); ok {
-		return handover{claim: claim}
+		return assignment{claim: claim}
 	}
-	return handover{err: errRetry}
+	return assignment{err: errRetry}
 }

@@ -19,17 +19,17 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Config names a place.
+// Config describes a waiter.
 type Config struct {
 	Session *sdk.Session
 	Prefix  string // ends in a slash
 	Value   []byte
-	// Lane is the part of the line that the key stands in, Behind the part whose earlier keys have to be gone before it is
-	// at the front. Both end in a slash, or are empty for the whole line.
-	Lane, Behind string
-	// Wait is what Enter does instead of waiting for the front.
-	Wait func(context.Context, *Place) error
-	// Shared gives all acquisitions of one session one key, as etcd's clients do: whoever stands there, stands for all.
+	// Lane is the sub-prefix that holds the key. WaitsFor is the sub-prefix whose earlier keys
+	// block it. Each ends in a slash, or is empty for the whole queue.
+	Lane, WaitsFor string
+	// Wait, if set, replaces the wait until the key is first.
+	Wait func(context.Context, *Waiter) error
+	// Shared makes all acquisitions of one session use the same key, as etcd's clients do.
 	Shared bool
 	// Borrowed means that the lease belongs to a remote caller and outlives the session. A failed
 	// call then removes its key even after the session has ended.
@@ -45,35 +45,36 @@ type Config struct {
 	Park bool
 }
 
-// Place is one key in the line.
-type Place struct {
+// A Waiter is one key in the wait queue.
+type Waiter struct {
 	cfg Config
 	Key string
-	Rev int64 // create revision; the order in the line
-	Mod int64 // revision of the key's last change as known here
+	Rev int64 // create revision, which orders the queue
+	Mod int64 // last known mod revision
 
-	// Value is the key's value when the line was joined. For a shared key it may be another call's.
+	// Value is the key's value when the waiter joined. For a shared key, another call may have set
+	// it.
 	Value []byte
 	// Header is from the response that showed the key at the front.
 	Header sdk.Header
 
-	lease   int64   // the lease that the key was last seen on
-	head    sdk.KV  // the first key in the line, if the creation's condition failed
-	front   bool    // no key was ahead when this one was created
-	found   bool    // the shared key was created by an earlier call
-	doubts  int     // creations of unknown outcome that may still be executed
-	fence   string  // a key whose existence stops those creations; empty if there is none
-	joined  bool    // this call is counted in the version of a shared key that it found
-	parking parking // of a unique key that has to wait
-	marking marking // of a shared key that has to wait
-	pulse   *pulse  // runs while a shared key may have to be withdrawn
+	lease   int64          // the lease that the key was last seen on
+	head    sdk.KV         // the first key in the queue, if the creation's condition failed
+	front   bool           // no key was ahead when this one was created
+	found   bool           // the shared key was created by an earlier call
+	doubts  int            // creations of unknown outcome that may still be executed
+	fence   string         // a key whose existence stops those creations; empty if there is none
+	joined  bool           // this call is counted in the version of a shared key that it found
+	parking parking        // of a unique key that has to wait
+	marking marking        // of a shared key that has to wait
+	stalls  *stallDetector // runs while a shared key may have to be withdrawn
 
 	removals atomic.Int32 // attempts to delete the key
 	missing  atomic.Bool  // the first attempt found the key already deleted
 }
 
-func newPlace(ctx context.Context, c Config) *Place {
-	p := &Place{cfg: c, lease: c.Session.Lease()}
+func newWaiter(ctx context.Context, c Config) *Waiter {
+	p := &Waiter{cfg: c, lease: c.Session.Lease()}
 	if c.Shared {
 		p.Key = fmt.Sprintf("%s%s%x", c.Prefix, c.Lane, p.lease)
 		p.cfg.Shared = !waitkey.HasPrivateSession(ctx) // only the name is that of a shared key then
@@ -100,19 +101,20 @@ func Nonce(s *sdk.Session) string {
 	return string(hex.AppendEncode(append(name, '-'), number[:]))
 }
 
-// Anywhere is what Config.Wait is for those who are served wherever they stand.
-func Anywhere(context.Context, *Place) error { return nil }
+// SkipWait is a Config.Wait for recipes whose keys do not block each other.
+func SkipWait(context.Context, *Waiter) error { return nil }
 
-// Enter joins the line at its end and waits for the front, also through an outage. If it fails, the
-// place is given up. A waiter whose parked key has expired joins the line again at its end. If the
-// key is named after a private session, the error is sdk.ErrSessionLost instead.
-func Enter(ctx context.Context, c Config) (*Place, error) {
+// Enter joins the queue and blocks until the key is first, even through an outage. If it fails, it
+// deletes the key. A waiter whose parked key has expired rejoins the queue at its end. If the key
+// is named after a private session, the error is sdk.ErrSessionLost instead.
+func Enter(ctx context.Context, c Config) (*Waiter, error) {
 	for {
-		p := newPlace(ctx, c)
+		p := newWaiter(ctx, c)
 		served, err := p.acquire(ctx, func(ctx context.Context) error {
 			for {
 				err := p.enter(ctx)
-				// Another call may have deleted the shared key when it gave up. This call starts over.
+				// Another call may have deleted the shared key when it gave up. This call starts
+				// over.
 				if !c.Borrowed || !p.found || !errors.Is(err, ErrGone) || ctx.Err() != nil {
 					return err
 				}
@@ -130,7 +132,7 @@ func Enter(ctx context.Context, c Config) (*Place, error) {
 }
 
 // enter creates the key, or finds the shared key of another call, and waits for its turn.
-func (p *Place) enter(ctx context.Context) error {
+func (p *Waiter) enter(ctx context.Context) error {
 	err := p.create(ctx, sdk.CmpCreate(p.Key, "=", 0))
 	if err == nil {
 		err = p.join(ctx)
@@ -150,7 +152,7 @@ func (p *Place) enter(ctx context.Context) error {
 
 // adopt makes a shared key that another call created safe to hold. That call may have failed, and
 // its cleanup may arrive at any time. The cleanup deletes only a key that was never rewritten.
-func (p *Place) adopt(ctx context.Context) error {
+func (p *Waiter) adopt(ctx context.Context) error {
 	if !p.found || p.Mod != p.Rev || p.cfg.Grants.contains(p) {
 		return nil
 	}
@@ -161,12 +163,13 @@ func (p *Place) adopt(ctx context.Context) error {
 	return p.Update(ctx, p.Value)
 }
 
-// EnterIfEmpty takes the place only if nobody stands ahead of it, else it returns ErrTaken and has changed nothing.
-func EnterIfEmpty(ctx context.Context, c Config) (*Place, error) {
+// EnterIfEmpty creates the key only if no other key would block it. Otherwise it returns ErrTaken
+// and changes nothing.
+func EnterIfEmpty(ctx context.Context, c Config) (*Waiter, error) {
 	c.NoWait = true
-	p := newPlace(ctx, c)
+	p := newWaiter(ctx, c)
 	return p.acquire(ctx, func(ctx context.Context) error {
-		if err := p.create(ctx, sdk.CmpCreate(c.Prefix+c.Behind, "=", 0).WithPrefix()); err != nil {
+		if err := p.create(ctx, sdk.CmpCreate(c.Prefix+c.WaitsFor, "=", 0).WithPrefix()); err != nil {
 			return err
 		}
 		switch {
@@ -180,13 +183,13 @@ func EnterIfEmpty(ctx context.Context, c Config) (*Place, error) {
 }
 
 // acquire runs get under both the caller's context and the session's, and cleans up if it fails.
-func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*Place, error) {
+func (p *Waiter) acquire(ctx context.Context, get func(context.Context) error) (*Waiter, error) {
 	s := p.cfg.Session
 	ctx, cancel := Join(ctx, s)
 	defer cancel()
 	if p.cfg.Shared {
-		p.pulse = startPulse()
-		defer p.pulse.stop()
+		p.stalls = startStallDetector()
+		defer p.stalls.stop()
 		defer p.unmark()
 	}
 	err := cmp.Or(s.Err(), context.Cause(ctx))
@@ -203,7 +206,7 @@ func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*
 	if ctx.Err() != nil {
 		err = withContextError(ctx, cmp.Or(err, ctx.Err()))
 	}
-	// A session that ended meanwhile makes a success worthless and an error beside the point.
+	// The loss of the session takes precedence over any result.
 	if err = cmp.Or(s.Err(), err); err != nil {
 		p.cleanUp(ctx)
 		return nil, err
@@ -213,7 +216,7 @@ func (p *Place) acquire(ctx context.Context, get func(context.Context) error) (*
 	return p, nil
 }
 
-// Join gives a context that ends with ctx or the session, whichever is first.
+// Join returns a context that ends when ctx or the session does.
 func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(s.Context(), func() { cancel(context.Cause(s.Context())) })
@@ -223,20 +226,20 @@ func Join(ctx context.Context, s *sdk.Session) (context.Context, context.CancelF
 	}
 }
 
-// create puts the key if the condition holds, and learns from the same answer if it is first. Repeating it gives the
-// same key and the same answer, whichever try was executed.
-func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
+// create puts the key if the condition holds, and determines from the response whether the key is
+// first. It is idempotent.
+func (p *Waiter) create(ctx context.Context, when sdk.Cmp) error {
 	s := p.cfg.Session
-	// A new key is the youngest, so a count shows whether it is first. Sorting would visit every key
-	// that the line has had since the last compaction.
-	count := sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
+	// A new key is the youngest, so a count shows whether it is first. Sorting would visit every
+	// key that the queue has had since the last compaction.
+	count := sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithLimit(1), sdk.WithKeysOnly())
 	t := sdk.Txn{
 		If:   []sdk.Cmp{when},
 		Then: []sdk.Op{sdk.OpPut(p.Key, p.cfg.Value, sdk.WithLease(s.Lease())), count},
 		Else: []sdk.Op{sdk.OpGet(p.Key), p.getHead()},
 	}
-	if p.cfg.Behind != "" {
-		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0)) // the own key isn't in what the condition may be about
+	if p.cfg.WaitsFor != "" {
+		t.If = append(t.If, sdk.CmpCreate(p.Key, "=", 0)) // when may not cover the waiter's key
 	}
 	r, err := p.repeat(ctx, func() (sdk.TxnResult, error) {
 		r, err := p.writeFenced(ctx, t)
@@ -265,14 +268,14 @@ func (p *Place) create(ctx context.Context, when sdk.Cmp) error {
 	return nil
 }
 
-// getHead returns a read of the oldest key among those that the place waits for.
-func (p *Place) getHead() sdk.Op {
-	return sdk.OpGet(p.cfg.Prefix+p.cfg.Behind, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1), sdk.WithKeysOnly())
+// getHead returns a read of the oldest key among those that p waits for.
+func (p *Waiter) getHead() sdk.Op {
+	return sdk.OpGet(p.cfg.Prefix+p.cfg.WaitsFor, sdk.WithPrefix(), sdk.WithSort(sdk.SortByCreate, sdk.Ascending), sdk.WithLimit(1), sdk.WithKeysOnly())
 }
 
 // repeat repeats an idempotent call after transient errors. With Config.NoWait, it gives up as soon
 // as no member can be reached.
-func (p *Place) repeat(ctx context.Context, call func() (sdk.TxnResult, error)) (sdk.TxnResult, error) {
+func (p *Waiter) repeat(ctx context.Context, call func() (sdk.TxnResult, error)) (sdk.TxnResult, error) {
 	if !p.cfg.NoWait {
 		return outcome.Retry(ctx, call)
 	}
@@ -281,13 +284,13 @@ func (p *Place) repeat(ctx context.Context, call func() (sdk.TxnResult, error)) 
 }
 
 // Read runs a read-only transaction. It waits through an outage unless Config.NoWait is set.
-func (p *Place) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+func (p *Waiter) Read(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return p.repeat(ctx, func() (sdk.TxnResult, error) { return p.cfg.Session.Client().Txn(ctx, t) })
 }
 
 // write sends t once. It waits a little for the response even if ctx ends, because cleaning up
 // after a known outcome is cheaper and, for a shared key, the only safe way.
-func (p *Place) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+func (p *Waiter) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	grace := writeGrace
 	deadline, bounded := ctx.Deadline()
 	switch {
@@ -305,12 +308,13 @@ func (p *Place) write(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return p.cfg.Session.Client().Txn(ctx, t)
 }
 
-// Guard is the condition that the place is still held, for transactions.
-func (p *Place) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpCreate(p.Key, "=", p.Rev)} }
+// Guard returns comparisons that hold while the key exists.
+func (p *Waiter) Guard() []sdk.Cmp { return []sdk.Cmp{sdk.CmpCreate(p.Key, "=", p.Rev)} }
 
-// Verify asks the quorum whether the key stands; ErrGone if not.
-func (p *Place) Verify(ctx context.Context) error {
-	// The read makes it a transaction that has to be current: one without operations may be answered by a stale member.
+// Verify checks with a linearizable read that the key exists, and returns ErrGone if not.
+func (p *Waiter) Verify(ctx context.Context) error {
+	// The read makes the transaction linearizable. A stale member could answer one without
+	// operations.
 	r, err := p.cfg.Session.Client().Txn(ctx, sdk.Txn{If: p.Guard(), Then: []sdk.Op{sdk.OpGet(p.Key, sdk.WithKeysOnly())}})
 	if err != nil {
 		return err
@@ -324,9 +328,9 @@ func (p *Place) Verify(ctx context.Context) error {
 	return nil
 }
 
-// Update sets the key's value if the place is still held. Repeats can't bring an older value back: each is tied to the
-// last change. It also moves a parked key to the session's lease.
-func (p *Place) Update(ctx context.Context, value []byte) error {
+// Update sets the key's value if the key still exists, and moves a parked key to the session's
+// lease. Each write is conditional on the last change, so a retry cannot restore an older value.
+func (p *Waiter) Update(ctx context.Context, value []byte) error {
 	lease, parked := p.cfg.Session.Lease(), p.parked()
 	onLease := sdk.WithIgnoreLease()
 	if parked {
@@ -338,27 +342,27 @@ func (p *Place) Update(ctx context.Context, value []byte) error {
 }
 
 // attach moves the key to the session's lease.
-func (p *Place) attach(ctx context.Context) error {
+func (p *Waiter) attach(ctx context.Context) error {
 	lease := p.cfg.Session.Lease()
 	return p.change(ctx, p.moveTo(lease), func(kv sdk.KV) bool { return kv.Lease == lease })
 }
 
-// moveTo returns a put that keeps the key's value and its position in the line.
-func (p *Place) moveTo(lease int64) sdk.Op {
+// moveTo returns a put that keeps the key's value and its position in the queue.
+func (p *Waiter) moveTo(lease int64) sdk.Op {
 	return sdk.OpPut(p.Key, nil, sdk.WithIgnoreValue(), sdk.WithLease(lease))
 }
 
 // rewrite returns a transaction that applies put if the key is unchanged, and otherwise reads it.
-func (p *Place) rewrite(put sdk.Op) sdk.Txn {
+func (p *Waiter) rewrite(put sdk.Op) sdk.Txn {
 	return sdk.Txn{If: append(p.Guard(), sdk.CmpMod(p.Key, "=", p.Mod)), Then: []sdk.Op{put}, Else: []sdk.Op{sdk.OpGet(p.Key)}}
 }
 
-// isFirst is the condition that no key in the line is older than this one.
-func (p *Place) isFirst() sdk.Cmp { return sdk.CmpCreate(p.cfg.Prefix, ">", p.Rev-1).WithPrefix() }
+// isFirst returns the condition that no key in the queue is older than this one.
+func (p *Waiter) isFirst() sdk.Cmp { return sdk.CmpCreate(p.cfg.Prefix, ">", p.Rev-1).WithPrefix() }
 
 // change applies put to the key until it succeeds or done reports that it has taken effect. Either
 // way, the key must then be on the session's lease.
-func (p *Place) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) error {
+func (p *Waiter) change(ctx context.Context, put sdk.Op, done func(sdk.KV) bool) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}

@@ -1,0 +1,106 @@
+package outcome
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/ctxutil"
+	"github.com/musterhq/muster/sdk"
+)
+
+// defaultTimeout limits the wait for a release whose context has no deadline.
+const defaultTimeout = 5 * time.Second
+
+var errTimeout = fmt.Errorf("%w within %v", sdk.ErrUnavailable, defaultTimeout)
+
+// A Finalizer completes an operation, such as releasing a lock, even if the caller's context ends.
+// The zero value is ready for concurrent use.
+type Finalizer struct {
+	mu struct {
+		sync.Mutex
+		under *work
+	}
+}
+
+// work is a running operation. err is set before done is closed.
+type work struct {
+	done chan struct{}
+	err  error
+}
+
+// Do calls try at least once, and retries until it succeeds, fails permanently, or over is closed.
+// If ctx ends first, Do returns its error, but not within the first second. The operation then
+// continues in the background, and a later call waits for the same operation. try gets a context
+// that never ends and must limit its own time.
+func (d *Finalizer) Do(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
+	waiting, cancel := ctxutil.Context(ctx, ctxutil.Grace)
+	defer cancel()
+	w := d.begin(ctx, over, try)
+	select {
+	case <-w.done:
+		return w.err
+	case <-waiting.Done():
+		return stillTrying(ctx)
+	}
+}
+
+// Detach is like Do for a caller that has already waited until ctx ended. It returns at once.
+func (d *Finalizer) Detach(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
+	d.begin(ctx, over, try)
+	return stillTrying(ctx)
+}
+
+func stillTrying(ctx context.Context) error {
+	return fmt.Errorf("%w; it is still being tried", context.Cause(ctx))
+}
+
+func (d *Finalizer) begin(ctx context.Context, over <-chan struct{}, try func(context.Context) error) *work {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.mu.under != nil {
+		return d.mu.under
+	}
+	w := &work{done: make(chan struct{})}
+	d.mu.under = w
+	go func() {
+		w.err = retryUntil(context.WithoutCancel(ctx), over, try)
+		d.mu.Lock()
+		d.mu.under = nil
+		d.mu.Unlock()
+		close(w.done)
+	}()
+	return w
+}
+
+func retryUntil(ctx context.Context, over <-chan struct{}, try func(context.Context) error) error {
+	backoff := newBackoff(20 * time.Millisecond)
+	for {
+		err := try(ctx)
+		if f := (permanent{}); errors.As(err, &f) || !sdk.IsTransient(err) {
+			return err
+		}
+		select {
+		case <-over:
+			return err
+		case <-time.After(backoff.Next()):
+		}
+	}
+}
+
+type permanent struct{ error }
+
+func (f permanent) Unwrap() error { return f.error }
+
+// Permanent marks err so that a Finalizer does not retry, even if err is transient.
+func Permanent(err error) error { return permanent{err} }
+
+// WithDefaultTimeout adds a 5 s deadline to a context that has none.
+func WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(ctx, defaultTimeout, errTimeout)
+}

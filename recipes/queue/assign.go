@@ -1,0 +1,201 @@
+package queue
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/recipes/internal/outcome"
+	"github.com/musterhq/muster/sdk"
+)
+
+const (
+	// dispatchLen is how many items are assigned in one transaction. Each needs three operations,
+	// and members allow 128 by default.
+	dispatchLen = 40
+	// maxKnown bounds the wait slots and the items that a dispatcher remembers.
+	maxKnown = 128
+)
+
+// dispatcher assigns ready items to waiting consumers. It tracks both through a watch, and reads
+// them only after a conflict or when it has used up the known ones.
+type dispatcher struct {
+	*Queue
+	// isSubstitute makes it stop when it loses an item to another dispatcher.
+	isSubstitute bool
+
+	rev       int64    // of the last read
+	items     []sdk.KV // all ready items up to lastItem
+	lastItem  string   // items after this key are unknown; "" if all are known
+	slots     []sdk.KV
+	moreSlots bool // unknown wait slots may exist
+}
+
+// recordEvent records a change under ready/ or waiting/.
+func (d *dispatcher) recordEvent(e sdk.Event) {
+	if e.KV.ModRevision <= d.rev {
+		return
+	}
+	isSlot, known := strings.HasPrefix(e.KV.Key[len(d.prefix):], waiting), &d.items
+	if isSlot {
+		known = &d.slots
+	} else if d.lastItem != "" && e.KV.Key > d.lastItem {
+		return
+	}
+	if e.Type == sdk.Delete || e.KV.Version > 1 {
+		*known = slices.DeleteFunc(*known, func(kv sdk.KV) bool { return kv.Key == e.KV.Key })
+	}
+	switch {
+	case e.Type == sdk.Delete:
+	case isSlot && len(d.slots) >= maxKnown:
+		d.moreSlots = true
+	default:
+		*known = append(*known, e.KV)
+	}
+	if len(d.items) > maxKnown {
+		slices.SortFunc(d.items, byKey)
+		d.items = d.items[:maxKnown/2]
+		d.lastItem = d.items[len(d.items)-1].Key
+	}
+}
+
+// dispatchKnown assigns the recorded items until it runs out of items or wait slots.
+func (d *dispatcher) dispatchKnown(ctx context.Context) error {
+	for (len(d.items) > 0 || d.lastItem != "") && (len(d.slots) > 0 || d.moreSlots) {
+		if d.strict || len(d.items) == 0 || len(d.slots) == 0 {
+			return d.dispatch(ctx)
+		}
+		t, err := d.plan(true)
+		if err != nil {
+			return err
+		}
+		r, err := d.send(ctx, t)
+		if err != nil {
+			return err
+		}
+		if !r.Succeeded {
+			return d.dispatch(ctx)
+		}
+	}
+	return nil
+}
+
+// dispatch reads the queue and assigns ready items until it runs out of items or wait slots.
+func (d *dispatcher) dispatch(ctx context.Context) error {
+	n := int64(dispatchLen)
+	if d.strict {
+		n = 1
+	}
+	look := []sdk.Op{
+		sdk.OpGet(d.key(ready), sdk.WithPrefix(), sdk.WithLimit(n)),
+		sdk.OpGet(d.key(waiting), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(2*dispatchLen)),
+	}
+	together := !d.isSubstitute
+	for t := (sdk.Txn{}); ; {
+		// If the response is lost, the next read shows the outcome.
+		t.Then, t.Else = append(t.Then, look...), look
+		r, err := d.send(ctx, t)
+		if err != nil {
+			return err
+		}
+		hands, looked := r.Results[:len(r.Results)-len(look)], r.Results[len(r.Results)-len(look):]
+		d.rev, d.items, d.slots = r.Header.Revision, looked[0].Get.KVs, looked[1].Get.KVs
+		if d.lastItem, d.moreSlots = "", looked[1].Get.More; looked[0].Get.More {
+			d.lastItem = d.items[len(d.items)-1].Key
+		}
+		lost := d.isSubstitute && slices.ContainsFunc(hands, func(h sdk.OpResult) bool { return !h.Txn.Succeeded })
+		if lost || len(d.items) == 0 || len(d.slots) == 0 {
+			return nil
+		}
+		together = together && r.Succeeded
+		if t, err = d.plan(together); err != nil {
+			return err
+		}
+	}
+}
+
+// batchLimit returns how many assignments the members are known to accept in one transaction.
+func (d *dispatcher) batchLimit() int { return max(dispatchLen>>d.dispatchHalvings.Load(), 1) }
+
+// send runs t. If that is too large for the member, it lowers the limit and returns errRetry.
+func (d *dispatcher) send(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
+	r, err := d.client.Txn(ctx, t)
+	if outcome.TooLarge(err) && d.batchLimit() > 1 {
+		d.dispatchHalvings.Add(1)
+		return r, errRetry
+	}
+	return r, err
+}
+
+// plan removes pairs of items and wait slots, and returns the transaction that assigns them. If
+// together is set, all assignments succeed or fail as one, which is cheaper for the member.
+func (d *dispatcher) plan(together bool) (t sdk.Txn, err error) {
+	slices.SortFunc(d.items, byKey)
+	for n, size := 0, 0; n < d.batchLimit() && len(d.items) > 0 && len(d.slots) > 0; n, d.items = n+1, d.items[1:] {
+		if size += len(d.items[0].Value); size > batchBytes && len(t.Then) > 0 {
+			break
+		}
+		i, last := rand.IntN(len(d.slots)), len(d.slots)-1 // spread the work over all consumers
+		hand, err := d.assign(d.items[0], d.slots[i].Key, together)
+		if err != nil {
+			return t, err
+		}
+		d.slots[i], d.slots = d.slots[last], d.slots[:last]
+		if together {
+			t.If, t.Then = append(t.If, hand.If...), append(t.Then, hand.Then...)
+		} else {
+			t.Then = append(t.Then, sdk.OpTxn(hand))
+		}
+	}
+	return t, nil
+}
+
+// assign returns a transaction that moves a ready item to the consumer that owns a wait slot.
+func (d *dispatcher) assign(kv sdk.KV, slot string, together bool) (t sdk.Txn, err error) {
+	s, err := decode(kv)
+	if err != nil {
+		return t, err
+	}
+	s.attempts++
+	folder := dir(slot)
+	name := strings.TrimSuffix(folder[len(d.prefix)+len(waiting):], "/")
+	marker := d.key(marks, name)
+	t.If = []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision), sdk.CmpCreate(slot, "!=", 0), sdk.CmpCreate(marker, "!=", 0)}
+	if d.strict {
+		t.If = append(t.If, d.firstSince(d.rev, kv))
+	}
+	t.Then = []sdk.Op{
+		sdk.OpDelete(kv.Key), sdk.OpDelete(slot),
+		sdk.OpPut(d.key(held, name, "/", handed, slot[len(folder):], handed, base(kv.Key)), s.encode()),
+	}
+	if !together { // delete the slot if its consumer's marker is gone
+		t.Else = []sdk.Op{sdk.OpTxn(sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(marker, "=", 0)}, Then: []sdk.Op{sdk.OpDelete(slot)}})}
+	}
+	return t, nil
+}
+
+// firstSince returns the condition that no item up to kv has been added or changed after rev.
+func (q *Queue) firstSince(rev int64, kv sdk.KV) sdk.Cmp {
+	return sdk.CmpMod(q.key(ready), "<", rev+1).WithRange(kv.Key + "\x00")
+}
+
+// substitute dispatches in place of a stalled dispatcher if the item first is still at the front.
+// It reports whether the caller should check again later. One goroutine of a Queue does so at a
+// time.
+func (q *Queue) substitute(ctx context.Context, first *sdk.KV) (again bool) {
+	if !q.substituting.CompareAndSwap(false, true) {
+		return true
+	}
+	defer q.substituting.Store(false)
+	r, err := q.client.Get(ctx, q.key(ready), sdk.WithPrefix(), sdk.WithKeysOnly(), sdk.WithLimit(1))
+	now, ok := r.First()
+	switch {
+	case err != nil || !ok:
+		return err != nil
+	case now.Key == first.Key && now.ModRevision == first.ModRevision:
+		_ = (&dispatcher{Queue: q, isSubstitute: true}).dispatch(ctx) // the next check shows a failure
+	}
+	*first = now
+	return true
+}

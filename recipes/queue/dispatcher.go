@@ -1,0 +1,151 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strings"
+
+	"github.com/musterhq/muster/internal/simbug"
+	"github.com/musterhq/muster/sdk"
+)
+
+// runDispatcher requeues items whose lease marker was deleted and assigns ready items to waiting
+// consumers. It always returns an error.
+func (q *Queue) runDispatcher(ctx context.Context) error {
+	rev, err := q.requeueOrphans(ctx, anyMarker)
+	if err != nil {
+		return err
+	}
+	d := &dispatcher{Queue: q}
+	if err := d.dispatch(ctx); err != nil {
+		return err
+	}
+	// The range covers marks/, present/, ready/ and waiting/.
+	for b, err := range q.client.Watch(ctx, q.key(marks), sdk.WithRange(sdk.PrefixEnd(q.key(waiting))), sdk.WithRev(rev+1)) {
+		if err != nil {
+			return err
+		}
+		for _, e := range b.Events {
+			switch key := e.KV.Key[len(q.prefix):]; {
+			case strings.HasPrefix(key, ready), strings.HasPrefix(key, waiting):
+				d.recordEvent(e)
+			case e.Type == sdk.Put:
+			case strings.HasPrefix(key, marks):
+				err = errors.Join(err, q.requeueMarker(ctx, key[len(marks):]))
+			case strings.HasPrefix(key, present):
+				err = errors.Join(err, q.withdrawOffers(ctx, key[len(present):]))
+			}
+		}
+		if err == nil {
+			err = d.dispatchKnown(ctx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// requeueOrphans scans the selected lease markers under held/ and requeues the items of missing
+// ones. It has handled all markers that were deleted before the returned revision.
+func (q *Queue) requeueOrphans(ctx context.Context, selected func(marker string) bool) (rev int64, err error) {
+	all := q.key(held)
+	for from := all; ; {
+		r, err := q.client.Get(ctx, from, sdk.WithRange(sdk.PrefixEnd(all)), sdk.WithLimit(1), sdk.WithKeysOnly())
+		if err != nil {
+			return 0, err
+		}
+		if rev == 0 {
+			rev = r.Header.Revision
+		}
+		kv, ok := r.First()
+		if !ok {
+			return rev, nil
+		}
+		from = sdk.PrefixEnd(dir(kv.Key))
+		marker := q.markerOf(kv.Key)
+		if !selected(marker) {
+			continue
+		}
+		if err = q.requeueMarker(ctx, marker); err == nil && kv.Key < sdk.PrefixEnd(q.offers(marker)) {
+			err = q.withdrawOffers(ctx, marker)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+}
+
+// returnOrphans requeues the items of the selected markers that had lost their owner at revision
+// rev, and reports whether there were any. If it fails, it leaves the rest to the dispatcher.
+func (q *Queue) returnOrphans(ctx context.Context, rev int64, selected func(marker string) bool) bool {
+	owners := map[string]bool{}
+	if q.eachOrphan(ctx, rev, func(kv sdk.KV, _ string, _ state) { owners[q.markerOf(kv.Key)] = true }) != nil {
+		return false
+	}
+	maps.DeleteFunc(owners, func(marker string, _ bool) bool { return !selected(marker) })
+	for marker := range owners {
+		if q.requeueMarker(ctx, marker) != nil || q.withdrawOffers(ctx, marker) != nil {
+			return false
+		}
+	}
+	return len(owners) > 0
+}
+
+// requeueMarker requeues the items of a lease marker if the marker is gone. No item can be held
+// under it afterwards.
+func (q *Queue) requeueMarker(ctx context.Context, marker string) error {
+	return q.reclaim(ctx, q.key(held, marker, "/"), q.key(marks, marker))
+}
+
+// withdrawOffers requeues the items that were offered to a consumer, if it is no longer present.
+func (q *Queue) withdrawOffers(ctx context.Context, marker string) error {
+	return q.reclaim(ctx, q.offers(marker), q.key(present, marker))
+}
+
+// reclaim requeues the held items under prefix, provided that the key owner does not exist.
+func (q *Queue) reclaim(ctx context.Context, prefix, owner string) error {
+	gone := sdk.CmpCreate(owner, "=", 0)
+	for {
+		r, err := q.client.Txn(ctx, sdk.Txn{
+			If: []sdk.Cmp{gone}, Then: []sdk.Op{sdk.OpGet(prefix, sdk.WithPrefix(), sdk.WithLimit(batchLen))},
+		})
+		if err != nil || !r.Succeeded || len(r.Results[0].Get.KVs) == 0 {
+			return err
+		}
+		t := sdk.Txn{If: []sdk.Cmp{gone}}
+		for _, kv := range r.Results[0].Get.KVs {
+			place, s, err := q.orphaned(kv)
+			if err != nil {
+				return err
+			}
+			t.Then = append(t.Then, sdk.OpTxn(sdk.Txn{
+				If:   []sdk.Cmp{sdk.CmpMod(kv.Key, "=", kv.ModRevision)},
+				Then: []sdk.Op{sdk.OpDelete(kv.Key), sdk.OpPut(q.key(place, base(kv.Key)), s.encode())},
+			}))
+		}
+		// If the response is lost, the next read shows the outcome.
+		if _, err := q.client.Txn(ctx, t); err != nil {
+			return err
+		}
+	}
+}
+
+// orphaned returns the next place and state of a held item whose owner is gone.
+func (q *Queue) orphaned(kv sdk.KV) (place string, s state, err error) {
+	s, err = decode(kv)
+	marker := q.markerOf(kv.Key)
+	switch {
+	case err != nil || !strings.HasPrefix(marker, working):
+		return ready, s, err
+	case strings.HasPrefix(kv.Key, q.offers(marker)): // no worker has seen it
+		s.attempts--
+		return ready, s, nil
+	}
+	s.reason = "its consumer's session ended"
+	if simbug.On(simbug.NeverDead) {
+		return ready, s, nil
+	}
+	return nextPlace(s, q.limitOf(marker)), s, nil
+}

@@ -15,45 +15,48 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// announcer owns the records of Announce: of two processes with one id the later one has it.
+// announcer is the owner of all records that Announce writes, so the later of two processes with
+// the same ID takes the record over.
 const announcer = "sdk"
 
 const (
 	announceTTL = 15 * time.Second
-	// A failed registration is tried again after a while, longer each time.
-	minAnnouncePause = 100 * time.Millisecond
-	maxAnnouncePause = 5 * time.Second
+	// The backoff between registration attempts.
+	minAnnounceBackoff = 100 * time.Millisecond
+	maxAnnounceBackoff = 5 * time.Second
 )
 
-// Announcement is an instance that is kept registered. Its methods may be called from any goroutine.
+// An Announcement keeps one instance registered. Its methods are safe for concurrent use.
 type Announcement struct {
 	client   *sdk.Client
 	opts     []sdk.SessionOption
 	registry *Registry
 	ref      Ref
 
-	ctx    context.Context // until Close
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	turn    chan struct{} // held while the record is written; it guards session
-	session *sdk.Session
+	writeLock chan struct{} // held while writing the record; guards session
+	session   *sdk.Session
 
 	mu struct {
 		sync.Mutex
 		reg              Registration
-		changed, written int                // how often reg was changed, and as of when it is stored
-		redo             context.CancelFunc // has it stored anew
+		changed, written int                // the current and the last stored version of reg
+		redo             context.CancelFunc // triggers a new registration
 	}
 }
 
-// Announce registers an instance, and keeps it registered until Close: its lease is renewed, and if that is lost, or
-// somebody deletes the record, the instance is registered again as soon as the store is in reach. ctx bounds the first
-// registration only, whose error it returns. The lease lives for 15 s unless sdk.WithTTL says otherwise: so long a process that
-// died is still there.
+// Announce registers an instance and keeps it registered until Close. It renews the lease in the
+// background. If the lease is lost or the record is deleted, it registers the instance again as
+// soon as the store is reachable. ctx bounds only the first registration, whose error Announce
+// returns. The lease TTL is 15 s unless set with sdk.WithTTL; a process that dies stays registered
+// for that long.
 //
-// An endpoint without an address gets the one under which others reach this machine: that from which it reaches the cluster, 127.0.0.1
-// only if all of the cluster is there. An empty ID is made of the host's name and the first port. A process that is started again with the same ID takes its record over.
+// An endpoint without an address gets the local address used to reach the cluster, which is
+// 127.0.0.1 only if all members are on loopback. An empty ID defaults to the host name and the
+// first port. A process that restarts with the same ID takes over its old record.
 func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.SessionOption) (*Announcement, error) {
 	in.Owner, in.Epoch, in.StartUnixMS = announcer, uint64(time.Now().UnixMicro()), time.Now().UnixMilli()
 	if in.ID == "" && len(in.Endpoints) > 0 {
@@ -62,29 +65,29 @@ func Announce(ctx context.Context, c *sdk.Client, in Instance, opts ...sdk.Sessi
 	if in.ID == "" && in.Worker {
 		in.ID = hostLabel()
 	}
-	if err := locate(ctx, c, &in); err != nil {
-		return nil, fmt.Errorf("announce %s: endpoints: no address found: %w: give one", in.Svc, err)
+	if err := fillAddrs(ctx, c, &in); err != nil {
+		return nil, fmt.Errorf("announce %s: endpoints: no address found: %w: set one explicitly", in.Svc, err)
 	}
 	in.Normalize()
 	a := &Announcement{
 		client: c, opts: append([]sdk.SessionOption{sdk.WithTTL(announceTTL)}, opts...),
-		registry: NewRegistry(RegistryConfig{Store: c}), ref: in.Ref(), turn: make(chan struct{}, 1),
+		registry: NewRegistry(RegistryConfig{Store: c}), ref: in.Ref(), writeLock: make(chan struct{}, 1),
 	}
 	a.mu.reg.Instance = in
 	if err := in.Validate(Naming{}); err != nil {
-		return nil, fmt.Errorf("announce %s: %w", a.ref, err) // before there is a lease
+		return nil, fmt.Errorf("announce %s: %w", a.ref, err) // no lease is granted yet
 	}
 	a.ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	s, rev, err := a.register(ctx)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("announce %s: %w", a.ref, err), a.Close(context.WithoutCancel(ctx)))
 	}
-	a.wg.Go(func() { a.keep(a.ctx, s, rev) })
+	a.wg.Go(func() { a.keepRegistered(a.ctx, s, rev) })
 	return a, nil
 }
 
-// locate gives endpoints without an address this machine's.
-func locate(ctx context.Context, c *sdk.Client, in *Instance) error {
+// fillAddrs sets empty endpoint addresses to this machine's address.
+func fillAddrs(ctx context.Context, c *sdk.Client, in *Instance) error {
 	missing := func(e Endpoint) bool { return e.Addr == "" }
 	if !slices.ContainsFunc(in.Endpoints, missing) {
 		return nil
@@ -98,7 +101,7 @@ func locate(ctx context.Context, c *sdk.Client, in *Instance) error {
 	}}
 	ip, err := reach.Addr()
 	for errors.Is(err, ErrUntold) {
-		if !retry.Sleep(ctx, minAnnouncePause) {
+		if !retry.Sleep(ctx, minAnnounceBackoff) {
 			return err
 		}
 		ip, err = reach.Addr()
@@ -115,7 +118,7 @@ func locate(ctx context.Context, c *sdk.Client, in *Instance) error {
 	return nil
 }
 
-// hostLabel is the host's name as far as a label can have it, with room for a port.
+// hostLabel returns the host name as a DNS label, short enough to append a port.
 func hostLabel() string {
 	name, _ := os.Hostname()
 	name = strings.Map(func(r rune) rune {
@@ -130,11 +133,12 @@ func hostLabel() string {
 	return name
 }
 
-// Ref names the instance.
+// Ref returns the name of the instance.
 func (a *Announcement) Ref() Ref { return a.ref }
 
-// Report says how the instance is: it gets traffic while it is passing or warning. If the store is out of reach it returns an
-// error, and the store is told once it is back. If the store is too full to record a failure, the instance is removed until there is room.
+// Report sets the health of the instance, which gets traffic while it is passing or warning. If the
+// store is unreachable, Report returns an error and the status is written later. If the store is
+// too full to record a failure, the instance is removed until there is room.
 func (a *Announcement) Report(ctx context.Context, status Status, reason string) error {
 	return a.change(ctx, func(r *Registration) {
 		h := Health{Status: status, SinceUnixMS: time.Now().UnixMilli(), Reason: reason[:min(len(reason), MaxReason)]}
@@ -145,15 +149,15 @@ func (a *Announcement) Report(ctx context.Context, status Status, reason string)
 	})
 }
 
-// Drain takes the instance out of traffic for good. Answers of DNS may be kept for some seconds: go on serving for as long
-// before Close.
+// Drain takes the instance out of traffic permanently. DNS answers may be cached for a few seconds,
+// so keep serving for that long before calling Close.
 func (a *Announcement) Drain(ctx context.Context) error {
 	return a.change(ctx, func(r *Registration) { r.Instance.State = StateDraining })
 }
 
-func (a *Announcement) change(ctx context.Context, how func(*Registration)) error {
+func (a *Announcement) change(ctx context.Context, apply func(*Registration)) error {
 	a.mu.Lock()
-	how(&a.mu.reg)
+	apply(&a.mu.reg)
 	a.mu.changed++
 	a.mu.Unlock()
 	_, _, err := a.register(ctx)
@@ -165,41 +169,42 @@ func (a *Announcement) change(ctx context.Context, how func(*Registration)) erro
 		}
 	}
 	if errors.Is(err, ErrRemoved) {
-		return nil // it is out of traffic, and keep registers it again once there is room
+		return nil // out of traffic; keepRegistered retries once there is room
 	}
 	return err
 }
 
-// Close removes the instance, also if ctx has ended: see sdk.Session.Close. If the store is out of reach, it goes when its lease
-// ends. It may be called again.
+// Close deregisters the instance, even if ctx is done (see sdk.Session.Close). If the store is
+// unreachable, the instance disappears when its lease expires. Close may be called more than once.
 func (a *Announcement) Close(ctx context.Context) error {
 	a.cancel()
 	a.wg.Wait()
 	select {
-	case a.turn <- struct{}{}:
-		return a.leave(ctx)
+	case a.writeLock <- struct{}{}:
+		return a.closeSession(ctx)
 	default:
 	}
 	select {
-	case a.turn <- struct{}{}:
-		return a.leave(ctx)
-	case <-ctx.Done(): // a change is being written, and its session would live on
+	case a.writeLock <- struct{}{}:
+		return a.closeSession(ctx)
+	case <-ctx.Done(): // a write is in progress; close its session afterwards
 		go func() {
-			a.turn <- struct{}{}
-			_ = a.leave(ctx)
+			a.writeLock <- struct{}{}
+			_ = a.closeSession(ctx)
 		}()
 		return ctx.Err()
 	}
 }
 
-// leave ends the session, and the turn.
-func (a *Announcement) leave(ctx context.Context) error {
-	defer func() { <-a.turn }()
+// closeSession deregisters the instance, closes the session and releases writeLock.
+func (a *Announcement) closeSession(ctx context.Context) error {
+	defer func() { <-a.writeLock }()
 	if a.session == nil {
 		return nil
 	}
 	if a.session.Err() == nil {
-		// Readers can't tell a revoked lease from an expired one, but they can tell a deregistration. If it fails, the revocation follows.
+		// Deregister first, because readers cannot distinguish a revoked lease from an expired one.
+		// If this fails, the revocation still removes the record.
 		once, cancel := context.WithTimeout(ctx, time.Second)
 		_ = a.registry.Deregister(once, a.session.Lease(), a.ref)
 		cancel()
@@ -207,11 +212,12 @@ func (a *Announcement) leave(ctx context.Context) error {
 	return a.session.Close(ctx)
 }
 
-// register writes the record under a session that lives, and returns that and a revision at which the record stood.
+// register writes the record under a live session. It returns that session and a revision at which
+// the record existed.
 func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64, err error) {
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
+	case a.writeLock <- struct{}{}:
+		defer func() { <-a.writeLock }()
 	case <-ctx.Done():
 		return nil, 0, ctx.Err()
 	}
@@ -221,7 +227,7 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 	s = a.session
 	if s == nil || s.Err() != nil {
 		if s != nil {
-			s.Orphan() // what is left of its lease hurts nobody: the new record takes the place of the old
+			s.Orphan() // the new record replaces the one on the old lease
 		}
 		if s, err = sdk.NewSession(ctx, a.client, a.opts...); err != nil {
 			return nil, 0, err
@@ -229,7 +235,7 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 		a.session = s
 	}
 	a.mu.Lock()
-	reg, as := a.mu.reg, a.mu.changed
+	reg, version := a.mu.reg, a.mu.changed
 	a.mu.Unlock()
 	if err := a.registry.Register(ctx, s.Lease(), reg); err != nil {
 		s.Heed(err)
@@ -241,32 +247,33 @@ func (a *Announcement) register(ctx context.Context) (s *sdk.Session, rev int64,
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.written = as
+	a.mu.written = version
 	return s, r.Header.Revision, nil
 }
 
-// keep registers the instance again whenever its record doesn't stand as it should.
-func (a *Announcement) keep(ctx context.Context, s *sdk.Session, rev int64) {
-	for backoff := retry.Jittered(minAnnouncePause, maxAnnouncePause); ctx.Err() == nil; {
+// keepRegistered registers the instance again whenever its record is lost or outdated.
+func (a *Announcement) keepRegistered(ctx context.Context, s *sdk.Session, rev int64) {
+	for backoff := retry.Jittered(minAnnounceBackoff, maxAnnounceBackoff); ctx.Err() == nil; {
 		if s != nil {
 			began := time.Now()
-			a.stands(ctx, s, rev)
-			if time.Since(began) > maxAnnouncePause {
+			a.awaitLoss(ctx, s, rev)
+			if time.Since(began) > maxAnnounceBackoff {
 				backoff.Reset()
 			}
 		}
-		// Not at once either: two processes with one id would take it from each other without end.
+		// Always wait, or two processes with the same ID would replace each other in a tight loop.
 		if !backoff.Wait(ctx) {
 			return
 		}
 		once, cancel := context.WithTimeout(ctx, announceTTL)
-		s, rev, _ = a.register(once) // again and again, whatever the error
+		s, rev, _ = a.register(once) // every error is retried
 		cancel()
 	}
 }
 
-// stands returns when the session is lost, the record is deleted or another's, or a change could not be written.
-func (a *Announcement) stands(ctx context.Context, s *sdk.Session, rev int64) {
+// awaitLoss blocks until the session is lost, the record is deleted or taken over, or a change
+// could not be written.
+func (a *Announcement) awaitLoss(ctx context.Context, s *sdk.Session, rev int64) {
 	ctx, redo := context.WithCancel(ctx)
 	defer redo()
 	defer context.AfterFunc(s.Context(), redo)()

@@ -15,8 +15,8 @@ func web(port uint32) discovery.Instance {
 	return discovery.Instance{ID: "a", Svc: "web", Endpoints: []discovery.Endpoint{{Name: "http", Addr: "10.0.0.7", Port: port}}}
 }
 
-// until waits for a record that is as wished.
-func until(t *testing.T, c *sdk.Client, what string, as func(rec discovery.Record, there bool) bool) discovery.Record {
+// awaitRecord waits until the record satisfies the predicate.
+func awaitRecord(t *testing.T, c *sdk.Client, what string, as func(rec discovery.Record, there bool) bool) discovery.Record {
 	t.Helper()
 	r := discovery.NewRegistry(discovery.RegistryConfig{Store: c})
 	ref := discovery.Ref{NS: "default", Svc: "web", ID: "a"}
@@ -37,7 +37,7 @@ func until(t *testing.T, c *sdk.Client, what string, as func(rec discovery.Recor
 	return discovery.Record{}
 }
 
-func TestAnAnnouncedInstanceComesBackWhateverHappensToItsRecord(t *testing.T) {
+func TestAnnounceRestoresLostRecord(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	c := cluster.Client()
 	a, err := discovery.Announce(t.Context(), c, web(80), sdk.WithTTL(2*time.Second))
@@ -45,15 +45,15 @@ func TestAnAnnouncedInstanceComesBackWhateverHappensToItsRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	there := func(_ discovery.Record, there bool) bool { return there }
-	first := until(t, c, "registered", there)
+	first := awaitRecord(t, c, "registered", there)
 	if _, err := c.Delete(t.Context(), a.Ref().InstanceKey()); err != nil {
 		t.Fatal(err)
 	}
-	until(t, c, "deleted by hand", there)
+	awaitRecord(t, c, "deleted by hand", there)
 	if err := c.Revoke(t.Context(), first.Lease); err != nil {
 		t.Fatal(err)
 	}
-	second := until(t, c, "lease revoked", there)
+	second := awaitRecord(t, c, "lease revoked", there)
 	if second.Lease == first.Lease {
 		t.Error("it is back under a lease that was revoked")
 	}
@@ -64,13 +64,13 @@ func TestAnAnnouncedInstanceComesBackWhateverHappensToItsRecord(t *testing.T) {
 	if err := a.Report(failing, discovery.StatusWarning, "slow disk"); err == nil {
 		t.Error("a report to a store that is away succeeded")
 	}
-	<-time.After(3 * time.Second) // the session's time is over
+	<-time.After(3 * time.Second) // longer than the session's TTL
 	cluster.Restart(0)
-	until(t, c, "store away for longer than the lease lives", func(rec discovery.Record, there bool) bool {
+	awaitRecord(t, c, "store away for longer than the lease lives", func(rec discovery.Record, there bool) bool {
 		return there && rec.Lease != second.Lease && rec.Health != nil && rec.Health.Reason == "slow disk"
 	})
 
-	// The next process of the same name takes over, and the first one gives in as long as that is there.
+	// A second process with the same ID takes the record over.
 	b, err := discovery.Announce(t.Context(), c, web(81))
 	if err != nil {
 		t.Fatal(err)
@@ -84,16 +84,16 @@ func TestAnAnnouncedInstanceComesBackWhateverHappensToItsRecord(t *testing.T) {
 	if err := b.Drain(t.Context()); err != nil {
 		t.Error(err)
 	}
-	until(t, c, "drained", func(rec discovery.Record, there bool) bool {
+	awaitRecord(t, c, "drained", func(rec discovery.Record, there bool) bool {
 		return there && rec.Instance.Endpoints[0].Port == 81 && rec.Instance.State == discovery.StateDraining
 	})
 	if err := b.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
-	until(t, c, "closed", func(_ discovery.Record, there bool) bool { return !there })
+	awaitRecord(t, c, "closed", func(_ discovery.Record, there bool) bool { return !there })
 }
 
-func TestWhatIsAnnouncedNeedsNoAddressButNoWrongOne(t *testing.T) {
+func TestAnnounceFillsMissingAddressAndRejectsInvalidOne(t *testing.T) {
 	c := mustertest.Start(t, 1).Client()
 	in := web(80)
 	in.Endpoints[0].Addr = "0.0.0.0"
@@ -106,8 +106,8 @@ func TestWhatIsAnnouncedNeedsNoAddressButNoWrongOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, c, "this machine's address is found", func(rec discovery.Record, there bool) bool {
-		return there && rec.Instance.Endpoints[0].Addr == "127.0.0.1" // all of this cluster is there
+	awaitRecord(t, c, "this machine's address is found", func(rec discovery.Record, there bool) bool {
+		return there && rec.Instance.Endpoints[0].Addr == "127.0.0.1" // all members are on loopback
 	})
 	if err := a.Close(t.Context()); err != nil {
 		t.Error(err)

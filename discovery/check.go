@@ -10,26 +10,29 @@ import (
 	"time"
 )
 
-// CheckKind is how a check finds out.
+// CheckKind is the type of a health check.
 type CheckKind uint8
 
-// The kinds of checks of this release.
+// The supported kinds of checks.
 const (
-	// CheckHTTP asks a URL: 2xx passes, 429 warns, anything else and no answer in time is critical.
+	// CheckHTTP requests a URL. A 2xx status passes and 429 warns; any other status or a timeout is
+	// critical.
 	CheckHTTP CheckKind = iota + 1
-	// CheckTCP connects.
+	// CheckTCP passes if a TCP connection can be opened.
 	CheckTCP
-	// CheckTTL is told by the service itself, and turns critical when it wasn't told for the check's TTL.
+	// CheckTTL takes its status from reports by the service, and turns critical if no report
+	// arrives within the TTL.
 	CheckTTL
-	// CheckUDP sends a datagram. It fails if the port is closed, or if an expected answer doesn't come.
+	// CheckUDP sends a datagram. It fails if the port is closed or an expected reply does not
+	// arrive.
 	CheckUDP
 	// CheckGRPC calls the standard gRPC health service.
 	CheckGRPC
 	// CheckExec runs a command: exit code 0 passes, 1 warns, any other is critical.
 	CheckExec
-	// CheckContainer follows a container's own health.
+	// CheckContainer mirrors the health that a container's runtime reports.
 	CheckContainer
-	// CheckAlias follows the health of another service.
+	// CheckAlias mirrors the health of another service.
 	CheckAlias
 )
 
@@ -42,7 +45,7 @@ func (k CheckKind) String() string {
 	return fmt.Sprintf("check kind %d", uint8(k))
 }
 
-// The defaults of Check, filled in by Normalize.
+// The defaults that Check.Normalize fills in, and the shortest valid interval.
 const (
 	DefaultCheckInterval = 10 * time.Second
 	DefaultCheckTimeout  = 5 * time.Second
@@ -53,29 +56,34 @@ const (
 
 // Check defines one health check of an instance.
 type Check struct {
-	// ID names the check within its instance, an LDH label; its kind if empty.
+	// ID is a DNS label that names the check within its instance. It defaults to the kind.
 	ID   string
 	Kind CheckKind
-	// Target is a URL (http), host:port (tcp, udp), host:port[/service] (grpc), a container, or a service (alias).
+	// Target is a URL (http), host:port (tcp, udp), host:port[/service] (grpc), a container, or a
+	// service (alias).
 	Target string
-	// TTL is how long a CheckTTL believes what it was told.
+	// TTL is how long a report to a CheckTTL stays valid.
 	TTL time.Duration
-	// Interval is from the start of one probe to the start of the next, Timeout how long one may take.
+	// Interval is the time between the starts of two probes. Timeout limits one probe.
 	Interval, Timeout time.Duration
-	// Rise and Fall are how many results in a row change the status for the better and for the worse.
+	// Rise and Fall are the numbers of consecutive results needed to improve and to worsen the
+	// status.
 	Rise, Fall int
-	// Damp is how long a check that turned critical three times in ten minutes must stay healthy before it counts as healthy again.
+	// Damp is how long a check that turned critical three times in ten minutes must stay healthy
+	// before it counts as healthy again.
 	Damp time.Duration
-	// Initial is the status before the first result. Anything but passing and warning means critical.
+	// Initial is the status before the first result. Anything but passing and warning means
+	// critical.
 	Initial Status
-	// Confined forbids commands, redirects to another address, and link-local addresses, where clouds serve credentials. It keeps
-	// the bodies of answers out of the output.
+	// Confined restricts an untrusted check. It forbids commands, redirects to another address, and
+	// link-local addresses, where cloud providers serve credentials. It also omits response bodies
+	// from the output.
 	Confined bool
-	// Options may be nil.
+	// Options holds the settings specific to Kind. It may be nil.
 	Options *CheckOptions
 }
 
-// Normalize fills in the defaults. A ttl, container or alias check changes at once (rise and fall 1) unless told otherwise.
+// Normalize fills in the defaults. For ttl, container and alias checks, Rise and Fall default to 1.
 func (c *Check) Normalize() {
 	if c.ID == "" {
 		c.ID = c.Kind.String()
@@ -84,7 +92,7 @@ func (c *Check) Normalize() {
 		c.Rise, c.Fall = max(1, c.Rise), max(1, c.Fall)
 		return
 	}
-	if c.Kind == CheckContainer || c.Kind == CheckAlias { // these read a verdict from memory
+	if c.Kind == CheckContainer || c.Kind == CheckAlias { // these only read state from memory
 		c.Interval, c.Rise, c.Fall = cmp.Or(c.Interval, time.Second), cmp.Or(c.Rise, 1), cmp.Or(c.Fall, 1)
 	}
 	if c.Interval == 0 {
@@ -101,7 +109,7 @@ func (c *Check) Normalize() {
 	}
 }
 
-// Validate checks a normalized check.
+// Validate reports all invalid fields of a normalized check.
 func (c *Check) Validate() error {
 	var p problems
 	p.label("id", c.ID, MaxLabel)
@@ -112,7 +120,7 @@ func (c *Check) Validate() error {
 		case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
 			p.add("http", fmt.Sprintf("%q is not a URL", clip(c.Target)), "write http://host:port/path")
 		case u.User != nil:
-			p.add("http", "has a user and password in it", "ask a path that needs none")
+			p.add("http", "has a user and password in it", "use a URL that needs no credentials")
 		}
 	case CheckExec:
 		if c.Options == nil || len(c.Options.Command) == 0 || c.Options.Command[0] == "" {

@@ -8,18 +8,20 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// CheckOptions are the settings that only some kinds of checks have. They must not be changed once the check runs.
+// CheckOptions are the settings that only some kinds of checks have. They must not be changed once
+// the check runs.
 type CheckOptions struct {
-	// Method and Headers are those of an http check's request. The default method is GET.
+	// Method and Headers configure the request of an http check. The default method is GET.
 	Method  string
 	Headers map[string]string
 	// Send is the body of an http check's request, or the datagram of a udp check.
 	Send string
 	// Redirects makes an http check follow up to ten redirects.
 	Redirects bool
-	// Status lists the codes with which an http check passes, such as "200" or "3xx". The default is 2xx.
+	// Status lists the codes with which an http check passes, such as "200" or "3xx". The default
+	// is 2xx.
 	Status []string
-	// Body is a regular expression that the first 64 KiB of an http or udp answer must match.
+	// Body is a regular expression that the first 64 KiB of an http or udp response must match.
 	Body string
 	// TLS configures an https check, and turns TLS on for a tcp or grpc check.
 	TLS *CheckTLS
@@ -38,18 +40,18 @@ type CheckTLS struct {
 }
 
 func (p *problems) checkOptions(kind CheckKind, o *CheckOptions) {
-	web, talks := kind == CheckHTTP, kind == CheckHTTP || kind == CheckUDP
+	isHTTP, hasPayload := kind == CheckHTTP, kind == CheckHTTP || kind == CheckUDP
 	for _, f := range []struct {
 		name        string
 		given, fits bool
 	}{
-		{"method", o.Method != "", web},
-		{"headers", len(o.Headers) > 0, web},
-		{"redirects", o.Redirects, web},
-		{"expect.status", len(o.Status) > 0, web},
-		{"send", o.Send != "", talks},
-		{"expect.body", o.Body != "", talks},
-		{"tls", o.TLS != nil, web || kind == CheckTCP || kind == CheckGRPC},
+		{"method", o.Method != "", isHTTP},
+		{"headers", len(o.Headers) > 0, isHTTP},
+		{"redirects", o.Redirects, isHTTP},
+		{"expect.status", len(o.Status) > 0, isHTTP},
+		{"send", o.Send != "", hasPayload},
+		{"expect.body", o.Body != "", hasPayload},
+		{"tls", o.TLS != nil, isHTTP || kind == CheckTCP || kind == CheckGRPC},
 	} {
 		if f.given && !f.fits {
 			p.add(f.name, fmt.Sprintf("doesn't apply to %s checks", kind), "remove it")

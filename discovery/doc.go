@@ -1,57 +1,64 @@
-// Package discovery is the service registry's vocabulary and its writer: what a service, an instance, an endpoint, a
-// check and a health record are, how they are named and stored under /muster/v1/, what is refused, and a Registry that
-// puts them into the store in batches.
+// Package discovery defines the records of the service registry, their validation and their layout
+// under /muster/v1/. It also reads and writes them.
 //
 // # Types
 //
-//   - Instance, Endpoint, Locality: one running copy of a service and where it listens. Service: a service's policy.
-//   - Health, Status, State: what checks say, what the instance says of itself. Effective merges them.
-//   - Override: an operator's decision about an instance, which no restart of its registrar undoes.
-//   - Note: who removed something by hand, and why, as what is gone can't say it.
-//   - Check: the definition of one health check (package probe runs it).
-//   - Ref and the key functions: the layout of the key space.
-//   - Registry: Register, Deregister, Fetch, List over a Store.
-//   - Reach: the address under which others reach this machine.
-//   - Announcement: an instance that Announce keeps registered for as long as a program runs.
+//   - [Instance] is one running copy of a service, and [Service] is the policy of a service.
+//   - [Health] holds check results and [State] the lifecycle state. [Effective] merges them into
+//     one [Status].
+//   - [Override] is an operator's drain, maintenance or weight setting. It survives registrar
+//     restarts.
+//   - [Note] records the author and reason of a manual removal.
+//   - [Check] defines a health check, which package probe runs.
+//   - [Ref] names an instance and builds its keys.
+//   - [Registry] registers, deregisters and lists instances in batches.
+//   - [Reach] finds the address at which other hosts can reach this machine.
+//   - [Announce] keeps an instance registered while a program runs.
 //
 // # Stored form
 //
-//	/muster/v1/svc/<ns>/<svc>           Service    no lease, the operator's
+//	/muster/v1/svc/<ns>/<svc>           Service    no lease; set by an operator
 //	/muster/v1/inst/<ns>/<svc>/<id>     Instance   the registrar's lease
 //	/muster/v1/health/<ns>/<svc>/<id>   Health     the same lease, written on transitions only
-//	/muster/v1/ovr/<ns>/<svc>/<id>      Override   a lease of its own, which ends it
-//	/muster/v1/ovr-node/<node>          Override   likewise, of all that runs on a host
-//	/muster/v1/note/<ns>/<svc>/<id>     Note       who removed it, or its override, by hand; a month's lease
-//	/muster/v1/note-node/<node>         Note       likewise, of a host's override
-//	/muster/v1/held/<ns>/<svc>/<id>/<lease>        the registrar's lease: it has registered this, see Registry.Lost
-//	/muster/v1/suspect/<lease>                     written by the core: the lease has run out and is kept
+//	/muster/v1/ovr/<ns>/<svc>/<id>      Override   its own lease, which limits its duration
+//	/muster/v1/ovr-node/<node>          Override   the same, for all instances on a host
+//	/muster/v1/note/<ns>/<svc>/<id>     Note       a manual removal; 30-day lease
+//	/muster/v1/note-node/<node>         Note       the same, for a host's override
+//	/muster/v1/held/<ns>/<svc>/<id>/<lease>        the registrar's lease; see Registry.Lost
+//	/muster/v1/suspect/<lease>                     written by the core for an overdue lease
 //
-// Health stands apart from the instance so that flapping rewrites sixty bytes and not the whole record. An instance whose
-// checks have not passed yet is there as well, as STARTING: it gets no traffic, and its health's reason tells everybody
-// what it waits for. It never replaces the record of an earlier registrar that still serves. Values are JSON
-// that protojson would accept for the proto3 messages that these types stand for: field names in their
-// original form (warn_weight; the lowerCamel form is read too), zero values left out, 64-bit numbers read as numbers or
-// strings and written as numbers, null meaning absent, enums by name. The first byte tells the form: '{' is JSON, 0x00
-// is reserved for the binary form, which this release refuses by name.
+// Health has its own key so that a flapping check rewrites about sixty bytes instead of the whole
+// record. An instance whose checks have not passed yet is stored as STARTING. It gets no traffic,
+// its health reason explains the wait, and it never replaces a serving record of an earlier
+// registrar.
 //
-// A worker, which is an instance without a port, is the one exception: its endpoints are the string "none", so that earlier releases
-// skip it. Label and LocalID map free-text names to the labels that keys need.
+// Values are JSON that protojson would accept for the proto3 messages that correspond to these
+// types: field names in their original form (warn_weight; the lowerCamel form is read too), zero
+// values left out, 64-bit numbers read as numbers or strings and written as numbers, null meaning
+// absent, enums by name. The first byte selects the format: '{' is JSON, and 0x00 is reserved for a
+// binary format that this release rejects.
 //
-// Invariant: a field this release doesn't know survives decoding and encoding again, at every level (Instance, Endpoint,
-// Locality, Service, Health, Override), so an older registrar can't strip what a newer tool wrote.
+// A worker, which is an instance without a port, is the one exception: its endpoints are the string
+// "none", so that earlier releases skip it. Label and LocalID map free-text names to the labels
+// that keys need.
+//
+// Unknown fields survive decoding and re-encoding at every level (Instance, Endpoint, Locality,
+// Service, Health, Override), so an older registrar cannot strip fields that a newer tool wrote.
 //
 // # A full store
 //
-// When the quota is used up, members refuse new instances but still store health, changes to registered instances, and
-// overrides. If even that is refused, a failure or a drain deletes the instance instead: see ErrRemoved.
+// When the quota is used up, members refuse new instances but still store health, changes to
+// registered instances, and overrides. If even that is refused, a failure or a drain deletes the
+// instance instead: see ErrRemoved.
 //
 // # Concurrency
 //
-// All types but Registry and Announcement are plain values. These two may be used from any goroutine.
+// Registry and Announcement are safe for concurrent use. The record types are plain values.
 //
-// # Refusals
+// # Validation
 //
-// Validate refuses names that aren't one lower-case LDH label, reserved names (they'd be ambiguous in DNS), names whose
-// longest DNS form would exceed 253 octets, unspecified addresses, and anything past the limits in validate.go. Each error
-// is a *FieldError: it names the field, the problem and the remedy.
+// Validate rejects names that are not a single lower-case DNS label, reserved names (which would be
+// ambiguous in DNS), names whose longest DNS form would exceed 253 octets, unspecified addresses,
+// and values above the Max constants. Each error is a [*FieldError] that names the field, the
+// problem and the remedy.
 package discovery

@@ -6,12 +6,12 @@ import (
 	"strconv"
 )
 
-// encoder writes one JSON object: members in the schema's order, zero values left out.
+// encoder writes one JSON object, with members in schema order and zero values omitted.
 type encoder struct{ b []byte }
 
 func (e *encoder) open() { e.b = append(e.b, '{') }
 
-func (e *encoder) shut(unknown string) {
+func (e *encoder) close(unknown string) {
 	if unknown != "" {
 		e.comma()
 		e.b = append(e.b, unknown...)
@@ -58,7 +58,7 @@ func (e *encoder) uint(k string, v uint64) {
 	}
 }
 
-// number writes a number that may be 0 on purpose.
+// number writes v. It omits 0 unless zero is set.
 func (e *encoder) number(k string, v uint32, zero bool) {
 	if v != 0 || zero {
 		e.key(k)
@@ -103,7 +103,7 @@ func (e *encoder) textMap(k string, m map[string]string) {
 		e.key(n)
 		e.quote(m[n])
 	}
-	e.shut("")
+	e.close("")
 }
 
 func sortedKeys[V any](m map[string]V) []string {
@@ -115,8 +115,8 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// noEndpoints stands in place of a worker's endpoints. Earlier releases want a list there and skip the record, so programs that use them
-// and read Endpoints[0] never see a worker.
+// noEndpoints is stored in place of a worker's endpoints. Earlier releases expect a list and skip
+// the record, so their programs, which may read Endpoints[0], never see a worker.
 const noEndpoints = `"none"`
 
 // Encode returns the stored form. Equal instances give equal bytes.
@@ -154,7 +154,7 @@ func (i *Instance) Encode() []byte {
 		e.text("zone", l.Zone)
 		e.text("host", l.Host)
 		e.textMap("labels", l.Labels)
-		e.shut(l.unknown)
+		e.close(l.unknown)
 	}
 	switch {
 	case i.State == StateUnset:
@@ -172,11 +172,11 @@ func (i *Instance) Encode() []byte {
 	e.text("original_id", i.OriginalID)
 	e.text("agent_source", i.Source)
 	e.text("worker_addr", i.Addr)
-	e.shut(i.unknown)
+	e.close(i.unknown)
 	return e.b
 }
 
-// EncodeKnown is Encode without the fields that this release doesn't know: what two records are compared by.
+// EncodeKnown is like Encode but omits unknown fields. Use it to compare two records.
 func (i *Instance) EncodeKnown() []byte {
 	n := *i
 	n.unknown, n.Locality.unknown = "", ""
@@ -195,7 +195,7 @@ func (e *encoder) endpoint(p *Endpoint) {
 	e.uint("port", uint64(p.Port))
 	e.text("app", p.App)
 	e.number("weight", p.Weight, p.ZeroWeight)
-	e.shut(p.unknown)
+	e.close(p.unknown)
 }
 
 // Encode returns the stored form.
@@ -211,10 +211,10 @@ func (h *Health) Encode() []byte {
 		for _, id := range sortedKeys(h.Checks) {
 			e.status(id, h.Checks[id])
 		}
-		e.shut("")
+		e.close("")
 	}
 	e.text("reason", h.Reason)
-	e.shut(h.unknown)
+	e.close(h.unknown)
 	return e.b
 }
 
@@ -243,18 +243,18 @@ func (s *Service) Encode() []byte {
 	e.text("by", s.By)
 	e.text("reason", s.Reason)
 	e.int("at_unix_ms", s.AtUnixMS)
-	e.shut(s.unknown)
+	e.close(s.unknown)
 	return e.b
 }
 
-// MarshalJSON is Encode.
+// MarshalJSON implements json.Marshaler by calling Encode.
 func (i Instance) MarshalJSON() ([]byte, error) { return i.Encode(), nil }
 
-// MarshalJSON is Encode.
+// MarshalJSON implements json.Marshaler by calling Encode.
 func (h Health) MarshalJSON() ([]byte, error) { return h.Encode(), nil }
 
-// MarshalJSON is Encode.
+// MarshalJSON implements json.Marshaler by calling Encode.
 func (s Service) MarshalJSON() ([]byte, error) { return s.Encode(), nil }
 
-// MarshalJSON is Encode.
+// MarshalJSON implements json.Marshaler by calling Encode.
 func (o Override) MarshalJSON() ([]byte, error) { return o.Encode(), nil }

@@ -27,7 +27,7 @@ func ExampleAnnounce() {
 	if err := a.Drain(ctx); err != nil {
 		log.Print(err)
 	}
-	time.Sleep(5 * time.Second) // so long may DNS send somebody here
+	time.Sleep(5 * time.Second) // cached DNS answers may still point here
 	if err := a.Close(ctx); err != nil {
 		log.Print(err)
 	}

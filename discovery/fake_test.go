@@ -22,8 +22,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fake is the KV service of etcd's wire, as much as a Registry uses: ranges with limits at the present revision, puts
-// with leases, deletes, transactions with compares of mod revision and lease, and the limit on operations.
+// fake implements the part of etcd's KV service that a Registry uses: limited ranges at the current
+// revision, puts with leases, deletes, and transactions with comparisons and an operation limit.
 type fake struct {
 	pb.UnimplementedKVServer
 	mu     sync.Mutex
@@ -70,7 +70,7 @@ func (f *fake) get(r *pb.RangeRequest) *pb.RangeResponse {
 		}
 		if in {
 			kv = proto.CloneOf(kv)
-			if r.GetKeysOnly() { // as etcd since 3.7, which leaves the lease out, too
+			if r.GetKeysOnly() { // like etcd 3.7, omit the lease as well
 				kv.Value, kv.Lease = nil, 0
 			}
 			out.Kvs = append(out.Kvs, kv)
@@ -149,7 +149,7 @@ func (f *fake) put(key string, value []byte, lease, rev int64) {
 	f.kvs[key] = &mvccpb.KeyValue{Key: []byte(key), Value: value, Lease: lease, ModRevision: rev, CreateRevision: create, Version: old.GetVersion() + 1}
 }
 
-// set changes a key from outside.
+// set writes a key directly, bypassing the client.
 func (f *fake) set(key, value string, lease int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -17,12 +17,12 @@ import (
 // deleted instead to take them out of traffic. Such an error also matches sdk.ErrNoSpace.
 //
 // Members keep a reserve above the quota for health, drains and overrides. This error occurs only
-// when that is used up too, or while a member runs a release without it. Whoever keeps the instances
-// registered brings them back once there is room, so an override has to be set again then.
+// when that is used up too, or while a member runs a release without it. Registrars register the
+// instances again once there is room, and an override must then be set again.
 var ErrRemoved = errors.New("removed from the registry instead, until the store has room")
 
-// worseShortage returns the more informative of two errors from a full store; a may be nil.
-func worseShortage(a, b error) error {
+// preferRemoved returns the more informative of two errors from a full store; a may be nil.
+func preferRemoved(a, b error) error {
 	if errors.Is(a, ErrRemoved) {
 		return a
 	}
@@ -56,7 +56,7 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 		return nil, errors.Join(refused, err)
 	}
 	var registered []write
-	var unwell []Record
+	var notServing []Record
 	for _, w := range items {
 		rec := records[w.ref]
 		if rec.Rev == 0 {
@@ -69,7 +69,7 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 		w.encode()
 		registered = append(registered, w)
 		if !Effective(&w.in, w.health, nil, false).Serving() {
-			unwell = append(unwell, rec)
+			notServing = append(notServing, rec)
 		}
 	}
 	complete := len(registered)+len(conflicts) == len(items)
@@ -83,7 +83,7 @@ func (r *Registry) writeWhenFull(ctx context.Context, lease int64, items []write
 	}
 	switch {
 	case errors.Is(err, sdk.ErrNoSpace):
-		_, err = r.removeInstead(ctx, unwell, refused)
+		_, err = r.removeInstead(ctx, notServing, refused)
 	case err == nil && !complete:
 		err = refused
 	}
@@ -139,8 +139,9 @@ func removeDrainedNode(ctx context.Context, store Store, node string, refused er
 }
 
 // removeInstead deletes each instance that its record's lease still holds, in transactions without
-// puts, which a full store accepts. Held keys stay, so that renewals report the loss. It returns the
-// revision of the last transaction and refused, joined with ErrRemoved if all of them succeeded.
+// puts, which a full store accepts. Held keys stay, so that renewals report the loss. It returns
+// the revision of the last transaction and refused, joined with ErrRemoved if all of them
+// succeeded.
 func (r *Registry) removeInstead(ctx context.Context, records []Record, refused error) (int64, error) {
 	if simbug.On(simbug.FullStoreFreezes) {
 		return 0, refused

@@ -18,10 +18,10 @@ import (
 // fullStore is a real member with the instances a and b of service web, on nodes of the same names.
 type fullStore struct {
 	*sdk.Client
-	t        *testing.T
-	member   *membertest.Member
-	registry *discovery.Registry
-	lease    int64
+	t            *testing.T
+	decodeMember *membertest.Member
+	registry     *discovery.Registry
+	lease        int64
 }
 
 func webRef(id string) discovery.Ref { return discovery.Ref{NS: "default", Svc: "web", ID: id} }
@@ -31,8 +31,8 @@ func webInstance(id string) discovery.Instance {
 }
 
 func openFullStore(t *testing.T) *fullStore {
-	s := &fullStore{t: t, member: membertest.Open(t)}
-	s.Client = s.member.Client(t)
+	s := &fullStore{t: t, decodeMember: membertest.Open(t)}
+	s.Client = s.decodeMember.Client(t)
 	s.registry = discovery.NewRegistry(discovery.RegistryConfig{Store: s.Client, Held: true, MaxOps: 6})
 	lease, err := s.Grant(t.Context(), time.Hour)
 	s.must(err)
@@ -49,11 +49,11 @@ func (s *fullStore) must(err error) {
 }
 
 func (s *fullStore) setQuota(bytes int64) {
-	_, err := s.member.Propose(s.t.Context(), machine.SetSettings, machine.Settings{Quota: bytes}.Encode(), auth.Root, 0)
+	_, err := s.decodeMember.Propose(s.t.Context(), machine.SetSettings, machine.Settings{Quota: bytes}.Encode(), auth.Root, 0)
 	s.must(err)
 }
 
-// fill uses up the quota, and the reserve too if asked to.
+// fill uses up the quota, and also the reserve if reserveToo is set.
 func (s *fullStore) fill(reserveToo bool) {
 	s.setQuota(1)
 	for size := 32 << 10; reserveToo && size > 0; {
@@ -142,7 +142,7 @@ func TestAFullStoreTakesRecoveriesAndIsNotBlockedByNewInstances(t *testing.T) {
 	})
 }
 
-func TestAStoreWithoutReserveRemovesNothingThatShouldServe(t *testing.T) {
+func TestExhaustedReserveKeepsServingInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFullStore(t)
 		s.fill(true)
@@ -190,7 +190,7 @@ func TestDrainsEndAndInstancesAreRemovedAtAnyFillLevel(t *testing.T) {
 	}
 }
 
-func TestAnAnnouncementThatAFullStoreRemovedReturnsWithRoom(t *testing.T) {
+func TestAnnouncementReturnsWhenStoreHasRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFullStore(t)
 		a, err := discovery.Announce(t.Context(), s.Client, webInstance("c"))

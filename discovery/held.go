@@ -10,30 +10,31 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// heldKey is where it is noted under a lease that the instance was registered with it. The instance's own key doesn't tell
-// that any more once somebody else has written it.
+// heldKey returns the key that records that lease registered the instance. The instance key no
+// longer shows this after another registrant has overwritten it.
 func (r Ref) heldKey(lease int64) string {
 	return heldPrefix + r.String() + "/" + strconv.FormatUint(uint64(lease), 16)
 }
 
-// Loss is a registration that is no longer its lease's.
+// A Loss is a registration that its lease no longer holds.
 type Loss struct {
 	Ref Ref
-	// Now is the record that stands there instead, nil if there is none.
+	// Now is the record that replaced it, or nil if the instance was removed.
 	Now *Record
 }
 
-// Lost finds out which registrations a lease has lost, given all the keys that hang on it now: those that were removed, and those
-// that another lease holds. It knows of those that were registered with RegistryConfig.Held.
+// Lost returns the registrations of a lease that were removed or taken over by another lease. keys
+// must list all keys attached to the lease. Lost only detects instances registered with
+// RegistryConfig.Held.
 func (r *Registry) Lost(ctx context.Context, keys []string) ([]Loss, error) {
-	there := make(map[string]bool, len(keys))
+	attached := make(map[string]bool, len(keys))
 	for _, k := range keys {
-		there[k] = true
+		attached[k] = true
 	}
 	var refs []Ref
 	for _, k := range keys {
 		if held, ok := strings.CutPrefix(k, heldPrefix); ok {
-			if part := strings.Split(held, "/"); len(part) == 4 && !there[instancePrefix+strings.Join(part[:3], "/")] {
+			if part := strings.Split(held, "/"); len(part) == 4 && !attached[instancePrefix+strings.Join(part[:3], "/")] {
 				refs = append(refs, Ref{NS: part[0], Svc: part[1], ID: part[2]})
 			}
 		}
@@ -92,7 +93,7 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 		for _, l := range batch {
 			marks.Then = append(marks.Then, sdk.OpGet(l.Ref.heldKey(lease)))
 		}
-		res, err := r.cfg.Store.Txn(ctx, marks) // read first: a lasting loss costs no write
+		res, err := r.cfg.Store.Txn(ctx, marks) // read first, so a lasting loss costs no write
 		for k := 0; err == nil && k < len(batch); k++ {
 			if kv, _ := res.Results[k].Get.First(); string(kv.Value) == evictedMark && batch[k].Now == nil {
 				_, err = r.cfg.Store.Txn(ctx, sdk.Txn{
@@ -102,13 +103,13 @@ func (r *Registry) TakeLosses(ctx context.Context, lease int64, keys []string) (
 			}
 		}
 		if err != nil {
-			break // the losses are known all the same; the remaining marks are reported again
+			break // the losses are still valid; the remaining marks are reported again
 		}
 	}
 	return lost, nil
 }
 
-// Registers tells whether a registration is among the keys.
+// Registers reports whether keys contains an instance key.
 func Registers(keys []string) bool {
 	return slices.ContainsFunc(keys, func(k string) bool { return strings.HasPrefix(k, instancePrefix) })
 }

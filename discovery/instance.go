@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// Defaults that Normalize fills in; weight and priority follow SkyDNS (SRV weight 100, priority 10).
+// Defaults that Normalize fills in; weight and priority follow SkyDNS (SRV weight 100, priority
+// 10).
 const (
 	DefaultNamespace = "default"
 	DefaultProto     = "tcp"
@@ -18,11 +19,11 @@ const (
 	DefaultPriority  = 10
 )
 
-// State is what an instance says of itself, apart from what its checks say. The zero value is up, so that a record
-// written by hand with only an endpoint serves.
+// State is the lifecycle state that an instance declares, independent of its checks. The zero value
+// means up, so a hand-written record with only an endpoint gets traffic.
 type State uint8
 
-// The states, in the order of the proto enum that the binary form will have.
+// The states, numbered like the enum of the planned binary format.
 const (
 	StateUnset State = iota
 	StateStarting
@@ -42,28 +43,30 @@ func (s State) String() string {
 	return fmt.Sprintf("STATE_%d", uint8(s))
 }
 
-// Endpoint is one address and port on which an instance listens. An instance has a list of them, because one
-// address and port per instance forces services named after ports.
+// An Endpoint is one address and port on which an instance listens. An instance may have several,
+// so that each port does not need its own service.
 type Endpoint struct {
-	// Name is the port's name, an LDH label such as "http"; it is the _name of DNS SRV questions. May be empty if the
-	// instance has only one name-less port.
+	// Name is a DNS label such as "http", used as _name in SRV queries. It may be empty if the
+	// instance has only one endpoint.
 	Name string
-	// Proto is the transport, "tcp" if empty; the second label of DNS SRV questions.
+	// Proto is the transport protocol, used as the second label in SRV queries. The default is
+	// "tcp".
 	Proto string
 	// Addr is an IPv4 or IPv6 address without zone, or a host name.
 	Addr string
 	// Port is 1 to 65535.
 	Port uint32
-	// App is the application protocol, such as "h2c"; informative.
+	// App is the application protocol, such as "h2c". It is informational.
 	App string
-	// Weight overrides the instance's weight for this endpoint; 0 takes the instance's, but for ZeroWeight: then it is 0.
+	// Weight overrides the instance's weight for this endpoint. 0 means no override unless
+	// ZeroWeight is set.
 	Weight     uint32
 	ZeroWeight bool
 
 	unknown string
 }
 
-// String is the endpoint as people read it: http=10.0.0.7:8080/tcp.
+// String formats the endpoint as in http=10.0.0.7:8080/tcp.
 func (e *Endpoint) String() string {
 	s := net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10)) + "/" + e.Proto
 	if e.Name != "" {
@@ -81,7 +84,7 @@ func (e *Endpoint) IP() (netip.Addr, bool) {
 	return ip.Unmap(), true
 }
 
-// Locality says where an instance runs.
+// Locality describes where an instance runs.
 type Locality struct {
 	Region, Zone, Host string
 	Labels             map[string]string
@@ -89,65 +92,72 @@ type Locality struct {
 	unknown string
 }
 
-// IsZero reports whether nothing is said.
+// IsZero reports whether no field is set.
 func (l *Locality) IsZero() bool {
 	return l.Region == "" && l.Zone == "" && l.Host == "" && len(l.Labels) == 0 && l.unknown == ""
 }
 
 // Instance is one running copy of a service.
 type Instance struct {
-	// ID, NS and Svc are the instance's name: one LDH label each.
+	// ID, NS and Svc are the instance ID, namespace and service name. Each is one DNS label.
 	ID, NS, Svc string
-	// Node is the host it runs on, an LDH label.
+	// Node is the DNS label of the host that runs the instance.
 	Node string
 	// Version is the software's version, free text.
 	Version string
-	// Tags select instances; DNS answers v2.tag.web.svc with those tagged v2.
+	// Tags are used to filter instances. The DNS name v2.tag.web.svc resolves to the instances of
+	// web tagged v2.
 	Tags []string
-	// Meta is free text by name; DNS answers it as TXT.
+	// Meta holds arbitrary key-value pairs. DNS serves them as TXT records.
 	Meta map[string]string
-	// Endpoints are where it listens.
+	// Endpoints lists the addresses on which the instance listens.
 	Endpoints []Endpoint
 	// TaggedAddrs are other addresses of the instance by name, such as "wan".
 	TaggedAddrs map[string]string
-	// Weight is the SRV weight while passing, WarnWeight while warning, Priority the SRV priority (lower is tried first).
+	// Weight is the SRV weight while passing, WarnWeight while warning, Priority the SRV priority
+	// (lower is tried first).
 	Weight, WarnWeight, Priority uint32
-	// Zero tells which of the three are 0 because somebody said so. Otherwise 0 stands for the default.
+	// Zero marks which of the three fields above are explicitly 0. Otherwise 0 selects the default.
 	Zero Zeros
-	// Locality says where it runs.
+	// Locality describes where the instance runs.
 	Locality Locality
-	// State is what the instance says of itself.
+	// State is the lifecycle state that the instance declares.
 	State State
-	// StartUnixMS is when its registrar first registered it, in milliseconds since 1970.
+	// StartUnixMS is the time of the first registration, in Unix milliseconds.
 	StartUnixMS int64
-	// Owner names the registrar that keeps the record, Epoch that registrar's incarnation: a greater epoch of the same
-	// owner takes the record over, another owner may not.
+	// Owner names the registrar that maintains the record, and Epoch its incarnation. The same
+	// owner with a greater epoch may take the record over; a different owner may not.
 	Owner string
 	Epoch uint64
-	// Hostname is the host name of the machine or container; informative.
+	// Hostname is the host name of the machine or container. It is informational.
 	Hostname string
-	// OriginalName and OriginalID are the name and id as they were given, where Svc and ID were derived from them: see Label and LocalID.
+	// OriginalName and OriginalID are the name and id as they were given, where Svc and ID were
+	// derived from them: see Label and LocalID.
 	OriginalName, OriginalID string
-	// Source names where its agent got it from, such as "docker". It is empty for the configuration file.
+	// Source names the agent's source of the definition, such as "docker". It is empty for the
+	// configuration file.
 	Source string
-	// Worker marks an instance without a port. It has no Endpoints, so lists include it only on request. Addr is its address, if known.
+	// Worker marks an instance without a port. It has no Endpoints, so lists include it only on
+	// request. Addr is its address, if known.
 	Worker bool
 	Addr   string
-	// DC is the data centre of an instance that was copied from another cluster, and empty otherwise. It is not stored.
+	// DC is the data centre of an instance that was copied from another cluster, and empty
+	// otherwise. It is not stored.
 	DC string
 
 	unknown    string
-	newerState string // the stored text of a State this release doesn't know
+	newerState string // the raw JSON of a State unknown to this release
 }
 
-// Zeros tells numbers that are 0 from those that were left out.
+// Zeros distinguishes numbers that are explicitly 0 from omitted ones.
 type Zeros struct{ Weight, WarnWeight, Priority bool }
 
 // Ref returns the instance's name.
 func (i *Instance) Ref() Ref { return Ref{NS: i.NS, Svc: i.Svc, ID: i.ID} }
 
-// Normalize fills in the defaults, so that what is stored is explicit: namespace "default", state UP, weight 100,
-// warn weight a tenth of the weight, priority 10, protocol tcp. Names are written in small letters, since DNS sees no difference.
+// Normalize fills in the defaults so that the stored record is explicit: namespace "default", state
+// UP, weight 100, warn weight a tenth of the weight, priority 10 and protocol tcp. It converts
+// names to lower case, because DNS is case-insensitive.
 func (i *Instance) Normalize() {
 	i.ID, i.NS, i.Svc, i.Node = strings.ToLower(i.ID), strings.ToLower(i.NS), strings.ToLower(i.Svc), strings.ToLower(i.Node)
 	if i.NS == "" {
@@ -165,15 +175,16 @@ func (i *Instance) Normalize() {
 	if i.Priority == 0 && !i.Zero.Priority {
 		i.Priority = DefaultPriority
 	}
-	i.Endpoints = slices.Clone(i.Endpoints) // the caller may have others use it
+	i.Endpoints = slices.Clone(i.Endpoints) // the caller may share the slice
 	for k := range i.Endpoints {
 		e := &i.Endpoints[k]
 		e.Name, e.Proto = strings.ToLower(e.Name), strings.ToLower(cmp.Or(e.Proto, DefaultProto))
 	}
 }
 
-// WeightAt returns the weight of endpoint e (one of the instance's) while the instance's effective status is st, with
-// the defaults applied: what a DNS SRV record or a load balancer uses. 0 is for who gets traffic only if nobody else does.
+// WeightAt returns the weight that SRV records and load balancers use for endpoint e of the
+// instance when its effective status is st, with defaults applied. e may be nil. An endpoint with
+// weight 0 gets traffic only as a last resort.
 func (i *Instance) WeightAt(e *Endpoint, st Status) uint32 {
 	w := i.Weight
 	if w == 0 && !i.Zero.Weight {
@@ -191,7 +202,7 @@ func (i *Instance) WeightAt(e *Endpoint, st Status) uint32 {
 	return w
 }
 
-// PriorityOrDefault is the SRV priority with the default applied.
+// PriorityOrDefault returns the SRV priority with the default applied.
 func (i *Instance) PriorityOrDefault() uint32 {
 	if i.Priority == 0 && !i.Zero.Priority {
 		return DefaultPriority
@@ -199,8 +210,8 @@ func (i *Instance) PriorityOrDefault() uint32 {
 	return i.Priority
 }
 
-// KeepUnknown takes over the fields of old that this release doesn't know, for a record about to replace it. Endpoints
-// are matched by name and protocol. Fields already carried are kept.
+// KeepUnknown copies the unknown fields of old into i, which is about to replace it. Endpoints are
+// matched by name, protocol and address. Unknown fields that i already has take precedence.
 func (i *Instance) KeepUnknown(old *Instance) {
 	if i.unknown == "" {
 		i.unknown = old.unknown

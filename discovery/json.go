@@ -10,57 +10,60 @@ import (
 	"unicode/utf8"
 )
 
-// ErrUndecodable is what every decoding error wraps: the stored value isn't a record this release can read.
+// ErrUndecodable means that a stored value is not a record that this release can read. All decoding
+// errors wrap it.
 var ErrUndecodable = errors.New("undecodable value")
 
-// The decoder walks JSON that encoding/json has already found valid, so it only has to find where values end. It cuts
-// strings out of the one copy of the input: a record costs a handful of allocations, which matters because a catalog
-// decodes a hundred thousand of them to start. What it doesn't know it keeps as text, in order, for encoding again.
-// encoding/json into a struct takes six times as long and 29 allocations instead of 5, without keeping anything unknown;
-// with that, ten times and 88 (BenchmarkDecodeInstance's record, medians of three).
+// The decoder walks JSON that encoding/json has already validated, so it only has to find where
+// values end. Strings are slices of a single copy of the input, which keeps allocations low when a
+// catalog decodes 100,000 records at startup. Unknown fields are kept as text, in order, for
+// re-encoding.
+//
+// In BenchmarkDecodeInstance, unmarshaling into a struct with encoding/json takes six times as long
+// and 29 allocations instead of 5; preserving unknown fields makes that ten times and 88.
 
-// object calls fn for each member of the JSON object s, which must be valid JSON. Members whose value is null are left
-// out, as protojson does: null means absent.
-func object(s string, fn func(key, val string) error) error {
+// eachMember calls fn for each member of the object s, which must be valid JSON. Like protojson, it
+// treats null members as absent.
+func eachMember(s string, fn func(key, val string) error) error {
 	s = strings.TrimLeft(s, jsonSpace)
 	if s == "" || s[0] != '{' {
 		return fmt.Errorf("%w: want an object, got %s", ErrUndecodable, clip(s))
 	}
-	for s = skip(s[1:]); s[0] != '}'; {
+	for s = skipSpace(s[1:]); s[0] != '}'; {
 		n := valueLen(s)
-		key, err := text(s[:n])
+		key, err := parseString(s[:n])
 		if err != nil {
 			return err
 		}
-		s = skip(s[n:])
-		s = skip(s[1:]) // the colon
+		s = skipSpace(s[n:])
+		s = skipSpace(s[1:]) // the colon
 		n = valueLen(s)
 		if val := s[:n]; val != "null" {
 			if err := fn(key, val); err != nil {
 				return fmt.Errorf("%s: %w", clip(key), err)
 			}
 		}
-		s = skip(s[n:])
+		s = skipSpace(s[n:])
 		if s[0] == ',' {
-			s = skip(s[1:])
+			s = skipSpace(s[1:])
 		}
 	}
 	return nil
 }
 
-// list calls fn for each element of the JSON array s.
-func list(s string, fn func(val string) error) error {
+// eachElement calls fn for each element of the JSON array s.
+func eachElement(s string, fn func(val string) error) error {
 	if s[0] != '[' {
 		return fmt.Errorf("%w: want a list, got %s", ErrUndecodable, clip(s))
 	}
-	for s = skip(s[1:]); s[0] != ']'; {
+	for s = skipSpace(s[1:]); s[0] != ']'; {
 		n := valueLen(s)
 		if err := fn(s[:n]); err != nil {
 			return err
 		}
-		s = skip(s[n:])
+		s = skipSpace(s[n:])
 		if s[0] == ',' {
-			s = skip(s[1:])
+			s = skipSpace(s[1:])
 		}
 	}
 	return nil
@@ -68,7 +71,7 @@ func list(s string, fn func(val string) error) error {
 
 const jsonSpace = " \t\r\n"
 
-func skip(s string) string {
+func skipSpace(s string) string {
 	for len(s) > 0 && (s[0] == ' ' || s[0] == '\n' || s[0] == '\t' || s[0] == '\r') {
 		s = s[1:]
 	}
@@ -113,7 +116,7 @@ func stringLen(s string) int {
 	}
 }
 
-func text(v string) (string, error) {
+func parseString(v string) (string, error) {
 	if v[0] != '"' {
 		return "", fmt.Errorf("%w: want a string, got %s", ErrUndecodable, clip(v))
 	}
@@ -127,20 +130,20 @@ func text(v string) (string, error) {
 	return s, nil
 }
 
-func texts(v string) ([]string, error) {
+func parseStrings(v string) ([]string, error) {
 	var out []string
-	err := list(v, func(e string) error {
-		s, err := text(e)
+	err := eachElement(v, func(e string) error {
+		s, err := parseString(e)
 		out = append(out, s)
 		return err
 	})
 	return out, err
 }
 
-func textMap(v string) (map[string]string, error) {
+func parseStringMap(v string) (map[string]string, error) {
 	out := map[string]string{}
-	err := object(v, func(key, val string) error {
-		s, err := text(val)
+	err := eachMember(v, func(key, val string) error {
+		s, err := parseString(val)
 		out[key] = s
 		return err
 	})
@@ -150,8 +153,9 @@ func textMap(v string) (map[string]string, error) {
 	return out, err
 }
 
-// number reads an integer written as a number or as a string, with or without an exponent, as protojson does.
-func number(v string, minimum int64, maximum uint64) (int64, uint64, error) {
+// parseInt parses an integer written as a number or a string, with or without an exponent, as
+// protojson does.
+func parseInt(v string, minimum int64, maximum uint64) (int64, uint64, error) {
 	digits := v
 	if v[0] == '"' {
 		digits = v[1 : len(v)-1]
@@ -171,22 +175,22 @@ func number(v string, minimum int64, maximum uint64) (int64, uint64, error) {
 }
 
 func u32(v string) (uint32, error) {
-	_, u, err := number(v, 0, math.MaxUint32)
+	_, u, err := parseInt(v, 0, math.MaxUint32)
 	return uint32(u), err //nolint:gosec // bounded by number
 }
 
 func u64(v string) (uint64, error) {
-	_, u, err := number(v, 0, math.MaxUint64)
+	_, u, err := parseInt(v, 0, math.MaxUint64)
 	return u, err
 }
 
 func i64(v string) (int64, error) {
-	i, _, err := number(v, math.MinInt64, math.MaxInt64)
+	i, _, err := parseInt(v, math.MinInt64, math.MaxInt64)
 	return i, err
 }
 
-// float reads a finite number written as a number or as a string.
-func float(v string) (float64, error) {
+// parseFloat parses a finite number written as a number or a string.
+func parseFloat(v string) (float64, error) {
 	f, err := strconv.ParseFloat(strings.Trim(v, `"`), 64)
 	if err != nil || math.IsInf(f, 0) || math.IsNaN(f) {
 		return 0, fmt.Errorf("%w: want a number, got %s", ErrUndecodable, clip(v))
@@ -194,11 +198,11 @@ func float(v string) (float64, error) {
 	return f, nil
 }
 
-// enum reads a name or a number. One this release doesn't know gives newer, not an error: the record as a whole is
-// still good.
-func enum(v string, names []string, newer uint8) (uint8, error) {
+// parseEnum parses an enum name or number. For an unknown value it returns newer instead of an
+// error, because the rest of the record is still usable.
+func parseEnum(v string, names []string, newer uint8) (uint8, error) {
 	if v[0] == '"' {
-		s, err := text(v)
+		s, err := parseString(v)
 		for k, name := range names {
 			if s == name {
 				return uint8(k), err //nolint:gosec // a handful of names
@@ -206,15 +210,15 @@ func enum(v string, names []string, newer uint8) (uint8, error) {
 		}
 		return newer, err
 	}
-	_, u, err := number(v, 0, math.MaxInt32)
+	_, u, err := parseInt(v, 0, math.MaxInt32)
 	if u >= uint64(len(names)) {
 		return newer, err
 	}
 	return uint8(u), err //nolint:gosec // bounded above
 }
 
-// keep appends a member this release doesn't know.
-func keep(unknown *string, key, val string) {
+// appendUnknown appends an unknown member to the JSON text in *unknown.
+func appendUnknown(unknown *string, key, val string) {
 	k, _ := json.Marshal(key) //nolint:errchkjson // a string always marshals
 	if *unknown != "" {
 		*unknown += ","
@@ -222,8 +226,8 @@ func keep(unknown *string, key, val string) {
 	*unknown += string(k) + ":" + val
 }
 
-// document checks the stored bytes' form and returns them as one string.
-func document(data []byte) (string, error) {
+// validateJSON checks that data is a JSON object in UTF-8 and returns it as a string.
+func validateJSON(data []byte) (string, error) {
 	switch {
 	case len(data) == 0:
 		return "", fmt.Errorf("%w: empty", ErrUndecodable)
@@ -239,16 +243,16 @@ func document(data []byte) (string, error) {
 	return string(data), nil
 }
 
-// DecodeInstance reads the value stored at ref's instance key. Names left out are taken from ref; names that
-// contradict it are an error, because one of the two must be a mistake.
+// DecodeInstance decodes the value stored at ref's instance key. Missing names are taken from ref.
+// A name that contradicts ref is an error.
 func DecodeInstance(ref Ref, data []byte) (Instance, error) {
 	var i Instance
-	s, err := document(data)
+	s, err := validateJSON(data)
 	if err == nil {
-		err = object(s, i.member)
+		err = eachMember(s, i.decodeMember)
 	}
 	if err == nil {
-		err = errors.Join(same("ns", &i.NS, ref.NS), same("svc", &i.Svc, ref.Svc), same("id", &i.ID, ref.ID))
+		err = errors.Join(fillName("ns", &i.NS, ref.NS), fillName("svc", &i.Svc, ref.Svc), fillName("id", &i.ID, ref.ID))
 	}
 	if err != nil {
 		return Instance{}, fmt.Errorf("instance %s: %w", ref, err)
@@ -259,9 +263,9 @@ func DecodeInstance(ref Ref, data []byte) (Instance, error) {
 // DecodeHealth reads the value stored at ref's health key.
 func DecodeHealth(ref Ref, data []byte) (Health, error) {
 	var h Health
-	s, err := document(data)
+	s, err := validateJSON(data)
 	if err == nil {
-		err = object(s, h.member)
+		err = eachMember(s, h.decodeMember)
 	}
 	if err != nil {
 		return Health{}, fmt.Errorf("health of %s: %w", ref, err)
@@ -272,12 +276,12 @@ func DecodeHealth(ref Ref, data []byte) (Health, error) {
 // DecodeService reads the value stored at a service's key.
 func DecodeService(ns, name string, data []byte) (Service, error) {
 	var v Service
-	s, err := document(data)
+	s, err := validateJSON(data)
 	if err == nil {
-		err = object(s, v.member)
+		err = eachMember(s, v.decodeMember)
 	}
 	if err == nil {
-		err = errors.Join(same("ns", &v.NS, ns), same("name", &v.Name, name))
+		err = errors.Join(fillName("ns", &v.NS, ns), fillName("name", &v.Name, name))
 	}
 	if err != nil {
 		return Service{}, fmt.Errorf("service %s/%s: %w", ns, name, err)
@@ -285,7 +289,7 @@ func DecodeService(ns, name string, data []byte) (Service, error) {
 	return v, nil
 }
 
-func same(field string, have *string, want string) error {
+func fillName(field string, have *string, want string) error {
 	if *have == "" {
 		*have = want
 	}
@@ -295,34 +299,34 @@ func same(field string, have *string, want string) error {
 	return nil
 }
 
-func (i *Instance) member(key, val string) (err error) {
+func (i *Instance) decodeMember(key, val string) (err error) {
 	switch key {
 	case "id":
-		i.ID, err = text(val)
+		i.ID, err = parseString(val)
 	case "ns":
-		i.NS, err = text(val)
+		i.NS, err = parseString(val)
 	case "svc":
-		i.Svc, err = text(val)
+		i.Svc, err = parseString(val)
 	case "node":
-		i.Node, err = text(val)
+		i.Node, err = parseString(val)
 	case "version":
-		i.Version, err = text(val)
+		i.Version, err = parseString(val)
 	case "tags":
-		i.Tags, err = texts(val)
+		i.Tags, err = parseStrings(val)
 	case "meta":
-		i.Meta, err = textMap(val)
+		i.Meta, err = parseStringMap(val)
 	case "endpoints":
 		if i.Endpoints, i.Worker = nil, val == noEndpoints; i.Worker {
 			break
 		}
-		err = list(val, func(v string) error {
+		err = eachElement(val, func(v string) error {
 			var e Endpoint
-			err := object(v, e.member)
+			err := eachMember(v, e.decodeMember)
 			i.Endpoints = append(i.Endpoints, e)
 			return err
 		})
 	case "tagged_addrs", "taggedAddrs":
-		i.TaggedAddrs, err = textMap(val)
+		i.TaggedAddrs, err = parseStringMap(val)
 	case "weight":
 		i.Weight, err = u32(val)
 		i.Zero.Weight = i.Weight == 0
@@ -334,10 +338,10 @@ func (i *Instance) member(key, val string) (err error) {
 		i.Zero.Priority = i.Priority == 0
 	case "locality":
 		i.Locality = Locality{}
-		err = object(val, i.Locality.member)
+		err = eachMember(val, i.Locality.decodeMember)
 	case "state":
 		var u uint8
-		u, err = enum(val, stateNames[:], uint8(len(stateNames)))
+		u, err = parseEnum(val, stateNames[:], uint8(len(stateNames)))
 		if i.State, i.newerState = State(u), ""; int(u) == len(stateNames) {
 			i.newerState = val
 		}
@@ -346,124 +350,124 @@ func (i *Instance) member(key, val string) (err error) {
 	case "epoch":
 		i.Epoch, err = u64(val)
 	case "owner":
-		i.Owner, err = text(val)
+		i.Owner, err = parseString(val)
 	case "original_name", "originalName":
-		i.OriginalName, err = text(val)
+		i.OriginalName, err = parseString(val)
 	case "original_id", "originalId":
-		i.OriginalID, err = text(val)
+		i.OriginalID, err = parseString(val)
 	case "agent_source", "agentSource":
-		i.Source, err = text(val)
+		i.Source, err = parseString(val)
 	case "worker_addr", "workerAddr":
-		i.Addr, err = text(val)
+		i.Addr, err = parseString(val)
 	case "hostname":
-		i.Hostname, err = text(val)
+		i.Hostname, err = parseString(val)
 	default:
-		keep(&i.unknown, key, val)
+		appendUnknown(&i.unknown, key, val)
 	}
 	return err
 }
 
-func (e *Endpoint) member(key, val string) (err error) {
+func (e *Endpoint) decodeMember(key, val string) (err error) {
 	switch key {
 	case "name":
-		e.Name, err = text(val)
+		e.Name, err = parseString(val)
 	case "proto":
-		e.Proto, err = text(val)
+		e.Proto, err = parseString(val)
 	case "addr":
-		e.Addr, err = text(val)
+		e.Addr, err = parseString(val)
 	case "port":
 		e.Port, err = u32(val)
 	case "app":
-		e.App, err = text(val)
+		e.App, err = parseString(val)
 	case "weight":
 		e.Weight, err = u32(val)
 		e.ZeroWeight = e.Weight == 0
 	default:
-		keep(&e.unknown, key, val)
+		appendUnknown(&e.unknown, key, val)
 	}
 	return err
 }
 
-func (l *Locality) member(key, val string) (err error) {
+func (l *Locality) decodeMember(key, val string) (err error) {
 	switch key {
 	case "region":
-		l.Region, err = text(val)
+		l.Region, err = parseString(val)
 	case "zone":
-		l.Zone, err = text(val)
+		l.Zone, err = parseString(val)
 	case "host":
-		l.Host, err = text(val)
+		l.Host, err = parseString(val)
 	case "labels":
-		l.Labels, err = textMap(val)
+		l.Labels, err = parseStringMap(val)
 	default:
-		keep(&l.unknown, key, val)
+		appendUnknown(&l.unknown, key, val)
 	}
 	return err
 }
 
-func (h *Health) member(key, val string) (err error) {
+func (h *Health) decodeMember(key, val string) (err error) {
 	switch key {
 	case "status":
-		h.Status, err = checkStatus(val)
+		h.Status, err = parseCheckStatus(val)
 	case "since_unix_ms", "sinceUnixMs":
 		h.SinceUnixMS, err = i64(val)
 	case "transitions":
 		h.Transitions, err = u32(val)
 	case "checks":
 		h.Checks = map[string]Status{}
-		err = object(val, func(id, v string) error {
-			s, err := checkStatus(v)
+		err = eachMember(val, func(id, v string) error {
+			s, err := parseCheckStatus(v)
 			h.Checks[id] = s
 			return err
 		})
 	case "reason":
-		h.Reason, err = text(val)
+		h.Reason, err = parseString(val)
 	default:
-		keep(&h.unknown, key, val)
+		appendUnknown(&h.unknown, key, val)
 	}
 	return err
 }
 
-func checkStatus(v string) (Status, error) {
-	u, err := enum(v, statusNames[:StatusStarting], uint8(StatusUnknown))
+func parseCheckStatus(v string) (Status, error) {
+	u, err := parseEnum(v, statusNames[:StatusStarting], uint8(StatusUnknown))
 	return Status(u), err
 }
 
-func (s *Service) member(key, val string) (err error) {
+func (s *Service) decodeMember(key, val string) (err error) {
 	switch key {
 	case "ns":
-		s.NS, err = text(val)
+		s.NS, err = parseString(val)
 	case "name":
-		s.Name, err = text(val)
+		s.Name, err = parseString(val)
 	case "dns_ttl", "dnsTtl":
 		s.DNSTTL, err = u32(val)
 	case "max_answers", "maxAnswers":
 		s.MaxAnswers, err = u32(val)
 	case "protect_threshold", "protectThreshold":
-		s.ProtectThreshold, err = float(val)
+		s.ProtectThreshold, err = parseFloat(val)
 	case "lb_policy", "lbPolicy":
-		s.LBPolicy, err = text(val)
+		s.LBPolicy, err = parseString(val)
 	case "affinity":
-		s.Affinity, err = text(val)
+		s.Affinity, err = parseString(val)
 	case "external_name", "externalName":
-		s.ExternalName, err = text(val)
+		s.ExternalName, err = parseString(val)
 	case "aliases":
-		s.Aliases, err = texts(val)
+		s.Aliases, err = parseStrings(val)
 	case "failover_dcs", "failoverDcs":
-		s.Failover, err = texts(val)
+		s.Failover, err = parseStrings(val)
 	case "failover_below", "failoverBelow":
-		s.FailoverBelow, err = float(val)
+		s.FailoverBelow, err = parseFloat(val)
 	case "empty_answer", "emptyAnswer":
-		s.EmptyAnswer, err = text(val)
+		s.EmptyAnswer, err = parseString(val)
 	case "meta":
-		s.Meta, err = textMap(val)
+		s.Meta, err = parseStringMap(val)
 	case "by":
-		s.By, err = text(val)
+		s.By, err = parseString(val)
 	case "reason":
-		s.Reason, err = text(val)
+		s.Reason, err = parseString(val)
 	case "at_unix_ms", "atUnixMs":
 		s.AtUnixMS, err = i64(val)
 	default:
-		keep(&s.unknown, key, val)
+		appendUnknown(&s.unknown, key, val)
 	}
 	return err
 }

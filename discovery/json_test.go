@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// documented is the example of the functional reference.
+// documented is the example record from the reference documentation.
 const documented = `{"id":"h12-web","ns":"default","svc":"web","node":"h12","version":"1.4.2","tags":["v2"],"meta":{"team":"x"},` +
 	`"endpoints":[{"name":"http","proto":"tcp","addr":"10.0.0.7","port":8080,"app":"h2c"}],` +
 	`"weight":100,"warn_weight":10,"priority":10,"locality":{"region":"eu","zone":"a"},"state":"UP","owner":"h12","epoch":42}`
@@ -23,7 +23,7 @@ func decoded(t *testing.T, s string) Instance {
 	return i
 }
 
-func TestTheDocumentedInstanceIsReadAndWrittenLetterByLetter(t *testing.T) {
+func TestDocumentedInstanceRoundTrips(t *testing.T) {
 	i := decoded(t, documented)
 	want := Instance{
 		ID: "h12-web", NS: "default", Svc: "web", Node: "h12", Version: "1.4.2", Tags: []string{"v2"}, Meta: map[string]string{"team": "x"},
@@ -65,7 +65,7 @@ func TestFieldsOfANewerReleaseSurvive(t *testing.T) {
 	}
 }
 
-func TestAllThatProtojsonMayWriteIsRead(t *testing.T) {
+func TestDecodeAcceptsProtojsonVariants(t *testing.T) {
 	i := decoded(t, "{\n \"warnWeight\" : 1e1 , \"epoch\":\"42\", \"startUnixMs\":\"-7\", \"state\":3, \"meta\":null,"+
 		"\"tags\":[], \"endpoints\":[ {\"port\":\"80\",\"addr\":\"a\\u002eb\"} ], \"taggedAddrs\":{\"wan\":\"1.2.3.4\"}}")
 	if i.WarnWeight != 10 || i.Epoch != 42 || i.StartUnixMS != -7 || i.State != StateDraining || i.Meta != nil ||
@@ -111,8 +111,8 @@ func TestEqualInstancesEncodeEqually(t *testing.T) {
 	}
 }
 
-// FuzzInstance checks that decoding never panics, that encoding gives JSON which decodes to the same, and that a field
-// encoding/json sees is the field the decoder sees.
+// FuzzInstance checks that decoding never panics, that records survive a round trip, and that the
+// decoder agrees with encoding/json.
 func FuzzInstance(f *testing.F) {
 	f.Add([]byte(documented))
 	f.Add([]byte(`{"state":"SUSPECT","x":[{"y":"\""}],"meta":{"":""},"endpoints":[{},{"u":null}]}`))
@@ -151,14 +151,14 @@ func FuzzInstance(f *testing.F) {
 	})
 }
 
-// unmarshal leaves numbers as they are: a newer release's may be beyond what a float holds.
+// unmarshal keeps numbers as text, because unknown fields may overflow a float64.
 func unmarshal(data []byte, to any) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	return d.Decode(to)
 }
 
-// FuzzParseKey checks that a key is refused, none of ours, or the one that its parts make.
+// FuzzParseKey checks that each key is rejected, ignored, or equal to the key built from its parts.
 func FuzzParseKey(f *testing.F) {
 	ref := Ref{"default", "web", "h12-web"}
 	for _, k := range []string{ref.InstanceKey(), ref.HealthKey(), ServiceKey("default", "web"), Prefix, Prefix + "inst/a/b/", "/other", Prefix + "svc/A/b"} {
@@ -200,10 +200,12 @@ func BenchmarkEncodeInstance(b *testing.B) {
 	}
 }
 
-// A 0 that somebody wrote is a 0. What was left out, as in records of earlier releases, has its default.
-func TestAZeroIsNotAnOmission(t *testing.T) {
+// An explicit 0 is preserved. An omitted field, as in records of earlier releases, gets its
+// default.
+func TestExplicitZeroDiffersFromOmittedField(t *testing.T) {
 	ref := Ref{"default", "web", "a"}
-	for stored, want := range map[string][4]uint32{ // weight while passing and while warning, the endpoint's, priority
+	// passing weight, warning weight, endpoint weight, priority
+	for stored, want := range map[string][4]uint32{
 		`{"endpoints":[{"addr":"10.0.0.7","port":1}]}`:                                         {100, 10, 100, 10},
 		`{"endpoints":[{"addr":"10.0.0.7","port":1}],"priority":0}`:                            {100, 10, 100, 0},
 		`{"endpoints":[{"addr":"10.0.0.7","port":1}],"weight":0,"warn_weight":3,"priority":7}`: {0, 0, 0, 7},
@@ -214,7 +216,7 @@ func TestAZeroIsNotAnOmission(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for range 2 { // as it was stored, and as it is stored by us
+		for range 2 { // the original record, then the re-encoded one
 			got := [4]uint32{in.WeightAt(nil, StatusPassing), in.WeightAt(nil, StatusWarning), in.WeightAt(&in.Endpoints[0], StatusPassing), in.PriorityOrDefault()}
 			if got != want {
 				t.Errorf("%s: %v, want %v", stored, got, want)

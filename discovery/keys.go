@@ -9,7 +9,7 @@ import (
 
 // The key space. Every prefix ends in a slash, so that namespace "user" never matches "user-admin".
 const (
-	// Prefix is the root of everything the registry stores.
+	// Prefix is the common prefix of all registry keys.
 	Prefix         = "/muster/v1/"
 	servicePrefix  = Prefix + "svc/"
 	instancePrefix = Prefix + "inst/"
@@ -22,14 +22,17 @@ const (
 	heldPrefix     = Prefix + "held/"
 )
 
-// Leased names to the core what is stored under the leases of registrars: when too many of these would expire at once, those
-// that hold nothing else are kept for a while. The keys below the first prefix are the registrations.
+// Leased returns the key prefixes that are attached to registrar leases, with the instance prefix
+// first. If too many leases would expire at once, the core extends those that hold only such keys
+// for a limited time.
 func Leased() []string { return []string{instancePrefix, healthPrefix, suspectPrefix, heldPrefix} }
 
-// SuspectMark begins the keys with which the core marks the leases that it keeps.
+// SuspectMark is the prefix of the keys with which the core marks overdue leases that it has not
+// expired yet.
 const SuspectMark = suspectPrefix
 
-// ParseSuspect tells whether a key marks a lease as suspect, and which.
+// ParseSuspect returns the lease that key marks as suspect, and reports whether key is such a
+// marker.
 func ParseSuspect(key string) (lease int64, ok bool) {
 	id, ok := strings.CutPrefix(key, suspectPrefix)
 	if !ok {
@@ -44,26 +47,25 @@ type Ref struct{ NS, Svc, ID string }
 
 func (r Ref) String() string { return r.NS + "/" + r.Svc + "/" + r.ID }
 
-// InstanceKey is where the instance's record is stored.
+// InstanceKey returns the key of the instance's record.
 func (r Ref) InstanceKey() string { return instancePrefix + r.NS + "/" + r.Svc + "/" + r.ID }
 
-// HealthKey is where the instance's health is stored.
+// HealthKey returns the key of the instance's health record.
 func (r Ref) HealthKey() string { return healthPrefix + r.NS + "/" + r.Svc + "/" + r.ID }
 
-// OverrideKey is where an operator's override of the instance is stored.
+// OverrideKey returns the key of the instance's [Override].
 func (r Ref) OverrideKey() string { return overridePrefix + r.NS + "/" + r.Svc + "/" + r.ID }
 
-// NoteKey is where it is noted who has removed the instance, or what was decided about it, by hand.
+// NoteKey returns the key of the instance's [Note].
 func (r Ref) NoteKey() string { return notePrefix + r.NS + "/" + r.Svc + "/" + r.ID }
 
-// NodeOverrideKey is where an operator's override of a whole node is stored.
+// NodeOverrideKey returns the key of the override for a whole node.
 func NodeOverrideKey(node string) string { return nodePrefix + node }
 
-// ParseService reads a service's name as people write it, in the order of DNS: web, or web.shop in namespace shop. Capital letters
-// are the same as small ones, as in DNS.
+// ParseService parses a case-insensitive service name: "web", or "web.shop" for the namespace shop.
 func ParseService(s string) (ns, svc string, err error) {
-	svc, ns, other := strings.Cut(strings.ToLower(s), ".")
-	if !other {
+	svc, ns, hasNS := strings.Cut(strings.ToLower(s), ".")
+	if !hasNS {
 		ns = DefaultNamespace
 	}
 	var p problems
@@ -76,12 +78,12 @@ func ParseService(s string) (ns, svc string, err error) {
 	return ns, svc, p.err()
 }
 
-// ParseRef reads an instance's name as people write it: web/web-1, or web.shop/web-1 in namespace shop. Capital letters are the same
-// as small ones.
+// ParseRef parses a case-insensitive instance name: "web/web-1", or "web.shop/web-1" for the
+// namespace shop.
 func ParseRef(s string) (Ref, error) {
 	service, id, ok := strings.Cut(strings.ToLower(s), "/")
 	if !ok {
-		return Ref{}, &FieldError{"instance", fmt.Sprintf("%q names none", clip(s)), "write SERVICE/ID, such as web/web-1"}
+		return Ref{}, &FieldError{"instance", fmt.Sprintf("%q has no instance ID", clip(s)), "write SERVICE/ID, such as web/web-1"}
 	}
 	ns, svc, err := ParseService(service)
 	var p problems
@@ -89,10 +91,11 @@ func ParseRef(s string) (Ref, error) {
 	return Ref{NS: ns, Svc: svc, ID: id}, errors.Join(err, p.err())
 }
 
-// ServiceKey is where a service's policy is stored.
+// ServiceKey returns the key of a service's policy.
 func ServiceKey(ns, name string) string { return servicePrefix + ns + "/" + name }
 
-// instancesPrefix bounds the instances of one service, of one namespace (svc empty) or of all (both empty).
+// instancesPrefix returns the prefix under base for one service, one namespace (svc empty) or all
+// instances (both empty).
 func instancesPrefix(base, ns, svc string) string {
 	switch {
 	case ns == "":
@@ -104,12 +107,12 @@ func instancesPrefix(base, ns, svc string) string {
 	}
 }
 
-// Kind tells what a key under Prefix holds.
+// Kind is the type of record that a key under Prefix holds.
 type Kind uint8
 
-// The kinds.
+// The kinds of keys.
 const (
-	// KindOther is a key of the registry that this release doesn't read (notes of what is gone, or newer).
+	// KindOther is any other key, such as a note or a key of a newer release.
 	KindOther Kind = iota
 	KindService
 	KindInstance
@@ -118,8 +121,9 @@ const (
 	KindNodeOverride
 )
 
-// ParseKey tells what a key holds and whose it is. For KindService the Ref's ID is empty, for KindNodeOverride it is the node
-// and all there is. A key under one of the known prefixes whose shape or labels are wrong is an error.
+// ParseKey returns the kind of a key and the instance that it refers to. For KindService, the Ref's
+// ID is empty. For KindNodeOverride, only ID is set and holds the node name. ParseKey returns an
+// error for a malformed key under a known prefix.
 func ParseKey(key string) (Kind, Ref, error) {
 	var kind Kind
 	var rest string

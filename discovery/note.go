@@ -9,24 +9,25 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The words of Note.Did.
+// The values of Note.Did.
 const (
 	DidDeregister = "deregister"
 	DidResume     = "resume"
 )
 
-// Note tells who has removed something by hand, an instance or what was decided about one, and why: what is gone can't say so
-// itself. There is one for each instance and each node, the last, for KeepNote. What goes without a note was removed by its owner.
+// A Note records the author and reason of the manual removal of an instance or an override. The
+// latest note of each instance and node is kept for KeepNote. An instance that disappears without a
+// note was removed by its owner.
 type Note struct {
-	// Did is what was done: DidDeregister or DidResume.
+	// Did is the action, DidDeregister or DidResume.
 	Did string `json:"did"`
-	// By says who did it, Reason why, AtUnixMS when, in milliseconds since 1970.
+	// By, Reason and AtUnixMS are the author, the reason and the time in Unix milliseconds.
 	By       string `json:"by,omitempty"`
 	Reason   string `json:"reason,omitempty"`
 	AtUnixMS int64  `json:"at_unix_ms"`
 }
 
-// KeepNote is for how long a note is kept.
+// KeepNote is how long a note is kept.
 const KeepNote = 30 * 24 * time.Hour
 
 func (n *Note) validate() error {
@@ -43,21 +44,21 @@ func (n *Note) encode() []byte {
 	e.text("by", n.By)
 	e.text("reason", n.Reason)
 	e.int("at_unix_ms", n.AtUnixMS)
-	e.shut("")
+	e.close("")
 	return e.b
 }
 
 func decodeNote(key string, data []byte) (n Note, err error) {
-	s, err := document(data)
+	s, err := validateJSON(data)
 	if err == nil {
-		err = object(s, func(key, val string) (err error) {
+		err = eachMember(s, func(key, val string) (err error) {
 			switch key {
 			case "did":
-				n.Did, err = text(val)
+				n.Did, err = parseString(val)
 			case "by":
-				n.By, err = text(val)
+				n.By, err = parseString(val)
 			case "reason":
-				n.Reason, err = text(val)
+				n.Reason, err = parseString(val)
 			case "at_unix_ms", "atUnixMs":
 				n.AtUnixMS, err = i64(val)
 			}
@@ -70,9 +71,9 @@ func decodeNote(key string, data []byte) (n Note, err error) {
 	return n, err
 }
 
-// remove deletes keys, the first of which has to be there, and notes by whom and why. It returns the revision, 0 if the first key
-// wasn't there, and what that held.
-func remove(ctx context.Context, op Operator, noteKey string, n Note, keys ...string) (int64, sdk.KV, error) {
+// deleteWithNote deletes keys and stores n, provided that the first key exists. It returns the
+// revision and the first key's old value, or revision 0 if that key did not exist.
+func deleteWithNote(ctx context.Context, op Operator, noteKey string, n Note, keys ...string) (int64, sdk.KV, error) {
 	if err := n.validate(); err != nil {
 		return 0, sdk.KV{}, err
 	}
@@ -82,12 +83,12 @@ func remove(ctx context.Context, op Operator, noteKey string, n Note, keys ...st
 		t.Then = append(t.Then, sdk.OpDelete(key))
 	}
 	res, err := putLeased(ctx, op, noteKey, func(time.Time) []byte { return n.encode() }, KeepNote, t)
-	if errors.Is(err, sdk.ErrNoSpace) { // deletes always pass: go without the note
+	if errors.Is(err, sdk.ErrNoSpace) { // a full store accepts deletes, so omit the note
 		if res, err = op.Txn(ctx, t); err == nil && !res.Succeeded {
-			err = errUnmet
+			err = errConditionFailed
 		}
 	}
-	if errors.Is(err, errUnmet) {
+	if errors.Is(err, errConditionFailed) {
 		return 0, sdk.KV{}, nil
 	}
 	if err != nil {
@@ -97,22 +98,23 @@ func remove(ctx context.Context, op Operator, noteKey string, n Note, keys ...st
 	return res.Header.Revision, old, nil
 }
 
-// Remove deregisters an instance by hand, whoever has registered it, and returns the revision at which it went. Who lives registers
-// it again.
+// Remove deregisters an instance regardless of its owner, stores a [Note], and returns the revision
+// of the removal. A registrar that is still running registers the instance again.
 func Remove(ctx context.Context, op Operator, ref Ref, by, reason string) (int64, error) {
-	rev, _, err := remove(ctx, op, ref.NoteKey(), Note{Did: DidDeregister, By: by, Reason: reason}, ref.InstanceKey(), ref.HealthKey())
+	rev, _, err := deleteWithNote(ctx, op, ref.NoteKey(), Note{Did: DidDeregister, By: by, Reason: reason}, ref.InstanceKey(), ref.HealthKey())
 	if err == nil && rev == 0 {
 		err = fmt.Errorf("%w: %s", ErrNotRegistered, ref)
 	}
 	return rev, err
 }
 
-// Notes reads the notes about a service's instances, by their ids. One that can't be decoded has a Reason alone, which says so.
+// Notes returns the notes for a service's instances, keyed by instance ID. A note that cannot be
+// decoded has the decoding error as its Reason and no other fields.
 func (r *Registry) Notes(ctx context.Context, ns, svc string) (map[string]Note, error) {
 	notes := map[string]Note{}
 	var rev int64
 	prefix := instancesPrefix(notePrefix, ns, svc)
-	err := r.pages(ctx, prefix, &rev, func(kv sdk.KV) {
+	err := r.readPages(ctx, prefix, &rev, func(kv sdk.KV) {
 		n, err := decodeNote(kv.Key, kv.Value)
 		if err != nil {
 			n = Note{Reason: err.Error()}

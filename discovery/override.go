@@ -10,35 +10,38 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The words of Override.Admin.
+// The values of Override.Admin.
 const (
 	AdminDrain       = "drain"
 	AdminMaintenance = "maintenance"
 )
 
-// Override is what an operator has decided about an instance. It is stored apart from the instance, so no restart of a
-// registrar or of the service undoes it, and always has an end: it hangs on a lease of its own that nobody renews.
+// An Override is an operator's change to the state or weight of an instance. It has its own key, so
+// it survives restarts of the registrar and the service. It always expires, because its lease is
+// never renewed.
 type Override struct {
-	// Admin takes the instance out of traffic: AdminDrain or AdminMaintenance. Empty: it stays in.
+	// Admin is AdminDrain or AdminMaintenance to take the instance out of traffic, or empty to
+	// leave it in.
 	Admin string
-	// Weight replaces the instance's and its endpoints' weights; 0 leaves them.
+	// Weight, if not 0, replaces the weights of the instance and its endpoints.
 	Weight uint32
-	// UntilUnix is when it ends, in seconds since 1970: for people to read, the lease decides.
+	// UntilUnix is the expiry time in Unix seconds. It is informational; the lease determines the
+	// actual expiry.
 	UntilUnix int64
-	// By says who decided, Reason why.
+	// By and Reason record the author and the reason.
 	By, Reason string
 
 	unknown string
 }
 
-// Validate checks an override.
+// Validate reports all invalid fields of the override.
 func (o *Override) Validate() error {
 	var p problems
 	switch o.Admin {
 	case AdminDrain, AdminMaintenance:
 	case "":
 		if o.Weight == 0 {
-			p.add("override", "changes nothing", "give drain, maintenance or a weight above 0")
+			p.add("override", "changes nothing", "specify drain, maintenance or a weight above 0")
 		}
 	default:
 		p.add("admin", fmt.Sprintf("%q is unknown", clip(o.Admin)), "use drain or maintenance")
@@ -49,7 +52,7 @@ func (o *Override) Validate() error {
 	return p.err()
 }
 
-// status is what the override makes of an instance, whatever that says of itself; false if it leaves that alone.
+// status returns the status that o forces on an instance, and false if it forces none.
 func (o *Override) status() (Status, bool) {
 	switch {
 	case o == nil || o.Admin == "":
@@ -59,10 +62,10 @@ func (o *Override) status() (Status, bool) {
 	case o.Admin == AdminDrain:
 		return StatusDraining, true
 	}
-	return StatusUnknown, true // a newer release's word
+	return StatusUnknown, true // a value from a newer release
 }
 
-// rank orders decisions by how strong they are.
+// rank orders overrides by precedence.
 func (o *Override) rank() int {
 	switch {
 	case o == nil || o.Admin == "":
@@ -73,8 +76,9 @@ func (o *Override) rank() int {
 	return 2
 }
 
-// OnNode is what counts for an instance of which o was decided, nil for nothing, on a node of which that was: the stronger of
-// the two.
+// OnNode returns the effective override of an instance, given its own override o and the override
+// decided of its node. Either may be nil. The stronger one applies (maintenance over drain), and
+// the weight of o is kept.
 func (o *Override) OnNode(node string, decided *Override) *Override {
 	if decided.rank() <= o.rank() {
 		return o
@@ -96,20 +100,20 @@ func (o *Override) Encode() []byte {
 	e.int("until_unix", o.UntilUnix)
 	e.text("by", o.By)
 	e.text("reason", o.Reason)
-	e.shut(o.unknown)
+	e.close(o.unknown)
 	return e.b
 }
 
-// adminUnreadable takes an instance out of traffic, as each word does that this release doesn't know.
+// adminUnreadable takes an instance out of traffic, like any unknown value of Admin.
 const adminUnreadable = "unreadable"
 
-// DecodeOverride reads the value stored at ref's override key. Beside an error it returns an override that takes the
-// instance out of traffic: an operator has decided something, and it isn't known what.
+// DecodeOverride decodes the value stored at ref's override key. With an error it returns an
+// override that takes the instance out of traffic, because the operator's intent is unknown.
 func DecodeOverride(ref Ref, data []byte) (Override, error) {
 	var o Override
-	s, err := document(data)
+	s, err := validateJSON(data)
 	if err == nil {
-		err = object(s, o.member)
+		err = eachMember(s, o.decodeMember)
 	}
 	if err != nil {
 		return Override{Admin: adminUnreadable}, fmt.Errorf("override of %s: %w", ref, err)
@@ -117,50 +121,51 @@ func DecodeOverride(ref Ref, data []byte) (Override, error) {
 	return o, nil
 }
 
-func (o *Override) member(key, val string) (err error) {
+func (o *Override) decodeMember(key, val string) (err error) {
 	switch key {
 	case "admin":
-		o.Admin, err = text(val)
+		o.Admin, err = parseString(val)
 	case "weight":
 		o.Weight, err = u32(val)
 	case "until_unix", "untilUnix":
 		o.UntilUnix, err = i64(val)
 	case "by":
-		o.By, err = text(val)
+		o.By, err = parseString(val)
 	case "reason":
-		o.Reason, err = text(val)
+		o.Reason, err = parseString(val)
 	default:
-		keep(&o.unknown, key, val)
+		appendUnknown(&o.unknown, key, val)
 	}
 	return err
 }
 
-// Operator is what overriding needs of the store; *sdk.Client has it.
+// Operator is the store interface needed to set overrides. *sdk.Client implements it.
 type Operator interface {
 	Store
 	Grant(ctx context.Context, ttl time.Duration, opts ...sdk.Option) (sdk.Lease, error)
 	Revoke(ctx context.Context, id int64) error
 }
 
-// The bounds of how long an override lasts.
+// The default and maximum duration of an override.
 const (
 	DefaultOverride = 24 * time.Hour
 	MaxOverride     = 366 * 24 * time.Hour
 )
 
-// ErrNotRegistered: there is no such instance.
+// ErrNotRegistered is returned for an instance that does not exist.
 var ErrNotRegistered = errors.New("instance is not registered")
 
-// Decision is an override as it was stored.
+// A Decision is a stored override and the revision at which it was written.
 type Decision struct {
 	Override
 	Rev int64
 }
 
-// SetOverride overrides an instance for d, in place of an earlier override. For a full store, see ErrRemoved.
+// SetOverride sets an override on an instance for the duration d, replacing any earlier one. For a
+// full store, see ErrRemoved.
 func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.Duration) (Decision, error) {
-	s, err := override(ctx, op, ref.OverrideKey(), o, d, sdk.CmpVersion(ref.InstanceKey(), ">", 0))
-	if errors.Is(err, errUnmet) {
+	s, err := putOverride(ctx, op, ref.OverrideKey(), o, d, sdk.CmpVersion(ref.InstanceKey(), ">", 0))
+	if errors.Is(err, errConditionFailed) {
 		err = fmt.Errorf("%w: %s", ErrNotRegistered, ref)
 	}
 	if errors.Is(err, sdk.ErrNoSpace) && o.Admin != "" {
@@ -170,17 +175,18 @@ func SetOverride(ctx context.Context, op Operator, ref Ref, o Override, d time.D
 	return s, err
 }
 
-// SetNodeOverride overrides all that runs on a node, now and later, for d. It has no weight. For a full store, see ErrRemoved.
+// SetNodeOverride sets an override on all current and future instances of a node for the duration
+// d. It cannot set a weight. For a full store, see ErrRemoved.
 func SetNodeOverride(ctx context.Context, op Operator, node string, o Override, d time.Duration) (Decision, error) {
 	var p problems
 	p.name("node", node)
 	if o.Weight != 0 || o.Admin == "" {
-		p.add("override", "gives a node no state", "use drain or maintenance; instances have weights")
+		p.add("override", "is not valid for a node", "use drain or maintenance; weights apply only to instances")
 	}
 	if err := p.err(); err != nil {
 		return Decision{Override: o}, err
 	}
-	s, err := override(ctx, op, NodeOverrideKey(node), o, d)
+	s, err := putOverride(ctx, op, NodeOverrideKey(node), o, d)
 	if errors.Is(err, sdk.ErrNoSpace) {
 		s.UntilUnix = 0
 		s.Rev, err = removeDrainedNode(ctx, op, node, err)
@@ -188,10 +194,9 @@ func SetNodeOverride(ctx context.Context, op Operator, node string, o Override, 
 	return s, err
 }
 
-// errUnmet: an override's condition doesn't hold.
-var errUnmet = errors.New("condition doesn't hold")
+var errConditionFailed = errors.New("transaction condition failed")
 
-func override(ctx context.Context, op Operator, key string, o Override, d time.Duration, conditions ...sdk.Cmp) (Decision, error) {
+func putOverride(ctx context.Context, op Operator, key string, o Override, d time.Duration, conditions ...sdk.Cmp) (Decision, error) {
 	s := Decision{Override: o}
 	if err := o.Validate(); err != nil {
 		return s, err
@@ -207,8 +212,8 @@ func override(ctx context.Context, op Operator, key string, o Override, d time.D
 	return s, err
 }
 
-// putLeased stores a value under a lease of its own, which nobody renews, in place of an earlier one, together with what else the
-// transaction does. The error is errUnmet if its conditions don't hold.
+// putLeased adds to t a put of key under a new lease of duration d, runs t, and revokes the key's
+// previous lease. It returns errConditionFailed if the comparisons of t fail.
 func putLeased(ctx context.Context, op Operator, key string, value func(end time.Time) []byte, d time.Duration, t sdk.Txn) (sdk.TxnResult, error) {
 	lease, err := grantForOperator(ctx, op, d)
 	if err != nil {
@@ -218,37 +223,37 @@ func putLeased(ctx context.Context, op Operator, key string, value func(end time
 	res, err := op.Txn(ctx, t)
 	switch {
 	case errors.Is(err, sdk.ErrUnknownOutcome):
-		return res, err // it may stand: then the lease ends it
+		return res, err // if the put was applied, it expires with the lease
 	case err != nil:
 		return res, errors.Join(err, op.Revoke(context.WithoutCancel(ctx), lease.ID))
 	case !res.Succeeded:
-		return res, errors.Join(errUnmet, op.Revoke(ctx, lease.ID))
+		return res, errors.Join(errConditionFailed, op.Revoke(ctx, lease.ID))
 	}
 	old, _ := res.Results[len(t.Then)-2].Get.First()
-	return res, release(ctx, op, old.Lease)
+	return res, revokeLease(ctx, op, old.Lease)
 }
 
-// EndOverride ends an override before its time, notes who did so and why, and returns the revision at which it ended, 0 if there
-// was none.
+// EndOverride removes an instance's override early and stores a [Note]. It returns the revision of
+// the removal, or 0 if there was no override.
 func EndOverride(ctx context.Context, op Operator, ref Ref, by, reason string) (int64, error) {
 	return endOverride(ctx, op, ref.OverrideKey(), ref.NoteKey(), by, reason)
 }
 
-// EndNodeOverride does so for a node.
+// EndNodeOverride is like EndOverride for the override of a node.
 func EndNodeOverride(ctx context.Context, op Operator, node, by, reason string) (int64, error) {
 	return endOverride(ctx, op, NodeOverrideKey(node), nodeNotePrefix+node, by, reason)
 }
 
 func endOverride(ctx context.Context, op Operator, key, noteKey, by, reason string) (int64, error) {
-	rev, old, err := remove(ctx, op, noteKey, Note{Did: DidResume, By: by, Reason: reason}, key)
+	rev, old, err := deleteWithNote(ctx, op, noteKey, Note{Did: DidResume, By: by, Reason: reason}, key)
 	if err != nil || rev == 0 {
 		return 0, err
 	}
-	return rev, release(ctx, op, old.Lease)
+	return rev, revokeLease(ctx, op, old.Lease)
 }
 
-// release ends the lease of an override that is gone, which had no other key.
-func release(ctx context.Context, op Operator, lease int64) error {
+// revokeLease revokes a lease. It ignores lease 0 and leases that no longer exist.
+func revokeLease(ctx context.Context, op Operator, lease int64) error {
 	if lease == 0 {
 		return nil
 	}

@@ -22,7 +22,7 @@ func (r *Registry) GetService(ctx context.Context, ns, name string) (Service, bo
 	return s, true, err
 }
 
-// PutService stores a service's policy, keeping the fields of a stored one that this release doesn't know.
+// PutService stores a service's policy. It preserves unknown fields of the stored policy.
 func (r *Registry) PutService(ctx context.Context, s Service) error {
 	_, err := r.ChangeService(ctx, s.NS, s.Name, func(old *Service) {
 		n := s
@@ -32,8 +32,9 @@ func (r *Registry) PutService(ctx context.Context, s Service) error {
 	return err
 }
 
-// ChangeService changes a service's policy, beginning with the zero one if there is none or it can't be read, and returns
-// what was stored. change may be called again, if somebody else changes the policy at the same time.
+// ChangeService applies change to a service's policy and returns the stored result. It starts from
+// the zero policy if none is stored or the stored one is undecodable. change is called again after
+// a concurrent update.
 func (r *Registry) ChangeService(ctx context.Context, ns, name string, change func(*Service)) (Service, error) {
 	key := ServiceKey(ns, name)
 	for range maxAttempts {

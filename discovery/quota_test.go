@@ -15,7 +15,7 @@ import (
 
 // freeze gives a prefix a quota that allows no growth.
 func (s *fullStore) freeze(prefix string) {
-	_, err := s.member.Propose(s.t.Context(), machine.SetQuota, machine.PrefixQuota{Prefix: prefix}.Encode(), auth.Root, 0)
+	_, err := s.decodeMember.Propose(s.t.Context(), machine.SetQuota, machine.PrefixQuota{Prefix: prefix}.Encode(), auth.Root, 0)
 	s.must(err)
 }
 
@@ -40,7 +40,7 @@ func TestFailuresAndDrainsPassAFullPrefixQuota(t *testing.T) {
 	})
 }
 
-func TestARegistrationOverItsQuotaHoldsBackNoOther(t *testing.T) {
+func TestRegistrationOverQuotaDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFullStore(t)
 		s.freeze(discovery.Prefix + "inst/default/web/c")

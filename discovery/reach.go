@@ -13,24 +13,27 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Reach finds out under which address others reach this machine: the one from which it reaches the cluster. That is loopback where a
-// member runs here as well, and of use to nobody else. Then the members are asked where they are: only if all of them are on
-// loopback, so are their clients. It is for one goroutine.
+// Reach finds the address at which other hosts can reach this machine, which is the local address
+// used to reach the cluster. If that is loopback because a member runs on this machine, Reach uses
+// the members' advertised URLs instead. It returns loopback only if all of those are on loopback. A
+// Reach is not safe for concurrent use.
 type Reach struct {
-	// Endpoints are the members' as they were given.
+	// Endpoints are the configured endpoints of the cluster.
 	Endpoints []string
-	// Members lists the URLs under which the members say that they are reached, by clients and by each other: see Whereabouts.
+	// Members returns the members' advertised client and peer URLs. See Whereabouts.
 	Members func() ([]string, error)
-	// Outbound is the local address from which a host is reached; the routing table's if nil.
+	// Outbound returns the local address used to reach host. If nil, the routing table is used.
 	Outbound func(host string) (netip.Addr, error)
 
-	known []string // what Members said when they could last be asked
+	memberURLs []string // the last successful result of Members
 }
 
-// ErrUntold: members tell where clients reach them once they lead or are led, a moment after they answer.
-var ErrUntold = errors.New("no member has told yet where clients reach it")
+// ErrUntold means that no member has published its client URLs yet. Members do so shortly after
+// they start serving, once the cluster has a leader.
+var ErrUntold = errors.New("no member has published its client URLs yet")
 
-// Whereabouts are the URLs under which members say that they are reached, by clients and by each other.
+// Whereabouts returns the members' advertised client and peer URLs. It returns ErrUntold if no
+// member has a client URL.
 func Whereabouts(members []sdk.Member) (urls []string, err error) {
 	err = ErrUntold
 	for _, m := range members {
@@ -42,33 +45,34 @@ func Whereabouts(members []sdk.Member) (urls []string, err error) {
 	return urls, err
 }
 
-// Addr is the address under which others reach this machine.
+// Addr returns the address at which other hosts can reach this machine.
 func (r *Reach) Addr() (netip.Addr, error) {
-	ip, err := r.towards(r.Endpoints)
+	ip, err := r.localAddr(r.Endpoints)
 	if err != nil || !ip.IsLoopback() {
 		return ip, err
 	}
 	if urls, err := r.Members(); err == nil {
-		r.known = urls
-	} else if r.known == nil {
-		return netip.Addr{}, fmt.Errorf("the store is on this machine and can't be asked who else reaches it (%w)", err)
+		r.memberURLs = urls
+	} else if r.memberURLs == nil {
+		return netip.Addr{}, fmt.Errorf("the store is on this machine and its member list is unavailable (%w)", err)
 	}
-	far := slices.DeleteFunc(slices.Clone(r.known), onLoopback)
-	if len(far) == 0 {
+	remote := slices.DeleteFunc(slices.Clone(r.memberURLs), onLoopback)
+	if len(remote) == 0 {
 		return ip, nil
 	}
-	ip, err = r.towards(far)
+	ip, err = r.localAddr(remote)
 	if err == nil && ip.IsLoopback() {
-		err = fmt.Errorf("%s leads to this machine's loopback", strings.Join(far, ", "))
+		err = fmt.Errorf("%s resolves to this machine's loopback", strings.Join(remote, ", "))
 	}
 	return ip, err
 }
 
-// towards is the address from which one of the URLs is reached, one that isn't loopback if there is any.
-func (r *Reach) towards(urls []string) (netip.Addr, error) {
+// localAddr returns the local address used to reach one of the URLs, preferring non-loopback
+// addresses.
+func (r *Reach) localAddr(urls []string) (netip.Addr, error) {
 	outbound := r.Outbound
 	if outbound == nil {
-		outbound = routed
+		outbound = routeSource
 	}
 	var loopback netip.Addr
 	var errs []error
@@ -89,14 +93,14 @@ func (r *Reach) towards(urls []string) (netip.Addr, error) {
 	return loopback, fmt.Errorf("no member of the cluster can be routed to: %w", errors.Join(errs...))
 }
 
-// onLoopback reports whether a member's URL says nothing to other machines.
+// onLoopback reports whether a member's URL is unusable from other machines.
 func onLoopback(u string) bool {
 	host := hostOf(u)
 	ip, err := netip.ParseAddr(host)
 	return host == "localhost" || err == nil && (ip.IsLoopback() || ip.IsUnspecified())
 }
 
-// hostOf is the host of a store endpoint; a unix socket's is this host.
+// hostOf returns the host of a store endpoint, or 127.0.0.1 for a Unix socket.
 func hostOf(endpoint string) string {
 	if u, err := url.Parse(endpoint); err == nil && u.Scheme != "" && u.Host != "" {
 		if strings.HasPrefix(u.Scheme, "unix") {
@@ -114,9 +118,10 @@ func hostOf(endpoint string) string {
 	return host
 }
 
-// routed asks the routing table; connecting a UDP socket sends nothing.
-func routed(host string) (netip.Addr, error) {
-	d := net.Dialer{Timeout: 2 * time.Second} // for the name's look-up
+// routeSource returns the source address of the route to host. Connecting a UDP socket sends no
+// packet.
+func routeSource(host string) (netip.Addr, error) {
+	d := net.Dialer{Timeout: 2 * time.Second} // bounds name resolution
 	conn, err := d.Dial("udp", net.JoinHostPort(host, "9"))
 	if err != nil {
 		return netip.Addr{}, err

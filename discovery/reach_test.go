@@ -13,17 +13,17 @@ import (
 
 var errDown = errors.New("store is down")
 
-func TestOnAHostWithAMemberItIsTheAddressThatOthersReach(t *testing.T) {
+func TestReachPrefersNonLoopbackAddress(t *testing.T) {
 	for name, c := range map[string]struct {
 		members []string
 		err     error
-		want    string // an address, or what the error says
+		want    string // an address or part of the error
 	}{
-		"the member tells where it is":         {[]string{"http://10.0.0.5:2379", "http://10.0.0.5:2380"}, nil, "10.0.0.5"},
-		"it tells only its peers":              {[]string{"http://127.0.0.1:2379", "http://10.0.0.5:2380"}, nil, "10.0.0.5"},
+		"a routable client URL":                {[]string{"http://10.0.0.5:2379", "http://10.0.0.5:2380"}, nil, "10.0.0.5"},
+		"only a routable peer URL":             {[]string{"http://127.0.0.1:2379", "http://10.0.0.5:2380"}, nil, "10.0.0.5"},
 		"all of the cluster is on loopback":    {[]string{"http://127.0.0.1:2379", "http://localhost:2380", "http://[::1]:1", "http://0.0.0.0:1"}, nil, "127.0.0.1"},
-		"a name that is on loopback only here": {[]string{"http://here:2379"}, nil, "http://here:2379 leads to this machine's loopback"},
-		"a name that nobody knows":             {[]string{"http://nobody:2379"}, nil, "no route to nobody"},
+		"a name that is on loopback only here": {[]string{"http://here:2379"}, nil, "http://here:2379 resolves to this machine's loopback"},
+		"an unknown host name":                 {[]string{"http://nobody:2379"}, nil, "no route to nobody"},
 		"the store is away":                    {nil, errDown, "store is down"},
 	} {
 		r := Reach{Endpoints: []string{"127.0.0.1:2379"}, Members: func() ([]string, error) { return c.members, c.err }}
@@ -48,8 +48,9 @@ func TestOnAHostWithAMemberItIsTheAddressThatOthersReach(t *testing.T) {
 	}
 }
 
-// A registrar that started beside the very first member took loopback, for its peer URL was all that was known.
-func TestAMemberThatHasYetToSayWhereItIsIsAskedAgain(t *testing.T) {
+// A new member lists only its peer URL at first. Reach must not conclude from it that the cluster
+// is on loopback.
+func TestReachRetriesUntilClientURLsArePublished(t *testing.T) {
 	founder := sdk.Member{PeerURLs: []string{"http://localhost:2380"}}
 	if urls, err := Whereabouts([]sdk.Member{founder}); !errors.Is(err, ErrUntold) {
 		t.Errorf("got %v, %v", urls, err)

@@ -7,23 +7,25 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Record is a registration as it is stored.
+// A Record is a stored registration.
 type Record struct {
 	Ref      Ref
 	Instance Instance
 	// Health is nil if there is no health key.
 	Health *Health
-	// Override is an operator's, that of its node if that is stronger, nil if there is none. Only List reads it.
+	// Override is the effective override of the instance or its node, or nil. Only List sets it.
 	Override *Override
-	// Suspect tells that its lease has run out and is kept. Only List reads it.
+	// Suspect reports that the lease is overdue but the core has not expired it yet. Only List sets
+	// it.
 	Suspect bool
-	// Rev and Lease are the instance key's, HealthLease the health key's.
+	// Rev and Lease are the mod revision and lease of the instance key. HealthLease is the lease of
+	// the health key.
 	Rev, Lease, HealthLease int64
-	// Err tells why Instance or Health couldn't be decoded; nil if both could.
+	// Err is the error from decoding the stored values, if any.
 	Err error
 }
 
-func record(ref Ref, in, health *sdk.GetResult) Record {
+func newRecord(ref Ref, in, health *sdk.GetResult) Record {
 	rec := Record{Ref: ref}
 	if in != nil {
 		if kv, ok := in.First(); ok {
@@ -55,8 +57,8 @@ func (rec *Record) setOverride(kv sdk.KV) {
 	rec.Override = &o
 }
 
-// Fetch reads the records of the given instances in as few transactions as fit. Instances without a record and without
-// health are left out.
+// Fetch reads the records of the given instances in as few transactions as possible. It omits
+// instances that have neither an instance key nor a health key.
 func (r *Registry) Fetch(ctx context.Context, refs ...Ref) (map[Ref]Record, error) {
 	out := make(map[Ref]Record, len(refs))
 	for len(refs) > 0 {
@@ -70,7 +72,7 @@ func (r *Registry) Fetch(ctx context.Context, refs ...Ref) (map[Ref]Record, erro
 			return nil, err
 		}
 		for k, ref := range refs[:n] {
-			if rec := record(ref, res.Results[2*k].Get, res.Results[2*k+1].Get); rec.Rev != 0 || rec.Health != nil {
+			if rec := newRecord(ref, res.Results[2*k].Get, res.Results[2*k+1].Get); rec.Rev != 0 || rec.Health != nil {
 				out[ref] = rec
 			}
 		}
@@ -79,23 +81,25 @@ func (r *Registry) Fetch(ctx context.Context, refs ...Ref) (map[Ref]Record, erro
 	return out, nil
 }
 
-// Get reads one instance and reports whether there is one.
+// Get reads one instance and reports whether it exists.
 func (r *Registry) Get(ctx context.Context, ref Ref) (Record, bool, error) {
 	recs, err := r.Fetch(ctx, ref)
 	rec := recs[ref]
 	return rec, rec.Rev != 0, err
 }
 
-// listPage is how many keys List asks for at once.
+// listPage is the number of keys that List reads per request.
 const listPage = 1000
 
-// List reads the instances of one service, of a namespace (svc empty) or of all (both empty), sorted by namespace,
-// service and id, all as of the returned revision. Values that can't be decoded are in, with Err set.
+// List returns the instances of one service, one namespace (svc empty) or all namespaces (both
+// empty) as of the returned revision, sorted by namespace, service and ID. Undecodable records are
+// included with Err set.
 func (r *Registry) List(ctx context.Context, ns, svc string) ([]Record, int64, error) {
 	return r.ListAt(ctx, ns, svc, 0)
 }
 
-// ListAt is List as of an earlier revision, the present one if rev is 0. The error is sdk.ErrCompacted if its history is gone.
+// ListAt is like List but reads at revision rev, or at the current revision if rev is 0. It returns
+// sdk.ErrCompacted if rev has been compacted.
 func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Record, int64, error) {
 	var out []Record
 	at := map[Ref]int{}
@@ -127,7 +131,7 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	if err != nil {
 		return nil, 0, err
 	}
-	err = r.pages(ctx, nodePrefix, &rev, func(kv sdk.KV) {
+	err = r.readPages(ctx, nodePrefix, &rev, func(kv sdk.KV) {
 		if _, ref, err := ParseKey(kv.Key); err == nil {
 			for k := range out {
 				if out[k].Instance.Node == ref.ID {
@@ -142,7 +146,7 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 		return nil, 0, err
 	}
 	suspects := map[int64]bool{}
-	err = r.pages(ctx, suspectPrefix, &rev, func(kv sdk.KV) {
+	err = r.readPages(ctx, suspectPrefix, &rev, func(kv sdk.KV) {
 		if lease, ok := ParseSuspect(kv.Key); ok {
 			suspects[lease] = true
 		}
@@ -153,9 +157,10 @@ func (r *Registry) ListAt(ctx context.Context, ns, svc string, rev int64) ([]Rec
 	return out, rev, err
 }
 
-// scan reads what is stored of instances below a prefix, at one revision, the present one if rev is 0.
+// scan calls fn for each well-formed key under prefix at revision rev (0 for the current one), and
+// returns the revision read.
 func (r *Registry) scan(ctx context.Context, prefix string, rev int64, fn func(Ref, sdk.KV)) (int64, error) {
-	err := r.pages(ctx, prefix, &rev, func(kv sdk.KV) {
+	err := r.readPages(ctx, prefix, &rev, func(kv sdk.KV) {
 		if _, ref, err := ParseKey(kv.Key); err == nil {
 			fn(ref, kv)
 		}
@@ -163,8 +168,9 @@ func (r *Registry) scan(ctx context.Context, prefix string, rev int64, fn func(R
 	return rev, err
 }
 
-// pages reads a prefix page by page at one revision. If that is 0 it becomes the present one.
-func (r *Registry) pages(ctx context.Context, prefix string, rev *int64, fn func(sdk.KV)) error {
+// readPages reads a prefix page by page at revision *rev. If *rev is 0, it is set to the current
+// revision.
+func (r *Registry) readPages(ctx context.Context, prefix string, rev *int64, fn func(sdk.KV)) error {
 	start, end := prefix, prefix[:len(prefix)-1]+"0" // '0' follows '/'
 	for {
 		res, err := r.cfg.Store.Get(ctx, start, sdk.WithRange(end), sdk.WithLimit(listPage), sdk.WithRev(*rev))

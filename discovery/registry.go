@@ -17,32 +17,33 @@ const (
 	DefaultMaxBytes = 1 << 20 // below etcd's default --max-request-bytes of 1.5 MiB
 )
 
-// Errors of the Registry.
+// Errors returned by Registry methods.
 var (
-	// ErrConflict: the instance's key holds a record of another registrar. See ConflictError.
+	// ErrConflict means that another registrar owns the instance. See ConflictError.
 	ErrConflict = errors.New("instance is registered by another owner")
-	// ErrNotHeld: a key to be changed isn't there under the given lease; read and register anew.
+	// ErrNotHeld means that the instance is not attached to the given lease. The caller should
+	// register it again.
 	ErrNotHeld = errors.New("instance is not held by this lease")
-	// ErrContention: the keys changed again and again between reading and writing; try again.
+	// ErrContention means that concurrent updates made every attempt fail. The caller may retry.
 	ErrContention = errors.New("registration kept changing while it was written")
 )
 
-// ConflictError names the registrar in whose hands an instance is.
+// A ConflictError identifies the registrar that owns an instance.
 type ConflictError struct {
 	Ref   Ref
 	Owner string
 	Epoch uint64
-	// Superseded tells that it is a later incarnation of the same owner.
+	// Superseded is set if that registrar is a later incarnation of the same owner.
 	Superseded bool
-	// Serving tells that an earlier registrar of the same owner still has it in traffic, which what is only starting
-	// doesn't end.
+	// Serving is set if an earlier incarnation of the same owner still serves the instance. A
+	// STARTING record does not replace it.
 	Serving bool
 }
 
 func (e *ConflictError) Error() string {
 	switch {
 	case e.Serving:
-		return fmt.Sprintf("instance %s: an earlier registrar of the same owner %q still serves it: it is taken over with the first pass", e.Ref, e.Owner)
+		return fmt.Sprintf("instance %s: an earlier registrar of the same owner %q still serves it: it will be taken over once its checks pass", e.Ref, e.Owner)
 	case e.Superseded:
 		return fmt.Sprintf("instance %s: taken over by a later registrar of the same owner %q (epoch %d): stop one of the two or give them different ids", e.Ref, e.Owner, e.Epoch)
 	case e.Owner == "":
@@ -54,7 +55,8 @@ func (e *ConflictError) Error() string {
 // Is makes errors.Is(err, ErrConflict) true.
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-// Conflicts takes an error of Register apart: the conflicts in it, and everything else, nil if there is nothing else.
+// Conflicts splits an error from Register into its conflicts and the remaining errors. rest is nil
+// if there are only conflicts.
 func Conflicts(err error) (conflicts []*ConflictError, rest error) {
 	var c *ConflictError
 	if !errors.As(err, &c) {
@@ -73,14 +75,14 @@ func Conflicts(err error) (conflicts []*ConflictError, rest error) {
 	return conflicts, errors.Join(others...)
 }
 
-// Store is what a Registry needs of the store; *sdk.Client has it.
+// Store is the store interface that a Registry uses. *sdk.Client implements it.
 type Store interface {
 	Get(ctx context.Context, key string, opts ...sdk.Option) (sdk.GetResult, error)
 	Txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error)
 }
 
-// Noted is a Store that remembers the revision of its last transaction: who gives that back sees what he has written. It is
-// for one goroutine.
+// Noted is a Store that records the highest revision of its transactions, so that a caller can read
+// its own writes. It is not safe for concurrent use.
 type Noted struct {
 	Store
 	Rev int64
@@ -93,23 +95,23 @@ func (n *Noted) Txn(ctx context.Context, t sdk.Txn) (sdk.TxnResult, error) {
 	return r, err
 }
 
-// RegistryConfig configures a Registry. Only Store is needed.
+// RegistryConfig configures a Registry. Only Store is required.
 type RegistryConfig struct {
 	Store  Store
 	Naming Naming
 	// MaxOps and MaxBytes bound one transaction.
 	MaxOps, MaxBytes int
-	// Held has Register note under the lease what is registered with it, for Lost, and Deregister remove the note. Who may write
-	// the registrations alone has none.
+	// Held makes Register attach a marker key to the lease for each instance, which Lost needs, and
+	// makes Deregister remove it. Markers are skipped if the user lacks permission to write them.
 	Held bool
 	// Workers makes List and ListAt include instances without endpoints.
 	Workers bool
 }
 
-// Registry writes and reads registrations. It holds no state of its own and may be used from any goroutine.
+// A Registry writes and reads registrations. It is stateless and safe for concurrent use.
 type Registry struct{ cfg RegistryConfig }
 
-// NewRegistry returns a Registry on a store.
+// NewRegistry returns a Registry that uses cfg.Store.
 func NewRegistry(cfg RegistryConfig) *Registry {
 	if cfg.MaxOps <= 0 {
 		cfg.MaxOps = DefaultMaxOps
@@ -120,33 +122,34 @@ func NewRegistry(cfg RegistryConfig) *Registry {
 	return &Registry{cfg: cfg}
 }
 
-// Registration is what Register stores for one instance.
+// A Registration holds the records that Register stores for one instance.
 type Registration struct {
 	Instance Instance
-	// Health is stored beside it; nil removes a stored one.
+	// Health is stored with the instance. If nil, any stored health is deleted.
 	Health *Health
-	// Prev is the record as Fetch read it, nil if there was none or it isn't known: it saves Register a round trip.
+	// Prev is the current record as returned by Fetch, or nil. Setting it saves a round trip.
 	Prev *Record
 }
 
-// Register stores registrations under a lease (0 for none), in transactions within the configured bounds. Instances are
-// normalized and validated first; nothing is stored if one is invalid. Each transaction takes effect wholly or not at
-// all, an instance and its health always together.
+// Register stores registrations under a lease (0 for none), in transactions within the configured
+// limits. It first normalizes and validates the instances, and stores nothing if one is invalid. An
+// instance and its health are always written atomically.
 //
-// A key that is already there is taken over if it is under the same lease, can't be decoded, or belongs to the same
-// owner with an epoch not greater; fields this release doesn't know are kept. Otherwise the instance is left out, the
-// others are stored all the same, and the error holds a *ConflictError for each.
+// Register replaces an existing record if it has the same lease, is undecodable, or has the same
+// owner and no greater epoch. Unknown fields are preserved. Otherwise it skips the instance, stores
+// the others, and includes a *ConflictError for it in the returned error.
 //
-// A full store refuses new instances with sdk.ErrNoSpace, but still takes changes to registered ones. See ErrRemoved.
-// So does a full prefix quota, with sdk.ErrQuotaExceeded; the instances that fit are stored. If only its
-// new record is too large, a registered instance with unchanged endpoints still gets its state and health.
+// A full store rejects new instances with sdk.ErrNoSpace but accepts changes to registered ones;
+// see ErrRemoved. A full prefix quota does the same with sdk.ErrQuotaExceeded, and the instances
+// that fit are stored. If the new record of a registered instance is too large but its endpoints
+// are unchanged, its state and health are still updated.
 func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registration) error {
 	items := make([]write, 0, len(regs))
 	var invalid []error
 	seen := make(map[Ref]bool, len(regs))
 	for _, reg := range regs {
 		w := write{ref: reg.Instance.Ref(), in: reg.Instance, health: reg.Health}
-		w.in.Normalize() // its endpoints are a copy then, which KeepUnknown may write into
+		w.in.Normalize() // copies the endpoints, which KeepUnknown may modify
 		w.ref = w.in.Ref()
 		if err := w.in.Validate(r.cfg.Naming); err != nil {
 			invalid = append(invalid, fmt.Errorf("instance %s: %w", w.ref, err))
@@ -172,7 +175,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 	var full error
 	singly := 0 // items to write one at a time, because a prefix quota has refused their batch
 	for len(items) > 0 {
-		n := r.batch(items)
+		n := r.encodeBatch(items)
 		if singly > 0 {
 			n, singly = 1, singly-1
 		}
@@ -186,7 +189,7 @@ func (r *Registry) Register(ctx context.Context, lease int64, regs ...Registrati
 		}
 		problems = append(problems, conflicts...)
 		if errors.Is(err, sdk.ErrNoSpace) {
-			full = worseShortage(full, err) // a later batch may hold a failure or a drain
+			full = preferRemoved(full, err) // a later batch may hold a failure or a drain
 		} else if err != nil {
 			return errors.Join(append(problems, err, full)...)
 		}
@@ -204,17 +207,18 @@ func onlyConflicts(errs []error) bool {
 	return true
 }
 
-// write is one registration on its way.
+// A write is one pending registration.
 type write struct {
-	ref      Ref
-	in       Instance
-	health   *Health
-	expected int64 // mod revision the instance key must have; 0: absent
-	value    []byte
-	hvalue   []byte
+	ref         Ref
+	in          Instance
+	health      *Health
+	expected    int64 // mod revision the instance key must have; 0: absent
+	value       []byte
+	healthValue []byte
 }
 
-// takeOver decides whether the stored record may be replaced, and takes its unknown fields over.
+// takeOver returns a *ConflictError unless w may replace the stored record p. It copies p's unknown
+// fields into w.
 func (w *write) takeOver(p *Record, lease int64) error {
 	decoded := p.Instance.ID != ""
 	held := lease != 0 && p.Lease == lease || !decoded || p.Rev == 0
@@ -242,21 +246,22 @@ func (w *write) takeOver(p *Record, lease int64) error {
 
 const opsPerWrite = 2 // the instance and its health
 
-// ops is how many operations a transaction has for each instance.
-func (r *Registry) ops() int {
+// opsPerInstance returns the number of transaction operations for one instance.
+func (r *Registry) opsPerInstance() int {
 	if r.cfg.Held {
 		return opsPerWrite + 1
 	}
 	return opsPerWrite
 }
 
-// batch encodes from the front of items as many as fit into one transaction, at least one.
-func (r *Registry) batch(items []write) int {
+// encodeBatch encodes the leading items that fit into one transaction and returns their number, at
+// least 1.
+func (r *Registry) encodeBatch(items []write) int {
 	bytes := 0
 	for n := range items {
 		items[n].encode()
 		bytes += items[n].size()
-		if n > 0 && ((n+1)*r.ops() > r.cfg.MaxOps || bytes > r.cfg.MaxBytes) {
+		if n > 0 && ((n+1)*r.opsPerInstance() > r.cfg.MaxOps || bytes > r.cfg.MaxBytes) {
 			return n
 		}
 	}
@@ -264,18 +269,18 @@ func (r *Registry) batch(items []write) int {
 }
 
 func (w *write) encode() {
-	w.value, w.hvalue = w.in.Encode(), nil
+	w.value, w.healthValue = w.in.Encode(), nil
 	if w.health != nil {
-		w.hvalue = w.health.Encode()
+		w.healthValue = w.health.Encode()
 	}
 }
 
-func (w *write) size() int { return len(w.value) + len(w.hvalue) + 4*(len(w.ref.String())+32) }
+func (w *write) size() int { return len(w.value) + len(w.healthValue) + 4*(len(w.ref.String())+32) }
 
-// maxAttempts bounds the reads and rewrites of one transaction whose keys change meanwhile.
+// maxAttempts limits the attempts of a transaction whose keys change concurrently.
 const maxAttempts = 4
 
-// write stores one batch and returns the conflicts it left out.
+// write stores one batch and returns the conflicts of the instances that it skipped.
 func (r *Registry) write(ctx context.Context, lease int64, items []write) (conflicts []error, err error) {
 	held := r.cfg.Held && lease != 0
 	for range maxAttempts {
@@ -288,7 +293,7 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 			t.If = append(t.If, sdk.CmpMod(w.ref.InstanceKey(), "=", w.expected))
 			t.Then = append(t.Then, sdk.OpPut(w.ref.InstanceKey(), w.value, sdk.WithLease(lease)))
 			if w.health != nil {
-				t.Then = append(t.Then, sdk.OpPut(w.ref.HealthKey(), w.hvalue, sdk.WithLease(lease)))
+				t.Then = append(t.Then, sdk.OpPut(w.ref.HealthKey(), w.healthValue, sdk.WithLease(lease)))
 			} else {
 				t.Then = append(t.Then, sdk.OpDelete(w.ref.HealthKey()))
 				if simbug.On(simbug.OldHealthStays) {
@@ -313,7 +318,7 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 		}
 		kept := items[:0]
 		for k, w := range items {
-			rec := record(w.ref, res.Results[2*k].Get, res.Results[2*k+1].Get)
+			rec := newRecord(w.ref, res.Results[2*k].Get, res.Results[2*k+1].Get)
 			w.expected = 0
 			if rec.Rev != 0 {
 				if err := w.takeOver(&rec, lease); err != nil {
@@ -329,8 +334,9 @@ func (r *Registry) write(ctx context.Context, lease int64, items []write) (confl
 	return conflicts, fmt.Errorf("register %d instances: %w", len(items), ErrContention)
 }
 
-// SetHealth rewrites the health of instances held by a lease, and nothing else. If one of them isn't held by it,
-// nothing of its transaction is written and the error is ErrNotHeld. For a full store, see ErrRemoved.
+// SetHealth updates only the health of instances attached to lease. If an instance is not attached
+// to it, that transaction writes nothing and SetHealth returns ErrNotHeld. For a full store, see
+// ErrRemoved.
 func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]Health) error {
 	refs := make([]Ref, 0, len(health))
 	for ref := range health {
@@ -355,7 +361,7 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 			singly = n
 			continue
 		case errors.Is(err, sdk.ErrNoSpace):
-			full = worseShortage(full, r.removeFailed(ctx, lease, refs[:n], health, err))
+			full = preferRemoved(full, r.removeFailed(ctx, lease, refs[:n], health, err))
 		case err != nil:
 			return err
 		case !res.Succeeded:
@@ -366,14 +372,15 @@ func (r *Registry) SetHealth(ctx context.Context, lease int64, health map[Ref]He
 	return full
 }
 
-// Deregister removes instances and their health, as far as they are held by the lease; what isn't there or is held
-// otherwise is left alone. A lease of 0 removes whoever holds them, which is an operator's business. It is tried for a second at
-// least, also if ctx has ended: the session that holds them may live on.
+// Deregister removes the given instances and their health if they are attached to lease, and
+// ignores the others. A lease of 0 removes them regardless of their lease, which is intended for
+// operators. Deregister keeps trying for at least a second even if ctx is done, because the session
+// may outlive the call.
 func (r *Registry) Deregister(ctx context.Context, lease int64, refs ...Ref) error {
 	ctx, cancel := ctxutil.Context(ctx, ctxutil.Grace)
 	defer cancel()
 	for len(refs) > 0 {
-		n := min(len(refs), max(1, r.cfg.MaxOps/r.ops()))
+		n := min(len(refs), max(1, r.cfg.MaxOps/r.opsPerInstance()))
 		if err := r.remove(ctx, lease, refs[:n]); err != nil {
 			return err
 		}
@@ -382,10 +389,10 @@ func (r *Registry) Deregister(ctx context.Context, lease int64, refs ...Ref) err
 	return nil
 }
 
-// removal is one instance on its way out; bare if only its health is left.
+// A removal is one pending deregistration.
 type removal struct {
-	ref  Ref
-	bare bool
+	ref        Ref
+	healthOnly bool
 }
 
 func (r *Registry) remove(ctx context.Context, lease int64, refs []Ref) error {
@@ -404,14 +411,15 @@ func (r *Registry) remove(ctx context.Context, lease int64, refs []Ref) error {
 			switch {
 			case lease == 0:
 				t.Then = append(t.Then, sdk.OpDelete(in), sdk.OpDelete(health))
-			case it.bare:
+			case it.healthOnly:
 				t.If = append(t.If, sdk.CmpVersion(in, "=", 0), sdk.CmpLease(health, "=", lease))
 				t.Then = append(t.Then, sdk.OpDelete(health))
 			default:
 				t.If = append(t.If, sdk.CmpLease(in, "=", lease))
 				t.Then = append(t.Then, sdk.OpDelete(in), sdk.OpDelete(health))
 			}
-			t.Else = append(t.Else, sdk.OpGet(in), sdk.OpGet(health)) // keys alone come without their leases
+			// keys-only reads omit the lease
+			t.Else = append(t.Else, sdk.OpGet(in), sdk.OpGet(health))
 		}
 		if held {
 			for _, it := range items {
@@ -432,10 +440,10 @@ func (r *Registry) remove(ctx context.Context, lease int64, refs []Ref) error {
 		}
 		kept := items[:0]
 		for k, it := range items {
-			in, there := res.Results[2*k].Get.First()
+			in, exists := res.Results[2*k].Get.First()
 			health, _ := res.Results[2*k+1].Get.First()
-			it.bare = !there
-			if there && in.Lease == lease || !there && health.Lease == lease {
+			it.healthOnly = !exists
+			if exists && in.Lease == lease || !exists && health.Lease == lease {
 				kept = append(kept, it)
 			}
 		}

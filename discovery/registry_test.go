@@ -95,7 +95,7 @@ func TestALaterIncarnationTakesOverAndAnotherOwnerDoesNot(t *testing.T) {
 	if _, l := f.value(ref("a").InstanceKey()); l != 8 {
 		t.Fatal("an earlier incarnation took over")
 	}
-	// What is only starting doesn't end the traffic of what serves; it does replace what is starting as well.
+	// A starting record does not replace a serving one, but does replace another starting one.
 	starting := registration("a", "h1", 9)
 	starting.Instance.State = StateStarting
 	if err := r.Register(t.Context(), 9, starting); !errors.As(err, &ce) || !ce.Serving {
@@ -128,7 +128,7 @@ func TestUndecodableAndHandWrittenRecords(t *testing.T) {
 	}
 }
 
-func TestANoteThatCannotBeReadHidesNoOther(t *testing.T) {
+func TestUndecodableNoteDoesNotHideOthers(t *testing.T) {
 	f, c := newFake(t)
 	f.set(ref("bad").NoteKey(), "\x00 of a later release", 0)
 	f.set(ref("good").NoteKey(), `{"did":"resume","by":"ann"}`, 0)
@@ -156,7 +156,7 @@ func TestUnknownFieldsSurviveReregistration(t *testing.T) {
 	if v, _ := f.value(ref("a").HealthKey()); !strings.Contains(v, `"hold":1`) {
 		t.Fatalf("got %s", v)
 	}
-	// With what Fetch read, one transaction does.
+	// With the record from Fetch, one transaction is enough.
 	recs, err := r.Fetch(t.Context(), ref("a"))
 	if err != nil {
 		t.Fatal(err)
@@ -209,7 +209,7 @@ func TestHealthIsWrittenOnlyWhereTheLeaseHoldsTheInstance(t *testing.T) {
 	}
 }
 
-func TestDeregisterLeavesOthersAlone(t *testing.T) {
+func TestDeregisterIgnoresOtherLeases(t *testing.T) {
 	f, c := newFake(t)
 	r := NewRegistry(RegistryConfig{Store: c})
 	if err := r.Register(t.Context(), 7, registration("a", "h1", 1), registration("b", "h1", 1)); err != nil {
@@ -220,7 +220,8 @@ func TestDeregisterLeavesOthersAlone(t *testing.T) {
 	}
 	f.set(ref("bare").HealthKey(), `{}`, 7)
 	f.set(ref("foreign").HealthKey(), `{}`, 9)
-	over, cancel := context.WithCancel(t.Context()) // it is deferred, mostly, and the session lives on
+	// Deregister is usually deferred, and the session outlives ctx
+	over, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := r.Deregister(over, 7, ref("a"), ref("b"), ref("absent"), ref("bare"), ref("foreign")); err != nil {
 		t.Fatal(err)
@@ -258,7 +259,7 @@ func TestEndlessContentionIsAnError(t *testing.T) {
 	}
 }
 
-func TestPoliciesKeepWhatThisReleaseDoesNotApply(t *testing.T) {
+func TestPoliciesKeepUnknownFields(t *testing.T) {
 	f, c := newFake(t)
 	r := NewRegistry(RegistryConfig{Store: c})
 	f.set(ServiceKey("default", "web"), `{"newer":"p2c","dns_ttl":1}`, 0)

@@ -6,41 +6,49 @@ import (
 	"strings"
 )
 
-// Service is a service's policy, the operator's. A service needs none: the zero Service with the defaults applies.
+// Service is the policy that an operator sets for a service. It is optional; the zero value selects
+// the defaults.
 type Service struct {
 	NS, Name string
 	// DNSTTL is the TTL of DNS answers in seconds; 0 takes the server's default (5).
 	DNSTTL uint32
-	// ProtectThreshold is a share, 0 to 1: while no more than it of the instances in traffic are well, all of them get
-	// traffic, for checks that fail nearly everywhere say more about the checks. They are never told to be well. 0: never.
+	// ProtectThreshold is a fraction from 0 to 1. While the healthy fraction of the instances is at
+	// or below it, critical instances get traffic too, because widespread failures often indicate a
+	// faulty check. They are still reported as critical. 0 disables this.
 	ProtectThreshold float64
-	// LBPolicy is how clients choose among the instances, one of LBPolicies; empty leaves it to them.
+	// LBPolicy is the load-balancing policy, one of LBPolicies. If empty, clients choose their own.
 	LBPolicy string
-	// Affinity names what the policies ring and maglev hash, such as a request's header.
+	// Affinity names the value that the ring and maglev policies hash, such as a request header.
 	Affinity string
-	// ExternalName is a host name outside the registry that the service stands for, a CNAME in DNS; it has no final dot.
+	// ExternalName is an external host name, without a trailing dot, that DNS returns as the
+	// service's CNAME.
 	ExternalName string
-	// Aliases are further names of the service in DNS, relative to the zone: "db" is db.muster.internal.
+	// Aliases are further names of the service in DNS, relative to the zone: "db" is
+	// db.muster.internal.
 	Aliases []string
-	// EmptyAnswer is what DNS answers when no instance serves: "" or "nodata", or "nxdomain" as Kubernetes and Consul do.
+	// EmptyAnswer selects the DNS response when no instance is serving: "nodata" (the default), or
+	// "nxdomain" as in Kubernetes and Consul.
 	EmptyAnswer string
 	// MaxAnswers bounds the addresses in one DNS answer; 0 takes the server's default (16).
 	MaxAnswers uint32
-	// Failover lists linked data centres that take the service's traffic, in order, while too few of its instances here are healthy.
+	// Failover lists linked data centres that take the service's traffic, in order, while too few
+	// of its instances here are healthy.
 	Failover []string
-	// FailoverBelow is the healthy share, 0 to 1, below which failover begins. With 0 it begins when no instance is healthy.
+	// FailoverBelow is the healthy share, 0 to 1, below which failover begins. With 0 it begins
+	// when no instance is healthy.
 	FailoverBelow float64
-	// Meta is free text by name.
+	// Meta holds arbitrary key-value pairs.
 	Meta map[string]string
-	// By says who set the policy last, Reason why, AtUnixMS when, in milliseconds since 1970.
+	// By, Reason and AtUnixMS are the author, reason and time (in Unix milliseconds) of the last
+	// change.
 	By, Reason string
 	AtUnixMS   int64
 
-	// unknown holds the policies this release doesn't know: they survive rewriting.
+	// unknown holds the unknown fields, so that rewriting the policy preserves them.
 	unknown string
 }
 
-// DefaultDNSTTL is for how many seconds resolvers keep an answer about a service without a DNSTTL.
+// DefaultDNSTTL is the TTL, in seconds, of DNS answers for a service without a DNSTTL.
 const DefaultDNSTTL = 5
 
 // The values of Service.EmptyAnswer.
@@ -49,21 +57,21 @@ const (
 	EmptyAnswerNXDomain = "nxdomain"
 )
 
-// LBPolicies are the values of Service.LBPolicy: two random choices by latency, round robin, weighted round robin, least
-// requests, two kinds of consistent hashing, and random.
+// LBPolicies are the values of Service.LBPolicy: two random choices by latency, round robin,
+// weighted round robin, least requests, two kinds of consistent hashing, and random.
 var LBPolicies = []string{"p2c", "rr", "wrr", "least", "ring", "maglev", "random"}
 
 // MaxAliases bounds Service.Aliases.
 const MaxAliases = 16
 
-// KeepUnknown takes over the fields of old that this release doesn't know.
+// KeepUnknown copies the unknown fields of old into s, unless s has its own.
 func (s *Service) KeepUnknown(old *Service) {
 	if s.unknown == "" {
 		s.unknown = old.unknown
 	}
 }
 
-// Validate checks a service's policy.
+// Validate reports all invalid fields of the policy.
 func (s *Service) Validate() error {
 	var p problems
 	p.name("ns", s.NS)
@@ -75,7 +83,7 @@ func (s *Service) Validate() error {
 		p.add("protect_threshold", fmt.Sprintf("%v is out of range", s.ProtectThreshold), "use a share of 0 to 1, such as 0.3")
 	}
 	p.failover(s)
-	p.word("lb_policy", s.LBPolicy, LBPolicies...)
+	p.oneOf("lb_policy", s.LBPolicy, LBPolicies...)
 	p.text("affinity", s.Affinity, MaxText)
 	if s.ExternalName != "" {
 		if problem, remedy := checkAddr(s.ExternalName); problem != "" {
@@ -90,7 +98,7 @@ func (s *Service) Validate() error {
 	for k, alias := range s.Aliases {
 		p.alias(fmt.Sprintf("aliases[%d]", k), alias)
 	}
-	p.word("empty_answer", s.EmptyAnswer, EmptyAnswerNoData, EmptyAnswerNXDomain)
+	p.oneOf("empty_answer", s.EmptyAnswer, EmptyAnswerNoData, EmptyAnswerNXDomain)
 	p.meta("meta", s.Meta)
 	p.text("by", s.By, MaxText)
 	p.text("reason", s.Reason, MaxText)
@@ -117,7 +125,7 @@ func (p *problems) failover(s *Service) {
 	}
 }
 
-// ParseDC reads a data centre's name: one DNS label, in which capital letters are the same as small ones.
+// ParseDC validates a data centre name, which is one DNS label, and returns it in lower case.
 func ParseDC(s string) (string, error) {
 	var p problems
 	s = strings.ToLower(s)
@@ -125,7 +133,8 @@ func ParseDC(s string) (string, error) {
 	return s, p.err()
 }
 
-// dc checks a data centre's name. Consul's DNS forms put the name right below the zone, where more words are taken.
+// dc validates a data centre name. Consul's DNS names put it directly below the zone, where more
+// labels are reserved.
 func (p *problems) dc(field, v string) {
 	if v == "service" || v == "dns" || v == "dns-version" {
 		p.add(field, fmt.Sprintf("%q is a reserved word in DNS names", v), "choose another name")
@@ -133,8 +142,8 @@ func (p *problems) dc(field, v string) {
 	p.name(field, v)
 }
 
-// word checks one that may be empty.
-func (p *problems) word(field, v string, known ...string) {
+// oneOf checks that v is empty or one of the known values.
+func (p *problems) oneOf(field, v string, known ...string) {
 	if v == "" {
 		return
 	}
@@ -146,7 +155,7 @@ func (p *problems) word(field, v string, known ...string) {
 	p.add(field, fmt.Sprintf("%q is unknown", clip(v)), "use "+strings.Join(known, ", "))
 }
 
-// alias checks a name relative to the zone: it can't be one that means something there already.
+// alias validates a name relative to the zone. It must not end in a reserved label.
 func (p *problems) alias(field, v string) {
 	labels := strings.Split(v, ".")
 	if len(v) > MaxFQDN/2 {
@@ -159,7 +168,7 @@ func (p *problems) alias(field, v string) {
 			return
 		}
 	}
-	if last := labels[len(labels)-1]; reserved(last) || last == "dns" || last == "ns" || last == "dns-version" {
+	if last := labels[len(labels)-1]; isReserved(last) || last == "dns" || last == "ns" || last == "dns-version" {
 		p.add(field, fmt.Sprintf("%q ends in %q, which has a meaning in DNS names", clip(v), last), "choose another name")
 	}
 }

@@ -2,14 +2,14 @@ package discovery
 
 import "fmt"
 
-// Status is the outcome of a check, the worst of an instance's checks, or an instance's effective state.
+// Status is the outcome of a check, the worst of an instance's checks, or an instance's effective
+// state.
 type Status uint8
 
-// The statuses. The first four are a check's and are what Health stores; the others only come out of
-// Effective.
+// The statuses. Checks and Health use the first four; only Effective returns the others.
 const (
-	// StatusUnknown is a status this release can't read, written by a newer one. It doesn't serve: traffic isn't sent
-	// to what can't be understood to be well.
+	// StatusUnknown is a status that this release cannot decode, such as one from a newer release.
+	// The instance gets no traffic.
 	StatusUnknown Status = iota
 	StatusPassing
 	StatusWarning
@@ -17,8 +17,8 @@ const (
 	StatusStarting
 	StatusDraining
 	StatusMaintenance
-	// StatusSuspect is well as far as is known, but its registrar hasn't been heard of for longer than agreed, along with
-	// so many others that it is kept.
+	// StatusSuspect means that the instance was last known to be healthy but its lease is overdue.
+	// The core keeps it for now because many leases became overdue at once.
 	StatusSuspect
 )
 
@@ -34,8 +34,8 @@ func (s Status) String() string {
 // Serving reports whether an instance of this status gets traffic: passing, warning or suspect.
 func (s Status) Serving() bool { return s == StatusPassing || s == StatusWarning || s == StatusSuspect }
 
-// badness orders the statuses a check can have; unknown counts as critical.
-func (s Status) badness() int {
+// severity orders check statuses. Unknown counts as critical.
+func (s Status) severity() int {
 	switch s {
 	case StatusPassing:
 		return 0
@@ -46,11 +46,12 @@ func (s Status) badness() int {
 	}
 }
 
-// Worst returns the worst of the given check statuses: passing if there is none, critical if one is unknown.
+// Worst returns the worst of the given check statuses: passing if there is none, critical if one is
+// unknown.
 func Worst(statuses ...Status) Status {
 	worst := StatusPassing
 	for _, s := range statuses {
-		if s.badness() > worst.badness() {
+		if s.severity() > worst.severity() {
 			worst = s
 			if worst == StatusUnknown {
 				worst = StatusCritical
@@ -60,23 +61,25 @@ func Worst(statuses ...Status) Status {
 	return worst
 }
 
-// Health is what an instance's checks say, stored beside the instance and written on transitions only.
+// Health holds the results of an instance's checks. It has its own key and is written only when a
+// status changes.
 type Health struct {
 	// Status is the worst of Checks.
 	Status Status
-	// SinceUnixMS is when Status was entered, in milliseconds since 1970.
+	// SinceUnixMS is the time of the last change of Status, in Unix milliseconds.
 	SinceUnixMS int64
 	// Transitions counts the changes of Status since registration.
 	Transitions uint32
 	// Checks holds each check's status by its id.
 	Checks map[string]Status
-	// Reason says in at most 120 bytes why Status isn't passing. The whole output stays in the registrar.
+	// Reason explains, in at most 120 bytes, why Status is not passing. The registrar keeps the
+	// full check output.
 	Reason string
 
 	unknown string
 }
 
-// KeepUnknown takes over the fields of old that this release doesn't know.
+// KeepUnknown copies the unknown fields of old into h, unless h has its own.
 func (h *Health) KeepUnknown(old *Health) {
 	if h.unknown == "" {
 		h.unknown = old.unknown
@@ -86,8 +89,8 @@ func (h *Health) KeepUnknown(old *Health) {
 // MaxReason bounds Health.Reason.
 const MaxReason = 120
 
-// SameStatus reports whether h and o say the same, leaving out since when, how often and why: what decides whether a
-// health record must be written.
+// SameStatus reports whether h and o have the same Status and Checks. A health record needs to be
+// written only if they differ.
 func (h *Health) SameStatus(o *Health) bool {
 	if h == nil || o == nil {
 		return h == o
@@ -103,9 +106,10 @@ func (h *Health) SameStatus(o *Health) bool {
 	return true
 }
 
-// Effective merges what an operator has decided, what an instance says of itself and what its checks say, the strongest
-// first: maintenance, draining, starting, suspect, the worst check; but who was ill before he was suspect stays that. h is nil
-// for an instance without checks, which is passing, o if nobody has decided anything.
+// Effective returns the status of an instance. In order of precedence, it is the status forced by
+// the override, draining, starting, suspect, or the worst check status. An unhealthy instance does
+// not become suspect. h is nil for an instance without checks, which counts as passing, and o is
+// nil if there is no override.
 func Effective(i *Instance, h *Health, o *Override, suspect bool) Status {
 	if st, decided := o.status(); decided {
 		return st

@@ -2,7 +2,7 @@ package discovery
 
 import "testing"
 
-func TestDecisionsComeBeforeStatesAndSuspicionHidesNoIllness(t *testing.T) {
+func TestEffectiveStatusPrecedence(t *testing.T) {
 	for _, c := range []struct {
 		admin        string
 		state        State
@@ -31,7 +31,7 @@ func TestDecisionsComeBeforeStatesAndSuspicionHidesNoIllness(t *testing.T) {
 	}
 }
 
-func TestANodesDecisionCountsIfItIsStrongerAndKeepsTheWeight(t *testing.T) {
+func TestStrongerNodeOverrideWinsAndKeepsWeight(t *testing.T) {
 	strength := map[string]int{"": 0, AdminDrain: 1, AdminMaintenance: 2, "newer": 2}
 	for own := range strength {
 		for host := range strength {
@@ -50,7 +50,7 @@ func TestANodesDecisionCountsIfItIsStrongerAndKeepsTheWeight(t *testing.T) {
 	}
 }
 
-func TestAWarningLowersAWeightButNotToZeroUnlessToldSo(t *testing.T) {
+func TestWarningWeightIsZeroOnlyIfExplicit(t *testing.T) {
 	for _, c := range []struct {
 		in            Instance
 		e             Endpoint
@@ -70,7 +70,7 @@ func TestAWarningLowersAWeightButNotToZeroUnlessToldSo(t *testing.T) {
 	}
 }
 
-func TestHealthIsTheSameIfEveryCheckSaysTheSame(t *testing.T) {
+func TestSameStatusComparesAllChecks(t *testing.T) {
 	all := []*Health{nil, {}, {Status: StatusPassing}}
 	for _, checks := range []map[string]Status{{"a": StatusUnknown}, {"b": StatusUnknown}, {"a": StatusPassing}} {
 		all = append(all, &Health{Checks: checks})

@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of one record. They keep a transaction of a full batch under the store's request limit and every name within
-// what DNS can say.
+// Limits of one record. They keep a full batch below the store's request size limit and every name
+// valid in DNS.
 const (
 	MaxLabel     = 63
 	MaxFQDN      = 253
@@ -24,10 +24,10 @@ const (
 	maxWeight    = 65535 // SRV weight and priority are 16 bits
 )
 
-// ErrInvalid is what every validation error wraps.
+// ErrInvalid is wrapped by all validation errors.
 var ErrInvalid = errors.New("invalid registration")
 
-// FieldError says which field is wrong, how, and what to do.
+// A FieldError describes an invalid field and how to fix it.
 type FieldError struct {
 	Field, Problem, Remedy string
 }
@@ -37,18 +37,19 @@ func (e *FieldError) Error() string { return e.Field + ": " + e.Problem + ": " +
 // Unwrap makes errors.Is(err, ErrInvalid) true.
 func (e *FieldError) Unwrap() error { return ErrInvalid }
 
-// Naming is the zone in which names will be asked for; it bounds their length.
+// Naming holds the DNS zone and data centre of the cluster, which limit the length of instance
+// names.
 type Naming struct {
 	Zone string // "muster.internal." if empty
 	DC   string // "dc1" if empty
 }
 
-// DefaultZone is the zone of DNS names unless told otherwise.
+// DefaultZone is the default DNS zone.
 const DefaultZone = "muster.internal."
 
-// reserved names are markers in DNS questions (web.default.svc, v2.tag.web …): a service or instance of that name would
-// make a question ambiguous.
-func reserved(label string) bool {
+// isReserved reports whether label is a keyword in DNS names, as in web.default.svc or v2.tag.web.
+// Using it as a name would make queries ambiguous.
+func isReserved(label string) bool {
 	switch label {
 	case "svc", "tag", "node", "dc", "zone", "query", "addr", "any", "*":
 		return true
@@ -56,7 +57,7 @@ func reserved(label string) bool {
 	return false
 }
 
-// isName reports whether s is one lower-case LDH label.
+// isName reports whether s is one lower-case DNS label (letters, digits and inner hyphens).
 func isName(s string) bool {
 	if len(s) == 0 || len(s) > MaxLabel || s[0] == '-' || s[len(s)-1] == '-' {
 		return false
@@ -82,7 +83,7 @@ func (p *problems) name(field, v string) {
 	switch {
 	case v == "":
 		p.add(field, "is empty", "give it a name of a–z, 0–9 and -")
-	case reserved(v):
+	case isReserved(v):
 		p.add(field, fmt.Sprintf("%q is a reserved word in DNS names", v), "choose another name")
 	default:
 		p.label(field, v, MaxLabel)
@@ -117,14 +118,15 @@ func (p *problems) meta(field string, m map[string]string) {
 	}
 	sort.Strings(keys)
 	for _, k := range keys {
-		if k == "" || len(k) > MaxMetaKey || strings.ContainsRune(k, '=') || !printable(k) {
-			p.add(field, fmt.Sprintf("key %q can't be a name", clip(k)), fmt.Sprintf("use 1 to %d printable ASCII characters without =", MaxMetaKey))
+		if k == "" || len(k) > MaxMetaKey || strings.ContainsRune(k, '=') || !isPrintable(k) {
+			p.add(field, fmt.Sprintf("key %q is invalid", clip(k)), fmt.Sprintf("use 1 to %d printable ASCII characters without =", MaxMetaKey))
 		}
 		p.text(field+"."+clip(k), m[k], MaxMetaValue)
 	}
 }
 
-// Validate checks a normalized instance against the limits and the zone it will be named in. All problems are reported.
+// Validate reports all invalid fields of a normalized instance. n determines the length of its DNS
+// names.
 func (i *Instance) Validate(n Naming) error {
 	var p problems
 	p.name("id", i.ID)
@@ -141,7 +143,7 @@ func (i *Instance) Validate(n Naming) error {
 	}
 	for k, t := range i.Tags {
 		if t == "" || len(t) > MaxTag || !utf8.ValidString(t) || strings.ContainsFunc(t, isControl) {
-			p.add(fmt.Sprintf("tags[%d]", k), fmt.Sprintf("%q can't be a tag", clip(t)), fmt.Sprintf("use 1 to %d bytes of printable text", MaxTag))
+			p.add(fmt.Sprintf("tags[%d]", k), fmt.Sprintf("%q is not a valid tag", clip(t)), fmt.Sprintf("use 1 to %d bytes of printable text", MaxTag))
 		}
 	}
 	p.meta("meta", i.Meta)
@@ -162,7 +164,7 @@ func (i *Instance) Validate(n Naming) error {
 	if !i.Worker {
 		p.endpoints(i.Endpoints)
 	} else if len(i.Endpoints) > 0 {
-		p.add("endpoints", "a worker has none", "remove them, or don't mark it as a worker")
+		p.add("endpoints", "a worker cannot have endpoints", "remove them, or don't mark it as a worker")
 	}
 	if len(p) == 0 {
 		p.fqdn(i, n)
@@ -188,9 +190,9 @@ func (p *problems) endpoints(es []Endpoint) {
 		e := &es[k]
 		field := fmt.Sprintf("endpoints[%d]", k)
 		if e.Name != "" {
-			p.label(field+".name", e.Name, MaxLabel-1) // asked for as _name
+			p.label(field+".name", e.Name, MaxLabel-1) // DNS prefixes it with "_"
 		} else if len(es) > 1 {
-			p.add(field+".name", "is empty", "name each of several endpoints")
+			p.add(field+".name", "is empty", "name every endpoint if there are several")
 		}
 		if e.Proto != "" {
 			p.label(field+".proto", e.Proto, MaxLabel-1)
@@ -212,7 +214,8 @@ func (p *problems) endpoints(es []Endpoint) {
 	}
 }
 
-// checkAddr says what is wrong with an endpoint's address.
+// checkAddr describes the problem with an endpoint address, or returns empty strings if it is
+// valid.
 func checkAddr(addr string) (problem, remedy string) {
 	if addr == "" {
 		return "is empty", "give an IP address or a host name"
@@ -237,13 +240,13 @@ func checkAddr(addr string) (problem, remedy string) {
 		}
 		numeric = strings.Trim(label, "0123456789") == ""
 	}
-	if numeric { // 10.0.0.256: no host name ends in a numeric label
+	if numeric { // as in 10.0.0.256; a host name cannot end in a numeric label
 		return fmt.Sprintf("%q is neither an IP address nor a host name", clip(addr)), "use four numbers of 0 to 255, or a name"
 	}
 	return "", ""
 }
 
-// fqdn checks the longest name under which the instance can be asked for:
+// fqdn checks the length of the instance's longest DNS name,
 // _<endpoint>._tcp.<id>.<svc>.<ns>.svc.<dc>.dc.<zone>.
 func (p *problems) fqdn(i *Instance, n Naming) {
 	zone := strings.Trim(n.Zone, ".")
@@ -272,7 +275,7 @@ func (p *problems) fqdn(i *Instance, n Naming) {
 
 func isControl(r rune) bool { return r < 0x20 || r == 0x7f }
 
-func printable(s string) bool {
+func isPrintable(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if s[i] < 0x20 || s[i] > 0x7e {
 			return false
@@ -281,7 +284,7 @@ func printable(s string) bool {
 	return true
 }
 
-// clip keeps error messages short whatever was sent.
+// clip truncates s to 80 bytes for use in an error message.
 func clip(s string) string {
 	if len(s) <= 80 {
 		return s

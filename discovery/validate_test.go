@@ -51,7 +51,7 @@ func TestInstanceValidation(t *testing.T) {
 		{"unicode host", func(i *Instance) { i.Endpoints[0].Addr = "bücher.example" }, "xn--"},
 		{"two without names", func(i *Instance) {
 			i.Endpoints = []Endpoint{{Addr: "10.0.0.1", Port: 1}, {Addr: "10.0.0.1", Port: 2}}
-		}, "name each of several endpoints"},
+		}, "name every endpoint if there are several"},
 		{"repeated", func(i *Instance) { i.Endpoints = append(i.Endpoints, i.Endpoints[0]) }, "repeats endpoints[0]"},
 		{"many endpoints", func(i *Instance) { i.Endpoints = make([]Endpoint, 17) }, "has 17 endpoints"},
 		{"weight", func(i *Instance) { i.Weight = 65536 }, "weight: 65536 is out of range: use 0 to 65535"},

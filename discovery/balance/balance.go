@@ -18,22 +18,23 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// ErrNoInstance: no instance of the service serves what is asked for.
+// ErrNoInstance is returned when no serving instance matches the target.
 var ErrNoInstance = errors.New("balance: no instance serves")
 
-// Config tells Open where the registry is. Only Client is needed.
+// Config configures a Balancer. Only Client is required.
 type Config struct {
 	Client *sdk.Client
-	// Locality is where this program runs: instances in its zone are preferred.
+	// Locality is the location of this program. Instances in its zone are preferred.
 	Locality discovery.Locality
-	// Policy is one of discovery.LBPolicies, for services that have none of their own; p2c if empty.
+	// Policy is the policy for services that set none, one of discovery.LBPolicies. The default is
+	// p2c.
 	Policy string
-	// Zone is that of DNS names, discovery.DefaultZone if empty.
+	// Zone is the DNS zone of service names. The default is discovery.DefaultZone.
 	Zone   string
 	Logger *slog.Logger
 }
 
-// Balancer knows the instances of all services. See the package comment.
+// A Balancer tracks the instances of all services and distributes requests among them.
 type Balancer struct {
 	cfg     Config
 	catalog *catalog.Catalog
@@ -41,30 +42,32 @@ type Balancer struct {
 	mu struct {
 		sync.Mutex
 		targets map[Target]*target
-		// linksWait runs from when the copies of other data centres are first needed; linksLate says that it has run out.
+		// linksWait starts when a target first needs the replicas of other data centres. linksLate
+		// is set when it fires.
 		linksWait *time.Timer
 		linksLate bool
 	}
 }
 
-// Open starts to follow the registry. It doesn't wait for the store; who asks for an instance does, until there is news.
+// Open returns a Balancer that watches the registry. It does not wait for the store; requests block
+// until the registry has been loaded.
 func Open(ctx context.Context, cfg Config) (*Balancer, error) {
 	b := &Balancer{cfg: cfg}
 	b.cfg.Zone = cmp.Or(cfg.Zone, discovery.DefaultZone)
 	b.mu.targets = map[Target]*target{}
 	var err error
-	b.catalog, err = catalog.Open(ctx, catalog.Config{Client: cfg.Client, Logger: cfg.Logger, OnChange: b.changed})
+	b.catalog, err = catalog.Open(ctx, catalog.Config{Client: cfg.Client, Logger: cfg.Logger, OnChange: b.onChange})
 	if err != nil {
 		return nil, err
 	}
 	return b, nil
 }
 
-// Close ends the following. What was known goes on being used.
+// Close stops watching the registry. Later requests use the last known instances.
 func (b *Balancer) Close() { _ = b.catalog.Close() }
 
-// changed is told by the catalog what is new.
-func (b *Balancer) changed(c catalog.Change) {
+// onChange updates the targets affected by a catalog change.
+func (b *Balancer) onChange(c catalog.Change) {
 	services := make(map[catalog.ServiceName]bool, len(c.Services))
 	for _, s := range slices.Concat(c.Services, c.Far) {
 		services[s] = true
@@ -79,8 +82,9 @@ func (b *Balancer) changed(c catalog.Change) {
 	}
 }
 
-// target finds or makes what is known of a target. One that nobody serves is kept up to date only if it is followed: anybody
-// may have the program ask for names that don't exist.
+// target returns the state of a target, creating it if needed. A target without instances is cached
+// only if followed is set, because untrusted input may cause lookups of any number of nonexistent
+// names.
 func (b *Balancer) target(of Target, followed bool) *target {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,13 +103,13 @@ func (b *Balancer) target(of Target, followed bool) *target {
 	return t
 }
 
-// target is who requests go to.
+// target holds the current endpoints of a Target.
 type target struct {
 	Target
 	mu struct {
 		sync.Mutex
 		group *group
-		next  chan struct{} // closed when there is another one
+		next  chan struct{} // closed when group is replaced
 	}
 }
 
@@ -120,8 +124,9 @@ func (t *target) state() (*group, <-chan struct{}) {
 	return t.mu.group, t.mu.next
 }
 
-// update takes over what the registry says. An address that stays keeps what is known of it. While the copies of other data centres
-// are pending, a target without endpoints counts as not known yet.
+// update rebuilds the target's group from s, keeping the statistics of addresses that remain. If
+// pending is set, remote replicas are still loading and a target without endpoints counts as
+// unknown.
 func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -132,7 +137,7 @@ func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	route, err := t.route(s)
 	service := route.Whole.Service
 	if route.Split != nil {
-		service = s.Service(t.NS, t.Service) // the own policy holds wherever the traffic goes
+		service = s.Service(t.NS, t.Service) // the local policy also applies to remote instances
 	}
 	g := &group{policy: cmp.Or(t.Policy, cfg.Policy), err: err}
 	if service != nil {
@@ -144,7 +149,7 @@ func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	for _, at := range route.Split {
 		part := &group{policy: g.policy}
 		t.fillLocked(part, at.Service, cfg, old)
-		g.sites = append(g.sites, site{part, at.DC, at.Share, t.mu.group.avoidedAt(at.DC)})
+		g.sites = append(g.sites, site{part, at.DC, at.Share, t.mu.group.avoidUntilOf(at.DC)})
 		for _, e := range part.endpoints {
 			g.add(e)
 		}
@@ -155,19 +160,20 @@ func (t *target) update(s *catalog.Snapshot, cfg Config, pending bool) {
 	t.mu.next = make(chan struct{})
 }
 
-// add adds an endpoint to a group that is being made. Two instances may have one address.
+// add adds e to a group under construction. It ignores duplicates, because two instances may share
+// an address.
 func (g *group) add(e *endpoint) {
 	if !slices.Contains(g.endpoints, e) {
 		g.endpoints = append(g.endpoints, e)
 	}
 }
 
-// fillLocked gives a new group the endpoints of a service, from old where that has the address.
+// fillLocked adds the endpoints of a service to a new group, reusing those in old.
 func (t *target) fillLocked(g *group, service *catalog.ServiceView, cfg Config, old map[string]*endpoint) {
 	for i, at := range t.listeners(service) {
-		o := offer{weight: max(float64(i.Weight(at)), leastWeight), priority: i.Instance.PriorityOrDefault(), distance: distance(&cfg.Locality, &i.Instance.Locality)}
+		o := placement{weight: max(float64(i.Weight(at)), leastWeight), priority: i.Instance.PriorityOrDefault(), distance: distance(&cfg.Locality, &i.Instance.Locality)}
 		if i.Serving || i.Status == discovery.StatusCritical {
-			g.whole[o.distance] += o.weight
+			g.totalWeight[o.distance] += o.weight
 		}
 		if !i.Serving {
 			continue
@@ -177,18 +183,18 @@ func (t *target) fillLocked(g *group, service *catalog.ServiceView, cfg Config, 
 		if e == nil {
 			e = &endpoint{addr: addr}
 			if t.mu.group.known {
-				e.born = time.Now()
+				e.added = time.Now()
 			}
 			old[addr] = e
 		}
 		g.add(e)
 		e.mu.Lock()
-		e.offer = o
+		e.placement = o
 		e.mu.Unlock()
 	}
 }
 
-// listeners yields the instances that have what is asked for, serving or not, with the endpoint that does.
+// listeners yields the instances that match t, serving or not, each with its matching endpoint.
 func (t Target) listeners(s *catalog.ServiceView) iter.Seq2[*catalog.InstanceView, *discovery.Endpoint] {
 	return func(yield func(*catalog.InstanceView, *discovery.Endpoint) bool) {
 		if s == nil {
@@ -202,7 +208,7 @@ func (t Target) listeners(s *catalog.ServiceView) iter.Seq2[*catalog.InstanceVie
 	}
 }
 
-// listener is the endpoint of an instance that is asked for, nil if it has none.
+// listener returns the endpoint of i that matches t, or nil.
 func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
 	if t.Tag != "" && !slices.Contains(i.Instance.Tags, t.Tag) {
 		return nil
@@ -215,10 +221,11 @@ func (t Target) listener(i *catalog.InstanceView) *discovery.Endpoint {
 	return nil
 }
 
-// unserved is the error for a target without instances. why is nil, or what is wrong with its data centre.
-func (t Target) unserved(why error) error {
-	if why != nil {
-		return fmt.Errorf("%w: %s: %w", ErrNoInstance, t, why)
+// noInstanceError returns the error for a target without instances. cause is nil or the error of
+// its data centre.
+func (t Target) noInstanceError(cause error) error {
+	if cause != nil {
+		return fmt.Errorf("%w: %s: %w", ErrNoInstance, t, cause)
 	}
 	return fmt.Errorf("%w: %s", ErrNoInstance, t)
 }
@@ -237,7 +244,7 @@ func address(e *discovery.Endpoint) string {
 	return net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10))
 }
 
-// next chooses an endpoint. Before the registry was read for the first time it waits for that.
+// next chooses an endpoint. It blocks until the registry has been loaded.
 func (t *target) next(ctx context.Context, usable func(*endpoint) bool) (*endpoint, error) {
 	for {
 		g, next := t.state()
@@ -245,7 +252,7 @@ func (t *target) next(ctx context.Context, usable func(*endpoint) bool) (*endpoi
 			return e, nil
 		}
 		if g.known {
-			return nil, t.unserved(g.err)
+			return nil, t.noInstanceError(g.err)
 		}
 		select {
 		case <-next:
@@ -255,8 +262,9 @@ func (t *target) next(ctx context.Context, usable func(*endpoint) bool) (*endpoi
 	}
 }
 
-// ended notes what became of a request, and keeps others away from who fails too often; never from more than half.
-func (t *target) ended(e *endpoint, began time.Time, failed bool) {
+// recordResult records the outcome of a request and ejects an endpoint that fails too often. It
+// never ejects more than half of the endpoints.
+func (t *target) recordResult(e *endpoint, began time.Time, failed bool) {
 	now := time.Now()
 	if !e.end(now, now.Sub(began), failed) {
 		return
@@ -264,7 +272,7 @@ func (t *target) ended(e *endpoint, began time.Time, failed bool) {
 	g, _ := t.state()
 	ejected := 0
 	for _, e := range g.endpoints {
-		if e.standing(now).ejected {
+		if e.candidate(now).ejected {
 			ejected++
 		}
 	}
@@ -273,8 +281,9 @@ func (t *target) ended(e *endpoint, began time.Time, failed bool) {
 	}
 }
 
-// Lookup returns the addresses, as host:port, of the healthy instances of a service, such as "web" or "web.shop?port=http&tag=v2".
-// It follows the service's failover policy as DNS does; "web?dc=eu" asks for one data centre.
+// Lookup returns the addresses, as host:port, of the healthy instances of a service, such as "web"
+// or "web.shop?port=http&tag=v2". Like DNS, it follows the service's failover policy; "web?dc=eu"
+// selects one data centre.
 func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 	t, err := ParseTarget(of)
 	if err != nil {
@@ -292,12 +301,13 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 	policy.NS, policy.Name = t.NS, t.Service
 	snap := catalog.FromRecords(rev, records).WithPolicy(policy)
 	var denied error
-	if dcs := t.others(snap); len(dcs) > 0 {
+	if dcs := t.remoteDCs(snap); len(dcs) > 0 {
 		switch linked, err := snap.ReadLinks(ctx, c, catalog.ServiceName{NS: t.NS, Name: t.Service}, dcs...); {
 		case err == nil:
 			snap = linked
 		case t.DC == "" && errors.Is(err, sdk.ErrPermissionDenied):
-			denied = fmt.Errorf("the copies of other data centres can't be read: %w", err) // the own instances are still found
+			// local instances are still returned
+			denied = fmt.Errorf("the copies of other data centres can't be read: %w", err)
 		default:
 			return nil, err
 		}
@@ -310,17 +320,20 @@ func Lookup(ctx context.Context, c *sdk.Client, of string) ([]string, error) {
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, t.unserved(cmp.Or(denied, err))
+		return nil, t.noInstanceError(cmp.Or(denied, err))
 	}
 	return addrs, nil
 }
 
-type key struct{}
+type hashKey struct{}
 
-// WithKey has all requests with the same key go to the same instance, where the policy is ring or maglev.
-func WithKey(ctx context.Context, k string) context.Context { return context.WithValue(ctx, key{}, k) }
+// WithKey returns a context with the hash key k. Under the ring and maglev policies, requests with
+// the same key go to the same instance.
+func WithKey(ctx context.Context, k string) context.Context {
+	return context.WithValue(ctx, hashKey{}, k)
+}
 
 func keyOf(ctx context.Context) string {
-	k, _ := ctx.Value(key{}).(string)
+	k, _ := ctx.Value(hashKey{}).(string)
 	return k
 }

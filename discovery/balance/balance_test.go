@@ -59,7 +59,7 @@ func open(t *testing.T, c *sdk.Client) *balance.Balancer {
 	return b
 }
 
-func TestHTTPGoesToWhoeverServes(t *testing.T) {
+func TestHTTPUsesServingInstances(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	c := cluster.Client()
 	server := func(name string) *httptest.Server {
@@ -112,7 +112,7 @@ func TestHTTPGoesToWhoeverServes(t *testing.T) {
 		t.Errorf("another host: %q, %v", got, err)
 	}
 	if _, err := ask("http://mail.svc.muster.internal/"); !errors.Is(err, balance.ErrNoInstance) {
-		t.Errorf("a service that nobody serves: %v; want ErrNoInstance", err)
+		t.Errorf("a service without instances: %v; want ErrNoInstance", err)
 	}
 	addrs, err := balance.Lookup(t.Context(), c, "web?port=http&tag=v2")
 	if err != nil || !slices.Equal(addrs, []string{b.Listener.Addr().String()}) {
@@ -122,7 +122,8 @@ func TestHTTPGoesToWhoeverServes(t *testing.T) {
 	cluster.Kill(0)
 	requireBoth("without the store")
 	b.Close()
-	// The first may get as far as a connection that just breaks; after that nobody hears them where nobody is.
+	// The first request may hit a stale connection. Later ones fail at the dial and are never
+	// received.
 	header := http.Header{"Idempotency-Key": {"1"}}
 	for i := range 8 {
 		if i == 2 {
@@ -134,7 +135,7 @@ func TestHTTPGoesToWhoeverServes(t *testing.T) {
 	}
 }
 
-func TestACertificateHasToBeForTheServicesName(t *testing.T) {
+func TestHTTPSVerifiesServiceName(t *testing.T) {
 	c := mustertest.Start(t, 1).Client()
 	authority, err := pki.NewAuthority("test", time.Hour)
 	if err != nil {
@@ -183,13 +184,13 @@ func TestACertificateHasToBeForTheServicesName(t *testing.T) {
 	if wrapper.sent.Load() != 4 {
 		t.Errorf("%d of 4 requests passed the wrapper", wrapper.sent.Load())
 	}
-	unseen := &http.Client{Transport: b.Transport(through(own.RoundTrip))}
-	if _, err := unseen.Get("https://web.svc.muster.internal/"); err == nil || !strings.Contains(err.Error(), "have it wrap what Balancer.Transport returns") {
+	unseen := &http.Client{Transport: b.Transport(roundTripFunc(own.RoundTrip))}
+	if _, err := unseen.Get("https://web.svc.muster.internal/"); err == nil || !strings.Contains(err.Error(), "make it wrap the result of Balancer.Transport") {
 		t.Errorf("where the http.Transport can't be seen: %v; want the remedy", err)
 	}
 }
 
-// traced is a transport as tracing libraries have them.
+// traced is a wrapping transport like those of tracing libraries.
 type traced struct {
 	sent atomic.Int32
 	own  http.RoundTripper
@@ -200,11 +201,11 @@ func (t *traced) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.own.RoundTrip(r.Clone(r.Context()))
 }
 
-type through func(*http.Request) (*http.Response, error)
+type roundTripFunc func(*http.Request) (*http.Response, error)
 
-func (f through) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-func TestGRPCGoesToWhoeverServes(t *testing.T) {
+func TestGRPCUsesServingInstances(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	c := cluster.Client()
 	server := func() (*grpc.Server, net.Addr) {

@@ -1,4 +1,4 @@
-// Package balance sends each request of a program to one of the instances of a service.
+// Package balance distributes HTTP and gRPC requests among the instances of a service.
 //
 //	b, err := balance.Open(ctx, balance.Config{Client: client})
 //	defer b.Close()
@@ -8,42 +8,46 @@
 //
 //	conn, err := grpc.NewClient("muster:///web?port=grpc&tag=v2", append(b.GRPC(), credentials)...)
 //
-// Names are those of DNS and no resolver is asked: web.svc.muster.internal, web.shop.svc… in namespace shop, v2.tag.web.svc… for
-// a tag, _admin._tcp.web.svc… for a port that isn't named as the URL's scheme. Other hosts are reached as ever.
+// Host names are the same as in DNS, but no resolver is queried: web.svc.muster.internal,
+// web.shop.svc… for the namespace shop, v2.tag.web.svc… for a tag, and _admin._tcp.web.svc… for a
+// port whose name differs from the URL scheme. Requests to other hosts pass through unchanged.
 //
-// [Lookup] returns the addresses of healthy instances once, and needs no Balancer.
+// [Lookup] returns the addresses of healthy instances once, without a Balancer.
 //
-// # Which instance
+// # Choosing an instance
 //
-// Of those that serve: the lowest priority first; then those in the program's own zone, then its region, as far as they are
-// well there (when more than 2 of 7 aren't, the missing share goes further); among these the service's policy chooses, or what
-// the target or Config names:
+// Serving instances with the lowest priority are used first. Among those, the balancer prefers the
+// local zone, then the local region. When more than 2/7 of a zone or region is unhealthy, the
+// missing share spills over to the next level. The policy of the target, the service or Config, in
+// that order, makes the final choice:
 //
-//   - p2c, the default: the better of two random ones, by latency and outstanding requests.
-//   - rr, wrr: in turn; wrr by weight. random: at random, by weight. least: fewest outstanding requests.
-//   - ring, maglev: the same one for the same key (see [WithKey]) for as long as it is there.
+//   - p2c, the default: the better of two random instances, by latency and outstanding requests.
+//   - rr, wrr: round robin and weighted round robin.
+//   - random: weighted random choice.
+//   - least: the fewest outstanding requests.
+//   - ring, maglev: consistent hashing of the key set by [WithKey].
 //
-// An instance that fails five times in a row gets nothing for 10 s, longer each time, unless half of them failed already.
-// One that is new gets its share little by little over 10 s.
+// An instance that fails five times in a row is ejected for 10 s, and for longer each time, unless
+// half of the instances are already ejected. A new instance ramps up to its full share over 10 s.
 //
 // # Other data centres
 //
-// web.svc.eu.dc.muster.internal and muster:///web?dc=eu go to the linked data centre eu only. Other names follow the service's failover
-// policy: only the share of requests that the own data centre can't take goes elsewhere (see catalog.Snapshot.Route). After one failed
-// connection a data centre comes last for a minute. The copies are read from when the first target needs them.
+// web.svc.eu.dc.muster.internal and muster:///web?dc=eu use only the linked data centre eu. Other
+// names follow the service's failover policy, which sends elsewhere only the share of requests that
+// the local data centre cannot take (see catalog.Snapshot.Route). After a failed connection, a data
+// centre is tried last for a minute. Remote replicas are loaded when a target first needs them.
 //
-// # When something fails
+// # Failures
 //
-//   - The store is out of reach: the last known instances are used. [Balancer.Staleness] returns their age.
-//   - No connection to an instance: an HTTP request goes to another. One that may have been heard is repeated only if its method
-//     is idempotent or it has an Idempotency-Key. gRPC does as the service config of its client says.
-//   - Nobody serves: [ErrNoInstance].
+//   - If the store is unreachable, the last known instances are used. [Balancer.Staleness] returns
+//     their age.
+//   - If a connection fails, an HTTP request is sent to another instance. A request that may have
+//     been received is retried only if it has a safe method or an Idempotency-Key header. gRPC
+//     retries follow the client's service config.
+//   - If no instance is serving, the error is [ErrNoInstance].
 //
 // # Cost
 //
-// A Balancer follows the whole registry, about 2 KiB an instance: have one a process. A request costs no call to the store.
-//
-// # Concurrency
-//
-// All may be used from any goroutine.
+// A Balancer caches the whole registry, at about 2 KiB per instance, so use one per process.
+// Requests cause no calls to the store. A Balancer is safe for concurrent use.
 package balance

@@ -7,102 +7,105 @@ import (
 )
 
 const (
-	// slowStart is how long a new endpoint takes to get its whole share.
+	// slowStart is how long a new endpoint takes to reach its full share.
 	slowStart = 10 * time.Second
-	// memory is how long latencies count.
-	memory = 10 * time.Second
-	// An endpoint is ejected after so many failures in a row, for so long the first time.
+	// latencyDecay is the time constant of the moving average of latencies.
+	latencyDecay = 10 * time.Second
+	// An endpoint is ejected after maxFailures consecutive failures. The ejection time doubles from
+	// minEjection to maxEjection.
 	maxFailures = 5
 	minEjection = 10 * time.Second
 	maxEjection = 5 * time.Minute
-	// failureCost is the latency that a failure counts as at least: who fails fast isn't fast.
+	// failureCost is the minimum latency recorded for a failure, so that failing fast does not
+	// attract traffic.
 	failureCost = time.Second
 )
 
-// endpoint is one address that requests go to, with what is known of it here.
+// An endpoint is one destination address and its local statistics.
 type endpoint struct {
-	addr string
-	born time.Time // zero if it was there when the target was first looked up
+	addr  string
+	added time.Time // zero if it existed at the target's first lookup
 
-	mu          sync.Mutex
-	offer       offer
-	outstanding int
-	latency     time.Duration // 0: not known
-	measured    time.Time
-	failures    int // in a row
-	ejections   int
-	ejected     time.Time // until then
-	turn        float64   // what it is owed when the endpoints take turns
+	mu           sync.Mutex
+	placement    placement
+	outcandidate int
+	latency      time.Duration // 0 if unknown
+	measured     time.Time
+	failures     int // consecutive
+	ejections    int
+	ejectedUntil time.Time // end of the ejection
+	credit       float64   // credit in weighted round robin
 }
 
-// leastWeight stands for a weight of 0: such an endpoint is nearly never chosen while there are others.
+// leastWeight replaces a weight of 0, so that the endpoint is almost never chosen while others
+// exist.
 const leastWeight = 1e-6
 
-// offer is what the registry says of an endpoint.
-type offer struct {
+// placement holds the registry's attributes of an endpoint.
+type placement struct {
 	weight   float64 // above 0
 	priority uint32
-	distance int // 0: in the own zone, 1: in the own region, 2: elsewhere
+	distance int // 0: same zone, 1: same region, 2: elsewhere
 }
 
-// standing is an endpoint at the moment of a choice.
-type standing struct {
+// A candidate is a snapshot of an endpoint for one choice.
+type candidate struct {
 	*endpoint
-	offer
-	share       float64 // its weight, less while it is new
-	outstanding int
-	latency     time.Duration
-	ejected     bool
+	placement
+	share        float64 // the weight, reduced during slow start
+	outcandidate int
+	latency      time.Duration
+	ejected      bool
 }
 
-func (e *endpoint) standing(now time.Time) standing {
+func (e *endpoint) candidate(now time.Time) candidate {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	s := standing{endpoint: e, offer: e.offer, share: e.offer.weight, outstanding: e.outstanding, latency: e.latency, ejected: now.Before(e.ejected)}
-	if age := now.Sub(e.born); !e.born.IsZero() && age < slowStart {
+	s := candidate{endpoint: e, placement: e.placement, share: e.placement.weight, outcandidate: e.outcandidate, latency: e.latency, ejected: now.Before(e.ejectedUntil)}
+	if age := now.Sub(e.added); !e.added.IsZero() && age < slowStart {
 		s.share *= max(0.1, float64(age)/float64(slowStart))
 	}
 	return s
 }
 
-// begin counts a request. end says what became of it.
+// begin counts an outcandidate request. The caller must call end.
 func (e *endpoint) begin() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.outstanding++
+	e.outcandidate++
 }
 
-// end notes a request's outcome, and reports whether the endpoint has now failed too often.
+// end records a request's outcome and reports whether the endpoint should be ejected.
 func (e *endpoint) end(now time.Time, took time.Duration, failed bool) (ejectable bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.outstanding--
+	e.outcandidate--
 	if failed {
 		took = max(took, failureCost)
 	}
-	old := math.Exp(-float64(now.Sub(e.measured)) / float64(memory))
+	old := math.Exp(-float64(now.Sub(e.measured)) / float64(latencyDecay))
 	if e.latency == 0 {
 		old = 0
 	}
-	// Even among many requests at once each counts a little.
+	// Give each sample a minimum weight, even if many requests end at once.
 	old = min(old, 0.9)
 	e.latency, e.measured = time.Duration(old*float64(e.latency)+(1-old)*float64(took)), now
 	if !failed {
 		e.failures = 0
-		if now.Sub(e.ejected) > maxEjection {
+		if now.Sub(e.ejectedUntil) > maxEjection {
 			e.ejections = 0
 		}
 		return false
 	}
 	e.failures++
-	return e.failures >= maxFailures && now.After(e.ejected)
+	return e.failures >= maxFailures && now.After(e.ejectedUntil)
 }
 
-// eject keeps requests away for a while.
+// eject takes the endpoint out of rotation temporarily.
 func (e *endpoint) eject(now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ejected = now.Add(min(minEjection<<min(e.ejections, 10), maxEjection))
+	e.ejectedUntil = now.Add(min(minEjection<<min(e.ejections, 10), maxEjection))
 	e.ejections++
-	e.failures = maxFailures - 1 // the next failure after that does it again
+	e.failures = maxFailures - 1 // one more failure ejects it again
 }

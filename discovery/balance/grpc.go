@@ -16,20 +16,20 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// GRPC gives the options with which grpc.NewClient finds muster:///web?port=grpc and balances over its instances. A default
-// service config of your own, with retries for example, takes the place of the one in here; it has to name the balancer, too:
-// {"loadBalancingConfig": [{"muster": {}}], …}.
+// GRPC returns the options that let grpc.NewClient resolve targets such as muster:///web?port=grpc
+// and balance over their instances. If you set your own default service config, for example for
+// retries, it must also name the balancer: {"loadBalancingConfig": [{"muster": {}}], …}.
 func (b *Balancer) GRPC() []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithResolvers(builder{b}),
+		grpc.WithResolvers(resolverBuilder{b}),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"muster": {}}]}`),
 	}
 }
 
-type builder struct{ b *Balancer }
+type resolverBuilder struct{ b *Balancer }
 
-// Scheme is resolver.Builder's.
-func (builder) Scheme() string { return "muster" }
+// Scheme implements resolver.Builder.
+func (resolverBuilder) Scheme() string { return "muster" }
 
 func parseURL(t resolver.Target) (Target, error) {
 	name := strings.TrimPrefix(t.URL.Path, "/")
@@ -39,48 +39,48 @@ func parseURL(t resolver.Target) (Target, error) {
 	return ParseTarget(name)
 }
 
-// OverrideAuthority has certificates be for the service's name in DNS.
-func (u builder) OverrideAuthority(t resolver.Target) string {
+// OverrideAuthority returns the service's DNS name, against which certificates are verified.
+func (u resolverBuilder) OverrideAuthority(t resolver.Target) string {
 	of, err := parseURL(t)
 	if err != nil {
-		return t.Endpoint() // Build tells why
+		return t.Endpoint() // Build reports the error
 	}
 	return of.Service + "." + of.NS + ".svc." + strings.TrimSuffix(u.b.cfg.Zone, ".")
 }
 
-// Build is resolver.Builder's.
-func (u builder) Build(t resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
+// Build implements resolver.Builder.
+func (u resolverBuilder) Build(t resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	of, err := parseURL(t)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &following{cancel: cancel}
-	r.wg.Go(func() { follow(ctx, u.b.target(of, true), cc) })
+	r := &grpcResolver{cancel: cancel}
+	r.wg.Go(func() { pushAddresses(ctx, u.b.target(of, true), cc) })
 	return r, nil
 }
 
-type following struct {
+type grpcResolver struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 }
 
-// ResolveNow is resolver.Resolver's: there is nothing to ask, changes come by themselves.
-func (*following) ResolveNow(resolver.ResolveNowOptions) {}
+// ResolveNow implements resolver.Resolver. It does nothing, because changes are pushed.
+func (*grpcResolver) ResolveNow(resolver.ResolveNowOptions) {}
 
-// Close is resolver.Resolver's.
-func (f *following) Close() {
+// Close implements resolver.Resolver.
+func (f *grpcResolver) Close() {
 	f.cancel()
 	f.wg.Wait()
 }
 
-// unread is how long calls wait for the registry to be read for the first time before they are told.
-const unread = 5 * time.Second
+// loadTimeout is how long calls wait for the first load of the registry before they fail.
+const loadTimeout = 5 * time.Second
 
 type targetKey struct{}
 
-// follow tells a connection where a target is, and again whenever that changes.
-func follow(ctx context.Context, t *target, cc resolver.ClientConn) {
+// pushAddresses sends the target's addresses to cc, now and after each change.
+func pushAddresses(ctx context.Context, t *target, cc resolver.ClientConn) {
 	for {
 		g, next := t.state()
 		var late <-chan time.Time
@@ -89,9 +89,9 @@ func follow(ctx context.Context, t *target, cc resolver.ClientConn) {
 			for _, e := range g.endpoints {
 				s.Addresses = append(s.Addresses, resolver.Address{Addr: e.addr, Attributes: attributes.New(targetKey{}, t)})
 			}
-			_ = cc.UpdateState(s) // an empty state is an error that calls are told
+			_ = cc.UpdateState(s) // gRPC reports an empty state to callers as an error
 		} else {
-			late = time.After(unread)
+			late = time.After(loadTimeout)
 		}
 		select {
 		case <-next:
@@ -109,13 +109,13 @@ func follow(ctx context.Context, t *target, cc resolver.ClientConn) {
 }
 
 func init() {
-	balancer.Register(base.NewBalancerBuilder("muster", pickers{}, base.Config{}))
+	balancer.Register(base.NewBalancerBuilder("muster", pickerBuilder{}, base.Config{}))
 }
 
-type pickers struct{}
+type pickerBuilder struct{}
 
-// Build is base.PickerBuilder's.
-func (pickers) Build(info base.PickerBuildInfo) balancer.Picker {
+// Build implements base.PickerBuilder.
+func (pickerBuilder) Build(info base.PickerBuildInfo) balancer.Picker {
 	p := picker{ready: make(map[string]balancer.SubConn, len(info.ReadySCs))}
 	for sc, at := range info.ReadySCs {
 		p.ready[at.Address.Addr] = sc
@@ -127,22 +127,23 @@ func (pickers) Build(info base.PickerBuildInfo) balancer.Picker {
 	return p
 }
 
-// picker chooses among the connections that stand.
+// picker chooses among the ready connections.
 type picker struct {
 	target *target
 	ready  map[string]balancer.SubConn
 }
 
-// Pick is balancer.Picker's.
+// Pick implements balancer.Picker.
 func (p picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	g, _ := p.target.state()
 	e := g.choose(time.Now(), keyOf(info.Ctx), func(e *endpoint) bool { return p.ready[e.addr] != nil })
 	if e == nil {
-		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable // there will be another picker
+		// gRPC waits for the next picker
+		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
 	e.begin()
 	began := time.Now()
 	return balancer.PickResult{SubConn: p.ready[e.addr], Done: func(d balancer.DoneInfo) {
-		p.target.ended(e, began, status.Code(d.Err) == codes.Unavailable)
+		p.target.recordResult(e, began, status.Code(d.Err) == codes.Unavailable)
 	}}, nil
 }

@@ -9,38 +9,39 @@ import (
 	"time"
 )
 
-// tries is how many instances a request is sent to at most.
-const tries = 3
+// maxAttempts is the maximum number of instances to which a request is sent.
+const maxAttempts = 3
 
-// Transport sends requests for http://web.svc.muster.internal/ to an instance of the service, and all others to base. That is
-// http.DefaultTransport if nil, and may be wrapped, as tracing libraries do. The host is sent as it stands in the URL; for https it is what
-// certificates have to be for.
+// Transport returns a RoundTripper that sends requests for URLs such as
+// http://web.svc.muster.internal/ to an instance of the service. All requests go through base,
+// which defaults to http.DefaultTransport and may be a wrapper, such as a tracing transport. The
+// Host header keeps the URL's host, and HTTPS certificates must be valid for that name.
 func (b *Balancer) Transport(base http.RoundTripper) http.RoundTripper {
 	if base == nil {
 		base = http.DefaultTransport
 	}
 	t := &transport{b: b, base: base}
-	t.copies.of = within(reflect.ValueOf(base), maxWrappers)
-	if _, ok := base.(*http.Transport); !ok && t.copies.of != nil {
+	t.clones.original = findTransport(reflect.ValueOf(base), maxWrappers)
+	if _, ok := base.(*http.Transport); !ok && t.clones.original != nil {
 		t.wrapped = true
-		accept(t.copies.of)
+		registerCloneScheme(t.clones.original)
 	}
 	return t
 }
 
-// maxWrappers is how many transports may be around each other.
+// maxWrappers limits the depth of nested transports that findTransport searches.
 const maxWrappers = 10
 
 type transport struct {
 	b       *Balancer
 	base    http.RoundTripper
-	copies  copies
-	wrapped bool // base sends by copies.of
+	clones  tlsClones
+	wrapped bool // base wraps clones.original
 }
 
-// RoundTrip is http.RoundTripper's.
+// RoundTrip implements http.RoundTripper.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	of, ok := fromHost(r.URL.Hostname(), r.URL.Scheme, t.b.cfg.Zone)
+	of, ok := parseHost(r.URL.Hostname(), r.URL.Scheme, t.b.cfg.Zone)
 	if !ok || r.URL.Port() != "" {
 		return t.base.RoundTrip(r)
 	}
@@ -55,9 +56,9 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 		tried = append(tried, e)
-		answer, err := t.send(target, e, r)
-		if err == nil || len(tried) == min(tries, target.size()) || !again(r, err) {
-			return answer, err
+		resp, err := t.send(target, e, r)
+		if err == nil || len(tried) == min(maxAttempts, target.size()) || !canRetry(r, err) {
+			return resp, err
 		}
 		if r.GetBody != nil {
 			body, failed := r.GetBody()
@@ -79,25 +80,25 @@ func (t *transport) send(target *target, e *endpoint, r *http.Request) (*http.Re
 	r.URL.Host = e.addr
 	e.begin()
 	began := time.Now()
-	by := t.base
+	rt := t.base
 	if r.URL.Scheme == "https" {
-		by, r = t.secured(r, name)
+		rt, r = t.prepareHTTPS(r, name)
 	}
 	r, dialed := target.watchDial(e, r)
-	answer, err := by.RoundTrip(r)
+	resp, err := rt.RoundTrip(r)
 	dialed(err)
 	failed := err != nil && r.Context().Err() == nil
 	if err == nil {
-		switch answer.StatusCode {
+		switch resp.StatusCode {
 		case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 			failed = true
 		}
 	}
-	target.ended(e, began, failed)
-	return answer, t.hidden(err)
+	target.recordResult(e, began, failed)
+	return resp, t.explainHostnameError(err)
 }
 
-// CloseIdleConnections is what http.Client.CloseIdleConnections calls.
+// CloseIdleConnections supports http.Client.CloseIdleConnections.
 func (t *transport) CloseIdleConnections() {
 	closeIdle := func(rt any) {
 		if c, ok := rt.(interface{ CloseIdleConnections() }); ok {
@@ -105,17 +106,17 @@ func (t *transport) CloseIdleConnections() {
 		}
 	}
 	closeIdle(t.base)
-	t.copies.byName.Range(func(_, rt any) bool { closeIdle(rt); return true })
+	t.clones.byName.Range(func(_, rt any) bool { closeIdle(rt); return true })
 }
 
-// again tells whether a request that failed may be sent to another instance.
-func again(r *http.Request, err error) bool {
+// canRetry reports whether a failed request may be sent to another instance.
+func canRetry(r *http.Request, err error) bool {
 	if r.Context().Err() != nil || r.Body != nil && r.Body != http.NoBody && r.GetBody == nil {
 		return false
 	}
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "dial" {
-		return true // nobody has heard it
+		return true // the request was never sent
 	}
 	switch r.Method {
 	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:

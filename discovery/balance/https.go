@@ -11,82 +11,83 @@ import (
 	"sync"
 )
 
-// Certificates are for a service's name, and requests go to an instance's address. So what is sent over https goes by copies of the
-// program's http.Transport, each of which expects one name. Where that is wrapped, as by a tracing library, requests pass the wrapper
-// first: they have a scheme of their own until they reach the http.Transport, which hands them to the copy.
+// Certificates name the service, but requests go to an instance's address. HTTPS requests therefore
+// use one clone of the program's http.Transport per server name. If that transport is wrapped, as
+// by a tracing library, requests must pass through the wrapper first. They carry a private URL
+// scheme until they reach the http.Transport, which forwards them to the clone.
 
-// viaCopy is that scheme.
-const viaCopy = "https+muster"
+// cloneScheme is the private URL scheme that routes a request to a clone.
+const cloneScheme = "https+muster"
 
-// copies are an http.Transport's, by the name that each expects.
-type copies struct {
-	of     *http.Transport
-	byName sync.Map
+// tlsClones holds the clones of an http.Transport, keyed by TLS server name.
+type tlsClones struct {
+	original *http.Transport
+	byName   sync.Map
 }
 
-func (c *copies) get(name string) http.RoundTripper {
+func (c *tlsClones) get(name string) http.RoundTripper {
 	if known, ok := c.byName.Load(name); ok {
 		return known.(http.RoundTripper)
 	}
-	own := c.of.Clone()
-	if own.TLSClientConfig == nil {
-		own.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+	clone := c.original.Clone()
+	if clone.TLSClientConfig == nil {
+		clone.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	if own.TLSClientConfig.ServerName == "" {
-		own.TLSClientConfig.ServerName = name
+	if clone.TLSClientConfig.ServerName == "" {
+		clone.TLSClientConfig.ServerName = name
 	}
-	known, _ := c.byName.LoadOrStore(name, own)
+	known, _ := c.byName.LoadOrStore(name, clone)
 	return known.(http.RoundTripper)
 }
 
-// secured returns a request over https as it has to be sent, and by what.
-func (t *transport) secured(r *http.Request, name string) (http.RoundTripper, *http.Request) {
-	if t.copies.of == nil {
+// prepareHTTPS returns the transport for an HTTPS request and the request to pass to it.
+func (t *transport) prepareHTTPS(r *http.Request, name string) (http.RoundTripper, *http.Request) {
+	if t.clones.original == nil {
 		return t.base, r
 	}
-	by := t.copies.get(name)
+	by := t.clones.get(name)
 	if !t.wrapped {
 		return by, r
 	}
-	r = r.WithContext(context.WithValue(r.Context(), copyKey{}, by))
-	r.URL.Scheme = viaCopy
+	r = r.WithContext(context.WithValue(r.Context(), cloneKey{}, by))
+	r.URL.Scheme = cloneScheme
 	return t.base, r
 }
 
-type copyKey struct{}
+type cloneKey struct{}
 
-// toCopy is where an http.Transport hands requests whose scheme is viaCopy.
-type toCopy struct{}
+// cloneForwarder handles requests with cloneScheme for an http.Transport.
+type cloneForwarder struct{}
 
-func (toCopy) RoundTrip(r *http.Request) (*http.Response, error) {
-	by, ok := r.Context().Value(copyKey{}).(http.RoundTripper)
+func (cloneForwarder) RoundTrip(r *http.Request) (*http.Response, error) {
+	by, ok := r.Context().Value(cloneKey{}).(http.RoundTripper)
 	if !ok {
-		return nil, errors.New("balance: the transport that was wrapped has lost the request's context")
+		return nil, errors.New("balance: the wrapping transport dropped the request's context")
 	}
 	r = r.Clone(r.Context())
 	r.URL.Scheme = "https"
 	return by.RoundTrip(r)
 }
 
-// accept makes a wrapped http.Transport take such requests.
-func accept(t *http.Transport) {
-	defer func() { _ = recover() }() // it panics if it does already, for another Transport
-	t.RegisterProtocol(viaCopy, toCopy{})
+// registerCloneScheme makes t accept requests with cloneScheme.
+func registerCloneScheme(t *http.Transport) {
+	defer func() { _ = recover() }() // RegisterProtocol panics if the scheme is already registered
+	t.RegisterProtocol(cloneScheme, cloneForwarder{})
 }
 
 var (
-	plain        = reflect.TypeFor[*http.Transport]()
-	roundTripper = reflect.TypeFor[http.RoundTripper]()
+	transportType    = reflect.TypeFor[*http.Transport]()
+	roundTripperType = reflect.TypeFor[http.RoundTripper]()
 )
 
-// within finds the http.Transport that a wrapper sends by, nil if it can't be seen. By custom, a wrapper that was given none uses the
-// default one.
-func within(v reflect.Value, depth int) *http.Transport {
+// findTransport returns the http.Transport inside a wrapper, or nil if none is visible. By
+// convention, a nil RoundTripper field means http.DefaultTransport.
+func findTransport(v reflect.Value, depth int) *http.Transport {
 	for v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer {
 		switch {
-		case v.Type() == plain:
+		case v.Type() == transportType:
 			return (*http.Transport)(v.UnsafePointer())
-		case v.Type() == roundTripper && v.IsNil():
+		case v.Type() == roundTripperType && v.IsNil():
 			t, _ := http.DefaultTransport.(*http.Transport)
 			return t
 		}
@@ -96,8 +97,8 @@ func within(v reflect.Value, depth int) *http.Transport {
 		return nil
 	}
 	for i := range v.NumField() {
-		if f := v.Field(i); f.Type().Implements(roundTripper) {
-			if t := within(f, depth-1); t != nil {
+		if f := v.Field(i); f.Type().Implements(roundTripperType) {
+			if t := findTransport(f, depth-1); t != nil {
 				return t
 			}
 		}
@@ -105,11 +106,12 @@ func within(v reflect.Value, depth int) *http.Transport {
 	return nil
 }
 
-// hidden explains why a certificate is refused that is for the service's name.
-func (t *transport) hidden(err error) error {
+// explainHostnameError adds a remedy to a certificate error that occurs because the server name
+// could not be set.
+func (t *transport) explainHostnameError(err error) error {
 	var name x509.HostnameError
-	if t.copies.of != nil || !errors.As(err, &name) {
+	if t.clones.original != nil || !errors.As(err, &name) {
 		return err
 	}
-	return fmt.Errorf("%w: the transport that sends it expects the address, not the service's name: have it wrap what Balancer.Transport returns, not the other way round", err)
+	return fmt.Errorf("%w: the base transport verifies the address instead of the service name: make it wrap the result of Balancer.Transport, not the other way round", err)
 }

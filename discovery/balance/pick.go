@@ -8,39 +8,40 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// enough is how much of a zone has to be well for it to do all of its own work: more than 5 of 7.
-const enough = 1.4
+// overprovisioning lets a zone take all of its own traffic while at least 1/1.4 (5/7) of its weight
+// is healthy.
+const overprovisioning = 1.4
 
-// group is the endpoints of a target at one moment. It is never changed.
+// A group is an immutable set of the endpoints of a target.
 type group struct {
 	endpoints []*endpoint
-	// whole is the weight of all instances at a distance, ill ones included.
-	whole  [3]float64
-	policy string
-	known  bool // the registry was read
+	// totalWeight is the weight of all instances at each distance, including unhealthy ones.
+	totalWeight [3]float64
+	policy      string
+	known       bool // the registry has been loaded
 	// sites divide the endpoints by data centre while the service fails over.
 	sites []site
-	err   error // why the data centre that the target names can't be used
+	err   error // why the target's data centre cannot be used
 }
 
-// choose picks one of those in the group that usable allows, nil if there is none.
+// choose returns an endpoint that usable accepts, or nil if there is none.
 func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *endpoint {
 	if g.sites != nil {
 		return g.chooseSite(now, key, usable)
 	}
-	all := make([]standing, 0, len(g.endpoints))
-	well := 0
+	all := make([]candidate, 0, len(g.endpoints))
+	healthy := 0
 	for _, e := range g.endpoints {
 		if usable(e) {
-			s := e.standing(now)
+			s := e.candidate(now)
 			all = append(all, s)
 			if !s.ejected {
-				well++
+				healthy++
 			}
 		}
 	}
-	if well > 0 { // else any is better than none
-		all = keep(all, func(s standing) bool { return !s.ejected })
+	if healthy > 0 { // otherwise an ejected endpoint is better than none
+		all = filter(all, func(s candidate) bool { return !s.ejected })
 	}
 	if len(all) == 0 {
 		return nil
@@ -49,28 +50,28 @@ func (g *group) choose(now time.Time, key string, usable func(*endpoint) bool) *
 	for _, s := range all {
 		first = min(first, s.priority)
 	}
-	all = g.near(keep(all, func(s standing) bool { return s.priority == first }))
+	all = g.nearest(filter(all, func(s candidate) bool { return s.priority == first }))
 	switch g.policy {
 	case "rr":
-		return takeTurns(all, func(s standing) float64 { return s.share / s.weight })
+		return pickRoundRobin(all, func(s candidate) float64 { return s.share / s.weight })
 	case "wrr":
-		return takeTurns(all, func(s standing) float64 { return s.share })
+		return pickRoundRobin(all, func(s candidate) float64 { return s.share })
 	case "random":
-		return draw(all).endpoint
+		return pickRandom(all).endpoint
 	case "least":
-		return least(all)
+		return pickLeastLoaded(all)
 	case "ring", "maglev":
 		if key == "" {
-			return draw(all).endpoint
+			return pickRandom(all).endpoint
 		}
-		return hashed(all, key)
+		return pickByKey(all, key)
 	default:
-		return better(draw(all), draw(all))
+		return pickFaster(pickRandom(all), pickRandom(all))
 	}
 }
 
-// keep filters in place.
-func keep(all []standing, ok func(standing) bool) []standing {
+// filter keeps the candidates that ok accepts, in place.
+func filter(all []candidate, ok func(candidate) bool) []candidate {
 	kept := all[:0]
 	for _, s := range all {
 		if ok(s) {
@@ -80,27 +81,28 @@ func keep(all []standing, ok func(standing) bool) []standing {
 	return kept
 }
 
-// near leaves the endpoints at one distance: the least, as often as enough of them are well there to do the work.
-func (g *group) near(all []standing) []standing {
-	var well [3]float64
+// nearest keeps the candidates at one distance. It picks the smallest distance with a probability
+// that depends on the healthy weight there, and otherwise moves on to the next.
+func (g *group) nearest(all []candidate) []candidate {
+	var healthy [3]float64
 	for _, s := range all {
-		well[s.distance] += s.weight
+		healthy[s.distance] += s.weight
 	}
 	at := -1
-	for d := range well {
-		if well[d] == 0 {
+	for d := range healthy {
+		if healthy[d] == 0 {
 			continue
 		}
 		at = d
-		if rand.Float64() < enough*well[d]/max(g.whole[d], well[d]) {
+		if rand.Float64() < overprovisioning*healthy[d]/max(g.totalWeight[d], healthy[d]) {
 			break
 		}
 	}
-	return keep(all, func(s standing) bool { return s.distance == at })
+	return filter(all, func(s candidate) bool { return s.distance == at })
 }
 
-// draw picks one at random, by share.
-func draw(all []standing) standing {
+// pickRandom returns a random candidate, weighted by share.
+func pickRandom(all []candidate) candidate {
 	sum := 0.0
 	for _, s := range all {
 		sum += s.share
@@ -114,24 +116,24 @@ func draw(all []standing) standing {
 	return all[len(all)-1]
 }
 
-// better picks the one whose answer is likely to come first.
-func better(a, b standing) *endpoint {
+// pickFaster returns the endpoint that is likely to respond first.
+func pickFaster(a, b candidate) *endpoint {
 	la, lb := a.latency, b.latency
-	if la == 0 || lb == 0 { // one isn't known yet
+	if la == 0 || lb == 0 { // a latency is still unknown
 		la, lb = 1, 1
 	}
-	if float64(lb)*float64(b.outstanding+1) < float64(la)*float64(a.outstanding+1) {
+	if float64(lb)*float64(b.outcandidate+1) < float64(la)*float64(a.outcandidate+1) {
 		return b.endpoint
 	}
 	return a.endpoint
 }
 
-// least picks one with the fewest outstanding requests for its share.
-func least(all []standing) *endpoint {
-	var best standing
+// pickLeastLoaded returns an endpoint with the fewest outcandidate requests relative to its share.
+func pickLeastLoaded(all []candidate) *endpoint {
+	var best candidate
 	load, equal := math.Inf(1), 0
 	for _, s := range all {
-		l := float64(s.outstanding+1) / s.share
+		l := float64(s.outcandidate+1) / s.share
 		switch {
 		case l < load:
 			best, load, equal = s, l, 1
@@ -144,28 +146,29 @@ func least(all []standing) *endpoint {
 	return best.endpoint
 }
 
-// takeTurns spreads requests evenly over time: each round all are owed their share, and who is owed most pays for all.
-func takeTurns(all []standing, share func(standing) float64) *endpoint {
+// pickRoundRobin implements smooth weighted round robin. Each candidate gains its share as credit,
+// and the one with the most credit is chosen and charged the total.
+func pickRoundRobin(all []candidate, share func(candidate) float64) *endpoint {
 	var next *endpoint
 	most, sum := math.Inf(-1), 0.0
 	for _, s := range all {
 		part := share(s)
 		sum += part
 		s.mu.Lock()
-		s.turn += part
-		if s.turn > most {
-			next, most = s.endpoint, s.turn
+		s.credit += part
+		if s.credit > most {
+			next, most = s.endpoint, s.credit
 		}
 		s.mu.Unlock()
 	}
 	next.mu.Lock()
 	defer next.mu.Unlock()
-	next.turn -= sum
+	next.credit -= sum
 	return next
 }
 
-// hashed picks the same one for a key as long as it is there: the one that scores highest. If it goes, only its keys move.
-func hashed(all []standing, key string) *endpoint {
+// pickByKey implements rendezvous hashing. If an endpoint is removed, only its keys move.
+func pickByKey(all []candidate, key string) *endpoint {
 	var best *endpoint
 	top := math.Inf(-1)
 	for _, s := range all {

@@ -9,16 +9,17 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// Target says who is asked for.
+// A Target selects the instances of a service.
 type Target struct {
 	NS, Service string
-	// Port is the name of the endpoint; empty takes an instance's first.
+	// Port is the endpoint name. If empty, each instance's first TCP endpoint is used.
 	Port string
-	// Tag leaves only instances that have it.
+	// Tag, if set, selects only instances with this tag.
 	Tag string
-	// Policy is one of discovery.LBPolicies, and goes before the service's own.
+	// Policy is one of discovery.LBPolicies. If set, it overrides the service's policy.
 	Policy string
-	// DC names the only data centre to use. If empty, the own one is used, then those of the service's failover policy.
+	// DC names the only data centre to use. If empty, the local one is used, then those in the
+	// service's failover policy.
 	DC string
 }
 
@@ -36,7 +37,8 @@ func (t Target) String() string {
 	return s
 }
 
-// ParseTarget reads a service's name with what is wanted of it: web, web.shop?port=http&tag=v2&policy=ring&dc=eu.
+// ParseTarget parses a service name with optional parameters, such as "web" or
+// "web.shop?port=http&tag=v2&policy=ring&dc=eu".
 func ParseTarget(s string) (Target, error) {
 	name, query, _ := strings.Cut(s, "?")
 	q, err := url.ParseQuery(query)
@@ -63,11 +65,11 @@ func ParseTarget(s string) (Target, error) {
 	return t, nil
 }
 
-// fromHost reads a URL's host as DNS would; false if it is no service's name in the zone.
-func fromHost(host, scheme, zone string) (t Target, ok bool) {
+// parseHost parses a URL's host as a service's DNS name in zone, and reports whether it is one.
+func parseHost(host, scheme, zone string) (t Target, ok bool) {
 	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	host, ok = strings.CutSuffix(host, "."+strings.TrimSuffix(zone, "."))
-	if rest, far := strings.CutSuffix(host, ".dc"); far {
+	if rest, hasDC := strings.CutSuffix(host, ".dc"); hasDC {
 		dot := strings.LastIndexByte(rest, '.')
 		host, t.DC = rest[:max(dot, 0)], rest[dot+1:]
 	}

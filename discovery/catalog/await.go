@@ -7,18 +7,19 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// askAfter is how long an awaited revision may take to arrive as a change; then the store is asked how far it is, more and
-// more seldom.
-const askAfter = 2 * time.Millisecond
+// firstProgressDelay is how long Await waits before it requests watch progress from the store.
+// Further requests back off.
+const firstProgressDelay = 2 * time.Millisecond
 
-// Await returns once the snapshot shows a revision, or with ctx's error. With the revision that a write returned, the write is in it.
+// Await blocks until the snapshot has reached revision rev or ctx is done. Pass the revision of a
+// write to read that write.
 func (c *Catalog) Await(ctx context.Context, rev int64) error {
-	backoff := retry.Backoff{First: askAfter, Max: time.Second}
+	backoff := retry.Backoff{First: firstProgressDelay, Max: time.Second}
 	timer := time.NewTimer(backoff.Next())
 	defer timer.Stop()
 	for {
-		next := *c.next.Load() // before the look: what is published in between wakes
-		if s := c.Snapshot(); s != nil && s.Rev() >= rev && !s.remembered && !c.outdated(s) {
+		next := *c.next.Load() // load before the check, so that no publication is missed
+		if s := c.Snapshot(); s != nil && s.Rev() >= rev && !s.fromFile && !c.outdated(s) {
 			return nil
 		}
 		select {

@@ -9,12 +9,12 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// builder makes the next snapshot from the last one: it copies what it changes, once, and shares the rest. It is used
-// by one goroutine, for one snapshot.
+// A builder derives one snapshot from the previous one by copy-on-write. It is not safe for
+// concurrent use.
 type builder struct {
 	e       *edit
 	snap    Snapshot
-	touched map[*ServiceView]bool // views made by this builder: changed in place
+	touched map[*ServiceView]bool // views owned by this builder, modified in place
 	changed map[ServiceName]bool
 }
 
@@ -26,7 +26,7 @@ func newBuilder(from *Snapshot) *builder {
 	return b
 }
 
-// publish ends the builder.
+// publish returns the finished snapshot. The builder must not modify it afterwards.
 func (b *builder) publish(rev int64, syncedAt time.Time) *Snapshot {
 	b.snap.rev, b.snap.syncedAt = rev, syncedAt
 	out := b.snap
@@ -34,8 +34,8 @@ func (b *builder) publish(rev int64, syncedAt time.Time) *Snapshot {
 	return &out
 }
 
-// names returns the services changed so far.
-func (b *builder) names() []ServiceName {
+// changedServices returns the services changed so far.
+func (b *builder) changedServices() []ServiceName {
 	out := make([]ServiceName, 0, len(b.changed))
 	for n := range b.changed {
 		out = append(out, n)
@@ -43,15 +43,15 @@ func (b *builder) names() []ServiceName {
 	return out
 }
 
-// reuse compares a builder that holds a full listing at revision rev with the snapshot before it: services that are the
-// same are taken over from old, so that their pointers stay; the names of the others, and of those gone, are returned.
-// A listing older than old comes from a store that was restored: its revisions prove nothing, and nothing is reused. What a file had
-// may be of such a store whatever its revision, and so is a listing that has replaced old's history.
+// reuse compares a full listing at revision rev with the previous snapshot. Unchanged services keep
+// their pointers from old. It returns the names of the added, changed and removed services. Nothing
+// is reused if the revisions may belong to different histories: the listing is older than old, old
+// was loaded from a file, or replaced is set.
 func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 	if old == nil {
-		return b.names()
+		return b.changedServices()
 	}
-	comparable := rev >= old.rev && !old.remembered && !replaced
+	comparable := rev >= old.rev && !old.fromFile && !replaced
 	var changed []ServiceName
 	for key, v := range b.snap.services.all() {
 		o, ok := old.services.get(key)
@@ -59,7 +59,7 @@ func (b *builder) reuse(old *Snapshot, rev int64, replaced bool) []ServiceName {
 			b.snap.services.set(b.e, key, o)
 			continue
 		}
-		v.Rev = rev // what changed, and when, isn't known: a removal leaves no trace
+		v.Rev = rev // the exact revision is unknown, because removals leave no trace
 		changed = append(changed, ServiceName{v.NS, v.Name})
 	}
 	for key, o := range old.services.all() {
@@ -90,7 +90,7 @@ func sameService(a, b *ServiceView) bool {
 
 func sameOverride(a, b *discovery.Override) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// service returns a view of the service that may be changed, made if needed.
+// service returns a mutable view of the service, creating it if needed.
 func (b *builder) service(ns, name string) *ServiceView {
 	key := ns + "/" + name
 	v, ok := b.snap.services.get(key)
@@ -112,10 +112,11 @@ func (b *builder) service(ns, name string) *ServiceView {
 	return n
 }
 
-// settle removes the service if nothing is left of it.
-func (b *builder) settle(v *ServiceView, rev int64) {
+// finishService updates the revision and protection of a modified service, and removes the service
+// if it is empty.
+func (b *builder) finishService(v *ServiceView, rev int64) {
 	v.Rev = max(v.Rev, rev)
-	b.protect(v)
+	b.applyProtection(v)
 	if v.HasPolicy || len(v.Instances)+len(v.Workers) > 0 {
 		return
 	}
@@ -128,46 +129,47 @@ func (b *builder) settle(v *ServiceView, rev int64) {
 	}
 }
 
-// protect sends traffic to instances that aren't well either, while nearly none is and the policy wants it so.
-func (b *builder) protect(v *ServiceView) {
+// applyProtection marks critical instances as serving while the healthy fraction is at or below the
+// policy's protect threshold.
+func (b *builder) applyProtection(v *ServiceView) {
 	if v.Policy.ProtectThreshold == 0 && !v.Protected {
 		return
 	}
-	well, ill := 0, 0
+	healthy, critical := 0, 0
 	for _, i := range v.Instances {
 		if i.Status.Serving() {
-			well++
+			healthy++
 		} else if i.Status == discovery.StatusCritical {
-			ill++
+			critical++
 		}
 	}
-	v.Protected = ill > 0 && float64(well) <= v.Policy.ProtectThreshold*float64(well+ill) && v.Policy.ProtectThreshold > 0
-	v.Serving = well
+	v.Protected = critical > 0 && float64(healthy) <= v.Policy.ProtectThreshold*float64(healthy+critical) && v.Policy.ProtectThreshold > 0
+	v.Serving = healthy
 	if v.Protected {
-		v.Serving += ill
+		v.Serving += critical
 	}
 	for k, i := range v.Instances {
 		if serving := i.Status.Serving() || v.Protected && i.Status == discovery.StatusCritical; serving != i.Serving {
 			n := *i
 			n.Serving = serving
 			v.Instances[k] = &n
-			b.enterNode(&n)
+			b.addToNode(&n)
 		}
 	}
 }
 
 func (b *builder) putPolicy(p discovery.Service, rev int64) {
 	v := b.service(p.NS, p.Name)
-	b.rename(v, p.Aliases)
+	b.setAliases(v, p.Aliases)
 	v.Policy, v.HasPolicy, v.policyRev = p, true, rev
-	b.settle(v, rev)
+	b.finishService(v, rev)
 }
 
-// rename takes a service's aliases from it and gives it others.
-func (b *builder) rename(v *ServiceView, aliases []string) {
+// setAliases replaces the service's entries in the alias index.
+func (b *builder) setAliases(v *ServiceView, aliases []string) {
 	key := v.NS + "/" + v.Name
 	for _, a := range v.Policy.Aliases {
-		b.countAbove(a, -1)
+		b.countAncestors(a, -1)
 		claims, _ := b.snap.aliases.get(a)
 		claims = slices.DeleteFunc(slices.Clone(claims), func(k string) bool { return k == key })
 		if len(claims) == 0 {
@@ -177,7 +179,7 @@ func (b *builder) rename(v *ServiceView, aliases []string) {
 		}
 	}
 	for _, a := range aliases {
-		b.countAbove(a, 1)
+		b.countAncestors(a, 1)
 		claims, _ := b.snap.aliases.get(a)
 		if i, there := slices.BinarySearch(claims, key); !there {
 			b.snap.aliases.set(b.e, a, slices.Insert(slices.Clone(claims), i, key))
@@ -190,12 +192,12 @@ func (b *builder) deletePolicy(ns, name string, rev int64) {
 		return
 	}
 	v := b.service(ns, name)
-	b.rename(v, nil)
+	b.setAliases(v, nil)
 	v.Policy, v.HasPolicy, v.policyRev = discovery.Service{NS: ns, Name: name}, false, 0
-	b.settle(v, rev)
+	b.finishService(v, rev)
 }
 
-// putInstance stores the record; the health and the override that the instance has stay.
+// putInstance stores an instance record and keeps the existing health and override.
 func (b *builder) putInstance(ref discovery.Ref, n *InstanceView) {
 	if old := b.snap.Instance(ref.NS, ref.Svc, ref.ID); old != nil {
 		n.Health, n.Override = old.Health, old.Override
@@ -203,56 +205,58 @@ func (b *builder) putInstance(ref discovery.Ref, n *InstanceView) {
 	b.place(ref, n, n.Rev)
 }
 
-// putHealth gives an instance health, nil for none, and reports whether there is such an instance.
+// putHealth sets an instance's health (nil for none) and reports whether the instance exists.
 func (b *builder) putHealth(ref discovery.Ref, h *discovery.Health, rev int64) bool {
-	return b.change(ref, rev, func(n *InstanceView) { n.Health = h })
+	return b.updateInstance(ref, rev, func(n *InstanceView) { n.Health = h })
 }
 
-// putOverride gives an instance an override, nil for none. Without such an instance it does nothing.
+// putOverride sets an instance's override (nil for none) if the instance exists.
 func (b *builder) putOverride(ref discovery.Ref, o *discovery.Override, rev int64) {
 	if old := b.snap.Instance(ref.NS, ref.Svc, ref.ID); old != nil && old.Override != o {
-		b.change(ref, rev, func(n *InstanceView) { n.Override = o })
+		b.updateInstance(ref, rev, func(n *InstanceView) { n.Override = o })
 	}
 }
 
-// change changes what goes with an instance, and reports whether there is such an instance.
-func (b *builder) change(ref discovery.Ref, rev int64, how func(*InstanceView)) bool {
+// updateInstance applies update to a copy of an instance's view and reports whether the instance
+// exists.
+func (b *builder) updateInstance(ref discovery.Ref, rev int64, update func(*InstanceView)) bool {
 	old := b.snap.Instance(ref.NS, ref.Svc, ref.ID)
 	if old == nil {
 		return false
 	}
 	n := *old
-	how(&n)
+	update(&n)
 	n.Rev = max(old.Rev, rev) // a listing comes in key order; sameService needs the newest revision
 	b.place(ref, &n, rev)
 	return true
 }
 
-// suspect marks the instances of leases as they stand in marks. No index leads from a lease to its instances: that many
-// are lost at once is rare, and then most of them are looked at anyway.
-func (b *builder) suspect(marks map[int64]mark) {
+// markSuspects updates Suspect on the instances of the leases in marks. It scans all instances
+// instead of keeping an index by lease, because mass expiry is rare and then affects most of them.
+func (b *builder) markSuspects(marks map[int64]suspectMark) {
 	var found []*InstanceView
 	for _, v := range b.snap.services.all() {
 		for _, i := range v.WithWorkers() {
-			if _, ok := marks[i.Lease]; ok { // a mark that came and went moves the revision, too
+			// a mark that was set and cleared also advances the revision
+			if _, ok := marks[i.Lease]; ok {
 				found = append(found, i)
 			}
 		}
 	}
 	for _, i := range found {
 		m := marks[i.Lease]
-		b.change(i.Instance.Ref(), m.rev, func(n *InstanceView) { n.Suspect = m.suspect })
+		b.updateInstance(i.Instance.Ref(), m.rev, func(n *InstanceView) { n.Suspect = m.suspect })
 	}
 }
 
-// place puts a view at its place in service and node.
+// place stores a view in its service and in the indexes.
 func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 	n.Status = discovery.Effective(&n.Instance, n.Health, n.Override, n.Suspect)
 	n.Serving = n.Status.Serving()
 	v := b.service(ref.NS, ref.Svc)
 	if n.Instance.Worker {
 		b.placeWorker(v, n)
-		b.settle(v, rev)
+		b.finishService(v, rev)
 		return
 	}
 	b.removeWorker(v, ref.ID)
@@ -260,22 +264,22 @@ func (b *builder) place(ref discovery.Ref, n *InstanceView, rev int64) {
 	var old *InstanceView
 	if ok {
 		old = v.Instances[i]
-		v.count(old, -1)
+		v.addServing(old, -1)
 		if old.Instance.Node != n.Instance.Node {
-			b.leaveNode(old)
+			b.removeFromNode(old)
 		}
 		v.Instances[i] = n
 	} else {
 		v.Instances = slices.Insert(v.Instances, i, n)
 		b.snap.instances++
 	}
-	v.count(n, 1)
-	b.enterNode(n)
+	v.addServing(n, 1)
+	b.addToNode(n)
 	b.index(v, old, n)
-	b.settle(v, rev)
+	b.finishService(v, rev)
 }
 
-func (s *ServiceView) count(i *InstanceView, by int) {
+func (s *ServiceView) addServing(i *InstanceView, by int) {
 	if i.Serving {
 		s.Serving += by
 	}
@@ -289,7 +293,7 @@ func (b *builder) deleteInstance(ref discovery.Ref, rev int64) *discovery.Health
 	v := b.service(ref.NS, ref.Svc)
 	health := v.Instance(ref.ID).Health
 	b.remove(v, ref.ID)
-	b.settle(v, rev)
+	b.finishService(v, rev)
 	return health
 }
 
@@ -301,21 +305,21 @@ func (b *builder) remove(v *ServiceView, id string) {
 		return
 	}
 	old := v.Instances[i]
-	v.count(old, -1)
+	v.addServing(old, -1)
 	v.Instances = slices.Delete(v.Instances, i, i+1)
 	b.snap.instances--
-	b.leaveNode(old)
+	b.removeFromNode(old)
 	b.index(v, old, nil)
 }
 
-// nodeList is the instances of one node, changed in place only by the builder that made it.
+// nodeList holds the instances of one node. Only the builder that created it may modify it.
 type nodeList struct {
 	owner *edit
 	views []*InstanceView // sorted by compareViews
 }
 
-// ownNode returns a list of the node that may be changed.
-func (b *builder) ownNode(nodes *trie[*nodeList], node string) *nodeList {
+// mutableNode returns a mutable instance list for the node.
+func (b *builder) mutableNode(nodes *trie[*nodeList], node string) *nodeList {
 	l, ok := nodes.get(node)
 	if ok && l.owner == b.e {
 		return l
@@ -328,11 +332,11 @@ func (b *builder) ownNode(nodes *trie[*nodeList], node string) *nodeList {
 	return n
 }
 
-func (b *builder) enterNode(n *InstanceView) {
+func (b *builder) addToNode(n *InstanceView) {
 	if n.Instance.Node == "" {
 		return
 	}
-	l := b.ownNode(b.nodesOf(n), n.Instance.Node)
+	l := b.mutableNode(b.nodesOf(n), n.Instance.Node)
 	if i, ok := slices.BinarySearchFunc(l.views, n, compareViews); ok {
 		l.views[i] = n
 	} else {
@@ -340,11 +344,11 @@ func (b *builder) enterNode(n *InstanceView) {
 	}
 }
 
-func (b *builder) leaveNode(n *InstanceView) {
+func (b *builder) removeFromNode(n *InstanceView) {
 	if n.Instance.Node == "" {
 		return
 	}
-	l := b.ownNode(b.nodesOf(n), n.Instance.Node)
+	l := b.mutableNode(b.nodesOf(n), n.Instance.Node)
 	if i, ok := slices.BinarySearchFunc(l.views, n, compareViews); ok {
 		l.views = slices.Delete(l.views, i, i+1)
 	}

@@ -13,54 +13,58 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// Config tells Open where the registry is. Client or Source is needed; everything else has a default.
+// Config configures a Catalog. Either Client or Source is required.
 type Config struct {
 	// Client reads the store. It is not closed by the catalog.
 	Client *sdk.Client
-	// Source replaces Client: a test's script, or another way to the keys under /muster/v1/. It is a cache.Source or a
-	// [Source]; Open refuses what can't be watched as either.
+	// Source replaces Client as the source of the keys under /muster/v1/, for example in tests. It
+	// must implement cache.Source or [Source].
 	Source interface {
 		List(ctx context.Context, fn func(sdk.KV)) (int64, error)
 		Revision(ctx context.Context) (int64, error)
 	}
 	Logger *slog.Logger
-	// OnChange is called after each published snapshot, in order and one call at a time. It must not block, call
-	// Close, or change anything it is given.
+	// OnChange is called after each published snapshot, in order and one call at a time. It must
+	// not block, call Close, or modify its argument.
 	OnChange func(Change)
-	// PingInterval is how often the store is asked for a sign of life.
+	// PingInterval is how often the catalog checks that the store is reachable.
 	PingInterval time.Duration
 	// MinBackoff and MaxBackoff bound the jittered wait after a failed listing.
 	MinBackoff, MaxBackoff time.Duration
-	// File, if set, keeps the registry on disk. A catalog that is opened again begins with it, so that services are found while the store
-	// is out of reach; Staleness says how old that is, and the first listing replaces it. OnChange is told of it before Open returns.
+	// File, if set, is the path of an on-disk cache of the registry. Open loads it, so that
+	// services can be found while the store is unreachable, and calls OnChange for it before
+	// returning. Staleness reports its age until the first listing replaces it.
 	File string
-	// MaxAge is how old the file may be to begin with, and how old a copy of another data centre may be; a day if 0.
+	// MaxAge is the maximum age of a usable File or replica of another data centre. The default is
+	// 24 hours.
 	MaxAge time.Duration
 }
 
-// Change tells what a published snapshot changed.
+// A Change describes the difference between two consecutive snapshots.
 type Change struct {
 	// Old is nil for the first snapshot.
 	Old, New *Snapshot
-	// Services are the changed, added and removed ones, each once, in no particular order.
+	// Services lists each changed, added or removed service once, in no particular order.
 	Services []ServiceName
-	// Resync tells that New comes from a full listing. Services is exact all the same.
+	// Resync is set if New comes from a full listing. Services is still exact.
 	Resync bool
-	// Far are the services that changed in a linked data centre, or whose data centre changed its state. See [Catalog.FollowLinks].
+	// Far lists the services that changed in a linked data centre, or whose data centre changed
+	// state. See [Catalog.FollowLinks].
 	Far []ServiceName
 }
 
-// Stats counts since Open.
+// Stats holds counters since Open.
 type Stats struct {
-	// Undecodable counts values that were left out because they couldn't be read.
+	// Undecodable counts values that were skipped because they could not be decoded.
 	Undecodable uint64
 	// Resyncs counts full listings published, the first one included.
 	Resyncs uint64
-	// Events counts watch events of keys the catalog reads, Publishes the snapshots made of them.
+	// Events counts watch events for keys that the catalog reads. Publishes counts published
+	// snapshots.
 	Events, Publishes uint64
 }
 
-// Catalog follows the registry. See the package comment.
+// A Catalog keeps an up-to-date in-memory copy of the registry.
 type Catalog struct {
 	cfg     Config
 	logger  *slog.Logger
@@ -70,15 +74,15 @@ type Catalog struct {
 	synced  chan struct{} // closed at the first snapshot
 	next    atomic.Pointer[chan struct{}]
 
-	publishing sync.Mutex    // orders the snapshots of the registry's feed and of the links' feed
-	named      chan struct{} // signalled when the cluster has a data centre's name
+	publishing sync.Mutex    // serializes publication by the registry and links feeds
+	named      chan struct{} // signalled when the cluster has a data centre name
 	linksOnce  sync.Once
 	stopLinks  func()                     // set under linksOnce
 	linksFeed  atomic.Pointer[cache.Feed] // nil until the links are followed
 
 	retaining     chan struct{} // signalled when the retained instances may have changed
 	stopRetention func()
-	retainErr     atomic.Pointer[error] // why their file is not up to date
+	retainErr     atomic.Pointer[error] // the last error from saving the retained instances
 
 	undecodable, resyncs, events, publishes atomic.Uint64
 }
@@ -86,14 +90,15 @@ type Catalog struct {
 // ErrNoSource is returned by Open without a Client or Source.
 var ErrNoSource = errors.New("catalog: no store; set Config.Client")
 
-// Open starts following. It doesn't wait for the store: Snapshot is nil until the first sync, unless Config.File has one. ctx bounds nothing after
-// Open has returned; Close ends the catalog.
+// Open returns a Catalog that watches the registry until Close. It does not wait for the store:
+// Snapshot returns nil until the first sync, unless Config.File could be loaded. ctx has no effect
+// after Open returns.
 func Open(ctx context.Context, cfg Config) (*Catalog, error) {
 	if cfg.Source == nil && cfg.Client == nil {
 		return nil, ErrNoSource
 	}
 	c := newCatalog(cfg)
-	source, err := watchable(cfg.Source)
+	source, err := toCacheSource(cfg.Source)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +127,8 @@ func newCatalog(cfg Config) *Catalog {
 	return c
 }
 
-// Close stops the catalog and waits for its goroutines. The last snapshot stays readable. It may be called again.
+// Close stops the catalog and waits for its goroutines. The last snapshot stays readable. Close may
+// be called more than once.
 func (c *Catalog) Close() error {
 	c.feed.Close()
 	c.stopRetention()
@@ -131,14 +137,14 @@ func (c *Catalog) Close() error {
 	return nil
 }
 
-// Snapshot returns the newest snapshot, nil until there is one.
+// Snapshot returns the latest snapshot, or nil if there is none yet.
 func (c *Catalog) Snapshot() *Snapshot { return c.snap.Load() }
 
-// Updates receives a value after snapshots were published, one for all since the last receive. It is meant for one
-// receiver and is never closed.
+// Updates returns a channel that receives a value after one or more snapshots are published. It
+// supports one receiver and is never closed.
 func (c *Catalog) Updates() <-chan struct{} { return c.updates }
 
-// WaitSynced returns the first snapshot, or ctx's error.
+// WaitSynced blocks until a snapshot is available or ctx is done.
 func (c *Catalog) WaitSynced(ctx context.Context) (*Snapshot, error) {
 	select {
 	case <-c.synced:
@@ -176,7 +182,7 @@ func (c *Catalog) Stats() Stats {
 	}
 }
 
-// decodeError counts and, once for each key, logs a value left out.
+// decodeError counts an undecodable value and logs it once per key.
 func (m *mirror) decodeError(key string, err error) {
 	m.c.undecodable.Add(1)
 	m.b.snap.undecodable.set(m.b.e, key, struct{}{})
@@ -184,8 +190,8 @@ func (m *mirror) decodeError(key string, err error) {
 		return
 	}
 	m.logged[key] = true
-	m.c.logger.Warn("registry value left out", "key", key, "error", err)
+	m.c.logger.Warn("skipping undecodable registry value", "key", key, "error", err)
 }
 
-// maxLogged bounds the memory of what was logged.
+// maxLogged limits the number of keys that decodeError remembers and logs.
 const maxLogged = 1024

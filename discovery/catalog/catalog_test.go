@@ -29,10 +29,10 @@ type store struct {
 	mu       sync.Mutex
 	rev      int64
 	kvs      map[string]sdk.KV
-	history  []sdk.WatchBatch // one a revision
+	history  []sdk.WatchBatch // one per revision
 	wake     chan struct{}
-	down     error // what List and Revision answer
-	cut      int64 // watches end with sdk.ErrCompacted when asked from below
+	down     error // the error that List and Revision return
+	cut      int64 // watches from earlier revisions fail with sdk.ErrCompacted
 	lists    int
 	watchers int
 }
@@ -201,7 +201,7 @@ func state(i *InstanceView) string {
 	return i.Status.String()
 }
 
-// open starts a catalog in a bubble.
+// open starts a catalog inside a synctest bubble.
 func open(t *testing.T, s *store, changes *[]Change) *Catalog {
 	t.Helper()
 	c, err := Open(t.Context(), Config{Source: s, OnChange: func(ch Change) {
@@ -217,7 +217,7 @@ func open(t *testing.T, s *store, changes *[]Change) *Catalog {
 	return c
 }
 
-func TestChangesArriveAsSnapshotsThatNeverChange(t *testing.T) {
+func TestChangesArriveAsImmutableSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.txn(join(func() (string, string) { return inst("default", "web", "a", "h1") }))
@@ -294,7 +294,7 @@ func TestHealthWithoutInstanceWaitsForIt(t *testing.T) {
 		if v := c.Snapshot().Instance("default", "web", "a"); v.Status != discovery.StatusWarning || !v.Serving {
 			t.Fatalf("got %+v", v)
 		}
-		// The instance goes and comes back while its health stays.
+		// Delete and re-create the instance while its health key remains.
 		s.txn(nil, a.InstanceKey())
 		s.txn(join(func() (string, string) { return inst("default", "web", "a", "h1") }))
 		synctest.Wait()
@@ -332,7 +332,7 @@ func TestUndecodableValuesAreLeftOutAndCounted(t *testing.T) {
 		if st := c.Stats(); st.Undecodable != 8 {
 			t.Fatalf("counted %d, want 8", st.Undecodable)
 		}
-		// A value that turns bad takes the instance out; one that turns good brings it back.
+		// An undecodable value removes the instance, and a valid one restores it.
 		s.txn(pairs(k, "{"))
 		synctest.Wait()
 		if c.Snapshot().Service("default", "web") != nil {
@@ -364,13 +364,14 @@ func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 		s.txn(pairs(a.OverrideKey(), `{"admin":"drain","weight":7}`))
 		want(discovery.StatusDraining)
 		s.txn(nil, a.InstanceKey())
-		register() // as an agent that is restarted
+		register() // as a restarted agent does
 		want(discovery.StatusDraining)
 		v := c.Snapshot().Instance("", "web", "a")
 		if w := v.Weight(&v.Instance.Endpoints[0]); w != 7 {
 			t.Errorf("weight %d, want the operator's 7", w)
 		}
-		// It ends while the feed is away: the instance's own record, which is younger, tells nothing of that.
+		// The override ends while the feed is disconnected. The instance record's newer revision
+		// does not reveal that.
 		s.set(func(s *store) {
 			s.cut = s.rev + 3
 			s.history = nil
@@ -378,7 +379,7 @@ func TestAnOverrideOutlivesTheInstanceAndItsEndIsSeenAfterAGap(t *testing.T) {
 			s.rev += 3
 			s.kvs["/muster/v1/newer/thing"] = sdk.KV{Key: "/muster/v1/newer/thing", ModRevision: s.rev}
 		})
-		time.Sleep(time.Minute) // in the bubble
+		time.Sleep(time.Minute) // simulated time
 		want(discovery.StatusPassing)
 	})
 }
@@ -409,14 +410,14 @@ func TestInstancesOfASuspectLeaseAreServedAndMarked(t *testing.T) {
 		mark := discovery.SuspectMark + "000000000000000a"
 		s.txn(pairs(mark, `{"until_unix":1}`))
 		want("serving=2: a=SUSPECT b=PASSING ill=CRITICAL")
-		held("c", 0xa) // listed before the mark is seen to go
+		held("c", 0xa) // listed before the mark's removal arrives
 		want("serving=3: a=SUSPECT b=PASSING c=SUSPECT ill=CRITICAL")
 		s.txn(nil, mark)
 		want("serving=3: a=PASSING b=PASSING c=PASSING ill=CRITICAL")
 	})
 }
 
-func TestCompactionListsAnewAndKeepsWhatIsTheSame(t *testing.T) {
+func TestCompactionRelistsAndReusesUnchangedServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.txn(join(func() (string, string) { return inst("default", "same", "a", "h1") },
@@ -434,7 +435,7 @@ func TestCompactionListsAnewAndKeepsWhatIsTheSame(t *testing.T) {
 			s.rev += 3
 			s.kvs[k] = sdk.KV{Key: k, Value: []byte(v), ModRevision: s.rev}
 		})
-		time.Sleep(time.Minute) // in the bubble
+		time.Sleep(time.Minute) // simulated time
 		synctest.Wait()
 		now := c.Snapshot()
 		if now.Service("default", "gone") != nil || len(now.Service("default", "more").Instances) != 2 {
@@ -484,7 +485,7 @@ func TestABrokenStoreKeepsTheLastSnapshotAndStalenessGrows(t *testing.T) {
 	})
 }
 
-func TestAStoreThatIsDownAtStartIsTriedForEver(t *testing.T) {
+func TestStoreDownAtStartIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		s.down = sdk.ErrUnavailable
@@ -532,7 +533,7 @@ func TestADeniedWatchIsTriedAgain(t *testing.T) {
 	})
 }
 
-func TestAStoreRestoredToThePastIsListedAnew(t *testing.T) {
+func TestRestoredStoreIsRelisted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore()
 		for i := range 20 {
@@ -556,7 +557,7 @@ func TestAStoreRestoredToThePastIsListedAnew(t *testing.T) {
 	})
 }
 
-func TestTheOwnDataCentreKeepsItsAddressesAndABadValueIsLoggedOnce(t *testing.T) {
+func TestLocalAddressesAreKeptAndBadValueIsLoggedOnce(t *testing.T) {
 	var log strings.Builder
 	m := newMirror(newCatalog(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
 	key, _ := inst("default", "web", "a", "")

@@ -1,17 +1,15 @@
-// Package catalog holds the registry in memory: one immutable Snapshot of all services, their instances and their
-// effective health, swapped atomically as the store changes, so that a DNS answer or a resolver's pick is pure memory
-// work.
+// Package catalog caches the service registry in memory. An immutable [Snapshot] holds all
+// services, their instances and their effective health. It is replaced atomically as the store
+// changes, so DNS answers and load-balancing decisions need no I/O.
 //
-// # Types
-//
-//   - Snapshot, ServiceView, InstanceView: immutable; any number of goroutines may read them for as long as they like.
-//   - Catalog: Open starts the feed, Snapshot returns the newest (nil until the first sync), Updates and
-//     Config.OnChange tell of changes, Staleness tells how long ago the store was last heard.
+// [Open] starts a [Catalog], and [Catalog.Snapshot] returns the latest snapshot. [Catalog.Updates]
+// and Config.OnChange report changes.
 //
 // # Feed
 //
-// What happens under /muster/v1/ comes from a feed of package sdk/cache: while the store is out of reach the last snapshot
-// stays, and Staleness grows; with Config.File it outlives the program, too. A value that can't be decoded is left out, counted, and logged once per key.
+// The catalog reads /muster/v1/ through package sdk/cache. While the store is unreachable, it keeps
+// the last snapshot and [Catalog.Staleness] grows. With Config.File, the snapshot also survives
+// restarts. An undecodable value is skipped, counted, and logged once per key.
 //
 // # A new history
 //
@@ -22,24 +20,26 @@
 //
 // # Other data centres
 //
-// After Catalog.FollowLinks a second feed reads /muster/far/, where `muster link` keeps copies of other clusters' registries. Each
-// Snapshot then carries one Snapshot for each copy (Snapshot.In), and Snapshot.Route applies a service's failover policy. A change in
-// a copy publishes a new Snapshot with the same Rev.
+// After [Catalog.FollowLinks], a second feed reads /muster/far/, where `muster link` keeps copies
+// of other clusters' registries. Each Snapshot then carries one Snapshot for each copy
+// ([Snapshot.In]), and [Snapshot.Route] applies a service's failover policy. A change in a copy
+// publishes a new Snapshot with the same Rev.
 //
 // # Cost
 //
-// Services lie in a persistent trie of depth two and 64 children a node: publishing a change copies two such nodes, a
-// bucket and the changed service's list of instances, whatever the number of services. Events that arrive together are
-// published together.
+// Services are stored in a persistent trie of depth two with 64 children per node. Publishing a
+// change copies two nodes, one bucket and the instance list of the changed service, regardless of
+// the number of services. Events that arrive together are published together.
 //
 // # Invariants
 //
-// A Snapshot never changes. Instances of a service are sorted by id; iteration is sorted by name. Snapshots fall on
-// revision boundaries: an instance and the health written in the same transaction appear together. Rev never falls,
-// except after the store itself was restored or replaced, which arrives as a full resync.
+// A Snapshot and its views never change, so any goroutine may read them. Instances are sorted by ID
+// and services by name. Snapshots fall on revision boundaries, so records written in one
+// transaction appear together. Rev decreases only after the store was restored or replaced, which
+// arrives as a full resync.
 //
 // # Concurrency
 //
-// Each feed's goroutine owns its mutable state, and one mutex orders what the feeds publish. OnChange is called under that mutex and
-// must not block. Close awaits all goroutines.
+// Each feed's goroutine owns its mutable state, and one mutex serializes publication. OnChange is
+// called under that mutex and must not block.
 package catalog

@@ -21,7 +21,7 @@ var (
 	modelAddrs    = []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("2001:db8::2")}
 )
 
-// facts are all that a snapshot can be asked, by topic.
+// facts holds the results of all snapshot queries, keyed by topic.
 type facts map[string]string
 
 func (f facts) equal(want facts) error {
@@ -50,7 +50,7 @@ func (f facts) list(topic string, views ...*InstanceView) {
 	}
 }
 
-// factsOf asks a snapshot.
+// factsOf runs all queries on a snapshot.
 func factsOf(s *Snapshot) facts {
 	f := facts{"dc": s.DC(), "len": fmt.Sprint(s.Len())}
 	for v := range s.Services("") {
@@ -96,7 +96,7 @@ func factsOf(s *Snapshot) facts {
 	return f
 }
 
-// factsOfKeys works the same out from the keys alone.
+// factsOfKeys computes the expected facts directly from the keys.
 func factsOfKeys(keys map[string]sdk.KV) facts {
 	f, services, instances := facts{"dc": string(keys[linkstate.NameKey].Value)}, 0, 0
 	for _, n := range modelServices {

@@ -16,10 +16,10 @@ func (s *Snapshot) At(ip netip.Addr) Listeners {
 	return l
 }
 
-// PortKind is a kind of port as DNS names it: _http._tcp.
+// A PortKind is an endpoint name and protocol, written _http._tcp in DNS.
 type PortKind struct{ Name, Proto string }
 
-// PortKinds returns the kinds of named ports that instances have, sorted.
+// PortKinds returns the sorted kinds of all named endpoints.
 func (s *Snapshot) PortKinds() []PortKind {
 	var out []PortKind
 	for _, key := range s.kinds.sortedKeys() {
@@ -29,7 +29,8 @@ func (s *Snapshot) PortKinds() []PortKind {
 	return out
 }
 
-// Offering iterates over the services that have a port of the kind, in an order of its own that depends on nothing else.
+// Offering iterates over the services that have an endpoint of kind k, in an unspecified but
+// deterministic order.
 func (s *Snapshot) Offering(k PortKind) iter.Seq[*ServiceView] {
 	return func(yield func(*ServiceView) bool) {
 		services, _ := s.kinds.get(k.key())
@@ -43,14 +44,14 @@ func (s *Snapshot) Offering(k PortKind) iter.Seq[*ServiceView] {
 
 func (k PortKind) key() string { return k.Name + "/" + k.Proto }
 
-// HasAliasBelow reports whether a service has an alias that ends in "." and name: then name exists in DNS.
+// HasAliasBelow reports whether any alias is a subdomain of name, in which case name exists in DNS.
 func (s *Snapshot) HasAliasBelow(name string) bool {
 	_, ok := s.branches.get(name)
 	return ok
 }
 
-// countAbove counts an alias, or no longer does, at all names above it.
-func (b *builder) countAbove(alias string, by int) {
+// countAncestors adds by to the alias count of each parent domain of alias.
+func (b *builder) countAncestors(alias string, by int) {
 	for {
 		_, above, ok := strings.Cut(alias, ".")
 		if !ok {
@@ -75,27 +76,27 @@ func addrKey(ip netip.Addr) string {
 	return string(b[:])
 }
 
-// index keeps what is found by address and by kind of port in step with one instance's change: old is nil for a new
-// one, now for one that is gone. v is its service after the change.
+// index updates the address and port kind indexes for one instance. old is nil for a new instance,
+// and now is nil for a removed one. v is the service after the change.
 func (b *builder) index(v *ServiceView, old, now *InstanceView) {
 	if old != nil && now != nil && old.Instance.Node == now.Instance.Node && sameListeners(old.Instance.Endpoints, now.Instance.Endpoints) {
 		return
 	}
 	if old != nil {
 		for _, key := range addrKeys(&old.Instance) {
-			b.leaveAddr(key, old.Instance.Ref())
+			b.removeFromAddr(key, old.Instance.Ref())
 		}
 	}
 	if now != nil {
 		for _, key := range addrKeys(&now.Instance) {
-			b.enterAddr(key, now.Instance.Ref())
+			b.addToAddr(key, now.Instance.Ref())
 		}
 	}
 	if old != nil {
-		b.offers(v, now, old)
+		b.indexPortKinds(v, now, old)
 	}
 	if now != nil {
-		b.offers(v, now, now)
+		b.indexPortKinds(v, now, now)
 	}
 }
 
@@ -105,7 +106,7 @@ func sameListeners(a, b []discovery.Endpoint) bool {
 	})
 }
 
-// addrKeys are the instance's addresses, each once.
+// addrKeys returns the index keys of the instance's distinct IP addresses.
 func addrKeys(i *discovery.Instance) []string {
 	keys := make([]string, 0, 2)
 	for k := range i.Endpoints {
@@ -128,12 +129,12 @@ func compareRefs(a, b discovery.Ref) int {
 	return strings.Compare(a.ID, b.ID)
 }
 
-func (b *builder) enterAddr(key string, ref discovery.Ref) {
+func (b *builder) addToAddr(key string, ref discovery.Ref) {
 	l, _ := b.snap.addrs.get(key)
 	b.snap.addrs.set(b.e, key, l.with(ref))
 }
 
-func (b *builder) leaveAddr(key string, ref discovery.Ref) {
+func (b *builder) removeFromAddr(key string, ref discovery.Ref) {
 	l, _ := b.snap.addrs.get(key)
 	if l = l.without(ref); len(l.runs) == 0 {
 		b.snap.addrs.remove(b.e, key)
@@ -142,16 +143,17 @@ func (b *builder) leaveAddr(key string, ref discovery.Ref) {
 	}
 }
 
-// offers notes which kinds of port the service has, as far as of holds them: now is the instance that changed, nil if it
-// is gone. What another instance has too, which is nearly always the first one looked at, has not changed.
-func (b *builder) offers(v *ServiceView, now, of *InstanceView) {
+// indexPortKinds updates the service's index entries for the port kinds of the instance of. now is
+// the changed instance, or nil if it was removed. Kinds that another instance also has are
+// unchanged; the first instance checked usually has them.
+func (b *builder) indexPortKinds(v *ServiceView, now, of *InstanceView) {
 	for k := range of.Instance.Endpoints {
 		kind := portKind(&of.Instance.Endpoints[k])
-		if kind.Name == "" || slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return i != now && i.has(kind) }) {
+		if kind.Name == "" || slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return i != now && i.hasPortKind(kind) }) {
 			continue
 		}
 		services, _ := b.snap.kinds.get(kind.key())
-		if now != nil && now.has(kind) {
+		if now != nil && now.hasPortKind(kind) {
 			services.set(b.e, v.NS+"/"+v.Name, struct{}{})
 		} else {
 			services.remove(b.e, v.NS+"/"+v.Name)
@@ -168,7 +170,7 @@ func portKind(e *discovery.Endpoint) PortKind {
 	return PortKind{e.Name, cmp.Or(e.Proto, discovery.DefaultProto)}
 }
 
-func (v *InstanceView) has(kind PortKind) bool {
+func (v *InstanceView) hasPortKind(kind PortKind) bool {
 	for k := range v.Instance.Endpoints {
 		if portKind(&v.Instance.Endpoints[k]) == kind {
 			return true

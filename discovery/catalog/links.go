@@ -13,7 +13,8 @@ import (
 var (
 	// ErrUnknownDC means that no data centre of that name is linked.
 	ErrUnknownDC = errors.New("unknown data centre")
-	// ErrNoCopy means that a data centre's copy has not been read, is not complete yet, or is too old to use.
+	// ErrNoCopy means that a data centre's copy has not been read, is not complete yet, or is too
+	// old to use.
 	ErrNoCopy = errors.New("no usable copy of the data centre")
 )
 
@@ -22,12 +23,13 @@ type Link struct {
 	Name string
 	// Heard is when the copy was last known to be current, zero until the first copy is complete.
 	Heard time.Time
-	// Stale says that Heard is 45 s ago or more, or that the copy has records that are known to be
-	// outdated. Expired says that Heard is older than [Config.MaxAge]: the copy is no longer used.
+	// Stale is set if Heard is at least 45 s ago or the copy has records that are known to be
+	// outdated. Expired is set if Heard is older than [Config.MaxAge]; the copy is then no longer
+	// used.
 	Stale, Expired bool
-	// SourceRev is the other cluster's revision that the copy shows.
+	// SourceRev is the revision of the other cluster that the copy reflects.
 	SourceRev int64
-	// Error is why the copier makes no progress, if it has said so.
+	// Error is the reason that the replicator reports for making no progress, if any.
 	Error string
 
 	snap   *Snapshot
@@ -35,8 +37,8 @@ type Link struct {
 }
 
 // State returns the first of these that applies: "new" (the first copy is not complete), "expired",
-// "stale" (unconfirmed for 45 s), "stuck" (see Error), "partial" (some records could not be copied),
-// "holding" (it retains instances that a restored source lacks), "current".
+// "stale" (unconfirmed for 45 s), "stuck" (see Error), "partial" (some records could not be
+// copied), "holding" (it retains instances that a restored source lacks), "current".
 func (l Link) State() string {
 	if l.Expired {
 		return "expired"
@@ -44,7 +46,7 @@ func (l Link) State() string {
 	return l.reported().State(time.Now())
 }
 
-// Problems returns Error and everything else that the copier reports, with remedies.
+// Problems returns Error and all other problems that the replicator reports, with remedies.
 func (l Link) Problems() []string { return l.reported().Problems() }
 
 // reported returns the cursor, with the values of l's exported fields.
@@ -60,10 +62,11 @@ func (l Link) reported() linkstate.Cursor {
 // linkSet holds the links, sorted by name. It is immutable.
 type linkSet struct{ all []Link }
 
-// DC is the name of the data centre that the snapshot shows, empty if the cluster has none.
+// DC returns the name of the snapshot's data centre, or "" if the cluster has none.
 func (s *Snapshot) DC() string { return s.dc }
 
-// Links lists the linked data centres, sorted by name: see [Catalog.FollowLinks]. The caller must not change the slice.
+// Links returns the linked data centres, sorted by name. See [Catalog.FollowLinks]. The caller must
+// not modify the slice.
 func (s *Snapshot) Links() []Link {
 	if s.links == nil {
 		return nil
@@ -71,10 +74,11 @@ func (s *Snapshot) Links() []Link {
 	return s.links.all
 }
 
-// LinksKnown reports whether Links is complete: the copies have been read, or the cluster has no name and so no links.
+// LinksKnown reports whether Links is complete: the copies have been read, or the cluster has no
+// name and so no links.
 func (s *Snapshot) LinksKnown() bool { return s.links != nil || s.dc == "" }
 
-// Link finds a linked data centre.
+// Link returns the link to the data centre dc and reports whether it exists.
 func (s *Snapshot) Link(dc string) (Link, bool) {
 	links := s.Links()
 	if i := slices.IndexFunc(links, func(l Link) bool { return l.Name == dc }); i >= 0 {
@@ -83,8 +87,9 @@ func (s *Snapshot) Link(dc string) (Link, bool) {
 	return Link{}, false
 }
 
-// In returns the registry of a data centre: s itself for the own name or an empty one, otherwise the copy. A copy's instances have
-// their DC set and their tagged address "wan", if any, as the address of their endpoints. Its revisions are those of the own store.
+// In returns the registry of the data centre dc, which is s itself if dc is empty or the local
+// name. Instances in a remote copy have DC set, and their endpoints use the tagged address "wan" if
+// there is one. The copy's revisions are those of the local store.
 func (s *Snapshot) In(dc string) (*Snapshot, error) {
 	if dc == "" || dc == s.dc {
 		return s, nil
@@ -103,15 +108,16 @@ func (s *Snapshot) In(dc string) (*Snapshot, error) {
 	return l.snap, nil
 }
 
-// withLinks returns a snapshot that has other links. s is not changed.
+// withLinks returns a copy of s with the given links.
 func (s *Snapshot) withLinks(links *linkSet) *Snapshot {
 	n := *s
 	n.links = links
 	return &n
 }
 
-// aged returns the links with Stale and Expired as they are at now, and the next time at which one of those changes (zero: never).
-func aged(links []Link, now time.Time, maxAge time.Duration) (_ *linkSet, next time.Time) {
+// ageLinks returns the links with Stale and Expired evaluated at now, and the next time at which
+// either changes (zero if never).
+func ageLinks(links []Link, now time.Time, maxAge time.Duration) (_ *linkSet, next time.Time) {
 	links = slices.Clone(links)
 	passed := func(at time.Time) bool {
 		if at.After(now) && (next.IsZero() || at.Before(next)) {

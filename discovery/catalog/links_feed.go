@@ -14,13 +14,15 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// FollowLinks makes the catalog also follow the copies of other data centres that `muster link` keeps in the own store. Snapshots
-// then carry them: see [Snapshot.In] and [Snapshot.Route]. The catalog reads nothing more until the cluster has a data centre's name.
+// FollowLinks makes the catalog also follow the copies of other data centres that `muster link`
+// keeps in the local store. Snapshots then carry them: see [Snapshot.In] and [Snapshot.Route]. The
+// catalog reads nothing more until the cluster has a data centre name.
 //
-// It needs [Config.Client], with read permission for /muster/far/. With [Config.File] the copies are kept in that file's name plus
-// ".far". FollowLinks doesn't block, and may be called again and from OnChange.
+// It needs [Config.Client], with read permission for /muster/far/. With [Config.File] the copies
+// are cached at that path with the suffix ".far". FollowLinks does not block. It may be called
+// repeatedly, including from OnChange.
 //
-//nolint:contextcheck,nolintlint // what it starts lasts until Close; the directive is for its callers
+//nolint:contextcheck,nolintlint // the goroutine runs until Close; the directive is for its callers
 func (c *Catalog) FollowLinks() {
 	c.linksOnce.Do(func() {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -29,13 +31,14 @@ func (c *Catalog) FollowLinks() {
 		go func() {
 			defer close(done)
 			if err := c.followLinks(ctx); ctx.Err() == nil {
-				c.logger.Warn("other data centres are not followed", "error", err)
+				c.logger.Warn("cannot watch other data centres", "error", err)
 			}
 		}()
 	})
 }
 
-// followLinks publishes the copies when they change, and when one becomes stale or expires, until ctx ends.
+// followLinks publishes the copies when they change, and when one becomes stale or expires, until
+// ctx ends.
 func (c *Catalog) followLinks(ctx context.Context) error {
 	select {
 	case <-c.named:
@@ -74,9 +77,10 @@ func (c *Catalog) followLinks(ctx context.Context) error {
 	}
 }
 
-// publishLinksLocked publishes a snapshot with these links, and sets ageing to when it has to be called again.
+// publishLinksLocked publishes a snapshot with these links and resets ageing to the next state
+// change of a link.
 func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing *time.Timer) {
-	set, next := aged(links, time.Now(), cmp.Or(max(c.cfg.MaxAge, 0), cache.DefaultMaxAge))
+	set, next := ageLinks(links, time.Now(), cmp.Or(max(c.cfg.MaxAge, 0), cache.DefaultMaxAge))
 	if !next.IsZero() {
 		ageing.Reset(time.Until(next))
 	}
@@ -86,7 +90,7 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 	for _, n := range changed {
 		names[n] = true
 	}
-	// All services of a data centre count as changed when the data centre comes, goes or changes its state.
+	// All services of a data centre count as changed when it is added, removed or changes state.
 	for _, l := range slices.Concat(ch.Old.Links(), set.all) {
 		before, _ := ch.Old.Link(l.Name)
 		after, _ := ch.New.Link(l.Name)
@@ -100,21 +104,22 @@ func (c *Catalog) publishLinksLocked(links []Link, changed []ServiceName, ageing
 	c.publishLocked(ch)
 }
 
-// ReadLinks returns a snapshot that also has the cluster's name and the copies of the given data centres, read once from the store:
-// the keys of one service, or of all if svc is zero. It is for programs that ask once and keep no Catalog. s is not changed.
+// ReadLinks returns a copy of s with the cluster's name and the copies of the given data centres,
+// read once from the store. It reads only the keys of svc, or all keys if svc is zero. It is for
+// one-off lookups without a Catalog.
 func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName, dcs ...string) (*Snapshot, error) {
-	own, err := linkstate.Identify(ctx, c)
+	local, err := linkstate.Identify(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	m := newLinksMirror(slog.New(slog.DiscardHandler), func(links []Link, _ []ServiceName) {
-		set, _ := aged(links, time.Now(), cache.DefaultMaxAge)
+		set, _ := ageLinks(links, time.Now(), cache.DefaultMaxAge)
 		s = s.withLinks(set)
-		s.dc = own.Name
+		s.dc = local.Name
 	})
-	rev := own.Revision
+	rev := local.Revision
 	for _, dc := range dcs {
-		if dc == own.Name {
+		if dc == local.Name {
 			continue
 		}
 		r, err := c.Txn(ctx, sdk.Txn{Then: copyReads(dc, svc)})
@@ -132,7 +137,8 @@ func (s *Snapshot) ReadLinks(ctx context.Context, c *sdk.Client, svc ServiceName
 	return s, nil
 }
 
-// copyReads reads what a data centre's copy has of a service, or of all.
+// copyReads returns the operations that read one service, or all if svc is zero, from the copy of
+// dc.
 func copyReads(dc string, svc ServiceName) []sdk.Op {
 	if svc == (ServiceName{}) {
 		return []sdk.Op{sdk.OpGet(linkstate.Root(dc), sdk.WithPrefix())}

@@ -15,33 +15,35 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// linksMirror turns the keys under /muster/far/ into one snapshot for each data centre. It belongs to the feed's goroutine.
+// linksMirror turns the keys under /muster/far/ into one snapshot for each data centre. It belongs
+// to the feed's goroutine.
 type linksMirror struct {
 	logger *slog.Logger
 	// publish receives the links after each commit, with the services that changed in any of them.
 	publish func(links []Link, changed []ServiceName)
 
-	copies  map[string]*farCopy
+	copies  map[string]*replica
 	changed []ServiceName
 }
 
-// farCopy is the state of one data centre.
-type farCopy struct {
+// A replica holds the state of one linked data centre.
+type replica struct {
 	*mirror
-	cursor *linkstate.Cursor // nil: not linked
-	// stated is the time that the cursor gives; heard is the same, but not later than when it was first seen here.
+	cursor *linkstate.Cursor // nil if not linked
+	// stated is the cursor's Heard time. heard is the same time, capped at the local time when it
+	// was first seen.
 	stated, heard time.Time
 }
 
 func newLinksMirror(logger *slog.Logger, publish func([]Link, []ServiceName)) *linksMirror {
-	return &linksMirror{logger: logger, publish: publish, copies: map[string]*farCopy{}}
+	return &linksMirror{logger: logger, publish: publish, copies: map[string]*replica{}}
 }
 
 // Begin implements cache.Mirror.
-func (m *linksMirror) Begin(anew bool) {
+func (m *linksMirror) Begin(resync bool) {
 	for _, c := range m.copies {
-		c.Begin(anew)
-		if anew {
+		c.Begin(resync)
+		if resync {
 			c.cursor = nil
 		}
 	}
@@ -56,7 +58,7 @@ func (m *linksMirror) Apply(ev sdk.Event) {
 	c := m.copies[dc]
 	if c == nil {
 		collect := func(ch Change) { m.changed = append(m.changed, ch.Services...) }
-		c = &farCopy{mirror: newMirror(newCatalog(Config{Logger: m.logger.With("dc", dc), OnChange: collect}))}
+		c = &replica{mirror: newMirror(newCatalog(Config{Logger: m.logger.With("dc", dc), OnChange: collect}))}
 		c.dc = dc
 		c.Begin(true)
 		m.copies[dc] = c
@@ -73,8 +75,9 @@ func (m *linksMirror) Apply(ev sdk.Event) {
 	}
 }
 
-// setCursor takes a new cursor. A copier whose clock is ahead must not make a copy look current for longer.
-func (c *farCopy) setCursor(cursor *linkstate.Cursor, now time.Time) {
+// setCursor stores a new cursor. A replicator whose clock is ahead must not make the copy look
+// current for longer.
+func (c *replica) setCursor(cursor *linkstate.Cursor, now time.Time) {
 	c.cursor = cursor
 	if !cursor.Heard.Equal(c.stated) {
 		c.stated, c.heard = cursor.Heard, cursor.Heard
@@ -85,14 +88,14 @@ func (c *farCopy) setCursor(cursor *linkstate.Cursor, now time.Time) {
 }
 
 // Commit implements cache.Mirror.
-func (m *linksMirror) Commit(rev int64) { m.finish(func(c *farCopy) { c.Commit(rev) }) }
+func (m *linksMirror) Commit(rev int64) { m.finish(func(c *replica) { c.Commit(rev) }) }
 
 // Remember implements cache.Rememberer.
 func (m *linksMirror) Remember(rev int64, at time.Time) {
-	m.finish(func(c *farCopy) { c.Remember(rev, at) })
+	m.finish(func(c *replica) { c.Remember(rev, at) })
 }
 
-func (m *linksMirror) finish(commit func(*farCopy)) {
+func (m *linksMirror) finish(commit func(*replica)) {
 	var links []Link
 	for _, dc := range slices.Sorted(maps.Keys(m.copies)) {
 		c := m.copies[dc]
@@ -110,8 +113,8 @@ func (m *linksMirror) finish(commit func(*farCopy)) {
 
 var hostName = regexp.MustCompile(`^([A-Za-z0-9_-]{1,63}\.)*[A-Za-z][A-Za-z0-9-]{0,62}\.?$`)
 
-// useWAN gives the endpoints of a far instance its tagged address "wan", if that is an IP address or a host name. A port after the
-// address replaces the port of the first endpoint.
+// useWAN sets the endpoint addresses of a remote instance to its tagged address "wan", if that is
+// an IP address or a host name. A port in that address replaces the port of the first endpoint.
 func useWAN(in *discovery.Instance) {
 	addr, port := in.TaggedAddrs["wan"], uint64(0)
 	if addr == "" || len(addr) > discovery.MaxFQDN {

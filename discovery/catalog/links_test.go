@@ -44,15 +44,15 @@ func dumpLinks(s *Snapshot) (out string) {
 	return out
 }
 
-// Each step prints what OnChange was told, and the copies if they have changed.
-func TestCopiesAreFollowedAsTheTranscriptSays(t *testing.T) {
+// Each step prints the changes passed to OnChange, and the copies if they have changed.
+func TestLinksTranscript(t *testing.T) {
 	golden.Play(t, "testdata/links.txt", func(t *testing.T) func(string) string {
 		must := func(err error) {
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
-		var mu sync.Mutex // guards told
+		var mu sync.Mutex // guards the recorded changes
 		var told, shown string
 		cfg := Config{Client: membertest.Open(t).Client(t), MaxAge: time.Minute, File: filepath.Join(t.TempDir(), "registry"), OnChange: func(ch Change) {
 			mu.Lock()
@@ -103,7 +103,7 @@ func TestCopiesAreFollowedAsTheTranscriptSays(t *testing.T) {
 	})
 }
 
-func TestAListingOfTheCopiesForgetsWhatItLacks(t *testing.T) {
+func TestLinksRelistDropsMissingCopies(t *testing.T) {
 	var got string
 	m := newLinksMirror(quiet(), func(links []Link, changed []ServiceName) {
 		got = fmt.Sprint(changed)
@@ -140,7 +140,7 @@ func TestLinksThatArriveWhileASnapshotIsBuiltAreKept(t *testing.T) {
 
 func TestACopyDoesNotExpireBeforeItIsStale(t *testing.T) {
 	now := time.Now()
-	if set, next := aged([]Link{{Heard: now.Add(-time.Second)}}, now, time.Second); set.all[0].Expired || next.Sub(now) != linkstate.StaleAfter-time.Second {
+	if set, next := ageLinks([]Link{{Heard: now.Add(-time.Second)}}, now, time.Second); set.all[0].Expired || next.Sub(now) != linkstate.StaleAfter-time.Second {
 		t.Errorf("got %+v until %v", set.all, next.Sub(now))
 	}
 }

@@ -7,13 +7,15 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// Listeners are the instances at one address, sorted by namespace, service and id. They are never changed.
+// Listeners is an immutable list of the instances at one address, sorted by namespace, service and
+// ID.
 type Listeners struct{ runs [][]discovery.Ref }
 
-// maxRun bounds a run: a change copies one run and the list of runs, not all that thousands of instances on one host are.
+// maxRun limits the length of a run. A change copies one run and the list of runs, rather than the
+// possibly thousands of instances on a host.
 const maxRun = 64
 
-// All iterates over them.
+// All iterates over the instances in order.
 func (l Listeners) All() iter.Seq[discovery.Ref] {
 	return func(yield func(discovery.Ref) bool) {
 		for _, run := range l.runs {
@@ -26,26 +28,27 @@ func (l Listeners) All() iter.Seq[discovery.Ref] {
 	}
 }
 
-// Same reports whether nothing has changed between two that were looked up for one address.
+// Same reports whether l and o, two results for the same address, are the same unchanged list.
 func (l Listeners) Same(o Listeners) bool {
 	return len(l.runs) == len(o.runs) && (len(l.runs) == 0 || &l.runs[0] == &o.runs[0])
 }
 
-// find returns the run in which ref stands or belongs, and its place there. There must be a run.
-func (l Listeners) find(ref discovery.Ref) (run, at int, there bool) {
+// find returns the run that contains or should contain ref, and the index in it. l must not be
+// empty.
+func (l Listeners) find(ref discovery.Ref) (run, at int, found bool) {
 	run, _ = slices.BinarySearchFunc(l.runs, ref, func(run []discovery.Ref, ref discovery.Ref) int { return compareRefs(run[len(run)-1], ref) })
 	run = min(run, len(l.runs)-1)
-	at, there = slices.BinarySearchFunc(l.runs[run], ref, compareRefs)
-	return run, at, there
+	at, found = slices.BinarySearchFunc(l.runs[run], ref, compareRefs)
+	return run, at, found
 }
 
-// with returns them with one more.
+// with returns a copy of l that includes ref.
 func (l Listeners) with(ref discovery.Ref) Listeners {
 	if len(l.runs) == 0 {
 		return Listeners{[][]discovery.Ref{{ref}}}
 	}
-	run, at, there := l.find(ref)
-	if there {
+	run, at, found := l.find(ref)
+	if found {
 		return l
 	}
 	old := l.runs[run]
@@ -56,13 +59,13 @@ func (l Listeners) with(ref discovery.Ref) Listeners {
 	return l.replace(run, run+1, slices.Clone(more[:maxRun/2]), slices.Clone(more[maxRun/2:]))
 }
 
-// without returns them with one less.
+// without returns a copy of l that excludes ref.
 func (l Listeners) without(ref discovery.Ref) Listeners {
 	if len(l.runs) == 0 {
 		return l
 	}
-	run, at, there := l.find(ref)
-	if !there {
+	run, at, found := l.find(ref)
+	if !found {
 		return l
 	}
 	less := slices.Delete(slices.Clone(l.runs[run]), at, at+1)

@@ -11,27 +11,29 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// mirror makes snapshots of what the feed brings. It is the feed's goroutine's alone.
+// A mirror builds snapshots from feed events. Only the feed's goroutine uses it.
 type mirror struct {
-	c    *Catalog
-	b    *builder
-	anew bool
+	c      *Catalog
+	b      *builder
+	resync bool
 	// replaced is set if the listing in progress is of another history than the last snapshot.
 	replaced bool
-	dc       string // the linked data centre whose copy this is; empty for the own registry
-	// orphans are health records whose instance isn't there: in a listing health sorts before instances, and a watch
-	// may show them in either order.
+	dc       string // the linked data centre; empty for the local registry
+	// orphans holds health records without an instance. A listing returns health keys before
+	// instance keys, and a watch may deliver them in either order.
 	orphans map[discovery.Ref]orphan
-	// overrides are all there are: they outlive their instances, which may come back.
+	// overrides holds all instance overrides, because they outlive instances, which may register
+	// again.
 	overrides map[discovery.Ref]override
 	// nodes are the overrides of nodes.
 	nodes map[string]override
-	// suspects are the leases that ran out and are kept; marks are those that have become so, or no longer are, in the
-	// snapshot under way.
+	// suspects holds the overdue leases. marks holds the changes to that set in the snapshot being
+	// built.
 	suspects map[int64]bool
-	marks    map[int64]mark
+	marks    map[int64]suspectMark
 	logged   map[string]bool
-	// checks are the last distinct results of checks. Most instances have the same, and share one map.
+	// checks caches recent distinct check results. Most instances have the same results and share
+	// one map.
 	checks [8]map[string]discovery.Status
 }
 
@@ -40,22 +42,22 @@ type orphan struct {
 	rev    int64
 }
 
-type mark struct {
+type suspectMark struct {
 	suspect bool
 	rev     int64
 }
 
 type override struct {
-	decision *discovery.Override
-	rev      int64
+	value *discovery.Override
+	rev   int64
 }
 
 func newMirror(c *Catalog) *mirror { return &mirror{c: c, logged: map[string]bool{}} }
 
-// Begin starts a snapshot, from the last one or from nothing.
-func (m *mirror) Begin(anew bool) {
-	m.anew, m.replaced = anew, false
-	if anew {
+// Begin starts a snapshot, from scratch if resync is set and otherwise from the previous one.
+func (m *mirror) Begin(resync bool) {
+	m.resync, m.replaced = resync, false
+	if resync {
 		m.b, m.orphans, m.overrides = newBuilder(nil), map[discovery.Ref]orphan{}, map[discovery.Ref]override{}
 		m.suspects, m.nodes = map[int64]bool{}, map[string]override{}
 		m.b.snap.dc = m.dc
@@ -64,51 +66,52 @@ func (m *mirror) Begin(anew bool) {
 	}
 }
 
-// Apply puts one change into the snapshot.
+// Apply adds one event to the snapshot being built.
 func (m *mirror) Apply(ev sdk.Event) {
-	if m.apply(m.b, ev) && !m.anew {
+	if m.apply(m.b, ev) && !m.resync {
 		m.c.events.Add(1)
 	}
 }
 
-// Commit publishes it.
+// Commit publishes the snapshot.
 func (m *mirror) Commit(rev int64) {
-	m.settle()
+	m.applyMarks()
 	old := m.c.snap.Load()
-	ch := Change{Old: old, Resync: m.anew}
-	if m.anew {
+	ch := Change{Old: old, Resync: m.resync}
+	if m.resync {
 		m.retainFrom(old, rev)
 		ch.Services = m.b.reuse(old, rev, m.replaced)
-		// A service that looks the same may have changed and changed back in the gap, and a client of another member has seen that.
+		// A service that looks unchanged may have changed and reverted during the gap, and a client
+		// of another member may have seen that.
 		if m.b.snap.first = rev; old != nil && old.rev == rev && !m.replaced {
 			m.b.snap.first = old.first
 		}
 		ch.New = m.b.publish(rev, time.Now())
 		m.c.resyncs.Add(1)
 	} else {
-		ch.Services = m.b.names()
+		ch.Services = m.b.changedServices()
 		ch.New = m.b.publish(rev, old.syncedAt)
 	}
 	m.c.publish(ch)
 }
 
-// Remember publishes what Config.File had.
+// Remember publishes the snapshot loaded from Config.File.
 func (m *mirror) Remember(rev int64, at time.Time) {
-	m.settle()
-	m.recallRetained(rev)
-	m.b.snap.first, m.b.snap.remembered = rev, true
-	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.names(), Resync: true})
+	m.applyMarks()
+	m.loadRetained(rev)
+	m.b.snap.first, m.b.snap.fromFile = rev, true
+	m.c.publish(Change{New: m.b.publish(rev, at), Services: m.b.changedServices(), Resync: true})
 }
 
-// settle marks the instances whose leases have become suspect, or no longer are.
-func (m *mirror) settle() {
+// applyMarks applies the pending changes of suspect leases to their instances.
+func (m *mirror) applyMarks() {
 	if len(m.marks) > 0 {
-		m.b.suspect(m.marks)
+		m.b.markSuspects(m.marks)
 		m.marks = nil
 	}
 }
 
-// publish gives a new snapshot of the registry the links as they are by now, and publishes it.
+// publish attaches the current links to a new registry snapshot and publishes it.
 func (c *Catalog) publish(ch Change) {
 	c.publishing.Lock()
 	defer c.publishing.Unlock()
@@ -153,10 +156,10 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// apply puts one change into the builder and reports whether the key is one the catalog reads.
+// apply applies one event to b and reports whether the catalog reads its key.
 func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	if lease, ok := discovery.ParseSuspect(ev.KV.Key); ok {
-		m.suspect(lease, ev.Type != sdk.Delete, ev.KV.ModRevision)
+		m.applySuspect(lease, ev.Type != sdk.Delete, ev.KV.ModRevision)
 		return true
 	}
 	if ev.KV.Key == linkstate.NameKey {
@@ -177,20 +180,20 @@ func (m *mirror) apply(b *builder, ev sdk.Event) bool {
 	rev := ev.KV.ModRevision
 	switch kind {
 	case discovery.KindService:
-		m.policy(b, ref, ev, rev)
+		m.applyPolicy(b, ref, ev, rev)
 	case discovery.KindInstance:
-		m.instance(b, ref, ev, rev)
+		m.applyInstance(b, ref, ev, rev)
 	case discovery.KindHealth:
-		m.health(b, ref, ev, rev)
+		m.applyHealth(b, ref, ev, rev)
 	case discovery.KindOverride:
-		m.override(b, ref, ev, rev)
+		m.applyOverride(b, ref, ev, rev)
 	case discovery.KindNodeOverride:
-		m.nodeOverride(b, ref.ID, ev, rev)
+		m.applyNodeOverride(b, ref.ID, ev, rev)
 	}
 	return true
 }
 
-func (m *mirror) suspect(lease int64, suspect bool, rev int64) {
+func (m *mirror) applySuspect(lease int64, suspect bool, rev int64) {
 	if suspect {
 		m.suspects[lease] = true
 	} else {
@@ -200,12 +203,12 @@ func (m *mirror) suspect(lease int64, suspect bool, rev int64) {
 		m.suspects[lease] = true
 	}
 	if m.marks == nil {
-		m.marks = map[int64]mark{}
+		m.marks = map[int64]suspectMark{}
 	}
-	m.marks[lease] = mark{suspect, rev}
+	m.marks[lease] = suspectMark{suspect, rev}
 }
 
-func (m *mirror) policy(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyPolicy(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
 	if ev.Type != sdk.Delete {
 		p, err := discovery.DecodeService(ref.NS, ref.Svc, ev.KV.Value)
 		if err == nil {
@@ -217,7 +220,7 @@ func (m *mirror) policy(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) 
 	b.deletePolicy(ref.NS, ref.Svc, rev)
 }
 
-func (m *mirror) instance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyInstance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
 	if ev.Type != sdk.Delete {
 		in, err := discovery.DecodeInstance(ref, ev.KV.Value)
 		if err == nil {
@@ -233,7 +236,7 @@ func (m *mirror) instance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64
 				delete(m.orphans, ref)
 				b.putHealth(ref, &o.health, max(rev, o.rev))
 			}
-			m.decide(b, ref, in.Node, rev)
+			m.updateOverride(b, ref, in.Node, rev)
 			return
 		}
 		m.decodeError(ev.KV.Key, err)
@@ -246,7 +249,7 @@ func (m *mirror) instance(b *builder, ref discovery.Ref, ev sdk.Event, rev int64
 	}
 }
 
-func (m *mirror) health(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyHealth(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
 	if ev.Type == sdk.Delete {
 		delete(m.orphans, ref)
 		if !b.snap.retains(ref, false) {
@@ -256,18 +259,18 @@ func (m *mirror) health(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) 
 	}
 	h, err := discovery.DecodeHealth(ref, ev.KV.Value)
 	if err != nil {
-		// Left out, but not taken for well: the instance has a health record, and it can't be read.
+		// An undecodable health record must not make the instance count as healthy.
 		m.decodeError(ev.KV.Key, err)
 		h = discovery.Health{Status: discovery.StatusUnknown}
 	}
-	h.Checks = m.shared(h.Checks)
+	h.Checks = m.internChecks(h.Checks)
 	if b.snap.retains(ref, false) || !b.putHealth(ref, &h, rev) {
 		m.orphans[ref] = orphan{h, rev}
 	}
 }
 
-// shared returns a recent map that equals checks, or checks itself.
-func (m *mirror) shared(checks map[string]discovery.Status) map[string]discovery.Status {
+// internChecks returns a recent map that equals checks, or checks itself.
+func (m *mirror) internChecks(checks map[string]discovery.Status) map[string]discovery.Status {
 	if len(checks) == 0 {
 		return checks
 	}
@@ -281,7 +284,7 @@ func (m *mirror) shared(checks map[string]discovery.Status) map[string]discovery
 	return checks
 }
 
-func (m *mirror) override(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
+func (m *mirror) applyOverride(b *builder, ref discovery.Ref, ev sdk.Event, rev int64) {
 	delete(m.overrides, ref)
 	if ev.Type != sdk.Delete {
 		o, err := discovery.DecodeOverride(ref, ev.KV.Value)
@@ -291,11 +294,11 @@ func (m *mirror) override(b *builder, ref discovery.Ref, ev sdk.Event, rev int64
 		m.overrides[ref] = override{&o, rev}
 	}
 	if i := b.snap.Instance(ref.NS, ref.Svc, ref.ID); i != nil {
-		m.decide(b, ref, i.Instance.Node, rev)
+		m.updateOverride(b, ref, i.Instance.Node, rev)
 	}
 }
 
-func (m *mirror) nodeOverride(b *builder, node string, ev sdk.Event, rev int64) {
+func (m *mirror) applyNodeOverride(b *builder, node string, ev sdk.Event, rev int64) {
 	delete(m.nodes, node)
 	if ev.Type != sdk.Delete {
 		o, err := discovery.DecodeOverride(discovery.Ref{ID: node}, ev.KV.Value)
@@ -308,12 +311,12 @@ func (m *mirror) nodeOverride(b *builder, node string, ev sdk.Event, rev int64) 
 		return
 	}
 	for _, i := range slices.Concat(b.snap.Node(node), b.snap.NodeWorkers(node)) {
-		m.decide(b, i.Instance.Ref(), node, rev)
+		m.updateOverride(b, i.Instance.Ref(), node, rev)
 	}
 }
 
-// decide gives an instance the override that counts.
-func (m *mirror) decide(b *builder, ref discovery.Ref, node string, rev int64) {
+// updateOverride sets the effective override of an instance.
+func (m *mirror) updateOverride(b *builder, ref discovery.Ref, node string, rev int64) {
 	own, all := m.overrides[ref], m.nodes[node]
-	b.putOverride(ref, own.decision.OnNode(node, all.decision), max(rev, own.rev, all.rev))
+	b.putOverride(ref, own.value.OnNode(node, all.value), max(rev, own.rev, all.rev))
 }

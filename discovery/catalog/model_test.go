@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// modelStore is the registry's keys at a revision, and when each service last looked different.
+// modelStore holds the registry's keys at a revision, and the revision of each service's last
+// visible change.
 type modelStore struct {
 	rev     int64
 	keys    map[string]sdk.KV
@@ -36,7 +37,7 @@ func (s modelStore) with(ev sdk.Event) modelStore {
 	return n
 }
 
-// catalogModel feeds a mirror as its feed would, and holds each snapshot against the store.
+// catalogModel drives a mirror like a feed and compares each snapshot with the store.
 type catalogModel struct {
 	modelStore
 	past    []modelStore
@@ -44,10 +45,11 @@ type catalogModel struct {
 	touched map[ServiceName]bool // the services that the unsent events may concern
 	mirror  *mirror
 	told    []Change
-	shown   facts // by the last snapshot
+	shown   facts // the facts of the last snapshot
 }
 
-// playCatalog stores odd here and there, under keys of every kind.
+// playCatalog runs a random history that occasionally stores the value odd under keys of every
+// kind.
 func playCatalog(h *modeltest.History, odd []byte) error {
 	m := &catalogModel{touched: map[ServiceName]bool{}}
 	m.modelStore = modelStore{rev: 1, keys: map[string]sdk.KV{}, facts: factsOfKeys(nil), changed: map[ServiceName]int64{}}
@@ -59,11 +61,11 @@ func playCatalog(h *modeltest.History, odd []byte) error {
 			m.write(h, s, odd)
 		case op == 22 && s[2]&1 == 0:
 			m.wipe(h, []string{"/n1/", "/n1/b", "/health/", "/inst/"}[s[1]%4])
-		case op < 27 || s[3]&1 == 0: // a listing mends the mistakes before it, so there are few
+		case op < 27 || s[3]&1 == 0: // keep listings rare, because they hide earlier errors
 			h.Say("the changes arrive")
 			err = m.publish(false, m.mirror.Commit)
 		case op < 30:
-			h.Say("the store is listed anew")
+			h.Say("the store is listed resync")
 			err = m.publish(true, m.mirror.Commit)
 		case op == 30 && len(m.past) > 2:
 			h.Say("the changes arrive, and the store is restored")
@@ -85,7 +87,8 @@ func (m *catalogModel) restart() {
 	m.mirror, m.shown = newMirror(newCatalog(Config{OnChange: func(ch Change) { m.told = append(m.told, ch) }})), nil
 }
 
-// fork undoes the last changes, and gives the first of their keys another value at the same revision.
+// fork undoes the last changes, and gives the first of their keys another value at the same
+// revision.
 func (m *catalogModel) fork(h *modeltest.History, undone int) error {
 	lost, n := m.keys, len(m.past)-undone
 	m.modelStore, m.past = m.past[n], m.past[:n]
@@ -141,7 +144,7 @@ func (m *catalogModel) write(h *modeltest.History, s modeltest.Step, odd []byte)
 	m.apply(h, ev)
 }
 
-// wipe deletes the keys that contain a part.
+// wipe deletes the keys that contain part.
 func (m *catalogModel) wipe(h *modeltest.History, part string) {
 	for _, key := range slices.Sorted(maps.Keys(m.keys)) {
 		if _, ref, _ := discovery.ParseKey(key); strings.Contains(key, part) {
@@ -156,16 +159,16 @@ func (m *catalogModel) apply(h *modeltest.History, ev sdk.Event) {
 	m.past, m.modelStore, m.unsent = append(m.past, m.modelStore), m.with(ev), append(m.unsent, ev)
 }
 
-// publish has the mirror make a snapshot of the unsent events or of a listing, and checks it.
-func (m *catalogModel) publish(anew bool, commit func(rev int64)) error {
+// publish builds a snapshot from the unsent events or from a listing, and checks it.
+func (m *catalogModel) publish(resync bool, commit func(rev int64)) error {
 	old := m.mirror.c.Snapshot()
-	if anew {
+	if resync {
 		m.unsent = nil
 		for _, key := range slices.Sorted(maps.Keys(m.keys)) {
 			m.unsent = append(m.unsent, sdk.Event{KV: m.keys[key]})
 		}
 	}
-	m.mirror.Begin(anew)
+	m.mirror.Begin(resync)
 	for _, ev := range m.unsent {
 		m.mirror.Apply(ev)
 	}
@@ -175,7 +178,7 @@ func (m *catalogModel) publish(anew bool, commit func(rev int64)) error {
 	if err := factsOf(now).equal(m.facts); err != nil {
 		return err
 	}
-	if now.Rev() != m.rev || now.SyncedAt().IsZero() || !anew && !now.SyncedAt().Equal(old.SyncedAt()) {
+	if now.Rev() != m.rev || now.SyncedAt().IsZero() || !resync && !now.SyncedAt().Equal(old.SyncedAt()) {
 		return fmt.Errorf("revision %d, synced at %v", now.Rev(), now.SyncedAt())
 	}
 	if old != nil {
@@ -188,14 +191,15 @@ func (m *catalogModel) publish(anew bool, commit func(rev int64)) error {
 			}
 		}
 	}
-	if err := m.checkRevisions(old, now, anew); err != nil {
+	if err := m.checkRevisions(old, now, resync); err != nil {
 		return err
 	}
-	return m.checkChange(old, now, anew)
+	return m.checkChange(old, now, resync)
 }
 
-// checkRevisions wants each service to have looked the same ever since its ServiceRev: resumed streams rely on that.
-func (m *catalogModel) checkRevisions(old, now *Snapshot, anew bool) error {
+// checkRevisions checks that no service has changed since its ServiceRev. Resumed streams rely on
+// that.
+func (m *catalogModel) checkRevisions(old, now *Snapshot, resync bool) error {
 	for _, n := range modelServices {
 		rev, v := now.ServiceRev(n.NS, n.Name), now.Service(n.NS, n.Name)
 		if rev < m.changed[n] || rev > m.rev {
@@ -204,7 +208,7 @@ func (m *catalogModel) checkRevisions(old, now *Snapshot, anew bool) error {
 		if v == nil {
 			continue
 		}
-		if !anew && !m.touched[n] && (v != old.Service(n.NS, n.Name) || rev != old.ServiceRev(n.NS, n.Name)) {
+		if !resync && !m.touched[n] && (v != old.Service(n.NS, n.Name) || rev != old.ServiceRev(n.NS, n.Name)) {
 			return fmt.Errorf("%v has a new view or revision without a change", n)
 		}
 		for _, i := range v.WithWorkers() {
@@ -217,14 +221,15 @@ func (m *catalogModel) checkRevisions(old, now *Snapshot, anew bool) error {
 	return nil
 }
 
-// checkChange wants OnChange told of exactly the services that have new views, and of a new name.
-func (m *catalogModel) checkChange(old, now *Snapshot, anew bool) error {
+// checkChange checks that OnChange reports exactly the services with new views, and any new data
+// centre name.
+func (m *catalogModel) checkChange(old, now *Snapshot, resync bool) error {
 	ch := Change{Old: old, New: now}
 	if len(m.told) > 0 {
 		ch = m.told[0]
 	}
-	if due := anew || len(ch.Services) > 0 || old.DC() != now.DC(); due != (len(m.told) == 1) || ch.Old != old || ch.New != now || ch.Resync != anew {
-		return fmt.Errorf("told of %+v", m.told)
+	if due := resync || len(ch.Services) > 0 || old.DC() != now.DC(); due != (len(m.told) == 1) || ch.Old != old || ch.New != now || ch.Resync != resync {
+		return fmt.Errorf("OnChange reported %+v", m.told)
 	}
 	for _, n := range modelServices {
 		var was *ServiceView
@@ -233,7 +238,7 @@ func (m *catalogModel) checkChange(old, now *Snapshot, anew bool) error {
 		}
 		is, told := now.Service(n.NS, n.Name), strings.Count(fmt.Sprint(ch.Services), n.String())
 		if was != is && told != 1 || was == is && is != nil && told != 0 {
-			return fmt.Errorf("told of %v; %v has a new view: %t", ch.Services, n, was != is)
+			return fmt.Errorf("OnChange reported %v; %v has a new view: %t", ch.Services, n, was != is)
 		}
 	}
 	return nil
@@ -243,7 +248,8 @@ func TestSnapshotsShowWhatTheModelHas(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 200, Runs: 28}, func(_ *testing.T, h *modeltest.History) error { return playCatalog(h, []byte("bad")) })
 }
 
-// FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every kind.
+// FuzzChanges lets the fuzzer choose the changes, and a value that is stored under keys of every
+// kind.
 func FuzzChanges(f *testing.F) {
 	f.Add([]byte{64, 1, 2, 3, 250, 100}, []byte(`{"node":"h1","state":"DRAINING"}`))
 	f.Add([]byte("some more of these choices"), []byte(`{"status":"STARTING","ns":"n1"}`))

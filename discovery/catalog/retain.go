@@ -60,7 +60,7 @@ func (m *mirror) retain(old *ServiceView, since time.Time, rev int64) {
 			continue
 		}
 		b.place(ref, &InstanceView{Instance: i.Instance, Health: i.Health, Suspect: i.Suspect, Rev: rev}, rev)
-		m.decide(b, ref, i.Instance.Node, rev)
+		m.updateOverride(b, ref, i.Instance.Node, rev)
 		b.service(old.NS, old.Name).RetainedSince = since
 		b.snap.noteRetained(since)
 	}
@@ -93,7 +93,7 @@ func (b *builder) release(ns, name string, rev int64) {
 		b.remove(v, i.Instance.ID)
 	}
 	v.RetainedSince = time.Time{}
-	b.settle(v, rev)
+	b.finishService(v, rev)
 }
 
 // expireRetained removes from ch.New the instances whose retention has ended.
@@ -119,7 +119,7 @@ func (c *Catalog) expireRetained(ch *Change) {
 	for _, name := range ch.Services {
 		b.changed[name] = true
 	}
-	ch.Services, ch.New = b.names(), b.publish(s.rev, s.syncedAt)
+	ch.Services, ch.New = b.changedServices(), b.publish(s.rev, s.syncedAt)
 }
 
 // runRetention expires retained instances and keeps their file up to date until ctx ends.

@@ -97,8 +97,9 @@ func encodeRetained(views []*ServiceView) retainedRecord {
 	return r
 }
 
-// recallRetained adds the instances in the file to the state that Config.File had.
-func (m *mirror) recallRetained(rev int64) {
+// loadRetained adds the instances in the file of retained instances to the snapshot loaded from
+// Config.File.
+func (m *mirror) loadRetained(rev int64) {
 	if m.c.cfg.File == "" {
 		return
 	}

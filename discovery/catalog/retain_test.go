@@ -194,7 +194,7 @@ func TestUndecodableKeysAreListedUntilCorrected(t *testing.T) {
 	})
 }
 
-// Older members report no history, and the copies of other data centres are not told of one.
+// Older members report no history, and the mirrors of remote copies never receive one.
 func TestListingWithTheSameRevisionsAndOtherContentIsAChange(t *testing.T) {
 	c := newCatalog(Config{})
 	m := newMirror(c)

@@ -9,21 +9,24 @@ import (
 
 // Site is a service in one data centre, as a destination for traffic.
 type Site struct {
-	// DC is the linked data centre, empty for the own one.
+	// DC is the linked data centre, or empty for the local one.
 	DC string
-	// Service is the service there, nil if it doesn't exist. Traffic goes to its instances that have Serving set.
+	// Service is the service in that data centre, or nil. Traffic goes to its instances that have
+	// Serving set.
 	Service *ServiceView
-	// Share is the part of the traffic, 0 to 1, for clients that can split it. A site with none is a fallback for failed connections.
+	// Share is the site's fraction of the traffic, for clients that can split it. A site with share
+	// 0 is a fallback for failed connections.
 	Share float64
 
-	capacity float64 // the part of the traffic that it may take
+	capacity float64 // the largest fraction of the traffic that it may take
 }
 
-// Route says where a service's traffic goes.
+// A Route describes where a service's traffic goes.
 type Route struct {
-	// Whole is the site for answers that name one data centre, as DNS and HTTP do.
+	// Whole is the site to use when a response can name only one data centre, as in DNS and HTTP.
 	Whole Site
-	// Split has the sites in order of preference while the service fails over, and is nil otherwise. The shares add up to 1.
+	// Split has the sites in order of preference while the service fails over, and is nil
+	// otherwise. The shares add up to 1.
 	Split []Site
 	// Err matches [ErrNoCopy] if no instance can take traffic and the copy of a data centre in the
 	// failover list has not been loaded yet. Readers must report it instead of an empty result.
@@ -37,15 +40,16 @@ type Route struct {
 	UnheardSince time.Time
 }
 
-// Route applies a service's failover policy (see discovery.Service.Failover). Only the instances that match count. It is a pure
-// function of the snapshot.
+// Route applies a service's failover policy (see discovery.Service.Failover). Only the instances
+// that match count. It is a pure function of the snapshot.
 //
-// A data centre whose healthy share h is below the policy's threshold t takes h/t of the traffic, and passes the rest down the list.
-// With t = 0.5, 1 of 4 healthy here and all healthy in eu, Split is half here and half in eu, and Whole is eu: the first data centre
-// that reaches the threshold or, failing that, the first with a healthy instance.
+// A data centre whose healthy share h is below the policy's threshold t takes h/t of the traffic,
+// and passes the rest down the list. With t = 0.5, 1 of 4 healthy here and all healthy in eu, Split
+// is half here and half in eu, and Whole is eu: the first data centre that reaches the threshold
+// or, failing that, the first with a healthy instance.
 //
-// Stale data centres get traffic only if no current one has a healthy instance. A protect threshold applies only if no data centre
-// of the list can take traffic.
+// Stale data centres get traffic only if no current one has a healthy instance. A protect threshold
+// applies only if no data centre of the list can take traffic.
 func (s *Snapshot) Route(ns, name string, match func(*InstanceView) bool) Route {
 	r := s.chooseSites(ns, name, match)
 	v := r.Whole.Service
@@ -85,22 +89,22 @@ func (s *Snapshot) WithLinksOf(dc string, other *Snapshot) *Snapshot {
 
 // chooseSites returns a route of which only Whole and Split are set.
 func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) Route {
-	own := Site{Service: s.Service(ns, name), Share: 1}
-	if own.Service == nil || len(own.Service.Policy.Failover) == 0 {
-		return Route{Whole: own}
+	local := Site{Service: s.Service(ns, name), Share: 1}
+	if local.Service == nil || len(local.Service.Policy.Failover) == 0 {
+		return Route{Whole: local}
 	}
-	policy := &own.Service.Policy
-	own.capacity = capacity(own.Service, policy.FailoverBelow, match)
-	if own.capacity == 1 && !own.Service.Protected {
-		return Route{Whole: own}
+	policy := &local.Service.Policy
+	local.capacity = capacity(local.Service, policy.FailoverBelow, match)
+	if local.capacity == 1 && !local.Service.Protected {
+		return Route{Whole: local}
 	}
 	var current, stale, protected []Site
 	for _, dc := range policy.Failover {
-		there, err := s.In(dc)
-		if err != nil || there == s || there.Service(ns, name) == nil {
+		remote, err := s.In(dc)
+		if err != nil || remote == s || remote.Service(ns, name) == nil {
 			continue
 		}
-		site := Site{DC: dc, Service: there.Service(ns, name)}
+		site := Site{DC: dc, Service: remote.Service(ns, name)}
 		site.capacity = capacity(site.Service, policy.FailoverBelow, match)
 		switch link, _ := s.Link(dc); {
 		case site.capacity > 0 && link.Stale:
@@ -113,21 +117,22 @@ func (s *Snapshot) chooseSites(ns, name string, match func(*InstanceView) bool) 
 		}
 	}
 	switch {
-	case len(current) > 0 && own.capacity == 1:
-		own.Service = unprotected(own.Service)
-	case len(current) > 0 && own.capacity > 0:
-		return split(append([]Site{own}, current...), stale)
+	case len(current) > 0 && local.capacity == 1:
+		local.Service = unprotected(local.Service)
+	case len(current) > 0 && local.capacity > 0:
+		return split(append([]Site{local}, current...), stale)
 	case len(current) > 0:
 		return split(current, stale)
-	case own.capacity == 0 && len(stale) > 0:
+	case local.capacity == 0 && len(stale) > 0:
 		return split(stale, nil)
-	case len(protected) > 0 && !serves(own.Service, match):
+	case len(protected) > 0 && !serves(local.Service, match):
 		return Route{Whole: protected[0], Split: protected[:1]}
 	}
-	return Route{Whole: own}
+	return Route{Whole: local}
 }
 
-// capacity is the part of the traffic that a service may take. Starting instances don't count: adding some must not cause a failover.
+// capacity returns the fraction of the traffic that a service may take. It ignores starting
+// instances, so that scaling up does not cause a failover.
 func capacity(v *ServiceView, threshold float64, match func(*InstanceView) bool) float64 {
 	healthy, all := 0, 0
 	for _, i := range v.Instances {
@@ -151,7 +156,8 @@ func serves(v *ServiceView, match func(*InstanceView) bool) bool {
 	return slices.ContainsFunc(v.Instances, func(i *InstanceView) bool { return i.Serving && match(i) })
 }
 
-// split fills the sites in order. If they can't take everything, all are overloaded in proportion.
+// split assigns traffic to the sites in order. If their capacity is insufficient, all are
+// overloaded in proportion.
 func split(sites, fallbacks []Site) Route {
 	left := 1.0
 	for i := range sites {
@@ -176,9 +182,9 @@ func unprotected(v *ServiceView) *ServiceView {
 	n.Protected, n.Instances = false, slices.Clone(v.Instances)
 	for k, i := range n.Instances {
 		if i.Serving && !i.Status.Serving() {
-			ill := *i
-			ill.Serving = false
-			n.Instances[k] = &ill
+			unhealthy := *i
+			unhealthy.Serving = false
+			n.Instances[k] = &unhealthy
 			n.Serving--
 		}
 	}

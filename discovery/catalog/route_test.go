@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// webOf makes a service of one instance a letter: passing, critical, draining or starting. A '!' protects the service. An x passes
-// and isn't asked for, and "-" is no service at all.
+// webOf builds a service with one instance per letter: passing, critical, draining or starting. '!'
+// protects the service, x is a passing instance that the filter excludes, and "-" means no service.
 func webOf(letters string, policy discovery.Service) *Snapshot {
 	if letters == "-" {
 		return NewSnapshot(1)
@@ -36,7 +36,7 @@ func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 	for _, c := range []struct {
 		below      float64
 		us, eu, ap string // a '?' makes the copy stale
-		want       string // the whole site and how many serve there, then the shares
+		want       string // Whole and its serving count, then the shares
 	}{
 		{0, "pccc", "p", "p", ":1"},
 		{0, "", "pp", "p", "eu:2 eu=1 ap=0"},
@@ -103,7 +103,7 @@ func TestARouteFollowsTheFailoverPolicy(t *testing.T) {
 	}
 }
 
-func TestWithoutFailoverTrafficStaysInTheOwnDataCentre(t *testing.T) {
+func TestTrafficStaysLocalWithoutFailover(t *testing.T) {
 	s := webOf("c", discovery.Service{})
 	s.dc = "us"
 	for service, dc := range map[string]string{"web": "", "none": "us"} {

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// listed is the snapshot of a full listing.
+// listed returns the snapshot of a full listing.
 func listed(t testing.TB, s *store) *Snapshot {
 	m := newMirror(newCatalog(Config{}))
 	m.Begin(true)
@@ -43,7 +43,7 @@ func TestNewSnapshotIsSortedAndServes(t *testing.T) {
 	}
 }
 
-func TestAProtectedServiceServesWithItsIllInstances(t *testing.T) {
+func TestProtectedServiceServesCriticalInstances(t *testing.T) {
 	ill := &discovery.Health{Status: discovery.StatusCritical}
 	var in []discovery.Instance
 	for _, id := range []string{"a", "b", "c", "d"} {
@@ -68,7 +68,7 @@ func TestAProtectedServiceServesWithItsIllInstances(t *testing.T) {
 	s = s.WithHealth(in[1].Ref(), ill)
 	serving(3, true)
 	if i := s.Instance("", "web", "a"); i.Status != discovery.StatusCritical {
-		t.Fatalf("it is told to be %v", i.Status)
+		t.Fatalf("its status is %v", i.Status)
 	}
 	s = s.WithHealth(in[0].Ref(), nil)
 	serving(2, false)
@@ -88,7 +88,7 @@ func TestAnAliasBelongsToTheFirstThatClaimsIt(t *testing.T) {
 	}
 }
 
-func TestASnapshotOfRecordsHasAllThatWasListed(t *testing.T) {
+func TestFromRecordsKeepsAllFields(t *testing.T) {
 	in := bigInstance(0, 1)
 	warned, reason := &discovery.Health{Status: discovery.StatusWarning}, &discovery.Override{Reason: "no weight"}
 	for _, c := range []struct {

@@ -11,44 +11,45 @@ import (
 
 // The defaults of Config.
 //
-// Deprecated: they are those of sdk/cache.
+// Deprecated: Use the constants in sdk/cache.
 const (
 	DefaultPingInterval = cache.DefaultPingInterval
 	DefaultMinBackoff   = cache.DefaultMinBackoff
 	DefaultMaxBackoff   = cache.DefaultMaxBackoff
 )
 
-// Source is a way to the registry's keys that can't be asked how far its watch is.
+// Source provides the registry's keys but does not support watch progress requests.
 //
-// Deprecated: implement cache.Source.
+// Deprecated: Implement cache.Source instead.
 type Source interface {
-	// List calls fn for every key under /muster/v1/, in key order, all as of one revision, which it returns. After an
-	// error fn may have been called for a part.
+	// List calls fn for every key under /muster/v1/, in key order and at one revision, which it
+	// returns. On error, fn may have been called for some of the keys.
 	List(ctx context.Context, fn func(sdk.KV)) (int64, error)
-	// Watch yields what happens under /muster/v1/ from revision rev on, in order, resuming by itself after a loss of
-	// connection. It ends with an error, sdk.ErrCompacted if the history from rev on is gone.
+	// Watch yields the changes under /muster/v1/ from revision rev on, in order, and resumes
+	// automatically after a lost connection. It ends with an error, which is sdk.ErrCompacted if
+	// rev has been compacted.
 	Watch(ctx context.Context, rev int64) iter.Seq2[sdk.WatchBatch, error]
-	// Revision asks a quorum for the store's present revision: a sign of life.
+	// Revision returns the store's current revision from a quorum. It serves as a liveness check.
 	Revision(ctx context.Context) (int64, error)
 }
 
-// silent is a Source as the feed wants it. It doesn't tell how far it is.
-type silent struct{ Source }
+// legacySource adapts a Source to cache.Source. It ignores progress requests.
+type legacySource struct{ Source }
 
-func (s silent) Watch(ctx context.Context, rev int64, _ <-chan struct{}) iter.Seq2[sdk.WatchBatch, error] {
+func (s legacySource) Watch(ctx context.Context, rev int64, _ <-chan struct{}) iter.Seq2[sdk.WatchBatch, error] {
 	return s.Source.Watch(ctx, rev)
 }
 
-// watchable makes what Config.Source may be into what the feed reads, nil into nil.
-func watchable(source any) (cache.Source, error) {
+// toCacheSource converts Config.Source to a cache.Source. It returns nil for nil.
+func toCacheSource(source any) (cache.Source, error) {
 	switch s := source.(type) {
 	case nil:
-		return nil, nil //nolint:nilnil // the client is read then
+		return nil, nil //nolint:nilnil // the feed then uses the client
 	case cache.Source:
 		return s, nil
 	case Source:
-		return silent{s}, nil
+		return legacySource{s}, nil
 	default:
-		return nil, fmt.Errorf("catalog: Config.Source is a %T, which has no Watch as cache.Source has it", source)
+		return nil, fmt.Errorf("catalog: Config.Source is a %T, which lacks the Watch method of cache.Source", source)
 	}
 }

@@ -5,11 +5,12 @@ import (
 	"sort"
 )
 
-// fanout is the number of children of a trie node; two levels of it give 4,096 buckets, so that a hundred thousand
-// services lie about 25 to a bucket.
+// fanout is the number of children of a trie node. Two levels give 4,096 buckets, or about 25
+// entries per bucket for 100,000 services.
 const fanout = 64
 
-// edit identifies one round of changes: nodes made in it are changed in place, all others are copied first.
+// edit identifies one round of changes: nodes made in it are changed in place, all others are
+// copied first.
 type edit struct{ _ byte }
 
 // trie is a persistent map from name to V. Copying a trie value is taking a snapshot of it.
@@ -19,13 +20,13 @@ type trie[V any] struct {
 }
 
 type branch[V any] struct {
-	owner *edit
-	kids  [fanout]*node[V]
+	owner    *edit
+	children [fanout]*node[V]
 }
 
 type node[V any] struct {
-	owner *edit
-	kids  [fanout]*bucket[V]
+	owner    *edit
+	children [fanout]*bucket[V]
 }
 
 type bucket[V any] struct {
@@ -38,7 +39,7 @@ type entry[V any] struct {
 	val V
 }
 
-// hash is FNV-1a: the same in every process, so that a trie's shape is reproducible.
+// hash is based on FNV-1a, so that a trie's shape is the same in every process.
 func hash(key string) uint32 {
 	h := uint32(2166136261)
 	for i := 0; i < len(key); i++ {
@@ -57,11 +58,11 @@ func (t *trie[V]) get(key string) (v V, ok bool) {
 	if t.root == nil {
 		return v, false
 	}
-	n := t.root.kids[h%fanout]
+	n := t.root.children[h%fanout]
 	if n == nil {
 		return v, false
 	}
-	b := n.kids[h/fanout%fanout]
+	b := n.children[h/fanout%fanout]
 	if b == nil {
 		return v, false
 	}
@@ -77,22 +78,22 @@ func (t *trie[V]) bucketFor(e *edit, key string) *bucket[V] {
 	if t.root == nil {
 		t.root = &branch[V]{owner: e}
 	} else if t.root.owner != e {
-		t.root = &branch[V]{owner: e, kids: t.root.kids}
+		t.root = &branch[V]{owner: e, children: t.root.children}
 	}
-	n := t.root.kids[h%fanout]
+	n := t.root.children[h%fanout]
 	if n == nil {
 		n = &node[V]{owner: e}
 	} else if n.owner != e {
-		n = &node[V]{owner: e, kids: n.kids}
+		n = &node[V]{owner: e, children: n.children}
 	}
-	t.root.kids[h%fanout] = n
-	b := n.kids[h/fanout%fanout]
+	t.root.children[h%fanout] = n
+	b := n.children[h/fanout%fanout]
 	if b == nil {
 		b = &bucket[V]{owner: e}
 	} else if b.owner != e {
 		b = &bucket[V]{owner: e, entries: append(make([]entry[V], 0, len(b.entries)+1), b.entries...)}
 	}
-	n.kids[h/fanout%fanout] = b
+	n.children[h/fanout%fanout] = b
 	return b
 }
 
@@ -119,17 +120,17 @@ func (t *trie[V]) remove(e *edit, key string) {
 	t.n--
 }
 
-// all iterates in the trie's own, reproducible order.
+// all iterates over the entries in an unsorted but deterministic order.
 func (t *trie[V]) all() iter.Seq2[string, V] {
 	return func(yield func(string, V) bool) {
 		if t.root == nil {
 			return
 		}
-		for _, n := range t.root.kids {
+		for _, n := range t.root.children {
 			if n == nil {
 				continue
 			}
-			for _, b := range n.kids {
+			for _, b := range n.children {
 				if b == nil {
 					continue
 				}

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// WithWorkers returns Instances and Workers together, sorted by id. The caller must not change the slice.
+// WithWorkers returns Instances and Workers together, sorted by id. The caller must not change the
+// slice.
 func (s *ServiceView) WithWorkers() []*InstanceView {
 	if len(s.Workers) == 0 {
 		return s.Instances
@@ -15,7 +16,7 @@ func (s *ServiceView) WithWorkers() []*InstanceView {
 	return all
 }
 
-// NodeWorkers is Node for the instances without endpoints.
+// NodeWorkers is like Node but returns the instances without endpoints.
 func (s *Snapshot) NodeWorkers(node string) []*InstanceView {
 	if l, ok := s.workers.get(node); ok {
 		return l.views
@@ -35,17 +36,17 @@ func (b *builder) nodesOf(n *InstanceView) *trie[*nodeList] {
 	return &b.snap.nodes
 }
 
-// placeWorker stores a worker in place of whatever had its id.
+// placeWorker stores a worker, replacing any instance or worker with the same ID.
 func (b *builder) placeWorker(v *ServiceView, n *InstanceView) {
 	b.remove(v, n.Instance.ID)
 	i, _ := v.findWorker(n.Instance.ID)
 	v.Workers = slices.Insert(v.Workers, i, n)
-	b.enterNode(n)
+	b.addToNode(n)
 }
 
 func (b *builder) removeWorker(v *ServiceView, id string) {
 	if i, ok := v.findWorker(id); ok {
-		b.leaveNode(v.Workers[i])
+		b.removeFromNode(v.Workers[i])
 		v.Workers = slices.Delete(v.Workers, i, i+1)
 	}
 }

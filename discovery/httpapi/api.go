@@ -17,57 +17,64 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Source is where lookups are answered from; *catalog.Catalog is one.
+// Source provides the snapshots from which lookups are served. *catalog.Catalog implements it.
 type Source interface {
-	// Snapshot is the newest state, nil until the first sync.
+	// Snapshot returns the latest state, or nil before the first sync.
 	Snapshot() *catalog.Snapshot
-	// Staleness is 0 while the store is in reach, else how long it hasn't been.
+	// Staleness returns how long the store has been unreachable, or 0 if it is reachable.
 	Staleness() time.Duration
 }
 
-// Client is what the API needs of the store; *sdk.Client has it. Calls are made with the request's context.
+// Client is the store interface that the API uses, with each request's context. *sdk.Client
+// implements it.
 type Client interface {
 	discovery.Operator
 	KeepAliveOnce(ctx context.Context, id int64) (sdk.Lease, error)
 }
 
-// leaseReader is what renewals need besides, to tell what a lease has lost. *sdk.Client has it; without it they tell that the lease
-// itself is gone.
+// leaseReader is an optional extension of Client that lets renewals report lost registrations.
+// Without it, they report only an expired lease.
 type leaseReader interface {
 	TimeToLive(ctx context.Context, id int64, withKeys bool) (sdk.LeaseInfo, error)
 }
 
-// Config is what an API stands on. Source and Client are needed.
+// Config configures an API. Source and Client are required.
 type Config struct {
 	Source Source
 	Client Client
 	Naming discovery.Naming
-	// Permit tells whether the request's caller may read the keys that begin so. Nil: everybody may.
+	// Permit returns an error unless the caller in ctx may read the keys with the given prefix. If
+	// nil, all reads are allowed.
 	Permit func(ctx context.Context, prefix string) error
-	// Stand makes a stream's context of its request's: Permit is asked with it before each event, and goes on with whoever opened the
-	// stream, however users and roles change. Nil: the request's own.
+	// Stand derives a stream's context from its request's context. Permit receives it before each
+	// event, so it must keep identifying the user who opened the stream as users and roles change.
+	// If nil, the request's context is used.
 	Stand func(ctx context.Context) context.Context
-	// Await returns once Source shows a revision. Nil: what Source doesn't show yet is read from the store.
+	// Await blocks until Source has reached rev. If nil, revisions that Source has not reached are
+	// read from the store.
 	Await func(ctx context.Context, rev int64) error
-	// Owed lists who watches keys that begin so in the store itself, at this member, and has yet to be sent something. Nil: nobody.
+	// Owed returns the clients that watch the prefix directly on this member and have undelivered
+	// events. It may be nil.
 	Owed func(prefix string) []Debt
-	// Deaf lists who follows services at this member but knows nothing of operators' decisions. Nil: nobody.
+	// Deaf returns the clients that follow services on this member but do not read overrides. It
+	// may be nil.
 	Deaf   func() []string
 	Logger *slog.Logger
-	// Heartbeat is how often an idle stream gives a sign of life and says how far it is; 10 s if 0.
+	// Heartbeat is how often an idle stream sends a bookmark. The default is 10 s.
 	Heartbeat time.Duration
 	// MaxStale is the greatest age of a stale result. Beyond it, reads fail and streams end. Zero
 	// means no limit.
 	MaxStale time.Duration
 }
 
-// Debt is a client that had yet to be sent something when it was asked for.
+// A Debt is the watch backlog of one client at the time of a call to Config.Owed. String identifies
+// the client, and Paid reports whether the backlog has been sent.
 type Debt interface {
 	fmt.Stringer
 	Paid() bool
 }
 
-// API serves the registry. See the package comment.
+// An API serves the registry over HTTP.
 type API struct {
 	cfg     Config
 	hub     hub
@@ -75,7 +82,7 @@ type API struct {
 	issued  issuedIDs
 }
 
-// New makes an API.
+// New returns an API. Call Mount to serve it.
 func New(cfg Config) *API {
 	if cfg.Permit == nil {
 		cfg.Permit = func(context.Context, string) error { return nil }
@@ -95,7 +102,7 @@ func New(cfg Config) *API {
 	if cfg.Heartbeat <= 0 {
 		cfg.Heartbeat = 10 * time.Second
 	}
-	a := &API{cfg: cfg, openapi: document(routes())}
+	a := &API{cfg: cfg, openapi: buildOpenAPI(routes())}
 	a.hub.stale = func() bool { return cfg.Source.Staleness() > 0 }
 	return a
 }
@@ -112,27 +119,27 @@ func (a *API) Mount(handle func(pattern string, h http.Handler) error) error {
 	}
 	unmatched := httpx.Handler{HandlerFunc: func(w http.ResponseWriter, q *http.Request) {
 		notFound := httpx.Errorf(http.StatusNotFound, "there is no %s: GET /v1/openapi.json lists all routes", q.URL.Path)
-		a.fail(w, q, cmp.Or(httpx.CheckMethod(w, q, known), notFound))
+		a.writeError(w, q, cmp.Or(httpx.CheckMethod(w, q, known), notFound))
 	}}
 	return handle("/v1/", httpx.Route{Handler: unmatched, Access: httpx.Public, Fallback: true})
 }
 
 func (a *API) handler(r route) http.Handler {
 	return httpx.Handler{HandlerFunc: func(w http.ResponseWriter, q *http.Request) {
-		err := r.check(q)
+		err := r.checkQuery(q)
 		if err == nil {
-			q, err = a.inDC(q)
+			q, err = a.withRequestedDC(q)
 		}
 		if err == nil {
 			err = r.serve(a, w, q)
 		}
 		if err != nil {
-			a.fail(w, q, err)
+			a.writeError(w, q, err)
 		}
 	}}
 }
 
-// Changed wakes the streams of the services that have changed. It is for catalog.Config.OnChange.
+// Changed wakes the streams of the services in ch. Use it as catalog.Config.OnChange.
 func (a *API) Changed(ch catalog.Change) {
 	all := ch.Old == nil || ch.Old.History() != ch.New.History() || ch.Old.LinksKnown() != ch.New.LinksKnown()
 	a.hub.wake(slices.Concat(ch.Services, ch.Far), all)
@@ -146,34 +153,35 @@ type lostError struct {
 
 func (e lostError) Unwrap() error { return e.error }
 
-// problem is the body of every refusal.
+// problem is the body of every error response.
 type problem struct {
-	Error     string   `json:"error" doc:"What is wrong, and what to do."`
-	Instances []string `json:"instances,omitempty" doc:"Of a renewal: the registrations that are gone (404) or another program's (409), as SERVICE/ID."`
+	Error     string   `json:"error" doc:"The problem and its remedy."`
+	Instances []string `json:"instances,omitempty" doc:"For a renewal: the registrations that were removed (404) or taken over by another program (409), as SERVICE/ID."`
 }
 
-func (a *API) fail(w http.ResponseWriter, q *http.Request, err error) {
+func (a *API) writeError(w http.ResponseWriter, q *http.Request, err error) {
 	if q.Context().Err() != nil {
-		return // nobody listens any more
+		return // the client is gone
 	}
 	code := httpstatus.Of(err, statuses...)
 	if code >= http.StatusInternalServerError {
-		a.cfg.Logger.Warn("request on the registry failed", "method", q.Method, "path", q.URL.Path, "error", err)
+		a.cfg.Logger.Warn("registry request failed", "method", q.Method, "path", q.URL.Path, "error", err)
 	}
-	if text := textOf(err); !httpx.DeferStream(w, q, code, text) {
+	if text := clientMessage(err); !httpx.DeferStream(w, q, code, text) {
 		lost, _ := errors.AsType[lostError](err)
 		httpx.WriteJSON(w, code, problem{text, lost.instances})
 	}
 }
 
-// textOf is what a client is told. Which call on the store it was is for the log.
-func textOf(err error) string {
-	const open = "have it granted by muster ctl role grant-permission ROLE readwrite " + discovery.Prefix + " --prefix"
+// clientMessage returns the message for the client. For authentication and permission errors, it
+// replaces the details of the store call with a remedy.
+func clientMessage(err error) string {
+	const remedy = "grant it with muster ctl role grant-permission ROLE readwrite " + discovery.Prefix + " --prefix"
 	switch {
 	case errors.Is(err, sdk.ErrUnauthenticated):
-		return "it isn't known who asks: give a user's name and password, his token, or a client certificate"
+		return "authentication required: send a user name and password, a token or a client certificate"
 	case errors.Is(err, sdk.ErrPermissionDenied):
-		return "permission denied: " + open
+		return "permission denied: " + remedy
 	}
 	return err.Error()
 }

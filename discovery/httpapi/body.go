@@ -13,9 +13,10 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// body reads a request's JSON and returns it as it came. An unknown field is a mistake that nobody would find otherwise. The fields
-// that are durations may be written as 30 or "30s".
-func body(q *http.Request, v any, durations ...string) ([]byte, error) {
+// decodeBody decodes the JSON body into v and returns it, with durations converted to seconds. It
+// rejects unknown fields, which are usually typos. The fields named in durations may be written as
+// 30 or "30s".
+func decodeBody(q *http.Request, v any, durations ...string) ([]byte, error) {
 	raw, err := httpx.ReadBody(q.Body)
 	switch {
 	case err != nil:
@@ -23,15 +24,16 @@ func body(q *http.Request, v any, durations ...string) ([]byte, error) {
 	case len(bytes.TrimSpace(raw)) == 0:
 		return nil, httpx.Errorf(http.StatusBadRequest, "the body is empty: send JSON, as GET /v1/openapi.json describes it")
 	}
-	if raw, err = inSeconds(raw, durations); err != nil {
+	if raw, err = durationsToSeconds(raw, durations); err != nil {
 		return nil, err
 	}
 	err = httpx.DecodeJSON(raw, v)
 	var mistyped *json.UnmarshalTypeError
 	switch {
 	case errors.As(err, &mistyped) && mistyped.Field != "":
-		field := strings.TrimPrefix(mistyped.Field, "About.") // embedded: JSON has no such name
-		return nil, httpx.Errorf(http.StatusBadRequest, "%s: want %s, got a %s: GET /v1/openapi.json describes the body", field, inWords(mistyped.Type), mistyped.Value)
+		// embedded structs have no name in JSON
+		field := strings.TrimPrefix(mistyped.Field, "About.")
+		return nil, httpx.Errorf(http.StatusBadRequest, "%s: want %s, got a %s: GET /v1/openapi.json describes the body", field, describeType(mistyped.Type), mistyped.Value)
 	case errors.As(err, &mistyped):
 		return nil, httpx.Errorf(http.StatusBadRequest, "the body is a JSON %s: want an object, as GET /v1/openapi.json describes it", mistyped.Value)
 	case err != nil:
@@ -40,11 +42,11 @@ func body(q *http.Request, v any, durations ...string) ([]byte, error) {
 	return raw, nil
 }
 
-// inWords is a type as its JSON is called.
-func inWords(t reflect.Type) string {
+// describeType describes the JSON form of t for an error message.
+func describeType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.String:
-		return "a text in quotes"
+		return "a string"
 	case reflect.Bool:
 		return "true or false"
 	case reflect.Slice:
@@ -52,13 +54,14 @@ func inWords(t reflect.Type) string {
 	case reflect.Map, reflect.Struct:
 		return "an object in {}"
 	case reflect.Uint32:
-		return "a whole number from 0 on"
+		return "a non-negative whole number"
 	}
 	return "a whole number"
 }
 
-// inSeconds replaces durations that are texts by numbers. A body that isn't an object is left to who reads it.
-func inSeconds(raw []byte, durations []string) ([]byte, error) {
+// durationsToSeconds replaces duration strings in the named fields with numbers. It returns a body
+// that is not an object unchanged.
+func durationsToSeconds(raw []byte, durations []string) ([]byte, error) {
 	var fields map[string]json.RawMessage
 	if len(durations) == 0 || json.Unmarshal(raw, &fields) != nil {
 		return raw, nil
@@ -69,7 +72,7 @@ func inSeconds(raw []byte, durations []string) ([]byte, error) {
 		if !slices.ContainsFunc(durations, func(d string) bool { return strings.EqualFold(d, name) }) || value[0] != '"' || json.Unmarshal(value, &text) != nil {
 			continue
 		}
-		n, err := seconds(name, text)
+		n, err := parseSeconds(name, text)
 		if err != nil {
 			return nil, err
 		}

@@ -1,49 +1,48 @@
-// Package httpapi is the registry over HTTP and JSON, for every language that has no SDK: who can send a request can
-// register, look others up and follow them.
+// Package httpapi serves the registry over HTTP and JSON, so that programs without an SDK can
+// register, look up and watch services.
 //
 //	curl -X PUT http://127.0.0.1:2379/v1/services/web/instances/web-1 \
 //	     -d '{"endpoints":[{"name":"http","addr":"10.0.0.7","port":8080}],"ttl":15}'
 //	curl http://127.0.0.1:2379/v1/services/web
 //	curl -N -H 'Accept: text/event-stream' http://127.0.0.1:2379/v1/services/web
 //
-// # Main types
+// [New] creates an [API], [API.Mount] adds its routes to a server, and [API.Changed] receives
+// catalog changes. The OpenAPI document is generated from the body types (wire.go) and the route
+// table (routes.go), so it always matches the code.
 //
-//   - [API]: New makes one, Mount puts its routes on a server, Changed tells it what the catalog has seen.
-//   - [Instance], [Registration], [Grant] …: the bodies (wire.go). The OpenAPI document is made of them and of the table
-//     of routes (routes.go), so it can't say anything else than the code.
+// # Leases
 //
-// # Who registers renews
-//
-// A registration hangs on a lease. Its answer says how long that lives and how often to renew it; a renewal that is
-// answered 404 means: register again; 409 that another living program has registered the same since. Which registrations a
-// lease should have is noted under it (discovery.RegistryConfig.Held), so any member can tell. Renewing never creates
-// anything. One process needs one lease for all it registers. An instance that a registrar keeps is the registrar's: it is refused here with 409.
+// Each registration is attached to a lease, and one lease can serve all registrations of a process.
+// The response gives the TTL and the renewal interval. A renewal returns 404 if the client must
+// register again, and 409 if another live program has taken over the instance. Marker keys on the
+// lease (discovery.RegistryConfig.Held) let any member detect this. A renewal never creates
+// anything. Changes to an instance that a registrar owns fail with 409.
 //
 // # Reads
 //
-// Lookups and streams are answered from the member's catalog, from memory. What must be newer than that (min_rev), or
-// as of an earlier revision (a stream that is resumed), is read from the store. While the store is out of reach the
-// last state is served, with its age in the header Age and in each event, up to Config.MaxStale (stale.go).
+// Lookups and streams are served from the member's in-memory catalog. The store is read only for a
+// newer revision (min_rev) or an earlier one (a resumed stream). While the store is unreachable,
+// the last state is served for up to Config.MaxStale, with its age in the Age header and in each
+// event.
 //
 // # Other data centres
 //
-// With ?dc= a read is answered from the copy of a linked data centre, and permissions are those of the copy's keys. Without it, a
-// lookup follows the service's failover policy (far.go).
+// With ?dc=, a read is served from the copy of a linked data centre and needs permission for the
+// copy's keys. Without it, a lookup follows the service's failover policy.
 //
 // # Streams
 //
-// A stream begins with a snapshot and goes on with changes. An event ID is a revision, with its history on request (position.go).
-// A client that resumes at any member gets the changes since, or a snapshot marked reset if they cannot be determined.
-// A service wakes only its own watchers. A slow one gets the difference to what it has, whatever happened in between:
-// nothing queues up.
+// A stream sends a snapshot followed by changes. An event ID is a revision, optionally tagged with
+// its history. A client that resumes on any member gets the changes since then, or a snapshot
+// marked reset if they cannot be determined. A change wakes only the streams of its service. Events
+// are not queued: a slow client gets the difference between its last state and the current one.
 //
 // # Permissions
 //
-// Writes go through Config.Client with the request's context, which carries its caller. Reads from memory are
-// asked about with Config.Permit, after the state was taken that is to be told and anew before each event of a stream.
-// What is known of an instance comes from several keys: the caller is told what he could read himself (sight.go).
+// Writes go through Config.Client with the request's context, which identifies the caller. Reads
+// from memory are authorized by Config.Permit after the snapshot is taken, and again before each
+// stream event. An instance's data comes from several keys, and a response includes only the fields
+// whose keys the caller may read.
 //
-// # Concurrency
-//
-// An API may be used from any goroutine and starts none.
+// An API is safe for concurrent use and needs no cleanup.
 package httpapi

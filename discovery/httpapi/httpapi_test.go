@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// fixed is a source that stands still, ninety seconds away from its store.
+// fixed is a Source with a constant snapshot that is 90 seconds stale.
 type fixed struct{ snap *catalog.Snapshot }
 
 func (f fixed) Snapshot() *catalog.Snapshot { return f.snap }
@@ -26,7 +26,7 @@ func instanceOf(id string, port uint32) discovery.Instance {
 	return discovery.Instance{ID: id, NS: "default", Svc: "web", Endpoints: []discovery.Endpoint{{Addr: "10.0.0.7", Port: port}}}
 }
 
-func ask(t *testing.T, cfg Config, path string, header ...string) *httptest.ResponseRecorder {
+func serveGet(t *testing.T, cfg Config, path string, header ...string) *httptest.ResponseRecorder {
 	t.Helper()
 	mux := http.NewServeMux()
 	if err := New(cfg).Mount(func(pattern string, h http.Handler) error { mux.Handle(pattern, h); return nil }); err != nil {
@@ -41,18 +41,18 @@ func ask(t *testing.T, cfg Config, path string, header ...string) *httptest.Resp
 	return w
 }
 
-func TestWhatIsKnownIsServedWithItsAgeWhileTheStoreIsAway(t *testing.T) {
+func TestStaleStateIsServedWithAge(t *testing.T) {
 	cfg := Config{Source: fixed{catalog.NewSnapshot(7, instanceOf("a", 1))}}
-	w := ask(t, cfg, "/v1/services/web")
+	w := serveGet(t, cfg, "/v1/services/web")
 	if w.Code != 200 || w.Header().Get("Age") != "90" || !strings.Contains(w.Body.String(), `"id":"a"`) {
 		t.Errorf("got %d %v %s", w.Code, w.Header(), w.Body)
 	}
-	if w = ask(t, cfg, "/v1/services/web", "If-None-Match", w.Header().Get("ETag")); w.Code != http.StatusNotModified || w.Body.Len() > 0 {
+	if w = serveGet(t, cfg, "/v1/services/web", "If-None-Match", w.Header().Get("ETag")); w.Code != http.StatusNotModified || w.Body.Len() > 0 {
 		t.Errorf("asked with the answer's ETag: %d %s", w.Code, w.Body)
 	}
 }
 
-func TestNobodyReadsFromMemoryWhatTheCoreWouldRefuseHim(t *testing.T) {
+func TestCachedReadsRequirePermission(t *testing.T) {
 	cfg := Config{Source: fixed{catalog.NewSnapshot(7, instanceOf("a", 1))}, Permit: func(_ context.Context, prefix string) error {
 		if prefix == "/muster/v1/inst/shop/web/" {
 			return nil
@@ -68,17 +68,17 @@ func TestNobodyReadsFromMemoryWhatTheCoreWouldRefuseHim(t *testing.T) {
 			path += "?service=web"
 		}
 		for _, accept := range []string{"application/json", "text/event-stream"} {
-			if w := ask(t, cfg, path, "Accept", accept); w.Code != http.StatusForbidden || !strings.Contains(w.Body.String(), "grant-permission") {
+			if w := serveGet(t, cfg, path, "Accept", accept); w.Code != http.StatusForbidden || !strings.Contains(w.Body.String(), "grant-permission") {
 				t.Errorf("%s as %s: %d %s", path, accept, w.Code, w.Body)
 			}
 		}
 	}
-	if w := ask(t, cfg, "/v1/services/web.shop"); w.Code != http.StatusOK {
+	if w := serveGet(t, cfg, "/v1/services/web.shop"); w.Code != http.StatusOK {
 		t.Errorf("what is allowed: %d %s", w.Code, w.Body)
 	}
 }
 
-// With one index for all services, each change wakes everybody.
+// A single index for all services would wake every watcher on each change.
 func TestTrapOneIndexWakesAllWatchers(t *testing.T) {
 	web, api := catalog.ServiceName{NS: "default", Name: "web"}, catalog.ServiceName{NS: "default", Name: "api"}
 	var h hub
@@ -97,11 +97,11 @@ func TestTrapOneIndexWakesAllWatchers(t *testing.T) {
 	}
 }
 
-func TestADifferenceIsWhatAClientWouldSee(t *testing.T) {
+func TestDifferenceIgnoresInvisibleChanges(t *testing.T) {
 	view := func(rev int64, in ...discovery.Instance) []*catalog.InstanceView {
-		return filter{}.choose(catalog.NewSnapshot(rev, in...).Service("", "web"), all)
+		return filter{}.choose(catalog.NewSnapshot(rev, in...).Service("", "web"), fullVisibility)
 	}
-	changed, removed := all.difference(
+	changed, removed := fullVisibility.difference(
 		view(1, instanceOf("a", 1), instanceOf("b", 1), instanceOf("c", 1), instanceOf("z", 1)),
 		view(2, instanceOf("b", 1), instanceOf("c", 2), instanceOf("d", 1)))
 	if len(changed) != 2 || changed[0].ID != "c" || changed[1].ID != "d" || strings.Join(removed, " ") != "a z" {
@@ -109,8 +109,8 @@ func TestADifferenceIsWhatAClientWouldSee(t *testing.T) {
 	}
 }
 
-func TestTheDescriptionHasEveryRouteAndAllItRefersTo(t *testing.T) {
-	text := ask(t, Config{}, "/v1/openapi.json").Body.String()
+func TestOpenAPIHasAllRoutesAndSchemas(t *testing.T) {
+	text := serveGet(t, Config{}, "/v1/openapi.json").Body.String()
 	var doc struct {
 		Paths      map[string]map[string]any
 		Components struct{ Schemas map[string]any }

@@ -8,14 +8,15 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// listener is a stream that waits for news.
+// A listener is a stream that waits for changes.
 type listener struct {
-	client string
-	woken  chan struct{}
-	told   atomic.Int64 // the revision up to which its client has been sent everything
+	client  string
+	woken   chan struct{}
+	sentRev atomic.Int64 // the revision up to which all changes were sent
 }
 
-// hub wakes streams. It holds no news: who wakes looks at the newest snapshot, so a slow stream costs a flag.
+// A hub wakes streams. It queues no events: a woken stream reads the latest snapshot, so a slow
+// stream costs only a flag.
 type hub struct {
 	// stale, if set, reports whether the source is stale. The source announces no such change.
 	stale func() bool
@@ -45,7 +46,7 @@ func (h *hub) poll() {
 	}
 }
 
-// join returns what is woken after a change of one of the services. leave must be called.
+// join registers a listener for changes of the services. The caller must call leave.
 func (h *hub) join(services []catalog.ServiceName, client string) (l *listener, leave func()) {
 	c := &listener{client: client, woken: make(chan struct{}, 1)}
 	h.mu.Lock()
@@ -74,7 +75,7 @@ func (h *hub) join(services []catalog.ServiceName, client string) (l *listener, 
 	}
 }
 
-// wake tells the watchers of the services, or all of them. It doesn't block.
+// wake signals the listeners of the services, or all listeners if all is set. It does not block.
 func (h *hub) wake(services []catalog.ServiceName, all bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -89,14 +90,15 @@ func (h *hub) wake(services []catalog.ServiceName, all bool) {
 	}
 }
 
-// untold lists the clients that follow one of the services and haven't been sent all that there is up to rev.
-func (h *hub) untold(services []catalog.ServiceName, rev int64) []string {
+// lagging returns the clients that follow one of the services and have not been sent all changes up
+// to rev.
+func (h *hub) lagging(services []catalog.ServiceName, rev int64) []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var late []string
 	for _, s := range services {
 		for l := range h.watchers[s] {
-			if l.told.Load() < rev {
+			if l.sentRev.Load() < rev {
 				late = append(late, l.client)
 			}
 		}
@@ -108,7 +110,7 @@ func notify(ls map[*listener]struct{}) {
 	for l := range ls {
 		select {
 		case l.woken <- struct{}{}:
-		default: // it has yet to look
+		default: // already signalled
 		}
 	}
 }

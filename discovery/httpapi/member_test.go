@@ -13,14 +13,15 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// member is all that an API stands on, with the faults that a transcript sets by "set NAME VALUE":
+// member provides the dependencies of an API. A transcript injects faults with "set NAME VALUE":
 //
-//	closed   prefixes that the caller may not read; then he can't use the store either
-//	login    ended: only open streams go on
+//	closed   prefixes that the caller may not read; its store calls then fail too
+//	login    ended: only open streams continue
 //	store    a key of storeErrors
-//	away     for how long the store has been out of reach
-//	lag      on: the catalog shows no more changes; brief: until it is awaited; blank: it shows nothing; past: what it showed at "mark"
-//	owed     a watcher that has yet to be sent something
+//	away     how long the store has been unreachable
+//	lag      on: the catalog is frozen; brief: frozen until awaited;
+//	         blank: it has no snapshot; past: it shows the state at "mark"
+//	owed     a watcher with undelivered events
 //	deaf     a follower that ignores overrides
 type member struct {
 	*sdk.Client
@@ -62,7 +63,7 @@ func (m *member) set(name, value string) {
 	m.changed()
 }
 
-// changed passes changes on, unless the member lags.
+// changed forwards changes to the API unless the member lags.
 func (m *member) changed(changes ...catalog.Change) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

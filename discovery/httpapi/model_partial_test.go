@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Steps of the registry's model in which a reader sees only part of the registry: its member lags, or it lacks a permission.
+// Steps of the registry's model in which a reader sees only part of the registry: its member lags,
+// or it lacks a permission.
 
 // lagging is a source that can show an earlier snapshot for a while.
 type lagging struct {
@@ -30,7 +31,8 @@ func (l *lagging) Snapshot() *catalog.Snapshot {
 	return l.Source.Snapshot()
 }
 
-// connectBehind resumes a stream at a member that lags by some steps, and then lets the member catch up.
+// connectBehind resumes a stream at a member that lags by some steps, and then lets the member
+// catch up.
 func (m *registryModel) connectBehind(t *testing.T, r *reader, steps int) error {
 	m.source.shown.Store(m.source.past[max(0, len(m.source.past)-1-steps)])
 	if err := m.connect(t, r); err != nil {
@@ -41,7 +43,8 @@ func (m *registryModel) connectBehind(t *testing.T, r *reader, steps int) error 
 	return m.settle(r, m.source.Snapshot().Rev())
 }
 
-// restricted reads a service without each permission in turn. No status may reveal what the closed keys hold.
+// restricted reads a service without each permission in turn. No status may reveal the forbidden
+// keys.
 func (m *registryModel) restricted(t *testing.T, of discovery.Ref) error {
 	of.ID = ""
 	for closed, secret := range map[string]string{
@@ -63,7 +66,7 @@ func (m *registryModel) restricted(t *testing.T, of discovery.Ref) error {
 			return fmt.Errorf("without %s: %d %s", closed, r.Code, r.Body)
 		}
 		for _, i := range s.Instances {
-			if strings.Contains(secret, i.Status) || i.Serving != (wanted{}).takes(m.all[of.Svc][i.ID]) {
+			if strings.Contains(secret, i.Status) || i.Serving != (wanted{}).matches(m.all[of.Svc][i.ID]) {
 				return fmt.Errorf("without %s, %s is shown as %s, serving: %t", closed, i.ID, i.Status, i.Serving)
 			}
 		}

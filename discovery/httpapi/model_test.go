@@ -25,13 +25,13 @@ import (
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
 
-// registered is an instance as the model has it.
+// registered is the model's state of an instance.
 type registered struct {
 	id, zone, node, state string
 	tags                  []string
-	health, decided, host string // what checks say, and what an operator decided about it and about its host
+	health, decided, host string // the check status, and the overrides of the instance and its host
 	lease                 int64
-	suspect               bool // the lease isn't heard of
+	suspect               bool // the lease is overdue
 }
 
 func (r registered) status() string {
@@ -50,7 +50,7 @@ func (r registered) status() string {
 	return "PASSING"
 }
 
-// wanted is a query, as the API's description has it.
+// wanted is a lookup query with the documented semantics.
 type wanted struct {
 	service, zone, status string
 	tags                  []string
@@ -69,20 +69,20 @@ func (w wanted) values() url.Values {
 
 func (w wanted) String() string { return w.service + "?" + w.values().Encode() }
 
-func (w wanted) takes(r registered) bool {
+func (w wanted) matches(r registered) bool {
 	is := r.status()
 	return (w.status == "any" || strings.EqualFold(w.status, is) || w.status == "" && (is == "PASSING" || is == "WARNING" || is == "SUSPECT")) &&
 		(w.zone == "" || w.zone == r.zone) &&
 		!slices.ContainsFunc(w.tags, func(t string) bool { return !slices.Contains(r.tags, t) })
 }
 
-// reader is a client that follows a service, now and then without a connection.
+// reader is a client that follows a service and sometimes disconnects.
 type reader struct {
 	wanted wanted
-	id     string // of the last event it got
-	first  string // the id of its first return, which stays in the URL as it does in an EventSource
+	id     string // the ID of the last event received
+	first  string // the ID of the first reconnect, which an EventSource keeps in its URL
 	has    map[string]string
-	end    func()        // of its connection; nil: it has none
+	end    func()        // closes the connection; nil while disconnected
 	ended  chan struct{} // closed once the stream is over
 
 	mu   sync.Mutex // guards sent
@@ -90,7 +90,7 @@ type reader struct {
 	told chan struct{}
 }
 
-// Header, WriteHeader, Write and Flush are the connection's: what it is sent is read once the server has nothing more to say.
+// reader implements http.ResponseWriter. The test parses the output once the server is idle.
 func (r *reader) Header() http.Header { return http.Header{} }
 func (r *reader) WriteHeader(int)     {}
 func (r *reader) Flush() {
@@ -106,7 +106,7 @@ func (r *reader) Write(b []byte) (int, error) {
 	return r.sent.Write(b)
 }
 
-// behind is the source of a member that hasn't heard the news yet: it shows what there was before the last change.
+// behind is the Source of a lagging member. It returns the snapshot before the last change.
 type behind struct{ now, before *catalog.Snapshot }
 
 func (b *behind) Snapshot() *catalog.Snapshot { return b.before }
@@ -118,25 +118,25 @@ func (b *behind) follow(s *catalog.Snapshot) {
 	}
 }
 
-// registryModel is the registry: what there is, and who follows it.
+// registryModel models the registered instances and their readers.
 type registryModel struct {
 	store   *registrytest.Store
 	api     *API
 	source  *lagging
 	mux     *http.ServeMux
-	other   *http.ServeMux // of another member, which is behind
+	other   *http.ServeMux // a second, lagging member
 	all     map[string]map[string]registered
 	hosts   map[string]string
-	suspect [2]bool // the leases that aren't heard of
+	suspect [2]bool // which leases are overdue
 	readers [4]*reader
-	tags    map[string]string // ETags, with what was answered
+	tags    map[string]string // response bodies by ETag
 	changed map[string]int64  // the revision of the last step's change, by service
 }
 
 func (m *registryModel) answer(w wanted) string {
 	var out []string
 	for _, id := range slices.Sorted(maps.Keys(m.all[w.service])) {
-		if r := m.all[w.service][id]; w.takes(r) {
+		if r := m.all[w.service][id]; w.matches(r) {
 			out = append(out, brief(id, r.status(), r.zone, r.tags))
 		}
 	}
@@ -157,8 +157,8 @@ func get(t *testing.T, mux *http.ServeMux, path string, header ...string) *httpt
 	return w
 }
 
-// query asks a member for a service, with an ETag that it was given for one earlier, and checks what is answered. least is a
-// revision that it has heard of elsewhere.
+// query looks up a service on a member with an earlier ETag and checks the response. least is the
+// min_rev parameter.
 func (m *registryModel) query(t *testing.T, member *http.ServeMux, w wanted, etag string, least int64) error {
 	v := w.values()
 	v.Set("min_rev", strconv.FormatInt(least, 10))
@@ -166,7 +166,7 @@ func (m *registryModel) query(t *testing.T, member *http.ServeMux, w wanted, eta
 	want := m.answer(w)
 	if r.Code == http.StatusNotModified {
 		if was, known := m.tags[etag+w.String()]; known && was != want {
-			return fmt.Errorf("%v has not changed since %q, they say; it has been %q", w, want, was)
+			return fmt.Errorf("%v is reported as unchanged since %q, but has been %q", w, want, was)
 		}
 		return nil
 	}
@@ -213,7 +213,7 @@ func (m *registryModel) summary(t *testing.T, tag string) error {
 		for service, all := range m.all {
 			for _, r := range all {
 				if is(service, r) {
-					if n++; (wanted{}).takes(r) {
+					if n++; (wanted{}).matches(r) {
 						serving++
 					}
 				}
@@ -242,7 +242,7 @@ func (m *registryModel) summary(t *testing.T, tag string) error {
 	return nil
 }
 
-// connect opens a reader's stream, with what it was told last.
+// connect opens a reader's stream, resuming from its last event.
 func (m *registryModel) connect(t *testing.T, r *reader) error {
 	ctx, cancel := context.WithCancel(t.Context())
 	v := r.wanted.values()
@@ -275,19 +275,19 @@ func (r *reader) disconnect() {
 	r.sent.Reset()
 }
 
-// settle waits until a stream has been sent all that its service's last change was.
+// settle waits until a stream has been sent its service's last change.
 func (m *registryModel) settle(r *reader, rev int64) error {
 	names := []catalog.ServiceName{{NS: discovery.DefaultNamespace, Name: r.wanted.service}}
-	for began := time.Now(); len(m.api.hub.untold(names, rev)) > 0; runtime.Gosched() {
+	for began := time.Now(); len(m.api.hub.lagging(names, rev)) > 0; runtime.Gosched() {
 		if time.Since(began) > 5*time.Second {
-			return fmt.Errorf("who follows %v isn't told of revision %d", r.wanted, rev)
+			return fmt.Errorf("the stream of %v was not sent revision %d", r.wanted, rev)
 		}
 	}
 	return nil
 }
 
-// heard has a reader take what its stream has sent, and holds what it knows then against the model.
-func (m *registryModel) heard(r *reader) error {
+// checkReader applies the events that a reader has received and compares its state with the model.
+func (m *registryModel) checkReader(r *reader) error {
 	if rev := m.changed[r.wanted.service]; rev > 0 {
 		if err := m.settle(r, rev); err != nil {
 			return err
@@ -400,7 +400,7 @@ func playRegistry(store *registrytest.Store) modeltest.Play {
 			}
 			for _, r := range m.readers {
 				if r != nil && r.end != nil {
-					if err := m.heard(r); err != nil {
+					if err := m.checkReader(r); err != nil {
 						return err
 					}
 				}
@@ -521,7 +521,7 @@ func (m *registryModel) step(t *testing.T, h *modeltest.History, s modeltest.Ste
 	return nil
 }
 
-// toggle has a lease run out that is kept, or be heard of again.
+// toggle marks a lease as suspect or clears the mark.
 func (m *registryModel) toggle(h *modeltest.History, lease int64) {
 	is := !m.suspect[lease]
 	m.suspect[lease] = is

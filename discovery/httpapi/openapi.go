@@ -13,12 +13,12 @@ import (
 // object is a JSON object of the document.
 type object = map[string]any
 
-// document describes the routes as OpenAPI 3.1. Names and types come from the Go types that the handlers use, and their
-// descriptions from the fields' doc tags.
-func document(rs []route) []byte {
-	schemas := openapi.Schemas{All: object{}, EncodedAs: map[reflect.Type]reflect.Type{reflect.TypeFor[Instance](): reflect.TypeFor[told]()}}
+// buildOpenAPI describes the routes as OpenAPI 3.1. Names and types come from the handlers' Go
+// types, and descriptions from their doc tags.
+func buildOpenAPI(rs []route) []byte {
+	schemas := openapi.Schemas{All: object{}, EncodedAs: map[reflect.Type]reflect.Type{reflect.TypeFor[Instance](): reflect.TypeFor[instanceJSON]()}}
 	paths := object{}
-	failure := object{"description": "Refused; the body says why and what to do.", "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(problem{}))}}}
+	failure := object{"description": "Error. The body describes the problem and its remedy.", "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(problem{}))}}}
 	for _, r := range rs {
 		op := object{"operationId": r.id, "summary": r.summary, "responses": object{"default": failure}}
 		var params []any
@@ -32,19 +32,19 @@ func document(rs []route) []byte {
 		}
 		if r.streams {
 			params = append(params, object{
-				"name": "Last-Event-ID", "in": "header", "description": "The id of the last event seen: the stream goes on after it.", "schema": param{kind: revision}.schema(),
+				"name": "Last-Event-ID", "in": "header", "description": "The ID of the last event received. The stream resumes after it.", "schema": param{kind: revisionParam}.schema(),
 			})
 		}
 		if params != nil {
 			op["parameters"] = params
 		}
 		if r.body != nil {
-			op["requestBody"] = object{"required": !r.bodyless, "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(r.body))}}}
+			op["requestBody"] = object{"required": !r.optionalBody, "content": object{"application/json": object{"schema": schemas.Of(reflect.TypeOf(r.body))}}}
 		}
 		responses := op["responses"].(object)
 		content := object{}
-		if r.answer != nil {
-			content["application/json"] = object{"schema": schemas.Of(reflect.TypeOf(r.answer))}
+		if r.response != nil {
+			content["application/json"] = object{"schema": schemas.Of(reflect.TypeOf(r.response))}
 		}
 		if r.streams {
 			for _, event := range []any{Service{}, Change{}, Bookmark{}} {
@@ -55,9 +55,9 @@ func document(rs []route) []byte {
 			}}
 		}
 		if len(content) == 0 {
-			responses["204"] = object{"description": "Done."}
+			responses["204"] = object{"description": "Success."}
 		} else {
-			responses["200"] = object{"description": "Done.", "content": content}
+			responses["200"] = object{"description": "Success.", "content": content}
 		}
 		at, ok := paths[r.path].(object)
 		if !ok {
@@ -71,10 +71,11 @@ func document(rs []route) []byte {
 		"components": object{"schemas": schemas.All, "securitySchemes": object{
 			"password": object{"type": "http", "scheme": "basic"}, "token": object{"type": "http", "scheme": "bearer"},
 		}},
-		"security": []any{object{}, object{"password": []any{}}, object{"token": []any{}}}, // nothing while users are off
+		// {} applies while authentication is disabled
+		"security": []any{object{}, object{"password": []any{}}, object{"token": []any{}}},
 	}, "", "  ")
 	if err != nil {
-		panic(err) // bug: the document is made of strings
+		panic(err) // unreachable: all values can be marshaled
 	}
 	return append(doc, '\n')
 }
@@ -82,7 +83,7 @@ func document(rs []route) []byte {
 // schema describes a parameter's value.
 func (p param) schema() object {
 	s := object{"type": "string"}
-	if p.kind == revision {
+	if p.kind == revisionParam {
 		s = object{"type": "integer", "format": "int64"}
 	}
 	if p.many {
@@ -91,8 +92,9 @@ func (p param) schema() object {
 	return s
 }
 
-// Include adds the paths and schemas of another OpenAPI document to /v1/openapi.json, for routes that are mounted beside this API. Call it
-// before Mount. It fails if both documents define the same thing.
+// Include adds the paths and schemas of another OpenAPI document to /v1/openapi.json, for routes
+// that are mounted beside this API. Call it before Mount. It fails if both documents define the
+// same thing.
 func (a *API) Include(document []byte) error {
 	var own, other object
 	if err := errors.Join(json.Unmarshal(a.openapi, &own), json.Unmarshal(document, &other)); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// description is the document as a generator reads it.
+// description holds the parts of the OpenAPI document that a client generator reads.
 type description struct {
 	Paths map[string]map[string]struct {
 		OperationID string
@@ -32,16 +32,16 @@ type description struct {
 func described(t *testing.T) description {
 	t.Helper()
 	var d description
-	if err := json.Unmarshal(ask(t, Config{}, "/v1/openapi.json").Body.Bytes(), &d); err != nil {
+	if err := json.Unmarshal(serveGet(t, Config{}, "/v1/openapi.json").Body.Bytes(), &d); err != nil {
 		t.Fatal(err)
 	}
 	return d
 }
 
-// misfit says where a value isn't what its schema says, empty if it is.
-func (d *description) misfit(at string, schema map[string]any, v any) string {
+// mismatch describes where v violates its schema, or returns "" if it conforms.
+func (d *description) mismatch(at string, schema map[string]any, v any) string {
 	if ref, ok := schema["$ref"].(string); ok {
-		return d.misfit(at, d.Components.Schemas[strings.TrimPrefix(ref, "#/components/schemas/")], v)
+		return d.mismatch(at, d.Components.Schemas[strings.TrimPrefix(ref, "#/components/schemas/")], v)
 	}
 	want := map[any]string{"object": "map[string]interface {}", "array": "[]interface {}", "string": "string", "boolean": "bool", "integer": "float64", "number": "float64"}
 	if got := fmt.Sprintf("%T", v); got != want[schema["type"]] {
@@ -50,7 +50,7 @@ func (d *description) misfit(at string, schema map[string]any, v any) string {
 	switch v := v.(type) {
 	case []any:
 		for i, e := range v {
-			if m := d.misfit(fmt.Sprintf("%s[%d]", at, i), schema["items"].(map[string]any), e); m != "" {
+			if m := d.mismatch(fmt.Sprintf("%s[%d]", at, i), schema["items"].(map[string]any), e); m != "" {
 				return m
 			}
 		}
@@ -71,9 +71,9 @@ func (d *description) misfit(at string, schema map[string]any, v any) string {
 				s, ok = schema["additionalProperties"].(map[string]any)
 			}
 			if !ok {
-				continue // anything
+				continue // any value is allowed
 			}
-			if m := d.misfit(at+"."+name, s, e); m != "" {
+			if m := d.mismatch(at+"."+name, s, e); m != "" {
 				return m
 			}
 		}
@@ -81,7 +81,7 @@ func (d *description) misfit(at string, schema map[string]any, v any) string {
 	return ""
 }
 
-func TestAnswersAreAsDescribed(t *testing.T) {
+func TestResponsesMatchSchemas(t *testing.T) {
 	full := instanceOf("a", 80)
 	full.Tags, full.Meta, full.Node, full.Zero = []string{"v1"}, map[string]string{"k": "v"}, "h1", discovery.Zeros{Weight: true, WarnWeight: true, Priority: true}
 	full.Endpoints[0].ZeroWeight = true
@@ -96,7 +96,7 @@ func TestAnswersAreAsDescribed(t *testing.T) {
 		"/v1/services", "/v1/services/web?status=any", "/v1/services/web/instances/a", "/v1/nodes", "/v1/sd/prometheus", "/v1/openapi.json",
 		"/v1/services/web/instances/none", "/v1/services?bad=1", "/v1/heard?service=web&rev=7&wait=0",
 	} {
-		w := ask(t, cfg, path)
+		w := serveGet(t, cfg, path)
 		route, _, _ := strings.Cut(path, "?")
 		route = strings.NewReplacer("/services/web", "/services/{service}", "/instances/a", "/instances/{id}", "/instances/none", "/instances/{id}").Replace(route)
 		var got any
@@ -107,17 +107,17 @@ func TestAnswersAreAsDescribed(t *testing.T) {
 		if !ok {
 			answer = d.Paths[route]["get"].Responses["default"]
 		}
-		if m := d.misfit("the answer", answer.Content["application/json"].Schema, got); m != "" {
+		if m := d.mismatch("the answer", answer.Content["application/json"].Schema, got); m != "" {
 			t.Errorf("%s: %s: %s", path, m, w.Body)
 		}
 	}
-	if got := ask(t, cfg, "/v1/services/web/instances/a").Body.String(); !strings.Contains(got, `"port":80,"weight":0}`) || !strings.Contains(got, `"weight":0,"warn_weight":0,"priority":0`) {
+	if got := serveGet(t, cfg, "/v1/services/web/instances/a").Body.String(); !strings.Contains(got, `"port":80,"weight":0}`) || !strings.Contains(got, `"weight":0,"warn_weight":0,"priority":0`) {
 		t.Errorf("zeros are left out: %s", got)
 	}
 }
 
-// A generated client sends what the document has, and nothing else.
-func TestParametersAreAsTheyAreRead(t *testing.T) {
+// A generated client can send only the documented parameters.
+func TestParametersMatchOpenAPI(t *testing.T) {
 	d, ids := described(t), map[string]bool{}
 	for _, r := range routes() {
 		op := d.Paths[r.path][strings.ToLower(r.method)]
@@ -135,7 +135,7 @@ func TestParametersAreAsTheyAreRead(t *testing.T) {
 			if p.Schema["type"] == "array" {
 				sent += "&" + sent
 			}
-			if err := r.check(httptest.NewRequest(r.method, "/?"+sent, nil)); err != nil {
+			if err := r.checkQuery(httptest.NewRequest(r.method, "/?"+sent, nil)); err != nil {
 				t.Errorf("%s %s: %v", r.method, r.path, err)
 			}
 		}

@@ -11,69 +11,70 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// drain takes an instance out of traffic for a while. A body may say for how long, by whom and why.
+// drain takes an instance out of traffic temporarily. The optional body sets the duration, author
+// and reason.
 func (a *API) drain(w http.ResponseWriter, q *http.Request) error {
 	var d Decision
 	if q.ContentLength != 0 {
-		if _, err := body(q, &d, "for"); err != nil {
+		if _, err := decodeBody(q, &d, "for"); err != nil {
 			return err
 		}
 	}
-	return a.decide(w, q, Override{State: discovery.AdminDrain, Decision: d})
+	return a.overrideInstance(w, q, Override{State: discovery.AdminDrain, Decision: d})
 }
 
 func (a *API) override(w http.ResponseWriter, q *http.Request) error {
 	var o Override
-	if _, err := body(q, &o, "for"); err != nil {
+	if _, err := decodeBody(q, &o, "for"); err != nil {
 		return err
 	}
-	return a.decide(w, q, o)
+	return a.overrideInstance(w, q, o)
 }
 
-func (a *API) decide(w http.ResponseWriter, q *http.Request, o Override) error {
-	ref, err := instance(q)
+func (a *API) overrideInstance(w http.ResponseWriter, q *http.Request, o Override) error {
+	ref, err := pathInstance(q)
 	if err != nil {
 		return err
 	}
-	return a.decided(w, q, o, func(o discovery.Override, d time.Duration) (discovery.Decision, error) {
+	return a.storeOverride(w, q, o, func(o discovery.Override, d time.Duration) (discovery.Decision, error) {
 		return discovery.SetOverride(q.Context(), a.cfg.Client, ref, o, d)
 	})
 }
 
-// node is the host that a path names.
-func node(q *http.Request) string { return strings.ToLower(q.PathValue("node")) }
+// pathNode returns the node name in the request's path.
+func pathNode(q *http.Request) string { return strings.ToLower(q.PathValue("node")) }
 
 func (a *API) overrideNode(w http.ResponseWriter, q *http.Request) error {
 	var o Override
-	if _, err := body(q, &o, "for"); err != nil {
+	if _, err := decodeBody(q, &o, "for"); err != nil {
 		return err
 	}
-	return a.decided(w, q, o, func(o discovery.Override, d time.Duration) (discovery.Decision, error) {
-		return discovery.SetNodeOverride(q.Context(), a.cfg.Client, node(q), o, d)
+	return a.storeOverride(w, q, o, func(o discovery.Override, d time.Duration) (discovery.Decision, error) {
+		return discovery.SetNodeOverride(q.Context(), a.cfg.Client, pathNode(q), o, d)
 	})
 }
 
-func (a *API) decided(w http.ResponseWriter, q *http.Request, o Override, set func(discovery.Override, time.Duration) (discovery.Decision, error)) error {
+func (a *API) storeOverride(w http.ResponseWriter, q *http.Request, o Override, set func(discovery.Override, time.Duration) (discovery.Decision, error)) error {
 	if o.Until != 0 || o.Rev != 0 {
-		return httpx.Errorf(http.StatusBadRequest, "until, rev: are for answers: say with for how many seconds it lasts")
+		return httpx.Errorf(http.StatusBadRequest, "until, rev: are read-only: set the duration in seconds with the field for")
 	}
 	if o.For < 0 || o.For > int64(discovery.MaxOverride/time.Second) {
 		return httpx.Errorf(http.StatusBadRequest, "for: %d is out of range: use 1 to %d seconds", o.For, int64(discovery.MaxOverride/time.Second))
 	}
-	o.By = who(q, o.By)
+	o.By = author(q, o.By)
 	stored, err := set(discovery.Override{Admin: o.State, Weight: o.Weight, By: o.By, Reason: o.Reason},
 		cmp.Or(time.Duration(o.For)*time.Second, discovery.DefaultOverride))
 	if err != nil {
 		return err
 	}
-	answer := decided(&stored.Override)
+	answer := toOverride(&stored.Override)
 	answer.Rev = stored.Rev
 	httpx.WriteJSON(w, http.StatusOK, answer)
 	return nil
 }
 
-// who decides: if that isn't said, the address that asks.
-func who(q *http.Request, by string) string {
+// author returns by, or the client's IP address if by is empty.
+func author(q *http.Request, by string) string {
 	if by == "" {
 		by, _, _ = net.SplitHostPort(q.RemoteAddr)
 	}
@@ -81,12 +82,12 @@ func who(q *http.Request, by string) string {
 }
 
 func (a *API) resume(w http.ResponseWriter, q *http.Request) error {
-	ref, err := instance(q)
+	ref, err := pathInstance(q)
 	if err != nil {
 		return err
 	}
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
-	if _, err := discovery.EndOverride(q.Context(), a.cfg.Client, ref, who(q, by), reason); err != nil {
+	if _, err := discovery.EndOverride(q.Context(), a.cfg.Client, ref, author(q, by), reason); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -95,7 +96,7 @@ func (a *API) resume(w http.ResponseWriter, q *http.Request) error {
 
 func (a *API) resumeNode(w http.ResponseWriter, q *http.Request) error {
 	by, reason := q.URL.Query().Get("by"), q.URL.Query().Get("reason")
-	if _, err := discovery.EndNodeOverride(q.Context(), a.cfg.Client, node(q), who(q, by), reason); err != nil {
+	if _, err := discovery.EndNodeOverride(q.Context(), a.cfg.Client, pathNode(q), author(q, by), reason); err != nil {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)

@@ -74,7 +74,7 @@ func parsePosition(id string) (position, error) {
 	if p := positionOf(n); err == nil && (p.rev >= 1 || p.history == noReplay) {
 		return p, nil
 	}
-	return position{}, httpx.Errorf(http.StatusBadRequest, "revision %q is none: come back with the id of the last event, or without", id)
+	return position{}, httpx.Errorf(http.StatusBadRequest, "revision %q is invalid: resume with the ID of the last event, or omit it", id)
 }
 
 // storeHistory returns the tag of the history that Config.Client reads.

@@ -13,24 +13,25 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// TargetGroup is a target as Prometheus's http_sd wants it.
+// A TargetGroup is one entry of a Prometheus http_sd response.
 type TargetGroup struct {
 	Targets []string          `json:"targets"`
 	Labels  map[string]string `json:"labels"`
 }
 
-// targets answers Prometheus's http_sd: one group an instance, in a stable order, also of those that are not well, for
-// Prometheus is to see that. An error would keep the targets it has, an empty list would not.
+// targets serves Prometheus http_sd, with one group per scraped endpoint in a stable order.
+// Unhealthy instances are included so that Prometheus can observe them. Failures must be errors,
+// because Prometheus keeps its targets on an error but drops them on an empty list.
 func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	v := q.URL.Query()
 	var names []catalog.ServiceName
-	if services := given(v["service"]); len(services) > 0 {
+	if services := nonEmpty(v["service"]); len(services) > 0 {
 		var err error
-		if names, err = named(services); err != nil {
+		if names, err = parseServices(services); err != nil {
 			return err
 		}
 	}
-	snap, sees, err := a.seeAll(q, names)
+	snap, sees, err := a.readServices(q, names)
 	if err != nil {
 		return err
 	}
@@ -42,17 +43,17 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 			names = append(names, catalog.ServiceName{NS: s.NS, Name: s.Name})
 		}
 	}
-	f := filter{statuses: []string{"ANY"}, tags: given(v["tag"])}
+	f := filter{statuses: []string{"ANY"}, tags: nonEmpty(v["tag"])}
 	out := []TargetGroup{}
 	var fresh freshness
 	for k, n := range names {
 		fresh = fresh.with(retained(snap.Service(n.NS, n.Name)))
-		seen := all
+		seen := fullVisibility
 		if len(sees) > 0 {
 			seen = sees[k]
 		}
 		for _, i := range f.choose(snap.Service(n.NS, n.Name), seen) {
-			for _, e := range scraped(&i.Instance, lowered(v["port"])) {
+			for _, e := range scrapeEndpoints(&i.Instance, lowerNonEmpty(v["port"])) {
 				out = append(out, TargetGroup{Targets: []string{net.JoinHostPort(e.Addr, strconv.FormatUint(uint64(e.Port), 10))}, Labels: seen.labels(i, e, snap.DC())})
 			}
 		}
@@ -64,8 +65,9 @@ func (a *API) targets(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// scraped are the endpoints of the given names; without one, that named metrics, else the first.
-func scraped(in *discovery.Instance, names []string) []*discovery.Endpoint {
+// scrapeEndpoints returns the endpoints with the given names. If names is empty, it returns the one
+// named metrics, or else the first.
+func scrapeEndpoints(in *discovery.Instance, names []string) []*discovery.Endpoint {
 	var out []*discovery.Endpoint
 	for k := range in.Endpoints {
 		if e := &in.Endpoints[k]; len(names) == 0 && e.Name == "metrics" {
@@ -80,7 +82,7 @@ func scraped(in *discovery.Instance, names []string) []*discovery.Endpoint {
 	return out
 }
 
-func (s sight) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc string) map[string]string {
+func (s visibility) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc string) map[string]string {
 	const meta = "__meta_muster_"
 	in := &v.Instance
 	l := map[string]string{
@@ -91,10 +93,11 @@ func (s sight) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc string)
 		l[meta+"dc"] = dc
 	}
 	if len(in.Tags) > 0 {
-		l[meta+"tags"] = "," + strings.Join(in.Tags, ",") + "," // so that a pattern finds a whole one
+		// the outer commas let a regexp match whole tags
+		l[meta+"tags"] = "," + strings.Join(in.Tags, ",") + ","
 	}
-	// Of several names that become one label, that which is the label has it, else the first in order: a target whose labels change is
-	// another target to Prometheus.
+	// If several keys map to one label, the exact match wins, and otherwise the first in sorted
+	// order. The choice must be stable, because Prometheus identifies targets by their labels.
 	for _, k := range slices.Sorted(maps.Keys(in.Meta)) {
 		label := labelName(k)
 		if _, taken := l[meta+"meta_"+label]; !taken || k == label {
@@ -104,7 +107,8 @@ func (s sight) labels(v *catalog.InstanceView, e *discovery.Endpoint, dc string)
 	return l
 }
 
-// labelName replaces what a label's name can't have, as Prometheus does for other sources.
+// labelName replaces characters that are invalid in label names with underscores, as Prometheus
+// does for other sources.
 func labelName(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '_' {

@@ -12,11 +12,13 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// maxRepeated is how often a parameter may be given: each instance is held against each value.
+// maxRepeated limits the repetitions of a parameter, because each instance is compared with each
+// value.
 const maxRepeated = 1000
 
-// check refuses a query that has anything but the route's parameters: a filter that isn't known would choose nothing out.
-func (r *route) check(q *http.Request) error {
+// checkQuery rejects unknown and wrongly repeated parameters. Ignoring a misspelled filter would
+// return too many instances.
+func (r *route) checkQuery(q *http.Request) error {
 	values, err := url.ParseQuery(q.URL.RawQuery)
 	if err != nil {
 		return httpx.Errorf(http.StatusBadRequest, "the query can't be read: %v: write it as NAME=VALUE&NAME=VALUE, with %% signs as %%25", err)
@@ -24,7 +26,7 @@ func (r *route) check(q *http.Request) error {
 	for name, given := range values {
 		i := slices.IndexFunc(r.query, func(p param) bool { return p.name == name })
 		if i < 0 {
-			return httpx.Errorf(http.StatusBadRequest, "parameter %q is unknown: %s", name, r.takes())
+			return httpx.Errorf(http.StatusBadRequest, "parameter %q is unknown: %s", name, r.describeParams())
 		}
 		if len(given) > 1 && !r.query[i].many {
 			return httpx.Errorf(http.StatusBadRequest, "parameter %q is given %d times: give it once", name, len(given))
@@ -36,7 +38,7 @@ func (r *route) check(q *http.Request) error {
 	return nil
 }
 
-func (r *route) takes() string {
+func (r *route) describeParams() string {
 	if len(r.query) == 0 {
 		return fmt.Sprintf("%s %s takes none", r.method, r.path)
 	}
@@ -47,28 +49,28 @@ func (r *route) takes() string {
 	return fmt.Sprintf("%s %s takes %s", r.method, r.path, strings.Join(names, ", "))
 }
 
-// given leaves out values that are empty, which is as good as none.
-func given(values []string) []string {
+// nonEmpty returns values without the empty strings.
+func nonEmpty(values []string) []string {
 	return slices.DeleteFunc(slices.Clone(values), func(v string) bool { return v == "" })
 }
 
-// lowered are the names given, as they are stored.
-func lowered(values []string) []string {
-	values = given(values)
+// lowerNonEmpty returns the non-empty values in lower case.
+func lowerNonEmpty(values []string) []string {
+	values = nonEmpty(values)
 	for i, v := range values {
 		values[i] = strings.ToLower(v)
 	}
 	return values
 }
 
-// seconds reads a duration as people write it, 30 or 30s, and rounds it up.
-func seconds(field, v string) (int64, error) {
+// parseSeconds parses a duration such as 30 or 30s and rounds it up to whole seconds.
+func parseSeconds(field, v string) (int64, error) {
 	if n, err := strconv.ParseInt(v, 10, 64); err == nil {
 		return n, nil
 	}
 	d, err := time.ParseDuration(v)
 	if err != nil {
-		return 0, httpx.Errorf(http.StatusBadRequest, "%s: %q is no duration: write 30 or 30s", field, v)
+		return 0, httpx.Errorf(http.StatusBadRequest, "%s: %q is not a duration: write 30 or 30s", field, v)
 	}
 	if d%time.Second > 0 {
 		d += time.Second

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-func TestAQuerySaysWhatItMeansOrIsRefused(t *testing.T) {
+func TestQueryIsAppliedOrRejected(t *testing.T) {
 	in := func(svc, id, zone string, tags ...string) discovery.Instance {
 		i := instanceOf(id, 80)
 		i.Svc, i.Tags, i.Locality.Zone = svc, tags, zone
@@ -23,7 +23,7 @@ func TestAQuerySaysWhatItMeansOrIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		path string
 		code int
-		want string // the instances' ids, or what the refusal says
+		want string // the instance IDs or part of the error
 	}{
 		{"/v1/services/web?tag=v1&tag=v2", 200, "a"},
 		{"/v1/services/web?tag=v2", 200, "a b"},
@@ -48,7 +48,7 @@ func TestAQuerySaysWhatItMeansOrIsRefused(t *testing.T) {
 		{"/v1/services/a/b", 404, "/v1/openapi.json lists all routes"},
 		{"/v1/leases/7/renew", 405, "use POST"},
 	} {
-		w := ask(t, cfg, c.path)
+		w := serveGet(t, cfg, c.path)
 		if w.Code != c.code || w.Header().Get("Content-Type") != "application/json" || !json.Valid(w.Body.Bytes()) {
 			t.Errorf("%s: %d %v %s", c.path, w.Code, w.Header(), w.Body)
 			continue
@@ -69,13 +69,13 @@ func TestAStreamMayFollow256Services(t *testing.T) {
 		services = append(services, "s"+number(n))
 	}
 	for n, fit := range map[int]bool{256: true, 257: false} {
-		if _, err := named(services[:n]); fit != (err == nil) {
+		if _, err := parseServices(services[:n]); fit != (err == nil) {
 			t.Errorf("%d services: %v", n, err)
 		}
 	}
 }
 
-// ids are those of the instances in an answer, in order.
+// ids returns the instance IDs in a response, in order.
 func ids(body string) string {
 	var out []string
 	for _, part := range strings.Split(strings.ReplaceAll(body, `"__meta_muster_instance":`, `"id":`), `"id":"`)[1:] {
@@ -85,27 +85,27 @@ func ids(body string) string {
 	return strings.Join(out, " ")
 }
 
-// Metadata of several names may become one label. Which wins must not depend on the order of a map.
+// Several metadata keys may map to one label. The winner must not depend on map order.
 func TestLabelsThatCollideAreTheSameEachTime(t *testing.T) {
 	i := instanceOf("a", 1)
 	i.Meta = map[string]string{"my-key": "1", "my.key": "2", "my_key": "3", "a.b": "4", "a-b": "5"}
 	v := catalog.NewSnapshot(1, i).Instance("", "web", "a")
 	for range 50 {
-		l := all.labels(v, &v.Instance.Endpoints[0], "")
+		l := fullVisibility.labels(v, &v.Instance.Endpoints[0], "")
 		if l["__meta_muster_meta_my_key"] != "3" || l["__meta_muster_meta_a_b"] != "5" {
 			t.Fatalf("got %v", l)
 		}
 	}
 }
 
-func TestABodySaysWhatIsWrongInItsOwnWords(t *testing.T) {
+func TestBodyErrorsUseJSONTerms(t *testing.T) {
 	for sent, want := range map[string]string{
 		`{"ttl":"30s"}`: "30", `{"ttl":30}`: "30", `{"ttl":"30"}`: "30", `{"TTL":"1m"}`: "60", `{"ttl":"1500ms"}`: "2",
-		`{"ttl":"soon"}`:                `ttl: "soon" is no duration: write 30 or 30s`,
+		`{"ttl":"soon"}`:                `ttl: "soon" is not a duration: write 30 or 30s`,
 		`{"ttl":1.5}`:                   "ttl: want a whole number, got a number 1.5",
-		`{"weight":-1}`:                 "weight: want a whole number from 0 on, got a number -1",
+		`{"weight":-1}`:                 "weight: want a non-negative whole number, got a number -1",
 		`{"tags":"v1"}`:                 "tags: want a list in [], got a string",
-		`{"endpoints":[{"port":"80"}]}`: "endpoints.port: want a whole number from 0 on, got a string",
+		`{"endpoints":[{"port":"80"}]}`: "endpoints.port: want a non-negative whole number, got a string",
 		`[]`:                            "the body is a JSON array: want an object",
 		`{} {}`:                         "there is more than one value",
 		`{"tag":[]}`:                    `unknown field "tag"`,
@@ -115,7 +115,7 @@ func TestABodySaysWhatIsWrongInItsOwnWords(t *testing.T) {
 		q, w := httptest.NewRequest(http.MethodPut, "/", strings.NewReader(sent)), httptest.NewRecorder()
 		q.Body = http.MaxBytesReader(w, q.Body, 500)
 		var r Registration
-		_, err := body(q, &r, "ttl")
+		_, err := decodeBody(q, &r, "ttl")
 		if got := strings.TrimSpace(strings.Join([]string{errorText(err), number(r.TTL)}, " ")); !strings.Contains(got, want) || strings.Contains(got, "About") || strings.Contains(got, "Go ") || strings.Contains(got, "json:") {
 			t.Errorf("%.60s: %s, want %s", sent, got, want)
 		}
@@ -134,8 +134,8 @@ func number(n int64) string {
 	return string(b)
 }
 
-// A browser's EventSource comes back after a stream that has ended, and after nothing else.
-func TestWhatPassesIsToldToAStreamInAStream(t *testing.T) {
+// A browser's EventSource reconnects after a stream ends, but not after an error status.
+func TestTransientErrorIsSentAsStream(t *testing.T) {
 	for code, want := range map[int]int{503: 200, 429: 200, 403: 403, 400: 400} {
 		q, w := httptest.NewRequest(http.MethodGet, "/v1/services/web", nil), httptest.NewRecorder()
 		q.Header.Set("Accept", "text/event-stream")

@@ -10,15 +10,16 @@ import (
 // maxRegistration is the size limit of a registration in bytes.
 const maxRegistration = 1 << 20
 
-// route is one line of the API. The server and the OpenAPI document are both made of these.
+// A route describes one API operation. Both the handlers and the OpenAPI document are built from
+// routes.
 type route struct {
-	method, path string
-	id, summary  string // the id names the call in generated clients
-	query        []param
-	body, answer any  // values of the types, nil for none
-	bodyless     bool // the body may be left out
-	streams      bool // it can answer with a stream of events
-	serve        func(a *API, w http.ResponseWriter, q *http.Request) error
+	method, path   string
+	id, summary    string // id is the operation's name in generated clients
+	query          []param
+	body, response any  // zero values of the body types, or nil
+	optionalBody   bool // the request body may be omitted
+	streams        bool // the response may be an event stream
+	serve          func(a *API, w http.ResponseWriter, q *http.Request) error
 }
 
 // declare returns h with the rules that a router applies to the route.
@@ -39,91 +40,91 @@ func (r *route) declare(h http.Handler) httpx.Route {
 	return d
 }
 
-// param is a parameter in a route's query. What isn't listed is refused.
+// A param is a query parameter of a route. Unlisted parameters are rejected.
 type param struct {
 	name, doc string
-	kind      kind
-	many      bool // it may be repeated, and each counts
+	kind      paramKind
+	many      bool // it may be repeated
 	required  bool
 }
 
-// kind is what a parameter's value looks like.
-type kind uint8
+// paramKind is the type of a parameter's value.
+type paramKind uint8
 
 const (
-	text kind = iota
-	revision
-	duration // 30 or 30s
+	textParam paramKind = iota
+	revisionParam
+	durationParam // 30 or 30s
 )
 
 func routes() []route {
 	const services, one = "/v1/services", "/v1/services/{service}/instances/{id}"
-	minRev := param{name: "min_rev", doc: "The answer shows this revision or a later one: after a write, its rev.", kind: revision}
+	minRev := param{name: "min_rev", doc: "The minimum revision of the response. Pass the rev of a write to read that write.", kind: revisionParam}
 	tag := param{name: "tag", doc: "Only instances with this tag; if repeated, with all of them.", many: true}
 	workers := param{name: "workers", doc: "true: include instances without endpoints."}
-	dc := param{name: "dc", doc: "Only this data centre, the own or a linked one, without failover."}
-	chosen := []param{
+	dc := param{name: "dc", doc: "Only this data centre, local or linked, without failover."}
+	filters := []param{
 		tag,
 		{name: "zone", doc: "Only instances in this zone; if repeated, in one of them.", many: true},
-		{name: "status", doc: "Left out: those that get traffic. any: all. Or one of the statuses; if repeated, any of them.", many: true},
+		{name: "status", doc: "Only instances with this status; if repeated, with any of them. The value any selects all instances. The default is those that get traffic.", many: true},
 	}
-	resumed := param{name: "rev", doc: "For a stream: the id of the last event seen, where the header Last-Event-ID can't be set.", kind: revision}
-	historyIDs := param{name: "history_ids", doc: "For a stream, true: event ids also name the cluster's history, so that a resumed stream notices a new bootstrap."}
-	several := param{name: "service", doc: "A service's name; repeated for several.", many: true, required: true}
-	whoAndWhy := []param{{name: "by", doc: "Who decides; the address that asks if left out."}, {name: "reason", doc: "Why."}}
+	resumed := param{name: "rev", doc: "For a stream: the ID of the last event received, for clients that cannot set the Last-Event-ID header.", kind: revisionParam}
+	historyIDs := param{name: "history_ids", doc: "If true, event IDs also identify the cluster's history, so that a resumed stream detects a new bootstrap."}
+	serviceList := param{name: "service", doc: "A service name. May be repeated.", many: true, required: true}
+	audit := []param{{name: "by", doc: "The author of the change. The default is the client's address."}, {name: "reason", doc: "The reason for the change."}}
 	return []route{
 		{
 			method: http.MethodGet, path: services, id: "listServices", summary: "List all services",
-			query: []param{{name: "namespace", doc: "Only this namespace; if repeated, one of them.", many: true}, workers, minRev, dc}, answer: Services{}, serve: (*API).list,
+			query: []param{{name: "namespace", doc: "Only this namespace; if repeated, one of them.", many: true}, workers, minRev, dc}, response: Services{}, serve: (*API).listServices,
 		},
 		{
-			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look a service up, or follow it with Accept: text/event-stream",
-			query: append(chosen[:len(chosen):len(chosen)], minRev, resumed, workers, dc, historyIDs), answer: Service{}, streams: true, serve: (*API).lookup,
+			method: http.MethodGet, path: services + "/{service}", id: "findService", summary: "Look up a service, or watch it with Accept: text/event-stream",
+			query: append(filters[:len(filters):len(filters)], minRev, resumed, workers, dc, historyIDs), response: Service{}, streams: true, serve: (*API).lookup,
 		},
 		{
-			method: http.MethodGet, path: "/v1/watch", id: "followServices", summary: "Follow several services on one stream",
-			query: append([]param{several, minRev, resumed, workers, dc, historyIDs}, chosen...), streams: true, serve: (*API).watch,
+			method: http.MethodGet, path: "/v1/watch", id: "followServices", summary: "Watch several services on one stream",
+			query: append([]param{serviceList, minRev, resumed, workers, dc, historyIDs}, filters...), streams: true, serve: (*API).watch,
 		},
-		{method: http.MethodGet, path: one, id: "findInstance", summary: "Look an instance up", query: []param{minRev, dc}, answer: Instance{}, serve: (*API).get},
-		{method: http.MethodPut, path: one, id: "register", summary: "Register an instance, or replace it", body: Registration{}, answer: Grant{}, serve: (*API).register},
+		{method: http.MethodGet, path: one, id: "findInstance", summary: "Look up an instance", query: []param{minRev, dc}, response: Instance{}, serve: (*API).getInstance},
+		{method: http.MethodPut, path: one, id: "register", summary: "Register an instance, or replace it", body: Registration{}, response: Grant{}, serve: (*API).register},
 		{
 			method: http.MethodDelete, path: one, id: "deregister", summary: "Deregister an instance",
-			query: []param{{name: "lease", doc: "The lease it was registered with: it is left alone if another holds it. Without one, whoever lives registers it again."}}, serve: (*API).deregister,
+			query: []param{{name: "lease", doc: "Remove the instance only if this lease holds it. If omitted, the instance is removed from any lease, and a running program may register it again."}}, serve: (*API).deregister,
 		},
-		{method: http.MethodPut, path: one + "/health", id: "reportHealth", summary: "Say how an instance is: pass, warn or fail it", body: Report{}, serve: (*API).setHealth},
-		{method: http.MethodPut, path: one + "/drain", id: "drain", summary: "Take an instance out of traffic; the body may be left out", body: Decision{}, bodyless: true, answer: Override{}, serve: (*API).drain},
-		{method: http.MethodPut, path: one + "/override", id: "override", summary: "Decide about an instance: drain, maintenance, weight", body: Override{}, answer: Override{}, serve: (*API).override},
-		{method: http.MethodDelete, path: one + "/override", id: "endOverride", summary: "End what was decided: the instance is as it says itself", query: whoAndWhy, serve: (*API).resume},
-		{method: http.MethodGet, path: "/v1/nodes", id: "listNodes", summary: "List the hosts that have instances", query: []param{minRev, dc}, answer: Nodes{}, serve: (*API).nodes},
-		{method: http.MethodPut, path: "/v1/nodes/{node}/override", id: "overrideNode", summary: "Take all that runs on a host out of traffic: drain or maintenance", body: Override{}, answer: Override{}, serve: (*API).overrideNode},
-		{method: http.MethodDelete, path: "/v1/nodes/{node}/override", id: "endNodeOverride", summary: "End what was decided about a host", query: whoAndWhy, serve: (*API).resumeNode},
+		{method: http.MethodPut, path: one + "/health", id: "reportHealth", summary: "Report an instance's health as passing, warning or critical", body: Report{}, serve: (*API).setHealth},
+		{method: http.MethodPut, path: one + "/drain", id: "drain", summary: "Take an instance out of traffic; the body is optional", body: Decision{}, optionalBody: true, response: Override{}, serve: (*API).drain},
+		{method: http.MethodPut, path: one + "/override", id: "override", summary: "Override an instance's state (drain or maintenance) or weight", body: Override{}, response: Override{}, serve: (*API).override},
+		{method: http.MethodDelete, path: one + "/override", id: "endOverride", summary: "Remove an instance's override", query: audit, serve: (*API).resume},
+		{method: http.MethodGet, path: "/v1/nodes", id: "listNodes", summary: "List the hosts that have instances", query: []param{minRev, dc}, response: Nodes{}, serve: (*API).listNodes},
+		{method: http.MethodPut, path: "/v1/nodes/{node}/override", id: "overrideNode", summary: "Take all instances on a host out of traffic: drain or maintenance", body: Override{}, response: Override{}, serve: (*API).overrideNode},
+		{method: http.MethodDelete, path: "/v1/nodes/{node}/override", id: "endNodeOverride", summary: "Remove a host's override", query: audit, serve: (*API).resumeNode},
 		{
-			method: http.MethodGet, path: "/v1/heard", id: "awaitHeard", summary: "Wait until who follows services at this member has been sent a change, and say who hasn't",
+			method: http.MethodGet, path: "/v1/heard", id: "awaitHeard", summary: "Wait until this member has sent a change to all watchers of the services, and list those still waiting",
 			query: []param{
-				several,
-				{name: "rev", doc: "The revision of the change.", kind: revision, required: true},
-				{name: "wait", doc: "How long to wait at most, as 30 or 30s; 10 s if left out.", kind: duration},
+				serviceList,
+				{name: "rev", doc: "The revision of the change.", kind: revisionParam, required: true},
+				{name: "wait", doc: "The maximum wait, as 30 or 30s. The default is 10 s.", kind: durationParam},
 			},
-			answer: Heard{}, serve: (*API).heard,
+			response: Heard{}, serve: (*API).awaitDelivery,
 		},
-		{method: http.MethodPost, path: "/v1/leases/{lease}/renew", id: "renewLease", summary: "Renew a lease and with it all that was registered with it", answer: Grant{}, serve: (*API).renew},
-		{method: http.MethodDelete, path: "/v1/leases/{lease}", id: "endLease", summary: "End a lease: deregister all that was registered with it", serve: (*API).revoke},
+		{method: http.MethodPost, path: "/v1/leases/{lease}/renew", id: "renewLease", summary: "Renew a lease and all of its registrations", response: Grant{}, serve: (*API).renew},
+		{method: http.MethodDelete, path: "/v1/leases/{lease}", id: "endLease", summary: "Revoke a lease and deregister all of its instances", serve: (*API).revoke},
 		{
-			method: http.MethodGet, path: "/v1/sd/prometheus", id: "prometheusTargets", summary: "Targets for Prometheus's http_sd",
+			method: http.MethodGet, path: "/v1/sd/prometheus", id: "prometheusTargets", summary: "List targets for Prometheus http_sd",
 			query: []param{
 				{name: "service", doc: "Only this service; if repeated, each of them.", many: true},
 				tag,
-				{name: "port", doc: "The name of the endpoint to scrape; if repeated, of each. Left out: the one named metrics, else the first.", many: true},
+				{name: "port", doc: "The name of the endpoint to scrape. May be repeated. The default is the endpoint named metrics, or else the first.", many: true},
 				dc,
 			},
-			answer: []TargetGroup{}, serve: (*API).targets,
+			response: []TargetGroup{}, serve: (*API).targets,
 		},
-		{method: http.MethodGet, path: "/v1/datacenters", id: "listDatacenters", summary: "List the linked data centres and the age of their copies", answer: Datacenters{}, serve: (*API).datacenters},
-		{method: http.MethodGet, path: "/v1/openapi.json", id: "describe", summary: "This description", answer: map[string]any{}, serve: (*API).describe},
+		{method: http.MethodGet, path: "/v1/datacenters", id: "listDatacenters", summary: "List the linked data centres and the age of their copies", response: Datacenters{}, serve: (*API).listDatacenters},
+		{method: http.MethodGet, path: "/v1/openapi.json", id: "describe", summary: "Get this OpenAPI document", response: map[string]any{}, serve: (*API).serveOpenAPI},
 	}
 }
 
-func (a *API) describe(w http.ResponseWriter, _ *http.Request) error {
+func (a *API) serveOpenAPI(w http.ResponseWriter, _ *http.Request) error {
 	w.Header().Set("Content-Type", "application/json")
 	_, err := w.Write(a.openapi)
 	return err

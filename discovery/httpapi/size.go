@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// manyServices is the number of services from which their list is a large answer.
+// manyServices is the number of services at which their list counts as a large response.
 const manyServices = budget.Small / 100
 
-// awaitTurn waits until the server's budget lets the request build a large answer.
+// awaitTurn waits until the server's memory budget admits a large response.
 func awaitTurn(ctx context.Context) error {
 	if err := budget.Build(ctx); err != nil {
 		return httpx.Errorf(http.StatusTooManyRequests, "%v", err)
@@ -20,7 +20,7 @@ func awaitTurn(ctx context.Context) error {
 	return nil
 }
 
-// awaitTurnIfLarge calls awaitTurn if the instances make a large answer.
+// awaitTurnIfLarge calls awaitTurn if the instances make a large response.
 func awaitTurnIfLarge(ctx context.Context, instances []*catalog.InstanceView) error {
 	size := 0
 	for _, v := range instances {
@@ -43,7 +43,7 @@ func (s *follower) awaitTurnIfLarge(ctx context.Context, sites []site) error {
 			for len(known) > 0 && known[0] != v && known[0].Instance.ID < v.Instance.ID {
 				known = known[1:]
 			}
-			if len(known) > 0 && known[0] == v && !s.withheld[i] || !s.filter.takes(v, at.sees) {
+			if len(known) > 0 && known[0] == v && !s.withheld[i] || !s.filter.matches(v, at.visibility) {
 				continue
 			}
 			if size += estimateSize(v); size > budget.Small {

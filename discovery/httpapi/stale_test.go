@@ -200,7 +200,7 @@ func TestReadsReportAnOutageAndStopAtMaxStale(t *testing.T) {
 	})
 }
 
-func TestIDsOfAnotherHistoryAreNotTakenForThisOnes(t *testing.T) {
+func TestEventIDsOfAnotherHistoryAreNotResumed(t *testing.T) {
 	for name, others := range map[string][]string{"lower": nil, "equal": {"key /x 1"}, "higher": {"key /x 1", "key /x 2"}} {
 		t.Run(name, func(t *testing.T) {
 			withRemote(t, []string{"key /x 1", "inst web/old 10.0.0.1:80"}, func(r *remote) {

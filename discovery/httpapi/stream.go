@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// maxWatched bounds the services of one stream.
+// maxWatched limits the number of services on one stream.
 const maxWatched = 256
 
 // watch streams several services.
@@ -28,15 +28,15 @@ func (a *API) watch(w http.ResponseWriter, q *http.Request) error {
 	if err != nil {
 		return err
 	}
-	names, err := named(q.URL.Query()["service"])
+	names, err := parseServices(q.URL.Query()["service"])
 	if err != nil {
 		return err
 	}
 	return a.stream(w, q, names, f)
 }
 
-// named are the services that a query names, each once.
-func named(services []string) ([]catalog.ServiceName, error) {
+// parseServices parses the service parameters of a query and removes duplicates.
+func parseServices(services []string) ([]catalog.ServiceName, error) {
 	var names []catalog.ServiceName
 	for _, s := range services {
 		ns, svc, err := discovery.ParseService(s)
@@ -53,7 +53,7 @@ func named(services []string) ([]catalog.ServiceName, error) {
 	return names, nil
 }
 
-// follower is one stream: what its client has been told.
+// A follower holds the state of one stream, including the data that its client has received.
 type follower struct {
 	api    *API
 	events httpx.EventStream
@@ -61,19 +61,20 @@ type follower struct {
 	names  []catalog.ServiceName
 	filter filter
 
-	least int64 // the first snapshot shows this revision or a later one
-	rev   int64 // everything up to here has been told; 0: nothing has
-	// known is what the client has of each service, at the place of its name; sees is what he may see of it.
-	known [][]*catalog.InstanceView
-	sees  []sight
-	reset bool // the next snapshot replaces what the client has from an earlier stream
+	minRev int64 // the minimum revision of the first snapshot
+	rev    int64 // the revision sent to the client; 0 before the first snapshot
+	// known holds the instances that the client has of each service, and visible its visibility.
+	// Both are indexed like names.
+	known   [][]*catalog.InstanceView
+	visible []visibility
+	reset   bool // the next snapshot replaces what the client has from an earlier stream
 
 	history historyTag // the hash of the history that rev belongs to, if it is known
 	// tagged is set if the client asked for event IDs that name the history.
 	tagged bool
 	// withheld marks the services whose snapshot is still due, because their result is not loaded.
 	withheld []bool
-	// stale marks the services that the client was last told are stale.
+	// stale marks the services that were last reported to the client as stale.
 	stale []bool
 }
 
@@ -84,12 +85,12 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 		return err
 	}
 	ctx := withDC(a.cfg.Stand(q.Context()), dcOf(q.Context()))
-	s := &follower{api: a, events: httpx.EventStream{W: w}, q: q, names: names, filter: f, least: least, known: make([][]*catalog.InstanceView, len(names))}
+	s := &follower{api: a, events: httpx.EventStream{W: w}, q: q, names: names, filter: f, minRev: least, known: make([][]*catalog.InstanceView, len(names))}
 	s.withheld, s.stale = make([]bool, len(names)), make([]bool, len(names))
 	if s.tagged, err = boolParam(q, "history_ids"); err != nil {
 		return err
 	}
-	if err := s.look(ctx); err != nil {
+	if err := s.authorize(ctx); err != nil {
 		return err
 	}
 	if dc := dcOf(ctx); dc != "" {
@@ -106,19 +107,19 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	if err := s.resume(ctx); err != nil {
 		return err
 	}
-	if err := s.look(ctx); err != nil {
+	if err := s.authorize(ctx); err != nil {
 		return err
 	}
 	s.events.Start()
 	beat := time.NewTicker(a.cfg.Heartbeat)
 	defer beat.Stop()
-	idle := true // who comes back and has missed nothing is answered, too
+	idle := true // send a bookmark even to a resumed client that has missed nothing
 	for {
-		if err := s.tell(ctx, idle); err != nil {
-			return nil //nolint:nilerr // the client is gone, or may no longer see this: the stream is all that he hears
+		if err := s.sendUpdates(ctx, idle); err != nil {
+			return nil //nolint:nilerr // the response has started, so the error can only end the stream
 		}
 		budget.Yield(ctx)
-		l.told.Store(s.rev)
+		l.sentRev.Store(s.rev)
 		select {
 		case <-l.woken:
 			idle = false
@@ -130,21 +131,21 @@ func (a *API) stream(w http.ResponseWriter, q *http.Request, names []catalog.Ser
 	}
 }
 
-// look finds out what the client may see by now.
-func (s *follower) look(ctx context.Context) (err error) {
-	s.sees, err = s.api.sights(ctx, s.names)
+// authorize refreshes the client's visibility.
+func (s *follower) authorize(ctx context.Context) (err error) {
+	s.visible, err = s.api.visibilities(ctx, s.names)
 	return err
 }
 
-// catchUp has the first snapshot show all that was acknowledged before the stream was asked for. A revision that the store hasn't
-// reached is another history's.
+// catchUpTimeout waits until the source includes all acknowledged writes. It then clears minRev,
+// because a higher revision must belong to another history.
 func (s *follower) catchUp(ctx context.Context) {
-	if s.api.fresh(ctx) {
-		s.least = 0
+	if s.api.syncSource(ctx) {
+		s.minRev = 0
 	}
 }
 
-// resume finds out what a client has that comes back with the id of the last event it got.
+// resume reconstructs the state of a client that reconnects with the ID of its last event.
 func (s *follower) resume(ctx context.Context) error {
 	id := cmp.Or(s.q.Header.Get("Last-Event-ID"), s.q.URL.Query().Get("rev"))
 	if id == "" {
@@ -162,46 +163,48 @@ func (s *follower) resume(ctx context.Context) error {
 		return nil
 	}
 	for i, n := range s.names {
-		if s.reset = s.mayHaveFar(ctx, snap, n, rev) || snap != nil && retained(snap.Service(n.NS, n.Name)).age > 0; s.reset {
+		if s.reset = s.mayHaveRemote(ctx, snap, n, rev) || snap != nil && retained(snap.Service(n.NS, n.Name)).age > 0; s.reset {
 			return nil
 		}
 		then := snap
 		if snap == nil || rev > snap.Rev() || rev < snap.ServiceRev(n.NS, n.Name) {
-			then, err = s.api.stored(ctx, n, rev)
+			then, err = s.api.readStore(ctx, n, rev)
 			if errors.Is(err, sdk.ErrCompacted) || errors.Is(err, sdk.ErrFutureRevision) {
-				s.reset = true // that history is gone, or is another's
+				s.reset = true // the revision is compacted or from another history
 				return nil
 			}
 			if err != nil {
 				return err
 			}
 		}
-		s.known[i] = s.filter.choose(then.Service(n.NS, n.Name), s.sees[i])
+		s.known[i] = s.filter.choose(then.Service(n.NS, n.Name), s.visible[i])
 		if simbug.On(simbug.ResumedAsNew) {
-			s.known[i] = s.filter.choose(snap.Service(n.NS, n.Name), s.sees[i])
+			s.known[i] = s.filter.choose(snap.Service(n.NS, n.Name), s.visible[i])
 		}
 	}
 	s.rev, s.history = rev, cmp.Or(from.history, s.api.storeHistory())
 	return nil
 }
 
-// tell sends what the client doesn't know yet; if there is nothing and the stream is idle, a sign of life. All events of
-// one revision go out together and only the last has the id: who loses the connection in between gets them again.
-func (s *follower) tell(ctx context.Context, idle bool) error {
+// sendUpdates sends the changes that the client lacks, or a bookmark if there are none and idle is
+// set. All events of a revision are sent together and only the last has an ID, so a client that
+// disconnects in between receives them again.
+func (s *follower) sendUpdates(ctx context.Context, idle bool) error {
 	snap := s.api.cfg.Source.Snapshot()
-	if idle && snap != nil && snap.Rev() < s.least {
+	if idle && snap != nil && snap.Rev() < s.minRev {
 		s.catchUp(ctx)
 		snap = s.api.cfg.Source.Snapshot()
 	}
-	if err := s.look(ctx); err != nil { // after the state is taken: see sight
+	if err := s.authorize(ctx); err != nil { // after taking the snapshot; see API.visibility
 		return err
 	}
-	if snap == nil || s.rev == 0 && snap.Rev() < s.least {
-		return s.events.Comment("the services are not known yet") // a browser gives up for good on any answer but 200
+	if snap == nil || s.rev == 0 && snap.Rev() < s.minRev {
+		// browsers never reconnect after a status other than 200
+		return s.events.Comment("the services are not known yet")
 	}
 	sites, err := s.sites(ctx, snap)
 	if err != nil {
-		_ = s.events.Comment(textOf(err)) // the stream ends either way
+		_ = s.events.Comment(clientMessage(err)) // the stream ends either way
 		return err
 	}
 	history := hashHistory(snap.History())
@@ -209,7 +212,7 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 		s.rev, s.reset = 0, true
 	}
 	s.history = cmp.Or(history, s.history)
-	restart := s.rev == 0 || snap.Rev() < s.rev && idle && s.wentBack(ctx)
+	restart := s.rev == 0 || snap.Rev() < s.rev && idle && s.wasRestored(ctx)
 	if restart {
 		for i := range s.withheld {
 			s.withheld[i] = true
@@ -218,13 +221,14 @@ func (s *follower) tell(ctx context.Context, idle bool) error {
 	var out bytes.Buffer
 	if restart || snap.Rev() >= s.rev {
 		if err := s.awaitTurnIfLarge(ctx, sites); err != nil {
-			_ = s.events.Comment(textOf(err)) // the stream ends either way
+			_ = s.events.Comment(clientMessage(err)) // the stream ends either way
 			return err
 		}
 		s.update(&out, snap, sites)
 	}
 	if out.Len() == 0 && !slices.Contains(s.withheld, false) {
-		return s.events.Comment(textOf(cmp.Or(sites[0].err, errLinksUnread))) // a bookmark would claim that the client is up to date
+		// a bookmark would claim that the client is up to date
+		return s.events.Comment(clientMessage(cmp.Or(sites[0].err, errLinksUnread)))
 	}
 	s.bookmark(&out, sites, idle)
 	if out.Len() == 0 {
@@ -277,7 +281,7 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 	source := s.api.sourceFreshness(dcOf(ctx))
 	sites := make([]site, len(s.names))
 	for i, n := range s.names {
-		at := s.api.route(ctx, snap, n, s.filter, s.sees[i])
+		at := s.api.route(ctx, snap, n, s.filter, s.visible[i])
 		if at.fresh = at.fresh.with(source); at.err != nil {
 			// The removal of the last local instance must be sent, but the result is incomplete.
 			at.fresh.unheard = max(at.fresh.unheard, 1)
@@ -290,9 +294,10 @@ func (s *follower) sites(ctx context.Context, snap *catalog.Snapshot) ([]site, e
 	return sites, nil
 }
 
-// wentBack tells why the client is ahead of this member's catalog: the store was restored to an earlier state, or, as most
-// often, revisions were spent elsewhere and he comes from a member that has heard of them.
-func (s *follower) wentBack(ctx context.Context) bool {
+// wasRestored reports whether the client is ahead of the catalog because the store was restored to
+// an earlier revision. More often, the client merely comes from a member that has seen later
+// revisions.
+func (s *follower) wasRestored(ctx context.Context) bool {
 	_, err := s.api.cfg.Client.Get(asMember(ctx), instancesOf(s.names[0]), sdk.WithRev(s.rev))
 	s.reset = errors.Is(err, sdk.ErrFutureRevision)
 	return s.reset
@@ -303,18 +308,18 @@ func (s *follower) wentBack(ctx context.Context) bool {
 func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []site) {
 	for i, n := range s.names {
 		at := sites[i]
-		now, age, before := s.filter.choose(at.Service, at.sees), at.fresh.seconds(), out.Len()
+		now, age, before := s.filter.choose(at.Service, at.visibility), at.fresh.seconds(), out.Len()
 		if simbug.On(simbug.LastUntold) && len(now) == 0 && !s.withheld[i] {
 			now = s.known[i]
 		}
 		switch {
 		case !s.withheld[i]:
 			c := Change{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Age: age}
-			if c.Changed, c.Removed = at.sees.difference(s.known[i], now); len(c.Changed)+len(c.Removed) > 0 {
+			if c.Changed, c.Removed = at.visibility.difference(s.known[i], now); len(c.Changed)+len(c.Removed) > 0 {
 				httpx.AppendEvent(out, "change", "", c)
 			}
 		case at.err == nil:
-			httpx.AppendEvent(out, "snapshot", "", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age, Instances: at.sees.describe(now)})
+			httpx.AppendEvent(out, "snapshot", "", Service{Service: n.Name, Namespace: n.NS, Rev: snap.Rev(), Reset: s.reset, Age: age, Instances: at.visibility.describe(now)})
 			s.withheld[i] = false
 		}
 		if s.known[i] = now; out.Len() > before {
@@ -324,19 +329,19 @@ func (s *follower) update(out *bytes.Buffer, snap *catalog.Snapshot, sites []sit
 	s.rev, s.reset = snap.Rev(), s.reset && slices.Contains(s.withheld, true)
 }
 
-// difference walks two lists that are sorted by id.
-func (s sight) difference(old, now []*catalog.InstanceView) (changed []Instance, removed []string) {
+// difference compares two instance lists that are sorted by ID.
+func (s visibility) difference(old, now []*catalog.InstanceView) (changed []Instance, removed []string) {
 	for len(old)+len(now) > 0 {
 		switch {
 		case len(now) == 0 || len(old) > 0 && old[0].Instance.ID < now[0].Instance.ID:
 			removed = append(removed, old[0].Instance.ID)
 			old = old[1:]
 		case len(old) == 0 || now[0].Instance.ID < old[0].Instance.ID:
-			changed = append(changed, s.found(now[0]))
+			changed = append(changed, s.toInstance(now[0]))
 			now = now[1:]
 		default:
 			if old[0] != now[0] && !s.same(old[0], now[0]) {
-				changed = append(changed, s.found(now[0]))
+				changed = append(changed, s.toInstance(now[0]))
 			}
 			old, now = old[1:], now[1:]
 		}
@@ -344,9 +349,10 @@ func (s sight) difference(old, now []*catalog.InstanceView) (changed []Instance,
 	return changed, removed
 }
 
-// same tells that a client sees no difference. A record read from history has another pointer and may have another revision.
-func (s sight) same(a, b *catalog.InstanceView) bool {
-	x, y := s.found(a), s.found(b)
+// same reports whether a and b look identical to the client. A record read from history has a
+// different pointer and may have a different revision.
+func (s visibility) same(a, b *catalog.InstanceView) bool {
+	x, y := s.toInstance(a), s.toInstance(b)
 	x.Rev, y.Rev = 0, 0
 	p, err := json.Marshal(x)
 	r, err2 := json.Marshal(y)

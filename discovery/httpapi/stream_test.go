@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// moving is a source whose member hears of changes late.
+// moving is a Source that receives changes late.
 type moving struct {
 	atomic.Pointer[catalog.Snapshot]
 	looked func()
@@ -29,7 +29,7 @@ func (m *moving) Snapshot() *catalog.Snapshot {
 
 func (*moving) Staleness() time.Duration { return 0 }
 
-// ahead is a store at a revision.
+// ahead is a Client that reports a fixed revision.
 type ahead struct {
 	Client
 	rev int64
@@ -39,18 +39,19 @@ func (a ahead) Get(context.Context, string, ...sdk.Option) (sdk.GetResult, error
 	return sdk.GetResult{Header: sdk.Header{Revision: a.rev}}, nil
 }
 
-// overheard calls a function with each part of an answer as it is sent.
-type overheard struct {
+// spyRecorder calls a function with each part of the response as it is written.
+type spyRecorder struct {
 	*httptest.ResponseRecorder
 	sent func(part string)
 }
 
-func (r *overheard) Write(b []byte) (int, error) {
+func (r *spyRecorder) Write(b []byte) (int, error) {
 	r.sent(string(b))
 	return r.ResponseRecorder.Write(b)
 }
 
-// read makes a request, the context of which the function may end.
+// read makes a request and calls sent with each part of the response and a function that cancels
+// the request.
 func read(t *testing.T, a *API, path, accept string, sent func(part string, end func())) *httptest.ResponseRecorder {
 	t.Helper()
 	mux := http.NewServeMux()
@@ -61,13 +62,13 @@ func read(t *testing.T, a *API, path, accept string, sent func(part string, end 
 	defer end()
 	q := httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil)
 	q.Header.Set("Accept", accept)
-	w := &overheard{httptest.NewRecorder(), func(part string) { sent(part, end) }}
+	w := &spyRecorder{httptest.NewRecorder(), func(part string) { sent(part, end) }}
 	mux.ServeHTTP(w, q)
 	return w.ResponseRecorder
 }
 
-// This member's memory is a little behind what was acknowledged, by itself or by another.
-func TestAStreamBeginsWithAllThatWasAcknowledgedBefore(t *testing.T) {
+// The member's catalog is slightly behind the acknowledged writes.
+func TestStreamIncludesAcknowledgedWrites(t *testing.T) {
 	before, after := catalog.NewSnapshot(5, instanceOf("a", 1)), catalog.NewSnapshot(7, instanceOf("a", 1), instanceOf("b", 1))
 	for _, path := range []string{"/v1/services/web", "/v1/watch?service=web"} {
 		var m moving
@@ -86,10 +87,10 @@ func TestAStreamBeginsWithAllThatWasAcknowledgedBefore(t *testing.T) {
 	}
 }
 
-func TestAStreamBeginsWithTheRevisionAskedFor(t *testing.T) {
+func TestStreamWaitsForMinRev(t *testing.T) {
 	var m moving
 	m.Store(catalog.NewSnapshot(5, instanceOf("a", 1)))
-	a := New(Config{Source: &m}) // which can't ask how far the store is
+	a := New(Config{Source: &m}) // without Await, it cannot catch up with the store
 	var events []string
 	read(t, a, "/v1/services/web?min_rev=7", "text/event-stream", func(part string, end func()) {
 		if !strings.HasPrefix(part, ":") {
@@ -105,8 +106,9 @@ func TestAStreamBeginsWithTheRevisionAskedFor(t *testing.T) {
 	}
 }
 
-// Whoever loses a permission is told nothing of what came after: he is asked about once the state is taken that he is told.
-func TestWhoMayReadIsAskedAfterTheStateWasTaken(t *testing.T) {
+// Permissions are checked after the snapshot is taken, so a caller never sees changes made after a
+// revocation.
+func TestPermissionIsCheckedAfterSnapshot(t *testing.T) {
 	for _, r := range routes() {
 		if r.method != http.MethodGet || r.path == "/v1/openapi.json" {
 			continue

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestRequestsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
+func TestTranscripts(t *testing.T) {
 	golden.Play(t, "testdata/*.txt", func(t *testing.T) func(string) string {
 		d := &dialogue{t: t, m: &member{Client: membertest.Open(t).Client(t)}, mux: http.NewServeMux(), open: map[string]*call{}}
 		d.m.api = New(d.m.config())
@@ -32,12 +32,13 @@ func TestRequestsAreAnsweredAsTheTranscriptsSay(t *testing.T) {
 		})
 		d.must(err)
 		t.Cleanup(func() { d.m.cat.Close() })
-		<-time.After(time.Until(time.Date(2000, 1, 1, 0, 0, 20, 0, time.UTC))) // however long the member took to start
+		// start at a fixed time, regardless of startup duration
+		<-time.After(time.Until(time.Date(2000, 1, 1, 0, 0, 20, 0, time.UTC)))
 		return d.step
 	})
 }
 
-// dialogue is a member and the requests that are open there.
+// dialogue holds a member and its open requests during a transcript.
 type dialogue struct {
 	t    *testing.T
 	m    *member
@@ -52,7 +53,8 @@ func (d *dialogue) must(err error) {
 	}
 }
 
-// step takes a step, which lasts a moment, and prints what all requests were sent meanwhile. "a: GET …" gives a request a name.
+// step runs one transcript step and returns the output that all requests received meanwhile. "a:
+// GET …" names a request.
 func (d *dialogue) step(step string) (out string) {
 	ctx, over := d.t.Context(), time.After(11*time.Millisecond)
 	snap := d.m.Snapshot()
@@ -112,14 +114,15 @@ var taggedID = regexp.MustCompile(`\b9\d{13}`)
 
 var milliseconds = regexp.MustCompile(`(_ms":"?\d+)\d{3}`)
 
-// usual leaves out what most answers have.
+// usual removes the parts that most responses share.
 var usual = strings.NewReplacer(
 	"service:web,namespace:default,", "", "status:PASSING,serving:true,", "", "endpoints:[{addr:10.0.0.1,port:80}],", "",
 	",weight:100,warn_weight:10,priority:10", "", " Content-Type=application/json", "", "__meta_muster_", "_",
 	"Cache-Control=no-store Content-Type=text/event-stream X-Accel-Buffering=no", "stream",
 )
 
-// request sends "METHOD PATH", then a body or a header as NAME=VALUE. The method FOLLOW asks for a stream.
+// request sends "METHOD PATH", then a body or a header as NAME=VALUE. The method FOLLOW asks for a
+// stream.
 func (d *dialogue) request(name, line string) {
 	method, rest, _ := strings.Cut(line, " ")
 	path, rest, _ := strings.Cut(rest, " ")
@@ -147,7 +150,8 @@ func (d *dialogue) request(name, line string) {
 	}()
 }
 
-// call is a request's connection. Its client gets only what is flushed, and nothing after "set slow NAME".
+// call is a request's connection. Its client gets only what is flushed, and nothing after "set slow
+// NAME".
 type call struct {
 	*httptest.ResponseRecorder
 	end   func()

@@ -12,17 +12,17 @@ import (
 
 // Endpoint is one address and port on which an instance listens.
 type Endpoint struct {
-	Name   string `json:"name,omitempty" doc:"The port's name, such as http. Needed if there are several."`
+	Name   string `json:"name,omitempty" doc:"The port's name, such as http. Required if there are several endpoints."`
 	Proto  string `json:"proto,omitempty" doc:"tcp (default) or udp."`
 	Addr   string `json:"addr" doc:"The IP address or host name that clients connect to."`
 	Port   uint32 `json:"port"`
-	App    string `json:"app,omitempty" doc:"The application's protocol, such as h2c; informative."`
-	Weight uint32 `json:"weight,omitempty" doc:"Instead of the instance's."`
+	App    string `json:"app,omitempty" doc:"The application protocol, such as h2c. Informational."`
+	Weight uint32 `json:"weight,omitempty" doc:"Overrides the instance's weight."`
 
-	zero bool // the weight is 0, not left out
+	zero bool // the weight is explicitly 0
 }
 
-// About is what an instance says of itself.
+// About holds the fields that an instance provides when it registers.
 type About struct {
 	Endpoints  []Endpoint        `json:"endpoints"`
 	Tags       []string          `json:"tags,omitempty"`
@@ -31,60 +31,61 @@ type About struct {
 	Node       string            `json:"node,omitempty" doc:"The host it runs on."`
 	Region     string            `json:"region,omitempty"`
 	Zone       string            `json:"zone,omitempty"`
-	Weight     uint32            `json:"weight,omitempty" doc:"Its share of the traffic, 100 if left out."`
-	WarnWeight uint32            `json:"warn_weight,omitempty" doc:"Its share while WARNING, a tenth of weight if left out."`
-	Priority   uint32            `json:"priority,omitempty" doc:"The lowest is tried first, 10 if left out."`
+	Weight     uint32            `json:"weight,omitempty" doc:"The instance's relative share of the traffic. The default is 100."`
+	WarnWeight uint32            `json:"warn_weight,omitempty" doc:"The weight while the status is WARNING. The default is a tenth of weight."`
+	Priority   uint32            `json:"priority,omitempty" doc:"Instances with the lowest priority are tried first. The default is 10."`
 
 	TaggedAddrs map[string]string `json:"tagged_addrs,omitempty" doc:"Other addresses by name. Linked data centres use the one named wan."`
 }
 
-// Condition is what is known of an instance's health.
+// Condition is the health of an instance.
 type Condition struct {
 	Status string `json:"status,omitempty" doc:"PASSING, WARNING or CRITICAL."`
-	Reason string `json:"reason,omitempty" doc:"Why it isn't PASSING, at most 120 bytes."`
+	Reason string `json:"reason,omitempty" doc:"Why the status is not PASSING, in at most 120 bytes."`
 }
 
-// Report is the body that says how an instance is.
+// Report is the request body of a health report.
 type Report struct {
 	Condition
-	Lease string `json:"lease,omitempty" doc:"The lease it was registered with: a program that has lost its registration then says nothing about who holds it now."`
+	Lease string `json:"lease,omitempty" doc:"The registration's lease. If set, the report fails when another lease holds the instance."`
 }
 
 // Registration is the body that registers an instance.
 type Registration struct {
 	About
 	Condition
-	TTL   int64  `json:"ttl,omitempty" doc:"How many seconds the registration outlives its last renewal, 30 if left out; also as text: 30s."`
-	Lease string `json:"lease,omitempty" doc:"A lease of an earlier registration, to renew both at once."`
+	TTL   int64  `json:"ttl,omitempty" doc:"The lease TTL in seconds, or a duration string such as 30s. The default is 30."`
+	Lease string `json:"lease,omitempty" doc:"An existing lease to use, so that one renewal covers several registrations."`
 }
 
-// Override is an operator's decision about an instance. No restart of the service or its registrar undoes it.
+// Override is an operator's change to the state or weight of an instance. It survives restarts of
+// the service and its registrar.
 type Override struct {
-	State  string `json:"state,omitempty" doc:"drain or maintenance: out of traffic. Left out: it stays in."`
-	Weight uint32 `json:"weight,omitempty" doc:"Instead of the instance's own."`
+	State  string `json:"state,omitempty" doc:"drain or maintenance takes the instance out of traffic. If omitted, it stays in."`
+	Weight uint32 `json:"weight,omitempty" doc:"Overrides the instance's weight."`
 	Decision
 }
 
-// Decision says until when, by whom and why something was decided.
+// Decision holds the duration, author and reason of an override.
 type Decision struct {
-	For    int64  `json:"for,omitempty" only:"writeOnly" doc:"How many seconds it lasts, a day if left out; also as text: 30m."`
-	Until  int64  `json:"until,omitempty" only:"readOnly" doc:"When it ends, in seconds since 1970."`
-	By     string `json:"by,omitempty" doc:"Who decided; the address that asked if left out."`
+	For    int64  `json:"for,omitempty" only:"writeOnly" doc:"The duration in seconds, or a duration string such as 30m. The default is one day."`
+	Until  int64  `json:"until,omitempty" only:"readOnly" doc:"The expiry time in Unix seconds."`
+	By     string `json:"by,omitempty" doc:"The author of the override. The default is the client's address."`
 	Reason string `json:"reason,omitempty"`
-	Rev    int64  `json:"rev,omitempty" only:"readOnly" doc:"In the answer to a request: the revision from which it counts, for min_rev and /v1/heard."`
+	Rev    int64  `json:"rev,omitempty" only:"readOnly" doc:"The revision at which the override was stored, for min_rev and /v1/heard."`
 }
 
-// Heard says who has yet to be sent what happened up to a revision.
+// Heard lists the clients that have not yet been sent the changes up to a revision.
 type Heard struct {
-	Late []string `json:"late" doc:"Those clients of this member, by address, that have yet to be sent it; this member itself if it has yet to hear."`
-	TTL  uint32   `json:"ttl" doc:"For how many seconds resolvers may go on with earlier DNS answers."`
+	Late []string `json:"late" doc:"The addresses of this member's clients that have not been sent the change, or the text 'this member' if the member has not received it."`
+	TTL  uint32   `json:"ttl" doc:"How many seconds resolvers may keep earlier DNS answers cached."`
 }
 
 // Node is a host with instances.
 type Node struct {
 	Node      string `json:"node"`
 	Instances int    `json:"instances"`
-	Serving   int    `json:"serving" doc:"How many of them get traffic."`
+	Serving   int    `json:"serving" doc:"The number of instances that get traffic."`
 }
 
 // Nodes is the list of all nodes.
@@ -93,64 +94,64 @@ type Nodes struct {
 	Nodes []Node `json:"nodes"`
 }
 
-// Grant says until when a lease lives.
+// Grant describes a granted or renewed lease.
 type Grant struct {
 	Lease      string  `json:"lease"`
-	TTL        int64   `json:"ttl" doc:"Seconds that it lives from now on."`
-	RenewEvery float64 `json:"renew_every" doc:"How often to renew it, in seconds."`
+	TTL        int64   `json:"ttl" doc:"Seconds until the lease expires."`
+	RenewEvery float64 `json:"renew_every" doc:"The recommended renewal interval in seconds."`
 	Rev        int64   `json:"rev,omitempty" doc:"The revision of the registration, for min_rev."`
 }
 
-// Instance is an instance as it is found.
+// Instance is an instance in a lookup response.
 type Instance struct {
 	ID        string `json:"id"`
 	Service   string `json:"service"`
 	Namespace string `json:"namespace"`
-	DC        string `json:"dc,omitempty" doc:"The linked data centre that it runs in; left out for the own one."`
-	Status    string `json:"status" doc:"PASSING, WARNING, CRITICAL, STARTING, DRAINING, MAINTENANCE, SUSPECT (its registrar isn't heard of, nor are many others: it is kept for a while) or UNKNOWN."`
+	DC        string `json:"dc,omitempty" doc:"The linked data centre of the instance. Omitted for the local one."`
+	Status    string `json:"status" doc:"PASSING, WARNING, CRITICAL, STARTING, DRAINING, MAINTENANCE, SUSPECT (its lease is overdue, but is kept temporarily because many leases are overdue at once) or UNKNOWN."`
 	Serving   bool   `json:"serving" doc:"Whether it gets traffic."`
 	Reason    string `json:"reason,omitempty" doc:"Why its status isn't PASSING."`
 	About
 	Override *Override `json:"override,omitempty"`
 	Rev      int64     `json:"rev" doc:"The revision of its last change."`
 
-	OriginalName string `json:"original_name,omitempty" doc:"The service's name as it was given, if that is no DNS label."`
+	OriginalName string `json:"original_name,omitempty" doc:"The service's name as it was given, if that is not a DNS label."`
 	OriginalID   string `json:"original_id,omitempty" doc:"The id as it was given, if id was derived from it."`
 }
 
-// Service is a service with those of its instances that were asked for.
+// Service is a service with the instances that match the request.
 type Service struct {
 	Service   string     `json:"service"`
 	Namespace string     `json:"namespace"`
-	Rev       int64      `json:"rev" doc:"The revision that this shows."`
-	Reset     bool       `json:"reset,omitempty" doc:"On a stream that was resumed: what has changed since is no longer known, forget what you have."`
+	Rev       int64      `json:"rev" doc:"The revision of the response."`
+	Reset     bool       `json:"reset,omitempty" doc:"On a resumed stream: the missed changes are unavailable, so this snapshot replaces the client's state."`
 	Age       int64      `json:"age,omitempty" doc:"On a stream, if the result is stale: its age in seconds. Lookups have the header Age instead."`
 	Instances []Instance `json:"instances"`
 }
 
-// Change is what a stream says after its snapshot.
+// Change is a stream event that updates the preceding snapshot.
 type Change struct {
 	Service   string     `json:"service"`
 	Namespace string     `json:"namespace"`
 	Rev       int64      `json:"rev"`
-	Changed   []Instance `json:"changed,omitempty" doc:"New ones, and those that have changed."`
-	Removed   []string   `json:"removed,omitempty" doc:"The ids of those that are gone, or no longer what was asked for."`
+	Changed   []Instance `json:"changed,omitempty" doc:"The new and changed instances."`
+	Removed   []string   `json:"removed,omitempty" doc:"The IDs of instances that were removed or no longer match the filter."`
 	Age       int64      `json:"age,omitempty" doc:"If the result is stale: its age in seconds."`
 }
 
-// Bookmark is a stream's sign of life: nothing has changed up to rev.
+// Bookmark is a stream heartbeat. It confirms that the client is up to date at Rev.
 type Bookmark struct {
 	Rev int64 `json:"rev"`
 	Age int64 `json:"age,omitempty" doc:"If any service of the stream is stale: the greatest age in seconds."`
 }
 
-// Summary is a service in the list of all.
+// Summary is one entry in the list of services.
 type Summary struct {
 	Service   string `json:"service"`
 	Namespace string `json:"namespace"`
 	Instances int    `json:"instances"`
-	Serving   int    `json:"serving" doc:"How many of them get traffic."`
-	Workers   int    `json:"workers,omitempty" doc:"How many more instances have no endpoints."`
+	Serving   int    `json:"serving" doc:"The number of instances that get traffic."`
+	Workers   int    `json:"workers,omitempty" doc:"The number of additional instances without endpoints."`
 }
 
 // Services is the list of all services.
@@ -159,7 +160,7 @@ type Services struct {
 	Services []Summary `json:"services"`
 }
 
-// instance makes the record that is stored.
+// instance converts the registration to the stored record.
 func (r *Registration) instance(ref discovery.Ref) discovery.Instance {
 	in := discovery.Instance{
 		ID: ref.ID, NS: ref.NS, Svc: ref.Svc, Owner: owner,
@@ -173,43 +174,45 @@ func (r *Registration) instance(ref discovery.Ref) discovery.Instance {
 	return in
 }
 
-// markZeros notes which numbers a registration says are 0. Left out, they have a default, and the body's type doesn't tell the two apart.
+// markZeros records which numbers in the raw registration are explicitly 0. Registration cannot
+// distinguish those from omitted ones, which get defaults.
 func markZeros(in *discovery.Instance, raw []byte) {
 	type numbers struct {
 		Weight     *uint32 `json:"weight"`
 		WarnWeight *uint32 `json:"warn_weight"`
 		Priority   *uint32 `json:"priority"`
 	}
-	var said struct {
+	var given struct {
 		numbers
 		Endpoints []numbers `json:"endpoints"`
 	}
-	if json.Unmarshal(raw, &said) != nil {
-		return // not reached: it has been read before
+	if json.Unmarshal(raw, &given) != nil {
+		return // unreachable: raw has already been decoded once
 	}
 	zero := func(n *uint32) bool { return n != nil && *n == 0 }
-	in.Zero = discovery.Zeros{Weight: zero(said.Weight), WarnWeight: zero(said.WarnWeight), Priority: zero(said.Priority)}
+	in.Zero = discovery.Zeros{Weight: zero(given.Weight), WarnWeight: zero(given.WarnWeight), Priority: zero(given.Priority)}
 	for k := range in.Endpoints {
-		in.Endpoints[k].ZeroWeight = zero(said.Endpoints[k].Weight)
+		in.Endpoints[k].ZeroWeight = zero(given.Endpoints[k].Weight)
 	}
 }
 
 type plain Instance
 
-// told is how an Instance is written: it always says how it is to be chosen. Left out, a 0 would be taken for the default.
-type told struct {
+// instanceJSON is the JSON form of Instance. It always includes the weights and priority, because
+// clients would read an omitted 0 as the default.
+type instanceJSON struct {
 	plain
-	Weight     uint32 `json:"weight" doc:"Its share of the traffic."`
-	WarnWeight uint32 `json:"warn_weight" doc:"Its share while WARNING."`
-	Priority   uint32 `json:"priority" doc:"The lowest is tried first."`
+	Weight     uint32 `json:"weight" doc:"The instance's relative share of the traffic."`
+	WarnWeight uint32 `json:"warn_weight" doc:"The weight while the status is WARNING."`
+	Priority   uint32 `json:"priority" doc:"Instances with the lowest priority are tried first."`
 }
 
 // MarshalJSON implements json.Marshaler.
 func (i Instance) MarshalJSON() ([]byte, error) {
-	return json.Marshal(told{plain(i), i.Weight, i.WarnWeight, i.Priority})
+	return json.Marshal(instanceJSON{plain(i), i.Weight, i.WarnWeight, i.Priority})
 }
 
-// MarshalJSON implements json.Marshaler: a weight of 0 is told, one that was left out isn't.
+// MarshalJSON implements json.Marshaler. It includes a weight of 0 only if that was set explicitly.
 func (e Endpoint) MarshalJSON() ([]byte, error) {
 	type plain Endpoint
 	if !e.zero {
@@ -221,8 +224,8 @@ func (e Endpoint) MarshalJSON() ([]byte, error) {
 	}{plain: plain(e)})
 }
 
-// found describes an instance to who looks it up, as far as he may see.
-func (s sight) found(v *catalog.InstanceView) Instance {
+// toInstance converts v to a response with only the visible fields.
+func (s visibility) toInstance(v *catalog.InstanceView) Instance {
 	in := &v.Instance
 	out := Instance{
 		ID: in.ID, Service: in.Svc, Namespace: in.NS, DC: in.DC, Status: s.status(v).String(), Serving: v.Serving, Rev: v.Rev,
@@ -240,10 +243,10 @@ func (s sight) found(v *catalog.InstanceView) Instance {
 	}
 	if o := v.Override; o != nil {
 		out.Weight = cmp.Or(o.Weight, out.Weight)
-		if s.decisions {
-			out.Override = decided(o)
+		if s.overrides {
+			out.Override = toOverride(o)
 		}
-		if o.Admin != "" && s.decisions {
+		if o.Admin != "" && s.overrides {
 			out.Reason = o.Reason
 		}
 	}
@@ -253,19 +256,19 @@ func (s sight) found(v *catalog.InstanceView) Instance {
 	return out
 }
 
-func decided(o *discovery.Override) *Override {
+func toOverride(o *discovery.Override) *Override {
 	return &Override{State: o.Admin, Weight: o.Weight, Decision: Decision{Until: o.UntilUnix, By: o.By, Reason: o.Reason}}
 }
 
-// health makes the record that is stored, nil if nothing is said.
+// health converts c to the stored record, or returns nil if c is empty.
 func (c *Condition) health() (*discovery.Health, error) {
 	if c.Status == "" && c.Reason == "" {
-		return nil, nil //nolint:nilnil // no health record is a state of its own: passing
+		return nil, nil //nolint:nilnil // an instance without a health record is passing
 	}
 	checks := []discovery.Status{discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical}
 	i := slices.IndexFunc(checks, func(s discovery.Status) bool { return strings.EqualFold(s.String(), cmp.Or(c.Status, "PASSING")) })
 	if i < 0 {
-		return nil, &discovery.FieldError{Field: "status", Problem: "is none that an instance can have", Remedy: "use PASSING, WARNING or CRITICAL"}
+		return nil, &discovery.FieldError{Field: "status", Problem: "is not a valid health status", Remedy: "use PASSING, WARNING or CRITICAL"}
 	}
 	if len(c.Reason) > discovery.MaxReason {
 		return nil, &discovery.FieldError{Field: "reason", Problem: "is too long", Remedy: "use at most 120 bytes"}

@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// owner is written into what is registered here: of two processes with one id the later one has it, and
-	// neither can take an instance from a registrar.
+	// owner is the owner of all instances registered over HTTP. The later of two processes with the
+	// same ID takes the record over, but neither can take an instance from a registrar.
 	owner      = "http"
 	defaultTTL = 30
 	maxTTL     = 24 * 60 * 60
 )
 
-// instance is the instance that a path names.
-func instance(q *http.Request) (discovery.Ref, error) {
+// pathInstance returns the instance name in the request's path.
+func pathInstance(q *http.Request) (discovery.Ref, error) {
 	return discovery.ParseRef(q.PathValue("service") + "/" + q.PathValue("id"))
 }
 
@@ -30,19 +30,20 @@ func notRegistered(ref discovery.Ref) error {
 	return httpx.Errorf(http.StatusNotFound, "instance %s is not registered: register it with PUT", ref)
 }
 
-// registry writes for who registers, and notes what his lease holds.
+// registry returns a Registry that writes lease markers, and the store wrapper that records its
+// revision.
 func (a *API) registry() (*discovery.Registry, *discovery.Noted) {
 	store := &discovery.Noted{Store: a.cfg.Client}
 	return discovery.NewRegistry(discovery.RegistryConfig{Store: store, Naming: a.cfg.Naming, Held: true}), store
 }
 
 func (a *API) register(w http.ResponseWriter, q *http.Request) error {
-	ref, err := instance(q)
+	ref, err := pathInstance(q)
 	if err != nil {
 		return err
 	}
 	var r Registration
-	raw, err := body(q, &r, "ttl")
+	raw, err := decodeBody(q, &r, "ttl")
 	if err != nil {
 		return err
 	}
@@ -57,9 +58,9 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 	checked := reg.Instance
 	checked.Normalize()
 	if err := checked.Validate(a.cfg.Naming); err != nil {
-		return err // before there is a lease
+		return err // no lease is granted yet
 	}
-	lease, err := a.lease(q.Context(), &r)
+	lease, err := a.leaseFor(q.Context(), &r)
 	if errors.Is(err, sdk.ErrNoSpace) {
 		return a.failWithoutLease(q.Context(), reg, err)
 	}
@@ -73,7 +74,7 @@ func (a *API) register(w http.ResponseWriter, q *http.Request) error {
 		}
 		return err
 	}
-	g := grant(lease)
+	g := toGrant(lease)
 	g.Rev = store.Rev
 	httpx.WriteJSON(w, http.StatusOK, g)
 	return nil
@@ -87,7 +88,7 @@ func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, 
 		return refused
 	}
 	registry, _ := a.registry()
-	if rec, err := a.own(ctx, registry, reg.Instance.Ref(), ""); err == nil && rec.Rev != 0 {
+	if rec, err := a.getOwned(ctx, registry, reg.Instance.Ref(), ""); err == nil && rec.Rev != 0 {
 		if err := registry.Register(ctx, rec.Lease, reg); err != nil {
 			return err
 		}
@@ -95,11 +96,11 @@ func (a *API) failWithoutLease(ctx context.Context, reg discovery.Registration, 
 	return refused
 }
 
-// lease grants one, or renews the one that the registration names.
-func (a *API) lease(ctx context.Context, r *Registration) (sdk.Lease, error) {
+// leaseFor renews the lease that r names, or grants a new one.
+func (a *API) leaseFor(ctx context.Context, r *Registration) (sdk.Lease, error) {
 	if r.Lease != "" {
 		if r.TTL != 0 {
-			return sdk.Lease{}, httpx.Errorf(http.StatusBadRequest, "ttl: a lease keeps the one that it was granted with: leave out ttl or lease")
+			return sdk.Lease{}, httpx.Errorf(http.StatusBadRequest, "ttl: the TTL of an existing lease cannot be changed: omit ttl or lease")
 		}
 		return a.keepAlive(ctx, r.Lease)
 	}
@@ -112,32 +113,32 @@ func (a *API) lease(ctx context.Context, r *Registration) (sdk.Lease, error) {
 	return a.cfg.Client.Grant(ctx, time.Duration(r.TTL)*time.Second)
 }
 
-func grant(l sdk.Lease) Grant {
+func toGrant(l sdk.Lease) Grant {
 	return Grant{Lease: strconv.FormatInt(l.ID, 16), TTL: int64(l.TTL / time.Second), RenewEvery: (l.TTL / 3).Seconds()}
 }
 
-func leaseID(s string) (int64, error) {
+func parseLeaseID(s string) (int64, error) {
 	id, err := strconv.ParseInt(s, 16, 64)
 	if err != nil || id <= 0 {
-		return 0, httpx.Errorf(http.StatusBadRequest, "lease %q is none: write it as the registration's answer has it", s)
+		return 0, httpx.Errorf(http.StatusBadRequest, "lease %q is invalid: use the value from the registration response", s)
 	}
 	return id, nil
 }
 
 func (a *API) keepAlive(ctx context.Context, s string) (sdk.Lease, error) {
-	id, err := leaseID(s)
+	id, err := parseLeaseID(s)
 	if err != nil {
 		return sdk.Lease{}, err
 	}
 	l, err := a.cfg.Client.KeepAliveOnce(ctx, id)
 	if errors.Is(err, sdk.ErrLeaseNotFound) {
-		err = ended(id)
+		err = leaseEndedError(id)
 	}
 	return l, err
 }
 
 func (a *API) revoke(w http.ResponseWriter, q *http.Request) error {
-	id, err := leaseID(q.PathValue("lease"))
+	id, err := parseLeaseID(q.PathValue("lease"))
 	if err != nil {
 		return err
 	}
@@ -148,26 +149,27 @@ func (a *API) revoke(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// own reads an instance that was registered here, and with that lease if one is given.
-func (a *API) own(ctx context.Context, r *discovery.Registry, ref discovery.Ref, lease string) (discovery.Record, error) {
+// getOwned reads an instance. It fails if lease is set and does not hold the instance, or if lease
+// is empty and the instance was not registered over HTTP.
+func (a *API) getOwned(ctx context.Context, r *discovery.Registry, ref discovery.Ref, lease string) (discovery.Record, error) {
 	rec, ok, err := r.Get(ctx, ref)
 	if err != nil {
 		return rec, err
 	}
 	if lease != "" {
-		id, err := leaseID(lease)
+		id, err := parseLeaseID(lease)
 		if err == nil && rec.Lease != id {
-			err = a.lost(id, []discovery.Loss{{Ref: ref, Now: present(&rec)}})
+			err = a.lossError(id, []discovery.Loss{{Ref: ref, Now: recordOrNil(&rec)}})
 		}
 		return rec, err
 	}
 	if ok && rec.Instance.Owner != owner {
-		err = httpx.Errorf(http.StatusConflict, "instance %s is kept by %s, which would undo this: change it there", ref, keeper(rec.Instance.Owner))
+		err = httpx.Errorf(http.StatusConflict, "instance %s is managed by %s, which would undo this change: change it there", ref, describeOwner(rec.Instance.Owner))
 	}
 	return rec, err
 }
 
-func keeper(owner string) string {
+func describeOwner(owner string) string {
 	if owner == "" {
 		return "a record that was written by hand"
 	}
@@ -175,12 +177,12 @@ func keeper(owner string) string {
 }
 
 func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
-	ref, err := instance(q)
+	ref, err := pathInstance(q)
 	if err != nil {
 		return err
 	}
 	var c Report
-	if _, err := body(q, &c); err != nil {
+	if _, err := decodeBody(q, &c); err != nil {
 		return err
 	}
 	h, err := c.health()
@@ -191,7 +193,7 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		return &discovery.FieldError{Field: "status", Problem: "is missing", Remedy: "use PASSING, WARNING or CRITICAL"}
 	}
 	registry, _ := a.registry()
-	rec, err := a.own(q.Context(), registry, ref, c.Lease)
+	rec, err := a.getOwned(q.Context(), registry, ref, c.Lease)
 	if err != nil {
 		return err
 	}
@@ -203,7 +205,8 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 		if old != nil {
 			h.Transitions = old.Transitions + 1
 		}
-		// An instance that a full store has removed instead is out of traffic, and its next renewal says so.
+		// An instance that a full store has removed instead is out of traffic, and its next renewal
+		// says so.
 		err := registry.SetHealth(q.Context(), rec.Lease, map[discovery.Ref]discovery.Health{ref: *h})
 		if err != nil && !errors.Is(err, discovery.ErrRemoved) {
 			return err
@@ -213,16 +216,16 @@ func (a *API) setHealth(w http.ResponseWriter, q *http.Request) error {
 	return nil
 }
 
-// deregister removes an instance. Who gives his lease removes his own registration and no other. Without one it is whoever has it,
-// who is told once, at the next renewal.
+// deregister removes an instance. With a lease parameter, it removes the instance only from that
+// lease. Otherwise it evicts the current holder, whose next renewal reports the loss once.
 func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
-	ref, err := instance(q)
+	ref, err := pathInstance(q)
 	if err != nil {
 		return err
 	}
 	registry, _ := a.registry()
 	if lease := q.URL.Query().Get("lease"); lease != "" {
-		id, err := leaseID(lease)
+		id, err := parseLeaseID(lease)
 		if err == nil {
 			err = registry.Deregister(q.Context(), id, ref)
 		}
@@ -232,7 +235,7 @@ func (a *API) deregister(w http.ResponseWriter, q *http.Request) error {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	rec, err := a.own(q.Context(), registry, ref, "")
+	rec, err := a.getOwned(q.Context(), registry, ref, "")
 	if err == nil && rec.Rev != 0 {
 		err = registry.Evict(q.Context(), rec.Lease, ref)
 	}

@@ -17,30 +17,31 @@ import (
 	"github.com/musterhq/muster/internal/testutil/registrytest"
 )
 
-// program is one that registers instances of the service web, all with one lease.
+// program is a client that registers instances of the service web under one lease.
 type program struct {
-	lease string          // as the API has it
+	lease string          // in the API's format
 	over  bool            // the lease has ended
-	has   map[string]bool // what it has registered and not taken back, by id
-	// deleted are those of has that a DELETE without a lease has removed: one renewal reports them as gone.
+	has   map[string]bool // the IDs that it has registered and not deregistered
+	// deleted holds the IDs that a DELETE without a lease removed. One renewal reports them as
+	// lost.
 	deleted map[string]bool
 }
 
-// standing is an instance as the model has it.
-type standing struct {
+// modelInstance is the model's state of an instance.
+type modelInstance struct {
 	of     *program
 	health string
 }
 
-// writersModel is what programs have registered that know of each other by the registry alone.
+// writersModel models the registrations of independent programs.
 type writersModel struct {
 	mux      *http.ServeMux
 	store    *registrytest.Store
 	programs []*program
-	all      map[string]standing
+	all      map[string]modelInstance
 }
 
-// send makes a request, whose answer must have a code, and names the instances that a refusal is about.
+// send makes a request, checks its status and decodes the response into answer.
 func (m *writersModel) send(t *testing.T, want int, method, path, body string, answer any) error {
 	w := httptest.NewRecorder()
 	m.mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
@@ -53,8 +54,8 @@ func (m *writersModel) send(t *testing.T, want int, method, path, body string, a
 	return nil
 }
 
-// found compares what is found with what there is.
-func (m *writersModel) found(t *testing.T) error {
+// checkLookup compares a lookup with the model.
+func (m *writersModel) checkLookup(t *testing.T) error {
 	m.store.Settle()
 	var s Service
 	if err := m.send(t, http.StatusOK, http.MethodGet, "/v1/services/web?status=any", "", &s); err != nil {
@@ -73,10 +74,10 @@ func (m *writersModel) found(t *testing.T) error {
 	return nil
 }
 
-// ended is what a lease's end takes along.
-func (m *writersModel) ended(p *program) {
+// endLease removes the registrations of a program whose lease has ended.
+func (m *writersModel) endLease(p *program) {
 	p.over = true
-	maps.DeleteFunc(m.all, func(_ string, s standing) bool { return s.of == p })
+	maps.DeleteFunc(m.all, func(_ string, s modelInstance) bool { return s.of == p })
 }
 
 func (m *writersModel) register(t *testing.T, h *modeltest.History, p *program, id, health string) error {
@@ -103,7 +104,7 @@ func (m *writersModel) register(t *testing.T, h *modeltest.History, p *program, 
 		health = "PASSING"
 	}
 	delete(p.deleted, id)
-	p.lease, p.has[id], m.all[id] = g.Lease, true, standing{p, health}
+	p.lease, p.has[id], m.all[id] = g.Lease, true, modelInstance{p, health}
 	return nil
 }
 
@@ -121,12 +122,12 @@ func (m *writersModel) report(t *testing.T, h *modeltest.History, p *program, id
 	case s.of != p:
 		code = http.StatusConflict
 	default:
-		m.all[id] = standing{p, health}
+		m.all[id] = modelInstance{p, health}
 	}
 	return m.send(t, code, http.MethodPut, "/v1/services/web/instances/"+id+"/health", string(body), nil)
 }
 
-// renew wants to be told of what others have done to a program's registrations.
+// renew checks that a renewal reports the registrations that other programs removed or took over.
 func (m *writersModel) renew(t *testing.T, h *modeltest.History, p *program) error {
 	h.Say("%d renews", slices.Index(m.programs, p))
 	var gone, taken []string
@@ -167,7 +168,8 @@ func (m *writersModel) step(t *testing.T, h *modeltest.History, s modeltest.Step
 	if len(m.programs) == 0 || s[0]%12 == 0 {
 		return m.register(t, h, nil, id, health)
 	}
-	p := m.programs[max(0, len(m.programs)-1-int(s[3]%4))] // mostly those that live
+	// prefer recent programs, which are usually alive
+	p := m.programs[max(0, len(m.programs)-1-int(s[3]%4))]
 	n := slices.Index(m.programs, p)
 	switch s[0] % 12 {
 	case 1, 2, 3:
@@ -192,12 +194,12 @@ func (m *writersModel) step(t *testing.T, h *modeltest.History, s modeltest.Step
 		delete(m.all, id)
 		return m.send(t, http.StatusNoContent, http.MethodDelete, "/v1/services/web/instances/"+id, "", nil)
 	case 8:
-		m.ended(p)
+		m.endLease(p)
 		if s[1]&1 != 0 {
 			h.Say("%d leaves", n)
 			return m.send(t, http.StatusNoContent, http.MethodDelete, "/v1/leases/"+p.lease, "", nil)
 		}
-		h.Say("%d isn't heard of", n)
+		h.Say("lease %d is overdue", n)
 		lease, err := strconv.ParseInt(p.lease, 16, 64)
 		m.store.Expire(lease)
 		return err
@@ -208,7 +210,7 @@ func (m *writersModel) step(t *testing.T, h *modeltest.History, s modeltest.Step
 
 func playWriters(store *registrytest.Store) modeltest.Play {
 	return func(t *testing.T, h *modeltest.History) error {
-		m := &writersModel{mux: http.NewServeMux(), store: store, all: map[string]standing{}}
+		m := &writersModel{mux: http.NewServeMux(), store: store, all: map[string]modelInstance{}}
 		api := New(Config{Source: store.Begin(t, func(catalog.Change) {}), Client: store.Client})
 		if err := api.Mount(func(pattern string, h http.Handler) error { m.mux.Handle(pattern, h); return nil }); err != nil {
 			return err
@@ -217,7 +219,7 @@ func playWriters(store *registrytest.Store) modeltest.Play {
 			if err := m.step(t, h, s); err != nil {
 				return err
 			}
-			if err := m.found(t); err != nil {
+			if err := m.checkLookup(t); err != nil {
 				return err
 			}
 		}

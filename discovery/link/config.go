@@ -18,38 +18,42 @@ const (
 	DefaultMaxBytes = 128 << 20
 )
 
-// Config describes one copy. DC, Client and Source are needed.
+// Config describes one copy. DC, Client and Source are required.
 type Config struct {
 	// DC is the name of the other data centre.
 	DC string
-	// Client writes the own store. Run does not close it.
+	// Client writes to the local store. Run does not close it.
 	Client *sdk.Client
-	// Source says how to reach the other cluster. Run connects anew after each failure.
+	// Source configures the connection to the other cluster. Run reconnects after each failure.
 	Source sdk.Config
-	// From and To, if set, copy the keys with the prefix From to the prefix To, instead of the registry.
+	// From and To, if set, copy the keys with the prefix From to the prefix To, instead of the
+	// registry.
 	From, To string
-	// Leased also copies plain keys that have a lease. Their copies have none, so they stay while the source is out of reach.
+	// Leased also copies plain keys that have a lease. The copies have no lease, so they remain
+	// while the source is unreachable.
 	Leased bool
-	// AcceptSource releases the deletes that are held back for the source as it is when Run starts. Later replacements are held again.
+	// AcceptSource releases the deletes that are held back for the source as it is when Run starts.
+	// Later replacements are held again.
 	AcceptSource bool
-	// MaxCount and MaxBytes bound the copy's instances, or plain keys, and its size. Beyond them the copy stands still and becomes stale.
+	// MaxCount limits the number of instances or plain keys in the copy, and MaxBytes its size.
+	// Above either limit, replication stalls and the copy becomes stale.
 	MaxCount int
 	MaxBytes int64
-	// Warnings, if set, is called at each heartbeat. It returns faults that only the caller can see,
-	// such as an expired certificate, for `muster ctl dc list`.
+	// Warnings, if set, is called at each heartbeat. It returns faults that only the caller can
+	// see, such as an expired certificate, for `muster ctl dc list`.
 	Warnings func() []string
 	Logger   *slog.Logger
 }
 
-// ErrForgotten ends Run after `muster ctl dc forget`.
+// ErrForgotten is returned by Run after `muster ctl dc forget`.
 var ErrForgotten = errors.New("the data centre was forgotten")
 
-// refusal is an error that trying again doesn't cure.
-type refusal struct{ error }
+// A permanentError is an error that retrying cannot fix.
+type permanentError struct{ error }
 
-func refuse(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
+func permanentf(format string, args ...any) error { return permanentError{fmt.Errorf(format, args...)} }
 
-// Validate checks everything but Client.
+// Validate checks all fields except Client.
 func (cfg Config) Validate() error {
 	switch _, err := discovery.ParseDC(cfg.DC); {
 	case err != nil:
@@ -59,14 +63,14 @@ func (cfg Config) Validate() error {
 	case (cfg.From == "") != (cfg.To == ""), !utf8.ValidString(cfg.From + " " + cfg.To):
 		return errors.New("a copy of keys needs two prefixes in UTF-8, such as /config/ and /eu/config/")
 	case cfg.To != "" && (overlap(cfg.From, linkstate.Reserved) || overlap(cfg.To, linkstate.Reserved)):
-		return fmt.Errorf("%q=%q overlaps %s, which Muster keeps itself: choose narrower prefixes", cfg.From, cfg.To, linkstate.Reserved)
+		return fmt.Errorf("%q=%q overlaps %s, which is reserved for Muster: choose narrower prefixes", cfg.From, cfg.To, linkstate.Reserved)
 	}
 	return cfg.Source.Validate()
 }
 
 func overlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
-// layout says which keys are copied where.
+// A layout maps source keys to keys in the copy.
 type layout struct {
 	registry  bool
 	leased    bool
@@ -89,11 +93,12 @@ func (cfg Config) layout() layout {
 
 func (l layout) acceptKey() string { return l.state + "accept" }
 
-// place maps a key of the source to its key in the copy.
-func (l layout) place(key string) string { return l.to + strings.TrimPrefix(key, l.from) }
+// localKey maps a source key to its key in the copy.
+func (l layout) localKey(key string) string { return l.to + strings.TrimPrefix(key, l.from) }
 
-// wants reports whether a key of the source belongs in the copy. Of the registry those are the records that a catalog reads.
-func (l layout) wants(kv sdk.KV) bool {
+// includes reports whether a source key belongs in the copy. For the registry, only the records
+// that a catalog reads do.
+func (l layout) includes(kv sdk.KV) bool {
 	if !l.registry {
 		return l.leased || kv.Lease == 0
 	}
@@ -101,12 +106,12 @@ func (l layout) wants(kv sdk.KV) bool {
 	return kind != discovery.KindOther && err == nil
 }
 
-// original is the inverse of place.
-func (l layout) original(key string) string { return l.from + strings.TrimPrefix(key, l.to) }
+// sourceKey is the inverse of localKey.
+func (l layout) sourceKey(key string) string { return l.from + strings.TrimPrefix(key, l.to) }
 
 // parse returns the registry record that a key of the copy holds. Plain keys are of KindOther.
 func (l layout) parse(key string) (discovery.Kind, discovery.Ref) {
-	kind, ref, _ := discovery.ParseKey(l.original(key))
+	kind, ref, _ := discovery.ParseKey(l.sourceKey(key))
 	return kind, ref
 }
 

@@ -28,8 +28,8 @@ var (
 // connect connects to the source. It leaves out the endpoints that lead to other clusters, so that
 // one wrong endpoint neither stops the copy nor replaces its contents. If anySuccessor is true, an
 // operator accepts whichever cluster a new link would choose, should the source not answer.
-func (c *copier) connect(ctx context.Context, anySuccessor bool) (*source, error) {
-	c.strangers, c.conn = nil, nil
+func (c *replicator) connect(ctx context.Context, anySuccessor bool) (*source, error) {
+	c.foreign, c.conn = nil, nil
 	endpoints, err := sdk.ParseEndpoints(c.cfg.Source.Endpoints...)
 	if err != nil {
 		return nil, err
@@ -47,13 +47,13 @@ func (c *copier) connect(ctx context.Context, anySuccessor bool) (*source, error
 	}
 	chosen, found := chooseSource(candidates, known)
 	if !found {
-		return nil, whyNoSource(candidates)
+		return nil, noSourceError(candidates)
 	}
 	origin := binding.Origin{Identity: bindingIdentity(chosen)}
 	var usable []string
 	for i, a := range answers {
 		if a.err == nil && !sameCluster(a.Identity, chosen) || a.refused() {
-			c.strangers = append(c.strangers, endpoints[i])
+			c.foreign = append(c.foreign, endpoints[i])
 			continue
 		}
 		usable = append(usable, endpoints[i])
@@ -62,15 +62,15 @@ func (c *copier) connect(ctx context.Context, anySuccessor bool) (*source, error
 		}
 	}
 	origin.Endpoints.Configured = slices.Sorted(slices.Values(usable))
-	if len(c.strangers) > 0 {
-		c.log.Warn(c.strangerWarning())
+	if len(c.foreign) > 0 {
+		c.log.Warn(c.foreignWarning())
 	}
 	return c.dialBound(ctx, usable, origin)
 }
 
 // dialBound connects with a binding that keeps the client with one cluster, and that learns at
 // which endpoints the cluster answers.
-func (c *copier) dialBound(ctx context.Context, endpoints []string, origin binding.Origin) (*source, error) {
+func (c *replicator) dialBound(ctx context.Context, endpoints []string, origin binding.Origin) (*source, error) {
 	b := binding.New(binding.Config{Policy: binding.Strict, Origin: func() binding.Origin { return origin }})
 	src, err := c.dial(binding.NewContext(ctx, b), endpoints)
 	if err != nil {
@@ -86,29 +86,29 @@ func (c *copier) dialBound(ctx context.Context, endpoints []string, origin bindi
 	return src, nil
 }
 
-// noteEndpoints records in a cursor where its source answers.
-func (c *copier) noteEndpoints(cursor *linkstate.Cursor) {
+// recordEndpoints records in a cursor where its source answers.
+func (c *replicator) recordEndpoints(cursor *linkstate.Cursor) {
 	if c.conn == nil {
 		return
 	}
 	b := c.conn.Binding()
 	if bound := b.Current(); bound.Known() && !bound.Conflicts(bindingIdentity(cursor.Source)) {
 		cursor.Endpoints = b.Endpoints()
-		cursor.Endpoints.Configured = slices.Sorted(slices.Values(slices.Concat(c.conn.Endpoints(), c.strangers)))
+		cursor.Endpoints.Configured = slices.Sorted(slices.Values(slices.Concat(c.conn.Endpoints(), c.foreign)))
 	}
 }
 
-// strangerWarning names the endpoints that lead to other clusters. It is empty if there are none.
-func (c *copier) strangerWarning() string {
-	strangers := slices.Clone(c.strangers)
+// foreignWarning names the endpoints that lead to other clusters, or returns "" if there are none.
+func (c *replicator) foreignWarning() string {
+	foreign := slices.Clone(c.foreign)
 	if c.conn != nil {
-		strangers = slices.AppendSeq(strangers, maps.Keys(c.conn.Binding().Status(c.conn).Strangers))
+		foreign = slices.AppendSeq(foreign, maps.Keys(c.conn.Binding().Status(c.conn).Strangers))
 	}
-	if len(strangers) == 0 {
+	if len(foreign) == 0 {
 		return ""
 	}
-	slices.Sort(strangers)
-	return fmt.Sprintf("another cluster answers at %s and is ignored: correct --from", strings.Join(strangers, ", "))
+	slices.Sort(foreign)
+	return fmt.Sprintf("another cluster answers at %s and is ignored: correct --from", strings.Join(foreign, ", "))
 }
 
 // endpointIdentity is the identity of the cluster at one endpoint.
@@ -120,9 +120,11 @@ type endpointIdentity struct {
 }
 
 // refused reports whether the cluster answered, but cannot be the source.
-func (a endpointIdentity) refused() bool { return denied(a.err) || errors.As(a.err, new(refusal)) }
+func (a endpointIdentity) refused() bool {
+	return isDenied(a.err) || errors.As(a.err, new(permanentError))
+}
 
-func (c *copier) survey(ctx context.Context, endpoints []string) []endpointIdentity {
+func (c *replicator) survey(ctx context.Context, endpoints []string) []endpointIdentity {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	known := c.cursor.Source
@@ -151,7 +153,7 @@ func (c *copier) survey(ctx context.Context, endpoints []string) []endpointIdent
 
 // successors returns the answers with an error in place of each cluster that may not replace the
 // source, by the rules of [binding.Strict], and that no operator has accepted.
-func (c *copier) successors(ctx context.Context, endpoints []string, answers []endpointIdentity) ([]endpointIdentity, error) {
+func (c *replicator) successors(ctx context.Context, endpoints []string, answers []endpointIdentity) ([]endpointIdentity, error) {
 	known := c.cursor.Source
 	bound := bindingIdentity(known)
 	ids := map[string]binding.Answer{}
@@ -160,11 +162,13 @@ func (c *copier) successors(ctx context.Context, endpoints []string, answers []e
 		if a.err == nil {
 			id = bindingIdentity(a.Identity)
 			if known.ID != "" && a.ID != known.ID && !id.Conflicts(bound) {
-				id.Cluster = ^id.Cluster // without histories, only the ID key tells the clusters apart
+				// without histories, only the ID key tells the clusters apart
+				id.Cluster = ^id.Cluster
 			}
 		}
 		if known.ID != "" && a.ID == known.ID && id.History.Known() && bound.History.Known() {
-			id.History.Lineage = bound.History.Lineage // backups of earlier releases keep only the ID key
+			// backups of earlier releases keep only the ID key
+			id.History.Lineage = bound.History.Lineage
 		}
 		ids[endpoints[i]] = binding.Answer{Identity: id, Revision: a.Revision}
 	}
@@ -187,8 +191,8 @@ func (c *copier) successors(ctx context.Context, endpoints []string, answers []e
 	return answers, nil
 }
 
-// whyNoSource returns the most useful error of a survey that found no source.
-func whyNoSource(answers []endpointIdentity) error {
+// noSourceError returns the most useful error of a survey that found no source.
+func noSourceError(answers []endpointIdentity) error {
 	err := answers[0].err
 	for _, a := range answers {
 		switch {

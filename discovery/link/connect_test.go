@@ -25,7 +25,7 @@ func through(a, b *centre) func(*Config) {
 
 func TestANewLinkPrefersTheNamedCluster(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu, other := found(t, "us"), found(t, "eu"), found(t, "other")
+		us, eu, other := newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "other")
 		other.del(linkstate.NameKey)
 		other.register("stranger", "10.9.0.1")
 		eu.register(1, "10.2.0.1")
@@ -42,7 +42,7 @@ func TestANewLinkPrefersTheNamedCluster(t *testing.T) {
 
 func TestALinkLeavesItsSourceForANamesakeOnlyIfAccepted(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu, namesake := found(t, "us"), found(t, "eu"), found(t, "eu")
+		us, eu, namesake := newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "eu")
 		namesake.register("stranger", "10.9.0.1")
 		namesake.cut()
 		eu.register(1, "10.2.0.1")
@@ -67,11 +67,11 @@ func TestALinkLeavesItsSourceForANamesakeOnlyIfAccepted(t *testing.T) {
 
 func TestALinkFollowsANewClusterAtItsKnownEndpoint(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		us, eu, down := newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "down")
 		down.cut()
 		us.link(eu, through(down, eu))
 		pass(linkstate.Heartbeat)
-		eu.refound()
+		eu.bootstrapAgain()
 		eu.ok(linkstate.SetName(t.Context(), eu.Client, "eu", false))
 		eu.register(1, "10.2.0.1")
 		eu.heal()
@@ -82,11 +82,11 @@ func TestALinkFollowsANewClusterAtItsKnownEndpoint(t *testing.T) {
 
 func TestALinkFollowsAnUnnamedClusterAtItsKnownEndpoint(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		us, eu, down := newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "down")
 		down.cut()
 		us.link(eu, through(down, eu))
 		pass(linkstate.Heartbeat)
-		eu.refound()
+		eu.bootstrapAgain()
 		eu.register(1, "10.2.0.1")
 		eu.heal()
 		pass(time.Minute)
@@ -96,7 +96,7 @@ func TestALinkFollowsAnUnnamedClusterAtItsKnownEndpoint(t *testing.T) {
 
 func TestALinkFollowsTheRestoreOfABackupWithoutALineage(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		us, eu, down := newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "down")
 		down.cut()
 		us.link(eu)()
 		cursor := us.cursor()
@@ -113,11 +113,12 @@ func TestALinkFollowsTheRestoreOfABackupWithoutALineage(t *testing.T) {
 
 func TestACopyThatAnEarlierReleaseHoldsIsNotCurrent(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu)()
 		cursor := us.cursor()
 		cursor.Replaced = time.Now()
-		equal(t, cursor.State(time.Now()), linkstate.StateCurrent) // this release counts what it retains
+		// this release counts the retained records
+		equal(t, cursor.State(time.Now()), linkstate.StateCurrent)
 		cursor.Sum = nil
 		us.put(linkstate.CursorKey("eu"), string(cursor.Encode()))
 		pass(time.Second)
@@ -128,7 +129,7 @@ func TestACopyThatAnEarlierReleaseHoldsIsNotCurrent(t *testing.T) {
 
 func TestALinkThatStartsInAFullStoreRemovesFailuresAndSaysStuck(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.register(1, "10.2.0.1")
 		eu.register(2, "10.2.0.2")
 		us.link(eu)()
@@ -150,12 +151,12 @@ func TestALinkThatStartsInAFullStoreRemovesFailuresAndSaysStuck(t *testing.T) {
 
 func TestAcceptingASourceInAFullStore(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.register(1, "10.2.0.1")
 		eu.register(2, "10.2.0.2")
 		us.link(eu)()
 		us.alarm(pb.AlarmRequest_ACTIVATE)
-		eu.refound()
+		eu.bootstrapAgain()
 		eu.register(1, "10.2.0.1")
 		eu.heal()
 		us.link(eu, accepting)
@@ -166,7 +167,7 @@ func TestAcceptingASourceInAFullStore(t *testing.T) {
 
 func TestACursorWithoutEndpointsFollowsARestore(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu, down := found(t, "us"), found(t, "eu"), found(t, "down")
+		us, eu, down := newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "down")
 		down.cut()
 		us.link(eu)()
 		cursor := us.cursor()

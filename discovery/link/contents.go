@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// size is about what a key takes in a request and in the store.
+// size estimates the bytes that a key takes in a request and in the store.
 func size(key string, value []byte) int { return len(key) + len(value) + 32 }
 
 // entry summarizes one key and its value. The zero entry stands for a missing key.
@@ -51,7 +51,7 @@ type contents struct {
 func (c *contents) has(key string) bool { return c.entries[key].size > 0 }
 
 // load reads the copy, and reports whether it differs from what the link last wrote.
-func (c *copier) load(ctx context.Context, each func(sdk.KV)) (edited bool, err error) {
+func (c *replicator) load(ctx context.Context, each func(sdk.KV)) (edited bool, err error) {
 	c.held = contents{entries: map[string]entry{}}
 	err = scan(ctx, c.cfg.Client, c.to, 0, func(kv sdk.KV) error {
 		c.record(kv.Key, change{value: kv.Value})
@@ -64,8 +64,8 @@ func (c *copier) load(ctx context.Context, each func(sdk.KV)) (edited bool, err 
 	return c.held.count != c.cursor.Count || c.cursor.Sum != nil && *c.cursor.Sum != c.held.sum, nil
 }
 
-// record notes a change that the copy has.
-func (c *copier) record(key string, ch change) {
+// record updates the summary of the copy after a change was written.
+func (c *replicator) record(key string, ch change) {
 	e := entryOf(key, ch)
 	c.held.replace(c.counted, key, c.held.entries[key], e)
 	if c.held.entries[key] = e; ch.deleted {
@@ -74,7 +74,7 @@ func (c *copier) record(key string, ch change) {
 }
 
 // usageAfter returns the copy's usage once the changes of these keys are applied.
-func (c *copier) usageAfter(b batch, keys []string) usage {
+func (c *replicator) usageAfter(b batch, keys []string) usage {
 	u := c.held.usage
 	for _, key := range keys {
 		u.replace(c.counted, key, c.held.entries[key], entryOf(key, b[key]))
@@ -82,7 +82,7 @@ func (c *copier) usageAfter(b batch, keys []string) usage {
 	return u
 }
 
-func (c *copier) within(u usage) error {
+func (c *replicator) checkLimits(u usage) error {
 	switch {
 	case u.count > c.cfg.MaxCount && c.registry:
 		return fmt.Errorf("%w: more than %d; raise --max-count if this cluster has room", errTooMany, c.cfg.MaxCount)

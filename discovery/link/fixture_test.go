@@ -32,7 +32,8 @@ func pass(d time.Duration) {
 
 type dialer = func(context.Context, string) (net.Conn, error)
 
-// centre is a data centre of one member. All have the same cluster id, as clusters that are founded with the same flags do.
+// centre is a data centre with one member. All have the same cluster ID, like clusters bootstrapped
+// with the same flags.
 type centre struct {
 	*sdk.Client
 	t      *testing.T
@@ -40,20 +41,20 @@ type centre struct {
 	member *membertest.Member
 
 	mu    sync.Mutex
-	wan   dialer // how links reach it; nil while it is cut off
+	wan   dialer // the dialer for links; nil while it is partitioned
 	conns []net.Conn
 }
 
-func found(t *testing.T, name string) *centre {
+func newCentre(t *testing.T, name string) *centre {
 	c := &centre{t: t, name: name}
-	c.refound()
+	c.bootstrapAgain()
 	c.ok(linkstate.SetName(t.Context(), c.Client, name, false))
 	c.heal()
 	return c
 }
 
-// refound replaces the cluster with an empty one without a name, which is cut off.
-func (c *centre) refound() {
+// bootstrapAgain replaces the cluster with an empty, unnamed and partitioned one.
+func (c *centre) bootstrapAgain() {
 	c.cut()
 	c.member = membertest.Open(c.t)
 	c.Client = c.member.Client(c.t)
@@ -109,7 +110,7 @@ func keys(from, to string) func(*Config) { return func(cfg *Config) { cfg.From, 
 
 func accepting(cfg *Config) { cfg.AcceptSource = true }
 
-// link starts a copier and gives it a second. stop returns what Run did.
+// link starts a replicator and lets it run for a second. stop returns the result of Run.
 func (c *centre) link(from *centre, changes ...func(*Config)) (stop func() error) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	done, cfg := make(chan error, 1), c.config(from, changes...)
@@ -150,7 +151,7 @@ func (c *centre) register(id any, addr string, changes ...func(*discovery.Instan
 
 func (c *centre) fail(id any) { c.put(web(id).HealthKey(), `{"status":"CRITICAL"}`) }
 
-// under reads a prefix, and leaves it out of the keys.
+// under returns the keys under prefix, with the prefix removed.
 func (c *centre) under(prefix string, opts ...sdk.Option) map[string]string {
 	c.t.Helper()
 	r, err := c.Get(c.t.Context(), prefix, append(opts, sdk.WithPrefix())...)
@@ -162,7 +163,7 @@ func (c *centre) under(prefix string, opts ...sdk.Option) map[string]string {
 	return out
 }
 
-// cursor is that of the first copy.
+// cursor returns the cursor of the first copy.
 func (c *centre) cursor() linkstate.Cursor {
 	copies, err := linkstate.Copies(c.t.Context(), c.Client)
 	c.ok(copies, err)
@@ -177,7 +178,7 @@ func (c *centre) mirrors(from *centre) {
 	equal(c.t, c.under(linkstate.Key(from.name, discovery.Prefix)), want)
 }
 
-// equal compares what two values print as.
+// equal compares the printed forms of two values.
 func equal(t *testing.T, got, want any) {
 	t.Helper()
 	if g, w := fmt.Sprint(got), fmt.Sprint(want); g != w {

@@ -59,7 +59,7 @@ func TestReceivePassesOnWholeRevisionsOnly(t *testing.T) {
 }
 
 func TestAnInstanceIsNeverVisibleWithoutItsHealth(t *testing.T) {
-	c := &copier{layout: Config{DC: "eu"}.layout()}
-	want := []string{c.place(web(1).OverrideKey()), c.place(web(1).InstanceKey()), c.place(web(0).InstanceKey()), c.place(web(0).HealthKey())}
+	c := &replicator{layout: Config{DC: "eu"}.layout()}
+	want := []string{c.localKey(web(1).OverrideKey()), c.localKey(web(1).InstanceKey()), c.localKey(web(0).InstanceKey()), c.localKey(web(0).HealthKey())}
 	equal(t, c.ordered(batch{want[0]: {}, want[1]: {}, want[2]: {deleted: true}, want[3]: {deleted: true}}), want)
 }

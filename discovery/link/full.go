@@ -15,10 +15,10 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-const makeRoom = "compact its history, delete keys or raise --quota-backend-bytes"
+const noSpaceRemedy = "compact its history, delete keys or raise --quota-backend-bytes"
 
 // newSession returns the session for the lock. In a full store its lease comes from the reserve.
-func (c *copier) newSession(ctx context.Context) (*sdk.Session, error) {
+func (c *replicator) newSession(ctx context.Context) (*sdk.Session, error) {
 	session, err := sdk.NewSession(ctx, c.cfg.Client, sdk.WithTTL(lockTTL))
 	if !errors.Is(err, sdk.ErrNoSpace) {
 		return session, err
@@ -32,8 +32,8 @@ func (c *copier) newSession(ctx context.Context) (*sdk.Session, error) {
 
 // shed deletes the copy's instances that get no traffic in the source, given the source's listing.
 // A full store accepts no new records, so this is how failures and drains reach it. The cursor's
-// checksum is left as it is, which makes the next copier list again.
-func (c *copier) shed(ctx context.Context, listed batch) error {
+// checksum is left as it is, which makes the next replicator list again.
+func (c *replicator) shed(ctx context.Context, listed batch) error {
 	unusable := batch{}
 	for key := range c.held.entries {
 		if kind, ref := c.parse(key); kind == discovery.KindInstance && !c.serves(listed, ref) {
@@ -53,19 +53,19 @@ func (c *copier) shed(ctx context.Context, listed batch) error {
 		keys = keys[len(ops):]
 	}
 	if len(unusable) > 0 {
-		c.log.Warn("the store is full: instances that left, fail or drain were deleted from the copy", "instances", len(unusable))
+		c.log.Warn("the store is full: removed, failing and draining instances were deleted from the copy", "instances", len(unusable))
 	}
 	return nil
 }
 
-// serves reports whether records, by their keys in the copy, have an instance that is healthy and
-// not drained.
+// serves reports whether records, keyed as in the copy, contain the instance in a healthy and
+// undrained state.
 func (l layout) serves(records batch, ref discovery.Ref) bool {
-	in, err := discovery.DecodeInstance(ref, records[l.place(ref.InstanceKey())].value)
+	in, err := discovery.DecodeInstance(ref, records[l.localKey(ref.InstanceKey())].value)
 	if err != nil || in.State == discovery.StateStarting || l.drained(records, &in) {
 		return false
 	}
-	record, checked := records[l.place(ref.HealthKey())]
+	record, checked := records[l.localKey(ref.HealthKey())]
 	health, err := discovery.DecodeHealth(ref, record.value)
 	return !checked || err == nil && health.Status.Serving()
 }
@@ -73,8 +73,9 @@ func (l layout) serves(records batch, ref discovery.Ref) bool {
 // drained reports whether the instance itself, or an override in records, takes it out of traffic.
 func (l layout) drained(records batch, in *discovery.Instance) bool {
 	for _, key := range []string{in.Ref().OverrideKey(), discovery.NodeOverrideKey(in.Node)} {
-		if record, ok := records[l.place(key)]; ok {
-			if o, _ := discovery.DecodeOverride(in.Ref(), record.value); o.Admin != "" { // set after an error too
+		if record, ok := records[l.localKey(key)]; ok {
+			// set after an error too
+			if o, _ := discovery.DecodeOverride(in.Ref(), record.value); o.Admin != "" {
 				return true
 			}
 		}

@@ -19,7 +19,7 @@ import (
 // revision, all compacted.
 func (c *centre) restore(backup map[string]string) {
 	rev := c.rev()
-	c.refound()
+	c.bootstrapAgain()
 	for c.rev() < rev {
 		c.put("/other", "")
 	}
@@ -33,7 +33,7 @@ func (c *centre) restore(backup map[string]string) {
 
 func TestOnlyTheHistoryIDRevealsSomeRestores(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		backup := eu.under("/")
 		eu.put("/config/a", "1")
 		us.link(eu, config)
@@ -51,7 +51,7 @@ func TestOnlyTheHistoryIDRevealsSomeRestores(t *testing.T) {
 
 func TestHeldDeletesNeverKeepADrain(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		on := func(node string) func(*discovery.Instance) { return func(in *discovery.Instance) { in.Node = node } }
 		eu.register("a", "10.2.0.1")
 		eu.register("b", "10.2.0.1", on("h2"))
@@ -98,7 +98,7 @@ func TestALocalEditIsUndoneAndIsNoRestore(t *testing.T) {
 		for _, compacted := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, compacted), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
-					us, eu := found(t, "us"), found(t, "eu")
+					us, eu := newCentre(t, "us"), newCentre(t, "eu")
 					eu.put("/config/a", "1")
 					eu.put("/config/b", "1")
 					us.link(eu, config)()
@@ -124,14 +124,14 @@ func TestAReplacedSourceIsRecognisedWithoutAHistoryID(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				us, eu := found(t, "us"), found(t, "eu")
+				us, eu := newCentre(t, "us"), newCentre(t, "eu")
 				eu.put("/other", "")
 				eu.put("/config/old", "1")
 				us.link(eu, config)()
 				cursor := us.cursor()
 				cursor.Source.History = historyid.ID{}
 				us.put(linkstate.KeysState("eu", cursor.To)+"cursor", string(cursor.Encode()))
-				eu.refound()
+				eu.bootstrapAgain()
 				eu.put(linkstate.IDKey, cursor.Source.ID)
 				eu.put(linkstate.NameKey, "eu")
 				history(eu)
@@ -145,7 +145,7 @@ func TestAReplacedSourceIsRecognisedWithoutAHistoryID(t *testing.T) {
 
 func TestACursorOfAnEarlierReleaseResumesAndGainsTheHistory(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.register(1, "10.2.0.1")
 		us.link(eu)()
 		c := us.cursor()
@@ -156,13 +156,14 @@ func TestACursorOfAnEarlierReleaseResumesAndGainsTheHistory(t *testing.T) {
 		us.link(eu)
 		us.mirrors(eu)
 		equal(t, []any{history.Known(), us.cursor().Source.History}, []any{true, history})
-		contains(t, us.under(linkstate.CursorKey("eu"))[""], `"v":1,`) // earlier readers refuse any other version
+		// earlier readers refuse any other version
+		contains(t, us.under(linkstate.CursorKey("eu"))[""], `"v":1,`)
 	})
 }
 
 func TestADamagedCursorIsRebuiltAndALaterOneRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.register(1, "10.2.0.1")
 		us.put(linkstate.CursorKey("eu"), `{"v":2}`)
 		contains(t, us.link(eu)(), "dc forget eu")
@@ -173,9 +174,9 @@ func TestADamagedCursorIsRebuiltAndALaterOneRefused(t *testing.T) {
 	})
 }
 
-func TestARestoredDestinationIsNotTakenForForgotten(t *testing.T) {
+func TestRestoredDestinationIsNotMistakenForForgotten(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		backup := us.under("/")
 		eu.register(1, "10.2.0.1")
 		client, err := sdk.Open(t.Context(), sdk.Config{Endpoints: []string{"us:1"}, Dial: us.dial})
@@ -194,7 +195,7 @@ func TestARestoredDestinationIsNotTakenForForgotten(t *testing.T) {
 
 func TestAnEndpointOfAnotherClusterIsIgnoredAndReported(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu, other := found(t, "us"), found(t, "eu"), found(t, "other")
+		us, eu, other := newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "other")
 		other.del(linkstate.NameKey)
 		other.register("stranger", "10.9.0.1")
 		other.cut()
@@ -246,7 +247,7 @@ func TestChooseSource(t *testing.T) {
 
 func TestAnOverlapThatBeginsLaterIsReportedWithinAHeartbeat(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu, config, func(cfg *Config) { cfg.Warnings = func() []string { return []string{"certificate expired"} } })
 		equal(t, []any{us.state(), us.cursor().Problems()}, "[current [certificate expired]]")
 		eu.link(us, keys("/shared/", "/config/us/"))
@@ -262,7 +263,7 @@ func TestAnOverlapThatBeginsLaterIsReportedWithinAHeartbeat(t *testing.T) {
 // A successor may begin at any revision of the local store.
 func TestAListingInSeveralTransactionsIsMarkedUntilItIsComplete(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu, config)()
 		for i := range 3 {
 			eu.put(fmt.Sprint("/config/", i), oversized[:600<<10])
@@ -285,7 +286,7 @@ func TestAListingInSeveralTransactionsIsMarkedUntilItIsComplete(t *testing.T) {
 
 func TestARevisionThatArrivesInFragmentsIsCopiedWhole(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for i := range 40 {
 			eu.put(fmt.Sprint("/config/", i, strings.Repeat("k", 64<<10)), "")
 		}

@@ -14,13 +14,14 @@ import (
 
 var config = keys("/config/", "/eu/config/")
 
-// The model is the source's state at each revision. Each state that the copy ever had must be the one that its cursor names.
+// The model is the source's state at each revision. Every state of the copy must equal the model at
+// the cursor's revision.
 func TestEveryStateOfACopyIsTheModelsAtItsCursor(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		seed := rand.Uint64()
 		t.Log("seed", seed)
 		rnd := rand.New(rand.NewPCG(seed, 0))
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		copiers := []func() error{us.link(eu, config), us.link(eu, config)}
 		first, state := us.rev(), map[string]string{}
 		model := map[int64]map[string]string{eu.rev(): {}}
@@ -71,7 +72,7 @@ func TestEveryStateOfACopyIsTheModelsAtItsCursor(t *testing.T) {
 // Each of these sources has the old cluster id.
 func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 	for name, c := range map[string]struct{ noID, sameID, ahead, compacted bool }{
-		"founded anew":                    {ahead: true, compacted: true},
+		"bootstrapped again":              {ahead: true, compacted: true},
 		"restored":                        {sameID: true},
 		"restored and ahead":              {sameID: true, ahead: true},
 		"restored, ahead and compacted":   {sameID: true, ahead: true, compacted: true},
@@ -80,14 +81,14 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				us, eu := found(t, "us"), found(t, "eu")
+				us, eu := newCentre(t, "us"), newCentre(t, "eu")
 				id := eu.under(linkstate.IDKey)[""]
 				if c.noID {
 					eu.del(linkstate.IdentityPrefix)
 				}
 				eu.put("/config/old", "1")
-				us.link(eu, config, accepting) // given too early, it accepts nothing
-				eu.refound()
+				us.link(eu, config, accepting) // accepting before the replacement has no effect
+				eu.bootstrapAgain()
 				if c.sameID {
 					eu.put(linkstate.IDKey, id)
 					eu.put("/config/new", "2")
@@ -106,11 +107,12 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 				equal(t, us.under("/eu/config/"), "map[new:2 old:1]")
 				contains(t, us.cursor().Holding(), "--accept-source")
 
-				us.link(eu, config, accepting) // a standby's acceptance reaches the active copier
+				// a standby's acceptance reaches the active replicator
+				us.link(eu, config, accepting)
 				pass(2 * time.Second)
 				equal(t, us.under("/eu/config/"), "map[new:2]")
 
-				eu.refound()
+				eu.bootstrapAgain()
 				eu.heal()
 				pass(15 * time.Second)
 				if name == "restored" {
@@ -125,7 +127,7 @@ func TestDeletesOfAReplacedSourceWaitForItsAcceptance(t *testing.T) {
 
 func TestLeasedKeysAreCopiedOnlyOnRequest(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.put("/config/a", "1")
 		stop := us.link(eu, config)
 		session, err := sdk.NewSession(t.Context(), eu.Client)
@@ -144,7 +146,7 @@ func TestLeasedKeysAreCopiedOnlyOnRequest(t *testing.T) {
 
 func TestLargeListingsAndRevisionsArrive(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for i := range 40 {
 			var txn sdk.Txn
 			for k := range 125 {

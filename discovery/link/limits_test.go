@@ -12,9 +12,9 @@ import (
 
 func TestTransactionsShrinkToTheClustersLimits(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		cfg := us.config(eu, config, func(cfg *Config) { cfg.MaxCount, cfg.MaxBytes = DefaultMaxCount, DefaultMaxBytes })
-		c := &copier{cfg: cfg, layout: cfg.layout(), log: slog.New(slog.DiscardHandler), limits: txnLimits{width: 400, bytes: 4 << 20}}
+		c := &replicator{cfg: cfg, layout: cfg.layout(), log: slog.New(slog.DiscardHandler), limits: txnLimits{width: 400, bytes: 4 << 20}}
 		us.ok(c.load(t.Context(), func(sdk.KV) {}))
 		b := batch{}
 		for i := range 500 {
@@ -25,9 +25,9 @@ func TestTransactionsShrinkToTheClustersLimits(t *testing.T) {
 	})
 }
 
-func TestACopyOfTooManyKeysGoesOnOnceTheSourceHasShrunk(t *testing.T) {
+func TestOversizedCopyResumesAfterSourceShrinks(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu, config, func(cfg *Config) { cfg.MaxCount = 1 })
 		for _, key := range []string{"a", "b"} {
 			eu.put("/config/"+key, "1")
@@ -41,20 +41,20 @@ func TestACopyOfTooManyKeysGoesOnOnceTheSourceHasShrunk(t *testing.T) {
 	})
 }
 
-func TestASourceOutOfReachCannotBeAccepted(t *testing.T) {
+func TestUnreachableSourceCannotBeAccepted(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu, config)()
 		eu.cut()
 		stop := us.link(eu, config, accepting)
 		pass(2 * maxRetry)
-		contains(t, stop(), "accepted unseen")
+		contains(t, stop(), "cannot be inspected")
 	})
 }
 
-func TestACopierWhoseLockIsDeletedTakesItAgain(t *testing.T) {
+func TestReplicatorReacquiresDeletedLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu)
 		us.del(linkstate.StateRoot("eu"))
 		pass(time.Second)

@@ -20,38 +20,40 @@ import (
 )
 
 const (
-	// lockTTL is how long a standby waits for a copier that has died.
+	// lockTTL is how long a standby waits after the active replicator dies.
 	lockTTL = 10 * time.Second
-	// The wait after a failure doubles from minRetry to maxRetry. A copy that is too large waits longer, as each try lists the source.
+	// The backoff doubles from minRetry to maxRetry. A copy that is too large waits for sizeRetry,
+	// because each attempt lists the source.
 	minRetry, maxRetry, sizeRetry = 100 * time.Millisecond, 5 * time.Second, 5 * time.Minute
 )
 
-// copier keeps one copy. It belongs to the goroutine of Run.
-type copier struct {
+// A replicator maintains one copy. Only the goroutine of Run uses it.
+type replicator struct {
 	layout
-	cfg Config
-	log *slog.Logger
-	own linkstate.Identity // the own cluster, when the cursor was last found in it
+	cfg   Config
+	log   *slog.Logger
+	local linkstate.Identity // the local cluster, when the cursor was last read
 
 	unstored *linkstate.Identity // an accepted source that the full store had no room to record
 
-	guard     []sdk.Cmp        // holds while the lock is held
+	guard     []sdk.Cmp        // comparisons that hold while the lock is held
 	cursor    linkstate.Cursor // as stored
 	cursorRev int64
-	held      contents // what the copy holds
+	held      contents // a summary of the keys in the copy
 	skipped   map[string]skippedKey
-	logged    map[string]bool // the skipped keys that the log has named
+	logged    map[string]bool // the skipped keys that were already logged
 	retained  map[string]bool // keys whose delete is held back
 	conn      binding.Conn    // the latest connection to the source
-	strangers []string        // the endpoints of other clusters, which conn leaves out
+	foreign   []string        // endpoints of other clusters, excluded from conn
 	full      bool            // the last attempt failed for lack of space
 	limits    txnLimits
 	nextWrite time.Time
 	reported  time.Time // when an error was last written to the cursor
 }
 
-// Run keeps a copy until ctx ends, and then returns nil. It waits for clusters that are out of reach. It returns an error if it can't
-// begin for a reason that needs an operator, and [ErrForgotten] once the copy has been removed.
+// Run maintains a copy until ctx is done, and then returns nil. It retries while either cluster is
+// unreachable. It returns an error if it cannot start without an operator's action, and
+// [ErrForgotten] once the copy has been removed.
 func Run(ctx context.Context, cfg Config) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -61,40 +63,40 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	cfg.DC = strings.ToLower(cfg.DC)
 	cfg.MaxCount, cfg.MaxBytes = cmp.Or(cfg.MaxCount, DefaultMaxCount), cmp.Or(cfg.MaxBytes, DefaultMaxBytes)
-	c := &copier{layout: cfg.layout(), cfg: cfg, limits: defaultLimits}
+	c := &replicator{layout: cfg.layout(), cfg: cfg, limits: defaultLimits}
 	c.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("dc", cfg.DC, "copy", c.to)
-	begun, backoff := false, retry.Jittered(minRetry, maxRetry)
+	started, backoff := false, retry.Jittered(minRetry, maxRetry)
 	for {
 		err := c.join(ctx)
-		if err == nil && !begun && cfg.AcceptSource {
+		if err == nil && !started && cfg.AcceptSource {
 			err = c.accept(ctx)
 		}
 		if err == nil {
-			begun = true
+			started = true
 			since := time.Now()
-			if err = c.takeTurn(ctx); time.Since(since) > maxRetry {
+			if err = c.runLocked(ctx); time.Since(since) > maxRetry {
 				backoff.Reset()
 			}
 		}
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, ErrForgotten), !begun && errors.As(err, new(refusal)):
+		case errors.Is(err, ErrForgotten), !started && errors.As(err, new(permanentError)):
 			return err
-		case !begun && denied(err):
-			return fmt.Errorf("the own cluster refuses the link: %w; 'muster ctl dc admit %s --writer' makes a user for it", err, cfg.DC)
+		case !started && isDenied(err):
+			return fmt.Errorf("the local cluster refuses the link: %w; 'muster ctl dc admit %s --writer' creates a user for it", err, cfg.DC)
 		}
-		c.log.Warn("the link is interrupted in the own cluster; trying again", "error", err)
+		c.log.Warn("the link is interrupted in the local cluster; retrying", "error", err)
 		backoff.Wait(ctx)
 	}
 }
 
-func denied(err error) bool {
+func isDenied(err error) bool {
 	return errors.Is(err, sdk.ErrPermissionDenied) || errors.Is(err, sdk.ErrUnauthenticated)
 }
 
-// takeTurn waits for the lock, and copies until the lock is lost.
-func (c *copier) takeTurn(ctx context.Context) error {
+// runLocked acquires the lock and replicates until the lock is lost.
+func (c *replicator) runLocked(ctx context.Context) error {
 	session, err := c.newSession(ctx)
 	if err != nil {
 		return err
@@ -119,16 +121,16 @@ func (c *copier) takeTurn(ctx context.Context) error {
 	defer context.AfterFunc(l.Context(), func() { end(lock.ErrNotHeld) })() //nolint:contextcheck // the lock's context ends the turn
 	watching.Go(func() {
 		for _, err := range c.cfg.Client.Watch(turn, l.Key(), sdk.WithRev(l.Token().Revision), sdk.WithFilterPut()) {
-			if err == nil { // without the watch, the next write finds out
+			if err == nil { // if the watch fails, the next write detects the loss
 				end(lock.ErrNotHeld)
 			}
 		}
 	})
-	return c.work(turn)
+	return c.replicate(turn)
 }
 
-// work copies, and starts over from the stored cursor after each failure.
-func (c *copier) work(ctx context.Context) error {
+// replicate copies from the source, restarting from the stored cursor after each failure.
+func (c *replicator) replicate(ctx context.Context) error {
 	backoff := retry.Jittered(minRetry, maxRetry)
 	for {
 		if err := c.readCursor(ctx); err != nil {
@@ -148,20 +150,23 @@ func (c *copier) work(ctx context.Context) error {
 		}
 		c.report(ctx, err)
 		if c.full = errors.Is(err, sdk.ErrNoSpace); c.full && wasFull && c.cursor.Heard.Equal(heard) {
-			retry.Sleep(ctx, min(10*time.Since(began), time.Minute)) // each attempt lists the source
+			// each attempt lists the source
+			retry.Sleep(ctx, min(10*time.Since(began), time.Minute))
 		}
 		retry.Sleep(ctx, wait)
 	}
 }
 
-// report logs why the copy stands still, and stores that in the cursor for `muster ctl dc list`.
-func (c *copier) report(ctx context.Context, cause error) {
+// report logs why replication has stalled and stores the reason in the cursor for `muster ctl dc
+// list`.
+func (c *replicator) report(ctx context.Context, cause error) {
 	next := c.cursor
 	next.Error = fmt.Sprintf("%.400s", cause)
 	// Replaying the same changes would hit the limit again even after the source has shrunk.
 	next.Relist = next.Relist || errors.Is(cause, errTooLarge) || errors.Is(cause, errTooMany)
 	next.Warnings = c.warnings()
-	if errors.Is(cause, sdk.ErrNoSpace) { // a change is missing, so readers must treat the copy as stale
+	// a change is missing, so readers must treat the copy as stale
+	if errors.Is(cause, sdk.ErrNoSpace) {
 		next.Relist, next.Outdated = true, max(next.Outdated, 1)
 		if c.held.entries != nil {
 			next.Count = c.held.count
@@ -172,25 +177,25 @@ func (c *copier) report(ctx context.Context, cause error) {
 		return
 	}
 	c.reported = time.Now()
-	c.log.Warn("the copy stands still; trying again", "error", cause)
+	c.log.Warn("replication has stalled; retrying", "error", cause)
 	if err := c.commit(ctx, nil, next); err != nil {
-		c.log.Warn("the link's error can't be stored", "error", err)
+		c.log.Warn("cannot store the link's error in the cursor", "error", err)
 	}
 }
 
 // warnings returns the faults that don't stop the copy.
-func (c *copier) warnings() (lines []string) {
+func (c *replicator) warnings() (lines []string) {
 	if c.cfg.Warnings != nil {
 		lines = slices.Clone(c.cfg.Warnings())
 	}
-	if warning := c.strangerWarning(); warning != "" {
+	if warning := c.foreignWarning(); warning != "" {
 		lines = append(lines, warning)
 	}
 	return lines
 }
 
 // copyFromSource connects to the source, and lists and watches it until something fails.
-func (c *copier) copyFromSource(ctx context.Context) error {
+func (c *replicator) copyFromSource(ctx context.Context) error {
 	src, err := c.connect(ctx, false)
 	if err != nil {
 		return err
@@ -199,7 +204,7 @@ func (c *copier) copyFromSource(ctx context.Context) error {
 	for compacted := false; ; {
 		id, replaced, err := src.compare(ctx, c.cursor)
 		if err == nil && replaced {
-			err = c.replace(ctx, id)
+			err = c.markReplaced(ctx, id)
 		}
 		if err != nil {
 			return err

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// faultyProxy passes reads on and swallows watches.
+// faultyProxy forwards reads but drops watch responses.
 type faultyProxy struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
@@ -58,15 +58,16 @@ func (c *centre) behind(p *faultyProxy) *faultyProxy {
 
 func TestTrapConnectedButHearsNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu)
 		pass(time.Minute)
-		equal(t, us.cursor().Stale(time.Now()), false) // an idle source is heard
+		// heartbeats keep the copy of an idle source current
+		equal(t, us.cursor().Stale(time.Now()), false)
 		proxy := eu.behind(&faultyProxy{})
 		eu.register(1, "10.2.0.1")
 		pass(45 * time.Second)
 		equal(t, us.cursor().Stale(time.Now()), true)
-		equal(t, us.cursor().Error, errSilent)
+		equal(t, us.cursor().Error, errWatchStalled)
 		equal(t, proxy.watches.Load() > 1, true)
 		eu.heal()
 		pass(25 * time.Second)
@@ -77,7 +78,7 @@ func TestTrapConnectedButHearsNothing(t *testing.T) {
 
 func TestTrapLostDeletes(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for i := range 101 {
 			eu.register(100+i, "10.2.0.1")
 		}
@@ -91,13 +92,14 @@ func TestTrapLostDeletes(t *testing.T) {
 		pass(10 * time.Second)
 		us.mirrors(eu)
 		equal(t, []any{us.cursor().Count, us.cursor().Source.Revision}, []any{1, eu.rev()})
-		equal(t, us.under(linkstate.Key("eu", linkstate.Instances), sdk.WithMinModRev(before+1)), "map[]") // the survivor was not written again
+		// the survivor was not written again
+		equal(t, us.under(linkstate.Key("eu", linkstate.Instances), sdk.WithMinModRev(before+1)), "map[]")
 	})
 }
 
 func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.register(1, "10.2.0.1")
 		eu.register(2, "10.2.0.2")
 		eu.fail(2)
@@ -110,7 +112,7 @@ func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 		contains(t, us.cursor().Error, "killed")
 		us.mirrors(eu)
 
-		eu.refound()
+		eu.bootstrapAgain()
 		eu.heal()
 		pass(10 * time.Second)
 		eu.register(2, "10.2.0.2")
@@ -120,7 +122,7 @@ func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 		equal(t, us.under(linkstate.Key("eu", web(2).HealthKey())), "map[]")
 		pass(5 * time.Minute)
 		stop()
-		us.link(eu) // a successor neither ends the wait nor begins it anew
+		us.link(eu) // a successor neither ends nor restarts the wait
 		pass(4 * time.Minute)
 		equal(t, us.cursor().Count, 3)
 		pass(time.Minute)
@@ -131,7 +133,7 @@ func TestTrapSourceEmptyHalfThereOrRestored(t *testing.T) {
 
 func TestTrapLoops(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		ring := []*centre{found(t, "us"), found(t, "eu"), found(t, "ap")}
+		ring := []*centre{newCentre(t, "us"), newCentre(t, "eu"), newCentre(t, "ap")}
 		for i, c := range ring {
 			c.register(c.name, "10.0.0.1")
 			c.put(web(0).NoteKey(), "{}")
@@ -149,8 +151,8 @@ func TestTrapLoops(t *testing.T) {
 
 func TestTrapTwoCopiers(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
-		frozen := &copier{cfg: us.config(eu), layout: us.config(eu).layout(), limits: defaultLimits}
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
+		frozen := &replicator{cfg: us.config(eu), layout: us.config(eu).layout(), limits: defaultLimits}
 		session, err := sdk.NewSession(t.Context(), us.Client, sdk.WithTTL(lockTTL))
 		us.ok(session, err)
 		l, err := lock.NewMutex(session, frozen.state+"lock").Lock(t.Context())
@@ -168,9 +170,9 @@ func TestTrapTwoCopiers(t *testing.T) {
 	})
 }
 
-func TestACopyStopsAtItsLimitAndGoesOnBelowIt(t *testing.T) {
+func TestCopyStopsAtLimitAndResumesBelowIt(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu, func(cfg *Config) { cfg.MaxCount = 2 })
 		for i := range 3 {
 			eu.register(i, "10.2.0.1")
@@ -187,14 +189,14 @@ func TestACopyStopsAtItsLimitAndGoesOnBelowIt(t *testing.T) {
 
 func TestABusySourceCostsAHundredTransactionsASecond(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu)
 		before, begun := us.rev(), time.Now()
 		for i := range 300 {
 			eu.register(i%20, fmt.Sprint("10.2.0.", 1+i%200))
 			pass(time.Millisecond)
 		}
-		pass(pace)
+		pass(minWriteInterval)
 		us.mirrors(eu)
 		if n, most := us.rev()-before, int64(time.Since(begun)/(10*time.Millisecond))+1; n > most {
 			t.Errorf("%d transactions, want at most %d", n, most)
@@ -202,9 +204,9 @@ func TestABusySourceCostsAHundredTransactionsASecond(t *testing.T) {
 	})
 }
 
-func TestWhatCantWorkIsRefusedAndLeavesNothing(t *testing.T) {
+func TestInvalidLinkIsRejectedWithoutWrites(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.put("/used/a", "")
 		us.link(eu, keys("/config/", "/eu/config/"))
 		eu.link(us, keys("/x/", "/us/x/"))

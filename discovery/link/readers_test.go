@@ -83,7 +83,7 @@ func (r *readers) send(name string, n int) map[string]int {
 	return r.dialed
 }
 
-// dig answers as the DNS server does: from an earlier answer while its basis holds.
+// dig resolves a name like the DNS server, reusing a cached answer while it is valid.
 func (r *readers) dig(name string, qtype uint16) string {
 	q := answer.Question{Name: name + ".muster.internal.", Type: qtype}
 	if a := r.cached[q]; a == nil || !a.Basis.Holds(r.Snapshot()) {
@@ -134,9 +134,9 @@ func (c *centre) failover(below float64, dcs ...string) {
 	pass(time.Second)
 }
 
-// pair is us and eu with one instance each, not linked yet.
+// pair returns the unlinked data centres us and eu, with one instance each.
 func pair(t *testing.T) (us, eu *centre, r *readers) {
-	us, eu = found(t, "us"), found(t, "eu")
+	us, eu = newCentre(t, "us"), newCentre(t, "eu")
 	us.register("u", "10.1.0.1")
 	eu.register("e", "10.2.0.1")
 	return us, eu, us.readers()
@@ -163,7 +163,7 @@ func TestTrapUnaskedFailover(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		us.fail("u")
-		eu.failover(1, "eu", "us") // the other side's policy means nothing here
+		eu.failover(1, "eu", "us") // the remote policy has no effect here
 		answers := func() string {
 			return fmt.Sprint(r.a("web.svc"), r.get("/v1/services/web").Body, r.get("/v1/services").Body, r.get("/v1/sd/prometheus").Body, r.send("web.svc", 1), r.lookup("web"))
 		}
@@ -181,7 +181,7 @@ func TestTrapUnaskedFailover(t *testing.T) {
 func TestTrapDeadDataCentreKeepsTraffic(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
-		ap := found(t, "ap")
+		ap := newCentre(t, "ap")
 		ap.register("a", "10.3.0.1")
 		us.link(eu)
 		us.link(ap)
@@ -195,7 +195,7 @@ func TestTrapDeadDataCentreKeepsTraffic(t *testing.T) {
 		contains(t, r.stream("/v1/watch?service=web", func() { pass(43 * time.Second) }), `"removed":["e"]`)
 		equal(t, []any{r.a("web.svc"), r.lookup("web"), r.get("/v1/services/web").Header().Get("ETag") == tag}, "[10.3.0.1 [10.3.0.1:80] <nil> false]")
 
-		ap.fail("a") // a stale data centre is better than none, and the answer says its age
+		ap.fail("a") // a stale data centre is the last resort, and the response reports its age
 		pass(time.Second)
 		equal(t, r.a("web.svc"), "10.2.0.1")
 		equal(t, r.get("/v1/services/web").Header().Get("Age"), int(time.Since(r.Snapshot().Links()[1].Heard).Seconds()))
@@ -219,7 +219,7 @@ func TestTrapWrongAddress(t *testing.T) {
 			equal(t, r.dig(name, dns.TypeSRV), "10 100 80 e.web.default.svc.eu.dc.muster.internal. 192.0.2.7")
 		}
 		for _, name := range []string{"dc", "eu.dc", "svc.eu.dc", "default.svc.eu.dc", "eu", "service.eu", "tag.web.svc"} {
-			equal(t, name+r.a(name), name+"NOERROR") // resolvers ask for the names above one first
+			equal(t, name+r.a(name), name+"NOERROR") // resolvers query parent names first
 		}
 		contains(t, r.get("/v1/services/web?dc=EU").Body, `"addr":"192.0.2.7"`)
 		contains(t, r.get("/v1/services/web?tag=v2").Body, `"dc":"eu"`)
@@ -272,7 +272,7 @@ func TestTrapCantPart(t *testing.T) {
 		before := us.under("/")
 		active, standby := us.link(eu), us.link(eu)
 		equal(t, r.a("web.svc.eu.dc"), "10.2.0.1")
-		eu.refound()
+		eu.bootstrapAgain()
 		contains(t, r.stream("/v1/watch?service=web&dc=eu", func() { us.ok(linkstate.Forget(t.Context(), us.Client, "eu")) }), `"removed":["e"]`)
 		equal(t, []error{active(), standby()}, []error{ErrForgotten, ErrForgotten})
 		equal(t, us.under("/"), before)
@@ -308,7 +308,7 @@ func TestTrafficComesBackAsGraduallyAsItLeft(t *testing.T) {
 	})
 }
 
-func TestAResumedStreamDropsFarInstancesAndACopyNeedsPermission(t *testing.T) {
+func TestResumedStreamDropsRemoteInstancesAndCopyNeedsPermission(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		us, eu, r := pair(t)
 		us.link(eu)

@@ -21,7 +21,8 @@ var oversized = strings.Repeat("x", 1536<<10-200)
 
 func (c *centre) state() string { return c.cursor().State(time.Now()) }
 
-// seen returns the link to eu, and the instances of web that get traffic there, as readers see them.
+// seen returns the link to eu, and the instances of web that get traffic there, as readers see
+// them.
 func (c *centre) seen() (l catalog.Link, serving []string) {
 	c.t.Helper()
 	s, err := new(catalog.Snapshot).ReadLinks(c.t.Context(), c.Client, catalog.ServiceName{}, "eu")
@@ -62,14 +63,14 @@ func (c *centre) alarm(action pb.AlarmRequest_AlarmAction) {
 
 func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.put("/config/big", "small")
 		stop := us.link(eu, config)
 		eu.put("/config/a", "1")
 		eu.ok(eu.Put(t.Context(), "/config/big", []byte(oversized)))
 		eu.put("/config/z", "1")
 		pass(time.Second)
-		for range 2 { // a successor finds the same
+		for range 2 { // a successor reaches the same state
 			equal(t, us.under("/eu/config/"), "map[a:1 z:1]")
 			equal(t, []any{us.state(), us.cursor().Count, us.cursor().Outdated}, "[partial 2 0]")
 			contains(t, us.cursor().Problems(), `"/config/big" is not copied`)
@@ -80,7 +81,7 @@ func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 		}
 		eu.del("/config/a")
 		pass(time.Second)
-		equal(t, us.under("/eu/config/"), "map[z:1]") // the gap was not taken for a restore
+		equal(t, us.under("/eu/config/"), "map[z:1]") // the gap was not mistaken for a restore
 		eu.del("/config/big")
 		pass(time.Second)
 		equal(t, []any{us.state(), us.cursor().Problems()}, "[current []]")
@@ -89,7 +90,7 @@ func TestAnOversizedValueIsSkippedAndNamed(t *testing.T) {
 
 func TestAHugeKeyDoesNotBloatTheCursor(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		us.link(eu, config)
 		eu.put("/config/"+oversized[:1200<<10], "1")
 		pass(time.Second)
@@ -102,7 +103,7 @@ func TestAHugeKeyDoesNotBloatTheCursor(t *testing.T) {
 
 func TestAnInstanceWhoseHealthOrDrainIsRejectedGetsNoTraffic(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for id := range 3 {
 			eu.register(id, "10.2.0.1")
 		}
@@ -122,7 +123,7 @@ func TestAnInstanceWhoseHealthOrDrainIsRejectedGetsNoTraffic(t *testing.T) {
 
 func TestForbiddenKeysAreSkippedUntilTheyAreGranted(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.put("/config/closed/old", "1")
 		eu.put("/config/closed/gone", "1")
 		us.link(eu, config)()
@@ -150,7 +151,7 @@ func TestForbiddenKeysAreSkippedUntilTheyAreGranted(t *testing.T) {
 
 func TestACopyThatIsForbiddenAltogetherStopsAndSaysWhy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		client := us.restrict()
 		as := func(cfg *Config) { cfg.Client = client }
 		contains(t, us.link(eu, as)(), "dc admit eu --writer")
@@ -169,7 +170,7 @@ func TestACopyThatIsForbiddenAltogetherStopsAndSaysWhy(t *testing.T) {
 
 func TestASourceThatRefusesTheLinkIsReportedAndRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		eu.put("/config/a", "1")
 		eu.restrict()
 		as := func(password string) func(*Config) {
@@ -188,7 +189,7 @@ func TestASourceThatRefusesTheLinkIsReportedAndRetried(t *testing.T) {
 
 func TestFailuresAndDrainsReachAFullStore(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		us, eu := found(t, "us"), found(t, "eu")
+		us, eu := newCentre(t, "us"), newCentre(t, "eu")
 		for id := range 7 {
 			eu.register(id, "10.2.0.1", func(in *discovery.Instance) { in.Node = fmt.Sprint("h", id) })
 		}

@@ -11,11 +11,12 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// errReleased ends a watch for the listing that carries out the held deletes.
+// errReleased ends a watch so that a new listing can apply the delayed deletes.
 var errReleased = errors.New("the held deletes are released")
 
-// replace stores that the source has another history, before anything of that history is copied.
-func (c *copier) replace(ctx context.Context, id linkstate.Identity) error {
+// markReplaced records in the cursor that the source has a new history. It must run before any key
+// of that history is copied.
+func (c *replicator) markReplaced(ctx context.Context, id linkstate.Identity) error {
 	next := c.cursor
 	id.Revision = 0
 	next.Source, next.Witness, next.Relist, next.Replaced = id, linkstate.Witness{}, true, time.Now()
@@ -23,9 +24,9 @@ func (c *copier) replace(ctx context.Context, id linkstate.Identity) error {
 	return c.commit(ctx, nil, next)
 }
 
-// retainable returns the keys to keep while deletes are held, given the copy's records that the source
-// lacks. Overrides are never kept, because nobody could end them. An instance that is drained is not
-// kept either: it would return to traffic without its override.
+// retainable returns the keys to keep while deletes are delayed, given the copy's records that the
+// source lacks. Overrides are never kept, because they could not be ended. Drained instances are
+// not kept either, because they would return to traffic without their overrides.
 func (l layout) retainable(extra batch) map[string]bool {
 	keep := map[string]bool{}
 	for key, record := range extra {
@@ -37,7 +38,7 @@ func (l layout) retainable(extra batch) map[string]bool {
 				continue
 			}
 			keep[key] = true
-			health := l.place(ref.HealthKey())
+			health := l.localKey(ref.HealthKey())
 			if _, checked := extra[health]; checked {
 				keep[health] = true
 			}
@@ -46,11 +47,12 @@ func (l layout) retainable(extra batch) map[string]bool {
 	return keep
 }
 
-// accept stores the operator's acceptance of the source as it is now. The active copier, which may be another process, acts on it.
-func (c *copier) accept(ctx context.Context) error {
+// accept stores the operator's acceptance of the current source. The active replicator, which may
+// be another process, acts on it.
+func (c *replicator) accept(ctx context.Context) error {
 	id, replaced, err := c.inspect(ctx, true)
 	if err != nil {
-		return refuse("the source can't be accepted unseen: %w", err)
+		return permanentf("cannot accept a source that cannot be inspected: %w", err)
 	}
 	if !replaced && c.cursor.Replaced.IsZero() {
 		c.log.Warn("no deletes are held back: remove --accept-source, or a restart may accept an emptied source")
@@ -63,15 +65,15 @@ func (c *copier) accept(ctx context.Context) error {
 	c.log.Warn("the source is accepted: remove --accept-source before the next start")
 	_, err = c.cfg.Client.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(c.cursorKey, ">", 0)}, Then: []sdk.Op{sdk.OpPut(c.acceptKey(), value)}})
 	if errors.Is(err, sdk.ErrNoSpace) {
-		c.log.Warn("the store is full, so only this copier knows that the source is accepted: stop the others, or " + makeRoom)
+		c.log.Warn("the store is full, so only this copier knows that the source is accepted: stop the others, or " + noSpaceRemedy)
 		c.unstored = &id
 		return nil
 	}
 	return err
 }
 
-// released reports whether deletes are held back that may now be carried out for the source id.
-func (c *copier) released(ctx context.Context, id linkstate.Identity) (bool, error) {
+// released reports whether delayed deletes exist and may now be applied for the source id.
+func (c *replicator) released(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.cursor.Replaced.IsZero() {
 		return false, nil
 	}
@@ -82,7 +84,7 @@ func (c *copier) released(ctx context.Context, id linkstate.Identity) (bool, err
 }
 
 // accepted reports whether an operator has accepted the source id.
-func (c *copier) accepted(ctx context.Context, id linkstate.Identity) (bool, error) {
+func (c *replicator) accepted(ctx context.Context, id linkstate.Identity) (bool, error) {
 	if c.unstored != nil && id.Continues(*c.unstored) {
 		return true, nil
 	}

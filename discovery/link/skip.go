@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// maxSkipped bounds the skipped keys. Beyond it the fault is not one of single keys, and the
-	// copy stops.
+	// maxSkipped limits the number of skipped keys. More rejections indicate a general fault, so
+	// replication stops.
 	maxSkipped = 256
 	// namedSkips is the number of skipped keys that the cursor names.
 	namedSkips = 3
@@ -35,30 +35,31 @@ type skippedKey struct {
 	outdated bool // the copy's previous value could not be removed either
 }
 
-func tooLarge(err error) bool {
-	return says(err, rpctypes.ErrGRPCRequestTooLarge) || err != nil && strings.Contains(err.Error(), "larger than max")
+func isTooLarge(err error) bool {
+	return containsError(err, rpctypes.ErrGRPCRequestTooLarge) || err != nil && strings.Contains(err.Error(), "larger than max")
 }
 
 // rejectsKeys reports whether err, the result of a write, is caused by some of the keys written.
 // Otherwise the cluster rejects the cursor alone too.
-func (c *copier) rejectsKeys(ctx context.Context, err error) bool {
+func (c *replicator) rejectsKeys(ctx context.Context, err error) bool {
 	if simbug.On(simbug.ValueBlocksLink) {
 		return false
 	}
 	if errors.Is(err, sdk.ErrNoSpace) {
-		// The cursor alone would fit the reserve. A put that never runs makes this an ordinary write.
+		// The cursor alone would fit the reserve. A put that never runs makes this an ordinary
+		// write.
 		ordinary := sdk.OpTxn(sdk.Txn{Else: []sdk.Op{sdk.OpPut(c.acceptKey(), nil)}})
 		return c.commit(ctx, []sdk.Op{ordinary}, c.cursor) == nil
 	}
 	if errors.Is(err, sdk.ErrPermissionDenied) {
 		return c.commit(ctx, nil, c.cursor) == nil
 	}
-	return tooLarge(err)
+	return isTooLarge(err)
 }
 
 // skip notes that the change of key was rejected, and replaces it in b with one that removes the
 // copy's outdated value. It deletes key from b if there is nothing more to write.
-func (c *copier) skip(b batch, key string, cause error) error {
+func (c *replicator) skip(b batch, key string, cause error) error {
 	s, again := c.skipped[key]
 	if !again {
 		if len(c.skipped) >= maxSkipped {
@@ -83,19 +84,19 @@ func (c *copier) skip(b batch, key string, cause error) error {
 	return nil
 }
 
-func (c *copier) skipReason(key string, ch change, cause error) string {
-	why := fmt.Sprintf("its %d bytes exceed this cluster's limit: shrink or delete it in %s, or raise --max-request-bytes here", len(ch.value), c.cfg.DC)
+func (c *replicator) skipReason(key string, ch change, cause error) string {
+	reason := fmt.Sprintf("its %d bytes exceed this cluster's limit: shrink or delete it in %s, or raise --max-request-bytes here", len(ch.value), c.cfg.DC)
 	switch {
 	case errors.Is(cause, sdk.ErrPermissionDenied):
-		why = "the link's user may not write it: run " + c.admitCommand()
+		reason = "the link's user may not write it: run " + c.admitCommand()
 	case errors.Is(cause, sdk.ErrNoSpace):
-		why = fmt.Sprintf("this cluster has no room for its %d bytes: %s", len(ch.value), makeRoom)
+		reason = fmt.Sprintf("this cluster has no room for its %d bytes: %s", len(ch.value), noSpaceRemedy)
 	}
-	return fmt.Sprintf("%.200q is not copied: %s", c.original(key), why)
+	return fmt.Sprintf("%.200q is not copied: %s", c.sourceKey(key), reason)
 }
 
 // describeGaps stores in the cursor where the copy differs from its source.
-func (c *copier) describeGaps(cursor *linkstate.Cursor) {
+func (c *replicator) describeGaps(cursor *linkstate.Cursor) {
 	cursor.Skipped, cursor.SkipReasons, cursor.Outdated = len(c.skipped), nil, 0
 	for _, key := range slices.Sorted(maps.Keys(c.skipped)) {
 		if len(cursor.SkipReasons) < namedSkips {
@@ -113,7 +114,7 @@ func (c *copier) describeGaps(cursor *linkstate.Cursor) {
 }
 
 // logSkipped logs the skipped keys that have not been logged yet.
-func (c *copier) logSkipped() {
+func (c *replicator) logSkipped() {
 	logged := map[string]bool{}
 	for key, s := range c.skipped {
 		if logged[key] = true; !c.logged[key] {

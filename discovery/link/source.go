@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// A listing asks for pageKeys keys at once, and for fewer if the answer exceeds maxMessage.
+	// A listing requests pageKeys keys at a time, or fewer if the response exceeds maxMessage.
 	pageKeys   = 4096
 	maxMessage = 32 << 20
 	pageTime   = time.Minute
@@ -25,21 +25,21 @@ const (
 	maxWitnessKey = 1 << 10
 )
 
-// source is a connection to the other cluster. Its methods may be called from any goroutine.
+// A source is a connection to the other cluster. It is safe for concurrent use.
 type source struct {
 	layout
-	client  *sdk.Client
-	dc, own string // the names of both data centres
+	client      *sdk.Client
+	dc, localDC string // the names of the source and the local data centre
 
 	stopMonitor func()
 }
 
-func (c *copier) dial(ctx context.Context, endpoints []string) (*source, error) {
+func (c *replicator) dial(ctx context.Context, endpoints []string) (*source, error) {
 	cfg := c.cfg.Source
 	cfg.Endpoints = endpoints
 	cfg.MaxMsgSize = cmp.Or(cfg.MaxMsgSize, maxMessage)
 	client, err := sdk.Open(ctx, cfg)
-	return &source{c.layout, client, c.cfg.DC, c.own.Name, func() {}}, err
+	return &source{c.layout, client, c.cfg.DC, c.local.Name, func() {}}, err
 }
 
 func (s *source) close() {
@@ -47,10 +47,12 @@ func (s *source) close() {
 	_ = s.client.Close()
 }
 
-// identify asks the source's quorum for its identity and revision, and refuses the wrong cluster. known is its identity so far.
+// identify reads the source's identity and revision from a quorum, and fails for the wrong cluster.
+// known is its previous identity.
 func (s *source) identify(ctx context.Context, known linkstate.Identity) (linkstate.Identity, error) {
 	id, err := linkstate.Identify(ctx, s.client)
-	if errors.Is(err, sdk.ErrPermissionDenied) && !s.registry && known.ID == "" { // the user may read the copied prefix only
+	// the user may read the copied prefix only
+	if errors.Is(err, sdk.ErrPermissionDenied) && !s.registry && known.ID == "" {
 		var r sdk.GetResult
 		r, err = s.client.Get(ctx, s.from, sdk.WithCountOnly())
 		id = linkstate.IdentityOf(s.client, r.Header)
@@ -58,28 +60,28 @@ func (s *source) identify(ctx context.Context, known linkstate.Identity) (linkst
 	switch {
 	case err != nil:
 		return id, s.explain(err)
-	case id.Name == s.own:
-		return id, refuse("the source is named %q, like this cluster: check its endpoints, and give each cluster its own name", id.Name)
+	case id.Name == s.localDC:
+		return id, permanentf("the source is named %q, like this cluster: check its endpoints, and give each cluster its own name", id.Name)
 	case id.Name != "" && id.Name != s.dc:
-		return id, refuse("the source is named %.63q, not %q: check its endpoints and the name", id.Name, s.dc)
+		return id, permanentf("the source is named %.63q, not %q: check its endpoints and the name", id.Name, s.dc)
 	}
 	return id, nil
 }
 
-// explain adds the remedy to a refusal by the source.
+// explain adds a remedy to an authentication or permission error from the source.
 func (s *source) explain(err error) error {
 	switch {
-	case !denied(err):
+	case !isDenied(err):
 		return err
-	case says(err, rpctypes.ErrGRPCAuthFailed):
+	case containsError(err, rpctypes.ErrGRPCAuthFailed):
 		return fmt.Errorf("%s refuses the link: %w; correct --from-user or its password file", s.dc, err)
 	case s.registry:
-		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.own)
+		return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s' there", s.dc, err, s.localDC)
 	}
-	return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s --keys %s' there", s.dc, err, s.own, s.from)
+	return fmt.Errorf("%s refuses the link: %w; run 'muster ctl dc admit %s --keys %s' there", s.dc, err, s.localDC, s.from)
 }
 
-// compare identifies the source, and reports whether its history is another than the one that the cursor points into.
+// compare identifies the source and reports whether its history differs from the cursor's.
 func (s *source) compare(ctx context.Context, cursor linkstate.Cursor) (id linkstate.Identity, replaced bool, err error) {
 	if id, err = s.identify(ctx, cursor.Source); err == nil {
 		err = s.refuseCopies(ctx)
@@ -108,22 +110,23 @@ func (s *source) endsWith(ctx context.Context, w linkstate.Witness, rev int64) (
 	r, err := s.client.Get(ctx, string(w.Key), sdk.WithRev(rev))
 	kv, found := r.First()
 	if err != nil || found || !w.Deleted {
-		return found && !w.Deleted && kv.ModRevision == w.Revision && sum(kv.Value) == w.Sum, err
+		return found && !w.Deleted && kv.ModRevision == w.Revision && checksum(kv.Value) == w.Sum, err
 	}
 	r, err = s.client.Get(ctx, string(w.Key), sdk.WithRev(w.Revision-1), sdk.WithCountOnly())
 	return r.Count > 0, err
 }
 
-func witness(ev sdk.Event) linkstate.Witness {
+func witnessOf(ev sdk.Event) linkstate.Witness {
 	if len(ev.KV.Key) > maxWitnessKey {
 		return linkstate.Witness{Revision: ev.KV.ModRevision}
 	}
-	return linkstate.Witness{Key: []byte(ev.KV.Key), Revision: ev.KV.ModRevision, Deleted: ev.Type == sdk.Delete, Sum: sum(ev.KV.Value)}
+	return linkstate.Witness{Key: []byte(ev.KV.Key), Revision: ev.KV.ModRevision, Deleted: ev.Type == sdk.Delete, Sum: checksum(ev.KV.Value)}
 }
 
-func sum(value []byte) uint16 { return uint16(crc32.ChecksumIEEE(value)) }
+func checksum(value []byte) uint16 { return uint16(crc32.ChecksumIEEE(value)) }
 
-// refuseCopies refuses plain keys that the source copies itself, as far as it lets that be seen. Such links could form a loop.
+// refuseCopies fails if the source itself replicates the requested plain keys, which could form a
+// loop. The check is skipped if permission is denied.
 func (s *source) refuseCopies(ctx context.Context) error {
 	if s.registry {
 		return nil
@@ -131,7 +134,7 @@ func (s *source) refuseCopies(ctx context.Context) error {
 	copies, _, err := linkstate.KeyCopies(ctx, s.client)
 	for _, other := range copies {
 		if overlap(other.To, s.from) {
-			return refuse("%q overlaps %q, which %s copies from %s: a copy is not copied again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)
+			return permanentf("%q overlaps %q, which %s copies from %s: a copy is not copied again; choose prefixes that do not overlap", s.from, other.To, s.dc, other.DC)
 		}
 	}
 	if errors.Is(err, sdk.ErrPermissionDenied) {
@@ -140,7 +143,7 @@ func (s *source) refuseCopies(ctx context.Context) error {
 	return err
 }
 
-// scan reads all keys of a prefix at one revision, the present one if rev is 0.
+// scan reads all keys under prefix at revision rev, or at the current revision if rev is 0.
 func scan(ctx context.Context, c *sdk.Client, prefix string, rev int64, each func(sdk.KV) error) error {
 	for from, limit := prefix, int64(pageKeys); ; {
 		paging, cancel := context.WithTimeout(ctx, pageTime)

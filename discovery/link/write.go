@@ -17,11 +17,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// pace is the least time between two transactions.
-const pace = 10 * time.Millisecond
+// minWriteInterval is the minimum time between two transactions.
+const minWriteInterval = 10 * time.Millisecond
 
 var (
-	errFenced   = errors.New("a write was refused: the lock has passed on, or the cursor was changed")
+	errFenced   = errors.New("a write was refused: the lock was lost or the cursor was changed")
 	errTooMany  = errors.New("the source has too many instances")
 	errTooLarge = errors.New("the copy would be too large")
 )
@@ -32,7 +32,7 @@ type change struct {
 	deleted bool
 }
 
-// batch is changes by key.
+// A batch maps keys to their pending changes.
 type batch map[string]change
 
 // txnLimits bound a transaction: it nests up to width transactions of width operations each.
@@ -46,7 +46,7 @@ func (l txnLimits) fit(ops, bytes int) bool { return ops <= l.width*l.width && b
 // write applies a batch to the copy and moves the cursor to next. Of several transactions only the
 // last moves the cursor, so a successor repeats the others. Keys that the cluster rejects are found
 // by bisection and skipped. After an error the copy has to be loaded again.
-func (c *copier) write(ctx context.Context, b batch, next linkstate.Cursor) error {
+func (c *replicator) write(ctx context.Context, b batch, next linkstate.Cursor) error {
 	for key, ch := range b {
 		delete(c.skipped, key)
 		if ch.deleted && !c.held.has(key) {
@@ -58,7 +58,7 @@ func (c *copier) write(ctx context.Context, b batch, next linkstate.Cursor) erro
 	for _, s := range c.skipped { // they are kept in memory
 		used.bytes += int64(len(s.value))
 	}
-	if err := c.within(used); err != nil {
+	if err := c.checkLimits(used); err != nil {
 		return err
 	}
 	for most := len(keys); ; {
@@ -79,9 +79,9 @@ func (c *copier) write(ctx context.Context, b batch, next linkstate.Cursor) erro
 				return nil
 			}
 			most = min(2*most, len(keys))
-		case len(ops) > 1 && c.limits.width > 1 && says(err, rpctypes.ErrGRPCTooManyOps):
+		case len(ops) > 1 && c.limits.width > 1 && containsError(err, rpctypes.ErrGRPCTooManyOps):
 			c.limits.width /= 2
-		case len(ops) > 1 && tooLarge(err):
+		case len(ops) > 1 && isTooLarge(err):
 			c.limits.bytes /= 2
 		case len(ops) == 0 || !c.rejectsKeys(ctx, err):
 			return c.explainLocal("writing", err)
@@ -99,31 +99,31 @@ func (c *copier) write(ctx context.Context, b batch, next linkstate.Cursor) erro
 }
 
 // explainLocal adds the remedy to an error of the local cluster.
-func (c *copier) explainLocal(doing string, err error) error {
+func (c *replicator) explainLocal(doing string, err error) error {
 	switch {
 	case errors.Is(err, sdk.ErrNoSpace):
-		return fmt.Errorf("this cluster is full: %s: %w", makeRoom, err)
-	case denied(err):
+		return fmt.Errorf("this cluster is full: %s: %w", noSpaceRemedy, err)
+	case isDenied(err):
 		return fmt.Errorf("%s the copy: %w; run %s", doing, err, c.admitCommand())
 	}
 	return fmt.Errorf("%s the copy: %w", doing, err)
 }
 
 // admitCommand returns the quoted command that lets the link write its copy.
-func (c *copier) admitCommand() string {
+func (c *replicator) admitCommand() string {
 	if c.registry {
 		return fmt.Sprintf("'muster ctl dc admit %s --writer'", c.cfg.DC)
 	}
 	return fmt.Sprintf("'muster ctl dc admit %s --writer --keys %s'", c.cfg.DC, c.to)
 }
 
-func says(err, what error) bool {
-	return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(what))
+func containsError(err, target error) bool {
+	return err != nil && strings.Contains(err.Error(), rpctypes.ErrorDesc(target))
 }
 
-// ordered sorts a batch's keys so that a reader between two of its transactions never sees an instance without the record that takes
-// it out of traffic: instances are put last and deleted first.
-func (c *copier) ordered(b batch) []string {
+// ordered sorts a batch's keys so that instances are put last and deleted first. A reader between
+// two transactions then never sees an instance without the record that takes it out of traffic.
+func (c *replicator) ordered(b batch) []string {
 	rank := func(key string) int {
 		switch instance, deleted := strings.HasPrefix(key, c.counted), b[key].deleted; {
 		case !instance && !deleted:
@@ -156,7 +156,7 @@ func (l txnLimits) head(b batch, keys []string) (ops []sdk.Op) {
 }
 
 // nest groups operations into transactions, so that more of them fit the cluster's limit.
-func (c *copier) nest(ops []sdk.Op) (nested []sdk.Op) {
+func (c *replicator) nest(ops []sdk.Op) (nested []sdk.Op) {
 	for part := range slices.Chunk(ops, c.limits.width) {
 		nested = append(nested, sdk.OpTxn(sdk.Txn{Then: part}))
 	}
@@ -164,12 +164,13 @@ func (c *copier) nest(ops []sdk.Op) (nested []sdk.Op) {
 }
 
 // commit runs one transaction that also stores the cursor.
-func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.Cursor) error {
-	c.noteEndpoints(&cursor)
+func (c *replicator) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.Cursor) error {
+	c.recordEndpoints(&cursor)
 	ops = append(c.nest(ops), sdk.OpPut(c.cursorKey, cursor.Encode()))
 	settled := cursor.Replaced.IsZero() && !cursor.Heard.Equal(c.cursor.Heard)
 	if settled {
-		ops = append(ops, sdk.OpDelete(c.acceptKey())) // an acceptance must not outlive the hold that it was for
+		// an acceptance applies to one replacement only
+		ops = append(ops, sdk.OpDelete(c.acceptKey()))
 	}
 	rev, err := c.transact(ctx, ops)
 	if err == nil {
@@ -182,9 +183,9 @@ func (c *copier) commit(ctx context.Context, ops []sdk.Op, cursor linkstate.Curs
 }
 
 // transact runs ops if the lock is held and the cursor is unchanged, and returns the new revision.
-func (c *copier) transact(ctx context.Context, ops []sdk.Op) (int64, error) {
+func (c *replicator) transact(ctx context.Context, ops []sdk.Op) (int64, error) {
 	retry.Sleep(ctx, time.Until(c.nextWrite))
-	c.nextWrite = time.Now().Add(pace)
+	c.nextWrite = time.Now().Add(minWriteInterval)
 	r, err := c.cfg.Client.Txn(ctx, sdk.Txn{If: append(slices.Clone(c.guard), sdk.CmpMod(c.cursorKey, "=", c.cursorRev)), Then: ops})
 	if err == nil && !r.Succeeded {
 		err = errFenced

@@ -12,7 +12,8 @@ const (
 	flapWindow = 10 * time.Minute
 )
 
-// damper keeps a flapping check critical until it has been healthy for hold. It never delays a failure. It reads no clock.
+// damper keeps a flapping check critical until it has been healthy for hold. It never delays a
+// failure. It reads no clock.
 type damper struct {
 	hold      time.Duration
 	falls     [flapFalls]time.Time // the latest ones, oldest first
@@ -20,8 +21,9 @@ type damper struct {
 	flapping  bool
 }
 
-// holds takes the tracker's status after a result, and reports whether a good one is held back.
-func (d *damper) holds(s discovery.Status, now time.Time) bool {
+// suppress records the tracker's status after a result and reports whether a healthy status must be
+// suppressed.
+func (d *damper) suppress(s discovery.Status, now time.Time) bool {
 	if s.Serving() {
 		if d.goodSince.IsZero() {
 			d.goodSince = now

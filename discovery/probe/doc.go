@@ -4,25 +4,29 @@
 //
 //   - Prober makes one attempt of an http, tcp, udp, grpc or exec check.
 //   - Tracker applies rise and fall to results. It is pure.
-//   - Runner schedules checks and damps those that flap. Set says which to run, Report feeds a ttl check, and States reads them.
+//   - Runner schedules checks and damps those that flap. Set selects the checks, Report updates a
+//     ttl check, and States returns their states.
 //
 // # Behaviour
 //
-// A check starts critical unless Check.Initial says otherwise. Its first good result counts at once, so a service gets traffic as soon
-// as it answers. After that, Rise good results or Fall bad ones in a row change the status. Output is cut at 4 KiB. Probes ignore
-// the proxies in the environment.
+// A check starts critical unless Check.Initial says otherwise. Its first good result counts at
+// once, so a service gets traffic as soon as it responds. After that, Rise good results or Fall bad
+// ones in a row change the status. Output is cut at 4 KiB. Probes ignore the proxies in the
+// environment.
 //
-// The first probe comes at a random moment within a second, and the second within one interval, which spreads checks that start
-// together. Later probes keep the interval exactly. Waiting for a free slot doesn't count towards the timeout.
+// The first probe comes at a random moment within a second, and the second within one interval,
+// which spreads checks that start together. Later probes keep the interval exactly. Waiting for a
+// free slot doesn't count towards the timeout.
 //
 // # Concurrency
 //
-// A Runner's methods may be called from any goroutine. Each check has one goroutine, which Set starts and Set or Close awaits. At most
-// Config.Parallel of them probe at once, and as many confined ones.
-// They call OnChange, which must not block or call Set, Report or Close.
+// A Runner is safe for concurrent use. Each check has one goroutine, which Set starts and Set or
+// Close awaits. At most Config.Parallel of them probe at once, and as many confined ones. They call
+// OnChange, which must not block or call Set, Report or Close.
 //
-// # Refusals
+// # Validation
 //
-// Set refuses an invalid check before it changes anything. The caller decides who may define a check, and marks untrusted ones as
-// Confined. Container and alias checks need a Config.Probe that answers them, such as the registrar's.
+// Set rejects an invalid check before it changes anything. The caller decides who may define a
+// check, and marks untrusted ones as Confined. Container and alias checks need a Config.Probe that
+// implements them, such as the registrar's.
 package probe

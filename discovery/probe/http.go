@@ -20,11 +20,13 @@ const maxRedirects = 10
 
 func (a *attempt) http(ctx context.Context) Result {
 	o := a.Options
-	// Each probe connects again: a kept connection would hide that the service no longer accepts any.
+	// Each probe opens a new connection, because a reused one would hide that the service has
+	// stopped accepting.
 	tr := &http.Transport{
-		// The transport's own context outlives the request, and so would a connection that hangs.
+		// Dial with the probe's context. The transport's context outlives the request, so a hanging
+		// dial would leak.
 		DialContext:     func(_ context.Context, network, addr string) (net.Conn, error) { return a.dial(ctx, network, addr) },
-		TLSClientConfig: a.tls, DisableKeepAlives: true, MaxResponseHeaderBytes: maxAnswer,
+		TLSClientConfig: a.tls, DisableKeepAlives: true, MaxResponseHeaderBytes: maxResponse,
 	}
 	defer tr.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(ctx, o.Method, a.Target, strings.NewReader(o.Send))
@@ -37,20 +39,20 @@ func (a *attempt) http(ctx context.Context) Result {
 		req.Header.Set(name, value)
 	}
 	req.Host = req.Header.Get("Host")
-	resp, err := (&http.Client{Transport: tr, CheckRedirect: a.redirect}).Do(req)
+	resp, err := (&http.Client{Transport: tr, CheckRedirect: a.checkRedirect}).Do(req)
 	if err != nil {
 		if u := (*url.Error)(nil); errors.As(err, &u) {
-			err = u.Err // it names the address; the URL before it would leave no room for what is wrong
+			err = u.Err // drop the URL, which would crowd the cause out of the output
 		}
-		return failed(errors.New(redact.Text(a.conceal(timedOut(ctx, err).Error(), req.URL))))
+		return failed(errors.New(redact.Text(a.conceal(explainTimeout(ctx, err).Error(), req.URL))))
 	}
 	defer func() { _ = resp.Body.Close() }()
-	return a.judge(ctx, resp)
+	return a.evaluate(ctx, resp)
 }
 
-func (a *attempt) redirect(next *http.Request, via []*http.Request) error {
+func (a *attempt) checkRedirect(next *http.Request, via []*http.Request) error {
 	if a.Options.Headers["Referer"] == "" {
-		next.Header.Del("Referer") // net/http would send the query on
+		next.Header.Del("Referer") // the Referer would leak the query
 	}
 	switch first := via[0].URL; {
 	case !a.Options.Redirects:
@@ -63,16 +65,16 @@ func (a *attempt) redirect(next *http.Request, via []*http.Request) error {
 	return nil
 }
 
-func (a *attempt) judge(ctx context.Context, resp *http.Response) Result {
+func (a *attempt) evaluate(ctx context.Context, resp *http.Response) Result {
 	limit := int64(MaxOutput)
 	if a.Options.Body != "" {
-		limit = maxAnswer
+		limit = maxResponse
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	code := strconv.Itoa(resp.StatusCode)
 	out := code + " from " + redact.URL(a.Target)
 	if err != nil {
-		return failed(fmt.Errorf("%s, cut short: %s", out, a.conceal(timedOut(ctx, err).Error(), resp.Request.URL)))
+		return failed(fmt.Errorf("%s, truncated: %s", out, a.conceal(explainTimeout(ctx, err).Error(), resp.Request.URL)))
 	}
 	if to := resp.Header.Get("Location"); to != "" && code[0] == '3' {
 		out += " to " + a.conceal(redact.URL(to), resp.Request.URL) + " (redirects are not followed)"
@@ -94,8 +96,8 @@ func (a *attempt) judge(ctx context.Context, resp *http.Response) Result {
 	return Result{Status: status, Output: Clip(out, MaxOutput)}
 }
 
-// conceal removes the request's secrets from text that came from the service, which may repeat them.
-// last is the URL of the last request.
+// conceal removes the request's secrets from text that came from the service, which may repeat
+// them. last is the URL of the last request.
 func (a *attempt) conceal(text string, last *url.URL) string {
 	secrets := redact.Secrets(last)
 	if first, err := url.Parse(a.Target); err == nil {
@@ -103,7 +105,8 @@ func (a *attempt) conceal(text string, last *url.URL) string {
 	}
 	for name, value := range a.Options.Headers {
 		if !strings.EqualFold(name, "Host") {
-			secrets = append(secrets, value, value[strings.IndexByte(value, ' ')+1:]) // also without a scheme such as Bearer
+			// also without a scheme such as Bearer
+			secrets = append(secrets, value, value[strings.IndexByte(value, ' ')+1:])
 		}
 	}
 	return redact.Values(text, secrets)

@@ -26,7 +26,7 @@ func passed(output string) Result {
 func (a *attempt) tcp(ctx context.Context) Result {
 	conn, err := a.dial(ctx, "tcp", a.Target)
 	if err != nil {
-		return failed(timedOut(ctx, err))
+		return failed(explainTimeout(ctx, err))
 	}
 	defer conn.Close()
 	if a.tls != nil {
@@ -34,19 +34,19 @@ func (a *attempt) tcp(ctx context.Context) Result {
 			a.tls.ServerName, _, _ = net.SplitHostPort(a.Target)
 		}
 		if err := tls.Client(conn, a.tls).HandshakeContext(ctx); err != nil {
-			return failed(timedOut(ctx, err))
+			return failed(explainTimeout(ctx, err))
 		}
 	}
 	return passed("connected to " + a.Target)
 }
 
-// refusalWithin is how long a udp check that expects no answer waits for "port unreachable".
-const refusalWithin = time.Second
+// udpRefusalWait is how long a udp check that expects no reply waits for "port unreachable".
+const udpRefusalWait = time.Second
 
 func (a *attempt) udp(ctx context.Context) Result {
 	conn, err := a.dial(ctx, "udp", a.Target)
 	if err != nil {
-		return failed(timedOut(ctx, err))
+		return failed(explainTimeout(ctx, err))
 	}
 	defer conn.Close()
 	if _, err := conn.Write([]byte(a.Options.Send)); err != nil {
@@ -55,17 +55,17 @@ func (a *attempt) udp(ctx context.Context) Result {
 	silent := a.Options.Body == ""
 	if silent {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, refusalWithin)
+		ctx, cancel = context.WithTimeout(ctx, udpRefusalWait)
 		defer cancel()
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	answer := make([]byte, maxAnswer)
+	answer := make([]byte, maxResponse)
 	n, err := conn.Read(answer)
 	switch {
 	case silent && errors.Is(err, net.ErrClosed):
 		return passed(a.Target + " didn't refuse the datagram")
 	case err != nil:
-		return failed(timedOut(ctx, err))
+		return failed(explainTimeout(ctx, err))
 	case !a.matches(answer[:n]):
 		return failed(fmt.Errorf("the answer from %s doesn't match %q", a.Target, a.Options.Body))
 	}
@@ -84,10 +84,10 @@ func (a *attempt) grpc(ctx context.Context) Result {
 		return failed(err)
 	}
 	defer conn.Close()
-	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.MaxCallRecvMsgSize(maxAnswer))
+	resp, err := health.NewHealthClient(conn).Check(ctx, &health.HealthCheckRequest{Service: service}, grpc.MaxCallRecvMsgSize(maxResponse))
 	switch {
 	case err != nil:
-		return failed(timedOut(ctx, err))
+		return failed(explainTimeout(ctx, err))
 	case resp.GetStatus() != health.HealthCheckResponse_SERVING:
 		return failed(fmt.Errorf("%s is %s", a.Target, resp.GetStatus()))
 	}
@@ -96,13 +96,13 @@ func (a *attempt) grpc(ctx context.Context) Result {
 
 func (a *attempt) exec(ctx context.Context) Result {
 	if a.Confined {
-		return failed(errors.New("a confined check runs no command"))
+		return failed(errors.New("a confined check cannot run commands"))
 	}
 	out, err := trustedexec.Run(ctx, a.Options.Command)
 	if err == nil {
 		return passed(out)
 	}
-	if err = timedOut(ctx, err); out != "" {
+	if err = explainTimeout(ctx, err); out != "" {
 		err = fmt.Errorf("%w: %s", err, out)
 	}
 	r := failed(err)

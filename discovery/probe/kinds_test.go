@@ -24,8 +24,9 @@ import (
 
 type options = discovery.CheckOptions
 
-// gives probes once. want is the status, and a part of the output after a space.
-func gives(t *testing.T, kind discovery.CheckKind, target string, o options, want string) {
+// expectProbe runs one probe. want is the status, optionally followed by a space and part of the
+// output.
+func expectProbe(t *testing.T, kind discovery.CheckKind, target string, o options, want string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -44,24 +45,24 @@ func echoRequest(w http.ResponseWriter, q *http.Request) {
 	fmt.Fprintln(w, q.Method, q.Host, q.Header.Get("X-Key"), string(body))
 }
 
-func TestAnHTTPCheckSendsAndExpectsWhatItIsTold(t *testing.T) {
+func TestHTTPCheckOptions(t *testing.T) {
 	web, secure := httptest.NewServer(http.HandlerFunc(echoRequest)), httptest.NewTLSServer(http.HandlerFunc(echoRequest))
 	defer web.Close()
 	defer secure.Close()
 	const kind = discovery.CheckHTTP
-	gives(t, kind, web.URL, options{Method: "POST", Headers: map[string]string{"host": "shop", "X-Key": "k"}, Send: "hi", Body: "^POST shop k hi"}, "PASSING")
-	gives(t, kind, web.URL, options{Body: "^POST"}, "CRITICAL doesn't match")
-	gives(t, kind, web.URL, options{Status: []string{"204"}}, "CRITICAL expected 204")
-	gives(t, kind, web.URL+"?to=/", options{Status: []string{"3xx"}}, "PASSING 302")
-	gives(t, kind, web.URL+"?to=/", options{Redirects: true}, "PASSING 200")
+	expectProbe(t, kind, web.URL, options{Method: "POST", Headers: map[string]string{"host": "shop", "X-Key": "k"}, Send: "hi", Body: "^POST shop k hi"}, "PASSING")
+	expectProbe(t, kind, web.URL, options{Body: "^POST"}, "CRITICAL doesn't match")
+	expectProbe(t, kind, web.URL, options{Status: []string{"204"}}, "CRITICAL expected 204")
+	expectProbe(t, kind, web.URL+"?to=/", options{Status: []string{"3xx"}}, "PASSING 302")
+	expectProbe(t, kind, web.URL+"?to=/", options{Redirects: true}, "PASSING 200")
 
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}), 0o600)
 	for kind, target := range map[discovery.CheckKind]string{kind: secure.URL, discovery.CheckTCP: secure.Listener.Addr().String()} {
-		gives(t, kind, target, options{TLS: &discovery.CheckTLS{}}, "CRITICAL certificate")
-		gives(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca}}, "PASSING")
-		gives(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca, ServerName: "other"}}, "CRITICAL not other")
-		gives(t, kind, target, options{TLS: &discovery.CheckTLS{SkipVerify: true}}, "PASSING")
+		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{}}, "CRITICAL certificate")
+		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca}}, "PASSING")
+		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{CA: ca, ServerName: "other"}}, "CRITICAL not other")
+		expectProbe(t, kind, target, options{TLS: &discovery.CheckTLS{SkipVerify: true}}, "PASSING")
 	}
 }
 
@@ -77,8 +78,9 @@ func TestAConfinedCheckStaysAtItsAddress(t *testing.T) {
 			t.Errorf("redirected to %s: %+v", to, r)
 		}
 	}
-	for _, addr := range []string{"169.254.7.7:80", "[fe80::7%eth0]:80"} { // only judged, never dialled
-		if (&attempt{Check: c}).permit("tcp", addr, nil) == nil || new(attempt).permit("tcp", addr, nil) != nil {
+	// only checked, never dialled
+	for _, addr := range []string{"169.254.7.7:80", "[fe80::7%eth0]:80"} {
+		if (&attempt{Check: c}).checkAddr("tcp", addr, nil) == nil || new(attempt).checkAddr("tcp", addr, nil) != nil {
 			t.Errorf("%s must be refused to confined checks, and only to those", addr)
 		}
 	}
@@ -104,7 +106,7 @@ func TestHangingConfinedChecksDoNotStarveOthers(t *testing.T) {
 	})
 }
 
-func TestAUDPCheckHearsAnswersAndRefusals(t *testing.T) {
+func TestUDPCheckDetectsRepliesAndClosedPorts(t *testing.T) {
 	t.Parallel()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -120,14 +122,14 @@ func TestAUDPCheckHearsAnswersAndRefusals(t *testing.T) {
 		}
 	}()
 	addr := conn.LocalAddr().String()
-	gives(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "ping"}, "PASSING answered")
-	gives(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "pong"}, "CRITICAL doesn't match")
-	gives(t, discovery.CheckUDP, addr, options{}, "PASSING didn't refuse")
+	expectProbe(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "ping"}, "PASSING answered")
+	expectProbe(t, discovery.CheckUDP, addr, options{Send: "ping", Body: "pong"}, "CRITICAL doesn't match")
+	expectProbe(t, discovery.CheckUDP, addr, options{}, "PASSING didn't refuse")
 	conn.Close()
-	gives(t, discovery.CheckUDP, addr, options{}, "CRITICAL refused")
+	expectProbe(t, discovery.CheckUDP, addr, options{}, "CRITICAL refused")
 }
 
-func TestAGRPCCheckAsksTheHealthService(t *testing.T) {
+func TestGRPCCheckCallsHealthService(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -138,13 +140,13 @@ func TestAGRPCCheckAsksTheHealthService(t *testing.T) {
 	go server.Serve(l)
 	defer server.Stop()
 	for service, want := range map[string]string{"": "PASSING", "/shop.Cart": "CRITICAL NOT_SERVING", "/other": "CRITICAL unknown service"} {
-		gives(t, discovery.CheckGRPC, l.Addr().String()+service, options{}, want)
+		expectProbe(t, discovery.CheckGRPC, l.Addr().String()+service, options{}, want)
 	}
 }
 
-func TestAnExecCheckGoesByTheExitCode(t *testing.T) {
+func TestExecCheckUsesExitCode(t *testing.T) {
 	for code, want := range []string{"PASSING disk", "WARNING exit status 1: disk", "CRITICAL exit status 2: disk"} {
-		gives(t, discovery.CheckExec, "", options{Command: []string{"sh", "-c", fmt.Sprint("echo disk; exit ", code)}}, want)
+		expectProbe(t, discovery.CheckExec, "", options{Command: []string{"sh", "-c", fmt.Sprint("echo disk; exit ", code)}}, want)
 	}
-	gives(t, discovery.CheckExec, "", options{Command: []string{filepath.Join(t.TempDir(), "gone")}}, "CRITICAL no such file")
+	expectProbe(t, discovery.CheckExec, "", options{Command: []string{filepath.Join(t.TempDir(), "gone")}}, "CRITICAL no such file")
 }

@@ -16,15 +16,16 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// MaxOutput bounds what is kept of a probe's output.
+// MaxOutput is the maximum size of a probe's output in bytes.
 const MaxOutput = 4 << 10
 
 // Result is the outcome of one probe.
 type Result struct {
 	Status discovery.Status
-	// Output is what the service or the attempt said, UTF-8, at most MaxOutput bytes.
+	// Output is the response or error text, in UTF-8 and at most MaxOutput bytes long.
 	Output string
-	// Undecided means that the probe can't tell yet. The check keeps its status, and only Output is taken.
+	// Undecided means that the probe has no result yet. The check keeps its status and updates only
+	// its output.
 	Undecided bool
 	// NotFound means that the service which an alias check names does not exist.
 	NotFound bool
@@ -34,7 +35,7 @@ func failed(err error) Result {
 	return Result{Status: discovery.StatusCritical, Output: Clip(err.Error(), MaxOutput)}
 }
 
-// Clip makes s valid UTF-8 of at most n bytes.
+// Clip truncates s to at most n bytes and removes invalid UTF-8.
 func Clip(s string, n int) string {
 	if len(s) > n {
 		s = s[:n]
@@ -43,14 +44,14 @@ func Clip(s string, n int) string {
 	return s
 }
 
-// Prober makes single attempts over the network. The zero Prober is ready.
+// A Prober runs single probes. The zero value is ready to use.
 type Prober struct {
 	// Dial replaces net.Dialer, for tests.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// maxAnswer bounds what is read of an answer.
-const maxAnswer = 64 << 10
+// maxResponse limits the bytes read from a response.
+const maxResponse = 64 << 10
 
 // attempt is one probe of a check. Its Options are never nil.
 type attempt struct {
@@ -66,7 +67,7 @@ func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
 		a.Options = new(discovery.CheckOptions)
 	}
 	if a.dial == nil {
-		a.dial = (&net.Dialer{Control: a.permit}).DialContext
+		a.dial = (&net.Dialer{Control: a.checkAddr}).DialContext
 	}
 	if t := a.Options.TLS; t != nil {
 		var err error
@@ -93,8 +94,9 @@ func (p *Prober) Probe(ctx context.Context, c discovery.Check) Result {
 	}
 }
 
-// permit sees each address after its name is resolved and before anything is sent.
-func (a *attempt) permit(_, addr string, _ syscall.RawConn) error {
+// checkAddr rejects link-local addresses for confined checks. It runs after name resolution and
+// before connecting.
+func (a *attempt) checkAddr(_, addr string, _ syscall.RawConn) error {
 	if to, _ := netip.ParseAddrPort(addr); a.Confined && to.Addr().IsLinkLocalUnicast() {
 		return errors.New("only a check from a local file may reach a link-local address")
 	}
@@ -109,8 +111,8 @@ func (a *attempt) matches(answer []byte) bool {
 	return ok && err == nil
 }
 
-// timedOut says it plainly when the time-out ended the attempt.
-func timedOut(ctx context.Context, err error) error {
+// explainTimeout replaces err with a plain message if ctx has timed out.
+func explainTimeout(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return errors.New("no answer within the time-out")
 	}

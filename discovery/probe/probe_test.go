@@ -34,7 +34,8 @@ func TestThresholds(t *testing.T) {
 		rise, fall      int
 		results, states string
 	}{
-		{2, 3, "C P C C P P C W C C C P W", "C P P P P P P P W W C C W"}, // the example of Tracker's comment
+		// the example of Tracker's comment
+		{2, 3, "C P C C P P C W C C C P W", "C P P P P P P P W W C C W"},
 		{1, 1, "P C W P C", "P C W P C"},
 		{2, 3, "W C C C P P", "W W W C C P"},
 		{3, 1, "C W P C P P P", "C W W C C C P"},
@@ -110,7 +111,7 @@ func TestASilentServiceTimesOut(t *testing.T) {
 	})
 }
 
-// script answers probes and notes changes.
+// script returns scripted probe results and records changes.
 type script struct {
 	mu      sync.Mutex
 	status  discovery.Status
@@ -137,7 +138,7 @@ func (s *script) set(st discovery.Status) {
 	s.status = st
 }
 
-// open starts a runner whose jitter is half of what it may be unless told otherwise.
+// open starts a runner. Unless cfg.Random is set, jitter is half of its maximum.
 func open(t *testing.T, cfg Config) *Runner {
 	t.Helper()
 	if cfg.Random == nil {
@@ -194,7 +195,7 @@ func TestTheRunnerKeepsTheIntervalAfterARandomStart(t *testing.T) {
 	})
 }
 
-func TestTTLChecksBelieveWhatTheyAreToldForTheirTTL(t *testing.T) {
+func TestTTLReportIsValidForTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{}
 		r := open(t, Config{OnChange: s.changed})
@@ -234,7 +235,7 @@ func TestTTLChecksBelieveWhatTheyAreToldForTheirTTL(t *testing.T) {
 	})
 }
 
-func TestOnlySoManyProbesRunAtOnceAndWaitingCostsNoTimeOut(t *testing.T) {
+func TestParallelLimitAndWaitExcludedFromTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var now, most, timeouts atomic.Int32
 		r := open(t, Config{Parallel: 3, Probe: func(ctx context.Context, _ discovery.Check) Result {
@@ -268,7 +269,7 @@ func TestOnlySoManyProbesRunAtOnceAndWaitingCostsNoTimeOut(t *testing.T) {
 	})
 }
 
-func TestSetKeepsTheStateOfWhatStaysTheSame(t *testing.T) {
+func TestSetKeepsStateOfUnchangedChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{status: discovery.StatusPassing}
 		r := open(t, Config{Probe: s.probe})
@@ -287,7 +288,7 @@ func TestSetKeepsTheStateOfWhatStaysTheSame(t *testing.T) {
 			t.Fatal(err)
 		}
 		if st, _ := r.State(web); !st.Served {
-			t.Fatal("an unchanged check started anew")
+			t.Fatal("an unchanged check was restarted")
 		}
 		if st, _ := r.State(other); st.Served {
 			t.Fatal("a changed check kept its state")

@@ -15,16 +15,16 @@ import (
 	"github.com/musterhq/muster/internal/fairshare"
 )
 
-// DefaultParallel is how many probes run at the same time unless told otherwise.
+// DefaultParallel is the default number of concurrent probes.
 const DefaultParallel = 64
 
-// firstWithin bounds the wait for a check's first probe.
-const firstWithin = time.Second
+// maxFirstDelay limits the delay before a check's first probe.
+const maxFirstDelay = time.Second
 
 // Errors of Runner.Report.
 var (
 	ErrNoCheck = errors.New("no such check")
-	ErrNotTTL  = errors.New("only a ttl check can be told its status")
+	ErrNotTTL  = errors.New("only a ttl check accepts status reports")
 	ErrClosed  = errors.New("probe runner is closed")
 )
 
@@ -36,19 +36,20 @@ type Key struct {
 
 func (k Key) String() string { return k.Instance.String() + "/" + k.Check }
 
-// State is how a check stands.
+// State is the current state of a check.
 type State struct {
 	Status discovery.Status
-	// Served tells that a result was good at least once: the first pass has been.
+	// Served is set once the check has had a passing or warning result.
 	Served bool
-	// Decided tells that Status is more than the assumption it began with: a result was good, or Fall were bad.
+	// Decided is set once Status is based on results: one good result, or Fall consecutive bad
+	// ones.
 	Decided bool
-	// Output is the last result's.
+	// Output is the output of the last result.
 	Output string
-	// Last is the last result before thresholds, StatusUnknown if there is none yet; At is when it came.
+	// Last is the last raw result, or StatusUnknown if there is none yet. At is its time.
 	Last discovery.Status
 	At   time.Time
-	// Since is when Status was entered.
+	// Since is the time of the last change of Status.
 	Since time.Time
 	// Deadline is when a ttl check fails unless it gets a report. It is zero for other kinds.
 	Deadline time.Time
@@ -57,25 +58,28 @@ type State struct {
 // Config configures a Runner; the zero Config works.
 type Config struct {
 	Logger *slog.Logger
-	// Parallel bounds the probes running at the same time. Confined checks have as many slots of their own, so they can't starve the others.
+	// Parallel bounds the probes running at the same time. Confined checks have as many slots of
+	// their own, so they can't starve the others.
 	Parallel int
 	// Owner, if set, returns the user who registered a check. A user who holds less than an equal
 	// share of the slots never waits for another user's probes.
 	Owner func(Key) string
-	// OnChange is called when a check's status changes, when it gets Decided, and until its first good result also when
-	// it has another Output: somebody is waiting to hear why.
+	// OnChange is called when a check's status changes or Decided becomes true. Until the first
+	// good result, it is also called when Output changes, so that users can see why an instance is
+	// still starting.
 	OnChange func(Key, State)
-	// Probe replaces the network.
+	// Probe, if set, replaces Prober.Probe.
 	Probe func(context.Context, discovery.Check) Result
-	// Random gives numbers in [0,1) for the jitter; math/rand if nil. It must be safe for concurrent use.
+	// Random returns numbers in [0,1) for jitter. The default is math/rand. It must be safe for
+	// concurrent use.
 	Random func() float64
-	// Resume, if set, is called when a check starts, and may return its state from an earlier process.
-	// A ttl check continues from that state; any check that was failing ignores its initial status.
-	// Resume must not call the Runner.
+	// Resume, if set, is called when a check starts, and may return its state from an earlier
+	// process. A ttl check continues from that state; any check that was failing ignores its
+	// initial status. Resume must not call the Runner.
 	Resume func(Key) (State, bool)
 }
 
-// Runner runs checks. See the package comment.
+// A Runner schedules health checks and tracks their states.
 type Runner struct {
 	began time.Time
 	cfg   Config
@@ -91,14 +95,14 @@ type Runner struct {
 	}
 }
 
-// running is one check and its goroutine.
+// running holds one active check and controls its goroutine.
 type running struct {
 	key     Key
 	check   discovery.Check
 	cancel  context.CancelFunc
 	done    chan struct{}
 	reports chan Result
-	taken   chan struct{} // answers each report once State shows it
+	applied chan struct{} // acknowledges each report once State reflects it
 
 	tracker *Tracker
 	damper  damper
@@ -132,7 +136,7 @@ func Open(ctx context.Context, cfg Config) (*Runner, error) {
 	return r, nil
 }
 
-// Close stops all checks and waits for them. It may be called again.
+// Close stops all checks and waits for them. It may be called more than once.
 func (r *Runner) Close() error {
 	r.setMu.Lock()
 	defer r.setMu.Unlock()
@@ -148,9 +152,10 @@ func (r *Runner) Close() error {
 	return nil
 }
 
-// Set makes the given checks the ones that run: those that are the same go on with their state, changed ones start
-// anew, others stop. A changed ttl check keeps its last report, and a changed check that was failing
-// ignores its initial status. Nothing changes if one is invalid. Checks are normalized first.
+// Set replaces the set of running checks. Unchanged checks keep their state, changed ones restart,
+// and the others stop. A changed ttl check keeps its last report, and a changed check that was
+// failing ignores its initial status. Nothing changes if one is invalid. Checks are normalized
+// first.
 //
 //nolint:contextcheck,nolintlint // checks end with the Runner, not with the call
 func (r *Runner) Set(checks map[Key]discovery.Check) error {
@@ -186,7 +191,7 @@ func (r *Runner) Set(checks map[Key]discovery.Check) error {
 	for _, old := range stopped {
 		delete(r.mu.checks, old.key)
 		if c, ok := want[old.key]; ok {
-			r.mu.checks[old.key] = r.start(old.key, c, old.handOver(c))
+			r.mu.checks[old.key] = r.start(old.key, c, old.stateFor(c))
 		}
 	}
 	for k, c := range want {
@@ -207,8 +212,8 @@ func (r *Runner) resume(k Key) State {
 	return State{}
 }
 
-// handOver returns the state that a stopped check leaves to its next version, or the zero State.
-func (run *running) handOver(next discovery.Check) State {
+// stateFor returns the state that the next version of a stopped check inherits, or the zero State.
+func (run *running) stateFor(next discovery.Check) State {
 	s := run.state
 	if s.At.IsZero() && s.Status == cmp.Or(run.check.Initial, discovery.StatusCritical) {
 		return State{} // nothing is known beyond the old initial status
@@ -223,7 +228,7 @@ func (run *running) handOver(next discovery.Check) State {
 func (r *Runner) start(k Key, c discovery.Check, earlier State) *running {
 	ctx, cancel := context.WithCancel(r.ctx)
 	run := &running{key: k, check: c, cancel: cancel, done: make(chan struct{}), reports: make(chan Result), tracker: NewTracker(c.Rise, c.Fall)}
-	run.taken, run.damper.hold = make(chan struct{}), c.Damp
+	run.applied, run.damper.hold = make(chan struct{}), c.Damp
 	if c.Initial.Serving() && earlier.Status != discovery.StatusCritical {
 		run.tracker.status = c.Initial
 	}
@@ -246,8 +251,9 @@ func (r *Runner) start(k Key, c discovery.Check, earlier State) *running {
 // poll probes at the check's interval.
 func (r *Runner) poll(ctx context.Context, run *running) {
 	c := run.check
-	// First soon, so that a service gets registered soon; then at a random phase of the interval.
-	wait := time.Duration(r.cfg.Random() * float64(min(c.Interval, firstWithin)))
+	// Probe early once, so that the service gets traffic quickly. Then continue at a random phase
+	// of the interval.
+	wait := time.Duration(r.cfg.Random() * float64(min(c.Interval, maxFirstDelay)))
 	phase := time.Duration(r.cfg.Random() * float64(c.Interval))
 	next := time.Now().Add(wait)
 	timer := time.NewTimer(wait)
@@ -267,7 +273,7 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 		cancel()
 		r.slots[c.Confined].Leave(owner)
 		if ctx.Err() != nil {
-			return // stopped meanwhile: what failed is the stop, not the service
+			return // the check was stopped, so the result is meaningless
 		}
 		r.observe(run, res)
 		if phase > 0 {
@@ -275,7 +281,7 @@ func (r *Runner) poll(ctx context.Context, run *running) {
 		} else {
 			next = next.Add(c.Interval)
 		}
-		if now := time.Now(); next.Before(now) { // held up: don't catch up
+		if now := time.Now(); next.Before(now) { // skip missed probes after a delay
 			next = now
 		}
 		timer.Reset(time.Until(next))
@@ -290,7 +296,7 @@ func (r *Runner) observe(run *running, res Result) {
 	status := s.Status
 	if !res.Undecided {
 		run.tracker.Observe(res.Status)
-		if status = run.tracker.Status(); run.damper.holds(status, now) {
+		if status = run.tracker.Status(); run.damper.suppress(status, now) {
 			status, res.Output = discovery.StatusCritical, fmt.Sprintf("flapping: held until it has been healthy for %v", run.check.Damp)
 		}
 		s.Last, s.At = res.Status, now
@@ -299,7 +305,7 @@ func (r *Runner) observe(run *running, res Result) {
 		s.Deadline = now.Add(run.check.TTL)
 	}
 	changed := status != s.Status
-	news := !run.tracker.Served() && s.Output != res.Output
+	outputChanged := !run.tracker.Served() && s.Output != res.Output
 	s.Output, s.Served = res.Output, run.tracker.Served()
 	decided := !s.Decided && (s.Served || run.tracker.Failing())
 	s.Decided = s.Decided || decided
@@ -311,12 +317,12 @@ func (r *Runner) observe(run *running, res Result) {
 	if changed {
 		r.cfg.Logger.Info("check changed", "check", run.key.String(), "status", state.Status.String(), "output", Clip(state.Output, discovery.MaxReason))
 	}
-	if r.cfg.OnChange != nil && (changed || decided || news) {
+	if r.cfg.OnChange != nil && (changed || decided || outputChanged) {
 		r.cfg.OnChange(run.key, state)
 	}
 }
 
-// Report tells a ttl check its status. State shows it when Report returns.
+// Report sets the status of a ttl check. State reflects it when Report returns.
 func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 	switch s {
 	case discovery.StatusPassing, discovery.StatusWarning, discovery.StatusCritical:
@@ -334,7 +340,7 @@ func (r *Runner) Report(k Key, s discovery.Status, output string) error {
 	}
 	select {
 	case run.reports <- Result{Status: s, Output: output}:
-		<-run.taken
+		<-run.applied
 		return nil
 	case <-run.done:
 		r.awaitSet() // it may be starting the check's next version
@@ -348,7 +354,7 @@ func (r *Runner) awaitSet() {
 	defer r.setMu.Unlock()
 }
 
-// State returns how a check stands, and false if it isn't run.
+// State returns the state of a check and reports whether the check exists.
 func (r *Runner) State(k Key) (State, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -359,7 +365,7 @@ func (r *Runner) State(k Key) (State, bool) {
 	return run.state, true
 }
 
-// States returns how all checks stand.
+// States returns the states of all checks.
 func (r *Runner) States() map[Key]State {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -370,10 +376,12 @@ func (r *Runner) States() map[Key]State {
 	return out
 }
 
-// phases is how many moments of an interval the checks share. Waking an idle process costs more than a probe does.
+// phases is the number of points per interval at which checks run. Sharing them saves CPU, because
+// waking an idle process costs more than a probe.
 const phases = 5
 
-// align returns the shared moment that a random phase selects, within one interval after the first probe.
+// align returns the shared moment that a random phase selects, within one interval after the first
+// probe.
 func (r *Runner) align(first time.Time, phase, interval time.Duration) time.Time {
 	step := interval / phases
 	return r.began.Add(first.Sub(r.began).Truncate(step) + phase.Truncate(step) + step)

@@ -2,20 +2,23 @@ package probe
 
 import "github.com/musterhq/muster/discovery"
 
-// Tracker turns results into a status. It is pure: the status after a sequence of results depends on nothing else.
+// Tracker turns results into a status. It is pure: the status after a sequence of results depends
+// on nothing else.
 //
 // Worked example, rise 2 and fall 3:
 //
 //	results  C P C C P P C W C C C P W
 //	status   C P P P P P P P W W C C W
 //
-// The first P counts at once, as nothing good had been seen before. Three results of W or worse in a row (C W C) make
-// it W; the third C in a row makes it C; two results of W or better in a row (P W) make it W.
+// The first P counts at once, as nothing good had been seen before. Three results of W or worse in
+// a row (C W C) make it W; the third C in a row makes it C; two results of W or better in a row (P
+// W) make it W.
 type Tracker struct {
 	rise, fall int
 	status     discovery.Status
 	served     bool
-	// worse[l] counts the last results in a row at level l or worse, better[l] those at level l or better.
+	// worse[l] counts the last results in a row at level l or worse, better[l] those at level l or
+	// better.
 	worse, better [levels]int
 }
 
@@ -39,21 +42,21 @@ func level(s discovery.Status) int {
 	}
 }
 
-// NewTracker starts at critical. Rise and fall below 1 count as 1.
+// NewTracker returns a Tracker whose status is critical. Values of rise and fall below 1 count as 1.
 func NewTracker(rise, fall int) *Tracker {
 	return &Tracker{rise: max(1, rise), fall: max(1, fall), status: discovery.StatusCritical}
 }
 
-// Status is the present status: passing, warning or critical.
+// Status returns the current status: passing, warning or critical.
 func (t *Tracker) Status() discovery.Status { return t.status }
 
-// Served reports whether any result was ever good: until then the service may just not have started yet.
+// Served reports whether any result has been good. Until then, the service may still be starting.
 func (t *Tracker) Served() bool { return t.served }
 
-// Failing reports whether the last results, as many as it takes, were critical.
+// Failing reports whether the last fall results were all critical.
 func (t *Tracker) Failing() bool { return t.worse[critical] >= t.fall }
 
-// Observe takes a result in and reports whether the status changed by it.
+// Observe records a result and reports whether the status changed.
 func (t *Tracker) Observe(result discovery.Status) bool {
 	got := level(result)
 	for l := range levels {

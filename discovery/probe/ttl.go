@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// initTTL sets the first deadline of a ttl check that is not running yet. If s is the earlier state of
-// a ttl check, the check keeps that deadline, and fails at once if it has passed.
+// initTTL sets the first deadline of a ttl check that is not running yet. If s is the earlier state
+// of a ttl check, the check keeps that deadline, and fails at once if it has passed.
 func (run *running) initTTL(s State) {
 	now, ttl := time.Now(), run.check.TTL
 	run.state.Deadline = now.Add(ttl)
@@ -29,7 +29,8 @@ func (run *running) initTTL(s State) {
 		s.Last, s.At, s.Output = discovery.StatusCritical, s.Deadline, expired(ttl).Output
 		s.Decided, s.Deadline = s.Decided || run.tracker.Failing(), s.Deadline.Add(ttl)
 	}
-	s.Decided = s.Decided || s.Status.Serving() // an initial status holds until its deadline, like a report
+	// an initial status holds until its deadline, like a report
+	s.Decided = s.Decided || s.Status.Serving()
 	run.state = s
 }
 
@@ -47,7 +48,7 @@ func (r *Runner) listen(ctx context.Context, run *running) {
 			return
 		case res := <-run.reports:
 			r.observe(run, res)
-			run.taken <- struct{}{}
+			run.applied <- struct{}{}
 		case <-timer.C:
 			r.observe(run, expired(run.check.TTL))
 		}

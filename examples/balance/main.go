@@ -30,8 +30,8 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	addr := flag.String("serve", "", "be a server at this address, which others reach, instead of a client")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	addr := flag.String("serve", "", "run a server on this reachable address instead of a client")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -80,16 +80,16 @@ func serve(ctx context.Context, c *sdk.Client, addr string) error {
 	case <-ctx.Done():
 	}
 	// Deregister first, then finish the requests in flight.
-	bye, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
-	if gone := a.Close(bye); gone != nil {
-		log.Print(gone)
+	if closeErr := a.Close(stopping); closeErr != nil {
+		log.Print(closeErr)
 	}
 	time.Sleep(100 * time.Millisecond)
 	if ctx.Err() == nil {
 		return err
 	}
-	return s.Shutdown(bye)
+	return s.Shutdown(stopping)
 }
 
 // load sends requests until ctx ends, and periodically reports how many each server has answered.
@@ -105,10 +105,10 @@ func load(ctx context.Context, c *sdk.Client, every time.Duration, report func(a
 	for range 8 {
 		go func() {
 			for ctx.Err() == nil {
-				who, err := get(ctx, client, "http://hello.svc.muster.internal/")
+				server, err := get(ctx, client, "http://hello.svc.muster.internal/")
 				mu.Lock()
 				if err == nil {
-					answers[who]++
+					answers[server]++
 				} else if ctx.Err() == nil {
 					log.Print(err)
 					failed++

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// TestMain is the example itself where the test starts it as a process of its own.
+// TestMain runs the example's main function when the test binary is started as a child process.
 func TestMain(m *testing.M) {
 	if os.Getenv("EXAMPLE") != "" {
 		main()
@@ -40,7 +40,7 @@ func TestNoRequestFailsWhenOneOfThreeServersIsKilled(t *testing.T) {
 	const all, less, done = 0, 1, 10
 	state := all
 	err = load(ctx, cluster.Client(), 100*time.Millisecond, func(answers map[string]int, failed int) {
-		if failed > 0 && state > all { // before that there may be nobody yet
+		if failed > 0 && state > all { // until then, no server may be registered yet
 			t.Errorf("%d requests failed after one was killed; %v", failed, answers)
 		}
 		switch {

@@ -37,7 +37,7 @@ func parse(v *cache.View, prefix string) (settings, error) {
 	if kv, ok := v.Get(prefix + "limit"); ok {
 		n, err := strconv.Atoi(string(kv.Value))
 		if err != nil || n < 1 {
-			return s, fmt.Errorf("%slimit is %q; want a number from 1 on", prefix, kv.Value)
+			return s, fmt.Errorf("%slimit is %q; want a positive number", prefix, kv.Value)
 		}
 		s.Limit = n
 	}
@@ -49,8 +49,8 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	prefix := flag.String("prefix", "examples/config/", "where the settings are")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	prefix := flag.String("prefix", "examples/config/", "key prefix of the settings")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -82,7 +82,7 @@ func follow(ctx context.Context, c *sdk.Client, prefix string, apply func(settin
 	for v := range keys.Views(ctx) {
 		s, err := parse(v, prefix)
 		if err != nil {
-			log.Printf("keeping the settings there were: %v", err)
+			log.Printf("keeping the previous settings: %v", err)
 			continue
 		}
 		apply(s)

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestSettingsAreInForceOnceWrittenAndBadOnesAreNot(t *testing.T) {
+func TestValidSettingsApplyAndInvalidOnesAreIgnored(t *testing.T) {
 	c := mustertest.Start(t, 1).Client()
 	ctx, stop := context.WithCancel(t.Context())
 	applied, ended := make(chan settings, 9), make(chan error)

@@ -26,13 +26,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
 	name := flag.String("name", "examples/cron", "the job's name, the same on all hosts")
-	every := flag.Duration("every", time.Minute, "how often")
+	every := flag.Duration("every", time.Minute, "interval between runs")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	if flag.NArg() == 0 {
-		log.Fatal("give the job's command")
+		log.Fatal("missing the job's command")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

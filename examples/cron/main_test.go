@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestTheJobIsDoneOnceForEachTime(t *testing.T) {
+func TestJobRunsOncePerInterval(t *testing.T) {
 	c := mustertest.Start(t, 1).Client()
 	var done atomic.Int32
 	var failed atomic.Bool
@@ -21,7 +21,8 @@ func TestTheJobIsDoneOnceForEachTime(t *testing.T) {
 		for range 4 {
 			hosts.Go(func() {
 				err := once(t.Context(), c, "report", due, func(context.Context) error {
-					if failed.CompareAndSwap(false, true) { // the first host fails, and another does it
+					// the first host fails, so another one runs the job
+					if failed.CompareAndSwap(false, true) {
 						return errors.ErrUnsupported
 					}
 					done.Add(1)

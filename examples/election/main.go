@@ -25,11 +25,11 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	name := flag.String("name", "examples/election", "the election to stand in")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	name := flag.String("name", "examples/election", "name of the election")
 	host, _ := os.Hostname()
-	id := flag.String("id", fmt.Sprintf("%s-%d", host, os.Getpid()), "what others see when this one leads")
-	ttl := flag.Duration("ttl", 10*time.Second, "how long others wait for a leader that vanished")
+	id := flag.String("id", fmt.Sprintf("%s-%d", host, os.Getpid()), "value to publish while this process is the leader")
+	ttl := flag.Duration("ttl", 10*time.Second, "time until a dead leader is replaced")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 
@@ -48,7 +48,7 @@ func main() {
 		log.Printf("%s leads, with token %v", *id, l.Token())
 		err := work(leading)
 		if ctx.Err() == nil {
-			log.Printf("standing again after: %v", err)
+			log.Printf("campaigning again after: %v", err)
 		}
 		return err
 	}, election.WithTTL(*ttl))

@@ -33,10 +33,10 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	serve := flag.String("serve", "", "be the resource, on this address")
-	write := flag.String("write", "http://127.0.0.1:8080", "be a client of the resource with this URL")
-	text := flag.String("text", "hello", "what to write")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	serve := flag.String("serve", "", "serve the resource on this address")
+	write := flag.String("write", "http://127.0.0.1:8080", "URL of the resource to write to")
+	text := flag.String("text", "hello", "text to write")
 	think := flag.Duration("think", 5*time.Second, "how long to hold the lock before writing")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestTheResourceRefusesWhoHasLostTheLock(t *testing.T) {
+func TestResourceRejectsFormerHolder(t *testing.T) {
 	server := httptest.NewServer(resource())
 	defer server.Close()
 	early := sdk.Token{Revision: 1} // before any lock of this store

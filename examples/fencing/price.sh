@@ -1,10 +1,10 @@
 #!/bin/sh
-# Sets a price in a database in the name of a lock's holder, and refuses who has lost the lock, however late he comes:
+# Sets a price in a database on behalf of a lock holder, and rejects late writes by former holders:
 #
 #   muster ctl lock prices -- examples/fencing/price.sh prices.db apples 7
 #
-# Each row remembers the token of its last writer. One statement compares and writes, so nothing comes in between. It is the same
-# in PostgreSQL; a program passes the four values as parameters and looks at the number of rows that were changed.
+# Each row stores the token of its last writer, and one statement compares and writes atomically.
+# This also works in PostgreSQL: pass the four values as parameters and check the changed row count.
 set -eu
 db=$1 name=$(printf %s "$2" | sed "s/'/''/g") price=$(printf %s "$3" | sed "s/'/''/g")
 epoch=${MUSTER_LOCK_TOKEN%.*} revision=${MUSTER_LOCK_TOKEN#*.}

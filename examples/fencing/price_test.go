@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestTheStatementRefusesWhoHasLostTheLock(t *testing.T) {
+func TestStatementRejectsFormerHolder(t *testing.T) {
 	if _, err := exec.LookPath("sqlite3"); err != nil {
 		t.Skip("sqlite3 is not here: make deps installs it")
 	}
@@ -23,7 +23,7 @@ func TestTheStatementRefusesWhoHasLostTheLock(t *testing.T) {
 		{"3", "0.4", true},
 		{"4", "0.10", false},
 		{"5", "0.9", true},
-		{"6", "1.2", false}, // after a restore that took revisions back
+		{"6", "1.2", false}, // after a restore that lowered the revision
 		{"7", "0.11", true},
 	} {
 		set := exec.CommandContext(t.Context(), "./price.sh", db, "apples", step.price)

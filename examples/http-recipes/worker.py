@@ -60,7 +60,7 @@ while True:
         if not work():
             break
     except (urllib.error.URLError, http.client.HTTPException, ConnectionError) as error:
-        # 404 means that the claim has passed on. Other refusals, such as a wrong password, are permanent.
+        # 404 means that the claim was lost. Other errors, such as a wrong password, are permanent.
         if isinstance(error, urllib.error.HTTPError) and error.code not in (404, 429, 503, 504):
             sys.exit(f"{error}: {error.read().decode()}")
         print(f"{error}; trying again", file=sys.stderr)

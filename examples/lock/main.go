@@ -29,9 +29,9 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	name := flag.String("name", "examples/lock", "the lock to take")
-	rounds := flag.Int("rounds", 10, "how often to add to the counter")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	name := flag.String("name", "examples/lock", "name of the lock")
+	rounds := flag.Int("rounds", 10, "number of increments")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 

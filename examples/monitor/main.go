@@ -27,9 +27,9 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	name := flag.String("name", "examples/monitor", "the group")
-	join := flag.String("join", "", "join it under this name")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	name := flag.String("name", "examples/monitor", "name of the group")
+	join := flag.String("join", "", "join the group under this name")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -45,7 +45,7 @@ func main() {
 }
 
 // run reports changes of the group until ctx ends. Unless join is empty, it is a member meanwhile.
-func run(ctx context.Context, c *sdk.Client, name, join string, say func(format string, args ...any)) error {
+func run(ctx context.Context, c *sdk.Client, name, join string, logf func(format string, args ...any)) error {
 	g := group.New(c, name)
 	ctx, stop := context.WithCancelCause(ctx)
 	var member sync.WaitGroup
@@ -61,10 +61,10 @@ func run(ctx context.Context, c *sdk.Client, name, join string, say func(format 
 		}
 		joined, left := view.Since(last)
 		for _, m := range left {
-			say("%s has left", m.Value)
+			logf("%s has left", m.Value)
 		}
 		for _, m := range joined {
-			say("%s has joined", m.Value)
+			logf("%s has joined", m.Value)
 		}
 		last = view
 	}

@@ -9,20 +9,20 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestTheMonitorTellsWhoComesAndGoes(t *testing.T) {
+func TestMonitorReportsJoinsAndLeaves(t *testing.T) {
 	c := mustertest.Start(t, 1).Client()
-	told := make(chan string, 9)
+	lines := make(chan string, 9)
 	watching, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 2)
 	go func() {
-		ended <- run(watching, c, "team", "", func(format string, args ...any) { told <- fmt.Sprintf(format, args...) })
+		ended <- run(watching, c, "team", "", func(format string, args ...any) { lines <- fmt.Sprintf(format, args...) })
 	}()
 	member, leave := context.WithCancel(t.Context())
 	defer leave()
 	go func() { ended <- run(member, c, "team", "anne", func(string, ...any) {}) }()
 	for _, want := range []string{"anne has joined", "anne has left"} {
-		if got := <-told; got != want {
-			t.Errorf("told %q; want %q", got, want)
+		if got := <-lines; got != want {
+			t.Errorf("logged %q; want %q", got, want)
 		}
 		leave()
 	}

@@ -28,14 +28,14 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	name := flag.String("name", "examples/rolling", "what is restarted, the same on all hosts")
-	most := flag.Int("at-most", 2, "how many hosts at once")
-	healthy := flag.String("healthy", "", "URL that answers 200 once the service is up; none: the command's end is enough")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	name := flag.String("name", "examples/rolling", "name of the semaphore, the same on all hosts")
+	most := flag.Int("at-most", 2, "maximum number of hosts that restart at once")
+	healthy := flag.String("healthy", "", "URL that returns 200 once the service is up; if empty, only wait for the command")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	if flag.NArg() == 0 {
-		log.Fatal("give the command that restarts the service")
+		log.Fatal("missing the command that restarts the service")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -50,7 +50,7 @@ func main() {
 		if err := restart.Run(); err != nil {
 			return err
 		}
-		return answers(ctx, *healthy)
+		return awaitHealthy(ctx, *healthy)
 	}); err != nil {
 		log.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func inTurn(ctx context.Context, c *sdk.Client, name string, most int, restart f
 				}
 				if held.Err() == nil || ctx.Err() != nil {
 					failure = err
-					log.Printf("failed, and keeps its place until it is stopped: %v", err)
+					log.Printf("restart failed; holding the permit until this process is stopped: %v", err)
 				}
 			}
 			<-held.Done()
@@ -104,8 +104,8 @@ func withPermit(ctx context.Context, c *sdk.Client, name string, most int, fn fu
 	return fn(held)
 }
 
-// answers waits until the URL answers 200.
-func answers(ctx context.Context, url string) error {
+// awaitHealthy waits until the URL returns 200.
+func awaitHealthy(ctx context.Context, url string) error {
 	for url != "" {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestAtMostTwoHostsRestartAndAFailureHoldsItsPlace(t *testing.T) {
+func TestAtMostTwoHostsRestartAndFailureKeepsPermit(t *testing.T) {
 	c := mustertest.Start(t, 1).Client()
 	stopped, stop := context.WithCancel(t.Context())
 	broken := errors.New("broken")

@@ -24,10 +24,10 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "members' client addresses, separated by commas")
-	name := flag.String("name", "examples/workers", "the queue")
-	workers := flag.Int("workers", 4, "how many items to work at at once")
-	put := flag.String("put", "", "put this into the queue instead of working")
+	endpoints := flag.String("endpoints", strings.Join(cfg.Endpoints, ","), "comma-separated client addresses of the members")
+	name := flag.String("name", "examples/workers", "name of the queue")
+	workers := flag.Int("workers", 4, "number of items to process concurrently")
+	put := flag.String("put", "", "add this item to the queue and exit")
 	flag.Parse()
 	cfg.Endpoints = strings.Split(*endpoints, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestThePoolDoesEverythingThatWasPut(t *testing.T) {
+func TestPoolHandlesAllItems(t *testing.T) {
 	c := mustertest.Start(t, 1).Client()
 	q := queue.New(c, "jobs")
 	const jobs = 20

@@ -34,10 +34,10 @@ type Binding struct {
 
 	mu struct {
 		sync.Mutex
-		known      map[string]bool // endpoints where the bound cluster was seen
-		configured []string        // all endpoints when it was last seen, sorted
-		strangers  map[string]rejection
-		doubt      time.Time // since when only another cluster answers
+		known        map[string]bool // endpoints where the bound cluster was seen
+		configured   []string        // all endpoints when it was last seen, sorted
+		rejections   map[string]rejection
+		missingSince time.Time // since when only another cluster has answered
 		// provisional is set while the first choice rests on a minority of the endpoints.
 		provisional bool
 
@@ -56,7 +56,7 @@ type rejection struct {
 func New(cfg Config) *Binding {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	b := &Binding{cfg: cfg, surveying: make(chan struct{}, 1)}
-	b.mu.known, b.mu.strangers = map[string]bool{}, map[string]rejection{}
+	b.mu.known, b.mu.rejections = map[string]bool{}, map[string]rejection{}
 	id := b.load()
 	if !id.Known() && cfg.Origin != nil {
 		o := cfg.Origin()
@@ -168,7 +168,7 @@ func (b *Binding) checkWithoutSurvey(endpoints []string, endpoint string, seen I
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	bound := b.epoch.Load().Identity
-	switch r, rejected := b.mu.strangers[endpoint]; {
+	switch r, rejected := b.mu.rejections[endpoint]; {
 	case !seen.Known():
 	case !bound.Known() && b.cfg.Policy == Strict && len(endpoints) > 1:
 		if rejected && time.Since(r.at) < rejectionTTL {
@@ -206,9 +206,9 @@ func (b *Binding) confirmLocked(endpoints []string, endpoint string, seen Identi
 		return
 	}
 	b.learnLocked(seen)
-	b.mu.known[endpoint], b.mu.configured, b.mu.doubt = true, slices.Sorted(slices.Values(endpoints)), time.Time{}
+	b.mu.known[endpoint], b.mu.configured, b.mu.missingSince = true, slices.Sorted(slices.Values(endpoints)), time.Time{}
 	maps.DeleteFunc(b.mu.known, func(e string, _ bool) bool { return !slices.Contains(endpoints, e) })
-	delete(b.mu.strangers, endpoint)
+	delete(b.mu.rejections, endpoint)
 	b.mu.provisional = b.mu.provisional && 2*len(b.mu.known) < len(endpoints)
 }
 
@@ -231,10 +231,10 @@ func (b *Binding) recordLocked(s survey) {
 }
 
 func (b *Binding) rejectLocked(endpoint string, m *Mismatch) *Mismatch {
-	if before, ok := b.mu.strangers[endpoint]; !ok || before.Seen.Conflicts(m.Seen) {
+	if before, ok := b.mu.rejections[endpoint]; !ok || before.Seen.Conflicts(m.Seen) {
 		b.cfg.Logger.Warn("sdk: not using an endpoint that leads to another cluster", "endpoint", endpoint, "error", m)
 	}
-	b.mu.strangers[endpoint] = rejection{m, time.Now()}
+	b.mu.rejections[endpoint] = rejection{m, time.Now()}
 	return m
 }
 
@@ -245,9 +245,9 @@ func (b *Binding) adoptLocked(s survey, id Identity, reason string) {
 	old.end(fmt.Errorf("%w: %w", ErrSessionLost, &Mismatch{old.Identity, id, reason}))
 	b.epoch.Store(newEpoch(id))
 	clear(b.mu.known)
-	clear(b.mu.strangers)
+	clear(b.mu.rejections)
 	b.recordLocked(s)
-	b.cfg.Logger.Warn("sdk: another cluster has taken the place of the one before, whose sessions, locks and watches end",
+	b.cfg.Logger.Warn("sdk: another cluster has replaced the previous one; its sessions, locks and watches have ended",
 		"was", old.String(), "is", id.String(), "reason", reason)
 }
 
@@ -269,7 +269,7 @@ func (b *Binding) Status(c Conn) Status {
 	defer b.mu.Unlock()
 	s := Status{Bound: b.epoch.Load().Identity, Provisional: b.mu.provisional, Strangers: map[string]*Mismatch{}, FileErrors: b.fileErrorsLocked()}
 	for _, endpoint := range endpoints {
-		if r, ok := b.mu.strangers[endpoint]; ok {
+		if r, ok := b.mu.rejections[endpoint]; ok {
 			s.Strangers[endpoint] = r.Mismatch
 		}
 	}

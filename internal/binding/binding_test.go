@@ -21,9 +21,10 @@ var clusters = map[rune]Identity{
 	'n': {1, historyid.ID{Lineage: 2, History: 3}}, // a new bootstrap
 	'p': {1, historyid.ID{Lineage: 3, History: 4}}, // a restore of a backup without a lineage
 	'u': {Cluster: 1},                              // a member that reports no history
-	'e': {Cluster: 1},                              // a member that has caught up and has no history
-	'g': {Cluster: 1},                              // an agent of an earlier release
-	'x': {Cluster: 2},                              // clusters of an older release
+	// a member that has caught up and has no history
+	'e': {Cluster: 1},
+	'g': {Cluster: 1}, // an agent of an earlier release
+	'x': {Cluster: 2}, // clusters of an older release
 	'y': {Cluster: 3},
 }
 
@@ -36,8 +37,8 @@ type network struct {
 	probes int
 }
 
-// set says what answers at each endpoint: a cluster's letter, in upper case if its member has no
-// leader, '-' for nothing, '~' for a frozen member, or ' ' if the endpoint is not configured.
+// set configures the response of each endpoint: a cluster's letter (upper case if its member has no
+// leader), '-' for none, '~' for a frozen member, or ' ' if the endpoint is not configured.
 func (n *network) set(layout string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -101,7 +102,7 @@ func TestStrictDecisions(t *testing.T) {
 		"first start with older members":            {[]string{"xxy"}, 'x'},
 		"stranger while the member restarts":        {[]string{"o-", "-n"}, 'o'},
 		"stranger while the member is frozen":       {[]string{"o-", "~n"}, 'o'},
-		"strangers at most endpoints":               {[]string{"o", "o--", "onn"}, 'o'},
+		"rejections at most endpoints":              {[]string{"o", "o--", "onn"}, 'o'},
 		"first start with a minority":               {[]string{"--n", "oon"}, 'o'},
 		"provisional choice and another minority":   {[]string{"--o", "n--", "n-o"}, 'o'},
 		"provisional choice that was confirmed":     {[]string{"o----", "ooo--", "o-nnn"}, 'o'},
@@ -207,7 +208,7 @@ func TestRejectionsShareASurvey(t *testing.T) {
 	})
 }
 
-func TestMonitorFindsMembersAndStrangers(t *testing.T) {
+func TestMonitorFindsMembersAndOtherClusters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &network{b: New(Config{Policy: Strict}), layout: "o---"}
 		go n.b.Monitor(t.Context(), n)
@@ -222,15 +223,15 @@ func TestMonitorFindsMembersAndStrangers(t *testing.T) {
 		}
 		n.callAll(t)
 		if s := pass("ooon", unknownInterval); len(s.Strangers) != 1 || s.Strangers["d"].Seen != clusters['n'] {
-			t.Errorf("strangers: %v", s.Strangers)
+			t.Errorf("rejections: %v", s.Strangers)
 		}
-		if s := pass("ooo-", strangerInterval); len(s.Strangers) != 0 {
-			t.Errorf("a stranger that has gone is reported: %v", s.Strangers)
+		if s := pass("ooo-", rejectedInterval); len(s.Strangers) != 0 {
+			t.Errorf("a rejection is still reported after its cluster has gone: %v", s.Strangers)
 		}
 		if s := pass("n---", knownInterval); s.Bound != clusters['o'] || s.Strangers["a"] == nil {
 			t.Errorf("one of three members was replaced: %+v", s)
 		}
-		if s := pass("nnn-", strangerInterval); s.Bound != clusters['n'] || len(s.Strangers) != 0 {
+		if s := pass("nnn-", rejectedInterval); s.Bound != clusters['n'] || len(s.Strangers) != 0 {
 			t.Errorf("all members were replaced: %+v", s)
 		}
 	})

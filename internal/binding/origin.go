@@ -14,7 +14,7 @@ const (
 	unrecognized = "the stored data does not match it, and it is not at a majority of the endpoints"
 )
 
-// Endpoints says where a cluster was last seen.
+// Endpoints records where a cluster was last seen.
 type Endpoints struct {
 	// Known are the endpoints that led to the cluster.
 	Known []string `json:"known_endpoints"`
@@ -22,7 +22,8 @@ type Endpoints struct {
 	Configured []string `json:"endpoints"`
 }
 
-// Origin is what a client's stored data says about its cluster. The zero value says nothing.
+// Origin describes the cluster from which a client's stored data came. The zero value means
+// unknown.
 type Origin struct {
 	Identity  Identity
 	Endpoints Endpoints
@@ -63,8 +64,8 @@ func (b *Binding) restore(e Endpoints) {
 	}
 }
 
-// chooseFirst returns the cluster for a binding that has none, or the zero Identity if it must wait.
-// It also reports whether the stored data matches that cluster.
+// chooseFirst returns the cluster for a binding that has none, or the zero Identity if it must
+// wait. It also reports whether the stored data matches that cluster.
 func (b *Binding) chooseFirst(ctx context.Context, s survey) (id Identity, recognized bool) {
 	largest := s.largest()
 	if b.recognize == nil || s.count(largest) == len(s.endpoints) {

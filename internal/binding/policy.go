@@ -12,8 +12,8 @@ import (
 type Policy int
 
 const (
-	// Default adopts a cluster at an endpoint where the bound one was seen at once, and a cluster at
-	// any other endpoint after [SuccessorDelay].
+	// Default adopts a cluster at an endpoint where the bound one was seen at once, and a cluster
+	// at any other endpoint after [SuccessorDelay].
 	Default Policy = iota
 	// Any adopts whichever cluster answers.
 	Any
@@ -58,7 +58,7 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 	for _, e := range s.endpoints {
 		a := s.answers[e]
 		if a.Known() && !a.Conflicts(bound) && a.Conflicts(seen) {
-			return false, fmt.Sprintf("%s still leads to the client's cluster, so the endpoints mix two", e)
+			return false, fmt.Sprintf("%s still leads to the client's cluster, so the endpoints mix two clusters", e)
 		}
 		if b.mu.known[e] {
 			known++
@@ -68,11 +68,11 @@ func (b *Binding) decideLocked(s survey, endpoint string, seen Identity) (adopt 
 		}
 	}
 	if b.cfg.Policy == Default {
-		if b.mu.doubt.IsZero() {
-			b.mu.doubt = time.Now()
+		if b.mu.missingSince.IsZero() {
+			b.mu.missingSince = time.Now()
 		}
-		if known > 0 && !b.mu.known[endpoint] && time.Since(b.mu.doubt) < SuccessorDelay {
-			return false, fmt.Sprintf("correct the endpoints if they mix two; if that one is lost, this one takes its place after %v", SuccessorDelay)
+		if known > 0 && !b.mu.known[endpoint] && time.Since(b.mu.missingSince) < SuccessorDelay {
+			return false, fmt.Sprintf("correct the endpoints if they mix two clusters; if the client's cluster is lost, the other replaces it after %v", SuccessorDelay)
 		}
 		return true, replaced
 	}

@@ -36,7 +36,7 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		delete(b.mu.known, endpoint)
-		delete(b.mu.strangers, endpoint)
+		delete(b.mu.rejections, endpoint)
 		b.saveLocked()
 		return b.epoch.Load(), nil
 	}
@@ -50,7 +50,7 @@ func (b *Binding) checkMissingHistory(ctx context.Context, c Conn, endpoint stri
 		return nil, &Mismatch{b.Current().Identity, seen, historyLost}
 	}
 	b.mu.Lock()
-	r, missing := b.mu.strangers[endpoint], b.missesHistoryLocked(endpoint, seen)
+	r, missing := b.mu.rejections[endpoint], b.missesHistoryLocked(endpoint, seen)
 	b.mu.Unlock()
 	if !missing {
 		return b.Current(), nil

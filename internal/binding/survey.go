@@ -16,7 +16,7 @@ const (
 
 	// Monitor probes an endpoint at these intervals.
 	unknownInterval  = 5 * time.Second
-	strangerInterval = 15 * time.Second
+	rejectedInterval = 15 * time.Second
 	knownInterval    = 5 * time.Minute
 )
 
@@ -123,16 +123,16 @@ func (b *Binding) Monitor(ctx context.Context, c Conn) {
 	}
 }
 
-// probeInterval returns the time until an endpoint's next probe. It forgets a stranger that no
-// longer answers.
+// probeInterval returns the time until an endpoint's next probe. It clears the rejection of an
+// endpoint that no longer responds.
 func (b *Binding) probeInterval(endpoint string, answered bool) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !answered {
-		delete(b.mu.strangers, endpoint)
+		delete(b.mu.rejections, endpoint)
 	}
-	if _, ok := b.mu.strangers[endpoint]; ok {
-		return strangerInterval
+	if _, ok := b.mu.rejections[endpoint]; ok {
+		return rejectedInterval
 	}
 	if b.mu.known[endpoint] {
 		return knownInterval

@@ -7,13 +7,14 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Mark gives the cluster its random id, unless it has one.
+// Mark stores a random ID for the cluster unless it already has one.
 func Mark(ctx context.Context, c *sdk.Client) error {
 	_, err := c.Txn(ctx, sdk.Txn{If: []sdk.Cmp{sdk.CmpCreate(IDKey, "=", 0)}, Then: []sdk.Op{sdk.OpPut(IDKey, []byte(rand.Text()))}})
 	return err
 }
 
-// SetName names the cluster's data centre, and returns the name that it has afterwards. Only force replaces a name.
+// SetName sets the cluster's data centre name and returns the resulting name. It replaces an
+// existing name only if force is set.
 func SetName(ctx context.Context, c *sdk.Client, name string, force bool) (string, error) {
 	if err := Mark(ctx, c); err != nil {
 		return "", err
@@ -31,7 +32,7 @@ func SetName(ctx context.Context, c *sdk.Client, name string, force bool) (strin
 }
 
 // Forget removes a data centre's registry copy, cursors and locks in one transaction. Its
-// copiers then end. It returns the number of keys removed.
+// replicators then end. It returns the number of keys removed.
 func Forget(ctx context.Context, c *sdk.Client, dc string) (deleted int64, err error) {
 	var txn sdk.Txn
 	for _, prefix := range []string{Root(dc), StateRoot(dc)} {

@@ -16,20 +16,23 @@ import (
 )
 
 const (
-	// Heartbeat is how often a copier confirms that its copy is current.
+	// Heartbeat is how often a replicator confirms that its copy is current.
 	Heartbeat = 15 * time.Second
 	// StaleAfter is how long a copy counts as current after the last confirmation.
 	StaleAfter = 3 * Heartbeat
-	// HoldDeletes is how long a registry's copy keeps what a replaced source lacks, so that registrars can register again.
+	// HoldDeletes is how long a registry copy keeps records that a replaced source lacks, so that
+	// registrars can register them again.
 	HoldDeletes = 10 * time.Minute
 
 	version = 1
 )
 
-// Cursor says how far a copy is. The copier writes it in each transaction that changes the copy.
+// A Cursor records the progress of a copy. The replicator writes it in each transaction that
+// changes the copy.
 type Cursor struct {
 	Version int `json:"v"`
-	// From and To are the prefixes of a copy of plain keys, and empty for the registry. Leased says that keys with leases are copied.
+	// From and To are the prefixes of a copy of plain keys, and empty for the registry. Leased says
+	// that keys with leases are copied.
 	From   string `json:"from,omitempty"`
 	To     string `json:"to,omitempty"`
 	Leased bool   `json:"leased,omitempty"`
@@ -37,20 +40,22 @@ type Cursor struct {
 	Source Identity `json:"source,omitzero"`
 	// Witness is the last change under the copied prefix up to that revision.
 	Witness Witness `json:"witness,omitzero"`
-	// Relist says that the source has to be listed before it is watched again.
+	// Relist is set if the source must be listed before it is watched again.
 	Relist bool `json:"relist,omitempty"`
 	// Count is the number of instances, or of plain keys, in the copy.
 	Count int `json:"count"`
-	// Heard is when the copy was last known to be current. It is zero until the first listing is complete.
+	// Heard is when the copy was last known to be current. It is zero until the first listing is
+	// complete.
 	Heard time.Time `json:"heard,omitzero"`
-	// Replaced is when the source was found restored or founded anew. Deletes are held back while it is set.
+	// Replaced is when a restore or new bootstrap of the source was detected. Deletes are delayed
+	// while it is set.
 	Replaced time.Time `json:"replaced,omitzero"`
-	// Error says why the copier makes no progress.
+	// Error explains why the replicator makes no progress.
 	Error string `json:"error,omitempty"`
 
 	// The fields below are missing from the cursors of earlier releases, which ignore them.
 
-	// Sum is a checksum of the copy as the copier wrote it, too short to give a value away.
+	// Sum is a checksum of the copy as the replicator wrote it, too short to give a value away.
 	Sum *uint16 `json:"sum,omitempty"`
 	// Skipped counts the keys that this cluster rejected. SkipReasons explains the first few.
 	Skipped     int      `json:"skipped,omitempty"`
@@ -58,13 +63,15 @@ type Cursor struct {
 	// Outdated counts the records that are known to differ from the source: instances or plain keys
 	// whose delete is held back, and skipped keys whose previous value could not be removed.
 	Outdated int `json:"outdated,omitempty"`
-	// Endpoints says where the copier last saw Source. It decides which cluster may replace Source.
+	// Endpoints says where the replicator last saw Source. It decides which cluster may replace
+	// Source.
 	Endpoints binding.Endpoints `json:"endpoints,omitzero"`
 	// Warnings are faults that don't affect the copy yet.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Witness is a change in the source's history. A source that lacks it has another history, whatever its ids say.
+// A Witness is one change in the source's history. A source that lacks it has a different history,
+// even if its IDs match.
 type Witness struct {
 	// Key is empty if it is too long to be stored with each write.
 	Key      []byte `json:"key"`
@@ -135,7 +142,8 @@ func Copies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, err
 	return copies, nil
 }
 
-// KeyCopies reads the cursors of all copies of plain keys, and returns the revision at which it read them.
+// KeyCopies reads the cursors of all copies of plain keys, and returns the revision at which it
+// read them.
 func KeyCopies(ctx context.Context, c *sdk.Client, opts ...sdk.Option) ([]Copy, int64, error) {
 	r, err := c.Get(ctx, StatePrefix, append([]sdk.Option{sdk.WithPrefix()}, opts...)...)
 	var copies []Copy

@@ -10,7 +10,7 @@ import (
 const (
 	StateNew     = "new"     // the first listing is not complete
 	StateStale   = "stale"   // unconfirmed for StaleAfter
-	StateStuck   = "stuck"   // the copier reports an error
+	StateStuck   = "stuck"   // the replicator reports an error
 	StatePartial = "partial" // some keys could not be copied
 	StateHolding = "holding" // it retains records that a replaced source lacks
 	StateCurrent = "current"
@@ -40,9 +40,9 @@ func (c Cursor) Diverges() bool { return c.Outdated > 0 || c.Sum == nil && !c.Re
 // Stale reports whether the copy has gone unconfirmed for too long, or was never complete.
 func (c Cursor) Stale(now time.Time) bool { return now.Sub(c.Heard) >= StaleAfter }
 
-// Holding says what deletes wait for, and is empty if they don't.
+// Holding describes the condition that delayed deletes wait for, or returns "" if none are delayed.
 func (c Cursor) Holding() string {
-	const replaced = "the source was restored or founded anew: deletes wait "
+	const replaced = "the source was restored or bootstrapped again: deletes wait "
 	switch {
 	case c.Replaced.IsZero():
 		return ""
@@ -52,7 +52,7 @@ func (c Cursor) Holding() string {
 	return replaced + "for muster link --accept-source"
 }
 
-// Problems returns one line for everything that the copier reports about the copy.
+// Problems returns one line for everything that the replicator reports about the copy.
 func (c Cursor) Problems() []string {
 	lines := slices.Concat([]string{c.Error}, c.SkipReasons)
 	if more := c.Skipped - len(c.SkipReasons); more > 0 {

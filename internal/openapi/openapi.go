@@ -1,4 +1,5 @@
-// Package openapi derives the schemas of an OpenAPI document from Go types. Names come from json tags, descriptions from doc tags.
+// Package openapi derives the schemas of an OpenAPI document from Go types. Names come from json
+// tags, descriptions from doc tags.
 package openapi
 
 import (
@@ -16,7 +17,8 @@ type Schemas struct {
 	EncodedAs map[reflect.Type]reflect.Type
 }
 
-// Of returns a reference to a struct's schema, which it adds to All, and other types' schemas themselves.
+// Of returns the schema of t. For a struct, it adds the schema to All and returns a reference to
+// it.
 func (c Schemas) Of(t reflect.Type) object {
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -27,9 +29,9 @@ func (c Schemas) Of(t reflect.Type) object {
 			t = encoded
 		}
 		if _, ok := c.All[name]; !ok {
-			c.All[name] = nil // it may lead to itself
+			c.All[name] = nil // placeholder for recursive types
 			properties := object{}
-			required := c.fields(t, properties)
+			required := c.addFields(t, properties)
 			s := object{"type": "object", "properties": properties}
 			if len(required) > 0 {
 				s["required"] = required
@@ -57,11 +59,12 @@ func (c Schemas) Of(t reflect.Type) object {
 	}
 }
 
-// fields describes a struct's fields, those of embedded ones included, and returns which are always there.
-func (c Schemas) fields(t reflect.Type, properties object) (required []string) {
+// addFields adds the fields of a struct, including embedded ones, to properties and returns the
+// names of the required ones.
+func (c Schemas) addFields(t reflect.Type, properties object) (required []string) {
 	for f := range t.Fields() {
 		if f.Anonymous {
-			required = append(required, c.fields(f.Type, properties)...)
+			required = append(required, c.addFields(f.Type, properties)...)
 			continue
 		}
 		if !f.IsExported() {

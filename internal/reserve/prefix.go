@@ -2,8 +2,8 @@ package reserve
 
 import "bytes"
 
-// A quota on a prefix has a margin above its limit, which is to the prefix what the reserve is to
-// the store. Besides failures and drains, it admits what consumers write to empty a queue.
+// A prefix quota has a margin above its limit, like the reserve above the store's quota. The margin
+// admits failures, drains, and the writes that consumers need to empty a queue.
 
 // The smallest margins of a prefix quota.
 const (
@@ -30,7 +30,7 @@ func (c Class) Margin(base, minMargin int64) int64 {
 // Growth describes a put that adds a key or enlarges it.
 type Growth struct {
 	Key   []byte
-	Bytes int64 // by which key and value grow
+	Bytes int64 // the growth of key and value
 	New   bool  // the key does not exist
 	Token bool  // it will have a lease and an empty value
 }

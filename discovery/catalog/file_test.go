@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-func TestServicesAreFoundFromDiskAndAllOfThemAreReplacedByTheFirstListing(t *testing.T) {
+func TestFileIsServedUntilFirstListing(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "registry")
 	web := discovery.Instance{ID: "web-1", NS: "default", Svc: "web", Version: "1", Endpoints: []discovery.Endpoint{{Name: "http", Proto: "tcp", Addr: "10.0.0.7", Port: 80}}}
 	record := func(version string) map[string]string {
@@ -30,7 +30,7 @@ func TestServicesAreFoundFromDiskAndAllOfThemAreReplacedByTheFirstListing(t *tes
 		t.Fatal(err)
 	}
 
-	// Another history: the same revision stands for another content.
+	// In another history, the same revision has different content.
 	after := newStore()
 	after.txn(record("2"))
 	after.down = errors.New("away")
@@ -48,7 +48,7 @@ func TestServicesAreFoundFromDiskAndAllOfThemAreReplacedByTheFirstListing(t *tes
 		t.Fatalf("without the store: %+v, stale for %v", i, c.Staleness())
 	}
 	if ch := <-told; ch.Old != nil || len(ch.Services) != 1 {
-		t.Errorf("told of %+v", ch)
+		t.Errorf("OnChange reported %+v", ch)
 	}
 	after.mu.Lock()
 	after.down = nil
@@ -60,6 +60,6 @@ func TestServicesAreFoundFromDiskAndAllOfThemAreReplacedByTheFirstListing(t *tes
 		t.Errorf("the store's own is %+v", i)
 	}
 	if ch := <-told; !slices.Equal(ch.Services, []ServiceName{{"default", "web"}}) {
-		t.Errorf("told of changes of %v", ch.Services)
+		t.Errorf("OnChange reported changes of %v", ch.Services)
 	}
 }

@@ -1,14 +1,15 @@
-// Package cachefile is the form in which keys of the store lie on a host's disk, for programs that start while the store is
-// out of reach.
+// Package cachefile reads and writes on-disk caches of store keys, for programs that start while
+// the store is unreachable. A file has three parts:
 //
-//	{"copy":1,"prefix":"/muster/v1/","revision":4711,"time":"2026-12-01T09:30:00Z","keys":2}      one line: [Head]
-//	<length><mvccpb.KeyValue> <length><mvccpb.KeyValue>                                           the keys, in order
-//	<SHA-256 of all before it>
+//	{"copy":1,"prefix":"/muster/v1/","revision":4711,"time":"2026-12-01T09:30:00Z","keys":2}
+//	<length><mvccpb.KeyValue> <length><mvccpb.KeyValue>
+//	<SHA-256 of the preceding bytes>
 //
-// The keys are as the store has them, so a field that a later release puts into a value needs no new version. A file that isn't
-// exactly what [Write] made is refused as a whole.
+// The first line is the [Head], and the keys follow in order. Values are stored verbatim, so new
+// fields in them need no new file version. A file that differs in any way from the output of
+// [Write] is rejected entirely.
 //
-// All functions may be called from any goroutine.
+// All functions are safe for concurrent use.
 package cachefile
 
 import (
@@ -31,31 +32,31 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// version is that of the form.
+// version is the version of the file format.
 const version = 1
 
-// maxSize bounds what is read: a million instances have room in it.
+// maxSize limits the size of a readable file. It is enough for a million instances.
 const maxSize = 1 << 30
 
-// Head says what a copy is of.
+// Head describes the contents of a cache file.
 type Head struct {
 	Version  int       `json:"copy"`
 	Prefix   string    `json:"prefix"`
 	Revision int64     `json:"revision"`
-	Time     time.Time `json:"time"` // when the store was last known to be so
+	Time     time.Time `json:"time"` // when the keys were last known to be current
 	Keys     int       `json:"keys"`
 	// Identity is the cluster and history of Revision. Earlier releases omit and ignore it.
 	binding.Identity
 }
 
-// ErrUnusable is a file that isn't a copy of these keys which this program can read, or no longer is one.
+// ErrUnusable means that a file is damaged, has another format, or caches another prefix.
 var ErrUnusable = errors.New("no usable copy")
 
 func unusable(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrUnusable, fmt.Sprintf(format, args...))
 }
 
-// Write replaces the file at path, and returns its size. The head's version is set by it.
+// Write atomically replaces the file at path and returns its size. It sets head.Version.
 func Write(path string, head Head, keys iter.Seq[sdk.KV]) (size int64, err error) {
 	head.Version = version
 	err = atomicfile.Replace(path, func(file io.Writer) error {
@@ -92,16 +93,16 @@ func Write(path string, head Head, keys iter.Seq[sdk.KV]) (size int64, err error
 	return size, err
 }
 
-// Read returns the copy at path, which has to be one of the keys that begin with prefix.
+// Read returns the contents of the file at path, which must cache the given prefix.
 func Read(path, prefix string) (Head, []sdk.KV, error) {
 	head, keys, err := ReadAny(path)
 	if err == nil && head.Prefix != prefix {
-		return head, nil, unusable("it has the keys that begin with %q", head.Prefix)
+		return head, nil, unusable("it caches the prefix %q", head.Prefix)
 	}
 	return head, keys, err
 }
 
-// ReadAny returns the copy at path, whatever its prefix.
+// ReadAny is like Read but accepts any prefix.
 func ReadAny(path string) (Head, []sdk.KV, error) {
 	var head Head
 	info, err := os.Stat(path)
@@ -109,7 +110,7 @@ func ReadAny(path string) (Head, []sdk.KV, error) {
 		return head, nil, err
 	}
 	if !info.Mode().IsRegular() || info.Size() > maxSize {
-		return head, nil, unusable("it is no file of this program's")
+		return head, nil, unusable("it is not a cache file")
 	}
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -117,7 +118,7 @@ func ReadAny(path string) (Head, []sdk.KV, error) {
 	}
 	first, _, found := bytes.Cut(data, []byte("\n"))
 	if !found || json.Unmarshal(first, &head) != nil || head.Version == 0 {
-		return head, nil, unusable("it is damaged, or no file of this program's")
+		return head, nil, unusable("it is damaged, or not a cache file")
 	}
 	if head.Version != version {
 		return head, nil, unusable("another release wrote it, in version %d", head.Version)
@@ -126,16 +127,16 @@ func ReadAny(path string) (Head, []sdk.KV, error) {
 	if end <= len(first) || sha256.Sum256(data[:end]) != [sha256.Size]byte(data[end:]) {
 		return head, nil, unusable("it is damaged: its checksum is wrong")
 	}
-	keys, err := records(data[len(first)+1:end], head.Keys)
+	keys, err := decodeKeys(data[len(first)+1:end], head.Keys)
 	return head, keys, err
 }
 
-func records(data []byte, n int) ([]sdk.KV, error) {
+func decodeKeys(data []byte, n int) ([]sdk.KV, error) {
 	var keys []sdk.KV
 	for len(data) > 0 {
 		size, skip := binary.Uvarint(data)
 		if skip <= 0 || size > uint64(len(data)-skip) {
-			return nil, unusable("a key is cut off")
+			return nil, unusable("a key is truncated")
 		}
 		var m mvccpb.KeyValue
 		if err := proto.Unmarshal(data[skip:skip+int(size)], &m); err != nil {

@@ -15,16 +15,18 @@ import (
 	"github.com/musterhq/muster/discovery/catalog"
 )
 
-// avoidance is how long another data centre comes last after a connection to it has failed. By then the copy of a dead one is stale.
-const avoidance = time.Minute
+// avoidFor is how long a remote data centre is tried last after a failed connection. By then, the
+// replica of a dead data centre is stale.
+const avoidFor = time.Minute
 
 // site is the part of a group that is in one data centre.
 type site struct {
 	*group
 	dc    string
 	share float64
-	// avoided is until when the site comes last, in nanoseconds since 1970. It is handed on from group to group.
-	avoided *atomic.Int64
+	// avoidUntil is the Unix time in nanoseconds until which the site is tried last. Successive
+	// groups share it.
+	avoidUntil *atomic.Int64
 }
 
 // route finds the data centres that serve a target.
@@ -33,11 +35,11 @@ func (t Target) route(s *catalog.Snapshot) (catalog.Route, error) {
 		route := s.Route(t.NS, t.Service, func(i *catalog.InstanceView) bool { return t.listener(i) != nil })
 		return route, route.Err
 	}
-	there, err := s.In(t.DC)
+	remote, err := s.In(t.DC)
 	if err != nil {
 		return catalog.Route{}, err
 	}
-	route := catalog.Route{Whole: catalog.Site{Service: there.Service(t.NS, t.Service)}}
+	route := catalog.Route{Whole: catalog.Site{Service: remote.Service(t.NS, t.Service)}}
 	if link, _ := s.Link(t.DC); link.Stale {
 		route.StaleSince = link.Heard
 	} else if route.Whole.Service != nil {
@@ -67,8 +69,8 @@ func (b *Balancer) Staleness(of Target) time.Duration {
 	return age
 }
 
-// others lists the other data centres that may serve a target.
-func (t Target) others(s *catalog.Snapshot) []string {
+// remoteDCs returns the other data centres that may serve t.
+func (t Target) remoteDCs(s *catalog.Snapshot) []string {
 	if v := s.Service(t.NS, t.Service); t.DC == "" && v != nil {
 		return v.Policy.Failover
 	}
@@ -78,13 +80,13 @@ func (t Target) others(s *catalog.Snapshot) []string {
 	return nil
 }
 
-// updateLocked brings a target up to date. The copies of other data centres are followed from when the first target needs them, and
-// requests wait a short while for their first reading.
+// updateLocked updates a target from s. The first target that needs remote replicas starts loading
+// them, and requests wait up to loadTimeout for the result.
 func (b *Balancer) updateLocked(t *target, s *catalog.Snapshot) {
-	missing := !s.LinksKnown() && len(t.others(s)) > 0
+	missing := !s.LinksKnown() && len(t.remoteDCs(s)) > 0
 	if missing && b.mu.linksWait == nil {
 		b.catalog.FollowLinks()
-		b.mu.linksWait = time.AfterFunc(unread, func() {
+		b.mu.linksWait = time.AfterFunc(loadTimeout, func() {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.mu.linksLate = true
@@ -96,27 +98,29 @@ func (b *Balancer) updateLocked(t *target, s *catalog.Snapshot) {
 	t.update(s, b.cfg, missing && !b.mu.linksLate)
 }
 
-// avoidedAt returns the mark of a data centre, a new one if the group has no site there.
-func (g *group) avoidedAt(dc string) *atomic.Int64 {
+// avoidUntilOf returns the avoidUntil value of the site in dc, or a new one if there is no such
+// site.
+func (g *group) avoidUntilOf(dc string) *atomic.Int64 {
 	for _, s := range g.sites {
 		if s.dc == dc {
-			return s.avoided
+			return s.avoidUntil
 		}
 	}
 	return new(atomic.Int64)
 }
 
-// chooseSite draws a site by share and picks an endpoint there. If that site has none, the sites after it follow, then those before.
+// chooseSite picks a site at random by share and returns one of its endpoints. If it has none, the
+// other sites are tried in circular order.
 func (g *group) chooseSite(now time.Time, key string, usable func(*endpoint) bool) *endpoint {
 	at := rand.Float64()
 	if key != "" && (g.policy == "ring" || g.policy == "maglev") {
 		at = float64(xxhash.Sum64String(key)>>11) / (1 << 53)
 	}
 	first := max(0, slices.IndexFunc(g.sites, func(s site) bool { at -= s.share; return at < 0 }))
-	well := func(e *endpoint) bool { return usable(e) && !e.standing(now).ejected }
+	healthy := func(e *endpoint) bool { return usable(e) && !e.candidate(now).ejected }
 	for i := range g.sites {
-		if s := g.sites[(first+i)%len(g.sites)]; s.avoided.Load() <= now.UnixNano() {
-			if e := s.choose(now, key, well); e != nil {
+		if s := g.sites[(first+i)%len(g.sites)]; s.avoidUntil.Load() <= now.UnixNano() {
+			if e := s.choose(now, key, healthy); e != nil {
 				return e
 			}
 		}
@@ -129,8 +133,8 @@ func (g *group) chooseSite(now time.Time, key string, usable func(*endpoint) boo
 	return nil
 }
 
-// watchDial prepares a request to an endpoint that a service has failed over to. The function takes the request's error, and has the
-// endpoint's data centre avoided if no connection was made.
+// watchDial traces a request to a failover endpoint. The caller passes the request's error to the
+// returned function, which deprioritizes the endpoint's data centre if no connection was made.
 func (t *target) watchDial(e *endpoint, r *http.Request) (*http.Request, func(error)) {
 	g, _ := t.state()
 	i := slices.IndexFunc(g.sites, func(s site) bool { return s.dc != "" && slices.Contains(s.endpoints, e) })
@@ -141,7 +145,7 @@ func (t *target) watchDial(e *endpoint, r *http.Request) (*http.Request, func(er
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	return r.WithContext(ctx), func(err error) {
 		if err != nil && !connected.Load() && !errors.Is(err, context.Canceled) {
-			g.sites[i].avoided.Store(time.Now().Add(avoidance).UnixNano())
+			g.sites[i].avoidUntil.Store(time.Now().Add(avoidFor).UnixNano())
 		}
 	}
 }

@@ -6,18 +6,18 @@ import (
 )
 
 // Stored keys and DNS names depend on these values.
-func TestForeignNamesMapTheSameInEveryRelease(t *testing.T) {
+func TestLabelMappingIsStable(t *testing.T) {
 	got := []string{Label("Web"), Label("Web_1"), Label("WEB_1"), LocalID("h1", "web"), LocalID("h1", "host:web:80")}
 	if want := "web web-1-c703c3ba web-1-c703c3ba h1-web h1-host-web-80-12da6e96"; strings.Join(got, " ") != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
 }
 
-func TestAnyNameMapsToALabelOfItsOwn(t *testing.T) {
+func TestDistinctNamesMapToDistinctLabels(t *testing.T) {
 	long, seen := strings.Repeat("a-", 100), map[string]string{}
 	for _, name := range []string{"web-1", "web_1", "web.1", "web 1", "svc", "*", "-", "-a", "日本", "\xff", long + "x", long + "y"} {
 		for _, label := range []string{Label(name), LocalID("h1", name), LocalID("h2", name)} {
-			if !isName(label) || reserved(label) || seen[label] != "" || Label(label) != label {
+			if !isName(label) || isReserved(label) || seen[label] != "" || Label(label) != label {
 				t.Errorf("%q maps to %q (also %q)", name, label, seen[label])
 			}
 			seen[label] = name
@@ -35,14 +35,14 @@ func TestAWorkerSurvivesEncodingAndEarlierReleasesSkipIt(t *testing.T) {
 		if key != "endpoints" {
 			return nil
 		}
-		return list(val, func(string) error { return nil })
+		return eachElement(val, func(string) error { return nil })
 	}
-	if object(string(in.Encode()), asReleased) == nil {
+	if eachMember(string(in.Encode()), asReleased) == nil {
 		t.Error("earlier releases would hand the worker to programs that read Endpoints[0]")
 	}
 }
 
-func TestAnAccentMapsAlikeInBothUnicodeForms(t *testing.T) {
+func TestLabelNormalizesUnicode(t *testing.T) {
 	const composed, decomposed = "caf\u00e9", "cafe\u0301"
 	if Label(composed) != Label(decomposed) || LocalID("h", composed) != LocalID("h", decomposed) {
 		t.Error("two names that look the same are two services")

@@ -27,7 +27,7 @@ func written(t *testing.T) (path string, head Head, keys []sdk.KV) {
 	return path, head, keys
 }
 
-func TestACopyIsReadAsItWasWrittenAndByItsOwnerAlone(t *testing.T) {
+func TestFileRoundTripsAndIsPrivate(t *testing.T) {
 	path, head, keys := written(t)
 	head.Version = version
 	gotHead, got, err := Read(path, "/a/")
@@ -40,7 +40,7 @@ func TestACopyIsReadAsItWasWrittenAndByItsOwnerAlone(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotExactlyTheCopyIsRefused(t *testing.T) {
+func TestModifiedFileIsRejected(t *testing.T) {
 	path, _, _ := written(t)
 	whole, err := os.ReadFile(path)
 	if err != nil {

@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Datacenters is the own data centre's name and the list of linked ones.
+// Datacenters holds the name of the local data centre and the list of linked ones.
 type Datacenters struct {
-	Name        string       `json:"name" doc:"The own data centre; empty until it is named."`
+	Name        string       `json:"name" doc:"The local data centre; empty until it is named."`
 	Datacenters []Datacenter `json:"datacenters"`
 }
 
@@ -35,10 +35,10 @@ type Datacenter struct {
 	Problems  string `json:"problems,omitempty" doc:"Everything that the link reports, with remedies, one problem on each line."`
 }
 
-// datacenters lists the linked data centres whose copies the caller may read.
-func (a *API) datacenters(w http.ResponseWriter, q *http.Request) error {
+// listDatacenters lists the linked data centres whose copies the caller may read.
+func (a *API) listDatacenters(w http.ResponseWriter, q *http.Request) error {
 	s := a.cfg.Source.Snapshot()
-	if _, err := a.sight(q.Context(), catalog.ServiceName{}); err != nil {
+	if _, err := a.visibility(q.Context(), catalog.ServiceName{}); err != nil {
 		return err
 	}
 	if s == nil || !s.LinksKnown() {
@@ -69,8 +69,8 @@ var errLinksUnread = httpx.Errorf(http.StatusServiceUnavailable, "the copies of 
 
 type dcKey struct{}
 
-// inDC notes in the request's context which other data centre its parameter dc names.
-func (a *API) inDC(q *http.Request) (*http.Request, error) {
+// withRequestedDC stores the remote data centre named by the dc parameter in the request's context.
+func (a *API) withRequestedDC(q *http.Request) (*http.Request, error) {
 	if q.URL.RawQuery == "" {
 		return q, nil
 	}
@@ -87,7 +87,7 @@ func (a *API) inDC(q *http.Request) (*http.Request, error) {
 	case dc == s.DC():
 		return q, nil
 	case query.Get("min_rev") != "":
-		return q, httpx.Errorf(http.StatusBadRequest, "min_rev can't be used for another data centre, whose writes have other revisions here: leave it out")
+		return q, httpx.Errorf(http.StatusBadRequest, "min_rev can't be used for another data centre, because its revisions differ from the local ones: leave it out")
 	}
 	return q.WithContext(withDC(q.Context(), dc)), nil
 }
@@ -96,13 +96,14 @@ func withDC(ctx context.Context, dc string) context.Context {
 	return context.WithValue(ctx, dcKey{}, dc)
 }
 
-// dcOf is the other data centre that a request is about, empty for the own one.
+// dcOf returns the remote data centre that a request selects, or "" for the local one.
 func dcOf(ctx context.Context) string {
 	dc, _ := ctx.Value(dcKey{}).(string)
 	return dc
 }
 
-// permit asks whether the caller may read a prefix of the registry, or its place in the copy that the request is about.
+// permit checks that the caller may read a registry prefix, or the corresponding prefix in the
+// selected remote copy.
 func (a *API) permit(ctx context.Context, prefix string) error {
 	dc := dcOf(ctx)
 	if dc == "" {
@@ -110,17 +111,17 @@ func (a *API) permit(ctx context.Context, prefix string) error {
 	}
 	err := a.cfg.Permit(ctx, linkstate.Key(dc, prefix))
 	if errors.Is(err, sdk.ErrPermissionDenied) {
-		return httpx.Errorf(http.StatusForbidden, "permission denied: have it granted by muster ctl role grant-permission ROLE read %s --prefix", linkstate.Prefix)
+		return httpx.Errorf(http.StatusForbidden, "permission denied: grant it with muster ctl role grant-permission ROLE read %s --prefix", linkstate.Prefix)
 	}
 	return err
 }
 
-// site is the data centre that answers for a service, with what the caller may see there.
+// A site is the data centre chosen for a service, with the caller's visibility there.
 type site struct {
 	catalog.Site
-	sees sight
-	// mark distinguishes, in an ETag, the answers that one revision of the own service can have.
-	mark string
+	visibility visibility
+	// etagSuffix distinguishes the responses that one revision of the local service can produce.
+	etagSuffix string
 	// fresh describes the site's own stale inputs, without those of the source.
 	fresh freshness
 	// err is set if only a copy could answer, and that copy has not been loaded yet.
@@ -138,40 +139,41 @@ func (a *API) withLinks(ctx context.Context, s *catalog.Snapshot) (*catalog.Snap
 	return s.WithLinksOf(string(name.Value), a.cfg.Source.Snapshot()), nil
 }
 
-// route finds the site of a service in s. A service fails over only to copies that the caller may read.
-func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees sight) site {
+// route finds the site of a service in s. A service fails over only to copies that the caller may
+// read.
+func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceName, f filter, sees visibility) site {
 	own := s.Service(n.NS, n.Name)
-	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, sees: sees, fresh: retained(own)}
+	at := site{Site: catalog.Site{DC: dcOf(ctx), Service: own}, visibility: sees, fresh: retained(own)}
 	if own != nil && !own.RetainedSince.IsZero() {
-		at.mark = "-retained" // retention ends without a new revision
+		at.etagSuffix = "-retained" // retention ends without a new revision
 	}
 	if own == nil || len(own.Policy.Failover) == 0 || !f.failsOver() {
 		return at
 	}
-	sights := map[string]sight{"": sees}
+	visibleIn := map[string]visibility{"": sees}
 	for _, dc := range own.Policy.Failover {
-		if there, err := a.sight(withDC(ctx, dc), n); err == nil {
-			sights[dc] = there
+		if there, err := a.visibility(withDC(ctx, dc), n); err == nil {
+			visibleIn[dc] = there
 		} else if code := httpstatus.Of(err); code != http.StatusForbidden {
 			at.err = err // the permission is unknown, not missing
 		}
 	}
 	f.statuses = []string{"ANY"}
 	route := s.Route(n.NS, n.Name, func(i *catalog.InstanceView) bool {
-		there, permitted := sights[i.Instance.DC]
-		return permitted && f.takes(i, there)
+		there, permitted := visibleIn[i.Instance.DC]
+		return permitted && f.matches(i, there)
 	})
 	whole := route.Whole
 	there, _ := s.In(whole.DC) // a route has usable copies only
-	at.Site, at.sees, at.fresh.age = whole, sights[whole.DC], since(route.StaleSince)
-	at.mark += fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)
-	if len(sights) > 1 {
+	at.Site, at.visibility, at.fresh.age = whole, visibleIn[whole.DC], since(route.StaleSince)
+	at.etagSuffix += fmt.Sprintf("-%s-%d-%d", whole.DC, there.ServiceRev(n.NS, n.Name), whole.Service.Serving)
+	if len(visibleIn) > 1 {
 		at.fresh.unheard = since(route.UnheardSince)
 	}
 	switch {
 	case whole.Service.Serving > 0 && route.Err == nil:
 		at.err = nil
-	case route.Err == nil || len(sights) == 1:
+	case route.Err == nil || len(visibleIn) == 1:
 	case s.LinksKnown():
 		at.err = route.Err
 	default:
@@ -180,15 +182,15 @@ func (a *API) route(ctx context.Context, s *catalog.Snapshot, n catalog.ServiceN
 	return at
 }
 
-// failsOver reports whether a request asks where traffic should go. One that names a data centre, or asks for instances that get no
-// traffic, is about one data centre.
+// failsOver reports whether the failover policy applies. It does not if the request names a data
+// centre or selects statuses that get no traffic.
 func (f filter) failsOver() bool {
 	return !f.oneDC && !slices.ContainsFunc(f.statuses, func(s string) bool { return s != "PASSING" && s != "WARNING" && s != "SUSPECT" })
 }
 
-// mayHaveFar reports whether a stream's client may have had far instances at a revision. An event's id says nothing about copies,
-// so that client needs a new snapshot.
-func (s *follower) mayHaveFar(ctx context.Context, snap *catalog.Snapshot, n catalog.ServiceName, rev int64) bool {
+// mayHaveRemote reports whether the client may have held remote instances at revision rev. Event
+// IDs do not cover remote copies, so such a client needs a new snapshot.
+func (s *follower) mayHaveRemote(ctx context.Context, snap *catalog.Snapshot, n catalog.ServiceName, rev int64) bool {
 	if dcOf(ctx) != "" {
 		return true
 	}
@@ -201,6 +203,7 @@ func (s *follower) mayHaveFar(ctx context.Context, snap *catalog.Snapshot, n cat
 	}
 	r, err := s.api.cfg.Client.Get(asMember(ctx), discovery.ServiceKey(n.NS, n.Name), sdk.WithRev(rev))
 	kv, _ := r.First()
-	policy, _ := discovery.DecodeService(n.NS, n.Name, kv.Value) // a missing or unreadable policy has no failover
+	// a missing or unreadable policy has no failover
+	policy, _ := discovery.DecodeService(n.NS, n.Name, kv.Value)
 	return err != nil || len(policy.Failover) > 0
 }

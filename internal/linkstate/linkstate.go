@@ -1,15 +1,16 @@
-// Package linkstate defines how links to other data centres are stored. The copier (discovery/link), the readers (discovery/catalog) and
-// `muster ctl dc` share it.
+// Package linkstate defines how links to other data centres are stored. The replicator
+// (discovery/link), the readers (discovery/catalog) and `muster ctl dc` share it.
 //
 //	/muster/v1/dc/name                       this data centre's name
-//	/muster/v1/dc/id                         a random id: a cluster founded anew with the same flags has the same cluster id, but not this one
+//	/muster/v1/dc/id                         a random ID; unlike the cluster ID, it differs after a new bootstrap
 //	/muster/far/<dc>/cursor                  the Cursor of the registry's copy
 //	/muster/far/<dc>/v1/…                    the copy of that data centre's /muster/v1/…
-//	/muster/link/<dc>/registry/lock/…        the copiers' lock
+//	/muster/link/<dc>/registry/lock/…        the replicators' lock
 //	/muster/link/<dc>/registry/accept        an operator's acceptance of a replaced source
 //	/muster/link/<dc>/keys/<to>/cursor       the Cursor of a copy of plain keys; its lock and acceptance are beside it
 //
-// Readers watch /muster/far/ only. Nothing under /muster/far/ or /muster/link/ is copied to a third cluster.
+// Readers watch /muster/far/ only. Nothing under /muster/far/ or /muster/link/ is copied to a third
+// cluster.
 package linkstate
 
 import (
@@ -33,16 +34,17 @@ const (
 	IDKey          = IdentityPrefix + "id"
 )
 
-// Root is the prefix of a data centre's registry copy and its cursor.
+// Root returns the prefix of a data centre's registry copy and its cursor.
 func Root(dc string) string { return Prefix + dc + "/" }
 
-// StateRoot is the prefix of the copiers' own keys for a data centre.
+// StateRoot returns the prefix of the replicators' state for a data centre.
 func StateRoot(dc string) string { return StatePrefix + dc + "/" }
 
-// CursorKey holds the cursor of a data centre's registry copy.
+// CursorKey returns the key of the cursor of a data centre's registry copy.
 func CursorKey(dc string) string { return Root(dc) + "cursor" }
 
-// KeysState is the prefix of the cursor and the lock of the plain keys that are copied to the prefix to.
+// KeysState returns the prefix of the cursor and lock for the plain keys that are copied to the
+// prefix to.
 func KeysState(dc, to string) string { return StateRoot(dc) + "keys/" + url.PathEscape(to) + "/" }
 
 // Key maps a key or prefix of a data centre's registry to its place in the copy.
@@ -58,7 +60,8 @@ func Split(key string) (dc, original string, ok bool) {
 // Instances is the prefix of all instance records of a registry.
 const Instances = discovery.Prefix + "inst/"
 
-// Identity says which cluster answered, and at which revision. Name and ID are empty until an operator sets them.
+// Identity identifies a cluster and its revision. Name and ID are empty until an operator sets
+// them.
 type Identity struct {
 	Name     string `json:"-"`
 	Cluster  uint64 `json:"cluster,string"`

@@ -1,0 +1,102 @@
+package httpapi
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/discovery/catalog"
+	"github.com/musterhq/muster/internal/httpx"
+)
+
+const (
+	defaultWait          = 10
+	maxWait              = 300
+	deliveryPollInterval = 10 * time.Millisecond
+)
+
+// hasOverrides reports whether any instance of the named services has an override.
+func hasOverrides(snap *catalog.Snapshot, names []catalog.ServiceName) bool {
+	return slices.ContainsFunc(names, func(n catalog.ServiceName) bool {
+		s := snap.Service(n.NS, n.Name)
+		return s != nil && slices.ContainsFunc(s.WithWorkers(), func(i *catalog.InstanceView) bool { return i.Override != nil })
+	})
+}
+
+// awaitDelivery waits until all consumers of the services on this member (DNS, streams and direct
+// watchers) have been sent the changes up to a revision.
+func (a *API) awaitDelivery(w http.ResponseWriter, q *http.Request) error {
+	names, err := parseServices(q.URL.Query()["service"])
+	if err != nil {
+		return err
+	}
+	if _, err := a.visibilities(q.Context(), names); err != nil {
+		return err
+	}
+	v := q.URL.Query()
+	rev, err := strconv.ParseInt(v.Get("rev"), 10, 64)
+	if err != nil || rev < 1 {
+		return httpx.Errorf(http.StatusBadRequest, "rev %q is not a revision: use the revision of the change to wait for", v.Get("rev"))
+	}
+	wait := int64(defaultWait)
+	if s := v.Get("wait"); s != "" {
+		if wait, err = parseSeconds("wait", s); err != nil {
+			return err
+		}
+	}
+	if wait < 0 || wait > maxWait {
+		return httpx.Errorf(http.StatusBadRequest, "wait %q is out of range: use 0 to %d seconds", v.Get("wait"), maxWait)
+	}
+	timeout := time.After(time.Duration(wait) * time.Second)
+	poll := time.NewTicker(deliveryPollInterval)
+	defer poll.Stop()
+	respond := func(out Heard) error { //nolint:contextcheck // it uses the request's context
+		if _, err := a.visibilities(q.Context(), names); err != nil {
+			return err // the permission may have been revoked during the wait
+		}
+		httpx.WriteJSON(w, http.StatusOK, out)
+		return nil
+	}
+	var backlogs []Debt
+	for notified := false; ; {
+		out := Heard{Late: []string{}}
+		snap := a.cfg.Source.Snapshot()
+		if snap == nil || snap.Rev() < rev {
+			out.Late = append(out.Late, "this member")
+		} else {
+			if !notified { // the catalog has reached rev, but its consumers may not have
+				notified = true
+				a.hub.wake(names, false)
+				backlogs = a.cfg.Owed(discovery.Prefix)
+			}
+			backlogs = slices.DeleteFunc(backlogs, Debt.Paid)
+			for _, d := range backlogs {
+				out.Late = append(out.Late, d.String())
+			}
+			out.Late = append(out.Late, a.hub.lagging(names, rev)...)
+			if hasOverrides(snap, names) {
+				out.Late = append(out.Late, a.cfg.Deaf()...)
+			}
+			for _, n := range names {
+				out.TTL = max(out.TTL, discovery.DefaultDNSTTL)
+				if s := snap.Service(n.NS, n.Name); s != nil {
+					out.TTL = max(out.TTL, s.Policy.DNSTTL)
+				}
+			}
+		}
+		slices.Sort(out.Late)
+		out.Late = slices.Compact(out.Late)
+		if len(out.Late) == 0 {
+			return respond(out)
+		}
+		select {
+		case <-poll.C:
+		case <-timeout:
+			return respond(out)
+		case <-q.Context().Done():
+			return q.Context().Err()
+		}
+	}
+}

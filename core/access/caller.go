@@ -2,41 +2,42 @@ package access
 
 import "context"
 
-// Caller is whom a call is made for. The zero value is nobody.
+// A Caller is the identity that a call is made for. The zero value is anonymous.
 type Caller struct {
-	// User is whose permissions count.
+	// User is the name of the user whose permissions apply.
 	User string
-	// Revision is that of users and roles when the caller was recognised. It goes
-	// into the log beside User, so that a permission taken away meanwhile is noticed.
+	// Revision is the auth revision at which the caller was authenticated. It is stored in the log
+	// entry with User, so that a permission revoked in the meantime is detected.
 	Revision uint64
-	// Reads is set for a part of this program instead: it may read the keys that
-	// begin so, and do nothing else.
+	// Reads is set instead of User for an internal component, which may only read the keys with
+	// this prefix.
 	Reads string
 }
 
-// Nobody tells that it isn't known who calls.
+// IsAnonymous reports whether the caller is unauthenticated.
 func (c Caller) Nobody() bool { return c.User == "" && c.Reads == "" }
 
 type callerKey struct{}
 
-// With returns a context whose calls are c's.
+// With returns a context that carries c.
 func With(ctx context.Context, c Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
 }
 
-// From is who a context's calls are made for: nobody while users are off.
+// From returns the caller in ctx. It is anonymous while authentication is disabled.
 func From(ctx context.Context) Caller {
 	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c
 }
 
-// Entered tells that ctx is that of a request that came in by the door, be its caller nobody.
+// HasCaller reports whether ctx carries a caller, even an anonymous one.
 func Entered(ctx context.Context) bool { return ctx.Value(callerKey{}) != nil }
 
-// Part is a part of this program, as the remote address of its in-process connections.
+// A Part identifies an internal component. It is the remote address of the component's in-process
+// connections.
 type Part struct {
 	Name  string // such as dns
-	Reads string // see Caller.Reads; empty: nothing
+	Reads string // see Caller.Reads; empty grants no access
 }
 
 // Network implements net.Addr.

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Welcome tells whether one of the web sites that were let in is behind a request, and tells the
-// browser so. It has then asked, with a request of method OPTIONS, before it sends one
-// that could change anything. See RouterConfig.Origins.
+// AllowOrigin reports whether the request comes from one of the allowed origins, and if so sets the
+// CORS response headers. Browsers send an OPTIONS preflight before a request that could change
+// state. See RouterConfig.Origins.
 func Welcome(w http.ResponseWriter, q *http.Request, origins []string) bool {
 	origin := q.Header.Get("Origin")
 	if len(origins) == 0 || origin == "" {

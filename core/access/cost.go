@@ -6,16 +6,16 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// Cost says when the requests of a route take a turn to build their answers. The bytes that they
-// read and write count against the budget in any case.
+// Cost determines when a route's requests wait for a turn to build their responses. The bytes that
+// they read and write always count against the budget.
 type Cost uint8
 
 const (
 	// Large is the default: a GET waits for a turn before its handler runs. A handler that blocks
 	// must call budget.Yield first.
 	Large Cost = iota
-	// Varied routes start at once. Their answers are small, or come from in-process calls, or the
-	// handler calls budget.Build before it builds a large one.
+	// Varied routes start immediately. Their responses are small or come from in-process calls, or
+	// the handler calls budget.Build before it builds a large one.
 	Varied
 	// Alias routes pass each request to the router again under another path.
 	Alias
@@ -35,7 +35,7 @@ func (r *Router) serve(w http.ResponseWriter, q *http.Request, row *mount) {
 		Stream:  row.Body == Stream,
 	}
 	if row.Access == Public {
-		p.Account += "\x00public" // monitoring goes on while other clients on its host stall
+		p.Account += "\x00public" // keeps monitoring working while other clients on its host stall
 	}
 	if own, ok := h.(Refuser); ok {
 		p.Refuser = own

@@ -10,7 +10,8 @@ import (
 // apiPrefix is the start of the paths of Muster's own APIs, as opposed to etcd's.
 const apiPrefix = "/v1/"
 
-// Deny answers a request that no handler has seen yet, in the form of its route: etcd's are plain text, the registry's JSON.
+// Deny rejects a request before it reaches a handler. It responds with plain text on etcd's routes,
+// and with JSON on Muster's.
 func Deny(w http.ResponseWriter, q *http.Request, text string, code int) {
 	if !strings.HasPrefix(q.URL.Path, apiPrefix) {
 		http.Error(w, text, code)

@@ -21,12 +21,12 @@ const (
 // headerListener charges large request headers to the client's address: the user is not known yet.
 type headerListener struct {
 	net.Listener
-	ctx    context.Context // the server's
+	ctx    context.Context // the server's context
 	budget *budget.Budget
 }
 
-// MeterHeaders returns a listener whose large request headers count against b. Its server needs
-// TrackHeaders. A wait for room ends with ctx.
+// MeterHeaders returns a listener whose large request headers count against b. The server must use
+// TrackHeaders as its ConnState hook. Waits for memory end with ctx.
 func MeterHeaders(ctx context.Context, lis net.Listener, b *budget.Budget) net.Listener {
 	return headerListener{lis, ctx, b.Inbound()}
 }
@@ -66,7 +66,8 @@ func (c *headerConn) Read(p []byte) (int, error) {
 	var hold *budget.Hold
 	if !c.active && c.read > smallHeader && c.hold == nil {
 		account := budget.Account("", c.RemoteAddr().String())
-		hold = c.listener.budget.Open(account, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) }) // it fails only after Close
+		// it fails only after Close
+		hold = c.listener.budget.Open(account, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) })
 		c.hold = hold
 	}
 	c.mu.Unlock()

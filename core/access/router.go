@@ -18,45 +18,51 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// bodyTime is how long a client may take to send a request's body.
-const bodyTime = 30 * time.Second
+// bodyTimeout is how long a client may take to send a request's body.
+const bodyTimeout = 30 * time.Second
 
-// RouterConfig says what a Router asks of the rest of the member.
+// RouterConfig configures a Router.
 type RouterConfig struct {
 	Door *Door
-	// Identify, if set, returns a request's context with its caller. An agent uses it: the cluster checks the credentials, not Door.
+	// Identify, if set, returns a request's context with its caller. An agent uses it, because
+	// there the cluster checks the credentials instead of Authorizer.
 	Identify func(*http.Request) context.Context
-	// Hosts are the names this member is known by, beside localhost and addresses. One that is "*" allows any.
+	// Hosts are the accepted host names, in addition to localhost and IP addresses. "*" accepts any
+	// name.
 	Hosts []string
-	// Known is asked about a name that isn't in Hosts. Nil: it is a stranger's.
+	// Known reports whether to accept a host name that is not in Hosts. If nil, such names are
+	// rejected.
 	Known func(ctx context.Context, host string) bool
-	// Origins are the web sites, as scheme://host:port, whose pages may talk to this member. One that is "*" allows any.
+	// Origins are the web origins (scheme://host:port) whose pages may call this member. "*" allows
+	// any origin.
 	Origins []string
-	// Basic recognises who shows a password with each request. Nil: nobody can.
+	// Basic authenticates HTTP basic credentials. If nil, they are not accepted.
 	Basic func(ctx context.Context, name, password string) (Caller, error)
-	// Room tells how many more writes the member takes on. Nil: any number.
+	// Room returns the member's free and total capacity for pending writes. Nil means unlimited.
 	Room func() (free, of int)
-	// Message is how long a gRPC message may be.
+	// Message is the maximum size of a gRPC message.
 	Message int64
-	// Carry makes a request's context such that calls in process are made for its caller. Nil: as it is.
+	// Carry, if set, derives a context whose in-process calls use the identity of the request's
+	// caller.
 	Carry func(context.Context) context.Context
 	// Budget bounds the memory and work of all requests. Nil means no bound.
 	Budget *budget.Budget
 }
 
-// Refuser is a handler that has its own form for errors: it answers whom the door doesn't let in.
+// A Refuser is a handler with its own error format. The router calls it to report requests that it
+// rejects.
 type Refuser interface {
-	// Refuse gets HTTP's code for the error.
+	// Refuse writes an error response with the given HTTP status code.
 	Refuse(w http.ResponseWriter, q *http.Request, code int, err error)
 }
 
-// Router is the one place for HTTP on a port. Every request passes the same rules before its
-// handler sees it: a host name that is this member's, no other web site behind it, the access table, a bounded body.
+// A Router dispatches all HTTP requests on a port. Before it calls a handler, it checks the host
+// name, the origin and the route's access level, and limits the size of the body.
 type Router struct {
 	cfg RouterConfig
 	mux *http.ServeMux
 
-	partial atomic.Bool // more will be mounted
+	partial atomic.Bool // more routes will be mounted
 
 	mu     sync.Mutex              // guards the fields below
 	mounts map[string]*mount       // by pattern
@@ -76,7 +82,7 @@ func NewRouter(cfg RouterConfig) *Router {
 	return &Router{cfg: cfg, mux: http.NewServeMux(), mounts: map[string]*mount{}, gates: map[string]*budget.Gate{}}
 }
 
-// Handle mounts a handler at a pattern of http.ServeMux. What fails is told by Err.
+// Handle mounts a handler at an http.ServeMux pattern. Failures are reported by Err.
 func (r *Router) Handle(pattern string, h http.Handler) {
 	if err := r.Mount(pattern, h); err != nil {
 		r.mu.Lock()
@@ -85,7 +91,7 @@ func (r *Router) Handle(pattern string, h http.Handler) {
 	}
 }
 
-// Err is what went wrong in Handle: a route without a row must fail the start.
+// Err returns the errors from calls to Handle. The server must not start if there are any.
 func (r *Router) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -109,15 +115,15 @@ func (r *Router) Mount(pattern string, h http.Handler) error {
 		r.gates[m.Path] = r.cfg.Budget.NewGate()
 	}
 	r.mounts[pattern], m.gate = m, r.gates[m.Path]
-	r.mux.HandleFunc(pattern, func(w http.ResponseWriter, q *http.Request) { r.pass(w, q, m) })
+	r.mux.HandleFunc(pattern, func(w http.ResponseWriter, q *http.Request) { r.dispatch(w, q, m) })
 	return nil
 }
 
-// Partial says whether more is still to be mounted. Who asks for that meanwhile is told to come again,
-// not that it doesn't exist.
+// Partial sets whether more routes will be mounted. While more is true, requests for missing API
+// routes get status 503 instead of 404.
 func (r *Router) Partial(more bool) { r.partial.Store(more) }
 
-// Patterns are what is mounted, in order.
+// Patterns returns the mounted patterns, sorted.
 func (r *Router) Patterns() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,7 +132,7 @@ func (r *Router) Patterns() []string {
 
 type connKey struct{}
 
-// ConnContext is for http.Server's field of that name: it keeps what the connection knows about the client.
+// ConnContext stores the connection in ctx. Use it as the ConnContext of an http.Server.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
@@ -136,7 +142,8 @@ func connOf(q *http.Request) *Conn {
 	return c
 }
 
-// Remote is the address of the client whose HTTP request a context belongs to; empty if it is none's.
+// Remote returns the client address of the HTTP request that ctx belongs to, or "" if there is
+// none.
 func Remote(ctx context.Context) string {
 	if c, ok := ctx.Value(connKey{}).(*Conn); ok {
 		return c.Conn.RemoteAddr().String()
@@ -147,11 +154,11 @@ func Remote(ctx context.Context) string {
 // ServeHTTP implements http.Handler.
 func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	if q.ContentLength != 0 {
-		// net/http reads the rest of a body that the handler has left, and sets no deadline for that.
-		defer func() { _ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTime)) }()
+		// net/http drains an unread body without a deadline, so set one.
+		defer func() { _ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout)) }()
 	}
-	// Over TLS, a browser has compared the name with the certificate.
-	if c := connOf(q); q.TLS == nil && (c == nil || !c.Secure) && !r.known(q) {
+	// Over TLS, the browser has already checked the host name against the certificate.
+	if c := connOf(q); q.TLS == nil && (c == nil || !c.Secure) && !r.acceptsHost(q) {
 		Deny(w, q, fmt.Sprintf("this member is not known as %q: use its address, or add the name to --host-whitelist", q.Host), http.StatusMisdirectedRequest)
 		return
 	}
@@ -174,14 +181,15 @@ func (r *Router) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	r.mux.ServeHTTP(w, q)
 }
 
-// known tells whether a request is for a host name of this member's, or for what any name will do. A web site whose name is made to
-// lead here would otherwise count as of the same origin. Addresses can't be made to.
-func (r *Router) known(q *http.Request) bool {
+// acceptsHost reports whether the request's host name is allowed, or its route accepts any host.
+// This prevents DNS rebinding, by which another site could appear to have the same origin. IP
+// addresses cannot be rebound.
+func (r *Router) acceptsHost(q *http.Request) bool {
 	host, trusted := httpx.TrustedHost(q, r.cfg.Hosts)
 	if trusted {
 		return true
 	}
-	// Go by the matched pattern, because the path may contain dot segments.
+	// Use the matched pattern, because the path may contain dot segments.
 	_, pattern := r.mux.Handler(q)
 	r.mu.Lock()
 	m := r.mounts[pattern]
@@ -192,13 +200,13 @@ func (r *Router) known(q *http.Request) bool {
 	return r.cfg.Known != nil && r.cfg.Known(q.Context(), host)
 }
 
-// pathOf is a pattern of http.ServeMux without its method and its end mark.
+// pathOf returns an http.ServeMux pattern without its method and its "{$}" suffix.
 func pathOf(pattern string) string {
 	return strings.TrimSuffix(pattern[strings.LastIndexByte(pattern, ' ')+1:], "{$}")
 }
 
-// pass lets a request through to its handler, if the route's row allows it.
-func (r *Router) pass(w http.ResponseWriter, q *http.Request, row *mount) {
+// dispatch applies the route's rules to a request and then calls its handler.
+func (r *Router) dispatch(w http.ResponseWriter, q *http.Request, row *mount) {
 	if row.fallback {
 		if err := httpx.CheckMethod(w, q, r.mux); err != nil {
 			Deny(w, q, err.Error(), http.StatusMethodNotAllowed)
@@ -220,23 +228,25 @@ func (r *Router) pass(w http.ResponseWriter, q *http.Request, row *mount) {
 		q = q.WithContext(r.cfg.Identify(q))
 	}
 	if r.cfg.Door.Asks(row.Access) {
-		ctx, err := r.enter(q, row, c)
+		ctx, err := r.authorize(q, row, c)
 		if err != nil {
-			turnAway(w, q, row.Handler, err)
+			writeAuthError(w, q, row.Handler, err)
 			return
 		}
 		q = q.WithContext(ctx)
 	}
-	if r.cfg.Carry != nil && row.Access != Public { // also while users are off: the journal wants the client's address
+	// Carry is needed even without authentication, because the journal records the client's
+	// address.
+	if r.cfg.Carry != nil && row.Access != Public {
 		q = q.WithContext(r.cfg.Carry(q.Context()))
 	}
 	if q.Body != nil && q.Body != http.NoBody && row.Body != Stream {
-		q.Body = &timedBody{ReadCloser: http.MaxBytesReader(w, q.Body, r.limit(row)), control: http.NewResponseController(w)}
+		q.Body = &timedBody{ReadCloser: http.MaxBytesReader(w, q.Body, r.bodyLimit(row)), control: http.NewResponseController(w)}
 	}
 	r.serve(w, q, row)
 }
 
-func turnAway(w http.ResponseWriter, q *http.Request, h http.Handler, err error) {
+func writeAuthError(w http.ResponseWriter, q *http.Request, h http.Handler, err error) {
 	code := http.StatusUnauthorized
 	switch {
 	case errors.Is(err, ErrForbidden):
@@ -255,18 +265,19 @@ func turnAway(w http.ResponseWriter, q *http.Request, h http.Handler, err error)
 	http.Error(w, err.Error(), code)
 }
 
-func (r *Router) limit(row *mount) int64 {
+func (r *Router) bodyLimit(row *mount) int64 {
 	if row.Body == Message {
 		return r.Longest()
 	}
 	return row.Body
 }
 
-// Longest is how long a gRPC message may be as JSON. It takes a third more as base64, and then there are the fields' names.
+// MaxJSONBytes returns the maximum size of a gRPC message as JSON, allowing a third more for
+// base64, plus the field names.
 func (r *Router) Longest() int64 { return r.cfg.Message/3*4 + 64<<10 }
 
-// enter finds out who makes a request.
-func (r *Router) enter(q *http.Request, row *mount, c *Conn) (context.Context, error) {
+// authorize authenticates a request and checks its access to the route.
+func (r *Router) authorize(q *http.Request, row *mount, c *Conn) (context.Context, error) {
 	given := httpx.CredentialsOf(q)
 	if given.Basic && r.cfg.Basic != nil {
 		caller, err := r.cfg.Basic(q.Context(), given.Name, given.Password)
@@ -282,7 +293,7 @@ func (r *Router) enter(q *http.Request, row *mount, c *Conn) (context.Context, e
 	return r.cfg.Door.Enter(q.Context(), row.Access, creds)
 }
 
-// timedBody gives a client bodyTime for all of a body, and what comes after it as long as it likes.
+// timedBody gives the client bodyTimeout to send the whole body, and then clears the deadline.
 type timedBody struct {
 	io.ReadCloser
 	control *http.ResponseController
@@ -292,8 +303,8 @@ type timedBody struct {
 func (b *timedBody) Read(p []byte) (int, error) {
 	if !b.begun {
 		b.begun = true
-		// A connection without deadlines is in process, or a test's.
-		_ = b.control.SetReadDeadline(time.Now().Add(bodyTime))
+		// Only in-process and test connections lack deadlines.
+		_ = b.control.SetReadDeadline(time.Now().Add(bodyTimeout))
 	}
 	n, err := b.ReadCloser.Read(p)
 	if errors.Is(err, io.EOF) {

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/httpx"
 )
 
-// users is anne's and root's: their tokens are their names.
+// users authenticates anne and root, whose tokens are their names.
 type users struct{ on bool }
 
 func (u users) On() bool { return u.on }
@@ -58,8 +58,9 @@ func declare(row Route, h http.HandlerFunc) http.Handler {
 	return h
 }
 
-// Each row is asked by nobody, with a wrong token, by anne and by root; with users on and off.
-func TestEveryRouteIsForWhomTheAccessTableSays(t *testing.T) {
+// Each route is requested anonymously, with a wrong token, as anne and as root, with authentication
+// enabled and disabled.
+func TestEveryRouteFollowsAccessTable(t *testing.T) {
 	for _, row := range testRoutes() {
 		want := map[Access][4]int{
 			Public:  {200, 200, 200, 200},
@@ -97,7 +98,7 @@ func TestEveryRouteIsForWhomTheAccessTableSays(t *testing.T) {
 	}
 }
 
-// inJSON has its own form for errors.
+// inJSON is a handler with its own error format.
 type inJSON struct{ http.Handler }
 
 func (inJSON) Refuse(w http.ResponseWriter, _ *http.Request, code int, err error) {
@@ -105,7 +106,7 @@ func (inJSON) Refuse(w http.ResponseWriter, _ *http.Request, code int, err error
 	fmt.Fprintf(w, "{%q}", err)
 }
 
-func TestWhoCannotBeLookedUpIsAskedToComeAgain(t *testing.T) {
+func TestUnavailableAuthenticationIsRetryable(t *testing.T) {
 	for body, h := range map[string]http.Handler{ErrUnsure.Error() + "\n": http.NotFoundHandler(), fmt.Sprintf("{%q}", ErrUnsure): inJSON{}} {
 		r := NewRouter(RouterConfig{Door: New(users{true})})
 		r.Handle("/v2/keys", h)
@@ -118,8 +119,9 @@ func TestWhoCannotBeLookedUpIsAskedToComeAgain(t *testing.T) {
 	}
 }
 
-// The registry's clients read JSON, etcd's read text. A browser's EventSource comes back after a stream alone.
-func TestRefusalsHaveTheirRoutesForm(t *testing.T) {
+// Registry clients expect JSON, and etcd clients text. A browser's EventSource reconnects only
+// after a stream response.
+func TestErrorsUseTheRoutesFormat(t *testing.T) {
 	r := NewRouter(RouterConfig{Door: New(nil), Room: func() (int, int) { return 0, 1 }})
 	r.Partial(true)
 	r.Handle("PUT /v1/services/{service}", httpx.Route{Handler: http.NotFoundHandler(), Access: httpx.Delegated, Writes: true})
@@ -145,7 +147,7 @@ func TestRefusalsHaveTheirRoutesForm(t *testing.T) {
 	}
 }
 
-func TestARouteWithoutARowIsRefusedByName(t *testing.T) {
+func TestMountRejectsUndeclaredRoute(t *testing.T) {
 	r := NewRouter(RouterConfig{Door: New(nil)})
 	r.Handle("GET /backdoor", http.NotFoundHandler())
 	if err := r.Err(); err == nil || !strings.Contains(err.Error(), "/backdoor is not in the access table") {
@@ -164,8 +166,8 @@ func TestARouteWithoutARowIsRefusedByName(t *testing.T) {
 	}
 }
 
-// What a web site can have its visitors' browsers send must not get through: requests from another origin, and
-// those under a name that was made to lead here.
+// A web site must not reach the member through its visitors' browsers, either by cross-origin
+// requests or by DNS rebinding.
 func TestOtherWebSitesAndForeignNamesAreRefusedOnEveryRoute(t *testing.T) {
 	r := NewRouter(RouterConfig{Door: New(nil), Hosts: []string{"m1.example.com"}, Known: func(_ context.Context, host string) bool { return host == "db1" }})
 	for _, row := range testRoutes() {
@@ -248,7 +250,7 @@ func TestABodyIsBoundedAndWritesNeedRoom(t *testing.T) {
 	}
 }
 
-func TestWhatIsStillToBeMountedIsNotCalledMissing(t *testing.T) {
+func TestPartialRouterReturns503ForMissingRoutes(t *testing.T) {
 	r := NewRouter(RouterConfig{Door: New(users{})})
 	ask := func(path string) int {
 		q := httptest.NewRequest("GET", path, nil)

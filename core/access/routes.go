@@ -12,26 +12,26 @@ import (
 // is a declaration, which can be mounted at any pattern.
 type Route struct {
 	http.Handler
-	// Path, in a row of [Routes], is the root of the paths that the row covers. Routes with the same
-	// Path share their turns in the budget.
+	// Path, in a row of [Routes], is the root of the paths that the row covers. Routes with the
+	// same Path share their turns in the budget.
 	Path   string
 	Access Access
-	// Body is how many bytes a request may bring along, or Message, or Stream.
+	// Body is the maximum size of a request body in bytes, or Message, or Stream.
 	Body int64
-	// AnyHost lets requests in whatever name they are for: monitors and load balancers know the member by names of their own.
+	// AnyHost accepts any host name. Monitors and load balancers often use their own names for a
+	// member.
 	AnyHost bool
-	// Writes tells that requests other than GET may write: they are refused at
-	// once while the member has no room, as Put and Txn are.
+	// Writes marks a route whose methods other than GET and HEAD may write. Like Put and Txn, such
+	// requests are rejected immediately while the member is overloaded.
 	Writes bool
-	// Cost says when its requests wait for a turn in the budget.
+	// Cost determines when requests wait for a turn in the budget.
 	Cost Cost
 }
 
 const (
-	// Message is a Route's Body where requests are as long as gRPC's may be.
+	// Message, as a Route's Body, applies the size limit of gRPC messages.
 	Message = httpx.MessageBody
-	// Stream is that of a route whose requests may go on for as long as their connections. Its handler bounds the
-	// messages in them.
+	// Stream, as a Route's Body, allows an unbounded body. The handler must limit each message.
 	Stream = -2
 )
 
@@ -46,7 +46,8 @@ func Routes() []Route {
 		{Path: "/readyz", Access: Public, AnyHost: true, Cost: Varied},
 		{Path: "/metrics", Access: Public, AnyHost: true},
 		{Path: "/debug/pprof", Access: Admin, Body: form, Cost: Varied},
-		{Path: "/v2/keys", Access: Mounted, Body: 8 << 20, Writes: true, Cost: Varied}, // values as large as v3's, three times as long in a form
+		// form encoding can triple the size of the largest v3 value
+		{Path: "/v2/keys", Access: Mounted, Body: 8 << 20, Writes: true, Cost: Varied},
 		{Path: "/v2/members", Access: Mounted, Body: form, Cost: Varied},
 		{Path: "/v2/machines", Access: Mounted, Cost: Varied},
 		{Path: "/v2/stats", Access: User, Cost: Varied},
@@ -57,14 +58,14 @@ func Routes() []Route {
 		{Path: "/v3/watch", Access: Mounted, Body: Stream, Cost: Varied},
 		{Path: "/v3/lease/keepalive", Access: Mounted, Body: Stream, Cost: Varied},
 		{Path: "/v3/auth/authenticate", Access: Public, Body: form, Cost: Varied},
-		// Older names for /v3, which lead there and are bounded there.
+		// Older aliases of /v3. Their requests are routed again, and limited then.
 		{Path: "/v3alpha", Access: Public, Body: Stream, Cost: Alias},
 		{Path: "/v3beta", Access: Public, Body: Stream, Cost: Alias},
 	}
 }
 
-// routeFor returns the rules for a handler at path: those that it declares, or else those of etcd's
-// API. Their Access is Closed if there are none.
+// routeFor returns the rules that h declares, or else the rules for path in etcd's API. If there
+// are none, the route's Access is Closed.
 func routeFor(path string, h http.Handler) (route Route) {
 	switch declared := h.(type) {
 	case Route:

@@ -1,16 +1,15 @@
 package access
 
-// Access says who may make a call once users are on. It is declared for every
-// method and route from the first release, so that turning users on never meets
-// a call nobody thought about.
+// Access determines which callers may make a call while authentication is enabled. Every method and
+// route must declare one.
 type Access uint8
 
 const (
-	// Closed is what a call outside the table has: it is refused.
+	// Closed calls are always rejected. It is the access of calls that are not in the table.
 	Closed Access = iota
-	// Public calls are answered before anyone is known.
+	// Public calls need no credentials.
 	Public
-	// User calls need somebody, whoever it is. Some of them do more for root.
+	// User calls need any authenticated user. Some of them allow more for root.
 	User
 	// Keys calls are checked against the caller's permissions on keys.
 	Keys
@@ -18,11 +17,10 @@ const (
 	Lease
 	// Admin calls need the root role.
 	Admin
-	// Requests calls are streams that anybody may open: each request on it is checked
-	// as a Keys call by itself, and refused by itself.
+	// Requests calls are streams that any client may open. Each request on the stream is authorized
+	// separately, as a Keys call.
 	Requests
-	// Mounted calls do nothing themselves: they act through other calls in their
-	// caller's name and are checked there.
+	// Mounted calls act only through other calls, which are authorized with the caller's identity.
 	Mounted
 )
 
@@ -30,7 +28,7 @@ func (a Access) String() string {
 	return [...]string{"closed", "public", "user", "keys", "lease", "admin", "requests", "mounted"}[a]
 }
 
-// Request is the access of each request on a stream of Requests, Closed for all others.
+// Request returns the access of each request on a Requests stream, and Closed for other values.
 func (a Access) Request() Access {
 	if a == Requests {
 		return Keys
@@ -41,7 +39,7 @@ func (a Access) Request() Access {
 // Shape is a method's streaming form, as the metrics label names it.
 type Shape string
 
-// The four shapes.
+// The streaming forms of a gRPC method.
 const (
 	Unary        Shape = "unary"
 	ClientStream Shape = "client_stream"
@@ -49,18 +47,18 @@ const (
 	BidiStream   Shape = "bidi_stream"
 )
 
-// Method is a gRPC method's line in the access table.
+// Method is a gRPC method's entry in the access table.
 type Method struct {
 	Service, Name string
 	Access        Access
 	Shape         Shape
-	// Learner tells that a learner, whose data may lag without bound, answers
-	// it. Range is allowed here and narrowed to serializable ones by its handler.
+	// Learner is set if a learner, whose data may be arbitrarily stale, serves the method. The
+	// handler of Range further restricts learners to serializable reads.
 	Learner bool
 }
 
-// Methods lists every method of every service this server may carry. A
-// method that isn't listed is refused, whoever registered it.
+// Methods returns the access table, which lists every gRPC method that the server may serve. Calls
+// to other methods are rejected.
 func Methods() []Method {
 	const (
 		kv          = "etcdserverpb.KV"

@@ -8,57 +8,56 @@ import (
 	"time"
 )
 
-// Turnstile has connections whose requests were just refused take turns. A crowd
-// that asks again at once would otherwise keep a goroutine a connection ready to
-// run, and whoever renews a lease or leads a term waits behind all of them at
-// each step of his way. Connections that are not refused never meet it.
+// A Turnstile throttles connections whose requests were just rejected, by making them take turns to
+// read. Clients that retry immediately would otherwise keep one goroutine per connection runnable,
+// and delay every step of lease renewals and heartbeats. Other connections are unaffected.
 type Turnstile struct{ turns chan struct{} }
 
 const (
-	// turnBytes is how much a refused connection reads in a turn: some dozens of requests.
+	// turnBytes is the most that a throttled connection reads in one turn: a few dozen requests.
 	turnBytes = 8 << 10
-	// longestTurn ends a turn that goes on because the client does not take its answers.
+	// longestTurn limits the turn of a client that does not read its responses.
 	longestTurn = 100 * time.Millisecond
 )
 
-// NewTurnstile leaves half of the processors to everybody else.
+// NewTurnstile returns a Turnstile that lets throttled connections use half of the processors.
 func NewTurnstile() *Turnstile {
 	return &Turnstile{turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
 }
 
-// Conn is what a client's connection becomes once it is known what it speaks.
-// What it knows about the client leads from its RemoteAddr to where a call is served.
-func (t *Turnstile) Conn(c net.Conn, who Client) *Conn {
-	return &Conn{Conn: c, Client: who, turnstile: t, gone: make(chan struct{})}
+// Conn wraps a client connection once its protocol is known. Handlers reach the returned Conn
+// through its RemoteAddr.
+func (t *Turnstile) Conn(c net.Conn, client Client) *Conn {
+	return &Conn{Conn: c, Client: client, turnstile: t, closed: make(chan struct{})}
 }
 
-// Client is what a connection tells about who is at the other end.
+// Client describes the client of a connection.
 type Client struct {
-	Secure     bool   // it came by TLS
+	Secure     bool   // the connection uses TLS
 	CommonName string // see Credentials
 }
 
-// Conn is one connection. Its took belongs to the goroutine that reads it.
+// A Conn is a client connection that a Turnstile can throttle.
 type Conn struct {
 	net.Conn
 	Client
 	turnstile *Turnstile
-	refused   atomic.Bool // a request, since the last Read
-	took      bool        // a turn, which may have ended by itself
+	refused   atomic.Bool // a request was rejected since the last Read
+	tookTurn  bool        // the last Read took a turn; used only by the reading goroutine
 
-	mu   sync.Mutex // guards the fields below
-	has  bool       // it is this connection's turn
-	turn int        // counts them, for the timer of an earlier one to know
+	mu      sync.Mutex // guards the fields below
+	hasTurn bool       // the connection currently holds a turn
+	turn    int        // turn number, so that an old timer cannot end a later turn
 
-	once sync.Once
-	gone chan struct{} // closed with the connection
+	once   sync.Once
+	closed chan struct{} // closed with the connection
 }
 
-// Read ends the turn, if there is one, and waits for the next if it has to.
+// Read ends the current turn, if any. After a rejection, it waits for a new turn before it returns.
 func (c *Conn) Read(b []byte) (int, error) {
-	if c.took {
-		c.took = false
-		c.end()
+	if c.tookTurn {
+		c.tookTurn = false
+		c.endCurrentTurn()
 	}
 	if !c.refused.Load() {
 		return c.Conn.Read(b)
@@ -66,32 +65,32 @@ func (c *Conn) Read(b []byte) (int, error) {
 	c.refused.Store(false)
 	n, err := c.Conn.Read(b[:min(len(b), turnBytes)])
 	if err == nil {
-		c.await()
+		c.waitForTurn()
 	}
 	return n, err
 }
 
-func (c *Conn) await() {
+func (c *Conn) waitForTurn() {
 	select {
 	case c.turnstile.turns <- struct{}{}:
-	case <-c.gone:
+	case <-c.closed:
 		return
 	}
-	c.took = true
+	c.tookTurn = true
 	c.mu.Lock()
-	c.has = true
+	c.hasTurn = true
 	c.turn++
 	turn := c.turn
 	c.mu.Unlock()
 	time.AfterFunc(longestTurn, func() { c.endTurn(turn) })
 	select {
-	case <-c.gone: // Close may have come before the turn
-		c.end()
+	case <-c.closed: // Close may have run before the turn began
+		c.endCurrentTurn()
 	default:
 	}
 }
 
-func (c *Conn) end() {
+func (c *Conn) endCurrentTurn() {
 	c.mu.Lock()
 	turn := c.turn
 	c.mu.Unlock()
@@ -101,22 +100,22 @@ func (c *Conn) end() {
 func (c *Conn) endTurn(turn int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.has && c.turn == turn {
-		c.has = false
+	if c.hasTurn && c.turn == turn {
+		c.hasTurn = false
 		<-c.turnstile.turns
 	}
 }
 
 func (c *Conn) Close() error {
-	c.once.Do(func() { close(c.gone) })
-	c.end()
+	c.once.Do(func() { close(c.closed) })
+	c.endCurrentTurn()
 	return c.Conn.Close()
 }
 
-// Refused has the connection wait for its turn: one of its requests was refused.
+// Refused records that a request was rejected, so that the next Read waits for a turn.
 func (c *Conn) Refused() { c.refused.Store(true) }
 
-// RemoteAddr leads from a call to its connection, which grpc doesn't show otherwise.
+// RemoteAddr returns an [Addr], which lets a gRPC handler find its connection.
 func (c *Conn) RemoteAddr() net.Addr { return Addr{c.Conn.RemoteAddr(), c} }
 
 // Addr is the remote address of a Conn.

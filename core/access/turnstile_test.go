@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// endless is a connection on which there is always something to read.
+// endless is a connection that always has data to read.
 type endless struct{ net.Conn }
 
 func (endless) Read(b []byte) (int, error) { return len(b), nil }
 func (endless) Close() error               { return nil }
 func (endless) RemoteAddr() net.Addr       { return &net.TCPAddr{} }
 
-func turning(s *Turnstile) *Conn {
-	return &Conn{Conn: endless{}, turnstile: s, gone: make(chan struct{})}
+func throttledConn(s *Turnstile) *Conn {
+	return &Conn{Conn: endless{}, turnstile: s, closed: make(chan struct{})}
 }
 
-// reads reports the bytes of a Read that has begun, -1 while it waits.
+// reads starts a Read. The returned function reports the bytes read, or -1 while the Read blocks.
 func reads(c *Conn) func() int {
 	n := make(chan int, 1)
 	go func() {
@@ -44,7 +44,7 @@ func refuse(c *Conn) {
 func TestRefusedConnectionsReadOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Turnstile{turns: make(chan struct{}, 1)}
-		first, second, bystander := turning(s), turning(s), turning(s)
+		first, second, bystander := throttledConn(s), throttledConn(s), throttledConn(s)
 		refuse(first)
 		refuse(second)
 		if got := reads(first)(); got != turnBytes {
@@ -57,7 +57,7 @@ func TestRefusedConnectionsReadOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 		if got := reads(bystander)(); got != 2*turnBytes {
 			t.Fatalf("one that was not refused read %d bytes", got)
 		}
-		if got := reads(first)(); got != 2*turnBytes { // nothing of its turn was refused
+		if got := reads(first)(); got != 2*turnBytes { // no request was rejected during its turn
 			t.Fatalf("the first read %d bytes after its turn", got)
 		}
 		if got := waits(); got != turnBytes {
@@ -70,7 +70,7 @@ func TestRefusedConnectionsReadOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 func TestATurnEndsWithItsConnectionOrItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &Turnstile{turns: make(chan struct{}, 1)}
-		stuck, next, closing, last := turning(s), turning(s), turning(s), turning(s)
+		stuck, next, closing, last := throttledConn(s), throttledConn(s), throttledConn(s), throttledConn(s)
 		for _, c := range []*Conn{stuck, next, closing, last} {
 			refuse(c)
 		}
@@ -97,7 +97,7 @@ func TestATurnEndsWithItsConnectionOrItsTime(t *testing.T) {
 		if got := reads(last)(); got != turnBytes {
 			t.Fatalf("read %d bytes when the one before was closed", got)
 		}
-		stuck.Close() // its time was over long ago: it must not end another's turn
+		stuck.Close() // its turn has expired, so this must not end another connection's turn
 		if len(s.turns) != 1 {
 			t.Fatalf("%d turns taken, want the last one's", len(s.turns))
 		}

@@ -12,33 +12,33 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Basic recognises users who show their password with each request, as HTTP's scheme of that name has it.
-// A password that was right once is remembered by a keyed digest until the user has another one: to
-// compare with the stored hash costs as much as thousands of requests.
+// Basic authenticates users with HTTP basic credentials. It caches a keyed digest of each verified
+// password until the user's password changes, because a bcrypt comparison costs as much as
+// thousands of requests.
 type Basic struct {
 	users *Users
 	guard *Guard
 	key   []byte
 
-	mu    sync.Mutex // guards the field below
-	right map[[sha256.Size]byte]string
+	mu       sync.Mutex // guards the field below
+	verified map[[sha256.Size]byte]string
 }
 
-// maxRight is how many passwords are remembered before all are forgotten.
-const maxRight = 4096
+// maxVerified is the number of cached passwords at which the cache is cleared.
+const maxVerified = 4096
 
-// NewBasic makes one that compares by way of guard.
+// NewBasic returns a Basic that verifies passwords with guard.
 func NewBasic(users *Users, guard *Guard) *Basic {
 	key := make([]byte, sha256.Size)
-	_, _ = rand.Read(key) // it never fails
-	return &Basic{users: users, guard: guard, key: key, right: map[[sha256.Size]byte]string{}}
+	_, _ = rand.Read(key) // never fails
+	return &Basic{users: users, guard: guard, key: key, verified: map[[sha256.Size]byte]string{}}
 }
 
-// Who recognises the user, or says why not.
+// Authenticate returns the caller for a user name and password.
 func (b *Basic) Who(ctx context.Context, name, password string) (access.Caller, error) {
 	digest := b.digest(name, password)
 	state := b.users.cfg.State()
-	if user := state.User(name); user == nil || !b.remembers(digest, string(user.Password)) {
+	if user := state.User(name); user == nil || !b.isCached(digest, string(user.Password)) {
 		if err := b.users.catchUp(ctx); err != nil {
 			return access.Caller{}, err
 		}
@@ -46,7 +46,7 @@ func (b *Basic) Who(ctx context.Context, name, password string) (access.Caller, 
 		if err := b.guard.Check(ctx, state, Attempt{name, password, access.Remote(ctx)}); err != nil {
 			return access.Caller{}, err
 		}
-		b.remember(digest, string(state.User(name).Password))
+		b.addToCache(digest, string(state.User(name).Password))
 	}
 	return access.Caller{User: name, Revision: state.Revision}, nil
 }
@@ -59,21 +59,21 @@ func (b *Basic) digest(name, password string) (d [sha256.Size]byte) {
 	return d
 }
 
-func (b *Basic) remembers(digest [sha256.Size]byte, stored string) bool {
+func (b *Basic) isCached(digest [sha256.Size]byte, stored string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	was, ok := b.right[digest]
+	cached, ok := b.verified[digest]
 	if simbug.On(simbug.OldPassword) {
 		return ok
 	}
-	return ok && was == stored
+	return ok && cached == stored
 }
 
-func (b *Basic) remember(digest [sha256.Size]byte, stored string) {
+func (b *Basic) addToCache(digest [sha256.Size]byte, stored string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.right) >= maxRight {
-		clear(b.right)
+	if len(b.verified) >= maxVerified {
+		clear(b.verified)
 	}
-	b.right[digest] = stored
+	b.verified[digest] = stored
 }

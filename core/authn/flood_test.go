@@ -40,8 +40,8 @@ func TestWrongPasswordsAreRefusedOrThrottledBeforeTheirDeadline(t *testing.T) {
 				t.Errorf("a wrong password: %v", err)
 			}
 		}
-		if refused < triesAtOnce || refused > 2*triesAtOnce {
-			t.Errorf("%d passwords were compared, want one or two rounds of %d", refused, triesAtOnce)
+		if refused < maxConcurrentAttempts || refused > 2*maxConcurrentAttempts {
+			t.Errorf("%d passwords were compared, want one or two rounds of %d", refused, maxConcurrentAttempts)
 		}
 		if took := timeOf(t, g, s, Attempt{"ann", "right", from}); took != 0 {
 			t.Errorf("the right password waited %v after the flood", took)
@@ -62,16 +62,16 @@ func TestALoginDoesNotWaitBehindAnotherUsersFlood(t *testing.T) {
 		synctest.Wait()
 		go func() { done <- g.Check(t.Context(), s, Attempt{"anna", "right", "192.0.2.1"}) }()
 		synctest.Wait()
-		// The test queues for the slot behind anna, and so stops the flood once she has had it.
+		// The test queues for the slot behind anna, which stops the flood once her login has run.
 		stopped := make(chan struct{})
 		go func() { g.slots <- struct{}{}; close(stopped) }()
 		synctest.Wait()
-		leave(g.slots)
+		release(g.slots)
 		<-stopped
 		if synctest.Wait(); len(done) != 2 {
 			t.Errorf("%d logins were served, want one of the flood and the other user's", len(done))
 		}
-		leave(g.slots)
+		release(g.slots)
 		for range flood + 1 {
 			if err := <-done; err != nil {
 				t.Error(err)
@@ -84,7 +84,7 @@ func TestLoginsWaitAsLongAsTheirCallersAndAreBoundedInNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
 		g.slots = make(chan struct{}, 1)
-		g.slots <- struct{}{} // the processor is busy
+		g.slots <- struct{}{} // occupy the hashing slot
 		start := func(n int, name string, timeout time.Duration) chan error {
 			results := make(chan error, n)
 			for range n {
@@ -107,14 +107,14 @@ func TestLoginsWaitAsLongAsTheirCallersAndAreBoundedInNumber(t *testing.T) {
 		}
 		began := time.Now()
 		patient := start(10, "ann", 90*time.Second)
-		hasty := start(mostPending-cap(patient), "ann", time.Minute)
+		hasty := start(maxPending-cap(patient), "ann", time.Minute)
 		expect(start(1, "ann", time.Hour), access.ErrThrottled)
 		other := start(1, "anna", 90*time.Second)
 		expect(hasty, access.ErrThrottled)
 		if waited := time.Since(began); waited != time.Minute-time.Second {
 			t.Errorf("logins with a minute's timeout were refused after %v", waited)
 		}
-		leave(g.slots)
+		release(g.slots)
 		expect(patient, nil)
 		expect(other, nil)
 		if g.pending != 0 || len(g.pendingOf) != 0 {
@@ -131,7 +131,7 @@ func TestABurstOfGuessesWithoutDeadlinesDoesNotStayInLine(t *testing.T) {
 		for range 100 {
 			guesses.Go(func() { timeOf(t, g, s, Attempt{Name: "ann"}) })
 		}
-		if guesses.Wait(); time.Since(began) > guesserPatience+longestDelay {
+		if guesses.Wait(); time.Since(began) > guesserTimeout+maxDelay {
 			t.Errorf("the last guess was answered after %v", time.Since(began))
 		}
 	})

@@ -16,24 +16,24 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// signer makes signed tokens and reads them.
+// signer issues and verifies signed tokens.
 type signer struct {
 	method jwt.SigningMethod
 	ttl    time.Duration
-	sign   any // nil: tokens come from elsewhere
+	sign   any // nil if tokens are only verified
 	verify any
 	parser *jwt.Parser
 	now    func() time.Time
 }
 
-// claims are etcd's.
+// claims holds the JWT claims that etcd uses.
 type claims struct {
 	User     string `json:"username"`
 	Revision uint64 `json:"revision"`
 	jwt.RegisteredClaims
 }
 
-// errNoSigning says what is missing where tokens can be read only.
+// errNoSigning is returned for a login if only a public key is configured.
 var errNoSigning = errors.New("auth: token signing attempted with verify-only key")
 
 func newSigner(o map[string]string, now func() time.Time) (*signer, error) {
@@ -49,14 +49,14 @@ func newSigner(o map[string]string, now func() time.Time) (*signer, error) {
 			}
 		case "pub-key", "priv-key":
 		default:
-			err = errors.New("there is no such option; there are sign-method, pub-key, priv-key and ttl")
+			err = errors.New("no such option: use sign-method, pub-key, priv-key or ttl")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s=%s: %w", name, value, err)
 		}
 	}
 	if s.method == nil || s.method.Alg() == "none" {
-		return nil, fmt.Errorf("sign-method=%s: give one of RS256, ES256, EdDSA, HS256 or their longer kin", o["sign-method"])
+		return nil, fmt.Errorf("sign-method=%s: use RS256, ES256, EdDSA, HS256 or a variant with a longer hash", o["sign-method"])
 	}
 	if err := s.readKeys(o["priv-key"], o["pub-key"]); err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func newSigner(o map[string]string, now func() time.Time) (*signer, error) {
 	return s, nil
 }
 
-// readKeys reads the private key, the public one, or both, which then must match.
+// readKeys reads the private key, the public key, or both, in which case they must match.
 func (s *signer) readKeys(private, public string) error {
 	var pem [2][]byte
 	for i, file := range [...]string{private, public} {
@@ -103,12 +103,12 @@ func (s *signer) readKeys(private, public string) error {
 			return fmt.Errorf("pub-key=%s: %w", public, err)
 		}
 		if s.verify != nil && !key.Equal(s.verify) {
-			return fmt.Errorf("pub-key=%s and priv-key=%s are not of one pair", public, private)
+			return fmt.Errorf("pub-key=%s and priv-key=%s are not a key pair", public, private)
 		}
 		s.verify = key
 	}
 	if s.verify == nil {
-		return errors.New("priv-key is missing, and pub-key too: give the first, or the second alone to take tokens that others sign")
+		return errors.New("priv-key is missing: set it, or set only pub-key to accept tokens signed elsewhere")
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func (s *signer) parsePrivate(pem []byte) (crypto.Signer, error) {
 	return jwt.ParseRSAPrivateKeyFromPEM(pem)
 }
 
-// publicKey is what all of the standard library's are.
+// publicKey is implemented by all public key types of the standard library.
 type publicKey interface{ Equal(crypto.PublicKey) bool }
 
 var (
@@ -160,8 +160,8 @@ func (s *signer) issue(user string, revision uint64) (string, error) {
 	}).SignedString(s.sign)
 }
 
-// read returns nothing for a token that is not good, for whatever reason.
-func (s *signer) read(token string) (user string, revision uint64, ok bool) {
+// parse verifies a token and returns its claims. ok is false if the token is invalid.
+func (s *signer) parse(token string) (user string, revision uint64, ok bool) {
 	var c claims
 	_, err := s.parser.ParseWithClaims(token, &c, func(*jwt.Token) (any, error) { return s.verify, nil })
 	return c.User, c.Revision, err == nil && c.User != "" && c.Revision < math.MaxInt64

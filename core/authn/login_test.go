@@ -33,7 +33,7 @@ import (
 
 var discard = slog.New(slog.DiscardHandler)
 
-// cluster is what Users asks: a state, and how far it is applied.
+// cluster provides the auth state and the applied index that Users reads.
 type cluster struct {
 	state   *auth.State
 	index   uint64
@@ -71,8 +71,9 @@ func (c *cluster) change(t *testing.T, r *pb.InternalRaftRequest) {
 	c.state = next
 }
 
-// Short passwords are allowed, as in etcd: guessing them takes long (GHSA-4993-m7g5-r9hh).
-func TestWrongPasswordsAreAnsweredEverLaterAndRightOnesAtOnce(t *testing.T) {
+// Short passwords are allowed, as in etcd, because throttling makes guessing slow
+// (GHSA-4993-m7g5-r9hh).
+func TestOnlyWrongPasswordsAreIncreasinglyDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := authn.NewGuard(authn.MinCost, discard)
 		c := withUsers(t, g)
@@ -109,8 +110,8 @@ func TestWrongPasswordsAreAnsweredEverLaterAndRightOnesAtOnce(t *testing.T) {
 	})
 }
 
-// Whoever guesses must not lock out whom he guesses for.
-func TestAUserLogsInWhileOthersGuessHisPassword(t *testing.T) {
+// An attacker must not be able to lock out the targeted user.
+func TestUserCanLogInDuringGuessingAttack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := authn.NewGuard(authn.MinCost, discard)
 		c := withUsers(t, g)
@@ -137,14 +138,15 @@ func TestAUserLogsInWhileOthersGuessHisPassword(t *testing.T) {
 		}
 		stop()
 		guessers.Wait()
-		// One a network and 1.25 s: an IPv6 host has any number of addresses.
+		// Guesses are limited to one per network every 1.25 s, because an IPv6 host has many
+		// addresses.
 		if n := guesses.Load(); n > 150 {
 			t.Errorf("%d guesses were answered in a minute", n)
 		}
 	})
 }
 
-func TestRefusedLoginsAreLoggedWithWhereTheyCameFrom(t *testing.T) {
+func TestFailedLoginsAreLoggedWithAddress(t *testing.T) {
 	var log bytes.Buffer
 	g := authn.NewGuard(authn.MinCost, slog.New(slog.NewTextHandler(&log, nil)))
 	c := withUsers(t, g)
@@ -162,7 +164,8 @@ func TestRefusedLoginsAreLoggedWithWhereTheyCameFrom(t *testing.T) {
 	}
 }
 
-// Misses are counted by address: the member's own would let one client slow down all others.
+// Failures are counted per address. Using the member's address would let one client throttle all
+// others.
 func TestAPasswordOverHTTPIsCheckedWithTheClientsAddress(t *testing.T) {
 	t.Parallel()
 	m := &loginModel{gate: openGate(t)}
@@ -177,8 +180,9 @@ func TestAPasswordOverHTTPIsCheckedWithTheClientsAddress(t *testing.T) {
 	}
 }
 
-// A cluster without a leader doesn't know the newest passwords and tokens: nobody is told that his are wrong.
-func TestWhoCannotBeLookedUpIsNotRefused(t *testing.T) {
+// A member without a leader may lack the newest passwords and tokens, so it must not report them as
+// wrong.
+func TestFailedCatchUpIsNotReportedAsBadCredentials(t *testing.T) {
 	g := authn.NewGuard(authn.MinCost, discard)
 	c := withUsers(t, g)
 	gone := errors.New("no leader")
@@ -196,7 +200,7 @@ func TestWhoCannotBeLookedUpIsNotRefused(t *testing.T) {
 	}
 }
 
-func TestSimpleTokenLastsWhileItIsShownAndThePasswordStands(t *testing.T) {
+func TestSimpleTokenIsValidWhileUsedAndPasswordUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := authn.NewGuard(authn.MinCost, discard)
 		c := withUsers(t, g)
@@ -297,7 +301,7 @@ func TestSignedTokenHoldsUntilTheNextChangeAndOnlyWithTheConfiguredAlgorithm(t *
 	if _, err := reader.Issue("alice", c.state, nil); err == nil {
 		t.Error("a token was signed with a public key")
 	}
-	// The old trick: what everybody may know, the public key, taken for a shared secret.
+	// Algorithm confusion: the token is signed with the public key as an HMAC secret.
 	secret, err := os.ReadFile(public)
 	if err != nil {
 		t.Fatal(err)
@@ -327,7 +331,7 @@ func TestSignedTokenHoldsUntilTheNextChangeAndOnlyWithTheConfiguredAlgorithm(t *
 	}
 }
 
-func TestTokenOptionsThatMeanNothingAreRefusedByName(t *testing.T) {
+func TestInvalidTokenOptionsAreRejected(t *testing.T) {
 	ec, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -351,7 +355,7 @@ func TestTokenOptionsThatMeanNothingAreRefusedByName(t *testing.T) {
 		"jwt,sign-method=ES256": "priv-key is missing",
 		"jwt,sign-method=HS256,pub-key=" + public:                          "priv-key is missing",
 		"jwt,sign-method=RS256,priv-key=" + private:                        "priv-key=",
-		"jwt,sign-method=ES256,pub-key=" + public + ",priv-key=" + private: "not of one pair",
+		"jwt,sign-method=ES256,pub-key=" + public + ",priv-key=" + private: "not a key pair",
 		"jwt,sign-method=ES256,ttl=soon,priv-key=" + private:               "ttl=soon",
 		"jwt,sign-method=ES256,tll=5m,priv-key=" + private:                 "no such option",
 		"jwt,sign-method=ES256,sign-method=RS256":                          "twice",

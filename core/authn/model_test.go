@@ -32,13 +32,13 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// gate is a real member, and the ways in.
+// gate is a real member with a client for each kind of authentication.
 type gate struct {
 	url   string
 	plain *grpc.ClientConn
 	certs map[string]*grpc.ClientConn // by common name
 	dials int
-	log   string // the file that has its warnings
+	log   string // the path of the member's log file
 }
 
 func openGate(t *testing.T) *gate {
@@ -104,7 +104,7 @@ func openGate(t *testing.T) *gate {
 	return g
 }
 
-// post makes an HTTP request from an address of its own: who guesses passwords from one is slowed down.
+// post makes an HTTP request from a new address, to avoid the throttling of failed logins.
 func (g *gate) post(ctx context.Context, method, path, authorization, body string) (string, error) {
 	g.dials++
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 1, byte(g.dials>>8), byte(g.dials))}}
@@ -138,29 +138,29 @@ var (
 	keys   = []string{"/a", "/b"}
 )
 
-// pass is a token that somebody was given, or a watch that somebody opened, with what he was then.
+// A pass is an issued token or an open watch, with its user's state at that time.
 type pass struct {
 	name, token string
 	life        int
 	key         string
 	events      pb.Watch_WatchClient
 	end         func()
-	over        bool // it has been closed to him since
+	over        bool // access has been revoked since
 }
 
-// loginModel is who may do what.
+// loginModel is the model of users, roles and permissions.
 type loginModel struct {
 	*gate
-	on        bool
-	password  map[string]string          // of the users that exist; "" for one that has only a certificate
-	life      map[string]int             // counts when somebody is added and when he has another password
-	former    []string                   // NAME:PASSWORD that were right once
-	has       map[string]map[string]bool // users' roles
-	opens     map[string]map[string]bool // roles' keys
-	passes    []pass
-	watches   []*pass
-	root      context.Context //nolint:containedctx // root's token, for one history
-	passwords int
+	on          bool
+	password    map[string]string          // by existing user; "" for a certificate-only user
+	incarnation map[string]int             // incremented when a user is added or changes password
+	former      []string                   // NAME:PASSWORD pairs that were once valid
+	has         map[string]map[string]bool // the roles of each user
+	opens       map[string]map[string]bool // the keys of each role
+	passes      []pass
+	watches     []*pass
+	root        context.Context //nolint:containedctx // root's token, for one history
+	passwords   int
 }
 
 func (m *loginModel) may(name, key string) bool {
@@ -172,17 +172,17 @@ func (m *loginModel) may(name, key string) bool {
 	return !m.on
 }
 
-// is tells whether somebody is still who he was.
-func (m *loginModel) is(p pass) bool {
+// isCurrent reports whether the user of p is unchanged since p was issued.
+func (m *loginModel) isCurrent(p pass) bool {
 	_, there := m.password[p.name]
-	return there && m.life[p.name] == p.life
+	return there && m.incarnation[p.name] == p.life
 }
 
 func withToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 }
 
-// begin has a cluster without users but root, whose login stays good.
+// begin resets the cluster to have only root, whose login stays valid.
 func (m *loginModel) begin(t *testing.T) error {
 	c := pb.NewAuthClient(m.plain)
 	ctx := t.Context()
@@ -217,7 +217,7 @@ func (m *loginModel) turnOn(t *testing.T) error {
 	return err
 }
 
-// read reads a key by one of the ways in.
+// read reads a key using one of the authentication methods.
 func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, who, key string, p pass) error {
 	const ways = 6
 	get := &pb.RangeRequest{Key: []byte(key)}
@@ -228,14 +228,14 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 	var err error
 	switch way % ways {
 	case 0:
-		name, known, how = p.name, m.is(p), "a token over gRPC"
+		name, known, how = p.name, m.isCurrent(p), "a token over gRPC"
 		conn := m.plain
-		if other := people[way>>6&1]; way>>7 != 0 { // the token counts
+		if other := people[way>>6&1]; way>>7 != 0 { // the token takes precedence
 			conn, how = m.certs[other], how+" and the certificate of "+other
 		}
 		_, err = pb.NewKVClient(conn).Range(withToken(ctx, p.token), get)
 	case 1:
-		name, known, how = p.name, m.is(p), "a token over HTTP"
+		name, known, how = p.name, m.isCurrent(p), "a token over HTTP"
 		_, err = m.post(ctx, http.MethodPost, "/v3/kv/range", "Bearer "+p.token, asJSON)
 	case 2:
 		how = "password " + password + " over HTTP"
@@ -257,7 +257,7 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 		}
 		var r struct{ Token string }
 		if err == nil && json.Unmarshal([]byte(said), &r) == nil {
-			m.passes = append(m.passes, pass{name: name, token: r.Token, life: m.life[name]})
+			m.passes = append(m.passes, pass{name: name, token: r.Token, life: m.incarnation[name]})
 		}
 		return nil
 	}
@@ -270,7 +270,7 @@ func (m *loginModel) read(ctx context.Context, h *modeltest.History, way byte, w
 
 // watch opens a stream with a token, or with a certificate if the pass has no token.
 func (m *loginModel) watch(ctx context.Context, h *modeltest.History, p pass, key string) error {
-	if !m.on || !m.is(p) {
+	if !m.on || !m.isCurrent(p) {
 		return nil
 	}
 	conn := m.certs[p.name]
@@ -299,7 +299,7 @@ func (m *loginModel) watch(ctx context.Context, h *modeltest.History, p pass, ke
 	return nil
 }
 
-// write changes a key: whoever watches it hears that, or that he may not.
+// write changes a key. Each of its watchers must receive the event or a permission error.
 func (m *loginModel) write(h *modeltest.History, key string) error {
 	h.Say("root writes %s", key)
 	if _, err := pb.NewKVClient(m.plain).Put(m.root, &pb.PutRequest{Key: []byte(key)}); err != nil {
@@ -313,8 +313,9 @@ func (m *loginModel) write(h *modeltest.History, key string) error {
 		r, ended := w.events.Recv()
 		if got := ended == nil && !r.Canceled; got == w.over {
 			err = fmt.Errorf("%s, who watches it, is sent %v %w; permitted: %v", w.name, r, ended, !w.over)
-		} else if (ended == nil) != m.is(*w) { // a lost permission ends one watcher, a lost identity the whole stream
-			err = fmt.Errorf("the stream of %s goes on: %t, want %t", w.name, ended == nil, m.is(*w))
+		} else if (ended == nil) != m.isCurrent(*w) {
+			// a lost permission ends one watcher, a lost identity the whole stream
+			err = fmt.Errorf("the stream of %s goes on: %t, want %t", w.name, ended == nil, m.isCurrent(*w))
 		}
 		if w.over {
 			w.end()
@@ -324,10 +325,11 @@ func (m *loginModel) write(h *modeltest.History, key string) error {
 	return err
 }
 
-// closed notes the streams that a change has ended. One whose key is open again may have lived through it, or not.
-func (m *loginModel) closed() {
+// markRevoked marks the streams that a change has ended. A stream whose access was later restored
+// may or may not have survived.
+func (m *loginModel) markRevoked() {
 	m.watches = slices.DeleteFunc(m.watches, func(w *pass) bool {
-		over := m.on && (!m.is(*w) || !m.may(w.name, w.key))
+		over := m.on && (!m.isCurrent(*w) || !m.may(w.name, w.key))
 		if w.over && !over {
 			w.end()
 			return true
@@ -340,7 +342,7 @@ func (m *loginModel) closed() {
 func playLogins(g *gate) modeltest.Play {
 	return func(t *testing.T, h *modeltest.History) error {
 		m := &loginModel{
-			gate: g, password: map[string]string{}, life: map[string]int{}, former: []string{"ann:none"},
+			gate: g, password: map[string]string{}, incarnation: map[string]int{}, former: []string{"ann:none"},
 			has: map[string]map[string]bool{"ann": {}, "bob": {}}, opens: map[string]map[string]bool{"dev": {}, "ops": {}}, passes: []pass{{name: "ann", token: "none.1"}},
 		}
 		defer func() {
@@ -351,7 +353,7 @@ func playLogins(g *gate) modeltest.Play {
 		if err := m.begin(t); err != nil {
 			return err
 		}
-		// Both users begin with a role, a key and a watch, so that there is something to lose.
+		// Both users start with a role, a key and a watch, so that they have access to lose.
 		for _, s := range []modeltest.Step{{0, 0}, {3, 0}, {5, 0}, {0, 7, 0, 1}, {3, 7}, {5, 7}, {10, 0}, {10, 7}} {
 			if err := m.step(t, h, s); err != nil {
 				return err
@@ -390,7 +392,7 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 			_, err = c.UserAdd(m.root, &pb.AuthUserAddRequest{Name: name, Password: next, Options: &authpb.UserAddOptions{NoPassword: next == ""}})
 		}
 		m.password[name] = next
-		m.life[name]++
+		m.incarnation[name]++
 		m.former = append(m.former, name+":"+next)
 	case 2:
 		if !there {
@@ -432,7 +434,7 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 		if _, err = c.AuthDisable(m.root, &pb.AuthDisableRequest{}); err == nil {
 			m.on = false
 			if s[2]&1 != 0 {
-				err = m.renewRole(h, role)
+				err = m.recreateRole(h, role)
 			}
 		}
 		if err == nil {
@@ -441,12 +443,12 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 			}
 		}
 	case 8:
-		err = m.renewRole(h, role)
+		err = m.recreateRole(h, role)
 	case 9:
 		return m.write(h, key)
 	case 10, 11, 12:
 		if s[3]&1 == 0 {
-			p = pass{name: name, life: m.life[name]}
+			p = pass{name: name, life: m.incarnation[name]}
 		}
 		return m.watch(t.Context(), h, p, key)
 	case 13, 14:
@@ -456,8 +458,8 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 	default:
 		return m.read(t.Context(), h, s[3], password, key, p)
 	}
-	m.closed()
-	// Streams notice a change with their next event. That comes at once or later.
+	m.markRevoked()
+	// Streams detect a change with their next event, which is sent either now or in a later step.
 	for _, k := range keys {
 		if err == nil && s[2]>>3&1 == 0 {
 			err = m.write(h, k)
@@ -466,11 +468,11 @@ func (m *loginModel) step(t *testing.T, h *modeltest.History, s modeltest.Step) 
 	if err != nil {
 		return err
 	}
-	return m.everybody(t.Context())
+	return m.checkAllReads(t.Context())
 }
 
-// everybody reads every key with a certificate, after each change.
-func (m *loginModel) everybody(ctx context.Context) error {
+// checkAllReads reads every key as every user, with a certificate. It runs after each change.
+func (m *loginModel) checkAllReads(ctx context.Context) error {
 	for _, name := range people {
 		for _, key := range keys {
 			_, err := pb.NewKVClient(m.certs[name]).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
@@ -483,8 +485,8 @@ func (m *loginModel) everybody(ctx context.Context) error {
 	return nil
 }
 
-// renewRole deletes a role and adds another of that name, which opens the same and which nobody has.
-func (m *loginModel) renewRole(h *modeltest.History, role string) error {
+// recreateRole deletes a role and adds one with the same name and permissions, which no user has.
+func (m *loginModel) recreateRole(h *modeltest.History, role string) error {
 	h.Say("role %s is deleted, and added anew", role)
 	c := pb.NewAuthClient(m.plain)
 	if _, err := c.RoleDelete(m.root, &pb.AuthRoleDeleteRequest{Role: role}); err != nil {
@@ -508,7 +510,7 @@ func latest[T any](all []T, by byte) T {
 	return all[max(len(all)-1-back, 0)]
 }
 
-func TestWhoMayDoWhatFollowsEachChangeAsInTheModel(t *testing.T) {
+func TestPermissionsFollowEachChangeAsInTheModel(t *testing.T) {
 	t.Parallel()
 	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 8, BugRuns: 30}, playLogins(openGate(t)), simbug.OldPassword, simbug.OldToken, simbug.WatchUnrevoked, simbug.StreamUnproven)
 }

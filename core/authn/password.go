@@ -21,106 +21,114 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// The costs of hashing a password that bcrypt knows. Each step doubles the time.
+// The range and default of the bcrypt cost. Each step doubles the hashing time.
 const (
 	MinCost     = bcrypt.MinCost
 	MaxCost     = bcrypt.MaxCost
 	DefaultCost = bcrypt.DefaultCost
 )
 
-// ErrNoPassword refuses a password for a user who has none: he comes with a
-// certificate. The text is etcd's.
+// ErrNoPassword rejects a password for a user that authenticates only by certificate. The text is
+// etcd's.
 var ErrNoPassword = errors.New("auth: authentication failed, password was given for no password user")
 
-// Guard hashes passwords and compares them. After a few wrong ones for a user from one
-// network, the answers to further wrong ones take longer and longer. Whoever logs in from
-// elsewhere doesn't notice: otherwise anybody could lock others out.
+// A Guard hashes and verifies passwords. After a few failures for one user from one network, it
+// delays its responses to further failures by increasing amounts. Logins from other networks are
+// unaffected, so an attacker cannot lock a user out.
 //
-// Logins wait for the processor in one line per user, and all guessers share one line. Each line
-// competes for the hashing slots with a bounded number of logins, so a flood delays only its own.
+// Logins wait for the CPU in one queue per user, and all suspected guessers share one queue. Only a
+// bounded number of logins from each queue compete for the hashing slots, so a flood delays only
+// its own queue.
 type Guard struct {
 	cost  int
 	log   *slog.Logger
-	slots chan struct{} // one for each hash being made
-	decoy func() []byte // a hash to compare with where there is no user
+	slots chan struct{} // semaphore for concurrent hashing
+	decoy func() []byte // the hash to compare with for an unknown user
 
-	guessing chan struct{} // the line of guessers with more than freeMisses
+	guessing chan struct{} // the queue for sources with more than freeFailures
 
-	mu     sync.Mutex                            // guards the fields below and what is in them
-	lines  *simplelru.LRU[string, chan struct{}] // by guesser.name
-	misses *simplelru.LRU[guesser, *misses]
+	mu       sync.Mutex                            // guards the fields below and their contents
+	queues   *simplelru.LRU[string, chan struct{}] // by source.name
+	failures *simplelru.LRU[source, *failures]
 
-	pending   int // logins that wait, are compared or are slowed down
-	pendingOf map[guesser]int
+	pending   int // logins that are queued, being verified or being delayed
+	pendingOf map[source]int
 }
 
-// Attempt is one try to log in.
+// An Attempt is one login attempt.
 type Attempt struct {
 	Name, Password string
-	From           string // the client's address, with its port or without
+	From           string // the client's address, with or without a port
 }
 
-// guesser is who tries a user's password: a network, as far as one host may have all of its addresses.
-type guesser struct {
-	// name is a user's, and empty for all names that nobody has: else a host could keep us hashing for ever new ones.
+// A source is the throttling key of a login: a user name and a network whose addresses one host
+// might control.
+type source struct {
+	// name is empty for all unknown users. Otherwise a host could avoid throttling by using a new
+	// name each time.
 	name    string
 	network netip.Prefix
 }
 
-// misses are a guesser's wrong passwords since his last right one.
-type misses struct {
+// failures counts a source's failed logins since its last successful one.
+type failures struct {
 	count int
-	// turns bounds the tries that are being made or slowed down: otherwise a guesser
-	// would make up for the wait by asking in parallel.
+	// turns bounds the attempts that are being verified or delayed, so that parallel attempts
+	// cannot defeat the delay.
 	turns chan struct{}
 }
 
 const (
-	freeMisses   = 3 // a typing mistake costs nothing
-	firstDelay   = 100 * time.Millisecond
-	longestDelay = 5 * time.Second
-	triesAtOnce  = 4 // of one guesser
-	mostGuessers = 1 << 14
-	// mostPending is the number of pending logins beyond which each guesser has only triesAtOnce.
-	mostPending = 4096
-	// guesserPatience is how long a login waits in line after freeMisses.
-	guesserPatience = longestDelay + time.Second
-	// answerTime is the least time to leave for an answer to reach the client before its deadline.
-	answerTime = 10 * time.Millisecond
+	freeFailures          = 3 // failures without a delay, to allow for typos
+	firstDelay            = 100 * time.Millisecond
+	maxDelay              = 5 * time.Second
+	maxConcurrentAttempts = 4 // per source
+	maxSources            = 1 << 14
+	// maxPending is the number of pending logins beyond which each source is limited to
+	// maxConcurrentAttempts.
+	maxPending = 4096
+	// guesserTimeout is how long a login may be queued once its source has exceeded freeFailures.
+	guesserTimeout = maxDelay + time.Second
+	// responseMargin is the minimum time left for a response to reach the client before its
+	// deadline.
+	responseMargin = 10 * time.Millisecond
 )
 
-// NewGuard makes a guard that hashes with a bcrypt cost, DefaultCost if 0. It logs whom it refuses.
+// NewGuard returns a Guard with the given bcrypt cost, or DefaultCost if it is 0. Failed logins are
+// logged to log.
 func NewGuard(cost int, log *slog.Logger) *Guard {
 	if cost == 0 {
 		cost = DefaultCost
 	}
-	known, _ := simplelru.NewLRU[guesser, *misses](mostGuessers, nil) // the size is good
-	lines, _ := simplelru.NewLRU[string, chan struct{}](mostGuessers, nil)
+	// fails only for a non-positive size
+	known, _ := simplelru.NewLRU[source, *failures](maxSources, nil)
+	queues, _ := simplelru.NewLRU[string, chan struct{}](maxSources, nil)
 	return &Guard{
 		cost:  cost,
 		log:   log,
 		slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 		decoy: sync.OnceValue(func() []byte {
-			h, _ := bcrypt.GenerateFromPassword([]byte("nobody's"), cost) // cost and length are good
+			// the cost and length are valid
+			h, _ := bcrypt.GenerateFromPassword([]byte("nobody's"), cost)
 			return h
 		}),
 		guessing:  make(chan struct{}, 1),
-		lines:     lines,
-		misses:    known,
-		pendingOf: map[guesser]int{},
+		queues:    queues,
+		failures:  known,
+		pendingOf: map[source]int{},
 	}
 }
 
-// Hash gives what is stored of a password.
+// Hash returns the bcrypt hash of password.
 func (g *Guard) Hash(ctx context.Context, password string) ([]byte, error) {
-	if err := enter(ctx, g.slots); err != nil {
+	if err := acquire(ctx, g.slots); err != nil {
 		return nil, err
 	}
-	defer leave(g.slots)
+	defer release(g.slots)
 	return bcrypt.GenerateFromPassword([]byte(password), g.cost)
 }
 
-func enter(ctx context.Context, slots chan struct{}) error {
+func acquire(ctx context.Context, slots chan struct{}) error {
 	select {
 	case slots <- struct{}{}:
 		return nil
@@ -129,10 +137,10 @@ func enter(ctx context.Context, slots chan struct{}) error {
 	}
 }
 
-func leave(slots chan struct{}) { <-slots }
+func release(slots chan struct{}) { <-slots }
 
-// enterBy is like enter, but returns door.ErrThrottled once giveUp is closed.
-func enterBy(ctx context.Context, slots chan struct{}, giveUp <-chan struct{}) error {
+// acquireBefore is like acquire, but returns access.ErrThrottled once giveUp is closed.
+func acquireBefore(ctx context.Context, slots chan struct{}, giveUp <-chan struct{}) error {
 	select {
 	case slots <- struct{}{}:
 		return nil
@@ -146,61 +154,61 @@ func enterBy(ctx context.Context, slots chan struct{}, giveUp <-chan struct{}) e
 	}
 }
 
-// beforeDeadline shortens a wait so that the caller gets an answer rather than a timeout, which
-// it would take for an outage.
+// beforeDeadline shortens a wait so that the client gets a response rather than a timeout, which it
+// would interpret as an outage.
 func beforeDeadline(ctx context.Context, wait time.Duration) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
-		if left := time.Until(deadline); left > answerTime {
-			return min(wait, left-max(min(left/4, time.Second), answerTime))
+		if left := time.Until(deadline); left > responseMargin {
+			return min(wait, left-max(min(left/4, time.Second), responseMargin))
 		}
 	}
 	return wait
 }
 
-// patience returns a channel that is closed when a login should stop waiting in line: when ctx
-// ends or is about to, or after guesserPatience if its client is guessing. Other logins need no
-// time limit, because their lines advance with each comparison.
-func (g *Guard) patience(ctx context.Context, m *misses) (giveUp <-chan struct{}, stop func()) {
+// queueTimeout returns a channel that is closed when a queued login should give up: shortly before
+// ctx ends, or after guesserTimeout if its source is guessing. Other logins need no time limit,
+// because their queues advance with each comparison.
+func (g *Guard) queueTimeout(ctx context.Context, m *failures) (giveUp <-chan struct{}, stop func()) {
 	waiting, cancel := context.WithTimeout(ctx, beforeDeadline(ctx, math.MaxInt64))
 	var review func()
 	review = func() {
 		if g.isGuessing(m) {
 			cancel()
 		} else if waiting.Err() == nil {
-			time.AfterFunc(guesserPatience, review)
+			time.AfterFunc(guesserTimeout, review)
 		}
 	}
-	first := time.AfterFunc(guesserPatience, review)
+	first := time.AfterFunc(guesserTimeout, review)
 	return waiting.Done(), func() { first.Stop(); cancel() }
 }
 
 // admit counts a pending login, unless there are too many.
-func (g *Guard) admit(who guesser) bool {
+func (g *Guard) admit(src source) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.pending >= mostPending && g.pendingOf[who] >= triesAtOnce {
+	if g.pending >= maxPending && g.pendingOf[src] >= maxConcurrentAttempts {
 		return false
 	}
 	g.pending++
-	g.pendingOf[who]++
+	g.pendingOf[src]++
 	return true
 }
 
-func (g *Guard) finish(who guesser) {
+func (g *Guard) finish(src source) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.pending--
-	if g.pendingOf[who]--; g.pendingOf[who] == 0 {
-		delete(g.pendingOf, who)
+	if g.pendingOf[src]--; g.pendingOf[src] == 0 {
+		delete(g.pendingOf, src)
 	}
 }
 
-// Check returns nil if the password is the user's. It returns door.ErrThrottled if too many
-// attempts are waiting, or if this one's turn has not come shortly before the deadline of ctx.
+// Check returns nil if the password is correct. It returns access.ErrThrottled if too many attempts
+// are queued, or if this attempt is still queued shortly before the deadline of ctx.
 func (g *Guard) Check(ctx context.Context, s *auth.State, a Attempt) error {
 	err := g.check(ctx, s, a)
 	if errors.Is(err, auth.ErrFailed) || errors.Is(err, ErrNoPassword) {
-		name := fmt.Sprintf("%.100s", a.Name) // a stranger may make one up that is as long as a request
+		name := fmt.Sprintf("%.100s", a.Name) // a client can send a name as long as a request
 		g.log.Warn("a login was refused", "user", name, "from", a.From, "error", err)
 	}
 	return err
@@ -208,99 +216,100 @@ func (g *Guard) Check(ctx context.Context, s *auth.State, a Attempt) error {
 
 func (g *Guard) check(ctx context.Context, s *auth.State, a Attempt) error {
 	u := s.User(a.Name)
-	who := guesser{network: networkOf(a.From)}
+	src := source{network: networkOf(a.From)}
 	hash := u.GetPassword()
 	if u != nil {
-		who.name = a.Name
+		src.name = a.Name
 	} else {
 		hash = g.decoy()
 	}
-	if !g.admit(who) {
+	if !g.admit(src) {
 		return access.ErrThrottled
 	}
-	defer g.finish(who)
-	m := g.missesOf(who)
-	giveUp, stop := g.patience(ctx, m)
+	defer g.finish(src)
+	m := g.failuresOf(src)
+	giveUp, stop := g.queueTimeout(ctx, m)
 	defer stop()
-	if err := enterBy(ctx, m.turns, giveUp); err != nil {
+	if err := acquireBefore(ctx, m.turns, giveUp); err != nil {
 		return err
 	}
-	defer leave(m.turns)
+	defer release(m.turns)
 	if u.GetOptions().GetNoPassword() {
-		return g.slowDown(ctx, m, ErrNoPassword)
+		return g.delayFailure(ctx, m, ErrNoPassword)
 	}
-	line := g.guessing
+	queue := g.guessing
 	if !g.isGuessing(m) {
-		line = g.lineOf(who.name)
+		queue = g.queueOf(src.name)
 	}
-	if err := enterBy(ctx, line, giveUp); err != nil {
+	if err := acquireBefore(ctx, queue, giveUp); err != nil {
 		return err
 	}
-	if err := enter(ctx, g.slots); err != nil {
-		leave(line)
+	if err := acquire(ctx, g.slots); err != nil {
+		release(queue)
 		return err
 	}
 	err := bcrypt.CompareHashAndPassword(hash, []byte(a.Password))
-	leave(g.slots)
-	leave(line)
+	release(g.slots)
+	release(queue)
 	if err == nil && u != nil {
-		g.forgive(who, m)
+		g.resetFailures(src, m)
 		return nil
 	}
-	return g.slowDown(ctx, m, auth.ErrFailed)
+	return g.delayFailure(ctx, m, auth.ErrFailed)
 }
 
-// networkOf is the /64 of an IPv6 address, and an IPv4 address alone.
+// networkOf returns the /64 of an IPv6 address, or the /32 of an IPv4 address.
 func networkOf(from string) netip.Prefix {
 	host, _, err := net.SplitHostPort(from)
 	if err != nil {
 		host = from
 	}
-	addr, _ := netip.ParseAddr(host) // what is none, such as a socket file's, is one network
+	// all non-IP addresses, such as Unix sockets, count as one network
+	addr, _ := netip.ParseAddr(host)
 	addr = addr.Unmap()
 	bits := min(addr.BitLen(), 64)
 	network, _ := addr.WithZone("").Prefix(bits)
 	return network
 }
 
-func (g *Guard) missesOf(who guesser) *misses {
+func (g *Guard) failuresOf(src source) *failures {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	m, ok := g.misses.Get(who)
+	m, ok := g.failures.Get(src)
 	if !ok {
-		m = &misses{turns: make(chan struct{}, triesAtOnce)}
-		g.misses.Add(who, m)
+		m = &failures{turns: make(chan struct{}, maxConcurrentAttempts)}
+		g.failures.Add(src, m)
 	}
 	return m
 }
 
-func (g *Guard) isGuessing(m *misses) bool {
+func (g *Guard) isGuessing(m *failures) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return m.count > freeMisses
+	return m.count > freeFailures
 }
 
-// lineOf returns the semaphore that bounds how many of a user's logins compete for the slots.
-func (g *Guard) lineOf(name string) chan struct{} {
+// queueOf returns the semaphore that bounds how many of a user's logins compete for the slots.
+func (g *Guard) queueOf(name string) chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	line, ok := g.lines.Get(name)
+	queue, ok := g.queues.Get(name)
 	if !ok {
-		line = make(chan struct{}, cap(g.slots))
-		g.lines.Add(name, line)
+		queue = make(chan struct{}, cap(g.slots))
+		g.queues.Add(name, queue)
 	}
-	return line
+	return queue
 }
 
-func (g *Guard) forgive(who guesser, m *misses) {
+func (g *Guard) resetFailures(src source, m *failures) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	m.count = 0 // for the logins that still wait for its turns
-	g.misses.Remove(who)
+	m.count = 0 // for the logins that are still waiting on m.turns
+	g.failures.Remove(src)
 }
 
-// slowDown gives the refusal of a wrong password, when its time has come.
-func (g *Guard) slowDown(ctx context.Context, m *misses, refusal error) error {
+// delayFailure counts a failed login and returns err after the resulting delay.
+func (g *Guard) delayFailure(ctx context.Context, m *failures, err error) error {
 	g.mu.Lock()
 	m.count++
 	delay := delayAfter(m.count)
@@ -308,12 +317,12 @@ func (g *Guard) slowDown(ctx context.Context, m *misses, refusal error) error {
 	if delay > 0 && !retry.Sleep(ctx, beforeDeadline(ctx, delay)) {
 		return ctx.Err()
 	}
-	return refusal
+	return err
 }
 
-func delayAfter(misses int) time.Duration {
-	if misses <= freeMisses {
+func delayAfter(count int) time.Duration {
+	if count <= freeFailures {
 		return 0
 	}
-	return retry.Backoff{First: firstDelay, Max: longestDelay}.Delay(misses - freeMisses - 1)
+	return retry.Backoff{First: firstDelay, Max: maxDelay}.Delay(count - freeFailures - 1)
 }

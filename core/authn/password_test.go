@@ -18,7 +18,8 @@ import (
 
 func cheapGuard() *Guard { return NewGuard(MinCost, slog.New(slog.DiscardHandler)) }
 
-// stateWith has the user cert, without a password, and ann and anna, who share one hash.
+// stateWith returns a state with the user cert, without a password, and ann and anna, who share one
+// hash.
 func stateWith(t *testing.T, revision uint64, password string) *auth.State {
 	t.Helper()
 	hash, err := cheapGuard().Hash(t.Context(), password)
@@ -41,7 +42,7 @@ func timeOf(t *testing.T, g *Guard, s *auth.State, a Attempt) time.Duration {
 	return time.Since(began)
 }
 
-func TestTheDelayDoublesFromTheFourthMissUpToFiveSeconds(t *testing.T) {
+func TestDelayDoublesFromFourthFailureUpToFiveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
 		delays := []time.Duration{0, 0, 0, 100, 200, 400, 800, 1600, 3200, 5000}
@@ -53,7 +54,7 @@ func TestTheDelayDoublesFromTheFourthMissUpToFiveSeconds(t *testing.T) {
 	})
 }
 
-func TestMissesAreCountedByUserAndNetwork(t *testing.T) {
+func TestFailuresAreCountedByUserAndNetwork(t *testing.T) {
 	for _, c := range []struct {
 		first, then Attempt
 		shared      bool
@@ -65,11 +66,12 @@ func TestMissesAreCountedByUserAndNetwork(t *testing.T) {
 		{Attempt{"ann", "", "[2001:db8::1]:1"}, Attempt{"ann", "", "[2001:db8:0:1::1]:1"}, false},
 		{Attempt{Name: "ann"}, Attempt{Name: "cert"}, false},
 		{Attempt{Name: "ann"}, Attempt{Name: "unknown"}, false},
-		{Attempt{Name: "unknown"}, Attempt{Name: "another", Password: "nobody's"}, true}, // the decoy's password
+		// the decoy's password
+		{Attempt{Name: "unknown"}, Attempt{Name: "another", Password: "nobody's"}, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, s := cheapGuard(), stateWith(t, 1, "right")
-			for range freeMisses {
+			for range freeFailures {
 				timeOf(t, g, s, c.first)
 			}
 			// Neither of these logins clears the count.
@@ -82,17 +84,17 @@ func TestMissesAreCountedByUserAndNetwork(t *testing.T) {
 	}
 }
 
-func TestAnAbandonedTryCountsAndGivesItsTurnBack(t *testing.T) {
+func TestAbandonedAttemptCountsAndReleasesItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, s := cheapGuard(), stateWith(t, 1, "right")
-		for i := range freeMisses + triesAtOnce {
+		for i := range freeFailures + maxConcurrentAttempts {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-			if err := g.Check(ctx, s, Attempt{Name: "ann"}); err == nil || errors.Is(err, context.DeadlineExceeded) != (i >= freeMisses) {
+			if err := g.Check(ctx, s, Attempt{Name: "ann"}); err == nil || errors.Is(err, context.DeadlineExceeded) != (i >= freeFailures) {
 				t.Errorf("try %d: %v", i, err)
 			}
 			cancel()
 		}
-		if took := timeOf(t, g, s, Attempt{Name: "ann"}); took != firstDelay<<triesAtOnce {
+		if took := timeOf(t, g, s, Attempt{Name: "ann"}); took != firstDelay<<maxConcurrentAttempts {
 			t.Errorf("the next miss took %v", took)
 		}
 	})
@@ -170,13 +172,13 @@ func TestBasicRemembersARightPasswordAndCatchesUpForAnyOther(t *testing.T) {
 			t.Errorf("%d, %s:%s: %+v, %v, caught up: %t", i, c.name, c.password, got, err, caughtUp)
 		}
 	}
-	for i := range maxRight {
+	for i := range maxVerified {
 		d := b.digest(fmt.Sprint(i), "")
-		if b.remembers(d, "hash") {
+		if b.isCached(d, "hash") {
 			t.Fatalf("user %d is taken for another", i)
 		}
-		if b.remember(d, "hash"); len(b.right) > maxRight || !b.remembers(d, "hash") {
-			t.Fatalf("%d passwords are remembered", len(b.right))
+		if b.addToCache(d, "hash"); len(b.verified) > maxVerified || !b.isCached(d, "hash") {
+			t.Fatalf("%d passwords are remembered", len(b.verified))
 		}
 	}
 }

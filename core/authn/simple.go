@@ -11,23 +11,22 @@ import (
 	"time"
 )
 
-// A simple token is 256 random bits and, behind a dot, the index of the log entry that
-// made it known, as etcd's has.
+// As in etcd, a simple token is a random part, a dot, and the index of the log entry that
+// registered it.
 
-// newToken draws a token's random part.
+// newToken returns the random part of a token, 256 bits.
 func newToken() string {
 	b := make([]byte, 32)
 	_, _ = rand.Read(b) // never fails
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// Digest is what members know a simple token by.
+// Digest returns the hash of a simple token's random part, by which members identify the token.
 func Digest(random string) []byte {
 	d := sha256.Sum256([]byte(random))
 	return d[:]
 }
 
-// splitToken takes a token apart.
 func splitToken(token string) (random string, index uint64, ok bool) {
 	random, number, ok := strings.Cut(token, ".")
 	if !ok {
@@ -37,24 +36,24 @@ func splitToken(token string) (random string, index uint64, ok bool) {
 	return random, index, err == nil
 }
 
-// session is what a simple token stands for.
+// A session is the login that a simple token refers to.
 type session struct {
 	user string
-	// password is the stored hash at the login: once it is another one, or the user is
-	// gone, so is the session.
+	// password is the user's password hash at login. The session ends when the hash changes or the
+	// user is deleted.
 	password string
 	used     atomic.Int64 // unix nanoseconds
 }
 
-// sessions are the simple tokens that this member has heard of. One that nobody shows
-// here for a while is forgotten here, as in etcd.
+// sessions holds the simple tokens known to this member. As in etcd, a token expires on a member if
+// it is not used there for ttl.
 type sessions struct {
 	ttl time.Duration
 	now func() time.Time
 
 	mu      sync.RWMutex // guards the fields below
 	known   map[string]*session
-	sweepAt int // how many there may be before the old ones are looked for
+	sweepAt int // size of known at which expired sessions are next removed
 }
 
 func newSessions(ttl time.Duration, now func() time.Time) *sessions {
@@ -63,7 +62,7 @@ func newSessions(ttl time.Duration, now func() time.Time) *sessions {
 
 const minSweep = 1024
 
-// add notes a login of some time ago: a log that is replayed has old ones, too.
+// add records a login made at the given time. It ignores expired logins from a replayed log.
 func (s *sessions) add(digest []byte, user, password string, at time.Time) {
 	if s.now().Sub(at) > s.ttl {
 		return
@@ -87,7 +86,7 @@ func (s *sessions) expired(n *session) bool {
 	return s.now().UnixNano()-n.used.Load() > int64(s.ttl)
 }
 
-// find returns the session of a token and counts that as its use.
+// find returns the session of a token, or nil, and restarts its TTL.
 func (s *sessions) find(random string) *session {
 	digest := sha256.Sum256([]byte(random))
 	s.mu.RLock()

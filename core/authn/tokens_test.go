@@ -30,7 +30,7 @@ func newUsers(t *testing.T, cfg Config) *Users {
 	return u
 }
 
-// member stands at index 9 and revision 7. Its clock moves only by hand.
+// member is at index 9 and revision 7, with a manual clock.
 type member struct {
 	*Users
 	t       *testing.T
@@ -49,7 +49,8 @@ func newMember(t *testing.T, token string, ttl time.Duration) *member {
 	return m
 }
 
-// after lets time pass and shows a token of ann's. The certificate beside it must not count.
+// after advances the clock and authenticates with a token of ann's. The accompanying certificate
+// must be ignored.
 func (m *member) after(d time.Duration, token string, refusal error) {
 	m.t.Helper()
 	m.now = m.now.Add(d)
@@ -71,7 +72,7 @@ func (m *member) sign(name string, revision uint64) string {
 	return token
 }
 
-func TestASimpleTokenEndsForGoodOneTTLAfterItsLastUse(t *testing.T) {
+func TestSimpleTokenExpiresOneTTLAfterLastUse(t *testing.T) {
 	for configured, ttl := range map[time.Duration]time.Duration{0: 5 * time.Minute, time.Hour: time.Hour} {
 		m := newMember(t, "simple,ignored", configured)
 		m.Learn(m.state, "ann", Digest("late"), m.now.Add(-ttl))
@@ -95,7 +96,8 @@ func TestAMemberCatchesUpOnlyForAnUnknownTokenFromALaterEntry(t *testing.T) {
 	next := stateWith(t, 8, "changed")
 	var logged []byte
 	token, _ := m.Issue("ann", next, func(digest []byte) (uint64, error) { logged = digest; return 10, nil })
-	m.catchUp = func() { m.Learn(next, "ann", logged, m.now); m.state = next } // a login is learnt before its view is published
+	// a login is recorded before its view is published
+	m.catchUp = func() { m.Learn(next, "ann", logged, m.now); m.state = next }
 	if got, err := m.Who(t.Context(), access.Credentials{Token: token}); got != (access.Caller{User: "ann", Revision: 8}) {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -132,7 +134,7 @@ func TestExpiredTokensAreSweptAndLiveOnesKept(t *testing.T) {
 	}
 }
 
-func TestCertificatesAndAdministratorsGoByTheCurrentState(t *testing.T) {
+func TestCertificateAndAdminChecksUseCurrentState(t *testing.T) {
 	m := newMember(t, "", 0)
 	for want, admin := range map[access.Caller]error{
 		{}: auth.ErrUserEmpty, {User: "ann", Revision: 7}: nil, {User: "cert", Revision: 7}: access.ErrForbidden, {User: "gone", Revision: 7}: auth.ErrUserNotFound,
@@ -143,7 +145,7 @@ func TestCertificatesAndAdministratorsGoByTheCurrentState(t *testing.T) {
 	}
 }
 
-// keyFile starts with a byte order mark, as some editors write it.
+// keyFile writes a file that starts with a byte order mark, as some editors do.
 func keyFile(t *testing.T, content []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "key=1")

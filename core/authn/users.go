@@ -13,37 +13,37 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// DefaultTTL is how long a token lasts: a simple one since it was last shown, a signed
-// one since it was made.
+// DefaultTTL is the default lifetime of a token, measured from its last use for a simple token and
+// from its creation for a signed one.
 const DefaultTTL = 5 * time.Minute
 
-// ErrInvalidToken is a token that nobody was given, or no longer has.
+// ErrInvalidToken reports a token that is unknown, expired or revoked.
 var ErrInvalidToken = errors.New("invalid auth token")
 
-// Config says how users log in. State and CatchUp are needed.
+// Config configures authentication. State, Index and CatchUp are required.
 type Config struct {
-	// State is that of the newest view, to be had by one atomic load; Index the entry
-	// at which that view stands.
+	// State returns the auth state of the latest view, and must cost one atomic load. Index returns
+	// that view's applied index.
 	State func() *auth.State
 	Index func() uint64
-	// CatchUp returns once the view shows everything that was acknowledged before.
+	// CatchUp returns once the view includes every write acknowledged before the call.
 	CatchUp func(context.Context) error
-	// Token is the kind of tokens as etcd's --auth-token has it: "simple", or "jwt" with
-	// options behind commas. Default simple.
+	// Token is the token type in the format of etcd's --auth-token: "simple" (the default), or
+	// "jwt" followed by comma-separated options.
 	Token string
-	// SimpleTTL is how long a simple token lasts that nobody shows. Default DefaultTTL.
+	// SimpleTTL is the lifetime of an unused simple token. The default is DefaultTTL.
 	SimpleTTL time.Duration
 	Now       func() time.Time // default time.Now
 }
 
-// Users knows who is who.
+// Users authenticates callers and issues tokens. It implements access.Users.
 type Users struct {
 	cfg      Config
 	sessions *sessions
-	signer   *signer // nil: tokens are simple
+	signer   *signer // nil for simple tokens
 }
 
-// NewUsers refuses options of tokens that it doesn't know, and keys that it cannot read.
+// NewUsers returns a Users. It fails if a token option is unknown or a key cannot be read.
 func NewUsers(cfg Config) (*Users, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -59,11 +59,11 @@ func NewUsers(cfg Config) (*Users, error) {
 	return u, nil
 }
 
-// parseToken reads what etcd's --auth-token takes.
+// parseToken parses a value of etcd's --auth-token flag.
 func parseToken(spec string) (kind string, options map[string]string, err error) {
 	kind, rest, _ := strings.Cut(cmp.Or(spec, "simple"), ",")
 	if kind != "simple" && kind != "jwt" {
-		return kind, nil, errors.New("there is no such kind: take simple or jwt")
+		return kind, nil, errors.New("unknown token type: use simple or jwt")
 	}
 	options = map[string]string{}
 	if rest == "" || kind == "simple" {
@@ -72,17 +72,18 @@ func parseToken(spec string) (kind string, options map[string]string, err error)
 	for option := range strings.SplitSeq(rest, ",") {
 		name, value, ok := strings.Cut(option, "=")
 		if _, twice := options[name]; !ok || twice {
-			return kind, nil, fmt.Errorf("%q is not of the form name=value, or comes twice", option)
+			return kind, nil, fmt.Errorf("%q is not of the form name=value, or is repeated", option)
 		}
 		options[name] = value
 	}
 	return kind, options, nil
 }
 
-// On tells whether users are on.
+// Enabled reports whether authentication is enabled.
 func (u *Users) On() bool { return u.cfg.State().Enabled }
 
-// Who recognises a caller. A token counts before a certificate, as in etcd.
+// Authenticate returns the caller that c identifies. A token takes precedence over a certificate,
+// as in etcd.
 func (u *Users) Who(ctx context.Context, c access.Credentials) (access.Caller, error) {
 	if c.Token != "" {
 		return u.byToken(ctx, c.Token)
@@ -93,20 +94,20 @@ func (u *Users) Who(ctx context.Context, c access.Credentials) (access.Caller, e
 	return access.Caller{}, nil
 }
 
-// CheckAdmin returns nil if the caller has the root role, else the refusal.
+// CheckAdmin returns an error unless the caller has the root role.
 func (u *Users) CheckAdmin(c access.Caller) error {
 	err := u.cfg.State().CheckAdmin(c.User)
 	if errors.Is(err, auth.ErrPermissionDenied) {
-		return access.ErrForbidden // which HTTP tells apart from not being known
+		return access.ErrForbidden // HTTP reports this as 403 rather than 401
 	}
 	return err
 }
 
-// byToken recognises a token's owner. A signed one from before the last change of users
-// and roles is refused as old: it may be its owner's no more.
+// byToken returns a token's user. It rejects a signed token issued before the last change to users
+// or roles, because the user's password may have changed.
 func (u *Users) byToken(ctx context.Context, token string) (access.Caller, error) {
 	if u.signer != nil {
-		name, revision, ok := u.signer.read(token)
+		name, revision, ok := u.signer.parse(token)
 		switch {
 		case !ok:
 			return access.Caller{}, ErrInvalidToken
@@ -127,7 +128,7 @@ func (u *Users) byToken(ctx context.Context, token string) (access.Caller, error
 		s = u.sessions.find(random)
 	}
 	state := u.cfg.State()
-	if s == nil || !s.stands(state) {
+	if s == nil || !s.isValid(state) {
 		return access.Caller{}, ErrInvalidToken
 	}
 	return access.Caller{User: s.user, Revision: state.Revision}, nil
@@ -140,8 +141,8 @@ func (u *Users) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// stands tells whether the user still has the password that he logged in with.
-func (s *session) stands(state *auth.State) bool {
+// isValid reports whether the user still has the password that was used to log in.
+func (s *session) isValid(state *auth.State) bool {
 	user := state.User(s.user)
 	if simbug.On(simbug.OldToken) {
 		return user != nil
@@ -149,8 +150,8 @@ func (s *session) stands(state *auth.State) bool {
 	return user != nil && string(user.Password) == s.password
 }
 
-// Issue gives a token to a user whose password was right at a state. record takes a
-// digest through the log, in the user's name, and returns the entry's index.
+// Issue returns a token for a user whose password was verified against s. record must commit the
+// digest to the log under the user's name, and return the entry's index.
 func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (index uint64, err error)) (string, error) {
 	if u.signer != nil {
 		return u.signer.issue(name, s.Revision)
@@ -163,8 +164,8 @@ func (u *Users) Issue(name string, s *auth.State, record func(digest []byte) (in
 	return fmt.Sprintf("%s.%d", random, index), nil
 }
 
-// Learn notes a login that the log has made known, at the time when it happened. s is
-// the state right after it.
+// Learn records a login that was applied from the log. at is the time of the login, and s is the
+// state after it.
 func (u *Users) Learn(s *auth.State, name string, digest []byte, at time.Time) {
 	if user := s.User(name); user != nil {
 		u.sessions.add(digest, name, string(user.Password), at)

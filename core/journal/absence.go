@@ -7,14 +7,14 @@ import (
 
 const maxAbsences = 256
 
-// Absence is a time during which a member did not answer the leader. The leader notes it.
+// An Absence is a period during which a member did not respond to the leader, which records it.
 type Absence struct {
 	Member uint64    `json:"member"`
 	From   time.Time `json:"from"`
 	To     time.Time `json:"to"`
 }
 
-// Away records an absence, or extends the one that began at the same time.
+// RecordAbsence records an absence, or extends the one that began at the same time.
 func (j *Journal) Away(a Absence) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -1,11 +1,13 @@
-// Package journal remembers who wrote each recent revision, when and how, and when members were away.
+// Package journal records the user, time and command of each recent revision, and the periods when
+// members were unreachable.
 //
-// The store's records do not say that, but the commands in the log carry the user, the leader's time and the member that took the
-// request. Every member notes these as it applies a command. Only the member that took the request knows the client's address, and
-// adds it afterwards. A complete answer therefore merges the journals of all members.
+// The store's records lack this information, but each command in the log carries the user, the
+// leader's time and the member that received the request. Every member records these as it applies
+// a command. Only the receiving member knows the client's address, and adds it afterwards. A
+// complete result therefore merges the journals of all members.
 //
-// A journal is in memory and holds about the last [Capacity] revisions. It is not replicated state, and no decision depends on it.
-// It reads no clock. All methods are safe for concurrent use.
+// A journal is in memory and holds about the last [Capacity] revisions. It is not replicated state,
+// and no decision depends on it. It reads no clock. All methods are safe for concurrent use.
 package journal
 
 import (
@@ -19,7 +21,7 @@ const (
 	// Capacity is the most revisions that a journal holds. The oldest are dropped a page at a time.
 	Capacity = pageSize * pages
 
-	maxName = 128 // bytes of a user's name that are kept
+	maxName = 128 // longer user names are truncated
 )
 
 // How is the kind of command that made a revision.
@@ -48,9 +50,9 @@ type Write struct {
 	Rev     int64     `json:"rev"`
 	Time    time.Time `json:"time"` // by the leader's clock
 	How     How       `json:"how"`
-	Member  uint64    `json:"member"`            // that took the request
-	User    string    `json:"user,omitempty"`    // empty while users are off
-	Address string    `json:"address,omitempty"` // empty on all other members
+	Member  uint64    `json:"member"`            // the member that received the request
+	User    string    `json:"user,omitempty"`    // empty while authentication is disabled
+	Address string    `json:"address,omitempty"` // known only to Member
 }
 
 // Journal is one member's journal. The zero value is empty and ready to use.
@@ -60,7 +62,8 @@ type Journal struct {
 	absences []Absence
 }
 
-// page holds the revisions from first on. Entries refer to names by number, so the garbage collector has no pointers to follow in them.
+// page holds the revisions from first on. Entries refer to names by number, so the garbage
+// collector has no pointers to follow in them.
 type page struct {
 	names   []string // names[0] is empty
 	numbers map[string]uint16
@@ -69,7 +72,7 @@ type page struct {
 }
 
 type entry struct {
-	time          int64 // 0: no such entry
+	time          int64 // 0 if the entry is unused
 	member        uint64
 	command       uint64
 	user, address uint16
@@ -82,7 +85,8 @@ func (p *page) add(name string) uint16 {
 	return n
 }
 
-// Note records that a member's command made a revision. Revisions must rise from call to call; gaps are allowed.
+// Note records that a member's command made a revision. Revisions must rise from call to call; gaps
+// are allowed.
 func (j *Journal) Note(rev, unixNano int64, how How, member, command uint64, user []byte) {
 	if len(user) > maxName {
 		user = append(user[:maxName:maxName], "…"...)
@@ -91,7 +95,7 @@ func (j *Journal) Note(rev, unixNano int64, how How, member, command uint64, use
 	defer j.mu.Unlock()
 	p := j.pageLocked(rev)
 	if p == nil {
-		p = j.turnPageLocked(rev)
+		p = j.recyclePageLocked(rev)
 	}
 	e := entry{time: unixNano, member: member, command: command, how: how}
 	if len(user) > 0 {
@@ -110,8 +114,8 @@ func (j *Journal) pageLocked(rev int64) *page {
 	return nil
 }
 
-// turnPageLocked makes the page for a revision out of the oldest one.
-func (j *Journal) turnPageLocked(rev int64) *page {
+// recyclePageLocked clears the oldest page and reuses it for rev.
+func (j *Journal) recyclePageLocked(rev int64) *page {
 	slot := &j.pages[rev/pageSize%pages]
 	if *slot == nil {
 		*slot = &page{numbers: map[string]uint16{}}
@@ -123,8 +127,8 @@ func (j *Journal) turnPageLocked(rev int64) *page {
 	return p
 }
 
-// Attribute adds the client's address to a revision, if that command made it. A command that changed nothing is answered with
-// somebody else's revision, and is ignored here.
+// Attribute adds the client's address to a revision if the given command created it. A command that
+// changed nothing returns another command's revision, and is ignored.
 func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -139,7 +143,7 @@ func (j *Journal) Attribute(rev int64, member, command uint64, address string) {
 	}
 }
 
-// Lookup returns what is known of a revision.
+// Lookup returns the write that created a revision, if the journal has it.
 func (j *Journal) Lookup(rev int64) (Write, bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -151,11 +155,12 @@ func (j *Journal) Lookup(rev int64) (Write, bool) {
 	return Write{Rev: rev, Time: time.Unix(0, e.time).UTC(), How: e.how, Member: e.member, User: p.names[e.user], Address: p.names[e.address]}, true
 }
 
-// Before returns the highest revision in the journal that was written at or before t, or 0. The journal may have gaps, so this is
-// the store's revision at t only if the next revision is known too, or does not exist.
+// Before returns the highest revision in the journal that was written at or before t, or 0. The
+// journal may have gaps, so this is the store's revision at t only if the next revision is known
+// too, or does not exist.
 func (j *Journal) Before(t time.Time) (rev int64) {
 	for i := range pages {
-		j.mu.Lock() // a page at a time, so that writes go on
+		j.mu.Lock() // lock one page at a time, so that writes are not blocked for long
 		if p := j.pages[i]; p != nil {
 			for k := int64(pageSize - 1); k >= 0 && p.first+k > rev; k-- {
 				if at := p.entries[k].time; at != 0 && !time.Unix(0, at).After(t) {

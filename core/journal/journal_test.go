@@ -29,7 +29,7 @@ func TestTheJournalKeepsTheNewestRevisions(t *testing.T) {
 	}
 }
 
-func TestACommandThatChangedNothingTakesNoCredit(t *testing.T) {
+func TestNoOpCommandIsNotAttributed(t *testing.T) {
 	var j Journal
 	j.Note(2, 1, Put, 7, 100, nil)
 	j.Attribute(2, 7, 101, "a later command")
@@ -49,7 +49,7 @@ func TestAbsencesAreExtendedAndBounded(t *testing.T) {
 	}
 }
 
-// BenchmarkWrite is all that the journal does for one put.
+// BenchmarkWrite measures the journal's work for one put.
 func BenchmarkWrite(b *testing.B) {
 	var j Journal
 	user := []byte("ann")

@@ -2,7 +2,7 @@ package ops
 
 import "syscall"
 
-// diskSpace returns readers of what is free for the member, and of how large it is, in the file system of a directory.
+// diskSpace returns functions that read the available and total bytes of the file system of dir.
 func diskSpace(dir string) (free, size func() float64) {
 	read := func(of func(*syscall.Statfs_t) uint64) func() float64 {
 		return func() float64 {

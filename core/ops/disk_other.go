@@ -2,7 +2,7 @@
 
 package ops
 
-// diskSpace is known on Linux only.
+// diskSpace reports zeros outside Linux.
 func diskSpace(string) (free, size func() float64) {
 	unknown := func() float64 { return 0 }
 	return unknown, unknown

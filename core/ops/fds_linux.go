@@ -5,8 +5,7 @@ import (
 	"syscall"
 )
 
-// fileDescriptors returns readers of how many descriptors are open and how
-// many may be.
+// fileDescriptors returns functions that read the number of open file descriptors and their limit.
 func fileDescriptors() (used, limit func() float64) {
 	used = func() float64 {
 		entries, err := os.ReadDir("/proc/self/fd")

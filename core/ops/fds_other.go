@@ -2,7 +2,7 @@
 
 package ops
 
-// fileDescriptors: only Linux tells cheaply; elsewhere both are zero.
+// fileDescriptors reports zeros outside Linux.
 func fileDescriptors() (used, limit func() float64) {
 	zero := func() float64 { return 0 }
 	return zero, zero

@@ -12,15 +12,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// serveHealth answers /health: one JSON line, 200 or 503. With
-// ?serializable=true it is about this member alone; ?exclude=NOSPACE passes
-// over an alarm.
+// serveHealth handles /health with one line of JSON and status 200 or 503. ?serializable=true
+// checks only this member, and ?exclude=NOSPACE ignores an alarm.
 func (o *Ops) serveHealth(w http.ResponseWriter, r *http.Request) {
-	if !getOnly(w, r) {
+	if !requireGet(w, r) {
 		return
 	}
 	q := r.URL.Query()
-	reason := o.unhealthy(r.Context(), q["exclude"], q.Get("serializable") == "true")
+	reason := o.unhealthyReason(r.Context(), q["exclude"], q.Get("serializable") == "true")
 	line := healthLine(reason)
 	if reason != "" {
 		o.health.failed.Inc()
@@ -33,7 +32,7 @@ func (o *Ops) serveHealth(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write([]byte(line))
 }
 
-// healthLine has the reason why a member is ill; empty if it is well.
+// healthLine returns the body of a /health response. An empty reason means healthy.
 func healthLine(reason string) string {
 	return mustJSON(struct {
 		Health string `json:"health"`
@@ -41,8 +40,8 @@ func healthLine(reason string) string {
 	}{strconv.FormatBool(reason == ""), reason})
 }
 
-// unhealthy is etcd's reason, empty if all is well.
-func (o *Ops) unhealthy(ctx context.Context, exclude []string, serializable bool) string {
+// unhealthyReason returns why the member is unhealthy, in etcd's wording, or "" if it is healthy.
+func (o *Ops) unhealthyReason(ctx context.Context, exclude []string, serializable bool) string {
 	m := o.cfg.Member
 	for _, a := range m.Alarms() {
 		if !slices.Contains(exclude, a) {
@@ -64,13 +63,13 @@ func (o *Ops) unhealthy(ctx context.Context, exclude []string, serializable bool
 	return ""
 }
 
-// check is one line of a probe's answer.
+// A check is one named test of a probe.
 type check struct {
 	name string
 	run  func(context.Context) error
 }
 
-// probe is /livez or /readyz: all of its checks, or one under its own path.
+// A probe is /livez or /readyz with all its checks, or a single check under its own path.
 type probe struct {
 	kind, path string
 	checks     []check
@@ -93,8 +92,7 @@ func (o *Ops) readyz() probe {
 	}}
 }
 
-// localRead: the state is in memory, so it can be read as long as the member
-// hasn't stopped itself.
+// localRead succeeds unless the member has stopped, because the state is in memory.
 func (o *Ops) localRead(context.Context) error { return o.cfg.Member.Err() }
 
 func (o *Ops) linearizableRead(ctx context.Context) error {
@@ -107,7 +105,7 @@ func (o *Ops) linearizableRead(ctx context.Context) error {
 	return o.cfg.Member.ReadBarrier(ctx)
 }
 
-// errNoLeader is told at once: a probe has a time limit of its own, and would not hear of it.
+// errNoLeader is returned immediately, because the prober might time out before a read fails.
 var errNoLeader = errors.New("no leader")
 
 func (o *Ops) noCorruption(context.Context) error {
@@ -124,10 +122,10 @@ func (o *Ops) nonLearner(context.Context) error {
 	return nil
 }
 
-// serveProbe runs the checks that ?exclude leaves. A failure always says what
-// failed; success only with ?verbose.
+// serveProbe runs the checks that ?exclude does not name. It lists their results on failure, or if
+// ?verbose is set.
 func (o *Ops) serveProbe(w http.ResponseWriter, r *http.Request, p probe) {
-	if !getOnly(w, r) {
+	if !requireGet(w, r) {
 		return
 	}
 	q := r.URL.Query()
@@ -161,7 +159,7 @@ func (o *Ops) serveProbe(w http.ResponseWriter, r *http.Request, p probe) {
 	_, _ = w.Write([]byte("ok\n"))
 }
 
-// healthMetrics count what the probes found.
+// healthMetrics counts the results of health checks.
 type healthMetrics struct {
 	succeeded, failed prometheus.Counter
 	last              *prometheus.GaugeVec

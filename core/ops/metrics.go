@@ -9,11 +9,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 )
 
-// Stats is the member's state at one moment, read once a scrape. The zero
-// value of a field is its metric's value before anything happened.
+// Stats is a snapshot of the member's state, read once per scrape.
 type Stats struct {
 	HasLeader, IsLeader bool
-	Term                uint64 // raft's
+	Term                uint64 // the raft term
 	ClusterVersion      string // e.g. 3.7.0; empty until decided
 
 	LeaderChanges                                         uint64
@@ -26,7 +25,7 @@ type Stats struct {
 	Puts, Deletes, Txns                                   uint64
 	ApplyingSnapshot                                      bool
 
-	// DBSize is what the state takes, DBInUse what of it is live, both bytes.
+	// DBSize is the size of the state in bytes, and DBInUse the part of it that is in use.
 	DBSize, DBInUse, Quota      int64
 	Revision, CompactRevision   int64
 	Keys                        int64
@@ -36,17 +35,19 @@ type Stats struct {
 	Peers, ConnectedPeers       []uint64
 	WatchersFellBehind          uint64
 	DivergedMembers             uint64
-	Diverged                    []uint64 // those of them that still belong to the cluster
-	// FeatureLevel is the cluster's, OwnFeatureLevel what this member speaks.
+	Diverged                    []uint64 // diverged members that are still in the cluster
+	// FeatureLevel is the cluster's feature level, and OwnFeatureLevel the highest that this member
+	// supports.
 	FeatureLevel, OwnFeatureLevel uint8
 }
 
-// Instruments are fed as things happen. Each is safe for concurrent use.
+// Instruments are the metrics that a member updates as events happen. They are safe for concurrent
+// use.
 type Instruments struct {
 	WALFsync, WALWrite prometheus.Observer // seconds
-	WALBytes           prometheus.Gauge    // written so far; etcd calls it a gauge
-	// CheckpointSync is one sync of a checkpoint being written, Checkpoint
-	// the whole of it; dashboards know them as backend commit and snapshot.
+	WALBytes           prometheus.Gauge    // total bytes written; a gauge, as in etcd
+	// CheckpointSync times one sync during a checkpoint, and Checkpoint the whole checkpoint. They
+	// are exported as etcd's backend commit and backend snapshot durations.
 	CheckpointSync, Checkpoint prometheus.Observer // seconds
 	// PeerRoundTrip is labelled with the peer's id in hexadecimal.
 	PeerRoundTrip                    *prometheus.HistogramVec
@@ -55,7 +56,7 @@ type Instruments struct {
 	ClientSentBytes, ClientRecvBytes prometheus.Counter
 }
 
-// NewInstruments registers them. Call it once a registry.
+// NewInstruments creates the instruments and registers them. Call it once per registry.
 func NewInstruments(reg prometheus.Registerer, extensive bool) (*Instruments, error) {
 	var all []prometheus.Collector
 	histogram := func(name, help string, first float64, n int) prometheus.Histogram {
@@ -99,27 +100,27 @@ func NewInstruments(reg prometheus.Registerer, extensive bool) (*Instruments, er
 	}
 	all = append(all, rtt, written, runtime,
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	all = append(all, inert()...)
+	all = append(all, placeholderCollectors()...)
 	for _, c := range all {
 		if err := reg.Register(c); err != nil {
-			return nil, fmt.Errorf("ops: metrics: %w", err)
+			return nil, fmt.Errorf("cannot register the metrics: %w", err)
 		}
 	}
 	return in, nil
 }
 
-// collector reads the member's Stats when a scrape asks.
+// collector reads the member's Stats on each scrape.
 type collector struct {
 	cfg           Config
 	rows          []row
 	known, active *prometheus.Desc
 	diverged      *prometheus.Desc
-	// The version metrics carry what they say in a label.
+	// These metrics carry their information in a label.
 	server, goVersion, id *prometheus.Desc
 	cluster               *prometheus.Desc
 }
 
-// row is one number of Stats under its metric name.
+// A row maps one value of Stats to a metric.
 type row struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
@@ -167,9 +168,9 @@ func statRows(cfg Config) []row {
 	counter("etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.", func(s *Stats) float64 { return float64(s.ReadIndexesFailed) })
 	counter("etcd_server_heartbeat_send_failures_total", "The total number of leader heartbeat send failures (likely overloaded from slow disk).", func(s *Stats) float64 { return float64(s.HeartbeatSendFailure) })
 	gauge("etcd_server_snapshot_apply_in_progress_total", "1 if the server is applying the incoming snapshot. 0 if none.", func(s *Stats) float64 { return flag(s.ApplyingSnapshot) })
-	counter("muster_server_diverged_members_total", "The number of members found to have diverged from the majority since this one started.", func(s *Stats) float64 { return float64(s.DivergedMembers) })
-	gauge("muster_cluster_feature_level", "The feature level that all members of the cluster speak: what came later is refused until they are upgraded.", func(s *Stats) float64 { return float64(s.FeatureLevel) })
-	gauge("muster_server_feature_level", "The feature level that this member speaks.", func(s *Stats) float64 { return float64(s.OwnFeatureLevel) })
+	counter("muster_server_diverged_members_total", "The number of members found to have diverged from the majority since this member started.", func(s *Stats) float64 { return float64(s.DivergedMembers) })
+	gauge("muster_cluster_feature_level", "The highest feature level that all members support. Newer features are disabled until all members are upgraded.", func(s *Stats) float64 { return float64(s.FeatureLevel) })
+	gauge("muster_server_feature_level", "The highest feature level that this member supports.", func(s *Stats) float64 { return float64(s.OwnFeatureLevel) })
 	gauge("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.", func(s *Stats) float64 { return float64(s.Quota) })
 	gauge("etcd_mvcc_db_total_size_in_bytes", "Total size of the underlying database physically allocated in bytes.", func(s *Stats) float64 { return float64(s.DBSize) })
 	gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Total size of the underlying database logically in use in bytes.", func(s *Stats) float64 { return float64(s.DBInUse) })
@@ -184,15 +185,15 @@ func statRows(cfg Config) []row {
 	gauge("etcd_debugging_mvcc_slow_watcher_total", "Total number of unsynced slow watchers.", func(s *Stats) float64 { return float64(s.SlowWatchers) })
 	gauge("etcd_debugging_mvcc_pending_events_total", "Total number of pending events to be sent.", func(s *Stats) float64 { return float64(s.PendingEvents) })
 	counter("etcd_debugging_mvcc_events_total", "Total number of events sent by this member.", func(s *Stats) float64 { return float64(s.Events) })
-	counter("muster_watch_fell_behind_total", "How often a watcher fell behind and went on from history.", func(s *Stats) float64 { return float64(s.WatchersFellBehind) })
+	counter("muster_watch_fell_behind_total", "Number of times that a watcher fell behind and had to catch up from history.", func(s *Stats) float64 { return float64(s.WatchersFellBehind) })
 	counter("etcd_debugging_lease_granted_total", "The total number of granted leases.", func(s *Stats) float64 { return float64(s.LeasesGranted) })
 	counter("etcd_debugging_lease_revoked_total", "The total number of revoked leases.", func(s *Stats) float64 { return float64(s.LeasesRevoked) })
 	counter("etcd_debugging_lease_renewed_total", "The number of renewed leases seen by the leader.", func(s *Stats) float64 { return float64(s.LeasesRenewed) })
-	gauge("muster_leases_suspect", "Number of leases that have run out and are kept, because too many registrations would have gone with them.", func(s *Stats) float64 { return float64(s.LeasesSuspect) })
+	gauge("muster_leases_suspect", "Number of expired leases that are kept because revoking them would remove too many registrations.", func(s *Stats) float64 { return float64(s.LeasesSuspect) })
 	counter("etcd_debugging_server_lease_expired_total", "The total number of expired leases.", func(s *Stats) float64 { return float64(s.LeasesExpired) })
 	free, size := diskSpace(cfg.DataDir)
-	gauge("muster_disk_free_bytes", "What is free for the member in the file system of its data directory.", func(*Stats) float64 { return free() })
-	gauge("muster_disk_size_bytes", "The size of the file system of its data directory.", func(*Stats) float64 { return size() })
+	gauge("muster_disk_free_bytes", "Bytes available to the member in the file system of its data directory.", func(*Stats) float64 { return free() })
+	gauge("muster_disk_size_bytes", "Total size in bytes of the file system of the member's data directory.", func(*Stats) float64 { return size() })
 	used, limit := fileDescriptors()
 	gauge("os_fd_used", "The number of used file descriptors.", func(*Stats) float64 { return used() })
 	gauge("os_fd_limit", "The file descriptor limit.", func(*Stats) float64 { return limit() })

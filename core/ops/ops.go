@@ -13,28 +13,28 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Member is what the handlers need to know of the member they speak for.
+// Member is the interface that the handlers need from the member.
 type Member interface {
-	// Err is why the member has stopped, nil while it runs.
+	// Err returns the reason why the member stopped, or nil while it is running.
 	Err() error
 	Leader() uint64
 	IsLearner() bool
-	// Alarms names those in force, as etcd spells them, as far as they concern a member's health: NOSPACE, CORRUPT.
+	// Alarms returns etcd's names for the active alarms that affect health: NOSPACE and CORRUPT.
 	Alarms() []string
 	// ReadBarrier succeeds if a linearizable read would.
 	ReadBarrier(ctx context.Context) error
 	Stats() Stats
 }
 
-// Config says whom to ask and whom to tell.
+// Config configures an Ops.
 type Config struct {
 	Member Member
 	// MemberID is shown by etcd_server_id.
 	MemberID uint64
-	// Version, ClusterVersion and StorageVersion are what /version and the
-	// version metrics say, e.g. 3.7.3, 3.7.0 and 3.7.0.
+	// Version, ClusterVersion and StorageVersion are reported by /version and the version metrics,
+	// for example 3.7.3, 3.7.0 and 3.7.0.
 	Version, ClusterVersion, StorageVersion string
-	// DataDir is whose file system the disk metrics are about.
+	// DataDir selects the file system for the disk metrics.
 	DataDir string
 	// CheckTimeout bounds one health check. Default 5 s.
 	CheckTimeout time.Duration
@@ -42,13 +42,13 @@ type Config struct {
 	Logger       *slog.Logger         // nil: no logs
 }
 
-// Ops answers operators.
+// Ops serves the operational endpoints.
 type Ops struct {
 	cfg    Config
 	health healthMetrics
 }
 
-// New registers the metrics that are read off the member.
+// New returns an Ops and registers the metrics that are read from the member.
 func New(cfg Config) (*Ops, error) {
 	if cfg.CheckTimeout == 0 {
 		cfg.CheckTimeout = 5 * time.Second
@@ -75,20 +75,20 @@ func New(cfg Config) (*Ops, error) {
 	return o, nil
 }
 
-// Mux is where handlers go: an *http.ServeMux.
+// Mux is the part of *http.ServeMux that registers handlers.
 type Mux interface {
 	Handle(pattern string, handler http.Handler)
 }
 
-// Register puts everything on the client port's mux.
+// Register mounts all endpoints of the client port, except for the profiles.
 func (o *Ops) Register(mux Mux) {
 	mux.Handle("/version", http.HandlerFunc(o.serveVersion))
 	mux.Handle("/debug/vars", http.HandlerFunc(o.serveVars))
 	o.RegisterMetrics(mux)
 }
 
-// RegisterProfiles puts Go's profiles under /debug/pprof/, as etcd's
-// --enable-pprof does. They show what the process works on: not for everybody.
+// RegisterProfiles mounts Go's profiles under /debug/pprof/, like etcd's --enable-pprof. They
+// reveal the process's internals, so access to them must be restricted.
 func (o *Ops) RegisterProfiles(mux Mux) {
 	mux.Handle("/debug/pprof/", http.HandlerFunc(pprof.Index))
 	mux.Handle("/debug/pprof/cmdline", http.HandlerFunc(pprof.Cmdline))
@@ -97,7 +97,7 @@ func (o *Ops) RegisterProfiles(mux Mux) {
 	mux.Handle("/debug/pprof/trace", http.HandlerFunc(pprof.Trace))
 }
 
-// RegisterMetrics puts on what the metrics listeners serve: metrics and health.
+// RegisterMetrics mounts the endpoints of a metrics listener: metrics and health checks.
 func (o *Ops) RegisterMetrics(mux Mux) {
 	mux.Handle("/metrics", promhttp.InstrumentMetricHandler(o.cfg.Registry,
 		promhttp.HandlerFor(o.cfg.Registry, promhttp.HandlerOpts{})))
@@ -112,7 +112,7 @@ func (o *Ops) RegisterMetrics(mux Mux) {
 }
 
 func (o *Ops) serveVersion(w http.ResponseWriter, r *http.Request) {
-	if !getOnly(w, r) {
+	if !requireGet(w, r) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -120,18 +120,18 @@ func (o *Ops) serveVersion(w http.ResponseWriter, r *http.Request) {
 	if v := o.cfg.Member.Stats().ClusterVersion; v != "" {
 		cluster = v
 	}
-	// A client that is gone needs no answer.
+	// The write fails only if the client has disconnected.
 	_, _ = io.WriteString(w, mustJSON(versions{o.cfg.Version, cluster, o.cfg.StorageVersion}))
 }
 
-// versions is the answer to /version.
+// versions is the body of a /version response.
 type versions struct {
 	Server  string `json:"etcdserver"`
 	Cluster string `json:"etcdcluster"`
 	Storage string `json:"storage"`
 }
 
-// mustJSON encodes what is known to be encodable.
+// mustJSON returns v as JSON, and panics if it cannot be encoded.
 func mustJSON(v any) string {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -140,8 +140,8 @@ func mustJSON(v any) string {
 	return string(b)
 }
 
-// getOnly refuses other methods in etcd's words.
-func getOnly(w http.ResponseWriter, r *http.Request) bool {
+// requireGet reports whether r is a GET. If not, it writes etcd's 405 response.
+func requireGet(w http.ResponseWriter, r *http.Request) bool {
 	if r.Method == http.MethodGet {
 		return true
 	}

@@ -49,7 +49,7 @@ func fixture(t *testing.T, m *fakeMember) http.Handler {
 	return mux
 }
 
-func TestVarsAreGosAndEtcds(t *testing.T) {
+func TestVarsIncludeGoAndEtcdVariables(t *testing.T) {
 	w := httptest.NewRecorder()
 	fixture(t, &fakeMember{leader: 0xab, stats: Stats{IsLeader: true, Term: 3, ProposalsCommitted: 7, ProposalsApplied: 6}}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/debug/vars", nil))
 	var vars map[string]json.RawMessage
@@ -126,14 +126,14 @@ func TestOnlyGetIsAllowed(t *testing.T) {
 	}
 }
 
-// testdata/etcd-3.7.3-metrics.txt is what a real etcd's first scrape declares.
-func TestEveryMetricOfEtcdsIsThereFromTheFirstScrape(t *testing.T) {
+// testdata/etcd-3.7.3-metrics.txt lists the metrics in the first scrape of a real etcd.
+func TestFirstScrapeHasEveryEtcdMetric(t *testing.T) {
 	b, err := os.ReadFile("testdata/etcd-3.7.3-metrics.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	h := fixture(t, &fakeMember{leader: 1, stats: Stats{ClusterVersion: "3.7.0", Peers: []uint64{0xab}}})
-	// promhttp's own counters show from the second scrape on.
+	// promhttp's own counters appear from the second scrape.
 	var body string
 	for range 2 {
 		w := httptest.NewRecorder()
@@ -142,7 +142,7 @@ func TestEveryMetricOfEtcdsIsThereFromTheFirstScrape(t *testing.T) {
 	}
 	have := strings.Split(body, "\n")
 	for _, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
-		// rpc registers grpc_server_*; the client counters of core/api/v3rpc likewise.
+		// core/api/v3rpc registers the grpc_server_* metrics.
 		if !strings.HasPrefix(line, "# TYPE grpc_server_") && !slices.Contains(have, line) {
 			t.Errorf("lacks %s", line)
 		}

@@ -10,31 +10,33 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Starting answers operators at once while a member can't: it reads its data, waits for other members or for its first
-// users. It is alive meanwhile, and not ready, and says what it waits for.
+// Starting serves the operational endpoints while a member loads its data or waits for other
+// members or its initial users. It reports the member as alive but not ready, with the reason.
 type Starting struct {
 	version string
 	metrics http.Handler
 	waits   atomic.Pointer[string]
 }
 
-// NewStarting is for a member of these versions, whose metrics are in registry.
+// NewStarting returns a Starting that reports the given versions and the metrics in registry.
 func NewStarting(version, storageVersion string, registry *prometheus.Registry) *Starting {
 	s := &Starting{
-		version: mustJSON(versions{version, "not_decided", storageVersion}), // as etcd has it before there is a cluster
+		// etcd's value before the cluster has formed
+		version: mustJSON(versions{version, "not_decided", storageVersion}),
 		metrics: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
 	}
 	s.WaitsFor("it reads its data")
 	return s
 }
 
-// WaitsFor notes what keeps the member from serving.
+// WaitsFor sets the reason why the member is not serving yet.
 func (s *Starting) WaitsFor(what string) { s.waits.Store(&what) }
 
-// Reason says that the member is starting, and what it waits for.
+// Reason returns a message that says that the member is starting, and why it is not ready.
 func (s *Starting) Reason() string { return "this member is starting: " + *s.waits.Load() }
 
-// ServeHTTP answers what Register and RegisterMetrics would, and refuses everything else for now.
+// ServeHTTP serves the version, health and metrics endpoints, and responds to all other requests
+// with status 503.
 func (s *Starting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	top, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	switch top {
@@ -42,7 +44,7 @@ func (s *Starting) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.metrics.ServeHTTP(w, r)
 		return
 	case "version", "health", "livez", "readyz":
-		if !getOnly(w, r) {
+		if !requireGet(w, r) {
 			return
 		}
 	}

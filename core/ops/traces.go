@@ -12,30 +12,32 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// TracesConfig says which calls are traced, and who is told. The variables that OpenTelemetry's
-// libraries read from the environment (OTEL_BSP_…, OTEL_EXPORTER_OTLP_…) hold for the rest.
+// TracesConfig configures trace sampling and export. OpenTelemetry's environment variables
+// (OTEL_BSP_…, OTEL_EXPORTER_OTLP_…) control all other settings.
 type TracesConfig struct {
-	// Collector is where spans go, host:port, by OTLP over gRPC without TLS.
+	// Collector is the host:port that receives spans, by OTLP over gRPC without TLS.
 	Collector string
-	// Service and Instance are what the spans say of themselves. Without Instance they leave that out.
+	// Service and Instance are the spans' service name and instance ID. An empty Instance is
+	// omitted.
 	Service, Instance string
-	// PerMillion is how many of a million calls are traced whose caller has not decided that.
+	// PerMillion is the sampling rate per million calls, for calls whose client has made no
+	// sampling decision.
 	PerMillion int
 	Logger     *slog.Logger // nil: no logs
 }
 
-// MaxPerMillion is TracesConfig.PerMillion for all calls.
+// MaxPerMillion is the value of TracesConfig.PerMillion that samples all calls.
 const MaxPerMillion = 1_000_000
 
-// Traces sends spans to a collector, in batches, from a goroutine of its own. While that doesn't
-// answer, the last few thousand wait, and the rest is dropped.
+// Traces sends spans to a collector in batches, from its own goroutine. While the collector is
+// unreachable, it queues a few thousand spans and drops the rest.
 type Traces struct {
 	provider *sdktrace.TracerProvider
 	queue    sdktrace.SpanProcessor
-	delivery *delivery
+	exporter *loggingExporter
 }
 
-// NewTraces starts one. It doesn't wait for the collector.
+// NewTraces starts exporting spans. It does not wait for the collector.
 func NewTraces(ctx context.Context, cfg TracesConfig) (*Traces, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -52,42 +54,43 @@ func NewTraces(ctx context.Context, cfg TracesConfig) (*Traces, error) {
 	if cfg.PerMillion > 0 {
 		sampler = sdktrace.TraceIDRatioBased(float64(cfg.PerMillion) / MaxPerMillion)
 	}
-	t := &Traces{delivery: &delivery{SpanExporter: exporter, log: cfg.Logger, to: cfg.Collector}}
-	t.queue = sdktrace.NewBatchSpanProcessor(t.delivery)
+	t := &Traces{exporter: &loggingExporter{SpanExporter: exporter, log: cfg.Logger, to: cfg.Collector}}
+	t.queue = sdktrace.NewBatchSpanProcessor(t.exporter)
 	t.provider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(t.queue), sdktrace.WithResource(self),
 		sdktrace.WithSampler(sdktrace.ParentBased(sampler)))
 	return t, nil
 }
 
-// Provider is what makes the spans.
+// Provider returns the provider of tracers.
 func (t *Traces) Provider() trace.TracerProvider { return t.provider }
 
-// Close sends what there is and ends. What isn't sent when ctx ends is dropped.
+// Close sends the queued spans and stops the exporter. Spans still unsent when ctx ends are
+// dropped.
 func (t *Traces) Close(ctx context.Context) {
-	// The provider itself would end nothing once ctx has ended.
+	// Shut down the queue directly: the provider's Shutdown does nothing once ctx has ended.
 	if err := t.queue.Shutdown(ctx); err != nil {
-		// It still tries; only the exporter itself can be made to stop.
-		_ = t.delivery.Shutdown(ctx)
+		// The queue keeps retrying until the exporter is shut down.
+		_ = t.exporter.Shutdown(ctx)
 	}
 }
 
-// delivery is an exporter that tells once that it fails, and once that it no longer does. The library would
-// write each failure to stderr.
-type delivery struct {
+// loggingExporter logs once when exports start to fail and once when they recover. The library
+// would write every failure to stderr.
+type loggingExporter struct {
 	sdktrace.SpanExporter
 	log     *slog.Logger
 	to      string
-	dropped int // since it fails; one batch is exported at a time
+	dropped int // spans dropped since the last success; exports are sequential
 }
 
-func (d *delivery) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+func (d *loggingExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
 	err := d.SpanExporter.ExportSpans(ctx, spans)
 	switch {
 	case err != nil && d.dropped == 0:
-		d.log.Warn("traces don't reach their collector and are dropped until they do: is --distributed-tracing-address right?",
+		d.log.Warn("cannot reach the trace collector, dropping spans: check --distributed-tracing-address",
 			"address", d.to, "error", err)
 	case err == nil && d.dropped > 0:
-		d.log.Info("traces reach their collector again", "address", d.to, "dropped", d.dropped)
+		d.log.Info("the trace collector is reachable again", "address", d.to, "dropped", d.dropped)
 	}
 	if err == nil {
 		d.dropped = 0

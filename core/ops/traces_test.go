@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// fakeCollector takes spans, or refuses them as one that is starting.
+// fakeCollector accepts spans, or rejects them like a collector that is starting.
 type fakeCollector struct {
 	coltracepb.UnimplementedTraceServiceServer
 	away atomic.Bool
@@ -30,7 +30,7 @@ func (c *fakeCollector) Export(context.Context, *coltracepb.ExportTraceServiceRe
 	return new(coltracepb.ExportTraceServiceResponse), nil
 }
 
-// lines are what a log says.
+// lines is a log destination that sends each line on a channel.
 type lines chan string
 
 func (l lines) Write(p []byte) (int, error) {
@@ -38,7 +38,7 @@ func (l lines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestACollectorThatIsAwayIsToldOfOnceAndHoldsNothingUp(t *testing.T) {
+func TestUnreachableCollectorIsLoggedOnceAndBlocksNothing(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "1")
 	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "50")
@@ -64,20 +64,20 @@ func TestACollectorThatIsAwayIsToldOfOnceAndHoldsNothingUp(t *testing.T) {
 	tracer := traces.Provider().Tracer("test")
 	span := func() { _, s := tracer.Start(t.Context(), "a call"); s.End() }
 
-	for range 20_000 { // ten times as many as are kept
+	for range 20_000 { // ten times the queue's size
 		span()
 	}
-	if line := <-log; !strings.Contains(line, "traces don't reach their collector") || !strings.Contains(line, "--distributed-tracing-address") {
+	if line := <-log; !strings.Contains(line, "cannot reach the trace collector") || !strings.Contains(line, "--distributed-tracing-address") {
 		t.Errorf("the log says %s", line)
 	}
 	c.away.Store(false)
 	for again := false; !again; {
 		select {
 		case line := <-log:
-			if again = true; !strings.Contains(line, "traces reach their collector again") {
+			if again = true; !strings.Contains(line, "the trace collector is reachable again") {
 				t.Errorf("the log says %s, want one line for an outage", line)
 			}
-		case <-time.After(time.Millisecond): // a busy machine may give the first ones up
+		case <-time.After(time.Millisecond): // a busy machine may drop the first spans
 			span()
 		}
 	}
@@ -87,6 +87,6 @@ func TestACollectorThatIsAwayIsToldOfOnceAndHoldsNothingUp(t *testing.T) {
 		span()
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel()          // as where closing the rest took all the time there was
-	traces.Close(ctx) // goleak: nothing of it is left, although nothing was sent
+	cancel()          // as if shutdown had already used up its time
+	traces.Close(ctx) // goleak checks that this stops the exporter although nothing was sent
 }

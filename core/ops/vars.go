@@ -8,10 +8,10 @@ import (
 	"net/http"
 )
 
-// serveVars is /debug/vars: Go's own variables, the command line among them, and etcd's two. expvar's
-// registry is the process's, which may run several members, so theirs are put beside it.
+// serveVars handles /debug/vars: Go's variables, including the command line, and etcd's two. The
+// latter are not published through expvar, because one process may run several members.
 func (o *Ops) serveVars(w http.ResponseWriter, r *http.Request) {
-	if !getOnly(w, r) {
+	if !requireGet(w, r) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
@@ -20,10 +20,10 @@ func (o *Ops) serveVars(w http.ResponseWriter, r *http.Request) {
 	_, limit := fileDescriptors()
 	all["file_descriptor_limit"] = json.RawMessage(fmt.Sprintf("%.0f", limit()))
 	all["raft.status"] = json.RawMessage(o.raftStatus())
-	_, _ = io.WriteString(w, mustJSON(all)) // a client that is gone needs no answer
+	_, _ = io.WriteString(w, mustJSON(all)) // fails only if the client has disconnected
 }
 
-// raftStatus has the fields of etcd's that anybody but raft can use.
+// raftStatus returns the fields of etcd's raft.status that are useful outside raft.
 func (o *Ops) raftStatus() string {
 	s := o.cfg.Member.Stats()
 	role := "StateFollower"

@@ -24,16 +24,16 @@ import (
 // autoName is the common name of automatic certificates.
 const autoName = "muster automatic, proves nothing"
 
-// Authority signs certificates.
+// An Authority is a certificate authority (CA).
 type Authority struct {
 	cert *x509.Certificate
 	key  crypto.Signer
 }
 
-// Request says what a certificate is for.
+// A Request describes a certificate to issue.
 type Request struct {
 	CommonName string
-	Hosts      []string // names and addresses that a server is reached at; none for clients
+	Hosts      []string // a server's host names and IP addresses; empty for a client
 	Valid      time.Duration
 }
 
@@ -43,7 +43,7 @@ type Issued struct {
 	key crypto.Signer
 }
 
-// NewAuthority makes one that signs itself.
+// NewAuthority creates a self-signed CA.
 func NewAuthority(name string, valid time.Duration) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -63,15 +63,15 @@ func NewAuthority(name string, valid time.Duration) (*Authority, error) {
 	return &Authority{cert, key}, err
 }
 
-// LoadAuthority reads what Authority.Save wrote.
+// LoadAuthority loads a CA from the files written by Authority.Save.
 func LoadAuthority(certFile, keyFile string) (*Authority, error) {
-	p, err := pair(certFile, keyFile)
+	p, err := loadKeyPair(certFile, keyFile)
 	if err != nil {
 		return nil, err
 	}
 	key, ok := p.PrivateKey.(crypto.Signer)
 	if !ok || !p.Leaf.IsCA {
-		return nil, fmt.Errorf("%s is not an authority's certificate: it may not sign others", certFile)
+		return nil, fmt.Errorf("%s is not a CA certificate and cannot sign other certificates", certFile)
 	}
 	return &Authority{p.Leaf, key}, nil
 }
@@ -85,13 +85,13 @@ func template(name string, valid time.Duration) (*x509.Certificate, error) {
 	return &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: name},
-		NotBefore:    now.Add(-5 * time.Minute), // clocks differ
+		NotBefore:    now.Add(-5 * time.Minute), // allow for clock skew
 		NotAfter:     now.Add(valid),
 	}, nil
 }
 
-// Issue signs a certificate with a key of its own. One that has hosts serves and connects, as
-// members do; one without only connects.
+// Issue signs a certificate with a new key. A certificate with hosts is valid for both servers and
+// clients, as a member needs; one without hosts is valid only for clients.
 func (a *Authority) Issue(r Request) (*Issued, error) {
 	t, err := template(r.CommonName, r.Valid)
 	if err != nil {
@@ -110,7 +110,7 @@ func (a *Authority) Issue(r Request) (*Issued, error) {
 		}
 	}
 	if t.NotAfter.After(a.cert.NotAfter) {
-		t.NotAfter = a.cert.NotAfter // no chain outlives its authority
+		t.NotAfter = a.cert.NotAfter // a certificate cannot outlive its CA
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -120,7 +120,7 @@ func (a *Authority) Issue(r Request) (*Issued, error) {
 	return &Issued{der, key}, err
 }
 
-// Revoke adds certificates, given as PEM files, to a list of revoked ones.
+// Revoke adds the certificates in the PEM files certFiles to the revocation list in file.
 func (a *Authority) Revoke(file string, certFiles ...string) error {
 	list := &x509.RevocationList{Number: big.NewInt(time.Now().UnixNano()), ThisUpdate: time.Now(), NextUpdate: a.cert.NotAfter}
 	old, err := readLists(file)
@@ -137,7 +137,7 @@ func (a *Authority) Revoke(file string, certFiles ...string) error {
 		}
 		block, _ := pem.Decode(b)
 		if block == nil {
-			return fmt.Errorf("%s: there is no PEM certificate in it", f)
+			return fmt.Errorf("%s: no PEM certificate found", f)
 		}
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
@@ -154,7 +154,7 @@ func (a *Authority) Revoke(file string, certFiles ...string) error {
 	return writePEM(file, "X509 CRL", der, atomicfile.Options{Mode: 0o644})
 }
 
-// Save writes the authority's certificate and key.
+// Save writes the CA's certificate and key.
 func (a *Authority) Save(certFile, keyFile string) error {
 	return (&Issued{a.cert.Raw, a.key}).Save(certFile, keyFile)
 }
@@ -188,7 +188,7 @@ func writePEM(file, kind string, der []byte, o atomicfile.Options) error {
 	return atomicfile.WriteFile(file, o, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// selfSigned makes an automatic certificate, which is never written down.
+// selfSigned creates an automatic certificate, which is kept only in memory.
 func selfSigned(hosts []string, valid time.Duration) (*tls.Certificate, error) {
 	a, err := NewAuthority(autoName, valid)
 	if err != nil {

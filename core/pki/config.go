@@ -9,65 +9,67 @@ import (
 	"time"
 )
 
-// Config says which files count and what is demanded of the other side. All files are PEM; a list of revoked
-// certificates may be DER.
+// Config names the TLS files and sets the requirements for the remote side. All files are PEM,
+// except that the revocation list may be DER.
 type Config struct {
-	// Cert and Key are shown to who connects, ClientCert and ClientKey to whom this
-	// member connects itself. The latter default to the former.
+	// Cert and Key are presented on incoming connections. ClientCert and ClientKey are presented on
+	// outgoing connections, and default to Cert and Key.
 	Cert, Key             string
 	ClientCert, ClientKey string
-	// Auto makes a certificate of its own when there is no Cert. It encrypts and proves nothing.
+	// Auto generates a self-signed certificate if Cert is empty. It provides encryption but no
+	// authentication.
 	Auto bool
-	// AutoValid is how long that one lasts. Default one year.
+	// AutoValid is the lifetime of the generated certificate. The default is one year.
 	AutoValid time.Duration
-	// CA has the authorities that the other side's certificate may come from.
+	// CA is the file of trusted CAs for the remote side's certificate.
 	CA string
-	// ClientAuth demands a certificate of who connects, as CA alone does.
+	// ClientAuth requires a client certificate. Setting CA has the same effect.
 	ClientAuth bool
-	// CRL lists revoked certificates.
+	// CRL is the file of the certificate revocation list.
 	CRL string
-	// AllowedNames and AllowedHosts narrow down who may connect: by common name, by a host
-	// name that the certificate is good for. One match is enough.
+	// AllowedNames and AllowedHosts restrict clients by their certificate's common name, or by a
+	// host name that it is valid for. One match is enough.
 	AllowedNames, AllowedHosts []string
 
-	CipherSuites           []string // Go's names; TLS 1.3 has its own
-	MinVersion, MaxVersion string   // TLS1.2, TLS1.3; default 1.2 and the newest
+	CipherSuites []string // Go's names; ignored for TLS 1.3
+	// MinVersion and MaxVersion are TLS1.2 or TLS1.3. They default to 1.2 and the newest version.
+	MinVersion, MaxVersion string
 	Logger                 *slog.Logger
 }
 
-// Used tells whether there is anything to build TLS from.
+// Used reports whether TLS is configured.
 func (c *Config) Used() bool { return c.Cert != "" || c.Key != "" || c.Auto }
 
-// Demands tells whether who connects needs a certificate. As in etcd, an authority to compare it with is enough to say so.
+// Demands reports whether clients must present a certificate. As in etcd, setting CA implies it.
 func (c *Config) Demands() bool { return c.ClientAuth || c.CA != "" }
 
-// Validate says what can't work, under the names of etcd's flags with the prefix
-// that they have for this listener, such as "peer-".
+// Validate reports invalid settings. Errors use the names of etcd's flags with this listener's
+// prefix, such as "peer-".
 func (c *Config) Validate(prefix string) error {
 	var errs []error
 	bad := func(flag, format string, args ...any) {
 		errs = append(errs, fmt.Errorf("--%s%s: "+format, append([]any{prefix, flag}, args...)...))
 	}
 	if (c.Cert == "") != (c.Key == "") {
-		bad("cert-file", "a certificate and its key belong together: give --%scert-file and --%skey-file", prefix, prefix)
+		bad("cert-file", "a certificate and its key are both required: set --%scert-file and --%skey-file", prefix, prefix)
 	}
 	if (c.ClientCert == "") != (c.ClientKey == "") {
-		bad("client-cert-file", "a certificate and its key belong together: give --%sclient-cert-file and --%sclient-key-file", prefix, prefix)
+		bad("client-cert-file", "a certificate and its key are both required: set --%sclient-cert-file and --%sclient-key-file", prefix, prefix)
 	}
 	if c.ClientAuth && c.CA == "" {
-		bad("client-cert-auth", "needs the authority that signs those certificates: give --%strusted-ca-file", prefix)
+		bad("client-cert-auth", "requires the CA that signs client certificates: set --%strusted-ca-file", prefix)
 	}
 	if (len(c.AllowedNames) > 0 || len(c.AllowedHosts) > 0) && !c.Demands() {
-		bad("cert-allowed-cn", "names are only looked at in certificates that are demanded: give --%sclient-cert-auth", prefix)
+		bad("cert-allowed-cn", "names can be checked only if client certificates are required: set --%sclient-cert-auth", prefix)
 	}
-	if _, err := suites(c.CipherSuites); err != nil {
+	if _, err := parseCipherSuites(c.CipherSuites); err != nil {
 		errs = append(errs, fmt.Errorf("--cipher-suites: %w", err))
 	}
-	lowest, err := version(c.MinVersion)
+	lowest, err := parseVersion(c.MinVersion)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("--tls-min-version: %w", err))
 	}
-	highest, err := version(c.MaxVersion)
+	highest, err := parseVersion(c.MaxVersion)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("--tls-max-version: %w", err))
 	}
@@ -75,13 +77,14 @@ func (c *Config) Validate(prefix string) error {
 		errs = append(errs, fmt.Errorf("--tls-max-version: %s is below --tls-min-version %s", c.MaxVersion, c.MinVersion))
 	}
 	if len(c.CipherSuites) > 0 && lowest == tls.VersionTLS13 {
-		errs = append(errs, errors.New("--cipher-suites: TLS 1.3 chooses its own: leave it out, or lower --tls-min-version"))
+		errs = append(errs, errors.New("--cipher-suites: TLS 1.3 has fixed cipher suites: remove this flag, or lower --tls-min-version"))
 	}
 	return errors.Join(errs...)
 }
 
-// suites reads Go's names, which are IANA's, and the two older ones that etcd takes as well.
-func suites(names []string) ([]uint16, error) {
+// parseCipherSuites converts IANA cipher suite names to IDs. Like etcd, it also accepts two older
+// names.
+func parseCipherSuites(names []string) ([]uint16, error) {
 	known := map[string]uint16{
 		"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305":   tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		"TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305": tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
@@ -98,14 +101,14 @@ func suites(names []string) ([]uint16, error) {
 	for _, name := range names {
 		id, ok := known[strings.ToUpper(name)]
 		if !ok {
-			return nil, fmt.Errorf("%q is unknown: use some of %s", name, strings.Join(good, ", "))
+			return nil, fmt.Errorf("%q is unknown: choose from %s", name, strings.Join(good, ", "))
 		}
 		ids = append(ids, id)
 	}
 	return ids, nil
 }
 
-func version(name string) (uint16, error) {
+func parseVersion(name string) (uint16, error) {
 	if name == "" {
 		return 0, nil
 	}

@@ -13,27 +13,27 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// Identity is what a member shows, and whom it trusts, on one kind of connection.
+// An Identity holds a member's certificates and trusted CAs for one kind of connection.
 type Identity struct {
 	cfg   Config
-	hosts []string // what an automatic certificate is for
+	hosts []string // the hosts of an automatic certificate
 
 	mu struct {
 		sync.Mutex
-		stamps []os.FileInfo // of the files as last looked at, good or bad
+		stamps []os.FileInfo // the files at the last check, even if they failed to load
 		now    *material
 	}
 }
 
-// material is what the files said when they last made sense.
+// material holds the parsed contents of the TLS files.
 type material struct {
 	own, client *tls.Certificate
-	authorities *x509.CertPool // nil: the system's
+	authorities *x509.CertPool // nil means the system's CAs
 	revoked     revoked
 	server      *tls.Config
 }
 
-// Open reads the files. hosts are the names and addresses that an automatic certificate is for.
+// Open loads the files in cfg. hosts are the names and addresses for an automatic certificate.
 func Open(cfg Config, hosts ...string) (*Identity, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -42,9 +42,9 @@ func Open(cfg Config, hosts ...string) (*Identity, error) {
 		cfg.AutoValid = 365 * 24 * time.Hour
 	}
 	id := &Identity{cfg: cfg, hosts: hosts}
-	id.mu.stamps = id.look()
+	id.mu.stamps = id.statFiles()
 	var err error
-	id.mu.now, err = id.read(nil)
+	id.mu.now, err = id.load(nil)
 	return id, err
 }
 
@@ -53,8 +53,8 @@ func (id *Identity) files() []string {
 	return []string{c.Cert, c.Key, c.ClientCert, c.ClientKey, c.CA, c.CRL}
 }
 
-// look notes which files there are now. One that is missing has no stamp.
-func (id *Identity) look() []os.FileInfo {
+// statFiles returns the FileInfo of each file, or nil for a missing one.
+func (id *Identity) statFiles() []os.FileInfo {
 	stamps := make([]os.FileInfo, len(id.files()))
 	for i, f := range id.files() {
 		if f != "" {
@@ -64,7 +64,7 @@ func (id *Identity) look() []os.FileInfo {
 	return stamps
 }
 
-func same(a, b []os.FileInfo) bool {
+func sameFiles(a, b []os.FileInfo) bool {
 	for i := range a {
 		if (a[i] == nil) != (b[i] == nil) {
 			return false
@@ -76,19 +76,19 @@ func same(a, b []os.FileInfo) bool {
 	return true
 }
 
-// current is what the files say, or said when they last made sense.
+// current reloads the files if they have changed, and returns the last valid material.
 func (id *Identity) current() *material {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	stamps := id.look()
+	stamps := id.statFiles()
 	old := id.mu.now
-	if same(stamps, id.mu.stamps) && !old.fades() {
+	if sameFiles(stamps, id.mu.stamps) && !old.needsRenewal() {
 		return old
 	}
 	id.mu.stamps = stamps
-	m, err := id.read(old)
+	m, err := id.load(old)
 	if err != nil {
-		id.cfg.Logger.Warn("changed TLS files are not used yet; what was read before goes on", "error", err)
+		id.cfg.Logger.Warn("cannot load the changed TLS files, keeping the previous configuration", "error", err)
 		return old
 	}
 	id.cfg.Logger.Info("read changed TLS files", "certificate", subject(m.own), "valid-until", m.own.Leaf.NotAfter)
@@ -96,21 +96,21 @@ func (id *Identity) current() *material {
 	return m
 }
 
-// fades tells that an automatic certificate has to be made anew.
-func (m *material) fades() bool {
+// needsRenewal reports whether the certificate is an automatic one that is about to expire.
+func (m *material) needsRenewal() bool {
 	return m.own.Leaf.Issuer.CommonName == autoName && time.Until(m.own.Leaf.NotAfter) < time.Hour
 }
 
-// IsFor tells whether the certificate shown to who connects is good for a host.
+// IsFor reports whether the server certificate is valid for host.
 func (id *Identity) IsFor(host string) bool { return id.current().own.Leaf.VerifyHostname(host) == nil }
 
-func (id *Identity) read(old *material) (*material, error) {
+func (id *Identity) load(old *material) (*material, error) {
 	c, m := &id.cfg, &material{}
 	var err error
 	switch {
 	case c.Cert != "":
-		m.own, err = pair(c.Cert, c.Key)
-	case old != nil && !old.fades():
+		m.own, err = loadKeyPair(c.Cert, c.Key)
+	case old != nil && !old.needsRenewal():
 		m.own = old.own
 	default:
 		m.own, err = selfSigned(id.hosts, c.AutoValid)
@@ -120,12 +120,12 @@ func (id *Identity) read(old *material) (*material, error) {
 	}
 	m.client = m.own
 	if c.ClientCert != "" {
-		if m.client, err = pair(c.ClientCert, c.ClientKey); err != nil {
+		if m.client, err = loadKeyPair(c.ClientCert, c.ClientKey); err != nil {
 			return nil, err
 		}
 	}
 	if c.CA != "" {
-		if m.authorities, err = pool(c.CA); err != nil {
+		if m.authorities, err = loadCertPool(c.CA); err != nil {
 			return nil, err
 		}
 	}
@@ -138,7 +138,7 @@ func (id *Identity) read(old *material) (*material, error) {
 	return m, nil
 }
 
-func pair(cert, key string) (*tls.Certificate, error) {
+func loadKeyPair(cert, key string) (*tls.Certificate, error) {
 	c, err := readPEM(cert)
 	k, keyErr := readPEM(key)
 	if err = errors.Join(err, keyErr); err == nil {
@@ -150,7 +150,7 @@ func pair(cert, key string) (*tls.Certificate, error) {
 	return nil, fmt.Errorf("certificate %s with key %s: %w", cert, key, err)
 }
 
-// readPEM reads a file that an editor may have saved: behind a byte order mark, a first block wouldn't be found.
+// readPEM reads a file and removes any byte order mark, which would hide the first PEM block.
 func readPEM(file string) ([]byte, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -162,40 +162,41 @@ func readPEM(file string) ([]byte, error) {
 	return b, nil
 }
 
-func pool(file string) (*x509.CertPool, error) {
+func loadCertPool(file string) (*x509.CertPool, error) {
 	pem, err := readPEM(file)
 	if err != nil {
-		return nil, fmt.Errorf("trusted authorities: %w", err)
+		return nil, fmt.Errorf("cannot read the trusted CAs: %w", err)
 	}
 	p := x509.NewCertPool()
 	if !p.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("trusted authorities %s: there is no PEM certificate in it", file)
+		return nil, fmt.Errorf("trusted CA file %s: no PEM certificate found", file)
 	}
 	return p, nil
 }
 
-func (id *Identity) base() *tls.Config {
-	// Validate has refused what these can't read.
-	ids, _ := suites(id.cfg.CipherSuites)
-	lowest, _ := version(id.cfg.MinVersion)
-	highest, _ := version(id.cfg.MaxVersion)
+func (id *Identity) baseConfig() *tls.Config {
+	// Validate has already rejected values that do not parse.
+	ids, _ := parseCipherSuites(id.cfg.CipherSuites)
+	lowest, _ := parseVersion(id.cfg.MinVersion)
+	highest, _ := parseVersion(id.cfg.MaxVersion)
 	return &tls.Config{
 		MinVersion: max(lowest, tls.VersionTLS12), MaxVersion: highest, CipherSuites: ids,
-		SessionTicketsDisabled: true, // a resumed session passes over a revocation
+		SessionTicketsDisabled: true, // resumption would skip the revocation check
 	}
 }
 
 func (id *Identity) serverConfig(m *material) *tls.Config {
-	t := id.base()
+	t := id.baseConfig()
 	t.Certificates = []tls.Certificate{*m.own}
 	if id.cfg.Demands() {
 		t.ClientAuth, t.ClientCAs = tls.RequireAndVerifyClientCert, m.authorities
-		t.VerifyConnection = func(s tls.ConnectionState) error { return id.admit(m, s) }
+		t.VerifyConnection = func(s tls.ConnectionState) error { return id.verifyClient(m, s) }
 	}
 	return t
 }
 
-// Server is a listener's configuration. protocols are those of ALPN, the preferred one first.
+// Server returns a listener's configuration. protocols are the ALPN protocols, most preferred
+// first.
 func (id *Identity) Server(protocols ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
@@ -210,12 +211,13 @@ func (id *Identity) Server(protocols ...string) *tls.Config {
 	}
 }
 
-// Client is the configuration of one connection that this member makes to host. An automatic certificate without
-// authorities to trust leaves nothing to verify: such members encrypt, and believe each other.
+// Client returns the configuration for one outgoing connection to host. With an automatic
+// certificate and no CA, the connection is encrypted but the server is not verified.
 func (id *Identity) Client(host string) *tls.Config {
 	m := id.current()
-	t := id.base()
-	// Shown whatever authorities the other side names: it can then say what is wrong with it.
+	t := id.baseConfig()
+	// Present the certificate regardless of which CAs the server accepts, so that the server can
+	// report why it is invalid.
 	t.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.client, nil }
 	t.ServerName, t.RootCAs = host, m.authorities
 	t.InsecureSkipVerify = id.cfg.Auto && id.cfg.Cert == "" && id.cfg.CA == ""

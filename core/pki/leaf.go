@@ -2,5 +2,5 @@ package pki
 
 import "crypto/x509"
 
-// Leaf is the certificate that is presented to whoever connects now.
+// Leaf returns the current server certificate.
 func (id *Identity) Leaf() *x509.Certificate { return id.current().own.Leaf }

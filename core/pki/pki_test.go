@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// folder has an authority and what it signed.
+// folder is a directory with a CA and the certificates that it has issued.
 type folder struct {
 	dir string
 	*Authority
@@ -57,8 +57,8 @@ func (f folder) open(t *testing.T, name string, change func(*Config)) *Identity 
 	return id
 }
 
-// meet has a client connect to a server, and says how each fared, with the advice that each would give.
-func meet(t *testing.T, server, client *Identity) (served, connected error) {
+// handshake connects client to server and returns each side's error, with its remedy.
+func handshake(t *testing.T, server, client *Identity) (served, connected error) {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -83,11 +83,11 @@ func meet(t *testing.T, server, client *Identity) (served, connected error) {
 	}
 	defer conn.Close()
 	c := tls.Client(conn, client.Client("127.0.0.1"))
-	_, err = io.ReadFull(c, make([]byte, 5)) // a refused certificate shows here
+	_, err = io.ReadFull(c, make([]byte, 5)) // a rejected certificate fails this read
 	return <-done, Why(err)
 }
 
-func TestWhoIsRefusedHearsWhyAndSoDoesWhoRefuses(t *testing.T) {
+func TestHandshakeErrorsAreExplainedOnBothSides(t *testing.T) {
 	ours, foreign := newFolder(t, "ours"), newFolder(t, "foreign")
 	ours.issue(t, "server", time.Hour, "127.0.0.1")
 	ours.issue(t, "good", time.Hour)
@@ -106,11 +106,11 @@ func TestWhoIsRefusedHearsWhyAndSoDoesWhoRefuses(t *testing.T) {
 	}{
 		{"good", ours.open(t, "good", nil), "", ""},
 		{"expired", ours.open(t, "old", nil), "certificate has expired", "expired certificate"},
-		{"revoked", ours.open(t, "stolen", nil), "revoked: CN=stolen", "refuses this one's certificate as revoked"},
-		{"foreign", foreign.open(t, "stranger", trusting), "foreign authority", "doesn't trust the authority"},
-		{"of a client who trusts others", ours.open(t, "good", func(c *Config) { c.CA = foreign.path("ca.crt") }), "bad certificate", "foreign authority"},
+		{"revoked", ours.open(t, "stolen", nil), "revoked: CN=stolen", "rejected the local certificate as revoked"},
+		{"foreign", foreign.open(t, "stranger", trusting), "is from an untrusted CA", "does not trust the CA"},
+		{"of a client who trusts others", ours.open(t, "good", func(c *Config) { c.CA = foreign.path("ca.crt") }), "bad certificate", "is from an untrusted CA"},
 	} {
-		served, connected := meet(t, server, c.client)
+		served, connected := handshake(t, server, c.client)
 		for want, err := range map[string]error{c.served: served, c.connected: connected} {
 			if (want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: served: %v; connected: %v; want %q", c.name, served, connected, want)
@@ -132,7 +132,7 @@ func TestFilesMayHaveAByteOrderMark(t *testing.T) {
 		}
 	}
 	m1 := f.open(t, "m1", nil)
-	if served, connected := meet(t, m1, m1); served != nil || connected != nil {
+	if served, connected := handshake(t, m1, m1); served != nil || connected != nil {
 		t.Errorf("%v, %v", served, connected)
 	}
 	if err := os.WriteFile(f.path("m1.key"), []byte("\xff\xfe-\x00"), 0o600); err != nil {
@@ -143,7 +143,7 @@ func TestFilesMayHaveAByteOrderMark(t *testing.T) {
 	}
 }
 
-func TestNamesNarrowDownWhoIsLetIn(t *testing.T) {
+func TestAllowedNamesRestrictClients(t *testing.T) {
 	f := newFolder(t, "ours")
 	f.issue(t, "m1", time.Hour, "127.0.0.1", "m1.example.com")
 	client := f.open(t, "m1", nil)
@@ -156,22 +156,22 @@ func TestNamesNarrowDownWhoIsLetIn(t *testing.T) {
 		{[]string{"m2"}, []string{"m1.example.com"}, true},
 		{[]string{"m2"}, []string{"m2.example.com"}, false},
 	} {
-		served, _ := meet(t, f.open(t, "m1", func(cfg *Config) { cfg.AllowedNames, cfg.AllowedHosts = c.names, c.hosts }), client)
+		served, _ := handshake(t, f.open(t, "m1", func(cfg *Config) { cfg.AllowedNames, cfg.AllowedHosts = c.names, c.hosts }), client)
 		if c.ok != (served == nil) || !c.ok && !errors.Is(served, ErrName) {
 			t.Errorf("%v %v: %v", c.names, c.hosts, served)
 		}
 	}
 }
 
-func TestFilesAreReadAnewWhenTheyChangeAndMakeSense(t *testing.T) {
+func TestChangedFilesAreReloadedOnceValid(t *testing.T) {
 	old, next := newFolder(t, "old"), newFolder(t, "next")
 	old.issue(t, "m", time.Hour, "127.0.0.1")
 	next.issue(t, "m", time.Hour, "127.0.0.1")
 	server, client := old.open(t, "m", nil), next.open(t, "m", nil)
-	if served, _ := meet(t, server, client); served == nil {
+	if served, _ := handshake(t, server, client); served == nil {
 		t.Fatal("a foreign client was let in")
 	}
-	// One file after the other, as people do, and with a half-written one between.
+	// Replace one file at a time, as an operator would, with a half-written file in between.
 	copyFile := func(from, to string) {
 		t.Helper()
 		b, err := os.ReadFile(from)
@@ -183,7 +183,7 @@ func TestFilesAreReadAnewWhenTheyChangeAndMakeSense(t *testing.T) {
 		}
 	}
 	copyFile(next.path("m.crt"), old.path("m.crt"))
-	if served, connected := meet(t, server, old.open(t, "m", func(c *Config) { c.Cert, c.Key = "", ""; c.Auto = true })); connected == nil || served == nil {
+	if served, connected := handshake(t, server, old.open(t, "m", func(c *Config) { c.Cert, c.Key = "", ""; c.Auto = true })); connected == nil || served == nil {
 		t.Error("somebody without a genuine certificate was let in")
 	}
 	if got := server.current().own.Leaf.Issuer.CommonName; got != "old" {
@@ -191,12 +191,12 @@ func TestFilesAreReadAnewWhenTheyChangeAndMakeSense(t *testing.T) {
 	}
 	copyFile(next.path("m.key"), old.path("m.key"))
 	copyFile(next.path("ca.crt"), old.path("ca.crt"))
-	if served, connected := meet(t, server, client); served != nil || connected != nil {
+	if served, connected := handshake(t, server, client); served != nil || connected != nil {
 		t.Errorf("after the change: %v, %v", served, connected)
 	}
 }
 
-func TestAutomaticCertificatesEncryptAndProveNothing(t *testing.T) {
+func TestAutomaticCertificatesEncryptWithoutAuthenticating(t *testing.T) {
 	auto := func() *Identity {
 		id, err := Open(Config{Auto: true}, "127.0.0.1")
 		if err != nil {
@@ -204,7 +204,7 @@ func TestAutomaticCertificatesEncryptAndProveNothing(t *testing.T) {
 		}
 		return id
 	}
-	if served, connected := meet(t, auto(), auto()); served != nil || connected != nil {
+	if served, connected := handshake(t, auto(), auto()); served != nil || connected != nil {
 		t.Errorf("%v, %v", served, connected)
 	}
 }

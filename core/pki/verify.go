@@ -13,14 +13,14 @@ import (
 	"time"
 )
 
-// The reasons that are this package's own; the others are crypto/x509's.
+// Verification errors defined by this package. Others come from crypto/x509.
 var (
 	ErrRevoked = errors.New("certificate is revoked")
 	ErrName    = errors.New("client certificate authentication failed")
 )
 
-// revoked has the serial numbers of revoked certificates. Like etcd it doesn't
-// ask who issued the list: numbers are too long to be equal by chance.
+// revoked holds the serial numbers of revoked certificates. As in etcd, the list's issuer is not
+// checked; serial numbers are too long to collide by chance.
 type revoked struct {
 	file    string
 	serials map[string]bool
@@ -69,8 +69,9 @@ func (r revoked) check(chain []*x509.Certificate) error {
 	return nil
 }
 
-// admit looks at who connects, after his certificate was found genuine.
-func (id *Identity) admit(m *material, s tls.ConnectionState) error {
+// verifyClient checks a verified client certificate against the revocation list and the allowed
+// names.
+func (id *Identity) verifyClient(m *material, s tls.ConnectionState) error {
 	if err := m.revoked.check(s.PeerCertificates); err != nil {
 		return err
 	}
@@ -83,10 +84,10 @@ func (id *Identity) admit(m *material, s tls.ConnectionState) error {
 		slices.ContainsFunc(hosts, func(h string) bool { return leaf.VerifyHostname(h) == nil }) {
 		return nil
 	}
-	return fmt.Errorf("%w: its common name is %q, allowed are %s", ErrName, leaf.Subject.CommonName, strings.Join(slices.Concat(names, hosts), ", "))
+	return fmt.Errorf("%w: its common name is %q, but the allowed names are %s", ErrName, leaf.Subject.CommonName, strings.Join(slices.Concat(names, hosts), ", "))
 }
 
-// CommonName is that of the verified certificate that the other side came with, if any.
+// CommonName returns the common name of the remote side's verified certificate, or "".
 func CommonName(s tls.ConnectionState) string {
 	if len(s.VerifiedChains) == 0 {
 		return ""
@@ -94,8 +95,8 @@ func CommonName(s tls.ConnectionState) string {
 	return s.VerifiedChains[0][0].Subject.CommonName
 }
 
-// Refuse lets the other side of a failed handshake read why before the connection is closed: closing it
-// with anything unread would reset it, and the alert would be lost.
+// Drain lets the remote side of a failed handshake read the alert before conn is closed. Closing a
+// connection with unread data would reset it, and the alert would be lost.
 func Refuse(conn net.Conn) {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
@@ -104,27 +105,27 @@ func Refuse(conn net.Conn) {
 	if !ok || half.CloseWrite() != nil || conn.SetReadDeadline(time.Now().Add(time.Second)) != nil {
 		return
 	}
-	_, _ = io.CopyN(io.Discard, conn, 64<<10) // it ends when the other side has closed, too
+	_, _ = io.CopyN(io.Discard, conn, 64<<10) // ends when the remote side closes
 }
 
-// Why adds to a failed handshake's error what to do about it: on the side that
-// refused, or on the other one, which only hears an alert.
+// Explain adds a remedy to the error of a failed handshake, both on the side that rejected it and
+// on the side that only received an alert.
 func Why(err error) error {
 	if err == nil {
 		return nil
 	}
 	text := err.Error()
-	for _, a := range []struct{ said, remedy string }{
-		{"remote error: tls: expired certificate", "the other side finds this one's certificate expired: renew it"},
-		{"remote error: tls: unknown certificate authority", "the other side doesn't trust the authority of this one's certificate: have it signed by one that it does, or add its authority there"},
-		{"remote error: tls: certificate required", "the other side wants a certificate: give one"},
-		{"remote error: tls: bad certificate", "the other side refuses this one's certificate as revoked, for its name, or as it doesn't trust its authority: ask there which"},
+	for _, a := range []struct{ match, remedy string }{
+		{"remote error: tls: expired certificate", "the remote side reports that the local certificate has expired: renew it"},
+		{"remote error: tls: unknown certificate authority", "the remote side does not trust the CA of the local certificate: use a certificate from a CA that it trusts, or add the CA there"},
+		{"remote error: tls: certificate required", "the remote side requires a client certificate: provide one"},
+		{"remote error: tls: bad certificate", "the remote side rejected the local certificate as revoked, wrongly named or from an untrusted CA: see its log for the reason"},
 		{"certificate has expired or is not yet valid", "renew the certificate, or set the clock"},
-		{"signed by unknown authority", "it is from a foreign authority: add that to the trusted ones, or use a certificate of a trusted one"},
+		{"signed by unknown authority", "the certificate is from an untrusted CA: add that CA to the trusted CAs, or use a certificate from a trusted CA"},
 		{"didn't provide a certificate", "client certificate authentication failed: clients need a certificate here"},
-		{"first record does not look like a TLS handshake", "the other side speaks plain text: use https on both sides, or http"},
+		{"first record does not look like a TLS handshake", "the remote side is not using TLS: use https on both sides, or http on both"},
 	} {
-		if strings.Contains(text, a.said) {
+		if strings.Contains(text, a.match) {
 			return fmt.Errorf("%w (%s)", err, a.remedy)
 		}
 	}

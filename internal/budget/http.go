@@ -10,7 +10,7 @@ import (
 const (
 	// StallTime is how long an HTTP client may make no progress even if the budget has room.
 	StallTime = 30 * time.Second
-	// chunk is the unit in which the progress of an answer is observed.
+	// chunk is the unit in which the progress of a response is measured.
 	chunk = 64 << 10
 	// copies is how many times a handler is assumed to hold the bytes that it reads or writes.
 	copies = 2
@@ -18,7 +18,7 @@ const (
 	streamBuffers = 128 << 10
 )
 
-// Policy says how Serve treats a request.
+// Policy determines how Serve treats a request.
 type Policy struct {
 	Account string
 	// Gate is the gate of the route, which [Build] enters.
@@ -68,7 +68,8 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 		return
 	}
 	if q.ContentLength != 0 {
-		w.Header().Set("Connection", "close") // net/http would wait for the body before it answers
+		// net/http would otherwise read the body before responding
+		w.Header().Set("Connection", "close")
 	}
 	w.Header().Set("Retry-After", "1")
 	if p.Refuser != nil {
@@ -78,8 +79,8 @@ func (b *Budget) Serve(w http.ResponseWriter, q *http.Request, p Policy, h http.
 	}
 }
 
-// Build waits for the request's turn to build a large answer. The turn ends with the next write or
-// Yield. Like the other functions that take a context, it does nothing outside Serve.
+// Build waits for the request's turn to build a large response. The turn ends with the next write
+// or Yield. Like the other functions that take a context, it does nothing outside Serve.
 func Build(ctx context.Context) error {
 	if x := exchangeOf(ctx); x != nil {
 		return x.note(x.enter(ctx, x.gate))
@@ -87,8 +88,8 @@ func Build(ctx context.Context) error {
 	return nil
 }
 
-// Yield ends the request's turn, and releases what Keep has charged. A handler calls it before it
-// waits for an event.
+// Yield ends the request's turn and releases the bytes charged by Keep. A handler calls it before
+// it waits for an event.
 func Yield(ctx context.Context) {
 	if x := exchangeOf(ctx); x != nil {
 		x.mu.Lock()
@@ -114,11 +115,12 @@ func Keep(ctx context.Context, n int) {
 	}
 }
 
-// Convert waits for a turn to encode what Keep has charged. Unlike Build it needs no room, which
-// the kept bytes may have taken, and it does not fail.
+// Convert waits for a turn to encode the bytes charged by Keep. Unlike Build, it does not wait for
+// free memory, which those bytes may occupy, and it cannot fail.
 func Convert(ctx context.Context) {
 	if x := exchangeOf(ctx); x != nil {
-		_ = x.enter(ctx, x.budget.converting) // the reply exists: refusing it would save nothing
+		// the reply already exists, so rejecting it would save nothing
+		_ = x.enter(ctx, x.budget.converting)
 	}
 }
 
@@ -129,8 +131,8 @@ func NoteRefusal(ctx context.Context) {
 	}
 }
 
-// WaitsForRoom reports whether a read that has timed out should be repeated, because it has waited
-// behind clients that make progress. If the budget is full and they do not, it notes a refusal.
+// WaitsForRoom reports whether a timed-out read should be retried, because it was queued behind
+// clients that are making progress. If the budget is full and none are, it records a refusal.
 func WaitsForRoom(ctx context.Context) bool {
 	x := exchangeOf(ctx)
 	if x == nil || ctx.Err() != nil {

@@ -30,7 +30,8 @@ func DeferStream(w http.ResponseWriter, r *http.Request, status int, text string
 		return false
 	}
 	setStreamHeaders(w.Header())
-	_, _ = w.Write(append([]byte("retry: 1000\n"), comment(text)...)) // the response ends either way
+	// the response ends either way
+	_, _ = w.Write(append([]byte("retry: 1000\n"), comment(text)...))
 	return true
 }
 

@@ -41,7 +41,7 @@ type Route struct {
 	// OwnTurns gives the route its own turns. By default it shares them with the routes whose paths
 	// have the same first two segments.
 	OwnTurns bool
-	// Fallback marks a handler for unknown paths. The router responds with 405 instead of calling it
-	// if another route serves the path for other methods.
+	// Fallback marks a handler for unknown paths. The router responds with 405 instead of calling
+	// it if another route serves the path for other methods.
 	Fallback bool
 }

@@ -1,12 +1,10 @@
-// Package pbwire reads and writes protobuf's wire form field by field. It is for
-// the messages that come so often that a tree of Go values for each would cost
-// more than what they ask for: requests on their way in (core/api/v3rpc), commands
-// (core/machine) and their replies. Everything else is generated code.
+// Package pbwire reads and writes protobuf's wire format field by field. It is used for messages so
+// frequent that decoding them into Go values would cost more than executing them: incoming requests
+// (core/api/v3rpc), commands (core/machine) and their replies. All other messages use generated
+// code.
 //
-// Next takes one field after another off a message; AppendInt, AppendBool and
-// AppendBytes write them. What is read aliases the message.
-//
-// Refused, with ErrMalformed: whatever protobuf's own decoder refuses.
+// Next reads one field at a time, and its results alias the message. It rejects the same input as
+// protobuf's own decoder. AppendInt, AppendBool and AppendBytes write fields.
 package pbwire
 
 import (
@@ -16,10 +14,10 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// ErrMalformed says that bytes are not a protobuf message at all.
+// ErrMalformed reports input that is not valid protobuf.
 var ErrMalformed = errors.New("malformed request")
 
-// Field is one field of a message as it stands on the wire.
+// A Field is one decoded field of a message.
 type Field struct {
 	Num   protowire.Number
 	Type  protowire.Type
@@ -27,15 +25,15 @@ type Field struct {
 	Bytes []byte // content of a length-delimited field, aliasing the message
 }
 
-// Next takes the first field off msg, which isn't empty. Fixed-width and group
-// fields come back without their value: no message read here has one, so they are unknown.
+// Next decodes the first field of msg, which must not be empty. Fixed-width and group fields are
+// returned without a value, because the messages read with this package define none.
 func Next(msg []byte) (f Field, rest []byte, err error) {
 	num, typ, n := protowire.ConsumeTag(msg)
 	if n < 0 {
 		return f, nil, fmt.Errorf("%w: %w", ErrMalformed, protowire.ParseError(n))
 	}
 	if num > protowire.MaxValidNumber {
-		return f, nil, fmt.Errorf("%w: field %d is beyond protobuf's last", ErrMalformed, num)
+		return f, nil, fmt.Errorf("%w: field number %d is out of range", ErrMalformed, num)
 	}
 	f.Num, f.Type = num, typ
 	msg = msg[n:]
@@ -61,12 +59,12 @@ func AppendInt[T int64 | uint64](b []byte, num protowire.Number, v T) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, num, protowire.VarintType), uint64(v))
 }
 
-// AppendBool appends a field that is true; false is the default value.
+// AppendBool appends a bool field unless it is false, the default value.
 func AppendBool(b []byte, num protowire.Number, v bool) []byte {
 	return AppendInt(b, num, protowire.EncodeBool(v))
 }
 
-// AppendBytes appends a length-delimited field, empty or not.
+// AppendBytes appends a length-delimited field, even if v is empty.
 func AppendBytes(b []byte, num protowire.Number, v []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, num, protowire.BytesType), v)
 }

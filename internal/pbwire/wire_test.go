@@ -38,17 +38,18 @@ func TestFieldsAreWrittenAndReadAsGeneratedCodeDoes(t *testing.T) {
 }
 
 func FuzzNextRefusesWhatProtobufRefuses(f *testing.F) {
-	f.Add([]byte{1<<3 | 2, 5, 'a'})                                             // ends too early
-	f.Add([]byte{0, 1})                                                         // field 0
-	f.Add(protowire.AppendVarint(nil, (uint64(protowire.MaxValidNumber)+1)<<3)) // beyond the last
-	f.Add([]byte{9<<3 | 3, 1 << 3, 1, 9<<3 | 4})                                // a group
-	f.Add(protowire.AppendFixed32([]byte{7<<3 | 5}, 1))                         // fixed width
+	f.Add([]byte{1<<3 | 2, 5, 'a'}) // truncated
+	f.Add([]byte{0, 1})             // field 0
+	// field number out of range
+	f.Add(protowire.AppendVarint(nil, (uint64(protowire.MaxValidNumber)+1)<<3))
+	f.Add([]byte{9<<3 | 3, 1 << 3, 1, 9<<3 | 4})        // a group
+	f.Add(protowire.AppendFixed32([]byte{7<<3 | 5}, 1)) // fixed width
 	f.Fuzz(func(t *testing.T, msg []byte) {
 		var got error
 		for rest := msg; len(rest) > 0 && got == nil; {
 			_, rest, got = pbwire.Next(rest)
 		}
-		// A message without fields of its own: whatever comes is unknown to it, and only the form counts.
+		// StatusRequest has no fields, so protobuf checks only the wire format.
 		if want := proto.Unmarshal(msg, new(pb.StatusRequest)); (got == nil) != (want == nil) {
 			t.Fatalf("%x: got %v, protobuf says %v", msg, got, want)
 		}

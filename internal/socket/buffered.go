@@ -13,8 +13,9 @@ const (
 
 var largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
 
-// Buffered buffers a connection's reads, for one reading goroutine. The connection waits with a small buffer of its own, and borrows
-// a large one while more arrives than the small one holds.
+// Buffered returns a connection with buffered reads, for use by one reading goroutine. It waits for
+// data with a small buffer of its own, and borrows a large one from a pool while more data arrives
+// than the small one holds.
 func Buffered(c net.Conn) net.Conn { return &buffered{Conn: c, small: make([]byte, firstBuffer)} }
 
 type buffered struct {
@@ -23,7 +24,7 @@ type buffered struct {
 	large  *[largeBuffer]byte
 	filled bool // the last read filled its buffer
 	unread []byte
-	err    error // comes after unread
+	err    error // returned after unread is consumed
 }
 
 func (b *buffered) Read(p []byte) (n int, err error) {

@@ -12,12 +12,14 @@ import (
 	"unsafe"
 )
 
-// Direct makes a TCP connection's small reads and writes without telling Go's scheduler. Other connections are returned as they are.
+// Direct returns a TCP connection whose reads and small writes bypass the scheduler's system call
+// bookkeeping. Other connections are returned unchanged.
 //
-// The sockets never block, but package net announces each call as if it might. In an idle process that wakes the runtime's monitor
-// thread, which then polls every 20 µs until all is idle again. The price: the monitor also preempts, so a goroutine that computes
-// for long after an idle moment may keep its processor until the next timer, which is a raft tick away at most if
-// the reader stirs the ticker (see internal/idleticker).
+// Sockets never block, but package net marks each call as potentially blocking. In an idle process
+// that wakes the runtime's monitor thread, which then polls every 20 µs until the process is idle
+// again. The monitor also preempts goroutines, so with Direct a long computation after an idle
+// period may keep its processor until the next timer fires. That is at most one raft tick if the
+// reader wakes the ticker (see internal/idleticker).
 func Direct(c net.Conn) net.Conn {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -33,7 +35,8 @@ func Direct(c net.Conn) net.Conn {
 	return d
 }
 
-// directWrite is the size up to which a write is over too soon for the scheduler to use the time.
+// directWrite is the largest write that bypasses the scheduler. Writes up to this size finish too
+// quickly for a processor handoff to help.
 const directWrite = 16 << 10
 
 type direct struct {
@@ -66,7 +69,8 @@ func (d *direct) Write(p []byte) (done int, err error) {
 	return done, err
 }
 
-// direction is the reading or the writing half. It holds the call in progress, which so allocates nothing.
+// A direction is the read or write half of a connection. It stores the state of the call in
+// progress, so that calls do not allocate.
 type direction struct {
 	sync.Mutex
 	op    string

@@ -4,5 +4,6 @@ package socket
 
 import "net"
 
-// Direct returns the connection as it is. The race detector needs package net's calls to know that a read follows a write.
+// Direct returns c unchanged. The race detector relies on package net's calls to order a read after
+// a write.
 func Direct(c net.Conn) net.Conn { return c }

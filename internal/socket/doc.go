@@ -1,2 +1,3 @@
-// Package socket makes mostly idle connections cheap: [Buffered] in memory, and [Direct] in wake-ups.
+// Package socket reduces the cost of mostly idle connections. [Buffered] saves memory, and [Direct]
+// saves thread wake-ups.
 package socket

@@ -28,7 +28,8 @@ func pair(t *testing.T) (dialled, accepted net.Conn) {
 	return Direct(dialled), Buffered(accepted)
 }
 
-// The writer first runs into a full socket, so that writes are partial, and it goes on from the counts that it was given.
+// The writer first fills the socket, so that writes are partial and it must resume from the
+// returned counts.
 func TestBytesArriveWholeWhateverTheSizesOfReadsAndWrites(t *testing.T) {
 	w, r := pair(t)
 	sent := make([]byte, 24<<20)

@@ -13,28 +13,30 @@ import (
 
 const (
 	authPath = "/v2/auth"
-	// root is the user, and the role, that may do everything.
+	// root is the name of the superuser and of its role.
 	root = "root"
-	// guest is v2's role of those who don't say who they are. It opens nothing here.
+	// guest is v2's role for anonymous clients. It grants no access in Muster.
 	guest = "guest"
 )
 
-// authRefusal is a refusal of a request about users or roles, in etcd's words.
-type authRefusal struct {
+// An authAPIError is an error response to a request about users or roles, with etcd's message.
+type authAPIError struct {
 	status  int
 	message string
 }
 
-func (r *authRefusal) Error() string { return r.message }
+func (r *authAPIError) Error() string { return r.message }
 
 func authError(status int, format string, args ...any) error {
-	return &authRefusal{status, "auth: " + fmt.Sprintf(format, args...)}
+	return &authAPIError{status, "auth: " + fmt.Sprintf(format, args...)}
 }
 
-// authCall answers one kind of request about the user or role of that name. A nil body is an empty answer.
+// An authCall handles one kind of request for the named user or role. A nil body means an empty
+// response.
 type authCall func(q *http.Request, name string) (status int, body any, err error)
 
-// authCalls are those for a path below /v2/auth, by method. ok tells whether there is such a path.
+// authCalls returns the handlers for a path below /v2/auth by method. ok is false if the path does
+// not exist.
 func (h *Handler) authCalls(kind, name string) (calls map[string]authCall, allowed string, ok bool) {
 	all := name == ""
 	switch {
@@ -52,9 +54,9 @@ func (h *Handler) authCalls(kind, name string) (calls map[string]authCall, allow
 	return nil, "", false
 }
 
-// auth answers requests for /v2/auth. Users and roles are v3's: what v2 says in one request may be several changes there,
-// and who is told of a failure finds those before it done.
-func (h *Handler) auth(w http.ResponseWriter, q *http.Request) {
+// serveAuth handles /v2/auth on top of v3's users and roles. One v2 request may take several v3
+// changes; if one fails, the earlier ones stay in effect.
+func (h *Handler) serveAuth(w http.ResponseWriter, q *http.Request) {
 	kind, name, _ := strings.Cut(strings.Trim(strings.TrimPrefix(q.URL.Path, authPath), "/"), "/")
 	calls, allowed, ok := h.authCalls(kind, name)
 	call := calls[q.Method]
@@ -66,60 +68,60 @@ func (h *Handler) auth(w http.ResponseWriter, q *http.Request) {
 		notAllowed(w, allowed)
 		return
 	case strings.Contains(name, "/"):
-		refuse(w, http.StatusBadRequest, "Invalid path")
+		writeError(w, http.StatusBadRequest, "Invalid path")
 		return
 	}
-	h.identify(w)
+	h.setClusterID(w)
 	code, body, err := call(q, name)
-	refused := (*authRefusal)(nil)
+	apiErr := (*authAPIError)(nil)
 	switch {
-	case errors.As(err, &refused):
-		refuse(w, refused.status, "%s", refused.message)
+	case errors.As(err, &apiErr):
+		writeError(w, apiErr.status, "%s", apiErr.message)
 	case err != nil:
-		fail(w, err)
+		writeRPCError(w, err)
 	case body == nil:
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
 	default:
-		answer(w, code, body)
+		writeJSON(w, code, body)
 	}
 }
 
-// readJSON reads a request's body.
 func readJSON(q *http.Request, into any) error {
 	if err := json.NewDecoder(q.Body).Decode(into); err != nil {
-		return &authRefusal{http.StatusBadRequest, "Invalid JSON in request body."}
+		return &authAPIError{http.StatusBadRequest, "Invalid JSON in request body."}
 	}
 	return nil
 }
 
-func (h *Handler) authOn(q *http.Request) (bool, error) {
+func (h *Handler) authEnabled(q *http.Request) (bool, error) {
 	r, err := h.users.AuthStatus(q.Context(), &pb.AuthStatusRequest{})
 	return r.GetEnabled(), err
 }
 
 func (h *Handler) authStatus(q *http.Request, _ string) (int, any, error) {
-	on, err := h.authOn(q)
+	on, err := h.authEnabled(q)
 	return http.StatusOK, map[string]bool{"enabled": on}, err
 }
 
 func (h *Handler) enableAuth(q *http.Request, _ string) (int, any, error) {
-	on, err := h.authOn(q)
+	on, err := h.authEnabled(q)
 	if err == nil && !on {
 		_, err = h.users.AuthEnable(q.Context(), &pb.AuthEnableRequest{})
 	} else if err == nil {
-		if _, err = h.users.UserList(q.Context(), &pb.AuthUserListRequest{}); err == nil { // that is for root to hear
+		// only root may learn this
+		if _, err = h.users.UserList(q.Context(), &pb.AuthUserListRequest{}); err == nil {
 			err = authError(http.StatusConflict, "already enabled")
 		}
 	}
-	if is(err, rpctypes.ErrGRPCRootUserNotExist) {
+	if isRPCError(err, rpctypes.ErrGRPCRootUserNotExist) {
 		err = authError(http.StatusConflict, "No root user available, please create one")
 	}
 	return http.StatusOK, nil, err
 }
 
 func (h *Handler) disableAuth(q *http.Request, _ string) (int, any, error) {
-	on, err := h.authOn(q)
+	on, err := h.authEnabled(q)
 	switch {
 	case err != nil:
 	case on:

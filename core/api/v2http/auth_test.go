@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
+func TestUsersAccessOnlyPermittedPaths(t *testing.T) {
 	t.Parallel()
 	m := start(t)
 	users := pb.NewAuthClient(m.conn)
@@ -60,7 +60,8 @@ func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
 		{"alice:alicepw", "PUT", "/pub/w/t?dir=true&ttl=100", 201},
 		{"alice:alicepw", "DELETE", "/pub/w/t?dir=true", 200},
 		{"alice:alicepw", "GET", "/pub/w?recursive=true", 200},
-		{"alice:alicepw", "GET", "/pub?recursive=true", 401}, // etcd's /pub/* doesn't open /pub either
+		// in etcd, /pub/* does not cover /pub either
+		{"alice:alicepw", "GET", "/pub?recursive=true", 401},
 		{"alice:alicepw", "GET", "/?recursive=true", 401},
 		{"alice:alicepw", "DELETE", "/pub/x", 401},
 		{"alice:alicepw", "GET", "/one", 200},
@@ -97,9 +98,10 @@ func TestUsersReachWhatTheirRolesOpen(t *testing.T) {
 	}
 }
 
-const mostAtOnce = 1000 // each is a change that the members agree on
+const maxChanges = 1000 // the limit on changes per request
 
-// Users and roles are the same ones in both versions, and what v3 alone can say of them is shown, and stays as it is.
+// Both versions share users and roles. v2 shows permissions that only v3 can express, and preserves
+// them.
 func TestUsersAndRolesOfV2AreThoseOfV3(t *testing.T) {
 	t.Parallel()
 	m := start(t)
@@ -139,18 +141,18 @@ func TestUsersAndRolesOfV2AreThoseOfV3(t *testing.T) {
 	if !slices.Equal(perms, want) {
 		t.Errorf("v3 has %q, want %q", perms, want)
 	}
-	expect(`400 {"message":"auth: No key can match \"x*\": a path begins with a slash, and * alone is everything"}`,
+	expect(`400 {"message":"auth: No key can match \"x*\": a path begins with a slash, and * for all keys"}`,
 		"PUT", "roles/r", `{"role":"r","grant":{"kv":{"read":["x*"]}}}`)
 
-	many := strings.Repeat(`"/c",`, mostAtOnce) + `"/c"`
-	expect(`400 {"message":"auth: One request may name 1000 roles or permissions: send several"}`, "PUT", "roles/r", `{"role":"r","grant":{"kv":{"read":[`+many+`]}}}`)
-	expect(`400 {"message":"auth: One request may name 1000 roles or permissions: send several"}`, "PUT", "users/u", `{"user":"u","password":"p","roles":[`+many+`]}`)
+	many := strings.Repeat(`"/c",`, maxChanges) + `"/c"`
+	expect(`400 {"message":"auth: One request may name 1000 roles or permissions: split it"}`, "PUT", "roles/r", `{"role":"r","grant":{"kv":{"read":[`+many+`]}}}`)
+	expect(`400 {"message":"auth: One request may name 1000 roles or permissions: split it"}`, "PUT", "users/u", `{"user":"u","password":"p","roles":[`+many+`]}`)
 	expect(`404 {"message":"auth: Role none does not exist."}`, "PUT", "users/u", `{"user":"u","password":"p","roles":["none"]}`)
 	expect(`404 {"message":"auth: User u does not exist."}`, "GET", "users/u", "")
 	expect(`201 {"user":"u","roles":["r"]}`, "PUT", "users/u", `{"user":"u","password":"p","roles":["r"]}`)
 	expect(`201 {"user":"root","roles":["root"]}`, "PUT", "users/root", `{"user":"root","password":"p"}`)
 	expect("200", "PUT", "enable", "")
-	// Nobody is a guest, and what everybody does first in etcd does no harm.
+	// There is no guest access, and revoking the guest role's permissions is harmless.
 	m.user = "root:p"
 	expect(`200 {"role":"guest","permissions":{"kv":{"read":[],"write":[]}}}`, "GET", "roles/guest", "")
 	expect(`200 {"role":"guest","permissions":{"kv":{"read":[],"write":[]}}}`,

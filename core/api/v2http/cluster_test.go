@@ -11,11 +11,12 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// addedID is what the member that is added had for an id when etcd was recorded.
+// addedID is the ID of the added member in the etcd recording.
 const addedID = "ba001d122a585580"
 
-// TestThreeMembersAnswerAsEtcdsDo replays what was asked of a leader and a follower, and of the leader once it was alone.
-func TestThreeMembersAnswerAsEtcdsDo(t *testing.T) {
+// TestThreeMembersMatchEtcd replays recorded requests to a leader, to a follower, and to the leader
+// after it has lost its quorum.
+func TestThreeMembersMatchEtcd(t *testing.T) {
 	t.Parallel()
 	cluster := mustertest.Start(t, 3)
 	members, leader := connect(t, cluster)
@@ -23,7 +24,8 @@ func TestThreeMembersAnswerAsEtcdsDo(t *testing.T) {
 	for who, m := range map[string]*member{"leader": members[leader], "follower": members[(leader+1)%3]} {
 		r := &replay{member: m, t: t}
 		r.ours.first = index(t, m.do(t, exchange{Method: "GET", Path: "/v2/keys"}))
-		r.etcds = indices{first: 7, skipped: []gap{{after: 8, n: 4}}} // a change of the members had an index in etcd
+		// a membership change used an index in etcd
+		r.etcds = indices{first: 7, skipped: []gap{{after: 8, n: 4}}}
 		roles[who] = r
 	}
 	added := ""
@@ -47,10 +49,10 @@ func TestThreeMembersAnswerAsEtcdsDo(t *testing.T) {
 			added = m.ID
 		}
 	}
-	// Without a quorum some answers take seconds, so all is asked at once.
+	// Without a quorum some responses take seconds, so send all requests concurrently.
 	alone := roles["leader"]
 	alone.await(t, exchange{Method: "GET", Path: "/v2/members/leader", Status: http.StatusServiceUnavailable, Await: true}).read()
-	var asked sync.WaitGroup // t.Parallel would run only as many as there are processors
+	var asked sync.WaitGroup // t.Parallel would be limited to GOMAXPROCS
 	for _, x := range steps {
 		asked.Go(func() {
 			t.Run(x.ID, func(t *testing.T) {
@@ -63,7 +65,7 @@ func TestThreeMembersAnswerAsEtcdsDo(t *testing.T) {
 	asked.Wait()
 }
 
-// connect finds the cluster's members, and which of them leads.
+// connect returns the cluster's members and the index of the leader.
 func connect(t *testing.T, cluster *mustertest.Cluster) (members []*member, leader int) {
 	t.Helper()
 	for i, url := range cluster.Endpoints() {

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Error is what a client of v2 gets instead of an event. Codes, messages and statuses are etcd's.
+// Error is a v2 error response. Its codes, messages and HTTP statuses match etcd's.
 type Error struct {
 	Code    int    `json:"errorCode"`
 	Message string `json:"message"`
@@ -32,7 +32,7 @@ const (
 	codeRootReadOnly   = 107
 	codeDirNotEmpty    = 108
 	codeUnauthorized   = 110
-	codeQuota          = 111 // not one of etcd's
+	codeQuota          = 111 // a Muster extension
 	codePrevValue      = 201
 	codeTTLNotNumber   = 202
 	codeIndexNotNumber = 203
@@ -44,7 +44,7 @@ const (
 	codeCleared        = 401
 )
 
-// codeTable has each code's message, and its HTTP status.
+// codeTable returns the message and the HTTP status for an error code.
 func codeTable(code int) (message string, httpStatus int) {
 	switch code {
 	case codeNotFound:
@@ -85,12 +85,12 @@ func codeTable(code int) (message string, httpStatus int) {
 	return "Raft Internal Error", http.StatusInternalServerError
 }
 
-func refusal(code int, cause string, index int64) *Error {
+func newError(code int, cause string, index int64) *Error {
 	message, _ := codeTable(code)
 	return &Error{Code: code, Message: message, Cause: cause, Index: index}
 }
 
-// toError makes a v2 error of whatever went wrong on the way to the keys.
+// toError converts any error to a v2 error.
 func toError(err error) *Error {
 	var e *Error
 	if errors.As(err, &e) {
@@ -99,22 +99,22 @@ func toError(err error) *Error {
 	s, _ := status.FromError(err)
 	switch {
 	case errors.Is(err, context.DeadlineExceeded), s.Code() == codes.DeadlineExceeded:
-		return refusal(codeInternal, rpctypes.ErrTimeout.Error(), 0)
+		return newError(codeInternal, rpctypes.ErrTimeout.Error(), 0)
 	case s.Code() == codes.PermissionDenied, s.Code() == codes.Unauthenticated, s.Message() == rpctypes.ErrUserEmpty.Error():
-		return refusal(codeUnauthorized, "Insufficient credentials", 0)
+		return newError(codeUnauthorized, "Insufficient credentials", 0)
 	case strings.HasPrefix(s.Message(), "etcdserver: prefix quota exceeded"):
-		return refusal(codeQuota, s.Message(), 0)
+		return newError(codeQuota, s.Message(), 0)
 	case s.Code() == codes.Unknown && s.Message() == "":
-		return refusal(codeInternal, err.Error(), 0)
+		return newError(codeInternal, err.Error(), 0)
 	}
-	return refusal(codeInternal, s.Message(), 0)
+	return newError(codeInternal, s.Message(), 0)
 }
 
-// writeTo answers a request with the error.
+// writeTo writes e as the response.
 func (e *Error) writeTo(w http.ResponseWriter) {
 	_, code := codeTable(e.Code)
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Etcd-Index", fmt.Sprint(e.Index))
 	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(e) // a client that is gone needs no answer
+	_ = json.NewEncoder(w).Encode(e) // fails only if the client has disconnected
 }

@@ -8,22 +8,22 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// Event is what happened to a node: the answer to most requests.
+// An Event describes an action on a node. It is the response to most requests.
 type Event struct {
 	Action string `json:"action"`
 	Node   *Node  `json:"node,omitempty"`
 	Prev   *Node  `json:"prevNode,omitempty"`
 
-	whole bool // a directory went with all that was in it; what it was like has yet to be looked up
-	check bool // perhaps it didn't: a v3 client deleted the directory's own key
+	dirDeleted  bool // a directory was deleted recursively; see resolveDirDelete
+	unconfirmed bool // the directory may still exist: a v3 client deleted its marker key
 }
 
-// created tells whether the node wasn't there before.
+// created reports whether the event created the node.
 func (e *Event) created() bool {
 	return e.Action == "create" || e.Action == "set" && e.Prev == nil
 }
 
-// actionOf is etcd's word for a kind of change. What v3's clients put counts as set.
+// actionOf returns etcd's action name for a kind of change. A v3 put is reported as "set".
 func actionOf(o machine.Origin) string {
 	switch o.Kind() {
 	case machine.OriginCreate:
@@ -42,19 +42,19 @@ func actionOf(o machine.Origin) string {
 	return "set"
 }
 
-// goneBy is actionOf for what went. What v3's clients delete counts as delete.
-func goneBy(o machine.Origin) string {
+// deleteAction is like actionOf, for a deletion. A v3 delete is reported as "delete".
+func deleteAction(o machine.Origin) string {
 	if o == 0 {
 		return "delete"
 	}
 	return actionOf(o)
 }
 
-// translate says in v2's words what happened. Events that belong together, since they are of one revision, come together.
+// translate converts v3 events to v2 events. All events of one revision must be passed together.
 func translate(events []*mvccpb.Event, now time.Time) []*Event {
 	var out []*Event
-	replaced := map[string]*Node{} // values that a directory took the place of, in this revision
-	gone := map[string]int64{}     // directories, and when
+	replaced := map[string]*Node{}    // values replaced by a directory in this revision
+	deletedDirs := map[string]int64{} // revision at which each directory was deleted
 	for i, e := range events {
 		p, dir, ok := pathOf(e.Kv.Key)
 		o, rev := machine.OriginOf(e.Kv), e.Kv.ModRevision
@@ -70,31 +70,31 @@ func translate(events []*mvccpb.Event, now time.Time) []*Event {
 			}
 			out = append(out, ev)
 		case o.PathLen() > 0 && o.PathLen() < len(e.Kv.Key):
-			// All that went with a directory is one event, also for those keys that v2 has no path for.
-			if p = string(e.Kv.Key[:o.PathLen()]); gone[p] != rev {
-				gone[p] = rev
-				out = append(out, &Event{Action: actionOf(o), Node: &Node{Key: p, Dir: true, Modified: rev}, whole: true})
+			// Deleting a directory is one event, even if some of its keys are not valid v2 paths.
+			if p = string(e.Kv.Key[:o.PathLen()]); deletedDirs[p] != rev {
+				deletedDirs[p] = rev
+				out = append(out, &Event{Action: actionOf(o), Node: &Node{Key: p, Dir: true, Modified: rev}, dirDeleted: true})
 			}
 		case !ok:
 		case dir:
-			out = append(out, &Event{Action: goneBy(o), Node: &Node{Key: p, Dir: true, Modified: rev}, whole: true, check: true})
+			out = append(out, &Event{Action: deleteAction(o), Node: &Node{Key: p, Dir: true, Modified: rev}, dirDeleted: true, unconfirmed: true})
 		case o.Kind() == machine.OriginSet || o.Kind() == machine.OriginCreate:
-			if e.PrevKv != nil { // else it is compacted
+			if e.PrevKv != nil { // nil if it was compacted
 				replaced[p] = nodeOf(e.PrevKv, now)
 			}
 		case e.PrevKv == nil:
-			out = append(out, &Event{Action: goneBy(o), Node: &Node{Key: p, Modified: rev}})
+			out = append(out, &Event{Action: deleteAction(o), Node: &Node{Key: p, Modified: rev}})
 		default:
-			ev := &Event{Action: goneBy(o), Prev: nodeOf(e.PrevKv, now)}
-			ev.Node = ev.Prev.remains(rev)
+			ev := &Event{Action: deleteAction(o), Prev: nodeOf(e.PrevKv, now)}
+			ev.Node = ev.Prev.tombstone(rev)
 			out = append(out, ev)
 		}
 	}
 	return out
 }
 
-// visible tells whether a watcher of path p is told.
+// visible reports whether a watcher of path p receives e.
 func (e *Event) visible(p string, recursive bool) bool {
 	at := e.Node.Key
-	return at == p || e.whole && within(p, at) || recursive && within(at, p) && !hidden(at, p)
+	return at == p || e.dirDeleted && within(p, at) || recursive && within(at, p) && !hidden(at, p)
 }

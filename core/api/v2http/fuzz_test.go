@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/core/api/v2http"
 )
 
-// FuzzRequestForms sends requests as nobody should write them: what comes back is always v2's, and an error that blames the
-// request changes nothing.
+// FuzzRequestForms sends malformed requests. Every response must be in the v2 format, and a
+// rejected request must change nothing.
 func FuzzRequestForms(f *testing.F) {
 	m := start(f)
 	kv := pb.NewKVClient(m.conn)
@@ -63,7 +63,7 @@ func FuzzRequestForms(f *testing.F) {
 		}
 		defer r.Body.Close()
 		if r.StatusCode == http.StatusTemporaryRedirect || r.StatusCode == http.StatusMovedPermanently {
-			return // to the clean path
+			return // a redirect to the cleaned path
 		}
 		var answer struct {
 			v2http.Event
@@ -85,7 +85,8 @@ func FuzzRequestForms(f *testing.F) {
 	})
 }
 
-// revokeShortLeases ends the leases of earlier inputs that could expire during the next request, and so move the revision.
+// revokeShortLeases ends the leases of earlier inputs that could expire during the next request,
+// and so move the revision.
 func (m *member) revokeShortLeases(t *testing.T) {
 	t.Helper()
 	leases := pb.NewLeaseClient(m.conn)

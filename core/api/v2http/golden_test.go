@@ -22,26 +22,30 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// exchange is a line of testdata: a request and what etcd 3.4.23 answered, or something to do in between.
+// An exchange is a line of testdata: a request with the response of etcd 3.4.23, or a control step.
 type exchange struct {
 	ID, Method, Path, Type, Authorization string
 	Form                                  *string
-	Background                            string // it is answered while others go on
-	Await                                 bool   // the answer becomes this one within seconds
-	Hangs                                 bool   // there is no answer
-	Status                                int
-	Headers                               map[string]string
-	Body                                  string
+	// names a request that runs while later steps proceed
+	Background string
+	// retry for a few seconds until the response matches
+	Await   bool
+	Hangs   bool // no response is expected
+	Status  int
+	Headers map[string]string
+	Body    string
 
-	Join    string // take the answer of a background request
-	Compact bool   // history is dropped: etcd did so by itself after a thousand more writes
-	Member  string // of three: the leader or a follower
-	Stop    bool   // both followers end
+	Join    string // collect the response of this background request
+	Compact bool   // compact the history, as etcd did after a thousand more writes
+	Member  string // "leader" or "follower", in a cluster of three
+	Stop    bool   // stop both followers
 
-	After, Skipped int // so many of etcd's indices after that one were for users and roles, or for what is refused here
+	// etcd used Skipped indices after index After for auth changes, or for requests that Muster
+	// rejects.
+	After, Skipped int
 }
 
-// differences are those that are meant, with the reason.
+// differences lists the intended differences from etcd, with their reasons.
 var differences = map[string]string{
 	"updatedir-rm-ttl": "a new TTL of a directory changes its modifiedIndex for good, and not in that answer alone",
 	"delete-empty-dir": "likewise",
@@ -65,11 +69,11 @@ var differences = map[string]string{
 	"leader POST /v2/members of another's peer URL": "etcd doesn't see that the URL is taken, and fails",
 }
 
-// TestRequestsAreAnsweredAsEtcdAnswersThem replays what was asked of a fresh etcd.
-func TestRequestsAreAnsweredAsEtcdAnswersThem(t *testing.T) {
+// TestResponsesMatchEtcd replays requests that were recorded against a fresh etcd.
+func TestResponsesMatchEtcd(t *testing.T) {
 	t.Parallel()
 	m := start(t)
-	r := &replay{member: m, t: t, background: map[string]*answer{}}
+	r := &replay{member: m, t: t, background: map[string]*writeJSON{}}
 	r.ours.first = index(t, m.do(t, exchange{Method: "GET", Path: "/v2/keys"}))
 	r.etcds.first = 3
 	for _, x := range recorded(t, "testdata/etcd-3.4.23.jsonl") {
@@ -94,13 +98,13 @@ func recorded(t testing.TB, file string) (all []exchange) {
 	return all
 }
 
-// replay keeps what the steps have in common.
+// replay holds the state shared by the steps.
 type replay struct {
 	*member
 	t           *testing.T
-	background  map[string]*answer
+	background  map[string]*writeJSON
 	ours, etcds indices
-	written     string // where the last write was, and its index, to see whether watchers have heard of it
+	written     string // the last write's path and index, to check that watchers received it
 	at          int
 }
 
@@ -132,7 +136,7 @@ func (r *replay) step(x exchange) {
 		r.compare(a)
 		return
 	}
-	// The recorded member's id and URL are this one's.
+	// Replace the recorded member's ID and URL with those of this member.
 	x.Path = strings.Replace(x.Path, "1dfbd9657bc5d177", fmt.Sprintf("%x", r.node.ID()), 1)
 	if x.Form != nil {
 		form := strings.Replace(*x.Form, "http://127.0.0.1:22380", r.node.View().Members[0].PeerURLs[0], 1)
@@ -157,7 +161,7 @@ func (r *replay) step(x exchange) {
 	}
 }
 
-func (r *replay) compare(a *answer) {
+func (r *replay) compare(a *writeJSON) {
 	r.t.Helper()
 	a.read()
 	want := normal(a.of.Status, a.of.Headers, a.of.Body, &r.etcds)
@@ -177,7 +181,7 @@ func (r *replay) compare(a *answer) {
 	}
 }
 
-// indices makes the two servers' comparable: they count from the first write on.
+// indices makes the two servers' indices comparable by counting from the first write.
 type indices struct {
 	first   int
 	skipped []gap
@@ -198,7 +202,7 @@ func (i *indices) relative(s string) int {
 	return n - i.first
 }
 
-// reply is an answer without what may differ between two runs of one server.
+// A reply is a response without the parts that may differ between runs.
 type reply struct {
 	Status  int
 	Headers map[string]string
@@ -207,14 +211,14 @@ type reply struct {
 }
 
 func text(r reply) string {
-	b, _ := json.Marshal(r) // nothing but what came as JSON
+	b, _ := json.Marshal(r) // r was decoded from JSON
 	return string(b)
 }
 
 func normal(status int, headers map[string]string, body string, i *indices) reply {
 	r := reply{Status: status, Headers: map[string]string{}}
 	if status == http.StatusMovedPermanently {
-		status = http.StatusTemporaryRedirect // what Go's ServeMux sends since 1.26
+		status = http.StatusTemporaryRedirect // Go's ServeMux sends this since 1.26
 	}
 	if status == http.StatusTemporaryRedirect {
 		return reply{Status: status, Headers: map[string]string{"location": headers["location"]}}
@@ -242,7 +246,7 @@ func normal(status int, headers map[string]string, body string, i *indices) repl
 	var before string
 	for line := range strings.Lines(body) {
 		if line == before {
-			continue // etcd tells a stream twice of a directory that is deleted
+			continue // etcd reports a deleted directory to a stream twice
 		}
 		before = line
 		var v any
@@ -281,7 +285,7 @@ func masked(v any, name string, i *indices) any {
 		case "modifiedIndex", "createdIndex", "index":
 			return i.relative(fmt.Sprint(int(v)))
 		case "ttl":
-			return int(v+5) / 10 // a slow machine takes a second or two
+			return int(v+5) / 10 // allow for a slow machine
 		}
 	case string:
 		switch name {
@@ -292,8 +296,8 @@ func masked(v any, name string, i *indices) any {
 	return v
 }
 
-// answer is one that is perhaps still coming.
-type answer struct {
+// writeJSON is one that is perhaps still coming.
+type writeJSON struct {
 	of     exchange
 	status int
 	header http.Header
@@ -302,13 +306,13 @@ type answer struct {
 	cancel context.CancelFunc
 }
 
-// read waits for the end, or for as many lines as etcd had if the answer is a stream.
-func (a *answer) read() {
+// read reads the whole body or, for a stream, as many lines as etcd sent.
+func (a *writeJSON) read() {
 	<-a.done
 	a.cancel()
 }
 
-func index(t *testing.T, a *answer) int {
+func index(t *testing.T, a *writeJSON) int {
 	t.Helper()
 	n, err := strconv.Atoi(a.header.Get("X-Etcd-Index"))
 	if err != nil {
@@ -317,8 +321,8 @@ func index(t *testing.T, a *answer) int {
 	return n
 }
 
-// await is do, again and again if the answer may need some seconds to become the expected one.
-func (m *member) await(t *testing.T, x exchange) *answer {
+// await is like do, but retries if the response may take a few seconds to match.
+func (m *member) await(t *testing.T, x exchange) *writeJSON {
 	t.Helper()
 	a := m.do(t, x)
 	for end := time.Now().Add(20 * time.Second); x.Await && a.status != x.Status && time.Now().Before(end); {
@@ -329,8 +333,8 @@ func (m *member) await(t *testing.T, x exchange) *answer {
 	return a
 }
 
-// do sends a request and returns once the answer has begun.
-func (m *member) do(t *testing.T, x exchange) *answer {
+// do sends a request and returns once the response has begun.
+func (m *member) do(t *testing.T, x exchange) *writeJSON {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	var form io.Reader
@@ -354,7 +358,7 @@ func (m *member) do(t *testing.T, x exchange) *answer {
 	if err != nil {
 		t.Fatalf("%s: %v", x.ID, err)
 	}
-	a := &answer{of: x, status: resp.StatusCode, header: resp.Header, done: make(chan struct{}), cancel: cancel}
+	a := &writeJSON{of: x, status: resp.StatusCode, header: resp.Header, done: make(chan struct{}), cancel: cancel}
 	go func() {
 		defer close(a.done)
 		defer resp.Body.Close()

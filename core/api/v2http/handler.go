@@ -16,26 +16,28 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Config says what a Handler stands on.
+// Config configures a Handler.
 type Config struct {
-	// Conn reaches the member's own v3 services. A call with a request's context is made for its caller.
+	// Conn is a connection to the member's v3 services. A call with a request's context uses the
+	// identity of the request's caller.
 	Conn grpc.ClientConnInterface
-	// Own does so in the program's name, which may read the keys that begin with a slash.
+	// Own is a connection with the server's own identity, which may read all keys that begin with a
+	// slash.
 	Own grpc.ClientConnInterface
-	// ClusterID goes into each answer.
+	// ClusterID is sent in the X-Etcd-Cluster-Id header.
 	ClusterID uint64
-	// Status tells how the member is just now.
+	// Status returns the member's current status.
 	Status func() Status
-	// Allow returns once the cluster takes note of what a change was to clients of v2, which is a moment after it
-	// got its leader. Nil if it always does.
+	// Allow blocks until the cluster records the v2 action of each change, which starts shortly
+	// after its first election. If nil, writes never wait.
 	Allow func(context.Context) error
-	// Followers knows how long the other members take to answer this one.
+	// Followers holds the followers' response times.
 	Followers *Followers
-	// Timeout is how long a request may take that doesn't wait for events. Default 7 s, as in etcd.
+	// Timeout limits requests other than watches. The default is 7 s, as in etcd.
 	Timeout time.Duration
 }
 
-// Handler answers v2's requests. It may be used by any number of goroutines and has none of its own.
+// Handler serves the v2 API. It is safe for concurrent use and starts no goroutines.
 type Handler struct {
 	cfg     Config
 	kv      pb.KVClient
@@ -48,7 +50,7 @@ type Handler struct {
 	start   time.Time
 }
 
-// New makes one.
+// New returns a Handler.
 func New(cfg Config) *Handler {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = 7 * time.Second
@@ -65,64 +67,63 @@ const keysPath = "/v2/keys"
 // Register mounts all routes.
 func (h *Handler) Register(handle func(pattern string, h http.Handler) error) error {
 	var errs []error
-	for path, serve := range map[string]http.HandlerFunc{membersPath: h.members, statsPath: h.stats, authPath: h.auth} {
+	for path, serve := range map[string]http.HandlerFunc{membersPath: h.serveMembers, statsPath: h.serveStats, authPath: h.serveAuth} {
 		errs = append(errs, handle(path, route{serve}), handle(path+"/", route{serve}))
 	}
-	keys := keysRoute{route{h.keys}, h}
-	return errors.Join(append(errs, handle(keysPath, keys), handle(keysPath+"/", keys), handle("/v2/machines", route{h.machines}))...)
+	keys := keysRoute{route{h.serveKeys}, h}
+	return errors.Join(append(errs, handle(keysPath, keys), handle(keysPath+"/", keys), handle("/v2/machines", route{h.serveMachines}))...)
 }
 
-// route is a handler that tells whom the front door didn't let in as etcd does.
+// A route is a handler that reports authorization errors in etcd's format.
 type route struct{ http.HandlerFunc }
 
-// Refuse implements door.Refuser.
+// Refuse implements access.Refuser.
 func (route) Refuse(w http.ResponseWriter, _ *http.Request, code int, err error) {
-	if isTransient(code) { // nobody knows yet whether the credentials are good
-		refuse(w, code, "%v", err)
+	if isTransient(code) { // the credentials could not be checked yet
+		writeError(w, code, "%v", err)
 		return
 	}
-	refuse(w, http.StatusUnauthorized, "Insufficient credentials")
+	writeError(w, http.StatusUnauthorized, "Insufficient credentials")
 }
 
 func isTransient(code int) bool {
 	return code == http.StatusServiceUnavailable || code == http.StatusTooManyRequests
 }
 
-// keysRoute is a route whose refusals look like all others about keys.
+// A keysRoute is a route that reports authorization errors in the format of /v2/keys.
 type keysRoute struct {
 	route
 	h *Handler
 }
 
-// Refuse implements door.Refuser.
+// Refuse implements access.Refuser.
 func (r keysRoute) Refuse(w http.ResponseWriter, q *http.Request, code int, err error) {
-	r.h.identify(w)
+	r.h.setClusterID(w)
 	if isTransient(code) {
 		r.route.Refuse(w, q, code, err)
 		return
 	}
-	refusal(codeUnauthorized, "Insufficient credentials", 0).writeTo(w)
+	newError(codeUnauthorized, "Insufficient credentials", 0).writeTo(w)
 }
 
-// callSize lets listings be as large as they are.
+// callSize removes the size limit on responses, since listings can be large.
 var callSize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
 
-// identify says which cluster answers.
-func (h *Handler) identify(w http.ResponseWriter) {
+func (h *Handler) setClusterID(w http.ResponseWriter) {
 	w.Header().Set("X-Etcd-Cluster-Id", fmt.Sprintf("%x", h.cfg.ClusterID))
 }
 
-// locate says how far the state was that an answer is about.
-func (h *Handler) locate(w http.ResponseWriter, at *pb.ResponseHeader) {
+// setIndexHeaders sets the headers with the revision, raft index and term of a response.
+func (h *Handler) setIndexHeaders(w http.ResponseWriter, at *pb.ResponseHeader) {
 	w.Header().Set("X-Etcd-Index", fmt.Sprint(at.GetRevision()))
 	w.Header().Set("X-Raft-Index", fmt.Sprint(h.cfg.Status().Applied))
 	w.Header().Set("X-Raft-Term", fmt.Sprint(at.GetRaftTerm()))
 }
 
-func answer(w http.ResponseWriter, code int, body any) {
+func writeJSON(w http.ResponseWriter, code int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	_ = json.NewEncoder(w).Encode(body) // a client that is gone needs no answer
+	_ = json.NewEncoder(w).Encode(body) // fails only if the client has disconnected
 }
 
 func notAllowed(w http.ResponseWriter, allowed string) {
@@ -130,22 +131,22 @@ func notAllowed(w http.ResponseWriter, allowed string) {
 	http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
 }
 
-// grant gets a lease for one node.
+// grant grants a lease for one node and returns its ID.
 func (h *Handler) grant(ctx context.Context, ttl uint64, now time.Time) (int64, error) {
 	for {
 		id := newLease(now, ttl)
-		_, err := h.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: int64(max(1, min(ttl, longest)))})
-		if is(err, rpctypes.ErrGRPCLeaseExist) {
-			continue // drawn twice
+		_, err := h.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: int64(max(1, min(ttl, maxTTL)))})
+		if isRPCError(err, rpctypes.ErrGRPCLeaseExist) {
+			continue // ID collision
 		}
 		return id, err
 	}
 }
 
-// end revokes a lease of ours that is no longer needed, so that nodes which are refreshed all the time don't
-// leave a trail of them. What fails here ends by itself when its time is up.
-func (h *Handler) end(ctx context.Context, s spent) {
-	_, ours := endOf(s.lease)
+// revokeUnused revokes a v2 lease that is no longer needed, so that frequently refreshed nodes do
+// not accumulate leases. Errors are ignored, because the lease expires anyway.
+func (h *Handler) revokeUnused(ctx context.Context, s unusedLease) {
+	_, ours := leaseExpiration(s.lease)
 	if simbug.On(simbug.EndsForeignLease) {
 		ours = true
 	}
@@ -163,8 +164,8 @@ func (h *Handler) end(ctx context.Context, s spent) {
 	_, _ = h.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: s.lease})
 }
 
-// spent is a lease that a request has left over.
-type spent struct {
-	lease   int64 // 0: none
-	withKey bool  // its key is to go with it
+// An unusedLease is a lease that is no longer needed after a request.
+type unusedLease struct {
+	lease   int64 // 0 means none
+	withKey bool  // revoke it even if a key is attached
 }

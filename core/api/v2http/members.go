@@ -17,7 +17,7 @@ import (
 
 const membersPath = "/v2/members"
 
-// Member is one member as v2's clients see it.
+// Member is a cluster member in the v2 format.
 type Member struct {
 	ID         string   `json:"id"`
 	Name       string   `json:"name"`
@@ -33,35 +33,35 @@ func memberOf(m *pb.Member) Member {
 	return Member{fmt.Sprintf("%x", m.ID), m.Name, m.PeerURLs, urls}
 }
 
-// problem is the answer to a request that isn't about keys and was refused.
-type problem struct {
+// errorBody is the body of an error response outside /v2/keys.
+type errorBody struct {
 	Message string `json:"message"`
 }
 
-func refuse(w http.ResponseWriter, code int, format string, args ...any) {
-	answer(w, code, problem{fmt.Sprintf(format, args...)})
+func writeError(w http.ResponseWriter, code int, format string, args ...any) {
+	writeJSON(w, code, errorBody{fmt.Sprintf(format, args...)})
 }
 
-// fail says what went wrong in a call to the v3 services.
-func fail(w http.ResponseWriter, err error) {
+// writeRPCError writes the response for an error from the v3 services.
+func writeRPCError(w http.ResponseWriter, err error) {
 	s := status.Convert(err)
 	switch {
 	case toError(err).Code == codeUnauthorized:
-		w.Header().Del("X-Etcd-Cluster-Id") // etcd refuses before it tells that
-		refuse(w, http.StatusUnauthorized, "Insufficient credentials")
+		w.Header().Del("X-Etcd-Cluster-Id") // etcd omits it from this response
+		writeError(w, http.StatusUnauthorized, "Insufficient credentials")
 	case s.Code() == codes.FailedPrecondition, s.Code() == codes.InvalidArgument:
-		refuse(w, http.StatusBadRequest, "%s", s.Message())
+		writeError(w, http.StatusBadRequest, "%s", s.Message())
 	default:
-		refuse(w, http.StatusInternalServerError, "%s", s.Message())
+		writeError(w, http.StatusInternalServerError, "%s", s.Message())
 	}
 }
 
-// members answers requests for /v2/members.
-func (h *Handler) members(w http.ResponseWriter, q *http.Request) {
+// serveMembers handles /v2/members.
+func (h *Handler) serveMembers(w http.ResponseWriter, q *http.Request) {
 	name := strings.Trim(strings.TrimPrefix(q.URL.Path, membersPath), "/")
 	switch q.Method {
 	case http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete:
-		h.identify(w)
+		h.setClusterID(w)
 	default:
 		notAllowed(w, "GET,POST,DELETE,PUT")
 		return
@@ -80,12 +80,12 @@ func (h *Handler) members(w http.ResponseWriter, q *http.Request) {
 
 func (h *Handler) listMembers(w http.ResponseWriter, q *http.Request, name string) {
 	if name != "" && name != "leader" {
-		refuse(w, http.StatusNotFound, "Not found")
+		writeError(w, http.StatusNotFound, "Not found")
 		return
 	}
 	list, err := h.cluster.MemberList(q.Context(), &pb.MemberListRequest{})
 	if err != nil {
-		fail(w, err)
+		writeRPCError(w, err)
 		return
 	}
 	all := make([]Member, len(list.Members))
@@ -93,23 +93,24 @@ func (h *Handler) listMembers(w http.ResponseWriter, q *http.Request, name strin
 		all[i] = memberOf(m)
 	}
 	if name == "" {
-		answer(w, http.StatusOK, map[string][]Member{"members": all})
+		writeJSON(w, http.StatusOK, map[string][]Member{"members": all})
 		return
 	}
 	leader := h.cfg.Status().Leader
 	i := slices.IndexFunc(list.Members, func(m *pb.Member) bool { return m.ID == leader })
 	if i < 0 {
-		refuse(w, http.StatusServiceUnavailable, "During election")
+		writeError(w, http.StatusServiceUnavailable, "During election")
 		return
 	}
-	answer(w, http.StatusOK, all[i])
+	writeJSON(w, http.StatusOK, all[i])
 }
 
-// peerURLs reads a request's body, or refuses it.
-func peerURLs(w http.ResponseWriter, q *http.Request) ([]string, bool) {
+// readPeerURLs reads the peer URLs from the request body. On failure it writes the error response
+// and returns false.
+func readPeerURLs(w http.ResponseWriter, q *http.Request) ([]string, bool) {
 	given := q.Header.Get("Content-Type")
 	if kind, _, err := mime.ParseMediaType(given); err != nil || kind != "application/json" {
-		refuse(w, http.StatusUnsupportedMediaType, "Bad Content-Type %s, accept application/json", given)
+		writeError(w, http.StatusUnsupportedMediaType, "Bad Content-Type %s, accept application/json", given)
 		return nil, false
 	}
 	var body struct {
@@ -117,9 +118,9 @@ func peerURLs(w http.ResponseWriter, q *http.Request) ([]string, bool) {
 	}
 	switch err := json.NewDecoder(q.Body).Decode(&body); {
 	case err != nil:
-		refuse(w, http.StatusBadRequest, "%v", err)
+		writeError(w, http.StatusBadRequest, "%v", err)
 	case len(body.PeerURLs) == 0:
-		refuse(w, http.StatusBadRequest, "no valid URLs given")
+		writeError(w, http.StatusBadRequest, "no valid URLs given")
 	default:
 		return body.PeerURLs, true
 	}
@@ -127,60 +128,60 @@ func peerURLs(w http.ResponseWriter, q *http.Request) ([]string, bool) {
 }
 
 func (h *Handler) addMember(w http.ResponseWriter, q *http.Request) {
-	urls, ok := peerURLs(w, q)
+	urls, ok := readPeerURLs(w, q)
 	if !ok {
 		return
 	}
 	added, err := h.cluster.MemberAdd(q.Context(), &pb.MemberAddRequest{PeerURLs: urls})
 	switch {
-	case is(err, rpctypes.ErrGRPCPeerURLExist):
-		refuse(w, http.StatusConflict, "membership: peerURL exists")
+	case isRPCError(err, rpctypes.ErrGRPCPeerURLExist):
+		writeError(w, http.StatusConflict, "membership: peerURL exists")
 	case err != nil:
-		fail(w, err)
+		writeRPCError(w, err)
 	default:
-		answer(w, http.StatusCreated, memberOf(added.Member))
+		writeJSON(w, http.StatusCreated, memberOf(added.Member))
 	}
 }
 
-// changeMember removes a member or gives it other peer URLs.
+// changeMember removes a member or updates its peer URLs.
 func (h *Handler) changeMember(w http.ResponseWriter, q *http.Request, name string) {
 	id, err := strconv.ParseUint(name, 16, 64)
 	if err != nil {
-		refuse(w, http.StatusNotFound, "No such member: %s", name)
+		writeError(w, http.StatusNotFound, "No such member: %s", name)
 		return
 	}
 	if q.Method == http.MethodDelete {
 		_, err = h.cluster.MemberRemove(q.Context(), &pb.MemberRemoveRequest{ID: id})
 	} else {
-		urls, ok := peerURLs(w, q)
+		urls, ok := readPeerURLs(w, q)
 		if !ok {
 			return
 		}
 		_, err = h.cluster.MemberUpdate(q.Context(), &pb.MemberUpdateRequest{ID: id, PeerURLs: urls})
 	}
 	switch {
-	case is(err, rpctypes.ErrGRPCMemberNotFound) && slices.Contains(h.cfg.Status().Removed, id):
-		refuse(w, http.StatusGone, "Member permanently removed: %s", name)
-	case is(err, rpctypes.ErrGRPCMemberNotFound):
-		refuse(w, http.StatusNotFound, "No such member: %s", name)
-	case is(err, rpctypes.ErrGRPCPeerURLExist):
-		refuse(w, http.StatusConflict, "membership: peerURL exists")
+	case isRPCError(err, rpctypes.ErrGRPCMemberNotFound) && slices.Contains(h.cfg.Status().Removed, id):
+		writeError(w, http.StatusGone, "Member permanently removed: %s", name)
+	case isRPCError(err, rpctypes.ErrGRPCMemberNotFound):
+		writeError(w, http.StatusNotFound, "No such member: %s", name)
+	case isRPCError(err, rpctypes.ErrGRPCPeerURLExist):
+		writeError(w, http.StatusConflict, "membership: peerURL exists")
 	case err != nil:
-		fail(w, err)
+		writeRPCError(w, err)
 	default:
 		w.WriteHeader(http.StatusNoContent)
 	}
 }
 
-// machines lists where clients find the members, as the oldest of them ask for it.
-func (h *Handler) machines(w http.ResponseWriter, q *http.Request) {
+// serveMachines lists the members' client URLs, for the oldest v2 clients.
+func (h *Handler) serveMachines(w http.ResponseWriter, q *http.Request) {
 	if q.Method != http.MethodGet && q.Method != http.MethodHead {
 		notAllowed(w, "GET,HEAD")
 		return
 	}
 	list, err := h.cluster.MemberList(q.Context(), &pb.MemberListRequest{})
 	if err != nil {
-		fail(w, err)
+		writeRPCError(w, err)
 		return
 	}
 	var urls []string
@@ -189,10 +190,10 @@ func (h *Handler) machines(w http.ResponseWriter, q *http.Request) {
 	}
 	slices.Sort(urls)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	_, _ = w.Write([]byte(strings.Join(urls, ", "))) // a client that is gone needs no answer
+	_, _ = w.Write([]byte(strings.Join(urls, ", "))) // fails only if the client has disconnected
 }
 
-// is tells whether a call failed for a reason of etcd's.
-func is(err, reason error) bool {
-	return err != nil && status.Convert(err).Message() == status.Convert(reason).Message()
+// isRPCError reports whether err has the same status message as target.
+func isRPCError(err, target error) bool {
+	return err != nil && status.Convert(err).Message() == status.Convert(target).Message()
 }

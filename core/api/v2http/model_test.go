@@ -9,57 +9,60 @@ import (
 	"time"
 )
 
-// model is the keyspace as both versions promise it: what a request of either does, said in terms of v3's keys and leases. It has no users.
+// model is the specification of the shared keyspace. It describes the effect of v2 and v3 requests
+// in terms of v3 keys and leases, without users.
 type model struct {
-	now    time.Time
-	rev    int64
-	keys   map[string]record
-	leases map[int64]*lease   // each node of v2 that has a TTL has one of its own, with an id below 0
-	own    int64              // the last of those
-	told   []told             // what has happened, in v2's words
-	seen   int                // how much of that followers have been asked for
-	went   map[int64][]string // what went with a directory, by revision
+	now         time.Time
+	rev         int64
+	keys        map[string]record
+	leases      map[int64]*lease   // each v2 node with a TTL has its own lease, with a negative ID
+	own         int64              // the last negative lease ID used
+	events      []modelEvent       // all v2 events so far
+	seen        int                // number of events already compared with the followers
+	deletedWith map[int64][]string // the keys deleted with a directory, by revision
 }
 
 type record struct {
 	value             string
 	created, modified int64
 	lease             int64
-	v2                bool // v2 wrote it: a directory's key then stands for all that lies in it
+	// written by v2, so a directory marker also owns the directory's contents
+	v2 bool
 }
 
 type lease struct {
-	ttl  time.Duration
-	end  time.Time
-	says time.Time // when a node of v2 says that it ends
+	ttl      time.Duration
+	end      time.Time
+	reported time.Time // the expiration that a v2 node reports
 }
 
-// told is an event. The key of a directory ends in a slash.
-type told struct {
+// A modelEvent is a v2 event. The key of a directory ends in a slash.
+type modelEvent struct {
 	rev         int64
 	action, key string
-	was         int64 // the revision of the value that was there before
+	prevRev     int64 // the revision of the previous value
 }
 
-// visible tells whether who watches p by v2 hears of it. Who watches what lies in a directory that goes does, if there was anything.
-func (m *model) visible(e told, p string, recursive bool) bool {
+// visible reports whether a v2 watcher of p receives e. A watcher inside a deleted directory
+// receives the deletion if the directory had any keys.
+func (m *model) visible(e modelEvent, p string, recursive bool) bool {
 	at, below := strings.TrimSuffix(e.key, "/"), strings.TrimSuffix(p, "/")+"/"
 	return at == p || recursive && strings.HasPrefix(at, below) && !strings.Contains(at[len(below)-1:], "/_") ||
-		strings.HasPrefix(p, at+"/") && slices.ContainsFunc(m.went[e.rev], func(k string) bool { return k == p || strings.HasPrefix(k, below) })
+		strings.HasPrefix(p, at+"/") && slices.ContainsFunc(m.deletedWith[e.rev], func(k string) bool { return k == p || strings.HasPrefix(k, below) })
 }
 
-// write is a request of v2, and what is to become of it.
+// A write is a v2 request with its expected result.
 type write struct {
 	method, path, value     string
 	dir, recursive, refresh bool
-	ttl                     string // seconds, or nothing
-	prevExist               string // true, false or nothing
+	ttl                     string // seconds, or empty
+	prevExist               string // true, false or empty
 	prevValue               string
 	prevIndex               int64
 
 	refused int    // the error's code, or 0
-	action  string // what is done
-	did     told
+	action  string // the expected action
+	did     modelEvent
 }
 
 func (m *model) isDir(p string) bool { return p == "/" || len(m.below(p)) > 0 }
@@ -75,7 +78,7 @@ func (m *model) below(p string) []string {
 	return slices.DeleteFunc(all, func(k string) bool { return !strings.HasPrefix(k, strings.TrimSuffix(p, "/")+"/") })
 }
 
-// throughValue tells whether a value stands on the way to p.
+// throughValue reports whether an ancestor of p is a value.
 func (m *model) throughValue(p string) bool {
 	for p != "/" {
 		if p = path.Dir(p); m.isValue(p) {
@@ -85,8 +88,8 @@ func (m *model) throughValue(p string) bool {
 	return false
 }
 
-// put gives the event that comes of it.
-func (m *model) put(action, key string, r record, newLife bool) told {
+// put stores a key and returns the resulting event.
+func (m *model) put(action, key string, r record, newLife bool) modelEvent {
 	m.rev++
 	r.created, r.modified = m.rev, m.rev
 	old, ok := m.keys[key]
@@ -94,7 +97,7 @@ func (m *model) put(action, key string, r record, newLife bool) told {
 		r.created = old.created
 	}
 	m.keys[key] = r
-	return told{m.rev, action, key, ofValue(key, old)}
+	return modelEvent{m.rev, action, key, ofValue(key, old)}
 }
 
 func ofValue(key string, r record) int64 {
@@ -104,7 +107,8 @@ func ofValue(key string, r record) int64 {
 	return r.modified
 }
 
-// remove is one change, however many keys there are. Of a directory that stays although its own key goes nobody is told.
+// remove deletes keys in one revision. Deleting the marker of a directory that still has keys
+// causes no event.
 func (m *model) remove(action string, keys ...string) {
 	keys = slices.DeleteFunc(keys, func(k string) bool { _, ok := m.keys[k]; return !ok })
 	if len(keys) == 0 {
@@ -117,19 +121,19 @@ func (m *model) remove(action string, keys ...string) {
 	}
 	for _, k := range keys {
 		if p, dir := strings.CutSuffix(k, "/"); !dir || !m.isDir(p) {
-			m.told = append(m.told, told{m.rev, action, k, ofValue(k, was[k])})
+			m.events = append(m.events, modelEvent{m.rev, action, k, ofValue(k, was[k])})
 		}
 	}
 }
 
-// hanging lists the keys of a lease, in order.
-func (m *model) hanging(id int64) []string {
+// leaseKeys returns the sorted keys of a lease.
+func (m *model) leaseKeys(id int64) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.keys)), func(k string) bool { return m.keys[k].lease != id })
 }
 
-// end ends a lease and all keys that hang on it. With a directory of v2 goes all that lies in it.
+// end revokes a lease and deletes its keys, including the contents of v2 directories.
 func (m *model) end(id int64) {
-	keys := m.hanging(id)
+	keys := m.leaseKeys(id)
 	delete(m.leases, id)
 	if len(keys) == 1 && strings.HasSuffix(keys[0], "/") && m.keys[keys[0]].v2 {
 		m.removeDir("expire", strings.TrimSuffix(keys[0], "/"))
@@ -140,22 +144,22 @@ func (m *model) end(id int64) {
 
 func (m *model) removeDir(action, p string) {
 	m.rev++
-	m.went[m.rev] = m.below(p)
-	for _, k := range m.went[m.rev] {
+	m.deletedWith[m.rev] = m.below(p)
+	for _, k := range m.deletedWith[m.rev] {
 		delete(m.keys, k)
 	}
-	m.told = append(m.told, told{m.rev, action, p + "/", 0})
+	m.events = append(m.events, modelEvent{m.rev, action, p + "/", 0})
 }
 
-// leave has the directory stay in which p was the last: nobody is told that it gets a key of its own.
-func (m *model) leave(p string) {
+// preserveParent silently adds a marker to the parent of p if p was its last key.
+func (m *model) preserveParent(p string) {
 	if dir := path.Dir(p); dir != "/" && !m.isDir(dir) {
 		m.keys[dir+"/"] = record{created: m.rev, modified: m.rev, v2: true}
 	}
 }
 
-// pass lets time go by.
-func (m *model) pass(now time.Time) {
+// advance moves the clock to now and expires leases.
+func (m *model) advance(now time.Time) {
 	m.now = now
 	byEnd := func(a, b int64) int { return m.leases[a].end.Compare(m.leases[b].end) }
 	for _, id := range slices.SortedFunc(maps.Keys(m.leases), byEnd) {
@@ -165,8 +169,9 @@ func (m *model) pass(now time.Time) {
 	}
 }
 
-// alone tells whether no other lease ends when one of that time would that began now: what ends together is one change.
-func (m *model) alone(ttl time.Duration) bool {
+// expiresAlone reports whether a lease granted now with ttl would be the only one to expire at its
+// time. Leases that expire together share one revision.
+func (m *model) expiresAlone(ttl time.Duration) bool {
 	for _, l := range m.leases {
 		if l.end.Equal(m.now.Add(ttl)) {
 			return false
@@ -179,7 +184,7 @@ func (m *model) grant(id int64, ttl time.Duration) {
 	m.leases[id] = &lease{ttl, m.now.Add(ttl), m.now.Add(ttl)}
 }
 
-// do carries a write out and notes in it what is to be answered.
+// do executes a write and records the expected response in it.
 func (m *model) do(a *write) {
 	conditional := a.prevValue != "" || a.prevIndex != 0
 	there := m.isDir(a.path) || m.isValue(a.path)
@@ -192,15 +197,15 @@ func (m *model) do(a *write) {
 		a.refused = 104
 	case a.method == "POST":
 		a.path = fmt.Sprintf("%s/%020d", strings.TrimSuffix(a.path, "/"), m.rev+1)
-		m.begin(a, "create")
+		m.create(a, "create")
 	case a.method == "PUT" && a.prevExist == "false" && there:
 		a.refused = 105
 	case a.method == "PUT" && a.prevExist == "false":
-		m.begin(a, "create")
+		m.create(a, "create")
 	case a.method == "PUT" && a.prevExist == "" && !conditional && m.isDir(a.path):
 		a.refused = 102
 	case a.method == "PUT" && a.prevExist == "" && !conditional && (there || !a.refresh):
-		m.begin(a, "set")
+		m.create(a, "set")
 	case !there:
 		a.refused = 100
 	case m.isDir(a.path):
@@ -213,9 +218,9 @@ func (m *model) do(a *write) {
 		}
 		was := m.keys[a.path].lease
 		m.remove(a.action, a.path)
-		a.did = m.told[len(m.told)-1]
-		m.leave(a.path)
-		m.spare(was)
+		a.did = m.events[len(m.events)-1]
+		m.preserveParent(a.path)
+		m.revokeUnused(was)
 	default:
 		if a.action = "update"; conditional {
 			a.action = "compareAndSwap"
@@ -224,7 +229,7 @@ func (m *model) do(a *write) {
 	}
 }
 
-// doDir changes or deletes a directory that is there.
+// doDir changes or deletes an existing directory.
 func (m *model) doDir(a *write, conditional bool) {
 	inside := m.below(a.path)
 	switch {
@@ -239,26 +244,26 @@ func (m *model) doDir(a *write, conditional bool) {
 		a.action = "delete"
 		was := m.keys[a.path+"/"].lease
 		m.removeDir(a.action, a.path)
-		a.did = m.told[len(m.told)-1]
-		m.leave(a.path)
-		m.spare(was)
+		a.did = m.events[len(m.events)-1]
+		m.preserveParent(a.path)
+		m.revokeUnused(was)
 	}
 }
 
-// begin has a new life begin at a path, as a value or as a directory in its place.
-func (m *model) begin(a *write, action string) {
+// create creates a value or a directory at the request's path.
+func (m *model) create(a *write, action string) {
 	if a.action = action; !a.dir {
 		m.write(a, a.path, true)
 		return
 	}
 	was := m.keys[a.path]
 	delete(m.keys, a.path)
-	a.value, a.did.was = "", was.modified
+	a.value, a.did.prevRev = "", was.modified
 	m.write(a, a.path+"/", true)
-	m.spare(was.lease)
+	m.revokeUnused(was.lease)
 }
 
-// write puts what a request says. Who only refreshes leaves the value as it is, and nobody is told.
+// write stores the request's value. A refresh keeps the old value and causes no event.
 func (m *model) write(a *write, key string, newLife bool) {
 	old := m.keys[key]
 	r := record{value: a.value, v2: true}
@@ -272,37 +277,39 @@ func (m *model) write(a *write, key string, newLife bool) {
 		m.grant(m.own, ttl)
 	}
 	did := m.put(a.action, key, r, newLife)
-	did.was = max(did.was, a.did.was)
+	did.prevRev = max(did.prevRev, a.did.prevRev)
 	if a.did = did; !a.refresh || a.action == "create" {
-		m.told = append(m.told, did)
+		m.events = append(m.events, did)
 	}
 	if a.ttl == "0" {
 		m.end(r.lease)
 	}
-	m.spare(old.lease)
+	m.revokeUnused(old.lease)
 }
 
-// spare ends the lease that a node of v2 had to itself and doesn't need any more.
-func (m *model) spare(id int64) {
-	if id < 0 && len(m.hanging(id)) == 0 {
+// revokeUnused revokes the lease of a v2 node that no longer needs it.
+func (m *model) revokeUnused(id int64) {
+	if id < 0 && len(m.leaseKeys(id)) == 0 {
 		delete(m.leases, id)
 	}
 }
 
-// left is how many seconds a node of v2 says that it has.
+// left returns the TTL in seconds that a v2 node reports.
 func (m *model) left(key string) string {
-	if id := m.keys[key].lease; id < 0 && m.leases[id].says.After(m.now) {
-		return fmt.Sprintf(" for %d s", (m.leases[id].says.Sub(m.now)+time.Second-1)/time.Second)
+	if id := m.keys[key].lease; id < 0 && m.leases[id].reported.After(m.now) {
+		return fmt.Sprintf(" for %d s", (m.leases[id].reported.Sub(m.now)+time.Second-1)/time.Second)
 	}
 	return ""
 }
 
-// list is what v2 shows of all that lies in a directory: values with theirs, directories with a slash.
+// list returns the recursive v2 listing of dir: values with their contents, and directories with a
+// trailing slash.
 func (m *model) list(dir string) []string {
 	seen := map[string]bool{}
 	for _, k := range m.below(dir) {
 		at := strings.TrimSuffix(dir, "/")
-		parts := strings.Split(strings.TrimPrefix(k, at+"/"), "/") // the last one of a directory's own key is empty
+		// the last part of a directory marker is empty
+		parts := strings.Split(strings.TrimPrefix(k, at+"/"), "/")
 		for i, part := range parts {
 			if part == "" || strings.HasPrefix(part, "_") {
 				break
@@ -317,14 +324,14 @@ func (m *model) list(dir string) []string {
 	return slices.Sorted(maps.Keys(seen))
 }
 
-// v3 is what v3 shows: keys with their revisions, leases with what is left of them and their keys.
+// v3 returns the v3 view: keys with their revisions, and leases with their remaining TTLs and keys.
 func (m *model) v3() []string {
 	var out []string
 	for k, r := range m.keys {
 		out = append(out, fmt.Sprintf("%s=%s since %d, of %d", k, r.value, r.created, r.modified))
 	}
 	for id, l := range m.leases {
-		out = append(out, leaseLine(id, l.ttl, max(0, l.end.Sub(m.now)), m.hanging(id)))
+		out = append(out, leaseLine(id, l.ttl, max(0, l.end.Sub(m.now)), m.leaseKeys(id)))
 	}
 	slices.Sort(out)
 	return out

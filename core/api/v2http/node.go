@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// Node is a value or a directory, as v2's clients see it. The root has neither key nor indices.
+// A Node is a value or a directory in the v2 format. The root has no key and no indices.
 type Node struct {
 	Key        string     `json:"key,omitempty"`
 	Value      *string    `json:"value,omitempty"`
@@ -21,18 +21,18 @@ type Node struct {
 	Modified   int64      `json:"modifiedIndex,omitempty"`
 	Created    int64      `json:"createdIndex,omitempty"`
 
-	explicit bool // a directory that has a key of its own
+	explicit bool // the directory has a marker key
 }
 
-// fileNode is the node of a value.
+// fileNode returns the node for a value.
 func fileNode(kv *mvccpb.KeyValue, now time.Time) *Node {
 	value := string(kv.Value)
 	n := &Node{Key: string(kv.Key), Value: &value, Modified: kv.ModRevision, Created: kv.CreateRevision}
-	n.expire(kv.Lease, now)
+	n.setExpiration(kv.Lease, now)
 	return n
 }
 
-// nodeOf is the node of a value, or of an explicit directory without what lies in it.
+// nodeOf returns the node for a value, or for an explicit directory without its children.
 func nodeOf(kv *mvccpb.KeyValue, now time.Time) *Node {
 	n := fileNode(kv, now)
 	if p, dir := strings.CutSuffix(n.Key, "/"); dir {
@@ -41,23 +41,23 @@ func nodeOf(kv *mvccpb.KeyValue, now time.Time) *Node {
 	return n
 }
 
-// remains is what is said of a node that went at a revision.
-func (n *Node) remains(rev int64) *Node {
+// tombstone returns the node that reports the deletion of n at rev.
+func (n *Node) tombstone(rev int64) *Node {
 	return &Node{Key: n.Key, Dir: n.Dir, Modified: rev, Created: n.Created}
 }
 
-// expire notes when the node's lease ends.
-func (n *Node) expire(lease int64, now time.Time) {
+// setExpiration sets the node's expiration and TTL from its lease ID.
+func (n *Node) setExpiration(lease int64, now time.Time) {
 	n.Expiration, n.TTL = nil, 0
-	if end, ok := endOf(lease); ok {
+	if end, ok := leaseExpiration(lease); ok {
 		n.Expiration = &end
 		n.TTL = max(0, int64((end.Sub(now)+time.Second-1)/time.Second))
 	}
 }
 
-// dirNode is the directory p with what lies in it, given the v3 keys that begin with dirKey(p), in order. All of
-// them count for its indices; those that have no path in v2 for nothing else. Where a
-// path is both a value and a directory, it is the directory.
+// dirNode returns the directory p with its children. below holds the sorted v3 keys that begin with
+// dirKey(p); those that are not valid v2 paths are skipped. A path that is both a value and a
+// directory is shown as the directory.
 func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) *Node {
 	root := &Node{Key: p, Dir: true}
 	nodes := map[string]*Node{p: root}
@@ -70,9 +70,9 @@ func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) 
 			at = path.Dir(at)
 		}
 		d := makeDirs(nodes, at, p, kv)
-		if dir { // the first of all keys in it
+		if dir { // the marker sorts before the directory's other keys
 			d.explicit, d.Modified = true, kv.ModRevision
-			d.expire(kv.Lease, now)
+			d.setExpiration(kv.Lease, now)
 			continue
 		}
 		n := fileNode(kv, now)
@@ -82,12 +82,12 @@ func dirNode(p string, below []*mvccpb.KeyValue, recursive bool, now time.Time) 
 	if p == "/" {
 		root.Key, root.Modified, root.Created = "", 0, 0
 	}
-	root.tidy(recursive)
+	root.prune(recursive)
 	return root
 }
 
-// makeDirs returns the directory at, which lies in top, and makes what is missing on the way to it. A directory is as
-// old as the oldest key in it.
+// makeDirs returns the directory at, creating it and any missing ancestors below top. A directory's
+// created index is that of its oldest key.
 func makeDirs(nodes map[string]*Node, at, top string, kv *mvccpb.KeyValue) *Node {
 	d := nodes[at]
 	var parent *Node
@@ -111,13 +111,14 @@ func makeDirs(nodes map[string]*Node, at, top string, kv *mvccpb.KeyValue) *Node
 	return d
 }
 
-// tidy sorts what is listed and leaves out the rest: hidden nodes, and what lies deeper if it isn't wanted.
-func (n *Node) tidy(recursive bool) {
+// prune sorts the children of n and removes hidden ones. Unless recursive is set, it also removes
+// all grandchildren.
+func (n *Node) prune(recursive bool) {
 	n.Nodes = slices.DeleteFunc(n.Nodes, func(c *Node) bool { return strings.HasPrefix(path.Base(c.Key), "_") })
 	slices.SortFunc(n.Nodes, func(a, b *Node) int { return cmp.Compare(a.Key, b.Key) })
 	for _, c := range n.Nodes {
 		if recursive {
-			c.tidy(true)
+			c.prune(true)
 		} else {
 			c.Nodes = nil
 		}

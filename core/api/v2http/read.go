@@ -13,10 +13,10 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// get reads a node, and what lies in it if it is a directory.
+// get reads a node, including its children if it is a directory.
 func (h *Handler) get(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
 	for {
-		event, at, err := h.getInTime(ctx, r)
+		event, at, err := h.getOnce(ctx, r)
 		timedOut := errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.DeadlineExceeded
 		if !timedOut || !budget.WaitsForRoom(ctx) {
 			return event, at, err
@@ -24,17 +24,17 @@ func (h *Handler) get(ctx context.Context, r *request) (*Event, *pb.ResponseHead
 	}
 }
 
-func (h *Handler) getInTime(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
+func (h *Handler) getOnce(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
 	own := &pb.RangeRequest{Key: []byte(r.path), Serializable: !r.quorum}
-	below := &pb.RangeRequest{Key: []byte(dirKey(r.path)), RangeEnd: []byte(belowEnd(r.path)), Serializable: !r.quorum}
+	below := &pb.RangeRequest{Key: []byte(dirKey(r.path)), RangeEnd: []byte(dirEnd(r.path)), Serializable: !r.quorum}
 	got, err := h.kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		{Request: &pb.RequestOp_RequestRange{RequestRange: own}},
 		{Request: &pb.RequestOp_RequestRange{RequestRange: below}},
 	}}, callSize)
 	switch {
-	case is(err, rpctypes.ErrGRPCPermissionDenied):
+	case isRPCError(err, rpctypes.ErrGRPCPermissionDenied):
 		return h.getValue(ctx, r)
 	case err != nil:
 		return nil, nil, err
@@ -47,26 +47,26 @@ func (h *Handler) getInTime(ctx context.Context, r *request) (*Event, *pb.Respon
 	case len(value) > 0:
 		return &Event{Action: "get", Node: fileNode(value[0], now)}, got.Header, nil
 	}
-	s, err := h.look(ctx, r.path, !r.quorum)
+	s, err := h.readPathState(ctx, r.path, !r.quorum)
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case s.own.isDir() || s.own.isFile():
-		return h.get(ctx, r) // it has come meanwhile
+	case s.target.isDir() || s.target.isFile():
+		return h.get(ctx, r) // the node was created in the meantime
 	}
 	return nil, nil, s.missing()
 }
 
-// getValue is get for a caller who may not read what lies in the node if that is a directory.
+// getValue is like get, for a caller that may not read the keys below the path.
 func (h *Handler) getValue(ctx context.Context, r *request) (*Event, *pb.ResponseHeader, error) {
-	s, err := h.lookAround(ctx, r.path)
+	s, err := h.readRestricted(ctx, r.path)
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case s.own.isDir():
+	case s.target.isDir():
 		return nil, nil, rpctypes.ErrGRPCPermissionDenied
-	case s.own.file == nil:
+	case s.target.file == nil:
 		return nil, nil, s.missing()
 	}
-	return &Event{Action: "get", Node: fileNode(s.own.file, time.Now())}, s.at, nil
+	return &Event{Action: "get", Node: fileNode(s.target.file, time.Now())}, s.header, nil
 }

@@ -9,23 +9,23 @@ import (
 	"strings"
 )
 
-// request is what a client asks of a path, with the method's meaning left to the caller.
+// A request holds the parsed path and parameters of a /v2/keys request, but not its method.
 type request struct {
 	path                                          string
 	value                                         string
 	dir, recursive, quorum, wait, stream, noValue bool
 	refresh                                       bool
-	ttl                                           *uint64 // nil: none
-	prevExist                                     *bool   // nil: it doesn't matter
-	prevValue                                     string  // empty: it doesn't matter
-	prevIndex, waitIndex                          uint64  // 0: it doesn't matter
+	ttl                                           *uint64 // nil if not given
+	prevExist                                     *bool   // nil if not given
+	prevValue                                     string  // empty if not given
+	prevIndex, waitIndex                          uint64  // 0 if not given
 }
 
-// parse reads a request's query and form; of a field that stands in both, the form's counts.
-// "sorted" is checked and otherwise needless: listings are always in order.
+// parse reads a request's query and form. The form takes precedence. "sorted" is validated but has
+// no effect, because listings are always sorted.
 func parse(q *http.Request, p string) (*request, error) {
 	if err := q.ParseForm(); err != nil {
-		return nil, refusal(codeInvalidForm, err.Error(), 0)
+		return nil, newError(codeInvalidForm, err.Error(), 0)
 	}
 	f := form{Values: q.Form}
 	r := &request{path: clean(p), value: f.Get("value"), prevValue: f.Get("prevValue")}
@@ -33,7 +33,8 @@ func parse(q *http.Request, p string) (*request, error) {
 		f.fail(codeInvalidField, fmt.Sprintf("a path has at most %d parts, and this one has %d", maxDepth, strings.Count(r.path, "/")))
 	}
 	r.prevIndex = f.number("prevIndex", codeIndexNotNumber)
-	r.waitIndex = min(f.number("waitIndex", codeIndexNotNumber), math.MaxInt64) // revisions are signed
+	// revisions are signed
+	r.waitIndex = min(f.number("waitIndex", codeIndexNotNumber), math.MaxInt64)
 	r.recursive = f.flag("recursive", `"recursive"`)
 	f.flag("sorted", `"sorted"`)
 	r.wait = f.flag("wait", `"wait"`)
@@ -68,7 +69,7 @@ func parse(q *http.Request, p string) (*request, error) {
 	return r, nil
 }
 
-// form reads typed fields and keeps the first thing that was wrong.
+// form parses typed fields and records the first error.
 type form struct {
 	url.Values
 	failed error
@@ -76,7 +77,7 @@ type form struct {
 
 func (f *form) fail(code int, cause string) {
 	if f.failed == nil {
-		f.failed = refusal(code, cause, 0)
+		f.failed = newError(code, cause, 0)
 	}
 }
 

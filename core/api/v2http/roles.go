@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// grants are the paths that may be read and written. A star at a path's end stands for all that begins so.
+// grants lists the paths that may be read and written. A trailing star matches any suffix.
 type grants struct {
 	KV struct {
 		Read  []string `json:"read"`
@@ -33,12 +33,13 @@ func (g *grants) len() int {
 	return len(g.KV.Read) + len(g.KV.Write)
 }
 
-// mostChanges is how many changes of users and roles one request may say: the members agree on each by itself.
-const mostChanges = 1000
+// maxChanges bounds the changes to users and roles in one request, since each is a separate
+// proposal.
+const maxChanges = 1000
 
-var errManyChanges = authError(http.StatusBadRequest, "One request may name %d roles or permissions: send several", mostChanges)
+var errTooManyChanges = authError(http.StatusBadRequest, "A request may name at most %d roles or permissions: split it into several requests", maxChanges)
 
-// role is one as it is shown, and as it is sent to make it or to change it.
+// role is the JSON form of a role, in both requests and responses.
 type role struct {
 	Role   string  `json:"role"`
 	Grants grants  `json:"permissions"`
@@ -46,30 +47,30 @@ type role struct {
 	Revoke *grants `json:"revoke,omitempty"`
 }
 
-var errGuest = authError(http.StatusForbidden, "Muster has no guests, so the role guest can't be granted anything: add a user, or leave authentication off")
+var errGuest = authError(http.StatusForbidden, "Muster has no guests, so the role guest cannot be granted permissions: add a user, or leave authentication disabled")
 
-// span is a range as v3 has it.
+// A span is a v3 key range.
 type span struct{ key, end string }
 
-// everything is all keys, those too that v2 has no path for.
+// everything is the range of all keys, including those that are not valid v2 paths.
 var everything = span{"\x00", "\x00"}
 
-// spanOf is the range that a path in v2's form means.
+// spanOf converts a v2 permission path to a key range.
 func spanOf(path string) (span, error) {
 	prefix, all := strings.CutSuffix(path, "*")
 	switch {
 	case path == "*":
 		return everything, nil
 	case !strings.HasPrefix(path, "/"):
-		return span{}, authError(http.StatusBadRequest, "No key can match %q: a path begins with a slash, and * alone is everything", path)
+		return span{}, authError(http.StatusBadRequest, "No key can match %q: a path begins with a slash, or is * for all keys", path)
 	case all:
-		end, _ := interval.Prefix([]byte(prefix)).End() // it begins with a slash, so there is one
+		end, _ := interval.Prefix([]byte(prefix)).End() // a prefix with a slash always has an end
 		return span{prefix, end}, nil
 	}
 	return span{path, ""}, nil
 }
 
-// String is the range in v2's form. v3 has others than keys and prefixes: they are shown as [from,to).
+// String returns s as a v2 permission path, or as [from,to) if it is neither a key nor a prefix.
 func (s span) String() string {
 	if s.end == "" {
 		return s.key
@@ -83,8 +84,8 @@ func (s span) String() string {
 	return fmt.Sprintf("[%s,%s)", s.key, s.end)
 }
 
-// opened is what a role opens: for each range which of reading and writing.
-type opened map[span]kind
+// A permissionSet maps each range of a role to the access that the role grants.
+type permissionSet map[span]kind
 
 type kind int
 
@@ -95,13 +96,13 @@ const (
 
 func (k kind) String() string { return map[kind]string{reading: "read", writing: "write"}[k] }
 
-// v3 is the kind as v3 has it, for one that isn't empty.
+// v3 converts a non-zero kind to a v3 permission type.
 func (k kind) v3() authpb.Permission_Type {
 	return map[kind]authpb.Permission_Type{reading: authpb.Permission_READ, writing: authpb.Permission_WRITE, reading | writing: authpb.Permission_READWRITE}[k]
 }
 
-func openedBy(permissions []*authpb.Permission) opened {
-	o := opened{}
+func permissionSetOf(permissions []*authpb.Permission) permissionSet {
+	o := permissionSet{}
 	for _, p := range permissions {
 		k := reading | writing
 		switch p.PermType {
@@ -115,8 +116,8 @@ func openedBy(permissions []*authpb.Permission) opened {
 	return o
 }
 
-// grants is the same as v2 shows it.
-func (o opened) grants() (g grants) {
+// grants returns the permissions in the v2 format.
+func (o permissionSet) grants() (g grants) {
 	g.KV.Read, g.KV.Write = []string{}, []string{}
 	for s, k := range o {
 		if k&reading != 0 {
@@ -131,8 +132,8 @@ func (o opened) grants() (g grants) {
 	return g
 }
 
-// change adds what g says to o, or takes it away. What isn't there need not be taken.
-func (o opened) change(g *grants, add bool) error {
+// change adds g to o or removes it. Removing an absent permission is not an error.
+func (o permissionSet) change(g *grants, add bool) error {
 	if g == nil {
 		return nil
 	}
@@ -154,10 +155,11 @@ func (o opened) change(g *grants, add bool) error {
 	return nil
 }
 
-// findRole tells of a role. root's is there before anybody makes it, and guest's once there would be guests.
+// findRole returns the named role. The root role always exists, and the guest role exists while
+// authentication is enabled.
 func (h *Handler) findRole(q *http.Request, name string) (role, error) {
 	r, err := h.users.RoleGet(q.Context(), &pb.AuthRoleGetRequest{Role: name})
-	missing := is(err, rpctypes.ErrGRPCRoleNotFound)
+	missing := isRPCError(err, rpctypes.ErrGRPCRoleNotFound)
 	switch {
 	case err != nil && !missing:
 		return role{}, err
@@ -167,11 +169,11 @@ func (h *Handler) findRole(q *http.Request, name string) (role, error) {
 		r.Grants.KV.Read, r.Grants.KV.Write = all, all
 		return r, nil
 	case missing:
-		if on, err := h.authOn(q); err != nil || !on || name != guest {
+		if on, err := h.authEnabled(q); err != nil || !on || name != guest {
 			return role{}, cmp.Or(err, authError(http.StatusNotFound, "Role %s does not exist.", name))
 		}
 	}
-	return role{Role: name, Grants: openedBy(r.GetPerm()).grants()}, nil
+	return role{Role: name, Grants: permissionSetOf(r.GetPerm()).grants()}, nil
 }
 
 func (h *Handler) getRole(q *http.Request, name string) (int, any, error) {
@@ -197,7 +199,7 @@ func (h *Handler) listRoles(q *http.Request, _ string) (int, any, error) {
 	return http.StatusOK, map[string][]role{"roles": all}, nil
 }
 
-// putRole makes a role, or changes what one opens that is there.
+// putRole creates a role, or changes the permissions of an existing one.
 func (h *Handler) putRole(q *http.Request, name string) (int, any, error) {
 	var c role
 	if err := readJSON(q, &c); err != nil {
@@ -206,11 +208,11 @@ func (h *Handler) putRole(q *http.Request, name string) (int, any, error) {
 	changes := !c.Grant.empty() || !c.Revoke.empty()
 	switch {
 	case c.Role != name:
-		return 0, nil, &authRefusal{http.StatusBadRequest, "Role JSON name does not match the name in the URL"}
-	case c.Grants.len()+c.Grant.len()+c.Revoke.len() > mostChanges:
-		return 0, nil, errManyChanges
+		return 0, nil, &authAPIError{http.StatusBadRequest, "Role JSON name does not match the name in the URL"}
+	case c.Grants.len()+c.Grant.len()+c.Revoke.len() > maxChanges:
+		return 0, nil, errTooManyChanges
 	case changes && !c.Grants.empty():
-		return 0, nil, &authRefusal{http.StatusBadRequest, "Role JSON contains both permissions and grant/revoke"}
+		return 0, nil, &authAPIError{http.StatusBadRequest, "Role JSON contains both permissions and grant/revoke"}
 	case name == root:
 		return 0, nil, errRootRole
 	case name == guest && (!changes || !c.Grant.empty()):
@@ -225,45 +227,46 @@ func (h *Handler) putRole(q *http.Request, name string) (int, any, error) {
 var errRootRole = authError(http.StatusForbidden, "Cannot modify role root: is root role.")
 
 func (h *Handler) addRole(q *http.Request, c role) (int, any, error) {
-	want := opened{}
+	want := permissionSet{}
 	if err := want.change(&c.Grants, true); err != nil {
 		return 0, nil, err
 	}
 	_, err := h.users.RoleAdd(q.Context(), &pb.AuthRoleAddRequest{Name: c.Role})
-	if is(err, rpctypes.ErrGRPCRoleAlreadyExist) {
+	if isRPCError(err, rpctypes.ErrGRPCRoleAlreadyExist) {
 		err = authError(http.StatusConflict, "Role %s already exists.", c.Role)
 	}
 	if err == nil {
-		err = h.open(q, c.Role, opened{}, want)
+		err = h.setPermissions(q, c.Role, permissionSet{}, want)
 	}
 	return http.StatusCreated, role{Role: c.Role, Grants: want.grants()}, err
 }
 
 func (h *Handler) changeRole(q *http.Request, c role) (int, any, error) {
 	r, err := h.users.RoleGet(q.Context(), &pb.AuthRoleGetRequest{Role: c.Role})
-	missing := is(err, rpctypes.ErrGRPCRoleNotFound)
+	missing := isRPCError(err, rpctypes.ErrGRPCRoleNotFound)
 	if missing && c.Role != guest {
 		return 0, nil, authError(http.StatusNotFound, "Role %s doesn't exist.", c.Role)
 	}
 	if err != nil && !missing {
 		return 0, nil, err
 	}
-	before := openedBy(r.GetPerm())
+	before := permissionSetOf(r.GetPerm())
 	after := maps.Clone(before)
 	if err := errors.Join(after.change(c.Grant, true), after.change(c.Revoke, false)); err != nil {
 		return 0, nil, err
 	}
 	maps.DeleteFunc(after, func(_ span, k kind) bool { return k == 0 })
-	// To take from guests what they had in etcd is the first thing that everybody does there: here it is done already.
+	// Revoking the guest role's permissions is a standard setup step in etcd. It succeeds although
+	// the role has none.
 	if maps.Equal(before, after) && c.Role != guest {
 		return 0, nil, authError(http.StatusBadRequest, "Role not updated. Use grant/revoke to update the role.")
 	}
-	err = h.open(q, c.Role, before, after)
+	err = h.setPermissions(q, c.Role, before, after)
 	return http.StatusOK, role{Role: c.Role, Grants: after.grants()}, err
 }
 
-// open makes a role open what is wanted. What it takes away goes first.
-func (h *Handler) open(q *http.Request, name string, before, want opened) error {
+// setPermissions changes a role's permissions from before to want, revoking before it grants.
+func (h *Handler) setPermissions(q *http.Request, name string, before, want permissionSet) error {
 	for s := range before {
 		if want[s] != 0 {
 			continue
@@ -290,7 +293,7 @@ func (h *Handler) deleteRole(q *http.Request, name string) (int, any, error) {
 		return 0, nil, errRootRole
 	}
 	_, err := h.users.RoleDelete(q.Context(), &pb.AuthRoleDeleteRequest{Role: name})
-	if is(err, rpctypes.ErrGRPCRoleNotFound) {
+	if isRPCError(err, rpctypes.ErrGRPCRoleNotFound) {
 		err = authError(http.StatusNotFound, "Role %s doesn't exist.", name)
 	}
 	return http.StatusOK, nil, err

@@ -19,12 +19,12 @@ import (
 	"github.com/musterhq/muster/internal/testutil/membertest"
 )
 
-// scripted is a handler on a member in memory, whose calls a test can fail or overtake.
+// scripted is a handler on an in-memory member. A test can fail its calls, or act just before them.
 type scripted struct {
 	*testing.T
 	*grpc.ClientConn
 	mux    http.ServeMux
-	before func(request any) error // each unary call in the caller's name
+	before func(request any) error // runs before each unary call made as the caller
 }
 
 func (s *scripted) Invoke(ctx context.Context, method string, request, reply any, o ...grpc.CallOption) error {
@@ -61,7 +61,8 @@ func (s *scripted) must(_ any, err error) {
 
 func (s *scripted) kv() pb.KVClient { return pb.NewKVClient(s.ClientConn) }
 
-// ask serves "METHOD PATH [BODY]" for at most a second, and returns the status and the body without quotes.
+// ask serves "METHOD PATH [BODY]" for at most a second, and returns the status and the body without
+// quotes.
 func (s *scripted) ask(request string) string {
 	ctx, cancel := context.WithTimeout(s.Context(), time.Second)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/core/api/v2http"
 )
 
-// ask sends a request and reads its answer: the event, or the error in its place.
+// ask sends a request and returns the event or the error in its response.
 func (m *member) ask(t *testing.T, method, path, form string) (v2http.Event, v2http.Error) {
 	t.Helper()
 	a := m.do(t, exchange{Method: method, Path: "/v2/keys" + path, Form: &form, Type: "application/x-www-form-urlencoded"})
@@ -38,7 +38,7 @@ func (m *member) put(t *testing.T, key, value string) int64 {
 	return r.Header.Revision
 }
 
-// listed are the paths in a listing, those of values with the value, and how long they last.
+// listed returns the paths in a listing, with their values and TTLs.
 func listed(n *v2http.Node) []string {
 	var all []string
 	for _, c := range n.Nodes {
@@ -63,7 +63,7 @@ func sorted(all []string) []string {
 	return all
 }
 
-func TestKeysOfV3AreSeenWhereV2HasAPathForThem(t *testing.T) {
+func TestV3KeysWithValidPathsAreVisible(t *testing.T) {
 	t.Parallel()
 	m := start(t)
 	for _, key := range []string{"/a", "/a/b", "/a!", "/c", "plain", "/bad//x", "/up/../x", "/\xff", "/"} {
@@ -74,7 +74,8 @@ func TestKeysOfV3AreSeenWhereV2HasAPathForThem(t *testing.T) {
 	if got, want := listed(ev.Node), []string{"/a/", "/a/b=v", "/a!=v", "/c=v", "/e/"}; !slices.Equal(got, want) {
 		t.Errorf("listed %q, want %q", got, want)
 	}
-	// What is both is the directory; its value stays as it is and comes to light when the directory goes.
+	// A path that is both a value and a directory appears as the directory. The value is preserved,
+	// and becomes visible when the directory is deleted.
 	if _, refused := m.ask(t, "PUT", "/a", "value=w"); refused.Code != 102 {
 		t.Errorf("a value put over the directory: %+v", refused)
 	}
@@ -93,7 +94,7 @@ func TestKeysOfV3AreSeenWhereV2HasAPathForThem(t *testing.T) {
 	}
 }
 
-func TestWritersWhoCompeteLoseNothing(t *testing.T) {
+func TestConcurrentWritersLoseNoUpdates(t *testing.T) {
 	t.Parallel()
 	m := start(t)
 	m.ask(t, "PUT", "/n", "value=0")
@@ -158,14 +159,14 @@ func TestAPathOfManyPartsCostsNoMoreThanItsLength(t *testing.T) {
 	}
 }
 
-// allocated is how many bytes the program has asked for since its start.
+// allocated returns the total bytes allocated since the process started.
 func allocated() uint64 {
 	var s runtime.MemStats
 	runtime.ReadMemStats(&s)
 	return s.TotalAlloc
 }
 
-// As the old introductions to etcd show it: rm of the last key leaves its directory.
+// As in etcd's v2 tutorials, removing the last key leaves its directory.
 func TestADirectoryOutlivesItsLastKeyIfV2DeletesIt(t *testing.T) {
 	t.Parallel()
 	m := start(t)

@@ -12,21 +12,21 @@ import (
 
 const statsPath = "/v2/stats"
 
-// Status is how a member is, as its server knows it.
+// Status is a member's current status, as reported by the server.
 type Status struct {
 	ID, Leader, Applied uint64
 	Name                string
 	Removed             []uint64 // ids of members that were removed
-	Expired             int64    // leases that have ended
+	Expired             int64    // number of leases that have ended
 }
 
-// counts are what /v2/stats/store tells: the requests for keys that this member has answered.
+// counts holds the statistics for /v2/stats/store: the key requests that this member has served.
 type counts struct {
 	done     [7]struct{ success, fail atomic.Int64 } // by operation
 	watchers atomic.Int64
 }
 
-// The places in counts.done, and how etcd calls them.
+// Indexes into counts.done and countNames.
 const (
 	countGets = iota
 	countSets
@@ -39,7 +39,7 @@ const (
 
 var countNames = [...]string{"gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete"}
 
-// count notes what became of a request.
+// count records the outcome of a request.
 func (c *counts) count(method string, r *request, err error) {
 	conditional := r.prevValue != "" || r.prevIndex != 0
 	op := countSets
@@ -64,8 +64,8 @@ func (c *counts) count(method string, r *request, err error) {
 	}
 }
 
-// stats answers requests for /v2/stats.
-func (h *Handler) stats(w http.ResponseWriter, q *http.Request) {
+// serveStats handles /v2/stats.
+func (h *Handler) serveStats(w http.ResponseWriter, q *http.Request) {
 	what := q.URL.Path[len(statsPath):]
 	if what != "/store" && what != "/self" && what != "/leader" {
 		http.NotFound(w, q)
@@ -82,19 +82,20 @@ func (h *Handler) stats(w http.ResponseWriter, q *http.Request) {
 		for i, name := range countNames {
 			all[name+"Success"], all[name+"Fail"] = h.counts.done[i].success.Load(), h.counts.done[i].fail.Load()
 		}
-		answer(w, http.StatusOK, all)
+		writeJSON(w, http.StatusOK, all)
 	case "/self":
-		answer(w, http.StatusOK, h.self(now))
+		writeJSON(w, http.StatusOK, h.self(now))
 	case "/leader":
 		if now.Leader != now.ID {
-			refuse(w, http.StatusForbidden, "not current leader")
+			writeError(w, http.StatusForbidden, "not current leader")
 			return
 		}
-		answer(w, http.StatusOK, map[string]any{"leader": fmt.Sprintf("%x", now.ID), "followers": h.cfg.Followers.stats(now.Removed)})
+		writeJSON(w, http.StatusOK, map[string]any{"leader": fmt.Sprintf("%x", now.ID), "followers": h.cfg.Followers.stats(now.Removed)})
 	}
 }
 
-// self is what /v2/stats/self tells. etcd counts append requests there, too; /metrics has the traffic with each member.
+// self returns the body of /v2/stats/self. Unlike etcd it omits append counts; /metrics reports the
+// traffic to each member.
 func (h *Handler) self(now Status) any {
 	state := "StateFollower"
 	if now.Leader == now.ID {
@@ -109,19 +110,20 @@ func (h *Handler) self(now Status) any {
 	}{now.Name, fmt.Sprintf("%x", now.ID), state, h.start.UTC(), map[string]string{"leader": fmt.Sprintf("%x", now.Leader)}}
 }
 
-// Followers collects how long a leader's followers take to answer. It may be used from any goroutine.
+// Followers collects the response times of a leader's followers. It is safe for concurrent use.
 type Followers struct {
 	mu  sync.Mutex // guards the field below
 	all map[uint64]*follower
 }
 
-// follower has the seconds that one member took, as Welford's running mean and squared deviation.
+// follower holds one member's response times in seconds, with Welford's running mean and sum of
+// squared deviations.
 type follower struct {
 	current, mean, deviation, least, most float64
 	success, fail                         int64
 }
 
-func (f *Followers) note(id uint64, change func(*follower)) {
+func (f *Followers) update(id uint64, change func(*follower)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.all == nil {
@@ -133,9 +135,9 @@ func (f *Followers) note(id uint64, change func(*follower)) {
 	change(f.all[id])
 }
 
-// Answered notes an answer and how long it took.
+// Answered records a response from a follower and its latency.
 func (f *Followers) Answered(id uint64, took time.Duration) {
-	f.note(id, func(one *follower) {
+	f.update(id, func(one *follower) {
 		d := took.Seconds()
 		one.success++
 		off := d - one.mean
@@ -145,8 +147,8 @@ func (f *Followers) Answered(id uint64, took time.Duration) {
 	})
 }
 
-// Lost notes a message that found no way.
-func (f *Followers) Lost(id uint64) { f.note(id, func(one *follower) { one.fail++ }) }
+// Lost records a message that could not be delivered to a follower.
+func (f *Followers) Lost(id uint64) { f.update(id, func(one *follower) { one.fail++ }) }
 
 type followerStats struct {
 	Latency struct {
@@ -162,7 +164,7 @@ type followerStats struct {
 	} `json:"counts"`
 }
 
-// stats are those of all members that were not removed.
+// stats returns the statistics of all followers that have not been removed.
 func (f *Followers) stats(removed []uint64) map[string]followerStats {
 	f.mu.Lock()
 	defer f.mu.Unlock()

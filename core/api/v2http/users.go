@@ -8,19 +8,19 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// userRoles is a user as he is shown, with all that his roles open.
+// userRoles is the JSON form of a user with its roles and their permissions.
 type userRoles struct {
 	User  string `json:"user"`
 	Roles []role `json:"roles"`
 }
 
-// userNames is a user as he stands after a change.
+// userNames is the JSON form of a user with role names only, as returned after a change.
 type userNames struct {
 	User  string   `json:"user"`
 	Roles []string `json:"roles"`
 }
 
-// userChange is a request to make a user or to change one.
+// userChange is a request to create or change a user.
 type userChange struct {
 	User, Password       string
 	Roles, Grant, Revoke []string
@@ -33,7 +33,7 @@ func (h *Handler) rolesOf(q *http.Request, user string) ([]string, error) {
 
 func (h *Handler) findUser(q *http.Request, name string) (u userRoles, _ error) {
 	names, err := h.rolesOf(q, name)
-	if is(err, rpctypes.ErrGRPCUserNotFound) {
+	if isRPCError(err, rpctypes.ErrGRPCUserNotFound) {
 		err = authError(http.StatusNotFound, "User %s does not exist.", name)
 	}
 	u.User = name
@@ -68,25 +68,25 @@ func (h *Handler) listUsers(q *http.Request, _ string) (int, any, error) {
 	return http.StatusOK, map[string][]userRoles{"users": all}, nil
 }
 
-// putUser makes a user, or changes one who is there: his password, or the roles he has.
+// putUser creates a user, or changes the password or roles of an existing one.
 func (h *Handler) putUser(q *http.Request, name string) (int, any, error) {
 	var c userChange
 	if err := readJSON(q, &c); err != nil {
 		return 0, nil, err
 	}
 	if c.User != name {
-		return 0, nil, &authRefusal{http.StatusBadRequest, "User JSON name does not match the name in the URL"}
+		return 0, nil, &authAPIError{http.StatusBadRequest, "User JSON name does not match the name in the URL"}
 	}
-	if len(c.Roles)+len(c.Grant)+len(c.Revoke) > mostChanges {
-		return 0, nil, errManyChanges
+	if len(c.Roles)+len(c.Grant)+len(c.Revoke) > maxChanges {
+		return 0, nil, errTooManyChanges
 	}
 	c.Roles, c.Grant, c.Revoke = distinct(c.Roles), distinct(c.Grant), distinct(c.Revoke)
 	changes := len(c.Grant)+len(c.Revoke) > 0
 	if changes && len(c.Roles) > 0 {
-		return 0, nil, &authRefusal{http.StatusBadRequest, "User JSON contains both roles and grant/revoke"}
+		return 0, nil, &authAPIError{http.StatusBadRequest, "User JSON contains both roles and grant/revoke"}
 	}
 	has, err := h.rolesOf(q, name)
-	switch missing := is(err, rpctypes.ErrGRPCUserNotFound); {
+	switch missing := isRPCError(err, rpctypes.ErrGRPCUserNotFound); {
 	case missing && changes:
 		return 0, nil, authError(http.StatusNotFound, "User %s doesn't exist.", name)
 	case missing:
@@ -111,7 +111,7 @@ func (h *Handler) addUser(q *http.Request, c userChange) (int, any, error) {
 	if c.User == root && !slices.Contains(c.Roles, root) {
 		c.Roles = append(c.Roles, root)
 	}
-	if err := h.knownRoles(q, c.Roles); err != nil {
+	if err := h.checkRolesExist(q, c.Roles); err != nil {
 		return 0, nil, err
 	}
 	_, err := h.users.UserAdd(q.Context(), &pb.AuthUserAddRequest{Name: c.User, Password: c.Password})
@@ -128,12 +128,12 @@ func (h *Handler) changeUser(q *http.Request, c userChange, has []string) (int, 
 			return 0, nil, authError(http.StatusConflict, "Granting duplicate role %s for user %s", r, c.User)
 		}
 	}
-	// A role that the user doesn't have need not be taken from him.
+	// Revoking a role that the user does not have is not an error.
 	c.Revoke = slices.DeleteFunc(c.Revoke, func(r string) bool { return !slices.Contains(has, r) })
 	if c.Password == "" && len(c.Grant)+len(c.Revoke) == 0 {
 		return 0, nil, authError(http.StatusBadRequest, "User not updated. Use grant/revoke/password to update the user.")
 	}
-	if err := h.knownRoles(q, c.Grant); err != nil {
+	if err := h.checkRolesExist(q, c.Grant); err != nil {
 		return 0, nil, err
 	}
 	var err error
@@ -154,8 +154,9 @@ func (h *Handler) changeUser(q *http.Request, c userChange, has []string) (int, 
 	return http.StatusOK, userNames{c.User, now}, err
 }
 
-// knownRoles refuses roles that aren't there before anything is changed. etcd grants them, and the user can't be shown any more.
-func (h *Handler) knownRoles(q *http.Request, names []string) error {
+// checkRolesExist returns an error for a nonexistent role, before anything is changed. etcd grants
+// such a role and then fails to show the user.
+func (h *Handler) checkRolesExist(q *http.Request, names []string) error {
 	for _, name := range names {
 		if name == guest {
 			return errGuest
@@ -179,9 +180,9 @@ func (h *Handler) grantRoles(q *http.Request, user string, roles []string) error
 func (h *Handler) deleteUser(q *http.Request, name string) (int, any, error) {
 	_, err := h.users.UserDelete(q.Context(), &pb.AuthUserDeleteRequest{Name: name})
 	switch {
-	case is(err, rpctypes.ErrGRPCUserNotFound):
+	case isRPCError(err, rpctypes.ErrGRPCUserNotFound):
 		err = authError(http.StatusNotFound, "User %s does not exist", name)
-	case is(err, rpctypes.ErrGRPCInvalidAuthMgmt):
+	case isRPCError(err, rpctypes.ErrGRPCInvalidAuthMgmt):
 		err = authError(http.StatusForbidden, "Cannot delete root user while auth is enabled.")
 	}
 	return http.StatusOK, nil, err

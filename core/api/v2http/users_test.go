@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// withoutPasswords drops passwords on their way, since hashing is slow, and lists them.
+// withoutPasswords removes the password from a request, because hashing is slow, and appends it to
+// sent.
 func withoutPasswords(request any, sent *[]string) {
 	switch r := request.(type) {
 	case *pb.AuthUserAddRequest:
@@ -25,7 +26,7 @@ func withoutPasswords(request any, sent *[]string) {
 	}
 }
 
-func TestAChangeOfARoleIsStoredAsAnsweredAndARefusedOneNotAtAll(t *testing.T) {
+func TestRoleChangeIsStoredUnlessRejected(t *testing.T) {
 	withScript(t, func(s *scripted) {
 		s.play(`
 			PUT auth/roles/r {"role":"r","permissions":{"kv":{"read":["x"]}}} => 400 …
@@ -57,7 +58,7 @@ func TestAChangeOfARoleIsStoredAsAnsweredAndARefusedOneNotAtAll(t *testing.T) {
 	})
 }
 
-func TestAChangeOfAUserIsStoredAsAnsweredAndARefusedOneNotAtAll(t *testing.T) {
+func TestUserChangeIsStoredUnlessRejected(t *testing.T) {
 	withScript(t, func(s *scripted) {
 		var passwords []string
 		s.before = func(r any) error { withoutPasswords(r, &passwords); return nil }
@@ -88,7 +89,7 @@ func TestAChangeOfAUserIsStoredAsAnsweredAndARefusedOneNotAtAll(t *testing.T) {
 
 func TestEachListOfARequestCountsTowardsTheLimit(t *testing.T) {
 	withScript(t, func(s *scripted) {
-		for n, want := range map[int]string{mostAtOnce: "400 …both…", mostAtOnce + 1: "400 …send several}"} {
+		for n, want := range map[int]string{maxChanges: "400 …both…", maxChanges + 1: "400 …send several}"} {
 			rest := strings.Repeat(`"/a",`, n-3) + `"/a"`
 			s.play(`PUT auth/users/u {"user":"u","roles":["a"],"grant":["a"],"revoke":[` + rest + `]} => ` + want)
 			s.play(`PUT auth/roles/r {"role":"r","permissions":{"kv":{"read":["/a"]}},"grant":{"kv":{"read":["/a"]}},"revoke":{"kv":{"write":[` + rest + `]}}} => ` + want)

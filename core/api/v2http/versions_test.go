@@ -28,7 +28,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// versions is a member in memory, clients of both versions, and the model of what they do.
+// versions holds an in-memory member, v2 and v3 clients, and the model.
 type versions struct {
 	node    *node.Node
 	kv      pb.KVClient
@@ -38,12 +38,12 @@ type versions struct {
 	model   model
 }
 
-// follower watches by v2.
+// A follower is a v2 watch stream.
 type follower struct {
 	path      string
 	recursive bool
 	*httptest.ResponseRecorder
-	mu sync.Mutex // guards Body: an expiry writes to it without a request of the test's
+	mu sync.Mutex // guards Body, which an expiry writes to asynchronously
 }
 
 func (f *follower) Write(p []byte) (int, error) {
@@ -52,7 +52,7 @@ func (f *follower) Write(p []byte) (int, error) {
 	return f.ResponseRecorder.Write(p)
 }
 
-// openVersions is called in a bubble: only sleeping takes time there.
+// openVersions must be called in a synctest bubble.
 func openVersions(t *testing.T) (*versions, error) {
 	began := time.Now()
 	n := membertest.Open(t)
@@ -67,9 +67,9 @@ func openVersions(t *testing.T) (*versions, error) {
 	if err := h.Register(func(pattern string, h http.Handler) error { v.v2.Handle(pattern, h); return nil }); err != nil {
 		return nil, err
 	}
-	// The leader looks for leases that have run out every 100 ms since it began: all else happens halfway between.
+	// The leader checks for expired leases every 100 ms. Act halfway between those checks.
 	time.Sleep(150*time.Millisecond - time.Since(began)%(100*time.Millisecond))
-	v.model = model{now: time.Now(), rev: n.View().KV.Rev(), keys: map[string]record{}, leases: map[int64]*lease{}, went: map[int64][]string{}}
+	v.model = model{now: time.Now(), rev: n.View().KV.Rev(), keys: map[string]record{}, leases: map[int64]*lease{}, deletedWith: map[int64][]string{}}
 	for _, f := range []*follower{{path: "/", recursive: true}, {path: "/a"}, {path: "/a/b", recursive: true}} {
 		t.Cleanup(v.follow(t.Context(), f, 0))
 		v.follows = append(v.follows, f)
@@ -78,7 +78,7 @@ func openVersions(t *testing.T) (*versions, error) {
 	return v, nil
 }
 
-// follow opens a stream from an index on, or from now if that is 0.
+// follow opens a stream from an index, or from now if from is 0.
 func (v *versions) follow(ctx context.Context, f *follower, from int64) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	f.ResponseRecorder = httptest.NewRecorder()
@@ -88,8 +88,8 @@ func (v *versions) follow(ctx context.Context, f *follower, from int64) (stop fu
 	return func() { cancel(); <-done }
 }
 
-// heard is what a follower has been told since it was asked last.
-func (f *follower) heard() (all []told, err error) {
+// newEvents returns the events that f has received since the last call.
+func (f *follower) newEvents() (all []modelEvent, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for {
@@ -101,30 +101,30 @@ func (f *follower) heard() (all []told, err error) {
 		if err := json.Unmarshal([]byte(line), &e); err != nil {
 			return nil, err
 		}
-		all = append(all, toldBy(e))
+		all = append(all, toModelEvent(e))
 	}
 }
 
-func toldBy(e v2http.Event) told {
+func toModelEvent(e v2http.Event) modelEvent {
 	if e.Node == nil {
-		return told{action: e.Action}
+		return modelEvent{action: e.Action}
 	}
-	all := told{rev: e.Node.Modified, action: e.Action, key: e.Node.Key}
+	all := modelEvent{rev: e.Node.Modified, action: e.Action, key: e.Node.Key}
 	if e.Node.Dir {
 		all.key += "/"
 	}
 	if e.Prev != nil && !e.Prev.Dir {
-		all.was = e.Prev.Modified
+		all.prevRev = e.Prev.Modified
 	}
 	return all
 }
 
-// paths are few, so that they meet.
+// paths is small, so that requests collide.
 var paths = []string{"/", "/a", "/b", "/a/a", "/a/b", "/_h", "/a/_h", "/a/b/a"}
 
 func one[T any](by byte, of ...T) T { return of[int(by)%len(of)] }
 
-const ours = 3 // leases of v3's clients have ids up to this
+const maxV3Lease = 3 // the highest lease ID that v3 clients use
 
 func playVersions(t *testing.T, h *modeltest.History) error {
 	v, err := openVersions(t)
@@ -152,17 +152,17 @@ func (v *versions) replay(ctx context.Context, p string, recursive bool, from in
 	f := &follower{path: p, recursive: recursive}
 	defer v.follow(ctx, f, from)()
 	synctest.Wait()
-	got, err := f.heard()
-	want := slices.DeleteFunc(slices.Clone(v.model.told), func(e told) bool { return e.rev < from || !v.model.visible(e, p, recursive) })
+	got, err := f.newEvents()
+	want := slices.DeleteFunc(slices.Clone(v.model.events), func(e modelEvent) bool { return e.rev < from || !v.model.visible(e, p, recursive) })
 	if err == nil && !slices.Equal(got, want) {
 		return fmt.Errorf("a stream of %s from %d has %v, want %v", p, from, got, want)
 	}
 	return err
 }
 
-// doV3 is what clients of v3 do, and time.
+// doV3 performs a v3 request or advances the clock.
 func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.Step) (err error) {
-	m, p, id := &v.model, one(s[1], paths...), int64(s[2]%ours)+1
+	m, p, id := &v.model, one(s[1], paths...), int64(s[2]%maxV3Lease)+1
 	switch s[0] % 32 {
 	case 0, 1, 8, 9:
 		key, value, on := one(s[3], p, p, p, p+"/"), one(s[3], "x", "y"), one(s[2]>>4, 0, id)
@@ -173,7 +173,7 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 			on = 0
 		}
 		h.Say("v3 puts %s=%s with lease %d", key, value, on)
-		m.told = append(m.told, m.put("set", key, record{value: value, lease: on}, false))
+		m.events = append(m.events, m.put("set", key, record{value: value, lease: on}, false))
 		_, err = v.kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: on})
 	case 2:
 		h.Say("v3 deletes what begins with %s", p)
@@ -181,7 +181,7 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 		_, err = v.kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(p), RangeEnd: []byte(p[:len(p)-1] + string(p[len(p)-1]+1))})
 	case 3, 16:
 		ttl := 2 + time.Duration(s[3]%30)
-		if m.leases[id] != nil || !m.alone(ttl*time.Second) {
+		if m.leases[id] != nil || !m.expiresAlone(ttl*time.Second) {
 			return nil
 		}
 		h.Say("v3 grants %d for %d s", id, ttl)
@@ -197,7 +197,7 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 	case 18, 19:
 		key := one(s[3], p, p+"/")
 		id = m.keys[key].lease
-		if id == 0 || !m.alone(m.leases[id].ttl) {
+		if id == 0 || !m.expiresAlone(m.leases[id].ttl) {
 			return nil
 		}
 		h.Say("v3 renews the lease of %s", key)
@@ -215,12 +215,12 @@ func (v *versions) doV3(ctx context.Context, h *modeltest.History, s modeltest.S
 		d := time.Duration(s[3]%120) * 100 * time.Millisecond
 		h.Say("%v pass", d)
 		time.Sleep(d)
-		m.pass(time.Now())
+		m.advance(time.Now())
 	}
 	return err
 }
 
-// doV2 is any write of v2's, more often one that has a chance than chance has it.
+// doV2 performs a random v2 write, biased towards writes that can succeed.
 func (v *versions) doV2(ctx context.Context, h *modeltest.History, s modeltest.Step) error {
 	m := &v.model
 	w := &write{method: one(s[0]>>3, "PUT", "PUT", "PUT", "POST", "DELETE"), path: one(s[1], paths...), value: one(s[2], "", "x", "y")}
@@ -233,7 +233,7 @@ func (v *versions) doV2(ctx context.Context, h *modeltest.History, s modeltest.S
 	}
 	if w.method != http.MethodDelete && s[3]%4 == 1 {
 		ttl := 2 + int(s[3]>>2)%24
-		for !m.alone(time.Duration(ttl) * time.Second) {
+		for !m.expiresAlone(time.Duration(ttl) * time.Second) {
 			ttl++
 		}
 		w.ttl = one(s[3], fmt.Sprint(ttl), fmt.Sprint(ttl), "0")
@@ -261,15 +261,15 @@ func (v *versions) doV2(ctx context.Context, h *modeltest.History, s modeltest.S
 	switch {
 	case err != nil:
 		return err
-	case refused.Code != w.refused || toldBy(e) != w.did:
-		return fmt.Errorf("%+v %+v, want %+v or code %d", toldBy(e), refused, w.did, w.refused)
+	case refused.Code != w.refused || toModelEvent(e) != w.did:
+		return fmt.Errorf("%+v %+v, want %+v or code %d", toModelEvent(e), refused, w.did, w.refused)
 	case w.refused != 0 && refused.Index != before:
 		return fmt.Errorf("%+v, want index %d", refused, before)
 	}
 	return nil
 }
 
-// aim turns a write into a swap or delete of an existing value whose conditions hold: random ones seldom do.
+// aim turns a write into a swap or delete whose conditions hold, since random conditions seldom do.
 func (m *model) aim(w *write, s modeltest.Step) {
 	values := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return !m.isValue(p) })
 	if len(values) == 0 {
@@ -282,21 +282,21 @@ func (m *model) aim(w *write, s modeltest.Step) {
 	w.prevValue, w.prevIndex = one(s[2]>>4, "", m.keys[w.path].value), one(s[2]>>5, 0, m.keys[w.path].modified)
 }
 
-// lookBack asks by v2 for the first event from an index on, if there is one.
+// lookBack requests the first v2 event at or after an index, if there is one.
 func (v *versions) lookBack(ctx context.Context, h *modeltest.History, p string, recursive bool, from int64) error {
-	i := slices.IndexFunc(v.model.told, func(e told) bool { return e.rev >= from && v.model.visible(e, p, recursive) })
+	i := slices.IndexFunc(v.model.events, func(e modelEvent) bool { return e.rev >= from && v.model.visible(e, p, recursive) })
 	if i < 0 {
 		return nil
 	}
 	e, refused, err := v.ask(ctx, http.MethodGet, fmt.Sprintf("%s?wait=true&recursive=%v&waitIndex=%d", p, recursive, from))
-	h.Say("v2 asks what happened to %s since %d: %+v", p, from, toldBy(e))
-	if want := v.model.told[i]; err == nil && toldBy(e) != want {
+	h.Say("v2 asks what happened to %s since %d: %+v", p, from, toModelEvent(e))
+	if want := v.model.events[i]; err == nil && toModelEvent(e) != want {
 		return fmt.Errorf("%+v, want %+v", refused, want)
 	}
 	return err
 }
 
-// ask sends a request of v2 and reads its answer: the event, or the error in its place.
+// ask sends a v2 request and returns the event or the error in its response.
 func (v *versions) ask(ctx context.Context, method, path string) (e v2http.Event, refused v2http.Error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -305,7 +305,7 @@ func (v *versions) ask(ctx context.Context, method, path string) (e v2http.Event
 	return e, refused, errors.Join(json.Unmarshal(r.Body.Bytes(), &e), json.Unmarshal(r.Body.Bytes(), &refused))
 }
 
-// compare holds what both versions show against the model, and what followers have heard.
+// compare checks both APIs and the followers' events against the model.
 func (v *versions) compare(ctx context.Context, p string) error {
 	synctest.Wait()
 	m := &v.model
@@ -336,20 +336,20 @@ func (v *versions) compare(ctx context.Context, p string) error {
 		return fmt.Errorf("v2 shows %s as %q %+v, want %q", p, got, refused, want)
 	}
 	for _, f := range v.follows {
-		got, err := f.heard()
+		got, err := f.newEvents()
 		if err != nil {
 			return err
 		}
-		want := slices.DeleteFunc(slices.Clone(m.told[m.seen:]), func(e told) bool { return !m.visible(e, f.path, f.recursive) })
+		want := slices.DeleteFunc(slices.Clone(m.events[m.seen:]), func(e modelEvent) bool { return !m.visible(e, f.path, f.recursive) })
 		if !slices.Equal(got, want) {
 			return fmt.Errorf("who follows %s is told %v, want %v", f.path, got, want)
 		}
 	}
-	m.seen = len(m.told)
+	m.seen = len(m.events)
 	return nil
 }
 
-// seenByV3 is what the model's v3 says, of the member.
+// seenByV3 returns the member's state in the format of model.v3.
 func (v *versions) seenByV3(ctx context.Context) (out []string) {
 	now := v.node.View()
 	_ = now.KV.RangeEach(mvcc.RangeOptions{Key: []byte{0}, End: []byte{0}}, func(r mvcc.Record) bool {
@@ -362,7 +362,7 @@ func (v *versions) seenByV3(ctx context.Context) (out []string) {
 		for _, k := range now.Leases.Keys(id) {
 			keys = append(keys, string(k))
 		}
-		if id > ours {
+		if id > maxV3Lease {
 			id = -1
 		}
 		left, granted, err := v.node.LeaseRemaining(ctx, l.ID)
@@ -386,8 +386,9 @@ func TestBothVersionsShowWhatTheModelHas(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 100, Runs: 20}, playInBubble, simbug.EndsForeignLease)
 }
 
-// The model found that creating by a refresh failed, that watchers heard of a directory's, and that each of those left a lease behind.
-func TestWhoRefreshesADirectoryLeavesNothingBehind(t *testing.T) {
+// These are regressions that the model found: a refresh failed to create a node, watchers saw a
+// directory's refresh, and both leaked a lease.
+func TestDirectoryRefreshLeaksNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, err := openVersions(t)
 		if err != nil {
@@ -404,7 +405,7 @@ func TestWhoRefreshesADirectoryLeavesNothingBehind(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if got, err := v.follows[0].heard(); err != nil || !slices.Equal(got, []told{{2, "create", "/a", 0}, {3, "set", "/b/", 0}}) {
+		if got, err := v.follows[0].newEvents(); err != nil || !slices.Equal(got, []modelEvent{{2, "create", "/a", 0}, {3, "set", "/b/", 0}}) {
 			t.Errorf("who follows is told %+v, %v", got, err)
 		}
 		if n := v.node.View().Leases.Len(); n != 2 {

@@ -13,21 +13,23 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// watch answers with the next event, or the first one from waitIndex on; a stream goes on with all that follow.
+// watch responds with the next event, or the first event at or after waitIndex. A streaming watch
+// continues with all later events.
 func (h *Handler) watch(w http.ResponseWriter, q *http.Request, r *request) {
 	ctx, cancel := context.WithCancel(q.Context())
 	defer cancel()
-	// One range has the node itself and all that lies in it, in order, and a few of its neighbours.
-	stream, got, err := h.follow(ctx, r, belowEnd(r.path))
+	// One range covers the node and its descendants in order, plus a few siblings that are filtered
+	// out below.
+	stream, got, err := h.openWatch(ctx, r, dirEnd(r.path))
 	if status.Code(err) == codes.PermissionDenied && !r.recursive {
-		stream, got, err = h.follow(ctx, r, "") // perhaps the value alone is open to the caller
+		stream, got, err = h.openWatch(ctx, r, "") // the caller may have access to the value only
 	}
-	if err == nil && r.waitIndex != 0 && h.cleared(ctx, int64(r.waitIndex)) {
-		// The next response says from where on there are any.
-		var why *pb.WatchResponse
-		if why, err = stream.Recv(); err == nil {
-			cause := fmt.Sprintf("the requested history has been cleared [%d/%d]", why.CompactRevision, r.waitIndex)
-			err = refusal(codeCleared, cause, got.Header.GetRevision())
+	if err == nil && r.waitIndex != 0 && h.isCompacted(ctx, int64(r.waitIndex)) {
+		// The next response carries the compaction revision.
+		var canceled *pb.WatchResponse
+		if canceled, err = stream.Recv(); err == nil {
+			cause := fmt.Sprintf("the requested history has been cleared [%d/%d]", canceled.CompactRevision, r.waitIndex)
+			err = newError(codeCleared, cause, got.Header.GetRevision())
 		}
 	}
 	if err != nil {
@@ -36,14 +38,14 @@ func (h *Handler) watch(w http.ResponseWriter, q *http.Request, r *request) {
 	}
 	h.counts.watchers.Add(1)
 	defer h.counts.watchers.Add(-1)
-	h.locate(w, got.Header)
+	h.setIndexHeaders(w, got.Header)
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusOK)
 	out, flush := json.NewEncoder(w), http.NewResponseController(w)
 	for err = flush.Flush(); err == nil && !got.Canceled; got, err = stream.Recv() {
 		now := time.Now()
 		for _, ev := range translate(got.Events, now) {
-			if !ev.visible(r.path, r.recursive) || ev.whole && !h.lookUp(ctx, ev, now) {
+			if !ev.visible(r.path, r.recursive) || ev.dirDeleted && !h.resolveDirDelete(ctx, ev, now) {
 				continue
 			}
 			if err := out.Encode(ev); err != nil || !r.stream {
@@ -56,8 +58,8 @@ func (h *Handler) watch(w http.ResponseWriter, q *http.Request, r *request) {
 	}
 }
 
-// follow begins to watch a node, and what comes after it up to end if there is one.
-func (h *Handler) follow(ctx context.Context, r *request, end string) (pb.Watch_WatchClient, *pb.WatchResponse, error) {
+// openWatch starts a v3 watch from the request's path to end, or on the path alone if end is empty.
+func (h *Handler) openWatch(ctx context.Context, r *request, end string) (pb.Watch_WatchClient, *pb.WatchResponse, error) {
 	stream, err := h.events.Watch(ctx, callSize)
 	if err != nil {
 		return nil, nil, err
@@ -73,36 +75,37 @@ func (h *Handler) follow(ctx context.Context, r *request, end string) (pb.Watch_
 	return stream, created, err
 }
 
-// cleared tells whether the events of an index have been compacted away.
-func (h *Handler) cleared(ctx context.Context, index int64) bool {
-	_, err := h.ownKV.Range(inOwnName(ctx), &pb.RangeRequest{Key: []byte("/"), Revision: index, CountOnly: true, Serializable: true})
+// isCompacted reports whether index has been compacted.
+func (h *Handler) isCompacted(ctx context.Context, index int64) bool {
+	_, err := h.ownKV.Range(withoutCaller(ctx), &pb.RangeRequest{Key: []byte("/"), Revision: index, CountOnly: true, Serializable: true})
 	return status.Convert(err).Message() == rpctypes.ErrCompacted.Error()
 }
 
-// lookUp adds to the event of a directory that went what it was like. It is false if the directory is still there.
-func (h *Handler) lookUp(ctx context.Context, e *Event, now time.Time) bool {
+// resolveDirDelete adds a deleted directory's previous state to e. It returns false if the
+// directory still exists.
+func (h *Handler) resolveDirDelete(ctx context.Context, e *Event, now time.Time) bool {
 	own := &pb.RangeRequest{Key: []byte(dirKey(e.Node.Key)), Revision: e.Node.Modified, Serializable: true}
 	inside := &pb.RangeRequest{
-		Key: own.Key, RangeEnd: []byte(belowEnd(e.Node.Key)), Revision: e.Node.Modified, Serializable: true,
+		Key: own.Key, RangeEnd: []byte(dirEnd(e.Node.Key)), Revision: e.Node.Modified, Serializable: true,
 		Limit: 1, KeysOnly: true, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
 	}
-	if e.check {
-		if left, err := h.ownKV.Range(inOwnName(ctx), inside); err == nil && left.Count > 0 {
+	if e.unconfirmed {
+		if left, err := h.ownKV.Range(withoutCaller(ctx), inside); err == nil && left.Count > 0 {
 			return false
 		}
 	}
 	own.Revision--
 	inside.Revision--
-	s := spot{path: e.Node.Key}
-	if old, err := h.ownKV.Range(inOwnName(ctx), inside); err == nil && len(old.Kvs) > 0 {
-		s.old = old.Kvs[0]
+	s := pathEntry{path: e.Node.Key}
+	if old, err := h.ownKV.Range(withoutCaller(ctx), inside); err == nil && len(old.Kvs) > 0 {
+		s.oldest = old.Kvs[0]
 	}
-	if mark, err := h.ownKV.Range(inOwnName(ctx), own); err == nil && len(mark.Kvs) > 0 {
-		s.mark = mark.Kvs[0]
+	if mark, err := h.ownKV.Range(withoutCaller(ctx), own); err == nil && len(mark.Kvs) > 0 {
+		s.marker = mark.Kvs[0]
 	}
-	if s.old != nil { // else that is compacted away
+	if s.oldest != nil { // nil if it was compacted
 		e.Prev = s.node(now)
-		e.Node = e.Prev.remains(e.Node.Modified)
+		e.Node = e.Prev.tombstone(e.Node.Modified)
 	}
 	return true
 }

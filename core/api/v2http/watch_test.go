@@ -45,7 +45,7 @@ func TestAWatchIgnoresNeighboursAndIsCountedWhileItWaits(t *testing.T) {
 	})
 }
 
-func TestADirectoryOfKeysWithoutAPathIsSeenToGo(t *testing.T) {
+func TestDeletingDirectoryOfInvalidPathsIsReported(t *testing.T) {
 	withScript(t, func(s *scripted) {
 		s.must(s.kv().Put(s.Context(), &pb.PutRequest{Key: []byte("/d//x")}))
 		s.play(`
@@ -54,7 +54,7 @@ func TestADirectoryOfKeysWithoutAPathIsSeenToGo(t *testing.T) {
 	})
 }
 
-func TestADeletionShowsWhatWentUntilThatIsCompacted(t *testing.T) {
+func TestDeletionShowsPreviousNodeUntilCompacted(t *testing.T) {
 	for _, c := range []struct{ first, second, deleted, before, after string }{
 		{"d/z", "d/a", "d?recursive=true", "…createdIndex:2},prevNode:{key:/d,dir:true,modifiedIndex:2,createdIndex:2}}", "{key:/d,dir:true,modifiedIndex:4}}"},
 		{"x", "d?dir=true&ttl=99", "d?dir=true", "…createdIndex:3},prevNode:{key:/d,dir:true,…ttl:99,…", "{key:/d,dir:true,modifiedIndex:4}}"},
@@ -100,10 +100,10 @@ func TestAWatcherWithFewPermissionsIsServedUntilTheyEnd(t *testing.T) {
 	if _, refused := user.ask(t, "GET", "/closed?wait=true&waitIndex=1", ""); refused.Code != 110 {
 		t.Errorf("a closed key before the compaction: %+v", refused)
 	}
-	watch := func(path string) *answer {
+	watch := func(path string) *writeJSON {
 		return user.do(t, exchange{Method: "GET", Path: "/v2/keys" + path + "?wait=true&stream=true"})
 	}
-	endsEmpty := func(a *answer, path string) {
+	endsEmpty := func(a *writeJSON, path string) {
 		t.Helper()
 		m.ask(t, "PUT", path, "")
 		select {

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// codec writes and reads messages as etcd's gateway does: fields have their names from the .proto files, what is zero is
-// left out, and what nobody knows is passed over.
+// codec encodes and decodes messages like etcd's gateway: it uses the field names from the .proto
+// files, omits zero values and ignores unknown fields.
 type codec struct{ runtime.JSONPb }
 
 func newCodec() *codec {
@@ -27,15 +27,15 @@ func newCodec() *codec {
 	}}
 }
 
-// Marshal leaves the spaces out that protojson puts in at random, so that nobody relies on where they are: some who
-// parse with grep do.
+// Marshal removes the spaces that protojson inserts at random, because some scripts parse the
+// output with grep.
 func (c *codec) Marshal(v any) ([]byte, error) {
 	m, ok := v.(proto.Message)
 	if !ok {
 		b, err := c.JSONPb.Marshal(v)
 		return dropSpaces(b), err
 	}
-	// A buffer that grows step by step would leave five times the answer as garbage.
+	// Preallocate: growing the buffer would produce five times the response's size in garbage.
 	b, err := c.MarshalAppend(make([]byte, 0, proto.Size(m)*3/2+256), m)
 	return dropSpaces(b), err
 }
@@ -61,7 +61,7 @@ func dropSpaces(b []byte) []byte {
 
 func (c *codec) NewDecoder(r io.Reader) runtime.Decoder {
 	values := newSplitter(r)
-	return decoder(r, func(v any) error {
+	return newDecoder(r, func(v any) error {
 		raw, err := values.next()
 		if err != nil {
 			return err
@@ -91,8 +91,8 @@ func (s *splitter) next() (raw json.RawMessage, err error) {
 	return raw, err
 }
 
-// decoder tells of failures as a client can use them.
-func decoder(r io.Reader, decode func(any) error) runtime.Decoder {
+// newDecoder wraps decode so that its errors are explained and end the request.
+func newDecoder(r io.Reader, decode func(any) error) runtime.Decoder {
 	return runtime.DecoderFunc(func(v any) error {
 		err := explain(decode(v))
 		b, ok := r.(*body)
@@ -104,17 +104,17 @@ func decoder(r io.Reader, decode func(any) error) runtime.Decoder {
 				b.meter.Release()
 			}
 		case !errors.Is(err, io.EOF):
-			b.unreadable(err)
+			b.abort(err)
 		}
 		return err
 	})
 }
 
-// badBytes is in protojson's error for a field that isn't base64.
+// badBytes appears in protojson's error for a field that is not valid base64.
 const badBytes = "for bytes field"
 
-// explain adds the remedy to what is everybody's first mistake, and takes the
-// hard space out that protojson puts in at random, so that nobody relies on its texts.
+// explain adds a hint to base64 errors, the most common mistake, and replaces the non-breaking
+// spaces that protojson inserts into its errors at random.
 func explain(err error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
@@ -126,10 +126,10 @@ func explain(err error) error {
 	return errors.New(text)
 }
 
-// textCodec has text where messages have bytes.
+// textCodec encodes bytes fields as text instead of base64.
 type textCodec struct {
 	codec
-	twins twins
+	types textTypes
 }
 
 func newTextCodec() *textCodec {
@@ -140,7 +140,7 @@ func newTextCodec() *textCodec {
 
 func (c *textCodec) Marshal(v any) ([]byte, error) {
 	switch v := v.(type) {
-	case map[string]any: // a stream's message, as its "result"
+	case map[string]any: // a stream message, wrapped in "result"
 		out := map[string]json.RawMessage{}
 		for name, part := range v {
 			b, err := c.Marshal(part)
@@ -151,15 +151,15 @@ func (c *textCodec) Marshal(v any) ([]byte, error) {
 		}
 		return json.Marshal(out)
 	case proto.Message:
-		twin, err := c.twins.of(v.ProtoReflect().Descriptor())
+		text, err := c.types.newMessage(v.ProtoReflect().Descriptor())
 		if err != nil {
 			return nil, err
 		}
-		if twin != nil {
-			if err := convert(v, twin); err != nil {
-				return nil, status.Errorf(codes.InvalidArgument, "%v: ask for it without the header %s", err, BytesHeader)
+		if text != nil {
+			if err := convert(v, text); err != nil {
+				return nil, status.Errorf(codes.InvalidArgument, "%v: repeat the request without the header %s", err, BytesHeader)
 			}
-			return c.codec.Marshal(twin)
+			return c.codec.Marshal(text)
 		}
 	}
 	return c.codec.Marshal(v)
@@ -167,7 +167,7 @@ func (c *textCodec) Marshal(v any) ([]byte, error) {
 
 func (c *textCodec) NewDecoder(r io.Reader) runtime.Decoder {
 	values := newSplitter(r)
-	return decoder(r, func(v any) error {
+	return newDecoder(r, func(v any) error {
 		raw, err := values.next()
 		if err != nil {
 			return err
@@ -176,14 +176,14 @@ func (c *textCodec) NewDecoder(r io.Reader) runtime.Decoder {
 		if !ok {
 			return json.Unmarshal(raw, v)
 		}
-		twin, err := c.twins.of(m.ProtoReflect().Descriptor())
+		text, err := c.types.newMessage(m.ProtoReflect().Descriptor())
 		if err != nil {
 			return err
 		}
-		if err := c.UnmarshalOptions.Unmarshal(raw, twin); err != nil {
+		if err := c.UnmarshalOptions.Unmarshal(raw, text); err != nil {
 			return err
 		}
-		return convert(twin, m)
+		return convert(text, m)
 	})
 }
 

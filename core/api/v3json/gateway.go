@@ -22,46 +22,46 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// Service puts a service's routes on the mux, as the generated Register…Handler functions do.
+// A Service registers a service's routes on the mux, like the generated Register…Handler functions.
 type Service func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error
 
-// Config is what a Gateway needs.
+// Config configures a Gateway.
 type Config struct {
-	// Conn reaches the member in the name of whose request a call's context is.
+	// Conn is a connection to the member. Calls on it must use the identity in their context.
 	Conn *grpc.ClientConn
-	// Services come beside etcd's core ones.
+	// Services are registered in addition to etcd's core services.
 	Services []Service
-	// Status makes a gRPC status of a refusal at the door. Nil: it is one.
+	// Status converts an authorization error to a gRPC status. If nil, errors are used unchanged.
 	Status func(error) error
-	// Longest is how many bytes of JSON a message may have. Default: any number.
+	// MaxMessageBytes limits the JSON size of one message. Zero means no limit.
 	Longest int64
 }
 
-// Gateway serves JSON.
+// A Gateway translates JSON requests to gRPC calls.
 type Gateway struct {
-	mux     *runtime.ServeMux
-	status  func(error) error
-	longest int64
-	sockets sync.WaitGroup // WebSockets and who reads them: no http.Server knows of these
+	mux      *runtime.ServeMux
+	status   func(error) error
+	maxBytes int64
+	sockets  sync.WaitGroup // WebSockets and their readers, which http.Server does not track
 }
 
-// BytesHeader says how a client writes bytes: "text", or "base64" as without it.
+// BytesHeader is the header that selects the encoding of bytes: "text", or "base64" (the default).
 const BytesHeader = "Muster-Bytes"
 
-// textType chooses the codec for text. It never leaves this package.
+// textType is the MIME type that selects textCodec. It is used only within this package.
 const textType = "application/x-muster-text"
 
-// New makes a Gateway.
+// New returns a Gateway with the routes of all configured services.
 func New(cfg Config) (*Gateway, error) {
-	g := &Gateway{status: cfg.Status, longest: cmp.Or(cfg.Longest, math.MaxInt64), mux: runtime.NewServeMux(
+	g := &Gateway{status: cfg.Status, maxBytes: cmp.Or(cfg.Longest, math.MaxInt64), mux: runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, newCodec()),
 		runtime.WithMarshalerOption(textType, newTextCodec()),
-		runtime.WithIncomingHeaderMatcher(passOn),
+		runtime.WithIncomingHeaderMatcher(matchHeader),
 		runtime.WithErrorHandler(func(ctx context.Context, mux *runtime.ServeMux, m runtime.Marshaler, w http.ResponseWriter, q *http.Request, err error) {
-			runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, q, reason(ctx, err))
+			runtime.DefaultHTTPErrorHandler(ctx, mux, m, w, q, clientError(ctx, err))
 		}),
 		runtime.WithStreamErrorHandler(func(ctx context.Context, err error) *status.Status {
-			return runtime.DefaultStreamErrorHandler(ctx, reason(ctx, err))
+			return runtime.DefaultStreamErrorHandler(ctx, clientError(ctx, err))
 		}),
 	)}
 	if g.status == nil {
@@ -71,7 +71,7 @@ func New(cfg Config) (*Gateway, error) {
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler,
 		gw.RegisterClusterHandler, gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler,
 	}, cfg.Services...) {
-		// The context would end a goroutine that these functions don't start.
+		// The context is unused, because these functions start no goroutine.
 		if err := add(context.Background(), g.mux, cfg.Conn); err != nil {
 			return nil, fmt.Errorf("gateway: %w", err)
 		}
@@ -79,9 +79,9 @@ func New(cfg Config) (*Gateway, error) {
 	return g, nil
 }
 
-// passOn chooses the headers that become a call's metadata: beside the library's own those that say which trace a request
-// belongs to.
-func passOn(header string) (string, bool) {
+// matchHeader selects the headers that become gRPC metadata: the library's defaults and the trace
+// propagation headers.
+func matchHeader(header string) (string, bool) {
 	switch header {
 	case "Traceparent", "Tracestate", "Baggage":
 		return strings.ToLower(header), true
@@ -95,19 +95,20 @@ type Mux interface {
 	Handle(pattern string, handler http.Handler)
 }
 
-// Wait returns once all WebSockets have ended, which they do with their requests' contexts.
+// Wait returns once all WebSockets have ended. Each ends with its request's context.
 func (g *Gateway) Wait() { g.sockets.Wait() }
 
-// bothWays are the streams in which requests and answers take turns for as long as the client likes.
-var bothWays = []string{"/v3/watch", "/v3/lease/keepalive"}
+// bidiPaths are the paths of the bidirectional streams.
+var bidiPaths = []string{"/v3/watch", "/v3/lease/keepalive"}
 
-// Register mounts the gateway. A request under one of etcd's older names goes through the router again under the new one.
+// Register mounts the gateway. Requests under etcd's older prefixes are rewritten to /v3/ and
+// routed again.
 func (g *Gateway) Register(mux Mux) {
 	mux.Handle("/v3/", g)
-	for _, both := range bothWays {
+	for _, both := range bidiPaths {
 		mux.Handle(both, g)
 	}
-	mux.Handle("/v3/auth/authenticate", g) // who logs in isn't known yet
+	mux.Handle("/v3/auth/authenticate", g) // a separate route, because it needs no credentials
 	for _, old := range []string{"/v3alpha/", "/v3beta/"} {
 		mux.Handle(old, http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			renamed := q.Clone(q.Context())
@@ -124,10 +125,10 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		g.serveSocket(w, q, g.serve)
 		return
 	}
-	if slices.Contains(bothWays, q.URL.Path) {
-		// Else HTTP/1 would hold the answers back until the client has said all, and lose some of that. A client that
-		// can't do with that reads no answer before.
-		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 always is
+	if slices.Contains(bidiPaths, q.URL.Path) {
+		// Without full duplex, HTTP/1 delays responses until the request body ends, and may discard
+		// part of the body. Half-duplex clients are unaffected.
+		_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 is always full duplex
 	}
 	g.serve(w, q)
 }
@@ -135,21 +136,21 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	switch how := q.Header.Get(BytesHeader); how {
 	case "", "base64":
-		// Whatever type a client names, it is JSON: curl says it sends a form.
+		// Treat every body as JSON, because curl declares a form by default.
 		q.Header.Del("Accept")
 		q.Header.Del("Content-Type")
 	case "text":
 		q.Header.Set("Accept", textType)
 		q.Header.Set("Content-Type", textType)
 	default:
-		g.answer(w, q, status.Errorf(codes.InvalidArgument, "header %s: %q is neither text nor base64", BytesHeader, how))
+		g.writeError(w, q, status.Errorf(codes.InvalidArgument, "header %s: %q is neither text nor base64", BytesHeader, how))
 		return
 	}
 	ctx, cancel := context.WithCancelCause(q.Context())
 	defer cancel(nil)
 	q = q.WithContext(ctx)
-	b := &body{ReadCloser: q.Body, cancel: cancel, longest: g.longest}
-	if slices.Contains(bothWays, q.URL.Path) && !isSocket(q) { // other bodies are metered already
+	b := &body{ReadCloser: q.Body, cancel: cancel, maxBytes: g.maxBytes}
+	if slices.Contains(bidiPaths, q.URL.Path) && !isSocket(q) { // other bodies are metered already
 		b.meter = budget.NewMeter(ctx, q.Body)
 		defer b.meter.Close()
 	}
@@ -157,19 +158,19 @@ func (g *Gateway) serve(w http.ResponseWriter, q *http.Request) {
 	g.mux.ServeHTTP(w, q)
 }
 
-// body is a request's. The generated code says nothing to whom it doesn't understand in a stream, and leaves him
-// waiting for ever: so what can't be read ends the request.
+// body wraps a request body and cancels the request if a message cannot be decoded. The generated
+// stream handlers report no error in that case, so the client would wait forever.
 type body struct {
 	io.ReadCloser
-	meter         *budget.Meter // nil unless the body is a stream of messages
-	cancel        context.CancelCauseFunc
-	read, longest int64 // bytes since the last message, and how many that may be
-	objects       objects
+	meter          *budget.Meter // nil unless the body is a stream of messages
+	cancel         context.CancelCauseFunc
+	read, maxBytes int64 // bytes read since the last message, and their limit
+	objects        objectCounter
 }
 
 func (b *body) Read(p []byte) (int, error) {
-	if b.read > b.longest {
-		return 0, &http.MaxBytesError{Limit: b.longest}
+	if b.read > b.maxBytes {
+		return 0, &http.MaxBytesError{Limit: b.maxBytes}
 	}
 	var from io.Reader = b.ReadCloser
 	if b.meter != nil {
@@ -177,19 +178,19 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 	n, err := from.Read(p)
 	b.read += int64(n)
-	if b.objects.read(p[:n]); b.objects.hollow(b.read) {
-		return 0, errHollow
+	if b.objects.read(p[:n]); b.objects.mostlyEmpty(b.read) {
+		return 0, errEmptyObjects
 	}
 	return n, err
 }
 
-// unreadableError is the cause of a request's end.
+// An unreadableError is the cancellation cause of a request whose body could not be decoded.
 type unreadableError struct{ error }
 
-func (b *body) unreadable(err error) { b.cancel(unreadableError{err}) }
+func (b *body) abort(err error) { b.cancel(unreadableError{err}) }
 
-// reason is what a failed request is told: what it was ended for, if we did.
-func reason(ctx context.Context, err error) error {
+// clientError returns the decoding error that canceled ctx, if any, and otherwise err.
+func clientError(ctx context.Context, err error) error {
 	var bad unreadableError
 	if errors.As(context.Cause(ctx), &bad) {
 		return status.Error(codes.InvalidArgument, bad.Error())
@@ -197,22 +198,22 @@ func reason(ctx context.Context, err error) error {
 	return err
 }
 
-// Refuse answers whom the door doesn't let in as his gRPC call would be.
+// Refuse implements access.Refuser. It reports err as the equivalent gRPC call would.
 func (g *Gateway) Refuse(w http.ResponseWriter, q *http.Request, _ int, err error) {
-	answer := func(w http.ResponseWriter, q *http.Request) { g.answer(w, q, g.status(err)) }
+	handler := func(w http.ResponseWriter, q *http.Request) { g.writeError(w, q, g.status(err)) }
 	if isSocket(q) {
-		g.serveSocket(w, q, answer) // a browser tells a page nothing of an answer to the handshake
+		g.serveSocket(w, q, handler) // browsers hide a failed handshake's response from the page
 		return
 	}
-	answer(w, q)
+	handler(w, q)
 }
 
-// streams are answered with lines of {"result":…}, and at last {"error":…}.
-var streams = append(bothWays, "/v3/maintenance/snapshot", "/v3/election/observe")
+// streamPaths respond with lines of {"result":…}, and report an error as a final {"error":…}.
+var streamPaths = append(bidiPaths, "/v3/maintenance/snapshot", "/v3/election/observe")
 
-func (g *Gateway) answer(w http.ResponseWriter, q *http.Request, err error) {
+func (g *Gateway) writeError(w http.ResponseWriter, q *http.Request, err error) {
 	codec, _ := runtime.MarshalerForRequest(g.mux, q)
-	if slices.Contains(streams, q.URL.Path) {
+	if slices.Contains(streamPaths, q.URL.Path) {
 		ctx := runtime.NewServerMetadataContext(q.Context(), runtime.ServerMetadata{})
 		runtime.ForwardResponseStream(ctx, g.mux, codec, w, q, func() (proto.Message, error) { return nil, err })
 		return

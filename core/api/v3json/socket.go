@@ -13,39 +13,40 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// isSocket tells whether a request asks for a WebSocket, as which browsers open streams. What isn't one to core/access must be
-// none here: it would be open to any site.
+// isSocket reports whether q is a WebSocket handshake. It must agree with the origin check in
+// core/access; otherwise any site could open a WebSocket.
 func isSocket(q *http.Request) bool {
 	return strings.EqualFold(q.Header.Get("Upgrade"), "websocket")
 }
 
-// serveSocket has a handler answer a WebSocket, as etcd does: the client's messages are the lines of a POST's body, and
-// each line of the answer is a message. Whose site the client is from has been looked at by the door.
+// serveSocket serves a WebSocket with h, as etcd does. The client's messages become the lines of a
+// POST body, and each line of the response becomes a message.
 func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.HandlerFunc) {
 	g.sockets.Add(1)
 	defer g.sockets.Done()
 	conn, err := websocket.Accept(w, q, &websocket.AcceptOptions{
-		InsecureSkipVerify: true,               // see above
-		Subprotocols:       []string{"Bearer"}, // what comes after it is a token
+		InsecureSkipVerify: true,               // the router has checked the origin
+		Subprotocols:       []string{"Bearer"}, // the next subprotocol is the token
 	})
 	if err != nil {
-		return // the client has been told
+		return // Accept has written the error response
 	}
-	defer func() { _ = conn.CloseNow() }() // it may have ended by itself
-	conn.SetReadLimit(g.longest)
+	defer func() { _ = conn.CloseNow() }() // it may already be closed
+	conn.SetReadLimit(g.maxBytes)
 	ctx, cancel := context.WithCancel(q.Context())
 	defer cancel()
 
-	requests, lines := io.Pipe() // closing one never fails
+	requests, lines := io.Pipe() // closing a pipe never fails
 	defer func() { _ = requests.Close() }()
 	g.sockets.Go(func() {
 		for {
 			err := forward(ctx, conn, lines)
-			if err == nil && !slices.Contains(bothWays, q.URL.Path) {
-				_ = lines.Close() // one request is all there is to say: in etcd it waits for an end, and the client for an answer
+			if err == nil && !slices.Contains(bidiPaths, q.URL.Path) {
+				// a unary call has one request; etcd waits for more and never responds
+				_ = lines.Close()
 			}
 			if err != nil {
-				cancel() // the client has gone, or the answer is complete
+				cancel() // the client has disconnected, or the response is complete
 				_ = lines.Close()
 				return
 			}
@@ -54,10 +55,10 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, q *http.Request, h http.Han
 
 	post := q.Clone(ctx)
 	post.Method, post.Body, post.ContentLength = http.MethodPost, requests, -1
-	answer := &socketWriter{ctx: ctx, conn: conn, header: http.Header{}}
-	h(answer, post)
-	if answer.send() == nil { // a last line needs no end
-		_ = conn.Close(websocket.StatusNormalClosure, "") // the client may have gone
+	response := &socketWriter{ctx: ctx, conn: conn, header: http.Header{}}
+	h(response, post)
+	if response.send() == nil { // the last line may lack a newline
+		_ = conn.Close(websocket.StatusNormalClosure, "") // the client may have disconnected
 	}
 }
 
@@ -79,7 +80,7 @@ func forward(ctx context.Context, conn *websocket.Conn, w io.Writer) error {
 
 // socketWriter sends each line that is written as a message.
 type socketWriter struct {
-	ctx    context.Context // of the one request it is for
+	ctx    context.Context // the request's context
 	conn   *websocket.Conn
 	header http.Header
 	line   []byte
@@ -87,7 +88,7 @@ type socketWriter struct {
 
 func (w *socketWriter) Header() http.Header { return w.header }
 
-// WriteHeader does nothing: errors say in their bodies what they are.
+// WriteHeader does nothing, because errors are described in the body.
 func (w *socketWriter) WriteHeader(int) {}
 
 func (w *socketWriter) Flush() {}

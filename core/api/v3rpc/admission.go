@@ -16,22 +16,21 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// admission limits the work that refused writes cause. The node decides which writes to refuse,
-// by their user's share, and admission delays those refusals. When too many are being delayed, the
-// tap refuses further writes of the same callers in the goroutine that reads the connection,
-// without looking at the body. Otherwise a crowd that repeats refused writes would keep goroutines
-// runnable ahead of those that keep leases and leadership alive. The tap refuses only puts, deletes
-// and transactions.
+// admission limits the work that rejected writes cause. The node decides which writes to reject,
+// based on each user's share, and admission delays those rejections. When too many are being
+// delayed, the tap rejects further puts, deletes and transactions from the same callers in the
+// connection's reader goroutine, without reading the body. Otherwise clients that retry rejected
+// writes would starve the goroutines that renew leases and maintain leadership.
 //
-// A call that was admitted and has not begun yet takes room, too; its client may
-// have gone before it began, so the difference is settled when there is little to do.
+// An admitted call counts against the capacity until its handler starts. Its client may disconnect
+// before that, so reconcile corrects the count when the member is lightly loaded.
 type admission struct {
 	room    func() (free, of int)
 	bounded map[string]*method
 	pacer   pacer
 
 	admitted, begun atomic.Int64
-	gone            atomic.Int64 // admitted, and never begun
+	abandoned       atomic.Int64 // admitted but never started
 }
 
 func newAdmission(room func() (free, of int), methods map[string]*method) *admission {
@@ -44,7 +43,7 @@ func newAdmission(room func() (free, of int), methods map[string]*method) *admis
 	return a
 }
 
-// tap is called for each call as soon as its header is there.
+// tap is called for each RPC as soon as its header has arrived.
 func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if grpcbudget.Clogged(ctx) {
 		noteRefusal(ctx)
@@ -68,23 +67,23 @@ func (a *admission) tap(ctx context.Context, info *tap.Info) (context.Context, e
 
 // refuses reports whether the tap refuses a write.
 func (a *admission) refuses(ctx context.Context, method string) bool {
-	free, of := a.room()
-	coming := a.coming()
-	if common := int64(free - of/2); common+maxDelayed(of)-a.pacer.held.Load() > coming && int64(free) > coming {
+	free, capacity := a.room()
+	pending := a.pending()
+	if common := int64(free - capacity/2); common+maxDelayed(capacity)-a.pacer.held.Load() > pending && int64(free) > pending {
 		return false
 	}
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		return int64(free) <= coming
+		return int64(free) <= pending
 	}
 	o, ok := p.Addr.(origin)
 	if !ok {
 		return false // in process: one connection carries the requests of all HTTP clients
 	}
-	return o.refusals.blocks(callOf(ctx, method), int64(free) <= coming, time.Now())
+	return o.refusals.blocks(callOf(ctx, method), int64(free) <= pending, time.Now())
 }
 
-// maxDelayed returns how many refusals may be delayed at a time on a member with the given room.
+// maxDelayed returns how many rejections a member with the given capacity may delay at a time.
 func maxDelayed(room int) int64 { return int64(room / 4) }
 
 // chargeAddress returns a context whose commands count against the share of the client's host.
@@ -95,38 +94,38 @@ func chargeAddress(ctx context.Context, address string) context.Context {
 	return node.WithAddress(ctx, address)
 }
 
-// refuse records for the tap that the node refused a write of size bytes. It returns the error for
-// the client when that is due.
+// refuse records for the tap that the node rejected a write of size bytes. It returns the error for
+// the client after the pacer's delay.
 func (a *admission) refuse(ctx context.Context, size int) error {
 	if o, ok := originOf(ctx); ok {
 		method, _ := grpc.Method(ctx)
 		o.refusals.add(callOf(ctx, method), access.From(ctx).User, time.Now())
 	}
-	_, of := a.room()
-	a.pacer.delay(ctx, size, maxDelayed(of))
+	_, capacity := a.room()
+	a.pacer.delay(ctx, size, maxDelayed(capacity))
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// noteRefusal makes the connection of a refused call wait for its turn, unless other users share it.
+// noteRefusal throttles the connection of a rejected call, unless other users share it.
 func noteRefusal(ctx context.Context) {
 	if o, ok := originOf(ctx); ok && !o.refusals.shared(time.Now()) {
 		o.Conn.Refused()
 	}
 }
 
-// coming is how many calls were admitted and have not begun.
-func (a *admission) coming() int64 { return a.admitted.Load() - a.begun.Load() - a.gone.Load() }
+// pending returns the number of admitted calls whose handlers have not started.
+func (a *admission) pending() int64 { return a.admitted.Load() - a.begun.Load() - a.abandoned.Load() }
 
-// begin notes that a call's handler runs.
+// begin records that a call's handler has started.
 func (a *admission) begin(full string) {
 	if a.bounded[full] != nil {
 		a.begun.Add(1)
 	}
 }
 
-// settle is called now and then.
-func (a *admission) settle() {
+// reconcile writes off admitted calls that never started. It is called periodically.
+func (a *admission) reconcile() {
 	if free, of := a.room(); free >= of-of/4 {
-		a.gone.Add(a.coming())
+		a.abandoned.Add(a.pending())
 	}
 }

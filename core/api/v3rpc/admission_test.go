@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-func TestWritesAreRefusedAtTheDoorWhileThereIsNoRoom(t *testing.T) {
+func TestTapRejectsWritesWhenOverloaded(t *testing.T) {
 	m, err := newMetrics(nil, false)
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestWritesAreRefusedAtTheDoorWhileThereIsNoRoom(t *testing.T) {
 			t.Fatalf("there is room: %v", err)
 		}
 	}
-	// Two are on their way in, and have not taken their room yet.
+	// Two calls have been admitted, but their handlers have not started.
 	for _, method := range []string{pb.KV_Put_FullMethodName, pb.KV_Txn_FullMethodName, pb.KV_DeleteRange_FullMethodName} {
 		if err := try(method); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
 			t.Errorf("%s: %v; want too many requests", method, err)
@@ -54,27 +54,27 @@ func TestWritesAreRefusedAtTheDoorWhileThereIsNoRoom(t *testing.T) {
 			t.Errorf("%s: %v; want it let in", method, err)
 		}
 	}
-	// One has begun and taken its room, the other one's client has gone.
+	// One call has started and used its capacity; the other's client has disconnected.
 	a.begin(pb.KV_Put_FullMethodName)
 	if free = 1; try(pb.KV_Put_FullMethodName) == nil {
 		t.Error("one is still on its way, and has the last room")
 	}
-	if a.settle(); try(pb.KV_Put_FullMethodName) == nil {
+	if a.reconcile(); try(pb.KV_Put_FullMethodName) == nil {
 		t.Error("settled while the member was busy")
 	}
 	free = 9
-	if a.settle(); a.coming() != 0 {
-		t.Errorf("%d are still coming after a quiet time", a.coming())
+	if a.reconcile(); a.pending() != 0 {
+		t.Errorf("%d are still coming after a quiet time", a.pending())
 	}
 }
 
-// turning is a listener whose refused connections take turns.
-type turning struct {
+// turnstileListener passes its connections through a Turnstile.
+type turnstileListener struct {
 	net.Listener
 	turns *access.Turnstile
 }
 
-func (l turning) Accept() (net.Conn, error) {
+func (l turnstileListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -82,8 +82,8 @@ func (l turning) Accept() (net.Conn, error) {
 	return l.turns.Conn(c, access.Client{}), nil
 }
 
-// What grpc hands to a tap must lead to the connection.
-func TestACallThatIsRefusedInTheTapHasItsConnectionWait(t *testing.T) {
+// The tap must be able to find the connection from the context that grpc gives it.
+func TestTapRejectionThrottlesConnection(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func TestACallThatIsRefusedInTheTapHasItsConnectionWait(t *testing.T) {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}))
 	served := make(chan error, 1)
-	go func() { served <- s.Serve(clients{turning{lis, access.NewTurnstile()}, 1}) }()
+	go func() { served <- s.Serve(clientListener{turnstileListener{lis, access.NewTurnstile()}, 1}) }()
 	cc, err := grpc.NewClient(lis.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestSlowRequestsAreLoggedUpToABudget(t *testing.T) {
 			n++
 		}
 	}
-	if n != slowLogged || !b.spend(now.Add(time.Second)) {
-		t.Errorf("%d lines in a second, want %d, and more in the next", n, slowLogged)
+	if n != logsPerSecond || !b.spend(now.Add(time.Second)) {
+		t.Errorf("%d lines in a second, want %d, and more in the next", n, logsPerSecond)
 	}
 }

@@ -12,28 +12,28 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// record logs a change of users or roles: who made it, from where, and what became of it. Of the request
-// it says names and keys alone, so that no field with a secret gets there unasked.
-func (a *authServer) record(ctx context.Context, r *pb.InternalRaftRequest, err error) {
+// audit logs a change to users or roles with the caller, the caller's address and the outcome. It
+// logs only names and keys from the request, so that a new secret field cannot leak.
+func (a *authServer) audit(ctx context.Context, r *pb.InternalRaftRequest, err error) {
 	attrs := []slog.Attr{slog.String("by", access.From(ctx).User), slog.String("from", a.remote(ctx))}
 	r.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		attrs = append(attrs, slog.String("change", string(f.Name())))
-		attrs = append(attrs, subject(v.Message().Interface())...)
+		attrs = append(attrs, subjectAttrs(v.Message().Interface())...)
 		return true
 	})
 	if err != nil {
 		level := slog.LevelWarn
 		if p, ok := peer.FromContext(ctx); ok && p.Addr == (access.Part{Name: "founding"}) {
-			level = slog.LevelDebug // all founders try, and one is first
+			level = slog.LevelDebug // all initial members try, and only the first succeeds
 		}
-		a.log.LogAttrs(ctx, level, "a change of users and roles failed", append(attrs, slog.Any("error", err))...)
+		a.log.LogAttrs(ctx, level, "failed to change users or roles", append(attrs, slog.Any("error", err))...)
 		return
 	}
 	a.log.LogAttrs(ctx, slog.LevelInfo, "users and roles changed", attrs...)
 }
 
-// subject is whom or what a request is about.
-func subject(r any) (attrs []slog.Attr) {
+// subjectAttrs returns log attributes for the user, role and key range that r refers to.
+func subjectAttrs(r any) (attrs []slog.Attr) {
 	if m, ok := r.(interface{ GetName() string }); ok {
 		attrs = append(attrs, slog.String("name", m.GetName()))
 	}

@@ -21,10 +21,8 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// authServer is etcd's Auth service. Changes go through the log; what is asked is
-// answered from the view, once that shows all that was acknowledged before.
-//
-// A password ends here: it is hashed, or compared, and not passed on.
+// authServer implements etcd's Auth service. Changes go through the log, and queries are
+// linearizable reads of the view. Passwords are hashed or verified here and never passed on.
 type authServer struct {
 	pb.UnimplementedAuthServer
 	*member
@@ -34,17 +32,18 @@ type authServer struct {
 	remote    func(context.Context) string // the client's address
 }
 
-// change proposes one change of users or roles, and logs who made it.
-func change[Resp proto.Message](ctx context.Context, a *authServer, r *pb.InternalRaftRequest, answer func(*pb.ResponseHeader) Resp) (none Resp, _ error) {
-	if err := roomFor(a.node.View().Auth, r); err != nil {
+// change proposes a change to users or roles and writes it to the audit log.
+func change[Resp proto.Message](ctx context.Context, a *authServer, r *pb.InternalRaftRequest, newResponse func(*pb.ResponseHeader) Resp) (none Resp, _ error) {
+	if err := checkAuthLimits(a.node.View().Auth, r); err != nil {
 		return none, err
 	}
-	hdr, err := a.executeInto(ctx, machine.AuthChange, r, new(pb.AuthEnableResponse)) // none has more than a header
-	a.record(ctx, r, err)
+	// every such response has only a header
+	hdr, err := a.executeInto(ctx, machine.AuthChange, r, new(pb.AuthEnableResponse))
+	a.audit(ctx, r, err)
 	if err != nil {
 		return none, err
 	}
-	return answer(hdr), nil
+	return newResponse(hdr), nil
 }
 
 func (a *authServer) AuthEnable(ctx context.Context, r *pb.AuthEnableRequest) (*pb.AuthEnableResponse, error) {
@@ -59,15 +58,17 @@ func (a *authServer) AuthDisable(ctx context.Context, r *pb.AuthDisableRequest) 
 	})
 }
 
-// errHashSent refuses what etcd would store as it is: whoever sends a hash alone would have a user without a password here.
-var errHashSent = status.Error(codes.InvalidArgument, "hashedPassword is not taken from clients: send the password, which is hashed here")
+// errHashSent rejects a password hash sent by a client. etcd stores it unchanged; ignoring it here
+// would create a user without a password.
+var errHashSent = status.Error(codes.InvalidArgument, "hashedPassword is not accepted from clients: send the plain password, which the server hashes")
 
 func (a *authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {
 	if r.HashedPassword != "" {
 		return nil, errHashSent
 	}
 	stored := &pb.AuthUserAddRequest{Name: r.Name, Options: r.Options}
-	// etcd's clients may add a user without a password, and don't log in with an empty one: nor can anybody else.
+	// etcd's clients may add a user with an empty password, but never log in with one. No hash is
+	// stored, so that no other client can either.
 	if !r.GetOptions().GetNoPassword() && r.Password != "" {
 		hash, err := a.passwords.Hash(ctx, r.Password)
 		if err != nil {
@@ -91,7 +92,7 @@ func (a *authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChang
 		return nil, errHashSent
 	}
 	stored := &pb.AuthUserChangePasswordRequest{Name: r.Name}
-	if r.Password != "" { // as for a new user
+	if r.Password != "" { // an empty password disables login, as in UserAdd
 		hash, err := a.passwords.Hash(ctx, r.Password)
 		if err != nil {
 			return nil, toStatus(err)
@@ -139,25 +140,25 @@ func (a *authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRev
 	})
 }
 
-// read gives users and roles after all that was acknowledged before. But for his own
-// affairs (own), they are root's to see.
-func (a *authServer) read(ctx context.Context, own func(s *auth.State, caller string) bool) (*auth.State, error) {
+// read returns the users and roles after a read barrier. The caller must have the root role, unless
+// allowed returns true.
+func (a *authServer) read(ctx context.Context, allowed func(s *auth.State, caller string) bool) (*auth.State, error) {
 	if err := a.node.ReadBarrier(ctx); err != nil {
 		return nil, toStatus(err)
 	}
 	s, caller := a.node.View().Auth, access.From(ctx).User
-	if err := s.CheckAdmin(caller); err != nil && !own(s, caller) {
+	if err := s.CheckAdmin(caller); err != nil && !allowed(s, caller) {
 		return nil, toStatus(err)
 	}
 	return s, nil
 }
 
-func nobodys(*auth.State, string) bool   { return false }
-func everybody(*auth.State, string) bool { return true }
+func rootOnly(*auth.State, string) bool  { return false }
+func anyCaller(*auth.State, string) bool { return true }
 
-// AuthStatus answers anybody, as in etcd: a client asks it before it has logged in.
+// AuthStatus needs no credentials, as in etcd, because clients call it before they log in.
 func (a *authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
-	s, err := a.read(ctx, everybody)
+	s, err := a.read(ctx, anyCaller)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +179,7 @@ func (a *authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb
 }
 
 func (a *authServer) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (*pb.AuthUserListResponse, error) {
-	s, err := a.read(ctx, nobodys)
+	s, err := a.read(ctx, rootOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +207,7 @@ func (a *authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb
 }
 
 func (a *authServer) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*pb.AuthRoleListResponse, error) {
-	s, err := a.read(ctx, nobodys)
+	s, err := a.read(ctx, rootOnly)
 	if err != nil {
 		return nil, err
 	}
@@ -217,8 +218,8 @@ func (a *authServer) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*
 	return resp, nil
 }
 
-// Authenticate gives a token for a password. If users or roles change while that is
-// compared, it is compared again: the change may have been one of the password.
+// Authenticate issues a token for a password. If users or roles change during verification, it
+// verifies the password again, because the password may have changed.
 func (a *authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	for {
 		if err := a.node.ReadBarrier(ctx); err != nil {

@@ -29,9 +29,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// authority is a server with users: root, alice who may read and write a/…, and bob
-// who may do nothing. Lease 1 has a key of root's, lease 2 one of alice's.
-type authority struct {
+// authFixture is a server with the users root, alice (who may read and write a/…) and bob (who has
+// no permissions). Lease 1 has a key written by root, and lease 2 one written by alice.
+type authFixture struct {
 	*testing.T
 	conn *grpc.ClientConn
 	auth pb.AuthClient
@@ -41,11 +41,11 @@ type authority struct {
 	server *Server
 }
 
-func newAuthority(t *testing.T) *authority {
+func newAuthFixture(t *testing.T) *authFixture {
 	t.Helper()
 	n := newFakeNode(t, machine.Config{})
 	conn, s := serve(t, n, nil)
-	a := &authority{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}
+	a := &authFixture{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}
 	leases := pb.NewLeaseClient(conn)
 	ctx := t.Context()
 	for _, name := range []string{"root", "alice", "bob"} {
@@ -62,20 +62,20 @@ func newAuthority(t *testing.T) *authority {
 	return a
 }
 
-func (a *authority) grant(ctx context.Context, from, to string) {
+func (a *authFixture) grant(ctx context.Context, from, to string) {
 	a.Helper()
 	must(a.T, a.auth.RoleGrantPermission, ctx, &pb.AuthRoleGrantPermissionRequest{
 		Name: "app", Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(from), RangeEnd: []byte(to)},
 	})
 }
 
-func (a *authority) enable() {
+func (a *authFixture) enable() {
 	a.Helper()
 	must(a.T, a.auth.AuthEnable, a.Context(), &pb.AuthEnableRequest{})
 }
 
-// as gives the context of a user who has logged in.
-func (a *authority) as(name string) context.Context {
+// as logs in as the named user and returns a context with the token.
+func (a *authFixture) as(name string) context.Context {
 	a.Helper()
 	if name == "" {
 		return a.Context()
@@ -93,8 +93,8 @@ func must[Req, Resp any](t *testing.T, method func(context.Context, Req, ...grpc
 	return resp
 }
 
-// accessRows says for every call what becomes of it for nobody, bob, alice and root
-// while users are on: "-" user name is empty, "x" permission denied, "o" it is served.
+// accessRows gives each call's expected outcome for an anonymous caller, bob, alice and root: "-"
+// is "user name is empty", "x" is "permission denied", and "o" is success.
 func accessRows() map[string]struct {
 	want string
 	req  proto.Message
@@ -138,8 +138,9 @@ func accessRows() map[string]struct {
 		"Maintenance/MoveLeader": {"-xxo", &pb.MoveLeaderRequest{TargetID: fakeID}},
 		"Maintenance/Downgrade":  {"-xxo", &pb.DowngradeRequest{}},
 
-		"Auth/AuthEnable":           {"-xxo", &pb.AuthEnableRequest{}},
-		"Auth/AuthDisable":          {"-xx ", &pb.AuthDisableRequest{}}, // root's turn comes last of all
+		"Auth/AuthEnable": {"-xxo", &pb.AuthEnableRequest{}},
+		// root makes this call last
+		"Auth/AuthDisable":          {"-xx ", &pb.AuthDisableRequest{}},
 		"Auth/AuthStatus":           {"oooo", &pb.AuthStatusRequest{}},
 		"Auth/Authenticate":         {"oooo", &pb.AuthenticateRequest{Name: "alice", Password: "alice's"}},
 		"Auth/UserAdd":              {"-xxo", &pb.AuthUserAddRequest{Name: "eve"}},
@@ -166,11 +167,12 @@ func accessRows() map[string]struct {
 	}
 }
 
-// outcome makes one call and tells in a letter what came of it.
-func (a *authority) outcome(ctx context.Context, full string, req proto.Message) byte {
+// outcome makes one call and returns its outcome as a letter of accessRows.
+func (a *authFixture) outcome(ctx context.Context, full string, req proto.Message) byte {
 	a.Helper()
 	described := full
-	if strings.HasPrefix(full, "/"+quotaService+"/") { // it has no descriptor: any unary method's will do
+	// the service has no descriptor, so use that of any unary method
+	if strings.HasPrefix(full, "/"+quotaService+"/") {
 		described = pb.Auth_AuthDisable_FullMethodName
 	}
 	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(described, "/"), "/", ".")))
@@ -211,9 +213,9 @@ func (a *authority) outcome(ctx context.Context, full string, req proto.Message)
 	return 'o'
 }
 
-// A call that is served and has no row here fails the test: somebody has to decide.
-func TestEveryCallIsServedToWhomItIsFor(t *testing.T) {
-	a := newAuthority(t)
+// The test fails for a served method without a row, so that every new method gets one.
+func TestEveryCallEnforcesItsAccessRule(t *testing.T) {
+	a := newAuthFixture(t)
 	rows := accessRows()
 	var calls []string
 	for service, info := range a.server.grpc.GetServiceInfo() {
@@ -252,8 +254,8 @@ func TestEveryCallIsServedToWhomItIsFor(t *testing.T) {
 	}
 }
 
-func TestWatchEndsWhenItsKeysAreClosedAndOthersGoOn(t *testing.T) {
-	a := newAuthority(t)
+func TestRevocationCancelsOnlyAffectedWatchers(t *testing.T) {
+	a := newAuthFixture(t)
 	a.grant(t.Context(), "b", "")
 	a.enable()
 	root := a.as("root")
@@ -297,30 +299,30 @@ func TestWatchEndsWhenItsKeysAreClosedAndOthersGoOn(t *testing.T) {
 	}
 }
 
-// witness keeps what is proposed.
-type witness struct {
+// recordingNode records all proposals.
+type recordingNode struct {
 	*fakeNode
 	proposed [][]byte
 }
 
-func (w *witness) Propose(ctx context.Context, kind machine.Kind, body []byte, user string, revision uint64) (machine.Result, error) {
+func (w *recordingNode) Propose(ctx context.Context, kind machine.Kind, body []byte, user string, revision uint64) (machine.Result, error) {
 	w.proposed = append(w.proposed, slices.Clone(body))
 	return w.fakeNode.Propose(ctx, kind, body, user, revision)
 }
 
-// transcript is a log that may be read while others write.
-type transcript struct {
+// logBuffer is a log destination that is safe for concurrent use.
+type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (l *transcript) Write(b []byte) (int, error) {
+func (l *logBuffer) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(b)
 }
 
-func (l *transcript) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
@@ -328,7 +330,7 @@ func (l *transcript) String() string {
 
 // GHSA-528j-9r78-wffx, CVE-2021-28235.
 func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
-	w, log := &witness{fakeNode: newFakeNode(t, machine.Config{})}, new(transcript)
+	w, log := &recordingNode{fakeNode: newFakeNode(t, machine.Config{})}, new(logBuffer)
 	conn, _ := serve(t, w.fakeNode, func(cfg *Config) {
 		cfg.Node, cfg.Logger = w, slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		cfg.Passwords = authn.NewGuard(authn.MinCost, cfg.Logger)
@@ -359,10 +361,10 @@ func TestPasswordsAreNeitherLoggedNorStored(t *testing.T) {
 	}
 }
 
-func TestChangesOfUsersAndRolesAreLoggedWithWhoMadeThem(t *testing.T) {
-	log := new(transcript)
+func TestAuthChangesAreLoggedWithCaller(t *testing.T) {
+	log := new(logBuffer)
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Logger = slog.New(slog.NewTextHandler(log, nil)) })
-	a := &authority{T: t, auth: pb.NewAuthClient(conn)}
+	a := &authFixture{T: t, auth: pb.NewAuthClient(conn)}
 	must(t, a.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "root's"})
 	must(t, a.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
 	a.enable()
@@ -381,37 +383,38 @@ func TestChangesOfUsersAndRolesAreLoggedWithWhoMadeThem(t *testing.T) {
 		`level=INFO msg="users and roles changed" by="" from=bufconn change=auth_user_add name=root`,
 		`level=INFO msg="users and roles changed" by=root from=bufconn change=auth_role_grant_permission name=app permission=READWRITE key=a/ range-end=a0`,
 		`level=INFO msg="users and roles changed" by=root from=bufconn change=auth_role_revoke_permission role=app key=a/ range-end=a0`,
-		`level=WARN msg="a change of users and roles failed" by=root from=bufconn change=auth_user_grant_role user=bob role=app error=`,
-		`level=WARN msg="a call for administrators was refused" call=/etcdserverpb.Auth/UserGrantRole by=eve from=bufconn error=`,
+		`level=WARN msg="failed to change users or roles" by=root from=bufconn change=auth_user_grant_role user=bob role=app error=`,
+		`level=WARN msg="refused a call that requires the root role" call=/etcdserverpb.Auth/UserGrantRole by=eve from=bufconn error=`,
 	} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("%s is missing:\n%s", want, log)
 		}
 	}
-	_, _ = a.auth.UserGet(t.Context(), &pb.AuthUserGetRequest{Name: "eve"}) // refused, but not for administrators only
-	if text := log.String(); strings.Count(text, "was refused") != 1 || strings.Count(text, "user=bob") != 1 {
+	// denied, but not an admin-only call
+	_, _ = a.auth.UserGet(t.Context(), &pb.AuthUserGetRequest{Name: "eve"})
+	if text := log.String(); strings.Count(text, "refused a call") != 1 || strings.Count(text, "user=bob") != 1 {
 		t.Errorf("too much is logged:\n%s", text)
 	}
 }
 
-func TestRefusedAdministrationIsLoggedUpToABudget(t *testing.T) {
+func TestDeniedAdminCallLogIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := new(transcript)
+		log := new(logBuffer)
 		conn, _ := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) {
 			cfg.Door, cfg.Logger = access.New(&fakeUsers{}), slog.New(slog.NewTextHandler(log, nil))
 		})
-		for range slowLogged + 1 {
+		for range logsPerSecond + 1 {
 			_, err := pb.NewMaintenanceClient(conn).Hash(t.Context(), &pb.HashRequest{})
 			sameStatus(t, err, rpctypes.ErrGRPCUserEmpty)
 		}
-		if n := strings.Count(log.String(), "was refused"); n != slowLogged {
+		if n := strings.Count(log.String(), "refused a call"); n != logsPerSecond {
 			t.Errorf("%d refusals are logged", n)
 		}
 	})
 }
 
-// etcd's clients may ask for one, and whoever left a variable empty does: it must not be a way in.
-func TestNobodyLogsInWithAnEmptyPassword(t *testing.T) {
+// An unset variable easily produces an empty password, which must not allow a login.
+func TestEmptyPasswordCannotLogIn(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	c := pb.NewAuthClient(conn)
 	must(t, c.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "x"})
@@ -427,7 +430,7 @@ func TestNobodyLogsInWithAnEmptyPassword(t *testing.T) {
 	}
 }
 
-// etcd stores it. Dropped, it would leave a user whose password nobody knows.
+// etcd stores the hash. Ignoring it would create a user with an unknown password.
 func TestAHashInPlaceOfAPasswordIsRefused(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	c := pb.NewAuthClient(conn)

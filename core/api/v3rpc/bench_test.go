@@ -16,12 +16,11 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// The benchmarks compare the services with an echo that does nothing on the
-// same transport: what lies between is what this package costs, and the
-// machine's apply under the fake's mutex. Client and server share the process,
-// so figures hold both; allocations are mostly grpc's, on both sides.
+// These benchmarks compare the services with a no-op echo on the same transport. The difference is
+// the cost of this package plus the state machine's apply. The figures include both client and
+// server, and most allocations are grpc's.
 
-// rawCodec is a client that costs as little as possible.
+// rawCodec minimizes the client's encoding cost.
 type rawCodec struct{}
 
 func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
@@ -44,7 +43,7 @@ func benchServer(b *testing.B) []*grpc.ClientConn {
 				if err := decode(&r); err != nil {
 					return nil, err
 				}
-				return new(encoded).one([]byte{8, 1}), nil
+				return new(encoded).setBytes([]byte{8, 1}), nil
 			}}},
 		}, n)
 	}
@@ -107,19 +106,19 @@ func BenchmarkRange(b *testing.B) {
 	benchCall(b, "/etcdserverpb.KV/Range", mustMarshal(b, &pb.RangeRequest{Key: []byte("key-0001")}))
 }
 
-// BenchmarkHandlers leaves the transport out: what a call costs in here.
+// BenchmarkHandlers measures the handlers without the transport.
 func BenchmarkHandlers(b *testing.B) {
 	n := newFakeNode(b, machine.Config{})
 	m, err := newMetrics(nil, false)
 	if err != nil {
 		b.Fatal(err)
 	}
-	g := &guard{node: n, door: access.New(nil), metrics: m, methods: map[string]*method{}}
+	g := &guard{node: n, authorizer: access.New(nil), metrics: m, methods: map[string]*method{}}
 	for _, row := range access.Methods() {
 		r := m.resolve(row)
 		g.methods[r.full] = r
 	}
-	g.entry = newAdmission(func() (free, of int) { return 1, 1 }, g.methods)
+	g.admission = newAdmission(func() (free, of int) { return 1, 1 }, g.methods)
 	k := &kvServer{member: &member{node: n, id: newIdentity(fakeCluster, fakeID)}}
 	put := mustMarshal(b, &pb.PutRequest{Key: []byte("key-0001"), Value: bytes.Repeat([]byte("v"), 256)})
 	if _, err := n.Propose(b.Context(), machine.Put, put, "", 0); err != nil {

@@ -11,15 +11,15 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// heavyBranch is the work from which a branch that is unlikely to be taken is left out of a txn.
+// heavyBranch is the amount of work above which an unlikely branch is omitted from a txn.
 const heavyBranch = 1 << 20
 
-// writeTxn takes a txn through the log.
+// writeTxn proposes a txn that may write.
 //
-// A txn has to wait and reserve for its more expensive branch, because its comparisons can change
-// until it is applied. So if the current state takes the cheap branch, the txn is first proposed
-// with the other one empty. If it then takes the empty branch, it has had no effect, and is
-// proposed again in full.
+// A txn must wait and reserve memory for its more expensive branch, because the result of its
+// comparisons can change before it is applied. So if the current state selects the cheap branch,
+// the txn is first proposed with the other branch empty. If it then takes the empty branch, it has
+// had no effect and is proposed again in full.
 func (k *kvServer) writeTxn(ctx context.Context, r *pb.TxnRequest) (any, error) {
 	if lean, succeeds := k.withoutHeavyBranch(ctx, r); lean != nil {
 		reply, err := k.proposeTxn(ctx, lean, func(succeeded bool) bool { return succeeded == succeeds })
@@ -32,7 +32,7 @@ func (k *kvServer) writeTxn(ctx context.Context, r *pb.TxnRequest) (any, error) 
 
 // proposeTxn returns the reply to a txn, or nil if accept rejects the outcome of its comparisons.
 func (k *kvServer) proposeTxn(ctx context.Context, r *pb.TxnRequest, accept func(succeeded bool) bool) (any, error) {
-	a := k.limits.answer(ctx)
+	a := k.limits.newReservation(ctx)
 	defer a.close()
 	ctx, err := a.prepareWrite(k.node.View(), r)
 	if err != nil {
@@ -43,7 +43,7 @@ func (k *kvServer) proposeTxn(ctx context.Context, r *pb.TxnRequest, accept func
 	if err != nil || !accept(bytes.HasPrefix(res.Body, []byte(succeeded))) {
 		return nil, err
 	}
-	return a.finishWrite(k.id.splice(res.Rev, k.node.Term(), res.Body), nil) //nolint:contextcheck // the answer holds ctx
+	return a.finishWrite(k.id.splice(res.Rev, k.node.Term(), res.Body), nil) //nolint:contextcheck // the reservation holds ctx
 }
 
 // withoutHeavyBranch returns r without the branch that the current state does not take, and the
@@ -64,8 +64,8 @@ func (k *kvServer) withoutHeavyBranch(ctx context.Context, r *pb.TxnRequest) (le
 	if work := branchWork(view, other); work < heavyBranch || work < 2*branchWork(view, taken) {
 		return nil, false
 	}
-	// These refusals depend on both branches.
-	if view.HasAlarm(pb.AlarmType_NOSPACE) || k.fits(proto.Size(r)) != nil || !mayRun(ctx, view, r) {
+	// These errors depend on both branches, so the full txn must be proposed.
+	if view.HasAlarm(pb.AlarmType_NOSPACE) || k.checkSize(proto.Size(r)) != nil || !mayRun(ctx, view, r) {
 		return nil, false
 	}
 	return lean, succeeds
@@ -83,8 +83,8 @@ func mayBeHeavy(ops []*pb.RequestOp) bool {
 	})
 }
 
-// branchWork returns the work of a branch's reads. It needs no turn, because it leaves out the size
-// of the reply if there are many keys.
+// branchWork estimates the work of a branch's reads. It needs no turn, because it skips computing
+// the reply size if there are many keys.
 func branchWork(view *machine.View, ops []*pb.RequestOp) int64 {
 	r := &pb.TxnRequest{Success: ops}
 	keys := txnKeysExamined(view.KV, r)

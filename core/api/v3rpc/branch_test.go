@@ -22,27 +22,28 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-func putting(key string, size int) *pb.RequestOp {
+func putOp(key string, size int) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: make([]byte, size)}}}
 }
 
-func reading(r *pb.RangeRequest) *pb.RequestOp {
+func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-func nesting(r *pb.TxnRequest) *pb.RequestOp {
+func txnOp(r *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}
 }
 
-// slowOps is a slow write, if a/ holds testData.
+// slowOps returns operations that make a slow write if a/ holds testData.
 func slowOps(key string) []*pb.RequestOp {
-	return append(readsOfAllData(slowWork/testData+1), putting(key, 0))
+	return append(readsOfAllData(slowWork/testData+1), putOp(key, 0))
 }
 
-// cheapUnlessFlagged puts "cheap" while there is no key "flag", and is slow otherwise.
+// cheapUnlessFlagged returns a txn that puts "cheap" if the key "flag" is absent, and is slow
+// otherwise.
 func cheapUnlessFlagged(cheapSucceeds bool) *pb.TxnRequest {
 	absent := &pb.Compare{Key: []byte("flag"), Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{}}
-	r := &pb.TxnRequest{Compare: []*pb.Compare{absent}, Success: []*pb.RequestOp{putting("cheap", 0)}, Failure: slowOps("slow")}
+	r := &pb.TxnRequest{Compare: []*pb.Compare{absent}, Success: []*pb.RequestOp{putOp("cheap", 0)}, Failure: slowOps("slow")}
 	if !cheapSucceeds {
 		absent.Result, r.Success, r.Failure = pb.Compare_NOT_EQUAL, r.Failure, r.Success
 	}
@@ -77,7 +78,7 @@ func TestABranchThatIsNotTakenDoesNotThrottle(t *testing.T) {
 func TestATxnWhoseComparisonFlipsWaitsForRoomAndRunsOnce(t *testing.T) {
 	for _, cheapSucceeds := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCrowded(t)
+			c := newBudgetFixture(t)
 			version := func(key string) int64 {
 				if r, ok := c.node.View().KV.Get([]byte(key)); ok {
 					return r.Decode().Version
@@ -121,9 +122,9 @@ func TestABranchThatIsNotTakenNeedsItsPermissions(t *testing.T) {
 	})
 }
 
-func TestASlowWriteThatWaitsForRoomLetsOtherUsersGoAhead(t *testing.T) {
+func TestSlowWriteWaitingForMemoryDoesNotBlockOtherUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowded(t)
+		c := newBudgetFixture(t)
 		for _, name := range []string{"root", "alice"} {
 			must(t, c.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
 			must(t, c.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: "root"})
@@ -158,30 +159,30 @@ func TestDeletedKeysCountAsExamined(t *testing.T) {
 	for i := range keys / 100 {
 		var ops []*pb.RequestOp
 		for j := range 100 {
-			ops = append(ops, putting(fmt.Sprint("a/", 100*i+j), 0))
+			ops = append(ops, putOp(fmt.Sprint("a/", 100*i+j), 0))
 		}
 		old = apply(ops...)
 	}
 	from, to := []byte("a/"), []byte("a0")
 	deletion := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: from, RangeEnd: to}}}
 	apply(deletion)
-	now := apply(putting("a/", 0), putting("a/z", 0))
+	now := apply(putOp("a/", 0), putOp("a/z", 0))
 	const skipped = keys / skipsPerKey
 	for name, c := range map[string]struct {
 		op   *pb.RequestOp
 		want int64
 	}{
-		"old count":      {reading(&pb.RangeRequest{Key: from, RangeEnd: to, Revision: old, CountOnly: true}), keys},
-		"old page":       {reading(&pb.RangeRequest{Key: from, RangeEnd: []byte{0}, Revision: old, Limit: 1}), keys},
-		"soon old count": {reading(&pb.RangeRequest{Key: from, RangeEnd: to, Revision: now, CountOnly: true}), keys},
-		"count":          {reading(&pb.RangeRequest{Key: from, RangeEnd: to, CountOnly: true}), 0},
-		"first key":      {reading(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1}), 1},
-		"only key":       {reading(&pb.RangeRequest{Key: []byte("a/0"), RangeEnd: to, Limit: 10}), 1},
-		"page":           {reading(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 2}), skipped},
-		"sorted":         {reading(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1, SortTarget: pb.RangeRequest_CREATE}), skipped},
-		"other keys":     {reading(&pb.RangeRequest{Key: to, RangeEnd: []byte{0}, Revision: old}), 0},
+		"old count":      {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Revision: old, CountOnly: true}), keys},
+		"old page":       {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: []byte{0}, Revision: old, Limit: 1}), keys},
+		"soon old count": {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Revision: now, CountOnly: true}), keys},
+		"count":          {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, CountOnly: true}), 0},
+		"first key":      {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1}), 1},
+		"only key":       {rangeOp(&pb.RangeRequest{Key: []byte("a/0"), RangeEnd: to, Limit: 10}), 1},
+		"page":           {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 2}), skipped},
+		"sorted":         {rangeOp(&pb.RangeRequest{Key: from, RangeEnd: to, Limit: 1, SortTarget: pb.RangeRequest_CREATE}), skipped},
+		"other keys":     {rangeOp(&pb.RangeRequest{Key: to, RangeEnd: []byte{0}, Revision: old}), 0},
 		"deletion":       {deletion, skipped},
-		"comparison":     {nesting(&pb.TxnRequest{Compare: []*pb.Compare{{Key: from, RangeEnd: to}}}), skipped},
+		"comparison":     {txnOp(&pb.TxnRequest{Compare: []*pb.Compare{{Key: from, RangeEnd: to}}}), skipped},
 	} {
 		if got := txnKeysExamined(n.View().KV, &pb.TxnRequest{Success: []*pb.RequestOp{c.op}}); got < c.want/2 || got > 2*c.want {
 			t.Errorf("%s: %d keys, want about %d", name, got, c.want)
@@ -190,16 +191,16 @@ func TestDeletedKeysCountAsExamined(t *testing.T) {
 }
 
 func TestTheReplySizeIncludesATxnsOwnPuts(t *testing.T) {
-	put := []*pb.RequestOp{putting("a/k", 28_000)}
-	gets := slices.Repeat([]*pb.RequestOp{reading(&pb.RangeRequest{Key: []byte("a/k")})}, 20)
+	put := []*pb.RequestOp{putOp("a/k", 28_000)}
+	gets := slices.Repeat([]*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: []byte("a/k")})}, 20)
 	for name, r := range map[string]*pb.TxnRequest{
 		"gets":         {Success: slices.Concat(put, gets)},
 		"ranges":       {Success: slices.Concat(put, readsOfAllData(20))},
-		"nested put":   {Success: append([]*pb.RequestOp{nesting(&pb.TxnRequest{Success: put, Failure: []*pb.RequestOp{putting("b", 0)}})}, gets...)},
-		"nested gets":  {Success: append(put, nesting(&pb.TxnRequest{Success: gets}))},
+		"nested put":   {Success: append([]*pb.RequestOp{txnOp(&pb.TxnRequest{Success: put, Failure: []*pb.RequestOp{putOp("b", 0)}})}, gets...)},
+		"nested gets":  {Success: append(put, txnOp(&pb.TxnRequest{Success: gets}))},
 		"later put":    {Success: slices.Concat(gets, put)},
 		"other branch": {Success: put, Failure: gets},
-		"other key":    {Success: append([]*pb.RequestOp{putting("b", 28_000)}, gets...)},
+		"other key":    {Success: append([]*pb.RequestOp{putOp("b", 28_000)}, gets...)},
 	} {
 		n := newFakeNode(t, machine.Config{})
 		got := txnReplySize(n.View(), r)
@@ -210,13 +211,13 @@ func TestTheReplySizeIncludesATxnsOwnPuts(t *testing.T) {
 	}
 }
 
-func TestWaitingForAQuorumEarnsNoLongRest(t *testing.T) {
+func TestQuorumWaitDoesNotLengthenSlowWritePause(t *testing.T) {
 	if rest := restAfter(7*time.Second, slowWork); rest > time.Second {
 		t.Errorf("the rest is %v", rest)
 	}
 }
 
-func TestAnAgentsSizeProbeIsNoFailedCall(t *testing.T) {
+func TestAgentSizeProbeIsNotCountedAsFailure(t *testing.T) {
 	asked, _ := metadata.FromOutgoingContext(grpcbudget.AskForSmallReply(t.Context()))
 	err := grpcbudget.CheckReply(metadata.NewIncomingContext(t.Context(), asked), 1<<20)
 	if status.Code(err) != codes.FailedPrecondition || grpcbudget.RoomNeeded(err) != 1<<20 {

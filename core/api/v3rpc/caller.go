@@ -21,17 +21,18 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// enter finds out who makes a call, for the door to decide. While users are off it looks at nothing.
-func (g *guard) enter(ctx context.Context, m *method) (context.Context, error) {
-	ctx, err := g.enterFor(ctx, m.Access)
+// authorize authenticates the caller and checks its access to m. It does nothing while
+// authentication is disabled.
+func (g *guard) authorize(ctx context.Context, m *method) (context.Context, error) {
+	ctx, err := g.authorizeFor(ctx, m.Access)
 	if err != nil && m.Access == access.Admin && g.logged.spend(time.Now()) {
-		g.log.Warn("a call for administrators was refused", "call", m.full, "by", access.From(ctx).User, "from", g.carrier.remote(ctx), "error", err)
+		g.log.Warn("refused a call that requires the root role", "call", m.full, "by", access.From(ctx).User, "from", g.carrier.remote(ctx), "error", err)
 	}
 	return ctx, err
 }
 
-func (g *guard) enterFor(ctx context.Context, a access.Access) (context.Context, error) {
-	if !g.door.Asks(a) {
+func (g *guard) authorizeFor(ctx context.Context, a access.Access) (context.Context, error) {
+	if !g.authorizer.Asks(a) {
 		return ctx, nil
 	}
 	var remote net.Addr
@@ -46,12 +47,12 @@ func (g *guard) enterFor(ctx context.Context, a access.Access) (context.Context,
 		if !named {
 			caller = access.Caller{Reads: from.Reads}
 		}
-		ctx, err = g.door.EnterAs(ctx, a, caller)
+		ctx, err = g.authorizer.EnterAs(ctx, a, caller)
 	case origin:
 		creds.CommonName = from.Conn.CommonName
-		ctx, err = g.door.Enter(ctx, a, creds)
+		ctx, err = g.authorizer.Enter(ctx, a, creds)
 	default:
-		ctx, err = g.door.Enter(ctx, a, creds)
+		ctx, err = g.authorizer.Enter(ctx, a, creds)
 	}
 	if err != nil {
 		return ctx, toStatus(err)
@@ -62,74 +63,75 @@ func (g *guard) enterFor(ctx context.Context, a access.Access) (context.Context,
 	return ctx, nil
 }
 
-// standing is whom a stream is served for. He is recognised once, by what the stream came
-// with: a token may run out while it lasts. But he must remain who he was: the same user
-// with the same password.
-type standing struct {
-	recognise func() (access.Caller, error)
+// A streamAuth is the identity of a stream's caller. The caller is authenticated once, with the
+// credentials that opened the stream, so a token may expire while the stream is open. The user must
+// continue to exist with the same password.
+type streamAuth struct {
+	authenticate func() (access.Caller, error)
 
 	mu     sync.Mutex // guards the fields below
 	known  bool
 	caller access.Caller
-	proof  proof
-	state  *auth.State // that he was last held against
+	user   userSnapshot
+	state  *auth.State // the state that the caller was last checked against
 	err    error
 }
 
-type standingKey struct{}
+type streamAuthKey struct{}
 
-// errRecognise ends a stream whose caller is no longer who he was. It has a code at which
-// clients open another one, for which they log in anew.
-var errRecognise = status.Error(codes.Unavailable, "muster: users have changed since this stream began: log in and open it again")
+// errReauthenticate ends a stream whose caller's credentials are no longer valid. Its code makes
+// clients log in again and open a new stream.
+var errReauthenticate = status.Error(codes.Unavailable, "muster: users have changed since this stream began: log in and open it again")
 
-// now is the stream's caller by a state of users and roles.
-func (s *standing) now(state *auth.State) (access.Caller, error) {
+// check returns the stream's caller, or an error if its credentials are not valid in state.
+func (s *streamAuth) check(state *auth.State) (access.Caller, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.known {
-		caller, err := s.recognise()
+		caller, err := s.authenticate()
 		if err != nil {
 			return caller, err
 		}
-		s.known, s.caller, s.proof, s.state = true, caller, proofOf(state, caller), state
+		s.known, s.caller, s.user, s.state = true, caller, snapshotUser(state, caller), state
 	}
 	if simbug.On(simbug.StreamUnproven) {
 		return access.Caller{User: s.caller.User, Revision: state.Revision}, nil
 	}
 	if s.state != state {
 		s.state, s.caller.Revision, s.err = state, state.Revision, nil
-		if !s.proof.holds(state, s.caller) {
-			s.err = errRecognise
+		if !s.user.matches(state, s.caller) {
+			s.err = errReauthenticate
 		}
 	}
 	return s.caller, s.err
 }
 
-// proof is what a user was at one revision.
-type proof struct {
+// A userSnapshot records a user's existence and password hash at one auth revision.
+type userSnapshot struct {
 	revision uint64
 	exists   bool
 	password string
 }
 
-func proofOf(state *auth.State, c access.Caller) proof {
+func snapshotUser(state *auth.State, c access.Caller) userSnapshot {
 	u := state.User(c.User)
-	return proof{state.Revision, u != nil, string(u.GetPassword())}
+	return userSnapshot{state.Revision, u != nil, string(u.GetPassword())}
 }
 
-// holds is false once the user is deleted, added again or has another password.
-func (p proof) holds(state *auth.State, c access.Caller) bool {
+// matches reports whether the user is unchanged: not deleted, not recreated, and with the same
+// password.
+func (p userSnapshot) matches(state *auth.State, c access.Caller) bool {
 	u := state.User(c.User)
 	return (u != nil) == p.exists && string(u.GetPassword()) == p.password && state.Added(c.User) <= p.revision
 }
 
-// permit is what the caller behind ctx may do by a view. While users are off, that is
-// everything, and nobody is asked who he is.
+// permit returns the permissions of the caller of ctx in v. While authentication is disabled, it
+// allows everything and does not authenticate the caller.
 func permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	caller := access.From(ctx)
-	if s, ok := ctx.Value(standingKey{}).(*standing); ok && v.Auth.Enabled {
+	if s, ok := ctx.Value(streamAuthKey{}).(*streamAuth); ok && v.Auth.Enabled {
 		var err error
-		if caller, err = s.now(v.Auth); err != nil {
+		if caller, err = s.check(v.Auth); err != nil {
 			return machine.Permit{}, err
 		}
 	}
@@ -140,7 +142,7 @@ func permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	return p, toStatus(err)
 }
 
-// token is what the client put beside its call, under either of the names that etcd's clients use.
+// token returns the call's auth token from either of the metadata keys that etcd's clients use.
 func token(ctx context.Context) string {
 	for _, name := range [...]string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {
 		if v := metadata.ValueFromIncomingContext(ctx, name); len(v) > 0 {
@@ -150,12 +152,13 @@ func token(ctx context.Context) string {
 	return ""
 }
 
-// carrier takes a caller and his address through an in-process connection, as headers beside
-// each call. Their names are drawn at random at each start: what a client sends
-// along, and a gateway passes on, can never be them.
+// A carrier passes a caller and its address over an in-process connection as gRPC metadata. The
+// keys are chosen at random on each start, so a client cannot forge them through a gateway that
+// forwards headers.
 type carrier struct {
 	header, from string
-	// via is from for the calls that a mounted gRPC service makes. They count as the program's own: the client's call was counted.
+	// via replaces from in calls made by a mounted gRPC service. These count as internal calls,
+	// because the client's call has already been counted.
 	via string
 }
 
@@ -164,8 +167,8 @@ func newCarrier() carrier {
 	return carrier{header: "caller-" + random + "-bin", from: "from-" + random, via: "via-" + random + "-bin"}
 }
 
-// pack has the calls that are made with the context carry its caller, be it nobody. A context
-// that isn't a request's stays as it is.
+// pack returns a context whose outgoing calls carry the caller of ctx, even an anonymous one. A
+// context that does not belong to a request is returned unchanged.
 func (c carrier) pack(ctx context.Context) context.Context {
 	if from := access.Remote(ctx); from != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, c.from, from)
@@ -173,11 +176,12 @@ func (c carrier) pack(ctx context.Context) context.Context {
 	if !access.Entered(ctx) {
 		return ctx
 	}
-	who := access.From(ctx)
-	return metadata.AppendToOutgoingContext(ctx, c.header, strconv.FormatUint(who.Revision, 10)+" "+who.User)
+	caller := access.From(ctx)
+	return metadata.AppendToOutgoingContext(ctx, c.header, strconv.FormatUint(caller.Revision, 10)+" "+caller.User)
 }
 
-// remote is the address that a call came from. One made in process for a client's request came from that client.
+// remote returns the address that a call came from. For an in-process call made on behalf of a
+// client, it returns the client's address.
 func (c carrier) remote(ctx context.Context) string {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -193,30 +197,31 @@ func (c carrier) remote(ctx context.Context) string {
 	return p.Addr.String()
 }
 
-// writer is remote for the journal. It leaves out the port of an HTTP client, which may use another connection for each request.
-func (c carrier) writer(ctx context.Context) string {
+// journalAddress is like remote, but omits the port of an HTTP client, which may use a new
+// connection for each request.
+func (c carrier) journalAddress(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		if o, direct := p.Addr.(origin); direct {
-			return named(o.text)
+			return displayAddress(o.text)
 		}
 	}
 	address := c.remote(ctx)
-	if host, _, err := net.SplitHostPort(address); err == nil && !c.ownDoing(ctx) {
+	if host, _, err := net.SplitHostPort(address); err == nil && !c.isInternal(ctx) {
 		return host
 	}
-	return named(address)
+	return displayAddress(address)
 }
 
-// named replaces the address of a client on a socket file, which has none.
-func named(address string) string {
+// displayAddress substitutes a placeholder for the empty address of a Unix socket client.
+func displayAddress(address string) string {
 	if address == "@" {
 		return "unix-socket"
 	}
 	return address
 }
 
-// ownDoing tells whether a call is the program's own: made in process, and not for a client's request.
-func (c carrier) ownDoing(ctx context.Context) bool {
+// isInternal reports whether a call was made in process and not on behalf of a client.
+func (c carrier) isInternal(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
 		return false
@@ -225,17 +230,17 @@ func (c carrier) ownDoing(ctx context.Context) bool {
 	return inside && len(metadata.ValueFromIncomingContext(ctx, c.from)) == 0
 }
 
-func (c carrier) unpack(ctx context.Context) (who access.Caller, ok bool) {
+func (c carrier) unpack(ctx context.Context) (caller access.Caller, ok bool) {
 	v := metadata.ValueFromIncomingContext(ctx, c.header)
 	if len(v) == 0 {
-		return who, false
+		return caller, false
 	}
-	// The last one counts: a call made for one caller may lead to another one for him.
+	// Use the last value: a call made for a caller may lead to further calls for that caller.
 	revision, user, _ := strings.Cut(v[len(v)-1], " ")
 	n, err := strconv.ParseUint(revision, 10, 64)
 	return access.Caller{User: user, Revision: n}, err == nil
 }
 
-// ForCaller returns a context whose calls on an in-process connection are made for
-// the caller that ctx carries, rather than for the part that has the connection.
+// ForCaller returns a context whose calls on an in-process connection use the identity of the
+// caller in ctx instead of that of the component that owns the connection.
 func (s *Server) ForCaller(ctx context.Context) context.Context { return s.guard.carrier.pack(ctx) }

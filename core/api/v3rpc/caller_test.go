@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// fakeUsers knows by their tokens anne, who is somebody, and root.
+// fakeUsers authenticates the ordinary user anne and root by their tokens.
 type fakeUsers struct{ off atomic.Bool }
 
 func (u *fakeUsers) On() bool { return !u.off.Load() }
@@ -43,12 +43,12 @@ func (u *fakeUsers) CheckAdmin(c access.Caller) error {
 	return nil
 }
 
-// byToken is a client that shows a token beside each call.
+// byToken returns a context that sends token with each call.
 func byToken(ctx context.Context, token string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 }
 
-func TestEveryMethodIsForWhomTheAccessTableSays(t *testing.T) {
+func TestEveryMethodFollowsAccessTable(t *testing.T) {
 	users := &fakeUsers{}
 	_, s := serve(t, newFakeNode(t, machine.Config{}), func(cfg *Config) { cfg.Door = access.New(users) })
 	enter := func(full string, from net.Addr, header ...string) codes.Code {
@@ -57,11 +57,12 @@ func TestEveryMethodIsForWhomTheAccessTableSays(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: from})
-		_, err = s.guard.enter(metadata.NewIncomingContext(ctx, metadata.Pairs(header...)), m)
+		_, err = s.guard.authorize(metadata.NewIncomingContext(ctx, metadata.Pairs(header...)), m)
 		return status.Code(err)
 	}
 	const nobody, denied, badToken = codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated
-	for full, want := range map[access.Access][5]codes.Code{ // nobody, a wrong token, anne, root, DNS
+	// anonymous, a wrong token, anne, root, DNS
+	for full, want := range map[access.Access][5]codes.Code{
 		access.Public:   {},
 		access.Mounted:  {codes.OK, badToken},
 		access.Requests: {},
@@ -112,7 +113,7 @@ func (l listenerFor) Accept() (net.Conn, error) {
 	return connFrom{c, l.remote}, err
 }
 
-// dialAs connects in memory as a client with that address, or as a part of the program.
+// dialAs connects in memory with the given remote address, which may be an access.Part.
 func dialAs(t *testing.T, s *Server, remote net.Addr) *grpc.ClientConn {
 	t.Helper()
 	l := listenerFor{bufconn.Listen(1 << 16), remote}
@@ -126,7 +127,7 @@ func dialAs(t *testing.T, s *Server, remote net.Addr) *grpc.ClientConn {
 	return conn
 }
 
-// proposer notes in whose name is written.
+// proposer records the user of each proposal.
 type proposer struct {
 	*fakeNode
 	users chan string
@@ -140,11 +141,11 @@ func (p proposer) Propose(ctx context.Context, kind machine.Kind, body []byte, u
 	return p.fakeNode.Propose(ctx, kind, body, "", 0)
 }
 
-// What is mounted beside the core writes in the name of whoever called it, and a
-// client can't choose that name by a header that a gateway passes on.
+// A mounted service writes with its caller's identity, and a client cannot forge that identity with
+// a header that a gateway forwards.
 func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	node := proposer{newFakeNode(t, machine.Config{}), make(chan string, 1)}
-	var kv atomic.Value // a pb.KVClient in process
+	var kv atomic.Value // an in-process pb.KVClient
 	lock := func(s grpc.ServiceRegistrar) {
 		s.RegisterService(&grpc.ServiceDesc{ServiceName: "v3lockpb.Lock", HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{{
 			MethodName: "Lock", Handler: func(_ any, ctx context.Context, decode func(any) error, through grpc.UnaryServerInterceptor) (any, error) {
@@ -179,8 +180,8 @@ func TestAMountedServiceActsForItsCaller(t *testing.T) {
 	}
 }
 
-func TestOnlyPartsOfTheProgramSpeakForOthers(t *testing.T) {
-	a := newAuthority(t)
+func TestOnlyInternalComponentsMayActForOthers(t *testing.T) {
+	a := newAuthFixture(t)
 	a.enable()
 	g, revision := a.server.guard, a.node.View().Auth.Revision
 	c, part, tcp := g.carrier, access.Part{Name: "dns", Reads: "/"}, &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1}
@@ -206,8 +207,8 @@ func TestOnlyPartsOfTheProgramSpeakForOthers(t *testing.T) {
 		{certified, carried, seen{access.Caller{User: "bob", Revision: revision}, "client:1", "client:1", false}},
 	} {
 		ctx := metadata.NewIncomingContext(peer.NewContext(t.Context(), &peer.Peer{Addr: tt.from}), metadata.Pairs(tt.header...))
-		ctx, _ = g.enterFor(ctx, access.Keys)
-		if got := (seen{access.From(ctx), c.remote(ctx), c.writer(ctx), c.ownDoing(ctx)}); got != tt.want {
+		ctx, _ = g.authorizeFor(ctx, access.Keys)
+		if got := (seen{access.From(ctx), c.remote(ctx), c.journalAddress(ctx), c.isInternal(ctx)}); got != tt.want {
 			t.Errorf("from %v with %q: %+v, want %+v", tt.from, tt.header, got, tt.want)
 		}
 	}

@@ -13,10 +13,8 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// clusterServer is etcd's Cluster service: the list of members and its
-// changes, which any member takes and the leader decides.
-//
-// Headers carry no revision, as in etcd: members aren't keys.
+// clusterServer implements etcd's Cluster service. Any member accepts a membership change, and the
+// leader validates it. As in etcd, response headers carry no revision.
 type clusterServer struct {
 	pb.UnimplementedClusterServer
 	*member
@@ -32,10 +30,10 @@ func (c *clusterServer) MemberList(ctx context.Context, r *pb.MemberListRequest)
 }
 
 func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
-	if err := c.fits(proto.Size(r)); err != nil {
+	if err := c.checkSize(proto.Size(r)); err != nil {
 		return nil, err
 	}
-	urls, err := peerURLs(r.PeerURLs)
+	urls, err := parsePeerURLs(r.PeerURLs)
 	if err != nil {
 		return nil, err
 	}
@@ -54,13 +52,12 @@ func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequ
 	return &pb.MemberRemoveResponse{Header: c.memberHeader(), Members: membersOf(all)}, nil
 }
 
-// MemberUpdate refuses URLs that MemberAdd would, which etcd takes and then
-// cannot dial.
+// MemberUpdate validates URLs like MemberAdd. etcd accepts URLs here that it cannot dial.
 func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
-	if err := c.fits(proto.Size(r)); err != nil {
+	if err := c.checkSize(proto.Size(r)); err != nil {
 		return nil, err
 	}
-	urls, err := peerURLs(r.PeerURLs)
+	urls, err := parsePeerURLs(r.PeerURLs)
 	if err != nil {
 		return nil, err
 	}
@@ -93,10 +90,9 @@ func memberOf(m membership.Member) *pb.Member {
 	return &pb.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner}
 }
 
-// peerURLs takes what etcd takes and a member can dial: scheme, host and port, or
-// a socket. A voter that nobody can reach may cost the quorum, and with it the way
-// to remove it again.
-func peerURLs(given []string) ([]string, error) {
+// parsePeerURLs accepts URLs that are valid in etcd and that a member can dial: scheme, host and
+// port, or a Unix socket. An unreachable voter may cost the quorum that is needed to remove it.
+func parsePeerURLs(given []string) ([]string, error) {
 	if len(given) == 0 {
 		return nil, rpctypes.ErrGRPCMemberBadURLs
 	}

@@ -46,7 +46,7 @@ func TestMembersAreAddedUpdatedPromotedAndRemoved(t *testing.T) {
 	}
 }
 
-func TestMembershipRefusalsAreEtcds(t *testing.T) {
+func TestMembershipErrorsMatchEtcd(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	c := pb.NewClusterClient(conn)
@@ -118,7 +118,7 @@ func TestLeadershipMovesOnlyFromTheLeader(t *testing.T) {
 	}
 }
 
-func TestSnapshotEndsInTheHashOfWhatCameBefore(t *testing.T) {
+func TestSnapshotEndsWithItsHash(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	kv := pb.NewKVClient(conn)

@@ -5,29 +5,29 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc/encoding"
-	_ "google.golang.org/grpc/encoding/proto" // the codec that everything but the hot messages goes through
+	// the codec that everything but the hot messages goes through
+	_ "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 )
 
-// wireReply is a reply that writes its own protobuf encoding. The bytes are
-// asked for exactly once, so an implementation may recycle itself in there.
+// A wireReply is a reply that encodes itself. marshalWire is called exactly once, so an
+// implementation may recycle itself during the call.
 type wireReply interface {
 	marshalWire() (mem.BufferSlice, error)
 }
 
-// wireRequest is a request that reads its own protobuf encoding. data belongs
-// to grpc and is freed after the call: what is kept must be referenced or copied.
+// A wireRequest is a request that decodes itself. grpc frees data after the call, so an
+// implementation must take a reference to, or copy, any bytes that it keeps.
 type wireRequest interface {
 	unmarshalWire(data mem.BufferSlice) error
 }
 
-// errMalformed says that bytes are not a protobuf message at all. The client
-// gets it as Internal, as from any grpc server.
+// errMalformed reports invalid protobuf. The client receives it with code Internal, as from any
+// gRPC server.
 var errMalformed = errors.New("malformed protobuf message")
 
-// codec is the server's codec: hot messages encode and decode themselves,
-// everything else is ordinary protobuf. It stands in for the codec named
-// "proto" on this server only, so that clients never notice.
+// codec lets frequent messages encode and decode themselves, and uses ordinary protobuf for the
+// rest. It replaces the "proto" codec on this server only, which is transparent to clients.
 type codec struct {
 	proto encoding.CodecV2
 }

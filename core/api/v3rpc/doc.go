@@ -1,49 +1,49 @@
-// Package v3rpc is etcd's v3 gRPC interface over a Muster member: the services KV, Lease, Watch, Cluster, Maintenance,
-// Auth and grpc.health.v1, byte for byte as etcd's clients know them.
+// Package v3rpc implements etcd's v3 gRPC API on a Muster member. The services KV, Lease, Watch,
+// Cluster, Maintenance, Auth and grpc.health.v1 are wire-compatible with etcd's clients.
 //
 // # Main types
 //
-//   - [Server] is the gRPC server with all services on it; [NewServer] takes a [Config].
-//   - [Node] is what the services need of the member; *node.Node is one.
-//   - [WatchServer] is the Watch service over a watch.Hub.
-//   - The access table ([door.Methods]) lists every method and the access it requires. An unlisted method is refused,
-//     and NewServer fails if a service has one, so every method has an explicit access rule.
-//   - The error table (errors.go) is the one place where our errors become etcd's strings and codes.
+//   - [Server] is the gRPC server with all services; [NewServer] takes a [Config].
+//   - [Node] is the interface that the services need from the member. *node.Node implements it.
+//   - [WatchServer] implements the Watch service on a watch.Hub.
+//   - The access table ([access.Methods]) lists every method and the access it requires. Calls to
+//     unlisted methods are rejected, and NewServer fails if a service has one.
+//   - The error table (errors.go) maps Muster's errors to etcd's strings and codes.
 //
-// # What a hot call costs
+// # Fast paths
 //
-// Put, Range and keep-alives are read in place (request.go) and answered from stored bytes (reply.go): a put's message
-// becomes the command's body unchanged, a range's records are spliced into the reply as they are stored. Watch
-// responses are put together from events that were encoded once (watch.go). The KV methods bypass grpc's interceptors
-// but not the guard: guard.hot is the only way to make such a handler. All other messages are ordinary protobuf.
-// Counters are resolved once per method; no small call makes a timer.
+// Put, Range and keep-alive requests are decoded in place (request.go), and their replies are built
+// from stored bytes (reply.go). A put's message becomes the command's body unchanged, and a range's
+// records are spliced into the reply as stored. Watch responses are assembled from events that were
+// encoded once (watch.go). The KV methods bypass grpc's interceptors but not the guard: guard.hot
+// is the only way to create such a handler. All other messages use ordinary protobuf. Counters are
+// resolved once per method, and small calls create no timers.
 //
-// Tracing (traces.go) wraps the handlers, and costs nothing when it is off.
+// Tracing (traces.go) wraps the handlers, and costs nothing when it is disabled.
 //
 // # Limits
 //
-// Calls share the member's budget.Budget by user (limits.go). A large reply waits for room before it is built and stays
-// charged until the transport has written it (answer.go, estimate.go); a long scan waits for a turn; a stream sends no
-// faster than its client reads (limitedstream.go). Small calls pass by all of this.
+// Calls share the member's budget.Budget per user (limits.go). A large reply waits for memory
+// before it is built and stays charged until the transport has written it (reservation.go,
+// estimate.go). A long scan waits for a turn, and a stream sends no faster than its client reads
+// (limitedstream.go). Small calls bypass these limits.
 //
 // # Concurrency
 //
-// A Server is safe for any number of goroutines. It owns one goroutine, stopped by Shutdown, which ends the streams of
-// require-leader clients when there is no leader. Each watch or keep-alive stream has a receiving goroutine that ends
-// with the stream. All others are grpc's. Handlers share nothing but the Node and the hub, which must be safe for
-// concurrent use.
+// A Server is safe for concurrent use. It owns one goroutine, stopped by Shutdown, which ends
+// require-leader streams when there is no leader. Each watch or keep-alive stream has a receiving
+// goroutine that ends with the stream. Handlers share only the Node and the hub, which must be safe
+// for concurrent use.
 //
 // # Invariants
 //
-//   - What was checked is what is executed: a request that isn't canonically encoded is re-encoded before it is
-//     proposed.
+//   - The executed request is the one that was validated: a request that is not canonically encoded
+//     is re-encoded before it is proposed.
 //   - A call that names a history ID is executed in no other history (history.go).
 //   - A reply aliases immutable stored bytes or its own memory, never a request's buffer.
-//   - A request's content is never logged, except for the users, roles and keys named in a change of permissions
-//     (audit.go). Traces contain keys too. Neither contains values.
-//   - A write is acknowledged (member.go) with what Node.Propose returned, never before.
+//   - A request's content is never logged, except for the users, roles and keys named in a change
+//     of permissions (audit.go). Traces contain keys too. Neither contains values.
+//   - A write is acknowledged only after Node.Propose has returned its result (member.go).
 //
-// # Differences from etcd
-//
-// docs/reference/etcd-api.md lists every call and field, and how it differs.
+// docs/reference/etcd-api.md lists every call and field, and the differences from etcd.
 package v3rpc

@@ -13,24 +13,25 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// errStays is what who wants to go back to an earlier etcd is told, once his
-// wish would be valid there. Members of that release couldn't read the data.
-var errStays = status.Error(codes.Unimplemented, "muster: a cluster can't be downgraded to an earlier etcd in place: restore a snapshot there")
+// errNoDowngrade rejects a downgrade that etcd would accept. An earlier etcd release could not read
+// Muster's data.
+var errNoDowngrade = status.Error(codes.Unimplemented, "muster: a cluster cannot be downgraded to an earlier etcd in place: restore a snapshot into a new etcd cluster instead")
 
-// Downgrade checks a target as etcd does. No downgrade is ever under way here, so that there is none to cancel either:
-// etcd takes that for success.
+// Downgrade validates the target version as etcd does. A downgrade is never in progress, so
+// cancelling one succeeds without effect, as in etcd.
 func (m *maintenanceServer) Downgrade(_ context.Context, r *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
-	now, err := semver.NewVersion(cmp.Or(m.node.View().ClusterVersion, m.storageVersion)) // the first leader may not have said it yet
+	// the first leader may not have set it yet
+	now, err := semver.NewVersion(cmp.Or(m.node.View().ClusterVersion, m.storageVersion))
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	switch r.Action {
 	case pb.DowngradeRequest_VALIDATE, pb.DowngradeRequest_ENABLE:
-		if err := canDowngrade(now, r.Version); err != nil {
+		if err := checkDowngradeTarget(now, r.Version); err != nil {
 			return nil, err
 		}
 		if r.Action == pb.DowngradeRequest_ENABLE {
-			return nil, errStays
+			return nil, errNoDowngrade
 		}
 	case pb.DowngradeRequest_CANCEL:
 	default:
@@ -39,8 +40,8 @@ func (m *maintenanceServer) Downgrade(_ context.Context, r *pb.DowngradeRequest)
 	return &pb.DowngradeResponse{Header: m.header(), Version: version.Cluster(now.String())}, nil
 }
 
-// canDowngrade lets the release before this one through, written as 3.6 or 3.6.0.
-func canDowngrade(now *semver.Version, to string) error {
+// checkDowngradeTarget accepts only the previous minor version, written as 3.6 or 3.6.0.
+func checkDowngradeTarget(now *semver.Version, to string) error {
 	target, err := semver.NewVersion(to)
 	if err != nil {
 		if target, err = semver.NewVersion(to + ".0"); err != nil {

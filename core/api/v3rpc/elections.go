@@ -13,13 +13,13 @@ const (
 	leaderMethod  = "/v3electionpb.Election/Leader"
 	observeMethod = "/v3electionpb.Election/Observe"
 
-	// electionTurnTime ends the turn of an observer that has no leader to report.
+	// electionTurnTime limits the turn of an observer that has no leader to report.
 	electionTurnTime = time.Second
 )
 
 // electionTurn waits for a turn if a request reads an election with large values. The mounted
-// service holds a copy of the leader's value between its own calls, where nothing charges it. The
-// caller calls leave once it has charged the reply.
+// service holds an uncharged copy of the leader's value between its own calls. The caller must call
+// leave once it has charged the reply.
 func (l *limits) electionTurn(ctx context.Context, request any) (leave func(), err error) {
 	r, ok := request.(interface{ GetName() []byte })
 	if !ok || !hasLargeValue(l.guard.node.View().KV, string(r.GetName())+"/") {
@@ -38,7 +38,8 @@ func (l *limits) electionTurn(ctx context.Context, request any) (leave func(), e
 
 // hasLargeValue reports whether one of the first keys under prefix has a large value.
 func hasLargeValue(view *mvcc.View, prefix string) (large bool) {
-	end, _ := interval.Prefix([]byte(prefix)).End() // a prefix that ends in a slash has one
+	// a prefix that ends in a slash always has an end
+	end, _ := interval.Prefix([]byte(prefix)).End()
 	// Reading the current revision cannot fail.
 	_ = view.RangeEach(mvcc.RangeOptions{Key: []byte(prefix), End: []byte(end), Limit: fewKeys}, func(r mvcc.Record) bool {
 		large = len(r) > budget.Small

@@ -18,15 +18,15 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// translation is one line of the table: our error, and what etcd's clients
-// know it by. Both string and code are contract: clients match on them.
+// A translation maps an internal error to the error that etcd's clients expect. Clients match on
+// both the message and the code.
 type translation struct{ ours, wire error }
 
-// errorTable is the one place where an error of ours gets a gRPC code.
+// errorTable maps internal errors to gRPC statuses.
 //
-// Two rows differ from what etcd puts on the wire: it maps "too many requests"
-// and "not enough started members" to client-side error values by mistake, so
-// that they travel as Unknown. Here they have the code that etcd declares.
+// Two rows differ from etcd, which mistakenly maps "too many requests" and "not enough started
+// members" to client-side error values, so that they are sent as Unknown. Here they have the codes
+// that etcd declares.
 func errorTable() []translation {
 	return []translation{
 		{mvcc.ErrCompacted, rpctypes.ErrGRPCCompacted},
@@ -60,7 +60,7 @@ func errorTable() []translation {
 		{node.ErrLearnerNotReady, rpctypes.ErrGRPCLearnerNotReady},
 		{node.ErrBadTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
 		{node.ErrTransferTimeout, status.Error(codes.Unknown, "etcdserver: request timed out, leader transfer took too long")},
-		// etcd has no word for this: a second change is dropped and times out.
+		// etcd has no equivalent: it drops a second change, which then times out.
 		{node.ErrChangeUnderWay, status.Error(codes.Unavailable, "muster: "+node.ErrChangeUnderWay.Error())},
 
 		{machine.ErrMixedReleases, status.Error(codes.FailedPrecondition, "muster: "+machine.ErrMixedReleases.Error())},
@@ -95,8 +95,8 @@ func errorTable() []translation {
 	}
 }
 
-// detailedErrors keep their text, which names a prefix. Released SDKs take ResourceExhausted for a
-// write that was certainly not executed only if the message begins with "etcdserver: ".
+// detailedErrors keep their own text, which names a prefix. Released SDKs treat ResourceExhausted
+// as a write that was definitely not executed only if the message begins with "etcdserver: ".
 var detailedErrors = [...]struct {
 	ours   error
 	code   codes.Code
@@ -107,12 +107,11 @@ var detailedErrors = [...]struct {
 	{machine.ErrQuotaNotFound, codes.NotFound, "muster: "},
 }
 
-// Status is err as clients of the gRPC port get it, for who answers them in another form.
+// Status converts err to the status that a gRPC client would receive, for use by other protocols.
 func Status(err error) error { return toStatus(err) }
 
-// toStatus translates an error for the wire. What already is a status goes
-// through; an ended context stays as it is, for grpc tells cancelled from late;
-// what nobody knows is Unknown with its text, as in etcd.
+// toStatus converts err to a gRPC status. Statuses are returned unchanged, as are context errors,
+// which grpc maps itself. Unrecognized errors become Unknown with their text, as in etcd.
 func toStatus(err error) error {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return err

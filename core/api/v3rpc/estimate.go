@@ -13,8 +13,8 @@ import (
 // skipsPerKey is how many deleted keys a scan passes in the time that it takes to examine one key.
 const skipsPerKey = 16
 
-// keysExamined returns about how many keys a range has to examine in view, deleted ones included.
-// It takes logarithmic time.
+// keysExamined estimates how many keys a range has to examine in view, including deleted ones. It
+// takes logarithmic time.
 func keysExamined(view *mvcc.View, o mvcc.RangeOptions) int64 {
 	if o.Rev == view.Rev() {
 		o.Rev = 0
@@ -24,7 +24,7 @@ func keysExamined(view *mvcc.View, o mvcc.RangeOptions) int64 {
 
 func asKeys(examined, skipped int64) int64 { return examined + skipped/skipsPerKey }
 
-// readOf returns the range whose records the reply to op contains, if there is one.
+// readOf returns the range whose records the reply to op contains, if any.
 func readOf(op *pb.RequestOp) (o mvcc.RangeOptions, ok bool) {
 	if r := op.GetRequestRange(); r != nil {
 		return mvcc.RangeOptions{
@@ -40,7 +40,7 @@ func readOf(op *pb.RequestOp) (o mvcc.RangeOptions, ok bool) {
 	return mvcc.RangeOptions{Key: r.GetKey()}, r.GetPrevKv()
 }
 
-// txnKeysExamined is keysExamined for the more expensive branch of a txn.
+// txnKeysExamined is like keysExamined, for the more expensive branch of a txn.
 func txnKeysExamined(view *mvcc.View, r *pb.TxnRequest) (most int64) {
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
 		var keys int64
@@ -58,7 +58,7 @@ func txnKeysExamined(view *mvcc.View, r *pb.TxnRequest) (most int64) {
 	return most + comparedKeys(view, r)
 }
 
-// comparedKeys is keysExamined for the comparisons of a txn, without those of nested ones.
+// comparedKeys is like keysExamined, for the comparisons of a txn. It ignores nested txns.
 func comparedKeys(view *mvcc.View, r *pb.TxnRequest) (keys int64) {
 	for _, c := range r.Compare {
 		keys += asKeys(view.Entries(c.GetKey(), c.GetRangeEnd()))
@@ -79,18 +79,18 @@ func txnOps(r *pb.TxnRequest) int64 {
 	return n
 }
 
-// txnReplySize returns about how large the reply to the larger branch of a txn is.
+// txnReplySize estimates the size of the reply to the larger branch of a txn.
 func txnReplySize(view *machine.View, r *pb.TxnRequest) int {
 	var few [8]*pb.PutRequest
 	cost, _ := txnCost{}.add(view, r, few[:0])
 	return cost.size
 }
 
-// txnCost is the size of a reply, and its cost as the machine counts it to cut off a long txn.
+// A txnCost holds the size of a reply and the read cost at which the state machine aborts a txn.
 type txnCost struct{ size, reads int }
 
-// add returns the cost after the more expensive branch of r. Its reads see the earlier puts, to
-// which it appends those of both branches.
+// add returns the cost after the more expensive branch of r. Reads in r see the puts in earlier;
+// all is earlier plus the puts of both branches.
 func (before txnCost) add(view *machine.View, r *pb.TxnRequest, earlier []*pb.PutRequest) (most txnCost, all []*pb.PutRequest) {
 	const longAnswer, lookCost, opOverhead = 64 << 20, 16, 64
 	all = earlier

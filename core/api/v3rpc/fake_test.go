@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeNode is a member without a log: a real machine under a mutex.
+// fakeNode is a Node without raft: a real state machine behind a mutex.
 type fakeNode struct {
 	mu    sync.Mutex // guards m, index
 	m     *machine.Machine
@@ -35,12 +35,12 @@ type fakeNode struct {
 	view     atomic.Pointer[machine.View]
 	leader   atomic.Uint64
 	learner  atomic.Bool
-	away     atomic.Bool // it has not caught up since its start
+	away     atomic.Bool // the member has not caught up since it started
 	barriers atomic.Int64
-	refuse   atomic.Pointer[error] // what fails whatever needs other members
+	refuse   atomic.Pointer[error] // the error for operations that need other members
 	hub      *watch.Hub
 	users    *authn.Users
-	renewing func(id int64) // before a renewal is answered
+	renewing func(id int64) // called before a renewal returns
 
 	late atomic.Pointer[func()] // runs once, before the next proposal or barrier
 }

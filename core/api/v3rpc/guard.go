@@ -21,63 +21,62 @@ import (
 	"github.com/musterhq/muster/core/reqstats"
 )
 
-// guard is what every call passes on its way in and out: the access table,
-// the rules for learners and for clients that insist on a leader, and the
-// counters. There is one way in for the generated services (the interceptors)
-// and one for the hot ones (hot), which costs no allocation.
+// guard applies the checks common to all calls: the access table, the rules for learners and
+// require-leader clients, and the metrics. Generated services reach it through the interceptors,
+// and the KV fast paths through hot, which does not allocate.
 type guard struct {
-	node    Node
-	door    *access.Door
-	carrier carrier
-	methods map[string]*method
-	metrics *metrics
-	log     *slog.Logger
-	warn    time.Duration
-	streams streamSet
-	entry   *admission
-	logged  logBudget
-	traces  *traces // nil: none are made
-	meter   reqstats.Meter
-	watches sync.Map // the clients' open *watch.Stream, each with its context
+	node       Node
+	authorizer *access.Door
+	carrier    carrier
+	methods    map[string]*method
+	metrics    *metrics
+	log        *slog.Logger
+	warnAfter  time.Duration
+	streams    streamSet
+	admission  *admission
+	logged     logBudget
+	traces     *traces // nil if tracing is disabled
+	meter      reqstats.Meter
+	watches    sync.Map // maps each open client *watch.Stream to its context
 }
 
-// method finds the table's row; a method without one is refused.
+// method returns the access table's entry for a method, or an error if it has none.
 func (g *guard) method(full string) (*method, error) {
 	if m := g.methods[full]; m != nil && m.Access != access.Closed {
 		return m, nil
 	}
-	return nil, status.Errorf(codes.PermissionDenied, "muster: %s is not in the access table, so nobody may call it", full)
+	return nil, status.Errorf(codes.PermissionDenied, "muster: %s is not in the access table and cannot be called", full)
 }
 
-// countedFor is the method with the counters for whoever calls.
+// countedFor returns the variant of m whose counters apply to the caller.
 func (g *guard) countedFor(ctx context.Context, m *method) *method {
-	if g.carrier.ownDoing(ctx) {
-		return m.own
+	if g.carrier.isInternal(ctx) {
+		return m.internal
 	}
 	return m
 }
 
-// admit decides whether the call may go on; the context it returns says for whom.
+// admit runs all checks on a call, and returns a context that carries the caller.
 func (g *guard) admit(ctx context.Context, m *method) (_ context.Context, requireLeader bool, err error) {
 	if err = g.checkHistory(ctx, m); err != nil {
 		return ctx, false, err
 	}
-	if requireLeader, err = g.usable(ctx, m); err == nil {
-		ctx, err = g.enter(ctx, m)
+	if requireLeader, err = g.checkServable(ctx, m); err == nil {
+		ctx, err = g.authorize(ctx, m)
 	}
 	if m.Access == access.Mounted {
-		ctx = metadata.AppendToOutgoingContext(ctx, g.carrier.via, g.carrier.writer(ctx))
+		ctx = metadata.AppendToOutgoingContext(ctx, g.carrier.via, g.carrier.journalAddress(ctx))
 	}
 	return ctx, requireLeader, err
 }
 
-// usable tells whether this member can answer such a call just now.
-func (g *guard) usable(ctx context.Context, m *method) (requireLeader bool, err error) {
+// checkServable returns an error if this member cannot currently serve the call.
+func (g *guard) checkServable(ctx context.Context, m *method) (requireLeader bool, err error) {
 	if !m.Learner && g.node.IsLearner() {
 		return false, rpctypes.ErrGRPCNotSupportedForLearner
 	}
-	if m.own == nil {
-		return g.led(ctx, m)
+	if m.internal == nil {
+		return g.checkLeader(ctx, m)
 	}
 	version := versionUnknown
 	if v := headerOf(ctx).apiVersion; len(v) > 0 {
@@ -91,18 +90,19 @@ func (g *guard) usable(ctx context.Context, m *method) (requireLeader bool, err 
 	} else {
 		c.stream.Inc()
 	}
-	return g.led(ctx, m)
+	return g.checkLeader(ctx, m)
 }
 
-// led refuses who insists on a leader while there is none.
-func (g *guard) led(ctx context.Context, m *method) (requireLeader bool, err error) {
+// checkLeader rejects a require-leader call while there is no leader. For a method that is served
+// from local state, it also waits for the member's initial catch-up.
+func (g *guard) checkLeader(ctx context.Context, m *method) (requireLeader bool, err error) {
 	if v := headerOf(ctx).requireLeader; len(v) > 0 && v[0] == rpctypes.MetadataHasLeader {
 		requireLeader = true
 		if g.node.Leader() == 0 {
 			return true, rpctypes.ErrGRPCNoLeader
 		}
 	}
-	if m.alone {
+	if m.local {
 		if err := g.node.CatchUp(ctx); err != nil {
 			return requireLeader, toStatus(err)
 		}
@@ -110,9 +110,9 @@ func (g *guard) led(ctx context.Context, m *method) (requireLeader bool, err err
 	return requireLeader, nil
 }
 
-// answeredAlone tells which methods a member may answer from its own state without asking
-// anybody: one that was away catches up first. Those that say how it is itself don't wait.
-func answeredAlone(full string) bool {
+// servedLocally reports whether a member may serve a method from its local state, in which case a
+// restarted member must catch up first. Methods that report on the member itself do not wait.
+func servedLocally(full string) bool {
 	switch full {
 	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName, pb.KV_Txn_FullMethodName, pb.Watch_Watch_FullMethodName,
 		pb.Lease_LeaseLeases_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName:
@@ -121,12 +121,11 @@ func answeredAlone(full string) bool {
 	return false
 }
 
-// hotHandler decodes its own request.
+// A hotHandler is a fast-path handler that decodes its own request.
 type hotHandler func(ctx context.Context, decode func(any) error) (any, error)
 
-// hot makes a grpc handler of one. It goes
-// around grpc's interceptor machinery, which allocates two objects a call, but
-// not around the guard.
+// hot adapts serve to a grpc handler. It bypasses grpc's interceptors, which allocate two objects
+// per call, but applies the guard's checks.
 func (g *guard) hot(full string, serve hotHandler) (grpc.MethodHandler, error) {
 	m, err := g.method(full)
 	if err != nil {
@@ -136,7 +135,7 @@ func (g *guard) hot(full string, serve hotHandler) (grpc.MethodHandler, error) {
 		serve = g.traces.hot(full, serve)
 	}
 	return func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-		g.entry.begin(full)
+		g.admission.begin(full)
 		start := time.Now()
 		m := g.countedFor(ctx, m)
 		m.started.Inc()
@@ -162,7 +161,7 @@ func (g *guard) finish(ctx context.Context, m *method, start time.Time, err erro
 		m.sent.Inc()
 	}
 	m.done(err, took)
-	if took > g.warn && g.warn > 0 {
+	if took > g.warnAfter && g.warnAfter > 0 {
 		g.metrics.slow.Inc()
 		if g.logged.spend(start.Add(took)) {
 			g.logSlow(ctx, m, start, took, err)
@@ -170,22 +169,21 @@ func (g *guard) finish(ctx context.Context, m *method, start time.Time, err erro
 	}
 }
 
-// logBudget bounds how much is logged of what may happen to every request at
-// once: when all are slow, writing that down must not make them slower. The
-// counter has them all.
+// logBudget rate-limits log messages that every request could trigger at once, so that logging does
+// not slow an overloaded member further. Metrics still count every occurrence.
 type logBudget struct{ second, spent atomic.Int64 }
 
-const slowLogged = 20 // a second
+const logsPerSecond = 20
 
 func (b *logBudget) spend(now time.Time) bool {
 	if s := now.Unix(); b.second.Swap(s) != s {
 		b.spent.Store(0)
 	}
-	return b.spent.Add(1) <= slowLogged
+	return b.spent.Add(1) <= logsPerSecond
 }
 
-// logSlow writes etcd's "request stats" line, without the request's content:
-// that may be secret, and here it is no longer at hand.
+// logSlow logs etcd's "request stats" line. It omits the request's content, which may be secret and
+// is no longer available here.
 func (g *guard) logSlow(ctx context.Context, m *method, start time.Time, took time.Duration, err error) {
 	g.log.Warn("request stats", "start time", start, "time spent", took,
 		"remote", g.carrier.remote(ctx), "response type", m.full, "code", status.Code(err).String())
@@ -232,51 +230,50 @@ func (g *guard) serveStream(srv any, ss grpc.ServerStream, m *method, handler gr
 	if err != nil {
 		return err
 	}
-	who := &standing{recognise: func() (access.Caller, error) {
-		ctx, err := g.enterFor(ss.Context(), cmp.Or(m.Access.Request(), m.Access))
+	caller := &streamAuth{authenticate: func() (access.Caller, error) {
+		ctx, err := g.authorizeFor(ss.Context(), cmp.Or(m.Access.Request(), m.Access))
 		return access.From(ctx), err
 	}}
-	if m.own == nil {
-		ctx = context.WithValue(ctx, ownKey{}, true)
+	if m.internal == nil {
+		ctx = context.WithValue(ctx, internalKey{}, true)
 	}
-	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, standingKey{}, who))
+	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, streamAuthKey{}, caller))
 	defer cancel(nil)
 	open := openStream{cancel: cancel, requireLeader: requireLeader}
 	if m.full == pb.Lease_LeaseKeepAlive_FullMethodName {
-		open.transport = breakerOf(ss.Context())
+		open.transport = statusWriterOf(ss.Context())
 	}
 	remove, err := g.streams.add(open)
 	if err != nil {
 		return err
 	}
 	defer remove()
-	return handler(srv, &guardedStream{ServerStream: ss, ctx: reasonContext{ctx}, method: m, guard: g, who: who})
+	return handler(srv, &guardedStream{ServerStream: ss, ctx: causeContext{ctx}, method: m, guard: g, auth: caller})
 }
 
-// ownKey marks the context of a stream that the program has with itself.
-type ownKey struct{}
+// internalKey marks the context of a stream that this process opened for itself.
+type internalKey struct{}
 
-// guardedStream counts messages and carries a context that also ends when the
-// server stops, or when a client that insists on a leader has been without one
-// for too long. RecvMsg knows nothing of that context: a handler that waits in
-// it must watch Context beside it, or be interrupted by a breaker.
+// guardedStream counts messages. Its context also ends when the server stops, or when a
+// require-leader stream has had no leader for too long. RecvMsg ignores that context, so a handler
+// that blocks in it must also watch Context, or be interrupted by a statusWriter.
 type guardedStream struct {
 	grpc.ServerStream
 	ctx    context.Context
 	method *method
 	guard  *guard
-	who    *standing
-	key    []byte // of the only request, if the stream is metered and has just one
+	auth   *streamAuth
+	key    []byte // key of the request, for a metered server-streaming call
 }
 
 func (s *guardedStream) Context() context.Context { return s.ctx }
 
-// SendMsg tells nothing to a caller who is no longer who he was. Where each request is
-// checked by itself, its handler sees to that.
+// SendMsg fails if the caller's credentials are no longer valid. On streams whose requests are
+// authorized individually, the handler checks that instead.
 func (s *guardedStream) SendMsg(m any) error {
 	if a := s.method.Access; a != access.Requests && a != access.Public {
 		if state := s.guard.node.View().Auth; state.Enabled {
-			if _, err := s.who.now(state); err != nil {
+			if _, err := s.auth.check(state); err != nil {
 				return err
 			}
 		}
@@ -308,25 +305,24 @@ func (s *guardedStream) RecvMsg(m any) error {
 	return err
 }
 
-// reasonContext answers Err with the reason it was cancelled for, so that a
-// handler that returns ctx.Err() tells the client "no leader" and not
-// "cancelled", which a client takes for its own doing.
-type reasonContext struct{ context.Context }
+// A causeContext returns its cancellation cause from Err. A handler that returns ctx.Err() then
+// reports "no leader" rather than "canceled", which a client would attribute to itself.
+type causeContext struct{ context.Context }
 
-func (c reasonContext) Err() error {
+func (c causeContext) Err() error {
 	if c.Context.Err() == nil {
 		return nil
 	}
 	return context.Cause(c.Context)
 }
 
-// leaderPatience is how many election time-outs in a row may pass without a
-// leader before such streams end: reconnecting them all costs far more than
-// the requests refused meanwhile.
-const leaderPatience = 3
+// maxLeaderlessTimeouts is the number of consecutive election timeouts without a leader after which
+// require-leader streams end. Reconnecting them all costs far more than the requests that fail in
+// the meantime.
+const maxLeaderlessTimeouts = 3
 
-// watchLeader ends the streams of clients that insist on a leader once there
-// has been none for leaderPatience election time-outs. It runs until ctx ends.
+// watchLeader ends require-leader streams once there has been no leader for maxLeaderlessTimeouts
+// election timeouts. It runs until ctx ends.
 func (g *guard) watchLeader(ctx context.Context, every time.Duration) {
 	t := time.NewTicker(every)
 	defer t.Stop()
@@ -336,12 +332,12 @@ func (g *guard) watchLeader(ctx context.Context, every time.Duration) {
 			return
 		case <-t.C:
 		}
-		g.entry.settle()
+		g.admission.reconcile()
 		if g.node.Leader() != 0 {
 			missing = 0
 			continue
 		}
-		if missing++; missing >= leaderPatience {
+		if missing++; missing >= maxLeaderlessTimeouts {
 			g.streams.endLeaderless(rpctypes.ErrGRPCNoLeader)
 		}
 	}

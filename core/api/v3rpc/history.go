@@ -26,12 +26,12 @@ func (g *guard) checkHistory(ctx context.Context, m *method) error {
 	if simbug.On(simbug.HistoryIgnored) {
 		return nil
 	}
-	own, err := g.ownHistory(ctx, m)
-	if err != nil || !own.Known() {
+	local, err := g.localHistory(ctx, m)
+	if err != nil || !local.Known() {
 		return err
 	}
-	// The calls below fail only if the client has gone, which the handler notices.
-	md := metadata.MD{historyid.Key: {own.String()}}
+	// SetHeader and SetTrailer fail only if the client has disconnected, which the handler notices.
+	md := metadata.MD{historyid.Key: {local.String()}}
 	_ = grpc.SetHeader(ctx, md)
 	for _, value := range values {
 		if value == historyid.Query {
@@ -41,30 +41,31 @@ func (g *guard) checkHistory(ctx context.Context, m *method) error {
 		if err != nil {
 			return status.Errorf(codes.InvalidArgument, "muster: metadata %s: %v", historyid.Key, err)
 		}
-		if expected.Conflicts(own) {
+		if expected.Conflicts(local) {
 			_ = grpc.SetTrailer(ctx, md)
 			return status.Errorf(codes.FailedPrecondition,
-				"muster: the client expects history %s, but this member has %s: the cluster was restored or replaced, or the endpoint belongs to another cluster", expected, own)
+				"muster: the client expects history %s, but this member has %s: the cluster was restored or replaced, or the endpoint belongs to another cluster", expected, local)
 		}
 	}
 	if m.Shape != access.Unary {
-		_ = grpc.SendHeader(ctx, nil) // a stream's first message may be far off
+		_ = grpc.SendHeader(ctx, nil) // the stream's first message may come much later
 	}
 	return nil
 }
 
-// ownHistory returns the member's history ID. A member that has just started may not have applied
-// it yet and catches up first; otherwise the call could be executed in a history that nobody checked.
-func (g *guard) ownHistory(ctx context.Context, m *method) (historyid.ID, error) {
+// localHistory returns the member's history ID. A member that has just started may not have applied
+// it yet and catches up first; otherwise the call could run in an unchecked history.
+func (g *guard) localHistory(ctx context.Context, m *method) (historyid.ID, error) {
 	if own := g.node.View().History; own.Known() || describesMember(m.full) {
 		return own, nil
 	}
-	if _, err := g.led(ctx, m); err != nil {
+	if _, err := g.checkLeader(ctx, m); err != nil {
 		return historyid.ID{}, err
 	}
 	if err := g.node.CatchUp(ctx); err != nil {
 		if ctx.Err() == nil && g.node.Leader() == 0 {
-			return historyid.ID{}, rpctypes.ErrGRPCNoLeader // tells a writer that nothing was proposed
+			// tells a writer that nothing was proposed
+			return historyid.ID{}, rpctypes.ErrGRPCNoLeader
 		}
 		return historyid.ID{}, toStatus(err)
 	}

@@ -78,7 +78,7 @@ func TestCallsAreExecutedOnlyInTheHistoryTheyExpect(t *testing.T) {
 }
 
 func TestTheHistoryIsReportedAndCheckedBeforeAuthentication(t *testing.T) {
-	a := newAuthority(t)
+	a := newAuthFixture(t)
 	beginHistory(t, a.node)
 	a.enable()
 	ctx := byToken(t.Context(), "stale")
@@ -98,7 +98,7 @@ func TestAStartingMemberLearnsItsHistoryBeforeItExecutesACall(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	ctx, kv, put := expecting(t.Context(), otherHistory.String()), pb.NewKVClient(conn), &pb.PutRequest{Key: []byte("k")}
-	must(t, kv.Put, ctx, put) // a cluster without an ID conflicts with nothing
+	must(t, kv.Put, ctx, put) // a cluster without a history ID accepts any expected ID
 
 	n.away.Store(true)
 	n.leader.Store(0)

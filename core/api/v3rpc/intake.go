@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	// intakeBytes is what the requests that one connection is sending may come to, beyond what
-	// the window lets each call send before anybody reads it.
+	// intakeBytes bounds the total size of the requests being read from one connection, in addition
+	// to the initial flow-control window of each call.
 	intakeBytes = 64 << 20
-	// intakePatience is how long a call waits for others of its connection that don't finish their requests.
-	intakePatience = 5 * time.Second
+	// intakeTimeout is how long a call waits behind unfinished requests on the same connection.
+	intakeTimeout = 5 * time.Second
 )
 
-// receive reads the request of a call. Only so many of one connection are read at a time: grpc lets a client
-// send the whole message as soon as anybody reads it, and keeps what comes for as long as the client takes.
+// receive reads the request of a call. It limits the concurrent reads on one connection, because
+// grpc lets a client send the whole message once reading starts, and buffers it for as long as the
+// client takes.
 func receive(ctx context.Context, decode func(any) error, r any) error {
 	o, _ := originOf(ctx)
 	if o.refusals != nil && o.refusals.active.Load() {
@@ -32,7 +33,7 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 	}
 	if turns := o.intake; turns != nil {
 		if !turns.TryAcquire(1) {
-			if err := o.await(ctx); err != nil {
+			if err := o.waitForIntake(ctx); err != nil {
 				return err
 			}
 		}
@@ -41,8 +42,8 @@ func receive(ctx context.Context, decode func(any) error, r any) error {
 	return decode(r)
 }
 
-// await waits for a turn to read a request.
-func (o origin) await(ctx context.Context) error {
+// waitForIntake waits for a turn to read a request.
+func (o origin) waitForIntake(ctx context.Context) error {
 	if o.limits != nil {
 		tab, err := o.limits.openCallTab(ctx, waitingCost)
 		if err != nil {
@@ -50,9 +51,9 @@ func (o origin) await(ctx context.Context) error {
 		}
 		defer tab.Close()
 	}
-	patience, cancel := context.WithTimeout(ctx, intakePatience)
+	waitCtx, cancel := context.WithTimeout(ctx, intakeTimeout)
 	defer cancel()
-	switch err := o.intake.Acquire(patience, 1); {
+	switch err := o.intake.Acquire(waitCtx, 1); {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
@@ -61,48 +62,49 @@ func (o origin) await(ctx context.Context) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// origin is the remote address of a client's connection, and leads to what its calls share.
+// An origin is the remote address of a client connection. It also holds the state that the
+// connection's calls share.
 type origin struct {
 	access.Addr
 	intake    *semaphore.Weighted
 	refusals  *refusals
-	limits    *limits // set with allowance, by allowing
+	limits    *limits // set together with allowance, by allowanceListener
 	allowance *budget.Allowance
-	text      string // formatted once, since the journal asks at each write
+	text      string // formatted once, since every write is journaled with it
 }
 
 func (o origin) String() string { return o.text }
 
-// clients has each client's connection take in requests in turns.
-type clients struct {
+// clientListener gives each client connection an origin, which limits concurrent request reads.
+type clientListener struct {
 	net.Listener
 	turns int64
 }
 
-func (l clients) Accept() (net.Conn, error) {
+func (l clientListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
 	c = socket.Buffered(c)
 	from, ok := c.RemoteAddr().(access.Addr)
-	if !ok { // a part of this program
+	if !ok { // an in-process connection
 		return c, nil
 	}
-	return client{c, origin{Addr: from, intake: semaphore.NewWeighted(l.turns), refusals: new(refusals), text: from.String()}}, nil
+	return clientConn{c, origin{Addr: from, intake: semaphore.NewWeighted(l.turns), refusals: new(refusals), text: from.String()}}, nil
 }
 
-type client struct {
+type clientConn struct {
 	net.Conn
 	from origin
 }
 
-func (c client) RemoteAddr() net.Addr { return c.from }
+func (c clientConn) RemoteAddr() net.Addr { return c.from }
 
-// receiving has the unary calls of generated services read their requests by receive.
-type receiving struct{ grpc.ServiceRegistrar }
+// intakeRegistrar makes the unary calls of generated services read their requests with receive.
+type intakeRegistrar struct{ grpc.ServiceRegistrar }
 
-func (r receiving) RegisterService(desc *grpc.ServiceDesc, impl any) {
+func (r intakeRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	own := *desc
 	own.Methods = slices.Clone(own.Methods)
 	for i := range own.Methods {

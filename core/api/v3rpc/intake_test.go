@@ -20,14 +20,14 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// from makes a context of a call on a connection that reads so many requests at a time.
-func from(ctx context.Context, turns int64) context.Context {
+// withIntake returns the context of a call whose connection reads at most turns requests at a time.
+func withIntake(ctx context.Context, turns int64) context.Context {
 	return peer.NewContext(ctx, &peer.Peer{Addr: origin{intake: semaphore.NewWeighted(turns)}})
 }
 
 func TestUnfinishedRequestsOfOneConnectionAreReadInTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		conn, other := from(t.Context(), 2), from(t.Context(), 2)
+		conn, other := withIntake(t.Context(), 2), withIntake(t.Context(), 2)
 		rest := make(chan struct{})
 		slow := func(any) error { <-rest; return nil }
 		for range 2 {
@@ -36,7 +36,7 @@ func TestUnfinishedRequestsOfOneConnectionAreReadInTurns(t *testing.T) {
 		synctest.Wait()
 		begun := time.Now()
 		read := func(any) error { t.Error("a third one is read beside them"); return nil }
-		if err := receive(conn, read, nil); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) || time.Since(begun) != intakePatience {
+		if err := receive(conn, read, nil); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) || time.Since(begun) != intakeTimeout {
 			t.Errorf("%v after %v", err, time.Since(begun))
 		}
 		gone, cancel := context.WithCancel(conn)
@@ -58,12 +58,12 @@ func TestUnfinishedRequestsOfOneConnectionAreReadInTurns(t *testing.T) {
 	})
 }
 
-// Fields that nobody knows are carried along, so that any request can be of any length.
-func TestNoRequestGetsIntoTheLogBeyondTheLimit(t *testing.T) {
+// Unknown fields are preserved, so any request can be arbitrarily large.
+func TestOversizedRequestsAreNotProposed(t *testing.T) {
 	const limit = 4096
 	settings := machine.DefaultSettings()
 	settings.MaxRequestBytes = limit
-	node := &witness{fakeNode: newFakeNode(t, machine.Config{Settings: settings})}
+	node := &recordingNode{fakeNode: newFakeNode(t, machine.Config{Settings: settings})}
 	conn, s := serve(t, node.fakeNode, func(c *Config) { c.Node = node })
 	rows := accessRows()
 	asked := 0

@@ -15,22 +15,22 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// kvServer is etcd's KV service. It isn't registered through the generated
-// code: its requests and replies are the lean ones of request.go and reply.go.
+// kvServer implements etcd's KV service. It is registered without the generated code, so that it
+// can use the lightweight messages in request.go and reply.go.
 type kvServer struct {
 	*member
 	puts   sync.Pool // *putRequest
 	ranges sync.Pool // *rangeRequest
 
 	limits  *limits
-	seekers *seekers
+	probers *keyProbers
 }
 
-// register puts the service on s under etcd's name and descriptor.
+// register registers the service with s under etcd's name and descriptor.
 func (k *kvServer) register(g *guard, s grpc.ServiceRegistrar) error {
 	desc := grpc.ServiceDesc{
 		ServiceName: pb.KV_ServiceDesc.ServiceName,
-		HandlerType: (*any)(nil), // the handlers below know their server
+		HandlerType: (*any)(nil), // the handlers below are bound to k
 		Metadata:    pb.KV_ServiceDesc.Metadata,
 		Streams: []grpc.StreamDesc{{
 			StreamName:    "RangeStream",
@@ -77,7 +77,7 @@ func (k *kvServer) put(ctx context.Context, r *putRequest) (any, error) {
 	if !r.prevKV {
 		return k.execute(ctx, machine.Put, r.body)
 	}
-	a := k.limits.answer(ctx)
+	a := k.limits.newReservation(ctx)
 	defer a.close()
 	put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: r.key, PrevKv: true}}
 	ctx, err := a.prepareWrite(k.node.View(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: put}}})
@@ -107,7 +107,7 @@ func (k *kvServer) serveRange(ctx context.Context, decode func(any) error) (any,
 	if err := receive(ctx, decode, r); err != nil {
 		return nil, err
 	}
-	reply, err := k.rangeNow(ctx, r)
+	reply, err := k.executeRange(ctx, r)
 	r.release()
 	k.ranges.Put(r)
 	if err != nil {
@@ -127,8 +127,9 @@ func (r *rangeRequest) check() error {
 	return nil
 }
 
-// readable is the state to answer a range from, if its caller may read it.
-func (k *kvServer) readable(ctx context.Context, r *rangeRequest) (*machine.View, error) {
+// viewForRange returns the view to serve a range from, after a read barrier unless the range is
+// serializable. It fails if the caller may not read the range.
+func (k *kvServer) viewForRange(ctx context.Context, r *rangeRequest) (*machine.View, error) {
 	if !r.serializable {
 		if k.node.IsLearner() {
 			return nil, rpctypes.ErrGRPCNotSupportedForLearner
@@ -137,11 +138,11 @@ func (k *kvServer) readable(ctx context.Context, r *rangeRequest) (*machine.View
 			return nil, toStatus(err)
 		}
 	}
-	return k.permitted(ctx, r)
+	return k.authorizedView(ctx, r)
 }
 
-// permitted returns the newest state, if the caller may read the range in it.
-func (k *kvServer) permitted(ctx context.Context, r *rangeRequest) (*machine.View, error) {
+// authorizedView returns the latest view, or an error if the caller may not read the range.
+func (k *kvServer) authorizedView(ctx context.Context, r *rangeRequest) (*machine.View, error) {
 	state := k.node.View()
 	if state.HasAlarm(pb.AlarmType_CORRUPT) {
 		return nil, rpctypes.ErrGRPCCorrupt
@@ -158,29 +159,29 @@ func (k *kvServer) permitted(ctx context.Context, r *rangeRequest) (*machine.Vie
 	return state, nil
 }
 
-func (k *kvServer) rangeNow(ctx context.Context, r *rangeRequest) (*encoded, error) {
+func (k *kvServer) executeRange(ctx context.Context, r *rangeRequest) (*encoded, error) {
 	if err := r.check(); err != nil {
 		return nil, err
 	}
-	state, err := k.readable(ctx, r)
+	state, err := k.viewForRange(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	a := k.limits.answer(ctx)
+	a := k.limits.newReservation(ctx)
 	defer a.close()
-	if r.simple() {
+	if r.isPointRead() {
 		if rec, ok := state.KV.Get(r.key); ok {
-			return k.recordsReply(&a, state.KV, []mvcc.Record{rec}, false, 1, r.keysOnly) //nolint:contextcheck // the answer holds ctx
+			return k.recordsReply(&a, state.KV, []mvcc.Record{rec}, false, 1, r.keysOnly) //nolint:contextcheck // the reservation holds ctx
 		}
-		k.seekers.note(ctx, r.key)
-		return k.recordsReply(&a, state.KV, nil, false, 0, false) //nolint:contextcheck // the answer holds ctx
+		k.probers.note(ctx, r.key)
+		return k.recordsReply(&a, state.KV, nil, false, 0, false) //nolint:contextcheck // the reservation holds ctx
 	}
 	if keys := keysExamined(state.KV, r.options()); keys > fewKeys {
-		// The view is taken anew so that waiting calls do not keep old ones in memory.
+		// Reload the view after the wait, so that waiting calls do not keep old views in memory.
 		if err := a.takeTurn(keys); err != nil {
 			return nil, err
 		}
-		if state, err = k.permitted(ctx, r); err != nil {
+		if state, err = k.authorizedView(ctx, r); err != nil {
 			return nil, err
 		}
 	}
@@ -188,11 +189,11 @@ func (k *kvServer) rangeNow(ctx context.Context, r *rangeRequest) (*encoded, err
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return k.recordsReply(&a, state.KV, res.KVs, res.More, res.Count, r.keysOnly) //nolint:contextcheck // the answer holds ctx
+	return k.recordsReply(&a, state.KV, res.KVs, res.More, res.Count, r.keysOnly) //nolint:contextcheck // the reservation holds ctx
 }
 
-// recordsReply encodes a RangeResponse once there is room for it.
-func (k *kvServer) recordsReply(a *answer, view *mvcc.View, kvs []mvcc.Record, more bool, count int64, keysOnly bool) (*encoded, error) {
+// recordsReply reserves memory for a RangeResponse and encodes it.
+func (k *kvServer) recordsReply(a *reservation, view *mvcc.View, kvs []mvcc.Record, more bool, count int64, keysOnly bool) (*encoded, error) {
 	rev := view.Rev()
 	if err := a.reserve(recordsSize(kvs, keysOnly)); err != nil {
 		return nil, err
@@ -208,7 +209,7 @@ func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error)
 	if err := machine.CheckDelete(r); err != nil {
 		return nil, toStatus(err)
 	}
-	a := k.limits.answer(ctx)
+	a := k.limits.newReservation(ctx)
 	defer a.close()
 	if r.PrevKv || len(r.RangeEnd) > 0 {
 		op := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}
@@ -220,28 +221,27 @@ func (k *kvServer) serveDeleteRange(ctx context.Context, decode func(any) error)
 	return a.finishWrite(k.executeMessage(ctx, machine.DeleteRange, r))
 }
 
-// serveTxn takes a txn through the log, unless it only reads: then it is
-// answered from the view, like a range.
+// serveTxn proposes a txn. A read-only txn is served from the view instead, like a range.
 func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, error) {
 	in := txnRequest{maxOps: int(k.node.View().Settings.MaxTxnOps)}
 	if err := receive(ctx, decode, &in); err != nil {
 		return nil, err
 	}
 	r := &in.TxnRequest
-	if err := cmp.Or(in.tooHeavy, machine.CheckTxn(r, in.maxOps)); err != nil {
+	if err := cmp.Or(in.costErr, machine.CheckTxn(r, in.maxOps)); err != nil {
 		return nil, toStatus(err)
 	}
 	if !machine.ReadOnly(r) {
 		return k.writeTxn(ctx, r)
 	}
-	a := k.limits.answer(ctx)
+	a := k.limits.newReservation(ctx)
 	defer a.close()
 	if ranges, serializable := readsOf(r); ranges == 0 || !serializable {
 		if err := k.node.ReadBarrier(ctx); err != nil {
 			return nil, toStatus(err)
 		}
 	}
-	size, err := a.prepareTxn(k.node.View(), r) //nolint:contextcheck // the answer holds ctx
+	size, err := a.prepareTxn(k.node.View(), r) //nolint:contextcheck // the reservation holds ctx
 	if err != nil {
 		return nil, err
 	}
@@ -262,12 +262,12 @@ func (k *kvServer) serveTxn(ctx context.Context, decode func(any) error) (any, e
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil //nolint:contextcheck // the answer holds ctx
+	return a.finish(k.id.splice(view.KV.Rev(), k.node.Term(), body)), nil //nolint:contextcheck // the reservation holds ctx
 }
 
-// readsOf counts the ranges of a txn that only reads, and tells whether all of
-// them may be stale. A txn that compares and reads nothing is not serializable
-// for that: etcd takes it so and can answer it stale.
+// readsOf counts the ranges of a read-only txn and reports whether all are serializable. A txn with
+// comparisons but no ranges must be treated as linearizable, although etcd may serve it from stale
+// state.
 func readsOf(r *pb.TxnRequest) (ranges int, serializable bool) {
 	serializable = true
 	for _, ops := range [...][]*pb.RequestOp{r.Success, r.Failure} {
@@ -285,9 +285,8 @@ func readsOf(r *pb.TxnRequest) (ranges int, serializable bool) {
 	return ranges, serializable
 }
 
-// serveCompact answers once the compaction holds for every reader. Freeing the
-// memory goes on in the background whether "physical" was asked for or not:
-// no result ever depends on it.
+// serveCompact returns once the compaction is visible to all readers. Memory is freed in the
+// background even if the request sets "physical", because no result depends on it.
 func (k *kvServer) serveCompact(ctx context.Context, decode func(any) error) (any, error) {
 	r := new(pb.CompactionRequest)
 	if err := receive(ctx, decode, r); err != nil {
@@ -296,7 +295,6 @@ func (k *kvServer) serveCompact(ctx context.Context, decode func(any) error) (an
 	return k.executeMessage(ctx, machine.Compact, r)
 }
 
-// unsupported names what isn't there.
 func unsupported(what string) error {
 	return status.Errorf(codes.Unimplemented, "muster: %s is not supported yet", what)
 }

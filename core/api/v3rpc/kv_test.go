@@ -97,7 +97,7 @@ func TestPutAndRangeAnswerAsEtcdDoes(t *testing.T) {
 	same(compact, &pb.CompactionResponse{Header: hdr(6)})
 }
 
-// A reply of any size is the same message, however it was cut into buffers.
+// A reply decodes to the same message regardless of how it is split into buffers.
 func TestLargeRepliesAreComplete(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
@@ -142,7 +142,7 @@ func TestLargeRepliesAreComplete(t *testing.T) {
 	}
 }
 
-// A page of Kubernetes' objects is tens of megabytes, and there may be many who read one slowly.
+// A page of Kubernetes objects is tens of megabytes, and many clients may read one slowly.
 func TestALongReplyOfLargeRecordsCopiesNone(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	value := bytes.Repeat([]byte("x"), 4<<10)
@@ -164,7 +164,7 @@ func TestALongReplyOfLargeRecordsCopiesNone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if took := after.TotalAlloc - before.TotalAlloc; took > keys<<10 { // a quarter
+		if took := after.TotalAlloc - before.TotalAlloc; took > keys<<10 { // a quarter of the data
 			t.Errorf("%v: %d bytes were taken", r, took)
 		}
 		var got pb.RangeResponse
@@ -210,7 +210,7 @@ func TestARangeMayEndWithALargeValue(t *testing.T) {
 	}
 }
 
-func TestRefusalsAreEtcdsLetterByLetter(t *testing.T) {
+func TestKVErrorsMatchEtcdExactly(t *testing.T) {
 	n := newFakeNode(t, machine.Config{Settings: machine.Settings{MaxRequestBytes: 1000, MaxTxnOps: 2}})
 	conn, _ := serve(t, n, nil)
 	kv, ctx := pb.NewKVClient(conn), t.Context()
@@ -300,7 +300,7 @@ func TestOnlyLinearizableReadsWaitForTheBarrier(t *testing.T) {
 	}
 }
 
-func TestAMemberThatWasAwayAnswersNothingFromItsOwnStateBeforeItHasCaughtUp(t *testing.T) {
+func TestRestartedMemberCatchesUpBeforeLocalReads(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	n.away.Store(true)
@@ -343,7 +343,7 @@ func TestClientsThatRequireALeaderAreRefusedWithoutOne(t *testing.T) {
 	}
 }
 
-func TestLearnersServeOnlyWhatMayBeStale(t *testing.T) {
+func TestLearnersServeOnlySerializableReads(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, nil)
 	n.learner.Store(true)

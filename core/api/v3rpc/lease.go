@@ -16,17 +16,17 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// leaseServer is etcd's Lease service. Its unary methods go through the
-// generated code, the keep-alive stream through lean messages.
+// leaseServer implements etcd's Lease service. Unary methods use the generated code, and the
+// keep-alive stream uses lightweight messages.
 type leaseServer struct {
 	pb.UnimplementedLeaseServer
 	*member
 	limits *limits
 	nextID func() int64
 
-	asked    atomic.Int64 // questions to the leader that are under way or wait; see askTurn
-	asking   *budget.Turns
-	checking *budget.Turns // see mayRenew
+	queries    atomic.Int64 // leader queries in flight or waiting; see beginQuery
+	queryTurns *budget.Turns
+	checkTurns *budget.Turns // see mayRenew
 }
 
 func (l *leaseServer) register(s grpc.ServiceRegistrar) {
@@ -40,8 +40,9 @@ func (l *leaseServer) register(s grpc.ServiceRegistrar) {
 	s.RegisterService(&desc, l)
 }
 
-// LeaseGrant picks an id if the client left it open, before the command is proposed: applying it must give the same on
-// every member. A TTL that is too short to be kept alive across an election is raised there, by the cluster's own setting.
+// LeaseGrant chooses an ID before proposing if the client gave none, because applying the command
+// must be deterministic. The state machine raises a TTL that is too short to survive an election to
+// the cluster's minimum.
 func (l *leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if r.TTL > lease.MaxTTL {
 		return nil, toStatus(lease.ErrTTLTooLarge)
@@ -68,19 +69,18 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest)
 	return resp, nil
 }
 
-// LeaseTimeToLive answers an unknown lease with TTL -1 and no error, as etcd.
-// The keys come from this member's view, which has to hold what was
-// acknowledged by others first.
+// LeaseTimeToLive returns TTL -1 and no error for an unknown lease, as etcd does. The keys are read
+// from the local view after a read barrier.
 func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	leave, err := l.askTurn(ctx)
+	leave, err := l.beginQuery(ctx)
 	if err != nil {
 		return nil, toStatus(err)
 	}
 	left, granted, err := l.node.LeaseRemaining(ctx, r.ID)
-	l.endAsk(leave)
+	l.endQuery(leave)
 	resp := &pb.LeaseTimeToLiveResponse{ID: r.ID, TTL: left, GrantedTTL: granted}
 	switch {
-	case leaseGone(err):
+	case isLeaseNotFound(err):
 		resp.TTL, resp.GrantedTTL = -1, 0
 	case err != nil:
 		return nil, toStatus(err)
@@ -107,8 +107,8 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 	return resp, nil
 }
 
-// LeaseLeases lists what this member has applied, by expiry, as etcd, for who may read
-// the keys of all leases.
+// LeaseLeases lists the leases that this member has applied, ordered by expiry as in etcd. The
+// caller must be allowed to read the keys of all leases.
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	items := int64(l.node.View().Leases.Len())
 	if l.node.View().Auth.Enabled {
@@ -117,7 +117,7 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 	if err := takeListTurn(ctx, items); err != nil {
 		return nil, err
 	}
-	header := l.header() // the list may be newer, never older
+	header := l.header() // the list may be newer than the header, never older
 	ids, err := l.node.LeasesByExpiry(ctx)
 	if err != nil {
 		return nil, toStatus(err)
@@ -136,6 +136,6 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 	return resp, nil
 }
 
-func leaseGone(err error) bool {
+func isLeaseNotFound(err error) bool {
 	return errors.Is(err, lease.ErrNotFound) || errors.Is(err, node.ErrLeaseNotFound)
 }

@@ -18,28 +18,28 @@ import (
 // for one.
 const maxWaiting = 32 << 20
 
-// limitedStream sends and receives within the budget. It lies beneath the guard's stream.
+// limitedStream sends and receives within the budget. The guard's stream wraps it.
 type limitedStream struct {
 	grpc.ServerStream
-	limits   *limits
-	sender   *grpcbudget.Sender
-	tab      *budget.Tab
-	ctx      context.Context // leads to the stream; see senderOf
-	admitted context.Context // the guard's, which names the caller
-	only     bool            // the client sends a single request
-	observes bool            // it is an Observe call
-	leave    func()          // ends its turn
+	limits        *limits
+	sender        *grpcbudget.Sender
+	tab           *budget.Tab
+	ctx           context.Context // carries this stream; see senderOf
+	admitted      context.Context // the guard's context, which carries the caller
+	singleRequest bool            // the client sends a single request
+	observes      bool            // the call is Election.Observe
+	leave         func()          // ends the election turn
 }
 
 type limitedKey struct{}
 
-// stream puts a limitedStream beneath the guard.
+// stream is an interceptor that wraps ss in a limitedStream and then calls the guard.
 func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx := ss.Context()
 	if l.exempt(ctx) {
 		return l.guard.stream(srv, ss, info, handler)
 	}
-	s := &limitedStream{ServerStream: ss, limits: l, only: !info.IsClientStream, observes: info.FullMethod == observeMethod}
+	s := &limitedStream{ServerStream: ss, limits: l, singleRequest: !info.IsClientStream, observes: info.FullMethod == observeMethod}
 	cost := streamCost
 	if m := l.guard.methods[info.FullMethod]; m != nil && m.Access == access.Mounted {
 		cost = mountedCost
@@ -51,7 +51,8 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		return l.bounded(l.account(s.admitted)) //nolint:contextcheck // it derives from ctx; unlike accountOfRequest, this never blocks
 	})
 	if err != nil {
-		return l.guard.stream(srv, ss, info, func(any, grpc.ServerStream) error { return err }) // counts the refusal
+		// counts the refusal
+		return l.guard.stream(srv, ss, info, func(any, grpc.ServerStream) error { return err })
 	}
 	s.tab = tab
 	defer tab.Close()
@@ -63,7 +64,7 @@ func (l *limits) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	return l.guard.stream(srv, s, info, handler)
 }
 
-// admitted runs between the guard and the handler.
+// admitted is an interceptor that runs after the guard and records the guard's context.
 func (*limits) admitted(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	if s, ok := ss.Context().Value(limitedKey{}).(*limitedStream); ok {
 		s.admitted = ss.Context()
@@ -79,7 +80,7 @@ func senderOf(ctx context.Context) *grpcbudget.Sender {
 	return nil
 }
 
-// reserveForStream waits for room for n bytes, which a stream then holds until it ends.
+// reserveForStream reserves n bytes, waiting if necessary. The stream holds them until it ends.
 func reserveForStream(ctx context.Context, n int) error {
 	if sender := senderOf(ctx); sender != nil {
 		return budgetStatus(sender.Reserve(ctx, n))
@@ -90,7 +91,7 @@ func reserveForStream(ctx context.Context, n int) error {
 func (s *limitedStream) Context() context.Context { return s.ctx }
 
 func (s *limitedStream) RecvMsg(m any) error {
-	hold, err := s.limits.receiver.Receive(s.ctx, m, s.only)
+	hold, err := s.limits.receiver.Receive(s.ctx, m, s.singleRequest)
 	hold.Close()
 	if err == nil && s.observes {
 		s.leave, err = s.limits.electionTurn(s.admitted, m)
@@ -131,11 +132,11 @@ func (s *limitedStream) SendMsg(m any) error {
 	return s.ServerStream.SendMsg(&encoded{bufs: s.sender.Track(bufs)})
 }
 
-// reserveBuilt waits for room for a message that the handler holds already.
+// reserveBuilt reserves memory for a message that the handler has already built.
 func (s *limitedStream) reserveBuilt(size int) error {
 	defer s.limits.waiting.Add(-int64(size))
 	if s.limits.waiting.Add(int64(size)) > maxWaiting {
-		// Only a call that gets room at once goes on, such as that of an account below its share.
+		// Proceed only if memory is available immediately, as it is for an account below its share.
 		ctx, cancel := context.WithTimeout(s.admitted, time.Millisecond)
 		defer cancel()
 		if s.sender.Reserve(ctx, size) != nil {
@@ -183,7 +184,7 @@ func (p *watchPacer) next(ctx context.Context) (watch.Response, error) {
 	return r, err
 }
 
-// Reserve waits for as long as it takes: a watcher is delayed, never refused.
+// Reserve waits without a time limit, because watchers are delayed rather than rejected.
 func (p *watchPacer) Reserve(ctx context.Context, n int) error {
 	return p.wait(ctx, func(ctx context.Context) error { return p.sender.Reserve(ctx, n) })
 }

@@ -29,8 +29,8 @@ const (
 	fewKeys = 1024
 )
 
-// limits applies the member's budget to calls. The program's own calls are exempt; those that it
-// makes for a client count for that client.
+// limits applies the member's budget to calls. Internal calls are exempt; in-process calls made on
+// behalf of a client are charged to that client.
 type limits struct {
 	guard      *guard
 	budget     *budget.Budget
@@ -41,7 +41,7 @@ type limits struct {
 	receiver   grpcbudget.Receiver
 	requests   sync.Pool // *unaryRequest
 	large      largeRequests
-	waiting    atomic.Int64 // bytes of stream messages that exist and wait for room
+	waiting    atomic.Int64 // bytes of built stream messages that are waiting for memory
 	copied     atomic.Int64 // bytes of huge replies since the last forced collection
 }
 
@@ -55,7 +55,7 @@ func newLimits(cfg Config, g *guard) *limits {
 	return l
 }
 
-// exempt reports whether the program makes a call for itself.
+// exempt reports whether a call is internal, and so exempt from the budget.
 func (l *limits) exempt(ctx context.Context) bool {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -71,15 +71,16 @@ func (l *limits) exempt(ctx context.Context) bool {
 // account returns the account of a call that the guard has admitted.
 func (l *limits) account(ctx context.Context) string { return budget.Account(l.guard.client(ctx)) }
 
-// accountOfRequest is account for a call that the guard may not have seen yet.
+// accountOfRequest is like account, for a call that the guard may not have seen yet.
 func (l *limits) accountOfRequest(ctx context.Context) string {
-	if entered, err := l.guard.enterFor(ctx, access.Keys); err == nil {
+	if entered, err := l.guard.authorizeFor(ctx, access.Keys); err == nil {
 		ctx = entered
 	}
 	return l.account(ctx)
 }
 
-// budgetStatus converts an error of a wait for the budget. Clients retry etcd's "too many requests".
+// budgetStatus converts an error from a budget wait to a status. Clients retry on etcd's "too many
+// requests".
 func budgetStatus(err error) error {
 	if errors.Is(err, budget.ErrExhausted) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
@@ -87,7 +88,7 @@ func budgetStatus(err error) error {
 	return toStatus(err)
 }
 
-// turn waits until the call may examine so many keys.
+// turn waits until the call may examine the given number of keys.
 func (l *limits) turn(ctx context.Context, keys int64) (leave func(), err error) {
 	if keys <= fewKeys || l.exempt(ctx) {
 		return func() {}, nil
@@ -107,14 +108,15 @@ func (r limitedRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	own.Methods = slices.Clone(own.Methods)
 	for i, m := range own.Methods {
 		row := r.limits.guard.methods["/"+own.ServiceName+"/"+m.MethodName]
-		own.Methods[i].Handler = r.limits.receiving(m.Handler, row != nil && row.Access == access.Mounted)
+		own.Methods[i].Handler = r.limits.chargeRequest(m.Handler, row != nil && row.Access == access.Mounted)
 	}
 	r.ServiceRegistrar.RegisterService(&own, impl)
 }
 
-// receiving keeps a large request charged until its handler returns. A mounted call, which may wait
-// for ever and makes calls that are charged themselves, pays only while its request is read.
-func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
+// chargeRequest keeps a large request charged until its handler returns. A mounted call is charged
+// only while its request is read, because it may wait indefinitely and its nested calls are charged
+// separately.
+func (l *limits) chargeRequest(serve grpc.MethodHandler, mounted bool) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
 		if l.exempt(ctx) {
 			return serve(srv, ctx, decode, in)
@@ -141,7 +143,7 @@ func (l *limits) receiving(serve grpc.MethodHandler, mounted bool) grpc.MethodHa
 	}
 }
 
-// countUnread makes a sampled reply count until the transport has written it.
+// countUnread counts a sampled reply as unread until the transport has written it.
 func countUnread(ctx context.Context, reply any) (any, error) {
 	bufs, err := marshal(reply)
 	if err != nil {
@@ -158,7 +160,8 @@ type unaryRequest struct {
 	mounted bool
 }
 
-// receive returns r to the pool at once. By the end of a write, r has left the processor's cache.
+// receive decodes the request. It returns r to the pool first, because r would no longer be in the
+// CPU cache by the end of a write.
 func (r *unaryRequest) receive(m any) error {
 	l, ctx, mounted := r.limits, r.ctx, r.mounted
 	r.ctx = nil
@@ -195,7 +198,7 @@ func (l *largeRequests) release(ctx context.Context) {
 
 // unary charges the replies of generated services, whose size is known only afterwards.
 func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	a := new(l.answer(ctx))
+	a := new(l.newReservation(ctx))
 	defer a.close()
 	if info.FullMethod == leaderMethod {
 		leave, err := l.electionTurn(ctx, req)
@@ -214,7 +217,7 @@ func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return reply, err
 	}
 	if list && a.leave == nil && size > budget.Small {
-		// The list is dropped while the call waits, and then made again.
+		// Drop the list while waiting for the turn, then build it again.
 		if err := a.takeTurn(math.MaxInt64); err != nil {
 			return nil, err
 		}
@@ -226,7 +229,7 @@ func (l *limits) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if err != nil {
 		return nil, err
 	}
-	return a.finish(&encoded{bufs: bufs}), nil //nolint:contextcheck // the answer holds ctx
+	return a.finish(&encoded{bufs: bufs}), nil //nolint:contextcheck // the reservation holds ctx
 }
 
 // isList reports whether a method changes nothing and may have a large reply.
@@ -242,10 +245,10 @@ func isList(full string) bool {
 
 type listKey struct{}
 
-// takeListTurn waits until a method for which isList holds may make a list of so many items. The
+// takeListTurn waits until a list method (see isList) may build a list of the given length. The
 // turn ends when the reply has been charged.
 func takeListTurn(ctx context.Context, items int64) error {
-	if a, ok := ctx.Value(listKey{}).(*answer); ok {
+	if a, ok := ctx.Value(listKey{}).(*reservation); ok {
 		return a.takeTurn(items)
 	}
 	return nil

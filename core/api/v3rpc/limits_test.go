@@ -31,34 +31,34 @@ const (
 	testData   = 1 << 20 // under the prefix a/
 )
 
-// crowded is a server with a small budget, in a synctest bubble. Its client's streams stall as soon
-// as a test does not read them.
-type crowded struct {
-	*authority
+// budgetFixture is a server with a small budget, in a synctest bubble. Its client's streams stall
+// unless the test reads them.
+type budgetFixture struct {
+	*authFixture
 	budget *budget.Budget
 }
 
-func newCrowded(t *testing.T) crowded {
+func newBudgetFixture(t *testing.T) budgetFixture {
 	n, b := newFakeNode(t, machine.Config{}), budget.New(testBudget)
 	conn, s := serve(t, n, func(c *Config) { c.Budget = b }, grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(1<<20),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
-	c := crowded{&authority{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}, b}
+	c := budgetFixture{&authFixture{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}, b}
 	must(t, pb.NewLeaseClient(conn).LeaseGrant, t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 600})
 	for i := range 4 {
 		c.put(fmt.Sprint("a/", i), testData/4)
 		must(t, c.kv.Put, t.Context(), &pb.PutRequest{Key: bytes.Repeat([]byte{'l' + byte(i)}, 100<<10), Lease: 1})
 	}
-	t.Cleanup(func() { <-time.After(time.Minute) }) // the timers of resets
+	t.Cleanup(func() { <-time.After(time.Minute) }) // let the stream reset timers fire
 	return c
 }
 
-func (c crowded) put(key string, size int) {
+func (c budgetFixture) put(key string, size int) {
 	c.Helper()
 	must(c.T, c.kv.Put, c.Context(), &pb.PutRequest{Key: []byte(key), Value: make([]byte, size)})
 }
 
 // stall makes a call and does not read its reply.
-func (c crowded) stall(ctx context.Context, method string, request proto.Message, opts ...grpc.CallOption) grpc.ClientStream {
+func (c budgetFixture) stall(ctx context.Context, method string, request proto.Message, opts ...grpc.CallOption) grpc.ClientStream {
 	c.Helper()
 	s, err := c.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/etcdserverpb."+method, opts...)
 	if err == nil {
@@ -70,7 +70,7 @@ func (c crowded) stall(ctx context.Context, method string, request proto.Message
 	return s
 }
 
-func (c crowded) expectEmpty() {
+func (c budgetFixture) expectEmpty() {
 	c.Helper()
 	synctest.Wait()
 	if out, in := c.budget.Stats(), c.budget.Inbound().Stats(); out.Used+in.Used != 0 || out.Waiting+in.Waiting != 0 {
@@ -106,7 +106,7 @@ func TestStalledStreamsStayWithinTheBudgetAndSpareTheirConnection(t *testing.T) 
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCrowded(t)
+				c := newBudgetFixture(t)
 				bystander := openWatch(t, c.conn)
 				bystander.create(&pb.WatchCreateRequest{Key: []byte("b")})
 				<-bystander.responses
@@ -147,7 +147,7 @@ func TestAnUnreadReplyHasADeadline(t *testing.T) {
 	for name, opts := range map[string][]grpc.CallOption{"plain": nil, "compressed": {grpc.UseCompressor(gzip.Name)}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCrowded(t)
+				c := newBudgetFixture(t)
 				s := c.stall(t.Context(), "KV/DeleteRange", &pb.DeleteRangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0"), PrevKv: true}, opts...)
 				<-time.After(budget.StallTime - time.Second)
 				if s := c.budget.Stats(); s.Used < testData {
@@ -208,7 +208,7 @@ const checkInterval = 5 * time.Second
 
 func TestAnotherUserReadsAtOnceBesideStalledStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowded(t)
+		c := newBudgetFixture(t)
 		for _, name := range []string{"root", "alice"} {
 			must(t, c.auth.UserAdd, t.Context(), &pb.AuthUserAddRequest{Name: name, Password: name + "'s"})
 			must(t, c.auth.UserGrantRole, t.Context(), &pb.AuthUserGrantRoleRequest{User: name, Role: "root"})
@@ -228,7 +228,7 @@ func TestAnotherUserReadsAtOnceBesideStalledStreams(t *testing.T) {
 
 func TestRepliesLargerThanTheBudgetAreServedInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowded(t)
+		c := newBudgetFixture(t)
 		errs := make(chan error, 5)
 		for range cap(errs) {
 			go func() {
@@ -247,7 +247,7 @@ func TestRepliesLargerThanTheBudgetAreServedInTurn(t *testing.T) {
 
 func TestAPausedWatcherLosesNothingInAFullBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowded(t)
+		c := newBudgetFixture(t)
 		paused := c.stall(t.Context(), "Watch/Watch", watchAllData(0))
 		synctest.Wait()
 		const events = 300
@@ -271,7 +271,7 @@ func TestAPausedWatcherLosesNothingInAFullBudget(t *testing.T) {
 
 func TestAStreamedRangeEndsSomeTimeAfterItsRevisionIsCompacted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowded(t)
+		c := newBudgetFixture(t)
 		for i := range 10 {
 			c.put(fmt.Sprint("a/more", i), streamedPart)
 		}
@@ -290,8 +290,8 @@ func TestAStreamedRangeEndsSomeTimeAfterItsRevisionIsCompacted(t *testing.T) {
 	})
 }
 
-// rawCalls opens a connection of its own, and begins n calls on it without waiting for the server.
-func (c crowded) rawCalls(n int, method string, body []byte, complete bool) (net.Conn, *http2.Framer) {
+// rawCalls opens a new connection and starts n calls on it without waiting for the server.
+func (c budgetFixture) rawCalls(n int, method string, body []byte, complete bool) (net.Conn, *http2.Framer) {
 	c.Helper()
 	lis := bufconn.Listen(64 << 10)
 	go func() { _ = c.server.Serve(lis) }()
@@ -324,7 +324,7 @@ func announce(size int) []byte { return binary.BigEndian.AppendUint32([]byte{0},
 
 func TestAConnectionThatIsNotReadIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowded(t)
+		c := newBudgetFixture(t)
 		request := mustMarshal(t, allData())
 		conn, _ := c.rawCalls(10, "KV/Range", append(announce(len(request)), request...), true)
 		<-time.After(budget.MaxWait)
@@ -338,7 +338,7 @@ func TestAConnectionThatIsNotReadIsClosed(t *testing.T) {
 func TestHalfSentRequestsStayWithinTheBudget(t *testing.T) {
 	for _, method := range []string{"KV/Put", "Auth/Authenticate", "Watch/Watch", "Lease/LeaseKeepAlive"} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCrowded(t)
+			c := newBudgetFixture(t)
 			_, f := c.rawCalls(20, method, announce(500_000), false)
 			synctest.Wait()
 			if s := c.budget.Inbound().Stats(); s.Used < s.Limit || s.Used > 2*s.Limit || s.Waiting < 15 {
@@ -362,7 +362,7 @@ func TestHalfSentRequestsStayWithinTheBudget(t *testing.T) {
 
 func TestAKeepAliveStreamThatIsNotReadQueuesFewReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowded(t)
+		c := newBudgetFixture(t)
 		renewed := 0
 		c.node.renewing = func(int64) { renewed++ }
 		s, err := pb.NewLeaseClient(c.conn).LeaseKeepAlive(t.Context())

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// Load returns the clients' load per second and the time it was measured over, as load.Meter.Read does, with the watches that are
-// open now.
+// Load returns the clients' load per second, including the currently open watches, and the length
+// of the measurement window. See [reqstats.Meter.Read].
 func (s *Server) Load() (reqstats.Tally, time.Duration) {
 	g := s.guard
 	tally, over := g.meter.Read(time.Now())
@@ -30,7 +30,7 @@ func (s *Server) Load() (reqstats.Tally, time.Duration) {
 	return tally, over
 }
 
-// Requests is the number of messages that clients have sent since the start.
+// Requests returns the number of messages received from clients since the server started.
 func (s *Server) Requests() (n float64) {
 	var sample dto.Metric
 	for _, m := range s.guard.methods {
@@ -41,18 +41,18 @@ func (s *Server) Requests() (n float64) {
 	return n
 }
 
-// metered reports whether a call is to be counted. The program's own calls never are.
-func (g *guard) metered(m *method) bool { return g.meter.On() && m.own != nil }
+// metered reports whether a call is counted in the request statistics. Internal calls never are.
+func (g *guard) metered(m *method) bool { return g.meter.On() && m.internal != nil }
 
 // client returns the user and the address behind a call or a stream.
 func (g *guard) client(ctx context.Context) (user, address string) {
 	user = access.From(ctx).User
-	if s, ok := ctx.Value(standingKey{}).(*standing); ok && user == "" {
+	if s, ok := ctx.Value(streamAuthKey{}).(*streamAuth); ok && user == "" {
 		s.mu.Lock()
 		user = s.caller.User
 		s.mu.Unlock()
 	}
-	return user, g.carrier.writer(ctx)
+	return user, g.carrier.journalAddress(ctx)
 }
 
 func (g *guard) count(ctx context.Context, key []byte, c reqstats.Counts) {
@@ -87,7 +87,7 @@ func (g *guard) countEvents(ctx context.Context, st *watch.Stream, r *watch.Resp
 	g.count(ctx, []byte(st.Key(r.WatchID)), reqstats.Counts{BytesOut: float64(size)})
 }
 
-// requestCost returns the key that a request is about, if any, and how the request counts.
+// requestCost returns the key that a request refers to, if any, and the request's counts.
 func requestCost(request any) (key []byte, c reqstats.Counts) {
 	c = reqstats.Counts{Requests: 1, BytesIn: messageSize(request)}
 	switch r := request.(type) {
@@ -107,14 +107,14 @@ func requestCost(request any) (key []byte, c reqstats.Counts) {
 		key = r.GetCreateRequest().GetKey()
 	case *keepAliveRequest:
 		c.KeepAlives = 1
-	case interface{ GetName() []byte }: // of a lock or an election
+	case interface{ GetName() []byte }: // lock and election requests
 		key = r.GetName()
 	}
 	return key, c
 }
 
-// txnKey is the key that stands for a txn: that of its last write, else of its last read, else of its first comparison. Guards and
-// parent folders tend to come first.
+// txnKey returns the key that a txn is attributed to: that of its last write, else of its last
+// read, else of its first comparison. Earlier operations tend to be guards or parent directories.
 func txnKey(r *pb.TxnRequest) (key []byte) {
 	for _, op := range slices.Backward(r.Success) {
 		switch {
@@ -135,7 +135,7 @@ func txnKey(r *pb.TxnRequest) (key []byte) {
 	return key
 }
 
-// messageSize is 0 for a watch response, which countEvents counts.
+// messageSize returns a message's encoded size, or 0 for a watch response (see countEvents).
 func messageSize(message any) float64 {
 	switch m := message.(type) {
 	case *encoded:

@@ -21,8 +21,8 @@ import (
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// meanwhile has changes arrive with the member's nth barrier or proposal from now.
-func (a *authority) meanwhile(nth int, changes ...*pb.InternalRaftRequest) {
+// meanwhile applies changes just before the member's nth next barrier or proposal.
+func (a *authFixture) meanwhile(nth int, changes ...*pb.InternalRaftRequest) {
 	f := func() { a.apply(changes...) }
 	if nth > 1 {
 		f = func() { a.meanwhile(nth-1, changes...) }
@@ -30,7 +30,7 @@ func (a *authority) meanwhile(nth int, changes ...*pb.InternalRaftRequest) {
 	a.node.late.Store(&f)
 }
 
-func TestALoginGoesByChangesThatOvertakeIt(t *testing.T) {
+func TestLoginObservesConcurrentAuthChanges(t *testing.T) {
 	const barrier, proposal = 1, 2
 	for _, c := range []struct {
 		at     int
@@ -43,7 +43,7 @@ func TestALoginGoesByChangesThatOvertakeIt(t *testing.T) {
 		{proposal, newPassword, rpctypes.ErrGRPCAuthFailed},
 		{proposal, deleteAlice, rpctypes.ErrGRPCAuthFailed},
 	} {
-		a := newAuthority(t)
+		a := newAuthFixture(t)
 		if c.change != usersOn {
 			a.expect("while users are off", errorOf(a.auth.Authenticate(t.Context(), &pb.AuthenticateRequest{})), rpctypes.ErrGRPCAuthNotEnabled)
 			a.enable()
@@ -62,15 +62,16 @@ func TestALoginGoesByChangesThatOvertakeIt(t *testing.T) {
 }
 
 func TestAPasswordThatChangesWhileItIsComparedGivesNoToken(t *testing.T) {
-	a := newAuthority(t)
+	a := newAuthFixture(t)
 	a.enable()
 	s := &authServer{member: &member{node: a.node}, users: a.node.users, passwords: authn.NewGuard(authn.MinCost, a.server.guard.log)}
-	s.remote = func(context.Context) string { a.apply(newPassword); return "" } // called just before the comparison
+	// called just before the comparison
+	s.remote = func(context.Context) string { a.apply(newPassword); return "" }
 	a.expect("login", errorOf(s.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: "alice", Password: "alice's"})), rpctypes.ErrGRPCAuthFailed)
 }
 
 func TestWrongPasswordsSlowDownOnlyTheirOwnAddress(t *testing.T) {
-	inBubble(t, "two clients", func(a *authority) {
+	inBubble(t, "two clients", func(a *authFixture) {
 		a.enable()
 		for host := range byte(2) {
 			c, began := pb.NewAuthClient(dialAs(a.T, a.server, &net.TCPAddr{IP: net.IPv4(192, 0, 2, host)})), time.Now()
@@ -85,7 +86,7 @@ func TestWrongPasswordsSlowDownOnlyTheirOwnAddress(t *testing.T) {
 }
 
 func TestARequestIsRefusedIfARevocationOvertakesIt(t *testing.T) {
-	a := newAuthority(t)
+	a := newAuthFixture(t)
 	a.enable()
 	alice, leases, get := a.as("alice"), pb.NewLeaseClient(a.conn), &pb.RangeRequest{Key: []byte("a/1")}
 	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: get}}}}
@@ -105,7 +106,7 @@ func TestARequestIsRefusedIfARevocationOvertakesIt(t *testing.T) {
 }
 
 func TestEachVariantOfAReadNeedsItsOwnPermission(t *testing.T) {
-	a := newAuthority(t)
+	a := newAuthFixture(t)
 	a.enable()
 	alice, key := a.as("alice"), []byte("a/1")
 	expect := func(want byte, method string, r proto.Message) {
@@ -142,7 +143,7 @@ func TestEachVariantOfAReadNeedsItsOwnPermission(t *testing.T) {
 }
 
 func TestUsersAndRolesAreShownAsOfTheLastAcknowledgedChange(t *testing.T) {
-	a := newAuthority(t)
+	a := newAuthFixture(t)
 	same := func(got, want any) {
 		t.Helper()
 		if fmt.Sprint(got) != fmt.Sprint(want) {
@@ -174,7 +175,7 @@ func TestUsersAndRolesAreShownAsOfTheLastAcknowledgedChange(t *testing.T) {
 }
 
 func TestPasswordsThatCannotBeUsedAreNotStored(t *testing.T) {
-	a, ctx, long := newAuthority(t), t.Context(), strings.Repeat("x", 73)
+	a, ctx, long := newAuthFixture(t), t.Context(), strings.Repeat("x", 73)
 	if errorOf(a.auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "eve", Password: long})) == nil ||
 		errorOf(a.auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "alice", Password: long})) == nil {
 		t.Error("a password too long for bcrypt is accepted")
@@ -188,7 +189,7 @@ func TestPasswordsThatCannotBeUsedAreNotStored(t *testing.T) {
 }
 
 func TestAMemberWithoutQuorumDoesNotGuessAnswers(t *testing.T) {
-	a, ctx, lost := newAuthority(t), t.Context(), node.ErrTimeout
+	a, ctx, lost := newAuthFixture(t), t.Context(), node.ErrTimeout
 	a.node.refuse.Store(&lost)
 	leases := pb.NewLeaseClient(a.conn)
 	renewals, err := leases.LeaseKeepAlive(ctx)

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// maintenanceServer is etcd's Maintenance service.
+// maintenanceServer implements etcd's Maintenance service.
 type maintenanceServer struct {
 	pb.UnimplementedMaintenanceServer
 	*member
@@ -33,8 +33,8 @@ func (m *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 		RaftIndex:        st.CommitIndex,
 		RaftAppliedIndex: st.AppliedIndex,
 		RaftTerm:         hdr.RaftTerm,
-		DbSize:           max(st.DBSize, emptyDatabase),
-		DbSizeInUse:      max(st.InUse, emptyDatabase),
+		DbSize:           max(st.DBSize, minDBSize),
+		DbSizeInUse:      max(st.InUse, minDBSize),
 		DbSizeQuota:      st.Quota,
 		IsLearner:        m.node.IsLearner(),
 		DowngradeInfo:    &pb.DowngradeInfo{},
@@ -49,12 +49,11 @@ func (m *maintenanceServer) Status(context.Context, *pb.StatusRequest) (*pb.Stat
 	return resp, nil
 }
 
-// emptyDatabase is what a database of etcd's takes at least, a page: there are
-// clients that divide by the size.
-const emptyDatabase = 4096
+// minDBSize is the smallest size of an etcd database, one page. Some clients divide by the size.
+const minDBSize = 4096
 
-// Alarm lists alarms from what this member has applied, for any user; raising and
-// disarming goes through the log, and is root's.
+// Alarm lists the alarms that this member has applied, for any user. Raising and disarming an alarm
+// go through the log and require the root role.
 func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action == pb.AlarmRequest_GET {
 		return &pb.AlarmResponse{Header: m.header(), Alarms: m.alarms(r.Alarm)}, nil
@@ -71,15 +70,16 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	return resp, nil
 }
 
-// Defragment has nothing to do: the state is rewritten whole and packed at each
-// checkpoint. It succeeds, so that the cron jobs of etcd's operators go on working.
+// Defragment does nothing, because each checkpoint rewrites the state compactly. It succeeds so
+// that maintenance jobs written for etcd keep working.
 func (m *maintenanceServer) Defragment(context.Context, *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
-	m.log.Info("defragmentation asked for: nothing to do, the state is never fragmented")
-	return &pb.DefragmentResponse{}, nil // without a header, as etcd
+	m.log.Info("defragmentation requested: nothing to do, the state is never fragmented")
+	return &pb.DefragmentResponse{}, nil // no header, as in etcd
 }
 
-// alarms are those of a kind in force, as this member has applied them; NONE stands for all that etcd knows. Its clients
-// take any alarm for a member that isn't well, and AlarmSuspect says that others are not: only who asks for it is told.
+// alarms returns the active alarms of a kind that this member has applied. NONE selects all kinds
+// that etcd knows. It omits AlarmSuspect, which is about other hosts, because etcd's clients treat
+// any alarm as an unhealthy member.
 func (m *maintenanceServer) alarms(kind pb.AlarmType) []*pb.AlarmMember {
 	var all []*pb.AlarmMember
 	for _, a := range m.node.View().ReportedAlarms(time.Now()) {

@@ -16,19 +16,18 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// member is what the services share: the node they speak for, and who it is.
+// member holds the state that all services share: the node and its identity.
 type member struct {
 	node Node
 	id   identity
 
-	journal *journal.Journal // nil: none is kept
-	carrier carrier
-	entry   *admission
+	journal   *journal.Journal // may be nil
+	carrier   carrier
+	admission *admission
 }
 
-// executeMessage proposes a request that was decoded as a message tree. It is
-// encoded anew rather than passed on as received, so that what was checked is
-// what is executed, however oddly the client encoded it.
+// executeMessage proposes a decoded request and builds the reply. It re-encodes the request, so
+// that the executed command is the validated one, however the client encoded it.
 func (m *member) executeMessage(ctx context.Context, kind machine.Kind, r proto.Message) (any, error) {
 	res, err := m.submitMessage(ctx, kind, r)
 	if err != nil {
@@ -37,7 +36,7 @@ func (m *member) executeMessage(ctx context.Context, kind machine.Kind, r proto.
 	return m.id.splice(res.Rev, m.node.Term(), res.Body), nil
 }
 
-// submitMessage is submit for a message. Its error is a status.
+// submitMessage is like submit, for a message. Its error is a gRPC status.
 func (m *member) submitMessage(ctx context.Context, kind machine.Kind, r proto.Message) (machine.Result, error) {
 	body, err := proto.Marshal(r)
 	if err != nil {
@@ -47,7 +46,7 @@ func (m *member) submitMessage(ctx context.Context, kind machine.Kind, r proto.M
 	return res, toStatus(err)
 }
 
-// execute takes an encoded request through the log and builds the reply from its result.
+// execute proposes an encoded request and builds the reply from its result.
 func (m *member) execute(ctx context.Context, kind machine.Kind, body []byte) (any, error) {
 	res, err := m.submit(ctx, kind, body, access.From(ctx))
 	if err != nil {
@@ -56,32 +55,31 @@ func (m *member) execute(ctx context.Context, kind machine.Kind, body []byte) (a
 	return m.id.splice(res.Rev, m.node.Term(), res.Body), nil
 }
 
-// executeInto proposes r and decodes what applying it gave into resp, for the
-// replies that go through generated code.
+// executeInto proposes r and decodes the result into resp, for services that use generated code.
 func (m *member) executeInto(ctx context.Context, kind machine.Kind, r, resp proto.Message) (*pb.ResponseHeader, error) {
 	res, err := m.submitMessage(ctx, kind, r)
 	if err != nil {
 		return nil, err
 	}
 	if err := proto.Unmarshal(res.Body, resp); err != nil {
-		return nil, status.Errorf(codes.Internal, "muster: reply to %v is unreadable: %v", kind, err)
+		return nil, status.Errorf(codes.Internal, "muster: cannot decode the reply to %v: %v", kind, err)
 	}
 	return m.id.header(res.Rev, m.node.Term()), nil
 }
 
-// submit is the one way by which clients' requests get into the log, so that none is larger there than the
-// cluster allows.
-func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, who access.Caller) (machine.Result, error) {
-	if err := m.fits(len(body)); err != nil {
+// submit proposes a client's request. All client proposals go through it, so that none exceeds the
+// cluster's size limit.
+func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, caller access.Caller) (machine.Result, error) {
+	if err := m.checkSize(len(body)); err != nil {
 		return machine.Result{}, err
 	}
-	writer := m.carrier.writer(ctx) // now, while the context is in the processor's cache
-	if who.User == "" {
+	writer := m.carrier.journalAddress(ctx) // read now, while the context is in the CPU cache
+	if caller.User == "" {
 		ctx = chargeAddress(ctx, writer)
 	}
-	res, err := m.node.Propose(ctx, kind, body, who.User, who.Revision)
+	res, err := m.node.Propose(ctx, kind, body, caller.User, caller.Revision)
 	if errors.Is(err, node.ErrTooManyRequests) {
-		return res, m.entry.refuse(ctx, len(body))
+		return res, m.admission.refuse(ctx, len(body))
 	}
 	if err == nil {
 		err = res.Err
@@ -92,15 +90,15 @@ func (m *member) submit(ctx context.Context, kind machine.Kind, body []byte, who
 	return res, err
 }
 
-// fits refuses what is larger than a request may be.
-func (m *member) fits(size int) error {
+// checkSize returns an error if size exceeds the cluster's request size limit.
+func (m *member) checkSize(size int) error {
 	if int64(size) > m.node.View().Settings.MaxRequestBytes {
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
 	return nil
 }
 
-// header is that of a reply about now.
+// header returns a response header for the current revision and term.
 func (m *member) header() *pb.ResponseHeader {
 	return m.id.header(m.node.View().KV.Rev(), m.node.Term())
 }

@@ -15,22 +15,23 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// method is a row of the access table with everything a call to it needs at
-// hand: counters are resolved once, so that a call does no label look-up.
+// A method is an entry of the access table together with its counters. They are resolved once, so
+// that a call needs no label lookup.
 type method struct {
 	access.Method
 	full                    string // "/service/name"
-	alone                   bool   // see answeredAlone
+	local                   bool   // see servedLocally
 	started, received, sent prometheus.Counter
 	handled                 [codes.Unauthenticated + 1]prometheus.Counter
-	seconds                 prometheus.Observer // nil unless the histogram is wanted
-	ranges                  *rangeSeconds       // nil but for Range
+	seconds                 prometheus.Observer // nil unless the latency histogram is enabled
+	ranges                  *rangeSeconds       // nil except for Range
 
-	// own is the same for calls that the program makes for itself, such as the registry's watch: what they count nobody is told.
-	own *method
+	// internal is the variant for internal calls, such as the registry's watch. Its counters are
+	// not exported, and its own internal field is nil.
+	internal *method
 }
 
-// rangeSeconds is etcd's histogram of reads alone, by whether they succeeded.
+// rangeSeconds holds etcd's range latency histograms for successful and failed reads.
 type rangeSeconds struct{ succeeded, failed prometheus.Observer }
 
 // metrics are the counters etcd's dashboards expect of a gRPC server, under
@@ -85,17 +86,17 @@ func newMetrics(reg prometheus.Registerer, histogram bool) (*metrics, error) {
 	return m, nil
 }
 
-// untold stands in for the counters of calls that aren't a client's.
-var untold = prometheus.NewCounter(prometheus.CounterOpts{Name: "untold"})
+// discardCounter is an unregistered counter that absorbs the counts of internal calls.
+var discardCounter = prometheus.NewCounter(prometheus.CounterOpts{Name: "discarded"})
 
-// resolve creates the method's counters at zero, one for each code it might end in: a rate begins with the second value, so
-// that the first failure would be missed.
+// resolve creates the method's counters at zero, one for each status code. A rate needs two
+// samples, so a counter created on first use would hide the first failure.
 func (m *metrics) resolve(row access.Method) *method {
 	l := []string{string(row.Shape), row.Service, row.Name}
 	r := &method{
 		Method:   row,
 		full:     "/" + row.Service + "/" + row.Name,
-		alone:    answeredAlone("/" + row.Service + "/" + row.Name),
+		local:    servedLocally("/" + row.Service + "/" + row.Name),
 		started:  m.started.WithLabelValues(l...),
 		received: m.received.WithLabelValues(l...),
 		sent:     m.sent.WithLabelValues(l...),
@@ -110,11 +111,11 @@ func (m *metrics) resolve(row access.Method) *method {
 	if m.seconds != nil {
 		r.seconds = m.seconds.WithLabelValues(l...)
 	}
-	own := &method{Method: row, full: r.full, alone: r.alone, started: untold, received: untold, sent: untold}
-	for c := range own.handled {
-		own.handled[c] = untold
+	internal := &method{Method: row, full: r.full, local: r.local, started: discardCounter, received: discardCounter, sent: discardCounter}
+	for c := range internal.handled {
+		internal.handled[c] = discardCounter
 	}
-	r.own = own
+	r.internal = internal
 	return r
 }
 
@@ -122,7 +123,7 @@ func (m *metrics) resolve(row access.Method) *method {
 func (r *method) done(err error, took time.Duration) {
 	code := codes.OK
 	if err != nil {
-		// status.FromContextError is what grpc itself makes of a bare error.
+		// grpc converts a non-status error with status.FromContextError.
 		if s, ok := status.FromError(err); ok {
 			code = s.Code()
 		} else {
@@ -143,8 +144,6 @@ func (r *method) done(err error, took time.Duration) {
 	}
 }
 
-// codeName is codes.Code.String, but for codes outside the known ones, which
-// can't reach a label.
 func codeName(c codes.Code) string {
 	if c > codes.Unauthenticated {
 		return strconv.Itoa(int(c))
@@ -155,8 +154,8 @@ func codeName(c codes.Code) string {
 // maxClientVersions bounds the label values a client can create.
 const maxClientVersions = 64
 
-// clientCounters counts requests by the version the client says it has. Reads
-// are one atomic load and a map look-up; a new version copies the map.
+// clientCounters counts requests by the client's reported API version. A lookup is one atomic load
+// and a map access; a new version copies the map.
 type clientCounters struct {
 	vec   *prometheus.CounterVec
 	known atomic.Pointer[map[string]*clientCounter]
@@ -204,6 +203,6 @@ func (c *clientCounters) add(version string) *clientCounter {
 }
 
 const (
-	versionUnknown = "unknown" // the client doesn't say; etcd's label
-	versionOther   = "other"   // one of too many
+	versionUnknown = "unknown" // etcd's label for a client that sends no version
+	versionOther   = "other"   // versions beyond maxClientVersions
 )

@@ -35,7 +35,7 @@ func registerQuotas(into grpc.ServiceRegistrar, m *member, reg prometheus.Regist
 		return nil
 	}
 	if err := reg.Register(newQuotaCollector(m.node)); err != nil {
-		return fmt.Errorf("rpc: metrics: %w", err)
+		return fmt.Errorf("cannot register the quota metrics: %w", err)
 	}
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// quotaCollector reports the use and limits of prefix quotas. A limit that is not set has no series.
+// quotaCollector reports the use and limits of prefix quotas. A limit that is not set has no
+// series.
 type quotaCollector struct {
 	node                                       Node
 	usedBytes, usedKeys, limitBytes, limitKeys *prometheus.Desc
@@ -40,7 +41,8 @@ func (c *quotaCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c *quotaCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, q := range c.node.View().Quotas {
 		label := q.Prefix
-		if !utf8.ValidString(label) || strings.HasPrefix(label, `"`) { // labels must be valid and distinct
+		// labels must be valid and distinct
+		if !utf8.ValidString(label) || strings.HasPrefix(label, `"`) {
 			label = strconv.Quote(label)
 		}
 		gauge := func(d *prometheus.Desc, n int64) {

@@ -15,21 +15,21 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// streamedPart is how many bytes of records a message of a streamed range has, or a little more.
+// streamedPart is the approximate size of the records in one message of a streamed range.
 const streamedPart = 256 << 10
 
-// compactedTime is how long a streamed range may go on after its revision has been compacted.
+// compactedTime is how long a streamed range may continue after its revision has been compacted.
 const compactedTime = time.Minute
 
-// What etcd doesn't stream either: clients fall back to Range on Unimplemented, and on nothing else.
+// etcd does not stream these requests either. Clients fall back to Range only on Unimplemented.
 var (
 	errStreamSorted   = status.Error(codes.Unimplemented, "RangeStream does not support custom sort orders")
 	errStreamFiltered = status.Error(codes.Unimplemented, "RangeStream does not support revision filters")
 )
 
-// rangeStream is Range in parts, merged by the client. Whatever the length, the server holds one part at a time, and
-// large values not even there. All parts are of one state, however slowly they are read: what that state
-// alone still needs stays in memory meanwhile, but at most for compactedTime after a compaction.
+// rangeStream sends the result of a range in parts, which the client merges. The server holds one
+// part at a time and does not copy large values. All parts come from one view, which stays in
+// memory while the client reads, but at most for compactedTime after a compaction.
 func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 	r := new(rangeRequest)
 	if err := s.RecvMsg(r); err != nil {
@@ -44,10 +44,11 @@ func (k *kvServer) rangeStream(_ any, s grpc.ServerStream) error {
 		return errStreamSorted
 	case r.minMod != 0 || r.maxMod != 0 || r.minCreate != 0 || r.maxCreate != 0:
 		return errStreamFiltered
-	case o.SortBy != mvcc.SortKey: // etcd sorts each part by itself and goes on after its last key, so that some are lost
+	case o.SortBy != mvcc.SortKey:
+		// etcd sorts each part separately and resumes after its last key, which loses keys
 		return errStreamSorted
 	}
-	state, err := k.readable(s.Context(), r)
+	state, err := k.viewForRange(s.Context(), r)
 	if err != nil {
 		return err
 	}
@@ -69,12 +70,12 @@ func (k *kvServer) streamRecords(ctx context.Context, view *mvcc.View, r *rangeR
 			return total, err
 		}
 	}
-	var broken error
+	var sendErr error
 	err = view.RangeEach(o, func(rec mvcc.Record) bool { //nolint:contextcheck // it uses the stream's context
-		broken = out.add(rec)
-		return broken == nil
+		sendErr = out.add(rec)
+		return sendErr == nil
 	})
-	return max(total, out.sent), cmp.Or(err, broken)
+	return max(total, out.sent), cmp.Or(err, sendErr)
 }
 
 func (k *kvServer) countKeys(ctx context.Context, view *mvcc.View, o mvcc.RangeOptions) (int64, error) {
@@ -88,21 +89,21 @@ func (k *kvServer) countKeys(ctx context.Context, view *mvcc.View, o mvcc.RangeO
 	return res.Count, err
 }
 
-// rangeParts makes messages of records as they come.
+// rangeParts collects records and sends them in messages of about streamedPart bytes.
 type rangeParts struct {
 	stream   grpc.ServerStream
 	node     Node
-	rev      int64     // of the view
+	rev      int64     // the view's revision
 	expiry   time.Time // zero until rev is compacted
 	reserved bool
 	keysOnly bool
-	records  []mvcc.Record // of the part under way: stored bytes, not copies
-	size     int           // of the records as fields
+	records  []mvcc.Record // the current part; aliases stored bytes
+	size     int           // encoded size of records
 	sent     int64
 }
 
 func (p *rangeParts) add(r mvcc.Record) error {
-	// A full part goes once there is a next record: the last one belongs to the last message.
+	// Send a full part only when another record arrives, so that the last message is not empty.
 	if p.size >= streamedPart {
 		if p.expired() {
 			return mvcc.ErrCompacted
@@ -121,7 +122,7 @@ func (p *rangeParts) add(r mvcc.Record) error {
 		return nil
 	}
 	p.reserved = true
-	// One part in the transport, the next one, and its list of records.
+	// Reserve for the part in the transport, the next part, and its list of records.
 	return reserveForStream(p.stream.Context(), 3*streamedPart)
 }
 
@@ -132,7 +133,7 @@ func (p *rangeParts) expired() bool {
 	return !p.expiry.IsZero() && time.Now().After(p.expiry)
 }
 
-// send puts the records between the fields that come before and after them.
+// send sends the collected records, between the encoded fields before and after.
 func (p *rangeParts) send(before, after []byte) error {
 	inner := len(before) + p.size + len(after)
 	start := protowire.AppendVarint([]byte{1<<3 | byte(protowire.BytesType)}, uint64(inner))
@@ -146,7 +147,7 @@ func (p *rangeParts) send(before, after []byte) error {
 		for _, r := range p.records {
 			w.record(2, r)
 		}
-		w.room(len(after))
+		w.ensure(len(after))
 		w.b = append(w.b, after...)
 		w.finish(e)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// merged puts the parts of a streamed range together, as clients do.
+// merged merges the parts of a streamed range, as clients do.
 func merged(t *testing.T, kv pb.KVClient, r *pb.RangeRequest) (whole *pb.RangeResponse, parts, largest int, err error) {
 	t.Helper()
 	s, err := kv.RangeStream(t.Context(), r)
@@ -48,7 +48,7 @@ func TestAStreamedRangeIsTheRangeInParts(t *testing.T) {
 	for i := range keys {
 		size := 1000 + i%7
 		if i%500 == 499 {
-			size = large // of these, the server has no copy of its own
+			size = large // the server does not copy values of this size
 		}
 		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "k%04d", i), Value: []byte(strings.Repeat("v", size))}); err != nil {
 			t.Fatal(err)
@@ -87,7 +87,7 @@ func TestAStreamedRangeIsTheRangeInParts(t *testing.T) {
 	}
 }
 
-func TestAStreamedRangeRefusesWhatEtcdsDoes(t *testing.T) {
+func TestStreamedRangeRejectsSameRequestsAsEtcd(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	for _, c := range []struct {
 		r    *pb.RangeRequest
@@ -106,10 +106,10 @@ func TestAStreamedRangeRefusesWhatEtcdsDoes(t *testing.T) {
 	}
 }
 
-// What a client doesn't read must not pile up here, whichever way it asked for all there is.
+// Unread data must not accumulate in the server, for either kind of range over all keys.
 func TestAReaderThatStopsHoldsLittleMemory(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
-	// The clients live here too: what they take in unread is bounded.
+	// The clients share this process, so bound the data that they buffer.
 	conn, _ := serve(t, n, nil, grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(4<<20))
 	const total, readers = 4 << 20, 10
 	for kind, size := range map[string]int{"large": 4 << 10, "small": 500} {
@@ -136,14 +136,14 @@ func TestAReaderThatStopsHoldsLittleMemory(t *testing.T) {
 				err = errors.Join(s.SendMsg(&pb.RangeRequest{Key: []byte(c.kind), RangeEnd: []byte(c.kind + "a")}), s.CloseSend())
 			}
 			if err == nil {
-				_, err = s.Header() // comes with the first of the answer
+				_, err = s.Header() // arrives with the first part of the response
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
 			streams = append(streams, s)
 		}
-		// Once nothing more is added, nobody sends.
+		// The server has stopped sending once memory use stops growing.
 		last, now := 0, held()
 		for last < now-total/20 {
 			last, now = now, held()
@@ -153,7 +153,7 @@ func TestAReaderThatStopsHoldsLittleMemory(t *testing.T) {
 		}
 		cancel()
 		for _, s := range streams {
-			for s.RecvMsg(new(pb.RangeResponse)) == nil { // until it has ended
+			for s.RecvMsg(new(pb.RangeResponse)) == nil { // drain the stream
 			}
 		}
 	}

@@ -21,8 +21,8 @@ const (
 	longestRefusal = 2 * time.Second
 )
 
-// pacer spaces out refusals. Clients that repeat a refused write at once then wait in the member
-// at no cost, instead of using its processors and filling a connection that others may share.
+// pacer spaces out rejections. Clients that immediately retry a rejected write then wait cheaply in
+// the member, instead of using its CPU and filling a connection that others may share.
 type pacer struct {
 	held atomic.Int64 // refusals being delayed, weighted by size
 
@@ -45,7 +45,8 @@ func (p *pacer) delay(ctx context.Context, size int, limit int64) {
 	p.next = now.Add(wait + time.Duration(weight)*refusalGap)
 	p.mu.Unlock()
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, deadline.Sub(now)/2) // unlike a timeout, a refusal tells that nothing was written
+		// unlike a timeout, a rejection proves that nothing was written
+		wait = min(wait, deadline.Sub(now)/2)
 	}
 	retry.Sleep(ctx, wait)
 }
@@ -69,14 +70,14 @@ type refusals struct {
 
 	mu          sync.Mutex // guards the fields below
 	last        map[refusedCall]*callHistory
-	user        string // of the latest refusal
+	user        string // user of the latest refusal
 	sharedUntil time.Time
 }
 
 // refusedCall identifies a caller's writes by their headers. The method keeps a flood of puts from
 // shutting out the same user's health changes, which are transactions.
 type refusedCall struct {
-	token  uint64 // a hash, since anybody can send long tokens
+	token  uint64 // a hash, since any client can send a long token
 	method string
 }
 
@@ -86,7 +87,7 @@ func callOf(ctx context.Context, method string) refusedCall {
 	return refusedCall{maphash.String(tokenSeed, token(ctx)), method}
 }
 
-// callHistory is what a connection remembers of one caller's writes.
+// A callHistory is a connection's record of one caller's recent writes.
 type callHistory struct {
 	refused    time.Time
 	graceSince time.Time
@@ -109,16 +110,16 @@ func (r *refusals) add(call refusedCall, user string, now time.Time) {
 	r.active.Store(true)
 }
 
-// blocks reports whether the tap of a full member refuses a call: because the same call was refused
-// a moment ago, or because the member is swamped and the caller has used up its grace.
-func (r *refusals) blocks(call refusedCall, swamped bool, now time.Time) bool {
+// blocks reports whether the tap of an overloaded member rejects a call. It does if the same call
+// was rejected recently, or if the member is saturated and the caller has used its graceCalls.
+func (r *refusals) blocks(call refusedCall, saturated bool, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.historyOf(call)
 	if now.Sub(h.refused) < refusalMemory {
 		return true
 	}
-	if !swamped {
+	if !saturated {
 		return false
 	}
 	if now.Sub(h.graceSince) >= refusalMemory {
@@ -149,7 +150,7 @@ func (r *refusals) noteUser(user string, now time.Time) {
 	}
 }
 
-// shared reports whether slowing the connection down would harm another user than the refused one.
+// shared reports whether throttling the connection would affect users besides the rejected one.
 func (r *refusals) shared(now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// putStream makes a context look like that of a Put's handler.
+// putStream makes a context look like that of a Put handler.
 type putStream struct{ grpc.ServerTransportStream }
 
 func (putStream) Method() string { return pb.KV_Put_FullMethodName }
@@ -24,7 +24,8 @@ func (putStream) Method() string { return pb.KV_Put_FullMethodName }
 func TestTheTapRefusesOnlyTheCallerThatIsAboveItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const put, txn = pb.KV_Put_FullMethodName, pb.KV_Txn_FullMethodName
-		a := newAdmission(func() (int, int) { return 100, 200 }, nil) // the common half is full
+		// the shared half of the capacity is full
+		a := newAdmission(func() (int, int) { return 100, 200 }, nil)
 		conn := origin{Addr: access.Addr{Addr: &net.TCPAddr{}, Conn: &access.Conn{}}, refusals: new(refusals)}
 		as := func(from net.Addr, user string) context.Context {
 			ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: from})
@@ -59,7 +60,7 @@ func TestTheTapRefusesOnlyTheCallerThatIsAboveItsShare(t *testing.T) {
 		if <-time.After(refusalMemory); a.refuses(heavy, put) {
 			t.Error("the refusal is never forgotten")
 		}
-		a.admitted.Store(100) // a burst takes the rest of the room before any handler has run
+		a.admitted.Store(100) // a burst takes the remaining capacity before any handler has run
 		for i := range 2 * graceCalls {
 			if a.refuses(heavy, put) != (i >= graceCalls) {
 				t.Errorf("call %d of a burst; want the first %d let in", i, graceCalls)

@@ -16,35 +16,35 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// renewalsAtOnce bounds how many renewals of one stream are under way.
-const renewalsAtOnce = 256
+// maxStreamRenewals bounds the concurrent renewals of one stream.
+const maxStreamRenewals = 256
 
 const (
-	// fewRenewals is how many renewals a member has under way before it tells accounts apart.
+	// fewRenewals is the number of concurrent renewals above which a member limits each account.
 	fewRenewals = 512
-	// renewalsOfAccount is how many more each account may have.
-	renewalsOfAccount = 1024
+	// maxAccountRenewals is the number of additional concurrent renewals allowed per account.
+	maxAccountRenewals = 1024
 )
 
-// askTurn waits until the caller may ask the leader about a lease, so that no renewal waits behind
-// another account's flood. Unless it fails, the caller passes leave to endAsk.
-func (l *leaseServer) askTurn(ctx context.Context) (leave func(), err error) {
-	if l.asked.Add(1) <= fewRenewals || l.limits.exempt(ctx) {
+// beginQuery waits until the caller may query the leader about a lease, so that one account's flood
+// cannot delay the renewals of others. On success, the caller must pass leave to endQuery.
+func (l *leaseServer) beginQuery(ctx context.Context) (leave func(), err error) {
+	if l.queries.Add(1) <= fewRenewals || l.limits.exempt(ctx) {
 		return nil, nil
 	}
-	if leave, err = l.asking.Enter(ctx, l.limits.account(ctx)); err != nil {
-		l.asked.Add(-1)
+	if leave, err = l.queryTurns.Enter(ctx, l.limits.account(ctx)); err != nil {
+		l.queries.Add(-1)
 	}
 	return leave, err
 }
 
-func (l *leaseServer) endAsk(leave func()) {
-	if l.asked.Add(-1); leave != nil {
+func (l *leaseServer) endQuery(leave func()) {
+	if l.queries.Add(-1); leave != nil {
 		leave()
 	}
 }
 
-// manyKeyBytes is the size of a lease's keys from which checking them needs a turn.
+// manyKeyBytes is the total size of a lease's keys above which checking them needs a turn.
 const manyKeyBytes = 4 << 10
 
 // mayRenew checks the caller's permission to each key of a lease. An account checks one large lease
@@ -55,7 +55,7 @@ func (l *leaseServer) mayRenew(ctx context.Context, view *machine.View, id int64
 		return err
 	}
 	if view.Leases.KeysExceed(id, manyKeyBytes) {
-		leave, err := l.checking.Enter(ctx, l.limits.account(ctx))
+		leave, err := l.checkTurns.Enter(ctx, l.limits.account(ctx))
 		if err != nil {
 			return err
 		}
@@ -64,41 +64,41 @@ func (l *leaseServer) mayRenew(ctx context.Context, view *machine.View, id int64
 	return p.WriteLease(id)
 }
 
-// renew renews a lease in the caller's turn.
+// renew waits for the caller's turn and renews a lease.
 func (l *leaseServer) renew(ctx context.Context, id int64) (ttl int64, err error) {
-	leave, err := l.askTurn(ctx)
+	leave, err := l.beginQuery(ctx)
 	if err != nil {
 		return 0, err
 	}
-	defer l.endAsk(leave)
+	defer l.endQuery(leave)
 	return l.node.RenewLease(ctx, id)
 }
 
-// slowRenewal is how long one may take before that of another lease no longer waits for it.
+// slowRenewal is the latency above which a stream renews different leases concurrently.
 const slowRenewal = 500 * time.Microsecond
 
-// renewals are those of one keep-alive stream. A client has all its leases on one, and
-// each renewal takes a round between the members: one after the other, a thousand
-// leases would run out where a round takes some milliseconds. There they are under way together.
-// They are answered in the order asked for, as by etcd.
+// renewals serves one keep-alive stream. A client renews all its leases on one stream, and each
+// renewal takes a round trip between members. If that takes milliseconds, a thousand sequential
+// renewals would let leases expire, so they then run concurrently. Responses are sent in request
+// order, as in etcd.
 type renewals struct {
 	*leaseServer
 	stream    grpc.ServerStream
-	transport breaker       // may be nil
-	slow      atomic.Bool   // the last one was
-	room      chan struct{} // holds one for each that the next didn't wait for
+	transport statusWriter  // may be nil
+	slow      atomic.Bool   // the last renewal took longer than slowRenewal
+	inFlight  chan struct{} // semaphore for concurrent renewals
 	ended     chan error
 
 	mu      sync.Mutex               // guards the fields below
-	turn    uint64                   // the renewal that is to be answered next
-	waiting map[uint64]chan struct{} // closed when it is that one's turn
+	turn    uint64                   // sequence number of the next response
+	waiting map[uint64]chan struct{} // by sequence number; closed when that response is next
 }
 
-// keepAlive runs the stream until either side ends it. Many streams live for one message, so it receives without another goroutine
-// if the server can interrupt that.
+// keepAlive serves the stream until either side ends it. Many streams carry only one message, so it
+// avoids a receiving goroutine if the transport can interrupt RecvMsg.
 func (l *leaseServer) keepAlive(ss grpc.ServerStream) error {
 	ctx := ss.Context()
-	r := &renewals{leaseServer: l, stream: ss, transport: breakerOf(ctx), ended: make(chan error, 1)}
+	r := &renewals{leaseServer: l, stream: ss, transport: statusWriterOf(ctx), ended: make(chan error, 1)}
 	if r.transport != nil {
 		err := r.receive(ctx)
 		if len(r.ended) > 0 {
@@ -118,41 +118,42 @@ func (l *leaseServer) keepAlive(ss grpc.ServerStream) error {
 func (r *renewals) receive(ctx context.Context) error {
 	var req keepAliveRequest
 	tab := tabOf(ctx)
-	several := false // leases: who has one asks for it again when that is answered
+	several := false // the stream renews more than one lease
 	for n := uint64(0); ; n++ {
 		last := req.id
 		if err := r.stream.RecvMsg(&req); err != nil {
 			if errors.Is(err, io.EOF) {
-				return r.await(ctx, n)
+				return r.waitForTurn(ctx, n)
 			}
 			return err
 		}
 		several = several || n > 0 && req.id != last
 		if !several || !r.slow.Load() || !tab.Take(waitingCost) {
-			if err := r.answer(ctx, n, req.id); err != nil {
+			if err := r.serveRenewal(ctx, n, req.id); err != nil {
 				return err
 			}
 			continue
 		}
-		if r.room == nil {
-			r.room = make(chan struct{}, renewalsAtOnce)
+		if r.inFlight == nil {
+			r.inFlight = make(chan struct{}, maxStreamRenewals)
 		}
 		select {
-		case r.room <- struct{}{}:
+		case r.inFlight <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 		go func(id int64) {
-			defer func() { <-r.room }()
+			defer func() { <-r.inFlight }()
 			defer tab.Release(waitingCost)
-			if err := r.answer(ctx, n, id); err != nil {
+			if err := r.serveRenewal(ctx, n, id); err != nil {
 				r.end(err)
 			}
 		}(req.id)
 	}
 }
 
-// end tells the stream's first error, or that all is answered.
+// end ends the stream with err, which is nil if all requests were served. Only the first call has
+// an effect.
 func (r *renewals) end(err error) {
 	select {
 	case r.ended <- err:
@@ -163,10 +164,10 @@ func (r *renewals) end(err error) {
 	}
 }
 
-// answer renews one. An expired or unknown lease is answered with TTL 0 and no error.
-func (r *renewals) answer(ctx context.Context, number uint64, id int64) error {
-	// The header's revision is the one before the renewal: a client must
-	// never see a lease alive at a revision that had already ended it.
+// serveRenewal renews one lease and responds. An expired or unknown lease gets TTL 0 and no error.
+func (r *renewals) serveRenewal(ctx context.Context, number uint64, id int64) error {
+	// Read the header's revision before the renewal, so that a client never sees a lease alive at a
+	// revision after its expiry.
 	view, term := r.node.View(), r.node.Term()
 	rev := view.KV.Rev()
 	var ttl int64
@@ -176,15 +177,15 @@ func (r *renewals) answer(ctx context.Context, number uint64, id int64) error {
 	}
 	if err == nil {
 		began := time.Now()
-		if ttl, err = r.renew(ctx, id); leaseGone(err) {
+		if ttl, err = r.renew(ctx, id); isLeaseNotFound(err) {
 			ttl, err = 0, nil
 		}
 		if slow := time.Since(began) > slowRenewal; slow != r.slow.Load() {
 			r.slow.Store(slow)
 		}
 	}
-	if late := r.await(ctx, number); late != nil {
-		return late
+	if waitErr := r.waitForTurn(ctx, number); waitErr != nil {
+		return waitErr
 	}
 	if err != nil {
 		return toStatus(err)
@@ -193,15 +194,15 @@ func (r *renewals) answer(ctx context.Context, number uint64, id int64) error {
 	b := r.id.appendHeader(e.inline[:0], rev, term)
 	b = pbwire.AppendInt(b, 2, id)
 	b = pbwire.AppendInt(b, 3, ttl)
-	if err := r.stream.SendMsg(e.one(b)); err != nil {
+	if err := r.stream.SendMsg(e.setBytes(b)); err != nil {
 		return err
 	}
-	r.answered()
+	r.advanceTurn()
 	return nil
 }
 
-// await returns once all renewals before that one are answered.
-func (r *renewals) await(ctx context.Context, number uint64) error {
+// waitForTurn returns once all renewals before number have been responded to.
+func (r *renewals) waitForTurn(ctx context.Context, number uint64) error {
 	r.mu.Lock()
 	if r.turn == number {
 		r.mu.Unlock()
@@ -221,7 +222,7 @@ func (r *renewals) await(ctx context.Context, number uint64) error {
 	}
 }
 
-func (r *renewals) answered() {
+func (r *renewals) advanceTurn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.turn++

@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// A renewal takes a round between the members. A client with very many leases on its one
-// stream would lose them if the next had to wait for that.
-func TestSlowRenewalsOfOneStreamAreUnderWayTogetherAndAnsweredInOrder(t *testing.T) {
+// A renewal takes a round trip between members. A client with many leases on one stream would lose
+// them if its renewals were sequential.
+func TestSlowRenewalsRunConcurrentlyAndRespondInOrder(t *testing.T) {
 	const leases = 200
 	n := newFakeNode(t, machine.Config{})
 	var done [leases + 2]chan struct{}
@@ -26,11 +26,11 @@ func TestSlowRenewalsOfOneStreamAreUnderWayTogetherAndAnsweredInOrder(t *testing
 	}
 	close(done[leases+1])
 	n.renewing = func(id int64) {
-		if id == 0 { // shows that a round takes long here
+		if id == 0 { // marks the stream's renewals as slow
 			<-time.After(2 * slowRenewal)
 			return
 		}
-		<-done[id+1] // the last one asked for is done first
+		<-done[id+1] // the renewals finish in reverse order
 		close(done[id])
 	}
 	conn, _ := serve(t, n, nil)
@@ -56,22 +56,23 @@ func TestSlowRenewalsOfOneStreamAreUnderWayTogetherAndAnsweredInOrder(t *testing
 	}
 }
 
-func TestSlowRenewalsAreBoundedAndARefusalComesInItsTurn(t *testing.T) {
-	inBubble(t, "a second each", func(a *authority) {
+func TestSlowRenewalsAreBoundedAndErrorsKeepOrder(t *testing.T) {
+	inBubble(t, "a second each", func(a *authFixture) {
 		a.enable()
 		a.node.renewing = func(int64) { <-time.After(time.Second) }
 		ka, err := pb.NewLeaseClient(a.conn).LeaseKeepAlive(a.as("alice"))
 		if err != nil {
 			a.Fatal(err)
 		}
-		const renewals = 2*renewalsAtOnce + 2
+		const renewals = 2*maxStreamRenewals + 2
 		began := time.Now()
 		for i := range int64(renewals) {
 			a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 2 + min(i, 1)}), nil)
 		}
 		a.expect("send", ka.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
 		for i := range time.Duration(renewals) {
-			want := (1 + (i+renewalsAtOnce-1)/renewalsAtOnce) * time.Second // the first one alone, then in batches
+			// the first one alone, then in batches
+			want := (1 + (i+maxStreamRenewals-1)/maxStreamRenewals) * time.Second
 			if _, err := ka.Recv(); err != nil || time.Since(began) != want {
 				a.Fatalf("renewal %d: %v after %v, want %v", i, err, time.Since(began), want)
 			}
@@ -81,7 +82,7 @@ func TestSlowRenewalsAreBoundedAndARefusalComesInItsTurn(t *testing.T) {
 }
 
 func TestARenewalCarriesTheRevisionFromBeforeIt(t *testing.T) {
-	a := newAuthority(t)
+	a := newAuthFixture(t)
 	before := a.node.View().KV.Rev()
 	a.node.renewing = func(int64) { a.write("k") }
 	ka, err := pb.NewLeaseClient(a.conn).LeaseKeepAlive(t.Context())
@@ -96,21 +97,21 @@ func TestARenewalCarriesTheRevisionFromBeforeIt(t *testing.T) {
 	}
 }
 
-// failingRenewals is a member on which renewals are slow, and that of lease 2 times out.
+// failingRenewals is a node with slow renewals, on which renewing lease 2 times out.
 type failingRenewals struct {
 	*fakeNode
 	breakable atomic.Bool
 }
 
 func (n *failingRenewals) RenewLease(ctx context.Context, id int64) (int64, error) {
-	n.breakable.Store(breakerOf(ctx) != nil)
+	n.breakable.Store(statusWriterOf(ctx) != nil)
 	if <-time.After(2 * slowRenewal); id == 2 {
 		return 0, node.ErrTimeout
 	}
 	return 5, nil
 }
 
-func TestARenewalThatFailsBesideOthersEndsASilentClientsStream(t *testing.T) {
+func TestFailedConcurrentRenewalEndsIdleStream(t *testing.T) {
 	n := &failingRenewals{fakeNode: newFakeNode(t, machine.Config{})}
 	conn, _ := serve(t, n.fakeNode, func(c *Config) { c.Node = n })
 	ka, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())

@@ -10,8 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// identity encodes reply headers. The ids never change, so their bytes are
-// made once.
+// identity encodes response headers. The IDs never change, so they are encoded once.
 type identity struct {
 	clusterID, memberID uint64
 	prefix              []byte
@@ -22,8 +21,8 @@ func newIdentity(clusterID, memberID uint64) identity {
 	return identity{clusterID: clusterID, memberID: memberID, prefix: pbwire.AppendInt(b, 2, memberID)}
 }
 
-// maxHeader bounds what appendHeader adds: tag and length, two ids, revision
-// and term at ten bytes and a tag each.
+// maxHeader bounds the bytes that appendHeader adds: a tag and a length, then two IDs, the revision
+// and the term at up to eleven bytes each.
 const maxHeader = 2 + 4*11
 
 // appendHeader writes a ResponseHeader as field 1 of the reply.
@@ -41,13 +40,13 @@ func (id *identity) appendHeader(b []byte, rev int64, term uint64) []byte {
 	return pbwire.AppendInt(b, 4, term)
 }
 
-// header is the same for replies that are built as message trees.
+// header returns the same header as a message, for replies that use generated code.
 func (id *identity) header(rev int64, term uint64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: id.clusterID, MemberId: id.memberID, Revision: rev, RaftTerm: term}
 }
 
-// encoded is a reply whose bytes are ready. A short one lives inside it, so
-// that the answer to a put is a single object.
+// encoded is an encoded reply. A short reply is stored inline, so that the reply to a put needs one
+// allocation.
 type encoded struct {
 	bufs   mem.BufferSlice
 	first  [1]mem.Buffer
@@ -57,22 +56,22 @@ type encoded struct {
 // inlineReply fits a header and a few small fields.
 const inlineReply = 72
 
-func (e *encoded) marshalWire() (mem.BufferSlice, error) { return e.bufs, nil } //nolint:unparam // wireReply, which others may fail at
+func (e *encoded) marshalWire() (mem.BufferSlice, error) { return e.bufs, nil } //nolint:unparam // implements wireReply
 
-// one makes b, which may stand on inline, the whole reply.
-func (e *encoded) one(b []byte) *encoded {
+// setBytes sets the whole reply to b, which may alias e.inline.
+func (e *encoded) setBytes(b []byte) *encoded {
 	e.first[0] = mem.SliceBuffer(b)
 	e.bufs = e.first[:]
 	return e
 }
 
-// byReference is the size from which stored bytes are handed to the transport
-// as they are, be it one record or a reply full of large ones. Below it the bookkeeping costs more than the copy; and a slow
-// client that holds a piece of a 1 MiB chunk should hold a good part of it.
+// byReference is the size from which stored bytes are passed to the transport without a copy,
+// whether as one record or as a reply of large records. Below it, the bookkeeping costs more than
+// the copy, and a slow client could pin a 1 MiB storage chunk for a small part of it.
 const byReference = 64 << 10
 
-// splice makes a reply of a header and the rest of the message, which the
-// machine encoded when it applied the command.
+// splice builds a reply from a header and body, which the state machine encoded when it applied the
+// command.
 func (id *identity) splice(rev int64, term uint64, body []byte) *encoded {
 	e := new(encoded)
 	if len(body) >= byReference {
@@ -83,7 +82,7 @@ func (id *identity) splice(rev int64, term uint64, body []byte) *encoded {
 	if maxHeader+len(body) > len(e.inline) {
 		b = make([]byte, 0, maxHeader+len(body))
 	}
-	return e.one(append(id.appendHeader(b, rev, term), body...))
+	return e.setBytes(append(id.appendHeader(b, rev, term), body...))
 }
 
 // rangeReply encodes a RangeResponse from stored records.
@@ -91,7 +90,7 @@ func (id *identity) rangeReply(rev int64, term uint64, kvs []mvcc.Record, more b
 	size := maxHeader + 2 + 11 + recordsSize(kvs, keysOnly)
 	e := new(encoded)
 	if mem.IsBelowBufferPoolingThreshold(size) {
-		return e.one(id.smallRange(e.inline[:0], size, rev, term, kvs, more, count, keysOnly))
+		return e.setBytes(id.smallRange(e.inline[:0], size, rev, term, kvs, more, count, keysOnly))
 	}
 	if !keysOnly && areLarge(size, len(kvs)) {
 		e.bufs = references(id.appendHeader(e.inline[:0], rev, term), kvs, pbwire.AppendInt(pbwire.AppendBool(nil, 3, more), 4, count))
@@ -105,13 +104,13 @@ func (id *identity) rangeReply(rev int64, term uint64, kvs []mvcc.Record, more b
 		}
 		w.record(2, r)
 	}
-	w.room(2 + 11) // a record that went by reference has left no buffer behind
+	w.ensure(2 + 11) // a record sent by reference leaves no open buffer
 	w.b = pbwire.AppendBool(w.b, 3, more)
 	w.b = pbwire.AppendInt(w.b, 4, count)
 	return w.finish(e)
 }
 
-// recordsSize returns an upper bound of the size of records as fields of a reply.
+// recordsSize returns an upper bound on the encoded size of kvs in a reply.
 func recordsSize(kvs []mvcc.Record, keysOnly bool) (size int) {
 	const numbers = 6 + 4*11 // the key's tag and length, two revisions, version and lease
 	for _, r := range kvs {
@@ -124,11 +123,11 @@ func recordsSize(kvs []mvcc.Record, keysOnly bool) (size int) {
 	return size
 }
 
-// areLarge tells whether a reply of n records has none of them copied: a page of Kubernetes' objects is tens of megabytes, and
-// whoever asks may read it slowly.
+// areLarge reports whether a reply of size bytes and n records is sent without copying. A page of
+// Kubernetes objects is tens of megabytes, and the client may read it slowly.
 func areLarge(size, n int) bool { return size >= byReference && size/n >= 1<<10 }
 
-// references makes a message of stored records as they are.
+// references builds a message that aliases the stored records.
 func references(before []byte, kvs []mvcc.Record, after []byte) mem.BufferSlice {
 	heads := make([]byte, 0, len(kvs)*(1+5)) // tag and length of each record
 	bufs := append(make(mem.BufferSlice, 0, 2*len(kvs)+2), mem.SliceBuffer(before))
@@ -140,7 +139,7 @@ func references(before []byte, kvs []mvcc.Record, after []byte) mem.BufferSlice 
 	return append(bufs, mem.SliceBuffer(after))
 }
 
-// smallRange encodes a reply that isn't worth a pooled buffer.
+// smallRange encodes a reply that is too small for a pooled buffer.
 func (id *identity) smallRange(b []byte, size int, rev int64, term uint64, kvs []mvcc.Record, more bool, count int64, keysOnly bool) []byte {
 	if size > cap(b) {
 		b = make([]byte, 0, size)
@@ -148,19 +147,19 @@ func (id *identity) smallRange(b []byte, size int, rev int64, term uint64, kvs [
 	return machine.AppendRangeBody(id.appendHeader(b, rev, term), mvcc.RangeResult{KVs: kvs, More: more, Count: count}, keysOnly)
 }
 
-// chunkSize is the largest buffer grpc's pool keeps: a bigger reply is several
-// of them, so that the pool serves it and the transport frees it as it goes.
+// chunkSize is the largest buffer that grpc's pool keeps. A larger reply uses several, which the
+// transport frees as it writes them.
 const chunkSize = 1 << 20
 
-// smallChunk is the next smaller one, of which several are taken for what would leave most of a large one empty.
+// smallChunk is the pool's next smaller size. It is used if a large chunk would be mostly empty.
 const smallChunk = 32 << 10
 
 // chunks collects a reply in pooled buffers.
 type chunks struct {
-	b    []byte // what is being filled
+	b    []byte // the current buffer's contents
 	buf  *[]byte
 	done mem.BufferSlice
-	left int // an upper bound of what is still to come
+	left int // upper bound on the bytes still to be written
 }
 
 func newChunks(size int) *chunks {
@@ -181,8 +180,8 @@ func (w *chunks) open(n int) {
 	w.b = (*w.buf)[:0]
 }
 
-// shut puts the current buffer among the finished ones.
-func (w *chunks) shut() {
+// flush moves the current buffer to done.
+func (w *chunks) flush() {
 	if len(w.b) > 0 {
 		*w.buf = w.b
 		w.done = append(w.done, mem.NewBuffer(w.buf, mem.DefaultBufferPool()))
@@ -195,29 +194,28 @@ func (w *chunks) shut() {
 // record adds one stored record as field num.
 func (w *chunks) record(num protowire.Number, r mvcc.Record) {
 	if len(r) >= byReference {
-		w.room(1 + 10)
+		w.ensure(1 + 10)
 		w.b = protowire.AppendVarint(append(w.b, byte(num)<<3|byte(protowire.BytesType)), uint64(len(r)))
-		w.shut()
+		w.flush()
 		w.done = append(w.done, mem.SliceBuffer(r))
 		w.left -= len(r)
 		return
 	}
-	w.room(1 + 10 + len(r))
+	w.ensure(1 + 10 + len(r))
 	w.b = pbwire.AppendBytes(w.b, num, r)
 }
 
-// room makes sure that n bytes fit without growing, so that pooled buffers
-// stay the pool's.
-func (w *chunks) room(n int) {
+// ensure makes room for n bytes without reallocating, so that buffers can return to the pool.
+func (w *chunks) ensure(n int) {
 	if cap(w.b)-len(w.b) >= n {
 		return
 	}
-	w.shut()
+	w.flush()
 	w.open(n)
 }
 
 func (w *chunks) finish(e *encoded) *encoded {
-	w.shut()
+	w.flush()
 	e.bufs = w.done
 	return e
 }

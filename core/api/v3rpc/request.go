@@ -11,13 +11,12 @@ import (
 	"github.com/musterhq/muster/internal/pbwire"
 )
 
-// putRequest is etcdserverpb.PutRequest, read in place. body is the message
-// itself: it goes into the command unchanged, so that a put is never
-// re-encoded.
+// putRequest is an etcdserverpb.PutRequest decoded in place. body is the encoded message, which
+// normally becomes the command without being re-encoded.
 //
-// Invariant: body means the same to every decoder. A message with a repeated,
-// unknown, oddly typed, padded or out-of-order field is re-encoded, so that what was
-// checked here is what is executed there.
+// Every decoder must interpret body the same way. A message with a repeated, unknown, mistyped,
+// padded or out-of-order field is therefore re-encoded, so that the executed command is the
+// validated one.
 type putRequest struct {
 	buf                      mem.Buffer // holds body until release
 	body                     []byte
@@ -83,8 +82,7 @@ func (r *putRequest) decode(body []byte) error {
 		}
 	}
 	r.valueLen, r.prevKV = len(value), prevKV
-	// Tags, lengths and numbers may be padded: then the whole is longer than it
-	// need be.
+	// A message with padded tags, lengths or numbers is longer than its canonical size.
 	if !canonical || size != len(body) {
 		b := make([]byte, 0, len(body))
 		if len(r.key) > 0 {
@@ -185,37 +183,35 @@ func (r *rangeRequest) options() mvcc.RangeOptions {
 	}
 }
 
-// simple tells whether the request is a plain look at one key now, which is
-// answered from the index without a range at all.
-func (r *rangeRequest) simple() bool {
+// isPointRead reports whether the request reads one key at the current revision, which needs only
+// an index lookup.
+func (r *rangeRequest) isPointRead() bool {
 	return len(r.end) == 0 && r.rev <= 0 && !r.countOnly &&
 		r.minMod == 0 && r.maxMod == 0 && r.minCreate == 0 && r.maxCreate == 0
 }
 
-// txnRequest is etcdserverpb.TxnRequest, weighed before it is decoded.
+// txnRequest is an etcdserverpb.TxnRequest whose cost is checked before it is decoded.
 type txnRequest struct {
 	pb.TxnRequest
-	maxOps   int
-	tooHeavy error
+	maxOps  int
+	costErr error
 }
 
 func (r *txnRequest) unmarshalWire(data mem.BufferSlice) error {
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
-	if r.tooHeavy = machine.CheckTxnCost(buf.ReadOnlyData(), r.maxOps); r.tooHeavy != nil {
+	if r.costErr = machine.CheckTxnCost(buf.ReadOnlyData(), r.maxOps); r.costErr != nil {
 		return nil
 	}
 	return proto.Unmarshal(buf.ReadOnlyData(), &r.TxnRequest)
 }
 
-// isZero tells whether the field carries proto3's default value, which no
-// canonical encoder writes.
+// isZero reports whether f has proto3's default value, which a canonical encoder omits.
 func isZero(f *pbwire.Field) bool {
 	return f.Type == protowire.VarintType && f.Uint == 0 || f.Type == protowire.BytesType && len(f.Bytes) == 0
 }
 
-// minSize is what the field takes when encoded canonically. It holds for
-// fields below 16.
+// minSize returns the canonical encoded size of f, whose number must be below 16.
 func minSize(f *pbwire.Field) int {
 	if f.Type == protowire.BytesType {
 		return 1 + protowire.SizeBytes(len(f.Bytes))
@@ -227,7 +223,7 @@ func minSize(f *pbwire.Field) int {
 type keepAliveRequest struct{ id int64 }
 
 func (r *keepAliveRequest) unmarshalWire(data mem.BufferSlice) error {
-	// Twelve bytes at most when canonical, so that materialising is no copy.
+	// A canonical message has at most twelve bytes, so materializing it does not copy.
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
 	return r.decode(buf.ReadOnlyData())

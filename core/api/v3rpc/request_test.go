@@ -19,7 +19,7 @@ func mustMarshal(tb testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// agreePut holds our decoder to protobuf's on any bytes at all.
+// agreePut checks that putRequest and protobuf's decoder agree on arbitrary input.
 func agreePut(t *testing.T, body []byte) {
 	t.Helper()
 	var want pb.PutRequest
@@ -36,8 +36,8 @@ func agreePut(t *testing.T, body []byte) {
 		got.ignoreValue != want.IgnoreValue || got.ignoreLease != want.IgnoreLease {
 		t.Fatalf("decode(%x) = %+v, protobuf says %v", body, got, &want)
 	}
-	// What is proposed must mean what was checked, with nothing left that
-	// another decoder could read otherwise.
+	// The proposed body must equal the validated request, with no field that another decoder could
+	// interpret differently.
 	clean := proto.Clone(&want)
 	clean.ProtoReflect().SetUnknown(nil)
 	if canonical := mustMarshal(t, clean); !bytes.Equal(got.body, canonical) {
@@ -69,8 +69,8 @@ func agreeRange(t *testing.T, body []byte) {
 	}
 }
 
-// oddities are encodings no client of today writes and any client may.
-func oddities(tb testing.TB) [][]byte {
+// unusualEncodings returns malformed and non-canonical encodings, which any client could send.
+func unusualEncodings(tb testing.TB) [][]byte {
 	plain := mustMarshal(tb, &pb.PutRequest{Key: []byte("k"), Value: []byte("v"), Lease: -5, PrevKv: true})
 	cat := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	return [][]byte{
@@ -78,19 +78,19 @@ func oddities(tb testing.TB) [][]byte {
 		plain,
 		cat(plain, plain),
 		cat(plain, []byte{1<<3 | 2, 0}),      // key again, empty
-		cat(plain, []byte{5<<3 | 0, 0}),      // a default written out
-		cat(plain, []byte{4<<3 | 0, 0}),      // prev_kv taken back
+		cat(plain, []byte{5<<3 | 0, 0}),      // an explicit default value
+		cat(plain, []byte{4<<3 | 0, 0}),      // prev_kv reset to false
 		cat([]byte{2<<3 | 2, 1, 'x'}, plain), // out of order
 		cat(plain, []byte{1<<3 | 0, 9}),      // key as a varint: unknown
 		cat(plain, []byte{3<<3 | 2, 1, 'l'}), // lease as bytes: unknown
 		cat(plain, protowire.AppendFixed64([]byte{9<<3 | 1}, 3)), // unknown fields
 		cat(plain, []byte{10<<3 | 3, 10<<3 | 4}),
 		cat(plain, protowire.AppendVarint([]byte{5<<3 | 0}, 1<<40)), // a bool beyond one bit
-		{1<<3 | 2, 5, 'a'},                   // cut off
-		{0},                                  // no field 0
+		{1<<3 | 2, 5, 'a'},                   // truncated
+		{0},                                  // invalid field number 0
 		{0x80, 0x82, 0x80, 0x80, 0x30, 0x30}, // a field number too large
-		{1<<3 | 4},                           // a group ends that never began
-		{1<<3 | 0, 0x80},                     // endless varint
+		{1<<3 | 4},                           // an unmatched end of group
+		{1<<3 | 0, 0x80},                     // unterminated varint
 		bytes.Repeat([]byte{0xff}, 12),
 		{8, 0x80, 0x00},                    // a longer varint than needed
 		append([]byte{0x8a, 0x00}, 1, 'k'), // a longer tag than needed
@@ -98,13 +98,13 @@ func oddities(tb testing.TB) [][]byte {
 }
 
 func TestPutsAreReadAsProtobufReadsThemAndProposedCanonically(t *testing.T) {
-	for _, b := range oddities(t) {
+	for _, b := range unusualEncodings(t) {
 		agreePut(t, b)
 	}
 }
 
 func TestRangesAreReadAsProtobufReadsThem(t *testing.T) {
-	for _, b := range oddities(t) {
+	for _, b := range unusualEncodings(t) {
 		agreeRange(t, b)
 	}
 	agreeRange(t, mustMarshal(t, &pb.RangeRequest{
@@ -138,14 +138,14 @@ func TestKeepAliveTakesTheLastID(t *testing.T) {
 }
 
 func FuzzPutRequest(f *testing.F) {
-	for _, b := range oddities(f) {
+	for _, b := range unusualEncodings(f) {
 		f.Add(b)
 	}
 	f.Fuzz(agreePut)
 }
 
 func FuzzRangeRequest(f *testing.F) {
-	for _, b := range oddities(f) {
+	for _, b := range unusualEncodings(f) {
 		f.Add(b)
 	}
 	f.Fuzz(agreeRange)
@@ -153,7 +153,7 @@ func FuzzRangeRequest(f *testing.F) {
 
 func FuzzKeepAliveRequest(f *testing.F) {
 	f.Add(mustMarshal(f, &pb.LeaseKeepAliveRequest{ID: -2}))
-	for _, b := range oddities(f) {
+	for _, b := range unusualEncodings(f) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {

@@ -16,7 +16,7 @@ import (
 )
 
 func TestAWatcherDoesNotEscapeARevocation(t *testing.T) {
-	inBubble(t, "canceled with unread events", func(a *authority) {
+	inBubble(t, "canceled with unread events", func(a *authFixture) {
 		w := a.stalledWatch(a.node.View)
 		a.apply(appMay(authpb.WRITE, "a/", "a0"))
 		a.write("a/1")
@@ -25,14 +25,16 @@ func TestAWatcherDoesNotEscapeARevocation(t *testing.T) {
 		synctest.Wait()
 		w.expect(a, "b -0")
 	})
-	inBubble(t, "created at the same moment", func(a *authority) {
+	inBubble(t, "created at the same moment", func(a *authFixture) {
 		var overtake atomic.Bool
 		w := a.stalledWatch(func() *machine.View {
 			v := a.node.View()
 			if overtake.Swap(false) {
 				a.apply(appMay(authpb.WRITE, "a/", "a0"))
 				a.write("b")
-				for range 10_000 { // lets the sender go first if it can; synctest.Wait would hang if it waits for a lock
+				// Let the sender run first if it can. synctest.Wait would hang while it waits for a
+				// lock.
+				for range 10_000 {
 					runtime.Gosched()
 				}
 			}
@@ -47,8 +49,8 @@ func TestAWatcherDoesNotEscapeARevocation(t *testing.T) {
 	})
 }
 
-func TestAUserWithoutAPasswordWhoIsAddedAgainIsAnotherUser(t *testing.T) {
-	a := newAuthority(t)
+func TestRecreatedPasswordlessUserIsDifferentUser(t *testing.T) {
+	a := newAuthFixture(t)
 	a.apply(deleteAlice, usersOn, addAlice)
 	stands, lasts := a.server.Stand(a.request("alice")), a.server.Lasting(a.request("alice"))
 	a.expect("without a role", a.server.MayRead(stands, "a/"), access.ErrForbidden)
@@ -63,7 +65,7 @@ func TestAUserWithoutAPasswordWhoIsAddedAgainIsAnotherUser(t *testing.T) {
 	}
 }
 
-func TestAUserWhoIsAddedAgainWithinASnapshotIsAnotherUser(t *testing.T) {
+func TestUserRecreatedWithinSnapshotIsDifferentUser(t *testing.T) {
 	users := []*authpb.User{{Name: []byte("certificate")}, {Name: []byte("password"), Password: []byte("hash")}}
 	before := auth.Restore(true, 5, users, nil)
 	for _, c := range []struct {
@@ -72,7 +74,7 @@ func TestAUserWhoIsAddedAgainWithinASnapshotIsAnotherUser(t *testing.T) {
 		holds    bool
 	}{{"certificate", 5, true}, {"certificate", 6, true}, {"certificate", 7, false}, {"password", 7, true}} {
 		caller := access.Caller{User: c.user}
-		if got := proofOf(before, caller).holds(auth.Restore(true, c.revision, users, nil), caller); got != c.holds {
+		if got := snapshotUser(before, caller).matches(auth.Restore(true, c.revision, users, nil), caller); got != c.holds {
 			t.Errorf("%s after a snapshot at revision %d: the proof holds = %t, want %t", c.user, c.revision, got, c.holds)
 		}
 	}

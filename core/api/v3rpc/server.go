@@ -29,44 +29,41 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// Config says what a Server serves and within which bounds. Node and Users are
-// needed; the rest has defaults.
+// Config configures a Server. Node and Users are required; the other fields have defaults.
 type Config struct {
 	Node Node
 	// ClusterID and MemberID go into every reply's header.
 	ClusterID, MemberID uint64
-	// Watch is the watch service, see NewWatchServer; without it watches are
-	// refused by name.
+	// Watch is the watch service; see NewWatchServer. If nil, watches fail with Unimplemented.
 	Watch pb.WatchServer
-	// Services are registered beside etcd's own. Their methods must be in the
-	// access table.
+	// Services register additional services, whose methods must be in the access table.
 	Services []func(grpc.ServiceRegistrar)
-	// Sought is a key that isn't there. Who looks for it is remembered: see Server.Seekers.
+	// ProbeKey is a missing key whose readers are recorded. See Server.KeyProbers.
 	Sought string
-	// Journal is the one that Node keeps. The server adds the clients' addresses. Nil: there is none.
+	// Journal is the node's journal, to which the server adds client addresses. It may be nil.
 	Journal *journal.Journal
-	// Users recognises callers; it is told of logins by the machine that Node has.
+	// Users authenticates callers. The node's state machine must notify it of logins.
 	Users *authn.Users
-	// Door lets them in. Default: by Users.
+	// Authorizer authorizes calls. The default is built from Users.
 	Door *access.Door
-	// Passwords hashes and compares them. Default: with login.DefaultCost.
+	// Passwords hashes and verifies passwords. The default uses authn.DefaultCost.
 	Passwords *authn.Guard
 
-	// Version is etcd's version as Maintenance.Status tells it. Default 3.7.3.
+	// Version is the etcd version that Maintenance.Status reports. The default is 3.7.3.
 	Version string
-	// StorageVersion likewise. Default 3.7.0.
+	// StorageVersion is the reported storage version. The default is 3.7.0.
 	StorageVersion string
 
-	// MaxMessageBytes is where a message is cut off unread: a good way beyond the
-	// cluster's limit for requests, so that one that is too large gets etcd's
-	// error rather than grpc's. Default 2 MiB.
+	// MaxMessageBytes is the size above which grpc rejects a message unread. It should be well
+	// above the cluster's request limit, so that an oversized request gets etcd's error rather than
+	// grpc's. The default is 2 MiB.
 	MaxMessageBytes      int
 	MaxConcurrentStreams uint32 // per connection, default 65536
-	// Room tells how many more writes the member takes on, out of how many. Nil: any number.
+	// Room returns the member's free and total capacity for pending writes. Nil means unlimited.
 	Room func() (free, of int)
-	// Budget bounds the memory that calls hold. Default: one of 64 MiB for this server alone.
+	// Budget bounds the memory that calls hold. The default is a private budget of 64 MiB.
 	Budget *budget.Budget
-	// ElectionTimeout sets how soon streams that insist on a leader end. Default 1 s.
+	// ElectionTimeout determines how soon require-leader streams end. The default is 1 s.
 	ElectionTimeout time.Duration
 	// WarnAfter is how long a unary call may take before it is logged.
 	// Default 300 ms; negative: never.
@@ -80,22 +77,21 @@ type Config struct {
 	LatencyHistogram bool
 	Registerer       prometheus.Registerer // nil: the metrics are kept but not registered
 	Logger           *slog.Logger          // nil: no logs
-	// Traces makes spans of clients' calls. Nil: there are none, and they cost nothing.
+	// Traces creates spans for client calls. Nil disables tracing.
 	Traces trace.TracerProvider
-	// Rand is what lease ids are drawn from. Default crypto/rand.
+	// Rand is the source of lease IDs. The default is crypto/rand.
 	Rand io.Reader
 }
 
 const (
-	// DefaultMaxMessageBytes is etcd's; DefaultMaxConcurrentStreams is what etcd
-	// leaves unbounded.
+	// DefaultMaxMessageBytes matches etcd's default. etcd does not limit concurrent streams.
 	DefaultMaxMessageBytes      = 2 << 20
 	DefaultMaxConcurrentStreams = 1 << 16
 )
 
 func (c *Config) defaults() error {
 	if c.Node == nil || c.Users == nil {
-		return errors.New("rpc: Config.Node or Users is missing")
+		return errors.New("v3rpc: Config.Node and Config.Users are required")
 	}
 	def := func(v *time.Duration, d time.Duration) {
 		if *v == 0 {
@@ -143,7 +139,7 @@ func (c *Config) defaults() error {
 	return nil
 }
 
-// Server is the gRPC half of the client port.
+// Server serves gRPC on the client port.
 type Server struct {
 	grpc   *grpc.Server
 	health *health.Server
@@ -151,23 +147,23 @@ type Server struct {
 	limits *limits
 	intake int64 // how many requests of one connection are read at a time
 
-	seekers seekers
+	probers keyProbers
 	stop    context.CancelFunc
 	wg      sync.WaitGroup
 }
 
-// NewServer registers every service. It serves nothing until Serve.
+// NewServer returns a server with all services registered. Call Serve to accept connections.
 func NewServer(cfg Config) (*Server, error) {
 	if err := cfg.defaults(); err != nil {
 		return nil, err
 	}
 	m, err := newMetrics(cfg.Registerer, cfg.LatencyHistogram)
 	if err != nil {
-		return nil, fmt.Errorf("rpc: metrics: %w", err)
+		return nil, fmt.Errorf("cannot register the gRPC metrics: %w", err)
 	}
 	g := &guard{
-		node: cfg.Node, door: cfg.Door, carrier: newCarrier(),
-		metrics: m, log: cfg.Logger, warn: cfg.WarnAfter, methods: map[string]*method{},
+		node: cfg.Node, authorizer: cfg.Door, carrier: newCarrier(),
+		metrics: m, log: cfg.Logger, warnAfter: cfg.WarnAfter, methods: map[string]*method{},
 		traces: newTraces(cfg.Traces),
 	}
 	for _, row := range access.Methods() {
@@ -175,11 +171,11 @@ func NewServer(cfg Config) (*Server, error) {
 		g.methods[r.full] = r
 	}
 
-	g.entry = newAdmission(cfg.Room, g.methods)
+	g.admission = newAdmission(cfg.Room, g.methods)
 	l := newLimits(cfg, g)
 	s := &Server{grpc: grpc.NewServer(options(cfg, g, l)...), health: health.NewServer(), guard: g, limits: l}
 	s.intake = max(4, intakeBytes/int64(cfg.MaxMessageBytes))
-	s.seekers.key = cfg.Sought
+	s.probers.key = cfg.Sought
 	if err := s.register(cfg, g); err != nil {
 		s.grpc.Stop()
 		return nil, err
@@ -190,27 +186,28 @@ func NewServer(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// The transport's tuning, each measured on its own and all together (−37 % to
-// −41 % CPU a call against grpc-go's defaults, measured when they were chosen).
+// Transport tuning. Together these values were measured to use 37 to 41 % less CPU per call than
+// grpc-go's defaults.
 const (
-	// streamWorkers keep their grown stacks from call to call. Long streams
-	// occupy workers; beyond them grpc starts a goroutine a call.
+	// streamWorkers is the number of worker goroutines, which reuse their grown stacks. Long
+	// streams occupy workers; when none is free, grpc starts a goroutine per call.
 	streamWorkers = 1024
-	// writeBuffer is shared (grpc-go does so by default): a connection has one only while it is writing,
-	// or stalled.
+	// writeBuffer is the size of grpc's pooled write buffers. A connection holds one only while it
+	// is writing or stalled.
 	writeBuffer = 64 << 10
-	// window is how much of a call may come before anybody reads it: a message that is larger takes a round trip
-	// more. Both windows are static: estimating the bandwidth costs a ping a round trip.
+	// window is how many bytes of a call may arrive before it is read; a larger message needs
+	// another round trip. Both windows are static, because bandwidth estimation costs a ping per
+	// round trip.
 	window     = 64 << 10
 	connWindow = 1 << 20
-	// headerList is what the headers of a call may come to in bytes. The largest that clients send is a token.
+	// headerList bounds the size of a call's headers. The largest header in practice is a token.
 	headerList = 64 << 10
 )
 
 func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 	opts := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(newCodec()),
-		grpc.InTapHandle(g.entry.tap),
+		grpc.InTapHandle(g.admission.tap),
 		grpc.UnaryInterceptor(g.unary),
 		grpc.ChainUnaryInterceptor(l.unary),
 		grpc.StreamInterceptor(l.stream),
@@ -236,31 +233,31 @@ func options(cfg Config, g *guard, l *limits) []grpc.ServerOption {
 }
 
 func (s *Server) register(cfg Config, g *guard) error {
-	who := &member{
+	base := &member{
 		node: cfg.Node,
 		id:   newIdentity(cfg.ClusterID, cfg.MemberID),
 
-		journal: cfg.Journal, carrier: g.carrier, entry: g.entry,
+		journal: cfg.Journal, carrier: g.carrier, admission: g.admission,
 	}
 	if w, ok := cfg.Watch.(*WatchServer); ok {
 		w.guard = g
 	}
 	limited := limitedRegistrar{s.grpc, s.limits}
-	into := receiving{limited}
-	if err := (&kvServer{member: who, limits: s.limits, seekers: &s.seekers}).register(g, limited); err != nil {
+	into := intakeRegistrar{limited}
+	if err := (&kvServer{member: base, limits: s.limits, probers: &s.probers}).register(g, limited); err != nil {
 		return err
 	}
 	(&leaseServer{
-		member: who, limits: s.limits, nextID: leaseIDs(cfg.Rand),
-		asking: budget.NewTurns(renewalsOfAccount), checking: budget.NewTurns(1),
+		member: base, limits: s.limits, nextID: leaseIDs(cfg.Rand),
+		queryTurns: budget.NewTurns(maxAccountRenewals), checkTurns: budget.NewTurns(1),
 	}).register(into)
 	pb.RegisterWatchServer(into, cfg.Watch)
-	pb.RegisterClusterServer(into, &clusterServer{member: who})
+	pb.RegisterClusterServer(into, &clusterServer{member: base})
 	pb.RegisterMaintenanceServer(into, &maintenanceServer{
-		member: who, limits: s.limits, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
+		member: base, limits: s.limits, version: cfg.Version, storageVersion: cfg.StorageVersion, log: cfg.Logger,
 	})
-	pb.RegisterAuthServer(into, &authServer{member: who, users: cfg.Users, passwords: cfg.Passwords, log: cfg.Logger, remote: g.carrier.remote})
-	if err := registerQuotas(into, who, cfg.Registerer); err != nil {
+	pb.RegisterAuthServer(into, &authServer{member: base, users: cfg.Users, passwords: cfg.Passwords, log: cfg.Logger, remote: g.carrier.remote})
+	if err := registerQuotas(into, base, cfg.Registerer); err != nil {
 		return err
 	}
 	healthpb.RegisterHealthServer(into, s.health)
@@ -277,29 +274,28 @@ func (s *Server) register(cfg Config, g *guard) error {
 	return nil
 }
 
-// leaseIDs draws positive ids.
+// leaseIDs returns a generator of random non-negative IDs.
 func leaseIDs(r io.Reader) func() int64 {
 	return func() int64 {
 		var b [8]byte
-		// A source of randomness that fails leaves nothing to go on with;
-		// crypto/rand's never does.
+		// There is no way to recover if the source fails, and crypto/rand never does.
 		if _, err := io.ReadFull(r, b[:]); err != nil {
-			panic(fmt.Sprintf("rpc: no randomness for a lease id: %v", err))
+			panic(fmt.Sprintf("v3rpc: cannot generate a lease ID: %v", err))
 		}
 		return int64(binary.BigEndian.Uint64(b[:]) &^ (1 << 63))
 	}
 }
 
-// Serve answers on lis until Stop. It may be called for several listeners.
+// Serve accepts connections on lis until Shutdown. It may be called for several listeners.
 func (s *Server) Serve(lis net.Listener) error {
-	if err := s.grpc.Serve(grpcbudget.Listener{Listener: allowing{clients{lis, s.intake}, s.limits}}); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+	if err := s.grpc.Serve(grpcbudget.Listener{Listener: allowanceListener{clientListener{lis, s.intake}, s.limits}}); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return err
 	}
 	return nil
 }
 
-// Shutdown stops taking calls, lets those under way finish until ctx ends and
-// then breaks them off. Streams are ended at once: most would never finish.
+// Shutdown stops accepting calls, waits for running calls until ctx ends, and then aborts them.
+// Streams are ended immediately, since most would never finish.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.health.Shutdown()
 	s.guard.streams.close(rpctypes.ErrGRPCStopped)
@@ -318,7 +314,7 @@ func (s *Server) Shutdown(ctx context.Context) {
 	s.wg.Wait()
 }
 
-// noWatch stands in for the watch service.
+// noWatch is the watch service if none is configured.
 type noWatch struct{ pb.UnimplementedWatchServer }
 
 func (noWatch) Watch(pb.Watch_WatchServer) error { return unsupported("Watch") }

@@ -75,8 +75,8 @@ func TestAServiceOutsideTheTableIsRefused(t *testing.T) {
 	}
 }
 
-// What etcd answers to the rest is in the differential tests.
-func TestADowngradeIsRefusedWhereItWouldBegin(t *testing.T) {
+// The differential tests compare the other downgrade requests with etcd.
+func TestEnablingDowngradeIsRejected(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	m := pb.NewMaintenanceClient(conn)
 	for version, want := range map[string]codes.Code{"3.6": codes.Unimplemented, "3.6.1": codes.Unimplemented, "3.5": codes.InvalidArgument} {
@@ -87,7 +87,7 @@ func TestADowngradeIsRefusedWhereItWouldBegin(t *testing.T) {
 	}
 }
 
-func TestErrorsTravelAsEtcds(t *testing.T) {
+func TestErrorsMapToEtcdStatuses(t *testing.T) {
 	for _, row := range errorTable() {
 		sameStatus(t, toStatus(fmt.Errorf("wrapped: %w", row.ours)), row.wire)
 	}
@@ -110,7 +110,7 @@ func TestErrorsTravelAsEtcds(t *testing.T) {
 	}
 }
 
-func TestRefusalsAboutUsersTravelWithTheirOwnText(t *testing.T) {
+func TestAuthErrorsKeepTheirText(t *testing.T) {
 	for _, ours := range []error{
 		auth.ErrRootUserNotExist, auth.ErrRootRoleNotExist, auth.ErrUserExists, auth.ErrUserEmpty, auth.ErrUserNotFound, auth.ErrRoleExists,
 		auth.ErrRoleEmpty, auth.ErrRoleNotFound, auth.ErrRoleNotGranted, auth.ErrPermissionNotGiven, auth.ErrPermissionNotGranted,
@@ -239,7 +239,7 @@ func TestStreamsEndWhenThereIsNoLeaderForTooLong(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Both streams are known to the server once they have answered.
+	// The server has registered both streams once they have responded.
 	for _, s := range []pb.Lease_LeaseKeepAliveClient{strict, patient} {
 		if err := s.Send(&pb.LeaseKeepAliveRequest{ID: 1}); err != nil {
 			t.Fatal(err)
@@ -259,7 +259,7 @@ func TestStreamsEndWhenThereIsNoLeaderForTooLong(t *testing.T) {
 	}
 }
 
-func TestShutdownEndsStreamsAndTellsThemWhy(t *testing.T) {
+func TestShutdownEndsStreamsWithReason(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	conn, s := serve(t, n, nil)
 	ka, err := pb.NewLeaseClient(conn).LeaseKeepAlive(t.Context())
@@ -350,9 +350,9 @@ etcd_server_client_requests_total{client_api_version="unknown",type="unary"} 2
 	}
 }
 
-// A rate begins with the second value, so a counter that comes with the first failure hides it; and who looks at a new member's
-// figures wants to see clients, not what the program asks itself.
-func TestCountersBeginAtZeroAndKnowClientsAlone(t *testing.T) {
+// A rate needs two samples, so a counter created by the first failure would hide it. Internal calls
+// must not appear in the clients' counters.
+func TestCountersStartAtZeroAndExcludeInternalCalls(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	n := newFakeNode(t, machine.Config{})
 	_, s := serve(t, n, func(c *Config) { c.Registerer = reg })

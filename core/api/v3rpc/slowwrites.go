@@ -9,35 +9,35 @@ import (
 )
 
 const (
-	// keyWork is the work of examining a key, in bytes copied into a reply.
+	// keyWork is the work of examining one key. The unit of work is copying one byte into a reply.
 	keyWork = 128
-	// opWork is that of an operation or a comparison, whatever its range.
+	// opWork is the fixed work of one operation or comparison.
 	opWork = 4 << 10
 	// slowWork is the work from which a write is slow: 65,536 keys or 8 MiB, some milliseconds.
 	slowWork = 8 << 20
-	// restFactor is the rest after a slow write, as a multiple of its time.
+	// restFactor is the pause after a slow write, as a multiple of the write's duration.
 	restFactor = 3
-	// workTime is the most time that a unit of work is taken to need. A write that takes longer has
-	// waited for a quorum or a disk, which holds up nobody else.
+	// workTime caps the time attributed to one unit of work. A write that takes longer was waiting
+	// for a quorum or a disk, which does not block other writes.
 	workTime = 16 * time.Nanosecond
-	// longestRest leaves the next slow write time to begin before it is refused.
+	// longestRest caps the pause, so that the next slow write can start before it times out.
 	longestRest = budget.MaxWait * 3 / 4
-	// companyMemory is how long other writers count as present after their last write.
-	companyMemory = 10 * time.Second
+	// otherWritersWindow is how long other writers count as active after their last write.
+	otherWritersWindow = 10 * time.Second
 )
 
-// slowWrites spaces out the writes that read so much that all other writes wait while they are
-// applied. A member has one under way at a time, and accounts take turns. While anything else is
-// written to the cluster, they get a quarter of the time.
+// slowWrites spaces out writes that read so much that they block all other writes while they are
+// applied. A member runs one at a time, and accounts take turns. While the cluster has other
+// writers, slow writes get a quarter of the time.
 type slowWrites struct {
 	node     Node
 	accounts *budget.Turns
-	running  chan struct{} // holds a token for the write that has the turn, and so guards the rest
+	running  chan struct{} // semaphore of size one; guards the fields below
 
-	index   uint64    // the applied index when the last one began
-	rested  time.Time // the end of the rest after it
-	ended   time.Time
-	company time.Time // when other writes were last seen
+	index          uint64    // the applied index when the last slow write began
+	restUntil      time.Time // when the pause after that write ends
+	ended          time.Time
+	lastOtherWrite time.Time // when other writes were last seen
 }
 
 func newSlowWrites(n Node) *slowWrites {
@@ -54,8 +54,8 @@ func (s *slowWrites) queue(caller context.Context, account string) (leave func()
 	return leave, nil
 }
 
-// enter waits for the member's turn, for a write that has passed queue and has its room. The caller
-// calls begin when it proposes the write, and leave in any case.
+// enter waits for the member's slow-write turn. The write must have passed queue and reserved its
+// memory. The caller calls begin when it proposes the write, and must always call leave.
 func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave func(), err error) {
 	ctx, cancel := context.WithTimeoutCause(caller, budget.MaxWait, budget.ErrExhausted)
 	defer cancel()
@@ -68,7 +68,7 @@ func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave fun
 	leave = func() {
 		if !began.IsZero() {
 			s.ended = time.Now()
-			s.rested = s.ended.Add(restAfter(s.ended.Sub(began), work))
+			s.restUntil = s.ended.Add(restAfter(s.ended.Sub(began), work))
 		}
 		<-s.running
 	}
@@ -79,19 +79,19 @@ func (s *slowWrites) enter(caller context.Context, work int64) (begin, leave fun
 	return func() { began, s.index = time.Now(), s.node.View().Index }, leave, nil
 }
 
-// restAfter returns the rest after a write that was expected to be so much work.
+// restAfter returns the pause after a write with the given duration and estimated work.
 func restAfter(took time.Duration, work int64) time.Duration {
 	return min(restFactor*min(took, time.Duration(work)*workTime), longestRest)
 }
 
-// rest waits after the last slow write, unless that has been the only writer. The log shows the
-// writers at all members.
+// rest pauses after the last slow write, unless there were no other writers. The log index reveals
+// writes made through any member. It returns false if ctx ends first.
 func (s *slowWrites) rest(ctx context.Context) bool {
 	if s.node.View().Index > s.index+1 {
-		s.company = s.ended
+		s.lastOtherWrite = s.ended
 	}
-	if time.Since(s.company) > companyMemory || !time.Now().Before(s.rested) {
+	if time.Since(s.lastOtherWrite) > otherWritersWindow || !time.Now().Before(s.restUntil) {
 		return true
 	}
-	return retry.Sleep(ctx, time.Until(s.rested))
+	return retry.Sleep(ctx, time.Until(s.restUntil))
 }

@@ -12,10 +12,9 @@ import (
 	"github.com/musterhq/muster/core/node/snapshot"
 )
 
-// Hash is over everything the members hold in common; equal on all of them at
-// the same applied index.
+// Hash returns a hash of all replicated state. It is equal on all members at one applied index.
 func (m *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
-	leave, err := m.turnForAll(ctx)
+	leave, err := m.fullScanTurn(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -28,10 +27,10 @@ func (m *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Ha
 	return &pb.HashResponse{Header: m.id.header(v.KV.Rev(), m.node.Term()), Hash: h}, nil
 }
 
-// HashKV is equal on all members at a revision, whatever each has physically
-// compacted.
+// HashKV returns a hash of the keys at a revision. It is equal on all members, regardless of how
+// far each has physically compacted.
 func (m *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
-	leave, err := m.turnForAll(ctx)
+	leave, err := m.fullScanTurn(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -46,12 +45,12 @@ func (m *maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*p
 	}, nil
 }
 
-// turnForAll waits for a turn to read the whole store.
-func (m *maintenanceServer) turnForAll(ctx context.Context) (leave func(), err error) {
+// fullScanTurn waits for a turn to read the whole store.
+func (m *maintenanceServer) fullScanTurn(ctx context.Context) (leave func(), err error) {
 	return m.limits.turn(ctx, math.MaxInt64)
 }
 
-// MoveLeader is for the leader alone, as in etcd: its clients look it up.
+// MoveLeader must be called on the leader, as in etcd, whose clients look the leader up first.
 func (m *maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	if err := m.node.TransferLeader(ctx, r.TargetID); err != nil {
 		return nil, toStatus(err)
@@ -65,17 +64,17 @@ const snapshotChunk = 32 << 10
 // snapshotBuffers is charged for the pages and messages of a snapshot that is being sent.
 const snapshotBuffers = 2 << 20
 
-// Snapshot streams the state as of now: a database as etcd's, then its SHA-256
-// in a message of its own.
+// Snapshot streams the current state as an etcd database, followed by its SHA-256 in a separate
+// message.
 func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	if err := m.node.CatchUp(s.Context()); err != nil {
 		if s.Context().Err() != nil {
 			return toStatus(err)
 		}
-		// What one member has left may be all that there is.
-		m.log.Warn("no quorum answers: the snapshot holds what this member had when it was started", "error", err)
+		// Continue without a quorum: this member's data may be the only copy left.
+		m.log.Warn("cannot reach a quorum: the snapshot contains only the state that this member had when it started", "error", err)
 	}
-	leave, err := m.turnForAll(s.Context())
+	leave, err := m.fullScanTurn(s.Context())
 	if err != nil {
 		return err
 	}
@@ -100,8 +99,8 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, s grpc.ServerStreami
 	return nil
 }
 
-// snapshotStream cuts what is written into messages. The last data message is
-// sent when all data are there; what follows is the hash.
+// snapshotStream splits the written bytes into messages. It sends the last data message as soon as
+// the data is complete, so that the hash that follows gets its own message.
 type snapshotStream struct {
 	stream    grpc.ServerStreamingServer[pb.SnapshotResponse]
 	version   string

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// streamSet holds the open streams, to be able to end them.
+// streamSet tracks the open streams so that the server can end them.
 type streamSet struct {
 	mu     sync.Mutex // guards the fields below
 	open   map[uint64]openStream
@@ -19,7 +19,7 @@ type streamSet struct {
 type openStream struct {
 	cancel        context.CancelCauseFunc
 	requireLeader bool
-	transport     breaker // set if the handler waits in RecvMsg itself
+	transport     statusWriter // set if the handler waits in RecvMsg itself
 }
 
 func (o openStream) end(reason error) {
@@ -28,16 +28,17 @@ func (o openStream) end(reason error) {
 	}
 }
 
-// breaker ends a stream from outside its handler, and so interrupts RecvMsg. grpc's own streams can, though no interface promises it.
-type breaker interface{ WriteStatus(*status.Status) error }
+// A statusWriter ends a stream from outside its handler, which interrupts RecvMsg. grpc's streams
+// implement it, although no public interface guarantees that.
+type statusWriter interface{ WriteStatus(*status.Status) error }
 
-// breakerOf is nil if the stream of ctx is none.
-func breakerOf(ctx context.Context) breaker {
-	b, _ := grpc.ServerTransportStreamFromContext(ctx).(breaker)
+// statusWriterOf returns the stream of ctx as a statusWriter, or nil if it is not one.
+func statusWriterOf(ctx context.Context) statusWriter {
+	b, _ := grpc.ServerTransportStreamFromContext(ctx).(statusWriter)
 	return b
 }
 
-// add registers a stream and returns what removes it.
+// add registers a stream and returns a function that removes it.
 func (s *streamSet) add(o openStream) (remove func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +58,7 @@ func (s *streamSet) add(o openStream) (remove func(), err error) {
 	}, nil
 }
 
-// endLeaderless cancels the streams of clients that insist on a leader.
+// endLeaderless cancels all require-leader streams.
 func (s *streamSet) endLeaderless(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,22 +14,21 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// traces makes spans of calls: one of each as OpenTelemetry has it for gRPC, in the caller's trace, and in that one
-// etcd's own, with etcd's names and attributes. Keys are among these, values aren't.
+// traces creates two spans per call: OpenTelemetry's standard gRPC span in the caller's trace, and
+// a child span with etcd's name and attributes. The attributes include keys but not values.
 //
-// All of it stands around the services. So a server without traces has nothing of it, not even a question
-// whether there are any.
+// Tracing only wraps the handlers, so it adds no per-call cost when it is disabled.
 type traces struct{ trace.Tracer }
 
-// newTraces returns nil if there is nobody to make spans.
+// newTraces returns nil if p is nil.
 func newTraces(p trace.TracerProvider) *traces {
 	if p == nil {
 		return nil
 	}
-	return &traces{p.Tracer("go.etcd.io/etcd")} // etcd's, too: by it, dashboards find them
+	return &traces{p.Tracer("go.etcd.io/etcd")} // dashboards look for etcd's tracer name
 }
 
-// options are those of a server whose calls are traced.
+// options returns the server options that enable tracing.
 func (t *traces) options(p trace.TracerProvider) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.StatsHandler(otelgrpc.NewServerHandler(otelgrpc.WithTracerProvider(p),
@@ -39,7 +38,7 @@ func (t *traces) options(p trace.TracerProvider) []grpc.ServerOption {
 	}
 }
 
-// spanNames are etcd's. Of other calls it has no spans of its own.
+// spanNames holds etcd's span names. etcd creates no spans for other methods.
 var spanNames = map[string]string{
 	pb.KV_Range_FullMethodName:             "range",
 	pb.KV_RangeStream_FullMethodName:       "range_streaming",
@@ -83,35 +82,36 @@ func (t *traces) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		return handler(srv, ss)
 	}
 	s := &tracedStream{ServerStream: ss, traces: t, name: name}
-	defer s.next(nil)
+	defer s.setSpan(nil)
 	return handler(srv, s)
 }
 
-// tracedStream makes a span of each request on a stream, which lasts until the handler asks for the next one. That of a
-// watcher thus says how long it took to set up: in etcd it lasts as long as the watcher and is seen only after that.
+// tracedStream creates a span for each request on a stream, which lasts until the handler receives
+// again. A watcher's span therefore covers only its setup. In etcd it lasts as long as the watcher,
+// and is exported only after that.
 type tracedStream struct {
 	grpc.ServerStream
 	*traces
 	name string
 
-	mu   sync.Mutex // guards span: who receives may outlive the handler
+	mu   sync.Mutex // guards span; the receiving goroutine may outlive the handler
 	span trace.Span
 }
 
 func (s *tracedStream) RecvMsg(m any) error {
-	s.next(nil)
+	s.setSpan(nil)
 	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err
 	}
 	if w, ok := m.(*pb.WatchRequest); !ok || w.GetCreateRequest() != nil {
 		_, span := s.Start(s.Context(), s.name, trace.WithAttributes(attributesOf(m)...))
-		s.next(span)
+		s.setSpan(span)
 	}
 	return nil
 }
 
-// next ends the span before.
-func (s *tracedStream) next(span trace.Span) {
+// setSpan ends the current span and replaces it with span.
+func (s *tracedStream) setSpan(span trace.Span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.span != nil {
@@ -120,7 +120,7 @@ func (s *tracedStream) next(span trace.Span) {
 	s.span = span
 }
 
-// attributesOf says of a request what etcd says.
+// attributesOf returns the span attributes that etcd records for a request.
 func attributesOf(request any) []attribute.KeyValue {
 	text := func(name string, b []byte) attribute.KeyValue { return attribute.String(name, string(b)) }
 	switch r := request.(type) {
@@ -142,7 +142,7 @@ func attributesOf(request any) []attribute.KeyValue {
 			all = append(all, text("compare_first_key", r.Compare[0].GetKey()))
 		}
 		if len(r.Success) > 0 {
-			all = append(all, firstOf(r.Success[0])...)
+			all = append(all, firstOpAttributes(r.Success[0])...)
 		}
 		return all
 	case *pb.CompactionRequest:
@@ -163,8 +163,8 @@ func attributesOf(request any) []attribute.KeyValue {
 	return nil
 }
 
-// firstOf is about the first operation of a txn's success branch.
-func firstOf(op *pb.RequestOp) []attribute.KeyValue {
+// firstOpAttributes returns the attributes for the first operation of a txn's success branch.
+func firstOpAttributes(op *pb.RequestOp) []attribute.KeyValue {
 	about := func(kind string, key []byte) []attribute.KeyValue {
 		return []attribute.KeyValue{attribute.String("success_first_type", kind), attribute.String("success_first_key", string(key))}
 	}

@@ -8,31 +8,31 @@ import (
 	"github.com/musterhq/muster/core/auth"
 )
 
-// Users and roles count for no quota, and what one of them may do is worked out anew after each change. So there is an end to
-// how many there are. The member that takes the request refuses more; what was stored before stays.
+// Limits on users and roles, which count against no quota and whose permissions are recomputed
+// after each change. The member that receives a request enforces them; existing entries stay.
 const (
-	maxUsers        = 100_000 // and as many roles
-	maxRolesOfUser  = 1_000
-	maxPermissions  = 10_000 // of a role
-	maxNameOfAnyone = 4 << 10
+	maxUsers        = 100_000 // also the limit on roles
+	maxRolesPerUser = 1_000
+	maxPermissions  = 10_000 // per role
+	maxNameBytes    = 4 << 10
 )
 
-// roomFor refuses a change that would go beyond these limits.
-func roomFor(s *auth.State, r *pb.InternalRaftRequest) error {
+// checkAuthLimits returns an error if a change would exceed the limits on users and roles.
+func checkAuthLimits(s *auth.State, r *pb.InternalRaftRequest) error {
 	full := func(what string, most int) error {
-		return status.Errorf(codes.ResourceExhausted, "muster: %s: there may be %d", what, most)
+		return status.Errorf(codes.ResourceExhausted, "muster: %s: the limit is %d", what, most)
 	}
 	switch {
-	case len(r.GetAuthUserAdd().GetName()) > maxNameOfAnyone, len(r.GetAuthRoleAdd().GetName()) > maxNameOfAnyone:
-		return status.Errorf(codes.InvalidArgument, "muster: the name is too long: it may have %d bytes", maxNameOfAnyone)
+	case len(r.GetAuthUserAdd().GetName()) > maxNameBytes, len(r.GetAuthRoleAdd().GetName()) > maxNameBytes:
+		return status.Errorf(codes.InvalidArgument, "muster: the name is too long: the limit is %d bytes", maxNameBytes)
 	case r.AuthUserAdd != nil && len(s.Users()) >= maxUsers:
 		return full("too many users", maxUsers)
 	case r.AuthRoleAdd != nil && len(s.Roles()) >= maxUsers:
 		return full("too many roles", maxUsers)
-	case r.AuthUserGrantRole != nil && len(s.User(r.AuthUserGrantRole.User).GetRoles()) >= maxRolesOfUser:
-		return full("the user has too many roles", maxRolesOfUser)
+	case r.AuthUserGrantRole != nil && len(s.User(r.AuthUserGrantRole.User).GetRoles()) >= maxRolesPerUser:
+		return full("the user has too many roles", maxRolesPerUser)
 	case r.AuthRoleGrantPermission != nil && len(s.Role(r.AuthRoleGrantPermission.Name).GetKeyPermission()) >= maxPermissions:
-		return full("the role has too many permissions: grant ranges of keys", maxPermissions)
+		return full("the role has too many permissions (grant key ranges instead)", maxPermissions)
 	}
 	return nil
 }

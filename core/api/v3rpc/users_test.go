@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/auth"
 )
 
-func TestThereIsAnEndToUsersAndRoles(t *testing.T) {
+func TestUsersAndRolesAreLimitedInNumber(t *testing.T) {
 	some := &authpb.Permission{Key: []byte("k")}
 	full := func(users, rolesOfUser, permissions int) *auth.State {
 		all := slices.Repeat([]*authpb.User{{Options: &authpb.UserAddOptions{}}}, users)
@@ -32,24 +32,24 @@ func TestThereIsAnEndToUsersAndRoles(t *testing.T) {
 	}{
 		{"user", full(maxUsers-2, 0, 0), full(maxUsers-1, 0, 0), &pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "x"}}},
 		{"role", roles(maxUsers - 1), roles(maxUsers), &pb.InternalRaftRequest{AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "x"}}},
-		{"role of a user", full(0, maxRolesOfUser-1, 0), full(0, maxRolesOfUser, 0), &pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "u", Role: "r"}}},
+		{"role of a user", full(0, maxRolesPerUser-1, 0), full(0, maxRolesPerUser, 0), &pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "u", Role: "r"}}},
 		{"permission", full(0, 0, maxPermissions-1), full(0, 0, maxPermissions), &pb.InternalRaftRequest{AuthRoleGrantPermission: &pb.AuthRoleGrantPermissionRequest{Name: "r", Perm: some}}},
 	} {
-		if err := roomFor(c.last, c.r); err != nil {
+		if err := checkAuthLimits(c.last, c.r); err != nil {
 			t.Errorf("the last %s: %v", c.name, err)
 		}
-		if err := roomFor(c.no, deleteAlice); err != nil {
+		if err := checkAuthLimits(c.no, deleteAlice); err != nil {
 			t.Errorf("a deletion without room for a %s: %v", c.name, err)
 		}
-		if err := roomFor(c.no, c.r); status.Code(err) != codes.ResourceExhausted {
+		if err := checkAuthLimits(c.no, c.r); status.Code(err) != codes.ResourceExhausted {
 			t.Errorf("one %s too many: %v", c.name, err)
 		}
 	}
 }
 
 func TestNamesOfUsersAndRolesHaveALimit(t *testing.T) {
-	a := newAuthority(t)
-	for size, want := range map[int]codes.Code{maxNameOfAnyone: codes.OK, maxNameOfAnyone + 1: codes.InvalidArgument} {
+	a := newAuthFixture(t)
+	for size, want := range map[int]codes.Code{maxNameBytes: codes.OK, maxNameBytes + 1: codes.InvalidArgument} {
 		_, user := a.auth.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: strings.Repeat("x", size)})
 		_, role := a.auth.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: strings.Repeat("x", size)})
 		if status.Code(user) != want || status.Code(role) != want {

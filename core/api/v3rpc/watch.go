@@ -27,25 +27,24 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// WatchConfig says what a WatchServer serves. Hub, Term and View are needed.
+// WatchConfig configures a WatchServer. Hub, Term and View are required.
 type WatchConfig struct {
 	Hub *watch.Hub
-	// ClusterID and MemberID go into every response's header, and Term, which
-	// is asked once a response and must be one atomic load.
+	// ClusterID, MemberID and Term go into every response header. Term is called once per response
+	// and must cost one atomic load.
 	ClusterID, MemberID uint64
 	Term                func() uint64
 
-	// View is the newest published state, by which it is decided who may watch
-	// what. It is asked once a response and must be one atomic load.
+	// View returns the latest published state, which determines watch permissions. It is called
+	// once per response and must cost one atomic load.
 	View func() *machine.View
 
-	// ProgressInterval is how often watchers that asked for it hear where they
-	// stand if nothing happened. Up to a tenth is added at random, so that
-	// those who came together aren't served together. Default 10 min, at least
-	// 100 ms.
+	// ProgressInterval is the interval between progress notifications to idle watchers that
+	// requested them. Up to a tenth is added at random to spread the load. The default is 10 min,
+	// and the minimum is 100 ms.
 	ProgressInterval time.Duration
-	// MaxFragmentBytes is the size from which a response is split for watchers
-	// that asked for it. Default 2 MiB.
+	// MaxFragmentBytes is the size from which a response is split, for watchers that requested
+	// fragments. The default is 2 MiB.
 	MaxFragmentBytes int
 	Logger           *slog.Logger // nil: no logs
 }
@@ -55,11 +54,11 @@ const (
 	minProgressInterval     = 100 * time.Millisecond
 )
 
-// WatchServer is etcd's Watch service on a watch.Hub.
+// WatchServer implements etcd's Watch service on a watch.Hub.
 //
-// A stream has two goroutines: grpc's, which sends, and one that receives. It
-// is the sender that grpc waits for, because a server ends a stream by
-// returning from its handler, and nothing but that interrupts a Recv.
+// A stream has two goroutines: the handler, which sends, and a receiver. The handler must be the
+// sender, because a server ends a stream by returning from the handler, and nothing else interrupts
+// Recv.
 type WatchServer struct {
 	pb.UnimplementedWatchServer
 	cfg WatchConfig
@@ -68,8 +67,8 @@ type WatchServer struct {
 	guard *guard // counts the load; set by NewServer
 }
 
-// NewWatchServer makes the service. The server it is registered with must use
-// this package's codec.
+// NewWatchServer returns a watch service. It must be registered with a server that uses this
+// package's codec.
 func NewWatchServer(cfg WatchConfig) *WatchServer {
 	if cfg.ProgressInterval == 0 {
 		cfg.ProgressInterval = defaultProgressInterval
@@ -88,13 +87,13 @@ func NewWatchServer(cfg WatchConfig) *WatchServer {
 func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 	ctx, cancel := context.WithCancelCause(gs.Context())
 	defer cancel(nil)
-	own, _ := ctx.Value(ownKey{}).(bool)
+	internal, _ := ctx.Value(internalKey{}).(bool)
 	st := s.cfg.Hub.NewStream()
-	if own {
+	if internal {
 		st.LeaveOut()
 	}
 	defer st.Close()
-	counted := !own && s.guard != nil
+	counted := !internal && s.guard != nil
 	if counted {
 		s.guard.watches.Store(st, ctx)
 		defer s.guard.watches.Delete(st)
@@ -108,7 +107,7 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 
 	seen := s.cfg.View().Auth
 	checks := &watchChecks{state: seen}
-	// It ends with the stream: grpc fails its Recv once this handler returns.
+	// This goroutine ends with the stream: grpc fails its Recv once the handler returns.
 	go func() {
 		if err := s.receive(ctx, gs, st, checks, progress); err != nil {
 			cancel(err)
@@ -118,7 +117,7 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 		r, err := pace.next(ctx)
 		if err == nil && s.cfg.View().Auth != seen {
 			var revoked []int64
-			err = s.checked(ctx, st, checks, func(now *machine.View) { seen, revoked, checks.revoked = now.Auth, checks.revoked, nil })
+			err = s.withCheckedView(ctx, st, checks, func(now *machine.View) { seen, revoked, checks.revoked = now.Auth, checks.revoked, nil })
 			if r.Events != nil && slices.Contains(revoked, r.WatchID) {
 				continue
 			}
@@ -130,20 +129,23 @@ func (s *WatchServer) Watch(gs pb.Watch_WatchServer) error {
 			err = s.send(gs, &r)
 		}
 		if err != nil {
-			return streamEnd(ctx, err)
+			return streamError(ctx, err)
 		}
 	}
 }
 
-// watchChecks is shared by a stream's two goroutines. A watcher that came or went during a recheck would escape it.
+// watchChecks synchronizes a stream's two goroutines, so that a watcher that is created or canceled
+// during a permission recheck cannot escape it.
 type watchChecks struct {
-	mu      sync.Mutex  // guards the fields below, and is held while a watcher is created or canceled
-	state   *auth.State // that all watchers were checked against
-	revoked []int64     // since the sender last looked: it may hold an event of one of them
+	// guards the fields below, and is held while a watcher is created or canceled
+	mu      sync.Mutex
+	state   *auth.State // the state that all watchers were checked against
+	revoked []int64     // watchers revoked since the sender last checked; it may hold their events
 }
 
-// checked calls f once the stream's watchers are checked against the newest view.
-func (s *WatchServer) checked(ctx context.Context, st *watch.Stream, c *watchChecks, f func(*machine.View)) error {
+// withCheckedView rechecks the stream's watchers against the latest view if necessary, and then
+// calls f with that view.
+func (s *WatchServer) withCheckedView(ctx context.Context, st *watch.Stream, c *watchChecks, f func(*machine.View)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := s.cfg.View()
@@ -158,9 +160,9 @@ func (s *WatchServer) checked(ctx context.Context, st *watch.Stream, c *watchChe
 	return nil
 }
 
-// recheck ends the watchers whose keys have been closed to the caller since, and returns
-// their ids. It comes before anything that happened after that is sent. A caller who isn't
-// who he was, or has yet to say who he is, has to open another stream.
+// recheck cancels the watchers whose keys the caller may no longer read, and returns their IDs. It
+// must run before any later event is sent. If the caller's credentials are missing or no longer
+// valid, it returns errReauthenticate.
 func (s *WatchServer) recheck(ctx context.Context, st *watch.Stream, now *machine.View) ([]int64, error) {
 	if !now.Auth.Enabled {
 		return nil, nil
@@ -170,13 +172,13 @@ func (s *WatchServer) recheck(ctx context.Context, st *watch.Stream, now *machin
 	}
 	p, err := permit(ctx, now)
 	if err != nil {
-		return nil, errRecognise
+		return nil, errReauthenticate
 	}
 	return st.Revoke(func(keys interval.Range) error { return toStatus(p.ReadRange(keys)) }), nil
 }
 
-// streamEnd is what the client is told at the end of its stream.
-func streamEnd(ctx context.Context, err error) error {
+// streamError returns the error that the client receives when its stream ends with err.
+func streamError(ctx context.Context, err error) error {
 	if errors.Is(err, watch.ErrClosed) {
 		return rpctypes.ErrGRPCStopped
 	}
@@ -189,8 +191,7 @@ func streamEnd(ctx context.Context, err error) error {
 	return err
 }
 
-// receive passes the client's requests on. A client that says it has no more of
-// them keeps its watchers.
+// receive handles the client's requests. A client that closes its sending side keeps its watchers.
 func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *watch.Stream, checks *watchChecks, progress *progressTimer) error {
 	for {
 		req, err := gs.Recv()
@@ -205,13 +206,13 @@ func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *
 		}
 		switch {
 		case req.GetCreateRequest() != nil:
-			err = s.checked(ctx, st, checks, func(now *machine.View) { s.create(ctx, st, now, req.GetCreateRequest(), progress) })
+			err = s.withCheckedView(ctx, st, checks, func(now *machine.View) { s.create(ctx, st, now, req.GetCreateRequest(), progress) })
 		case req.GetCancelRequest() != nil:
-			err = s.checked(ctx, st, checks, func(*machine.View) { st.Cancel(req.GetCancelRequest().GetWatchId()) })
+			err = s.withCheckedView(ctx, st, checks, func(*machine.View) { st.Cancel(req.GetCancelRequest().GetWatchId()) })
 		case req.GetProgressRequest() != nil:
 			st.RequestProgress()
 		default:
-			s.cfg.Logger.Info("watch request of an unknown kind ignored", "type", fmt.Sprintf("%T", req.GetRequestUnion()))
+			s.cfg.Logger.Info("ignored a watch request of unknown type", "type", fmt.Sprintf("%T", req.GetRequestUnion()))
 		}
 		if err != nil {
 			return err
@@ -222,9 +223,9 @@ func (s *WatchServer) receive(ctx context.Context, gs pb.Watch_WatchServer, st *
 func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine.View, r *pb.WatchCreateRequest, progress *progressTimer) {
 	key := r.GetKey()
 	if len(key) == 0 {
-		key = []byte{0} // the smallest key: what is authorised must be what is watched
+		key = []byte{0} // the smallest key; the authorized range must equal the watched range
 	}
-	// A negative revision is refused before the caller is looked at, as in etcd.
+	// As in etcd, a negative revision is rejected before permissions are checked.
 	if r.GetStartRevision() >= 0 {
 		p, err := permit(ctx, now)
 		if err == nil {
@@ -256,8 +257,8 @@ func (s *WatchServer) create(ctx context.Context, st *watch.Stream, now *machine
 	st.Watch(req)
 }
 
-// send writes one response, in fragments if it is large and the watcher wants
-// them: all but the last say that more follows.
+// send writes one response. It splits a large response if the watcher requested fragments, and
+// marks all fragments but the last.
 func (s *WatchServer) send(gs pb.Watch_WatchServer, r *watch.Response) error {
 	m := watchReply{id: &s.id, term: s.cfg.Term(), Response: r, events: r.Events}
 	if err := m.announce(gs); err != nil {
@@ -283,17 +284,16 @@ func (s *WatchServer) send(gs pb.Watch_WatchServer, r *watch.Response) error {
 	return nil
 }
 
-// watchReply encodes a WatchResponse: a few fields of its own and the events'
-// shared bytes.
+// watchReply encodes a WatchResponse from its own fields and the events' shared bytes.
 type watchReply struct {
 	id   *identity
 	term uint64
 	*watch.Response
-	events []*watch.Encoded // the response's, or a fragment's part of them
+	events []*watch.Encoded // all of the response's events, or those of one fragment
 	more   bool
 }
 
-// announce tells a client that has asked for it how large the response will be, with all fragments.
+// announce sends the total size of a large response in advance, if the client requested sizes.
 func (m *watchReply) announce(gs pb.Watch_WatchServer) error {
 	size := m.size()
 	if size <= grpcbudget.AnnounceFrom || len(m.events) == 0 || !grpcbudget.WantsSizes(gs.Context()) {
@@ -305,7 +305,7 @@ func (m *watchReply) announce(gs pb.Watch_WatchServer) error {
 	return gs.SendMsg(notice.encode())
 }
 
-// size is the message's size, or a few bytes more.
+// size returns an upper bound on the message's size, accurate to a few bytes.
 func (m *watchReply) size() int {
 	n := len(m.id.prefix) + 2 + sizeField(uint64(m.Rev)) + sizeField(m.term) +
 		sizeField(uint64(m.WatchID)) + sizeField(uint64(m.CompactRev)) + 3*2
@@ -318,8 +318,8 @@ func (m *watchReply) size() int {
 	return n
 }
 
-// watchMessage is an encoded WatchResponse. For the most common one, a single
-// event, it is one object beside the event's bytes.
+// watchMessage is an encoded WatchResponse. A response with a single event needs one allocation
+// besides the event's bytes.
 type watchMessage struct {
 	bufs   mem.BufferSlice
 	parts  [2]mem.Buffer
@@ -327,10 +327,9 @@ type watchMessage struct {
 	fields [72]byte
 }
 
-func (m *watchMessage) marshalWire() (mem.BufferSlice, error) { return m.bufs, nil } //nolint:unparam // wireReply, which others may fail at
+func (m *watchMessage) marshalWire() (mem.BufferSlice, error) { return m.bufs, nil } //nolint:unparam // implements wireReply
 
-// shareFrom is the size from which an event's bytes go to the transport as they
-// are, and not as a copy for each watcher.
+// shareFrom is the size from which watchers share an event's bytes instead of copying them.
 const shareFrom = 128
 
 func (m *watchReply) encode() *watchMessage {
@@ -379,7 +378,7 @@ func (m *watchReply) appendFields(b []byte) []byte {
 
 func sizeField(v uint64) int { return 1 + protowire.SizeVarint(v) }
 
-// cancelReason is etcd's wording for why a watcher was refused.
+// cancelReason returns etcd's message for the error that rejected a watcher.
 func cancelReason(err error) string {
 	switch {
 	case errors.Is(err, watch.ErrNegativeRevision):
@@ -393,8 +392,8 @@ func cancelReason(err error) string {
 	}
 }
 
-// progressTimer calls tick once an interval, from the first watcher on that
-// wants it: a timer costs a stream nothing while there is none.
+// progressTimer calls tick once per interval. It starts with the first watcher that requests
+// progress notifications, so other streams need no timer.
 type progressTimer struct {
 	tick     func()
 	interval time.Duration

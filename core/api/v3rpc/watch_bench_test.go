@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// BenchmarkWatchDelivery is one put of 256 bytes on its way to a thousand
-// watchers over one in-memory connection, client included: a stream each, or all
-// on one stream as etcd's client has them.
+// BenchmarkWatchDelivery measures delivering a 256-byte put to a thousand watchers over one
+// in-memory connection, including the client. The watchers have one stream each, or share one
+// stream as in etcd's client.
 func BenchmarkWatchDelivery(b *testing.B) {
 	const watchers = 1000
 	for _, streams := range []int{watchers, 1} {

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// watchClient is a watch stream at the level of its messages.
+// watchClient sends and receives raw messages on a watch stream.
 type watchClient struct {
 	t         *testing.T
 	kv        pb.KVClient
@@ -97,10 +97,9 @@ func (c *watchClient) next() *pb.WatchResponse {
 	return r
 }
 
-// quiet returns the responses to everything so far. Of Muster it asks something
-// that is refused: a stream answers in order, so the refusal comes last; once
-// more after the watchers have read their history. etcd doesn't answer in order,
-// so there (hub is nil) it waits.
+// quiet returns all responses so far. Muster responds in order, so quiet sends an invalid request
+// as a fence, and again after the watchers have caught up. etcd (hub is nil) does not respond in
+// order, so there quiet waits instead.
 func (c *watchClient) quiet(hub *watch.Hub) (all []*pb.WatchResponse) {
 	c.t.Helper()
 	if hub != nil {
@@ -161,9 +160,9 @@ func describe(r *pb.WatchResponse) string {
 	return out
 }
 
-// TestWatchSpeaksLikeEtcd compares with what etcd 3.7.3 answered to the same
-// requests. To record anew, run a fresh etcd and set WATCH_ORACLE to its endpoint.
-func TestWatchSpeaksLikeEtcd(t *testing.T) {
+// TestWatchMatchesEtcd compares the responses with those recorded from etcd 3.7.3. To record them
+// again, run a fresh etcd and set WATCH_ORACLE to its endpoint.
+func TestWatchMatchesEtcd(t *testing.T) {
 	golden := filepath.Join("testdata", "watch-etcd-3.7.3.txt")
 	endpoint := os.Getenv("WATCH_ORACLE")
 	if endpoint != "" {
@@ -195,8 +194,8 @@ func TestWatchSpeaksLikeEtcd(t *testing.T) {
 	}
 }
 
-// watchTranscript holds the conversation, with etcd if there is no hub. An empty
-// store is expected.
+// watchTranscript runs the scenario against an empty store and returns its transcript. hub is nil
+// if the server is etcd.
 func watchTranscript(t *testing.T, conn *grpc.ClientConn, hub *watch.Hub) string {
 	var out strings.Builder
 	var c *watchClient

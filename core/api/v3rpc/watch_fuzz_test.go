@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// scripted is a watch stream whose client does what a script says; what stands
-// between its requests is done to the store.
+// scripted is a watch stream whose requests come from a script. The script's other steps change the
+// store.
 type scripted struct {
 	grpc.ServerStream
 	t      *testing.T
@@ -45,7 +45,7 @@ func (s *scripted) SendMsg(m any) error {
 	return s.Send(r)
 }
 
-// step takes a step's kind and its bytes off the script.
+// step consumes the next step of the script and returns its kind and argument.
 func (s *scripted) step() (kind byte, arg []byte, ok bool) {
 	if len(s.script) < 2 {
 		return 0, nil, false
@@ -56,7 +56,7 @@ func (s *scripted) step() (kind byte, arg []byte, ok bool) {
 	return kind, arg, true
 }
 
-// Recv carries the script out up to the next request.
+// Recv runs the script up to the next request.
 func (s *scripted) Recv() (*pb.WatchRequest, error) {
 	for {
 		kind, arg, ok := s.step()
@@ -76,7 +76,7 @@ func (s *scripted) Recv() (*pb.WatchRequest, error) {
 			}
 			if c := r.GetCreateRequest(); c != nil {
 				if c.WatchId == -1 {
-					continue // taken, as by etcd; nobody could tell its answers apart
+					continue // accepted, as in etcd, but its responses would be ambiguous
 				}
 				s.creates = append(s.creates, c)
 			}
@@ -88,21 +88,21 @@ func (s *scripted) Recv() (*pb.WatchRequest, error) {
 	}
 }
 
-// propose ignores refusals: the store is only there to have a history.
+// propose ignores errors, because the store only needs to have some history.
 func (s *scripted) propose(kind machine.Kind, req proto.Message) {
 	_, _ = s.n.Propose(s.t.Context(), kind, mustMarshal(s.t, req), "", 0)
 }
 
-// watching is a watcher as its client sees it.
-type watching struct {
+// clientWatcher is the client's record of one watcher.
+type clientWatcher struct {
 	req  *pb.WatchCreateRequest
 	from int64
 	got  []string
 }
 
-// check goes through the responses as a client does.
+// check validates the responses from the client's point of view.
 func (s *scripted) check() {
-	live := map[int64]*watching{}
+	live := map[int64]*clientWatcher{}
 	created := 0
 	for i, r := range s.replies {
 		fail := func(format string, a ...any) {
@@ -125,7 +125,7 @@ func (s *scripted) check() {
 			case w != nil || req.WatchId != 0 && req.WatchId != r.WatchId:
 				fail("wrong id")
 			}
-			w = &watching{req: req, from: req.StartRevision}
+			w = &clientWatcher{req: req, from: req.StartRevision}
 			if w.from == 0 {
 				w.from = r.Header.Revision + 1
 			}
@@ -135,7 +135,7 @@ func (s *scripted) check() {
 				fail("neither progress nor a refusal")
 			}
 		case w == nil && r.Canceled && s.cancels[r.WatchId] > 0:
-			// A watcher that compaction had canceled before its client did.
+			// Compaction canceled this watcher before its client did.
 		case w == nil:
 			fail("there is no such watcher")
 		case r.Canceled:
@@ -158,17 +158,16 @@ func (s *scripted) check() {
 	}
 }
 
-// last is the revision of the last event received, 0 if none was.
-func (w *watching) last() (rev int64) {
+// last returns the revision of the last event received, or 0.
+func (w *clientWatcher) last() (rev int64) {
 	if n := len(w.got); n > 0 {
 		_, _ = fmt.Sscan(w.got[n-1], &rev)
 	}
 	return rev
 }
 
-// compare holds what a watcher got against history up to a revision, as far
-// back as that is there.
-func (s *scripted) compare(w *watching, to int64) {
+// compare checks a watcher's events against the uncompacted history up to a revision.
+func (s *scripted) compare(w *clientWatcher, to int64) {
 	s.t.Helper()
 	v := s.n.View().KV
 	from := max(w.from, v.CompactRev()+1, 1)
@@ -221,8 +220,8 @@ func watches(r *pb.WatchCreateRequest, key []byte, del bool) bool {
 	return bytes.Compare(key, begin) >= 0 && bytes.Compare(key, r.RangeEnd) < 0
 }
 
-// FuzzWatchRequests has a client ask for anything, in any order, while the store
-// changes: every request is answered once and every watcher gets its history.
+// FuzzWatchRequests sends arbitrary requests while the store changes. Every request must get one
+// response, and every watcher its history.
 func FuzzWatchRequests(f *testing.F) {
 	join := func(steps ...[]byte) []byte { return bytes.Join(steps, nil) }
 	step := func(kind byte, arg []byte) []byte { return append([]byte{kind, byte(len(arg))}, arg...) }

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// etcdClient is etcd's own client on the in-memory connection's listener.
+// etcdClient returns etcd's client on the in-memory connection.
 func etcdClient(t *testing.T, conn *grpc.ClientConn) (clientv3.Watcher, clientv3.KV) {
 	t.Helper()
 	c := clientv3.NewCtxClient(t.Context())
@@ -44,7 +44,7 @@ func TestEtcdClientResumesMergesFragmentsAndSeesProgress(t *testing.T) {
 		t.Fatalf("first response: %+v", r)
 	}
 
-	// 40 values of 100 KB: as previous pairs of one deletion they make 4 MB.
+	// Deleting 40 values of 100 KB produces 4 MB of previous values.
 	big := strings.Repeat("v", 100_000)
 	for i := range 40 {
 		if _, err := kv.Put(ctx, fmt.Sprintf("k%02d", i), big+fmt.Sprint(i)); err != nil {
@@ -81,7 +81,7 @@ func TestEtcdClientResumesMergesFragmentsAndSeesProgress(t *testing.T) {
 		t.Fatalf("progress: %+v", r)
 	}
 
-	// From the past, on a second stream of the same client.
+	// Watch from a past revision, on a second stream of the same client.
 	again := w.Watch(ctx, "k", clientv3.WithPrefix(), clientv3.WithRev(30))
 	got := 0
 	for rev := int64(30); got < 12+40; {
@@ -100,7 +100,7 @@ func TestEtcdClientResumesMergesFragmentsAndSeesProgress(t *testing.T) {
 	}
 }
 
-func TestFragmentsStayBelowTheLimitAndTheLastSaysSo(t *testing.T) {
+func TestFragmentsStayBelowLimitAndMarkTheLast(t *testing.T) {
 	const limit = 10_000
 	n := newFakeNode(t, machine.Config{})
 	conn, _ := serve(t, n, func(cfg *Config) {
@@ -137,7 +137,7 @@ func TestFragmentsStayBelowTheLimitAndTheLastSaysSo(t *testing.T) {
 	}
 }
 
-func TestWatchReplyIsWhatProtobufWouldWrite(t *testing.T) {
+func TestWatchReplyMatchesProtobufEncoding(t *testing.T) {
 	n := newFakeNode(t, machine.Config{})
 	id := newIdentity(fakeCluster, fakeID)
 	st := n.hub.NewStream()
@@ -187,7 +187,7 @@ func TestWatchReplyIsWhatProtobufWouldWrite(t *testing.T) {
 		if r.Err != nil {
 			want.CancelReason = cancelReason(r.Err)
 		}
-		want.Events = got.Events // their bytes are the store's; the transcript covers them
+		want.Events = got.Events // the events are stored bytes, which the transcript test covers
 		if !proto.Equal(got, want) || len(got.Events) != len(r.Events) {
 			t.Errorf("got %v\nwant %v", got, want)
 		}
@@ -201,10 +201,10 @@ func TestWatchReplyIsWhatProtobufWouldWrite(t *testing.T) {
 	}
 }
 
-func TestWatchersGoOnWhenTheClientHasNoMoreToAsk(t *testing.T) {
+func TestWatchersSurviveCloseSend(t *testing.T) {
 	conn, _ := serve(t, newFakeNode(t, machine.Config{}), nil)
 	c := openWatch(t, conn)
-	c.send(&pb.WatchRequest{}) // of no kind: ignored
+	c.send(&pb.WatchRequest{}) // an empty request is ignored
 	c.create(&pb.WatchCreateRequest{Key: []byte("k")})
 	c.next()
 	if err := c.stream.CloseSend(); err != nil {
@@ -245,7 +245,7 @@ func TestWatchStreamsEndWithTheReasonWhenHubOrServerStops(t *testing.T) {
 	}
 }
 
-func TestWatchStreamThatIsCanceledSaysWhy(t *testing.T) {
+func TestCanceledWatchStreamReportsReason(t *testing.T) {
 	for cause, want := range map[error]error{
 		context.Canceled:         rpctypes.ErrGRPCWatchCanceled,
 		rpctypes.ErrGRPCNoLeader: rpctypes.ErrGRPCNoLeader,
@@ -253,7 +253,7 @@ func TestWatchStreamThatIsCanceledSaysWhy(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)
-		if got := streamEnd(ctx, ctx.Err()); !errors.Is(got, want) {
+		if got := streamError(ctx, ctx.Err()); !errors.Is(got, want) {
 			t.Errorf("canceled for %v: %v, want %v", cause, got, want)
 		}
 	}

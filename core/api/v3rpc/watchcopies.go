@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// reserveCopies waits for room for large live events if the client is a handler in this process.
-// Watchers share the bytes of an event, but each such handler decodes a copy of its own. The
-// reservation ends with releaseCopies.
+// reserveCopies reserves memory for large live events if the client is an in-process handler.
+// Watchers share the bytes of an event, but each such handler decodes its own copy. releaseCopies
+// ends the reservation.
 func (p *watchPacer) reserveCopies(ctx context.Context, r *watch.Response) error {
 	if !p.inProcess {
 		return nil
@@ -18,7 +18,7 @@ func (p *watchPacer) reserveCopies(ctx context.Context, r *watch.Response) error
 	for _, e := range r.Events {
 		size += len(e.Wire)
 	}
-	if size <= budget.Small || p.sender.Reserved() { // history has a reservation already
+	if size <= budget.Small || p.sender.Reserved() { // historical events are already reserved
 		return nil
 	}
 	err := p.Reserve(ctx, size)

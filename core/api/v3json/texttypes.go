@@ -14,36 +14,37 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// twins makes, for a message, one that has strings where it has bytes. On the wire the two are the same.
-// They are made when somebody first asks for text.
-type twins struct {
+// textTypes derives message types that have string fields in place of bytes fields. Both have the
+// same wire format. The types are created on first use.
+type textTypes struct {
 	mu    sync.Mutex
 	files protoregistry.Files // guarded by mu
 }
 
-// of returns an empty twin, or nil for a message of Google's, which all have text.
-func (t *twins) of(d protoreflect.MessageDescriptor) (proto.Message, error) {
-	if foreign(d.ParentFile()) {
-		return nil, nil //nolint:nilnil // there is none, and that is no error
+// newMessage returns an empty message of the text type for d, or nil for Google's own types, which
+// need no conversion.
+func (t *textTypes) newMessage(d protoreflect.MessageDescriptor) (proto.Message, error) {
+	if isWellKnown(d.ParentFile()) {
+		return nil, nil //nolint:nilnil // no text type is needed
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := t.add(d.ParentFile()); err != nil {
 		return nil, err
 	}
-	twin, err := t.files.FindDescriptorByName(d.FullName())
+	text, err := t.files.FindDescriptorByName(d.FullName())
 	if err != nil {
 		return nil, err
 	}
-	return dynamicpb.NewMessage(twin.(protoreflect.MessageDescriptor)), nil //nolint:forcetypeassert // a name keeps its kind
+	return dynamicpb.NewMessage(text.(protoreflect.MessageDescriptor)), nil //nolint:forcetypeassert // a name keeps its kind
 }
 
-func foreign(f protoreflect.FileDescriptor) bool {
+func isWellKnown(f protoreflect.FileDescriptor) bool {
 	return strings.HasPrefix(string(f.Package()), "google.") || strings.HasPrefix(string(f.Package()), "grpc.")
 }
 
-// add puts a file's twin among the others, after those that it imports.
-func (t *twins) add(f protoreflect.FileDescriptor) error {
+// add registers the text variant of a file, after those of its imports.
+func (t *textTypes) add(f protoreflect.FileDescriptor) error {
 	if _, err := t.files.FindFileByPath(f.Path()); !errors.Is(err, protoregistry.NotFound) {
 		return err
 	}
@@ -62,7 +63,7 @@ func (t *twins) add(f protoreflect.FileDescriptor) error {
 		}
 		needs[i] = need.Path()
 	}
-	if !foreign(f) {
+	if !isWellKnown(f) {
 		p := protodesc.ToFileDescriptorProto(f)
 		p.Dependency = needs
 		bytesToStrings(p.MessageType)

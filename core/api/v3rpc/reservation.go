@@ -13,13 +13,13 @@ import (
 	"github.com/musterhq/muster/internal/budget/grpcbudget"
 )
 
-// answer is the turn and the room that a unary call has for its reply. A small reply needs neither,
-// and allocates nothing here.
-type answer struct {
+// A reservation holds the scan turn and the memory that a unary call needs for its reply. A small
+// reply needs neither, and causes no allocation here.
+type reservation struct {
 	limits *limits
 	ctx    context.Context
 	leave  func()             // nil without a turn
-	sender *grpcbudget.Sender // nil without a reservation
+	sender *grpcbudget.Sender // nil unless memory is reserved
 	second *grpcbudget.Sender // counts a huge copy again; see reserveCopy
 	unsent int                // the size of that copy, until it becomes a reply
 
@@ -27,52 +27,54 @@ type answer struct {
 	leaveSlow  func() // nil unless the call has the turn of slowWrites
 }
 
-// answer returns an empty answer, which the caller must close.
-func (l *limits) answer(ctx context.Context) answer { return answer{limits: l, ctx: ctx} }
+// newReservation returns an empty reservation, which the caller must close.
+func (l *limits) newReservation(ctx context.Context) reservation {
+	return reservation{limits: l, ctx: ctx}
+}
 
-// takeTurn waits until the call may examine so many keys.
-func (a *answer) takeTurn(keys int64) (err error) {
+// takeTurn waits until the call may examine the given number of keys.
+func (a *reservation) takeTurn(keys int64) (err error) {
 	if keys > fewKeys && a.leave == nil {
 		a.leave, err = a.limits.turn(a.ctx, keys)
 	}
 	return err
 }
 
-func (a *answer) endTurn() {
+func (a *reservation) endTurn() {
 	if a.leave != nil {
 		a.leave()
 		a.leave = nil
 	}
 }
 
-func (a *answer) account() func() string {
+func (a *reservation) account() func() string {
 	l, ctx := a.limits, a.ctx
 	return func() string { return l.account(ctx) }
 }
 
-// reserve waits for room for a reply of size bytes.
-func (a *answer) reserve(size int) error {
+// reserve waits until the budget has memory for a reply of size bytes.
+func (a *reservation) reserve(size int) error {
 	if size <= budget.Small || a.limits.exempt(a.ctx) {
 		return nil
 	}
 	a.sender = grpcbudget.NewSender(a.ctx, a.limits.budget, a.account())
-	if a.leave != nil { // the gate has waited for room
+	if a.leave != nil { // the gate has already waited for memory
 		a.sender.ReserveNow(size)
 		return nil
 	}
 	return budgetStatus(a.sender.Reserve(a.ctx, size))
 }
 
-// prepareTxn takes a turn and reserves room for a txn as needed, and returns the expected size of
-// its reply.
-func (a *answer) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err error) {
+// prepareTxn takes a turn and reserves memory for a txn if necessary. It returns the expected size
+// of the reply.
+func (a *reservation) prepareTxn(view *machine.View, r *pb.TxnRequest) (size int, err error) {
 	if size, _, err = a.measureTxn(view, r); err != nil {
 		return 0, err
 	}
 	if err := a.reserveCopy(size); err != nil {
 		return 0, err
 	}
-	a.collect()
+	a.collectGarbage()
 	return size, nil
 }
 
@@ -85,11 +87,11 @@ func mayRun(ctx context.Context, view *machine.View, r *pb.TxnRequest) bool {
 	return err == nil && p.Txn(r) == nil
 }
 
-// measureTxn returns the expected size of the reply to a txn, and its work (see keyWork). It takes a
-// turn as needed.
-func (a *answer) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, work int64, err error) {
+// measureTxn returns the expected size of the reply to a txn, and its work (see keyWork). It takes
+// a turn as needed.
+func (a *reservation) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, work int64, err error) {
 	if !mayRun(a.ctx, view, r) {
-		return 0, 0, nil // executing the txn reports it
+		return 0, 0, nil // executing the txn reports the permission error
 	}
 	keys := txnKeysExamined(view.KV, r)
 	if keys > fewKeys {
@@ -102,10 +104,11 @@ func (a *answer) measureTxn(view *machine.View, r *pb.TxnRequest) (size int, wor
 	return size, int64(size) + keyWork*keys + opWork*txnOps(r), nil
 }
 
-// reserveCopy is reserve for a reply that copies all its records into one buffer. The budget counts
-// at most half of its size for one holder, but two such buffers beside their garbage would exceed
-// the member's memory. So a huge one is counted twice, and an account has one at a time.
-func (a *answer) reserveCopy(size int) error {
+// reserveCopy is like reserve, for a reply that copies all its records into one buffer. The budget
+// charges one holder at most half of its limit, but two such buffers plus their garbage would
+// exceed the member's memory. A huge buffer is therefore charged twice, which limits an account to
+// one at a time.
+func (a *reservation) reserveCopy(size int) error {
 	huge := size > budget.Small && int64(size) > a.limits.budget.Stats().Limit/2
 	if huge {
 		if err := a.takeTurn(math.MaxInt64); err != nil {
@@ -121,20 +124,21 @@ func (a *answer) reserveCopy(size int) error {
 	return err
 }
 
-// collect lets a huge buffer take the place of earlier ones, once those add up to the budget.
-func (a *answer) collect() {
+// collectGarbage forces a garbage collection before a huge buffer is allocated, if the earlier ones
+// add up to the budget.
+func (a *reservation) collectGarbage() {
 	if l := a.limits; a.second != nil && l.copied.Load() >= l.budget.Stats().Limit {
 		l.copied.Store(0)
 		runtime.GC()
 	}
 }
 
-// prepareWrite is prepareTxn for a txn that goes through the log. It must come before the proposal:
-// afterwards the reply exists and cannot be refused.
+// prepareWrite is like prepareTxn, for a txn that goes through the log. It must be called before
+// the proposal, because afterwards the reply exists and cannot be rejected.
 //
 // It returns the context for the proposal. An expensive write is executed even if its client
-// leaves, so it keeps its turn and its room until then.
-func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Context, error) {
+// disconnects, so it keeps its turn and its memory until it has been applied.
+func (a *reservation) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Context, error) {
 	size, work, err := a.measureTxn(view, r)
 	if err == nil {
 		err = grpcbudget.CheckReply(a.ctx, size)
@@ -148,7 +152,7 @@ func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Con
 			return nil, budgetStatus(err)
 		}
 	}
-	// The wait for room comes before the member's turn, which other accounts need.
+	// Wait for memory before taking the member's slow-write turn, which other accounts need.
 	if err := a.reserveCopy(size); err != nil {
 		return nil, err
 	}
@@ -159,7 +163,7 @@ func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Con
 			return nil, budgetStatus(err)
 		}
 	}
-	a.collect()
+	a.collectGarbage()
 	begin()
 	ctx := node.WithWork(a.ctx, work)
 	if a.leaveSlow == nil && a.sender == nil {
@@ -169,7 +173,7 @@ func (a *answer) prepareWrite(view *machine.View, r *pb.TxnRequest) (context.Con
 }
 
 // finish keeps a reply charged until the transport has written it.
-func (a *answer) finish(e *encoded) *encoded {
+func (a *reservation) finish(e *encoded) *encoded {
 	switch {
 	case a.sender != nil:
 		grpcbudget.DisableCompression(a.ctx)
@@ -185,8 +189,8 @@ func (a *answer) finish(e *encoded) *encoded {
 	return e
 }
 
-// finishWrite is finish for the result of member.execute.
-func (a *answer) finishWrite(reply any, err error) (any, error) {
+// finishWrite is like finish, for the result of member.execute.
+func (a *reservation) finishWrite(reply any, err error) (any, error) {
 	if e, ok := reply.(*encoded); ok {
 		grpcbudget.AnnounceReply(a.ctx, e.bufs.Len())
 		a.finish(e)
@@ -194,8 +198,8 @@ func (a *answer) finishWrite(reply any, err error) (any, error) {
 	return reply, err
 }
 
-func (a *answer) close() {
-	if a.unsent > 0 { // a txn that was cut off has filled its buffer all the same
+func (a *reservation) close() {
+	if a.unsent > 0 { // an aborted txn has still filled its buffer
 		a.limits.copied.Add(int64(a.unsent))
 	}
 	if a.sender != nil {

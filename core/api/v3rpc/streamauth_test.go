@@ -30,7 +30,8 @@ var (
 	usersOff    = &pb.InternalRaftRequest{AuthDisable: &pb.AuthDisableRequest{}}
 	deleteBob   = &pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "bob"}}
 	deleteAlice = &pb.InternalRaftRequest{AuthUserDelete: &pb.AuthUserDeleteRequest{Name: "alice"}}
-	addAlice    = &pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "alice"}} // without a password
+	// without a password
+	addAlice    = &pb.InternalRaftRequest{AuthUserAdd: &pb.AuthUserAddRequest{Name: "alice"}}
 	newPassword = &pb.InternalRaftRequest{AuthUserChangePassword: &pb.AuthUserChangePasswordRequest{Name: "alice", HashedPassword: "aGFzaA=="}}
 	grantApp    = &pb.InternalRaftRequest{AuthUserGrantRole: &pb.AuthUserGrantRoleRequest{User: "alice", Role: "app"}}
 	revokeApp   = &pb.InternalRaftRequest{AuthUserRevokeRole: &pb.AuthUserRevokeRoleRequest{Name: "alice", Role: "app"}}
@@ -42,36 +43,37 @@ func appMay(kind authpb.Permission_Type, key, end string) *pb.InternalRaftReques
 	}}
 }
 
-// apply makes changes as root would through another member.
-func (a *authority) apply(all ...*pb.InternalRaftRequest) {
+// apply applies changes as if root had made them through another member.
+func (a *authFixture) apply(all ...*pb.InternalRaftRequest) {
 	for _, r := range all {
 		a.propose(machine.AuthChange, r)
 	}
 }
 
-func (a *authority) write(key string) { a.propose(machine.Put, &pb.PutRequest{Key: []byte(key)}) }
+func (a *authFixture) write(key string) { a.propose(machine.Put, &pb.PutRequest{Key: []byte(key)}) }
 
-func (a *authority) propose(kind machine.Kind, r proto.Message) {
+func (a *authFixture) propose(kind machine.Kind, r proto.Message) {
 	body, _ := proto.Marshal(r)
 	if _, err := a.node.Propose(a.Context(), kind, body, "root", a.node.View().Auth.Revision); err != nil {
 		a.Errorf("%v: %v", r, err)
 	}
 }
 
-func (a *authority) expect(what string, got, want error) {
+func (a *authFixture) expect(what string, got, want error) {
 	a.Helper()
 	if !errors.Is(got, want) {
 		a.Errorf("%s: %v, want %v", what, got, want)
 	}
 }
 
-// request is the context of an HTTP request that the door has let in.
-func (a *authority) request(user string) context.Context {
+// request returns the context of an authenticated HTTP request.
+func (a *authFixture) request(user string) context.Context {
 	return access.With(a.Context(), access.Caller{User: user, Revision: a.node.View().Auth.Revision})
 }
 
-// watch opens a watch of a/1. The function writes that key and returns nil if the event arrives.
-func (a *authority) watch(ctx context.Context) func() error {
+// watch opens a watch on a/1. The returned function writes that key, and returns nil if the event
+// arrives.
+func (a *authFixture) watch(ctx context.Context) func() error {
 	w, err := pb.NewWatchClient(a.conn).Watch(ctx)
 	if err != nil {
 		a.Fatal(err)
@@ -96,8 +98,9 @@ func watchOf(key string) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}}
 }
 
-// keepAlive opens a keep-alive stream. The function renews a lease on it, and checks that a refusal renews nothing.
-func (a *authority) keepAlive(ctx context.Context) func(id int64) error {
+// keepAlive opens a keep-alive stream. The returned function renews a lease on it, and checks that
+// a rejected request renews nothing.
+func (a *authFixture) keepAlive(ctx context.Context) func(id int64) error {
 	var renewed atomic.Bool
 	a.node.renewing = func(int64) { renewed.Store(true) }
 	s, err := pb.NewLeaseClient(a.conn).LeaseKeepAlive(ctx)
@@ -114,15 +117,15 @@ func (a *authority) keepAlive(ctx context.Context) func(id int64) error {
 	}
 }
 
-// inBubble runs a test in which time passes only while everything waits.
-func inBubble(t *testing.T, name string, test func(*authority)) {
+// inBubble runs a subtest with synctest's fake clock.
+func inBubble(t *testing.T, name string, test func(*authFixture)) {
 	t.Helper()
-	t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(newAuthority(t)) }) })
+	t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(newAuthFixture(t)) }) })
 }
 
 func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 	denied := rpctypes.ErrGRPCPermissionDenied
-	overHTTP := map[error]error{denied: access.ErrForbidden, errRecognise: access.ErrNobody}
+	overHTTP := map[error]error{denied: access.ErrForbidden, errReauthenticate: access.ErrNobody}
 	for name, c := range map[string]struct {
 		changes     authChanges
 		read, write error
@@ -132,18 +135,18 @@ func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 		"role revoked":            {authChanges{revokeApp}, denied, denied},
 		"read only":               {authChanges{appMay(authpb.READ, "a/", "a0")}, nil, denied},
 		"write only":              {authChanges{appMay(authpb.WRITE, "a/", "a0")}, denied, nil},
-		"new password":            {authChanges{newPassword}, errRecognise, errRecognise},
-		"deleted":                 {authChanges{deleteAlice}, errRecognise, errRecognise},
-		"deleted and added":       {authChanges{deleteAlice, addAlice, grantApp}, errRecognise, errRecognise},
+		"new password":            {authChanges{newPassword}, errReauthenticate, errReauthenticate},
+		"deleted":                 {authChanges{deleteAlice}, errReauthenticate, errReauthenticate},
+		"deleted and added":       {authChanges{deleteAlice, addAlice, grantApp}, errReauthenticate, errReauthenticate},
 		"deleted, users off":      {authChanges{usersOff, deleteAlice}, nil, nil},
 		"users off and on":        {authChanges{usersOff, usersOn}, nil, nil},
 		"revoked while off":       {authChanges{usersOff, revokeApp, usersOn}, denied, denied},
 	} {
-		inBubble(t, name, func(a *authority) {
+		inBubble(t, name, func(a *authFixture) {
 			a.enable()
 			alice := a.as("alice")
 			event, renew, stands := a.watch(alice), a.keepAlive(alice), a.server.Stand(a.request("alice"))
-			for range 2 { // the change under test is not the first that they see
+			for range 2 { // the streams see another change before the one under test
 				a.expect("before", errors.Join(event(), renew(2), a.server.MayRead(stands, "a/")), nil)
 				a.apply(appMay(authpb.READ, "b", ""))
 			}
@@ -160,14 +163,14 @@ func TestOpenStreamsOutliveTheirTokenAndFollowEachChange(t *testing.T) {
 	}
 }
 
-func TestAnonymousStreamsEndWhenUsersAreTurnedOn(t *testing.T) {
-	a := newAuthority(t)
+func TestEnablingAuthEndsAnonymousStreams(t *testing.T) {
+	a := newAuthFixture(t)
 	event, renew, stands := a.watch(t.Context()), a.keepAlive(t.Context()), a.server.Stand(t.Context())
 	health := must(t, healthpb.NewHealthClient(a.conn).Watch, t.Context(), &healthpb.HealthCheckRequest{})
 	a.apply(deleteBob)
 	a.expect("before", errors.Join(event(), renew(2), a.server.MayRead(stands, "a/"), health.RecvMsg(new(healthpb.HealthCheckResponse))), nil)
-	a.enable() // leaves the revision as it is
-	a.expect("watch", event(), errRecognise)
+	a.enable() // does not change the auth revision
+	a.expect("watch", event(), errReauthenticate)
 	a.expect("keep-alive", renew(2), rpctypes.ErrGRPCUserEmpty)
 	a.expect("HTTP", a.server.MayRead(stands, "a/"), access.ErrNobody)
 	a.server.health.Shutdown()
@@ -176,7 +179,7 @@ func TestAnonymousStreamsEndWhenUsersAreTurnedOn(t *testing.T) {
 
 func TestEachRenewalIsCheckedAgainstTheCurrentKeysOfItsLease(t *testing.T) {
 	for _, id := range []int64{1, 2} {
-		a := newAuthority(t)
+		a := newAuthFixture(t)
 		a.enable()
 		renew := a.keepAlive(a.as("alice"))
 		a.expect("her lease", renew(2), nil)
@@ -186,8 +189,8 @@ func TestEachRenewalIsCheckedAgainstTheCurrentKeysOfItsLease(t *testing.T) {
 }
 
 func TestALongReplyStopsWhenItsCallerHasANewPassword(t *testing.T) {
-	for change, want := range map[*pb.InternalRaftRequest]error{deleteBob: io.EOF, newPassword: errRecognise} {
-		a := newAuthority(t)
+	for change, want := range map[*pb.InternalRaftRequest]error{deleteBob: io.EOF, newPassword: errReauthenticate} {
+		a := newAuthFixture(t)
 		for i := range 8 {
 			a.propose(machine.Put, &pb.PutRequest{Key: fmt.Append(nil, "a/", i), Value: make([]byte, streamedPart)})
 		}
@@ -202,8 +205,8 @@ func TestALongReplyStopsWhenItsCallerHasANewPassword(t *testing.T) {
 	}
 }
 
-func TestMayReadAsksForTheWholePrefix(t *testing.T) {
-	a := newAuthority(t)
+func TestMayReadRequiresWholePrefix(t *testing.T) {
+	a := newAuthFixture(t)
 	a.apply(appMay(authpb.READ, "b", ""), usersOn)
 	alice, part := a.request("alice"), access.With(t.Context(), access.Caller{Reads: "a/"})
 	for prefix, want := range map[string]error{"a/": nil, "a/x": nil, "a": access.ErrForbidden, "b": access.ErrForbidden, "": access.ErrForbidden} {
@@ -217,9 +220,9 @@ func TestMayReadAsksForTheWholePrefix(t *testing.T) {
 	a.expect("by the view before the change", err, nil)
 }
 
-func TestALastingRequestHasCurrentPermissionsWhileItsUserStaysTheSame(t *testing.T) {
+func TestLongLivedContextTracksPermissions(t *testing.T) {
 	for _, end := range []authChanges{{newPassword}, {deleteAlice}} {
-		a := newAuthority(t)
+		a := newAuthFixture(t)
 		a.apply(deleteAlice, addAlice, grantApp, usersOn)
 		ctx := a.server.Lasting(a.server.ForCaller(a.request("alice")))
 		kv := pb.NewKVClient(dialAs(t, a.server, access.Part{Name: "part", Reads: "a/"}))
@@ -234,11 +237,12 @@ func TestALastingRequestHasCurrentPermissionsWhileItsUserStaysTheSame(t *testing
 		after(rpctypes.ErrGRPCPermissionDenied, revokeApp)
 		after(nil, grantApp)
 		after(rpctypes.ErrGRPCUserEmpty, end...)
-		must(t, kv.Range, a.server.Lasting(t.Context()), &pb.RangeRequest{Key: []byte("a/1")}) // the part's own call
+		// an internal call
+		must(t, kv.Range, a.server.Lasting(t.Context()), &pb.RangeRequest{Key: []byte("a/1")})
 	}
 }
 
-// slowWatch is a watch stream of alice's without buffers: the server waits until the test reads.
+// slowWatch is an unbuffered watch stream for alice. The server blocks until the test reads.
 type slowWatch struct {
 	grpc.ServerStream
 	ctx       context.Context
@@ -246,7 +250,7 @@ type slowWatch struct {
 	responses chan *pb.WatchResponse
 }
 
-func (a *authority) slowWatch(view func() *machine.View) *slowWatch {
+func (a *authFixture) slowWatch(view func() *machine.View) *slowWatch {
 	w := &slowWatch{ctx: a.server.Stand(a.request("alice")), requests: make(chan *pb.WatchRequest), responses: make(chan *pb.WatchResponse)}
 	go NewWatchServer(WatchConfig{Hub: a.node.hub, Term: a.node.Term, View: view}).Watch(w)
 	return w
@@ -277,7 +281,8 @@ func (w *slowWatch) Send(r *pb.WatchResponse) error {
 	return w.ctx.Err()
 }
 
-// read returns all that is due: +ID for a watcher's creation, -ID for its end, and the keys of events.
+// read returns all pending responses: +ID for a created watcher, -ID for a canceled one, and the
+// key for an event.
 func (w *slowWatch) read() string {
 	var got []string
 	for {
@@ -297,7 +302,7 @@ func (w *slowWatch) read() string {
 	}
 }
 
-func (w *slowWatch) expect(a *authority, want string) {
+func (w *slowWatch) expect(a *authFixture, want string) {
 	a.Helper()
 	if got := w.read(); got != want {
 		a.Errorf("the client reads %q, want %q", got, want)
@@ -306,14 +311,14 @@ func (w *slowWatch) expect(a *authority, want string) {
 
 func TestARevocationDropsOnlyTheEventsOfRevokedWatchers(t *testing.T) {
 	for name, c := range map[string]struct {
-		queue func(*authority, *slowWatch)
+		queue func(*authFixture, *slowWatch)
 		want  string
 	}{
-		"its event is next":       {func(a *authority, _ *slowWatch) { a.write("a/1") }, "b -0"},
-		"another's event is next": {func(a *authority, _ *slowWatch) { a.write("b") }, "b b -0"},
-		"a creation is next":      {func(_ *authority, w *slowWatch) { w.requests <- watchOf("a/2") }, "b +2 -0 -2"},
+		"its event is next":       {func(a *authFixture, _ *slowWatch) { a.write("a/1") }, "b -0"},
+		"another's event is next": {func(a *authFixture, _ *slowWatch) { a.write("b") }, "b b -0"},
+		"a creation is next":      {func(_ *authFixture, w *slowWatch) { w.requests <- watchOf("a/2") }, "b +2 -0 -2"},
 	} {
-		inBubble(t, name, func(a *authority) {
+		inBubble(t, name, func(a *authFixture) {
 			w := a.stalledWatch(a.node.View)
 			c.queue(a, w)
 			synctest.Wait()
@@ -321,13 +326,14 @@ func TestARevocationDropsOnlyTheEventsOfRevokedWatchers(t *testing.T) {
 			a.write("a/1")
 			w.expect(a, c.want)
 			w.requests <- watchOf("a/1")
-			w.expect(a, "--1") // a refusal has the id -1
+			w.expect(a, "--1") // a rejected watcher has ID -1
 		})
 	}
 }
 
-// stalledWatch has watcher 0 on a/1 and watcher 1 on b, and waits for the client to read an event of b.
-func (a *authority) stalledWatch(view func() *machine.View) *slowWatch {
+// stalledWatch returns a stream with watcher 0 on a/1 and watcher 1 on b, which is blocked sending
+// an event for b.
+func (a *authFixture) stalledWatch(view func() *machine.View) *slowWatch {
 	a.apply(appMay(authpb.READ, "b", ""), usersOn)
 	w := a.slowWatch(view)
 	w.requests <- watchOf("a/1")

@@ -22,8 +22,9 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// addUsers enables authentication with root, and with heavy and light, who may use the keys from a to z.
-func (a *authority) addUsers() {
+// addUsers enables authentication with root and the users heavy and light, which may access the
+// keys from a to z.
+func (a *authFixture) addUsers() {
 	a.Helper()
 	must(a.T, a.auth.RoleAdd, a.Context(), &pb.AuthRoleAddRequest{Name: "app"})
 	a.grant(a.Context(), "a", "z")
@@ -34,10 +35,10 @@ func (a *authority) addUsers() {
 	a.enable()
 }
 
-// serveUsers is serve with the users of addUsers, for a node that wraps n.
-func serveUsers(t *testing.T, n *fakeNode, node Node) *authority {
+// serveUsers is like serve, with the users of addUsers and a node that wraps n.
+func serveUsers(t *testing.T, n *fakeNode, node Node) *authFixture {
 	conn, s := serve(t, n, func(c *Config) { c.Node = node }, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
-	a := &authority{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}
+	a := &authFixture{t, conn, pb.NewAuthClient(conn), pb.NewKVClient(conn), n, s}
 	a.addUsers()
 	return a
 }
@@ -136,7 +137,7 @@ func TestARenewalOvertakesAnotherUsersFlood(t *testing.T) {
 		}
 		heavy, light := a.as("heavy"), a.as("light")
 		must(t, pb.NewLeaseClient(conn).LeaseGrant, light, &pb.LeaseGrantRequest{ID: 2, TTL: 5})
-		const most = fewRenewals + renewalsOfAccount
+		const most = fewRenewals + maxAccountRenewals
 		for range most + 100 {
 			renew(heavy, 1)
 		}
@@ -174,7 +175,7 @@ func TestListingLeasesForAUserTakesATurn(t *testing.T) {
 	})
 }
 
-// busyNode takes applyTime for a txn, and counts them.
+// busyNode counts txns and takes applyTime for each.
 type busyNode struct {
 	*fakeNode
 	txns atomic.Int64
@@ -213,7 +214,7 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 				}
 			}()
 		}
-		// count returns how many of them begin in the time of 40.
+		// count returns how many slow writes begin in the time that 40 would take.
 		count := func(beside func()) int64 {
 			before := n.txns.Load()
 			for range 80 {
@@ -225,18 +226,18 @@ func TestSlowWritesLeaveMostOfTheTimeToOtherWriters(t *testing.T) {
 		if got := count(func() { must(t, a.kv.Put, light, &pb.PutRequest{Key: []byte("c")}) }); got < 9 || got > 11 {
 			t.Errorf("%d slow writes beside another writer, want about 10", got)
 		}
-		<-time.After(2 * companyMemory)
+		<-time.After(2 * otherWritersWindow)
 		if got := count(func() {}); got < 39 || got > 41 {
 			t.Errorf("%d slow writes alone, want about 40", got)
 		}
 	})
 }
 
-// dialAsClient opens a connection that has passed a door, as those from the network have.
-func (a *authority) dialAsClient() *grpc.ClientConn {
+// dialAsClient opens a connection that is wrapped like those from the network.
+func (a *authFixture) dialAsClient() *grpc.ClientConn {
 	a.Helper()
 	lis := bufconn.Listen(1 << 20)
-	go func() { _ = a.server.Serve(turning{lis, access.NewTurnstile()}) }()
+	go func() { _ = a.server.Serve(turnstileListener{lis, access.NewTurnstile()}) }()
 	conn, err := grpc.NewClient("passthrough:///in-memory", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
 	if err != nil {

@@ -11,14 +11,15 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Stand returns a context for which MayRead goes on answering by the newest users and roles, as for a watch: its caller is recognised
-// now, and must remain who he is.
+// StreamContext returns a context for which MayRead always uses the latest users and roles, as a
+// watch does. The user in ctx must continue to exist with the same password.
 func (s *Server) Stand(ctx context.Context) context.Context {
-	return context.WithValue(ctx, standingKey{}, &standing{recognise: func() (access.Caller, error) { return access.From(ctx), nil }})
+	return context.WithValue(ctx, streamAuthKey{}, &streamAuth{authenticate: func() (access.Caller, error) { return access.From(ctx), nil }})
 }
 
-// MayRead tells whether the caller behind an HTTP request may read all keys that begin so, by the newest view. It is what ranges and
-// watches ask, and costs no call. The error is door.ErrForbidden, or door.ErrNobody if he has to say anew who he is.
+// MayRead returns nil if the caller of an HTTP request may read all keys under prefix in the latest
+// view. It applies the same check as ranges and watches, without an RPC. The error is
+// access.ErrForbidden, or access.ErrUnauthenticated if the caller must log in again.
 func (s *Server) MayRead(ctx context.Context, prefix string) error {
 	p, err := permit(ctx, s.guard.node.View())
 	if err == nil {
@@ -33,7 +34,8 @@ func (s *Server) MayRead(ctx context.Context, prefix string) error {
 	return access.ErrNobody
 }
 
-// Permit says what the caller behind an HTTP request may do by a view. An error means that the caller has to log in.
+// Permit returns the permissions of the caller of an HTTP request in v. An error means that the
+// caller must log in.
 func (s *Server) Permit(ctx context.Context, v *machine.View) (machine.Permit, error) {
 	return permit(ctx, v)
 }

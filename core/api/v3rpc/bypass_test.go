@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Each way around users and roles that etcd had to close is closed here, by name.
-func TestHolesThatEtcdHadAreClosed(t *testing.T) {
-	a := newAuthority(t)
+// Each case is an authorization bypass that etcd had to fix.
+func TestKnownEtcdAuthBypassesAreRejected(t *testing.T) {
+	a := newAuthFixture(t)
 	a.grant(t.Context(), "b", "")
 	must(t, a.auth.RoleGrantPermission, t.Context(), &pb.AuthRoleGrantPermissionRequest{
 		Name: "app", Perm: &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("written")},

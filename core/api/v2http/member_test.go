@@ -17,13 +17,13 @@ import (
 	"github.com/musterhq/muster/core/server"
 )
 
-// member is a real one, alone in its cluster.
+// member is a real server in a single-member cluster.
 type member struct {
 	url  string
 	http *http.Client
 	conn *grpc.ClientConn
 	node server.Node
-	user string // NAME:PASSWORD of who asks, unless a request says so itself
+	user string // default credentials, as NAME:PASSWORD
 }
 
 func start(t testing.TB) *member {
@@ -32,7 +32,8 @@ func start(t testing.TB) *member {
 	cfg.DataDir = filepath.Join(t.TempDir(), "data")
 	cfg.ListenClientURLs = []string{"http://127.0.0.1:0"}
 	cfg.ListenPeerURLs = []string{"http://127.0.0.1:0"}
-	cfg.ElectionTimeout, cfg.HeartbeatInterval = 500*time.Millisecond, 50*time.Millisecond // hence leases of a second
+	// allows one-second leases
+	cfg.ElectionTimeout, cfg.HeartbeatInterval = 500*time.Millisecond, 50*time.Millisecond
 	cfg.UnsafeNoFsync, cfg.BcryptCost = true, authn.MinCost
 	var n server.Node
 	cfg.OpenNode = func(ctx context.Context, c node.Config) (_ server.Node, err error) {
@@ -50,7 +51,7 @@ func start(t testing.TB) *member {
 			t.Errorf("Close: %v", err)
 		}
 	})
-	for n.View().Level < machine.Latest { // what the cluster's first leader sees to
+	for n.View().Level < machine.Latest { // the first leader raises the feature level
 		select {
 		case <-n.Done():
 			t.Fatal(n.Err())

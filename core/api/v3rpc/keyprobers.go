@@ -12,18 +12,19 @@ import (
 	"github.com/musterhq/muster/core/access"
 )
 
-// maxSeekers bounds how many are remembered.
-const maxSeekers = 1024
+// maxKeyProbers bounds the number of remembered clients.
+const maxKeyProbers = 1024
 
-// seekers remembers who has looked for one key that isn't there, and when last: some clients show by that who they are.
-type seekers struct {
+// keyProbers records when each client last read one particular missing key. Some kinds of client
+// can be identified by that read.
+type keyProbers struct {
 	key string
 
 	mu   sync.Mutex
 	last map[string]time.Time // by address
 }
 
-func (s *seekers) note(ctx context.Context, key []byte) {
+func (s *keyProbers) note(ctx context.Context, key []byte) {
 	if s == nil || s.key == "" || string(key) != s.key {
 		return
 	}
@@ -36,27 +37,28 @@ func (s *seekers) note(ctx context.Context, key []byte) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.last) >= maxSeekers {
+	if len(s.last) >= maxKeyProbers {
 		maps.DeleteFunc(s.last, func(_ string, at time.Time) bool { return time.Since(at) > time.Minute })
 	}
 	if s.last == nil {
 		s.last = map[string]time.Time{}
 	}
-	if len(s.last) < maxSeekers {
+	if len(s.last) < maxKeyProbers {
 		s.last[p.Addr.String()] = time.Now()
 	}
 }
 
-// Seekers are the addresses of those who have looked for Config.Sought since.
+// KeyProbers returns the sorted addresses of the clients that have read Config.ProbeKey since the
+// given time.
 func (s *Server) Seekers(since time.Time) []string {
-	s.seekers.mu.Lock()
-	defer s.seekers.mu.Unlock()
-	var who []string
-	for addr, at := range s.seekers.last {
+	s.probers.mu.Lock()
+	defer s.probers.mu.Unlock()
+	var addrs []string
+	for addr, at := range s.probers.last {
 		if at.After(since) {
-			who = append(who, addr)
+			addrs = append(addrs, addr)
 		}
 	}
-	slices.Sort(who)
-	return who
+	slices.Sort(addrs)
+	return addrs
 }

@@ -1,7 +1,7 @@
 // Package reqstats counts a member's requests by user, client host and key prefix.
 //
-// A [Meter] counts only while somebody reads it. At other times a request costs one atomic load. Its tables are bounded: names that
-// find no room are counted in the total alone.
+// A [Meter] counts only while it is being read regularly. At other times a request costs one atomic
+// load. Its tables are bounded; names that do not fit are counted only in the total.
 package reqstats
 
 import (
@@ -16,7 +16,7 @@ import (
 const (
 	// MaxDepth is the most path segments that a prefix has.
 	MaxDepth = 5
-	// Linger is how long a Meter goes on counting after it was last read.
+	// Linger is how long a Meter keeps counting after it was last read.
 	Linger = time.Minute
 	// Window is the shortest time that a Meter reports on.
 	Window = 900 * time.Millisecond
@@ -25,7 +25,7 @@ const (
 	maxPrefix = 200 // bytes
 )
 
-// Counts is what some requests cost.
+// Counts holds the statistics of a set of requests.
 type Counts struct {
 	Requests   float64 `json:"requests"`
 	Writes     float64 `json:"writes"`
@@ -55,7 +55,7 @@ func (t *Table) add(name string, c Counts) {
 	}
 }
 
-// Tally is the same load, divided in several ways. The zero value is empty.
+// A Tally breaks down the same load by user, client and prefix. The zero value is empty.
 type Tally struct {
 	Total          Counts
 	Users, Clients Table
@@ -76,7 +76,7 @@ func (t *Tally) Add(user, address string, key []byte, c Counts) {
 		if i := bytes.IndexByte(key[end:], '/'); i >= 0 {
 			end += i + 1
 		} else if depth == 0 {
-			end = len(key) // a key outside any folder stands for itself
+			end = len(key) // a key without a separator is its own prefix
 		}
 		t.Prefixes[depth].add(name[:end], c)
 	}
@@ -105,14 +105,14 @@ type Meter struct {
 
 	mu            sync.Mutex // guards the fields below
 	current, last Tally
-	began         time.Time     // of current
-	length        time.Duration // of last
+	began         time.Time     // start of the current window
+	length        time.Duration // length of the last window
 }
 
 // On reports whether requests are to be passed to Add.
 func (m *Meter) On() bool { return m.on.Load() }
 
-// Add counts as Tally.Add does. It turns the meter off once nobody reads it any more.
+// Add counts a request like Tally.Add. It turns the meter off if it has not been read for Linger.
 func (m *Meter) Add(now time.Time, user, address string, key []byte, c Counts) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,8 +124,9 @@ func (m *Meter) Add(now time.Time, user, address string, key []byte, c Counts) {
 	m.current.Add(user, address, key, c)
 }
 
-// Read turns the meter on. It returns the load per second in the last complete window, and that window's length: 0 if there is none
-// yet. A window ends at the first Read after it has lasted for Window, so several readers do not disturb each other.
+// Read turns the meter on. It returns the load per second in the last complete window, and that
+// window's length: 0 if there is none yet. A window ends at the first Read after it has lasted for
+// Window, so several readers do not disturb each other.
 func (m *Meter) Read(now time.Time) (Tally, time.Duration) {
 	m.mu.Lock()
 	switch age := now.Sub(m.began); {

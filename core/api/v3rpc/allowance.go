@@ -10,42 +10,42 @@ import (
 	"github.com/musterhq/muster/internal/budget"
 )
 
-// The memory that open streams, waiting calls and watchers may take.
+// Memory limits for open streams, waiting calls and watchers.
 const (
-	// connAllowance is for each connection.
+	// connAllowance is the memory that each connection may use without the shared ledger.
 	connAllowance = 1 << 20
-	// requestAllowance is for each stream that this process opens for a client's request.
+	// requestAllowance is the same for each in-process stream opened on behalf of a client.
 	requestAllowance = 16 << 10
-	// ledgerBytes is shared by all that exceeds these.
+	// ledgerBytes is the shared pool for use beyond these allowances.
 	ledgerBytes = 64 << 20
 )
 
-// What they take, in bytes.
+// Estimated memory costs, in bytes.
 const (
 	streamCost = 20 << 10
 	// mountedCost includes the streams that a lock or an election opens for the call.
 	mountedCost = 64 << 10
-	// waitingCost is that of a call or a renewal that waits in a goroutine of its own.
+	// waitingCost is the cost of a call or renewal that waits in its own goroutine.
 	waitingCost = 8 << 10
 )
 
-// allowing gives each client's connection its allowance.
-type allowing struct {
-	clients
+// allowanceListener gives each client connection its memory allowance.
+type allowanceListener struct {
+	clientListener
 	limits *limits
 }
 
-func (l allowing) Accept() (net.Conn, error) {
-	conn, err := l.clients.Accept()
-	if c, ok := conn.(client); ok {
+func (l allowanceListener) Accept() (net.Conn, error) {
+	conn, err := l.clientListener.Accept()
+	if c, ok := conn.(clientConn); ok {
 		c.from.limits, c.from.allowance = l.limits, budget.NewAllowance(connAllowance)
 		return c, err
 	}
 	return conn, err
 }
 
-// bounded returns account, or budget.Unbounded for a caller who may do anything to the cluster:
-// root, and everybody without authentication.
+// bounded returns account, or budget.Unbounded if the caller has full access: it has the root role,
+// or authentication is disabled.
 func (l *limits) bounded(account string) string {
 	if state := l.guard.node.View().Auth; !state.Enabled || state.CheckAdmin(account) == nil {
 		return budget.Unbounded
@@ -53,8 +53,8 @@ func (l *limits) bounded(account string) string {
 	return account
 }
 
-// openTab charges cost and the headers of a call. A call in process is free, because the client's
-// request has been counted where it arrived.
+// openTab charges cost plus the size of the call's headers. An in-process call is free, because the
+// client's request was charged when it arrived.
 func (l *limits) openTab(ctx context.Context, cost int, account func() string) (*budget.Tab, error) {
 	o, ok := originOf(ctx)
 	if !ok {
@@ -68,7 +68,7 @@ func (l *limits) openTab(ctx context.Context, cost int, account func() string) (
 	return tab, nil
 }
 
-// openCallTab is openTab for a unary call, which the guard may not have seen yet.
+// openCallTab is like openTab, for a unary call that the guard may not have seen yet.
 func (l *limits) openCallTab(ctx context.Context, cost int) (*budget.Tab, error) {
 	return l.openTab(ctx, cost, func() string { return l.bounded(l.accountOfRequest(ctx)) })
 }

@@ -2,7 +2,7 @@ package ops
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Why a metric of etcd's stays at zero.
+// Reasons why an etcd metric stays at zero.
 const (
 	notCounted  = "not counted"
 	noPhases    = "checkpoints are written in one step and have no commit phases"
@@ -12,15 +12,15 @@ const (
 	checkpoints = "checkpoints are measured by etcd_disk_backend_snapshot_duration_seconds"
 )
 
-// inertMetric is one of etcd's that stays at zero, without labels.
-type inertMetric struct {
-	make            func(name, help string) prometheus.Collector
-	name, help, why string
+// A placeholder is an unlabelled etcd metric that stays at zero.
+type placeholder struct {
+	make               func(name, help string) prometheus.Collector
+	name, help, reason string
 }
 
-// inertMetrics are for parts that don't exist here or aren't counted. They are shown, so that
-// dashboards and recording rules that mention them find them.
-func inertMetrics() []inertMetric {
+// placeholders returns the metrics for features that Muster lacks or does not measure. They are
+// exported so that dashboards and recording rules that use them keep working.
+func placeholders() []placeholder {
 	histogram := func(name, help string) prometheus.Collector {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help})
 	}
@@ -30,7 +30,7 @@ func inertMetrics() []inertMetric {
 	counter := func(name, help string) prometheus.Collector {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
-	return []inertMetric{
+	return []placeholder{
 		{histogram, "etcd_debugging_disk_backend_commit_rebalance_duration_seconds", "The latency distributions of commit.rebalance called by bboltdb backend.", noPhases},
 		{histogram, "etcd_debugging_disk_backend_commit_spill_duration_seconds", "The latency distributions of commit.spill called by bboltdb backend.", noPhases},
 		{histogram, "etcd_debugging_disk_backend_commit_write_duration_seconds", "The latency distributions of commit.write called by bboltdb backend.", noPhases},
@@ -72,30 +72,30 @@ func inertMetrics() []inertMetric {
 	}
 }
 
-func inert() []prometheus.Collector {
-	all := inertVectors()
-	for _, m := range inertMetrics() {
+func placeholderCollectors() []prometheus.Collector {
+	all := placeholderVectors()
+	for _, m := range placeholders() {
 		all = append(all, m.make(m.name, m.help))
 	}
 	return all
 }
 
-// Inert tells of each metric of etcd's that stays at zero why it does.
+// Placeholders maps each etcd metric that stays at zero to the reason.
 func Inert() map[string]string {
 	all := map[string]string{
 		"etcd_server_apply_duration_seconds":   notCounted,
 		"etcd_server_request_duration_seconds": "use grpc_server_handling_seconds instead, with --metrics=extensive",
 		"etcd_server_feature_enabled":          "--feature-gates has no effect",
 	}
-	for _, m := range inertMetrics() {
-		all[m.name] = m.why
+	for _, m := range placeholders() {
+		all[m.name] = m.reason
 	}
 	return all
 }
 
-// inertVectors have labels: one child each, since a vector without any is not
-// shown at all.
-func inertVectors() []prometheus.Collector {
+// placeholderVectors returns the labelled placeholders. Each has a child, because an empty vector
+// is not exported.
+func placeholderVectors() []prometheus.Collector {
 	apply := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "etcd_server_apply_duration_seconds", Help: "The latency distributions of v2 apply called by backend.",
 		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 20),

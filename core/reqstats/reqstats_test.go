@@ -16,7 +16,8 @@ func TestAMeterCountsOnlyWhileItIsRead(t *testing.T) {
 	for port := range 10 {
 		m.Add(start, "ann", "192.0.2.1:"+strconv.Itoa(port), []byte("/app/db/host"), Counts{Requests: 1})
 	}
-	for _, after := range []time.Duration{2 * time.Second, 2100 * time.Millisecond} { // a second reader gets the same window
+	// a second reader gets the same window
+	for _, after := range []time.Duration{2 * time.Second, 2100 * time.Millisecond} {
 		got, over := m.Read(start.Add(after))
 		for i, c := range []Counts{got.Total, got.Users["ann"], got.Clients["192.0.2.1"], got.Prefixes[0]["/app/"], got.Prefixes[4]["/app/db/"]} {
 			if c.Requests != 5 || over != 2*time.Second {

@@ -1,0 +1,89 @@
+package access
+
+import (
+	"context"
+	"errors"
+)
+
+// Errors defined by this package. Users may return others.
+var (
+	ErrNobody    = errors.New("user name is empty: log in or use a client certificate")
+	ErrForbidden = errors.New("permission denied")
+	// ErrUnavailable wraps an error that prevented authentication. The credentials may be valid.
+	ErrUnsure = errors.New("cannot verify the credentials, try again")
+	// ErrThrottled refuses a login without checking its password.
+	ErrThrottled = errors.New("too many login attempts for this user: check the password, and try again later")
+)
+
+// Credentials are the proof of identity that a call presents.
+type Credentials struct {
+	// Token is a token issued by Authenticate.
+	Token string
+	// CommonName is the common name of this connection's verified client certificate. It is never
+	// taken from the certificate of a proxy or of the server itself.
+	CommonName string
+}
+
+// Users authenticates callers.
+type Users interface {
+	// Enabled reports whether authentication is enabled. It is called for every request and must
+	// cost one atomic load.
+	On() bool
+	// Authenticate returns the caller that c identifies. Empty credentials yield an anonymous
+	// caller and no error.
+	Who(ctx context.Context, c Credentials) (Caller, error)
+	// CheckAdmin returns an error unless the caller has the root role.
+	CheckAdmin(c Caller) error
+}
+
+// An Authorizer authenticates calls and checks their access level.
+type Door struct{ users Users }
+
+// New returns an Authorizer. If users is nil, it allows every call.
+func New(users Users) *Door { return &Door{users: users} }
+
+// NeedsCaller reports whether a call with access a must be authenticated. If not, there is no need
+// to collect its credentials.
+func (d *Door) Asks(a Access) bool {
+	return d.users != nil && a != Public && a != Requests && d.users.On()
+}
+
+// Authorize authenticates a call and returns a context that carries its caller. It returns an error
+// if the caller lacks access a.
+func (d *Door) Enter(ctx context.Context, a Access, creds Credentials) (context.Context, error) {
+	if !d.Asks(a) {
+		return ctx, nil
+	}
+	c, err := d.users.Who(ctx, creds)
+	if err != nil {
+		return ctx, err
+	}
+	return d.EnterAs(ctx, a, c)
+}
+
+// AuthorizeAs is like Authorize, for a caller that has already been authenticated, such as by a
+// mounted service.
+func (d *Door) EnterAs(ctx context.Context, a Access, c Caller) (context.Context, error) {
+	if !d.Asks(a) {
+		return ctx, nil
+	}
+	return With(ctx, c), d.checkAccess(a, c)
+}
+
+func (d *Door) checkAccess(a Access, c Caller) error {
+	switch a {
+	case Public, Mounted:
+		return nil
+	case Keys, User, Lease, Admin:
+		switch {
+		case c.Nobody():
+			return ErrNobody
+		case c.User == "" && a != Keys:
+			return ErrForbidden // internal components may only read keys
+		case a == Admin:
+			return d.users.CheckAdmin(c)
+		}
+		return nil
+	}
+	return ErrForbidden
+}

@@ -1,0 +1,39 @@
+package v3json
+
+import "errors"
+
+const (
+	// minObjectBytes is the lowest average JSON size of the objects in a meaningful request, such
+	// as {"key":"YQ=="}. An empty object takes two bytes, but hundreds once it is decoded.
+	minObjectBytes = 8
+	// fewObjects is the number of objects that a request may have regardless of their size.
+	fewObjects = 1000
+)
+
+var errEmptyObjects = errors.New("the request has too many empty objects")
+
+// objectCounter counts the JSON objects in a request as it is read.
+type objectCounter struct {
+	n               int
+	inText, escaped bool
+}
+
+func (o *objectCounter) read(b []byte) {
+	for _, c := range b {
+		switch {
+		case o.escaped:
+			o.escaped = false
+		case o.inText:
+			o.inText, o.escaped = c != '"', c == '\\'
+		case c == '"':
+			o.inText = true
+		case c == '{':
+			o.n++
+		}
+	}
+}
+
+// mostlyEmpty reports whether the given number of bytes is too small for the objects counted.
+func (o *objectCounter) mostlyEmpty(bytes int64) bool {
+	return o.n > fewObjects && int64(o.n)*minObjectBytes > bytes
+}

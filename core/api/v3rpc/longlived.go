@@ -1,0 +1,37 @@
+package v3rpc
+
+import (
+	"context"
+	"math"
+
+	"github.com/musterhq/muster/core/access"
+)
+
+// LongLivedContext returns a context for a request that makes calls over a long time. Each call
+// uses the caller's current permissions instead of failing after the first change to users or
+// roles. The calls become anonymous once the user is deleted or changes password.
+func (s *Server) Lasting(ctx context.Context) context.Context {
+	caller := access.From(ctx)
+	if caller.User == "" {
+		return ctx
+	}
+	user := snapshotUser(s.guard.node.View().Auth, caller)
+	caller.Revision = math.MaxUint64 // never outdated: the user snapshot replaces that check
+	return longLivedContext{
+		Context: s.ForCaller(access.With(ctx, caller)), anonymous: s.ForCaller(access.With(ctx, access.Caller{})),
+		valid: func() bool { return user.matches(s.guard.node.View().Auth, caller) },
+	}
+}
+
+type longLivedContext struct {
+	context.Context
+	anonymous context.Context
+	valid     func() bool
+}
+
+func (l longLivedContext) Value(key any) any {
+	if l.valid() {
+		return l.Context.Value(key)
+	}
+	return l.anonymous.Value(key)
+}

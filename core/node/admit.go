@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// Admit takes a member in that is to join by itself, or notes that one runs which was added. It may be
-// asked again, and of several at once.
+// Admit adds a self-joining member to the cluster, or records the claim of a member that an
+// operator added. It is idempotent, and a joiner may call it on several members at once.
 func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) []byte {
 	n := (*Node)(p)
 	var a join.Application
@@ -24,17 +24,17 @@ func (p *peerHandler) Admit(ctx context.Context, urls []string, request []byte) 
 		err = n.admit(ctx, urls, a)
 	}
 	if err != nil {
-		n.cfg.Logger.Debug("a member that wants to join has to wait", "peer-urls", urls, "error", err)
+		n.cfg.Logger.Debug("join request not accepted", "peer-urls", urls, "error", err)
 	}
 	return join.Answer(err, join.ErrNameTaken, join.ErrOtherName, join.ErrNotAdmitted, join.ErrTakenBack)
 }
 
-// Claimed answers a host that claims to be a member that was added.
+// HandleClaim handles the request of a host that claims the ID of an added member.
 func (m *Member) Claimed(request []byte) []byte {
 	return m.claims.Answer(request, m.View().Members, func(id uint64) bool { return m.Standing(id) == transport.Removed })
 }
 
-// maxAdmissionSteps is how often the members may change under one admission.
+// maxAdmissionSteps bounds the membership changes that one admission attempts.
 const maxAdmissionSteps = 8
 
 func (n *Node) admit(ctx context.Context, urls []string, a join.Application) error {
@@ -42,7 +42,7 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Application) err
 		return join.ErrNotAdmitted
 	}
 	if a.Name == "" || len(urls) == 0 {
-		return errors.New("a member that joins says its name and its peer URLs")
+		return errors.New("a join request must include a name and peer URLs")
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.RequestTimeout)
 	defer cancel()
@@ -54,23 +54,24 @@ func (n *Node) admit(ctx context.Context, urls []string, a join.Application) err
 		if done || err != nil {
 			return err
 		}
-		if err := join.Visited(ctx, n.cfg.Ask, urls, a.Visitor); err != nil { // after what was decided: see joining.Admission
+		// This check must follow the decision; see join.NextChange.
+		if err := join.Visited(ctx, n.cfg.Ask, urls, a.Visitor); err != nil {
 			return err
 		}
 		_, err = n.changeMembers(ctx, c)
-		n.cfg.Logger.Info("taking a member in", "name", a.Name, "peer-urls", urls, "change", string(c.Op), "member-id", formatID(c.Member.ID), "error", err)
+		n.cfg.Logger.Info("admitting member", "name", a.Name, "peer-urls", urls, "change", string(c.Op), "member-id", formatID(c.Member.ID), "error", err)
 		if c.Op == membership.AddLearner && errors.Is(err, membership.ErrIDRemoved) {
 			return join.ErrTakenBack
 		}
-		if err != nil && !overtaken(err) {
+		if err != nil && !isConcurrentChange(err) {
 			return err
 		}
 	}
 	return ErrChangeUnderWay
 }
 
-// overtaken tells that somebody else has changed the members meanwhile: it is looked again.
-func overtaken(err error) bool {
+// isConcurrentChange reports whether err means that the membership changed in the meantime.
+func isConcurrentChange(err error) bool {
 	for _, e := range []error{membership.ErrIDExists, membership.ErrIDRemoved, membership.ErrIDNotFound, membership.ErrPeerURLExists} {
 		if errors.Is(err, e) {
 			return true

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-func TestAMemberJoinsByItselfAndReplacesItselfAfterLosingItsDisk(t *testing.T) {
+func TestSelfJoinAndRejoinAfterDiskLoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newClusterOn(t, 2, func(c *Config) { c.Admits = true })
@@ -26,7 +26,7 @@ func TestAMemberJoinsByItselfAndReplacesItselfAfterLosingItsDisk(t *testing.T) {
 		j.cfg.Join, j.cfg.JoinPeers = false, []string{ms[0].url()}
 		var before []uint64
 		for life := range 2 {
-			j = again(t, j)
+			j = withEmptyDisk(t, j)
 			j.open(t)
 			j.ready(t)
 			if j.IsLearner() || len(j.Members()) != 3 || !slices.Equal(j.View().RemovedMembers, before) {
@@ -38,7 +38,7 @@ func TestAMemberJoinsByItselfAndReplacesItselfAfterLosingItsDisk(t *testing.T) {
 	})
 }
 
-func TestAnApplicantIsToldWhetherToAskAgain(t *testing.T) {
+func TestAdmitReportsWhetherErrorIsFinal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newClusterOn(t, 1, func(c *Config) {
@@ -54,14 +54,14 @@ func TestAnApplicantIsToldWhetherToAskAgain(t *testing.T) {
 			}
 			json.Unmarshal((*peerHandler)(to.Node).Admit(t.Context(), strings.Fields(url), request), &got)
 			if !strings.Contains(got.Error, want) || want == "" && got.Error != "" || got.Final != final || len(to.Members()) != members {
-				t.Fatalf("%+v is told %+v, want %q; there are %d members", a, got, want, len(to.Members()))
+				t.Fatalf("%+v: got %+v, want %q; there are %d members", a, got, want, len(to.Members()))
 			}
 		}
 		const url = "http://j.test:1"
 		j := join.Application{Name: "j", Visitor: "there"}
 		apply(newCluster(t, 1)[0], j, url, join.ErrNotAdmitted.Error(), true, 1)
-		apply(m, j, "", "says its name", false, 1)
-		apply(m, join.Application{Visitor: "there"}, url, "says its name", false, 1)
+		apply(m, j, "", "must include a name", false, 1)
+		apply(m, join.Application{Visitor: "there"}, url, "must include a name", false, 1)
 		apply(m, join.Application{Name: "m0", Visitor: "there"}, url, join.ErrNameTaken.Error(), true, 1)
 		apply(m, j, m.url(), join.ErrOtherName.Error(), true, 1)
 		apply(m, j, url, "", false, 2)
@@ -75,11 +75,12 @@ func TestAnApplicantIsToldWhetherToAskAgain(t *testing.T) {
 		apply(m, j, url, join.ErrTakenBack.Error(), true, 1)
 		apply(m, join.Application{Claim: id}, url, "was removed", true, 1)
 		apply(m, join.Application{Claim: m.ID()}, url, join.ErrLostData.Error(), true, 1)
-		apply(m, join.Application{Claim: 42}, url, "", false, 1) // its addition may not be applied here yet
+		// its addition may not be applied here yet
+		apply(m, join.Application{Claim: 42}, url, "", false, 1)
 	})
 }
 
-func TestAnApplicantThatAsksAllMembersAtOnceIsAddedOnce(t *testing.T) {
+func TestConcurrentJoinRequestsAddOneMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		urls, a := []string{"http://j.test:1"}, join.Application{Name: "j"}
@@ -105,27 +106,27 @@ func TestAnApplicantThatAsksAllMembersAtOnceIsAddedOnce(t *testing.T) {
 	})
 }
 
-// openAs opens the founder a or the joiner b on a disk. The other one answers with info.
+// openAs opens the initial member a or the joiner b on disk. The other member responds with info.
 func openAs(t *testing.T, name string, disk vfs.FS, info *join.Info) (*Member, error) {
 	return OpenMember(t.Context(), Config{
 		Name: name, Dir: "data", FS: disk, SegmentBytes: 64 << 10, Join: name == "b", Dial: dial,
 		InitialCluster: map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}},
 		Ask:            func(context.Context, string) ([]byte, error) { return json.Marshal(info) },
-	}, deaf, counting)
+	}, newNopHub, counting)
 }
 
-func TestAJoinerThatWasNotBroughtUpAsksWhetherItIsStillWanted(t *testing.T) {
+func TestJoinerWithoutStateRechecksMembership(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*join.Info)
 		peers  int
 		want   error
 	}{
-		"it is":           {func(*join.Info) {}, 2, nil},
-		"nobody knows":    {func(i *join.Info) { i.Members = nil }, 0, nil},
-		"the peer lags":   {func(i *join.Info) { i.Members = i.Members[:1] }, 0, nil},
-		"it was removed":  {func(i *join.Info) { i.Members, i.Removed = i.Members[:1], []uint64{2} }, 0, ErrRemoved},
-		"another cluster": {func(i *join.Info) { i.ClusterID++ }, 0, ErrForeignDir},
-		"a later release": {func(i *join.Info) { i.Level = machine.Latest + 1 }, 0, join.ErrTooOld},
+		"it is":                     {func(*join.Info) {}, 2, nil},
+		"no peer knows the members": {func(i *join.Info) { i.Members = nil }, 0, nil},
+		"the peer lags":             {func(i *join.Info) { i.Members = i.Members[:1] }, 0, nil},
+		"it was removed":            {func(i *join.Info) { i.Members, i.Removed = i.Members[:1], []uint64{2} }, 0, ErrRemoved},
+		"another cluster":           {func(i *join.Info) { i.ClusterID++ }, 0, ErrForeignDir},
+		"a later release":           {func(i *join.Info) { i.Level = machine.Latest + 1 }, 0, join.ErrTooOld},
 	} {
 		disk, info := vfs.NewMem(), &join.Info{Version: join.InfoVersion, ClusterID: 5, Self: 1, Members: []membership.Member{
 			{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, {ID: 2, PeerURLs: []string{"http://b:1"}},
@@ -147,7 +148,7 @@ func TestAJoinerThatWasNotBroughtUpAsksWhetherItIsStillWanted(t *testing.T) {
 	}
 }
 
-func TestAJoinerIsToldWhatTheLogHoldsBeyondTheList(t *testing.T) {
+func TestInfoReflectsUnappliedEntries(t *testing.T) {
 	m, err := openAs(t, "a", vfs.NewMem(), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -163,19 +164,19 @@ func TestAJoinerIsToldWhatTheLogHoldsBeyondTheList(t *testing.T) {
 	}
 	at, id := m.View().Index, m.View().Members[1].ID
 	removal := membership.Change{Op: membership.Remove, Member: membership.Member{ID: id}}
-	m.tail.note([]*raftpb.Entry{changeEntry(t, at, removal)})
+	m.tail.record([]*raftpb.Entry{changeEntry(t, at, removal)})
 	tells("a change that is applied", true)
-	m.tail.note([]*raftpb.Entry{changeEntry(t, at+1, removal)})
+	m.tail.record([]*raftpb.Entry{changeEntry(t, at+1, removal)})
 	tells("one that is not", false)
 	name := NewBatch(64, time.Hour)
 	name.Add(&machine.Command{Kind: machine.MemberAttributes, ID: 1, Member: id})
-	m.tail.note([]*raftpb.Entry{{Index: new(at + 2), Data: name.Data}})
+	m.tail.record([]*raftpb.Entry{{Index: new(at + 2), Data: name.Data}})
 	tells("a name behind it", false, id)
-	m.tail.note([]*raftpb.Entry{{Index: new(at + 2)}})
+	m.tail.record([]*raftpb.Entry{{Index: new(at + 2)}})
 	tells("the name is overwritten", false)
-	m.tail.note([]*raftpb.Entry{{Index: new(at + 1)}})
+	m.tail.record([]*raftpb.Entry{{Index: new(at + 1)}})
 	tells("the change is overwritten", true)
-	m.Step.contacts.hear(id)
+	m.Step.contacts.recordMessage(id)
 	tells("a member was heard", true, id)
 	m.Step.restoring.Add(1)
 	if b, err := m.Info(); err == nil {

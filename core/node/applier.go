@@ -16,36 +16,36 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Hub is told of every published revision; core/watch's Hub is one.
+// A Hub is notified of every published revision. watch.Hub implements it.
 type Hub interface {
 	Notify(rev int64, events []mvcc.Event)
 	Reset(rev int64)
 }
 
-// Applier carries committed entries out: it owns the machine. One goroutine
-// (or the simulator) calls Run.
+// An Applier owns the state machine and applies committed entries to it. Only one goroutine may
+// call Run.
 type Applier struct {
 	Machine *machine.Machine
 	Hub     Hub
-	// Self and FirstID tell our own commands of this run of the process:
-	// only they have waiters, so only they need their reply built.
+	// Self and FirstID identify the commands proposed by this process. Only those have waiters, so
+	// only their responses are built.
 	Self, FirstID uint64
-	// Publish stores a view for readers, before the hub and any waiter hears
-	// of what is in it.
+	// Publish makes a view visible to readers. It is called before the hub and the waiters are
+	// notified.
 	Publish func(*machine.View)
 	// Restore loads the checkpoint at an index.
 	Restore func(index uint64) (*machine.Machine, error)
-	// Journal is told who made each revision. Nil: none is kept.
+	// Journal, if not nil, records the origin of each revision.
 	Journal *journal.Journal
 
-	rev     int64             // the store's, as far as the journal has been told
+	rev     int64             // last revision recorded in the journal
 	conf    *raftpb.ConfState // as of the last entry applied
 	results []machine.Result
 }
 
-// Run applies one task. The results are those of our own commands and valid
-// until the next Run. An error means this member must stop: it cannot apply
-// what its peers can, or it has diverged from them.
+// Run applies one task. It returns the results of this process's commands, which are valid until
+// the next call. After an error the member must stop: it cannot apply an entry that its peers can,
+// or it has diverged from them.
 func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error) {
 	done := ApplyDone{Task: t}
 	a.results = a.results[:0]
@@ -100,7 +100,7 @@ func (a *Applier) Run(t *replica.ApplyTask) (ApplyDone, []machine.Result, error)
 	return done, a.results, nil
 }
 
-// applyCommands returns how many transactions were among them.
+// applyCommands applies the commands of one entry and returns the number of transactions.
 func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _ error) {
 	if len(data) == 0 {
 		return 0, nil // a new leader's first entry
@@ -112,13 +112,13 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 		want := c.Member == a.Self && c.ID >= a.FirstID
 		res := a.Machine.Apply(index, term, c.Bytes, want)
 		if res.Err != nil && errors.Is(res.Err, machine.ErrDiverged) {
-			return txns, a.diverged(res.Err)
+			return txns, a.divergenceError(res.Err)
 		}
 		if res.Err != nil && machine.IsFatal(res.Err) {
 			return txns, fmt.Errorf("entry %d: %w", index, res.Err)
 		}
 		if res.Rev > a.rev && a.Journal != nil {
-			a.note(&c, res.Rev)
+			a.recordRevision(&c, res.Rev)
 		}
 		if c.Kind == machine.Txn {
 			txns++
@@ -130,9 +130,9 @@ func (a *Applier) applyCommands(index, term uint64, data []byte) (txns uint64, _
 	return txns, nil
 }
 
-// diverged names this member and what its operator is to do, in commands that work as they stand. It can't mend
-// itself: its data is wrong, and as a member that has forgotten what it had acknowledged it must not come back.
-func (a *Applier) diverged(err error) error {
+// divergenceError adds the member's name and the commands that replace it to err. A diverged member
+// cannot repair itself: it must not rejoin under the same ID after losing acknowledged entries.
+func (a *Applier) divergenceError(err error) error {
 	members := a.Machine.Members()
 	name := ""
 	if i := slices.IndexFunc(members, func(m membership.Member) bool { return m.ID == a.Self }); i >= 0 {
@@ -178,9 +178,8 @@ func (a *Applier) nextConf(cc *raftpb.ConfChangeV2) *raftpb.ConfState {
 	return a.conf
 }
 
-// nextConfState is what raft will make of a configuration change. The machine
-// needs it before the loop has told raft, since a view may be published, and
-// written as a checkpoint, in between.
+// nextConfState returns the ConfState that raft will have after applying cc. The machine needs it
+// before the loop passes cc to raft, because a view may be published and checkpointed in between.
 func nextConfState(cs *raftpb.ConfState, cc *raftpb.ConfChangeV2) *raftpb.ConfState {
 	next := proto.CloneOf(cs)
 	without := func(ids []uint64, id uint64) []uint64 {

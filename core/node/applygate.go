@@ -10,15 +10,16 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// applyGate holds back a membership change, and the apply tasks behind it, until the change's commit index is on disk.
+// applyGate holds back a membership change, and the apply tasks behind it, until the change's
+// commit index is on disk.
 type applyGate struct {
 	*base
-	waiting []*replica.ApplyTask // the first one has a change
+	waiting []*replica.ApplyTask // the first task contains a membership change
 }
 
-// apply hands on a task for the machine, a change of the members only when its
-// commit is on the disk. Of two members the one that stays could not find out any
-// more that the other was removed: it would wait for its vote for ever.
+// apply schedules t, delaying a membership change until its commit index is durable. Otherwise the
+// remaining member of two could forget the other's removal in a crash, and wait for its vote
+// forever.
 func (g *applyGate) apply(t *replica.ApplyTask) {
 	change := hasChange(t)
 	if simbug.On(simbug.ForgetCommit) {
@@ -34,8 +35,8 @@ func (g *applyGate) apply(t *replica.ApplyTask) {
 	g.eff.Apply = append(g.eff.Apply, t)
 }
 
-// applyDurable hands on the first change that waited, and what waited behind it
-// up to the next one.
+// applyDurable schedules the first waiting membership change and the tasks that follow it, up to
+// the next change.
 func (g *applyGate) applyDurable() {
 	waited := g.waiting
 	n := 1
@@ -46,9 +47,10 @@ func (g *applyGate) applyDurable() {
 	g.waiting = slices.Delete(waited, 0, n)
 }
 
-// hideRemoval keeps from a member that it is removed until that is sure to be remembered
-// here: it leaves when it hears of it. A learner would turn it away, and can't help to
-// elect the one that forgot; a voter can.
+// hideRemoval lowers the commit index in m so that a member does not learn of its removal, and
+// stop, until the commit is durable here. Removals are also hidden from learners: a learner would
+// reject the removed member but, unlike a voter, cannot help to elect a member that lost the
+// commit.
 func (g *applyGate) hideRemoval(m *raftpb.Message) {
 	if len(g.waiting) == 0 || m.Commit == nil {
 		return
@@ -59,7 +61,7 @@ func (g *applyGate) hideRemoval(m *raftpb.Message) {
 			if e.GetType() == raftpb.EntryType_EntryNormal || e.GetIndex() > m.GetCommit() {
 				continue
 			}
-			if gone := removes(e); gone == m.GetTo() || gone != 0 && learner {
+			if gone := removedMember(e); gone == m.GetTo() || gone != 0 && learner {
 				before := e.GetIndex() - 1
 				m.Commit = &before
 				return
@@ -68,8 +70,8 @@ func (g *applyGate) hideRemoval(m *raftpb.Message) {
 	}
 }
 
-// removes is the member that a change removes, 0 if none.
-func removes(e *raftpb.Entry) uint64 {
+// removedMember returns the ID of the member that e removes, or 0.
+func removedMember(e *raftpb.Entry) uint64 {
 	cc, err := decodeConfChange(e)
 	if err != nil || len(cc.GetChanges()) != 1 || cc.GetChanges()[0].GetType() != raftpb.ConfChangeType_ConfChangeRemoveNode {
 		return 0

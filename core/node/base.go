@@ -11,22 +11,22 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// base is what all parts of a Stepper share: raft, the time, the member's role, and the effects that they produce.
-// Only the Stepper sets the time and the role. The base knows none of the parts.
+// base holds the state that all parts of a Stepper share: raft, the time, the member's role and the
+// pending effects. Only the Stepper sets the time and the role. base does not refer to any part.
 type base struct {
 	cfg StepperConfig
 	r   *replica.Replica
 	eff Effects
 
 	now  time.Duration // monotonic, since an arbitrary origin
-	wall int64         // unix nanoseconds: what commands are stamped with
+	wall int64         // Unix nanoseconds, used to timestamp commands
 
 	leader uint64
 	term   uint64
 	role   raft.StateType
-	// established: this member leads and has applied its term's first entry.
+	// established is true if this member is the leader and has applied the first entry of its term.
 	established bool
-	// heldBack: this leader has stopped waiting for the feature level; see awaitsHistory.
+	// heldBack is true if this leader has stopped waiting for the feature level; see awaitsHistory.
 	heldBack bool
 }
 
@@ -36,17 +36,17 @@ func (b *base) send(to uint64, m *Message) {
 	b.eff.Send = append(b.eff.Send, Envelope{to, *m})
 }
 
-// proposeOwn proposes a command of the stepper's own and returns its id, 0 if raft
-// did not take it or not all members would understand it.
-func (b *base) proposeOwn(kind machine.Kind, body []byte) uint64 {
+// proposeInternal proposes an internal command and returns its ID. It returns 0 if raft dropped the
+// proposal or the cluster's feature level is too low for the command.
+func (b *base) proposeInternal(kind machine.Kind, body []byte) uint64 {
 	if kind.Since() > b.cfg.View().Level {
 		return 0
 	}
 	return b.proposeCommands(machine.Command{Kind: kind, Body: body})
 }
 
-// proposeCommands proposes commands as one entry, without checking their level. It returns the id
-// of the first, or 0 if raft did not take the entry.
+// proposeCommands proposes commands as one entry, without checking their feature level. It returns
+// the ID of the first, or 0 if raft dropped the proposal.
 func (b *base) proposeCommands(commands ...machine.Command) uint64 {
 	batch := NewBatch(len(commands[0].Body)+64, 0)
 	for i := range commands {
@@ -65,7 +65,7 @@ func (b *base) proposeCommands(commands ...machine.Command) uint64 {
 	return id
 }
 
-// Effects is what the owner has to do. Order within each slice matters.
+// Effects is the work that the caller of a Stepper must perform, in order within each slice.
 type Effects struct {
 	Append    []*replica.AppendTask
 	Apply     []*replica.ApplyTask
@@ -87,14 +87,13 @@ func (e *Effects) clear() {
 	*e = Effects{e.Append[:0], e.Apply[:0], e.Send[:0], e.Snapshots[:0], e.Done[:0]}
 }
 
-// Envelope is a message with its receiver.
+// An Envelope is a message and its recipient.
 type Envelope struct {
 	To  uint64
 	Msg Message
 }
 
-// Completion ends something a caller waits for: a command that will not be
-// applied (Err set), a read, a renewal.
+// A Completion finishes a read, a lease request, or (with Err set) a command that has no result.
 type Completion struct {
 	ID    uint64
 	Err   error

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// What was acknowledged between the two would be missing from the later read.
-func TestAReadJoinsNoBarrierThatWasAskedForBefore(t *testing.T) {
+// A read that joined an earlier barrier would miss the writes acknowledged in between.
+func TestReadDoesNotJoinStartedBarrier(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1)[0]
@@ -25,7 +25,8 @@ func TestAReadJoinsNoBarrierThatWasAskedForBefore(t *testing.T) {
 			t.Fatal(err)
 		}
 		asked := make(chan struct{})
-		m.inbox.post(event{call: func(*Stepper) { close(asked) }}) // behind the barrier's question
+		// runs after the barrier has started
+		m.inbox.post(event{call: func(*Stepper) { close(asked) }})
 		<-asked
 		after, err := m.joinBarrier()
 		if err != nil {
@@ -71,7 +72,7 @@ func TestALeaseCanBeRenewedOnceItsGrantWasAcknowledged(t *testing.T) {
 	})
 }
 
-// The leases' clock falls behind the member's with every pause.
+// Each pause sets the lease clock further behind the member's clock.
 func TestLeasesAreListedByExpiryAfterTheLeaderWasPaused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

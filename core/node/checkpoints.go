@@ -17,18 +17,18 @@ import (
 
 const minCheckpointLog = 256 << 20
 
-// smallData costs so little to write that it may be done as often as somebody likes.
+// smallData is the state size below which checkpoints are cheap enough to take at any frequency.
 const smallData = 16 << 20
 
-// A checkpoint that failed is tried again after a pause, each time twice as long: laying
-// one out walks the whole state, and a full disk stays full for a while.
+// A failed checkpoint is retried with exponential backoff, because planning one walks the whole
+// state and a full disk tends to stay full.
 const (
-	firstCheckpointPause = time.Second
-	maxCheckpointPause   = 5 * time.Minute
+	minCheckpointBackoff = time.Second
+	maxCheckpointBackoff = 5 * time.Minute
 )
 
-// maybeCheckpoint starts a checkpoint if the log has grown enough since the
-// last one. It is called between batches, so the view stands at an entry's end.
+// maybeCheckpoint starts a checkpoint if the log has grown enough since the last one. It is called
+// between apply tasks, so the view is at an entry boundary.
 func (n *Node) maybeCheckpoint() {
 	v := n.View()
 	due := n.cfg.CheckpointBytes
@@ -36,29 +36,28 @@ func (n *Node) maybeCheckpoint() {
 		due = max(minCheckpointLog, v.Used/4)
 	}
 	counted := n.cfg.CheckpointEntries > 0 && v.Used < smallData && v.Index-n.checkpointed.Load() >= n.cfg.CheckpointEntries
-	if n.logBytes.Load() < due && !counted && !n.checkpointLacks.Load() || n.now() < time.Duration(n.noCheckpoint.Load()) || !n.checkpointing.CompareAndSwap(false, true) {
+	if n.logBytes.Load() < due && !counted && !n.needsSpare.Load() || n.now() < time.Duration(n.checkpointRetryAt.Load()) || !n.checkpointing.CompareAndSwap(false, true) {
 		return
 	}
 	covered := n.logBytes.Load()
 	n.wg.Go(func() {
 		defer n.checkpointing.Store(false)
-		// Its failure is not the member's: the log still holds everything.
+		// A failure is not fatal, because the log still holds every entry.
 		if err := n.takeCheckpoint(n.ctx, v, n.pace); err != nil && n.ctx.Err() == nil {
-			delay := retry.Backoff{First: firstCheckpointPause, Max: maxCheckpointPause}.Delay(n.checkpointFailures)
+			delay := retry.Backoff{First: minCheckpointBackoff, Max: maxCheckpointBackoff}.Delay(n.checkpointFailures)
 			n.checkpointFailures++
-			n.noCheckpoint.Store(int64(n.now() + delay))
+			n.checkpointRetryAt.Store(int64(n.now() + delay))
 			n.cfg.Logger.Error("checkpoint failed; the log keeps growing until one succeeds", "error", err, "next-try-in", delay.String())
 			return
 		}
 		n.checkpointFailures = 0
 		n.logBytes.Add(-covered)
 		n.checkpointed.Store(v.Index)
-		n.checkpointLacks.Store(n.Checkpoints.NeedsSpare())
+		n.needsSpare.Store(n.Checkpoints.NeedsSpare())
 	})
 }
 
-// takeCheckpoint writes a view and then lets go of the log that no kept
-// checkpoint needs.
+// takeCheckpoint saves v and then releases the log that no retained checkpoint needs.
 func (n *Node) takeCheckpoint(ctx context.Context, v *machine.View, pace checkpoint.Pace) error {
 	began := n.now()
 	if err := n.Save(ctx, v, pace); err != nil {
@@ -73,15 +72,14 @@ func (n *Node) takeCheckpoint(ctx context.Context, v *machine.View, pace checkpo
 	return nil
 }
 
-// pace holds a checkpoint's writer back to a steady rate, so that the log's
-// syncs find the disk free.
+// pace limits the write rate of a checkpoint so that it does not delay log syncs.
 func (n *Node) pace(ctx context.Context, written int) error {
 	retry.Sleep(ctx, time.Duration(int64(written)*int64(time.Second)/n.cfg.PaceBytes))
 	return ctx.Err()
 }
 
-// sendSnapshot streams the view that raft was told of to the follower that
-// needs it. Loop only; the streaming has a goroutine of its own.
+// sendSnapshot starts a goroutine that streams the view announced in m to a follower. Only the loop
+// may call it.
 func (n *Node) sendSnapshot(m *raftpb.Message) {
 	to, v := m.GetTo(), n.Offered(m)
 	if v == nil {
@@ -101,8 +99,8 @@ func (n *Node) sendSnapshot(m *raftpb.Message) {
 	})
 }
 
-// ReceiveSnapshot stores a checkpoint from the leader, verified and durable,
-// and only then tells raft about it.
+// ReceiveSnapshot verifies and durably stores a checkpoint from the leader, and only then passes
+// its MsgSnap to raft.
 func (p *peerHandler) ReceiveSnapshot(ctx context.Context, from uint64, header []byte, body io.Reader) error {
 	m := new(raftpb.Message)
 	if err := proto.Unmarshal(header, m); err != nil {

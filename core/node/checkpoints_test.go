@@ -28,7 +28,7 @@ func (f *tightFS) Free(dir string) (uint64, error) {
 	return 1000, nil
 }
 
-func TestACheckpointThatFailsIsTriedAgainAfterAPause(t *testing.T) {
+func TestFailedCheckpointIsRetriedWithBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		disk := &tightFS{FS: vfs.OS()}
@@ -40,14 +40,14 @@ func TestACheckpointThatFailsIsTriedAgainAfterAPause(t *testing.T) {
 			if err := m.put(t, "k", strings.Repeat("x", 1<<10)); err != nil {
 				t.Fatal(err)
 			}
-			<-time.After(firstCheckpointPause / 20)
+			<-time.After(minCheckpointBackoff / 20)
 		}
 		began, puts := time.Now(), 0
 		for ; disk.failed.Load() < 2; puts++ {
 			put()
 		}
-		if took := time.Since(began); took < firstCheckpointPause {
-			t.Errorf("the second try came after %v and %d puts, want a pause of %v", took, puts, firstCheckpointPause)
+		if took := time.Since(began); took < minCheckpointBackoff {
+			t.Errorf("the second try came after %v and %d puts, want a pause of %v", took, puts, minCheckpointBackoff)
 		}
 		disk.tight.Store(false)
 		for m.Checkpoints.List()[0].Index == first {
@@ -56,7 +56,7 @@ func TestACheckpointThatFailsIsTriedAgainAfterAPause(t *testing.T) {
 	})
 }
 
-// The log may take days to grow as long as a checkpoint takes otherwise, and the next damage finds none that is whole.
+// The next regular checkpoint may be days away, and further damage would leave no valid one.
 func TestADamagedCheckpointIsReplacedAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestADamagedCheckpointIsReplacedAtOnce(t *testing.T) {
 			if err := m.put(t, "k", strings.Repeat("x", i+1)); err != nil {
 				t.Fatal(err)
 			}
-			m.stop(t) // takes one
+			m.stop(t) // takes a checkpoint
 			m.restart(t)
 			m.ready(t)
 		}

@@ -17,9 +17,8 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// A compaction's physical work may be that of millions of versions, and a next
-// start begins without any of them.
-func TestClosingDoesNotWaitForWhatACompactionLeftToDo(t *testing.T) {
+// A compaction may leave millions of versions to free, and the next start loads none of them.
+func TestCloseSkipsPendingCompactionWork(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1)[0]
@@ -60,40 +59,40 @@ func TestClosingDoesNotWaitForWhatACompactionLeftToDo(t *testing.T) {
 	})
 }
 
-// slowToSay takes its time to log that a checkpoint is being sent.
-type slowToSay struct {
+// slowLogHandler delays the log message about sending a checkpoint.
+type slowLogHandler struct {
 	slog.Handler
 	said *atomic.Bool
 }
 
-func (h slowToSay) Handle(_ context.Context, r slog.Record) error {
+func (h slowLogHandler) Handle(_ context.Context, r slog.Record) error {
 	if strings.HasPrefix(r.Message, "sending a checkpoint to") {
 		<-time.After(200 * time.Millisecond)
 		h.said.Store(true)
 	}
 	return nil
 }
-func (h slowToSay) Enabled(context.Context, slog.Level) bool { return true }
+func (h slowLogHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func TestClosingWaitsForACheckpointThatTheLoopBeganToSendAtThatMoment(t *testing.T) {
+func TestCloseWaitsForLateSnapshotSend(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var said atomic.Bool
-		m := newClusterOn(t, 1, func(c *Config) { c.Logger = slog.New(slowToSay{slog.DiscardHandler, &said}) })[0]
+		m := newClusterOn(t, 1, func(c *Config) { c.Logger = slog.New(slowLogHandler{slog.DiscardHandler, &said}) })[0]
 		n := m.Node
 		begun := make(chan struct{})
 		n.inbox.post(event{call: func(*Stepper) {
 			close(begun)
-			<-n.ctx.Done()                      // closing has begun,
-			<-time.After(50 * time.Millisecond) // and waits for this loop
-			snap, err := n.describe()
+			<-n.ctx.Done()                      // Close has started
+			<-time.After(50 * time.Millisecond) // Close is waiting for the loop
+			snap, err := n.offerSnapshot()
 			if err != nil {
 				t.Error(err)
 				return
 			}
 			n.sendSnapshot(&raftpb.Message{To: new(uint64), Snapshot: snap})
 		}})
-		<-begun // a loop that finds closing begun carries out nothing more
+		<-begun // the loop runs no more events once Close has started
 		m.stop(t)
 		if !said.Load() {
 			t.Error("closed while it was still being sent")

@@ -15,68 +15,68 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Refusals of a membership change. Nothing was proposed.
+// Errors that reject a membership change before it is proposed.
 var (
-	ErrChangeUnderWay   = errors.New("another change of the members is under way; try again when it is done")
-	ErrNotEnoughStarted = errors.New("too few members would be started; start the ones that were added, or remove one that is down first")
-	ErrUnhealthy        = errors.New("too few members have been connected for long enough; wait, or bring the missing ones back")
-	ErrLearnerNotReady  = errors.New("the learner lags too far behind the leader to be promoted, or is not heard; wait until it has caught up, or bring it back")
+	ErrChangeUnderWay   = errors.New("another membership change is under way; try again when it is done")
+	ErrNotEnoughStarted = errors.New("too few members would be started; start the added members, or first remove a member that is down")
+	ErrUnhealthy        = errors.New("too few members have been connected for long enough; wait, or restart the missing members")
+	ErrLearnerNotReady  = errors.New("the learner lags too far behind the leader to be promoted, or is unreachable; wait until it has caught up, or restart it")
 
-	// errLeaderMoves: the leader was asked to remove itself and hands its
-	// leadership over first, so that the cluster is not without one for an
-	// election time-out. The next leader will take the change.
-	errLeaderMoves = errors.New("the leader hands its leadership over before it is removed")
+	// errTransferringLeader means that the leader is transferring leadership before its own
+	// removal, which spares the cluster an election timeout. The next leader will accept the
+	// change.
+	errTransferringLeader = errors.New("the leader is transferring leadership before its removal")
 )
 
-// learnerReadyPercent is how much of the leader's log a learner must have.
+// learnerReadyPercent is how much of the leader's log a learner must have to be promoted.
 const learnerReadyPercent = 90
 
-// changes is the leader's side of membership changes. raft allows one at a
-// time; a second is refused here rather than silently turned into an empty entry.
+// changes handles membership changes on the leader. raft allows one at a time and silently turns a
+// second into an empty entry, so a second is rejected here.
 type changes struct {
 	*base
 	contacts  *contacts
 	proposals *proposals
-	handover  *handover
+	transfer  *leaderTransfer
 
-	underWay   bool   // one was proposed here and is not applied:
-	member, id uint64 // this command,
-	index      uint64 // which stands there in the log, 0: not yet
-	// waiting came to a leader that has not applied yet what was committed when
-	// it came: the rules must not be held against members of the past. At its
-	// term's beginning that is all that came before.
+	pending    bool   // a change was proposed here and is not yet applied
+	member, id uint64 // identify the pending change's command
+	index      uint64 // log index of the pending change, or 0 until appended
+	// waiting is a request deferred until the leader has applied the entries that were committed
+	// when it arrived, including those of earlier terms. The safety checks must not use a stale
+	// membership.
 	waiting *changeRequest
-	asked   map[uint64][]uint64 // the latest requests of each other member: a copy is no request
-	// sharedUntil is what was committed when the members last changed: up to here
-	// a member that is gone may have answered.
+	recent  map[uint64][]uint64 // recent request IDs by member, to detect duplicates
+	// sharedUntil is the commit index at the last membership change. A removed member may have
+	// acknowledged entries up to this index.
 	sharedUntil uint64
-	restored    uint64 // index of the last checkpoint that raft took
+	restored    uint64 // index of the last snapshot that raft accepted
 }
 
-// changeRequest is a change that a caller of ours (from 0) or another member asks for.
+// A changeRequest is a membership change requested by another member or, if from is 0, by a local
+// caller.
 type changeRequest struct {
 	from    uint64
-	seq     uint64 // what a refusal goes by
-	context []byte // machine.ConfChangeContext's
-	lax     bool   // whoever was asked takes changes that could cost the quorum
-	// deadline is when a caller of ours stops waiting.
+	seq     uint64 // identifies the request in a rejection
+	context []byte // as encoded by machine.ConfChangeContext
+	lax     bool   // skip the strict reconfiguration checks
+	// deadline is when a local caller stops waiting.
 	deadline time.Duration
-	after    uint64 // what has to be applied before it is decided
+	after    uint64 // index that must be applied before the request is checked
 }
 
-// ChangeMembers asks for a membership change, encoded as machine.ConfChangeContext
-// does, whose command has this id. Its outcome is the machine's result for id; a
-// refusal comes as a Completion until the deadline, when its caller stops waiting.
-// Like any request it is sent to the leader once.
+// ChangeMembers requests a membership change. context is encoded by machine.ConfChangeContext, and
+// id is its command ID. The outcome is the machine's result for id, or a Completion if the change
+// is rejected before the deadline. Like any proposal, it is sent to the leader at most once.
 func (s *Stepper) ChangeMembers(id uint64, deadline time.Duration, context []byte) {
 	s.changes.request(id, deadline, context)
 }
 
-// request takes a local caller's change, or forwards it to the leader.
+// request handles a local caller's change, or forwards it to the leader.
 func (ch *changes) request(id uint64, deadline time.Duration, context []byte) {
 	switch {
 	case ch.role == raft.StateLeader:
-		ch.take(changeRequest{seq: id, context: context, lax: ch.cfg.NoStrictReconfig, deadline: deadline})
+		ch.handle(changeRequest{seq: id, context: context, lax: ch.cfg.NoStrictReconfig, deadline: deadline})
 	case ch.leader != 0:
 		kind := msgChange
 		if ch.cfg.NoStrictReconfig && ch.cfg.View().Level >= laxChangeSince {
@@ -89,46 +89,47 @@ func (ch *changes) request(id uint64, deadline time.Duration, context []byte) {
 	}
 }
 
-// laxChangeSince is the level at which all members know msgLaxChange.
+// laxChangeSince is the feature level at which all members understand msgLaxChange.
 const laxChangeSince machine.Level = 2
 
-// receive takes another member's request, unless it is a copy of one.
+// receive handles another member's request, ignoring duplicates.
 func (ch *changes) receive(from uint64, m *Message) {
 	if simbug.On(simbug.ChangeTwice) {
-		clear(ch.asked)
+		clear(ch.recent)
 	}
-	if slices.Contains(ch.asked[from], m.seq) {
+	if slices.Contains(ch.recent[from], m.seq) {
 		return
 	}
-	if ch.asked == nil {
-		ch.asked = map[uint64][]uint64{}
+	if ch.recent == nil {
+		ch.recent = map[uint64][]uint64{}
 	}
-	asked := append(ch.asked[from], m.seq)
-	ch.asked[from] = asked[max(0, len(asked)-maxAskedChanges):]
-	lax := m.kind == msgLaxChange || ch.cfg.NoStrictReconfig && ch.cfg.View().Level < laxChangeSince // else it could not say so
-	ch.take(changeRequest{from: from, seq: m.seq, context: m.batch, lax: lax})
+	recent := append(ch.recent[from], m.seq)
+	ch.recent[from] = recent[max(0, len(recent)-maxRecentChanges):]
+	// Below laxChangeSince the sender cannot send msgLaxChange, so the leader's setting applies.
+	lax := m.kind == msgLaxChange || ch.cfg.NoStrictReconfig && ch.cfg.View().Level < laxChangeSince
+	ch.handle(changeRequest{from: from, seq: m.seq, context: m.batch, lax: lax})
 }
 
-// maxAskedChanges is how many requests of a member are remembered.
-const maxAskedChanges = 16
+// maxRecentChanges is how many request IDs are remembered for each member.
+const maxRecentChanges = 16
 
-// take is the leader's answer to a request. What it accepts is answered
-// by the asking member itself, when it has applied it.
-func (ch *changes) take(r changeRequest) {
-	if err := ch.try(r); err != nil {
-		ch.refuse(r, err)
+// handle proposes or rejects r. An accepted request gets no reply: the requesting member completes
+// it when it applies the entry.
+func (ch *changes) handle(r changeRequest) {
+	if err := ch.tryPropose(r); err != nil {
+		ch.reject(r, err)
 	}
 }
 
-func (ch *changes) refuse(r changeRequest, err error) {
+func (ch *changes) reject(r changeRequest, err error) {
 	if r.from == 0 {
 		ch.done(Completion{ID: r.seq, Err: err})
 		return
 	}
-	ch.send(r.from, &Message{kind: msgForwardReply, content: &content{seq: r.seq, code: refusalOf(err)}})
+	ch.send(r.from, &Message{kind: msgForwardReply, content: &content{seq: r.seq, code: codeForError(err)}})
 }
 
-func (ch *changes) try(r changeRequest) error {
+func (ch *changes) tryPropose(r changeRequest) error {
 	if ch.role != raft.StateLeader {
 		return ErrNoLeader
 	}
@@ -137,13 +138,12 @@ func (ch *changes) try(r changeRequest) error {
 		return err
 	}
 	if r.from != 0 && c.Member != r.from {
-		return fmt.Errorf("%w: a change in another member's name", errBadMessage)
+		return fmt.Errorf("%w: the change was created by another member", errBadMessage)
 	}
-	// What is committed will be applied here, too. It may be applied elsewhere
-	// already, and the next change be asked for: the followers alone can commit
-	// while this member's disk takes its time.
+	// A committed change no longer blocks the next one. Followers can commit and apply it, and
+	// request the next change, while this member's disk is slow.
 	committed := ch.r.Committed()
-	busy := ch.underWay && (ch.index == 0 || ch.index > committed) || ch.waiting != nil
+	busy := ch.pending && (ch.index == 0 || ch.index > committed) || ch.waiting != nil
 	if simbug.On(simbug.SecondChange) {
 		busy = false
 	}
@@ -157,11 +157,11 @@ func (ch *changes) try(r changeRequest) error {
 		ch.waiting = &r
 		return nil
 	}
-	if err := ch.mayChange(c.Change, r.lax); err != nil {
+	if err := ch.checkChange(c.Change, r.lax); err != nil {
 		return err
 	}
-	if ch.handover.movesFirst(c.Change) {
-		return errLeaderMoves
+	if ch.transfer.transferBeforeRemoval(c.Change) {
+		return errTransferringLeader
 	}
 	machine.StampTime(c.Bytes, ch.wall)
 	cc, err := c.ConfChange()
@@ -169,9 +169,9 @@ func (ch *changes) try(r changeRequest) error {
 		return err
 	}
 	if ch.r.ProposeConfChange(cc) != nil {
-		return ErrNoLeader // raft is handing leadership over
+		return ErrNoLeader // a leadership transfer is in progress
 	}
-	ch.underWay, ch.index, ch.member, ch.id = true, 0, c.Member, c.ID
+	ch.pending, ch.index, ch.member, ch.id = true, 0, c.Member, c.ID
 	if simbug.On(simbug.ChangeAtProposal) {
 		ch.r.ApplyConfChange(cc)
 	}
@@ -187,48 +187,48 @@ func (ch *changes) try(r changeRequest) error {
 	return nil
 }
 
-// canChange: raft turns a change into nothing until the leader has applied the
-// one before and all that came before its term.
+// canChange reports whether the leader has applied index after, the previous change and all entries
+// of earlier terms. Until then raft would turn a change into an empty entry.
 func (ch *changes) canChange(after uint64) bool {
 	if simbug.On(simbug.SecondChange) {
 		return true
 	}
-	if simbug.On(simbug.ChangeBeforeTerm) && !ch.underWay {
+	if simbug.On(simbug.ChangeBeforeTerm) && !ch.pending {
 		return true
 	}
-	return ch.established && !ch.underWay && ch.r.AppliedIndex() >= after && ch.r.TermAt(ch.r.AppliedIndex()) == ch.term
+	return ch.established && !ch.pending && ch.r.AppliedIndex() >= after && ch.r.TermAt(ch.r.AppliedIndex()) == ch.term
 }
 
-// resume takes up the request that waited for this leader to begin.
+// resume handles the deferred request once it can proceed.
 func (ch *changes) resume() {
 	if r := ch.waiting; r != nil && ch.canChange(r.after) {
 		ch.waiting = nil
-		ch.take(*r)
+		ch.handle(*r)
 	}
 }
 
-// demote forgets the change under way and refuses the one that waited. A change in the log may still be
-// applied; the member that asked for it learns that from its own log.
+// demote forgets the pending change and rejects the deferred one. A change in the log may still be
+// applied; the requesting member learns that from its own log.
 func (ch *changes) demote() {
 	if ch.waiting != nil {
-		ch.refuse(*ch.waiting, ErrNoLeader)
+		ch.reject(*ch.waiting, ErrNoLeader)
 	}
-	ch.underWay, ch.waiting = false, nil
+	ch.pending, ch.waiting = false, nil
 }
 
-// settle notes that a member's change was applied.
-func (ch *changes) settle(member, id uint64) {
+// markApplied records that the change with the given member and command ID was applied.
+func (ch *changes) markApplied(member, id uint64) {
 	if ch.member == member && ch.id == id {
-		ch.underWay = false
+		ch.pending = false
 	}
 }
 
-// tellRaft passes on the changes that the machine has made.
-func (ch *changes) tellRaft(d ApplyDone) {
+// applyToRaft passes the changes that the machine has applied to raft.
+func (ch *changes) applyToRaft(d ApplyDone) {
 	if len(d.ConfChanges) == 0 {
 		return
 	}
-	if !ch.isPast(d.Task) {
+	if !ch.precedesSnapshot(d.Task) {
 		for _, cc := range d.ConfChanges {
 			if simbug.On(simbug.KeepsVote) && cc.GetChanges()[0].GetType() == raftpb.ConfChangeType_ConfChangeRemoveNode {
 				continue
@@ -242,9 +242,9 @@ func (ch *changes) tellRaft(d ApplyDone) {
 	ch.sharedUntil = ch.r.Committed()
 }
 
-// noteAppended finds the change under way among what goes into the log.
+// noteAppended records the index of the pending change if it is in ents.
 func (ch *changes) noteAppended(ents []*raftpb.Entry) {
-	if !ch.underWay || ch.index != 0 {
+	if !ch.pending || ch.index != 0 {
 		return
 	}
 	for _, e := range ents {
@@ -257,10 +257,10 @@ func (ch *changes) noteAppended(ents []*raftpb.Entry) {
 	}
 }
 
-// isPast reports whether a task began before the last checkpoint was taken. raft
-// goes by the members in that since, and changes from before it would be made a
-// second time: a voter be a learner again, one that was removed come back.
-func (ch *changes) isPast(t *replica.ApplyTask) bool {
+// precedesSnapshot reports whether t is covered by the last snapshot that raft accepted. raft
+// already uses the snapshot's membership, so applying older changes again could demote a voter or
+// bring back a removed member.
+func (ch *changes) precedesSnapshot(t *replica.ApplyTask) bool {
 	n := len(t.Entries)
 	if simbug.On(simbug.ChangeFromPast) {
 		return false
@@ -268,10 +268,10 @@ func (ch *changes) isPast(t *replica.ApplyTask) bool {
 	return n > 0 && t.Entries[n-1].GetIndex() <= ch.restored
 }
 
-// mayChange holds a change against etcd's strict rules, unless lax: no change may take
-// the quorum away from those who are up. What may never be is the machine's to
-// refuse, on every member alike.
-func (ch *changes) mayChange(c membership.Change, lax bool) error {
+// checkChange applies etcd's strict reconfiguration checks unless lax is set: a change must not
+// leave the active members without a quorum. Invalid changes are rejected later by the machine,
+// identically on every member.
+func (ch *changes) checkChange(c membership.Change, lax bool) error {
 	set, err := membership.NewSet(ch.cfg.View().Members, nil)
 	if err != nil {
 		return err
@@ -290,7 +290,7 @@ func (ch *changes) mayChange(c membership.Change, lax bool) error {
 		if c.Op == membership.AddVoter && !set.ReadyToAdd() {
 			return ErrNotEnoughStarted
 		}
-		// The new member counts as one that is down.
+		// The new member counts as down.
 		if voters > 1 && connected < (voters+1)/2+1 {
 			return ErrUnhealthy
 		}
@@ -304,8 +304,9 @@ func (ch *changes) mayChange(c membership.Change, lax bool) error {
 		case m.IsLearner:
 		case !set.ReadyToRemove(c.Member.ID):
 			return ErrNotEnoughStarted
-		case !ch.contacts.inContact(c.Member.ID): // down: no part of the active quorum, if this one is of it
-			if ch.contacts.inTouch(set) <= voters/2 {
+		case !ch.contacts.inContact(c.Member.ID):
+			// A member that is down may be removed if this member is in contact with a quorum.
+			if ch.contacts.votersInContact(set) <= voters/2 {
 				return ErrUnhealthy
 			}
 		case connected-1 < 1+(voters-1)/2:
@@ -324,15 +325,14 @@ func (ch *changes) learnerReady(id uint64) error {
 	if !ok {
 		return fmt.Errorf("%w: %s", membership.ErrIDNotFound, formatID(id))
 	}
-	// One that is not there would make the quorum larger and not help to reach it.
+	// Promoting an unreachable learner would enlarge the quorum without helping to reach it.
 	if p.Match*100 < progress[ch.cfg.ID].Match*learnerReadyPercent || !ch.contacts.inContact(id) {
 		return ErrLearnerNotReady
 	}
 	return nil
 }
 
-// entryID gives member and id of an entry's first command, a configuration
-// change's too.
+// entryID returns the member and ID of the first command in e, which may be a configuration change.
 func entryID(e *raftpb.Entry) (member, id uint64, ok bool) {
 	if e.GetType() == raftpb.EntryType_EntryNormal {
 		return machine.FirstID(e.GetData())
@@ -345,13 +345,13 @@ func entryID(e *raftpb.Entry) (member, id uint64, ok bool) {
 	return c.Member, c.ID, err == nil
 }
 
-// NeedsConfirmation reports whether who asked for a change, and finds it applied, is to
-// take another command (a Noop) through the log before saying so: with that entry a
-// majority has on its disks that the change is committed. They could forget so in a
-// power cut, and if the leader was lost in the same moment count on who was removed, or
-// not on who was promoted, for ever (raft goes by applied changes; so does etcd). An
-// addition is not confirmed: that may take the vote of one that has yet to come up,
-// and nobody relies on it before.
+// NeedsConfirmation reports whether a Noop must be committed after c is applied and before it is
+// acknowledged. The Noop ensures that a majority has the change's commit index on disk. raft uses
+// only applied changes, so if a power failure erased that index and the leader was lost too, the
+// members could wait forever for a removed voter or ignore a promoted one.
+//
+// Additions are not confirmed: the Noop might need the vote of a member that has not started, and
+// nothing depends on the change until it starts.
 func NeedsConfirmation(c membership.Change) bool {
 	if simbug.On(simbug.ChangeUnconfirmed) {
 		return false

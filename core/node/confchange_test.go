@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// newCast has a member for each letter, of which the first leads: l is a learner, n and x are voters that have not told
-// their names, and any other is a voter that has.
-func newCast(t *testing.T, cast string, tune ...func(*StepperConfig)) *trio {
+// newGroupFromSpec creates one member per letter, and the first is the leader. l is a learner, n
+// and x are voters without a published name, and any other letter is a named voter.
+func newGroupFromSpec(t *testing.T, cast string, tune ...func(*StepperConfig)) *trio {
 	t.Helper()
 	members := numbered(uint64(len(cast)))
 	for i, role := range cast {
@@ -47,15 +47,16 @@ func (c *trio) changeRequest(by uint64, op membership.Op, member uint64) *Messag
 func (c *trio) change(at uint64, op membership.Op, member uint64) uint64 {
 	c.t.Helper()
 	m := c.changeRequest(at, op, member)
-	c.steps[at].ChangeMembers(m.seq, c.now+patience, m.batch)
+	c.steps[at].ChangeMembers(m.seq, c.now+callerTimeout, m.batch)
 	return m.seq
 }
 
-// move asks for a change that no rule refuses.
+// move requests a peer URL update, which no safety check rejects.
 func (c *trio) move(at uint64) uint64 { return c.change(at, membership.UpdatePeer, at) }
 
-// strictRules is the model. A voter is well (v), well and nameless (n), freshly connected (f), heard without
-// a connection to it (h), silent (s), or was never started (x). at is the voter to be removed.
+// strictRules models the strict reconfiguration checks. A voter is healthy (v), healthy but unnamed
+// (n), recently connected (f), heard from without a connection (h), silent (s), or never started
+// (x). at is the voter to remove.
 func strictRules(voters string, op membership.Op, at int) error {
 	majority := func(of, states string) bool {
 		n := 0
@@ -73,7 +74,8 @@ func strictRules(voters string, op membership.Op, at int) error {
 		rest := voters[:at] + voters[at+1:]
 		started, healthy = majority(rest, named), majority(voters, heard)
 		if strings.Contains(heard, voters[at:at+1]) {
-			healthy = majority(voters[1:], steady) // as in etcd, it is taken for a steady one
+			// as in etcd, the removed voter counts as connected
+			healthy = majority(voters[1:], steady)
 		}
 	case op != membership.UpdatePeer && len(voters) > 1:
 		started, healthy = op == membership.AddLearner || majority(voters+"x", named), majority(voters+"x", steady)
@@ -88,7 +90,7 @@ func strictRules(voters string, op membership.Op, at int) error {
 }
 
 func checkStrictRules(t *testing.T, voters string) {
-	c, learner := newCast(t, voters+"l"), uint64(len(voters)+1)
+	c, learner := newGroupFromSpec(t, voters+"l"), uint64(len(voters)+1)
 	var silent []uint64
 	for i, state := range voters {
 		if state == 's' || state == 'x' {
@@ -108,7 +110,7 @@ func checkStrictRules(t *testing.T, voters string) {
 	}
 	check := func(op membership.Op, id uint64, want error) {
 		change := membership.Change{Op: op, Member: membership.Member{ID: id}}
-		if strict, lax := s.changes.mayChange(change, false), s.changes.mayChange(change, true); !errors.Is(strict, want) || lax != nil {
+		if strict, lax := s.changes.checkChange(change, false), s.changes.checkChange(change, true); !errors.Is(strict, want) || lax != nil {
 			t.Fatalf("voters %s, %v %d: %v, want %v; without the rules: %v", voters, op, id, strict, want, lax)
 		}
 	}
@@ -132,16 +134,17 @@ func TestTheStrictRulesHoldForEveryStateOfUpToFiveVoters(t *testing.T) {
 	grow("v", "vnfhsx")
 }
 
-func TestTheMemberThatIsAskedSaysWhetherTheRulesAreStrict(t *testing.T) {
+func TestRequestingMemberDecidesStrictness(t *testing.T) {
 	for _, level := range []machine.Level{laxChangeSince - 1, laxChangeSince} {
 		for lax := range uint64(3) {
 			for _, at := range []uint64{1, 2} {
 				t.Run(fmt.Sprintf("level %d, %d is lax, %d is asked", level, lax, at), func(t *testing.T) {
-					c := newCast(t, "vvv", func(c *StepperConfig) { c.Speaks, c.NoStrictReconfig = level, c.ID == lax })
+					c := newGroupFromSpec(t, "vvv", func(c *StepperConfig) { c.Speaks, c.NoStrictReconfig = level, c.ID == lax })
 					c.isolate(3, 9)
 					c.ticks(11)
 					want := ErrUnhealthy
-					if level == laxChangeSince && lax == at || level < laxChangeSince && lax == 1 { // the first release goes by its leader
+					// Release 0.1.0 uses the leader's setting.
+					if level == laxChangeSince && lax == at || level < laxChangeSince && lax == 1 {
 						want = nil
 					}
 					c.want(c.change(at, membership.AddLearner, 9), want)
@@ -151,13 +154,13 @@ func TestTheMemberThatIsAskedSaysWhetherTheRulesAreStrict(t *testing.T) {
 	}
 }
 
-func TestALearnerIsPromotedWithNineTenthsOfTheLogWhileItIsHeard(t *testing.T) {
+func TestPromotionNeedsCaughtUpReachableLearner(t *testing.T) {
 	for _, tc := range []struct {
 		of     uint64
 		silent int
 		want   error
 	}{{100, 10, nil}, {101, 0, ErrLearnerNotReady}, {90, 11, ErrLearnerNotReady}} {
-		c := newCast(t, "vvvvl", func(c *StepperConfig) { c.NoStrictReconfig, c.CheckEvery = true, time.Hour })
+		c := newGroupFromSpec(t, "vvvvl", func(c *StepperConfig) { c.NoStrictReconfig, c.CheckEvery = true, time.Hour })
 		for _, end := range []uint64{90, tc.of} {
 			for c.views[1].Index < end {
 				c.propose(machine.Noop, nil)
@@ -174,7 +177,7 @@ func TestALearnerIsPromotedWithNineTenthsOfTheLogWhileItIsHeard(t *testing.T) {
 	}
 }
 
-func TestOneChangeIsUnderWayAndOneWaitsForWhatIsCommitted(t *testing.T) {
+func TestOneChangePendingAndOneDeferred(t *testing.T) {
 	for name, script := range map[string]func(c *trio){
 		"the first is not in the log yet": func(c *trio) {
 			first := c.move(1)
@@ -246,22 +249,22 @@ func TestOneChangeIsUnderWayAndOneWaitsForWhatIsCommitted(t *testing.T) {
 			c.isolate()
 			c.want(c.move(3), ErrNoLeader)
 		},
-		"nobody leads": func(c *trio) {
+		"no leader": func(c *trio) {
 			c.isolate(3)
 			c.ticks(20)
 			c.want(c.move(3), ErrNoLeader)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCast(t, "vvv")
+			c := newGroupFromSpec(t, "vvv")
 			c.want(c.move(1), nil)
 			script(c)
 		})
 	}
 }
 
-func TestAChangeIsTakenOnceAndOnlyInItsSendersName(t *testing.T) {
-	c := newCast(t, "vvv")
+func TestDuplicateAndMisattributedChangesAreIgnored(t *testing.T) {
+	c := newGroupFromSpec(t, "vvv")
 	taken := func(from uint64, m *Message) bool {
 		before := c.views[1].Index
 		c.steps[1].Receive(from, m)
@@ -269,38 +272,38 @@ func TestAChangeIsTakenOnceAndOnlyInItsSendersName(t *testing.T) {
 		return c.views[1].Index > before
 	}
 	var sent []*Message
-	for i := range maxAskedChanges + 1 {
+	for i := range maxRecentChanges + 1 {
 		if sent = append(sent, c.changeRequest(2, membership.UpdatePeer, 2)); !taken(2, sent[i]) {
-			t.Fatalf("request %d was not taken", i)
+			t.Fatalf("request %d was not accepted", i)
 		}
 	}
 	if slices.ContainsFunc(sent[1:], func(m *Message) bool { return taken(2, m) }) {
-		t.Error("a copy was taken")
+		t.Error("a duplicate was accepted")
 	}
 	if taken(3, sent[0]) {
-		t.Error("one in another's name was taken")
+		t.Error("a change created by another member was accepted")
 	}
 	c.ids = sent[1].seq - 1
 	if !taken(3, c.changeRequest(3, membership.UpdatePeer, 3)) {
-		t.Error("another member's of the same number was taken for a copy")
+		t.Error("another member's request with the same number was treated as a duplicate")
 	}
 }
 
-func TestRaftIsNotToldOfAChangeFromBeforeItsCheckpoint(t *testing.T) {
+func TestChangeOlderThanSnapshotSkipsRaft(t *testing.T) {
 	for index, voters := range map[uint64]int{49: 3, 50: 3, 51: 2} {
 		s := newTrio(t).steps[2]
 		s.collect(replica.Output{Append: &replica.AppendTask{Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(50))}}}})
 		e := changeEntry(t, index, membership.Change{Op: membership.Remove, Member: membership.Member{ID: 3}})
 		cc, _ := decodeConfChange(e)
-		s.changes.tellRaft(ApplyDone{Task: &replica.ApplyTask{Entries: []*raftpb.Entry{e}}, ConfChanges: []*raftpb.ConfChangeV2{cc}})
+		s.changes.applyToRaft(ApplyDone{Task: &replica.ApplyTask{Entries: []*raftpb.Entry{e}}, ConfChanges: []*raftpb.ConfChangeV2{cc}})
 		if len(s.Voters()) != voters {
 			t.Errorf("after a removal at %d the voters are %d", index, s.Voters())
 		}
 	}
 }
 
-func TestAMemberAnswersAloneOnlyWhenNobodyElseCanHaveAnswered(t *testing.T) {
-	c := newCast(t, "vl")
+func TestSoloWaitsForEntriesOfRemovedMembers(t *testing.T) {
+	c := newGroupFromSpec(t, "vl")
 	solo := func(when string, want bool) {
 		t.Helper()
 		if got := c.steps[1].Solo(); got != want {
@@ -320,8 +323,8 @@ func TestAMemberAnswersAloneOnlyWhenNobodyElseCanHaveAnswered(t *testing.T) {
 	solo("while another is added", false)
 }
 
-func TestARemovalIsHiddenFromTheRemovedAndFromLearnersUntilTheLeaderHasItsCommitOnDisk(t *testing.T) {
-	c := newCast(t, "vvvl")
+func TestRemovalIsHiddenUntilCommitIsDurable(t *testing.T) {
+	c := newGroupFromSpec(t, "vvvl")
 	c.remove(1, 3)
 	c.hop()
 	c.hung[1] = true
@@ -344,7 +347,7 @@ func TestARemovalIsHiddenFromTheRemovedAndFromLearnersUntilTheLeaderHasItsCommit
 	}
 }
 
-func TestEachChangeIsAppliedAfterItsOwnCommitIsOnDiskAndNothingOvertakesIt(t *testing.T) {
+func TestChangesApplyInOrderAfterDurableCommit(t *testing.T) {
 	g := &newTrio(t).steps[2].gate
 	var tasks []*replica.ApplyTask
 	for i := range 6 {
@@ -365,8 +368,8 @@ func TestEachChangeIsAppliedAfterItsOwnCommitIsOnDiskAndNothingOvertakesIt(t *te
 	}
 }
 
-func TestAChangeBearsTheLeadersTime(t *testing.T) {
-	c := newCast(t, "vvv")
+func TestChangeHasLeaderTimestamp(t *testing.T) {
+	c := newGroupFromSpec(t, "vvv")
 	c.steps[1].SetTime(c.now, int64(time.Hour))
 	if c.want(c.move(2), nil); c.views[2].MaxTime != int64(time.Hour) {
 		t.Errorf("the newest entry is of %d", c.views[2].MaxTime)

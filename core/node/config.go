@@ -22,59 +22,60 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Config of a Node. Name, Dir and, on a first start, InitialCluster are
-// required; everything else has a default.
+// Config configures a Node. Name, Dir and, on the first start, InitialCluster are required.
 type Config struct {
 	Name string
 	Dir  string // data directory; created with mode 0700
 	FS   vfs.FS // default vfs.OS()
 
-	// InitialCluster maps member names to their advertised peer URLs; read on
-	// the first start only. Token keeps clusters of equal URLs apart.
+	// InitialCluster maps member names to their advertised peer URLs. It determines the membership
+	// on the first start only. Token distinguishes clusters with the same URLs.
 	InitialCluster map[string][]string
 	Token          string
-	// Join: on the first start, become a member that has been added to the
-	// running cluster of InitialCluster, instead of founding a new one.
+	// Join makes the first start join the running cluster in InitialCluster, to which this member
+	// must have been added, instead of bootstrapping a new one.
 	Join bool
-	// JoinPeers are peer URLs of members, this one's own perhaps among them: on the first start it
-	// finds the cluster there and has itself taken in, or founds it. See core/node/join. InitialCluster
-	// is this member alone then; with Join it founds nothing.
+	// JoinPeers lists peer URLs, possibly including this member's. On its first start the member
+	// finds the cluster there and asks to be added, or bootstraps it unless Join is set.
+	// InitialCluster then lists only this member. See core/node/join.
 	JoinPeers []string
-	// Admits: others are taken in who come that way. Whoever reaches the peer port must have
-	// proven, then, that he may: by a certificate, or one of Tokens.
+	// Admits lets other members add themselves through JoinPeers. The peer port must then require
+	// authentication, by certificate or by one of Tokens.
 	Admits bool
 	Tokens transport.Tokens
-	// Introduce is transport.Introduce with this member's URLs. Default: over the network.
+	// Introduce sends a join request. The default is transport.RequestJoin with this member's URLs.
 	Introduce func(ctx context.Context, peerURL string, request []byte) ([]byte, error)
-	// Visitor is what this member is known by until it has joined (default: random), and
-	// SeekOnce has it look for the cluster a single time.
+	// Visitor identifies this member until it has joined; the default is random. SeekOnce limits
+	// the search for the cluster to one attempt.
 	Visitor  string
 	SeekOnce bool
-	// WaitsFor is told what keeps the start from going on, whenever that changes.
+	// WaitsFor is called with the reason that startup is blocked, whenever the reason changes.
 	WaitsFor func(what string)
-	// Ask gives the joining.Info of the member at a peer URL, as JSON. Default:
-	// ask it over the network.
+	// Ask returns the JSON-encoded join.Info of the member at a peer URL. The default is
+	// transport.FetchInfo.
 	Ask        func(ctx context.Context, peerURL string) ([]byte, error)
 	ClientURLs []string // advertised; published to the cluster
 
 	PeerListeners []net.Listener
-	// Dial connects to a peer URL, and Vouch refuses peers whose certificate isn't
-	// good for theirs: see transport.Config. Default: without TLS.
+	// Dial connects to a peer URL, and Vouch rejects a peer whose certificate is not valid for its
+	// URLs; see transport.Config. By default TLS is not used.
 	Dial  func(ctx context.Context, peerURL string) (net.Conn, error)
 	Vouch func(conn net.Conn, urls []string) error
 
 	Tick          time.Duration // heartbeat interval, default 100 ms
 	ElectionTicks int           // default 10
-	// Ticker makes the ticks. Whoever reads clients' connections stirs it. Nil: one that never dozes.
+	// Ticker generates the raft ticks; client activity wakes it from idle mode. If nil, the ticks
+	// never idle.
 	Ticker *idleticker.Ticker
 
 	Machine machine.Config
 	Watch   watch.Config
 	Leases  lease.Config
-	// Suspects says which leases are kept when too many run out at once.
+	// Suspects selects the leases that are retained when too many expire at once.
 	Suspects SuspectConfig
 
-	// NoStrictReconfig takes membership changes that could cost the quorum, from those who ask this member.
+	// NoStrictReconfig allows membership changes requested through this member even if they could
+	// lose the quorum.
 	NoStrictReconfig bool
 	// HealthInterval is how long members must have been connected before the
 	// membership may change (default 5 s, as etcd).
@@ -82,10 +83,11 @@ type Config struct {
 
 	NoSync bool // unsafe: acknowledge before anything is on disk
 
-	// CheckpointBytes is how much log makes a checkpoint due (default: the
-	// larger of 256 MiB and a quarter of the data).
+	// CheckpointBytes is the log growth that triggers a checkpoint. The default is the larger of
+	// 256 MiB and a quarter of the data size.
 	CheckpointBytes int64
-	// CheckpointEntries of log make one due, too, while the data is small (default 0: never).
+	// CheckpointEntries, if not 0, is a number of entries that also triggers a checkpoint while the
+	// data is small.
 	CheckpointEntries uint64
 	// PaceBytes bounds how fast a checkpoint is written, in bytes per second
 	// (default 64 MiB/s).
@@ -93,56 +95,58 @@ type Config struct {
 
 	// SegmentBytes is the size of the log's segments (default 64 MiB).
 	SegmentBytes int64
-	// FlushBytes of log are gathered before they are written, synced or not (default 4 MiB).
+	// FlushBytes is how much log data is buffered before it is written even without a sync (default
+	// 4 MiB).
 	FlushBytes int
-	// KeepBytes of applied entries stay in memory for followers that lag a
-	// little (default 16 MiB).
+	// KeepBytes is the size of the applied entries kept in memory for slow followers (default 16
+	// MiB).
 	KeepBytes int
 
-	// MaxPending is how many client commands may wait for their result before more are refused (default 20,000).
+	// MaxPending is how many client commands may wait for their result before more are refused
+	// (default 20,000).
 	MaxPending     int
-	RequestTimeout time.Duration // default 5 s + 2 election time-outs, as etcd
+	RequestTimeout time.Duration // default 5 s + 2 election timeouts, as in etcd
 
 	Logger  *slog.Logger
 	Metrics Metrics
 	Wall    func() time.Time // default time.Now
 
-	// ConnectedSince says since when this member has been connected to another one,
-	// on the stepper's clock. A Node asks its transport.
+	// ConnectedSince returns when the connection to a peer was established, on the stepper's clock.
+	// Open sets it.
 	ConnectedSince func(id uint64) (time.Duration, bool)
 
-	// Journal is told who made each revision and which members were away. Nil: none is kept.
+	// Journal, if not nil, records the origin of each revision and the absences of members.
 	Journal *journal.Journal
 	// Answer replies to other members' Node.Query. Nil: queries are refused.
 	Answer func(question []byte) []byte
 }
 
-// Metrics are called with what an operator measures; nil fields are skipped.
-// They must be quick and safe for concurrent use.
+// Metrics holds instrumentation callbacks, which must be fast and safe for concurrent use. Nil
+// fields are skipped.
 type Metrics struct {
 	// Tick is called by the loop at each raft tick.
 	Tick     func()
 	LogSync  func(time.Duration)
 	LogWrite func(d time.Duration, bytes int)
-	// CheckpointSync is one of the syncs of a checkpoint being written or
-	// received, CheckpointTaken the whole of one that was written.
+	// CheckpointSync is called for each sync of a checkpoint being written or received, and
+	// CheckpointTaken for each checkpoint written.
 	CheckpointSync  func(time.Duration)
 	CheckpointTaken func(d time.Duration, bytes int64)
-	// Peers counts what goes to and comes from other members.
+	// Peers counts the traffic to and from other members.
 	Peers transport.Metrics
-	// PeerRoundTrip is how long a leader waited for a follower's answer to a
-	// heartbeat, both loops included.
+	// PeerRoundTrip is called on the leader with the round-trip time of a heartbeat, including the
+	// time spent in both members' loops.
 	PeerRoundTrip func(peer uint64, d time.Duration)
 }
 
-func (c *Config) log() wal.Config {
+func (c *Config) walConfig() wal.Config {
 	return wal.Config{
 		FS: c.FS, Dir: filepath.Join(c.Dir, datadir.Log), Logger: c.Logger, NoSync: c.NoSync, SegmentSize: c.SegmentBytes, FlushAt: c.FlushBytes,
 		OnSync: c.Metrics.LogSync, OnWrite: c.Metrics.LogWrite, Now: c.Wall,
 	}
 }
 
-func (c *Config) checkpoints() checkpoint.Config {
+func (c *Config) checkpointConfig() checkpoint.Config {
 	return checkpoint.Config{FS: c.FS, Dir: filepath.Join(c.Dir, datadir.Checkpoints), Logger: c.Logger, OnSync: c.Metrics.CheckpointSync, Now: c.Wall}
 }
 
@@ -194,8 +198,8 @@ func (c *Config) setDefaults() error {
 	return nil
 }
 
-// joiner is this member as long as it has no data.
-func (c *Config) joiner() *join.Config {
+// joinConfig returns the part of c that package join needs.
+func (c *Config) joinConfig() *join.Config {
 	return &join.Config{
 		Name: c.Name, Dir: c.Dir, FS: c.FS, InitialCluster: c.InitialCluster, Join: c.Join, JoinPeers: c.JoinPeers, Visitor: c.Visitor, SeekOnce: c.SeekOnce,
 		WaitsFor: c.WaitsFor, Ask: c.Ask, Introduce: c.Introduce, PeerListeners: c.PeerListeners, Tokens: c.Tokens, Speaks: c.Machine.Speaks,

@@ -9,15 +9,14 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// FuzzNextConfState: what checkpoints say of the voters before raft has been told of
-// a change is what raft makes of it.
+// FuzzNextConfState checks that nextConfState agrees with raft.
 func FuzzNextConfState(f *testing.F) {
 	f.Add([]byte{0, 2, 0, 3, 1, 2, 3, 1, 2, 3})
 	f.Add([]byte{3, 2, 3, 2, 0, 2, 0, 2, 1, 2, 1, 1})
 	f.Fuzz(func(t *testing.T, script []byte) {
 		raft := tracker.MakeProgressTracker(1, 0)
 		ours := &raftpb.ConfState{}
-		// The first voter is there from the beginning: raft has no cluster without one.
+		// Start with one voter, because raft rejects a configuration without any.
 		for script = append([]byte{byte(raftpb.ConfChangeType_ConfChangeAddNode), 0}, script...); len(script) > 1; script = script[2:] {
 			typ, id := raftpb.ConfChangeType(script[0]%4), uint64(script[1]%8)+1
 			cc := &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{{Type: &typ, NodeId: &id}}}
@@ -29,7 +28,7 @@ func FuzzNextConfState(f *testing.F) {
 			before := ours.String()
 			next := nextConfState(ours, cc)
 			if ours.String() != before {
-				t.Fatalf("%v changed what was there: %v, was %v", cc, ours, before)
+				t.Fatalf("%v changed the state to %v from %v", cc, ours, before)
 			}
 			ours = next
 			voters, learners := slices.Sorted(slices.Values(ours.GetVoters())), slices.Sorted(slices.Values(ours.GetLearners()))

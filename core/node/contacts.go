@@ -6,56 +6,57 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// contacts is the failure detector: it knows when each member was last heard, and whether this process was paused.
+// contacts is the failure detector. It tracks the last message from each member and detects pauses
+// of this process.
 type contacts struct {
 	*base
-	heard    map[uint64]time.Duration // when each member was last heard
-	met      met
-	ledSince time.Duration // when this member became leader
+	lastHeard   map[uint64]time.Duration // time of the last message from each member
+	seen        seenSet
+	leaderSince time.Duration // when this member became leader
 
-	lastTick time.Duration
-	drowsy   bool          // the last tick was the first after a pause
-	awake    time.Duration // since when no message arrives that was sent during a pause
+	lastTick    time.Duration
+	justResumed bool // the last tick was the first after a pause
+	// messages received before this time may have been sent during a pause
+	resumedAt time.Duration
 }
 
 // tick returns the time since the last tick, and whether the process was paused in between.
 func (c *contacts) tick() (elapsed time.Duration, paused bool) {
-	elapsed, paused = c.now-c.lastTick, c.standsStill()
-	if c.drowsy && !paused {
-		c.awake = c.now
+	elapsed, paused = c.now-c.lastTick, c.isStalled()
+	if c.justResumed && !paused {
+		c.resumedAt = c.now
 	}
-	c.drowsy, c.lastTick = paused, c.now
+	c.justResumed, c.lastTick = paused, c.now
 	return elapsed, paused
 }
 
-// standsStill reports whether this process did until now: ticks are missing.
-func (c *contacts) standsStill() bool {
+// isStalled reports whether no tick has run for an election timeout.
+func (c *contacts) isStalled() bool {
 	return c.lastTick != 0 && c.now-c.lastTick > c.cfg.ElectionTimeout
 }
 
-func (c *contacts) hear(from uint64) {
-	if _, known := c.heard[from]; !known {
-		c.met.note(from)
+func (c *contacts) recordMessage(from uint64) {
+	if _, known := c.lastHeard[from]; !known {
+		c.seen.add(from)
 	}
-	c.heard[from] = c.now
+	c.lastHeard[from] = c.now
 }
 
-// inContact reports whether a member was heard within an election time-out: a
-// connection alone stays up while the process behind it stands still. A new
-// leader has not heard everybody yet, for followers don't talk to each other:
-// at first a connection is all it can go by. One that stood still knows nothing:
-// what it hears first may have been sent by who is gone.
+// inContact reports whether a message from the member arrived within an election timeout. An open
+// connection is not enough, because it outlives a stalled process. A new leader relies on
+// connections at first, since followers do not exchange messages. After a local pause no peer
+// counts, because queued messages may come from members that have since died.
 func (c *contacts) inContact(id uint64) bool {
 	if id == c.cfg.ID {
 		return true
 	}
-	if c.drowsy || c.standsStill() {
+	if c.justResumed || c.isStalled() {
 		return false
 	}
-	if at, ok := c.heard[id]; ok && at >= c.awake && c.now-at <= c.cfg.ElectionTimeout {
+	if at, ok := c.lastHeard[id]; ok && at >= c.resumedAt && c.now-at <= c.cfg.ElectionTimeout {
 		return true
 	}
-	if c.now-c.ledSince > c.cfg.ElectionTimeout {
+	if c.now-c.leaderSince > c.cfg.ElectionTimeout {
 		return false
 	}
 	if c.cfg.ConnectedSince == nil {
@@ -73,8 +74,8 @@ func (c *contacts) connectedFor(id uint64) bool {
 	return ok && c.now-since >= c.cfg.HealthInterval
 }
 
-// connectedVoters counts the voters, and those of them that have been connected
-// to this member for the health interval; it itself is one.
+// connectedVoters returns the number of voters, and how many of them have been connected for the
+// health interval. This member counts as connected.
 func (c *contacts) connectedVoters(set *membership.Set) (voters, connected int) {
 	for _, m := range set.Members() {
 		if m.IsLearner {
@@ -88,9 +89,8 @@ func (c *contacts) connectedVoters(set *membership.Set) (voters, connected int) 
 	return voters, connected
 }
 
-// inTouch counts the voters that this member is in contact with, and itself. One
-// that stood still for a while takes everybody for down.
-func (c *contacts) inTouch(set *membership.Set) (n int) {
+// votersInContact returns the number of voters for which inContact is true, including this member.
+func (c *contacts) votersInContact(set *membership.Set) (n int) {
 	for _, m := range set.Members() {
 		if !m.IsLearner && c.inContact(m.ID) {
 			n++
@@ -99,8 +99,9 @@ func (c *contacts) inTouch(set *membership.Set) (n int) {
 	return n
 }
 
-// neverHeard reports whether nothing came from a member since this one leads, though it would have by now.
+// neverHeard reports whether a member has sent nothing since this member became leader, despite
+// having had an election timeout to do so.
 func (c *contacts) neverHeard(id uint64) bool {
-	at, ok := c.heard[id]
-	return (!ok || at < c.ledSince) && !c.drowsy && c.now-max(c.ledSince, c.awake) > c.cfg.ElectionTimeout
+	at, ok := c.lastHeard[id]
+	return (!ok || at < c.leaderSince) && !c.justResumed && c.now-max(c.leaderSince, c.resumedAt) > c.cfg.ElectionTimeout
 }

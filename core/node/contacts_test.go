@@ -5,9 +5,10 @@ import (
 	"time"
 )
 
-// In a script . is a tick after half an election time-out and : one after a whole, + a moment, P a pause, L this member's
-// election, h a message from the other one, and x the loss of the connection to it.
-func TestWhoIsInContactAndWhoWasNeverHeard(t *testing.T) {
+// In a script, '.' is a tick after half an election timeout, ':' a tick after a whole one, '+' a
+// short delay, 'P' a pause, 'L' this member's election, 'h' a message from the peer, and 'x' the
+// loss of its connection.
+func TestInContactAndNeverHeard(t *testing.T) {
 	const contact, never, neither = "in contact", "never heard", ""
 	for script, want := range map[string]string{
 		"L..": contact, "Lx..": neither, "L..+": never, "hL..+": neither, "h+L..+": never,
@@ -16,7 +17,7 @@ func TestWhoIsInContactAndWhoWasNeverHeard(t *testing.T) {
 		"L.P.": neither, "L.P....": neither, "L.P....+": never, "PL.": contact,
 	} {
 		connected := true
-		c := &contacts{heard: map[uint64]time.Duration{}, base: &base{now: time.Minute, cfg: StepperConfig{
+		c := &contacts{lastHeard: map[uint64]time.Duration{}, base: &base{now: time.Minute, cfg: StepperConfig{
 			ID: 1, ElectionTimeout: time.Second, ConnectedSince: func(uint64) (time.Duration, bool) { return 0, connected },
 		}}}
 		for _, step := range script {
@@ -25,9 +26,9 @@ func TestWhoIsInContactAndWhoWasNeverHeard(t *testing.T) {
 			case '.', ':':
 				c.tick()
 			case 'L':
-				c.ledSince = c.now
+				c.leaderSince = c.now
 			case 'h':
-				c.hear(2)
+				c.recordMessage(2)
 			case 'x':
 				connected = false
 			}
@@ -38,8 +39,8 @@ func TestWhoIsInContactAndWhoWasNeverHeard(t *testing.T) {
 	}
 }
 
-func TestANewLeaderGivesTheOthersAnElectionTimeOutToBeHeard(t *testing.T) {
-	c := newCast(t, "vvv")
+func TestNewLeaderWaitsAnElectionTimeoutForPeers(t *testing.T) {
+	c := newGroupFromSpec(t, "vvv")
 	c.isolate(3)
 	c.elect(2)
 	for tick := range 12 {

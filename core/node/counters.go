@@ -4,16 +4,16 @@ import "sync/atomic"
 
 // Counters are totals since this process started.
 type Counters struct {
-	Puts, Deletes, Txns uint64 // keys put and deleted, transactions carried out
+	Puts, Deletes, Txns uint64 // keys put, keys deleted, transactions applied
 
-	LeasesGranted, LeasesRevoked uint64 // carried out here; revoked ones include expired ones
-	LeasesRenewed, LeasesExpired uint64 // by this member while it led
+	LeasesGranted, LeasesRevoked uint64 // applied locally; revocations include expiries
+	LeasesRenewed, LeasesExpired uint64 // by this member as leader
 
 	FailedReads    uint64 // read batches that no leader confirmed
-	LateHeartbeats uint64 // that this member, leading, sent a whole interval late
+	LateHeartbeats uint64 // heartbeats sent at least one interval late
 }
 
-// counters are what Counters are read from.
+// counters is the atomic form of Counters.
 type counters struct {
 	puts, deletes, txns         atomic.Uint64
 	granted, revoked            atomic.Uint64
@@ -30,7 +30,7 @@ func (c *counters) read() Counters {
 	}
 }
 
-// applied adds what a task did.
+// applied adds the counts of a finished apply task.
 func (c *counters) applied(d *ApplyDone) {
 	c.puts.Add(d.Puts)
 	c.deletes.Add(d.Deletes)

@@ -42,7 +42,7 @@ func encodedMessage(t testing.TB, m *Message) []byte {
 	return b
 }
 
-// sampleMessages is one message of each kind.
+// sampleMessages returns one message of each kind.
 func sampleMessages(t testing.TB) []*Message {
 	t.Helper()
 	b := NewBatch(64, 0)
@@ -91,20 +91,22 @@ func TestRaftMessagesThatNoPeerSendsAreRefused(t *testing.T) {
 	for typ, want := range map[raftpb.MessageType]bool{
 		raftpb.MessageType_MsgHeartbeat:     true,
 		raftpb.MessageType_MsgReadIndexResp: true,
-		raftpb.MessageType_MsgProp:          false, // would pass by what adopt refuses; empty, it makes raft panic
-		raftpb.MessageType_MsgSnap:          false, // would have raft restore a checkpoint that is not on this disk
+		// would bypass parseForwarded; an empty one makes raft panic
+		raftpb.MessageType_MsgProp: false,
+		// would make raft restore a checkpoint that is not on disk
+		raftpb.MessageType_MsgSnap:          false,
 		raftpb.MessageType_MsgStorageAppend: false,
-		-1:                                  false, // raft looks its kinds up in an array
+		-1:                                  false, // raft indexes an array with the type
 		99:                                  false,
 	} {
 		_, err := DecodeMessage(encodedMessage(t, RaftMessage(&raftpb.Message{Type: &typ})))
 		if (err == nil) != want || err != nil && !errors.Is(err, errBadMessage) {
-			t.Errorf("%v: got %v, taken should be %t", typ, err, want)
+			t.Errorf("%v: got %v, want accepted = %t", typ, err, want)
 		}
 	}
 }
 
-func TestAJoinerDoesNotBelieveAnImpossibleCluster(t *testing.T) {
+func TestJoinerRejectsInvalidMembership(t *testing.T) {
 	own := membership.Member{ID: 2, PeerURLs: []string{"http://new:1"}}
 	with := func(id uint64) membership.Member { m := own; m.ID = id; return m }
 	for name, info := range map[string]join.Info{
@@ -115,7 +117,7 @@ func TestAJoinerDoesNotBelieveAnImpossibleCluster(t *testing.T) {
 		"another's URL as well":  {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{own, with(3)}},
 		"of another release":     {Version: 9, Members: []membership.Member{own}},
 		"members without URLs":   {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 1}}},
-		"nobody at all":          {Version: join.InfoVersion},
+		"no members":             {Version: join.InfoVersion},
 		"someone else by my URL": {Version: join.InfoVersion, Self: 1, Settled: true, Members: []membership.Member{{ID: 2, Name: "else", PeerURLs: own.PeerURLs}}},
 	} {
 		b, err := json.Marshal(info)
@@ -124,8 +126,8 @@ func TestAJoinerDoesNotBelieveAnImpossibleCluster(t *testing.T) {
 		}
 		disk := vfs.NewMem()
 		cfg := joinerConfig(disk, b)
-		cfg.RequestTimeout = time.Nanosecond // asked once
-		if m, err := OpenMember(t.Context(), cfg, deaf, counting); err == nil {
+		cfg.RequestTimeout = time.Nanosecond // one attempt
+		if m, err := OpenMember(t.Context(), cfg, newNopHub, counting); err == nil {
 			t.Errorf("%s: joined as %x", name, m.ID)
 			continue
 		}
@@ -135,10 +137,9 @@ func TestAJoinerDoesNotBelieveAnImpossibleCluster(t *testing.T) {
 	}
 }
 
-// FuzzPeersNonsense has one member of three say whatever the fuzzer likes,
-// besides raft's own messages, which raft has to trust. Nobody may panic, answer
-// what was not asked or let a command through that is none of a client's; and
-// the cluster serves on.
+// FuzzPeersNonsense sends arbitrary non-raft messages from one of three members; raft has to trust
+// its own. No member may panic, send an unsolicited reply or accept a forwarded internal command,
+// and the cluster must keep serving.
 func FuzzPeersNonsense(f *testing.F) {
 	f.Add([]byte{}, uint8(0))
 	var all []byte
@@ -155,13 +156,13 @@ func FuzzPeersNonsense(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, who uint8) {
 		c := newTrio(t)
 		to := uint64(who%3) + 1
-		from := uint64(who/3%2+1+uint8(to)-1)%3 + 1 // any but to
+		from := uint64(who/3%2+1+uint8(to)-1)%3 + 1 // any member except to
 		asked := map[uint64]int{}                   // by sequence number
 		c.sent = func(by uint64, e Envelope) {
 			switch e.Msg.kind {
 			case msgForwardReply, msgRenewReply:
 				if asked[e.Msg.seq]--; by == to && e.To == from && asked[e.Msg.seq] < 0 {
-					t.Fatalf("member %d answered %d, which was not asked", by, e.Msg.seq)
+					t.Fatalf("member %d sent an unsolicited reply %d", by, e.Msg.seq)
 				}
 			}
 		}
@@ -179,7 +180,8 @@ func FuzzPeersNonsense(f *testing.F) {
 		for range 3 {
 			c.tick()
 		}
-		for _, at := range []uint64{to, 6 - to - from} { // from may have spoilt its own numbers
+		// from may have invalidated its own sequence numbers
+		for _, at := range []uint64{to, 6 - to - from} {
 			id := c.put(at, putBody(t, fmt.Sprint("after ", at)))
 			c.settle()
 			if res, ok := c.results[id]; !ok || res.Err != nil {
@@ -195,8 +197,8 @@ func FuzzPeersNonsense(f *testing.F) {
 	})
 }
 
-// joinerConfig is that of a member that joins one other, on an empty disk, and
-// is told answer about the cluster.
+// joinerConfig returns the Config of a joiner with an empty disk whose one peer responds with
+// answer.
 func joinerConfig(disk vfs.FS, answer []byte) Config {
 	return Config{
 		FS: disk, Dir: "/data", Name: "new", Join: true,
@@ -206,13 +208,13 @@ func joinerConfig(disk vfs.FS, answer []byte) Config {
 	}
 }
 
-// deaf makes a Member's hub.
-func deaf(*Member) Hub { return deafHub{} }
+// newNopHub returns a Hub that ignores notifications.
+func newNopHub(*Member) Hub { return deafHub{} }
 
 func counting(first uint64) func() uint64 { return func() uint64 { first++; return first } }
 
-// FuzzClusterInfo: whatever a peer tells a joiner about the cluster, the joiner
-// either refuses it and leaves nothing behind, or becomes a member that starts again.
+// FuzzClusterInfo checks that, for any Info from a peer, a joiner either fails and leaves no data,
+// or becomes a member that can restart.
 func FuzzClusterInfo(f *testing.F) {
 	good := join.Info{Version: join.InfoVersion, ClusterID: 7, Self: 1, Settled: true, Members: []membership.Member{
 		{ID: 1, Name: "old", PeerURLs: []string{"http://old:1"}}, {ID: 2, PeerURLs: []string{"http://new:1"}, IsLearner: true},
@@ -242,17 +244,17 @@ func FuzzClusterInfo(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		disk := vfs.NewMem()
 		cfg := joinerConfig(disk, b)
-		info, err := join.AskOne(t.Context(), cfg.joiner(), "http://old:1")
+		info, err := join.AskOne(t.Context(), cfg.joinConfig(), "http://old:1")
 		if err != nil {
 			return
 		}
-		if _, _, err := join.FindSelf(cfg.joiner(), []join.Info{info}); err != nil {
-			return // it would be asked again
+		if _, _, err := join.FindSelf(cfg.joinConfig(), []join.Info{info}); err != nil {
+			return // the joiner would retry
 		}
 		for range 2 {
-			m, err := OpenMember(t.Context(), cfg, deaf, counting)
+			m, err := OpenMember(t.Context(), cfg, newNopHub, counting)
 			if err != nil {
-				t.Fatalf("joined as %s was told, and cannot start: %v", b, err)
+				t.Fatalf("joined using %s, but cannot start: %v", b, err)
 			}
 			if err := m.Release(); err != nil {
 				t.Fatal(err)
@@ -261,9 +263,8 @@ func FuzzClusterInfo(f *testing.F) {
 	})
 }
 
-// FuzzSnapshotFile gives status and restore a file that was patched, its digest
-// made to fit again if asked for. What restore takes must start as a member at
-// the revision it named, and serve.
+// FuzzSnapshotFile runs status and restore on a mutated snapshot, optionally with a corrected
+// digest. If restore accepts it, the member must start at the returned revision and serve.
 func FuzzSnapshotFile(f *testing.F) {
 	file := nodetest.Snapshot(f)
 	content := len(file) - sha256.Size
@@ -289,7 +290,7 @@ func FuzzSnapshotFile(f *testing.F) {
 		nodetest.WriteFile(t, disk, "/snap.db", b)
 		status, err := snapshot.ReadStatus(disk, "/snap.db")
 		if err == nil && damaged && !fit {
-			t.Fatalf("a damaged file was taken: %+v", status)
+			t.Fatalf("a damaged file was accepted: %+v", status)
 		}
 		cfg := Config{
 			FS: disk, Dir: "/data", Name: "new", InitialCluster: map[string][]string{"new": {"http://new:1"}},
@@ -302,7 +303,7 @@ func FuzzSnapshotFile(f *testing.F) {
 		if damaged && !fit {
 			t.Fatal("a damaged file was restored")
 		}
-		m, err := OpenMember(t.Context(), cfg, deaf, counting)
+		m, err := OpenMember(t.Context(), cfg, newNopHub, counting)
 		if err != nil {
 			t.Fatalf("restored at revision %d, and cannot start: %v", rev, err)
 		}

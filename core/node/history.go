@@ -20,7 +20,8 @@ import (
 // applied. Followers need no rule of their own, because they serve nothing before a confirmed read.
 // If other members hold the level back, the cluster serves without an ID.
 
-// awaitsHistory reports whether this member leads a cluster that must not serve clients yet.
+// awaitsHistory reports whether this member is the leader of a cluster that must not serve clients
+// until it has a history ID.
 func (b *base) awaitsHistory() bool {
 	if b.role != raft.StateLeader || b.cfg.Speaks < machine.HistorySince {
 		return false
@@ -46,15 +47,15 @@ func randomHistory() historyid.ID {
 	return historyid.ID{Lineage: max(binary.BigEndian.Uint64(b[:]), 1), History: max(binary.BigEndian.Uint64(b[8:]), 1)}
 }
 
-// historyGate is the leader's state while awaitsHistory holds.
+// historyGate is the leader's state while awaitsHistory is true.
 type historyGate struct {
 	closed   bool          // requests may be waiting for the ID
 	proposed time.Duration // when BeginHistory was last proposed alone in this term
 }
 
-// seekHistory proposes what a waiting cluster needs to get its ID, and resumes the waiting requests
-// once it has the ID or must do without.
-func (s *Stepper) seekHistory() {
+// advanceHistory proposes the commands that give a waiting cluster its history ID. It resumes the
+// held requests once the ID is applied or the cluster must serve without one.
+func (s *Stepper) advanceHistory() {
 	if s.established && s.awaitsHistory() {
 		g := &s.history
 		if s.cfg.View().Level < machine.HistorySince {

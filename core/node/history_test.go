@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/historyid"
 )
 
-func TestTwoOfThreeFoundersServeOnlyOnceTheyHaveAHistory(t *testing.T) {
+func TestNewClusterServesOnlyWithHistoryID(t *testing.T) {
 	c := unelectedGroup(t, numbered(3))
 	c.isolate(3)
 	c.steps[1].Campaign()
@@ -38,18 +38,18 @@ func TestTwoOfThreeFoundersServeOnlyOnceTheyHaveAHistory(t *testing.T) {
 	}
 }
 
-func TestAFounderThatFallsSilentDoesNotStopANewCluster(t *testing.T) {
+func TestSilentInitialMemberDoesNotBlockNewCluster(t *testing.T) {
 	c := unelectedGroup(t, numbered(3))
 	c.isolate(3)
 	c.steps[1].Campaign()
 	c.tick()
-	c.steps[1].Arriving(3) // it is heard once, but never reports its level
+	c.steps[1].Arriving(3) // member 3 is active once, but never reports its level
 	put := c.put(2, putBody(t, "k"))
 	c.ticks(25)
 	c.want(put, nil)
 	c.isolate()
 	if c.ticks(5); !c.views[3].History.Known() {
-		t.Error("the cluster has no history after the founder has returned")
+		t.Error("the cluster has no history after the initial member has returned")
 	}
 }
 

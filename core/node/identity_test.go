@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// An older copy lacks what this member has acknowledged, and raft can't go on without.
+// An older copy lacks entries that this member has acknowledged, so raft cannot continue.
 func TestAMemberOnAnOlderCopyOfItsDataStopsAndSaysWhy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -57,11 +57,11 @@ func TestACopyOfAMemberThatRunsIsRefused(t *testing.T) {
 			t.Fatalf("got %v, want ErrTwin", err)
 		}
 		ms[0].stop(t)
-		twin.open(t) // now it has moved
+		twin.open(t) // with the original stopped, the copy counts as moved
 	})
 }
 
-func TestAMemberWhoseFlagsLeadToAnotherClusterSaysSoOnceThatIsUp(t *testing.T) {
+func TestClusterMismatchIsReportedOnceOtherClusterStarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, other := newCluster(t, 2)[0], newCluster(t, 1)[0]
@@ -72,7 +72,7 @@ func TestAMemberWhoseFlagsLeadToAnotherClusterSaysSoOnceThatIsUp(t *testing.T) {
 		for want := range 2 {
 			<-time.After(2 * time.Second)
 			if got := m.Status().Errors; len(got) != want {
-				t.Fatalf("it says %q, want %d errors", got, want)
+				t.Fatalf("status has %q, want %d errors", got, want)
 			}
 			if want == 0 {
 				other.restart(t)

@@ -9,18 +9,17 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// inbox is where everything meets the loop: what goroutines hand to it, and
-// who waits for what. One short critical section a request; the loop and the
-// apply goroutine take and complete in bulk.
+// inbox holds the loop's input and the table of waiting callers. Each request takes the lock once,
+// briefly; the loop and the apply goroutine work in bulk.
 type inbox struct {
 	mu      sync.Mutex
-	wake    chan struct{} // capacity 1: there is something in it
+	wake    chan struct{} // capacity 1; signals new input
 	batches []*Batch
-	open    *Batch // last of batches, still taking commands
+	open    *Batch // last element of batches, if it still accepts commands
 	events  []event
 
 	waiters    map[uint64]*waiter
-	spare      sync.Pool // *waiter
+	pool       sync.Pool // *waiter
 	maxPending int       // see Config.MaxPending
 	closed     error
 
@@ -30,7 +29,8 @@ type inbox struct {
 	nextID  uint64
 }
 
-// event is anything for the loop but client commands. Exactly one field is set.
+// An event is any input to the loop other than a client command. Exactly one of message, appended,
+// applied and call is set.
 type event struct {
 	message  *Message // from a peer
 	from     uint64
@@ -39,26 +39,26 @@ type event struct {
 	call     func(*Stepper)
 }
 
-// waiter is one caller that waits for one command's result.
+// A waiter is a caller waiting for the result of one request.
 type waiter struct {
-	ch       chan struct{} // closed by nobody: one token, the waiter is reused
+	ch       chan struct{} // receives one value per use; never closed
 	result   machine.Result
 	lease    leaseReply
 	deadline time.Duration
 }
 
-// barrier is one batch of linearizable reads: all its callers wake at once.
+// A barrier is a batch of linearizable reads that complete together.
 type barrier struct {
 	done chan struct{}
 	err  error
 }
 
-const maxBatchBytes = 1 << 20 // an entry takes commands up to here
+const maxBatchBytes = 1 << 20 // size at which a new batch is started
 
 func newInbox(firstID uint64, maxPending int) *inbox {
 	return &inbox{
 		wake: make(chan struct{}, 1), waiters: map[uint64]*waiter{}, maxPending: maxPending, nextID: firstID,
-		spare: sync.Pool{New: func() any { return &waiter{ch: make(chan struct{}, 1)} }},
+		pool: sync.Pool{New: func() any { return &waiter{ch: make(chan struct{}, 1)} }},
 	}
 }
 
@@ -103,7 +103,7 @@ func (b *inbox) seal() {
 	b.open = nil
 }
 
-// id draws an id that matches a waiter or a ticket.
+// id allocates an ID for a waiter or a read ticket.
 func (b *inbox) id() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -129,8 +129,8 @@ func (b *inbox) register(w *waiter) (uint64, error) {
 	return id, nil
 }
 
-// forget removes a waiter whose caller gave up; false if its result is
-// already on the way, which the caller then has to take.
+// forget removes the waiter of a canceled call. It returns false if the result is already being
+// delivered, in which case the caller must receive it.
 func (b *inbox) forget(id uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -149,8 +149,8 @@ func (b *inbox) post(e event) {
 	b.signal()
 }
 
-// take empties the inbox. Proposals stay while the disk is busy, so that they
-// gather into one batch.
+// take returns the pending batches and events. While the disk is busy it leaves the batches, so
+// that more commands accumulate in them.
 func (b *inbox) take(busy bool, events []event) ([]*Batch, []event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -165,9 +165,8 @@ func (b *inbox) take(busy bool, events []event) ([]*Batch, []event) {
 	return batches, ev
 }
 
-// applied tells the loop of a finished apply task and hands the results to their
-// waiters, in one step: the loop must know of granted leases before their owner can ask
-// to renew one.
+// applied queues a finished apply task for the loop and wakes its waiters in one critical section.
+// The loop must learn of a granted lease before the client can renew it.
 func (b *inbox) applied(done *ApplyDone, results []machine.Result) {
 	defer b.signal()
 	b.mu.Lock()
@@ -186,7 +185,7 @@ func (b *inbox) applied(done *ApplyDone, results []machine.Result) {
 	}
 }
 
-// finish ends waiters for reasons that are not the machine's.
+// finish wakes the waiters that the stepper has completed.
 func (b *inbox) finish(done []Completion) {
 	if len(done) == 0 {
 		return
@@ -205,9 +204,9 @@ func (b *inbox) finish(done []Completion) {
 	}
 }
 
-// overdue fails the waiters whose deadline has passed. A timer a request would
-// cost more than this sweep, and tens of milliseconds do not matter here.
-func (b *inbox) overdue(now time.Duration) {
+// failOverdue fails the waiters whose deadline has passed. A periodic sweep is cheaper than a timer
+// per request, and precise enough.
+func (b *inbox) failOverdue(now time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for id, w := range b.waiters {
@@ -219,7 +218,7 @@ func (b *inbox) overdue(now time.Duration) {
 	}
 }
 
-// close fails everybody who waits and everybody who comes.
+// close fails all current and future waiters with err.
 func (b *inbox) close(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -13,10 +13,10 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// kept is how many requests a member remembers, and how many bytes of them.
-func kept(s *Stepper) (requests, bytes int) {
-	requests = len(s.proposals.inflight) + len(s.proposals.held) + len(s.reads.next) + len(s.reads.asked) + len(s.reads.ready)
-	requests += len(s.leases.waiting) + len(s.leases.asked) + len(s.leases.parked)
+// retained returns the number and the size of the requests that a member is tracking.
+func retained(s *Stepper) (requests, bytes int) {
+	requests = len(s.proposals.inflight) + len(s.proposals.held) + len(s.reads.next) + len(s.reads.unconfirmed) + len(s.reads.ready)
+	requests += len(s.leases.waiting) + len(s.leases.requests) + len(s.leases.parked)
 	for _, b := range s.reads.ready {
 		requests += len(b.tickets)
 	}
@@ -26,20 +26,19 @@ func kept(s *Stepper) (requests, bytes int) {
 	return requests, bytes
 }
 
-const patience = 2 * time.Second // of the callers here
+const callerTimeout = 2 * time.Second
 
 func (c *trio) read(at uint64) uint64 {
 	id := c.nextID()
-	c.steps[at].Read(id, c.now+patience)
+	c.steps[at].Read(id, c.now+callerTimeout)
 	return id
 }
 
 func (c *trio) remove(at, member uint64) uint64 { return c.change(at, membership.Remove, member) }
 
-// A follower that hears its leader but is not heard stays in its term: what it
-// sends and loses is not given up for a new leader's sake. It has to be for time's,
-// and whoever asked then knows no more than that: it may be in the log yet.
-func TestWhatIsLostWithinATermIsForgottenWithItsCallers(t *testing.T) {
+// A follower that receives from its leader but cannot reach it stays in the same term, so no leader
+// change fails its lost requests. They must time out, with an unknown outcome.
+func TestRequestsLostWithinATermAreDroppedAtDeadline(t *testing.T) {
 	c := newTrio(t)
 	var lost []frame
 	var seqs []uint64
@@ -53,11 +52,11 @@ func TestWhatIsLostWithinATermIsForgottenWithItsCallers(t *testing.T) {
 	term := c.steps[2].Term()
 	var puts, reads []uint64
 	for range 300 {
-		puts = append(puts, c.putBy(c.now+patience, 2, putBody(t, fmt.Sprint(c.now))))
+		puts = append(puts, c.putBy(c.now+callerTimeout, 2, putBody(t, fmt.Sprint(c.now))))
 		reads = append(reads, c.read(2))
 		c.remove(2, 3)
 		c.tick()
-		if requests, bytes := kept(c.steps[2]); requests > 3*25 || bytes > 25*64 || bytes != c.steps[2].proposals.keptBytes {
+		if requests, bytes := retained(c.steps[2]); requests > 3*25 || bytes > 25*64 || bytes != c.steps[2].proposals.retainedBytes {
 			t.Fatalf("after %v: %d requests and %d bytes are kept", c.now, requests, bytes)
 		}
 	}
@@ -65,28 +64,28 @@ func TestWhatIsLostWithinATermIsForgottenWithItsCallers(t *testing.T) {
 		t.Fatalf("member 2 follows %d in term %d, want member 1 in %d", s.Leader(), s.Term(), term)
 	}
 	for _, id := range puts {
-		if d, told := c.done[id]; told {
-			t.Fatalf("put %d, which was sent, was told %v", id, d.Err)
+		if d, completed := c.done[id]; completed {
+			t.Fatalf("put %d, which was sent, completed with %v", id, d.Err)
 		}
 	}
 	for _, id := range reads[:len(reads)-25] {
 		if d := c.done[id]; !errors.Is(d.Err, ErrTimeout) {
-			t.Fatalf("read %d was told %v, want ErrTimeout", id, d.Err)
+			t.Fatalf("read %d completed with %v, want ErrTimeout", id, d.Err)
 		}
 	}
 
-	// A frame that was long under way: its put is executed, and its result is there.
+	// A long-delayed frame is still applied, and its result is delivered.
 	c.cut = nil
 	c.wire = append(c.wire, lost[0])
 	c.settle()
 	if res, ok := c.results[puts[0]]; !ok || res.Err != nil {
 		t.Fatalf("the put that came late: %+v, %t", res, ok)
 	}
-	// A refusal that was: nobody must hear of it any more.
+	// A long-delayed rejection must be ignored.
 	c.wire = append(c.wire, frame{1, 2, encodedMessage(t, &Message{kind: msgForwardReply, content: &content{seq: seqs[1], code: refusedBusy}})})
 	c.settle()
-	if d, told := c.done[puts[1]]; told {
-		t.Fatalf("a put that was given up was told %v", d.Err)
+	if d, completed := c.done[puts[1]]; completed {
+		t.Fatalf("an abandoned put completed with %v", d.Err)
 	}
 	for range 30 {
 		c.tick()
@@ -99,13 +98,13 @@ func TestWhatIsLostWithinATermIsForgottenWithItsCallers(t *testing.T) {
 	if d, ok := c.done[ticket]; !ok || d.Err != nil {
 		t.Errorf("a read afterwards: %+v, %t", d, ok)
 	}
-	if requests, _ := kept(c.steps[2]); requests != 0 {
+	if requests, _ := retained(c.steps[2]); requests != 0 {
 		t.Errorf("%d requests are kept in the end", requests)
 	}
 }
 
-// A follower that has no connection to its leader knows what has not gone there.
-func TestWhatCannotBeSentWaitsForAConnectionAndIsExecutedOnce(t *testing.T) {
+// A follower without a connection to its leader knows that its requests were not sent.
+func TestUnsentProposalsAreRetriedAndAppliedOnce(t *testing.T) {
 	c := newTrio(t)
 	first := c.put(1, putBody(t, "first"))
 	c.settle()
@@ -113,26 +112,26 @@ func TestWhatCannotBeSentWaitsForAConnectionAndIsExecutedOnce(t *testing.T) {
 	c.down = func(from, to uint64) bool { return down && from == 2 && to == 1 }
 	var puts []uint64
 	for n := range 5 {
-		puts = append(puts, c.putBy(c.now+patience, 2, putBody(t, fmt.Sprint(n))))
+		puts = append(puts, c.putBy(c.now+callerTimeout, 2, putBody(t, fmt.Sprint(n))))
 		c.tick()
 	}
 	change, renewal := c.remove(2, 3), c.nextID()
 	c.steps[2].Renew(renewal, 7)
 	c.settle()
 	if d := c.done[change]; !errors.Is(d.Err, ErrNoLeader) {
-		t.Errorf("a change that was not sent was told %v, want ErrNoLeader", d.Err)
+		t.Errorf("an unsent change returned %v, want ErrNoLeader", d.Err)
 	}
 	for _, id := range puts {
-		if d, told := c.done[id]; told {
-			t.Errorf("put %d, which waits, was told %v", id, d.Err)
+		if d, completed := c.done[id]; completed {
+			t.Errorf("put %d, which waits, completed with %v", id, d.Err)
 		}
 	}
-	// One comes in the moment the connection is there.
+	// A request arrives just as the connection comes up.
 	down = false
-	puts = append(puts, c.putBy(c.now+patience, 2, putBody(t, "last")))
+	puts = append(puts, c.putBy(c.now+callerTimeout, 2, putBody(t, "last")))
 	c.settle()
 	c.tick()
-	// Or between one that could not be sent and the next that could.
+	// A request arrives between a failed send and a successful one.
 	tries := 0
 	c.down = func(from, to uint64) bool {
 		if from == 2 && to == 1 {
@@ -140,34 +139,34 @@ func TestWhatCannotBeSentWaitsForAConnectionAndIsExecutedOnce(t *testing.T) {
 		}
 		return tries == 1
 	}
-	puts = append(puts, c.putBy(c.now+patience, 2, putBody(t, "one")), c.putBy(c.now+patience, 2, putBody(t, "two")))
+	puts = append(puts, c.putBy(c.now+callerTimeout, 2, putBody(t, "one")), c.putBy(c.now+callerTimeout, 2, putBody(t, "two")))
 	c.settle()
 	c.tick()
 	for _, id := range puts {
 		if c.results[id].Rev == 0 {
-			t.Errorf("put %d was not executed; it was told %v", id, c.done[id].Err)
+			t.Errorf("put %d was not executed; it completed with %v", id, c.done[id].Err)
 		}
 	}
 	if n := c.views[1].KV.Rev() - c.results[first].Rev; n != int64(len(puts)) {
 		t.Errorf("%d puts were executed %d times", len(puts), n)
 	}
-	if d, told := c.done[renewal]; !told || !errors.Is(d.Err, ErrLeaseNotFound) {
-		t.Errorf("the renewal was told %v, %t; want the leader's answer", d.Err, told)
+	if d, completed := c.done[renewal]; !completed || !errors.Is(d.Err, ErrLeaseNotFound) {
+		t.Errorf("the renewal returned %v, %t; want the leader's answer", d.Err, completed)
 	}
-	if requests, _ := kept(c.steps[2]); requests != 0 || c.steps[2].proposals.keptBytes != 0 {
-		t.Errorf("%d requests and %d bytes are kept in the end", requests, c.steps[2].proposals.keptBytes)
+	if requests, _ := retained(c.steps[2]); requests != 0 || c.steps[2].proposals.retainedBytes != 0 {
+		t.Errorf("%d requests and %d bytes are kept in the end", requests, c.steps[2].proposals.retainedBytes)
 	}
 }
 
-func TestWhatCouldNotBeSentInTimeIsRefusedAndNeverExecuted(t *testing.T) {
+func TestOverdueUnsentProposalsAreNeverApplied(t *testing.T) {
 	c := newTrio(t)
 	down := true
 	c.down = func(from, to uint64) bool { return down && from == 2 && to == 1 }
 	var puts []uint64
 	for range 100 {
-		puts = append(puts, c.putBy(c.now+patience, 2, putBody(t, "k")))
+		puts = append(puts, c.putBy(c.now+callerTimeout, 2, putBody(t, "k")))
 		c.tick()
-		if requests, bytes := kept(c.steps[2]); requests > 25 || bytes != c.steps[2].proposals.keptBytes {
+		if requests, bytes := retained(c.steps[2]); requests > 25 || bytes != c.steps[2].proposals.retainedBytes {
 			t.Fatalf("after %v: %d requests and %d bytes are kept", c.now, requests, bytes)
 		}
 	}
@@ -175,29 +174,29 @@ func TestWhatCouldNotBeSentInTimeIsRefusedAndNeverExecuted(t *testing.T) {
 	for range 30 {
 		c.tick()
 	}
-	const inTime = 81 // the first whose deadline was not over when the connection came
+	const inTime = 81 // first request whose deadline is after the reconnection
 	for n, id := range puts {
 		res, executed := c.results[id]
-		if d, told := c.done[id]; executed != (n >= inTime) || told == executed || res.Err != nil || told && !errors.Is(d.Err, ErrNoLeader) {
-			t.Errorf("put %d has the result %+v, %t, and was told %v, %t", n, res, executed, d.Err, told)
+		if d, completed := c.done[id]; executed != (n >= inTime) || completed == executed || res.Err != nil || completed && !errors.Is(d.Err, ErrNoLeader) {
+			t.Errorf("put %d has the result %+v, %t, and completed with %v, %t", n, res, executed, d.Err, completed)
 		}
 	}
 }
 
-func TestReadsThatFindNoLeaderAreForgottenWithTheirCallers(t *testing.T) {
+func TestReadsWithoutLeaderAreDroppedAtDeadline(t *testing.T) {
 	c := newTrio(t)
 	for _, other := range []uint64{1, 3} {
 		c.cut[[2]uint64{2, other}], c.cut[[2]uint64{other, 2}] = true, true
 	}
 	for range 300 {
 		ticket := c.read(2)
-		for range patience/(100*time.Millisecond) + 1 {
+		for range callerTimeout/(100*time.Millisecond) + 1 {
 			c.tick()
 		}
 		if d := c.done[ticket]; !errors.Is(d.Err, ErrTimeout) {
-			t.Fatalf("the read was told %v, want ErrTimeout", d.Err)
+			t.Fatalf("the read completed with %v, want ErrTimeout", d.Err)
 		}
-		if requests, _ := kept(c.steps[2]); requests > 0 {
+		if requests, _ := retained(c.steps[2]); requests > 0 {
 			t.Fatalf("after %v: %d requests are kept", c.now, requests)
 		}
 	}
@@ -206,15 +205,15 @@ func TestReadsThatFindNoLeaderAreForgottenWithTheirCallers(t *testing.T) {
 	}
 }
 
-// A leader whose machine stands still confirms reads and renewals and cannot answer them.
-func TestAnswersThatWaitForTheMachineAreForgottenWithTheirCallers(t *testing.T) {
+// A leader that has stopped applying can confirm reads and renewals, but not answer them.
+func TestRequestsWaitingForApplyAreDroppedAtDeadline(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
 	c.slow = 1
 	c.put(2, putBody(t, "k"))
 	c.settle()
 	var reads, renewals []uint64
-	most := int(2 * (maxAsked + patience) / (100 * time.Millisecond))
+	most := int(2 * (leaseRequestTimeout + callerTimeout) / (100 * time.Millisecond))
 	for range 3 * most {
 		reads = append(reads, c.read(1))
 		for _, at := range []uint64{1, 2} {
@@ -224,7 +223,7 @@ func TestAnswersThatWaitForTheMachineAreForgottenWithTheirCallers(t *testing.T) 
 		}
 		c.tick()
 		for at, s := range c.steps {
-			if requests, _ := kept(s); requests > 6*most {
+			if requests, _ := retained(s); requests > 6*most {
 				t.Fatalf("after %v: member %d keeps %d requests", c.now, at, requests)
 			}
 		}
@@ -234,7 +233,7 @@ func TestAnswersThatWaitForTheMachineAreForgottenWithTheirCallers(t *testing.T) 
 	}
 	for _, id := range append(reads[:most], renewals[:most]...) {
 		if d := c.done[id]; !errors.Is(d.Err, ErrTimeout) {
-			t.Fatalf("request %d was told %v, want ErrTimeout", id, d.Err)
+			t.Fatalf("request %d completed with %v, want ErrTimeout", id, d.Err)
 		}
 	}
 }

@@ -13,14 +13,15 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Only two checkpoints are kept: a third one would push out the first, which raft has taken and the machine is yet to load.
-func TestNoCheckpointIsTakenInWhileOneIsYetToBeLoaded(t *testing.T) {
+// Only two checkpoints are kept. A third would evict the first, which raft has accepted and the
+// machine has not loaded.
+func TestInstallIsRejectedWhileRestoring(t *testing.T) {
 	cfg := Config{
 		Name: "a", Dir: "data", FS: vfs.NewMem(), SegmentBytes: 64 << 10, Token: "t",
 		InitialCluster: map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}, "c": {"http://c:1"}},
-		Ask:            func(context.Context, string) ([]byte, error) { return nil, errors.New("nobody answers") },
+		Ask:            func(context.Context, string) ([]byte, error) { return nil, errors.New("no response") },
 	}
-	m, err := OpenMember(t.Context(), cfg, deaf, counting)
+	m, err := OpenMember(t.Context(), cfg, newNopHub, counting)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,6 +77,6 @@ func TestNoCheckpointIsTakenInWhileOneIsYetToBeLoaded(t *testing.T) {
 		}
 	}
 	if got := m.View().Index; got != 100 {
-		t.Errorf("it stands at %d, want 100", got)
+		t.Errorf("it is at %d, want 100", got)
 	}
 }

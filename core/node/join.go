@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/core/wal"
 )
 
-// join makes the directory that of a member about to be brought up.
+// join looks up this member's ID and creates its empty log. The leader sends the state later.
 func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) error {
-	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" { // a crash came before the log was there
-		if founds, err := join.Seek(ctx, r.joiner); err != nil || founds {
+	if len(cfg.JoinPeers) > 0 && r.joiner.Visitor == "" { // a crash preceded the log's creation
+		if bootstraps, err := join.Seek(ctx, r.joiner); err != nil || bootstraps {
 			return cmp.Or(err, fmt.Errorf("%s: %w", cfg.Dir, ErrHalfFounded))
 		}
 	}
@@ -31,19 +31,19 @@ func (r *recovered) join(ctx context.Context, cfg *Config, wcfg wal.Config) erro
 		return err
 	}
 	r.log, r.id, r.clusterID, r.peers = log, self.ID, info.ClusterID, info.Members
-	r.hard = raisedTo(nil, wal.Position{})
+	r.hard = hardStateAtLeast(nil, wal.Position{})
 	return join.Joined(r.joiner)
 }
 
-// rejoin asks the peers whether this member, which crashed before it was
-// brought up, is still wanted. If none answers, the leader will.
+// rejoin checks with the peers that this member, which crashed before receiving any state, still
+// belongs to the cluster. If no peer responds, it waits for the leader.
 func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
 	infos, _, err := join.AskPeers(ctx, r.joiner)
 	if errors.Is(err, join.ErrTooOld) {
 		return err
 	}
 	if err != nil {
-		cfg.Logger.Info("waiting to be brought up by the leader; no peer could be asked", "reason", strings.ReplaceAll(err.Error(), "\n", "; "))
+		cfg.Logger.Info("no peer responded; waiting for the leader to send its state", "reason", strings.ReplaceAll(err.Error(), "\n", "; "))
 		return nil
 	}
 	foreign := func(i join.Info) bool { return i.ClusterID != r.clusterID }
@@ -61,24 +61,25 @@ func (r *recovered) rejoin(ctx context.Context, cfg *Config) error {
 	return nil
 }
 
-// seekVote has a learner that joined by itself be given its vote. Until then it isn't ready: who
-// replaces members one after another would go on to the next while this one doesn't count.
-func (n *Node) seekVote() {
+// promoteSelf retries promotion until this self-joined learner becomes a voter. The member is not
+// ready before that, or a rolling replacement would move on while it does not count toward the
+// quorum.
+func (n *Node) promoteSelf() {
 	retry := time.NewTicker(n.cfg.Tick * 5)
 	defer retry.Stop()
-	for told := ""; n.ctx.Err() == nil; {
+	for lastReason := ""; n.ctx.Err() == nil; {
 		i := slices.IndexFunc(n.Members(), func(m membership.Member) bool { return m.ID == n.Member.ID })
 		if i < 0 || !n.Members()[i].IsLearner {
 			return
 		}
 		_, err := n.PromoteMember(n.ctx, n.Member.ID)
 		if err == nil {
-			n.cfg.Logger.Info("this member has caught up and votes from now on", "member-id", formatID(n.Member.ID))
+			n.cfg.Logger.Info("this member has caught up and is now a voter", "member-id", formatID(n.Member.ID))
 			return
 		}
-		if why := err.Error(); why != told {
-			told = why
-			n.cfg.Logger.Info("this member does not vote yet", "waits-for", why)
+		if reason := err.Error(); reason != lastReason {
+			lastReason = reason
+			n.cfg.Logger.Info("this member is still a learner", "waits-for", reason)
 		}
 		select {
 		case <-n.ctx.Done():

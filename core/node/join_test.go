@@ -97,7 +97,7 @@ func TestJoinerThatLosesPowerAnywhereStartsAgainAsTheSameMember(t *testing.T) {
 			if err == nil {
 				j.Node = n
 				if n.ID() != added.ID {
-					t.Fatalf("cut %d: came up as %x, want %x", after, n.ID(), added.ID)
+					t.Fatalf("cut %d: started as %x, want %x", after, n.ID(), added.ID)
 				}
 				select {
 				case <-n.Done():
@@ -105,7 +105,7 @@ func TestJoinerThatLosesPowerAnywhereStartsAgainAsTheSameMember(t *testing.T) {
 				case <-cut:
 				}
 				done := n.Err() == nil
-				_ = n.Close(soon(t)) // what it could not write is what this is about
+				_ = n.Close(soon(t)) // write errors are expected here
 				j.Node = nil
 				select {
 				case <-cut:
@@ -127,7 +127,7 @@ func TestJoinerThatLosesPowerAnywhereStartsAgainAsTheSameMember(t *testing.T) {
 	})
 }
 
-func TestJoinerCrashingAtEveryIOBeforeItIsBroughtUpKeepsItsIdentity(t *testing.T) {
+func TestJoinerKeepsIdentityAcrossCrashAtEveryIO(t *testing.T) {
 	t.Parallel()
 	self := membership.Member{ID: 77, PeerURLs: []string{"http://j:1"}}
 	info, err := json.Marshal(join.Info{Version: join.InfoVersion, ClusterID: 5, Self: 1, Settled: true, Members: []membership.Member{{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, self}})
@@ -137,7 +137,7 @@ func TestJoinerCrashingAtEveryIOBeforeItIsBroughtUpKeepsItsIdentity(t *testing.T
 	cfg := Config{
 		Name: "j", Dir: "data", SegmentBytes: 64 << 10, Join: true, InitialCluster: map[string][]string{"a": {"http://a:1"}, "j": self.PeerURLs},
 		Ask:            func(context.Context, string) ([]byte, error) { return info, nil },
-		RequestTimeout: time.Hour, // for peers that don't answer; who can't write says so at once
+		RequestTimeout: time.Hour, // applies only to unresponsive peers; disk errors fail at once
 	}
 	open := func(fs vfs.FS) error {
 		c := cfg
@@ -152,7 +152,7 @@ func TestJoinerCrashingAtEveryIOBeforeItIsBroughtUpKeepsItsIdentity(t *testing.T
 		defer m.Release()
 		m.applier.Hub.(*watch.Hub).Close()
 		if m.ID != self.ID || m.ClusterID != 5 || m.View().Index != 0 {
-			t.Fatalf("came up as %x of %x at index %d", m.ID, m.ClusterID, m.View().Index)
+			t.Fatalf("started as %x of %x at index %d", m.ID, m.ClusterID, m.View().Index)
 		}
 		return m.SaveFinal(t.Context())
 	}
@@ -180,7 +180,7 @@ func TestJoinerCrashingAtEveryIOBeforeItIsBroughtUpKeepsItsIdentity(t *testing.T
 	}
 }
 
-func TestAMemberThatMovedBeforeItToldItsNameStartsWithItsOldFlags(t *testing.T) {
+func TestUnnamedMovedMemberStartsWithOldFlags(t *testing.T) {
 	t.Parallel()
 	m, err := machine.New(machine.Config{}, membership.Member{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, membership.Member{ID: 77, PeerURLs: []string{"http://moved:1"}})
 	if err != nil {
@@ -193,13 +193,13 @@ func TestAMemberThatMovedBeforeItToldItsNameStartsWithItsOldFlags(t *testing.T) 
 	}
 	cfg.InitialCluster["a"] = []string{"http://elsewhere:1"}
 	if err := r.checkIdentity(cfg); !errors.Is(err, ErrForeignDir) {
-		t.Fatalf("flags that name nobody of its cluster: %v, want ErrForeignDir", err)
+		t.Fatalf("flags that name no member of its cluster: %v, want ErrForeignDir", err)
 	}
 }
 
-// Two hosts that are started by the command of one member, or one that lost its disk in between: nobody can
-// tell from the log that the first one was there.
-func TestOneHostAloneTakesTheIDOfAMemberThatWasAdded(t *testing.T) {
+// Two hosts may be started with one member's flags, or one host may lose its disk in between. The
+// log does not show that the first has run.
+func TestOnlyOneHostClaimsAnAddedID(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 3)

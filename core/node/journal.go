@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// note enters a command that has made a revision in the journal.
-func (a *Applier) note(c *machine.Encoded, rev int64) {
+// recordRevision records in the journal the command that created rev.
+func (a *Applier) recordRevision(c *machine.Encoded, rev int64) {
 	a.rev = rev
 	how := journal.Unknown
 	switch c.Kind {
@@ -31,14 +31,15 @@ func (a *Applier) note(c *machine.Encoded, rev int64) {
 	a.Journal.Note(rev, c.Time, how, c.Member, c.ID, c.User())
 }
 
-// silence is how long a member has not answered the leader's heartbeats. It is counted in ticks, so a leader that stood still itself
-// blames nobody.
+// silence tracks how long a member has not answered heartbeats. It counts ticks, so that a pause of
+// the leader is not attributed to its peers.
 type silence struct {
 	since time.Time
 	ticks int
 }
 
-// noteAbsences runs at each tick, and enters the members that have been silent for an election timeout in the leader's journal.
+// noteAbsences records in the leader's journal the members that have been silent for an election
+// timeout. It runs at each tick.
 func (n *Node) noteAbsences(s *Stepper) {
 	if n.cfg.Journal == nil || s.Role() != raft.StateLeader {
 		clear(n.silent)
@@ -58,7 +59,7 @@ func (n *Node) noteAbsences(s *Stepper) {
 	}
 }
 
-// Query sends a question to another member's Config.Answer.
+// Query sends a request to another member's Config.Answer and returns the response.
 func (n *Node) Query(ctx context.Context, member uint64, question []byte) ([]byte, error) {
 	return n.peers.Query(ctx, member, question)
 }

@@ -22,9 +22,9 @@ const (
 // countdown is one lease in the model.
 type countdown struct {
 	lease.Lease
-	left, most time.Duration // it ends between them; they differ only for a suspect
-	look       time.Duration // until what is left is written down
-	registered bool          // then it becomes suspect when it runs out
+	left, most time.Duration // bounds of the remaining time; they differ only for a suspect lease
+	look       time.Duration // time until the next TTL checkpoint
+	registered bool          // it has a registration, so it becomes suspect on expiry
 }
 
 func (l *countdown) ttl() time.Duration { return time.Duration(l.TTL) * time.Second }
@@ -36,14 +36,14 @@ func (l *countdown) keep(wall time.Duration) {
 	l.left = l.most * 3 / 4
 }
 
-// countdowns is the model of the leases' time, to the tick, across pauses and changes of leader.
+// countdowns models remaining lease times exactly, across pauses and leader changes.
 type countdowns struct {
 	*trio
 	leases           map[int64]*countdown
 	renewed, expired uint64
 }
 
-// pass is one tick, which takes d off the leases. None ends while a renewal waits.
+// pass advances the leases by one tick of length d. None expires while a renewal waits.
 func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 	m.tick()
 	for id, l := range m.leases {
@@ -54,7 +54,7 @@ func (m *countdowns) pass(d time.Duration, renewalWaits bool) {
 				l.Remaining = left
 			}
 		}
-		if l.Suspect != 0 && !l.registered { // it is looked for once a second
+		if l.Suspect != 0 && !l.registered { // expireEmpty runs once a second
 			l.left, l.most = min(l.left, 0), min(l.most, 2*time.Second)
 		}
 		_, there := m.views[1].Leases.Lookup(id)
@@ -89,7 +89,7 @@ func (m *countdowns) ask(at uint64, id int64, peek bool) error {
 	default:
 		if l.Suspect != 0 {
 			if d, early := m.done[ticket]; early {
-				return fmt.Errorf("told %+v while it is suspect", d)
+				return fmt.Errorf("got %+v while it is suspect", d)
 			}
 			m.pass(oneTick, true)
 			l.left = 0
@@ -100,7 +100,7 @@ func (m *countdowns) ask(at uint64, id int64, peek bool) error {
 		m.renewed++
 	}
 	if got, ok := m.done[ticket]; !ok || got.Lease != want.Lease || !errors.Is(got.Err, want.Err) {
-		return fmt.Errorf("told %+v (%t), want %+v", got, ok, want)
+		return fmt.Errorf("got %+v (%t), want %+v", got, ok, want)
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func (m *countdowns) agree() error {
 		if n := m.views[at].Leases.Len(); n != len(m.leases) || s.leases.lessor.Len() != clocks {
 			return fmt.Errorf("%v: member %d has %d leases and %d clocks, want %d and %d", m.now, at, n, s.leases.lessor.Len(), len(m.leases), clocks)
 		}
-		if n, _ := kept(s); n+len(s.leases.own) > 0 || s.leases.proposing() {
+		if n, _ := retained(s); n+len(s.leases.pendingExpiries) > 0 || s.leases.proposing() {
 			return fmt.Errorf("%v: member %d waits for something", m.now, at)
 		}
 		renewed, expired = renewed+s.leases.renewed, expired+s.leases.expired
@@ -145,7 +145,7 @@ func (m *countdowns) agree() error {
 	return nil
 }
 
-// keepingAll makes every lease with a registration suspect when it runs out.
+// keepingAll makes every lease with a registration suspect when it expires.
 func keepingAll(c *StepperConfig) {
 	c.Leases.CheckpointInterval = noteEvery
 	c.Suspects = SuspectConfig{Below: []string{"instance/", "health/", "suspect/"}, Mark: "suspect/", Keep: shortKeep}
@@ -170,7 +170,8 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 				m.do(machine.Put, &pb.PutRequest{Key: key, Lease: id})
 			}
 		case op < 6:
-			peek := op < 3 || s[3] < 32 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered) // it may end at any moment
+			// The lease may expire at any moment.
+			peek := op < 3 || s[3] < 32 || l != nil && l.Suspect != 0 && (l.left <= oneTick || !l.registered)
 			h.Say("%v: member %d asks for %d, renewing it: %t", m.now, at, id, !peek)
 			err = m.ask(at, id, peek)
 		case op == 6 && s[3] < 64:
@@ -186,9 +187,10 @@ func playCountdowns(t *testing.T, h *modeltest.History) error {
 			m.newLeader(at)
 		case op == 8:
 			gap := time.Duration(10+s[3]%4) * oneTick
-			h.Say("%v: all stand still for %v", m.now, gap)
+			h.Say("%v: all pause for %v", m.now, gap)
 			if m.now += gap - oneTick; gap > time.Second {
-				gap = -time.Second // it doesn't count, and renewals get an election time-out to arrive
+				// the pause does not count, and renewals get an extra election timeout
+				gap = -time.Second
 			}
 			m.pass(gap, false)
 		default:

@@ -9,14 +9,14 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// keepAlive renews a lease through a member as clients do, each third of its time and one
-// renewal after the other, for so long. An answer of any but success ends the test.
+// keepAlive renews a lease through a member every third of its TTL, as clients do, for the duration
+// long. A failed renewal fails the test.
 func (c *trio) keepAlive(at uint64, lease int64, ttl, long time.Duration) {
 	c.t.Helper()
 	ticket, next := uint64(0), c.now
 	for end := c.now + long; c.now < end; c.tick() {
 		if d, answered := c.done[ticket]; answered && d.Err != nil {
-			c.t.Fatalf("at %v: the renewal was told %v", c.now, d.Err)
+			c.t.Fatalf("at %v: the renewal returned %v", c.now, d.Err)
 		} else if (ticket == 0 || answered) && c.now >= next {
 			ticket, next = c.renew(at, lease), c.now+ttl/3
 			c.settle()
@@ -33,8 +33,8 @@ func (c *trio) wantLease(id int64) {
 	}
 }
 
-// The wire loses one message and everything else arrives: a client waits for its answer.
-func TestARenewalThatIsLostOnTheWayIsAskedAgainAtOnce(t *testing.T) {
+// One message is lost and all others arrive, while a client waits for the response.
+func TestLostRenewalIsResentPromptly(t *testing.T) {
 	for kind, what := range map[messageKind]string{msgRenew: "question", msgRenewReply: "answer"} {
 		t.Run(what, func(t *testing.T) {
 			c := newTrio(t)
@@ -67,13 +67,13 @@ func TestARenewalThatIsLostOnTheWayIsAskedAgainAtOnce(t *testing.T) {
 	}
 }
 
-// A large command keeps the leader's machine busy for longer than a lease lives: its
-// renewals wait for the machine, and so must its expiry.
+// A large command keeps the leader's applier busy for longer than the TTL. Renewals wait for it, so
+// the expiry must too.
 func TestALeaseLivesWhileItsRenewalWaitsForTheMachine(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
 	c.grant(7, 2)
-	c.grant(8, 2) // nobody renews this one
+	c.grant(8, 2) // never renewed
 	c.slow = 1
 	c.put(1, putBody(t, "large"))
 	c.settle()
@@ -87,20 +87,20 @@ func TestALeaseLivesWhileItsRenewalWaitsForTheMachine(t *testing.T) {
 	c.keepAlive(2, 7, 2*time.Second, 5*time.Second)
 	c.wantLease(7)
 	if _, ok := c.views[2].Leases.Lookup(8); ok {
-		t.Error("a lease that nobody renews lives on")
+		t.Error("an unrenewed lease did not expire")
 	}
 }
 
-// A paused process hears no renewals. Its owner is not to blame, nor does a lease live
-// longer by more than the pause.
-func TestALeasesTimeStandsStillWhileItsLeaderDoes(t *testing.T) {
+// A paused process receives no renewals, so the pause must not count against a lease. It must not
+// extend the lease further either.
+func TestLeaseClockStopsWhileLeaderIsPaused(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
 	c.grant(7, 3)
 	for range 20 {
 		c.tick()
 	}
-	c.now += 800 * time.Millisecond // nobody else is heard in that time either
+	c.now += 800 * time.Millisecond // no messages arrive during this time either
 	for range 3 {
 		c.now += 1100 * time.Millisecond
 		c.tick()
@@ -114,8 +114,7 @@ func TestALeasesTimeStandsStillWhileItsLeaderDoes(t *testing.T) {
 	}
 }
 
-// The disk of the leader hangs. Two healthy members remain, and are enough.
-func TestALeaderWhoseDiskHangsHandsOver(t *testing.T) {
+func TestLeaderWithHungDiskTransfers(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
 	c.grant(7, 3)
@@ -123,7 +122,7 @@ func TestALeaderWhoseDiskHangsHandsOver(t *testing.T) {
 	c.put(1, putBody(t, "never acknowledged here"))
 	c.settle()
 	c.keepAlive(2, 7, 3*time.Second, 12*time.Second)
-	c.views[1] = c.views[2] // what hangs knows nothing
+	c.views[1] = c.views[2] // the hung member's view is stale
 	c.wantLease(7)
 	if l := c.steps[2].Leader(); l == 1 || l == 0 {
 		t.Errorf("after %v member %d leads", c.now, l)
@@ -135,32 +134,30 @@ func TestALeaderWhoseDiskHangsHandsOver(t *testing.T) {
 	}
 }
 
-// Where all disks hang, or the others are gone, nobody could do better: an election would
-// only cost what still works.
-func TestALeaderWhoseDiskHangsStaysWhereNobodyCouldGoOn(t *testing.T) {
+// If all disks hang or the other members are down, no other leader could do better.
+func TestLeaderWithHungDiskStaysWithoutHealthyMajority(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
 	c.hung[1] = true
 	for _, from := range []uint64{1, 3} {
-		c.cut[[2]uint64{from, 4 - from}] = true // 3 is gone for the leader
+		c.cut[[2]uint64{from, 4 - from}] = true // disconnect member 3 from the leader
 	}
 	c.put(1, putBody(t, "k"))
 	c.settle()
 	term := c.steps[1].Term()
-	for range 8 { // until it notices that it has lost the others too
+	for range 8 { // until the leader notices that it has lost its quorum
 		c.tick()
 	}
 	for range 20 {
 		c.tick()
 		if c.steps[1].Role() != raft.StateLeader || !c.steps[1].r.Leads() {
-			t.Fatalf("at %v: hands over in term %d, where the next leader would have no quorum", c.now, term)
+			t.Fatalf("at %v: transfers leadership in term %d, where the next leader would have no quorum", c.now, term)
 		}
 	}
 }
 
-// Leadership is handed over under writers on all members: each write is executed once, and
-// nobody is told anything else.
-func TestWritesWaitWhileLeadershipIsHandedOver(t *testing.T) {
+// Leadership is transferred while all members take writes. Each write succeeds and is applied once.
+func TestWritesWaitDuringLeadershipTransfer(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
 	for round := range 10 {
@@ -170,7 +167,7 @@ func TestWritesWaitWhileLeadershipIsHandedOver(t *testing.T) {
 		before := c.views[from].KV.Rev()
 		write := func() {
 			for at := range uint64(3) {
-				puts = append(puts, c.putBy(c.now+patience, at+1, putBody(t, fmt.Sprint(round))))
+				puts = append(puts, c.putBy(c.now+callerTimeout, at+1, putBody(t, fmt.Sprint(round))))
 			}
 		}
 		write()
@@ -189,7 +186,7 @@ func TestWritesWaitWhileLeadershipIsHandedOver(t *testing.T) {
 		}
 		for _, id := range puts {
 			if d, told := c.done[id]; told || c.results[id].Rev == 0 {
-				t.Errorf("round %d: put %d was told %v", round, id, d.Err)
+				t.Errorf("round %d: put %d completed with %v", round, id, d.Err)
 			}
 		}
 		if n := c.views[to].KV.Rev() - before; n != int64(len(puts)) {
@@ -201,23 +198,23 @@ func TestWritesWaitWhileLeadershipIsHandedOver(t *testing.T) {
 	}
 }
 
-// One that can't be handed over in time is no one's fault but has an end.
-func TestWhatWaitsForAHandOverEndsWithItsCaller(t *testing.T) {
+// A write held by a transfer that does not finish fails at its deadline.
+func TestWriteHeldByTransferTimesOut(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
-	c.cut[[2]uint64{1, 3}] = true // what would tell it
+	c.cut[[2]uint64{1, 3}] = true // the target never gets MsgTimeoutNow
 	c.put(1, putBody(t, "makes 3 lag"))
 	c.settle()
 	c.steps[1].TransferLeader(3)
-	short, long := c.putBy(c.now+300*time.Millisecond, 1, putBody(t, "a")), c.putBy(c.now+patience, 2, putBody(t, "b"))
+	short, long := c.putBy(c.now+300*time.Millisecond, 1, putBody(t, "a")), c.putBy(c.now+callerTimeout, 2, putBody(t, "b"))
 	c.settle()
 	for range 20 {
 		c.tick()
 	}
 	if d := c.done[short]; !errors.Is(d.Err, ErrNoLeader) {
-		t.Errorf("one whose time was over was told %v, want ErrNoLeader", d.Err)
+		t.Errorf("an overdue put returned %v, want ErrNoLeader", d.Err)
 	}
 	if res, ok := c.results[long]; !ok || res.Err != nil {
-		t.Errorf("one that waited until the hand-over was given up: %+v, %t, told %v", res, ok, c.done[long].Err)
+		t.Errorf("put held until the transfer was aborted: %+v, %t, completed with %v", res, ok, c.done[long].Err)
 	}
 }

@@ -13,28 +13,28 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Members of different releases run side by side while a cluster is upgraded. Each
-// tells the leader which feature level it speaks in its answers to heartbeats; the
-// first release says nothing there. Once all members speak more than the cluster does,
-// learners included, the leader raises that by a command. Until then nothing is
-// proposed that some of them could not follow.
+// levels raises the cluster's feature level during a rolling upgrade. Each member reports the level
+// it supports in its heartbeat responses; release 0.1.0 reports none. Once all members, including
+// learners, support a higher level, the leader proposes it. Until then no command is proposed that
+// some member could not apply.
 //
-// One that can't be reached holds the level back: it may come back as it was. One that
-// has never served doesn't, or a new cluster would wait for its last host to have users:
-// if that comes with an earlier release, it is refused and told to be upgraded. It has
-// no name, and the leader, who has applied all that came before its term, never heard it.
+// An unreachable member holds the level back, because it may return with its old release. A member
+// that has never served does not, or a new cluster could not enable authentication until its last
+// host started. If such a member starts with an older release, it is rejected and must be upgraded.
+// It is recognized by having no name in the established leader's state and never having sent the
+// leader a message.
 
 type levels struct {
 	*base
 	contacts *contacts
 
-	told   map[uint64]machine.Level // by member, as of its last answer
-	raised time.Duration            // when that was proposed last
-	behind []uint64                 // who holds the level back
+	reported map[uint64]machine.Level // level in each member's last response
+	raised   time.Duration            // when RaiseLevel was last proposed
+	behind   []uint64                 // members that hold the level back
 }
 
-// reset forgets what members told in an earlier term.
-func (l *levels) reset() { l.told, l.raised, l.behind = map[uint64]machine.Level{}, 0, nil }
+// reset forgets the levels reported in an earlier term.
+func (l *levels) reset() { l.reported, l.raised, l.behind = map[uint64]machine.Level{}, 0, nil }
 
 // reportsIn reports whether an outgoing message carries this member's level. A new cluster waits
 // for its level, so until then replies to appends carry it too: they precede the first heartbeat.
@@ -49,15 +49,15 @@ func (l *levels) reportsIn(m *raftpb.Message) bool {
 	}
 }
 
-// note takes what a member's answer to a heartbeat says. It may come late, to one
-// that no longer leads or, after a restart, never has.
-func (l *levels) note(from uint64, m *Message) {
+// record stores the level reported in m. It ignores late responses that reach a member that is not
+// the leader.
+func (l *levels) record(from uint64, m *Message) {
 	if l.role == raft.StateLeader && (m.level != 0 || m.Raft.GetType() == raftpb.MessageType_MsgHeartbeatResp) {
-		l.told[from] = max(m.level, machine.FirstLevel)
+		l.reported[from] = max(m.level, machine.FirstLevel)
 	}
 }
 
-// raise proposes the level that all members speak, if the cluster's is lower.
+// raise proposes the highest level that all members support, if it is above the cluster's.
 func (l *levels) raise() {
 	l.behind = nil
 	v := l.cfg.View()
@@ -77,7 +77,7 @@ func (l *levels) raise() {
 		}
 		speaks := machine.FirstLevel
 		if l.contacts.inContact(m.ID) {
-			speaks = max(speaks, l.told[m.ID])
+			speaks = max(speaks, l.reported[m.ID])
 		}
 		if speaks < l.cfg.Speaks {
 			l.behind = append(l.behind, m.ID)
@@ -94,40 +94,42 @@ func (l *levels) raise() {
 	}
 }
 
-// stuck reports whether the last call of raise found a member that will hold the level back for
-// long: it runs a release without history IDs, or it has had time to answer and has not.
+// stuck reports whether the last call of raise found a member that is likely to hold the level back
+// for a long time: its release has no history IDs, or its response is overdue.
 func (l *levels) stuck() bool {
 	c := l.contacts
-	overdue := !c.drowsy && !c.standsStill() && l.now-max(c.ledSince, c.awake) > 2*l.cfg.ElectionTimeout
+	overdue := !c.justResumed && !c.isStalled() && l.now-max(c.leaderSince, c.resumedAt) > 2*l.cfg.ElectionTimeout
 	return slices.ContainsFunc(l.behind, func(id uint64) bool {
-		speaks, told := l.told[id]
-		return overdue || told && speaks < machine.HistorySince
+		speaks, reported := l.reported[id]
+		return overdue || reported && speaks < machine.HistorySince
 	})
 }
 
-// Behind are the members that hold the cluster's feature level back, as the leader
-// knows it: those of an earlier release, and those it doesn't hear.
+// Behind returns the members that hold the feature level back because they run an older release or
+// are unreachable. It is valid only on the leader.
 func (s *Stepper) Behind() []uint64 { return s.levels.behind }
 
-// Allow returns once the cluster is at the level that something needs, which may be a
-// moment after it got its leader; machine.ErrMixedReleases if it isn't before long,
-// ErrNoLeader if there is nobody to raise it.
-// Propose asks for every command. What sends a new field in an old one asks itself.
+// Allow waits until the cluster's feature level is at least since, which may take a moment after an
+// election. It returns ErrNoLeader if there is no leader, and machine.ErrMixedReleases if the level
+// is not raised in time. what names the feature in the error.
+//
+// Propose calls Allow for every command. Callers that set a new field in an existing command must
+// call it themselves.
 func (n *Node) Allow(ctx context.Context, what string, since machine.Level) error {
 	allowed := func() bool { return n.View().Level >= since }
 	if allowed() {
 		return nil
 	}
-	giveUp := time.NewTimer(n.cfg.RequestTimeout)
-	defer giveUp.Stop()
-	if err := n.poll(ctx, giveUp.C, func() bool { return allowed() || n.Leader() != 0 }); err != nil {
+	timeout := time.NewTimer(n.cfg.RequestTimeout)
+	defer timeout.Stop()
+	if err := n.poll(ctx, timeout.C, func() bool { return allowed() || n.Leader() != 0 }); err != nil {
 		return err
 	}
 	if !allowed() && n.Leader() == 0 {
 		return ErrNoLeader
 	}
-	giveUp.Reset(2 * n.cfg.electionTimeout())
-	if err := n.poll(ctx, giveUp.C, allowed); err != nil {
+	timeout.Reset(2 * n.cfg.electionTimeout())
+	if err := n.poll(ctx, timeout.C, allowed); err != nil {
 		return err
 	}
 	if allowed() {
@@ -136,18 +138,18 @@ func (n *Node) Allow(ctx context.Context, what string, since machine.Level) erro
 	return fmt.Errorf("%s is not possible yet: %w", what, machine.ErrMixedReleases)
 }
 
-// tellBehind is how often a leader's log says who holds the level back.
-const tellBehind = time.Minute
+// behindLogInterval is how often the leader logs the members that hold the level back.
+const behindLogInterval = time.Minute
 
-// noteBehind writes into the log who holds the level back: not at once, for members
-// are upgraded one after another.
-func (n *Node) noteBehind(s *Stepper) {
+// logBehind logs the members that hold the level back. It waits one interval first, because that is
+// normal during a rolling upgrade.
+func (n *Node) logBehind(s *Stepper) {
 	behind := s.Behind()
 	if len(behind) == 0 {
 		n.behindSince = n.now()
 		return
 	}
-	if n.now()-n.behindSince < tellBehind {
+	if n.now()-n.behindSince < behindLogInterval {
 		return
 	}
 	n.behindSince = n.now()
@@ -160,6 +162,6 @@ func (n *Node) noteBehind(s *Stepper) {
 			}
 		}
 	}
-	n.cfg.Logger.Warn("members hold the cluster's feature level back: they run an earlier release or can't be reached; what is new is refused until they are upgraded, started or removed",
+	n.cfg.Logger.Warn("members hold the cluster's feature level back: they run an earlier release or are unreachable; new features are unavailable until they are upgraded, started or removed",
 		"members", names, "feature-level", n.View().Level, "speaks", s.cfg.Speaks)
 }

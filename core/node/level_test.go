@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/core/node/join"
 )
 
-// The first release's members are played by ones that speak its level.
+// ofTheFirstRelease simulates release 0.1.0 by limiting the feature level.
 func ofTheFirstRelease(cfg *Config) { cfg.Machine.Speaks = machine.FirstLevel }
 
-// onlyMemberSpeaks makes one member of a group play an earlier release.
+// onlyMemberSpeaks limits the feature level of one member of a group.
 func onlyMemberSpeaks(id uint64, level machine.Level) func(*StepperConfig) {
 	return func(cfg *StepperConfig) {
 		if cfg.ID == id {
@@ -35,9 +35,9 @@ func (m *member) awaitLevel(t *testing.T, want machine.Level) {
 	}
 }
 
-// A command that a member doesn't know stops it: the first member to be upgraded
-// would have stopped all others as soon as it led and somebody used what is new.
-func TestWhatIsNewIsRefusedUntilTheLastMemberIsUpgraded(t *testing.T) {
+// An unknown command stops a member, so an upgraded leader that accepted new features would stop
+// all the others.
+func TestNewFeaturesWaitForLastUpgrade(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newClusterOn(t, 3, ofTheFirstRelease)
@@ -62,18 +62,18 @@ func TestWhatIsNewIsRefusedUntilTheLastMemberIsUpgraded(t *testing.T) {
 				t.Errorf("%s has stopped: %v", m.cfg.Name, err)
 			}
 		}
-		// There is no way back on this data, and the member says so.
+		// Downgrading on this data must fail with a clear error.
 		last := ms[2]
 		last.awaitLevel(t, machine.Latest)
 		last.stop(t)
 		ofTheFirstRelease(&last.cfg)
 		if n, err := Open(t.Context(), last.cfg); !errors.Is(err, machine.ErrNewerCheckpoint) {
-			t.Errorf("the first release starts on what a later one wrote: %v, %v", n, err)
+			t.Errorf("the first release starts on a later release's data: %v, %v", n, err)
 		}
 	})
 }
 
-func TestWithoutALeaderNobodyIsToldToUpgrade(t *testing.T) {
+func TestAllowWithoutLeaderReturnsErrNoLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newClusterOn(t, 3, func(cfg *Config) {
@@ -91,8 +91,8 @@ func TestWithoutALeaderNobodyIsToldToUpgrade(t *testing.T) {
 	})
 }
 
-// A new cluster with users on, one host of which isn't there yet, would else serve nobody.
-func TestAFounderThatNeverCameHoldsNothingBack(t *testing.T) {
+// Otherwise a new cluster that needs authentication could not serve until its last host started.
+func TestNeverStartedMemberDoesNotHoldLevelBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newClusterOn(t, 2, func(cfg *Config) { cfg.InitialCluster["absent"] = []string{"http://127.0.0.1:1"} })
@@ -104,8 +104,8 @@ func TestAFounderThatNeverCameHoldsNothingBack(t *testing.T) {
 	})
 }
 
-// Member 2 is of the first release and has yet to tell its name, member 3 never comes.
-func TestWhoHasAnsweredIsNotLeftBehindForWantOfAName(t *testing.T) {
+// Member 2 runs release 0.1.0 and has not published its name. Member 3 never starts.
+func TestUnnamedActiveMemberHoldsLevelBack(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		mayBe func(c *trio)
@@ -127,7 +127,7 @@ func TestWhoHasAnsweredIsNotLeftBehindForWantOfAName(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := newGroup(t, 3, onlyMemberSpeaks(2, machine.FirstLevel))
 			c.down = func(from, to uint64) bool { return from == 3 || to == 3 }
-			delete(c.steps[1].contacts.heard, 3) // it voted
+			delete(c.steps[1].contacts.lastHeard, 3) // forget its vote
 			for range 3 {
 				c.tick()
 			}
@@ -138,12 +138,12 @@ func TestWhoHasAnsweredIsNotLeftBehindForWantOfAName(t *testing.T) {
 			if got := c.views[2].Level; got != machine.FirstLevel {
 				t.Errorf("member 2 has to follow to level %d", got)
 			}
-			c.steps[2].cfg.Speaks = machine.Latest // it is upgraded
+			c.steps[2].cfg.Speaks = machine.Latest // upgrade it
 			for range 20 {
 				c.tick()
 			}
 			if got := c.views[2].Level; got != machine.Latest {
-				t.Errorf("member 3, which never came, holds the cluster at level %d", got)
+				t.Errorf("member 3, which never started, holds the cluster at level %d", got)
 			}
 		})
 	}
@@ -165,9 +165,9 @@ func TestAMemberThatIsTooOldToJoinIsToldSo(t *testing.T) {
 	})
 }
 
-func TestALateAnswerToAHeartbeatHarmsNobody(t *testing.T) {
+func TestLateHeartbeatResponseIsIgnored(t *testing.T) {
 	c := newTrio(t)
-	from, to := uint64(3), uint64(2) // which has never led
+	from, to := uint64(3), uint64(2) // member 2 has never been the leader
 	c.steps[to].Receive(from, &Message{kind: msgRaft, level: machine.Latest, Raft: &raftpb.Message{
 		Type: raftpb.MessageType_MsgHeartbeatResp.Enum(), From: &from, To: &to,
 	}})

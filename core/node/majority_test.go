@@ -13,17 +13,18 @@ import (
 	"github.com/musterhq/muster/internal/testutil/modeltest"
 )
 
-// outages is a cluster of five, some of whom are away or have a disk that hangs. The model is one sentence: as long
-// as a majority is well, whoever asks one of them has an answer within half a minute, whatever happened before.
+// outages is a cluster of five in which members disconnect or their disks hang. The model: while a
+// majority is healthy, a request to any healthy member is answered within 30 seconds, regardless of
+// earlier failures.
 type outages struct {
 	*trio
 	away map[uint64]bool
 }
 
-const answered = 300 // ticks
+const responseTicks = 300 // ticks
 
-// well lists who is connected and writes.
-func (o *outages) well() (ids []uint64) {
+// healthy returns the members that are connected and whose disks work.
+func (o *outages) healthy() (ids []uint64) {
 	for id := range o.size {
 		if id++; !o.away[id] && !o.hung[id] {
 			ids = append(ids, id)
@@ -32,15 +33,15 @@ func (o *outages) well() (ids []uint64) {
 	return ids
 }
 
-// mayFall tells whether the others are a majority without a member.
-func (o *outages) mayFall(id uint64) bool {
-	well := o.well()
+// mayFail reports whether a majority stays healthy without the member.
+func (o *outages) mayFail(id uint64) bool {
+	well := o.healthy()
 	return !slices.Contains(well, id) || len(well) > int(o.size)/2+1
 }
 
-// toggle has a member leave, if the others can do without it, or come back.
+// toggle reconnects a member, or disconnects it if a majority stays healthy.
 func (o *outages) toggle(h *modeltest.History, id uint64) {
-	if !o.away[id] && !o.mayFall(id) {
+	if !o.away[id] && !o.mayFail(id) {
 		return
 	}
 	o.away[id] = !o.away[id]
@@ -52,7 +53,7 @@ func (o *outages) toggle(h *modeltest.History, id uint64) {
 	}
 }
 
-// hang has a member's disk stop, if the others can do without it, or finish what it was asked for.
+// hang resumes a member's disk, or hangs it if a majority stays healthy.
 func (o *outages) hang(h *modeltest.History, id uint64) {
 	switch {
 	case o.hung[id]:
@@ -63,7 +64,7 @@ func (o *outages) hang(h *modeltest.History, id uint64) {
 		for _, t := range tasks {
 			o.steps[id].Appended(t)
 		}
-	case o.mayFall(id):
+	case o.mayFail(id):
 		h.Say("%v: the disk of %d hangs", o.now, id)
 		o.hung[id] = true
 	}
@@ -82,7 +83,7 @@ func (o *outages) write(h *modeltest.History, at uint64) {
 	o.settle()
 }
 
-// leader is who leads, by the newest vote.
+// leader returns the leader of the latest term.
 func (o *outages) leader() uint64 {
 	best := uint64(1)
 	for id := range o.size {
@@ -93,9 +94,9 @@ func (o *outages) leader() uint64 {
 	return best
 }
 
-const leased = 7 // a lease that lasts
+const leased = 7 // ID of a long-lived lease
 
-// asks are the ways of asking a member, each with whether the answer has come, and is good.
+// asks lists the kinds of request, each with a check of whether it has finished and succeeded.
 var asks = []struct {
 	what string
 	ask  func(o *outages, at uint64) (id uint64)
@@ -119,13 +120,13 @@ func (o *outages) completed(id uint64) (over, good bool) {
 	return over, over && c.Err == nil
 }
 
-// serve asks a member that is well, again if that came to nothing.
+// serve sends a request to a healthy member, retrying on failure.
 func (o *outages) serve(h *modeltest.History, s modeltest.Step) error {
-	well := o.well()
+	well := o.healthy()
 	at, ask := well[int(s[2])%len(well)], asks[int(s[3])%len(asks)]
 	h.Say("%v: %s is asked of %d", o.now, ask.what, at)
 	id := ask.ask(o, at)
-	for range answered {
+	for range responseTicks {
 		o.settle()
 		over, good := ask.done(o, id)
 		if good {
@@ -136,11 +137,11 @@ func (o *outages) serve(h *modeltest.History, s modeltest.Step) error {
 		}
 		o.tick()
 	}
-	return fmt.Errorf("%v are well, and %s asked of %d has no answer for %v; %d leads", well, ask.what, at, answered*100*time.Millisecond, o.leader())
+	return fmt.Errorf("%v are healthy, but %s sent to %d has no response for %v; the leader is %d", well, ask.what, at, responseTicks*100*time.Millisecond, o.leader())
 }
 
 func playOutages(t *testing.T, h *modeltest.History) error {
-	cryptotest.SetGlobalRandom(t, 1) // raft's time-outs are drawn from it
+	cryptotest.SetGlobalRandom(t, 1) // seeds raft's election timeouts
 	o := &outages{newGroup(t, 5), map[uint64]bool{}}
 	o.grant(leased, 1<<20)
 	for s, more := h.Next(); more; s, more = h.Next() {
@@ -153,7 +154,7 @@ func playOutages(t *testing.T, h *modeltest.History) error {
 			o.hang(h, who)
 		case 1:
 			o.toggle(h, who)
-		case 2, 3: // things go wrong together, out of the blue
+		case 2, 3: // simultaneous failures
 			o.pass(30)
 			o.hang(h, o.leader())
 			o.write(h, o.leader())

@@ -12,19 +12,19 @@ import (
 )
 
 var (
-	// ErrRemoved ends a member that was removed from its cluster.
-	ErrRemoved = errors.New("this member was removed from the cluster; its data directory is of no use to it any more: delete it before the machine joins again")
-	// ErrBadTransferee: leadership can't go to that member.
-	ErrBadTransferee = errors.New("leadership cannot be handed to this member: it is unknown or a learner")
-	// ErrTransferTimeout: raft gave up handing leadership over.
-	ErrTransferTimeout = errors.New("handing leadership over took too long")
+	// ErrRemoved stops a member that was removed from its cluster.
+	ErrRemoved = errors.New("this member was removed from the cluster; delete its data directory before the host joins again")
+	// ErrBadTransferee means that the target of a leadership transfer is not a voter.
+	ErrBadTransferee = errors.New("cannot transfer leadership to this member: it is unknown or a learner")
+	// ErrTransferTimeout means that a leadership transfer did not finish in time.
+	ErrTransferTimeout = errors.New("leadership transfer timed out")
 )
 
-// AddMember adds a member, reached at peerURLs, and returns it with all
-// members. It has to be started afterwards, with Config.Join.
+// AddMember adds a member with the given peer URLs, and returns it and the new member list. The
+// member must then be started with Config.Join.
 //
-// The changes may be asked of any member, which sends them to the leader once;
-// the refusals are those of this package and of core/membership.
+// Any member accepts membership changes and forwards them to the leader at most once. They fail
+// with the errors of this package and of core/membership.
 func (n *Node) AddMember(ctx context.Context, peerURLs []string, learner bool) (membership.Member, []membership.Member, error) {
 	c := membership.Change{Op: membership.AddVoter}
 	if learner {
@@ -36,29 +36,29 @@ func (n *Node) AddMember(ctx context.Context, peerURLs []string, learner bool) (
 	return c.Member, all, err
 }
 
-// RemoveMember removes a member for good: its id never comes back. A leader
-// that is to be removed hands its leadership over first.
+// RemoveMember removes a member permanently; its ID is never reused. A leader transfers leadership
+// before it is removed.
 func (n *Node) RemoveMember(ctx context.Context, id uint64) ([]membership.Member, error) {
 	return n.changeMembers(ctx, membership.Change{Op: membership.Remove, Member: membership.Member{ID: id}})
 }
 
-// UpdateMember changes where a member is reached by its peers.
+// UpdateMember changes a member's peer URLs.
 func (n *Node) UpdateMember(ctx context.Context, id uint64, peerURLs []string) ([]membership.Member, error) {
 	urls := slices.Sorted(slices.Values(peerURLs))
 	return n.changeMembers(ctx, membership.Change{Op: membership.UpdatePeer, Member: membership.Member{ID: id, PeerURLs: urls}})
 }
 
-// PromoteMember gives a learner a vote, once it has caught up with the leader and as
-// long as that hears it (etcd goes by its progress alone).
+// PromoteMember promotes a learner that has caught up with the leader. Unlike etcd, it also
+// requires the learner to be reachable.
 func (n *Node) PromoteMember(ctx context.Context, id uint64) ([]membership.Member, error) {
 	return n.changeMembers(ctx, membership.Change{Op: membership.Promote, Member: membership.Member{ID: id}})
 }
 
-// maxMoves is how often a removal follows a leader that moves away from it.
-const maxMoves = 3
+// maxTransferRetries bounds the retries of a removal that causes leadership transfers.
+const maxTransferRetries = 3
 
 func (n *Node) changeMembers(ctx context.Context, c membership.Change) ([]membership.Member, error) {
-	for moves := 0; ; moves++ {
+	for retries := 0; ; retries++ {
 		err := n.changeOnce(ctx, c)
 		if err == nil && NeedsConfirmation(c) {
 			err = n.confirm(ctx)
@@ -67,15 +67,15 @@ func (n *Node) changeMembers(ctx context.Context, c membership.Change) ([]member
 			return n.Members(), nil
 		}
 		if c.Op == membership.Remove && c.Member.ID == n.Member.ID && errors.Is(n.Err(), ErrRemoved) {
-			// The others applied it before this member had its commit: what it
-			// heard is that it is removed, which is what was asked for.
+			// The other members applied the removal and rejected this member before it learned of
+			// the commit, so the request succeeded.
 			return slices.DeleteFunc(slices.Clone(n.Members()), func(m membership.Member) bool { return m.ID == n.Member.ID }), nil
 		}
-		if !errors.Is(err, errLeaderMoves) {
+		if !errors.Is(err, errTransferringLeader) {
 			return nil, err
 		}
-		// Refused before anything was proposed, so asking again is safe.
-		if moves == maxMoves {
+		// Nothing was proposed, so a retry is safe.
+		if retries == maxTransferRetries {
 			return nil, ErrNoLeader
 		}
 		if err := n.awaitLeaderOtherThan(ctx, c.Member.ID); err != nil {
@@ -84,13 +84,13 @@ func (n *Node) changeMembers(ctx context.Context, c membership.Change) ([]member
 	}
 }
 
-// changeOnce takes a membership change through the log.
+// changeOnce proposes a membership change and waits for its result.
 func (n *Node) changeOnce(ctx context.Context, c membership.Change) error {
-	w := n.inbox.spare.Get().(*waiter)
+	w := n.inbox.pool.Get().(*waiter)
 	w.deadline = n.now() + n.cfg.RequestTimeout
 	id, err := n.inbox.register(w)
 	if err != nil {
-		n.inbox.spare.Put(w)
+		n.inbox.pool.Put(w)
 		return err
 	}
 	cc, err := machine.ConfChangeContext(machine.Command{ID: id, Member: n.Member.ID}, c)
@@ -98,19 +98,19 @@ func (n *Node) changeOnce(ctx context.Context, c membership.Change) error {
 		n.inbox.forget(id)
 		return err
 	}
-	deadline := w.deadline // the waiter may be another's by then
+	deadline := w.deadline // w may be reused before the closure runs
 	n.inbox.post(event{call: func(s *Stepper) { s.ChangeMembers(id, deadline, cc.GetContext()) }})
 	if err := n.wait(ctx, id, w); err != nil {
 		return err
 	}
 	err = w.result.Err
 	w.result = machine.Result{}
-	n.inbox.spare.Put(w)
+	n.inbox.pool.Put(w)
 	return err
 }
 
-// confirm returns once a change that is applied here can't be forgotten any more; see
-// NeedsConfirmation. Who was removed can't ask for that, and leaves it to the others.
+// confirm waits until the commit of an applied change is durable on a majority; see
+// NeedsConfirmation. A removed member cannot propose, so it returns at once.
 func (n *Node) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, n.cfg.RequestTimeout, ErrTimeout)
 	defer cancel()
@@ -129,16 +129,14 @@ func (n *Node) confirm(ctx context.Context) error {
 	return nil
 }
 
-// awaitLeaderOtherThan waits for the outcome of a hand-over, or until raft must
-// have given it up.
+// awaitLeaderOtherThan waits until another member leads or raft must have aborted the transfer.
 func (n *Node) awaitLeaderOtherThan(ctx context.Context, id uint64) error {
-	giveUp := time.NewTimer(2 * n.cfg.electionTimeout())
-	defer giveUp.Stop()
-	return n.poll(ctx, giveUp.C, func() bool { l := n.Leader(); return l != 0 && l != id })
+	timeout := time.NewTimer(2 * n.cfg.electionTimeout())
+	defer timeout.Stop()
+	return n.poll(ctx, timeout.C, func() bool { l := n.Leader(); return l != 0 && l != id })
 }
 
-// poll waits for a condition on what the loop publishes; the end of the timer
-// is no error.
+// poll waits until done returns true or end fires, and returns nil in both cases.
 func (n *Node) poll(ctx context.Context, end <-chan time.Time, done func() bool) error {
 	ticker := time.NewTicker(max(n.cfg.Tick/10, time.Millisecond))
 	defer ticker.Stop()
@@ -156,7 +154,7 @@ func (n *Node) poll(ctx context.Context, end <-chan time.Time, done func() bool)
 	return nil
 }
 
-// TransferLeader hands leadership to another voter and waits until it is there.
+// TransferLeader transfers leadership to another voter and waits for the transfer to finish.
 func (n *Node) TransferLeader(ctx context.Context, to uint64) error {
 	if n.Leader() != n.Member.ID {
 		return ErrNotLeader
@@ -166,9 +164,9 @@ func (n *Node) TransferLeader(ctx context.Context, to uint64) error {
 		return fmt.Errorf("%w: %s", ErrBadTransferee, formatID(to))
 	}
 	n.inbox.post(event{call: func(s *Stepper) { s.TransferLeader(to) }})
-	giveUp := time.NewTimer(n.cfg.RequestTimeout)
-	defer giveUp.Stop()
-	if err := n.poll(ctx, giveUp.C, func() bool { return n.Leader() == to }); err != nil {
+	timeout := time.NewTimer(n.cfg.RequestTimeout)
+	defer timeout.Stop()
+	if err := n.poll(ctx, timeout.C, func() bool { return n.Leader() == to }); err != nil {
 		return err
 	}
 	if n.Leader() != to {
@@ -177,27 +175,28 @@ func (n *Node) TransferLeader(ctx context.Context, to uint64) error {
 	return nil
 }
 
-// Members are the cluster's members as this member knows them.
+// Members returns the member list in this member's current view.
 func (n *Node) Members() []membership.Member { return n.View().Members }
 
-// longestLeave is how many election time-outs a removed member stays that may be needed.
-const longestLeave = 30
+// maxLeaveTimeouts is how many election timeouts a removed member keeps running while its vote may
+// be needed.
+const maxLeaveTimeouts = 30
 
-// leave stops a removed member, a little later: the others may still need to
-// hear from it what was committed, its callers what became of their requests.
+// leave stops a removed member after a delay, so that its peers can learn the commit index and its
+// callers get their results.
 func (n *Node) leave() {
 	n.leaving.Do(func() {
-		n.cfg.Logger.Warn("this member was removed from the cluster; it stops", "member-id", formatID(n.Member.ID))
+		n.cfg.Logger.Warn("this member was removed from the cluster; stopping", "member-id", formatID(n.Member.ID))
 		n.wg.Go(func() {
 			t := time.NewTicker(n.cfg.electionTimeout())
 			defer t.Stop()
-			for range longestLeave {
+			for range maxLeaveTimeouts {
 				select {
 				case <-t.C:
 				case <-n.ctx.Done():
 					return
 				}
-				if n.expelled.Load() || !n.MayBeNeeded() {
+				if n.removalReported.Load() || !n.MayBeNeeded() {
 					break
 				}
 			}
@@ -206,15 +205,15 @@ func (n *Node) leave() {
 	})
 }
 
-// connectedSince is when the stream to a peer was opened, on the node's clock.
+// connectedSince returns when the stream to a peer was opened, on the node's clock.
 func (n *Node) connectedSince(id uint64) (time.Duration, bool) {
 	t := n.peers.ActiveSince(id)
 	return t.Sub(n.origin), !t.IsZero()
 }
 
-// Expelled: a peer has applied this member's removal.
+// ReportRemoved stops this member because a peer has applied its removal.
 func (p *peerHandler) Expelled(by uint64) {
-	p.cfg.Logger.Info("a peer says that this member was removed", "peer", formatID(by))
-	p.expelled.Store(true)
+	p.cfg.Logger.Info("a peer reports that this member was removed", "peer", formatID(by))
+	p.removalReported.Store(true)
 	(*Node)(p).leave()
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// soon is a context for one call.
+// soon returns a context with a timeout for one call.
 func soon(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -23,9 +23,8 @@ func soon(t *testing.T) context.Context {
 
 var errNotYet = errors.New("not yet")
 
-// eventually calls f until it succeeds or fails otherwise than with one of
-// these errors.
-func eventually(t *testing.T, f func() error, passing ...error) {
+// eventually calls f until it succeeds or returns an error that is not in transient.
+func eventually(t *testing.T, f func() error, transient ...error) {
 	t.Helper()
 	deadline := time.Now().Add(20 * time.Second)
 	for {
@@ -33,14 +32,14 @@ func eventually(t *testing.T, f func() error, passing ...error) {
 		if err == nil {
 			return
 		}
-		if !slices.ContainsFunc(passing, func(p error) bool { return errors.Is(err, p) }) || time.Now().After(deadline) {
+		if !slices.ContainsFunc(transient, func(p error) bool { return errors.Is(err, p) }) || time.Now().After(deadline) {
 			t.Fatal(err)
 		}
 		<-time.After(10 * time.Millisecond)
 	}
 }
 
-// newJoiner prepares a member that is to join those given; it is not open yet.
+// newJoiner returns an unopened member that is configured to join ms.
 func newJoiner(t *testing.T, name string, ms ...*member) *member {
 	t.Helper()
 	l := listen(newAddress())
@@ -101,7 +100,7 @@ func (m *member) endsRemoved(t *testing.T) {
 	}
 }
 
-func TestLearnerIsBroughtUpThenPromotedThenNeeded(t *testing.T) {
+func TestLearnerCatchesUpAndIsPromotedIntoQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 1)
@@ -149,7 +148,7 @@ func TestLearnerIsBroughtUpThenPromotedThenNeeded(t *testing.T) {
 	})
 }
 
-func TestRemovedLeaderHandsOverFirstAndStopsByItself(t *testing.T) {
+func TestRemovedLeaderTransfersAndStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 3)
@@ -157,7 +156,7 @@ func TestRemovedLeaderHandsOverFirstAndStopsByItself(t *testing.T) {
 		id := leader.ID()
 		rest := others(ms, leader)
 		var left []membership.Member
-		eventually(t, func() (err error) { // members without a processor are out of contact
+		eventually(t, func() (err error) { // members starved of CPU count as out of contact
 			left, err = leader.RemoveMember(soon(t), id)
 			return err
 		}, ErrUnhealthy)
@@ -168,7 +167,7 @@ func TestRemovedLeaderHandsOverFirstAndStopsByItself(t *testing.T) {
 			t.Error("the removed member still leads")
 		}
 		for _, m := range rest {
-			// Members without a processor may elect once more.
+			// Members starved of CPU may hold another election.
 			eventually(t, func() error { return m.put(t, m.cfg.Name, "x") }, ErrLeaderChanged, ErrNoLeader)
 		}
 		leader.endsRemoved(t)
@@ -176,8 +175,8 @@ func TestRemovedLeaderHandsOverFirstAndStopsByItself(t *testing.T) {
 		l := listen(leader.addr)
 		defer l.Close()
 		leader.cfg.PeerListeners = []net.Listener{l}
-		// One that had its removal from the log refuses to start at once. One that
-		// the others told of it before that, hears it from them again.
+		// A member that applied its removal fails to open. One that learned of it from its peers
+		// opens and is rejected by them again.
 		n, err := Open(t.Context(), leader.cfg)
 		if err == nil {
 			leader.Node = n
@@ -223,7 +222,7 @@ func TestMemberIsReplacedThroughAnyMember(t *testing.T) {
 		follower := others(rest, leaderOf(t, rest...))[0]
 		eventually(t, func() error { _, err := follower.RemoveMember(soon(t), id); return err }, ErrUnhealthy)
 
-		// The same machine, with an empty directory and a new id.
+		// The same host, with an empty directory and a new ID.
 		again := newJoiner(t, gone.cfg.Name, rest...)
 		_, _, err := follower.AddMember(soon(t), []string{again.url()}, false)
 		if err != nil {
@@ -232,7 +231,7 @@ func TestMemberIsReplacedThroughAnyMember(t *testing.T) {
 		again.open(t)
 		again.ready(t)
 		if again.ID() == id {
-			t.Fatal("a removed id came back")
+			t.Fatal("a removed ID was reused")
 		}
 		for i := range 50 {
 			if again.get(t, fmt.Sprint("k", i)) != "v" {
@@ -243,19 +242,19 @@ func TestMemberIsReplacedThroughAnyMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		if follower.get(t, "new") != "w" {
-			t.Fatal("the others miss what the replacement wrote")
+			t.Fatal("the other members lack the replacement's write")
 		}
 	})
 }
 
-func TestSecondChangeIsRefusedByNameWhileOneIsUnderWay(t *testing.T) {
+func TestSecondChangeIsRejectedWhileOneIsPending(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 3)
 		leader := leaderOf(t, ms...)
 		leader.inbox.post(event{call: func(s *Stepper) { s.cfg.NoStrictReconfig = true }})
 		for _, m := range others(ms, leader) {
-			m.stop(t) // then no change can be committed
+			m.stop(t) // now no change can be committed
 		}
 		ctx, cancel := context.WithCancel(soon(t))
 		defer cancel()
@@ -267,7 +266,7 @@ func TestSecondChangeIsRefusedByNameWhileOneIsUnderWay(t *testing.T) {
 		go func() { first <- add(1) }()
 		eventually(t, func() error {
 			underWay := make(chan bool)
-			leader.inbox.post(event{call: func(s *Stepper) { underWay <- s.changes.underWay }})
+			leader.inbox.post(event{call: func(s *Stepper) { underWay <- s.changes.pending }})
 			if !<-underWay {
 				return ErrNoLeader
 			}
@@ -284,7 +283,7 @@ func TestSecondChangeIsRefusedByNameWhileOneIsUnderWay(t *testing.T) {
 	})
 }
 
-func TestStrictRulesRefuseWhatCouldCostTheQuorum(t *testing.T) {
+func TestStrictChecksProtectQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		one := newCluster(t, 1)[0]
@@ -297,14 +296,14 @@ func TestStrictRulesRefuseWhatCouldCostTheQuorum(t *testing.T) {
 		}
 
 		ms := newCluster(t, 3)
-		via := others(ms, leaderOf(t, ms...))[0] // refusals travel, too
+		via := others(ms, leaderOf(t, ms...))[0] // rejections are forwarded too
 		for _, c := range []struct {
 			what string
 			do   func() error
 			want error
 		}{
-			{"removing nobody", func() error { _, err := via.RemoveMember(soon(t), 42); return err }, membership.ErrIDNotFound},
-			{"promoting nobody", func() error { _, err := via.PromoteMember(soon(t), 42); return err }, membership.ErrIDNotFound},
+			{"removing an unknown member", func() error { _, err := via.RemoveMember(soon(t), 42); return err }, membership.ErrIDNotFound},
+			{"promoting an unknown member", func() error { _, err := via.PromoteMember(soon(t), 42); return err }, membership.ErrIDNotFound},
 			{"promoting a voter", func() error { _, err := via.PromoteMember(soon(t), via.ID()); return err }, membership.ErrNotLearner},
 			{"a URL twice", func() error { _, _, err := via.AddMember(soon(t), []string{via.url()}, false); return err }, membership.ErrPeerURLExists},
 			{"another's URL", func() error {
@@ -331,7 +330,7 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 		down := others(ms, leader)[0]
 		id := down.ID()
 		down.stop(t)
-		eventually(t, func() error { // down is who was not heard for an election time-out
+		eventually(t, func() error { // a member is down after an election timeout of silence
 			inContact := make(chan bool)
 			leader.inbox.post(event{call: func(s *Stepper) { inContact <- s.contacts.inContact(id) }})
 			if <-inContact {
@@ -350,8 +349,8 @@ func TestMissingMemberMakesChangesUnhealthyButMayBeRemoved(t *testing.T) {
 	})
 }
 
-// removeLeading asks for the removal of a member that may be the leader. One that
-// asks from far behind hears of the next leader first, and not what became of it.
+// removeLeading removes a member that may be the leader. A lagging requester may see the leader
+// change before it learns the outcome.
 func removeLeading(t *testing.T, via *member, id uint64) {
 	t.Helper()
 	asked := false
@@ -388,7 +387,7 @@ func TestMemberThatWasAwayWhileOthersWereReplacedIsReachedByALeaderItDoesNotKnow
 		away.restart(t)
 		away.ready(t)
 		if away.get(t, "k") != "v" {
-			t.Fatal("it does not have what was written while it was away")
+			t.Fatal("the member lacks the writes made while it was down")
 		}
 	})
 }
@@ -396,14 +395,14 @@ func TestMemberThatWasAwayWhileOthersWereReplacedIsReachedByALeaderItDoesNotKnow
 func TestResultsGoOnlyToTheMemberThatAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		// Ids of two members that were started equally often are equal.
+		// Members with the same start count use the same command IDs.
 		ms := newCluster(t, 3)
 		leader := leaderOf(t, ms...)
 		follower := others(ms, leader)[0]
 		w := &waiter{ch: make(chan struct{}, 1), deadline: follower.now() + time.Minute}
 		follower.inbox.mu.Lock()
 		next := follower.inbox.nextID
-		for id := next - 50; id < next+50; id++ { // wherever the leader's counter stands
+		for id := next - 50; id < next+50; id++ { // cover the leader's current ID
 			follower.inbox.waiters[id] = w
 		}
 		follower.inbox.mu.Unlock()
@@ -424,7 +423,7 @@ func TestResultsGoOnlyToTheMemberThatAsked(t *testing.T) {
 	})
 }
 
-func TestLeadershipGoesFromTheLeaderToAVoterThatIsThere(t *testing.T) {
+func TestTransferLeaderNeedsLeaderAndReachableVoter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 4)
@@ -441,7 +440,7 @@ func TestLeadershipGoesFromTheLeaderToAVoterThatIsThere(t *testing.T) {
 			t.Errorf("a leader that was closed had a successor only after %v", took)
 		}
 		if err := others(rest, leader)[0].TransferLeader(soon(t), leader.ID()); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("asked of a follower: %v", err)
+			t.Errorf("called on a follower: %v", err)
 		}
 		for to, want := range map[uint64]error{42: ErrBadTransferee, learner.ID: ErrBadTransferee, gone: ErrTransferTimeout} {
 			if err := leader.TransferLeader(soon(t), to); !errors.Is(err, want) {
@@ -455,7 +454,8 @@ func TestEveryChangeButAnAdditionIsFollowedByAnEntryBeforeItIsAcknowledged(t *te
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newCluster(t, 1)[0]
-		<-time.After(time.Second + m.cfg.Tick/2) // between two ticks it proposes nothing by itself
+		// the leader makes no internal proposals between ticks
+		<-time.After(time.Second + m.cfg.Tick/2)
 		at, urls := m.View().Index, []string{"http://b.test:1", "http://a.test:1"}
 		took := func(what string, entries uint64, err error) {
 			t.Helper()
@@ -483,7 +483,7 @@ func TestARemovedMemberStaysWhileTheLastVoterMayNeedIt(t *testing.T) {
 		voters   int
 		expelled bool
 		timeOuts time.Duration
-	}{{1, false, longestLeave}, {1, true, 1}, {2, false, 1}} {
+	}{{1, false, maxLeaveTimeouts}, {1, true, 1}, {2, false, 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newCluster(t, tc.voters)[0].Node
 			began := time.Now()

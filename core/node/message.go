@@ -12,83 +12,84 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// messageKind tells peer messages apart. Values are part of the peer protocol.
+// messageKind is the type of a peer message. Its values are part of the peer protocol.
 type messageKind uint8
 
 const (
 	msgRaft         messageKind = 1 // a raft message
 	msgForward      messageKind = 2 // a batch of client commands for the leader
-	msgForwardReply messageKind = 3 // the leader's refusal of a batch
+	msgForwardReply messageKind = 3 // the leader's rejection of a batch
 	msgRenew        messageKind = 4 // lease renewals for the leader
 	msgRenewReply   messageKind = 5
-	msgChange       messageKind = 6 // a membership change for the leader; refused by msgForwardReply
+	msgChange       messageKind = 6 // a membership change; rejected by msgForwardReply
 	msgHash         messageKind = 7 // the sender's hash at a checked index, for the leader
-	msgAskHash      messageKind = 8 // the leader asks for it
-	msgLaxChange    messageKind = 9 // a msgChange that may cost the quorum: the asked member takes such
+	msgHashRequest  messageKind = 8 // the leader's request for a msgHash
+	msgLaxChange    messageKind = 9 // a msgChange without the strict reconfiguration checks
 )
 
-// Message is what members say to each other.
+// A Message is a message between members.
 type Message struct {
 	kind     messageKind
-	level    machine.Level // what the sender speaks, in answers to heartbeats
+	level    machine.Level // the sender's feature level; see levels.reportsIn
 	Raft     *raftpb.Message
-	*content // nil in raft's, which are by far the most
+	*content // nil in raft messages, the most common kind
 }
 
-// content is what our own messages are made of. Seq matches a reply to its
-// request and is never reused by one process; of hashes it is the index.
+// content is the payload of messages other than raft's. seq matches a reply to its request and is
+// never reused by a process; in hash messages it is the log index.
 type content struct {
 	seq   uint64
-	batch []byte // forward: an entry as the proposer encoded it; change: its command
-	code  refusal
+	batch []byte // the encoded entry of msgForward, or the command of msgChange
+	code  replyCode
 	lease leaseCall
 	reply leaseReply
 	hash  uint64
 }
 
-// refusal says why a leader did not take a request.
-type refusal uint8
+// replyCode is the leader's reason for rejecting a request. Its values are part of the peer
+// protocol.
+type replyCode uint8
 
 const (
-	accepted        refusal = 0
-	refusedNoLeader refusal = 1
-	refusedBusy     refusal = 2
-	refusedMissing  refusal = 3
+	accepted        replyCode = 0
+	refusedNoLeader replyCode = 1
+	refusedBusy     replyCode = 2
+	refusedMissing  replyCode = 3
 
-	refusedUnderWay   refusal = 4
-	refusedNotStarted refusal = 5
-	refusedUnhealthy  refusal = 6
-	refusedNotReady   refusal = 7
-	refusedUnknown    refusal = 8
-	refusedMoving     refusal = 9
+	refusedInProgress   replyCode = 4
+	refusedNotStarted   replyCode = 5
+	refusedUnhealthy    replyCode = 6
+	refusedNotReady     replyCode = 7
+	refusedUnknown      replyCode = 8
+	refusedTransferring replyCode = 9
 )
 
-// refusals says what each code means to whoever asked.
-func refusals() map[refusal]error {
-	return map[refusal]error{
-		refusedNoLeader:   ErrNoLeader,
-		refusedBusy:       ErrTooManyRequests,
-		refusedMissing:    ErrLeaseNotFound,
-		refusedUnderWay:   ErrChangeUnderWay,
-		refusedNotStarted: ErrNotEnoughStarted,
-		refusedUnhealthy:  ErrUnhealthy,
-		refusedNotReady:   ErrLearnerNotReady,
-		refusedUnknown:    membership.ErrIDNotFound,
-		refusedMoving:     errLeaderMoves,
+// replyErrors maps each rejection code to its error.
+func replyErrors() map[replyCode]error {
+	return map[replyCode]error{
+		refusedNoLeader:     ErrNoLeader,
+		refusedBusy:         ErrTooManyRequests,
+		refusedMissing:      ErrLeaseNotFound,
+		refusedInProgress:   ErrChangeUnderWay,
+		refusedNotStarted:   ErrNotEnoughStarted,
+		refusedUnhealthy:    ErrUnhealthy,
+		refusedNotReady:     ErrLearnerNotReady,
+		refusedUnknown:      membership.ErrIDNotFound,
+		refusedTransferring: errTransferringLeader,
 	}
 }
 
-// refusalError turns a code into its error; one of a newer release means at
-// least that nothing was taken.
-func refusalError(c refusal) error {
-	if err, ok := refusals()[c]; ok {
+// errorForCode returns the error for c. An unknown code from a newer release still means that
+// nothing was proposed.
+func errorForCode(c replyCode) error {
+	if err, ok := replyErrors()[c]; ok {
 		return err
 	}
 	return ErrNoLeader
 }
 
-func refusalOf(err error) refusal {
-	for code, e := range refusals() {
+func codeForError(err error) replyCode {
+	for code, e := range replyErrors() {
 		if errors.Is(err, e) {
 			return code
 		}
@@ -96,7 +97,7 @@ func refusalOf(err error) refusal {
 	return refusedNoLeader
 }
 
-// leaseCall asks the leader to renew a lease, or with peek only how long it has left.
+// A leaseCall renews a lease or, with peek set, only queries its remaining TTL.
 type leaseCall struct {
 	id   int64
 	peek bool
@@ -140,15 +141,15 @@ func (m *Message) AppendTo(b []byte) ([]byte, error) {
 		return binary.AppendVarint(b, m.reply.remaining), nil
 	case msgHash:
 		return binary.AppendUvarint(binary.AppendUvarint(b, m.seq), m.hash), nil
-	case msgAskHash:
+	case msgHashRequest:
 		return binary.AppendUvarint(b, m.seq), nil
 	}
 	return nil, fmt.Errorf("%w: kind %d", errBadMessage, m.kind)
 }
 
-// sizeHint is room enough for the encoding of nearly all messages.
+// sizeHint returns a buffer size that is sufficient for almost every message.
 func (m *Message) sizeHint() int {
-	const fixed = 64 // of nearly all, what isn't counted here
+	const fixed = 64 // typical upper bound for the other fields
 	n := fixed
 	if m.content != nil {
 		n += len(m.batch)
@@ -162,15 +163,15 @@ func (m *Message) sizeHint() int {
 	return n
 }
 
-// DecodeMessage reads what AppendTo wrote. The message aliases b.
+// DecodeMessage decodes the output of AppendTo. The message aliases b.
 func DecodeMessage(b []byte) (*Message, error) {
 	if len(b) == 0 {
 		return nil, fmt.Errorf("%w: empty", errBadMessage)
 	}
 	if messageKind(b[0]) == msgRaft {
 		m, err := decodeRaft(b[1:])
-		if err == nil && !travels(m.Raft.GetType()) {
-			return nil, fmt.Errorf("%w: raft's %v does not come from peers", errBadMessage, m.Raft.GetType())
+		if err == nil && !isPeerMessageType(m.Raft.GetType()) {
+			return nil, fmt.Errorf("%w: raft message type %v is not allowed from peers", errBadMessage, m.Raft.GetType())
 		}
 		return m, err
 	}
@@ -183,23 +184,23 @@ func DecodeMessage(b []byte) (*Message, error) {
 		d.b = nil
 	case msgForwardReply:
 		m.seq = d.uvarint()
-		m.code = refusal(d.byte())
+		m.code = replyCode(d.byte())
 	case msgRenew:
 		m.seq = d.uvarint()
 		m.lease.id = d.varint()
 		m.lease.peek = d.byte() != 0
 	case msgRenewReply:
 		m.seq = d.uvarint()
-		m.code = refusal(d.byte())
+		m.code = replyCode(d.byte())
 		m.reply.ttl = d.varint()
 		m.reply.remaining = d.varint()
 	case msgHash:
 		m.seq = d.uvarint()
 		m.hash = d.uvarint()
-	case msgAskHash:
+	case msgHashRequest:
 		m.seq = d.uvarint()
 	default:
-		return nil, fmt.Errorf("%w: kind %d is of a newer release", errBadMessage, b[0])
+		return nil, fmt.Errorf("%w: kind %d is from a newer release", errBadMessage, b[0])
 	}
 	if d.bad || len(d.b) != 0 {
 		return nil, fmt.Errorf("%w: kind %d", errBadMessage, b[0])
@@ -207,14 +208,14 @@ func DecodeMessage(b []byte) (*Message, error) {
 	return m, nil
 }
 
-// IsRaft reports whether a frame is raft's, which copes with its loss.
+// IsRaft reports whether frame holds a raft message, whose loss raft tolerates.
 func IsRaft(frame []byte) bool { return len(frame) > 0 && messageKind(frame[0]) == msgRaft }
 
-// travels reports whether members send each other raft messages of this type as
-// they are. A proposal is forwarded as a batch, which is checked; a checkpoint is
-// announced by the connection that brings it (Member.Install), and raft must not
-// hear of one that is not here; the others are raft's own, or nobody's.
-func travels(t raftpb.MessageType) bool {
+// isPeerMessageType reports whether members exchange raft messages of type t directly. Proposals
+// are forwarded as validated batches instead. A MsgSnap arrives with its checkpoint
+// (Member.Install), because raft must not see it before the data is stored. The other types are
+// local or unused.
+func isPeerMessageType(t raftpb.MessageType) bool {
 	switch t {
 	case raftpb.MessageType_MsgApp, raftpb.MessageType_MsgAppResp,
 		raftpb.MessageType_MsgVote, raftpb.MessageType_MsgVoteResp,
@@ -227,7 +228,7 @@ func travels(t raftpb.MessageType) bool {
 	return false
 }
 
-// fields reads varints off a buffer and remembers whether it ran short.
+// fields decodes values from a buffer and records whether it was too short.
 type fields struct {
 	b   []byte
 	bad bool

@@ -23,7 +23,7 @@ type request struct {
 	body []byte
 }
 
-// requests are random ones over few keys and leases, so that they meet.
+// requests returns random requests over few keys and leases, so that they conflict.
 func requests(t *testing.T, rng *rand.Rand, n int) []request {
 	t.Helper()
 	key := func() []byte { return []byte{"abcdef"[rng.IntN(6)]} }
@@ -37,7 +37,7 @@ func requests(t *testing.T, rng *rand.Rand, n int) []request {
 	del := func() *pb.DeleteRangeRequest {
 		return &pb.DeleteRangeRequest{Key: key(), RangeEnd: [][]byte{nil, {0}, key()}[rng.IntN(3)], PrevKv: true}
 	}
-	revision := int64(1) // about where the store is
+	revision := int64(1) // approximate store revision
 	var all []request
 	for range n {
 		var kind machine.Kind
@@ -76,8 +76,8 @@ func requests(t *testing.T, rng *rand.Rand, n int) []request {
 	return all
 }
 
-// lone is a member by itself, stepped by hand over a disk in memory. As a hub it
-// notes the events of each revision.
+// lone is a single member on an in-memory disk, stepped by the test. It is also its own Hub, and
+// records the events of each revision.
 type lone struct {
 	t       *testing.T
 	cfg     Config
@@ -111,7 +111,8 @@ func (l *lone) open() {
 	}
 	l.n = n
 	n.Step.SetTime(time.Second, 1)
-	n.Step.cfg.NewHistory = func() historyid.ID { return historyid.ID{Lineage: 1, History: 2} } // it is hashed
+	// fixed, because it is part of the hash
+	n.Step.cfg.NewHistory = func() historyid.ID { return historyid.ID{Lineage: 1, History: 2} }
 	n.Step.Campaign()
 	l.settle()
 }
@@ -121,7 +122,7 @@ func (l *lone) drawID() uint64 {
 	return l.nextID - 1
 }
 
-func (l *lone) Reset(int64) { l.t.Error("a member by itself was sent a checkpoint") }
+func (l *lone) Reset(int64) { l.t.Error("a lone member was sent a checkpoint") }
 
 func (l *lone) Notify(_ int64, events []mvcc.Event) {
 	seen := map[int64]string{}
@@ -136,7 +137,7 @@ func (l *lone) Notify(_ int64, events []mvcc.Event) {
 	}
 }
 
-// settle carries out all there is to do, down to the last answer.
+// settle processes effects until none is left.
 func (l *lone) settle() {
 	l.t.Helper()
 	for {
@@ -164,7 +165,7 @@ func (l *lone) settle() {
 	}
 }
 
-// checkpoint saves the state and lets the log go that it covers.
+// checkpoint saves the state and releases the log that it covers.
 func (l *lone) checkpoint() {
 	l.t.Helper()
 	if err := l.n.Save(l.t.Context(), l.n.View(), nil); err != nil {
@@ -175,7 +176,7 @@ func (l *lone) checkpoint() {
 	}
 }
 
-// restart ends the member in one of the ways in which one may end.
+// restart stops the member in a randomly chosen way and reopens it.
 func (l *lone) restart(rng *rand.Rand) {
 	l.t.Helper()
 	if rng.IntN(3) == 0 {
@@ -191,16 +192,15 @@ func (l *lone) restart(rng *rand.Rand) {
 	l.open()
 }
 
-// outcome is what came of a list of requests.
+// outcome is the result of executing a list of requests.
 type outcome struct {
 	answers []string
 	events  map[int64]string
 	state   string
 }
 
-// execute proposes the requests. Without rng each is an entry of its own and
-// nothing else happens; with it they are batched, some batches are under way
-// together, and checkpoints, restarts and the work of compaction come between.
+// execute proposes the requests. If rng is nil, each gets its own entry. Otherwise they are batched
+// and pipelined at random, and interleaved with checkpoints, restarts and compaction work.
 func execute(t *testing.T, all []request, rng *rand.Rand) outcome {
 	t.Helper()
 	l := newLone(t)
@@ -255,8 +255,8 @@ func execute(t *testing.T, all []request, rng *rand.Rand) outcome {
 	return out
 }
 
-// The same commands have the same answers, events and state whatever entries
-// they come in, and whatever is saved, forgotten and recovered in between.
+// The same commands must give the same results, events and state, regardless of batching,
+// checkpoints and restarts.
 func TestBatchesCheckpointsCompactionAndRestartsChangeNoAnswer(t *testing.T) {
 	seeds := uint64(12)
 	if testing.Short() {

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// meter adds up what Metrics are told.
+// meter sums the values passed to Metrics.
 type meter struct {
 	mu     sync.Mutex
 	counts map[string]int
@@ -42,7 +42,7 @@ func (m *meter) metrics() Metrics {
 	}
 }
 
-func TestWhatAnOperatorMeasuresIsMeasured(t *testing.T) {
+func TestMetricsCallbacksAreCalled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var meters []*meter
@@ -69,7 +69,7 @@ func TestWhatAnOperatorMeasuresIsMeasured(t *testing.T) {
 		}
 		down.stop(t)
 		missing := func() error {
-			_ = leader.put(t, "more", "x") // something to send; it may well find no leader for a moment
+			_ = leader.put(t, "more", "x") // generates traffic; a brief lack of a leader is fine
 			m := meters[at]
 			m.mu.Lock()
 			defer m.mu.Unlock()

@@ -25,7 +25,7 @@ func changeEntry(t *testing.T, index uint64, c membership.Change) *raftpb.Entry 
 	return &raftpb.Entry{Type: raftpb.EntryType_EntryConfChangeV2.Enum(), Index: &index, Term: proto.Uint64(1), Data: data}
 }
 
-// A member is looked for where its list has it first, then where the log takes it.
+// Peers lists a member's applied URLs first, then those from unapplied updates.
 func TestMovesInTheLogCountUntilTheyAreAppliedOrReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestMovesInTheLogCountUntilTheyAreAppliedOrReplaced(t *testing.T) {
 		move := func(at, id uint64, urls ...string) *raftpb.Entry {
 			return changeEntry(t, at, membership.Change{Op: membership.UpdatePeer, Member: membership.Member{ID: id, PeerURLs: urls}})
 		}
-		tail.note([]*raftpb.Entry{move(index, m.ID, "http://applied:1"), move(index+1, m.ID, was, "http://b:1"), move(index+2, m.ID, "http://c:1"), move(index+3, 99, "http://nobody:1")})
+		tail.record([]*raftpb.Entry{move(index, m.ID, "http://applied:1"), move(index+1, m.ID, was, "http://b:1"), move(index+2, m.ID, "http://c:1"), move(index+3, 99, "http://nobody:1")})
 		if !m.Moved() || m.Moved() {
 			t.Fatal("a move that was written is reported once")
 		}
@@ -53,14 +53,14 @@ func TestMovesInTheLogCountUntilTheyAreAppliedOrReplaced(t *testing.T) {
 		if !slices.Equal(m.View().Members[0].PeerURLs, []string{was}) {
 			t.Fatalf("the list has %v now", m.View().Members[0].PeerURLs)
 		}
-		tail.note([]*raftpb.Entry{changeEntry(t, index+2, membership.Change{Op: membership.Promote, Member: membership.Member{ID: 99}})})
+		tail.record([]*raftpb.Entry{changeEntry(t, index+2, membership.Change{Op: membership.Promote, Member: membership.Member{ID: 99}})})
 		if !m.Moved() {
 			t.Fatal("a move that was replaced is not reported")
 		}
 		want("the second one replaced", was, "http://b:1")
 		broken := move(index+1, m.ID, "http://d:1")
 		broken.Data = broken.Data[:len(broken.Data)-1]
-		tail.note([]*raftpb.Entry{broken})
+		tail.record([]*raftpb.Entry{broken})
 		want("the first one replaced by what cannot be read", was)
 	})
 }

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// The members of these tests talk through memory, so that they can run in a synctest bubble: waiting costs
-// nothing there, and a busy machine causes no election.
+// These tests use an in-memory network so that they can run in a synctest bubble, where waiting
+// takes no real time and CPU load cannot cause elections.
 var (
 	ports     sync.Map // the newest *port at each address
 	addresses atomic.Int64
@@ -23,7 +23,7 @@ var (
 
 func newAddress() string { return fmt.Sprintf("host%d.test:2380", addresses.Add(1)) }
 
-// port is a listener in memory.
+// port is an in-memory listener.
 type port struct {
 	addr    string
 	backlog chan net.Conn
@@ -51,7 +51,7 @@ func (p *port) Accept() (net.Conn, error) {
 	}
 }
 
-// SetDeadline takes any deadline for one that has passed.
+// SetDeadline treats any nonzero deadline as already passed.
 func (p *port) SetDeadline(at time.Time) error {
 	select {
 	case <-p.overdue:

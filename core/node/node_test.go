@@ -28,13 +28,13 @@ type member struct {
 	*Node
 }
 
-// newCluster starts n founding members in memory. They are closed with the test.
+// newCluster starts n initial members in memory, and closes them when the test ends.
 func newCluster(t *testing.T, n int) []*member {
 	t.Helper()
 	return newClusterOn(t, n, nil)
 }
 
-// newClusterOn has each member's configuration changed before it starts.
+// newClusterOn is like newCluster, but calls change on each member's Config first.
 func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 	t.Helper()
 	initial := map[string][]string{}
@@ -58,12 +58,12 @@ func newClusterOn(t *testing.T, n int, change func(*Config)) []*member {
 		m.ready(t)
 	}
 	for _, m := range ms {
-		m.get(t, "") // now it has applied that all are started
+		m.get(t, "") // ensures that it has applied all members' names
 		if err := m.poll(soon(t), nil, func() bool { return len(m.Status().ConnectedPeers) == n-1 }); err != nil {
 			t.Fatalf("%s does not connect to all others: %v", m.cfg.Name, err)
 		}
 	}
-	<-time.After(ms[0].cfg.HealthInterval) // from now on the members may change
+	<-time.After(ms[0].cfg.HealthInterval) // membership changes are allowed after this
 	return ms
 }
 
@@ -112,7 +112,7 @@ func (m *member) ready(t *testing.T) {
 	}
 }
 
-// put repeats itself when a leader is lost.
+// put retries if the leader is lost.
 func (m *member) put(t *testing.T, key, value string) error {
 	t.Helper()
 	body, err := proto.Marshal(&pb.PutRequest{Key: []byte(key), Value: []byte(value)})
@@ -164,7 +164,7 @@ func TestOneMemberKeepsItsWritesAcrossACleanRestart(t *testing.T) {
 	})
 }
 
-func TestEveryMemberTakesWritesAndReadsThemBackAtOnce(t *testing.T) {
+func TestEveryMemberReadsItsWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 3)
@@ -196,7 +196,7 @@ func TestEveryMemberTakesWritesAndReadsThemBackAtOnce(t *testing.T) {
 	})
 }
 
-func TestClusterGoesOnWithoutItsLeaderWhichThenCatchesUp(t *testing.T) {
+func TestClusterSurvivesLeaderRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 3)
@@ -236,7 +236,7 @@ func TestClusterGoesOnWithoutItsLeaderWhichThenCatchesUp(t *testing.T) {
 	})
 }
 
-func TestFollowerBeyondTheWindowIsBroughtUpByACheckpoint(t *testing.T) {
+func TestSlowFollowerCatchesUpFromCheckpoint(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newClusterOn(t, 3, func(c *Config) { c.KeepBytes = 1 << 20 })
@@ -268,7 +268,7 @@ func TestFollowerBeyondTheWindowIsBroughtUpByACheckpoint(t *testing.T) {
 		late.restart(t)
 		late.ready(t)
 		if late.get(t, "big0") != value {
-			t.Fatal("late member lost what the checkpoint brought")
+			t.Fatal("late member lost the checkpoint's data")
 		}
 	})
 }
@@ -288,7 +288,7 @@ func TestDirectoryOfAnotherClusterAndOneInUseAreRefused(t *testing.T) {
 		if _, err := Open(t.Context(), cfg); !errors.Is(err, ErrForeignDir) {
 			t.Fatalf("got %v, want ErrForeignDir", err)
 		} else if !strings.Contains(err.Error(), m.url()) || !strings.Contains(err.Error(), "other=http://127.0.0.1:1") {
-			t.Errorf("it names neither what it was made with nor what the flags say: %v", err)
+			t.Errorf("the error does not name the stored and the configured identity: %v", err)
 		}
 	})
 }

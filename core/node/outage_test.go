@@ -14,11 +14,10 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// Asked of a leader that has just died, or between two, renewals and reads wait
-// for the next one. etcd's client takes a refused keep-alive for a reason to
-// pause for half a second; found when a lease was lost while ten leaders were
-// killed in a row (internal/test/e2e).
-func TestRenewalsAndReadsUnderWayWhenTheLeaderDiesAreAnsweredByTheNext(t *testing.T) {
+// Renewals and reads sent to a dead leader, or during an election, must wait for the next leader.
+// etcd's client pauses for half a second after a failed keep-alive, so repeated failures can lose a
+// lease.
+func TestPendingRenewalsAndReadsSurviveLeaderDeath(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ms := newCluster(t, 3)
@@ -36,7 +35,7 @@ func TestRenewalsAndReadsUnderWayWhenTheLeaderDiesAreAnsweredByTheNext(t *testin
 		for range rounds {
 			leader := ms[0]
 			for _, m := range ms {
-				m.get(t, "") // has applied the grant
+				m.get(t, "") // ensures that it has applied the grant
 				if m.Leader() == m.ID() {
 					leader = m
 				}
@@ -68,7 +67,8 @@ func TestRenewalsAndReadsUnderWayWhenTheLeaderDiesAreAnsweredByTheNext(t *testin
 			was := leader.ID()
 			hurried, cancel := context.WithCancel(t.Context())
 			cancel()
-			if err := leader.Close(hurried); err != nil { // no time to hand over
+			// leaves no time for a leadership transfer
+			if err := leader.Close(hurried); err != nil {
 				t.Error(err)
 			}
 			leader.Node = nil

@@ -18,12 +18,9 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// What a member knows of the cluster it belongs to, as its published view has
-// it: for the transport, for those about to join, for those who change it.
-
-// Peers are the members this one is to talk to and where, itself included: where the
-// list has them, and where their moves will take them that stand in the log. Those may
-// be committed, known to be so only by a member that is gone, and the old URLs with it.
+// Peers returns the peer URLs of all members, including this one. It adds the URLs from unapplied
+// updates in the log: such an update may be committed although only a lost member knew that, and
+// the old URLs may be dead.
 func (m *Member) Peers() map[uint64][]string {
 	v := m.View()
 	members := v.Members
@@ -42,7 +39,7 @@ func (m *Member) Peers() map[uint64][]string {
 		if !ok {
 			continue
 		}
-		urls = slices.Clone(urls) // the view's
+		urls = slices.Clone(urls) // do not modify the view
 		for _, u := range to.urls {
 			if !slices.Contains(urls, u) {
 				urls = append(urls, u)
@@ -53,12 +50,12 @@ func (m *Member) Peers() map[uint64][]string {
 	return peers
 }
 
-// Moved reports, once, whether the log has been written such that Peers are others now.
-// What is applied changes them, too.
+// Moved reports whether log writes have changed the result of Peers since the last call. It does
+// not cover changes caused by applying entries.
 func (m *Member) Moved() bool { return m.tail.moved.Load() && m.tail.moved.Swap(false) }
 
-// Standing says what this member knows of a sender. One that has state of its
-// own knows all members but those added since it was away.
+// MemberStatus returns the status of a member ID in the current view. Members that were added while
+// this one was down are unknown.
 func (m *Member) Standing(id uint64) transport.Standing {
 	v := m.View()
 	if isMember(v.Members, id) {
@@ -76,23 +73,24 @@ func (m *Member) Standing(id uint64) transport.Standing {
 // Removed reports whether this member has applied its own removal.
 func (m *Member) Removed() bool { return m.Standing(m.ID) == transport.Removed }
 
-// MayBeNeeded: of two voters one stays, and may not have heard yet that this one's
-// removal is committed. Until it has, it cannot be elected without this one's vote.
+// MayBeNeeded reports whether a single voter remains after this member's removal. Until that voter
+// learns that the removal is committed, it needs this member's vote to be elected.
 func (m *Member) MayBeNeeded() bool { return len(m.View().ConfState.GetVoters()) == 1 }
 
-// Info tells who belongs to the cluster, for one who is about to join.
+// Info returns the JSON-encoded join.Info for a prospective member.
 func (m *Member) Info() ([]byte, error) {
 	if m.Step.restoring.Load() > 0 {
-		return nil, errors.New("a checkpoint of the leader's is yet to be loaded")
+		return nil, errors.New("this member is still loading a checkpoint from the leader")
 	}
-	changed := m.tail.changed.Load() // before the view: what comes between shows as not settled
+	// Load this before the view, so that a concurrent change makes the result unsettled.
+	changed := m.tail.changed.Load()
 	v := m.View()
 	info := join.Info{
 		Version: join.FirstInfoVersion, Level: v.Level, ClusterID: m.ClusterID, Self: m.ID,
 		Index: v.Index, Settled: v.Index >= changed, Members: v.Members, Removed: v.RemovedMembers, Ran: m.tail.namedAfter(v.Index),
 		Admits: m.admits, Claims: true,
 	}
-	info.Ran = append(info.Ran, m.Step.contacts.met.nameless(v.Members)...)
+	info.Ran = append(info.Ran, m.Step.contacts.seen.unnamed(v.Members)...)
 	if simbug.On(simbug.MetForgotten) {
 		info.Ran = m.tail.namedAfter(v.Index)
 	}
@@ -105,27 +103,27 @@ func (m *Member) Info() ([]byte, error) {
 	return json.Marshal(info)
 }
 
-// logTail is what the log tells of the members beyond the published view.
+// logTail tracks the membership information in log entries that are not yet applied.
 type logTail struct {
-	changed atomic.Uint64 // no change of the members stands in the log after this index
+	changed atomic.Uint64 // the log has no membership change after this index
 
-	moved atomic.Bool // moves is other than when Member.Moved was asked last
+	moved atomic.Bool // moves changed since the last call of Member.Moved
 
-	last uint64 // where the last of what is noted below stands; of the goroutine that writes
+	last uint64 // highest index in named and moves; disk goroutine only
 
 	mu    sync.Mutex
-	named map[uint64]uint64 // where each member told its name last
-	moves []move            // in the log's order
+	named map[uint64]uint64 // index of each member's last MemberAttributes command
+	moves []move            // in log order
 }
 
-// move is a change of a member's peer URLs.
+// A move is an update of a member's peer URLs.
 type move struct {
 	index, id uint64
 	urls      []string
 }
 
-// note takes entries that are written to the end of the log, or over it.
-func (t *logTail) note(entries []*raftpb.Entry) {
+// record scans entries that are appended to the log or overwrite its end.
+func (t *logTail) record(entries []*raftpb.Entry) {
 	if len(entries) == 0 {
 		return
 	}
@@ -143,19 +141,19 @@ func (t *logTail) note(entries []*raftpb.Entry) {
 	for _, e := range entries {
 		if e.GetType() != raftpb.EntryType_EntryNormal {
 			changed = e.GetIndex()
-			t.changes(e)
+			t.recordMove(e)
 			continue
 		}
 		for c, err := range machine.Commands(e.GetData()) {
 			if err == nil && c.Kind == machine.MemberAttributes {
-				t.tells(c.Member, e.GetIndex())
+				t.recordName(c.Member, e.GetIndex())
 			}
 		}
 	}
 	t.changed.Store(changed)
 }
 
-func (t *logTail) tells(id, index uint64) {
+func (t *logTail) recordName(id, index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.named == nil {
@@ -164,9 +162,9 @@ func (t *logTail) tells(id, index uint64) {
 	t.named[id], t.last = index, index
 }
 
-// changes notes a change of the members that moves one. Any other entry of its kind
-// means nothing here: whether it is sound is found when it is applied.
-func (t *logTail) changes(e *raftpb.Entry) {
+// recordMove records e if it updates a member's peer URLs. Malformed entries are ignored here and
+// detected when they are applied.
+func (t *logTail) recordMove(e *raftpb.Entry) {
 	cc, err := decodeConfChange(e)
 	if err != nil {
 		return
@@ -182,7 +180,7 @@ func (t *logTail) changes(e *raftpb.Entry) {
 	t.moved.Store(true)
 }
 
-// movesAfter gives the moves that are not applied, and forgets the others.
+// movesAfter returns the unapplied moves and discards the others.
 func (t *logTail) movesAfter(applied uint64) []move {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -202,9 +200,8 @@ func (t *logTail) namedAfter(index uint64) (ids []uint64) {
 	return ids
 }
 
-// FreshID derives the id of a member to be added as etcd does, from the URLs and
-// the time in seconds. A member removed within the same second had that id: then a
-// later second is taken.
+// FreshID derives the ID of a new member from its URLs and the time in seconds, as etcd does. If
+// the ID was already used, it tries the following seconds.
 func (m *Member) FreshID(peerURLs []string, now time.Time) uint64 {
 	for at := now.Unix(); ; at++ {
 		id := membership.MemberID(peerURLs, "", at)
@@ -214,13 +211,13 @@ func (m *Member) FreshID(peerURLs []string, now time.Time) uint64 {
 	}
 }
 
-// met are the members that this one has heard since it started.
-type met struct {
+// seenSet is the set of members from which this process has received a message.
+type seenSet struct {
 	mu  sync.Mutex
 	ids []uint64
 }
 
-func (m *met) note(id uint64) {
+func (m *seenSet) add(id uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !slices.Contains(m.ids, id) {
@@ -228,8 +225,8 @@ func (m *met) note(id uint64) {
 	}
 }
 
-// nameless gives those of members that were heard and have told no name.
-func (m *met) nameless(members []membership.Member) (ids []uint64) {
+// unnamed returns the IDs of the members that are in the set but have not published a name.
+func (m *seenSet) unnamed(members []membership.Member) (ids []uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, p := range members {
@@ -241,7 +238,7 @@ func (m *met) nameless(members []membership.Member) (ids []uint64) {
 }
 
 func isMember(members []membership.Member, id uint64) bool {
-	for i := range members { // by index: asked of every message, and a Member is large
+	for i := range members { // avoid copying each Member: this runs for every message
 		if members[i].ID == id {
 			return true
 		}

@@ -2,9 +2,8 @@ package node
 
 import "sync"
 
-// queue hands work from the loop to a goroutine that takes all of it at once.
-// push never blocks: what bounds it is the loop, which keeps at most two log
-// writes and raft's limit of applying bytes under way.
+// A queue passes work from the loop to a goroutine that consumes it in bulk. push never blocks; the
+// loop bounds the queue by allowing at most two log writes and raft's limit of unapplied bytes.
 type queue[T any] struct {
 	mu     sync.Mutex
 	ready  sync.Cond
@@ -25,8 +24,8 @@ func (q *queue[T]) push(v T) {
 	q.ready.Signal()
 }
 
-// take waits for work and returns all there is; false once closed and empty.
-// spare is a slice from an earlier take whose memory may be used again.
+// take waits for items and returns all of them, or false once the queue is closed and empty. It
+// reuses spare, the result of an earlier call.
 func (q *queue[T]) take(spare []T) ([]T, bool) {
 	clear(spare)
 	q.mu.Lock()

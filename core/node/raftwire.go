@@ -12,10 +12,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// A raft message travels as the protobuf it is. Nearly all traffic between
-// members is made of a few scalars and perhaps entries; encoding and decoding
-// those by hand takes a fraction of the time and one piece of memory where
-// the generic decoder needs one a field. Everything else goes the generic way.
+// Raft messages are sent in their protobuf encoding. Almost all of them hold only scalars and
+// entries, and are encoded and decoded by hand: that is several times faster and needs one
+// allocation instead of one per field. Other messages use the protobuf library.
 
 // Field numbers of raftpb.Message and raftpb.Entry.
 const (
@@ -31,7 +30,7 @@ const (
 	fieldRejectHint = 11
 	fieldContext    = 12
 	fieldVote       = 13
-	fieldLevel      = 15 // ours, which raft doesn't have: Message.level
+	fieldLevel      = 15 // Message.level; not a field of raftpb.Message
 
 	fieldEntryType  = 1
 	fieldEntryTerm  = 2
@@ -39,7 +38,7 @@ const (
 	fieldEntryData  = 4
 )
 
-// Types beyond these are of a newer release.
+// Higher type values come from a newer release.
 const (
 	lastMessageType = raftpb.MessageType_MsgForgetLeader
 	lastEntryType   = raftpb.EntryType_EntryConfChangeV2
@@ -105,7 +104,7 @@ func entrySize(e *raftpb.Entry) int {
 }
 
 func appendField(b []byte, num protowire.Number, v uint64) []byte {
-	b = append(b, byte(num)<<3|byte(protowire.VarintType)) // all tags are short
+	b = append(b, byte(num)<<3|byte(protowire.VarintType)) // all tags fit in one byte
 	if v < 0x80 {
 		return append(b, byte(v))
 	}
@@ -119,7 +118,8 @@ func appendOptional(b []byte, num protowire.Number, v *uint64) []byte {
 	return appendField(b, num, *v)
 }
 
-// received is a raft message and all that it points to but entries.
+// received holds a raft message and the targets of its pointer fields, except the entries, in one
+// allocation.
 type received struct {
 	Message
 	raft                                   raftpb.Message
@@ -129,7 +129,7 @@ type received struct {
 	reject                                 bool
 }
 
-// receivedEntry is an entry and what it points to.
+// receivedEntry holds an entry and the targets of its pointer fields.
 type receivedEntry struct {
 	entry       raftpb.Entry
 	typ         raftpb.EntryType
@@ -150,7 +150,7 @@ func decodeRaft(b []byte) (*Message, error) {
 	return m, nil
 }
 
-// decode reads a message of the known kind; false if it is not one.
+// decode is the fast path of decodeRaft. It returns false if b needs the generic decoder.
 func (r *received) decode(b []byte) bool {
 	m := &r.raft
 	var slab []receivedEntry
@@ -222,13 +222,13 @@ func (r *received) decode(b []byte) bool {
 	return true
 }
 
-// shortTag reads a tag of one byte, which all known fields have; of a longer one it
-// makes a field that is not known.
+// shortTag decodes a one-byte tag, as all known fields have. The first byte of a longer tag yields
+// an unknown field number.
 func shortTag(b byte) (protowire.Number, protowire.Type) {
 	return protowire.Number(b >> 3), protowire.Type(b & 7)
 }
 
-// consumeVarint is protowire's, with a short way for short ones.
+// consumeVarint is protowire.ConsumeVarint with a fast path for one-byte values.
 func consumeVarint(b []byte) (uint64, int) {
 	if len(b) > 0 && b[0] < 0x80 {
 		return uint64(b[0]), 1
@@ -236,7 +236,7 @@ func consumeVarint(b []byte) (uint64, int) {
 	return protowire.ConsumeVarint(b)
 }
 
-// countEntries is how many entries follow the first, which stand in a row.
+// countEntries returns the number of consecutive entry fields at the start of b.
 func countEntries(b []byte) int {
 	count := 0
 	for {

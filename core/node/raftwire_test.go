@@ -52,7 +52,7 @@ func randomRaft(rng *rand.Rand) *raftpb.Message {
 	return m
 }
 
-func TestRaftMessagesTravelAsTheProtobufTheyAre(t *testing.T) {
+func TestRaftEncodingMatchesProtobuf(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
 		m := randomRaft(rng)
@@ -84,7 +84,7 @@ func FuzzRaftMessagesDecodeAsProtobufDecodesThem(f *testing.F) {
 		want := new(raftpb.Message)
 		wantErr := proto.Unmarshal(b, want)
 		got, err := decodeRaft(b)
-		if err == nil { // the level is ours, and unknown to protobuf
+		if err == nil { // protobuf does not know the level field
 			got.Raft.ProtoReflect().SetUnknown(nil)
 			want.ProtoReflect().SetUnknown(nil)
 		}

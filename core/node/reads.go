@@ -14,34 +14,33 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// reads is the read barrier: ReadIndex (Ongaro's thesis, 6.4) in batches, one
-// confirmation in flight. Tickets that arrive meanwhile join the next batch.
-// A confirmation that does not come is asked for again under a fresh id, and
-// one that belongs to a leadership that is over is not waited for: raft may
-// have dropped it, or may answer it with an index of the past (etcd #20418).
+// reads implements the read barrier with batched ReadIndex requests (Ongaro's thesis, section 6.4).
+// One request is in flight at a time, and reads that arrive meanwhile join the next batch. An
+// unanswered request is resent with a new ID. So is one sent before a leader change, because raft
+// may have dropped it or may answer it with a stale index (etcd #20418).
 type reads struct {
-	next  []ticket    // for the batch after the one in flight
-	asked []ticket    // of the batch in flight
-	ctx   uint64      // its id, 0 if none
-	age   int         // ticks since it was asked
-	ready []readBatch // confirmed, until the index is applied; indexes rise
+	next        []ticket    // reads waiting for the next batch
+	unconfirmed []ticket    // reads of the batch in flight
+	ctx         uint64      // ID of the request in flight, or 0
+	age         int         // ticks since it was sent
+	ready       []readBatch // confirmed and waiting to be applied, in index order
 
-	// early are followers' questions to a leader that may not ask for itself
-	// yet; see askNext. Each follower has one batch in flight: the newest counts.
-	early map[uint64]*raftpb.Message
+	// deferred holds the MsgReadIndex of followers while this leader may not confirm reads; see
+	// sendNext. Each follower has one request in flight, so only the latest is kept.
+	deferred map[uint64]*raftpb.Message
 
 	readsConfig
 }
 
-// readsConfig is what the read barrier needs of the member around it.
+// readsConfig holds the dependencies of the read barrier.
 type readsConfig struct {
 	self   uint64
 	nextID func() uint64
-	// mayAsk: there is a leader and, if that is this member, its term's first entry is applied.
-	mayAsk func() bool
-	// ask has raft confirm a leader under a name, and end tells the outcome of a ticket.
-	ask func(name []byte)
-	end func(id uint64, err error)
+	// canRequest reports whether there is a leader and, if it is this member, it may confirm reads.
+	canRequest func() bool
+	// readIndex starts a ReadIndex request, and end reports the outcome of a ticket.
+	readIndex func(name []byte)
+	end       func(id uint64, err error)
 }
 
 type readBatch struct {
@@ -49,64 +48,64 @@ type readBatch struct {
 	tickets []ticket
 }
 
-// ticket is one read that waits; nobody does after its deadline.
+// A ticket is a pending read.
 type ticket struct {
 	id       uint64
 	deadline time.Duration
 }
 
-// retryTicks is how long a confirmation may take before it is asked for again.
+// retryTicks is how long a ReadIndex request may take before it is resent.
 const retryTicks = 5
 
 func (r *reads) add(t ticket) {
 	r.next = append(r.next, t)
-	r.askNext()
+	r.sendNext()
 }
 
-// askNext begins the next batch, if it is time for one.
+// sendNext starts the next batch if none is in flight.
 //
-// Invariant: a leader asks only once its term's first entry is applied. Before
-// that its commit index may lie behind what was acknowledged earlier, and raft
-// does not check this where a single voter is its own quorum.
-func (r *reads) askNext() {
-	if r.ctx != 0 || len(r.next) == 0 || !r.mayAsk() {
+// Invariant: a leader sends a request only after applying the first entry of its term. Before that
+// its commit index may be behind acknowledged writes, and raft does not check this when there is a
+// single voter.
+func (r *reads) sendNext() {
+	if r.ctx != 0 || len(r.next) == 0 || !r.canRequest() {
 		return
 	}
-	r.asked, r.next = r.next, r.asked[:0]
-	r.askAnew()
+	r.unconfirmed, r.next = r.next, r.unconfirmed[:0]
+	r.sendRequest()
 }
 
-func (r *reads) askAnew() {
-	// The id must be new across restarts too: an answer to this member's former
-	// life, still under way, tells an index from before what was acknowledged since.
+func (r *reads) sendRequest() {
+	// The ID must be unique across restarts too. A delayed response to an earlier incarnation would
+	// carry a stale index.
 	r.ctx, r.age = r.nextID(), 0
 	if simbug.On(simbug.ReusedReadID) {
 		r.ctx = r.ctx%2 + 1
 	}
-	r.ask(r.name())
+	r.readIndex(r.requestCtx())
 }
 
-// name is what raft knows the batch in flight by. It holds the member too: raft
-// before 3.7 kept everybody's questions in one map and dropped one of two alike.
-func (r *reads) name() []byte {
+// requestCtx returns the raft context of the request in flight. It includes the member ID, because
+// raft before 3.7 kept all members' requests in one map and dropped duplicates.
+func (r *reads) requestCtx() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.self), r.ctx)
 }
 
-// keepEarly keeps a follower's question until takeEarly.
-func (r *reads) keepEarly(from uint64, m *raftpb.Message) {
-	if r.early == nil {
-		r.early = map[uint64]*raftpb.Message{}
+// deferRequest stores a follower's request for takeDeferred.
+func (r *reads) deferRequest(from uint64, m *raftpb.Message) {
+	if r.deferred == nil {
+		r.deferred = map[uint64]*raftpb.Message{}
 	}
-	r.early[from] = m
+	r.deferred[from] = m
 }
 
-// takeEarly gives the questions that came too early, once this leader may answer.
-func (r *reads) takeEarly() (questions []*raftpb.Message) {
-	for _, from := range slices.Sorted(maps.Keys(r.early)) {
-		questions = append(questions, r.early[from])
+// takeDeferred removes and returns the deferred requests.
+func (r *reads) takeDeferred() (requests []*raftpb.Message) {
+	for _, from := range slices.Sorted(maps.Keys(r.deferred)) {
+		requests = append(requests, r.deferred[from])
 	}
-	r.early = nil
-	return questions
+	r.deferred = nil
+	return requests
 }
 
 func (r *reads) tick(now time.Duration) {
@@ -114,14 +113,13 @@ func (r *reads) tick(now time.Duration) {
 	if r.ctx == 0 {
 		return
 	}
-	if r.age++; r.age >= retryTicks && r.mayAsk() {
-		r.askAnew()
+	if r.age++; r.age >= retryTicks && r.canRequest() {
+		r.sendRequest()
 	}
 }
 
-// dropOverdue ends the reads whose time is up: while no leader answers, or the
-// machine stands still, they would pile up. A batch in flight of which none is
-// left is asked for no more.
+// dropOverdue fails the reads whose deadline has passed, so that they do not accumulate while there
+// is no leader or applying is stalled. It abandons a request that has no reads left.
 func (r *reads) dropOverdue(now time.Duration) {
 	overdue := func(t ticket) bool {
 		late := t.deadline < now
@@ -134,11 +132,11 @@ func (r *reads) dropOverdue(now time.Duration) {
 		r.ready[i].tickets = slices.DeleteFunc(r.ready[i].tickets, overdue)
 	}
 	r.ready = slices.DeleteFunc(r.ready, func(b readBatch) bool { return len(b.tickets) == 0 })
-	r.asked = slices.DeleteFunc(r.asked, overdue)
+	r.unconfirmed = slices.DeleteFunc(r.unconfirmed, overdue)
 	r.next = slices.DeleteFunc(r.next, overdue)
-	if r.ctx != 0 && len(r.asked) == 0 {
+	if r.ctx != 0 && len(r.unconfirmed) == 0 {
 		r.ctx = 0
-		r.askNext()
+		r.sendNext()
 	}
 }
 
@@ -146,26 +144,26 @@ func (r *reads) dropOverdue(now time.Duration) {
 // the next one.
 func (r *reads) leaderChanged(leads bool) {
 	if !leads {
-		r.early = nil // their askers ask the new one
+		r.deferred = nil // the followers will resend to the new leader
 	}
 	if r.ctx != 0 {
-		r.next = append(slices.Clone(r.asked), r.next...)
-		r.asked, r.ctx = r.asked[:0], 0
+		r.next = append(slices.Clone(r.unconfirmed), r.next...)
+		r.unconfirmed, r.ctx = r.unconfirmed[:0], 0
 	}
-	r.askNext()
+	r.sendNext()
 }
 
-// confirmed takes raft's answer.
-func (r *reads) confirmed(rs raft.ReadState) {
-	asked := bytes.Equal(rs.RequestCtx, r.name())
+// confirm handles a ReadState from raft.
+func (r *reads) confirm(rs raft.ReadState) {
+	matches := bytes.Equal(rs.RequestCtx, r.requestCtx())
 	if simbug.On(simbug.OldReadIndex) {
-		asked = true
+		matches = true
 	}
-	if r.ctx == 0 || !asked {
-		return // an answer to a question given up
+	if r.ctx == 0 || !matches {
+		return // a response to an abandoned request
 	}
-	r.ready = append(r.ready, readBatch{rs.Index, slices.Clone(r.asked)})
-	r.asked, r.ctx = r.asked[:0], 0
+	r.ready = append(r.ready, readBatch{rs.Index, slices.Clone(r.unconfirmed)})
+	r.unconfirmed, r.ctx = r.unconfirmed[:0], 0
 }
 
 // release ends the reads whose index has been applied, and reports whether there were any.
@@ -184,9 +182,8 @@ func (r *reads) release(applied uint64) bool {
 	return n > 0
 }
 
-// Read joins the read barrier: Done gets a Completion with this id once
-// the published view holds everything acknowledged before this call, or
-// ErrTimeout if it doesn't by the deadline.
+// Read starts a read barrier. A Completion with this id follows once the published view reflects
+// every write acknowledged before the call, or with ErrTimeout at the deadline.
 func (s *Stepper) Read(id uint64, deadline time.Duration) {
 	if simbug.On(simbug.NoReadBarrier) {
 		s.endRead(id, nil)
@@ -199,26 +196,26 @@ func (s *Stepper) Read(id uint64, deadline time.Duration) {
 	s.reads.add(ticket{id, deadline})
 }
 
-// mayAsk reports whether a leader may be asked for a confirmation.
-func (s *Stepper) mayAsk() bool { return s.leader != 0 && !s.behindItsTerm() }
+// canRequestRead reports whether a ReadIndex request may be sent.
+func (s *Stepper) canRequestRead() bool { return s.leader != 0 && !s.isLeaderNotReady() }
 
-// endRead tells a caller, or the renewal that waited for it, how a read ended.
+// endRead reports the outcome of a read to the renewal or the caller that is waiting for it.
 func (s *Stepper) endRead(id uint64, err error) {
 	if !s.leases.readEnded(id, err) {
 		s.done(Completion{ID: id, Err: err})
 	}
 }
 
-// releaseReads answers the reads that this member has applied enough for.
+// releaseReads completes the confirmed reads whose index has been applied.
 func (s *Stepper) releaseReads() {
 	if s.reads.release(s.r.AppliedIndex()) {
 		s.caughtUp.Store(true)
 	}
 }
 
-// CaughtUp reports whether a read barrier was passed since this member's start: before
-// that its state may lack whatever was acknowledged while it was away, and nobody is to be
-// answered from it. From then on it may lag like any follower's.
+// CaughtUp reports whether a read barrier has succeeded since this member started. Until then its
+// state may lack everything acknowledged while it was down, and must not be served. Afterwards it
+// may lag like any follower.
 func (s *Stepper) CaughtUp() bool {
 	if simbug.On(simbug.ServeEarly) {
 		return true

@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// Members that were started equally often draw equal ids. raft before 3.7 dropped one
-// of two questions alike.
-func TestQuestionsOfTwoFollowersUnderTheSameIDAreBothAnswered(t *testing.T) {
+// Members with the same start count use the same IDs, and raft before 3.7 dropped one of two
+// ReadIndex requests with the same context.
+func TestFollowerReadsWithSameIDBothComplete(t *testing.T) {
 	c := newTrio(t)
 	for _, follower := range []uint64{2, 3} {
 		c.ids = 500
@@ -26,13 +26,13 @@ func TestQuestionsOfTwoFollowersUnderTheSameIDAreBothAnswered(t *testing.T) {
 	}
 }
 
-// The barrier by itself: raft's answers come late, twice, or never.
-func TestAReadEndsWithTheAnswerToItsOwnQuestionAlone(t *testing.T) {
+// This tests the barrier alone, with responses that are late, duplicated or lost.
+func TestReadCompletesOnlyOnMatchingResponse(t *testing.T) {
 	var asked [][]byte
 	ended, id := map[uint64]error{}, uint64(0)
 	r := reads{readsConfig: readsConfig{
-		self: 7, nextID: func() uint64 { id++; return id }, mayAsk: func() bool { return true },
-		ask: func(name []byte) { asked = append(asked, name) }, end: func(id uint64, err error) { ended[id] = err },
+		self: 7, nextID: func() uint64 { id++; return id }, canRequest: func() bool { return true },
+		readIndex: func(name []byte) { asked = append(asked, name) }, end: func(id uint64, err error) { ended[id] = err },
 	}}
 	want := func(what string, questions int, ends ...uint64) {
 		t.Helper()
@@ -45,10 +45,10 @@ func TestAReadEndsWithTheAnswerToItsOwnQuestionAlone(t *testing.T) {
 	want("the second one waits for the next question", 1)
 	r.leaderChanged(false)
 	want("another leader is asked for both", 2)
-	r.confirmed(raft.ReadState{Index: 3, RequestCtx: asked[0]})
+	r.confirm(raft.ReadState{Index: 3, RequestCtx: asked[0]})
 	r.release(9)
 	want("an answer of the old one", 2)
-	r.confirmed(raft.ReadState{Index: 5, RequestCtx: asked[1]})
+	r.confirm(raft.ReadState{Index: 5, RequestCtx: asked[1]})
 	if r.release(4) {
 		t.Error("released before its index is applied")
 	}

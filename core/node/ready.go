@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// WaitReady returns once this member knows a leader, has caught up with what
-// was committed when it asked, and is known to the cluster by name.
+// WaitReady waits until this member has a leader, has passed a read barrier and has published its
+// name.
 func (n *Node) WaitReady(ctx context.Context) error {
 	select {
 	case <-n.ready:
@@ -23,8 +23,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Alive returns nil once the loop that all depends on has answered: it need not
-// know a leader for that, nor have a disk that does its work.
+// Alive returns nil once the loop responds. It needs neither a leader nor a working disk.
 func (n *Node) Alive(ctx context.Context) error {
 	answered := make(chan struct{})
 	n.inbox.post(event{call: func(*Stepper) { close(answered) }})
@@ -38,27 +37,26 @@ func (n *Node) Alive(ctx context.Context) error {
 	}
 }
 
-// publishSelf tells the cluster this member's name and client URLs, and tries
-// until it has been told. It does so at every start, also if nothing is new: the
-// entry makes the leader compare hashes, so that a member whose data is not what
-// it was is found out in a cluster that nobody writes to, too.
+// publishSelf proposes this member's name and client URLs, retrying until they are applied. It does
+// so at every start, even if they are unchanged: the entry triggers a hash check, which detects
+// damaged data even in an idle cluster.
 func (n *Node) publishSelf() {
 	body := machine.EncodeMemberAttributes(n.Member.ID, n.cfg.Name, n.cfg.ClientURLs)
 	retry := time.NewTicker(10 * n.cfg.Tick)
 	defer retry.Stop()
-	told := false
+	proposed := false
 	for n.ctx.Err() == nil {
 		if err := n.ReadBarrier(n.ctx); err == nil {
-			if told && n.isPublished() {
+			if proposed && n.isPublished() {
 				n.adoptURLs()
 				if len(n.cfg.JoinPeers) > 0 {
-					n.seekVote()
+					n.promoteSelf()
 				}
 				close(n.ready)
 				return
 			}
 			if _, err := n.Propose(n.ctx, machine.MemberAttributes, body, "", 0); err == nil {
-				told = true
+				proposed = true
 				continue
 			}
 		}
@@ -75,7 +73,7 @@ func (n *Node) isPublished() bool {
 			return m.Name == n.cfg.Name && equalSets(m.ClientURLs, n.cfg.ClientURLs)
 		}
 	}
-	return n.Removed() // then it is not this function's business
+	return n.Removed() // a removed member has nothing to publish
 }
 
 func equalSets(a, b []string) bool {

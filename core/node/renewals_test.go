@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// withLease is a trio that has just granted lease 7.
+// withLease returns a trio that has just granted lease 7.
 func withLease(t *testing.T, ttl int64) *trio {
 	t.Helper()
 	c := newGroup(t, 3, keepingAll)
@@ -21,7 +21,7 @@ func withLease(t *testing.T, ttl int64) *trio {
 	return c
 }
 
-// endsAfter wants a lease to go with the last of so many ticks.
+// endsAfter checks that a lease expires after exactly the given number of ticks.
 func (c *trio) endsAfter(id int64, ticks int) {
 	c.t.Helper()
 	c.ticks(ticks - 1)
@@ -32,14 +32,15 @@ func (c *trio) endsAfter(id int64, ticks int) {
 	}
 }
 
-func TestAnUnansweredRenewalIsRepeatedEverMoreSeldomForTenSeconds(t *testing.T) {
-	const undisturbed, anew = "1@0 1@5 1@15 1@35 1@75 ", "1@0 1@5 1@15 1@21 1@26 1@36 1@56 1@96 " // member@tick
+func TestUnansweredRenewalBacksOffForTenSeconds(t *testing.T) {
+	// member@tick
+	const undisturbed, restarted = "1@0 1@5 1@15 1@35 1@75 ", "1@0 1@5 1@15 1@21 1@26 1@36 1@56 1@96 "
 	unsent := func(to uint64) func(*trio, uint64) {
 		return func(c *trio, ticket uint64) {
 			c.steps[2].Unsent(&Envelope{to, Message{kind: msgRenew, content: &content{seq: ticket}}})
 		}
 	}
-	reply := func(from uint64, code refusal) func(*trio, uint64) {
+	reply := func(from uint64, code replyCode) func(*trio, uint64) {
 		return func(c *trio, ticket uint64) {
 			c.steps[2].Receive(from, &Message{kind: msgRenewReply, content: &content{seq: ticket, code: code}})
 		}
@@ -48,11 +49,11 @@ func TestAnUnansweredRenewalIsRepeatedEverMoreSeldomForTenSeconds(t *testing.T) 
 		atTick20 func(c *trio, ticket uint64)
 		want     string
 	}{
-		"the leader was unreachable": {func(c *trio, _ uint64) { c.steps[2].Unreachable(1) }, anew},
+		"the leader was unreachable": {func(c *trio, _ uint64) { c.steps[2].Unreachable(1) }, restarted},
 		"another was unreachable":    {func(c *trio, _ uint64) { c.steps[2].Unreachable(3) }, undisturbed},
-		"not sent to the leader":     {unsent(1), anew},
+		"not sent to the leader":     {unsent(1), restarted},
 		"not sent to another":        {unsent(3), undisturbed},
-		"the leader refuses":         {reply(1, refusedNoLeader), anew},
+		"the leader refuses":         {reply(1, refusedNoLeader), restarted},
 		"another answers":            {reply(3, accepted), undisturbed},
 		"another leads":              {func(c *trio, _ uint64) { c.elect(3) }, "1@0 1@5 1@15 3@20 3@25 3@35 3@55 3@95 "},
 	} {
@@ -73,8 +74,8 @@ func TestAnUnansweredRenewalIsRepeatedEverMoreSeldomForTenSeconds(t *testing.T) 
 			c.want(ticket, errNotYet)
 			c.tick()
 			c.want(ticket, ErrTimeout)
-			if n, _ := kept(c.steps[2]); got != tc.want || n > 0 {
-				t.Errorf("asked %s, want %s; %d are remembered", got, tc.want, n)
+			if n, _ := retained(c.steps[2]); got != tc.want || n > 0 {
+				t.Errorf("sent %s, want %s; %d are pending", got, tc.want, n)
 			}
 		})
 	}
@@ -99,7 +100,7 @@ func TestAFollowerRefusesAnotherMembersRenewalAtOnce(t *testing.T) {
 	}
 }
 
-func TestALeaderThatIsCutOffLeavesItsAnswersToTheNext(t *testing.T) {
+func TestPartitionedLeaderDoesNotAnswerRenewals(t *testing.T) {
 	c := withLease(t, 60)
 	c.ticks(110)
 	c.isolate(1)
@@ -117,8 +118,8 @@ func TestALeaderThatIsCutOffLeavesItsAnswersToTheNext(t *testing.T) {
 
 func TestARenewalThatIsNeverConfirmedTimesOut(t *testing.T) {
 	for name, trouble := range map[string]func(*trio){
-		"the machine stands still": func(c *trio) { c.slow = 1; c.propose(machine.Noop, nil) },
-		"nobody leads":             func(c *trio) { c.isolate(1) },
+		"applying is stalled": func(c *trio) { c.slow = 1; c.propose(machine.Noop, nil) },
+		"no leader":           func(c *trio) { c.isolate(1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := withLease(t, 2)
@@ -140,9 +141,9 @@ func TestTheLeasesClockStopsOnceARenewalHasWaitedForAnElectionTimeOut(t *testing
 	c.propose(machine.Noop, nil)
 	ticket := c.renew(2, 7)
 	c.settle()
-	c.ticks(30) // ten of them count
+	c.ticks(30) // ten ticks count against the lease
 	c.now += 2 * time.Second
-	c.tick() // a pause gives ten more, whoever waits
+	c.tick() // a pause adds ten ticks, even while a renewal waits
 	c.wake()
 	c.want(ticket, nil)
 	c.endsAfter(8, 20)
@@ -151,7 +152,7 @@ func TestTheLeasesClockStopsOnceARenewalHasWaitedForAnElectionTimeOut(t *testing
 func TestARenewalWaitsForTheOutcomeOfAnExpiryInTheLog(t *testing.T) {
 	for _, committed := range []bool{true, false} {
 		c := withLease(t, 2)
-		c.grant(8, 600) // what is left of it is on its way through the log, too
+		c.grant(8, 600) // its TTL checkpoint is also pending
 		c.ticks(19)
 		c.drop(raftpb.MessageType_MsgApp)
 		c.tick()
@@ -165,16 +166,17 @@ func TestARenewalWaitsForTheOutcomeOfAnExpiryInTheLog(t *testing.T) {
 		}
 		c.overthrow()
 		c.want(ticket, nil)
-		if l := c.steps[1].leases; l.proposing() || len(l.own)+len(l.parked) > 0 {
-			t.Error("the former leader waits for what it had proposed")
+		if l := c.steps[1].leases; l.proposing() || len(l.pendingExpiries)+len(l.parked) > 0 {
+			t.Error("the former leader still waits for its proposal")
 		}
 		c.elect(1)
 		c.endsAfter(7, 30)
 	}
 }
 
-// A leader takes no proposals while it hands over. Nobody writes here, so only time can take them up again.
-func TestWhatWasDueDuringAFailedHandOverIsDoneAfterIt(t *testing.T) {
+// A leader drops proposals during a transfer. There are no writes here, so only a tick can retry
+// them.
+func TestLeaseProposalsResumeAfterFailedTransfer(t *testing.T) {
 	stall := func(c *trio, after int) *trio {
 		c.ticks(after)
 		c.drop(raftpb.MessageType_MsgTimeoutNow)
@@ -222,7 +224,7 @@ func TestRenewalsThatWaitForTheSameEntryProposeItOnce(t *testing.T) {
 	}
 }
 
-func TestANewLeaderExpiresMoreLeasesThanItTakesInAtOnce(t *testing.T) {
+func TestNewLeaderExpiresMoreThanOneLoadBatch(t *testing.T) {
 	const n = 10_001
 	c := newGroup(t, 2, func(c *StepperConfig) { c.Leases.ExpiryRate = n })
 	b := NewBatch(64, time.Hour)
@@ -232,7 +234,7 @@ func TestANewLeaderExpiresMoreLeasesThanItTakesInAtOnce(t *testing.T) {
 	}
 	c.steps[1].Submit(b)
 	c.tick()
-	c.now += time.Minute // the leases' clock falls behind
+	c.now += time.Minute // the lease clock falls behind
 	c.tick()
 	c.elect(2)
 	c.endsAfter(n, 30+n/maxExpiriesPerTick)
@@ -240,7 +242,7 @@ func TestANewLeaderExpiresMoreLeasesThanItTakesInAtOnce(t *testing.T) {
 
 func TestALeaseLivesWhileItsRenewalWaitsForALogEntry(t *testing.T) {
 	c := withLease(t, 3)
-	c.ticks(28) // a remaining time is written down, which the renewal has to clear
+	c.ticks(28) // a TTL checkpoint is written, which the renewal must clear
 	c.drop(raftpb.MessageType_MsgApp)
 	ticket := c.renew(2, 7)
 	c.settle()

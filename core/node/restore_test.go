@@ -34,7 +34,7 @@ func snapshotOf(t *testing.T, m *member) string {
 	return file
 }
 
-// prepare makes founding members' configurations, without opening them.
+// prepare returns unopened initial members.
 func prepare(t *testing.T, names ...string) []*member {
 	t.Helper()
 	initial := map[string][]string{}
@@ -116,7 +116,7 @@ func TestClusterRestoredFromASnapshotBeginsAtAHigherRevisionWithItsHistoryCompac
 	})
 }
 
-// restoring is the same member for a restore.
+// restoring returns the restore.Config that corresponds to c.
 func restoring(c *Config) restore.Config {
 	return restore.Config{FS: c.FS, Dir: c.Dir, Name: c.Name, InitialCluster: c.InitialCluster, Token: c.Token, SegmentBytes: c.SegmentBytes}
 }
@@ -128,7 +128,7 @@ func TestAMemberDoesNotStartOnAHalfRestoredDirectory(t *testing.T) {
 	if err := restore.Begin(&rc); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenMember(t.Context(), cfg, deaf, counting); !errors.Is(err, ErrHalfRestored) {
+	if _, err := OpenMember(t.Context(), cfg, newNopHub, counting); !errors.Is(err, ErrHalfRestored) {
 		t.Errorf("%v, want ErrHalfRestored", err)
 	}
 }

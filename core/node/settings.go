@@ -2,11 +2,10 @@ package node
 
 import "github.com/musterhq/muster/core/machine"
 
-// proposeSettings makes the leader's flags the cluster's settings, once a term: limits
-// that affect results are replicated, so that all members refuse alike, and a
-// raised --quota-backend-bytes takes effect with the next leader that has it.
-// A flag that was left out (0) leaves the setting as it is: one member that lacks
-// it must not change the limits of all when it comes to lead.
+// proposeSettings proposes the leader's flags as the cluster's settings, once per term. Limits that
+// affect results are replicated so that all members reject the same requests; a higher
+// --quota-backend-bytes takes effect when a member with that flag becomes leader. An unset (zero)
+// flag leaves its setting unchanged.
 func (s *Stepper) proposeSettings(have machine.Settings) {
 	want := s.cfg.Settings
 	for _, f := range []struct{ want, have *int64 }{
@@ -20,8 +19,8 @@ func (s *Stepper) proposeSettings(have machine.Settings) {
 			*f.want = *f.have
 		}
 	}
-	want.AutoCompaction = have.AutoCompaction // no leader changes it
+	want.AutoCompaction = have.AutoCompaction // not set from flags
 	if want != have {
-		s.proposeOwn(machine.SetSettings, s.cfg.Settings.Encode())
+		s.proposeInternal(machine.SetSettings, s.cfg.Settings.Encode())
 	}
 }

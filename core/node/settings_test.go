@@ -37,19 +37,19 @@ func TestARaisedQuotaTakesEffectWithTheNextLeaderThatHasIt(t *testing.T) {
 	})
 }
 
-func TestFoundersWithDifferentFlagsBeginAlike(t *testing.T) {
+func TestInitialStateIgnoresFlags(t *testing.T) {
 	for _, s := range []machine.Settings{{}, {Quota: 5 << 30}, {Quota: 5, MaxTxnOps: 7, MaxRequestBytes: 9, MinLeaseTTL: 11, MaxLearners: 13}} {
 		cfg := Config{
 			Name: "a", Dir: "data", FS: vfs.NewMem(), SegmentBytes: 64 << 10, InitialCluster: map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}},
 			Ask:     func(context.Context, string) ([]byte, error) { return nil, errors.New("not started yet") },
 			Machine: machine.Config{Settings: s},
 		}
-		m, err := OpenMember(t.Context(), cfg, deaf, counting)
+		m, err := OpenMember(t.Context(), cfg, newNopHub, counting)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got := m.View().Settings; got != machine.DefaultSettings() {
-			t.Errorf("given %+v: founded with %+v; the other members cannot know of it", s, got)
+			t.Errorf("given %+v: bootstrapped with %+v, which other members do not share", s, got)
 		}
 		m.Release()
 	}

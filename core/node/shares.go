@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// maxPendingBytes bounds the commands without a result, as Config.MaxPending bounds their number.
+	// maxPendingBytes bounds the size of the pending commands, as Config.MaxPending bounds their
+	// number.
 	maxPendingBytes = 64 << 20
 	// slotBytes is the size of a slot in the window. A command takes at least one.
 	slotBytes = 8 << 10
@@ -17,25 +18,25 @@ const (
 	urgentSlots = 128
 )
 
-// shares divides a member's pending commands equally among accounts: users, or addresses without
-// authentication. It limits two things.
+// shares divides a member's capacity for pending commands equally among accounts: users, or
+// addresses without authentication. It enforces two limits.
 //
-// The room holds all pending commands. Once it is full, it admits only accounts below an equal
-// share, so the total can briefly reach twice its size while the larger accounts drain.
+// The capacity bounds all pending commands. Once it is used up, only accounts below an equal share
+// are admitted, so the total can briefly reach twice the capacity while the larger accounts drain.
 //
-// The window holds the commands that are on their way through the log. All others wait in their
-// account's queue, so that no command waits behind another account's backlog. A command's slots are
-// freed by its own goroutine, which makes the window bound the scheduler's run queue too.
+// The window bounds the commands that are being replicated. All others wait in their account's
+// queue, so that no command waits behind another account's backlog. A command's slots are freed by
+// its own goroutine, which makes the window bound the scheduler's run queue too.
 type shares struct {
-	unit, room int64        // the least weight of a command, and the room, in bytes
-	weight     atomic.Int64 // of all pending commands; written under mu
+	unit, capacity int64        // minimum weight of a command, and total capacity, in bytes
+	weight         atomic.Int64 // of all pending commands; written under mu
 
 	mu       sync.Mutex // guards the fields below and the accounts
 	accounts map[string]*account
 	spare    *account // saves an allocation per command while one client writes
 	window   window
 	slots    int // in use
-	wanted   int // slots in use and queued for
+	wanted   int // slots in use plus slots of queued commands
 	queued   int // commands
 }
 
@@ -44,11 +45,11 @@ type account struct {
 	name          string
 	weight        int64
 	slots, urgent int
-	queue         list.List // of *queuedTurn
+	queue         list.List // of *queuedPermit
 }
 
-// turn is an admitted command's part of the room and the window.
-type turn struct {
+// A permit is the capacity and the window slots held by an admitted command.
+type permit struct {
 	account *account
 	weight  int64
 	slots   int
@@ -56,34 +57,34 @@ type turn struct {
 	waited  bool
 }
 
-// queuedTurn waits for its slots. ready is closed when it has them.
-type queuedTurn struct {
+// A queuedPermit is waiting for slots. ready is closed when they are granted.
+type queuedPermit struct {
 	slots int
 	ready chan struct{}
 }
 
 func newShares(maxPending int) *shares {
 	unit := max(1, maxPendingBytes/int64(maxPending))
-	return &shares{unit: unit, room: unit * int64(maxPending), accounts: map[string]*account{}, window: newWindow(openWindow)}
+	return &shares{unit: unit, capacity: unit * int64(maxPending), accounts: map[string]*account{}, window: newWindow(openWindow)}
 }
 
-// acquire admits a command of size bytes and waits until it may enter the log. It calls isUrgent
-// only if the command would otherwise wait or be refused. The caller must release the turn.
-func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent func() bool) (turn, error) {
-	t := turn{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes + workSlots(ctx)}
+// acquire admits a command of size bytes and waits until it may be proposed. It calls isUrgent only
+// if the command might otherwise wait or be rejected. The caller must release the permit.
+func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent func() bool) (permit, error) {
+	t := permit{weight: max(s.unit, int64(size)), slots: 1 + size/slotBytes + workSlots(ctx)}
 	s.mu.Lock()
-	if s.weight.Load() >= s.room || s.wanted+t.slots > openWindow {
+	if s.weight.Load() >= s.capacity || s.wanted+t.slots > openWindow {
 		s.mu.Unlock()
 		t.urgent = isUrgent()
 		s.mu.Lock()
 	}
 	a := s.open(name)
 	t.account = a
-	t.urgent = t.urgent && a.urgent+t.slots <= urgentSlots && s.weight.Load() < 2*s.room
+	t.urgent = t.urgent && a.urgent+t.slots <= urgentSlots && s.weight.Load() < 2*s.capacity
 	if !t.urgent && !s.hasRoom(a) {
 		s.closeIdle(a)
 		s.mu.Unlock()
-		return turn{}, ErrTooManyRequests
+		return permit{}, ErrTooManyRequests
 	}
 	a.weight += t.weight
 	s.weight.Add(t.weight)
@@ -97,7 +98,7 @@ func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent fu
 		a.slots += t.slots
 		s.slots += t.slots
 	default:
-		q := &queuedTurn{slots: t.slots, ready: make(chan struct{})}
+		q := &queuedPermit{slots: t.slots, ready: make(chan struct{})}
 		place := a.queue.PushBack(q)
 		s.queued++
 		s.mu.Unlock()
@@ -107,29 +108,30 @@ func (s *shares) acquire(ctx context.Context, name string, size int, isUrgent fu
 			return t, nil
 		case <-ctx.Done():
 			s.withdraw(t, q, place)
-			return turn{}, ctx.Err()
+			return permit{}, ctx.Err()
 		}
 	}
 	s.mu.Unlock()
 	return t, nil
 }
 
-// hasRoom reports whether a may have another pending command. Above the room, an account gets at
-// most half of what is left, so that there is always some for the next.
+// hasRoom reports whether account a may have another pending command. Above the capacity, an
+// account gets at most half of the remaining headroom, so that some is always left for the next.
 func (s *shares) hasRoom(a *account) bool {
 	total := s.weight.Load()
-	return total < s.room || a.weight < min(s.room/int64(len(s.accounts)), 2*s.room-total)
+	return total < s.capacity || a.weight < min(s.capacity/int64(len(s.accounts)), 2*s.capacity-total)
 }
 
-// fits reports whether a may take more slots. An account without any always may, so each queue has
-// a command under way whose release advances it. Nothing queues until the member is overloaded.
+// fits reports whether account a may take more slots. An account that holds none always may, so
+// each queue has a command in flight whose release advances it. Nothing queues until the member is
+// overloaded.
 func (s *shares) fits(a *account, slots int) bool {
 	return s.wanted <= openWindow || a.slots == 0 ||
 		s.slots+slots <= s.window.size || a.slots+slots <= s.window.size/len(s.accounts)
 }
 
 // withdraw removes a queued command whose caller has given up.
-func (s *shares) withdraw(t turn, q *queuedTurn, place *list.Element) {
+func (s *shares) withdraw(t permit, q *queuedPermit, place *list.Element) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	select {
@@ -143,8 +145,8 @@ func (s *shares) withdraw(t turn, q *queuedTurn, place *list.Element) {
 	s.free(t)
 }
 
-// release ends a turn. took is how long its command took through the log, or 0 if that is unknown.
-func (s *shares) release(t turn, took time.Duration) {
+// release returns a permit. took is the latency of its command, or 0 if unknown.
+func (s *shares) release(t permit, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if took > 0 {
@@ -153,8 +155,8 @@ func (s *shares) release(t turn, took time.Duration) {
 	s.free(t)
 }
 
-// free returns what t holds and starts the next commands of its account.
-func (s *shares) free(t turn) {
+// free releases the resources of t and starts the next commands of its account.
+func (s *shares) free(t permit) {
 	a := t.account
 	a.weight -= t.weight
 	s.weight.Add(-t.weight)
@@ -166,7 +168,7 @@ func (s *shares) free(t turn) {
 		s.wanted -= t.slots
 	}
 	for first := a.queue.Front(); first != nil; first = a.queue.Front() {
-		q, _ := first.Value.(*queuedTurn)
+		q, _ := first.Value.(*queuedPermit)
 		if !s.fits(a, q.slots) {
 			break
 		}
@@ -209,11 +211,12 @@ func (s *shares) waiting() int {
 
 type workKey struct{}
 
-// slotWork is the work that takes about as long as a small command.
+// slotWork is the number of bytes that take about as long to copy as a small command takes to
+// apply.
 const slotWork = 32 << 10
 
-// WithWork returns a context whose commands take more of the window, because applying them is as
-// much work as copying so many bytes.
+// WithWork returns a context whose commands take extra window slots, because applying them costs as
+// much as copying the given number of bytes.
 func WithWork(ctx context.Context, bytes int64) context.Context {
 	if bytes < slotWork {
 		return ctx
@@ -247,7 +250,7 @@ func (c *addressContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// accountOf returns the name of the account for a command. The member's own is empty.
+// accountOf returns the account name for a command. It is empty for the member's internal commands.
 func accountOf(ctx context.Context, user string) string {
 	if user != "" {
 		return user

@@ -14,14 +14,14 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// demand is a number of commands of one account that ask for their turns at once.
+// demand is a set of commands of one account that request permits concurrently.
 type demand struct {
-	started chan turn
+	started chan permit
 	refused chan error
 }
 
-func demandTurns(ctx context.Context, s *shares, name string, n, size int, urgent bool) demand {
-	d := demand{make(chan turn, n), make(chan error, n)}
+func demandPermits(ctx context.Context, s *shares, name string, n, size int, urgent bool) demand {
+	d := demand{make(chan permit, n), make(chan error, n)}
 	for range n {
 		go func() {
 			if t, err := s.acquire(ctx, name, size, func() bool { return urgent }); err != nil {
@@ -35,7 +35,7 @@ func demandTurns(ctx context.Context, s *shares, name string, n, size int, urgen
 	return d
 }
 
-// drain releases turns until none of the demand's commands is left, and returns their number.
+// drain releases permits until all commands have finished, and returns their number.
 func (d demand) drain(s *shares) (n int) {
 	for synctest.Wait(); len(d.started) > 0; synctest.Wait() {
 		s.release(<-d.started, 0)
@@ -51,19 +51,19 @@ func requireEmpty(t *testing.T, s *shares) {
 	}
 }
 
-func TestAccountsShareTheRoomByCountAndByBytes(t *testing.T) {
+func TestAccountsShareCapacityByCountAndBytes(t *testing.T) {
 	for _, c := range []struct{ size, fit int }{{10, 1024}, {1 << 20, 64}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newShares(1024)
-			first := demandTurns(t.Context(), s, "first", 2*c.fit, c.size, false)
+			first := demandPermits(t.Context(), s, "first", 2*c.fit, c.size, false)
 			if got := 2*c.fit - len(first.refused); got != c.fit || !errors.Is(<-first.refused, ErrTooManyRequests) {
 				t.Errorf("%+v: an account that is alone got %d", c, got)
 			}
-			second := demandTurns(t.Context(), s, "second", c.fit, c.size, false)
+			second := demandPermits(t.Context(), s, "second", c.fit, c.size, false)
 			if got := c.fit - len(second.refused); got != c.fit/2 {
 				t.Errorf("%+v: the second account got %d, want half", c, got)
 			}
-			light := demandTurns(t.Context(), s, "light", 3, 10, false)
+			light := demandPermits(t.Context(), s, "light", 3, 10, false)
 			if len(light.started) != 3 {
 				t.Errorf("%+v: %d of a light account's 3 commands started at once", c, len(light.started))
 			}
@@ -78,8 +78,8 @@ func TestAccountsShareTheRoomByCountAndByBytes(t *testing.T) {
 func TestTwoBacklogsGetEqualPartsOfTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newShares(20_000)
-		large := demandTurns(t.Context(), s, "large", 4*openWindow, 10, false)
-		small := demandTurns(t.Context(), s, "small", openWindow, 10, false)
+		large := demandPermits(t.Context(), s, "large", 4*openWindow, 10, false)
+		small := demandPermits(t.Context(), s, "small", openWindow, 10, false)
 		if len(large.started) != openWindow {
 			t.Errorf("%d commands of an account that was alone are under way, want %d", len(large.started), openWindow)
 		}
@@ -98,8 +98,8 @@ func TestTwoBacklogsGetEqualPartsOfTheWindow(t *testing.T) {
 func TestUrgentCommandsOvertakeTheirOwnAccountUpToALimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newShares(1000)
-		flood := demandTurns(t.Context(), s, "a", 1000, 10, false)
-		urgent := demandTurns(t.Context(), s, "a", urgentSlots+5, 10, true)
+		flood := demandPermits(t.Context(), s, "a", 1000, 10, false)
+		urgent := demandPermits(t.Context(), s, "a", urgentSlots+5, 10, true)
 		if len(urgent.started) != urgentSlots || len(urgent.refused) != 5 {
 			t.Errorf("%d started and %d were refused", len(urgent.started), len(urgent.refused))
 		}
@@ -113,8 +113,8 @@ func TestCancelledCommandsLeaveTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newShares(2 * openWindow)
 		ctx, cancel := context.WithCancel(t.Context())
-		gone := demandTurns(ctx, s, "a", openWindow+100, 10, false)
-		stays := demandTurns(t.Context(), s, "a", 10, 10, false)
+		gone := demandPermits(ctx, s, "a", openWindow+100, 10, false)
+		stays := demandPermits(t.Context(), s, "a", 10, 10, false)
 		cancel()
 		if a, b := gone.drain(s), stays.drain(s); a != openWindow || b != 10 || !errors.Is(<-gone.refused, context.Canceled) {
 			t.Errorf("%d and %d commands had their turn", a, b)
@@ -123,7 +123,7 @@ func TestCancelledCommandsLeaveTheQueue(t *testing.T) {
 	})
 }
 
-func TestTheWindowGrowsOnlyWhileThatCostsNoTime(t *testing.T) {
+func TestWindowGrowsOnlyWhileLatencyIsSteady(t *testing.T) {
 	for name, c := range map[string]struct {
 		took        func(size int) time.Duration
 		least, most int

@@ -14,31 +14,33 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// ErrNoMember is for a directory in which no member has run.
-var ErrNoMember = errors.New("no member's data directory: give what --data-dir of the server is, or <name>.muster without it")
+// ErrNoMember means that no member has run in the directory.
+var ErrNoMember = errors.New("not a member's data directory: specify the server's --data-dir, which defaults to <name>.muster")
 
-// StoppedState is all that the directory of a member that doesn't run has committed, as the member would find it at its next
-// start. To the directory this is a start like any other: a torn end of the log is repaired.
+// StoppedState returns the committed state in the directory of a stopped member. Like a normal
+// start, it repairs a torn end of the log.
 //
-// What the last moments before a crash committed may be known to the others alone, but for a cluster of one, whose log is the whole truth.
+// Entries committed just before a crash may be missing if only other members knew of the commit. In
+// a cluster with one voter, the whole log counts as committed.
 func StoppedState(ctx context.Context, fs vfs.FS, dir string) (*machine.View, error) {
 	s, err := readStopped(ctx, fs, dir, false)
 	return s.View, err
 }
 
-// Salvage is all that is in such a directory, known to be committed or not.
+// Salvage is like StoppedState, but applies the whole log, including entries not known to be
+// committed.
 func Salvage(ctx context.Context, fs vfs.FS, dir string) (Stopped, error) {
 	return readStopped(ctx, fs, dir, true)
 }
 
-// Stopped is what the directory of a member that doesn't run holds.
+// Stopped is the state in the directory of a stopped member.
 type Stopped struct {
 	View *machine.View
 	ID   uint64
-	Last wal.Position // in its log
+	Last wal.Position // last entry in the log
 }
 
-// readStopped applies what was committed, or all that is in the log.
+// readStopped applies the committed entries, or every entry if all is set.
 func readStopped(ctx context.Context, fs vfs.FS, dir string, all bool) (s Stopped, err error) {
 	if names, err := fs.ReadDir(filepath.Join(dir, datadir.Checkpoints)); err != nil || len(names) == 0 {
 		if _, err := fs.Stat(filepath.Join(dir, datadir.Restoring)); err == nil {
@@ -69,13 +71,13 @@ func readStopped(ctx context.Context, fs vfs.FS, dir string, all bool) (s Stoppe
 			rest.Entries = append(rest.Entries, e)
 		}
 	}
-	a := &Applier{Machine: r.machine, Hub: nobody{}, Self: r.id, FirstID: r.firstID, Publish: func(v *machine.View) { s.View = v }}
+	a := &Applier{Machine: r.machine, Hub: nopHub{}, Self: r.id, FirstID: r.firstID, Publish: func(v *machine.View) { s.View = v }}
 	_, _, err = a.Run(rest)
 	return s, err
 }
 
-// nobody watches.
-type nobody struct{}
+// nopHub discards all notifications.
+type nopHub struct{}
 
-func (nobody) Notify(int64, []mvcc.Event) {}
-func (nobody) Reset(int64)                {}
+func (nopHub) Notify(int64, []mvcc.Event) {}
+func (nopHub) Reset(int64)                {}

@@ -37,7 +37,8 @@ type host struct {
 	state            hostState
 }
 
-// fleet is the model of suspicion as a whole cluster shows it. Each step of a history is one outage of some hosts.
+// fleet models suspect leases across a whole cluster. Each step of a history is an outage of some
+// hosts.
 type fleet struct {
 	*trio
 	h     *modeltest.History
@@ -83,7 +84,7 @@ func (f *fleet) renewAll() {
 	f.settle()
 }
 
-// pass lets time go by. The hosts that are not silent renew every second.
+// pass advances time by d. Hosts that are not silent renew every second.
 func (f *fleet) pass(d time.Duration) {
 	for end := f.now + d; f.now < end; {
 		if f.tick(); f.now%time.Second == 0 {
@@ -114,8 +115,9 @@ func (f *fleet) agreeAfter(d time.Duration) error {
 	return nil
 }
 
-// runOut decides the fate of the silent hosts. Leases with a lock always expire. The others are kept if they hold, with
-// what expired in the last minute, at least three registrations on two leases and more than 30 % of all.
+// runOut updates the model for the silent hosts. Leases with a lock always expire. The others are
+// retained if, together with those that expired in the last minute, they hold at least three
+// registrations on two leases and more than 30% of all.
 func (f *fleet) runOut() {
 	risk, owners, total := 0, 0, 0
 	for _, l := range f.lost {
@@ -142,7 +144,7 @@ func (f *fleet) runOut() {
 	}
 }
 
-// recover has each suspect host return, move some or all of its registrations elsewhere, or stay silent.
+// recover makes each suspect host return, move some or all of its registrations, or stay silent.
 func (f *fleet) recover(rng *rand.Rand) {
 	for _, o := range f.in(hostSuspect) {
 		switch rng.IntN(3) {
@@ -162,7 +164,8 @@ func (f *fleet) recover(rng *rand.Rand) {
 	f.renewAll()
 }
 
-// depose cuts member 1 off, so that what it proposes next is lost, and later makes it the leader again.
+// depose partitions member 1, so that its next proposals are lost, and later makes it the leader
+// again.
 func (f *fleet) depose() {
 	f.h.Say("%v: the leader is cut off", f.now)
 	f.lose = func(from uint64, e Envelope) bool { return from == 1 || e.To == 1 }
@@ -178,7 +181,7 @@ func (f *fleet) outage(rng *rand.Rand) error {
 	for want := 3 + rng.IntN(8); len(f.in(hostAlive)) < want; {
 		f.register(rng)
 	}
-	f.pass(recount)
+	f.pass(recountInterval)
 	share := 1 + rng.IntN(3)
 	for _, o := range f.in(hostAlive) {
 		if o.silent = rng.IntN(5) < share; o.silent {
@@ -197,7 +200,8 @@ func (f *fleet) outage(rng *rand.Rand) error {
 	rest := time.Second
 	if rng.IntN(4) == 0 {
 		f.depose()
-		rest = time.Minute // its clock stood still meanwhile, so its losses are of uncertain age until all are too old
+		// Its lease clock was stopped, so wait until all recorded losses have certainly aged out.
+		rest = time.Minute
 	}
 	for _, at := range []time.Duration{f.now + 2*time.Second, end - keepTime/4 - time.Second} {
 		if err := f.agreeAfter(at - f.now); err != nil {
@@ -212,7 +216,7 @@ func (f *fleet) outage(rng *rand.Rand) error {
 }
 
 func playSuspects(t *testing.T, h *modeltest.History) error {
-	cryptotest.SetGlobalRandom(t, 1) // raft's time-outs are drawn from it
+	cryptotest.SetGlobalRandom(t, 1) // seeds raft's election timeouts
 	f := &fleet{h: h, trio: newGroup(t, 3, func(c *StepperConfig) {
 		c.Suspects = SuspectConfig{
 			Below: []string{"instance/", "health/"}, Mark: "suspect/", Keep: keepTime,

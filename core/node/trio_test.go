@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// trio is a cluster of three steppers, or more, in one goroutine: what one sends the
-// others hear at once, as frames, and every disk is immediate.
+// trio is a cluster of three or more steppers in one goroutine. Messages are encoded and delivered
+// without delay, and disk writes finish immediately.
 type trio struct {
 	t     testing.TB
 	size  uint64
@@ -27,12 +27,12 @@ type trio struct {
 	apps  map[uint64]*Applier
 	views map[uint64]*machine.View
 	wire  []frame
-	cut   map[[2]uint64]bool         // from one to another nothing arrives
-	down  func(from, to uint64) bool // nothing is sent, and the one knows it
+	cut   map[[2]uint64]bool         // {from, to} pairs whose messages are lost
+	down  func(from, to uint64) bool // links that are down, as the sender knows
 	lose  func(from uint64, e Envelope) bool
-	slow  uint64 // its machine stands still:
+	slow  uint64 // member that has stopped applying
 	late  []*replica.ApplyTask
-	hung  map[uint64]bool // their disks do:
+	hung  map[uint64]bool // members whose disks hang
 	queue map[uint64][]*replica.AppendTask
 	now   time.Duration
 	epoch time.Duration // the wall clock when now was 0
@@ -43,13 +43,13 @@ type trio struct {
 	sent    func(from uint64, e Envelope)
 }
 
-// frame is a message on its way.
+// frame is a message in transit.
 type frame struct {
 	from, to uint64
 	bytes    []byte
 }
 
-// deafHub hears nothing.
+// deafHub ignores notifications.
 type deafHub struct{}
 
 func (deafHub) Notify(int64, []mvcc.Event) {}
@@ -65,7 +65,7 @@ func newGroup(t testing.TB, size uint64, tune ...func(*StepperConfig)) *trio {
 	return newGroupOf(t, numbered(size), tune...)
 }
 
-// numbered are voters from 1 on that have not told their names.
+// numbered returns unnamed voters with IDs from 1 to size.
 func numbered(size uint64) (members []membership.Member) {
 	for id := range size {
 		members = append(members, membership.Member{ID: id + 1, PeerURLs: []string{"http://" + formatID(id+1)}})
@@ -107,7 +107,7 @@ func (c *trio) start(id uint64, members []membership.Member, tune ...func(*Stepp
 	m.EndEntry(p.Index, p.Term)
 	c.views[id] = m.Publish()
 	r, err := replica.New(replica.Config{
-		ID: id, HardState: raisedTo(nil, p), ConfState: c.views[id].ConfState, Start: replica.Position(p), Applied: p.Index,
+		ID: id, HardState: hardStateAtLeast(nil, p), ConfState: c.views[id].ConfState, Start: replica.Position(p), Applied: p.Index,
 		Snapshot: func() (*raftpb.Snapshot, error) { return nil, raft.ErrSnapshotTemporarilyUnavailable },
 	})
 	if err != nil {
@@ -126,7 +126,7 @@ func (c *trio) start(id uint64, members []membership.Member, tune ...func(*Stepp
 
 func (c *trio) nextID() uint64 { c.ids++; return c.ids }
 
-// tick lets a tenth of a second pass everywhere.
+// tick advances all members by 100 ms.
 func (c *trio) tick() {
 	c.now += 100 * time.Millisecond
 	for id := range c.size {
@@ -136,19 +136,19 @@ func (c *trio) tick() {
 	c.settle()
 }
 
-// settle carries out everything until nothing is left to do.
+// settle processes effects and messages until none is left.
 func (c *trio) settle() {
 	c.t.Helper()
 	for c.hop() {
 	}
 }
 
-// hop has everybody carry out what there is, and delivers what was on its way; false if
-// that was nothing.
+// hop processes each member's effects and delivers the messages in transit. It returns false if
+// there were none.
 func (c *trio) hop() (did bool) {
 	c.t.Helper()
 	for id := range c.size {
-		did = c.carryOut(id+1) || did
+		did = c.dispatchEffects(id+1) || did
 	}
 	wire := c.wire
 	c.wire = nil
@@ -170,7 +170,7 @@ func (c *trio) deliver(f frame) {
 	c.steps[f.to].Receive(f.from, m)
 }
 
-func (c *trio) carryOut(id uint64) (did bool) {
+func (c *trio) dispatchEffects(id uint64) (did bool) {
 	c.t.Helper()
 	s := c.steps[id]
 	eff := s.Take()
@@ -235,7 +235,7 @@ func (c *trio) command(deadline time.Duration, at uint64, kind machine.Kind, bod
 	return id
 }
 
-// grant makes a lease of some seconds.
+// grant creates a lease with a TTL in seconds.
 func (c *trio) grant(id, ttl int64) {
 	c.t.Helper()
 	body, err := proto.Marshal(&pb.LeaseGrantRequest{ID: id, TTL: ttl})
@@ -255,7 +255,7 @@ func (c *trio) renew(at uint64, lease int64) (ticket uint64) {
 	return ticket
 }
 
-// do takes a request through member 1.
+// do commits a request through member 1.
 func (c *trio) do(kind machine.Kind, r proto.Message) {
 	body, err := proto.Marshal(r)
 	if err != nil {
@@ -264,17 +264,17 @@ func (c *trio) do(kind machine.Kind, r proto.Message) {
 	c.propose(kind, body)
 }
 
-// isolate loses all that these members send or are sent, and nothing else.
+// isolate drops exactly the messages to and from the given members.
 func (c *trio) isolate(ids ...uint64) {
 	c.lose = func(from uint64, e Envelope) bool { return slices.Contains(ids, from) || slices.Contains(ids, e.To) }
 }
 
-// drop loses all raft messages of a type, and nothing else.
+// drop drops exactly the raft messages of one type.
 func (c *trio) drop(typ raftpb.MessageType) {
 	c.lose = func(_ uint64, e Envelope) bool { return e.Msg.Raft != nil && e.Msg.Raft.GetType() == typ }
 }
 
-// elect has the leader hand over to a member.
+// elect transfers leadership to a member.
 func (c *trio) elect(id uint64) {
 	c.t.Helper()
 	c.steps[c.steps[id].Leader()].TransferLeader(id)
@@ -283,7 +283,7 @@ func (c *trio) elect(id uint64) {
 	}
 }
 
-// overthrow cuts member 1 off until the others have elected one of them.
+// overthrow partitions member 1 until the others have elected a new leader.
 func (c *trio) overthrow() {
 	for c.isolate(1); c.steps[2].Leader() <= 1; {
 		c.tick()
@@ -292,7 +292,7 @@ func (c *trio) overthrow() {
 	c.ticks(2)
 }
 
-// wake has the slow machine and all hung disks go on.
+// wake resumes the slow member and all hung disks.
 func (c *trio) wake() {
 	for _, t := range c.late {
 		c.apply(c.slow, t)
@@ -308,7 +308,8 @@ func (c *trio) wake() {
 	c.settle()
 }
 
-// want checks what a caller has been told once all is carried out; errNotYet stands for nothing.
+// want settles the cluster and checks the outcome of a request. errNotYet means that it is still
+// pending.
 func (c *trio) want(id uint64, want error) {
 	c.t.Helper()
 	c.settle()
@@ -319,11 +320,11 @@ func (c *trio) want(id uint64, want error) {
 		got = r.Err
 	}
 	if !errors.Is(got, want) {
-		c.t.Fatalf("at %v the caller was told %v, want %v", c.now, got, want)
+		c.t.Fatalf("at %v the caller got %v, want %v", c.now, got, want)
 	}
 }
 
-// hashes are the members' running hashes; they must be equal.
+// hashes returns the members' running hashes, which must be equal.
 func (c *trio) hashes() []uint64 {
 	var hs []uint64
 	for id := range c.size {
@@ -333,9 +334,9 @@ func (c *trio) hashes() []uint64 {
 	return slices.Compact(hs)
 }
 
-// A write of many megabytes takes longer than an election time-out on its way. What its
-// sender says meanwhile waits behind it.
-func TestWhoseBytesArriveIsNotTakenForDead(t *testing.T) {
+// A write of many megabytes can take longer than an election timeout to transmit, and the sender's
+// heartbeats are queued behind it.
+func TestLargeMessageProgressCountsAsHeartbeat(t *testing.T) {
 	c := newTrio(t)
 	c.tick()
 	term := c.steps[1].Term()

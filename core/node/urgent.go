@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/reserve"
 )
 
-// isUrgent reports whether a command may overtake the queued commands of its own account. That is
-// true of health changes and drains, and of all that is not an ordinary write: logins, lease
+// isUrgent reports whether a command may overtake the queued commands of its account. Health
+// changes and drains may, as may every command that is not an ordinary write: logins, lease
 // revocations, compactions and administration.
 func isUrgent(kind machine.Kind, body []byte) bool {
 	switch kind {
@@ -20,7 +20,8 @@ func isUrgent(kind machine.Kind, body []byte) bool {
 	return kind != machine.LeaseGrant
 }
 
-// hasStatusKey reports whether an encoded put or delete is for a key that the reserve admits.
+// hasStatusKey reports whether an encoded put or delete targets a key that has reserved capacity;
+// see internal/reserve.
 func hasStatusKey(request []byte) bool {
 	return anyField(request, func(field protowire.Number, value []byte) bool {
 		const key = 1
@@ -32,8 +33,8 @@ func hasStatusKey(request []byte) bool {
 	})
 }
 
-// writesStatus reports whether an encoded transaction puts or deletes such a key. The caller has
-// checked the transaction, which bounds its depth.
+// writesStatus reports whether an encoded transaction puts or deletes a status key. The caller has
+// validated the transaction, which bounds its depth.
 func writesStatus(txn []byte) bool {
 	const (
 		success, failure    = 2, 3    // fields of TxnRequest

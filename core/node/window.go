@@ -4,26 +4,26 @@ import "time"
 
 // Sizes of the window, in slots.
 const (
-	// openWindow is the least size while one account is alone. Smaller batches cost throughput.
+	// openWindow is the minimum size with a single account. Smaller batches cost throughput.
 	openWindow = 1024
-	// minWindow is the least size while accounts compete.
+	// minWindow is the minimum size while accounts compete.
 	minWindow = 64
 	maxWindow = 4096
 )
 
 const (
-	// windowSlack is how much a larger window may add to the time of a command.
+	// windowSlack is how much latency a larger window may add to a command.
 	windowSlack = 4 * time.Millisecond
 	// contentionMemory is how long accounts count as competing after two had commands pending.
 	contentionMemory = 30 * time.Second
 )
 
-// window is the number of slots for commands on their way through the log. It grows from its least
-// size while that does not slow commands down, which is when they wait for the disk or the network
-// rather than for each other.
+// window is the number of slots for commands that are being replicated. It grows from its minimum
+// as long as latency does not rise, that is, while commands wait for the disk or the network rather
+// than for each other.
 type window struct {
 	size, least int
-	base        time.Duration // the time of a command at the least size
+	base        time.Duration // command latency at the minimum size
 	contended   time.Time     // when accounts last competed
 
 	// The current round, which ends when size slots have been observed.
@@ -41,7 +41,8 @@ func (w *window) contend() {
 	w.contended = time.Now()
 }
 
-// observe records the time of a command that had to queue.
+// observe records the latency of a command that had to queue, and resizes the window after each
+// round.
 func (w *window) observe(took time.Duration, slots int, alone bool) {
 	w.slots += slots
 	w.total += took * time.Duration(slots)

@@ -1,31 +1,33 @@
-// Package replica is the raft stepper: the sole owner of raft's RawNode and of the in-memory window over the log that
-// raft reads.
+// Package replica owns raft's RawNode and the in-memory window of the log that raft reads.
 //
-// A Replica is pure. It has no goroutine, no clock, and does no I/O: ticks, peer messages and finished disk work are
-// arguments, and [Replica.Ready] returns what has to happen next as plain values. The goroutines that write the log,
-// apply entries and move bytes belong to core/node, and the simulator steps the very same structure from a seed.
+// A Replica has no goroutine or clock and does no I/O. Ticks, peer messages and finished disk work
+// are arguments, and [Replica.Ready] returns the resulting work as plain values. The goroutines
+// that write the log, apply entries and send messages belong to core/node; the simulator drives the
+// same structure from a seed.
 //
 // # Types
 //
 //   - [Replica] wraps raft.RawNode in AsyncStorageWrites mode.
-//   - [Window] is the raft.Storage: every entry that is not yet applied and a bounded tail of applied ones, in memory.
-//     Anything older answers raft.ErrCompacted, which makes raft send that follower a checkpoint.
-//   - [AppendTask] is one write to the log; [ApplyTask] one run of committed entries, or a checkpoint to restore;
-//     [Output] is everything that one Ready asks for.
+//   - [Window] implements raft.Storage. It holds every unapplied entry and a bounded tail of
+//     applied ones. For older entries it returns raft.ErrCompacted, which makes raft send the
+//     follower a checkpoint.
+//   - [AppendTask] is one log write, [ApplyTask] is a run of committed entries or a checkpoint to
+//     restore, and [Output] is all the work of one Ready.
 //
 // # Contract
 //
-// One goroutine calls a Replica's methods. AppendTasks are carried out in order: written, made durable if NeedsSync
-// says so, then handed back through [Replica.Appended]; ApplyTasks likewise through [Replica.Applied]. A task is handed
-// back exactly once, or the process ends: a failed log write is never retried, since after a failed fsync the disk's
-// contents are unknown.
+// One goroutine calls a Replica's methods. The caller performs AppendTasks in order, syncs them if
+// NeedsSync is true, and passes them to [Replica.Appended]. It likewise passes finished ApplyTasks
+// to [Replica.Applied]. Each task is reported exactly once, or the process exits: a failed log
+// write is never retried, because the disk's contents are unknown after a failed fsync.
 //
-// Invariant: the window accepts entries only when their write is durable (in Appended, before raft hears of it), so it
-// never claims more than the disk would give back after a crash.
+// Invariant: the window accepts entries only once they are durable (in Appended, before raft is
+// notified), so it never holds more than the disk would after a crash.
 //
-// # Refused
+// # Errors
 //
-// New refuses a log that begins after the state it is given or ends before it, and a hard state whose commit index
-// does. Step drops messages for another member and raft's local ones. Propose fails when this member doesn't lead, is
-// transferring leadership or holds too many uncommitted bytes; then nothing was appended.
+// New rejects a log that starts after the applied index or ends before it, and a commit index below
+// the applied index. Step drops local message types and messages for other members. Propose fails,
+// without appending, if this member is not the leader, is transferring leadership or holds too many
+// uncommitted bytes.
 package replica

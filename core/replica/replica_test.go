@@ -67,28 +67,28 @@ func TestAFollowersAcknowledgementAndVoteComeWithTheWriteAndNotBefore(t *testing
 	leader.out = nil
 	follower.collect()
 	if len(follower.out) != 0 || len(follower.appends) != 1 {
-		t.Fatalf("says %v with %d writes under way", follower.out, len(follower.appends))
+		t.Fatalf("sends %v with %d writes in flight", follower.out, len(follower.appends))
 	}
 	follower.write()
 	if len(follower.out) != 1 || follower.out[0].GetType() != raftpb.MessageType_MsgAppResp || len(follower.applies) != 0 {
-		t.Fatalf("after the write it says %v and applies %v", follower.out, follower.applies)
+		t.Fatalf("after the write it sends %v and applies %v", follower.out, follower.applies)
 	}
 
 	typ, from, to, term, index := raftpb.MessageType_MsgVote, uint64(3), uint64(2), uint64(9), uint64(9)
 	follower.out = nil
 	for range 20 {
-		follower.Tick() // the leader was silent, or a vote would be refused unheard
+		follower.Tick() // let the leader's lease expire, or the vote request would be ignored
 	}
 	follower.work()
 	follower.out = nil
 	follower.Step(&raftpb.Message{Type: &typ, From: &from, To: &to, Term: &term, LogTerm: &term, Index: &index})
 	follower.collect()
 	if len(follower.out) != 0 || len(follower.appends) != 1 || follower.appends[0].HardState.GetVote() != 3 {
-		t.Fatalf("says %v, writes %v; want its vote written first", follower.out, follower.appends)
+		t.Fatalf("sends %v, writes %v; want its vote written first", follower.out, follower.appends)
 	}
 	follower.write()
 	if len(follower.out) != 1 || follower.out[0].GetType() != raftpb.MessageType_MsgVoteResp || follower.out[0].GetReject() {
-		t.Fatalf("after the write it says %v", follower.out)
+		t.Fatalf("after the write it sends %v", follower.out)
 	}
 }
 
@@ -103,15 +103,15 @@ func TestOnlyALeaderTakesProposals(t *testing.T) {
 	}
 	c.nodes[1].TransferLeader(2)
 	if err := c.nodes[1].Propose([]byte("x")); !errors.Is(err, raft.ErrProposalDropped) {
-		t.Errorf("a leader that hands over: %v, want ErrProposalDropped", err)
+		t.Errorf("during a leadership transfer: %v, want ErrProposalDropped", err)
 	}
 	c.settle()
 	if !c.nodes[2].IsLeader() || c.nodes[1].IsLeader() || c.nodes[1].Leader() != 2 {
-		t.Error("leadership was not handed over")
+		t.Error("leadership was not transferred")
 	}
 }
 
-func TestARestartKeepsTermAndVoteAndAppliesAnewWhatFollowsTheState(t *testing.T) {
+func TestRestartKeepsHardStateAndReappliesEntries(t *testing.T) {
 	c := newCluster(t, 1, 2, 3)
 	leader := c.elect(1)
 	for _, s := range []string{"a", "b", "c"} {
@@ -120,17 +120,17 @@ func TestARestartKeepsTermAndVoteAndAppliesAnewWhatFollowsTheState(t *testing.T)
 	}
 	n := c.nodes[2]
 	d := n.disk
-	d.applied = 3 // the checkpoint that it starts from is older
+	d.applied = 3 // restart from an older checkpoint
 	again := boot(t, 2, d)
 	again.work()
 	if want := []string{"4 b"}; !slices.Equal(again.applied, want) {
-		// The commit index lags behind by what was never written by itself.
+		// The stored commit index lags, because it is never written on its own.
 		t.Errorf("applied %q, want %q", again.applied, want)
 	}
 	if again.Term() != n.Term() {
 		t.Errorf("term %d, was %d", again.Term(), n.Term())
 	}
-	// It voted for 1 in this term and must remember: nobody else gets that vote.
+	// It voted for member 1 in this term and must not vote for another.
 	typ, from, to, term, index := raftpb.MessageType_MsgVote, uint64(3), uint64(2), n.Term(), uint64(99)
 	again.out = nil
 	again.Step(&raftpb.Message{Type: &typ, From: &from, To: &to, Term: &term, LogTerm: &term, Index: &index})
@@ -140,8 +140,7 @@ func TestARestartKeepsTermAndVoteAndAppliesAnewWhatFollowsTheState(t *testing.T)
 	}
 }
 
-// A follower hears what is committed after it has the entry, and tells the leader so:
-// it has nothing to write, nor to wait for.
+// A follower that learns the commit index of an entry it already has can respond without a write.
 func TestAFollowerThatHearsOfACommitAnswersWithoutAWrite(t *testing.T) {
 	c := newCluster(t, 1, 2, 3)
 	leader := c.elect(1)
@@ -159,7 +158,6 @@ func TestAFollowerThatHearsOfACommitAnswersWithoutAWrite(t *testing.T) {
 	}
 }
 
-// What waits for a write that is under way goes behind it.
 func TestAnAnswerWithNothingToWriteWaitsForTheWritesBeforeIt(t *testing.T) {
 	c := newCluster(t, 1, 2, 3)
 	c.elect(1)
@@ -185,7 +183,7 @@ func TestAnAnswerWithNothingToWriteWaitsForTheWritesBeforeIt(t *testing.T) {
 	}
 }
 
-func TestACommitIndexAloneIsNotWorthAWriteAndRidesAlong(t *testing.T) {
+func TestCommitIndexIsWrittenWithNextTask(t *testing.T) {
 	c := newCluster(t, 1, 2, 3)
 	leader := c.elect(1)
 	propose(t, leader, "a")
@@ -203,7 +201,7 @@ func TestACommitIndexAloneIsNotWorthAWriteAndRidesAlong(t *testing.T) {
 	}
 }
 
-func TestNewRefusesALogThatDoesNotMeetTheState(t *testing.T) {
+func TestNewRejectsLogInconsistentWithState(t *testing.T) {
 	d := fresh(1)
 	early, late := uint64(3), uint64(4)
 	for want, c := range map[string]Config{
@@ -217,7 +215,7 @@ func TestNewRefusesALogThatDoesNotMeetTheState(t *testing.T) {
 	}
 }
 
-func TestMessagesForOthersAndRaftsOwnAreDropped(t *testing.T) {
+func TestMisaddressedAndLocalMessagesAreDropped(t *testing.T) {
 	n := boot(t, 1, fresh(1, 2, 3))
 	for _, typ := range []raftpb.MessageType{raftpb.MessageType_MsgHup, raftpb.MessageType_MsgStorageAppendResp, raftpb.MessageType_MsgHeartbeat} {
 		from, to, term := uint64(2), uint64(1), uint64(7)
@@ -226,12 +224,12 @@ func TestMessagesForOthersAndRaftsOwnAreDropped(t *testing.T) {
 		}
 		n.Step(&raftpb.Message{Type: &typ, From: &from, To: &to, Term: &term})
 		if n.HasReady() {
-			t.Errorf("%v for %d was taken: %+v", typ, to, n.Ready())
+			t.Errorf("%v for %d was accepted: %+v", typ, to, n.Ready())
 		}
 	}
 }
 
-// change is a configuration change of one member.
+// change returns a configuration change of one member.
 func change(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeV2 {
 	return &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{{Type: &typ, NodeId: &id}}}
 }
@@ -245,7 +243,7 @@ func TestAConfigurationChangeCountsFromItsApplicationOn(t *testing.T) {
 	leader.collect()
 	leader.write()
 	if _, conf, _ := leader.win.InitialState(); len(conf.GetLearners()) != 0 {
-		t.Error("raft was told of a learner before the change was applied")
+		t.Error("raft knew of a learner before the change was applied")
 	}
 	leader.work()
 	if _, conf, _ := leader.win.InitialState(); !slices.Equal(conf.GetLearners(), []uint64{2}) {
@@ -254,13 +252,13 @@ func TestAConfigurationChangeCountsFromItsApplicationOn(t *testing.T) {
 	if p, ok := leader.Status().Progress[2]; !ok || !p.IsLearner {
 		t.Fatalf("progress of the learner: %+v", p)
 	}
-	// A learner counts for nothing: the lone voter goes on without it.
+	// A learner is not part of the quorum, so the lone voter commits without it.
 	propose(t, leader, "alone")
 	leader.work()
 	if !slices.Contains(leader.applied, "4 alone") {
 		t.Fatalf("applied %q", leader.applied)
 	}
-	// As a voter it does count, and it comes from an empty log.
+	// As a voter it is needed, and it starts with an empty log.
 	c.nodes[2] = boot(t, 2, disk{conf: &raftpb.ConfState{}})
 	c.settle()
 	if err := leader.ProposeConfChange(change(raftpb.ConfChangeType_ConfChangeAddNode, 2)); err != nil {
@@ -294,9 +292,9 @@ func TestAReadIsConfirmedByAQuorumAndNotWithout(t *testing.T) {
 	leader := c.elect(1)
 	leader.ReadIndex([]byte("alone"))
 	leader.work()
-	leader.out = nil // nobody hears of it
+	leader.out = nil // drop the heartbeats
 	if len(leader.reads) != 0 {
-		t.Fatalf("confirmed by nobody: %+v", leader.reads)
+		t.Fatalf("read confirmed without a quorum: %+v", leader.reads)
 	}
 	leader.ReadIndex([]byte("heard"))
 	c.settle()
@@ -305,10 +303,9 @@ func TestAReadIsConfirmedByAQuorumAndNotWithout(t *testing.T) {
 	}
 }
 
-// TestRandomSchedules has three members take turns as chance wants: messages are
-// lost, doubled and late, disks and machines are slow, members crash and come
-// back with what their disk holds. The rig checks what each is told to do; here
-// the members are held against each other.
+// TestRandomSchedules runs three members under random schedules: messages are lost, duplicated and
+// delayed, disks and appliers are slow, and members crash and restart. The rig checks each member's
+// output; this test checks that the members agree.
 func TestRandomSchedules(t *testing.T) {
 	seeds := uint64(60)
 	if testing.Short() {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// disk is what a member would find after a crash.
+// disk is the state that survives a crash.
 type disk struct {
 	start   Position
 	entries []*raftpb.Entry
@@ -21,7 +21,7 @@ type disk struct {
 
 func (d *disk) last() uint64 { return d.start.Index + uint64(len(d.entries)) }
 
-// write is what core/node does with an append task.
+// write performs an append task as core/node does.
 func (d *disk) write(t *AppendTask) {
 	if t.HardState != nil {
 		d.hard = proto.CloneOf(t.HardState)
@@ -36,26 +36,26 @@ func (d *disk) write(t *AppendTask) {
 	}
 }
 
-// node is one replica with what stands around it, all of it in the test's hands.
+// node is one replica with a simulated disk and state machine, driven by the test.
 type node struct {
 	*Replica
 	t    testing.TB
 	disk disk
 
-	appends []*AppendTask // handed out, not written
-	applies []*ApplyTask  // handed out, not carried out
+	appends []*AppendTask // issued and not yet written
+	applies []*ApplyTask  // issued and not yet applied
 	out     []*raftpb.Message
 	reads   []raft.ReadState
-	syncs   int // writes that had to be made durable
+	syncs   int // number of writes that needed a sync
 
 	next    uint64   // index that the next entry to apply must have
-	applied []string // data of the entries carried out, with their index
+	applied []string // index and data of the applied entries
 }
 
 // boot starts a replica from its disk.
 func boot(t testing.TB, id uint64, d disk, change ...func(*Config)) *node {
 	t.Helper()
-	if d.hard != nil && d.hard.GetCommit() < d.applied { // as core/node's raisedTo
+	if d.hard != nil && d.hard.GetCommit() < d.applied { // as core/node's hardStateAtLeast
 		d.hard = proto.CloneOf(d.hard)
 		d.hard.Commit = &d.applied
 	}
@@ -75,7 +75,7 @@ func boot(t testing.TB, id uint64, d disk, change ...func(*Config)) *node {
 	return n
 }
 
-// fresh is the disk of a founding member of a cluster of these voters.
+// fresh returns the disk of an initial member of a cluster with the given voters.
 func fresh(voters ...uint64) disk {
 	one := uint64(1)
 	return disk{
@@ -84,14 +84,14 @@ func fresh(voters ...uint64) disk {
 	}
 }
 
-// snapshot describes the state machine as it stands.
+// snapshot returns the metadata of the current state.
 func (n *node) snapshot() *raftpb.Snapshot {
 	index := n.next - 1
 	term := n.TermAt(index)
 	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: n.disk.conf}}
 }
 
-// collect takes what raft wants done, and holds it to what must always be true.
+// collect drains Ready and checks the invariants of its output.
 func (n *node) collect() {
 	n.t.Helper()
 	for n.HasReady() {
@@ -113,7 +113,7 @@ func (n *node) collect() {
 		n.out = append(n.out, out.Messages...)
 		n.reads = append(n.reads, out.Reads...)
 		if !out.More && n.HasReady() {
-			n.t.Fatalf("member %d had more to do than it said: %+v", n.id, n.Ready())
+			n.t.Fatalf("member %d had pending work although More was false: %+v", n.id, n.Ready())
 		}
 	}
 }
@@ -128,12 +128,12 @@ func (n *node) mayBeSent(m *raftpb.Message) {
 		}
 	case raftpb.MessageType_MsgVoteResp:
 		if !m.GetReject() && (n.disk.hard.GetTerm() != m.GetTerm() || n.disk.hard.GetVote() != m.GetTo()) {
-			n.t.Fatalf("member %d votes for %d in term %d, its disk says %v", n.id, m.GetTo(), m.GetTerm(), n.disk.hard)
+			n.t.Fatalf("member %d votes for %d in term %d, but its disk has %v", n.id, m.GetTo(), m.GetTerm(), n.disk.hard)
 		}
 	}
 }
 
-// write carries out the oldest log write; false if there is none.
+// write performs the oldest append task, and returns false if there is none.
 func (n *node) write() bool {
 	n.t.Helper()
 	if len(n.appends) == 0 {
@@ -160,7 +160,7 @@ func (n *node) write() bool {
 	return true
 }
 
-// apply carries out the oldest apply task; false if there is none.
+// apply performs the oldest apply task, and returns false if there is none.
 func (n *node) apply() bool {
 	n.t.Helper()
 	if len(n.applies) == 0 {
@@ -178,7 +178,7 @@ func (n *node) apply() bool {
 			n.t.Fatalf("member %d is to apply entry %d after %d", n.id, e.GetIndex(), n.next-1)
 		}
 		n.next++
-		n.applied = append(n.applied, fmt.Sprintf("%d %s", e.GetIndex(), n.carryOut(e)))
+		n.applied = append(n.applied, fmt.Sprintf("%d %s", e.GetIndex(), n.applyEntry(e)))
 	}
 	n.disk.applied = max(n.disk.applied, n.next-1)
 	n.Applied(t)
@@ -186,7 +186,7 @@ func (n *node) apply() bool {
 	return true
 }
 
-func (n *node) carryOut(e *raftpb.Entry) string {
+func (n *node) applyEntry(e *raftpb.Entry) string {
 	n.t.Helper()
 	var cc raftpb.ConfChangeI
 	switch e.GetType() {
@@ -204,7 +204,7 @@ func (n *node) carryOut(e *raftpb.Entry) string {
 	return "conf"
 }
 
-// work carries out all that was asked for.
+// work performs all pending tasks.
 func (n *node) work() {
 	n.t.Helper()
 	n.collect()
@@ -212,7 +212,7 @@ func (n *node) work() {
 	}
 }
 
-// cluster is some nodes and the messages between them.
+// cluster is a set of nodes and the messages between them.
 type cluster struct {
 	t     testing.TB
 	nodes map[uint64]*node
@@ -242,7 +242,7 @@ func (c *cluster) elect(id uint64) *node {
 	return n
 }
 
-// settle delivers and carries out everything until nothing is left to do.
+// settle delivers messages and performs tasks until none is left.
 func (c *cluster) settle() {
 	c.t.Helper()
 	for again := true; again; {

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// behind is a cluster whose leader has dropped from its window what member 3,
-// which heard nothing of it, needs next; announced is the checkpoint for it.
+// behind returns a cluster whose leader has trimmed the entries that member 3 needs, and the
+// MsgSnap for that member.
 func behind(t *testing.T) (c *cluster, leader *node, announced *raftpb.Message) {
 	t.Helper()
 	c = &cluster{t: t, nodes: map[uint64]*node{}}
@@ -41,7 +41,7 @@ func behind(t *testing.T) (c *cluster, leader *node, announced *raftpb.Message) 
 func TestAFollowerBeyondTheWindowGetsACheckpointAndThenTheLogAfterIt(t *testing.T) {
 	c, leader, m := behind(t)
 	at := m.GetSnapshot().GetMetadata().GetIndex()
-	for range 10 { // while it travels, more than the window would keep
+	for range 10 { // during the transfer, append more than the window keeps
 		propose(t, leader, strings.Repeat("y", 40))
 		c.settle()
 	}
@@ -52,7 +52,7 @@ func TestAFollowerBeyondTheWindowGetsACheckpointAndThenTheLogAfterIt(t *testing.
 		t.Fatalf("writes %+v, want the checkpoint at %d", f.appends, at)
 	}
 	if len(f.out) != 0 || f.AppliedIndex() >= at {
-		t.Fatalf("before it is durable it says %v and has applied %d", f.out, f.AppliedIndex())
+		t.Fatalf("before the write is durable it sends %v and has applied %d", f.out, f.AppliedIndex())
 	}
 	f.write()
 	if len(f.applies) == 0 || f.applies[0].Restore.GetMetadata().GetIndex() != at {
@@ -72,7 +72,7 @@ func TestAFollowerBeyondTheWindowGetsACheckpointAndThenTheLogAfterIt(t *testing.
 		c.settle()
 	}
 	if f.AppliedIndex() != leader.AppliedIndex() || !slices.ContainsFunc(f.applied, func(s string) bool { return strings.Contains(s, "y") }) {
-		t.Fatalf("the follower stands at %d, the leader at %d", f.AppliedIndex(), leader.AppliedIndex())
+		t.Fatalf("the follower is at %d, the leader at %d", f.AppliedIndex(), leader.AppliedIndex())
 	}
 	propose(t, leader, "z")
 	c.settle()
@@ -81,12 +81,12 @@ func TestAFollowerBeyondTheWindowGetsACheckpointAndThenTheLogAfterIt(t *testing.
 	}
 }
 
-func TestLogIsHeldForACheckpointOnItsWayAndNotForEver(t *testing.T) {
+func TestSnapshotPinsLogForLimitedTime(t *testing.T) {
 	for name, end := range map[string]func(*node){
 		"failed": func(n *node) { n.ReportSnapshot(3, false) },
 		"arrived, and nothing came of it": func(n *node) {
 			n.ReportSnapshot(3, true)
-			for range (patience + 1) * 10 {
+			for range (pinTimeouts + 1) * 10 {
 				n.Tick()
 			}
 		},
@@ -114,15 +114,15 @@ func TestLogIsHeldForACheckpointOnItsWayAndNotForEver(t *testing.T) {
 	}
 }
 
-func TestARestartBetweenCheckpointAndItsLoadingStandsAtTheCheckpoint(t *testing.T) {
+func TestRestartBeforeLoadingResumesAtCheckpoint(t *testing.T) {
 	c, leader, m := behind(t)
 	f := c.nodes[3]
 	f.Step(m)
 	f.collect()
-	f.write() // durable, not loaded: now the process dies
+	f.write() // crash after the checkpoint is durable and before it is loaded
 	c.nodes[3] = boot(t, 3, f.disk)
 	if at := m.GetSnapshot().GetMetadata().GetIndex(); c.nodes[3].AppliedIndex() != at {
-		t.Fatalf("starts at %d, the checkpoint stands at %d", c.nodes[3].AppliedIndex(), at)
+		t.Fatalf("starts at %d, the checkpoint is at %d", c.nodes[3].AppliedIndex(), at)
 	}
 	leader.ReportSnapshot(3, true)
 	for range 3 {
@@ -130,6 +130,6 @@ func TestARestartBetweenCheckpointAndItsLoadingStandsAtTheCheckpoint(t *testing.
 		c.settle()
 	}
 	if got, want := c.nodes[3].AppliedIndex(), leader.AppliedIndex(); got != want {
-		t.Errorf("stands at %d, the leader at %d", got, want)
+		t.Errorf("is at %d, the leader at %d", got, want)
 	}
 }

@@ -7,9 +7,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Window is raft's view of the log: a contiguous run of durable entries, kept
-// in memory. raft reads entries while it steps, so a storage that went to disk
-// would put I/O into the loop; hence a window. It is owned by the Replica.
+// A Window implements raft.Storage with a contiguous run of durable entries in memory. raft reads
+// entries while it steps, so reading from disk would block the loop. It is owned by the Replica.
 type Window struct {
 	// first is the position just before ents[0]: its term is still known.
 	first Position
@@ -21,22 +20,21 @@ type Window struct {
 	// snapshot pins the state machine at its applied index and describes it.
 	snapshot func() (*raftpb.Snapshot, error)
 
-	// pins holds, per follower that a checkpoint is being sent to, the index
-	// the checkpoint stands at: the entries after it must stay, or the
-	// follower would need another checkpoint as soon as it has this one.
-	pins map[uint64]uint64
-	keep int // bytes of applied entries kept for slow followers
-	most int // bytes past which pins are ignored
+	// pins maps each follower that is receiving a checkpoint to the checkpoint's index. Later
+	// entries are retained, or the follower would need another checkpoint right after this one.
+	pins     map[uint64]uint64
+	keep     int // bytes of applied entries kept for slow followers
+	maxBytes int // bytes past which pins are ignored
 }
 
-// Position names an entry of the log.
+// A Position identifies a log entry.
 type Position struct{ Index, Term uint64 }
 
 func newWindow(c *Config) *Window {
 	w := &Window{
 		first: c.Start, hard: c.HardState, conf: c.ConfState,
 		snapshot: c.Snapshot, pins: map[uint64]uint64{},
-		keep: c.KeepBytes, most: c.KeepBytes + maxPinnedBytes,
+		keep: c.KeepBytes, maxBytes: c.KeepBytes + maxPinnedBytes,
 	}
 	w.append(c.Entries)
 	return w
@@ -86,20 +84,20 @@ func (w *Window) FirstIndex() (uint64, error) { return w.first.Index + 1, nil }
 // LastIndex implements raft.Storage.
 func (w *Window) LastIndex() (uint64, error) { return w.last(), nil }
 
-// Snapshot implements raft.Storage: metadata only. The bytes travel apart.
+// Snapshot implements raft.Storage. It returns only metadata; the data is streamed separately.
 func (w *Window) Snapshot() (*raftpb.Snapshot, error) { return w.snapshot() }
 
 func (w *Window) last() uint64 { return w.first.Index + uint64(len(w.ents)) }
 
-// append takes over entries that are durable now. An entry whose index is
-// already held discards it and everything after it.
+// append adds durable entries. An entry with an existing index replaces that entry and all later
+// ones.
 func (w *Window) append(ents []*raftpb.Entry) {
 	if len(ents) == 0 {
 		return
 	}
 	at := ents[0].GetIndex()
 	if at <= w.first.Index {
-		// Already covered by a checkpoint taken since: keep what lies beyond.
+		// Skip the entries that a later checkpoint already covers.
 		skip := w.first.Index + 1 - at
 		if skip >= uint64(len(ents)) {
 			return
@@ -113,16 +111,16 @@ func (w *Window) append(ents []*raftpb.Entry) {
 	for _, e := range w.ents[keep:] {
 		w.bytes -= len(e.GetData())
 	}
-	// The full slice expression makes the overwrite copy: slices that raft
-	// was given earlier must not change under it.
+	// The full slice expression forces a copy on overwrite, because raft may still hold slices of
+	// the old entries.
 	w.ents = append(w.ents[:keep:max(int(keep), appendable(w, keep))], ents...)
 	for _, e := range ents {
 		w.bytes += len(e.GetData())
 	}
 }
 
-// appendable is the capacity append may use in place: all of it when nothing
-// is overwritten, none beyond the kept part otherwise.
+// appendable returns the capacity that append may use in place: all of it if nothing is
+// overwritten, and only the kept part otherwise.
 func appendable(w *Window, keep uint64) int {
 	if keep == uint64(len(w.ents)) {
 		return cap(w.ents)
@@ -135,8 +133,8 @@ func (w *Window) reset(p Position, conf *raftpb.ConfState) {
 	w.first, w.ents, w.bytes, w.conf = p, nil, 0, conf
 }
 
-// trim drops applied entries beyond the tail that is kept. It works in strides
-// so that a busy log does not copy its window on every call.
+// trim drops applied entries beyond the retained tail. It waits for a 25% excess, so that a busy
+// log is not copied on every call.
 func (w *Window) trim(applied uint64) {
 	keep := w.keep
 	if len(w.conf.GetVoters())+len(w.conf.GetLearners()) == 1 {
@@ -146,7 +144,7 @@ func (w *Window) trim(applied uint64) {
 		return
 	}
 	limit := applied
-	if w.bytes <= w.most {
+	if w.bytes <= w.maxBytes {
 		for _, i := range w.pins {
 			limit = min(limit, i)
 		}
@@ -165,7 +163,7 @@ func (w *Window) trim(applied uint64) {
 }
 
 const (
-	entryOverhead  = 16        // about what raft's encoding adds to an entry's data
-	keepAlone      = 256 << 10 // by a member without followers: one that joins gets a checkpoint
+	entryOverhead  = 16        // approximate encoding overhead per entry
+	keepAlone      = 256 << 10 // tail of a lone member; a joiner gets a checkpoint anyway
 	maxPinnedBytes = 256 << 20 // entries held for followers that receive a checkpoint
 )

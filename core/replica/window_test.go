@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// entries makes entries from..to of a term, of that many bytes each.
+// entries returns the entries from..to of a term, each with size bytes of data.
 func entries(from, to, term uint64, size int) []*raftpb.Entry {
 	var out []*raftpb.Entry
 	for i := from; i <= to; i++ {
@@ -24,7 +24,7 @@ func window(start Position, ents []*raftpb.Entry, keep int) *Window {
 	return newWindow(&Config{Start: start, Entries: ents, KeepBytes: keep})
 }
 
-// shape is a window's indices and terms.
+// shape formats a window's indexes and terms.
 func shape(w *Window) string {
 	s := fmt.Sprintf("%d/%d:", w.first.Index, w.first.Term)
 	for _, e := range w.ents {
@@ -33,7 +33,7 @@ func shape(w *Window) string {
 	return s
 }
 
-func TestTheWindowAnswersOnlyForWhatItHolds(t *testing.T) {
+func TestWindowBounds(t *testing.T) {
 	w := window(Position{10, 2}, entries(11, 14, 3, 5), 0)
 	for _, c := range []struct {
 		lo, hi, most uint64
@@ -63,7 +63,7 @@ func TestTheWindowAnswersOnlyForWhatItHolds(t *testing.T) {
 	}
 }
 
-func TestTheWindowTakesOverWhatWasWritten(t *testing.T) {
+func TestWindowAppend(t *testing.T) {
 	for _, c := range []struct {
 		add  []*raftpb.Entry
 		want string
@@ -72,7 +72,7 @@ func TestTheWindowTakesOverWhatWasWritten(t *testing.T) {
 		{entries(14, 15, 3, 1), "10/2: 11/3 12/3 13/3 14/3 15/3"},
 		{entries(12, 12, 4, 1), "10/2: 11/3 12/4"},
 		{entries(11, 15, 4, 1), "10/2: 11/4 12/4 13/4 14/4 15/4"},
-		{entries(8, 12, 4, 1), "10/2: 11/4 12/4"}, // the first ones are behind a checkpoint
+		{entries(8, 12, 4, 1), "10/2: 11/4 12/4"}, // the first entries are covered by a checkpoint
 		{entries(8, 10, 4, 1), "10/2: 11/3 12/3 13/3"},
 	} {
 		w := window(Position{10, 2}, entries(11, 13, 3, 1), 0)
@@ -83,19 +83,19 @@ func TestTheWindowTakesOverWhatWasWritten(t *testing.T) {
 	}
 	defer func() {
 		if r := recover(); r == nil || !strings.Contains(fmt.Sprint(r), "do not follow") {
-			t.Errorf("a gap was taken: %v", r)
+			t.Errorf("a gap was accepted: %v", r)
 		}
 	}()
 	window(Position{10, 2}, entries(11, 13, 3, 1), 0).append(entries(15, 16, 3, 1))
 }
 
-func TestEntriesHandedOutStayAsTheyWere(t *testing.T) {
+func TestOverwriteDoesNotModifyReturnedEntries(t *testing.T) {
 	w := window(Position{10, 2}, entries(11, 14, 3, 1), 0)
 	got, err := w.Entries(11, 15, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.append(entries(13, 18, 4, 1)) // another leader's
+	w.append(entries(13, 18, 4, 1)) // a new leader overwrites the tail
 	w.append(entries(12, 12, 5, 1))
 	w.trim(12)
 	for i, e := range got {
@@ -105,7 +105,7 @@ func TestEntriesHandedOutStayAsTheyWere(t *testing.T) {
 	}
 }
 
-func TestTrimmingKeepsATailWhatIsNotAppliedAndWhatIsPinned(t *testing.T) {
+func TestTrimKeepsTailUnappliedAndPinnedEntries(t *testing.T) {
 	for _, c := range []struct {
 		keep    int
 		applied uint64
@@ -113,16 +113,16 @@ func TestTrimmingKeepsATailWhatIsNotAppliedAndWhatIsPinned(t *testing.T) {
 		most    int
 		first   uint64
 	}{
-		{1000, 30, 0, 0, 10}, // little enough
-		{100, 30, 0, 0, 20},  // ten of them are left
+		{1000, 30, 0, 0, 10}, // below the limit
+		{100, 30, 0, 0, 20},  // ten entries remain
 		{100, 15, 0, 0, 15},  // the rest is not applied
 		{100, 30, 12, 1 << 20, 12},
-		{100, 30, 12, 150, 20}, // pinned, but too much
-		{160, 30, 0, 0, 10},    // a quarter over is let go
+		{100, 30, 12, 150, 20}, // pinned, but over the hard limit
+		{160, 30, 0, 0, 10},    // up to 25% over the limit is tolerated
 	} {
 		w := window(Position{10, 1}, entries(11, 30, 1, 10), c.keep)
 		if c.pin != 0 {
-			w.pins[3], w.most = c.pin, c.most
+			w.pins[3], w.maxBytes = c.pin, c.most
 		}
 		w.trim(c.applied)
 		if w.first.Index != c.first || w.last() != 30 || w.bytes != 10*len(w.ents) {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestClosingDoesNotWaitForAPeerThatDoesNotGreetBack(t *testing.T) {
+func TestCloseDoesNotWaitForHandshake(t *testing.T) {
 	mute := listen(t, "127.0.0.1:0")
 	defer mute.Close()
 	tr := Open(Config{Self: 1, ClusterID: 7, Handler: newInbox()})
@@ -19,7 +19,7 @@ func TestClosingDoesNotWaitForAPeerThatDoesNotGreetBack(t *testing.T) {
 	closesSoon(t, tr)
 }
 
-func TestClosingDoesNotWaitForAPeerThatTakesNoBytes(t *testing.T) {
+func TestCloseDoesNotWaitForBlockedWrite(t *testing.T) {
 	deaf := listen(t, "127.0.0.1:0")
 	defer deaf.Close()
 	tr := Open(Config{Self: 1, ClusterID: 7, Handler: newInbox(), QueueBytes: 1 << 20})
@@ -27,7 +27,8 @@ func TestClosingDoesNotWaitForAPeerThatTakesNoBytes(t *testing.T) {
 	conn := greeted(t, deaf)
 	defer conn.Close()
 	sendUntilUp(t, tr, 2, "x")
-	for refused, frame := 0, make([]byte, 256<<10); refused < 50; { // the sockets are full, and then the queue
+	// Fill the socket buffers and then the queue.
+	for refused, frame := 0, make([]byte, 256<<10); refused < 50; {
 		if tr.Send(2, frame) {
 			refused = 0
 			continue
@@ -38,7 +39,7 @@ func TestClosingDoesNotWaitForAPeerThatTakesNoBytes(t *testing.T) {
 	closesSoon(t, tr)
 }
 
-// closesSoon fails if closing waits as long as a peer is given to answer, or to take what is sent.
+// closesSoon fails the test if Close waits for a dial or write timeout.
 func closesSoon(t *testing.T, tr *Transport) {
 	t.Helper()
 	start := time.Now()

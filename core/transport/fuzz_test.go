@@ -43,8 +43,8 @@ func framesOf(t testing.TB, b, cuts []byte) (stream []byte, frames [][]byte) {
 	return buf.Bytes(), frames
 }
 
-// FuzzFrames garbles one byte of a stream of frames and cuts it: what is read is
-// a prefix of what was sent, frame by frame, and never all of it.
+// FuzzFrames corrupts one byte of a stream of frames and truncates it. The frames read must be a
+// proper prefix of those sent.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte("one two three"), []byte{2, 0, 5}, uint16(9), byte(1), uint16(0))
 	f.Add([]byte("x"), []byte{}, uint16(0), byte(0xff), uint16(0)) // in a length
@@ -74,12 +74,12 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// FuzzAnyFrames reads any bytes as frames: what comes out is what stands there.
+// FuzzAnyFrames reads arbitrary bytes as frames. Every frame returned must be present in the input.
 func FuzzAnyFrames(f *testing.F) {
 	one, _ := framesOf(f, []byte("one"), nil)
 	f.Add(one)
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 0})
-	f.Add([]byte{0x04, 0, 0, 0, 1, 2, 3, 4, 5}) // 64 MiB, it says
+	f.Add([]byte{0x04, 0, 0, 0, 1, 2, 3, 4, 5}) // claims a length of 64 MiB
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bufio.NewReader(bytes.NewReader(b))
@@ -101,7 +101,7 @@ func FuzzAnyFrames(f *testing.F) {
 	})
 }
 
-// quietConn is a connection of which only the deadline matters.
+// quietConn is a connection that supports only SetReadDeadline.
 type quietConn struct{ net.Conn }
 
 func (quietConn) SetReadDeadline(time.Time) error { return nil }
@@ -137,7 +137,7 @@ func FuzzSnapshotBody(f *testing.F) {
 		case !damaged && (err != nil || !bytes.Equal(got, body)):
 			t.Fatalf("got %d bytes of %d: %v", len(got), len(body), err)
 		case !bytes.HasPrefix(body, got):
-			t.Fatal("handed over what was never sent")
+			t.Fatal("delivered a frame that was never sent")
 		}
 	})
 }

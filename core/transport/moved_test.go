@@ -9,15 +9,15 @@ import (
 	"testing"
 )
 
-// movers are members 1, which moves, and 2, which knows 1 as far as a test says.
+// movers holds member 1, which moves, and member 2, whose knowledge of member 1 the test controls.
 type movers struct {
 	a, b   *Transport
 	ha, hb *inbox
-	// Where 1 is reached, where nobody is, and 2.
+	// Member 1's current URL, its dead former URL, and member 2's URL.
 	is, was, other string
 }
 
-// newMovers starts both; change is for member 2's configuration.
+// newMovers starts both members. change modifies member 2's configuration.
 func newMovers(t *testing.T, strict bool, change func(*Config)) *movers {
 	t.Helper()
 	la, lb, was := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
@@ -34,10 +34,10 @@ func newMovers(t *testing.T, strict bool, change func(*Config)) *movers {
 	return m
 }
 
-// at tells member 1 where it is itself.
+// at sets member 1's own URLs.
 func (m *movers) at(urls ...string) { m.a.SetPeers(map[uint64][]string{1: urls, 2: {m.other}}) }
 
-// knows tells member 2 where 1 is, or nothing of it.
+// knows sets the URLs that member 2 has for member 1, if any.
 func (m *movers) knows(urls ...string) {
 	peers := map[uint64][]string{2: {m.other}}
 	if len(urls) > 0 {
@@ -58,18 +58,18 @@ func (m *movers) answers(t *testing.T, what string) {
 	m.ha.want(t, what)
 }
 
-func TestAStrangerThatSaysWhereItIsReachedIsAnswered(t *testing.T) {
+func TestUnknownSenderIsDialedAtItsHelloURLs(t *testing.T) {
 	m := newMovers(t, true, nil)
 	m.at(m.is)
 	m.hears(t, "you lag behind")
 	m.answers(t, "now I know you")
-	m.knows() // as far as it goes
+	m.knows() // member 1 is unknown
 	m.answers(t, "still")
 }
 
-// What a member away knows of where the leader is may be of the past, and the news
-// of it would only come by its answers.
-func TestAMemberThatMovedIsAnsweredByOneThatKnowsOnlyWhereItWas(t *testing.T) {
+// A member that was down may have a stale URL for the leader, and can learn the new one only if it
+// can reply.
+func TestMovedMemberIsReachedDespiteStaleURL(t *testing.T) {
 	m := newMovers(t, false, nil)
 	m.knows(m.was)
 	m.at(m.is)
@@ -77,8 +77,8 @@ func TestAMemberThatMovedIsAnsweredByOneThatKnowsOnlyWhereItWas(t *testing.T) {
 	m.answers(t, "so I see")
 }
 
-// It need not restart for that: it may be reached through somebody who is told elsewhere.
-func TestAMemberThatMovesTellsThoseItIsConnectedTo(t *testing.T) {
+// A member's URL can change without a restart, for example when it is behind a proxy.
+func TestMoveIsAnnouncedToConnectedPeers(t *testing.T) {
 	m := newMovers(t, false, nil)
 	m.knows(m.was)
 	m.at(m.was)
@@ -94,7 +94,7 @@ func TestAMemberThatMovesTellsThoseItIsConnectedTo(t *testing.T) {
 	}
 }
 
-func TestAMemberThatMovesTellsThemAgainWhoHadNoRoom(t *testing.T) {
+func TestMoveAnnouncementIsRetried(t *testing.T) {
 	m := newMovers(t, false, func(c *Config) { c.MaxConns = 2 })
 	m.knows(m.was)
 	m.at(m.was)
@@ -106,12 +106,13 @@ func TestAMemberThatMovesTellsThemAgainWhoHadNoRoom(t *testing.T) {
 	eventually(t, func() bool { m.b.mu.Lock(); defer m.b.mu.Unlock(); return len(m.b.mu.conns) == 2 })
 	m.at(m.was, m.is)
 	p := m.a.mu.peers[2]
-	eventually(t, func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.mu.greeting && !p.mu.stale }) // it tries
+	// Wait for an attempt.
+	eventually(t, func() bool { p.mu.Lock(); defer p.mu.Unlock(); return p.mu.announcing && !p.mu.stale })
 	other.Close()
 	m.answers(t, "so I see")
 }
 
-// A member that has just joined has no state: whom it was told of are strangers to it.
+// A member that has just joined has no state, so all its peers are unknown to it.
 func TestAMemberWithoutStateAnswersOneThatMoved(t *testing.T) {
 	m := newMovers(t, true, nil)
 	m.knows(m.was)
@@ -120,7 +121,7 @@ func TestAMemberWithoutStateAnswersOneThatMoved(t *testing.T) {
 	m.answers(t, "so I see")
 }
 
-func TestAStrangerThatRestartsElsewhereIsAnswered(t *testing.T) {
+func TestUnknownSenderIsReachedAfterMoving(t *testing.T) {
 	m := newMovers(t, true, nil)
 	m.knows()
 	m.at(m.is)
@@ -135,8 +136,8 @@ func TestAStrangerThatRestartsElsewhereIsAnswered(t *testing.T) {
 	m.answers(t, "there you are")
 }
 
-// A member may be connected to before it could tell its transport of anybody.
-func TestAHelloThatWaitsForAStartIsHeard(t *testing.T) {
+// A peer may connect before the member could call SetPeers.
+func TestHelloSentBeforeOpenIsRecorded(t *testing.T) {
 	was := listen(t, "127.0.0.1:0")
 	was.Close()
 	for range 20 {
@@ -154,17 +155,17 @@ func TestAHelloThatWaitsForAStartIsHeard(t *testing.T) {
 	}
 }
 
-// Of hellos that waited together the one that is read last may be the oldest.
+// Of several concurrent hellos, the oldest may be read last.
 func TestAnOldHelloDoesNotHideANewerOne(t *testing.T) {
 	p := &peer{}
 	p.mu.urls = []string{"http://list:1"}
-	p.heardFrom([]string{"http://new:1", "http://list:1"})
-	p.heardFrom([]string{"http://old:1"})
+	p.recordHello([]string{"http://new:1", "http://list:1"})
+	p.recordHello([]string{"http://old:1"})
 	if got, want := p.urls(), []string{"http://list:1", "http://old:1", "http://new:1"}; !slices.Equal(got, want) {
 		t.Fatalf("it is looked for at %v, want %v", got, want)
 	}
 	for i := range 100 {
-		p.heardFrom([]string{fmt.Sprintf("http://h:%d", i)})
+		p.recordHello([]string{fmt.Sprintf("http://h:%d", i)})
 	}
 	if got := p.urls(); len(got) > 10 || !slices.Contains(got, "http://h:99") || !slices.Contains(got, "http://h:98") {
 		t.Fatalf("after many moves it is looked for at %v", got)

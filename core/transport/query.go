@@ -10,15 +10,17 @@ import (
 )
 
 const (
-	maxQuestion = 1 << 20
-	// unknownKind begins the refusal with which every release answers a kind of connection that came later.
+	maxQuerySize = 1 << 20
+	// unknownKind is the prefix with which every release rejects an unknown kind of connection.
+	// Peers match it, so it must not change.
 	unknownKind = "unknown connection kind"
 )
 
 // ErrNoQueries means that the peer runs a release without Query.
-var ErrNoQueries = errors.New("the peer's release answers no queries")
+var ErrNoQueries = errors.New("the peer's release does not support queries")
 
-// Query sends a question to a peer's Config.Answer, over a connection of its own so that raft's messages never wait behind it.
+// Query sends a request to a peer's Config.Answer and returns the response. It uses a separate
+// connection, so that raft messages never wait behind it.
 func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]byte, error) {
 	t.mu.Lock()
 	p := t.mu.peers[to]
@@ -41,15 +43,15 @@ func (t *Transport) Query(ctx context.Context, to uint64, question []byte) ([]by
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if err := answer(conn, question); err != nil {
+	if err := sendFrame(conn, question); err != nil {
 		return nil, err
 	}
 	return readFrame(bufio.NewReader(conn), nil)
 }
 
-// refuseQuery admits known members only. A stranger is trusted with raft's messages because it may be the leader, but nothing depends
-// on answering its questions.
-func (t *Transport) refuseQuery(h hello) (status, string) {
+// checkQuery accepts queries only from known members. An unknown sender may send raft messages
+// because it may be the leader, but its queries are not essential.
+func (t *Transport) checkQuery(h hello) (status, string) {
 	if t.cfg.Handler.Standing(h.from) != Belongs {
 		return statusRefused, fmt.Sprintf("member %s does not belong to this cluster", formatID(h.from))
 	}
@@ -57,9 +59,9 @@ func (t *Transport) refuseQuery(h hello) (status, string) {
 }
 
 func (t *Transport) serveQuery(conn net.Conn) error {
-	question, err := readFrameUpTo(bufio.NewReader(conn), maxQuestion, nil)
+	question, err := readFrameUpTo(bufio.NewReader(conn), maxQuerySize, nil)
 	if err != nil {
 		return err
 	}
-	return answer(conn, t.cfg.Answer(question))
+	return sendFrame(conn, t.cfg.Answer(question))
 }

@@ -13,32 +13,35 @@ import (
 	"time"
 )
 
-// Tokens are the secrets of a cluster whose members prove to each other that they know
-// one, before anything else is said. Any of them is taken and the first one is shown,
-// so that they can be exchanged one member after another. None: nothing is proven.
+// Tokens are shared secrets with which members authenticate each other at the start of a
+// connection. A member accepts any of them and dials with the first, so tokens can be rotated one
+// member at a time. If there are none, connections are not authenticated.
 //
-// The one who dials sends a magic and 32 random bytes, the other one answers with a
-// status and as many, and each then sends an HMAC of both under the token. No secret
-// travels; but what follows is neither encrypted nor bound to it, which is TLS's part.
+// The dialer sends a magic string and a 32-byte nonce, and the listener replies with a status and
+// its own nonce. Each side then sends an HMAC of both nonces under the token. The token is never
+// transmitted, but later traffic is neither encrypted nor bound to the handshake; that requires
+// TLS.
 type Tokens [][]byte
 
 const (
 	tokenMagic = "MUSTERTK"
-	nonceSize  = 32 // magic and nonce are longer than a hello's fixed part, which another release would wait for
+	// With the magic, this is longer than the fixed part of a hello, so a peer that expects a hello
+	// does not block.
+	nonceSize = 32
 )
 
-// ErrToken says that two members have no token in common.
+// ErrToken means that two members have no token in common.
 var ErrToken = errors.New("no join token in common: give all members the same --join-token-file")
 
-func proof(token []byte, who string, asked, answered []byte) []byte {
+func proof(token []byte, role string, dialerNonce, listenerNonce []byte) []byte {
 	m := hmac.New(sha256.New, token)
-	for _, part := range [][]byte{[]byte(who), asked, answered} {
+	for _, part := range [][]byte{[]byte(role), dialerNonce, listenerNonce} {
 		m.Write(part)
 	}
 	return m.Sum(nil)
 }
 
-// Dial makes whoever is dialled know that this member has the token, and the other way round.
+// Dial wraps dial so that each connection is mutually authenticated with the first token.
 func (t Tokens) Dial(dial func(context.Context, string) (net.Conn, error)) func(context.Context, string) (net.Conn, error) {
 	if len(t) == 0 {
 		return dial
@@ -52,7 +55,7 @@ func (t Tokens) Dial(dial func(context.Context, string) (net.Conn, error)) func(
 			return nil, err
 		}
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		if err := errors.Join(conn.SetDeadline(time.Now().Add(dialTimeout)), t.show(conn), conn.SetDeadline(time.Time{})); err != nil {
+		if err := errors.Join(conn.SetDeadline(time.Now().Add(dialTimeout)), t.authenticate(conn), conn.SetDeadline(time.Time{})); err != nil {
 			conn.Close()
 			return nil, err
 		}
@@ -60,22 +63,22 @@ func (t Tokens) Dial(dial func(context.Context, string) (net.Conn, error)) func(
 	}
 }
 
-func (t Tokens) show(conn net.Conn) error {
-	asked, answered := make([]byte, nonceSize), make([]byte, nonceSize)
-	_, _ = rand.Read(asked) // it never fails
-	if _, err := conn.Write(append([]byte(tokenMagic), asked...)); err != nil {
+func (t Tokens) authenticate(conn net.Conn) error {
+	dialerNonce, listenerNonce := make([]byte, nonceSize), make([]byte, nonceSize)
+	_, _ = rand.Read(dialerNonce) // never fails
+	if _, err := conn.Write(append([]byte(tokenMagic), dialerNonce...)); err != nil {
 		return err
 	}
 	if err := readStatus(conn); err != nil {
 		if errors.Is(err, ErrRefused) {
 			return err
 		}
-		return fmt.Errorf("%w (the other one asks for none, it seems: %w)", ErrToken, err)
+		return fmt.Errorf("%w (the peer does not seem to use a token: %w)", ErrToken, err)
 	}
-	if _, err := io.ReadFull(conn, answered); err != nil {
+	if _, err := io.ReadFull(conn, listenerNonce); err != nil {
 		return err
 	}
-	if _, err := conn.Write(proof(t[0], "member", asked, answered)); err != nil {
+	if _, err := conn.Write(proof(t[0], "member", dialerNonce, listenerNonce)); err != nil {
 		return err
 	}
 	if err := readStatus(conn); err != nil {
@@ -85,14 +88,14 @@ func (t Tokens) show(conn net.Conn) error {
 	if _, err := io.ReadFull(conn, theirs); err != nil {
 		return err
 	}
-	if !hmac.Equal(theirs, proof(t[0], "cluster", asked, answered)) {
-		return fmt.Errorf("%w: whoever answers doesn't know it", ErrToken)
+	if !hmac.Equal(theirs, proof(t[0], "cluster", dialerNonce, listenerNonce)) {
+		return fmt.Errorf("%w: the peer did not prove that it has the token", ErrToken)
 	}
 	return nil
 }
 
-// check lets in who proves to know one of the tokens.
-func (t Tokens) check(conn net.Conn) error {
+// verify performs the listener's side of the handshake, accepting any of the tokens.
+func (t Tokens) verify(conn net.Conn) error {
 	if len(t) == 0 {
 		return nil
 	}
@@ -108,28 +111,28 @@ func (t Tokens) check(conn net.Conn) error {
 		if _, err := readHello(io.MultiReader(bytes.NewReader(head), conn)); err != nil {
 			return err
 		}
-		return refuse() // it came without any
+		return refuse() // the peer sent a hello without a token
 	}
-	asked, answered, theirs := make([]byte, nonceSize), make([]byte, nonceSize), make([]byte, sha256.Size)
-	_, _ = rand.Read(answered)
-	if _, err := io.ReadFull(conn, asked); err != nil {
+	dialerNonce, listenerNonce, theirs := make([]byte, nonceSize), make([]byte, nonceSize), make([]byte, sha256.Size)
+	_, _ = rand.Read(listenerNonce)
+	if _, err := io.ReadFull(conn, dialerNonce); err != nil {
 		return err
 	}
 	if err := writeStatus(conn, statusOK, ""); err != nil {
 		return err
 	}
-	if _, err := conn.Write(answered); err != nil {
+	if _, err := conn.Write(listenerNonce); err != nil {
 		return err
 	}
 	if _, err := io.ReadFull(conn, theirs); err != nil {
 		return err
 	}
 	for _, token := range t {
-		if hmac.Equal(theirs, proof(token, "member", asked, answered)) {
+		if hmac.Equal(theirs, proof(token, "member", dialerNonce, listenerNonce)) {
 			if err := writeStatus(conn, statusOK, ""); err != nil {
 				return err
 			}
-			_, err := conn.Write(proof(token, "cluster", asked, answered))
+			_, err := conn.Write(proof(token, "cluster", dialerNonce, listenerNonce))
 			return err
 		}
 	}

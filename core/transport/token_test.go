@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestOnlyWhoKnowsATokenIsSpokenTo(t *testing.T) {
+func TestConnectionsRequireASharedToken(t *testing.T) {
 	old, next := []byte("old secret"), []byte("next secret")
 	for _, c := range []struct {
 		name         string
@@ -24,14 +24,14 @@ func TestOnlyWhoKnowsATokenIsSpokenTo(t *testing.T) {
 		stop := Answer(t.Context(), []net.Listener{l}, c.server, []byte("a visitor"))
 		got, err := Ask(t.Context(), urlOf(l), c.peer.Dial(nil))
 		if !errors.Is(err, c.want) || err == nil && string(got) != "a visitor" {
-			t.Errorf("%s: a visitor says %q, %v", c.name, got, err)
+			t.Errorf("%s: a joiner responded %q, %v", c.name, got, err)
 		}
-		stop() // and what was listened on serves on
+		stop() // the listener stays usable
 
 		tr := Open(Config{Listeners: []net.Listener{l}, Self: 1, ClusterID: 7, Handler: newInbox(), Tokens: c.server})
 		got, err = Introduce(t.Context(), urlOf(l), []string{"http://me:1"}, []byte("x"), c.peer.Dial(nil))
 		if !errors.Is(err, c.want) || err == nil && string(got) != "x at [http://me:1]" {
-			t.Errorf("%s: a member says %q, %v", c.name, got, err)
+			t.Errorf("%s: a member responded %q, %v", c.name, got, err)
 		}
 		if err != nil && !strings.Contains(err.Error(), "--join-token-file") {
 			t.Errorf("%s: %v names no remedy", c.name, err)

@@ -30,8 +30,8 @@ type inbox struct {
 	expelled chan uint64
 	sought   chan []string
 	arriving atomic.Int64
-	members  sync.Map // id -> Standing
-	strict   bool     // otherwise everybody belongs
+	members  sync.Map // ID -> MemberStatus
+	strict   bool     // if false, every sender is a member
 }
 
 func newInbox() *inbox {
@@ -88,31 +88,31 @@ func (i *inbox) wantExpelled(t *testing.T, by uint64) {
 			t.Errorf("expelled by %x, want %x", got, by)
 		}
 	case <-time.After(10 * time.Second):
-		t.Fatal("the removed member was never told")
+		t.Fatal("the removed member was never notified")
 	}
 }
 
-// --max-request-bytes may be 64 MiB, and a leader puts something around a request.
+// --max-request-bytes may be 64 MiB, and replication adds overhead.
 func TestTheLargestRequestFitsAFrame(t *testing.T) {
 	header := binary.BigEndian.AppendUint32(nil, 64<<20+512<<10)
 	_, err := readFrame(bufio.NewReader(bytes.NewReader(append(header, 0, 0, 0, 0))), nil)
 	if !errors.Is(err, io.EOF) {
-		t.Errorf("got %v, want only what is in it to be missing", err)
+		t.Errorf("got %v, want only its contents to be missing", err)
 	}
 }
 
-func TestWhoIsNotKnownYetHasLittleToSay(t *testing.T) {
+func TestJoinRequestSizeIsLimited(t *testing.T) {
 	lis := listen(t, "127.0.0.1:0")
 	open(t, 2, 7, newInbox(), lis)
-	if _, err := Introduce(t.Context(), urlOf(lis), nil, make([]byte, maxIntroduction), nil); err != nil {
-		t.Errorf("%d bytes: %v", maxIntroduction, err)
+	if _, err := Introduce(t.Context(), urlOf(lis), nil, make([]byte, maxJoinRequestSize), nil); err != nil {
+		t.Errorf("%d bytes: %v", maxJoinRequestSize, err)
 	}
-	if _, err := Introduce(t.Context(), urlOf(lis), nil, make([]byte, maxIntroduction+1), nil); err == nil {
-		t.Errorf("%d bytes are taken", maxIntroduction+1)
+	if _, err := Introduce(t.Context(), urlOf(lis), nil, make([]byte, maxJoinRequestSize+1), nil); err == nil {
+		t.Errorf("%d bytes are taken", maxJoinRequestSize+1)
 	}
 }
 
-func TestALargeFrameIsHeardOfWhileItComes(t *testing.T) {
+func TestLargeFrameReportsProgress(t *testing.T) {
 	l, m := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	hears := newInbox()
 	open(t, 2, 7, hears, m)
@@ -122,11 +122,11 @@ func TestALargeFrameIsHeardOfWhileItComes(t *testing.T) {
 	sendUntilUp(t, tr, 2, large)
 	hears.want(t, large)
 	if got := hears.arriving.Load(); got != 4 {
-		t.Errorf("heard of it %d times, want 4: after each MiB but the last byte", got)
+		t.Errorf("progress reported %d times, want 4: after each MiB but the last byte", got)
 	}
 }
 
-func TestALargeFrameMayTakeLongOnItsWay(t *testing.T) {
+func TestLargeFrameMayExceedWriteTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, other := net.Pipe()
 		go func() {
@@ -140,7 +140,7 @@ func TestALargeFrameMayTakeLongOnItsWay(t *testing.T) {
 		}
 		began := time.Now()
 		if _, err := (steadyWriter{conn}).Write([]byte("x")); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != writeTimeout {
-			t.Errorf("nothing is taken any more: %v after %v", err, time.Since(began))
+			t.Errorf("proposals are no longer accepted: %v after %v", err, time.Since(began))
 		}
 	})
 }
@@ -205,7 +205,7 @@ func TestFramesArriveInOrderAndAgainAfterTheOtherSideRestarts(t *testing.T) {
 	hb = newInbox()
 	open(t, 2, 7, hb, lb)
 	deadline := time.Now().Add(10 * time.Second)
-	for { // what is sent before the break is noticed is lost, as the contract says
+	for { // frames sent before the break is detected may be lost
 		a.Send(2, []byte("back"))
 		select {
 		case f := <-hb.frames:
@@ -221,21 +221,21 @@ func TestFramesArriveInOrderAndAgainAfterTheOtherSideRestarts(t *testing.T) {
 	}
 }
 
-// It has come up, or can be reached again: to wait on would cost what is said meanwhile.
-func TestAPeerThatIsHeardIsDialledAtOnce(t *testing.T) {
+// A peer that dials in is reachable again, and waiting out the backoff would lose messages.
+func TestIncomingHelloTriggersRedial(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	var away atomic.Bool
 	away.Store(true)
 	a := Open(Config{Listeners: []net.Listener{la}, Self: 1, ClusterID: 7, Handler: newInbox(), retry: time.Hour, Dial: func(ctx context.Context, url string) (net.Conn, error) {
 		if away.Load() {
-			return nil, errors.New("nobody there")
+			return nil, errors.New("connection refused")
 		}
 		return DialURL(ctx, url)
 	}})
 	t.Cleanup(a.Close)
 	ha := a.cfg.Handler.(*inbox)
 	a.SetPeers(map[uint64][]string{1: {urlOf(la)}, 2: {urlOf(lb)}})
-	<-ha.lost // and now it waits
+	<-ha.lost // the first dial failed, so it is backing off
 	away.Store(false)
 	hb := newInbox()
 	b := open(t, 2, 7, hb, lb)
@@ -291,8 +291,7 @@ func TestGarbageOnThePeerPortIsDroppedAndOthersGoOn(t *testing.T) {
 	hb.want(t, "still here")
 }
 
-// People mix the two ports up, and a client that gets no answer says nothing of why.
-func TestAClientOnThePeerPortIsToldWhereItBelongs(t *testing.T) {
+func TestClientOnPeerPortGetsExplanation(t *testing.T) {
 	for name, tokens := range map[string]Tokens{"without a token": nil, "with one": {[]byte("secret")}} {
 		lis := listen(t, "127.0.0.1:0")
 		t.Cleanup(Open(Config{Listeners: []net.Listener{lis}, Self: 2, ClusterID: 7, Handler: newInbox(), Tokens: tokens}).Close)
@@ -313,7 +312,7 @@ func TestAClientOnThePeerPortIsToldWhereItBelongs(t *testing.T) {
 	}
 }
 
-func TestBytesThatGoOneWayAreThoseThatComeTheOther(t *testing.T) {
+func TestSentAndReceivedByteCountsMatch(t *testing.T) {
 	lb := listen(t, "127.0.0.1:0")
 	hb := newInbox()
 	hb.snapshot = func(_ []byte, body io.Reader) error { _, err := io.Copy(io.Discard, body); return err }
@@ -343,7 +342,7 @@ func TestBytesThatGoOneWayAreThoseThatComeTheOther(t *testing.T) {
 		<-lost // while the stream was being dialled
 	}
 	if a.Send(3, []byte("x")) || <-lost != 3 {
-		t.Error("a message for nobody was not counted as lost")
+		t.Error("a message for an unknown peer was not counted as lost")
 	}
 }
 
@@ -424,7 +423,7 @@ func TestSendNeverBlocksAndItsQueueIsBounded(t *testing.T) {
 	t.Fatal("10,000 frames of 256 KiB went into a queue of 1 MiB")
 }
 
-func TestARemovedPeerGetsWhatIsQueuedAndIsToldOnItsNextDial(t *testing.T) {
+func TestRemovedPeerGetsQueuedFramesAndIsThenRejected(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), listen(t, "127.0.0.1:0")
 	ha, hb := newInbox(), newInbox()
 	ha.strict = true
@@ -448,11 +447,11 @@ func TestARemovedPeerGetsWhatIsQueuedAndIsToldOnItsNextDial(t *testing.T) {
 	}
 	hb.wantExpelled(t, 1)
 	if a.Send(2, []byte("x")) {
-		t.Error("a frame for a removed peer was taken")
+		t.Error("a frame for a removed peer was accepted")
 	}
 }
 
-// remover removes a member at the moment at which it is let in.
+// remover removes a member just after its hello is accepted.
 type remover struct {
 	*inbox
 	once   sync.Once
@@ -481,7 +480,7 @@ func TestAPeerThatIsRemovedWhileItConnectsIsToldSo(t *testing.T) {
 	ha.wantExpelled(t, 2)
 }
 
-func TestAnyoneMayAskWhoBelongsToTheCluster(t *testing.T) {
+func TestFetchInfoNeedsNoMembership(t *testing.T) {
 	l := listen(t, "127.0.0.1:0")
 	open(t, 2, 7, newInbox(), l)
 	got, err := Ask(t.Context(), urlOf(l), nil)
@@ -490,7 +489,7 @@ func TestAnyoneMayAskWhoBelongsToTheCluster(t *testing.T) {
 	}
 }
 
-func TestWhoAsksAMemberThatIsBeingStartedIsTurnedAwayAtOnce(t *testing.T) {
+func TestStartingMemberRejectsConnectionsPromptly(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

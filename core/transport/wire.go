@@ -13,28 +13,29 @@ import (
 )
 
 const (
-	magic           = "MUSTERPR"
-	protocolVersion = 1
-	maxFrame        = 65 << 20 // the largest --max-request-bytes, and what is put around a request
-	maxIntroduction = 64 << 10 // of who isn't known yet
-	frameHeader     = 8
-	frameStep       = 1 << 20                 // of a large frame: each is waited for anew
-	helloSize       = len(magic) + 2 + 24 + 2 // fixed part; URLs and checksum follow
-	maxHelloURLs    = 4 << 10
+	magic              = "MUSTERPR"
+	protocolVersion    = 1
+	maxFrame           = 65 << 20 // the largest --max-request-bytes plus overhead
+	maxJoinRequestSize = 64 << 10 // the sender is not a member yet
+	frameHeader        = 8
+	// large frames are read and written in steps of this size
+	frameStep    = 1 << 20
+	helloSize    = len(magic) + 2 + 24 + 2 // fixed part; URLs and checksum follow
+	maxHelloURLs = 4 << 10
 )
 
-// connKind says what a connection carries.
+// connKind identifies the purpose of a connection.
 type connKind uint8
 
 const (
 	streamConn   connKind = 1
 	snapshotConn connKind = 2
-	infoConn     connKind = 3 // asks who belongs to the cluster; see Ask
-	joinConn     connKind = 4 // asks to be taken into the cluster; see Introduce
-	queryConn    connKind = 5 // one question to a member; see Transport.Query
+	infoConn     connKind = 3 // see FetchInfo
+	joinConn     connKind = 4 // see RequestJoin
+	queryConn    connKind = 5 // see Transport.Query
 )
 
-// status answers a hello.
+// A status is the response to a hello.
 type status uint8
 
 const (
@@ -47,18 +48,17 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var (
 	errNotHello = errors.New("not a muster peer connection")
-	// ErrRefused wraps the other member's reason for not accepting us.
+	// ErrRefused wraps a peer's reason for rejecting a connection.
 	ErrRefused = errors.New("peer refused the connection")
-	// ErrRemoved: the other member knows that we were removed from the cluster.
-	ErrRemoved = errors.New("peer says that this member was removed from the cluster")
+	// ErrRemoved means that a peer has applied this member's removal.
+	ErrRemoved = errors.New("peer reports that this member was removed from the cluster")
 )
 
-// hello opens a connection. The ids of an infoConn and a joinConn are 0: who asks has none yet.
+// A hello opens a connection. Its IDs are 0 for infoConn and joinConn, whose sender has none yet.
 type hello struct {
 	kind              connKind
 	cluster, from, to uint64
-	// urls are where the sender is reached, for a receiver that does not know
-	// it yet because it lags behind the changes of the membership.
+	// urls are the sender's peer URLs, for a receiver whose membership is out of date.
 	urls []string
 }
 
@@ -94,7 +94,7 @@ func readHello(r io.Reader) (hello, error) {
 	}
 	p := b[len(magic):]
 	if p[0] != protocolVersion {
-		return hello{}, fmt.Errorf("peer speaks protocol version %d, this release knows %d: upgrade the older of the two", p[0], protocolVersion)
+		return hello{}, fmt.Errorf("peer uses protocol version %d, this release uses %d: upgrade the older of the two", p[0], protocolVersion)
 	}
 	h := hello{
 		kind:    connKind(p[1]),
@@ -147,8 +147,8 @@ func readStatus(r io.Reader) error {
 	}
 }
 
-// steadyWriter gives up when the other side takes nothing for writeTimeout: a frame of
-// many megabytes may well take longer than that on its way.
+// steadyWriter applies writeTimeout to each frameStep of a write, because a large frame may
+// legitimately take longer as a whole.
 type steadyWriter struct{ conn net.Conn }
 
 func (w steadyWriter) Write(p []byte) (int, error) {
@@ -176,21 +176,20 @@ func writeFrame(w *bufio.Writer, p []byte) error {
 	return err
 }
 
-// readFrame returns the next frame in memory of its own. It grows with what
-// arrives, so that a length that lies costs nothing. arriving hears of each step of
-// a large one; it may be nil.
-func readFrame(r *bufio.Reader, arriving func()) ([]byte, error) {
-	return readFrameUpTo(r, maxFrame, arriving)
+// readFrame returns the next frame in a new buffer. The buffer grows as data arrives, so a false
+// length allocates little. onProgress, if not nil, is called after each step of a large frame.
+func readFrame(r *bufio.Reader, onProgress func()) ([]byte, error) {
+	return readFrameUpTo(r, maxFrame, onProgress)
 }
 
-func readFrameUpTo(r *bufio.Reader, most int, arriving func()) ([]byte, error) {
+func readFrameUpTo(r *bufio.Reader, limit int, onProgress func()) ([]byte, error) {
 	var h [frameHeader]byte
 	if _, err := io.ReadFull(r, h[:]); err != nil {
 		return nil, err
 	}
 	n := int(binary.BigEndian.Uint32(h[:4]))
-	if n > most {
-		return nil, fmt.Errorf("frame of %d bytes is over the limit of %d", n, most)
+	if n > limit {
+		return nil, fmt.Errorf("frame of %d bytes is over the limit of %d", n, limit)
 	}
 	p := make([]byte, 0, min(n, frameStep))
 	for len(p) < n {
@@ -199,8 +198,8 @@ func readFrameUpTo(r *bufio.Reader, most int, arriving func()) ([]byte, error) {
 		if _, err := io.ReadFull(r, p[at:]); err != nil {
 			return nil, err
 		}
-		if len(p) < n && arriving != nil {
-			arriving()
+		if len(p) < n && onProgress != nil {
+			onProgress()
 		}
 	}
 	if crc32.Checksum(p, castagnoli) != binary.BigEndian.Uint32(h[4:]) {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// BenchmarkFanOut is one event for a thousand watchers, each on a stream of its
-// own: Notify alone, and with the responses pulled by the same goroutine.
+// BenchmarkFanOut measures one event for a thousand watchers on separate streams: Notify alone, and
+// with the responses read by the same goroutine.
 func BenchmarkFanOut(b *testing.B) {
 	const watchers = 1000
 	for _, streams := range []int{watchers, 1} {
@@ -81,8 +81,8 @@ func drain(b *testing.B, ss []*Stream) {
 	}
 }
 
-// BenchmarkFanOutToGoroutines is the same with a goroutine waiting in Next for
-// each stream, as the rpc layer has.
+// BenchmarkFanOutToGoroutines is like BenchmarkFanOut, with a goroutine waiting in Next on each
+// stream, as in the RPC layer.
 func BenchmarkFanOutToGoroutines(b *testing.B) {
 	const watchers = 1000
 	h := NewHub(1, func() *mvcc.View { panic("fell behind") }, Config{})
@@ -120,8 +120,8 @@ func BenchmarkFanOutToGoroutines(b *testing.B) {
 	done.Wait()
 }
 
-// BenchmarkNotifyUnwatched is what an event costs that nobody watches, beside
-// ten thousand watchers of other keys and ranges.
+// BenchmarkNotifyUnwatched measures an unwatched event with ten thousand watchers of other keys and
+// ranges.
 func BenchmarkNotifyUnwatched(b *testing.B) {
 	h := NewHub(1, func() *mvcc.View { panic("fell behind") }, Config{})
 	defer h.Close()
@@ -143,7 +143,7 @@ func BenchmarkNotifyUnwatched(b *testing.B) {
 	}
 }
 
-// BenchmarkHistory is catch-up: a thousand events of 256 bytes, per event.
+// BenchmarkHistory measures the cost per event of catching up on a thousand 256-byte events.
 func BenchmarkHistory(b *testing.B) {
 	s := newBenchStore(b, 1000)
 	b.ReportAllocs()

@@ -11,16 +11,16 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// maxScan is how many events of history one batch looks at, wanted or not. It
-// bounds how long a view is held and how long a cancel goes unnoticed.
+// maxScan is how many history events one batch scans, matching or not. It bounds how long a view is
+// held and how long a cancellation goes unnoticed.
 const maxScan = 4096
 
-// takeOverLocked makes the puller the owner of the watchers that fell behind,
-// and lets go of those that were canceled.
+// takeOverLocked transfers the watchers that fell behind to the reader goroutine, and drops the
+// canceled ones.
 func (s *Stream) takeOverLocked() {
 	for _, w := range s.mu.fallen {
 		if !w.gone {
-			s.catching.add(w)
+			s.laggingByKey.add(w)
 			s.lagging = append(s.lagging, w)
 		}
 	}
@@ -31,22 +31,22 @@ func (s *Stream) takeOverLocked() {
 	}
 	for _, w := range s.mu.dropped {
 		if w.home != nil {
-			s.catching.remove(w)
+			s.laggingByKey.remove(w)
 		}
 	}
 	s.lagging = slices.DeleteFunc(s.lagging, func(w *watcher) bool { return w.gone })
 	s.mu.dropped = nil
 }
 
-// catchUp reads one batch of history for the watchers behind, room bytes or one
-// revision, and lets them join the index if that brought them up to the hub. The
-// package comment says why no event is lost or repeated on the way. One scan
-// serves them all and begins with the oldest: the others come in on the way.
+// catchUp reads one batch of history, of room bytes or one revision, for the watchers that are
+// behind. If that brings them up to the hub's revision, it adds them to the index. One scan serves
+// all of them, starting at the oldest. The package documentation explains why no event is lost or
+// repeated.
 func (s *Stream) catchUp(ctx context.Context, room int) error {
 	if len(s.lagging) == 0 {
 		return nil
 	}
-	target := s.hub.Rev() // before the view: see the hand-over
+	target := s.hub.Rev() // must be loaded before the view; see the package documentation
 	if err := s.reserve(ctx, target, room); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (s *Stream) catchUp(ctx context.Context, room int) error {
 		from = min(from, w.next)
 	}
 	to := target
-	if from <= target { // else all were canceled, or fell behind just now
+	if from <= target { // otherwise all were canceled or have only just fallen behind
 		if simbug.On(simbug.CatchUpGap) {
 			from++
 		}
@@ -78,12 +78,12 @@ func (s *Stream) catchUp(ctx context.Context, room int) error {
 		to = target
 	}
 	if to == target {
-		s.join(target)
+		s.markSynced(target)
 	}
 	return nil
 }
 
-// cancelCompacted cancels the watchers whose next event may be gone.
+// cancelCompacted cancels the watchers whose next event may have been compacted.
 func (s *Stream) cancelCompacted(compactRev int64) {
 	if !slices.ContainsFunc(s.lagging, func(w *watcher) bool { return w.next < compactRev }) {
 		return
@@ -110,8 +110,8 @@ func (s *Stream) cancelCompacted(compactRev int64) {
 	s.hub.log.Debug("watchers canceled: their history is compacted", "compact_revision", compactRev, "watchers", canceled)
 }
 
-// readHistory collects events from revision from on and returns the revision up
-// to which it got, target at most. It stops between revisions.
+// readHistory collects events starting at revision from and returns the last revision covered, at
+// most target. It never stops within a revision.
 func (s *Stream) readHistory(view *mvcc.View, from, target int64, room int) (to int64, err error) {
 	scanned, cost, gathered, rev := 0, 0, 0, from
 	to = target
@@ -126,7 +126,7 @@ func (s *Stream) readHistory(view *mvcc.View, from, target int64, room int) (to 
 		scanned++
 		s.event = ev
 		s.encoder = encoder{ev: &s.event}
-		s.catching.visit(ev.KV.Key(), func(w *watcher) {
+		s.laggingByKey.visit(ev.KV.Key(), func(w *watcher) {
 			if w.overflow != 0 || !w.wants(&s.event) {
 				return
 			}
@@ -163,8 +163,9 @@ func (s *Stream) postponeHalf(rev int64) {
 	}
 }
 
-// queueHistory queues what was collected up to revision upTo, and returns the revision up to which
-// all watchers have been served. The last response of each watcher says how far it has been served.
+// queueHistory queues the events collected up to revision upTo, and returns the revision up to
+// which all watchers have been served. Each watcher's last response carries the revision that it
+// has reached.
 func (s *Stream) queueHistory(upTo int64) (all int64) {
 	for _, w := range s.lagging {
 		w.next = max(w.next, upTo+1)
@@ -183,12 +184,12 @@ func (s *Stream) queueHistory(upTo int64) (all int64) {
 			continue
 		}
 		queued += len(evs)
-		w.open = 0 // what waits before these events mustn't take later ones
+		w.open = 0 // entries queued earlier must not receive later events
 		for len(evs) > 0 {
 			e := entry{w: w, kind: kindHistory, rev: to, cost: entryOverhead}
 			n := 0
 			for n < len(evs) {
-				m, cost := revision(evs[n:])
+				m, cost := firstRevision(evs[n:])
 				if n > 0 && e.cost+cost > maxResponse {
 					e.rev = evs[n-1].Rev
 					break
@@ -207,12 +208,12 @@ func (s *Stream) queueHistory(upTo int64) (all int64) {
 	return all
 }
 
-// join moves the watchers behind, all of them served up to revision target, into
-// the index, as long as the hub is still there.
-func (s *Stream) join(target int64) {
+// markSynced moves the lagging watchers, which have all been served up to target, into the index
+// for as long as the hub is still at target.
+func (s *Stream) markSynced(target int64) {
 	h := s.hub
 	for len(s.lagging) > 0 {
-		part := s.lagging[:min(chunk, len(s.lagging))]
+		part := s.lagging[:min(lockBatch, len(s.lagging))]
 		h.mu.Lock()
 		if simbug.On(simbug.JoinGap) {
 			target = h.Rev()
@@ -223,7 +224,7 @@ func (s *Stream) join(target int64) {
 		}
 		s.mu.Lock()
 		for _, w := range part {
-			s.catching.remove(w)
+			s.laggingByKey.remove(w)
 			if w.gone || s.mu.closed {
 				continue
 			}

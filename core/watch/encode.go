@@ -6,18 +6,17 @@ import (
 	"github.com/musterhq/muster/core/mvcc"
 )
 
-// Encoded is one event as a WatchResponse carries it. It is immutable and
-// shared by all responses that hold it: never write to Wire.
+// Encoded is one event in the wire format of a WatchResponse. It is shared by all responses that
+// hold it, so Wire must not be modified.
 //
-// The bytes are copied out of the store, not aliased: a queued event that
-// aliased it would hold on to a whole chunk of history for as long as its
-// reader sleeps, and the stream's budget would say nothing about memory.
+// The bytes are copied from the store. An alias would pin a whole chunk of history while its reader
+// is idle, and the stream's budget would not bound memory.
 type Encoded struct {
 	Rev  int64
 	Wire []byte // field 11 (events) of etcdserverpb.WatchResponse: tag, length, mvccpb.Event
 
 	self     [1]*Encoded
-	watchers int // that collected it; final before it is queued
+	watchers int // watchers that share it; final before it is queued
 }
 
 // Tags of WatchResponse.events and of mvccpb.Event's fields.
@@ -30,22 +29,22 @@ const (
 	typeDelete = 1
 )
 
-// alone is the event as a slice of one, which is what most responses hold. Its
-// capacity is one as well, so that appending to it copies.
-func (e *Encoded) alone() []*Encoded { return e.self[:] }
+// asSlice returns a one-element slice holding e, without allocating. Its capacity is one, so
+// appending to it copies.
+func (e *Encoded) asSlice() []*Encoded { return e.self[:] }
 
-// Shared returns the part of Wire that the event's other watchers account for.
+// Shared returns how many bytes of Wire are charged to the event's other watchers.
 func (e *Encoded) Shared() int { return len(e.Wire) - len(e.Wire)/max(1, e.watchers) }
 
 // eventOverhead is charged per queued event on top of its bytes: the Encoded
 // itself, the pointer to it and its share of a queue entry.
 const eventOverhead = 128
 
-// cost is what the event counts for in a stream's budget. The bytes may be
-// shared with other streams, so it is an upper bound.
+// cost returns the event's charge against a stream's budget. It is an upper bound, because other
+// streams may share the bytes.
 func (e *Encoded) cost() int { return len(e.Wire) + eventOverhead }
 
-// encoder makes an event's two encodings on first use.
+// An encoder lazily encodes an event with and without its previous value.
 type encoder struct {
 	ev          *mvcc.Event
 	plain, full *Encoded
@@ -86,9 +85,9 @@ func encode(ev *mvcc.Event, prev mvcc.Record) *Encoded {
 	return e
 }
 
-// revision returns how many of evs, which are in revision order, belong to the
-// first one's revision, and their cost.
-func revision(evs []*Encoded) (n, cost int) {
+// firstRevision returns the number and the cost of the leading events in evs that have the same
+// revision.
+func firstRevision(evs []*Encoded) (n, cost int) {
 	for n < len(evs) && evs[n].Rev == evs[0].Rev {
 		cost += evs[n].cost()
 		n++

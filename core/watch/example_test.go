@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// An applier commits, publishes, then notifies; a client pulls what it is owed.
+// The applier commits, publishes and then notifies. The client reads its responses from a stream.
 func ExampleHub() {
 	store := mvcc.New()
 	view := store.Publish()

@@ -23,8 +23,8 @@ type store struct {
 
 	held []mvcc.Event // committed and published, not yet notified
 
-	// If set, called once when a stream asks for a view: before it is taken,
-	// or after (the hub may then run ahead of the view).
+	// If set, these are called once when a stream requests a view, before and after it is loaded.
+	// afterView lets the hub advance past the view.
 	beforeView, afterView func()
 }
 
@@ -73,14 +73,14 @@ func (s *store) commit(ops ...op) []mvcc.Event {
 	return events
 }
 
-// notify tells the hub of all that was committed since the last time.
+// notify passes all events committed since the last call to the hub.
 func (s *store) notify() {
 	events := s.held
 	s.held = nil
 	s.hub.Notify(s.kv.Rev(), events)
 }
 
-// reset tells the hub of the revision alone, as after a checkpoint's install.
+// reset calls Hub.Reset, as after installing a checkpoint.
 func (s *store) reset() {
 	s.held = nil
 	s.hub.Reset(s.kv.Rev())
@@ -115,7 +115,7 @@ func decode(t testing.TB, e *Encoded) *mvccpb.Event {
 		t.Fatalf("event: %v", err)
 	}
 	if ev.Kv.ModRevision != e.Rev {
-		t.Fatalf("event says revision %d, its bytes %d", e.Rev, ev.Kv.ModRevision)
+		t.Fatalf("event has revision %d, but its encoding has %d", e.Rev, ev.Kv.ModRevision)
 	}
 	return ev
 }

@@ -2,9 +2,8 @@ package watch
 
 import "github.com/musterhq/muster/internal/interval"
 
-// group finds the watchers of a key: by map for those that watch exactly one,
-// by interval tree for ranges. Watchers of equal ranges share a bucket, so a
-// thousand watchers of one prefix cost one tree node.
+// A group indexes watchers by key, with a map for single keys and an interval tree for ranges.
+// Watchers of equal ranges share a bucket, so a thousand watchers of one prefix cost one tree node.
 type group struct {
 	points map[string]*bucket
 	ranges map[interval.Range]*bucket
@@ -12,8 +11,8 @@ type group struct {
 	size   int
 }
 
-// bucket holds the watchers of one range. A watcher knows its slot, so that
-// leaving is O(1); the order follows from the sequence of adds and removes only.
+// A bucket holds the watchers of one range. Each watcher stores its slot, so removal is O(1). The
+// order depends only on the sequence of additions and removals.
 type bucket struct {
 	members []*watcher
 	node    *interval.Handle[*bucket] // nil for a single key
@@ -26,7 +25,7 @@ func (g *group) add(w *watcher) {
 	g.size++
 }
 
-// bucket finds or makes the bucket of r.
+// bucket returns the bucket of r, creating it if needed.
 func (g *group) bucket(r interval.Range) *bucket {
 	if isPoint(r) {
 		b := g.points[r.Begin()]
@@ -88,7 +87,7 @@ func (g *group) visit(key []byte, f func(*watcher)) {
 	})
 }
 
-// isPoint tells whether r is the range of exactly one key.
+// isPoint reports whether r covers exactly one key.
 func isPoint(r interval.Range) bool {
 	end, ok := r.End()
 	n := len(r.Begin())

@@ -11,13 +11,13 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Errors a Stream answers with or gives as a Response's Err.
+// Errors returned by a Stream or reported in Response.Err.
 var (
 	ErrClosed           = errors.New("watch stream is closed: open a new one")
-	ErrNegativeRevision = errors.New("start revision is negative: use 0 for now, or a revision")
+	ErrNegativeRevision = errors.New("start revision is negative: use a positive revision, or 0 to start at the current one")
 	ErrDuplicateID      = errors.New("watch id is in use on this stream: cancel it first or let the server pick one")
 	ErrEmptyRange       = errors.New("watched range is empty: its end must be greater than its key")
-	ErrTooManyWatchers  = errors.New("this member has as many watchers as it allows: watch ranges, or raise the limit")
+	ErrTooManyWatchers  = errors.New("this member has reached its watcher limit: watch ranges instead of single keys, or raise the limit")
 )
 
 const (
@@ -25,18 +25,17 @@ const (
 	minStreamBudget     = 4 << 10
 	defaultMaxWatchers  = 1 << 20
 
-	// bytesAWatcher is what the watched keys and range ends of all watchers may come to, for each that there may be.
-	bytesAWatcher = 256
+	// keyBytesPerWatcher is the average size allowed for a watcher's key and range end.
+	keyBytesPerWatcher = 256
 )
 
-// Config adjusts a Hub. The zero Config works.
+// Config configures a Hub. The zero value is valid.
 type Config struct {
-	Logger *slog.Logger // nil: discard
+	Logger *slog.Logger // nil discards logs
 
-	// StreamBudget bounds the bytes of undelivered events one stream holds.
-	// Three quarters are for events as they happen: past that the watcher reads
-	// history later. The rest is what is read from history at a time. 0: 4 MiB,
-	// at least 4 KiB.
+	// StreamBudget bounds the bytes of undelivered events in one stream. Three quarters are for
+	// live events; beyond that, watchers fall behind and read history later. The rest is for one
+	// batch of history. The default is 4 MiB and the minimum 4 KiB.
 	StreamBudget int
 
 	// MaxWatchers bounds the watchers of the whole hub. 0: 1,048,576. Owners with few watchers may
@@ -44,23 +43,24 @@ type Config struct {
 	MaxWatchers int
 }
 
-// Stats is a snapshot of the hub's gauges and counters. Streams and Watchers are clients' (see Stream.LeaveOut).
+// Stats is a snapshot of the hub's gauges and counters. Streams and Watchers omit internal streams;
+// see Stream.ExcludeFromStats.
 type Stats struct {
 	Streams       int64
 	Watchers      int64
-	Behind        int64  // watchers that read history now ("slow" in etcd's metrics)
-	PendingEvents int64  // events queued, not yet pulled
-	Events        uint64 // events queued ever, one per watcher
+	Behind        int64  // watchers reading history ("slow" in etcd's metrics)
+	PendingEvents int64  // events queued and not yet read
+	Events        uint64 // total events queued, counted once per watcher
 	Demotions     uint64 // times a watcher fell behind
 }
 
-// Hub fans events out. See the package comment for its invariants.
+// A Hub distributes events to watchers. See the package documentation for its invariants.
 type Hub struct {
-	view        func() *mvcc.View
-	log         *slog.Logger
-	liveBudget  int // of a stream's events from Notify
-	catchBudget int // of a stream's events from history
-	maxWatchers int
+	view          func() *mvcc.View
+	log           *slog.Logger
+	liveBudget    int // per stream, for events from Notify
+	historyBudget int // per stream, for events from history
+	maxWatchers   int
 
 	rev atomic.Int64 // written under mu
 
@@ -70,11 +70,11 @@ type Hub struct {
 		streams  []*Stream
 		watchers int                             // synced and behind
 		keyBytes int                             // of their keys and range ends
-		own      struct{ streams, watchers int } // those that Stats leaves out
+		internal struct{ streams, watchers int } // excluded from Stats
 		owners   map[string]*owner
 		closed   bool
-		touched  []*watcher // scratch of Notify
-		encoder  encoder    // likewise
+		touched  []*watcher // scratch space for Notify
+		encoder  encoder    // scratch space for Notify
 	}
 
 	pending   atomic.Int64
@@ -84,9 +84,8 @@ type Hub struct {
 	paused    atomic.Int64 // cost of the live entries of paused streams
 }
 
-// NewHub makes the hub of a store at revision rev. view returns the store's
-// newest published view, which must be at or past every revision the hub has
-// been told of; it is called without locks held.
+// NewHub returns a hub for a store at revision rev. view must return the latest published view,
+// which must include every revision passed to Notify or Reset. It is called without locks held.
 func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -99,23 +98,22 @@ func NewHub(rev int64, view func() *mvcc.View, cfg Config) *Hub {
 		cfg.MaxWatchers = defaultMaxWatchers
 	}
 	h := &Hub{
-		view:        view,
-		log:         cfg.Logger,
-		catchBudget: cfg.StreamBudget / 4,
-		liveBudget:  cfg.StreamBudget - cfg.StreamBudget/4,
-		maxWatchers: cfg.MaxWatchers,
+		view:          view,
+		log:           cfg.Logger,
+		historyBudget: cfg.StreamBudget / 4,
+		liveBudget:    cfg.StreamBudget - cfg.StreamBudget/4,
+		maxWatchers:   cfg.MaxWatchers,
 	}
 	h.rev.Store(rev)
 	return h
 }
 
-// Rev is the revision up to which the hub has been notified.
+// Rev returns the revision up to which the hub has been notified.
 func (h *Hub) Rev() int64 { return h.rev.Load() }
 
-// Notify queues events for their watchers and raises the hub's revision to rev.
-// The applier calls it after publishing the view that holds the events. They
-// rise in revision, lie above the hub's revision and not above rev. It blocks on
-// no stream; the events' memory isn't kept.
+// Notify queues events for their watchers and advances the hub's revision to rev. The applier calls
+// it after publishing the view that holds the events. They must be in revision order, after the
+// hub's revision and not after rev. Notify never waits for a stream and does not retain events.
 func (h *Hub) Notify(rev int64, events []mvcc.Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -161,8 +159,8 @@ func (h *Hub) fanOutLocked(events []mvcc.Event) {
 	}
 }
 
-// deliverLocked queues what w has collected, as many whole revisions as its
-// stream has room for. If that isn't all, w falls behind.
+// deliverLocked queues as many whole revisions of w's collected events as fit in its stream's
+// budget. If some do not fit, w falls behind.
 func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	evs, overflow := w.take()
 	s := w.stream
@@ -170,10 +168,10 @@ func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
-		return 0 // its watchers are on their way out of the index
+		return 0 // Close is removing its watchers from the index
 	}
 	for len(evs) > 0 {
-		n, cost := revision(evs)
+		n, cost := firstRevision(evs)
 		if s.mu.live+cost > h.liveBudget || s.mu.paused && h.overPaused(s.mu.live, cost) {
 			overflow = evs[0].Rev
 			if simbug.On(simbug.OverflowGap) {
@@ -196,8 +194,8 @@ func (h *Hub) deliverLocked(w *watcher) (queued int) {
 	return queued
 }
 
-// demoteLocked takes w out of the index; history from next on is its own
-// stream's business. Hub.mu and the stream's mu are held.
+// demoteLocked removes w from the index, so that its stream reads history from revision next.
+// Hub.mu and Stream.mu must be held.
 func (h *Hub) demoteLocked(w *watcher, next int64) {
 	h.mu.synced.remove(w)
 	w.next = next
@@ -205,16 +203,15 @@ func (h *Hub) demoteLocked(w *watcher, next int64) {
 	w.stream.fallBehindLocked(w)
 }
 
-// Reset tells the hub that the store was replaced by one at revision rev, a
-// checkpoint sent by the leader, without the events in between. Watchers read
-// them from history, or are canceled where it is compacted; those whose start
-// still lies in the future stay as they are.
+// Reset reports that the store was replaced by a checkpoint at revision rev, skipping the events in
+// between. Watchers read those from history, or are canceled if it is compacted. Watchers that
+// start after rev are unaffected.
 func (h *Hub) Reset(rev int64) {
-	last, fallen := h.reset(rev)
-	h.log.Info("watchers continue from history after a checkpoint", "from_revision", last, "to_revision", rev, "watchers", fallen)
+	last, demoted := h.reset(rev)
+	h.log.Info("watchers continue from history after a checkpoint", "from_revision", last, "to_revision", rev, "watchers", demoted)
 }
 
-func (h *Hub) reset(rev int64) (last int64, fallen int) {
+func (h *Hub) reset(rev int64) (last int64, demoted int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last = h.rev.Load()
@@ -233,20 +230,20 @@ func (h *Hub) reset(rev int64) (last int64, fallen int) {
 			}
 			if next <= rev {
 				h.demoteLocked(w, next)
-				fallen++
+				demoted++
 			}
 		}
 		s.wakeLocked()
 		s.mu.Unlock()
 	}
 	h.rev.Store(rev)
-	return last, fallen
+	return last, demoted
 }
 
-// Stats reports the hub's gauges and counters.
+// Stats returns the hub's gauges and counters.
 func (h *Hub) Stats() Stats {
 	h.mu.Lock()
-	streams, watchers := len(h.mu.streams)-h.mu.own.streams, h.mu.watchers-h.mu.own.watchers
+	streams, watchers := len(h.mu.streams)-h.mu.internal.streams, h.mu.watchers-h.mu.internal.watchers
 	h.mu.Unlock()
 	return Stats{
 		Streams:       int64(streams),

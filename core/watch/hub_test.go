@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// event makes a put that no store knows of.
+// event returns a put event that belongs to no store.
 func event(t testing.TB, rev int64, key, value string) mvcc.Event {
 	t.Helper()
 	b, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), CreateRevision: 2, ModRevision: rev, Version: rev - 1})
@@ -27,8 +27,9 @@ func event(t testing.TB, rev int64, key, value string) mvcc.Event {
 	return mvcc.Event{Rev: rev, KV: b}
 }
 
-// Keys that aren't there can be watched: without a limit, a few thousand of a megabyte each would fill the memory.
-func TestWhatIsWatchedTakesABoundedAmountOfMemory(t *testing.T) {
+// Nonexistent keys can be watched, so without a limit a few thousand 1 MB keys would exhaust
+// memory.
+func TestWatchedKeyBytesAreBounded(t *testing.T) {
 	h := NewHub(1, nil, Config{MaxWatchers: 4})
 	defer h.Close()
 	st := h.NewStream()
@@ -37,7 +38,7 @@ func TestWhatIsWatchedTakesABoundedAmountOfMemory(t *testing.T) {
 		r, _, err := st.Poll(t.Context())
 		return errors.Join(err, r.Err)
 	}
-	if err := watch(4 * bytesAWatcher); err != nil {
+	if err := watch(4 * keyBytesPerWatcher); err != nil {
 		t.Errorf("a long key alone: %v", err)
 	}
 	if err := watch(1); !errors.Is(err, ErrTooManyWatchers) {
@@ -77,7 +78,8 @@ func TestOneEncodingIsSharedByAllWatchers(t *testing.T) {
 	for _, n := range got {
 		counts[n]++
 	}
-	// The first put has no previous pair: one form for all four. The second has two.
+	// The first put has no previous value, so all four watchers share one encoding. The second has
+	// two encodings.
 	if counts[4] != 1 || counts[2] != 2 || len(got) != 3 {
 		t.Errorf("encodings by number of watchers: %v, want one for four watchers and two for two each", counts)
 	}
@@ -128,14 +130,14 @@ func TestNextWaitsForAnEventAndEndsWithContextStreamAndHub(t *testing.T) {
 	expect(ErrClosed.Error())
 }
 
-func TestClientThatAsksWithoutReadingIsHeldBack(t *testing.T) {
+func TestAdmitBlocksClientThatDoesNotRead(t *testing.T) {
 	s := newStore(t, Config{})
 	st := s.hub.NewStream()
 	for range maxControls {
 		if err := st.Admit(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		st.Cancel(-7) // unknown: no answer, no room taken
+		st.Cancel(-7) // an unknown ID queues no response
 		st.Watch(Request{Key: []byte("k")})
 	}
 	held := make(chan error)
@@ -215,7 +217,7 @@ func TestWatcherThatDoesNotReadCostsItsBudgetAndNoMore(t *testing.T) {
 		value  = 1000
 		events = 32 << 10
 	)
-	// The view must never be asked for: nobody pulls.
+	// The stream is never read, so the view must never be requested.
 	h := NewHub(1, func() *mvcc.View { panic("history was read") }, Config{StreamBudget: budget})
 	st := h.NewStream()
 	st.Watch(Request{Key: []byte("a"), End: []byte{0}})
@@ -267,9 +269,8 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// TestConcurrentStreamsGetEverythingOnce has a writer, readers of different
-// haste and watchers that come and go, all at once; small budgets make them fall
-// behind and catch up all the time.
+// TestConcurrentStreamsGetEverythingOnce runs a writer, readers of different speeds and short-lived
+// watchers concurrently. Small budgets make the watchers repeatedly fall behind and catch up.
 func TestConcurrentStreamsGetEverythingOnce(t *testing.T) {
 	const readers, revisions = 8, 4000
 	s := newStore(t, Config{StreamBudget: 8 << 10})
@@ -333,7 +334,7 @@ func TestConcurrentStreamsGetEverythingOnce(t *testing.T) {
 	t.Logf("%+v", s.hub.Stats())
 }
 
-func TestAClientIsOwedUntilItsConnectionHasTakenAll(t *testing.T) {
+func TestBacklogLastsUntilAllResponsesAreSent(t *testing.T) {
 	s := newStore(t, Config{})
 	all := interval.Prefix([]byte("a/"))
 	reader, other := s.hub.NewStream(), s.hub.NewStream()
@@ -349,24 +350,24 @@ func TestAClientIsOwedUntilItsConnectionHasTakenAll(t *testing.T) {
 	next() // created
 	next()
 	if debts := s.hub.Owed(all); len(debts) != 0 {
-		t.Fatalf("owed although it waits for more: %v", debts)
+		t.Fatalf("backlog although the reader is idle: %v", debts)
 	}
 	s.put("a/1", "")
 	debts := s.hub.Owed(all)
 	if len(debts) != 1 || debts[0].String() != "reader" {
-		t.Fatalf("owed: %v, want the reader alone", debts)
+		t.Fatalf("backlogs: %v, want only the reader's", debts)
 	}
-	next() // it has the event, and may still be sending it
+	next() // the reader has the event, and may still be sending it
 	if debts[0].Paid() {
 		t.Fatal("paid while it is being sent")
 	}
 	s.put("a/2", "")
-	next() // the next one: what was owed then is sent
+	next() // reading the next response implies that the backlog was sent
 	if !debts[0].Paid() || len(s.hub.Owed(all)) != 1 {
-		t.Fatalf("paid %v, now owed %v", debts[0].Paid(), s.hub.Owed(all))
+		t.Fatalf("flushed %v, remaining backlogs %v", debts[0].Paid(), s.hub.Owed(all))
 	}
 	reader.Close()
 	if debts := s.hub.Owed(all); len(debts) != 0 {
-		t.Fatalf("owed after its end: %v", debts)
+		t.Fatalf("backlog after close: %v", debts)
 	}
 }

@@ -10,7 +10,8 @@ import (
 const (
 	// pausedBudget is the cost of the live events that all paused streams together may queue.
 	pausedBudget = 16 << 20
-	// pausedAllowance is the cost that each paused stream may queue even if pausedBudget is used up.
+	// pausedAllowance is the cost that each paused stream may queue even if pausedBudget is used
+	// up.
 	pausedAllowance = 16 << 10
 	// freeHistory is the size up to which a batch of history needs no reservation.
 	freeHistory = 32 << 10
@@ -24,22 +25,23 @@ const (
 // Memory accounts for the batches of history that a stream reads. Its methods are called by the
 // goroutine that calls Next, without locks held.
 type Memory interface {
-	// Reserve waits for room for n bytes. An error ends Next.
+	// Reserve waits until n bytes are available. Next returns its error.
 	Reserve(ctx context.Context, n int) error
 	// Release ends the reservation.
 	Release()
 }
 
-// Room accounts for the memory of a stream's watchers. Its methods are called with locks held, and
+// Room accounts for the memory of a stream's watchers. Its methods are called with locks held and
 // must not block.
 type Room interface {
-	// Take counts n more bytes and reports true if there is room for them.
+	// Take reserves n bytes and reports whether they were available.
 	Take(n int) bool
 	// Release returns n bytes.
 	Release(n int)
 }
 
-// watcherCost returns the memory of a watcher. That of a single key also stores the key as its end.
+// watcherCost estimates the memory of a watcher. Key bytes count twice, because a single-key
+// watcher also stores the key as its range end.
 func watcherCost(keyBytes int) int { return 512 + 2*keyBytes }
 
 // wantsHistoryLocked reports whether the next batch of history may be read.
@@ -47,10 +49,11 @@ func (s *Stream) wantsHistoryLocked() bool {
 	if s.Memory != nil {
 		return s.mu.history == 0 // a reservation covers one batch
 	}
-	return s.mu.history < s.hub.catchBudget/2
+	return s.mu.history < s.hub.historyBudget/2
 }
 
-// reserve waits for room for the next batch of history. It holds no view meanwhile.
+// reserve waits until memory is available for the next batch of history. It holds no view while it
+// waits.
 func (s *Stream) reserve(ctx context.Context, target int64, room int) error {
 	if s.Memory == nil {
 		return nil
@@ -83,7 +86,7 @@ func (s *Stream) measure(view *mvcc.View, target int64, room int) (size int) {
 		}
 		scanned, rev = scanned+1, ev.Rev
 		plain, full := 0, 0
-		s.catching.visit(ev.KV.Key(), func(w *watcher) {
+		s.laggingByKey.visit(ev.KV.Key(), func(w *watcher) {
 			if !w.wants(&ev) {
 				return
 			}
@@ -99,8 +102,8 @@ func (s *Stream) measure(view *mvcc.View, target int64, room int) (size int) {
 	return size + referenceSize*min(gathered, maxGathered)
 }
 
-// Sent tells the stream that its last response has been passed on. If no history is queued, the
-// reservation ends. It belongs to the goroutine that calls Next.
+// Sent reports that the last response has been sent, and releases the reservation if no history is
+// queued. Only the goroutine that calls Next may call it.
 func (s *Stream) Sent() {
 	if !s.reserved {
 		return
@@ -113,9 +116,9 @@ func (s *Stream) Sent() {
 	}
 }
 
-// Pause tells the stream that nothing will be pulled from it until Resume. Once paused streams
-// together hold too many events, their watchers fall behind and read them from history later. Both
-// methods belong to the goroutine that calls Next.
+// Pause reports that the stream will not be read until Resume. Once paused streams together hold
+// too many events, their watchers fall behind and read them from history later. Only the goroutine
+// that calls Next may call Pause and Resume.
 func (s *Stream) Pause() {
 	h := s.hub
 	h.mu.Lock()
@@ -137,13 +140,15 @@ func (s *Stream) Resume() {
 	s.hub.paused.Add(-int64(s.mu.live))
 }
 
-// overPaused reports whether a paused stream that holds so much may not hold more.
+// overPaused reports whether adding more to a paused stream that already has cost held would exceed
+// the limits.
 func (h *Hub) overPaused(held, more int) bool {
 	return held+more > pausedAllowance && h.paused.Load()+int64(more) > pausedBudget
 }
 
 // shedLocked drops the live entries at the end of the queue and rewinds their watchers. Earlier
-// entries stay, because a control response vouches for them. Hub.mu and the stream's mu are held.
+// entries stay, because the control response after them implies their delivery. Hub.mu and
+// Stream.mu must be held.
 func (s *Stream) shedLocked() {
 	q := &s.mu.queue
 	for e := q.last(); e != nil && e.kind == kindLive; e = q.last() {

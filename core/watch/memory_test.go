@@ -168,7 +168,7 @@ func TestOneOwnerCannotTakeAllWatchers(t *testing.T) {
 			n++
 		}
 		if n != c.admitted {
-			t.Errorf("%s: an owner who is alone has %d watchers, want %d", name, n, c.admitted)
+			t.Errorf("%s: a single owner has %d watchers, want %d", name, n, c.admitted)
 		}
 		if err := create(st, "light", []byte("k")); err != nil {
 			t.Errorf("%s: another owner: %v", name, err)

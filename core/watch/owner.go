@@ -6,8 +6,8 @@ type owner struct {
 	watchers, keyBytes int
 }
 
-// longKeys is how far the keys of one owner's watchers may exceed bytesAWatcher in total.
-const longKeys = 16 << 20
+// extraKeyBytes is how far the keys of one owner's watchers may exceed keyBytesPerWatcher in total.
+const extraKeyBytes = 16 << 20
 
 // admitsLocked reports whether there is room for another watcher of the named owner.
 func (h *Hub) admitsLocked(name string, keyBytes int) bool {
@@ -17,14 +17,14 @@ func (h *Hub) admitsLocked(name string, keyBytes int) bool {
 		if o := h.mu.owners[name]; o != nil {
 			held = *o
 		}
-		if held.keyBytes+keyBytes > longKeys+held.watchers*bytesAWatcher {
+		if held.keyBytes+keyBytes > extraKeyBytes+held.watchers*keyBytesPerWatcher {
 			return false
 		}
-		if few := h.maxWatchers / 64; held.watchers < few && held.keyBytes+keyBytes <= few*bytesAWatcher {
+		if few := h.maxWatchers / 64; held.watchers < few && held.keyBytes+keyBytes <= few*keyBytesPerWatcher {
 			limit += h.maxWatchers / 8
 		}
 	}
-	return h.mu.watchers < limit && h.mu.keyBytes+keyBytes <= limit*bytesAWatcher
+	return h.mu.watchers < limit && h.mu.keyBytes+keyBytes <= limit*keyBytesPerWatcher
 }
 
 // addOwnedLocked counts a watcher and returns its owner, or nil if name is empty.

@@ -1,19 +1,19 @@
 package watch
 
-// entry is one place in a stream's queue, and one Response once it is reached.
+// An entry is an element of a stream's queue. It becomes one Response.
 type entry struct {
 	w      *watcher
 	events []*Encoded
 	cost   int
 	rev    int64
 	kind   kind
-	ctl    *Response // control entries: the response as it will go out
+	ctl    *Response // the response of a control entry
 }
 
 type kind uint8
 
 const (
-	kindLive    kind = iota // events from Notify; may take more while it waits
+	kindLive    kind = iota // events from Notify; may grow while queued
 	kindHistory             // events read from history
 	kindControl             // created, canceled, progress
 )
@@ -21,13 +21,13 @@ const (
 // entryOverhead is charged per queue entry on top of its events.
 const entryOverhead = 96
 
-// queue is a first-in-first-out ring of entries. Entries are numbered without
-// gap from 1 on, and an entry that still waits can be found by its number.
+// A queue is a FIFO ring of entries. Entries are numbered consecutively from 1, and can be looked
+// up by number while they are queued.
 type queue struct {
 	ring []entry // length zero or a power of two
 	head uint64  // number of the first entry, less one
 	n    int
-	peak int // most entries since it was last empty
+	peak int // maximum length since it was last empty
 }
 
 const minRing = 4
@@ -51,8 +51,8 @@ func (q *queue) pop() entry {
 	q.head++
 	q.n--
 	if q.n == 0 {
-		// A burst mustn't leave its memory behind for the stream's life, nor
-		// regular bursts resize the ring each time.
+		// Shrink gradually, so that one burst does not pin memory and regular bursts do not resize
+		// the ring each time.
 		if len(q.ring) > minRing && q.peak < len(q.ring)/4 {
 			q.resize(len(q.ring) / 2)
 		}

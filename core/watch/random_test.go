@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// fact is one event as it happened, kept by the test's own simple means.
+// fact is one event in the model.
 type fact struct {
 	rev         int64
 	key         string
@@ -24,7 +24,7 @@ type fact struct {
 	hadPrev     bool
 }
 
-// history is the naive model: everything that ever happened, in order.
+// history is the naive model: a list of all events in order.
 type history struct {
 	facts      []fact
 	live       map[string]string
@@ -32,7 +32,7 @@ type history struct {
 	compactRev int64
 }
 
-// wanted is what a watcher must be sent from revision rev on.
+// wanted returns the events that a watcher must receive from revision rev on.
 func (h *history) wanted(r Request, rev int64) []fact {
 	i, _ := slices.BinarySearchFunc(h.facts, rev, func(f fact, rev int64) int { return cmp.Compare(f.rev, rev) })
 	var out []fact
@@ -51,7 +51,7 @@ func (h *history) wanted(r Request, rev int64) []fact {
 // client is one watcher as its client sees it.
 type client struct {
 	req      Request
-	from     int64 // every event at or after it is owed
+	from     int64 // first revision that must be delivered
 	got      []fact
 	bookmark int64 // newest progress revision
 }
@@ -70,13 +70,13 @@ type world struct {
 	store   *store
 	model   history
 	streams []*connection
-	done    []*client // canceled by compaction or by us
+	done    []*client // canceled by compaction or by the test
 }
 
 type connection struct {
 	*Stream
 	clients   map[int64]*client
-	pending   []*client      // asked for, not answered yet, in order
+	pending   []*client      // requested and not yet confirmed, in order
 	compacted map[int64]bool // ids canceled by compaction
 }
 
@@ -219,7 +219,7 @@ func (w *world) poll(c *connection) bool {
 	}
 	cl := c.clients[r.WatchID]
 	if cl == nil && r.Canceled && c.compacted[r.WatchID] {
-		delete(c.compacted, r.WatchID) // it had gone by itself when we canceled it
+		delete(c.compacted, r.WatchID) // compaction had already canceled it
 		return true
 	}
 	if cl == nil {
@@ -228,7 +228,7 @@ func (w *world) poll(c *connection) bool {
 	switch {
 	case r.Canceled:
 		if r.CompactRev != 0 && (r.CompactRev > w.model.compactRev || cl.next() >= r.CompactRev && cl.from >= r.CompactRev) {
-			w.t.Fatalf("watcher owed from %d canceled: %s; compacted at %d", cl.from, show(w.t, r), w.model.compactRev)
+			w.t.Fatalf("watcher starting at %d canceled: %s; compacted at %d", cl.from, show(w.t, r), w.model.compactRev)
 		}
 		if r.CompactRev != 0 {
 			c.compacted[r.WatchID] = true
@@ -243,8 +243,8 @@ func (w *world) poll(c *connection) bool {
 	return true
 }
 
-// progress checks that all that happened up to rev was delivered, and that the
-// watcher's start has been reached.
+// progress checks that all events up to rev were delivered and that the watcher's start revision
+// has been reached.
 func (w *world) progress(cl *client, rev int64) {
 	if rev < cl.req.StartRev {
 		w.t.Fatalf("progress %d before start %d", rev, cl.req.StartRev)
@@ -261,8 +261,8 @@ func (w *world) progress(cl *client, rev int64) {
 	}
 }
 
-// events checks that a response continues where the last one ended, with whole
-// revisions, each event right.
+// events checks that a response continues where the last one ended, with whole revisions and
+// correct events.
 func (w *world) events(cl *client, r Response) {
 	owed := w.model.wanted(cl.req, cl.next())
 	for i, e := range r.Events {
@@ -369,8 +369,8 @@ func TestWatchersAgreeWithANaiveModelWhateverTheInterleaving(t *testing.T) {
 	}
 }
 
-// FuzzWatchers lets the fuzzer choose requests, writes, compactions and who
-// reads when, and holds every response against the naive model.
+// FuzzWatchers fuzzes the order of requests, writes, compactions and reads, and checks every
+// response against the naive model.
 func FuzzWatchers(f *testing.F) {
 	rng := rand.New(rand.NewPCG(8, 8))
 	for range 4 {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// TestScripts runs the scenarios in testdata. A line of operations is one
-// revision: "put k v", "del k [end]", separated by ";"; a value "*n" is n bytes.
+// TestScripts runs the scenarios in testdata. A line of operations is one revision: "put k v", "del
+// k [end]", separated by ";"; a value "*n" is n bytes.
 //
 //	commit            each line a revision, all in one Notify
 //	hold              each line a revision, published but not notified

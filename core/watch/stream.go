@@ -12,13 +12,12 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// Stream is one client's set of watchers and what they are owed.
+// A Stream holds one client's watchers and their pending responses.
 //
-// Watch, Cancel, RequestProgress, Tick and Refuse queue responses and never
-// wait; a caller that passes on a client's requests calls Admit before each, so
-// that a client that asks without reading is held back.
+// Watch, Cancel, RequestProgress, Tick and Refuse queue responses without blocking. Call Admit
+// before each client request to apply backpressure to a client that does not read its responses.
 type Stream struct {
-	// Client names who is at the other end, for Hub.Owed. It is set before the first Watch.
+	// Client names the client in Hub.Backlogs. It must be set before the first Watch.
 	Client string
 	// Memory, if not nil, accounts for the history that the stream reads. It is set before the
 	// first Next.
@@ -26,13 +25,13 @@ type Stream struct {
 	// Room, if not nil, accounts for the stream's watchers. It is set before the first Watch.
 	Room Room
 
-	hub  *Hub
-	slot int  // place in Hub.mu.streams, guarded by Hub.mu
-	own  bool // see LeaveOut, guarded by Hub.mu
+	hub      *Hub
+	slot     int  // index in Hub.mu.streams, guarded by Hub.mu
+	internal bool // see ExcludeFromStats; guarded by Hub.mu
 
 	gathered int // events that Notify has collected for all watchers, guarded by Hub.mu
 
-	wake chan struct{} // capacity 1: there may be something to pull
+	wake chan struct{} // capacity 1: a response may be available
 	room chan struct{} // capacity 1: controls fell below maxControls
 
 	mu struct {
@@ -48,34 +47,34 @@ type Stream struct {
 		controls int    // queued control entries
 
 		behind  int        // watchers that aren't synced
-		fallen  []*watcher // behind, not yet taken over by the puller
+		fallen  []*watcher // behind, not yet taken over by the reader
 		dropped []*watcher // canceled while behind
 
 		compacted []int64 // the last ids canceled by compaction, at most maxCompacted
 
-		waiting bool // the puller waits on wake
+		waiting bool // the reader is waiting on wake
 		paused  bool // see Pause
 	}
 
 	// Owned by the goroutine that calls Next.
-	lagging  []*watcher // watchers behind
-	catching group      // the same by key
-	touched  []*watcher // scratch of a history batch
-	event    mvcc.Event // likewise
-	encoder  encoder    // likewise
-	reserved bool       // Memory holds a reservation
+	lagging      []*watcher // watchers behind
+	laggingByKey group      // lagging, indexed by key
+	touched      []*watcher // scratch space for a history batch
+	event        mvcc.Event // scratch space
+	encoder      encoder    // scratch space
+	reserved     bool       // Memory holds a reservation
 }
 
-// maxControls is how many created, canceled and progress responses may wait
-// before Admit holds the client's next request back.
+// maxControls is how many created, canceled and progress responses may be queued before Admit
+// blocks.
 const maxControls = 256
 
 // maxCompacted is how many ids canceled by compaction a stream remembers.
 const maxCompacted = 256
 
-// chunk is how many watchers are handled under one hold of Hub.mu when there
-// may be very many, so that the applier gets its turn.
-const chunk = 512
+// lockBatch is how many watchers a bulk operation handles per acquisition of Hub.mu, so that it
+// does not starve the applier.
+const lockBatch = 512
 
 // NewStream opens a stream. On a closed hub it is closed from the start.
 func (h *Hub) NewStream() *Stream {
@@ -91,12 +90,13 @@ func (h *Hub) NewStream() *Stream {
 	return s
 }
 
-// LeaveOut has Stats count neither the stream nor its watchers: they are the program's own. It is called before the first Watch.
+// ExcludeFromStats marks the stream as internal, so that Stats counts neither it nor its watchers.
+// It must be called before the first Watch.
 func (s *Stream) LeaveOut() {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
-	s.own = true
-	s.hub.mu.own.streams++
+	s.internal = true
+	s.hub.mu.internal.streams++
 }
 
 // Watch registers a watcher. The stream answers with a Created response, which
@@ -138,8 +138,8 @@ func (s *Stream) Watch(r Request) {
 	}
 	s.mu.watchers[w.id] = w
 	h.mu.watchers++
-	if s.own {
-		h.mu.own.watchers++
+	if s.internal {
+		h.mu.internal.watchers++
 	}
 	h.mu.keyBytes += w.keyBytes
 	w.owner = h.addOwnedLocked(r.Owner, w.keyBytes)
@@ -164,15 +164,13 @@ func (s *Stream) freeIDLocked() int64 {
 	return s.mu.nextID - 1
 }
 
-// takenLocked tells whether an id is in use. One that compaction has canceled is
-// until the client cancels it too: that cancel, which may be on its way, must not
-// hit another watcher.
+// takenLocked reports whether id is in use. An ID canceled by compaction stays in use until the
+// client cancels it too, so that a cancel in flight cannot hit another watcher.
 func (s *Stream) takenLocked(id int64) bool {
 	return s.mu.watchers[id] != nil || slices.Contains(s.mu.compacted, id)
 }
 
-// Refuse answers a request that never reaches the hub, in its turn: with a
-// Created and Canceled response that carries err.
+// Refuse queues a Created and Canceled response with err, for a request that the caller rejected.
 func (s *Stream) Refuse(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -185,10 +183,10 @@ func (s *Stream) refuseLocked(err error) {
 	s.controlLocked(nil, Response{WatchID: InvalidID, Rev: s.hub.Rev(), Created: true, Canceled: true, Err: err})
 }
 
-// Cancel ends a watcher: a Canceled response follows what is already queued for
-// it. (Dropping that would put a hole before progress responses that are queued
-// too.) An unknown id is ignored, but one that compaction canceled is confirmed
-// once more: etcd's client cancels it then and notes it until told.
+// Cancel removes a watcher and queues a Canceled response after its pending events. Dropping those
+// events would leave a gap before queued progress responses. An unknown ID is ignored. One canceled
+// by compaction is confirmed again, because etcd's client cancels it and tracks it until it gets a
+// response.
 func (s *Stream) Cancel(id int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -208,9 +206,9 @@ func (s *Stream) Cancel(id int64) {
 	s.controlLocked(nil, Response{WatchID: id, Rev: h.Rev(), Canceled: true})
 }
 
-// Revoke ends the watchers whose keys are no longer allowed to the client. A Canceled
-// response with the refusal follows, but none of the events that are queued for them:
-// they may be later than what closed the keys. It returns the ids.
+// Revoke cancels the watchers for whose keys allowed returns an error, and returns their IDs. Each
+// gets a Canceled response with that error. Their queued events are dropped, because they may be
+// newer than the permission change.
 func (s *Stream) Revoke(allowed func(interval.Range) error) (ended []int64) {
 	h := s.hub
 	h.mu.Lock()
@@ -228,13 +226,13 @@ func (s *Stream) Revoke(allowed func(interval.Range) error) (ended []int64) {
 	return ended
 }
 
-// removeLocked forgets w. Hub.mu and the stream's mu are held.
+// removeLocked unregisters w. Hub.mu and Stream.mu must be held.
 func (s *Stream) removeLocked(w *watcher) {
 	h := s.hub
 	delete(s.mu.watchers, w.id)
 	h.mu.watchers--
-	if s.own {
-		h.mu.own.watchers--
+	if s.internal {
+		h.mu.internal.watchers--
 	}
 	h.mu.keyBytes -= w.keyBytes
 	h.removeOwnedLocked(w.owner, w.keyBytes)
@@ -255,9 +253,8 @@ func (s *Stream) removeLocked(w *watcher) {
 	s.mu.dropped = append(s.mu.dropped, w)
 }
 
-// RequestProgress asks where the whole stream stands. It is answered, with id
-// -1, only if all the stream's watchers are synced and past their start
-// revisions, and there is at least one.
+// RequestProgress queues a progress response with ID -1 for the whole stream. It does nothing
+// unless the stream has watchers and all are synced and past their start revisions.
 func (s *Stream) RequestProgress() {
 	h := s.hub
 	h.mu.Lock()
@@ -296,8 +293,8 @@ func (s *Stream) Tick() {
 		if !w.progress {
 			continue
 		}
-		// One notification that waits says all that two would: without this a
-		// client that doesn't read would be owed one more every interval.
+		// Queue at most one notification per watcher, or a client that does not read would
+		// accumulate one per interval.
 		if !w.sent && !w.ticked && w.synced && w.start <= rev {
 			w.ticked = true
 			s.controlLocked(w, Response{WatchID: w.id, Rev: rev})
@@ -315,9 +312,8 @@ func (s *Stream) sortedLocked() []*watcher {
 	return ws
 }
 
-// controlLocked queues a response that isn't about events. Nothing that happens
-// later may overtake it, nor may it overtake what happened before. w is given
-// for Tick's responses.
+// controlLocked queues a response without events, strictly ordered with respect to earlier and
+// later events. w is set only for Tick's responses.
 func (s *Stream) controlLocked(w *watcher, r Response) {
 	s.mu.barrier = s.mu.queue.push(entry{kind: kindControl, w: w, ctl: &r})
 	s.mu.controls++
@@ -342,11 +338,11 @@ func (s *Stream) queueLiveLocked(w *watcher, evs []*Encoded, cost int) {
 	s.mu.live += cost
 }
 
-// maxResponse is the cost at which a response takes no more revisions. Clients
-// with grpc's default limit refuse messages past 4 MiB.
+// maxResponse is the cost at which a response takes no more revisions. By default, gRPC clients
+// reject messages over 4 MiB.
 const maxResponse = 1 << 20
 
-// fallBehindLocked hands w, which is in no group, to the puller.
+// fallBehindLocked passes w, which must be in no group, to the reader goroutine.
 func (s *Stream) fallBehindLocked(w *watcher) {
 	w.synced = false
 	s.mu.fallen = append(s.mu.fallen, w)
@@ -362,7 +358,7 @@ func (s *Stream) wakeLocked() {
 	}
 }
 
-// signal leaves a token in a channel of capacity one.
+// signal does a non-blocking send on c.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -370,7 +366,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Admit waits until the stream has room for the answer to one more request.
+// Admit waits until the stream has room for the response to one more request.
 func (s *Stream) Admit(ctx context.Context) error {
 	for {
 		s.mu.Lock()
@@ -390,8 +386,8 @@ func (s *Stream) Admit(ctx context.Context) error {
 	}
 }
 
-// Next returns the next response, waiting for one. It returns ErrClosed once
-// the stream or its hub is closed, or ctx's error. One goroutine at a time.
+// Next waits for the next response. It returns ErrClosed once the stream or its hub is closed, or
+// ctx's error. It must not be called concurrently.
 func (s *Stream) Next(ctx context.Context) (Response, error) {
 	for {
 		r, ok, err := s.poll(ctx, true)
@@ -406,7 +402,7 @@ func (s *Stream) Next(ctx context.Context) (Response, error) {
 	}
 }
 
-// Poll is Next without the wait: ok tells whether there was a response.
+// Poll is like Next but does not wait. ok reports whether there was a response.
 func (s *Stream) Poll(ctx context.Context) (r Response, ok bool, err error) {
 	return s.poll(ctx, false)
 }
@@ -421,10 +417,10 @@ func (s *Stream) poll(ctx context.Context, wait bool) (Response, bool, error) {
 			s.mu.Unlock()
 			return Response{}, false, ErrClosed
 		}
-		// One batch of history at a time, beside what the synced watchers are
-		// owed: neither kind can keep the other waiting.
+		// Read one batch of history at a time, interleaved with live events, so that neither
+		// starves the other.
 		if (s.mu.behind > 0 || len(s.mu.dropped) > 0) && s.wantsHistoryLocked() {
-			room := s.hub.catchBudget - s.mu.history
+			room := s.hub.historyBudget - s.mu.history
 			s.takeOverLocked()
 			s.mu.Unlock()
 			if err := s.catchUp(ctx, room); err != nil {
@@ -466,7 +462,7 @@ func (s *Stream) popLocked() (Response, bool) {
 	return Response{}, false
 }
 
-// uncountLocked takes events that have left the queue off the budgets.
+// uncountLocked subtracts a dequeued entry from the budgets.
 func (s *Stream) uncountLocked(e *entry) {
 	if e.kind == kindHistory {
 		s.mu.history -= e.cost
@@ -476,7 +472,7 @@ func (s *Stream) uncountLocked(e *entry) {
 	s.hub.pending.Add(-int64(len(e.events)))
 }
 
-// Close ends the stream: Next returns ErrClosed, whatever was queued is dropped.
+// Close closes the stream and drops its queued responses. Next then returns ErrClosed.
 func (s *Stream) Close() {
 	h := s.hub
 	s.mu.Lock()
@@ -493,7 +489,7 @@ func (s *Stream) Close() {
 	signal(s.room)
 	s.mu.Unlock()
 
-	for part := range slices.Chunk(watchers, chunk) {
+	for part := range slices.Chunk(watchers, lockBatch) {
 		h.mu.Lock()
 		s.mu.Lock()
 		for _, w := range part {
@@ -508,8 +504,8 @@ func (s *Stream) Close() {
 	h.mu.streams[s.slot], moved.slot = moved, s.slot
 	h.mu.streams[last] = nil
 	h.mu.streams = h.mu.streams[:last]
-	if s.own {
-		h.mu.own.streams--
+	if s.internal {
+		h.mu.internal.streams--
 	}
 	h.mu.Unlock()
 }

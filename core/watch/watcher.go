@@ -5,7 +5,7 @@ import (
 	"github.com/musterhq/muster/internal/interval"
 )
 
-// Request asks for a watcher.
+// A Request describes a watcher to create.
 type Request struct {
 	ID       int64  // 0: the stream picks one
 	Key      []byte // empty: the smallest key, "\x00"
@@ -17,37 +17,37 @@ type Request struct {
 
 	PrevKV   bool // events carry the pair they replaced, where it isn't compacted
 	Progress bool // periodic progress notifications (Stream.Tick)
-	Fragment bool // the client puts split responses together again
+	Fragment bool // the client can reassemble split responses
 	NoPut    bool // leave out puts
 	NoDelete bool // leave out deletes
 }
 
-// Response is one message owed to a stream's client.
+// A Response is one message to a stream's client.
 type Response struct {
 	WatchID int64 // -1 for refused requests and for progress of the whole stream
-	// Rev is the store's revision as of this response: of events, the last
-	// one's, or a later one up to which the watcher has been served.
+	// Rev is the store revision of this response. With events, it is the last event's revision or a
+	// later one up to which the watcher has been served.
 	Rev        int64
 	Created    bool
 	Canceled   bool
-	CompactRev int64      // > 0: canceled because history before it is gone
+	CompactRev int64      // if positive, the watcher was canceled by this compaction
 	Err        error      // why a request was refused (Created and Canceled) or a watcher revoked
 	Fragment   bool       // the watcher accepts fragments
-	Events     []*Encoded // in order; shared, never to be written to
+	Events     []*Encoded // in order; shared, must not be modified
 }
 
-// InvalidID stands where no single watcher is meant.
+// InvalidID is the WatchID of a response that concerns no single watcher.
 const InvalidID = -1
 
-// watcher is one registration. Its owner is whoever may touch the fields below
-// the line: the hub (under Hub.mu) while it is synced, the goroutine that pulls
-// the stream while it is behind. It changes hands under Stream.mu.
+// A watcher is one watch registration. Its last group of fields belongs to the hub (under Hub.mu)
+// while it is synced, and to the stream's reader goroutine while it is behind. Ownership is
+// transferred under Stream.mu.
 type watcher struct {
 	stream   *Stream
 	owner    *owner // may be nil
 	id       int64
 	keys     interval.Range
-	keyBytes int // that it was asked for with
+	keyBytes int // size of the requested key and range end
 	start    int64
 	prevKV   bool
 	progress bool
@@ -57,24 +57,24 @@ type watcher struct {
 
 	// Guarded by Stream.mu.
 	gone    bool   // canceled: nothing more may be queued
-	revoked bool   // by Revoke: what is queued isn't delivered either
+	revoked bool   // canceled by Revoke: queued events are dropped too
 	sent    bool   // events went out since the last Tick
 	ticked  bool   // a progress response of Tick waits in the queue
 	open    uint64 // number of the queue entry that may take more live events
 	// Written with both mutexes held, read with either.
 	synced bool
 
-	// --- the owner's ---
-	next     int64   // see the package's hand-over invariant
-	home     *bucket // place in the owner's group
+	// Owned by the hub or the reader; see above.
+	next     int64   // first revision not yet queued; see the package documentation
+	home     *bucket // bucket in the group that holds it
 	slot     int
 	gather   []*Encoded // events collected from one batch, not yet queued
 	cost     int        // of gather
 	overflow int64      // first revision of the batch that is not to be queued, 0 if none
 }
 
-// wants tells whether the event is this watcher's business; that its key
-// matches is known.
+// wants reports whether an event with a matching key passes the watcher's filters and start
+// revision.
 func (w *watcher) wants(ev *mvcc.Event) bool {
 	if ev.Delete {
 		return !w.noDelete && ev.Rev >= w.next
@@ -82,9 +82,8 @@ func (w *watcher) wants(ev *mvcc.Event) bool {
 	return !w.noPut && ev.Rev >= w.next
 }
 
-// collect adds an event to gather, and tells whether it is the first thing of
-// this batch that concerns the watcher. Once limit is passed, the revision that
-// did it and all later ones are left to history.
+// collect adds an event to gather and reports whether it is the watcher's first in this batch. The
+// revision that exceeds limit, and all later ones, are left to be read from history.
 func (w *watcher) collect(c *encoder, limit int) (first bool) {
 	if w.overflow != 0 {
 		return false
@@ -98,15 +97,14 @@ func (w *watcher) collect(c *encoder, limit int) (first bool) {
 	}
 	e.watchers++
 	if first {
-		w.gather = e.alone()
+		w.gather = e.asSlice()
 	} else {
 		w.gather = append(w.gather, e)
 	}
 	return first
 }
 
-// take empties gather. What it returns holds whole revisions only, all below
-// overflow.
+// take empties gather. It returns only whole revisions below overflow.
 func (w *watcher) take() (evs []*Encoded, overflow int64) {
 	evs, overflow = w.gather, w.overflow
 	w.gather, w.cost, w.overflow = nil, 0, 0

@@ -1,5 +1,6 @@
-// Package datadir names the contents of a member's data directory, and reads and writes its small files atomically: a
-// crash leaves the old content or the new. core/wal owns the log, and core/checkpoint the checkpoints.
+// Package datadir names the contents of a member's data directory, and reads and writes its small
+// files atomically: a crash leaves the old content or the new. core/wal owns the log, and
+// core/checkpoint the checkpoints.
 package datadir
 
 import (
@@ -15,32 +16,35 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// What stands in a data directory.
+// Names of the files and directories in a data directory.
 const (
 	Lock        = "lock"        // held by the running process
-	Starts      = "starts"      // how often this directory was opened: makes ids unique across restarts
+	Starts      = "starts"      // start counter, which keeps IDs unique across restarts
 	Log         = "log"         // core/wal
 	Checkpoints = "checkpoints" // core/checkpoint
 
-	// Restoring is there from before anything else of a restore is in the directory until all is: a member that was started
-	// meanwhile would find nothing, and found a cluster of its own.
+	// Restoring exists from before the first write of a restore until after the last. Without it, a
+	// member started in between would bootstrap an empty cluster.
 	Restoring = "restoring"
-	// BeforeRecovery has all that was in a recovered directory before, as a snapshot.
+	// BeforeRecovery is a snapshot of the directory's state before a recovery.
 	BeforeRecovery = "before-recovery.db"
 
-	// Importing is what an import writes down of etcd's data before it restores that.
+	// Importing is the temporary snapshot that an import makes of etcd's data.
 	Importing = "import.tmp"
 
-	Founder = "founder" // this member has founded its cluster alone; if it isn't empty, it says whose member this one is instead
-	Claims  = "claims"  // which host runs as which added member
-	Joiner  = "joiner"  // what a joiner calls itself until its log is there
+	// Bootstrap marks a member that bootstrapped alone. If not empty, it explains which other
+	// cluster the member belongs to.
+	Founder = "founder"
+	Claims  = "claims" // the hosts that have claimed the IDs of added members
+	Joiner  = "joiner" // a joiner's random name, until its log exists
 )
 
-// FirstPosition is where every founding member starts: index 1 holds the initial members, which all of them write alike.
+// FirstPosition is the position of the initial state, which holds the initial membership and is
+// identical on all initial members.
 var FirstPosition = wal.Position{Index: 1, Term: 1}
 
-// HasMember reports whether a member has run in a directory, or was made there from a snapshot. What else may lie in one, as lost+found
-// does in a volume's root, is no member.
+// HasMember reports whether dir holds a member's log or checkpoints. Other contents, such as
+// lost+found in the root of a volume, are ignored.
 func HasMember(fs vfs.FS, dir string) bool {
 	for _, part := range []string{Checkpoints, Log} {
 		if names, err := fs.ReadDir(filepath.Join(dir, part)); err == nil && len(names) > 0 {
@@ -50,8 +54,7 @@ func HasMember(fs vfs.FS, dir string) bool {
 	return false
 }
 
-// CountStart raises and returns the start counter, shifted to where it forms
-// the upper part of ids.
+// CountStart increments the start counter and returns it shifted into the high bits of an ID.
 func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	name := filepath.Join(dir, Starts)
 	b, err := ReadFile(fs, name)
@@ -59,7 +62,7 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 		err = fmt.Errorf("it has %d bytes instead of 8", len(b))
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		// Counting from 1 again would give ids out a second time.
+		// Restarting the count at 1 would reuse IDs.
 		return 0, fmt.Errorf("start counter %s: %w", name, err)
 	}
 	n := uint64(1)
@@ -69,7 +72,7 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	count := binary.BigEndian.AppendUint64(nil, n)
 	err = ReplaceFile(fs, dir, Starts, count)
 	if n > 1 && vfs.IsFull(err) {
-		err = overwrite(fs, name, count) // one sector: a crash leaves the old count or this one
+		err = overwrite(fs, name, count) // one sector: a crash leaves the old or the new count
 	}
 	if err != nil {
 		return 0, fmt.Errorf("start counter: %w", err)
@@ -77,7 +80,7 @@ func CountStart(fs vfs.FS, dir string) (uint64, error) {
 	return n << 40, nil
 }
 
-// overwrite changes a small file where it is: that takes no room on a full disk.
+// overwrite rewrites a small file in place, which works on a full disk.
 func overwrite(fs vfs.FS, name string, content []byte) error {
 	f, err := fs.OpenFile(name, os.O_WRONLY, 0)
 	if err != nil {
@@ -87,7 +90,7 @@ func overwrite(fs vfs.FS, name string, content []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// ReadFile reads a small file whole.
+// ReadFile returns the contents of a file.
 func ReadFile(fs vfs.FS, name string) ([]byte, error) {
 	f, err := fs.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
@@ -97,7 +100,7 @@ func ReadFile(fs vfs.FS, name string) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-// ReplaceFile writes a small file such that a crash leaves the old one or the new one.
+// ReplaceFile atomically replaces a small file.
 func ReplaceFile(fs vfs.FS, dir, name string, content []byte) error {
 	return atomicfile.WriteFile(filepath.Join(dir, name), atomicfile.Options{FS: fs}, content)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Counting from 1 again would give command ids out a second time.
-func TestAStartCounterThatCannotBeReadIsNotTakenForNone(t *testing.T) {
+// Restarting the count at 1 would reuse command IDs.
+func TestUnreadableStartCounterIsAnError(t *testing.T) {
 	mem := vfs.NewMem()
 	for want := uint64(1); want <= 2; want++ {
 		if first, err := CountStart(mem, "/"); err != nil || first != want<<40 {

@@ -1,5 +1,5 @@
-// Package etcddata takes over the data directory of a stopped etcd, 3.5 or later: its database, and what its log has beyond that
-// after a crash.
+// Package etcddata imports the data directory of a stopped etcd 3.5 or later: its database, plus
+// any newer entries in its WAL.
 package etcddata
 
 import (
@@ -22,12 +22,12 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// ErrNotEtcd is for a directory in which no etcd has run.
-var ErrNotEtcd = errors.New("no data directory of etcd: give what its --data-dir is, which holds a directory named member")
+// ErrNotEtcd means that the directory is not an etcd data directory.
+var ErrNotEtcd = errors.New("not an etcd data directory: specify etcd's --data-dir, which contains a directory named member")
 
-// Import makes cfg.Dir the directory of a founding member of a new cluster with all that is in the data directory of a stopped
-// etcd, 3.5 or later: its database, and what its log has beyond that after a crash. The revision goes on where it was. cfg
-// is as for restore.Snapshot. Nothing is written to etcd's directory.
+// Import initializes cfg.Dir for an initial member of a new cluster from dir, the data directory of
+// a stopped etcd. It preserves and returns the revision. cfg is as for restore.Snapshot. Import
+// does not write to dir.
 func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64, err error) {
 	if cfg.FS == nil {
 		cfg.FS = vfs.OS()
@@ -51,7 +51,8 @@ func Import(ctx context.Context, cfg restore.Config, dir string) (revision int64
 	if _, _, _, err := membership.InitialMembers(cfg.InitialCluster, cfg.Token, cfg.Name); err != nil {
 		return 0, err
 	}
-	// In the directory itself, which may be a volume of its own: what is around it need not have room.
+	// Put the temporary file inside the directory, which may be a separate volume: its parent may
+	// have no free space.
 	if err := restore.Begin(&cfg); err != nil {
 		return 0, err
 	}
@@ -94,11 +95,13 @@ func etcdState(cfg *restore.Config, dir, file string) (*machine.View, error) {
 	return m.Publish(), nil
 }
 
-// applyEtcd carries out an entry of etcd's log. What was refused there is refused here.
+// applyEtcd applies an entry of etcd's WAL. Requests that etcd rejected are rejected here too.
 func applyEtcd(m *machine.Machine, e *raftpb.Entry, now time.Time) error {
 	r := &pb.InternalRaftRequest{}
 	if e.GetType() != raftpb.EntryType_EntryNormal || len(e.GetData()) == 0 || proto.Unmarshal(e.GetData(), r) != nil {
-		return nil // of the members, which are others now; what doesn't parse is of etcd 3.5's v2 store, which has only them
+		// Skip membership entries, since the new cluster has its own members. Entries that do not
+		// parse belong to etcd 3.5's v2 store, which holds only membership.
+		return nil
 	}
 	kind, request := etcdCommand(r)
 	if request == nil {
@@ -117,7 +120,7 @@ func applyEtcd(m *machine.Machine, e *raftpb.Entry, now time.Time) error {
 	return nil
 }
 
-// etcdCommand is what an entry asks for; nil if it changes none of the data.
+// etcdCommand returns the command for an etcd request, or a nil message if it changes no data.
 func etcdCommand(r *pb.InternalRaftRequest) (machine.Kind, proto.Message) {
 	switch {
 	case r.GetPut() != nil:

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// log is a file of etcd's log with a put for each index.
+// log returns an etcd WAL file with a put for each index.
 func log(t *testing.T, indexes ...uint64) (b []byte) {
 	t.Helper()
 	sum := uint32(0)
@@ -48,8 +48,8 @@ func log(t *testing.T, indexes ...uint64) (b []byte) {
 	return b
 }
 
-// The database stands at index 2 and revision 14; what a crash left in the log alone comes on top.
-func TestWhatEtcdsLogHasBeyondItsDatabaseIsTakenOver(t *testing.T) {
+// The database is at index 2 and revision 14. Later entries in the WAL are applied on top of it.
+func TestImportAppliesNewerWALEntries(t *testing.T) {
 	all := log(t, 2, 3, 4)
 	damaged := append([]byte(nil), all...)
 	damaged[len(log(t, 2))+30]++

@@ -17,16 +17,17 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// ErrEtcdLog refuses a log of etcd's that can't be read to its end.
-var ErrEtcdLog = errors.New("etcd's log is damaged: start that etcd once more and stop it, or restore one of its snapshots with `muster ctl snapshot restore`")
+// ErrEtcdLog means that etcd's WAL cannot be read to its end.
+var ErrEtcdLog = errors.New("etcd's log is damaged: start and stop that etcd again, or restore one of its snapshots with `muster ctl snapshot restore`")
 
-// Records of etcd's log. A file is a row of them, each with its length before it and padded to 8 bytes, then zeros.
+// Record types of etcd's WAL. A file is a sequence of length-prefixed records, each padded to 8
+// bytes, followed by zeros.
 const (
 	etcdEntry = 2
-	etcdCRC   = 4 // begins a file: the checksum goes on from there
+	etcdCRC   = 4 // starts a file and seeds the running checksum
 )
 
-// readEtcdLog gives the entries after an index in a directory of etcd's log, in order.
+// readEtcdLog returns the entries after the given index from etcd's WAL directory, in order.
 func readEtcdLog(fs vfs.FS, dir string, after uint64) (entries []*raftpb.Entry, err error) {
 	names, err := fs.ReadDir(dir)
 	if err != nil {
@@ -47,7 +48,7 @@ func readEtcdLog(fs vfs.FS, dir string, after uint64) (entries []*raftpb.Entry, 
 			if err := proto.Unmarshal(data, e); err != nil {
 				return err
 			}
-			// One that comes again was written over by a later leader.
+			// A repeated index means that a later leader overwrote the log from there.
 			for n := len(entries); n > 0 && entries[n-1].GetIndex() >= e.GetIndex(); n-- {
 				entries = entries[:n-1]
 			}
@@ -57,19 +58,19 @@ func readEtcdLog(fs vfs.FS, dir string, after uint64) (entries []*raftpb.Entry, 
 			return nil
 		})
 		if err == nil && !whole && i < len(names)-1 {
-			err = ErrEtcdLog // only the end of the last one may be torn
+			err = ErrEtcdLog // only the last file may have a torn end
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
 		}
 	}
 	if len(entries) > 0 && entries[0].GetIndex() != after+1 {
-		return nil, fmt.Errorf("%s: %w (its database stands at %d, the log goes on at %d)", dir, ErrEtcdLog, after, entries[0].GetIndex())
+		return nil, fmt.Errorf("%s: %w (its database is at index %d, but the log continues at %d)", dir, ErrEtcdLog, after, entries[0].GetIndex())
 	}
 	return entries, nil
 }
 
-// eachEtcdRecord tells also whether the file ends as it should, and not in a record that was being written.
+// eachEtcdRecord calls do for each record in b. whole is false if b ends in a torn record.
 func eachEtcdRecord(b []byte, do func(kind uint64, data []byte) error) (whole bool, _ error) {
 	table, sum := crc32.MakeTable(crc32.Castagnoli), uint32(0)
 	for len(b) >= 8 {
@@ -88,7 +89,7 @@ func eachEtcdRecord(b []byte, do func(kind uint64, data []byte) error) (whole bo
 		if kind == etcdCRC {
 			sum = want
 		} else if sum = crc32.Update(sum, table, data); err != nil || sum != want {
-			return false, tornOr(b[size+padding:], ErrEtcdLog)
+			return false, errUnlessTorn(b[size+padding:], ErrEtcdLog)
 		}
 		if err := do(kind, data); err != nil {
 			return false, err
@@ -98,8 +99,9 @@ func eachEtcdRecord(b []byte, do func(kind uint64, data []byte) error) (whole bo
 	return true, nil
 }
 
-// tornOr takes a bad record for one that was being written if nothing comes after it.
-func tornOr(rest []byte, err error) error {
+// errUnlessTorn returns nil if only zeros follow a bad record, which indicates a torn write, and
+// err otherwise.
+func errUnlessTorn(rest []byte, err error) error {
 	if slices.ContainsFunc(rest, func(c byte) bool { return c != 0 }) {
 		return err
 	}

@@ -11,27 +11,29 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// The side of a member that is asked to take another one in; see seek.go for that one's.
+// This file implements the admitting member's side of a self-join. seek.go has the joiner's side.
 
-// ErrNameTaken refuses a second member of a name elsewhere: it may be a command line that was
-// copied and not changed, and nothing tells that the first one is gone.
-var ErrNameTaken = errors.New("a member of that name belongs to the cluster: if it is gone for good, run `muster ctl member remove` with its id; otherwise give this one another --name")
+// ErrNameTaken means that a member with the same name exists at other URLs. The joiner's command
+// line may have been copied by mistake, and nothing shows that the existing member is gone.
+var ErrNameTaken = errors.New("a member of that name belongs to the cluster: if it is permanently gone, run `muster ctl member remove` with its id; otherwise give this member another --name")
 
-// ErrNotThere: what a newcomer says to be its URL does not lead to it.
-var ErrNotThere = errors.New("this member does not answer at the peer URL that it says to have: correct --initial-advertise-peer-urls, or what stands between")
+// ErrWrongURL means that a joiner cannot be reached at its advertised peer URLs.
+var ErrNotThere = errors.New("this member does not answer at its advertised peer URL: correct --initial-advertise-peer-urls, or check firewalls and proxies")
 
-// ErrTakenBack: its next start has another random name, and so another id.
-var ErrTakenBack = errors.New("this member was removed before it had joined: start it again if it is to belong to the cluster")
+// ErrRemovedEarly means that a joiner was removed before it had joined. Its next start uses a new
+// random name and therefore a new ID.
+var ErrTakenBack = errors.New("this member was removed before it had joined: start it again to rejoin the cluster")
 
-// Admission says which change of the members comes next for one to join that is reached at urls
-// and has no data: first whoever was there before is removed, then it is added as a learner.
-// done: it may join as it is.
+// NextChange returns the next membership change needed to admit a joiner without data at urls:
+// first any previous member at those URLs is removed, then the joiner is added as a learner. done
+// is true if no change is needed.
 //
-// It gets an id that belongs to visitor, its random name, however often and of whomever it asks. No other id will do, though its
-// member have no name yet: that may have run and lost its disk before it told one, and the leader counts on what it had.
+// The joiner's ID is derived from visitor, its random name, so repeated requests to any member
+// yield the same ID. It must not reuse another ID, even that of an unnamed member: that member may
+// have acknowledged entries and lost its disk before publishing its name.
 //
-// Invariant: a member is removed only if it had run before its URL was found to lead to one
-// without data (see Visited). So it is gone, and not who is just about to join.
+// Invariant: a member is removed only if it existed before its URL was found to reach a process
+// without data (see VerifyURLs). It is therefore gone, and is not the joiner itself.
 func Admission(v *machine.View, name string, urls []string, visitor string) (c membership.Change, done bool, err error) {
 	id := visitorID(urls, visitor)
 	urls = slices.Sorted(slices.Values(urls))
@@ -55,7 +57,8 @@ func Admission(v *machine.View, name string, urls []string, visitor string) (c m
 		return c, false, err
 	}
 	set.SetMaxLearners(int(v.Settings.MaxLearners))
-	// It asks again several times a second: in the log that would keep others from changing the members.
+	// The joiner retries several times a second. Proposing each attempt would block other
+	// membership changes.
 	if err := set.Check(c); errors.Is(err, membership.ErrTooManyLearners) {
 		return c, false, err
 	}
@@ -66,11 +69,11 @@ func visitorID(urls []string, visitor string) uint64 {
 	return membership.MemberID(urls, "visitor "+visitor, 0)
 }
 
-// Visited makes sure that whoever has no data and calls itself visitor is at one of urls.
-func Visited(ctx context.Context, ask func(context.Context, string) ([]byte, error), urls []string, visitor string) error {
+// VerifyURLs checks that one of urls reaches the joiner whose random name is visitor.
+func Visited(ctx context.Context, fetch func(context.Context, string) ([]byte, error), urls []string, visitor string) error {
 	var errs []error
 	for _, u := range urls {
-		b, err := ask(ctx, u)
+		b, err := fetch(ctx, u)
 		var info Info
 		if err == nil {
 			err = json.Unmarshal(b, &info)
@@ -86,15 +89,16 @@ func Visited(ctx context.Context, ask func(context.Context, string) ([]byte, err
 	return fmt.Errorf("%w: %w", ErrNotThere, errors.Join(errs...))
 }
 
-// Answer is what a member says to an Application that led to err, which is final if it is one of those.
+// EncodeResponse returns the response to a Request that resulted in err. It tells the joiner not to
+// retry if err matches one of final.
 func Answer(err error, final ...error) []byte {
-	var answer admission
+	var answer response
 	if err != nil {
-		answer = admission{Error: err.Error(), Final: slices.ContainsFunc(final, func(f error) bool { return errors.Is(err, f) })}
+		answer = response{Error: err.Error(), Final: slices.ContainsFunc(final, func(f error) bool { return errors.Is(err, f) })}
 	}
 	b, err := json.Marshal(answer)
 	if err != nil {
-		panic(err) // two plain fields
+		panic(err) // a string and a bool always marshal
 	}
 	return b
 }

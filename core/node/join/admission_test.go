@@ -15,7 +15,7 @@ func at(id uint64, name string, urls ...string) membership.Member {
 	return membership.Member{ID: id, Name: name, PeerURLs: urls}
 }
 
-func TestWhoWasAtAnApplicantsURLsIsRemovedBeforeItIsAdded(t *testing.T) {
+func TestPreviousMemberAtJoinerURLsIsRemovedFirst(t *testing.T) {
 	urls := []string{"j2", "j1"}
 	id := visitorID(urls, "visitor")
 	add := membership.Change{Op: membership.AddLearner, Member: membership.Member{ID: id, PeerURLs: []string{"j1", "j2"}, IsLearner: true}}
@@ -41,10 +41,10 @@ func TestWhoWasAtAnApplicantsURLsIsRemovedBeforeItIsAdded(t *testing.T) {
 	}
 }
 
-func TestAnApplicantHasToAnswerAtOneOfItsURLs(t *testing.T) {
+func TestJoinerMustRespondAtOneOfItsURLs(t *testing.T) {
 	ask := func(_ context.Context, url string) ([]byte, error) {
 		if url == "down" {
-			return nil, errors.New("nobody answers")
+			return nil, errors.New("no response")
 		}
 		return VisitorInfo(strings.TrimPrefix(url, "member"), "")
 	}

@@ -18,49 +18,51 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// A member that was added has its id before it runs, and nothing about it is known until it has told its
-// name through the log. By then it has voted and acknowledged entries. Should it lose its disk, who comes after it by the same
-// command must not take that id: it would vote again, with an empty log.
+// An added member has an ID before it runs, and may vote and acknowledge entries before its name is
+// in the log. If it then loses its disk, a host started with the same flags must not reuse the ID:
+// it would vote again with an empty log.
 //
-// So a joiner claims its id, under a random name, before it says a word: all voters besides it that can be reached note on disk who
-// did so first, a majority at least. Any two majorities share a member, so a second one is refused; a voter that is replaced
-// between the two takes its note along. This can't go through the log: a cluster of one that was given a second voter commits
-// nothing until that has joined.
+// A joiner therefore claims its ID under a random name before it takes part in raft. Every other
+// reachable voter, and at least a majority of them, records the first claim on disk. Any two
+// majorities intersect, so a second claim is rejected, unless the voter they share was replaced in
+// between. Claims cannot go through the log, because a single-member cluster that adds a voter
+// commits nothing until that voter joins.
 //
-// Founders can't do so, for the first of them finds nobody to ask. But they are known to whom they have talked: a member tells in Info.Ran whom it has heard.
+// Initial members cannot claim their IDs, because the first has no peer to ask. Instead, each
+// member lists the peers it has heard from in Info.Ran.
 
-// maxClaims bounds the file: so many members are never about to join.
+// maxClaims bounds the claims file. It is far more than the members that join at one time.
 const maxClaims = 64
 
-// Claims are the ones that a member has noted in its directory.
+// Claims stores the claims that a member has recorded in its data directory.
 type Claims struct {
 	mu  sync.Mutex // held while the file is read and written
 	fs  vfs.FS
 	dir string
 }
 
-// NewClaims reads and writes them there.
+// NewClaims returns the Claims stored in dir.
 func NewClaims(fs vfs.FS, dir string) *Claims { return &Claims{fs: fs, dir: dir} }
 
-// errGone refuses a member that has left the cluster.
-var errGone = errors.New("the member of this id was removed from the cluster")
+// errRemoved rejects a claim of a removed member's ID.
+var errRemoved = errors.New("the member with this id was removed from the cluster")
 
-// Answer notes that a host, by the name that it has given itself, is the one to run under the id of a member that was added. A
-// second host is refused.
+// Handle records a host's claim of the ID of an added member and returns the encoded response. A
+// claim of the same ID by a second host is rejected.
 func (c *Claims) Answer(request []byte, members []membership.Member, removed func(id uint64) bool) []byte {
 	var a Application
 	err := json.Unmarshal(request, &a)
 	if err == nil {
-		err = c.note(a.Claim, a.Visitor, members, removed)
+		err = c.record(a.Claim, a.Visitor, members, removed)
 	}
-	return Answer(err, ErrLostData, errGone)
+	return Answer(err, ErrLostData, errRemoved)
 }
 
-func (c *Claims) note(id uint64, by string, members []membership.Member, removed func(id uint64) bool) error {
+func (c *Claims) record(id uint64, by string, members []membership.Member, removed func(id uint64) bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if removed(id) {
-		return errGone
+		return errRemoved
 	}
 	named := map[uint64]bool{}
 	for _, p := range members {
@@ -75,7 +77,7 @@ func (c *Claims) note(id uint64, by string, members []membership.Member, removed
 		err = json.Unmarshal(b, &held)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("read who joins, %s: %w; remove the file if nobody is about to join", filepath.Join(c.dir, datadir.Claims), err)
+		return fmt.Errorf("read the join claims in %s: %w; remove the file if no member is joining", filepath.Join(c.dir, datadir.Claims), err)
 	}
 	if simbug.On(simbug.ClaimForgotten) {
 		delete(held, id)
@@ -84,13 +86,14 @@ func (c *Claims) note(id uint64, by string, members []membership.Member, removed
 		if first != by {
 			return ErrLostData
 		}
-		return c.fs.SyncDir(c.dir) // a process that was killed, or could not, may have left that undone
+		return c.fs.SyncDir(c.dir) // an earlier attempt may have ended before this sync
 	}
-	if len(held) >= maxClaims { // not sooner: what is known now may be forgotten in a power cut
+	// Prune only when full: the membership in the view may regress after a power failure.
+	if len(held) >= maxClaims {
 		maps.DeleteFunc(held, func(id uint64, _ string) bool { return named[id] || removed(id) })
 	}
 	if len(held) >= maxClaims {
-		return fmt.Errorf("%d members are about to join already", len(held))
+		return fmt.Errorf("%d members are already joining", len(held))
 	}
 	held[id] = by
 	if b, err = json.Marshal(held); err != nil {
@@ -99,7 +102,7 @@ func (c *Claims) note(id uint64, by string, members []membership.Member, removed
 	return datadir.ReplaceFile(c.fs, c.dir, datadir.Claims, b)
 }
 
-// claim has enough of those that answered note that this host runs as the member that was added.
+// claim records this host's claim of id on a majority of the other voters.
 func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 	by, err := joinerName(cfg)
 	if err != nil {
@@ -109,28 +112,28 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 	if err != nil {
 		return err
 	}
-	voters := map[uint64]bool{} // and whether they were asked
-	for _, m := range newest(infos).Members {
+	voters := map[uint64]bool{} // true once the voter has been asked
+	for _, m := range mostAdvanced(infos).Members {
 		if !m.IsLearner && m.ID != id {
 			voters[m.ID] = false
 		}
 	}
-	noted, errs := 0, []error(nil)
+	recorded, errs := 0, []error(nil)
 	for _, info := range infos {
 		if asked, ok := voters[info.Self]; !ok || asked {
 			continue
 		}
 		voters[info.Self] = true
-		if !info.Claims { // of an earlier release
-			noted++
+		if !info.Claims { // an older release without claims
+			recorded++
 			continue
 		}
-		a, err := ask(ctx, cfg, info.At, request)
+		a, err := sendRequest(ctx, cfg, info.At, request)
 		switch {
 		case err == nil && a.Final:
 			return fmt.Errorf("member %s: %w (%s)", membership.FormatID(id), ErrLostData, a.Error)
 		case err == nil && a.Error == "":
-			noted++
+			recorded++
 		default:
 			errs = append(errs, cmp.Or(err, errors.New(a.Error)))
 		}
@@ -138,30 +141,32 @@ func claim(ctx context.Context, cfg *Config, infos []Info, id uint64) error {
 	if simbug.On(simbug.JoinUnvouched) {
 		return nil
 	}
-	if need := len(voters)/2 + 1; noted < need && len(voters) > 0 {
-		errs = append([]error{fmt.Errorf("member %s: %w (%d of the %d that it takes noted that it joins)", membership.FormatID(id), ErrTooFewPeers, noted, need)}, errs...)
+	if need := len(voters)/2 + 1; recorded < need && len(voters) > 0 {
+		errs = append([]error{fmt.Errorf("member %s: %w (%d of the required %d recorded its claim)", membership.FormatID(id), ErrTooFewPeers, recorded, need)}, errs...)
 		return errors.Join(errs...)
 	}
 	return nil
 }
 
-// errDataDir is this host's own trouble: to ask the peers again doesn't help.
+// errDataDir marks local disk errors, which are not retried.
 var errDataDir = errors.New("data directory")
 
-// joinerName is random, and the same until this member's log is there.
+// joinerName returns this host's random name, which persists until its log is created.
 func joinerName(cfg *Config) (string, error) {
 	b, err := datadir.ReadFile(cfg.FS, filepath.Join(cfg.Dir, datadir.Joiner))
 	if errors.Is(err, os.ErrNotExist) || err == nil && len(b) == 0 {
 		b = []byte(rand.Text())
 		err = datadir.ReplaceFile(cfg.FS, cfg.Dir, datadir.Joiner, b)
 	}
-	if err = cmp.Or(err, cfg.FS.SyncDir(cfg.Dir)); err != nil { // the last process may have been killed before it did so
+	// The previous process may have been killed before it synced the directory.
+	if err = cmp.Or(err, cfg.FS.SyncDir(cfg.Dir)); err != nil {
 		return "", fmt.Errorf("%w: %w", errDataDir, err)
 	}
 	return string(b), nil
 }
 
-// Joined forgets that name: should the log ever be missing, this is another host.
+// Joined deletes the joiner's random name, so that it counts as another host if it ever loses its
+// log.
 func Joined(cfg *Config) error {
 	err := cfg.FS.Remove(filepath.Join(cfg.Dir, datadir.Joiner))
 	if errors.Is(err, os.ErrNotExist) {

@@ -11,10 +11,10 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// What a host was told stands over any power cut, be it told by the second process that it asked.
-func TestAClaimThatWasNotedStands(t *testing.T) {
+// An acknowledged claim survives a power failure, even if a restarted process acknowledged it.
+func TestAcknowledgedClaimIsDurable(t *testing.T) {
 	claim := func(fs vfs.FS, by string) error {
-		return NewClaims(fs, "data").note(7, by, nil, func(uint64) bool { return false })
+		return NewClaims(fs, "data").record(7, by, nil, func(uint64) bool { return false })
 	}
 	errCut := errors.New("power cut")
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -26,7 +26,8 @@ func TestAClaimThatWasNotedStands(t *testing.T) {
 				t.Fatal(err)
 			}
 			noted, n := false, 0
-			for _, cut := range []int{first, second} { // one process is killed there, and then the next one
+			// kill two successive processes at these points
+			for _, cut := range []int{first, second} {
 				n = 0
 				err := claim(vfs.NewFault(disk, func(vfs.Op) error {
 					if n++; n >= cut {
@@ -42,7 +43,7 @@ func TestAClaimThatWasNotedStands(t *testing.T) {
 				disk.Kill()
 			}
 			if err := claim(disk.Crash(rng, vfs.CrashDrop), "second"); noted && !errors.Is(err, ErrLostData) {
-				t.Fatalf("cut at I/O %d and %d: the first host was noted, and the second one is told %v", first, second, err)
+				t.Fatalf("cut at I/O %d and %d: the first claim was recorded, but the second host got %v", first, second, err)
 			}
 			if n < second {
 				break
@@ -54,10 +55,11 @@ func TestAClaimThatWasNotedStands(t *testing.T) {
 	}
 }
 
-func TestClaimsAreForgottenOnlyForRoomAndOnlyOfWhoHasRunOrLeft(t *testing.T) {
+func TestOnlyObsoleteClaimsArePrunedAndOnlyWhenFull(t *testing.T) {
 	const noted, refused, later = "noted", "refused", "later"
 	disk := emptyDisk(t)
-	// Member 1 has run and 2 was removed. A voter that has just lost power doesn't know that.
+	// Member 1 has run and member 2 was removed. A voter that has just lost power may not know
+	// that.
 	ask := func(id uint64, by string, knows bool, want string) {
 		t.Helper()
 		members := []membership.Member{at(3, "")}
@@ -65,7 +67,7 @@ func TestClaimsAreForgottenOnlyForRoomAndOnlyOfWhoHasRunOrLeft(t *testing.T) {
 			members = append(members, at(1, "a"))
 		}
 		request, _ := json.Marshal(Application{Claim: id, Visitor: by})
-		var a admission
+		var a response
 		json.Unmarshal(NewClaims(disk, "data").Answer(request, members, func(id uint64) bool { return knows && id == 2 }), &a)
 		if (a.Error == "") != (want == noted) || a.Final != (want == refused) {
 			t.Fatalf("%s claims %d: %+v, want %s", by, id, a, want)

@@ -16,25 +16,23 @@ func isSelf(cfg *Config, m membership.Member) bool {
 	return slices.Equal(slices.Sorted(slices.Values(m.PeerURLs)), slices.Sorted(slices.Values(cfg.InitialCluster[cfg.Name])))
 }
 
-// vouchers counts the members that vouch for the newest list that was heard of,
-// and those it takes: so many that one of them has in its log the next change of
-// the members, should it have been committed, by a majority in which self or
-// another host of that id took part. Then it tells a newer list, or that it is not
-// settled. Likewise one of them has in its log the name that self told when it
-// began to run, if it ever did; see ranHere.
+// countConfirmations returns how many voters confirm the newest member list, and how many are
+// needed. The number needed intersects every majority that includes self. So if a later membership
+// change was committed, one of them returns a newer list or is not settled. Likewise, if self has
+// ever published its name, one of them has that entry; see hasRun.
 //
-// Of two voters the other one counts even if it is not settled: nothing was ever
-// committed without it, and the change may be waiting for just this member to start.
-func vouchers(infos []Info, self uint64) (have, need int) {
-	voters := map[uint64]bool{} // and whether they vouch
-	for _, m := range newest(infos).Members {
+// With two voters the other one counts even if it is not settled: nothing was committed without it,
+// and the pending change may be waiting for this member to start.
+func countConfirmations(infos []Info, self uint64) (have, need int) {
+	voters := map[uint64]bool{} // true once the voter has confirmed
+	for _, m := range mostAdvanced(infos).Members {
 		if !m.IsLearner {
 			voters[m.ID] = false
 		}
 	}
 	two := len(voters) == 2
 	for _, info := range infos {
-		if vouched, ok := voters[info.Self]; ok && !vouched && (info.Settled || two) && info.Self != self {
+		if confirmed, ok := voters[info.Self]; ok && !confirmed && (info.Settled || two) && info.Self != self {
 			voters[info.Self] = true
 			have++
 		}
@@ -42,45 +40,44 @@ func vouchers(infos []Info, self uint64) (have, need int) {
 	return have, (len(voters) + 1) / 2
 }
 
-// ranHere reports whether somebody knows that this member has run. Its list may not
-// show it yet: it is that of a checkpoint until the log is replayed.
-func ranHere(infos []Info, id uint64) bool {
+// hasRun reports whether any response lists id in Ran. The member list may not show that yet,
+// because it comes from a checkpoint until the log is replayed.
+func hasRun(infos []Info, id uint64) bool {
 	return slices.ContainsFunc(infos, func(i Info) bool { return slices.Contains(i.Ran, id) })
 }
 
-const askAgain = 250 * time.Millisecond
+const retryInterval = 250 * time.Millisecond
 
-// LookUp finds out who this member is and which cluster it joins. A peer may
-// lag behind the one that took 'member add', so a cluster that doesn't know of
-// this member is asked once more; peers that don't answer, until the request
-// time-out.
+// LookUp returns this member's identity and the Info of the cluster that it joins. A peer may lag
+// behind 'member add', so a cluster that does not list this member is queried once more.
+// Unresponsive peers are retried until the request timeout.
 func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info, _ error) {
 	if len(cfg.InitialCluster[cfg.Name]) == 0 {
-		return self, info, fmt.Errorf("member name %q does not stand in --initial-cluster: add it, or correct --name", cfg.Name)
+		return self, info, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", cfg.Name)
 	}
 	if len(cfg.InitialCluster) == 1 && len(cfg.JoinPeers) == 0 {
-		return self, info, errors.New("--initial-cluster names nobody but this member: to join a cluster, name its members too")
+		return self, info, errors.New("--initial-cluster lists only this member: to join a cluster, list its members too")
 	}
 	ctx, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
 	defer cancel()
-	retry := time.NewTicker(askAgain)
+	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
-	for asked := 1; ; asked++ {
+	for attempt := 1; ; attempt++ {
 		infos, complete, err := AskPeers(ctx, cfg)
 		if err == nil {
 			self, info, err = FindSelf(cfg, infos)
 		}
-		if err == nil && len(cfg.JoinPeers) == 0 { // who joins by itself has an id that nobody else was given
+		if err == nil && len(cfg.JoinPeers) == 0 { // a self-joiner's ID is unique to its process
 			err = claim(ctx, cfg, infos, self.ID)
 		}
 		final := errors.Is(err, ErrLostData) || errors.Is(err, ErrOtherName) || errors.Is(err, ErrTooOld) || errors.Is(err, ErrTwoClusters) || errors.Is(err, errDataDir) ||
-			errors.Is(err, ErrNotAdded) && complete && asked > 1
+			errors.Is(err, ErrNotAdded) && complete && attempt > 1
 		if err == nil || final || ctx.Err() != nil {
 			return self, info, err
 		}
-		why := strings.ReplaceAll(err.Error(), "\n", "; ")
-		cfg.WaitsFor("it asks the members to join them: " + why)
-		cfg.Logger.Info("cannot join yet; asking the peers again", "reason", why)
+		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
+		cfg.WaitsFor("joining the cluster: " + reason)
+		cfg.Logger.Info("cannot join yet; asking the peers again", "reason", reason)
 		select {
 		case <-ctx.Done():
 			return self, info, err
@@ -89,9 +86,10 @@ func LookUp(ctx context.Context, cfg *Config) (self membership.Member, info Info
 	}
 }
 
-// FindSelf looks for the member that was added with this one's peer URLs.
+// FindSelf returns the member that was added with this member's peer URLs, and checks that its ID
+// is unused.
 func FindSelf(cfg *Config, infos []Info) (membership.Member, Info, error) {
-	info := newest(infos)
+	info := mostAdvanced(infos)
 	for _, other := range infos {
 		if a, b := info.ClusterID, other.ClusterID; a != b {
 			return membership.Member{}, info, fmt.Errorf("%w: %s and %s; correct --initial-cluster", ErrTwoClusters, membership.FormatID(a), membership.FormatID(b))
@@ -104,17 +102,17 @@ func FindSelf(cfg *Config, infos []Info) (membership.Member, Info, error) {
 	}
 	m := info.Members[i]
 	if len(cfg.JoinPeers) > 0 && m.Name == "" && m.ID != visitorID(cfg.InitialCluster[cfg.Name], cfg.Visitor) {
-		return m, info, fmt.Errorf("%w (member %s may have run before it told its name)", ErrNotAdded, membership.FormatID(m.ID))
+		return m, info, fmt.Errorf("%w (member %s may have run without publishing its name)", ErrNotAdded, membership.FormatID(m.ID))
 	}
-	if ranHere(infos, m.ID) && m.Name == "" {
+	if hasRun(infos, m.ID) && m.Name == "" {
 		return m, info, fmt.Errorf("member %s: %w", membership.FormatID(m.ID), ErrLostData)
 	}
-	have, need := vouchers(infos, m.ID)
+	have, need := countConfirmations(infos, m.ID)
 	if simbug.On(simbug.JoinUnvouched) {
 		need = 0
 	}
 	if have < need {
-		return m, info, fmt.Errorf("member %s: %w (%d of the %d that it takes answered)", membership.FormatID(m.ID), ErrTooFewPeers, have, need)
+		return m, info, fmt.Errorf("member %s: %w (%d of the required %d answered)", membership.FormatID(m.ID), ErrTooFewPeers, have, need)
 	}
 	switch m.Name {
 	case "":

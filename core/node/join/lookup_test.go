@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-func TestAJoinerTakesAnIDOnlyWhenEnoughMembersVouchForIt(t *testing.T) {
+func TestJoinerNeedsEnoughConfirmations(t *testing.T) {
 	t.Parallel()
 	urls := []string{"http://j:1"}
 	voter := func(id uint64, name string) membership.Member {
@@ -66,13 +66,14 @@ func TestAJoinerTakesAnIDOnlyWhenEnoughMembersVouchForIt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cfg := &Config{
-				Name: "j", Dir: "data", FS: vfs.NewMem(), Join: true, RequestTimeout: time.Nanosecond, // asks once
+				// One attempt.
+				Name: "j", Dir: "data", FS: vfs.NewMem(), Join: true, RequestTimeout: time.Nanosecond,
 				WaitsFor: func(string) {}, Logger: slog.New(slog.DiscardHandler),
 				InitialCluster: map[string][]string{"j": urls},
 				Ask: func(_ context.Context, url string) ([]byte, error) {
 					info, ok := tc.infos[strings.TrimSuffix(strings.TrimPrefix(url, "http://"), ":1")]
 					if !ok {
-						return nil, errors.New("nobody answers")
+						return nil, errors.New("no response")
 					}
 					info.Version, info.ClusterID = InfoVersion, 5
 					return json.Marshal(info)
@@ -95,7 +96,7 @@ func TestAJoinerTakesAnIDOnlyWhenEnoughMembersVouchForIt(t *testing.T) {
 	}
 }
 
-func TestOnlySettledVotersBesideTheJoinerVouch(t *testing.T) {
+func TestOnlyOtherSettledVotersConfirm(t *testing.T) {
 	for voters, need := range map[uint64]int{1: 1, 2: 1, 3: 2, 4: 2, 5: 3} {
 		members := []membership.Member{{ID: 8, IsLearner: true}}
 		for id := range voters {
@@ -103,21 +104,21 @@ func TestOnlySettledVotersBesideTheJoinerVouch(t *testing.T) {
 		}
 		for _, settled := range []bool{true, false} {
 			var infos []Info
-			for id := range uint64(18) { // everybody twice, strangers too
+			for id := range uint64(18) { // each member twice, including unknown ones
 				infos = append(infos, Info{Self: 1 + id/2, Settled: settled, Members: members})
 			}
 			have := max(int(voters)-1, 1)
 			if !settled && voters != 2 {
 				have = 0
 			}
-			if h, n := vouchers(infos, 2); h != have || n != need {
+			if h, n := countConfirmations(infos, 2); h != have || n != need {
 				t.Errorf("%d voters, settled: %t: %d of %d, want %d of %d", voters, settled, h, n, have, need)
 			}
 		}
 	}
 }
 
-func TestAJoinerAsksAgainOnlyWhileThatCanHelp(t *testing.T) {
+func TestLookUpRetriesOnlyTransientErrors(t *testing.T) {
 	both := func(more ...membership.Member) answers {
 		return answers{"a": listOf(1, more...), "b": listOf(2, more...)}
 	}
@@ -130,8 +131,8 @@ func TestAJoinerAsksAgainOnlyWhileThatCanHelp(t *testing.T) {
 		waits int
 		want  error
 	}{
-		"nobody answers":             {nil, nil, 4, ErrNoPeer},
-		"nobody knows it":            {both(), nil, 1, ErrNotAdded},
+		"no response":                {nil, nil, 4, ErrNoPeer},
+		"never added":                {both(), nil, 1, ErrNotAdded},
 		"the silent one may know it": {answers{"a": listOf(1)}, nil, 4, ErrNotAdded},
 		"one has yet to join":        {answers{"a": listOf(1, at(3, "", "j")), "b": {}}, nil, 4, ErrTooFewPeers},
 		"it has run":                 {both(at(3, "j", "j")), nil, 0, ErrLostData},
@@ -157,13 +158,13 @@ func TestAJoinerAsksAgainOnlyWhileThatCanHelp(t *testing.T) {
 	}
 }
 
-func TestFlagsThatCannotLeadToAClusterAreRefusedByName(t *testing.T) {
+func TestUnusableJoinFlagsAreNamedInError(t *testing.T) {
 	cfg := joinerAmong(t, nil)
 	_, _, alone := LookUp(t.Context(), cfg)
 	cfg.Name, cfg.JoinPeers, cfg.SeekOnce = "k", []string{"a"}, true
 	_, _, looking := LookUp(t.Context(), cfg)
 	_, seeking := Seek(t.Context(), cfg)
-	for err, want := range map[error]string{alone: "names nobody", looking: "correct --name", seeking: "correct --name"} {
+	for err, want := range map[error]string{alone: "lists only this member", looking: "correct --name", seeking: "correct --name"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -22,8 +22,9 @@ func emptyDisk(t *testing.T) vfs.FS {
 	return disk
 }
 
-// playClaims has two hosts claim one id while any of the members are away. In the model each voter remembers the first
-// host that reached it. A host gets the id if it reaches a majority of the voters and none of them remembers the other.
+// playClaims lets two hosts claim one ID while arbitrary members are down. In the model, each voter
+// remembers the first host that reached it. A host gets the ID if it reaches a majority of the
+// voters and none of them remembers the other host.
 func playClaims(t *testing.T, h *modeltest.History) error {
 	const added = 77
 	first, _ := h.Next()
@@ -44,7 +45,8 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 				continue
 			}
 			infos = append(infos, Info{Self: m.ID, At: m.Name, Members: members, Claims: true, Index: 9})
-			reached[m.Name] = (s[2]|s[3])>>i&1 != 0 // or it goes away between the list and the claim
+			// false: it goes down between the Info and the claim
+			reached[m.Name] = (s[2]|s[3])>>i&1 != 0
 			if reached[m.Name] && !m.IsLearner && !taken {
 				if taken = remembers[m.Name] != nil && remembers[m.Name] != host; !taken {
 					remembers[m.Name] = host
@@ -67,7 +69,7 @@ func playClaims(t *testing.T, h *modeltest.History) error {
 			}
 			return claims[at].Answer(request, members, func(uint64) bool { return false }), nil
 		}}
-		lagging := infos[0] // one member answers at two URLs, at first with an older list
+		lagging := infos[0] // one member responds at two URLs, first with an older list
 		lagging.Index, lagging.Members = 5, members[:2]
 		err := claim(t.Context(), cfg, append([]Info{lagging}, infos...), added)
 		h.Say("host %d reaches %v: %v", s[0]%2, reached, err)

@@ -13,18 +13,19 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// Refusals of those who join by themselves.
+// Errors that prevent a self-join.
 var (
-	ErrNotAdmitted = errors.New("none of the members that answer takes anybody in by itself: give all members peer certificates (--peer-client-cert-auth) or the same --join-token-file, " +
-		"or add this one by `muster ctl member add` and start it with --initial-cluster-state=existing")
-	ErrNoCluster = errors.New("no member of a cluster answers yet")
-	ErrTwoLists  = errors.New("--join has another first member there than here, and that one founds the cluster: give all members the same list")
+	ErrNotAdmitted = errors.New("none of the responding members accepts --join: give all members peer certificates (--peer-client-cert-auth) or the same --join-token-file, " +
+		"or add this member with `muster ctl member add` and start it with --initial-cluster-state=existing")
+	ErrNoCluster = errors.New("no cluster member has responded yet")
+	ErrTwoLists  = errors.New("the members disagree on the first URL in --join, which selects the member that bootstraps the cluster: give all members the same list")
 )
 
-// Seek returns when this member is taken in, or when it turns out that it founds the cluster.
-func Seek(ctx context.Context, cfg *Config) (founds bool, err error) {
+// Seek waits until the cluster has added this member, or returns true if this member must bootstrap
+// the cluster.
+func Seek(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
 	if len(cfg.InitialCluster[cfg.Name]) == 0 {
-		return false, fmt.Errorf("member name %q does not stand in --initial-cluster: add it, or correct --name", cfg.Name)
+		return false, fmt.Errorf("member name %q is not in --initial-cluster: add it, or correct --name", cfg.Name)
 	}
 	if cfg.Visitor == "" {
 		cfg.Visitor = rand.Text()
@@ -34,22 +35,22 @@ func Seek(ctx context.Context, cfg *Config) (founds bool, err error) {
 		return false, err
 	}
 	defer transport.Answer(ctx, cfg.PeerListeners, cfg.Tokens, info)()
-	retry := time.NewTicker(askAgain)
+	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
-	for told := ""; ; {
-		founds, err := seekOnce(ctx, cfg)
+	for lastReason := ""; ; {
+		bootstraps, err := seekOnce(ctx, cfg)
 		if err == nil || ctx.Err() != nil || cfg.SeekOnce {
-			return founds, err
+			return bootstraps, err
 		}
 		for _, final := range []error{ErrTooOld, ErrOtherName, ErrTwoClusters, ErrTwoLists, ErrNotAdmitted, errDenied} {
 			if errors.Is(err, final) {
 				return false, err
 			}
 		}
-		if why := strings.ReplaceAll(err.Error(), "\n", "; "); why != told {
-			told = why
-			cfg.WaitsFor("it looks for its cluster: " + why)
-			cfg.Logger.Info("looking for the cluster", "peers", cfg.JoinPeers, "waits-for", why)
+		if reason := strings.ReplaceAll(err.Error(), "\n", "; "); reason != lastReason {
+			lastReason = reason
+			cfg.WaitsFor("looking for the cluster: " + reason)
+			cfg.Logger.Info("looking for the cluster", "peers", cfg.JoinPeers, "waits-for", reason)
 		}
 		select {
 		case <-ctx.Done():
@@ -58,11 +59,11 @@ func Seek(ctx context.Context, cfg *Config) (founds bool, err error) {
 	}
 }
 
-func seekOnce(ctx context.Context, cfg *Config) (founds bool, err error) {
-	infos, errs := AskAll(ctx, cfg, EachURL(cfg.others()))
+func seekOnce(ctx context.Context, cfg *Config) (bootstraps bool, err error) {
+	infos, errs := AskAll(ctx, cfg, EachURL(cfg.otherJoinPeers()))
 	members := Knowing(slices.Clone(infos))
 	if len(members) == 0 {
-		return cfg.mayFound(infos, errs)
+		return cfg.mayBootstrap(infos, errs)
 	}
 	all, _, err := AskPeers(ctx, cfg)
 	if err == nil {
@@ -76,8 +77,9 @@ func seekOnce(ctx context.Context, cfg *Config) (founds bool, err error) {
 		if !m.Admits {
 			continue
 		}
-		if err = introduce(ctx, cfg, m.At); err == nil {
-			return false, fmt.Errorf("%w: it has just been added", ErrNotAdded) // and looks who it is
+		if err = requestJoin(ctx, cfg, m.At); err == nil {
+			// the retry looks up its ID
+			return false, fmt.Errorf("%w: it has just been added", ErrNotAdded)
 		}
 		if errors.Is(err, errDenied) {
 			break
@@ -86,50 +88,50 @@ func seekOnce(ctx context.Context, cfg *Config) (founds bool, err error) {
 	return false, err
 }
 
-// mayFound tells whether this member founds the cluster: none of the others knows of one.
-func (c *Config) mayFound(infos []Info, errs []error) (bool, error) {
+// mayBootstrap reports whether this member bootstraps the cluster, given that no peer knows of one.
+func (c *Config) mayBootstrap(infos []Info, errs []error) (bool, error) {
 	first := c.JoinPeers[0]
 	for _, i := range infos {
 		switch {
-		case i.Visitor == "": // it has joined, and waits to be brought up
+		case i.Visitor == "": // the peer has joined and is waiting for its state
 			return false, ErrNoCluster
 		case i.Visitor != c.Visitor && i.Founder != first:
-			return false, fmt.Errorf("%w (%s there, %s here)", ErrTwoLists, i.Founder, first)
+			return false, fmt.Errorf("%w (%s on the peer, %s here)", ErrTwoLists, i.Founder, first)
 		}
 	}
 	switch own := slices.Contains(c.InitialCluster[c.Name], first); {
 	case len(errs) > 0:
 		return false, fmt.Errorf("%w: %w", ErrNoCluster, errors.Join(errs...))
 	case c.Join:
-		return false, fmt.Errorf("%w; with --initial-cluster-state=existing this one founds none", ErrNoCluster)
+		return false, fmt.Errorf("%w; with --initial-cluster-state=existing this member does not bootstrap a cluster", ErrNoCluster)
 	case !own:
-		return false, fmt.Errorf("%w; %s is to found it, being first in --join", ErrNoCluster, first)
+		return false, fmt.Errorf("%w; waiting for %s, the first in --join, to bootstrap it", ErrNoCluster, first)
 	}
 	return true, nil
 }
 
-// Application is what a member says that wants to be taken in.
+// A Request asks a member to admit a joiner or to record a claim.
 type Application struct {
 	Name    string `json:"name"`
-	Visitor string `json:"visitor"` // what its peer port says
-	// Claim is the id that it was added under and is to run as; it wants nothing else then. See claim.go.
+	Visitor string `json:"visitor"` // the joiner's random name, as in its Info
+	// Claim, if not 0, makes this a claim of an added member's ID instead of a join; see claim.go.
 	Claim uint64 `json:"claim,omitempty"`
 }
 
-type admission struct {
+type response struct {
 	Error string `json:"error,omitempty"`
-	Final bool   `json:"final,omitempty"` // it is no use to ask again
+	Final bool   `json:"final,omitempty"` // retrying will not help
 }
 
-var errDenied = errors.New("the cluster does not take this member in")
+var errDenied = errors.New("the cluster rejected this member")
 
-func introduce(ctx context.Context, cfg *Config, url string) error {
+func requestJoin(ctx context.Context, cfg *Config, url string) error {
 	request, err := json.Marshal(Application{Name: cfg.Name, Visitor: cfg.Visitor})
 	if err != nil {
 		return err
 	}
-	cfg.Logger.Debug("asking to be taken into the cluster", "member", url)
-	a, err := ask(ctx, cfg, url, request)
+	cfg.Logger.Debug("requesting to join the cluster", "member", url)
+	a, err := sendRequest(ctx, cfg, url, request)
 	switch {
 	case err != nil:
 		return err
@@ -141,8 +143,8 @@ func introduce(ctx context.Context, cfg *Config, url string) error {
 	return errors.New(a.Error)
 }
 
-// ask gives what the member at a URL says to an application.
-func ask(ctx context.Context, cfg *Config, url string, request []byte) (a admission, err error) {
+// sendRequest sends an encoded Request to the member at url and returns its response.
+func sendRequest(ctx context.Context, cfg *Config, url string, request []byte) (a response, err error) {
 	b, err := cfg.Introduce(ctx, url, request)
 	if err == nil {
 		err = json.Unmarshal(b, &a)
@@ -153,7 +155,8 @@ func ask(ctx context.Context, cfg *Config, url string, request []byte) (a admiss
 	return a, nil
 }
 
-// VisitorInfo is what a member answers that has yet to join: the random name that it has given itself, and the first of its JoinPeers.
+// JoinerInfo returns the encoded Info of a member that has not joined yet: its random name and the
+// first of its JoinPeers.
 func VisitorInfo(visitor, founder string) ([]byte, error) {
 	return json.Marshal(Info{Version: FirstInfoVersion, Visitor: visitor, Founder: founder})
 }

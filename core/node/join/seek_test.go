@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// A member without a name may have run and lost its disk before it told one: a second one of its id would have
-// nothing of what the leader knows the first to have.
-func TestWhoJoinsByItselfTakesNoIDButTheOneMadeForIt(t *testing.T) {
+// An unnamed member may have run and lost its disk before publishing its name. A second host with
+// its ID would lack the entries that the first acknowledged.
+func TestSelfJoinerUsesOnlyItsOwnID(t *testing.T) {
 	urls := []string{"http://b:1"}
 	cfg := &Config{Name: "b", InitialCluster: map[string][]string{"b": urls}, JoinPeers: []string{"http://a:1"}, Visitor: "second life"}
 	for visitor, want := range map[string]error{"first life": ErrNotAdded, "second life": nil} {
@@ -27,8 +27,8 @@ func TestWhoJoinsByItselfTakesNoIDButTheOneMadeForIt(t *testing.T) {
 	}
 }
 
-// Several that wait for the one learner before them ask four times a second each.
-func TestWhoHasToWaitForALearnersPlaceCostsTheLogNothing(t *testing.T) {
+// Joiners that are waiting for a learner slot each retry four times a second.
+func TestWaitingForLearnerSlotProposesNothing(t *testing.T) {
 	learner := membership.Member{ID: 2, PeerURLs: []string{"http://b:1"}, IsLearner: true}
 	m, err := machine.New(machine.Config{}, membership.Member{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, learner)
 	if err != nil {
@@ -39,7 +39,7 @@ func TestWhoHasToWaitForALearnersPlaceCostsTheLogNothing(t *testing.T) {
 	}
 }
 
-func TestASeekerFoundsJoinsWaitsOrGivesUp(t *testing.T) {
+func TestSeekBootstrapsJoinsWaitsOrFails(t *testing.T) {
 	waiting, foreign, closed := Info{Visitor: "other", Founder: "j"}, listOf(2), listOf(1)
 	foreign.ClusterID, closed.Admits = 9, false
 	both := func(more ...membership.Member) answers {
@@ -50,14 +50,14 @@ func TestASeekerFoundsJoinsWaitsOrGivesUp(t *testing.T) {
 		list           string // --join
 		peers          answers
 		existing, once bool
-		aSays          error // to an application; b takes it
+		aSays          error // a's response to a join request; b accepts it
 
-		applies       string
-		founds, waits bool
-		err           error
+		applies           string
+		bootstraps, waits bool
+		err               error
 	}{
-		"first, and nobody has data":    {list: "j a", peers: answers{"a": waiting}, founds: true},
-		"it hears itself":               {list: "j a", peers: answers{"a": {Visitor: "visitor"}}, founds: true},
+		"first, and no peer has data":   {list: "j a", peers: answers{"a": waiting}, bootstraps: true},
+		"it hears itself":               {list: "j a", peers: answers{"a": {Visitor: "visitor"}}, bootstraps: true},
 		"one is silent":                 {list: "j a b", peers: answers{"a": waiting}, waits: true, err: ErrNoCluster},
 		"it looks once":                 {list: "j a", once: true, err: ErrNoCluster},
 		"one waits to be brought up":    {list: "j a", peers: answers{"a": {}}, waits: true, err: ErrNoCluster},
@@ -67,7 +67,7 @@ func TestASeekerFoundsJoinsWaitsOrGivesUp(t *testing.T) {
 		"a later release":               {list: "j a", peers: answers{"a": {Version: InfoVersion + 1}}, err: ErrTooOld},
 		"two clusters":                  {list: "a b", peers: answers{"a": listOf(1), "b": foreign}, err: ErrTwoClusters},
 		"another name at its URL":       {list: "a", peers: both(at(3, "k", "j")), err: ErrOtherName},
-		"nobody admits":                 {list: "a", peers: answers{"a": closed}, err: ErrNotAdmitted},
+		"no member admits":              {list: "a", peers: answers{"a": closed}, err: ErrNotAdmitted},
 		"only the second admits":        {list: "a b", peers: answers{"a": closed, "b": listOf(2)}, applies: "b"},
 		"first, but there is a cluster": {list: "j a b", peers: both(), applies: "a"},
 		"it has lost its disk":          {list: "a", peers: both(at(3, "j", "j")), applies: "a"},
@@ -75,11 +75,11 @@ func TestASeekerFoundsJoinsWaitsOrGivesUp(t *testing.T) {
 		"too few vouch for that":        {list: "a", peers: answers{"a": listOf(1, added)}, waits: true, err: ErrTooFewPeers},
 		"it has just been added":        {list: "a", peers: both(), once: true, applies: "a", err: ErrNotAdded},
 		"the first can't now":           {list: "a b", peers: both(), aSays: ErrNotThere, applies: "ab"},
-		"the first refuses for good":    {list: "a b", peers: both(), aSays: ErrNameTaken, applies: "a", err: errDenied},
+		"the first rejects it finally":  {list: "a b", peers: both(), aSays: ErrNameTaken, applies: "a", err: errDenied},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			cfg, applies, told := joinerAmong(t, tc.peers), "", 0
-			cfg.JoinPeers, cfg.Join, cfg.SeekOnce, cfg.WaitsFor = strings.Fields(tc.list), tc.existing, tc.once, func(string) { told++ }
+			cfg, applies, reasons := joinerAmong(t, tc.peers), "", 0
+			cfg.JoinPeers, cfg.Join, cfg.SeekOnce, cfg.WaitsFor = strings.Fields(tc.list), tc.existing, tc.once, func(string) { reasons++ }
 			cfg.Introduce = func(_ context.Context, url string, request []byte) ([]byte, error) {
 				if applies += url; url == "a" && tc.aSays != nil {
 					return Answer(tc.aSays, ErrNameTaken), nil
@@ -91,9 +91,9 @@ func TestASeekerFoundsJoinsWaitsOrGivesUp(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			founds, err := Seek(ctx, cfg)
-			if founds != tc.founds || !errors.Is(err, tc.err) || applies != tc.applies || (ctx.Err() != nil) != tc.waits || tc.waits && told != 1 {
-				t.Errorf("%s: founds: %t, %v; it applied to %q, told %d reasons and waited until %v", name, founds, err, applies, told, ctx.Err())
+			bootstraps, err := Seek(ctx, cfg)
+			if bootstraps != tc.bootstraps || !errors.Is(err, tc.err) || applies != tc.applies || (ctx.Err() != nil) != tc.waits || tc.waits && reasons != 1 {
+				t.Errorf("%s: bootstraps: %t, %v; sent requests to %q, reported %d reasons and waited until %v", name, bootstraps, err, applies, reasons, ctx.Err())
 			}
 		})
 	}

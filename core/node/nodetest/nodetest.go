@@ -1,4 +1,4 @@
-// Package nodetest has what the tests of core/node and of the packages in its folder share.
+// Package nodetest provides test helpers for core/node and its subpackages.
 package nodetest
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Snapshot is a snapshot file with something of everything.
+// Snapshot returns a snapshot file with keys, a lease, a deletion and a compaction.
 func Snapshot(t testing.TB) []byte {
 	t.Helper()
 	m, err := machine.New(machine.Config{}, membership.Member{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}})
@@ -47,7 +47,7 @@ func Snapshot(t testing.TB) []byte {
 	return b.Bytes()
 }
 
-// WriteFile puts a file on a disk.
+// WriteFile writes b to the named file on disk.
 func WriteFile(t testing.TB, disk vfs.FS, name string, b []byte) {
 	t.Helper()
 	file, err := disk.OpenFile(name, os.O_CREATE|os.O_WRONLY, 0o600)

@@ -1,4 +1,5 @@
-// Package recovery makes the last member of a cluster that has lost its quorum for good a new cluster of its own.
+// Package recovery turns a surviving member of a cluster that has permanently lost its quorum into
+// a new single-member cluster.
 package recovery
 
 import (
@@ -22,24 +23,24 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// ErrAlone: there is no quorum to be lost.
-var ErrAlone = errors.New("this member is its whole cluster already: there is nothing to recover from, start it as it is")
+// ErrAlone means that the member is the only one in its cluster, so there is no quorum to recover.
+var ErrAlone = errors.New("this member is already the only member of its cluster: no recovery is needed, start it normally")
 
-// Survivor is what a stopped member can bring into a new cluster, with which the loss is bounded: others may
-// have acknowledged without it what came after Term and Index. Of several survivors the one with the highest term,
-// then the highest index, has all that any of them has.
+// A Survivor describes the data of a stopped member. Writes that other members acknowledged after
+// Term and Index are lost in a recovery. Among several survivors, the one with the highest term,
+// then the highest index, is the most up to date.
 type Survivor struct {
 	ID          uint64
 	Name        string
 	PeerURLs    []string
 	Term, Index uint64 // of the last entry in its log
 	Revision    int64
-	LastHeard   time.Time // when the last leader that it heard wrote that, by its clock
+	LastHeard   time.Time // the leader's timestamp of the latest command
 	Others      []membership.Member
 }
 
-// Survey reads the directory of a stopped member of a cluster that has lost its quorum. What is in its log counts,
-// known to be committed or not: it may have been acknowledged, and those who could tell are gone.
+// Survey describes the directory of a stopped member. It includes entries that are not known to be
+// committed, because the lost members may have acknowledged them.
 func Survey(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
 	s, _, err := survey(ctx, fs, dir)
 	return s, err
@@ -66,12 +67,12 @@ func survey(ctx context.Context, fs vfs.FS, dir string) (s Survivor, st node.Sto
 	return s, st, err
 }
 
-// Recover makes a stopped member a new cluster of its own, under its name and URLs, with all that is in its directory. It
-// returns the revision at which that begins; opts are as for a restore. Cut short, it may be begun again, and until then
-// nothing starts there.
+// Recover turns a stopped member into a new single-member cluster with the same name, URLs and
+// data, and returns the starting revision. opts is as for restore.Snapshot. An interrupted recovery
+// can be rerun, and no member starts in the directory until it finishes.
 func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (s Survivor, revision int64, err error) {
 	kept := filepath.Join(dir, datadir.BeforeRecovery)
-	// The mark of a recovery says who is recovered, that of another restore nothing.
+	// The marker of a recovery holds the Survivor; that of a plain restore is empty.
 	mark, err := datadir.ReadFile(fs, filepath.Join(dir, datadir.Restoring))
 	switch {
 	case err == nil && len(mark) > 0:
@@ -82,7 +83,8 @@ func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (
 	if err != nil {
 		return s, 0, err
 	}
-	// With the first, members of the old cluster would stop this one: it has run among them. The others are about who joins that.
+	// With the bootstrap marker, members of the old cluster would stop this one. The other two
+	// files concern joins of the old cluster.
 	for _, name := range []string{datadir.Founder, datadir.Claims, datadir.Joiner} {
 		if err := fs.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return s, 0, fmt.Errorf("data directory: %w", err)
@@ -94,7 +96,7 @@ func Recover(ctx context.Context, fs vfs.FS, dir string, opts restore.Options) (
 	return s, revision, err
 }
 
-// begin writes down all that is there, and marks the directory.
+// begin saves the directory's state as a snapshot and writes the recovery marker.
 func begin(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
 	s, st, err := survey(ctx, fs, dir)
 	if err != nil {
@@ -111,7 +113,7 @@ func begin(ctx context.Context, fs vfs.FS, dir string) (Survivor, error) {
 	return s, datadir.ReplaceFile(fs, dir, datadir.Restoring, mark)
 }
 
-// OthersNames are those of the members that are given up.
+// OthersNames returns the sorted names of the members that the recovery drops.
 func (s *Survivor) OthersNames() (names []string) {
 	for _, m := range s.Others {
 		names = append(names, cmp.Or(m.Name, membership.FormatID(m.ID)))

@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// thrifty reserves little: a recovered log has segments of 64 MiB, and each look at it reads all their zeros.
+// thrifty limits preallocation. A recovered log has 64 MiB segments, and each open would read all
+// their zeros.
 type thrifty struct{ vfs.FS }
 
 func (d thrifty) OpenFile(name string, flag int, perm os.FileMode) (vfs.File, error) {
@@ -28,8 +29,8 @@ type thriftyFile struct{ vfs.File }
 
 func (f thriftyFile) Preallocate(size int64) error { return f.File.Preallocate(min(size, 1<<14)) }
 
-// A recovery is for a member whose peers are gone: whatever moment cuts it short, its data are all there is.
-func TestARecoveryThatWasCutShortLosesNothingAndCanBeBegunAgain(t *testing.T) {
+// The member holds the only copy of the data, so an interruption at any point must lose nothing.
+func TestInterruptedRecoveryLosesNothingAndCanBeRerun(t *testing.T) {
 	file := nodetest.Snapshot(t)
 	errCut := errors.New("cut short")
 	marked := 0
@@ -42,7 +43,8 @@ func TestARecoveryThatWasCutShortLosesNothingAndCanBeBegunAgain(t *testing.T) {
 		if _, err := restore.Snapshot(t.Context(), three, "/snap.db", restore.Options{}); err != nil {
 			t.Fatal(err)
 		}
-		about := []string{datadir.Founder, datadir.Claims, datadir.Joiner} // the cluster that is given up
+		// files about the old cluster
+		about := []string{datadir.Founder, datadir.Claims, datadir.Joiner}
 		for _, name := range about {
 			nodetest.WriteFile(t, disk, "/data/"+name, nil)
 		}

@@ -1,6 +1,8 @@
-// Package restore makes the data directory of a new cluster's founding member from a snapshot file, etcd's or ours.
+// Package restore creates the data directory of a new cluster's initial member from an etcd or
+// Muster snapshot file.
 //
-// A directory holds datadir.Restoring until all is there. A member doesn't start on one that does, and a restore may be begun again.
+// The directory contains datadir.Restoring until the restore is complete. No member starts in such
+// a directory, and the restore can be rerun.
 package restore
 
 import (
@@ -24,14 +26,14 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// Refusals of a restore.
+// Errors that prevent a restore.
 var (
 	ErrDirInUse  = errors.New("data directory is not empty: restore into a new one")
-	ErrBadBump   = errors.New("the history must be marked compacted if the revision is raised, and only then")
+	ErrBadBump   = errors.New("the history must be marked compacted if and only if the revision is bumped")
 	ErrNoMembers = errors.New("no members to restore: --initial-cluster is empty")
 )
 
-// Config is the founding member, as its flags describe it.
+// Config describes the member to restore.
 type Config struct {
 	FS   vfs.FS // default vfs.OS()
 	Dir  string
@@ -57,23 +59,26 @@ func (c *Config) setDefaults() error {
 	return nil
 }
 
-// Options say how the history is treated.
+// Options controls the revision of the restored cluster and the verification of the snapshot.
 type Options struct {
-	// BumpRevision is added to the revision, so that what clients saw of the
-	// old cluster after the snapshot is not mistaken for what happens now.
+	// BumpRevision is added to the revision, so that clients do not confuse new revisions with
+	// those that the old cluster made after the snapshot.
 	BumpRevision int64
-	// MarkCompacted makes watches from before start over. It goes with BumpRevision.
+	// MarkCompacted compacts the history, so that existing watches restart. It must be set if and
+	// only if BumpRevision is.
 	MarkCompacted bool
-	// AdvanceRevision makes the cluster's first leader raise the revision according to its clock, so
-	// that no restore repeats the revisions of an earlier one. It replaces the two options above.
+	// AdvanceRevision makes the cluster's first leader raise the revision according to its clock,
+	// so that no restore repeats the revisions of an earlier one. It replaces the two options
+	// above.
 	AdvanceRevision bool
-	// SkipHashCheck takes a file without a digest, or with a wrong one.
+	// SkipHashCheck accepts a file whose digest is missing or wrong.
 	SkipHashCheck bool
 }
 
-// Snapshot makes cfg.Dir the directory of a founding member of a new cluster that begins with the data in a snapshot file. All
-// members must be restored from the same data with the same options: the cluster's id is derived from the result, so that others
-// find each other's cluster foreign. It returns the revision the cluster begins at; with AdvanceRevision, a lower bound.
+// Snapshot initializes cfg.Dir for an initial member of a new cluster with the data in a snapshot
+// file. All members must be restored from the same data with the same options: the cluster ID is
+// derived from the result, so members that differ reject each other. It returns the starting
+// revision, which is a lower bound with AdvanceRevision.
 func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revision int64, err error) {
 	if err := cfg.setDefaults(); err != nil {
 		return 0, err
@@ -113,18 +118,18 @@ func Snapshot(ctx context.Context, cfg Config, file string, opts Options) (revis
 	if err != nil {
 		return 0, err
 	}
-	return v.KV.Rev(), found(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
+	return v.KV.Rev(), writeDataDir(ctx, &cfg, v, wal.Metadata{NodeID: self, ClusterID: clusterIDOf(clusterID, written.Digest)})
 }
 
-// clusterIDOf sets a restored cluster apart from the one its data come
-// from and from those that other data come from.
+// clusterIDOf derives a cluster ID that differs from the original cluster's and from that of
+// clusters restored from other data.
 func clusterIDOf(clusterID uint64, digest [sha256.Size]byte) uint64 {
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, clusterID), digest[:]...))
 	return binary.BigEndian.Uint64(sum[:8])
 }
 
-// found writes the directory.
-func found(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (err error) {
+// writeDataDir writes the log and the first checkpoint, and then removes the restore marker.
+func writeDataDir(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (err error) {
 	if err := Begin(cfg); err != nil {
 		return err
 	}
@@ -133,7 +138,8 @@ func found(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (
 		return fmt.Errorf("lock data directory %s: %w", cfg.Dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	for _, dir := range []string{datadir.Log, datadir.Checkpoints} { // of a restore that was cut short
+	// left by an interrupted restore
+	for _, dir := range []string{datadir.Log, datadir.Checkpoints} {
 		if err := removeFiles(cfg.FS, filepath.Join(cfg.Dir, dir)); err != nil {
 			return fmt.Errorf("data directory: %w", err)
 		}
@@ -158,8 +164,8 @@ func found(ctx context.Context, cfg *Config, v *machine.View, md wal.Metadata) (
 	return cfg.FS.SyncDir(cfg.Dir)
 }
 
-// Begin marks the directory, which may be that of a restore that was cut short. A directory that
-// isn't there yet appears with the mark in it: no moment leaves an empty one.
+// Begin writes the restore marker to a directory that is missing, empty, or left by an interrupted
+// restore. A missing directory is created atomically with the marker, so it never exists empty.
 func Begin(cfg *Config) error {
 	if err := cfg.setDefaults(); err != nil {
 		return err
@@ -167,7 +173,7 @@ func Begin(cfg *Config) error {
 	names, err := cfg.FS.ReadDir(cfg.Dir)
 	if errors.Is(err, os.ErrNotExist) {
 		fresh := filepath.Clean(cfg.Dir) + "." + datadir.Restoring
-		if err = makeMark(cfg.FS, fresh); err == nil {
+		if err = writeMarker(cfg.FS, fresh); err == nil {
 			err = cfg.FS.Rename(fresh, cfg.Dir)
 		}
 	}
@@ -180,13 +186,13 @@ func Begin(cfg *Config) error {
 	if slices.ContainsFunc(names, foreign) || len(names) > 0 && !slices.Contains(names, datadir.Restoring) {
 		return fmt.Errorf("%s: %w", cfg.Dir, ErrDirInUse)
 	}
-	if err := makeMark(cfg.FS, cfg.Dir); err != nil {
+	if err := writeMarker(cfg.FS, cfg.Dir); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	return nil
 }
 
-func makeMark(fs vfs.FS, dir string) error {
+func writeMarker(fs vfs.FS, dir string) error {
 	if err := vfs.EnsureDir(fs, dir); err != nil {
 		return err
 	}
@@ -197,7 +203,7 @@ func makeMark(fs vfs.FS, dir string) error {
 	return errors.Join(f.Close(), fs.SyncDir(dir))
 }
 
-// removeFiles empties a directory that need not be there.
+// removeFiles empties dir if it exists.
 func removeFiles(fs vfs.FS, dir string) error {
 	names, err := fs.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {

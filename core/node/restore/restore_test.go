@@ -24,8 +24,8 @@ func begin(t *testing.T, fs vfs.FS, opts restore.Options) error {
 	return err
 }
 
-// found is what a member would find.
-func found(t *testing.T, fs vfs.FS) (v *machine.View, clusterID uint64) {
+// found returns the state and the cluster ID that a starting member would load.
+func writeDataDir(t *testing.T, fs vfs.FS) (v *machine.View, clusterID uint64) {
 	t.Helper()
 	log, rec, err := wal.Open(wal.Config{FS: fs, Dir: "/data/" + datadir.Log, SegmentSize: 1 << 14})
 	if err != nil {
@@ -42,9 +42,9 @@ func found(t *testing.T, fs vfs.FS) (v *machine.View, clusterID uint64) {
 	return m.Publish(), rec.Metadata.ClusterID
 }
 
-// What an operator's script starts next, with plain flags, must not found a new
-// and empty cluster over the one that was to be restored.
-func TestARestoreThatWasCutShortIsMarkedAndCanBeBegunAgain(t *testing.T) {
+// A member started after an interrupted restore must not bootstrap an empty cluster in its
+// directory.
+func TestInterruptedRestoreIsMarkedAndCanBeRerun(t *testing.T) {
 	file := nodetest.Snapshot(t)
 	errCut := errors.New("cut short")
 	begun := 0
@@ -67,9 +67,10 @@ func TestARestoreThatWasCutShortIsMarkedAndCanBeBegunAgain(t *testing.T) {
 			t.Fatalf("cut at I/O %d: %v", cut, err)
 		}
 		names, err := disk.ReadDir("/data")
-		whole := err == nil && len(names) > 0 && !slices.Contains(names, datadir.Restoring) // all but sure that it stays so
+		// The restore is complete, though perhaps not yet durable.
+		whole := err == nil && len(names) > 0 && !slices.Contains(names, datadir.Restoring)
 		if whole {
-			if v, _ := found(t, disk); v.KV.Keys() != 4 {
+			if v, _ := writeDataDir(t, disk); v.KV.Keys() != 4 {
 				t.Fatalf("cut at I/O %d: %v pass for all, with %d keys instead of 4", cut, names, v.KV.Keys())
 			}
 		} else if len(names) > 0 {
@@ -78,7 +79,7 @@ func TestARestoreThatWasCutShortIsMarkedAndCanBeBegunAgain(t *testing.T) {
 		if err := begin(t, disk, restore.Options{}); err != nil && !(whole && errors.Is(err, restore.ErrDirInUse)) {
 			t.Fatalf("cut at I/O %d: once more: %v", cut, err)
 		}
-		if v, _ := found(t, disk); v.KV.Keys() != 4 || len(v.Members) != 1 {
+		if v, _ := writeDataDir(t, disk); v.KV.Keys() != 4 || len(v.Members) != 1 {
 			t.Fatalf("cut at I/O %d, restored once more: %d keys instead of 4, members %v", cut, v.KV.Keys(), v.Members)
 		}
 	}
@@ -87,7 +88,7 @@ func TestARestoreThatWasCutShortIsMarkedAndCanBeBegunAgain(t *testing.T) {
 	}
 }
 
-func TestARestoreLeavesAloneWhatItDidNotMake(t *testing.T) {
+func TestRestoreLeavesForeignFilesAlone(t *testing.T) {
 	for _, found := range [][]string{{"letter"}, {datadir.Restoring, "letter"}} {
 		disk := vfs.NewMem()
 		nodetest.WriteFile(t, disk, "/snap.db", nodetest.Snapshot(t))
@@ -139,7 +140,7 @@ func TestMembersRestoredFromDifferentDataDontFormACluster(t *testing.T) {
 		if err := begin(t, disk, opts); err != nil {
 			t.Fatal(err)
 		}
-		_, id := found(t, disk)
+		_, id := writeDataDir(t, disk)
 		ids[id] = true
 	}
 	if len(ids) != 2 {

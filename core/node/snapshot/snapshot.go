@@ -1,5 +1,5 @@
-// Package snapshot writes a member's state as a file in etcd's form, and reads it back: as a checkpoint, and as the snapshot that
-// clients save.
+// Package snapshot writes and reads a member's state in etcd's snapshot format, which serves for
+// both checkpoints and the snapshots that clients save.
 package snapshot
 
 import (
@@ -21,19 +21,20 @@ import (
 
 // Errors of snapshot files.
 var (
-	ErrNoDigest = errors.New("snapshot has no hash at its end: it was copied from a data directory, or is cut short; 'snapshot restore --skip-hash-check' uses it all the same")
-	ErrCutShort = errors.New("snapshot is cut short inside the hash at its end, or has something behind it: take another copy; 'snapshot restore --skip-hash-check' uses it all the same")
+	ErrNoDigest = errors.New("snapshot has no hash at its end: it was copied from a data directory, or is truncated; 'snapshot restore --skip-hash-check' restores it anyway")
+	ErrCutShort = errors.New("snapshot is cut short inside its final hash, or has trailing data: copy it again; 'snapshot restore --skip-hash-check' restores it anyway")
 )
 
-// Plan lays out a view as the snapshot that clients save, an etcd snapshot: its size is known before it is written.
-// Those who restore it agree on the cluster's version anew, as an earlier etcd refuses a later one's.
+// Plan lays out v as a client snapshot, so that its size is known before it is written. It omits
+// the cluster version, because an older etcd rejects a newer one's; the restored cluster negotiates
+// it again.
 func Plan(v *machine.View) (*checkpoint.Plan, error) {
 	unversioned := *v
 	unversioned.ClusterVersion = ""
 	return plan(&unversioned)
 }
 
-// Write writes a view as a checkpoint file, whole.
+// Write writes v to w as a complete checkpoint file.
 func Write(w io.Writer, v *machine.View) error {
 	p, err := plan(v)
 	if err != nil {
@@ -51,10 +52,9 @@ func plan(v *machine.View) (*checkpoint.Plan, error) {
 	return checkpoint.NewPlan(buckets)
 }
 
-// HashState is a CRC-32C over everything that was stored: equal on all members at
-// the same applied index, and after a restart. Where the log stands, what the
-// machine keeps for itself, and how long leases have left goes on changing while
-// nobody writes.
+// HashState returns a CRC-32C of the stored data. It is the same on all members at the same applied
+// index, and across restarts. It excludes the log position, the machine's bookkeeping and remaining
+// lease times, which change without client writes.
 func HashState(v *machine.View) (uint32, error) {
 	buckets, err := bucketsOf(v)
 	if err != nil {
@@ -65,7 +65,7 @@ func HashState(v *machine.View) (uint32, error) {
 		if b.Name == checkpoint.BucketMeta || b.Name == checkpoint.BucketMuster || b.Name == checkpoint.BucketLease {
 			continue
 		}
-		_, _ = io.WriteString(h, b.Name) // a hash takes everything
+		_, _ = io.WriteString(h, b.Name) // writes to a hash never fail
 		for k, v := range b.Pairs {
 			_, _ = h.Write(k)
 			_, _ = h.Write(v)
@@ -85,11 +85,11 @@ type Status struct {
 	TotalKey  int    `json:"totalKey"`
 	TotalSize int64  `json:"totalSize"`
 	Version   string `json:"version"` // storage version; empty before etcd 3.6
-	Verified  bool   `json:"-"`       // by the digest at its end, which a file copied from a data directory lacks
+	Verified  bool   `json:"-"`       // the file has a valid digest; a copied database has none
 }
 
-// ReadStatus reads a whole snapshot file, verifying its digest if it
-// has one. One with a part of a digest is refused.
+// ReadStatus reads a whole snapshot file and verifies its digest, if any. A truncated digest is an
+// error.
 func ReadStatus(fs vfs.FS, file string) (Status, error) {
 	r, err := checkpoint.Open(fs, file)
 	if err != nil {
@@ -138,7 +138,8 @@ func ReadStatus(fs vfs.FS, file string) (Status, error) {
 	return st, nil
 }
 
-// HashKV is what HashKV gives for the keys in a snapshot file, or in etcd's database, at a revision (0: the newest).
+// HashKV returns the result of the HashKV RPC for a snapshot file or an etcd database at revision
+// rev, or at the latest revision if rev is 0.
 func HashKV(fs vfs.FS, file string, rev int64) (hash uint32, compactRev, hashRev int64, err error) {
 	src, err := Open(fs, file, true)
 	if err != nil {
@@ -152,7 +153,7 @@ func HashKV(fs vfs.FS, file string, rev int64) (hash uint32, compactRev, hashRev
 	return m.Publish().KV.HashKV(rev)
 }
 
-// keyOf is the key in an encoded mvccpb.KeyValue: its first field.
+// keyOf returns the key, the first field, of an encoded mvccpb.KeyValue.
 func keyOf(kv []byte) string {
 	num, typ, n := protowire.ConsumeTag(kv)
 	if n < 0 || num != 1 || typ != protowire.BytesType {
@@ -172,8 +173,8 @@ func Save(ctx context.Context, d *checkpoint.Dir, v *machine.View, pace checkpoi
 	return err
 }
 
-// bucketsOf hands a view's content to the checkpoint's writer. The two packages
-// are peers that know nothing of each other.
+// bucketsOf converts the buckets of v to checkpoint's type. Packages machine and checkpoint do not
+// import each other.
 func bucketsOf(v *machine.View) ([]checkpoint.Bucket, error) {
 	parts, err := v.Buckets()
 	if err != nil {
@@ -186,7 +187,7 @@ func bucketsOf(v *machine.View) ([]checkpoint.Bucket, error) {
 	return buckets, nil
 }
 
-// Load makes a machine from the checkpoint at an index.
+// Load returns a machine restored from the checkpoint at index.
 func Load(d *checkpoint.Dir, cfg machine.Config, index uint64) (*machine.Machine, error) {
 	r, err := d.Open(index)
 	if err != nil {
@@ -200,16 +201,16 @@ func Load(d *checkpoint.Dir, cfg machine.Config, index uint64) (*machine.Machine
 	return m, nil
 }
 
-// File is a snapshot file that is being read.
+// A File is an open snapshot file.
 type File struct {
 	*checkpoint.Reader
 	io.Closer
 }
 
-// Close lets go of the file.
+// Close closes the file.
 func (f File) Close() error { return f.Closer.Close() }
 
-// Open opens a snapshot file. Without a right hash at its end it is refused, unless skipHash.
+// Open opens a snapshot file. Unless skipHash is set, the file must end in a valid digest.
 func Open(fs vfs.FS, file string, skipHash bool) (File, error) {
 	if !skipHash {
 		r, err := checkpoint.Open(fs, file)

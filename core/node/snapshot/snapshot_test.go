@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-func TestWhatWasWrittenIsReadBackWholeOrRefused(t *testing.T) {
+func TestSnapshotIsReadBackWholeOrRejected(t *testing.T) {
 	whole := nodetest.Snapshot(t)
 	plain := len(whole) - 32
 	damaged := bytes.Clone(whole)

@@ -9,17 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitSilence makes the kernel give a connection up when what was sent on it
-// has not been acknowledged for d. Unlike a write's time limit, that counts from
-// when the bytes went out: small writes to a peer that is cut off succeed for
-// hours, as long as the socket has room for them.
-func limitSilence(conn net.Conn, d time.Duration) error {
+// setAckTimeout makes the kernel abort conn if sent data stays unacknowledged for d. A write
+// deadline cannot do that: small writes to a partitioned peer succeed for as long as the socket
+// buffer has space.
+func setAckTimeout(conn net.Conn, d time.Duration) error {
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()
 	}
 	tcp, ok := conn.(syscall.Conn)
 	if !ok || conn.LocalAddr().Network() != "tcp" {
-		return nil // on the same machine, or a test's
+		return nil // a Unix socket or a test connection
 	}
 	raw, err := tcp.SyscallConn()
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-func TestAFoundingMemberThatLostItsDataIsRefused(t *testing.T) {
+func TestInitialMemberThatLostItsDataIsRejected(t *testing.T) {
 	t.Parallel()
 	cluster := map[string][]string{"a": {"http://a:1"}, "b": {"http://b:1"}, "c": {"http://c:1"}}
 	members, self, clusterID, err := membership.InitialMembers(cluster, "t", "a")
@@ -38,12 +38,12 @@ func TestAFoundingMemberThatLostItsDataIsRefused(t *testing.T) {
 		info join.Info
 		err  error
 	}{
-		"the others are new, too":                              {join.Info{ClusterID: clusterID, Members: members}, nil},
-		"another knows its name":                               {join.Info{ClusterID: clusterID, Members: named}, join.ErrLostData},
-		"another has its name in its log":                      {join.Info{ClusterID: clusterID, Members: members, Ran: []uint64{self}}, join.ErrLostData},
-		"another knows of its removal":                         {join.Info{ClusterID: clusterID, Members: slices.Delete(slices.Clone(members), i, i+1), Removed: []uint64{self}}, join.ErrLostData},
-		"it was one of a cluster that a single member founded": {join.Info{ClusterID: 9, Members: named}, join.ErrLostData},
-		"an older cluster of another token is up":              {join.Info{ClusterID: oldID, Members: old}, nil},
+		"the others are new, too":                                 {join.Info{ClusterID: clusterID, Members: members}, nil},
+		"another knows its name":                                  {join.Info{ClusterID: clusterID, Members: named}, join.ErrLostData},
+		"another has its name in its log":                         {join.Info{ClusterID: clusterID, Members: members, Ran: []uint64{self}}, join.ErrLostData},
+		"another knows of its removal":                            {join.Info{ClusterID: clusterID, Members: slices.Delete(slices.Clone(members), i, i+1), Removed: []uint64{self}}, join.ErrLostData},
+		"it was one of a cluster bootstrapped by a single member": {join.Info{ClusterID: 9, Members: named}, join.ErrLostData},
+		"an older cluster of another token is up":                 {join.Info{ClusterID: oldID, Members: old}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -52,7 +52,8 @@ func TestAFoundingMemberThatLostItsDataIsRefused(t *testing.T) {
 				Ask: func(_ context.Context, url string) ([]byte, error) {
 					info := tc.info
 					if url != "http://c:1" {
-						info = join.Info{ClusterID: clusterID, Members: members} // it is new
+						// the member has never run
+						info = join.Info{ClusterID: clusterID, Members: members}
 					}
 					info.Version, info.Self = join.InfoVersion, 1
 					return json.Marshal(info)
@@ -73,7 +74,7 @@ func TestAFoundingMemberThatLostItsDataIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhoFoundedAloneStopsForGoodOnceItsOldClusterKnowsIt(t *testing.T) {
+func TestLoneBootstrapStopsPermanentlyIfOldClusterKnowsIt(t *testing.T) {
 	info := join.Info{Version: join.InfoVersion, ClusterID: 9, Self: 2, Members: []membership.Member{
 		{ID: 1, Name: "a", PeerURLs: []string{"http://a:1"}}, {ID: 2, Name: "b", PeerURLs: []string{"http://b:1"}},
 	}}

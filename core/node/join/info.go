@@ -15,53 +15,55 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// Info is what a member tells one that is about to join.
+// Info is a member's description of its cluster for a prospective member.
 type Info struct {
 	Version int `json:"version"`
-	// Level is the cluster's feature level, which a joiner has to speak. The first
-	// release doesn't read it: it is refused by an answer whose version it doesn't know.
+	// Level is the cluster's feature level, which a joiner must support. Release 0.1.0 ignores it,
+	// and is kept out by a Version that it does not know.
 	Level     machine.Level `json:"level"`
 	ClusterID uint64        `json:"cluster"`
-	Self      uint64        `json:"self"`  // the member that tells it
-	Index     uint64        `json:"index"` // of the entry after which it holds
-	// Settled: the log of this member held no later change of the members.
+	Self      uint64        `json:"self"`  // the responding member
+	Index     uint64        `json:"index"` // its applied index
+	// Settled is true if the responder's log has no unapplied membership change.
 	Settled bool                `json:"settled"`
 	Members []membership.Member `json:"members"`
 	Removed []uint64            `json:"removed"`
-	// Ran: members that told their names later in the log of this member, or that it has heard.
+	// Ran lists members that have run although Members may not show it: their name is in the
+	// responder's unapplied log, or they have sent it a message.
 	Ran []uint64 `json:"ran,omitempty"`
-	// Admits: this member takes others in, see Config.Admits.
+	// Admits is true if the responder accepts self-joining members; see node.Config.Admits.
 	Admits bool `json:"admits,omitempty"`
-	// Claims: this member notes who takes the id of one that was added, see claim.go.
+	// Claims is true if the responder records claims of member IDs; see claim.go.
 	Claims bool `json:"claims,omitempty"`
-	// Visitor is a random name of one that has yet to join and knows nobody, Founder the
-	// first of its JoinPeers.
+	// Visitor and Founder are set by a responder that has not joined yet. They are its random name
+	// and the first of its JoinPeers.
 	Visitor string `json:"visitor,omitempty"`
 	Founder string `json:"founder,omitempty"`
-	// Start is a random name of a member that has its data and is about to start, which says nothing else yet.
+	// Start is the random ID of a responder that has data and is still starting. Only Version is
+	// set with it.
 	Start string `json:"start,omitempty"`
 
-	At string `json:"-"` // where it was asked
+	At string `json:"-"` // the URL that was queried
 }
 
 // Versions of an Info.
 const (
-	FirstInfoVersion = 2 // while the first release can join
+	FirstInfoVersion = 2 // used while release 0.1.0 can join
 	InfoVersion      = 3
 )
 
-// HasRun reports whether this answer shows that a member has been there.
+// HasRun reports whether i shows that the member with the given ID has run.
 func (i *Info) HasRun(id uint64) bool {
 	named := slices.ContainsFunc(i.Members, func(m membership.Member) bool { return m.ID == id && m.Name != "" })
 	return named || slices.Contains(i.Removed, id) || slices.Contains(i.Ran, id)
 }
 
-// AskTime is how long members that are up get to say whether this one has been there before.
+// ProbeTimeout is how long a starting member waits for its peers to return their Info.
 const AskTime = time.Second
 
-// AskPeers asks the other members in --initial-cluster, and those that their
-// answers name, once each. complete: all in --initial-cluster answered. An answer
-// that knows no members comes from one that has just joined itself.
+// FetchPeers queries the other members in the flags, and those named in their responses, once each.
+// It omits responses without members, which come from peers that have no state yet. complete
+// reports whether all members in the flags responded.
 func AskPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ error) {
 	var flags []Peer
 	for _, name := range slices.Sorted(maps.Keys(cfg.InitialCluster)) {
@@ -69,20 +71,20 @@ func AskPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ 
 			flags = append(flags, Peer{name, cfg.InitialCluster[name]})
 		}
 	}
-	flags = append(flags, EachURL(cfg.others())...)
+	flags = append(flags, EachURL(cfg.otherJoinPeers())...)
 	infos, errs := AskAll(ctx, cfg, flags)
 	complete = len(infos) == len(flags)
 	if infos = Knowing(infos); len(infos) > 0 {
-		var unasked []Peer
-		for _, m := range newest(infos).Members {
-			asked := func(p Peer) bool {
+		var remaining []Peer
+		for _, m := range mostAdvanced(infos).Members {
+			queried := func(p Peer) bool {
 				return slices.ContainsFunc(p.URLs, func(u string) bool { return slices.Contains(m.PeerURLs, u) })
 			}
-			if !isSelf(cfg, m) && !slices.ContainsFunc(flags, asked) {
-				unasked = append(unasked, Peer{membership.FormatID(m.ID), m.PeerURLs})
+			if !isSelf(cfg, m) && !slices.ContainsFunc(flags, queried) {
+				remaining = append(remaining, Peer{membership.FormatID(m.ID), m.PeerURLs})
 			}
 		}
-		more, _ := AskAll(ctx, cfg, unasked)
+		more, _ := AskAll(ctx, cfg, remaining)
 		infos = append(infos, Knowing(more)...)
 	}
 	if len(infos) == 0 {
@@ -91,13 +93,13 @@ func AskPeers(ctx context.Context, cfg *Config) (infos []Info, complete bool, _ 
 	return infos, complete, nil
 }
 
-// Peer is asked at its URLs, one after the other until it answers.
+// A Peer is a member to query. Its URLs are tried in order until one responds.
 type Peer struct {
-	Name string // as an error calls it
+	Name string // used in error messages
 	URLs []string
 }
 
-// AskAll asks peers at the same time and gives the answers in their order.
+// FetchAll queries peers concurrently and returns the responses in the order of peers.
 func AskAll(ctx context.Context, cfg *Config, peers []Peer) (infos []Info, errs []error) {
 	type answer struct {
 		info Info
@@ -130,25 +132,25 @@ func AskAll(ctx context.Context, cfg *Config, peers []Peer) (infos []Info, errs 
 	return infos, errs
 }
 
-// Knowing leaves out the answers of those that have yet to join.
+// WithMembers removes from infos the responses that list no members.
 func Knowing(infos []Info) []Info {
 	return slices.DeleteFunc(infos, func(i Info) bool { return len(i.Members) == 0 })
 }
 
-// newest is what the member tells that has applied most.
-func newest(infos []Info) Info {
+// mostAdvanced returns the Info with the highest applied index.
+func mostAdvanced(infos []Info) Info {
 	return slices.MaxFunc(infos, func(a, b Info) int { return cmp.Compare(a.Index, b.Index) })
 }
 
-// EachURL is to be asked for itself: several may lead to different members.
-func EachURL(urls []string) (ask []Peer) {
+// EachURL returns one Peer per URL, because the URLs may reach different members.
+func EachURL(urls []string) (peers []Peer) {
 	for _, u := range urls {
-		ask = append(ask, Peer{"a member", []string{u}})
+		peers = append(peers, Peer{"a member", []string{u}})
 	}
-	return ask
+	return peers
 }
 
-// AskOne asks whoever is at a URL. What can't be believed is an error.
+// Fetch returns the validated Info of the member at url.
 func AskOne(ctx context.Context, cfg *Config, url string) (Info, error) {
 	b, err := cfg.Ask(ctx, url)
 	if err != nil {
@@ -159,14 +161,14 @@ func AskOne(ctx context.Context, cfg *Config, url string) (Info, error) {
 		return Info{}, err
 	}
 	if speaks := cmp.Or(cfg.Speaks, machine.Latest); info.Level > speaks || info.Version > InfoVersion {
-		return info, fmt.Errorf("%w (the cluster is at feature level %d, this release speaks %d)", ErrTooOld, info.Level, speaks)
+		return info, fmt.Errorf("%w (the cluster is at feature level %d, this release supports %d)", ErrTooOld, info.Level, speaks)
 	}
 	if info.Version < FirstInfoVersion {
-		return Info{}, fmt.Errorf("it answers in format %d, this release reads %d and later", info.Version, FirstInfoVersion)
+		return Info{}, fmt.Errorf("the peer responded in format %d, but this release requires %d or later", info.Version, FirstInfoVersion)
 	}
-	// What is believed here is written into the log's header for good.
+	// Validate the response, because its IDs are written permanently to the log's header.
 	if _, err := membership.NewSet(info.Members, info.Removed); err != nil {
-		return Info{}, fmt.Errorf("its answer makes no sense: %w", err)
+		return Info{}, fmt.Errorf("invalid member list in the peer's response: %w", err)
 	}
 	return info, nil
 }

@@ -22,8 +22,7 @@ func (c capture) Accept() (net.Conn, error) {
 	return conn, err
 }
 
-// deafen makes the kernel drop whatever comes in on a connection, as if the
-// network did: nothing is acknowledged any more.
+// deafen makes the kernel drop all incoming packets on conn, as a partition would.
 func deafen(t *testing.T, conn *net.TCPConn) {
 	t.Helper()
 	raw, err := conn.SyscallConn()
@@ -40,7 +39,7 @@ func deafen(t *testing.T, conn *net.TCPConn) {
 	}
 }
 
-func TestAConnectionThatIsCutSilentlyIsGivenUpAndDialledAnew(t *testing.T) {
+func TestSilentlyPartitionedStreamIsRedialed(t *testing.T) {
 	la, lb := listen(t, "127.0.0.1:0"), capture{listen(t, "127.0.0.1:0"), make(chan *net.TCPConn, 8)}
 	ha, hb := newInbox(), newInbox()
 	a := open(t, 1, 7, ha, la)
@@ -49,9 +48,8 @@ func TestAConnectionThatIsCutSilentlyIsGivenUpAndDialledAnew(t *testing.T) {
 	sendUntilUp(t, a, 2, "before")
 	hb.want(t, "before")
 	deafen(t, <-lb.conns)
-	// TCP by itself would try on for a quarter of an hour, at longer and longer
-	// intervals: after a partition it needs as long again to notice its end.
-	deadline := time.After(silenceTime + 20*time.Second)
+	// Without the timeout, TCP would retransmit with exponential backoff for about 15 minutes.
+	deadline := time.After(ackTimeout + 20*time.Second)
 	beat := time.NewTicker(50 * time.Millisecond)
 	defer beat.Stop()
 	for {

@@ -9,11 +9,11 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-func TestTheVoterInTouchWithTheLongestLogLeadsNext(t *testing.T) {
-	c := newCast(t, "vlvvvv", func(c *StepperConfig) { c.CheckEvery = time.Hour })
+func TestTransferPicksMostUpToDateActiveVoter(t *testing.T) {
+	c := newGroupFromSpec(t, "vlvvvv", func(c *StepperConfig) { c.CheckEvery = time.Hour })
 	best := func(when string, want uint64) {
 		t.Helper()
-		for range 20 { // in any order of a map
+		for range 20 { // cover different map orders
 			if got := c.steps[1].BestFollower(); got != want {
 				t.Fatalf("%s: %d, want %d", when, got, want)
 			}
@@ -28,12 +28,12 @@ func TestTheVoterInTouchWithTheLongestLogLeadsNext(t *testing.T) {
 	best("and 4 is silent", 5)
 }
 
-func TestALeaderLeavesItsDiskAfterAnElectionTimeOutIfAMajorityHasWrittenOn(t *testing.T) {
+func TestHungDiskTransferNeedsAdvancingMajority(t *testing.T) {
 	nothing := func(*trio) {}
 	for name, tc := range map[string]struct {
 		cast    string // h: its disk hangs
 		atTick5 func(*trio)
-		want    int // further ticks until it hands over, 0: never
+		want    int // ticks until the transfer, or 0 for never
 	}{
 		"two of three":      {"hvv", nothing, 6},
 		"one of three":      {"hhv", nothing, 0},
@@ -46,7 +46,7 @@ func TestALeaderLeavesItsDiskAfterAnElectionTimeOutIfAMajorityHasWrittenOn(t *te
 			c.steps[1].Appended(c.queue[1][0])
 		}, 11},
 	} {
-		c := newCast(t, tc.cast, func(c *StepperConfig) { c.CheckEvery = time.Hour })
+		c := newGroupFromSpec(t, tc.cast, func(c *StepperConfig) { c.CheckEvery = time.Hour })
 		for i, state := range tc.cast {
 			c.hung[uint64(i+1)] = state == 'h'
 		}
@@ -60,22 +60,23 @@ func TestALeaderLeavesItsDiskAfterAnElectionTimeOutIfAMajorityHasWrittenOn(t *te
 			}
 		}
 		if got != tc.want {
-			t.Errorf("%s: it hands over after %d ticks, want %d", name, got, tc.want)
+			t.Errorf("%s: leadership transfer after %d ticks, want %d", name, got, tc.want)
 		}
 	}
 }
 
-func TestALeaderTriesOnceATermToHandOverBeforeItIsRemoved(t *testing.T) {
-	for cast, second := range map[string]error{"vvv": nil, "vv": errLeaderMoves, "vvl": errLeaderMoves} { // of two voters it has to
+func TestTransferBeforeRemovalIsTriedOncePerTerm(t *testing.T) {
+	// With two voters, the transfer is required.
+	for cast, second := range map[string]error{"vvv": nil, "vv": errTransferringLeader, "vvl": errTransferringLeader} {
 		t.Run(cast, func(t *testing.T) {
-			c := newCast(t, cast)
-			c.want(c.remove(2, 1), errLeaderMoves)
+			c := newGroupFromSpec(t, cast)
+			c.want(c.remove(2, 1), errTransferringLeader)
 			if l := c.steps[1].Leader(); l != 2 {
 				t.Fatalf("member %d leads", l)
 			}
 			c.elect(1)
 			c.drop(raftpb.MessageType_MsgTimeoutNow)
-			c.want(c.remove(2, 1), errLeaderMoves)
+			c.want(c.remove(2, 1), errTransferringLeader)
 			c.ticks(11)
 			c.want(c.remove(2, 1), second)
 		})
@@ -83,8 +84,8 @@ func TestALeaderTriesOnceATermToHandOverBeforeItIsRemoved(t *testing.T) {
 }
 
 func TestALeaderWithoutASuccessorProposesItsRemovalUnlessOneVoterStays(t *testing.T) {
-	for cast, want := range map[string]error{"vvv": errNotYet, "vv": errLeaderMoves} {
-		c := newCast(t, cast)
+	for cast, want := range map[string]error{"vvv": errNotYet, "vv": errTransferringLeader} {
+		c := newGroupFromSpec(t, cast)
 		c.isolate(1)
 		c.ticks(9)
 		c.want(c.remove(1, 1), want)

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-func TestAMajorityOfTheVotersSaysWhoseHashIsRight(t *testing.T) {
+func TestMajorityHash(t *testing.T) {
 	three, four := []uint64{1, 2, 3}, []uint64{1, 2, 3, 4}
 	for name, test := range map[string]struct {
 		voters []uint64
@@ -35,8 +35,8 @@ func TestAMajorityOfTheVotersSaysWhoseHashIsRight(t *testing.T) {
 	}
 }
 
-func TestHashesTravelBetweenMembers(t *testing.T) {
-	for _, m := range []*Message{{kind: msgHash, content: &content{seq: 1 << 40, hash: 1<<64 - 1}}, {kind: msgAskHash, content: &content{seq: 5}}} {
+func TestHashMessagesRoundTrip(t *testing.T) {
+	for _, m := range []*Message{{kind: msgHash, content: &content{seq: 1 << 40, hash: 1<<64 - 1}}, {kind: msgHashRequest, content: &content{seq: 5}}} {
 		b, err := m.AppendTo(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -46,18 +46,18 @@ func TestHashesTravelBetweenMembers(t *testing.T) {
 			t.Errorf("%+v became %+v, %v", m, got, err)
 		}
 		if _, err := DecodeMessage(bytes.Clone(b[:len(b)-1])); err == nil {
-			t.Errorf("half of %+v was taken", m)
+			t.Errorf("half of %+v was accepted", m)
 		}
 	}
 }
 
-// propose takes a command of member 1's through the log.
+// propose commits a command through member 1.
 func (c *trio) propose(kind machine.Kind, body []byte) {
 	c.command(time.Hour, 1, kind, body)
 	c.settle()
 }
 
-func TestAnAlarmRaisedByHandIsNoDispute(t *testing.T) {
+func TestManualAlarmIsNotADispute(t *testing.T) {
 	c := newTrio(t)
 	body, err := proto.Marshal(&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 2, Alarm: pb.AlarmType_CORRUPT})
 	if err != nil {
@@ -66,7 +66,7 @@ func TestAnAlarmRaisedByHandIsNoDispute(t *testing.T) {
 	c.propose(machine.Alarm, body)
 	asked := 0
 	c.sent = func(_ uint64, e Envelope) {
-		if e.Msg.kind == msgAskHash {
+		if e.Msg.kind == msgHashRequest {
 			asked++
 		}
 	}
@@ -75,13 +75,13 @@ func TestAnAlarmRaisedByHandIsNoDispute(t *testing.T) {
 		c.put(1, nil) // something new to check
 	}
 	if got, want := c.views[3].Alarms, []machine.RaisedAlarm{{Member: 2, Type: pb.AlarmType_CORRUPT}}; !slices.Equal(got, want) || asked != 0 {
-		t.Errorf("alarms %v, want %v; hashes asked for %d times", got, want, asked)
+		t.Errorf("alarms %v, want %v; hashes requested %d times", got, want, asked)
 	}
 }
 
-func TestWithoutAMajorityForAnyHashNobodyServes(t *testing.T) {
+func TestNoMajorityHashRaisesCorruptAlarm(t *testing.T) {
 	c := newTrio(t)
-	for id := range c.apps { // each its own history
+	for id := range c.apps { // give each member a different state
 		c.apps[id].Machine.Apply(0, 1, (&machine.Command{Kind: machine.Put, Body: []byte{0x0a, 1, byte('a' + id)}}).AppendTo(nil), false)
 	}
 	for range 50 {
@@ -93,11 +93,11 @@ func TestWithoutAMajorityForAnyHashNobodyServes(t *testing.T) {
 	}
 }
 
-// A cluster in which nobody writes makes no entry that a later check could be about.
-func TestADifferenceIsFoundOutWithoutAnyWrite(t *testing.T) {
+// An idle cluster has no new entry that would trigger another check.
+func TestDivergenceIsDetectedWithoutWrites(t *testing.T) {
 	for name, test := range map[string]struct {
-		slow uint64 // whose machine stands still until member 3 has told
-		lost bool   // what member 3 tells at first
+		slow uint64 // member that stops applying until member 3 has reported
+		lost bool   // member 3's first report is lost
 	}{
 		"in peace":                                      {},
 		"though the word of it is lost once":            {lost: true},
@@ -105,7 +105,7 @@ func TestADifferenceIsFoundOutWithoutAnyWrite(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newTrio(t)
-			for range 15 { // what a beginning has to be checked
+			for range 15 { // let the initial checks finish
 				c.tick()
 			}
 			c.put(1, []byte{0x0a, 1, 'a'})
@@ -113,21 +113,21 @@ func TestADifferenceIsFoundOutWithoutAnyWrite(t *testing.T) {
 			c.forge(3)
 			c.put(1, []byte{0x0a, 1, 'c'})
 			c.settle()
-			told := false
+			reports := false
 			c.sent = func(from uint64, e Envelope) {
-				if from == 3 && e.Msg.kind == msgHash && !told {
-					told = true
+				if from == 3 && e.Msg.kind == msgHash && !reports {
+					reports = true
 					c.cut[[2]uint64{3, 1}] = test.lost
 				}
-				if slices.Contains(c.steps[1].dispute.accused, 3) {
-					c.slow = 3 // it would stop
+				if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
+					c.slow = 3 // applying the verdict would stop it
 				}
 			}
 			c.slow = test.slow
 			for range 15 {
 				c.tick()
 			}
-			if !told {
+			if !reports {
 				t.Fatal("member 3 found no difference")
 			}
 			c.cut[[2]uint64{3, 1}] = false
@@ -145,7 +145,7 @@ func TestADifferenceIsFoundOutWithoutAnyWrite(t *testing.T) {
 	}
 }
 
-// forge gives a member another state than its log makes.
+// forge makes a member's state diverge from its log.
 func (c *trio) forge(id uint64) {
 	c.apps[id].Machine.Apply(0, 1, (&machine.Command{Kind: machine.Put, Body: []byte{0x0a, 1, 'b'}}).AppendTo(nil), false)
 }
@@ -156,7 +156,7 @@ func (c *trio) ticks(n int) {
 	}
 }
 
-// Nobody may write meanwhile, so there is no entry that would bring about a check.
+// Writes are blocked during the dispute, so no entry triggers a check.
 func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	c := newTrio(t)
 	isolate := func(cut bool) {
@@ -171,12 +171,12 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	c.put(1, []byte{0x0a, 1, 'c'})
 	c.ticks(100)
 	if !c.views[1].Disputed {
-		t.Fatal("no alarm while one says this and one says that")
+		t.Fatal("no alarm although no hash has a majority")
 	}
 	isolate(false)
 	c.sent = func(uint64, Envelope) {
-		if slices.Contains(c.steps[1].dispute.accused, 3) {
-			c.slow = 3 // it would stop
+		if slices.Contains(c.steps[1].hashCheck.diverged, 3) {
+			c.slow = 3 // applying the verdict would stop it
 		}
 	}
 	c.ticks(150)
@@ -185,47 +185,48 @@ func TestAnUndecidedDisputeEndsWhenAVoterIsBack(t *testing.T) {
 	}
 }
 
-// A leader whose machine is always late has never come to the last check when it is told of that.
-func TestEachCheckThatFoundADifferenceIsToldOfAgain(t *testing.T) {
+// A leader that always applies late never has a hash for the latest reported check.
+func TestEveryMismatchIsReportedAgain(t *testing.T) {
 	c := newTrio(t)
 	c.ticks(15)
-	c.cut[[2]uint64{3, 1}] = true // or it would have more checked, in which there is no difference
-	told := map[uint64]int{}
+	c.cut[[2]uint64{3, 1}] = true // otherwise the leader would start more checks, which would match
+	reports := map[uint64]int{}
 	c.sent = func(from uint64, e Envelope) {
 		if from == 3 && e.Msg.kind == msgHash {
-			told[e.Msg.seq]++
+			reports[e.Msg.seq]++
 		}
 	}
 	const first, last = 100, 110
 	for index := range uint64(last + 1 - first) {
-		c.steps[3].dispute.noteChecked([]machine.Checked{{Index: first + index, Hash: 7, Differs: true}})
-		c.ticks(9) // sooner than what is told is told again
+		c.steps[3].hashCheck.noteChecked([]machine.Checked{{Index: first + index, Hash: 7, Differs: true}})
+		c.ticks(9) // less than the interval between repeated reports
 	}
 	c.ticks(20)
 	for index := uint64(first); index <= last; index++ {
-		if told[index] < 2 {
-			t.Errorf("the leader was told %d times of index %d", told[index], index)
+		if reports[index] < 2 {
+			t.Errorf("the leader got %d reports for index %d", reports[index], index)
 		}
 	}
-	before := told[last]
-	c.steps[3].dispute.noteChecked([]machine.Checked{{Index: last + 1, Hash: 7}})
+	before := reports[last]
+	c.steps[3].hashCheck.noteChecked([]machine.Checked{{Index: last + 1, Hash: 7}})
 	c.ticks(30)
-	if told[last] != before {
-		t.Errorf("it is told of a difference that is none any more")
+	if reports[last] != before {
+		t.Errorf("a resolved mismatch is still reported")
 	}
 }
 
-// A right member may tell of a leader that has been convicted since, or too late.
-func TestADisputeInWhichAllAgreeKeepsNoOtherFromBeingFound(t *testing.T) {
+// A correct member may report a mismatch late, or with a leader that has since been found to have
+// diverged.
+func TestUnanimousDisputeDoesNotBlockLaterOnes(t *testing.T) {
 	c := newTrio(t)
 	c.ticks(15)
 	s := c.steps[1]
-	last := s.dispute.checked[len(s.dispute.checked)-1]
+	last := s.hashCheck.checked[len(s.hashCheck.checked)-1]
 	s.Receive(3, &Message{kind: msgHash, content: &content{seq: last.Index, hash: last.Hash}})
 	c.forge(3)
 	c.put(1, []byte{0x0a, 1, 'c'})
 	c.sent = func(uint64, Envelope) {
-		if slices.Contains(s.dispute.accused, 3) {
+		if slices.Contains(s.hashCheck.diverged, 3) {
 			c.slow = 3
 		}
 	}
@@ -235,7 +236,7 @@ func TestADisputeInWhichAllAgreeKeepsNoOtherFromBeingFound(t *testing.T) {
 	}
 }
 
-// catchUp has a member's machine do what it was late to do.
+// catchUp applies a slow member's backlog.
 func (c *trio) catchUp(id uint64) {
 	c.t.Helper()
 	for _, t := range c.late {

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/core/node/join"
 )
 
-// again prepares a start with the flags that m was first started with, on an empty disk.
-func again(t *testing.T, m *member) *member {
+// withEmptyDisk returns a member with m's original flags and an empty disk.
+func withEmptyDisk(t *testing.T, m *member) *member {
 	t.Helper()
 	l := listen(m.addr)
 	t.Cleanup(func() { l.Close() })
@@ -21,7 +21,7 @@ func again(t *testing.T, m *member) *member {
 	return w
 }
 
-func TestAFounderThatLostItsDiskFoundsNothingWhereItsPeersAre(t *testing.T) {
+func TestBootstrapAfterDiskLossIsStoppedByPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		first := newCluster(t, 1)[0]
@@ -29,10 +29,10 @@ func TestAFounderThatLostItsDiskFoundsNothingWhereItsPeersAre(t *testing.T) {
 		c := joinCluster(t, "c", b, first, b)
 		id := first.ID()
 		first.stop(t)
-		wiped := again(t, first)
+		wiped := withEmptyDisk(t, first)
 		wiped.open(t)
 		if wiped.ID() != id || wiped.ClusterID() == b.ClusterID() {
-			t.Errorf("founded as %x of %x, the old cluster is %x", wiped.ID(), wiped.ClusterID(), b.ClusterID())
+			t.Errorf("bootstrapped as %x of %x, the old cluster is %x", wiped.ID(), wiped.ClusterID(), b.ClusterID())
 		}
 		if err := wiped.put(t, "k", "v"); err == nil {
 			t.Fatal("a write was acknowledged that will be lost")
@@ -43,17 +43,17 @@ func TestAFounderThatLostItsDiskFoundsNothingWhereItsPeersAre(t *testing.T) {
 		}
 		for _, part := range []string{formatID(b.ClusterID()), "member remove " + formatID(id), "member add m0 --peer-urls=" + first.url()} {
 			if !strings.Contains(err.Error(), part) {
-				t.Errorf("it doesn't tell %q: %v", part, err)
+				t.Errorf("the error lacks %q: %v", part, err)
 			}
 		}
 		dir := wiped.cfg.Dir
 		wiped.stop(t)
 		b.stop(t)
 		c.stop(t)
-		next := again(t, first)
+		next := withEmptyDisk(t, first)
 		next.cfg.Dir = dir
 		if _, err := Open(t.Context(), next.cfg); !errors.Is(err, join.ErrLostData) || !strings.Contains(err.Error(), "member remove") {
-			t.Fatalf("the next start, with nobody there: %v, want ErrLostData and the remedy", err)
+			t.Fatalf("the next start, with no peer running: %v, want ErrLostData and the remedy", err)
 		}
 	})
 }

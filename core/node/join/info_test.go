@@ -13,18 +13,18 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// answers are what is heard at each URL.
+// answers maps each URL to its response.
 type answers map[string]Info
 
-// joinerAmong is member j at the URL j.
+// joinerAmong returns the Config of member j at URL j.
 func joinerAmong(t *testing.T, peers answers) *Config {
 	return &Config{
 		Name: "j", Dir: "data", FS: emptyDisk(t), InitialCluster: map[string][]string{"j": {"j"}}, Visitor: "visitor",
-		RequestTimeout: 3*askAgain + askAgain/2, WaitsFor: func(string) {}, Logger: slog.New(slog.DiscardHandler),
+		RequestTimeout: 3*retryInterval + retryInterval/2, WaitsFor: func(string) {}, Logger: slog.New(slog.DiscardHandler),
 		Ask: func(_ context.Context, url string) ([]byte, error) {
 			info, ok := peers[url]
 			if !ok {
-				return nil, errors.New("nobody answers")
+				return nil, errors.New("no response")
 			}
 			info.Version = cmp.Or(info.Version, InfoVersion)
 			return json.Marshal(info)
@@ -32,12 +32,12 @@ func joinerAmong(t *testing.T, peers answers) *Config {
 	}
 }
 
-// listOf is what member self tells of a cluster of a, b and some more.
+// listOf returns the Info of member self in a cluster of a, b and more.
 func listOf(self uint64, more ...membership.Member) Info {
 	return Info{Self: self, Settled: true, Admits: true, Members: append([]membership.Member{at(1, "a", "a"), at(2, "b", "b")}, more...)}
 }
 
-func TestEachPeerInTheFlagsOrTheNewestListAnswersOnce(t *testing.T) {
+func TestFetchPeersQueriesEachPeerOnce(t *testing.T) {
 	newer := listOf(2, at(3, "c", "down", "c", "c2"), at(4, "", "empty"), at(5, "", "j2", "j"))
 	newer.Index++
 	cfg := joinerAmong(t, answers{"a": listOf(1), "b": newer, "c": listOf(3), "c2": listOf(3), "j": listOf(5), "empty": {}, "new": {}})
@@ -56,7 +56,7 @@ func TestEachPeerInTheFlagsOrTheNewestListAnswersOnce(t *testing.T) {
 	}
 }
 
-func TestOnlyAnAnswerThatThisReleaseUnderstandsIsBelieved(t *testing.T) {
+func TestFetchRejectsUnsupportedInfo(t *testing.T) {
 	peers := answers{
 		"first": {Version: FirstInfoVersion}, "own": {Level: machine.FirstLevel}, "earlier": {Version: FirstInfoVersion - 1},
 		"later": {Version: InfoVersion + 1}, "higher": {Level: machine.FirstLevel + 1}, "senseless": listOf(1, at(1, "a", "a")),
@@ -71,7 +71,7 @@ func TestOnlyAnAnswerThatThisReleaseUnderstandsIsBelieved(t *testing.T) {
 	}
 }
 
-func TestWhoIsNamedRemovedOrHeardHasRun(t *testing.T) {
+func TestHasRun(t *testing.T) {
 	info := listOf(1, at(3, "", "c"), at(4, "", "d"))
 	info.Ran, info.Removed = []uint64{4}, []uint64{5}
 	for id, want := range map[uint64]bool{2: true, 3: false, 4: true, 5: true, 6: false} {

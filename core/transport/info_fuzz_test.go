@@ -11,23 +11,23 @@ import (
 	"time"
 )
 
-// toldConn answers with what it holds and notes what it is told.
-type toldConn struct {
+// scriptedConn returns fixed bytes to reads and records writes.
+type scriptedConn struct {
 	net.Conn
-	answer *bytes.Reader
-	told   bytes.Buffer
-	closed bool
+	answer  *bytes.Reader
+	written bytes.Buffer
+	closed  bool
 }
 
-func (c *toldConn) Read(b []byte) (int, error)      { return c.answer.Read(b) }
-func (c *toldConn) Write(b []byte) (int, error)     { return c.told.Write(b) }
-func (c *toldConn) Close() error                    { c.closed = true; return nil }
-func (c *toldConn) SetDeadline(time.Time) error     { return nil }
-func (c *toldConn) SetReadDeadline(time.Time) error { return nil }
+func (c *scriptedConn) Read(b []byte) (int, error)      { return c.answer.Read(b) }
+func (c *scriptedConn) Write(b []byte) (int, error)     { return c.written.Write(b) }
+func (c *scriptedConn) Close() error                    { c.closed = true; return nil }
+func (c *scriptedConn) SetDeadline(time.Time) error     { return nil }
+func (c *scriptedConn) SetReadDeadline(time.Time) error { return nil }
 
-// FuzzAnswer asks a peer that answers anything about the cluster: what is taken
-// for its answer stands there behind a welcome, a refusal is handed on with its
-// reason, and the connection is closed whatever comes.
+// FuzzAnswer runs FetchInfo against a peer that sends arbitrary bytes. A result must be the frame
+// that follows an OK status, a rejection must keep its reason, and the connection must always be
+// closed.
 func FuzzAnswer(f *testing.F) {
 	answer := func(s status, reason string, info []byte) []byte {
 		var b bytes.Buffer
@@ -44,21 +44,21 @@ func FuzzAnswer(f *testing.F) {
 	f.Add([]byte("HTTP/1.1 400 Bad Request\r\n"))
 	f.Add([]byte{0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		conn := &toldConn{answer: bytes.NewReader(b)}
+		conn := &scriptedConn{answer: bytes.NewReader(b)}
 		got, err := Ask(t.Context(), "http://a:1", func(context.Context, string) (net.Conn, error) { return conn, nil })
 		if !conn.closed {
 			t.Fatal("the connection is left open")
 		}
-		if !bytes.Equal(conn.told.Bytes(), hello{kind: infoConn}.encode()) {
-			t.Fatalf("it was told %x", conn.told.Bytes())
+		if !bytes.Equal(conn.written.Bytes(), hello{kind: infoConn}.encode()) {
+			t.Fatalf("the peer received %x", conn.written.Bytes())
 		}
-		end := 2 // of the welcome
+		end := 2 // end of the status
 		if len(b) > 1 {
 			end += int(b[1])
 		}
 		if len(b) < end {
 			if err == nil {
-				t.Fatalf("%x was taken for an answer: %x", b, got)
+				t.Fatalf("%x was accepted as a response: %x", b, got)
 			}
 			return
 		}

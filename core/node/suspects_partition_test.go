@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// Leases are kept if more than half of all registrations, on two leases at least, are at risk. Each lease is given as its TTL
-// and its keys: i is a registration, h a health key, l a lock. Its fate is g for gone, s for suspect, or - if it lives on.
+// Leases are retained if more than half of all registrations, on at least two leases, are at risk.
+// Each lease is given as its TTL and its keys: i is a registration, h a health key, l a lock. The
+// expected state is g for gone, s for suspect, or - for alive.
 func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 	for name, tc := range map[string]struct {
 		leases, want string
@@ -30,14 +31,15 @@ func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 		"one has not missed any yet":       {leases: "2i 4i", want: "gs"},
 		"suspects are still at risk":       {leases: "2i 2i 5i", want: "sss"},
 		"but are not counted as gone":      {leases: "2i 2i 20i", want: "ssg"},
-		"all are counted anew":             {leases: "2iiiil 2i 13i 99i", want: "ggs-"},
+		"all are recounted":                {leases: "2iiiil 2i 13i 99i", want: "ggs-"},
 		"a loss counts for a minute":       {leases: "2i 62i", want: "gs"},
 		"and no longer":                    {leases: "2i 63i", want: "gg"},
 		"without prefixes":                 {"2i 2i", "gg", func(c *StepperConfig) { c.Suspects.Below = nil }},
 		"while an earlier release runs":    {"2i 2i", "gg", func(c *StepperConfig) { c.Speaks = machine.LeaseSuspect.Since() - 1 }},
 		"at the first level that has them": {"2i 2i", "ss", func(c *StepperConfig) { c.Speaks = machine.LeaseSuspect.Since() }},
 	} {
-		for _, pause := range []time.Duration{0, 5 * time.Minute} { // it puts the leases' clock behind
+		// A pause sets the lease clock back.
+		for _, pause := range []time.Duration{0, 5 * time.Minute} {
 			c := newGroup(t, 1, keepingAll, func(c *StepperConfig) {
 				if c.Suspects.Breaker = (lease.Breaker{Share: 0.5, Owners: 2}); tc.tune != nil {
 					tc.tune(c)
@@ -73,7 +75,7 @@ func TestWhichLeasesAreKeptWhenTheyRunOut(t *testing.T) {
 	}
 }
 
-func TestALeaderWhoseClockIsBehindKeepsASuspectNoLongerThanTheWholeTime(t *testing.T) {
+func TestSuspectRetentionIsCappedUnderClockSkew(t *testing.T) {
 	c := withLease(t, 2)
 	c.epoch = time.Hour
 	c.do(machine.Put, &pb.PutRequest{Key: []byte("instance/7"), Lease: 7})
@@ -87,8 +89,8 @@ func TestALeaderWhoseClockIsBehindKeepsASuspectNoLongerThanTheWholeTime(t *testi
 	}
 }
 
-func TestASuspectIsForsakenOnlyIfNothingButItsMarkIsLeft(t *testing.T) {
-	for _, mark := range []string{"a/", "suspect/"} { // before and after the registration
+func TestSuspectExpiresEarlyOnlyIfJustItsMarkerIsLeft(t *testing.T) {
+	for _, mark := range []string{"a/", "suspect/"} { // sorts before and after the registration
 		c := withLease(t, 2)
 		c.steps[1].cfg.Suspects.Mark = mark
 		c.do(machine.Put, &pb.PutRequest{Key: []byte("instance/7"), Lease: 7})

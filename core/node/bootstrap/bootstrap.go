@@ -1,0 +1,156 @@
+// Package bootstrap bootstraps a new cluster, and detects a member that did so by mistake.
+//
+// A member may bootstrap a cluster alone, be joined by others, lose its disk and restart with its
+// original flags. It then bootstraps again, and knows no peer to check with. Two rules prevent a
+// split brain:
+//
+//   - A member that bootstraps alone generates a random cluster ID and writes it to the log before
+//     it sends anything, so the new cluster cannot be mistaken for the old one. Several initial
+//     members, which must agree on an ID, compute it as etcd does.
+//   - The old cluster's members dial their missing peer several times a second, and the lone member
+//     serves no client during GracePeriod. When they connect, it asks whether its ID has already
+//     run in their cluster. If so, it stops and records the reason in its directory, so later
+//     starts fail too.
+//
+// A restored cluster is exempt, because it is created deliberately while old members may still be
+// up. Its directory has no datadir.Bootstrap file.
+package bootstrap
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/core/checkpoint"
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/core/node/datadir"
+	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/core/node/snapshot"
+	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// GracePeriod is how long a member that has just bootstrapped alone waits before it campaigns.
+// Former peers dial it at shorter intervals.
+const Time = 500 * time.Millisecond
+
+// A Guard detects that a member bootstrapped alone although it belongs to an existing cluster. It
+// is nil for members that did not bootstrap alone.
+type Founder struct {
+	New bool // nothing has been proposed yet
+	cfg *join.Config
+}
+
+// Load returns the Guard of a data directory, or nil if it has none. It returns an error if the
+// directory is recorded as bootstrapped by mistake.
+func Load(cfg *join.Config) (*Founder, error) {
+	reason, err := datadir.ReadFile(cfg.FS, filepath.Join(cfg.Dir, datadir.Founder))
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return nil, nil //nolint:nilnil // most have none
+	case err != nil:
+		return nil, fmt.Errorf("data directory: %w", err)
+	case len(reason) > 0:
+		return nil, fmt.Errorf("%w: %s", join.ErrLostData, reason)
+	}
+	return &Founder{cfg: cfg}, nil
+}
+
+// record writes the marker file. An empty reason means that no mistake was detected.
+func (f *Founder) record(reason string) error {
+	if err := datadir.ReplaceFile(f.cfg.FS, f.cfg.Dir, datadir.Founder, []byte(reason)); err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	return nil
+}
+
+// Alone records that this member bootstraps alone, and returns a random cluster ID.
+func Alone(cfg *join.Config) (f *Founder, clusterID uint64, _ error) {
+	var b [8]byte
+	_, _ = rand.Read(b[:]) // never fails
+	f = &Founder{cfg: cfg}
+	return f, binary.BigEndian.Uint64(b[:]) | 1, f.record("")
+}
+
+// CheckForeignPeer queries the member of another cluster at urls, which tried to connect to member
+// self of cluster clusterID. It returns an error if self has already run in that cluster and must
+// stop.
+func (f *Founder) Sought(ctx context.Context, self, clusterID uint64, urls []string) error {
+	if simbug.On(simbug.FoundAgain) {
+		return nil
+	}
+	if f == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, join.AskTime)
+	defer cancel()
+	for _, url := range urls {
+		info, err := join.AskOne(ctx, f.cfg, url)
+		if err != nil && !errors.Is(err, join.ErrTooOld) || info.ClusterID == clusterID || !info.HasRun(self) {
+			continue
+		}
+		reason := fmt.Sprintf("member %s (%q) belongs to cluster %s; its outdated flags bootstrapped a second cluster, %s, in this directory; %s "+
+			"(a new cluster on these peer URLs needs another --initial-cluster-token)",
+			membership.FormatID(self), f.cfg.Name, membership.FormatID(info.ClusterID), membership.FormatID(clusterID), membership.ReplacementHint(info.Members, self, f.cfg.Name))
+		return errors.Join(fmt.Errorf("%w: %s", join.ErrLostData, reason), f.record(reason))
+	}
+	return nil
+}
+
+// Begin writes the first checkpoint of an initial member, which holds the initial membership at
+// datadir.FirstPosition.
+func Begin(ctx context.Context, cfg *join.Config, token string, state machine.Config, ckpts *checkpoint.Dir) (*machine.Machine, error) {
+	members, self, _, err := membership.InitialMembers(cfg.InitialCluster, token, cfg.Name)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkNeverRan(ctx, cfg, self); err != nil {
+		return nil, err
+	}
+	// The initial state must be identical on all members, but their flags may differ. The first
+	// leader proposes its settings.
+	state.Settings = machine.Settings{}
+	m, err := machine.New(state, members...)
+	if err != nil {
+		return nil, err
+	}
+	m.EndEntry(datadir.FirstPosition.Index, datadir.FirstPosition.Term)
+	if err := snapshot.Save(ctx, ckpts, m.Publish(), nil); err != nil {
+		return nil, fmt.Errorf("write the first checkpoint: %w", err)
+	}
+	return m, nil
+}
+
+// checkNeverRan returns an error if the other initial members know that this member has already
+// run: with an empty directory it could vote twice. During a real bootstrap none of them knows
+// that, and most do not respond yet. An older cluster with another token has different member IDs
+// for the same URLs.
+func checkNeverRan(ctx context.Context, cfg *join.Config, self uint64) error {
+	if len(cfg.InitialCluster) == 1 {
+		return nil // see Guard
+	}
+	defer transport.TurnAway(cfg.PeerListeners)() // do not make starting peers wait
+	ctx, cancel := context.WithTimeout(ctx, join.AskTime)
+	defer cancel()
+	infos, _, err := join.AskPeers(ctx, cfg)
+	if errors.Is(err, join.ErrTooOld) {
+		return err
+	}
+	if simbug.On(simbug.OlderStops) {
+		if _, _, err := join.FindSelf(cfg, infos); errors.Is(err, join.ErrTwoClusters) {
+			return err
+		}
+	}
+	// Other errors are expected, because the peers may not have started yet.
+	if slices.ContainsFunc(infos, func(i join.Info) bool { return i.HasRun(self) }) {
+		return fmt.Errorf("member %s (%q): %w", membership.FormatID(self), cfg.Name, join.ErrLostData)
+	}
+	return nil
+}

@@ -1,0 +1,52 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/musterhq/muster/core/node/join"
+	"github.com/musterhq/muster/internal/retry"
+)
+
+// A member's flags may refer to a different cluster than its data; see identity.go. That cluster
+// may start later, so the member keeps probing. It reports a mismatch for as long as it runs,
+// because each cluster looks healthy on its own.
+
+// TwoClusters is the prefix of the status error of a member whose flags refer to another cluster.
+const TwoClusters = "two clusters: "
+
+// clusterMismatch tracks the URLs in a member's flags that belong to no member of its cluster.
+type clusterMismatch struct {
+	unanswered []string // URLs at which no member has responded yet
+	message    atomic.Pointer[string]
+}
+
+// record handles the response of the member at one of the URLs.
+func (s *clusterMismatch) record(cfg *Config, clusterID uint64, info *join.Info) {
+	s.unanswered = slices.DeleteFunc(s.unanswered, func(u string) bool { return u == info.At })
+	if info.ClusterID == clusterID {
+		return
+	}
+	text := fmt.Sprintf("%sthis member's flags refer to cluster %s at %s, but its data belongs to cluster %s",
+		TwoClusters, formatID(info.ClusterID), info.At, formatID(clusterID))
+	s.message.Store(&text)
+	cfg.Logger.Error("two clusters: this member's flags refer to a different cluster than its data; continuing with the data",
+		"cluster-id", formatID(clusterID), "other-cluster-id", formatID(info.ClusterID), "other-at", info.At,
+		"remedy", "remove the other cluster's URL from --join or --initial-cluster or, to join that cluster, delete the data directory")
+}
+
+// probeUnknownURLs queries the URLs that did not respond at startup, with exponential backoff.
+func (n *Node) probeUnknownURLs() {
+	s := &n.mismatch
+	backoff := retry.Jittered(10*n.cfg.Tick, 600*n.cfg.Tick)
+	for len(s.unanswered) > 0 && backoff.Wait(n.ctx) {
+		ctx, cancel := context.WithTimeout(n.ctx, join.AskTime)
+		infos, _ := join.AskAll(ctx, n.cfg.joinConfig(), join.EachURL(s.unanswered))
+		cancel()
+		for _, info := range join.Knowing(infos) {
+			s.record(&n.cfg, n.Member.ClusterID, &info)
+		}
+	}
+}

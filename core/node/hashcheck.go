@@ -1,0 +1,243 @@
+package node
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/core/machine"
+)
+
+// hashChecker determines which members have diverged when their state hashes differ.
+//
+// Once a second the leader proposes its hash, and each member compares it with its own
+// (machine.HashCheck). A member with a different hash reports it to the leader, which collects the
+// hashes of all members and proposes a verdict. The hash held by a majority of the voters is
+// correct, and members with any other hash stop, even the leader. A verdict therefore never costs
+// the quorum.
+//
+// If no hash has a majority, the correct state is unknown, and an undecided verdict raises the
+// CORRUPT alarm. The alarm lasts until a check finds a majority, because another voter came up or
+// the operator removed one. Until then a check runs every ten seconds, even without writes. Alarms
+// raised manually are not affected.
+type hashChecker struct {
+	*base
+	contacts *contacts
+
+	checked []machine.Checked // this member's hashes at recent checks
+	differs bool              // the last check differed from the leader's hash
+	// when to repeat the report, in case it was lost and no write triggers another check
+	nextReport time.Duration
+
+	// The remaining fields are used on the leader.
+	checkedAt  uint64 // applied index of the last hash check
+	index      uint64 // index whose hashes are being collected, or 0
+	began      time.Duration
+	hashes     map[uint64]uint64 // by member
+	hasVerdict bool              // a verdict has been proposed for index
+	diverged   []uint64          // members named by the verdicts for index
+
+	verdictIndex   uint64   // index of the last verdict
+	verdictMembers []uint64 // members named in it, which may report again before applying it
+}
+
+// disputeTimeout is how long the leader waits for the members' hashes.
+const disputeTimeout = 10 * time.Second
+
+func (d *hashChecker) end() { d.index, d.hashes, d.hasVerdict, d.diverged = 0, nil, false, nil }
+
+func (d *hashChecker) ownHash(index uint64) (uint64, bool) {
+	for _, c := range d.checked {
+		if c.Index == index {
+			return c.Hash, true
+		}
+	}
+	return 0, false
+}
+
+// forgetChecks drops the hashes of a state that a checkpoint has replaced.
+func (d *hashChecker) forgetChecks() { d.checked, d.differs = nil, false }
+
+// proposeHashCheck proposes a comparison of the members' hashes if entries were applied since the
+// last one.
+func (d *hashChecker) proposeHashCheck(v *machine.View) {
+	if d.advanceDispute(v) || v.Index == d.checkedAt && !d.recheckDue(v) || len(v.Members) == 1 && !v.Disputed {
+		return
+	}
+	if d.proposeInternal(machine.HashCheck, machine.EncodeHashCheck(v.Index, v.Hash)) != 0 {
+		d.checkedAt = v.Index + 1 // the check is itself an entry
+	}
+}
+
+// noteChecked records the results of applied hash checks and reports mismatches.
+func (d *hashChecker) noteChecked(found []machine.Checked) {
+	const keep = 8
+	for _, c := range found {
+		if d.checked = append(d.checked, c); len(d.checked) > keep {
+			d.checked = d.checked[1:]
+		}
+		if c.Differs && !d.differs {
+			d.nextReport = d.now + d.cfg.CheckEvery
+		}
+		d.differs = c.Differs
+		// During a dispute, the leader's own hash may lead to a verdict that clears the alarm.
+		if c.Differs || d.established && d.cfg.View().Disputed {
+			d.reportHash(c.Index)
+		}
+	}
+}
+
+// repeatReports resends this member's mismatches until a verdict or a matching check. It reports
+// every mismatched index, because the leader may not have applied the latest ones.
+func (d *hashChecker) repeatReports() {
+	if !d.differs || d.now < d.nextReport || d.cfg.View().Disputed {
+		return
+	}
+	d.nextReport = d.now + d.cfg.CheckEvery
+	for _, c := range d.checked {
+		if c.Differs {
+			d.reportHash(c.Index)
+		}
+	}
+}
+
+// reportHash reports this member's hash at index to the leader. That may be this member, if an
+// earlier leader proposed the check.
+func (d *hashChecker) reportHash(index uint64) {
+	if h, ok := d.ownHash(index); ok && d.established {
+		d.recordHash(d.cfg.ID, index, h)
+		return
+	}
+	d.sendHash(d.leader, index)
+}
+
+func (d *hashChecker) sendHash(to, index uint64) {
+	if h, ok := d.ownHash(index); ok && to != 0 && to != d.cfg.ID {
+		d.send(to, &Message{kind: msgHash, content: &content{seq: index, hash: h}})
+	}
+}
+
+func (d *hashChecker) receiveHash(from uint64, m *Message) {
+	if d.established {
+		d.recordHash(from, m.seq, m.hash)
+	}
+}
+
+// recordHash records a member's hash. The first one for an index starts collecting the others.
+func (d *hashChecker) recordHash(from, index, hash uint64) {
+	if index == d.verdictIndex && slices.Contains(d.verdictMembers, from) {
+		return
+	}
+	own, known := d.ownHash(index)
+	if !known || d.index != 0 && d.index != index {
+		d.checkedAt = 0 // force another check, even without writes
+		return
+	}
+	if d.index == 0 {
+		d.index, d.began = index, d.now
+		d.hashes = map[uint64]uint64{d.cfg.ID: own}
+		d.requestHashes(d.cfg.View())
+	}
+	d.hashes[from] = hash
+	d.proposeVerdict(d.cfg.View())
+}
+
+func (d *hashChecker) requestHashes(v *machine.View) {
+	for _, m := range v.Members {
+		if _, reported := d.hashes[m.ID]; !reported {
+			d.send(m.ID, &Message{kind: msgHashRequest, content: &content{seq: d.index}})
+		}
+	}
+}
+
+// proposeVerdict proposes a verdict as soon as one hash has a majority, and again whenever another
+// diverged member is found. It returns true if a majority agrees and no verdict was needed.
+func (d *hashChecker) proposeVerdict(v *machine.View) (agreed bool) {
+	right, ok := majority(v.ConfState.GetVoters(), d.hashes)
+	if !ok {
+		return false
+	}
+	var wrong []uint64
+	for _, id := range slices.Sorted(maps.Keys(d.hashes)) {
+		if d.hashes[id] != right && !slices.Contains(d.diverged, id) {
+			wrong = append(wrong, id)
+		}
+	}
+	if len(wrong) == 0 && (d.hasVerdict || !v.Disputed) {
+		return !d.hasVerdict
+	}
+	if d.proposeInternal(machine.HashVerdict, machine.Verdict{Index: d.index, Hash: right, Diverged: wrong}.Encode()) != 0 {
+		d.hasVerdict = true
+		d.diverged = append(d.diverged, wrong...)
+		d.verdictIndex, d.verdictMembers = d.index, d.diverged
+	}
+	return false
+}
+
+// majority returns the hash that more than half of the voters have, if any.
+func majority(voters []uint64, hashes map[uint64]uint64) (uint64, bool) {
+	votes := map[uint64]int{}
+	for _, id := range voters {
+		if h, reported := hashes[id]; reported {
+			if votes[h]++; votes[h] > len(voters)/2 {
+				return h, true
+			}
+		}
+	}
+	return 0, false
+}
+
+// advanceDispute advances the dispute in progress, if any, and reports whether it must block a new
+// check. It is called at each check interval.
+func (d *hashChecker) advanceDispute(v *machine.View) bool {
+	if d.index == 0 {
+		return false
+	}
+	if d.now-d.began >= disputeTimeout || d.hasVerdict {
+		if !d.hasVerdict {
+			d.checkedAt = 0 // some members have no hash for that index
+		}
+		d.end()
+		return false
+	}
+	agreed := d.proposeVerdict(v) // retry, in case raft dropped the proposal
+	d.requestHashes(v)
+	if !d.allHeardFrom(v) {
+		return true
+	}
+	if _, ok := majority(v.ConfState.GetVoters(), d.hashes); !ok {
+		d.alarmCorrupt(v)
+		d.end() // the next check may reach another voter
+	} else if agreed {
+		d.end()
+	}
+	return true
+}
+
+// recheckDue reports whether an undecided dispute is due for another check, which may reach another
+// voter.
+func (d *hashChecker) recheckDue(v *machine.View) bool {
+	return v.Disputed && d.now >= d.began+disputeTimeout
+}
+
+// allHeardFrom reports whether every reachable voter has reported its hash.
+func (d *hashChecker) allHeardFrom(v *machine.View) bool {
+	for _, id := range v.ConfState.GetVoters() {
+		_, reported := d.hashes[id]
+		if at, heard := d.contacts.lastHeard[id]; !reported && heard && d.now-at < d.cfg.ElectionTimeout {
+			return false
+		}
+	}
+	return true
+}
+
+// alarmCorrupt proposes an undecided verdict, which blocks reads and writes.
+func (d *hashChecker) alarmCorrupt(v *machine.View) {
+	if v.HasAlarm(pb.AlarmType_CORRUPT) {
+		return
+	}
+	reported := slices.Sorted(maps.Keys(d.hashes))
+	d.proposeInternal(machine.HashVerdict, machine.Verdict{Index: d.index, Diverged: reported, Undecided: true}.Encode())
+}

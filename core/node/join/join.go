@@ -1,0 +1,82 @@
+// Package join adds a member without data to its cluster. The member looks up its ID, verifies that
+// no other host has used that ID, and asks to be added if no operator has added it.
+//
+// A joiner begins at index 0 with an empty log and no state; the leader sends it a checkpoint. It
+// needs only its identity, which it writes to the log's header before it takes part in raft. After
+// a crash it therefore either restarts as the same member or has never been one.
+//
+// The ID must be unused. A host that reused another host's ID would vote a second time with an
+// empty log, and committed entries could be lost. One member list proves little, because a lagging
+// peer lists members that were removed long ago. A joiner therefore queries its peers until no
+// change can have been committed without the ones that responded; see countConfirmations.
+//
+// A member with Config.JoinPeers adds itself. With an empty directory it looks for the cluster,
+// asks to be added (Seek), joins as a learner (LookUp), and requests promotion once it has caught
+// up. With data it starts as usual. The same command line serves the first start, a restart and a
+// start with a new disk.
+//
+// All members may have the same list. The first member on it then bootstraps the cluster alone,
+// once all the others respond that they have no data either. Silence is not enough: the others may
+// be down and hold the cluster's data. So two members never both bootstrap, and a member that lost
+// its disk never creates a second cluster.
+package join
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/transport"
+	"github.com/musterhq/muster/internal/vfs"
+)
+
+// Config describes a member that has no data yet. See node.Config for the fields.
+type Config struct {
+	Name, Dir      string
+	FS             vfs.FS
+	InitialCluster map[string][]string
+	Join           bool
+	JoinPeers      []string
+	Visitor        string
+	SeekOnce       bool
+	WaitsFor       func(what string)
+	Ask            func(ctx context.Context, peerURL string) ([]byte, error)
+	Introduce      func(ctx context.Context, peerURL string, request []byte) ([]byte, error)
+	PeerListeners  []net.Listener
+	Tokens         transport.Tokens
+	Speaks         machine.Level // highest supported feature level; 0 means machine.Latest
+	RequestTimeout time.Duration
+	Logger         *slog.Logger
+}
+
+// otherJoinPeers returns JoinPeers without this member's URLs.
+func (c *Config) otherJoinPeers() []string {
+	return slices.DeleteFunc(slices.Clone(c.JoinPeers), func(u string) bool { return slices.Contains(c.InitialCluster[c.Name], u) })
+}
+
+// OtherURLs returns the sorted peer URLs of the other members in the flags.
+func (c *Config) OtherURLs() []string {
+	urls := c.otherJoinPeers()
+	for name, at := range c.InitialCluster {
+		if name != c.Name {
+			urls = append(urls, at...)
+		}
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}
+
+// Errors that prevent a join.
+var (
+	ErrNotAdded    = errors.New("no member with these peer URLs has been added to the cluster: run 'member add' first, or correct --initial-cluster")
+	ErrLostData    = errors.New("this member has already run, and its data directory is gone: remove it from the cluster, delete any remaining files and add it again")
+	ErrOtherName   = errors.New("correct --name or --initial-cluster")
+	ErrNoPeer      = errors.New("none of the peers in --initial-cluster responded")
+	ErrTooFewPeers = errors.New("too few members responded to confirm that this member belongs to the cluster: start the others")
+	ErrTooOld      = errors.New("this release is too old to join the cluster: install the release that its members run, or a later one")
+	ErrTwoClusters = errors.New("the peers in --initial-cluster belong to different clusters")
+)

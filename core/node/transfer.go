@@ -1,0 +1,85 @@
+package node
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/musterhq/muster/core/membership"
+	"github.com/musterhq/muster/internal/simbug"
+)
+
+// leaderTransfer transfers leadership automatically before the leader is removed and when its disk
+// hangs. Proposals are held during a transfer.
+type leaderTransfer struct {
+	*base
+	lastWrite   time.Duration // when the disk last finished a write or was idle
+	removalTerm uint64        // the term in which leadership was transferred for a removal
+}
+
+// votersAhead returns the most up-to-date of the other active voters whose match index exceeds
+// index, and their number.
+func (h *leaderTransfer) votersAhead(index uint64) (best uint64, n int) {
+	var match uint64
+	for id, p := range h.r.Status().Progress {
+		if simbug.On(simbug.AbsentLeads) {
+			p.RecentActive = true
+		}
+		if id == h.cfg.ID || p.IsLearner || !p.RecentActive || p.Match <= index {
+			continue
+		}
+		if n++; p.Match > match || p.Match == match && id < best {
+			best, match = id, p.Match
+		}
+	}
+	return best, n
+}
+
+// transferIfDiskHangs transfers leadership if no log write has finished for an election timeout
+// while a majority has advanced without this member. The leader cannot apply what they commit, so
+// it would serve no writes, reads or renewals until its disk recovered.
+func (h *leaderTransfer) transferIfDiskHangs(paused bool) {
+	if h.role != raft.StateLeader || h.r.InFlight() == 0 || paused {
+		h.lastWrite = h.now
+	}
+	hangs := h.now - h.lastWrite
+	if simbug.On(simbug.LeadsWithoutDisk) {
+		return
+	}
+	if hangs <= h.cfg.ElectionTimeout || !h.r.Leads() {
+		return
+	}
+	to, others := h.votersAhead(h.r.Status().Progress[h.cfg.ID].Match)
+	if others <= len(h.r.Voters())/2 {
+		return // the others cannot form a quorum without this member
+	}
+	h.cfg.Logger.Warn("log write is stalled; transferring leadership", "for", hangs.String(), "to", formatID(to))
+	h.r.TransferLeader(to)
+}
+
+// transferBeforeRemoval starts a leadership transfer if c removes this leader, and reports whether
+// c must wait for it. It tries once per term and then lets the removal proceed, except with two
+// voters: the remaining voter might never learn that the removal was committed.
+func (h *leaderTransfer) transferBeforeRemoval(c membership.Change) bool {
+	two := len(h.cfg.View().ConfState.GetVoters()) == 2
+	if c.Op != membership.Remove || c.Member.ID != h.cfg.ID || h.removalTerm == h.term && !two {
+		return false
+	}
+	to, _ := h.votersAhead(0)
+	if to == 0 {
+		return two
+	}
+	h.removalTerm = h.term
+	h.r.TransferLeader(to)
+	return true
+}
+
+// TransferLeader starts a leadership transfer to another voter.
+func (s *Stepper) TransferLeader(to uint64) { s.r.TransferLeader(to) }
+
+// BestFollower returns the most up-to-date active voter, or 0 if there is none. It is valid only on
+// the leader.
+func (s *Stepper) BestFollower() uint64 {
+	best, _ := s.transfer.votersAhead(0)
+	return best
+}

@@ -1,0 +1,53 @@
+package watch
+
+import "github.com/musterhq/muster/internal/interval"
+
+// A Backlog is the set of responses that one stream had not sent when Backlogs was called.
+type Debt struct {
+	Client string // copied from Stream.Client
+	stream *Stream
+	last   uint64 // number of the last queued entry
+}
+
+// Backlogs returns the backlog of each stream that watches any of keys and has unsent responses.
+// Clients do not acknowledge responses, so one counts as sent once the connection has accepted it.
+func (h *Hub) Owed(keys interval.Range) []Debt {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var backlogs []Debt
+	for _, s := range h.mu.streams {
+		s.mu.Lock()
+		d := Debt{Client: s.Client, stream: s, last: s.mu.queue.head + uint64(s.mu.queue.n)}
+		if s.watchesLocked(keys) && !d.flushedLocked() {
+			backlogs = append(backlogs, d)
+		}
+		s.mu.Unlock()
+	}
+	return backlogs
+}
+
+func (s *Stream) watchesLocked(keys interval.Range) bool {
+	for _, w := range s.mu.watchers {
+		if w.keys.Overlaps(keys) {
+			return true
+		}
+	}
+	return false
+}
+
+// Flushed reports whether the whole backlog has been sent or the stream is closed.
+func (d Debt) Paid() bool {
+	d.stream.mu.Lock()
+	defer d.stream.mu.Unlock()
+	return d.flushedLocked()
+}
+
+// flushedLocked implements Flushed. The reader takes a response only after sending the previous
+// one.
+func (d Debt) flushedLocked() bool {
+	m := &d.stream.mu
+	return m.closed || m.behind == 0 && (m.waiting || m.queue.head > d.last)
+}
+
+// String returns the client's name.
+func (d Debt) String() string { return d.Client }

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestAWrongPasswordIsRefusedHoweverOftenItIsTried(t *testing.T) {
+func TestWrongPasswordAlwaysFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, member := t.Context(), membertest.Open(t)
 		auth := pb.NewAuthClient(member.Client(t).Conn())

@@ -8,7 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// BenchmarkGet compares a Get with the bare stub on the same connection: the difference is what fail-over costs.
+// BenchmarkGet compares a Get with the bare stub on the same connection to measure the cost of
+// failover.
 func BenchmarkGet(b *testing.B) {
 	m := answering(1)
 	m.start()

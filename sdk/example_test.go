@@ -100,7 +100,7 @@ func ExampleClient_Watch() {
 	}
 	for batch, err := range c.Watch(ctx, "config/", sdk.WithPrefix(), sdk.WithRev(r.Header.Revision+1)) {
 		if err != nil {
-			log.Print(err) // sdk.ErrCompacted: begin again with a read
+			log.Print(err) // after sdk.ErrCompacted, read the state again
 			return
 		}
 		for _, ev := range batch.Events {
@@ -109,7 +109,7 @@ func ExampleClient_Watch() {
 	}
 }
 
-// What is bound to a session's lease disappears with its process.
+// Keys attached to a session's lease are deleted when the process dies.
 func ExampleNewSession() {
 	ctx := context.Background()
 	c := open(ctx)

@@ -35,12 +35,12 @@ func refusing(err error) *fakeMember {
 	}
 }
 
-func TestUnreachableMemberIsPassedOverForWrites(t *testing.T) {
+func TestWritesSkipUnreachableMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dead, alive := answering(1), answering(2)
 		c := openFake(t, Config{}, dead, alive)
 		dead.stop()
-		synctest.Wait() // the client notices: what is sent before has an unknown outcome
+		synctest.Wait() // let the client notice; an earlier write would have an unknown outcome
 		for range 3 {
 			r, err := c.Put(t.Context(), "k", nil)
 			if err != nil || r.Header.Revision != 2 {
@@ -50,7 +50,7 @@ func TestUnreachableMemberIsPassedOverForWrites(t *testing.T) {
 	})
 }
 
-func TestMemberWithoutLeaderIsLeftEvenByWrites(t *testing.T) {
+func TestWritesFailOverFromMemberWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lost, healthy := refusing(rpctypes.ErrGRPCNoLeader), answering(2)
 		c := openFake(t, Config{}, lost, healthy)
@@ -65,7 +65,7 @@ func TestMemberWithoutLeaderIsLeftEvenByWrites(t *testing.T) {
 	})
 }
 
-func TestLearnersAreLeftForAVoterAndTheirRefusalIsTheAnswerWhereThereIsNone(t *testing.T) {
+func TestCallsFailOverFromLearnersOrFailWithoutVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		learner := rpctypes.ErrGRPCNotSupportedForLearner
 		c := openFake(t, Config{}, refusing(learner), answering(2))
@@ -89,7 +89,7 @@ func TestLearnersAreLeftForAVoterAndTheirRefusalIsTheAnswerWhereThereIsNone(t *t
 	})
 }
 
-func TestWriteWithLostAnswerIsNotRepeated(t *testing.T) {
+func TestWriteWithLostResponseIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, answer := range []error{
 			rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCLeaderChanged, rpctypes.ErrGRPCStopped,
@@ -126,7 +126,7 @@ func TestWriteCutOffByTheConnectionHasUnknownOutcome(t *testing.T) {
 	})
 }
 
-func TestReadIsRepeatedElsewhere(t *testing.T) {
+func TestReadIsRetriedOnAnotherMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, answer := range []error{rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCLeaderChanged, rpctypes.ErrGRPCStopped} {
 			c := openFake(t, Config{}, refusing(answer), answering(2))
@@ -138,7 +138,7 @@ func TestReadIsRepeatedElsewhere(t *testing.T) {
 	})
 }
 
-func TestACallThatRunsOutOfTimeKeepsWhatAMemberSaidBefore(t *testing.T) {
+func TestTimeoutErrorIncludesEarlierMemberError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		m := &fakeMember{get: func(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -159,7 +159,7 @@ func TestACallThatRunsOutOfTimeKeepsWhatAMemberSaidBefore(t *testing.T) {
 	})
 }
 
-func TestSilentMemberGetsHalfOfAReadsTime(t *testing.T) {
+func TestSilentMemberGetsHalfOfReadDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hung := &fakeMember{get: func(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
 			<-ctx.Done()
@@ -180,19 +180,19 @@ func TestSilentMemberGetsHalfOfAReadsTime(t *testing.T) {
 	})
 }
 
-func TestCallWithoutMembersFailsAtItsDeadlineAndTellsWhy(t *testing.T) {
+func TestCallWithoutMembersReportsCauseAtDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dead := answering(1)
 		c := openFake(t, Config{Timeout: 2 * time.Second}, dead)
 		dead.stop()
-		synctest.Wait() // the client notices: what is sent before has an unknown outcome
+		synctest.Wait() // let the client notice the stop
 		start := time.Now()
 		_, err := c.Put(t.Context(), "k", nil)
 		if !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got error %v; want ErrUnavailable and the deadline's, not ErrUnknownOutcome", err)
 		}
 		if !strings.Contains(err.Error(), "connection refused by test") {
-			t.Errorf("error %q doesn't tell why the connection failed", err)
+			t.Errorf("error %q doesn't include the connection's error", err)
 		}
 		if took := time.Since(start); took < 2*time.Second || took > 2100*time.Millisecond {
 			t.Errorf("gave up after %v; want the default deadline of 2s", took)
@@ -208,7 +208,7 @@ func TestRestartedMemberIsFoundAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.stop()
-		synctest.Wait() // the client notices: what is sent before has an unknown outcome
+		synctest.Wait() // let the client notice the stop
 		time.AfterFunc(time.Second, m.start)
 		if _, err := c.Put(t.Context(), "k", nil); err != nil {
 			t.Errorf("put while the member restarted: %v; want it to wait, as nothing was sent", err)
@@ -216,7 +216,7 @@ func TestRestartedMemberIsFoundAgain(t *testing.T) {
 	})
 }
 
-func TestRefusalsComeBackAsTheyAre(t *testing.T) {
+func TestMemberErrorsAreReturnedUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for answer, want := range map[error]error{
 			rpctypes.ErrGRPCCompacted:              ErrCompacted,
@@ -273,7 +273,7 @@ func TestPinnedConnectionDoesNotFailOver(t *testing.T) {
 		}
 		c := openFake(t, Config{}, dead, alive)
 		dead.stop()
-		synctest.Wait() // the client notices: what is sent before has an unknown outcome
+		synctest.Wait() // let the client notice the stop
 		if _, err := c.Status(t.Context(), "m0:1"); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("status of a dead member: %v; want ErrUnavailable", err)
 		}
@@ -382,7 +382,7 @@ func TestTokenIsFetchedOnceAndAgainWhenRefused(t *testing.T) {
 	})
 }
 
-func TestClusterWithoutAuthenticationServesNamedClients(t *testing.T) {
+func TestCredentialsWorkWithAuthenticationDisabled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := answering(1)
 		m.login = func(*pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {

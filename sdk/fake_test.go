@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeMember serves whatever functions a test sets, over memory.
+// fakeMember is an in-memory server whose handlers are set by the test.
 type fakeMember struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
@@ -75,10 +75,10 @@ func (m *fakeMember) start() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.server != nil {
-		return // serves another client already
+		return // already started for another client
 	}
 	l, s := bufconn.Listen(1<<16), grpc.NewServer(
-		// As etcd's members have it by default.
+		// This is etcd's default policy.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
 	)
 	pb.RegisterKVServer(s, m)

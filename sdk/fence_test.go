@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestTokensSurviveBeingWritten(t *testing.T) {
+func TestTokenStringRoundTrip(t *testing.T) {
 	for _, want := range []sdk.Token{{}, {Epoch: 3, Revision: 1 << 40}} {
 		if got, err := sdk.ParseToken(want.String()); err != nil || got != want {
 			t.Errorf("%v became %v, %v", want, got, err)
@@ -25,12 +25,12 @@ func TestTokensSurviveBeingWritten(t *testing.T) {
 	}
 }
 
-func TestAFenceKeepsEarlierHoldersOutAlsoThoseThatAreInside(t *testing.T) {
+func TestFenceRejectsAndCancelsStaleHolders(t *testing.T) {
 	var f sdk.Fence
 	none := func(context.Context) error { return nil }
 	var ended atomic.Int32
 	var wg sync.WaitGroup
-	for range 2 { // calls of one holder run side by side
+	for range 2 { // calls with one token run concurrently
 		inside := make(chan struct{})
 		wg.Go(func() {
 			err := f.Do(t.Context(), sdk.Token{Revision: 5}, func(ctx context.Context) error {
@@ -67,7 +67,7 @@ func TestAFenceKeepsEarlierHoldersOutAlsoThoseThatAreInside(t *testing.T) {
 	}
 }
 
-func TestAFencedHandlerAnswersByToken(t *testing.T) {
+func TestFenceHandlerStatusCodes(t *testing.T) {
 	var f sdk.Fence
 	h := f.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
 	for _, step := range []struct {

@@ -21,7 +21,7 @@ import (
 func TestHistoryAppearsAndChangesOnOneConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, history, writes := uint64(0xa1), "", 0
-		m := of(&cluster)
+		m := memberOf(&cluster)
 		put := m.put
 		m.put = func(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
 			if history != "" {

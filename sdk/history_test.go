@@ -85,7 +85,7 @@ func TestNewHistoryWithTheSameClusterIDEndsSessionsAndWatches(t *testing.T) {
 	})
 }
 
-func TestStrictClientsAndTheirRelayAvoidAStranger(t *testing.T) {
+func TestStrictClientAndRelayAvoidOtherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n membertest.Network
 		own, stranger := membertest.Open(t), membertest.Open(t)

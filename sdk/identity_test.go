@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/binding"
 )
 
-// of is a member of a cluster that can be changed.
-func of(cluster *uint64) *fakeMember {
+// memberOf returns a member that reports the current value of *cluster as its cluster ID.
+func memberOf(cluster *uint64) *fakeMember {
 	header := func() *pb.ResponseHeader { return &pb.ResponseHeader{ClusterId: *cluster, Revision: int64(*cluster)} }
 	return &fakeMember{
 		get: func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -32,10 +32,10 @@ func of(cluster *uint64) *fakeMember {
 	}
 }
 
-func TestTheClientGoesOnAfterARestoreAndWhatWasHeldEnds(t *testing.T) {
+func TestRestoreEndsSessionsButNotClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xa1)
-		for _, members := range [][]*fakeMember{{of(&a)}, {of(&a), of(&b)}} {
+		for _, members := range [][]*fakeMember{{memberOf(&a)}, {memberOf(&a), memberOf(&b)}} {
 			synctest.Wait() // the handlers of the last round read a and b
 			a, b = 0xa1, 0xa1
 			c := openFake(t, Config{}, members...)
@@ -75,12 +75,12 @@ func TestTheClientGoesOnAfterARestoreAndWhatWasHeldEnds(t *testing.T) {
 	})
 }
 
-// Two clusters in one list of endpoints: the first to answer is the client's, and the other one gets no write, whatever becomes
-// of the first for a while.
-func TestEndpointsThatMixTwoClustersAreRefusedByName(t *testing.T) {
+// If the endpoints name two clusters, the client binds to the first that responds. The other gets
+// no writes, even while the first is briefly unavailable.
+func TestMixedClusterEndpointsFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xb2)
-		first, second := of(&a), of(&b)
+		first, second := memberOf(&a), memberOf(&b)
 		wrong := false
 		put := second.put
 		second.put = func(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
@@ -112,11 +112,11 @@ func TestEndpointsThatMixTwoClustersAreRefusedByName(t *testing.T) {
 	})
 }
 
-// One member was founded anew by mistake; the cluster lives on at the others.
-func TestTheClientStaysWithTheClusterThatLivesOn(t *testing.T) {
+// One member was bootstrapped again by mistake, while the others still run the original cluster.
+func TestClientStaysWithSurvivingCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := uint64(0xa1), uint64(0xa1)
-		c, any := openFake(t, Config{}, of(&a), of(&b)), openFake(t, Config{AnyCluster: true}, of(&a))
+		c, any := openFake(t, Config{}, memberOf(&a), memberOf(&b)), openFake(t, Config{AnyCluster: true}, memberOf(&a))
 		for _, c := range []*Client{c, any} {
 			if _, err := c.Get(t.Context(), "k"); err != nil {
 				t.Fatal(err)

@@ -261,8 +261,8 @@ func members(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// TestWatchAndSessionOutliveMembers kills each member of a cluster in turn, under a writer, a watch and a
-// session.
+// TestWatchAndSessionOutliveMembers kills each member of a cluster in turn, under a writer, a watch
+// and a session.
 func TestWatchAndSessionOutliveMembers(t *testing.T) {
 	cluster := mustertest.Start(t, 3)
 	c := cluster.Client()
@@ -292,7 +292,8 @@ func TestWatchAndSessionOutliveMembers(t *testing.T) {
 	for i := range 3 {
 		faults = append(faults, func() { cluster.Kill(i) }, func() { cluster.Restart(i) })
 	}
-	// Every put is one revision, so a gap or a repetition shows at once. Each event makes the next put.
+	// Every put is one revision, which exposes gaps and duplicates. Each event triggers the next
+	// put.
 	next, write0 := first.Header.Revision+1, true
 	for b, err := range c.Watch(ctx, "n", sdk.WithRev(next), sdk.WithCreatedNotify()) {
 		if err != nil {
@@ -320,7 +321,8 @@ func TestWatchAndSessionOutliveMembers(t *testing.T) {
 	}
 }
 
-// TestCallsAndSessionsLeaveAMemberThatHangs pauses each member in turn: its connections stay open, nothing is answered.
+// TestCallsAndSessionsLeaveAMemberThatHangs pauses each member in turn, so that its connections
+// stay open but it does not respond.
 func TestCallsAndSessionsLeaveAMemberThatHangs(t *testing.T) {
 	cluster := mustertest.Start(t, 3)
 	c := cluster.Open(sdk.Config{Timeout: 2 * time.Second})
@@ -335,7 +337,8 @@ func TestCallsAndSessionsLeaveAMemberThatHangs(t *testing.T) {
 		if _, err := c.Get(ctx, "k"); err != nil {
 			t.Errorf("get while member %d hangs: %v", i, err)
 		}
-		// A leader may have been paused or deposed with the put in its hands: then nobody can tell, but the next one works.
+		// A put has an unknown outcome if its leader is paused or deposed, but the next put must
+		// succeed.
 		for try := 0; ; try++ {
 			_, err := c.Put(ctx, "k", nil)
 			if err == nil {

@@ -48,7 +48,7 @@ func (m *reportingMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutRes
 	return &pb.PutResponse{Header: header}, err
 }
 
-func TestOnlyAMemberThatHasCaughtUpHasLostItsHistory(t *testing.T) {
+func TestMissingHistoryCountsOnlyAfterCatchUp(t *testing.T) {
 	id := historyid.ID{Lineage: 1, History: 1}.String()
 	t.Run("member", func(t *testing.T) { testLostHistory(t, binding.Strict, &reportingMember{}, id, "") })
 	t.Run("earlier agent", func(t *testing.T) { testLostHistory(t, binding.Strict, &reportingMember{agent: true}, id, id) })

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestDeadlineCountsFromTheSendTimeOfTheLastAnswer(t *testing.T) {
+func TestDeadlineCountsFromRenewalSendTime(t *testing.T) {
 	var tm term
 	tm.renewed(100*time.Second, 10*time.Second)
 	if want := 109 * time.Second; tm.deadline != want {
@@ -34,7 +34,7 @@ func TestDeadlineCountsFromTheSendTimeOfTheLastAnswer(t *testing.T) {
 	}
 }
 
-func TestRenewalsWithoutAnswerComeSoonAndStopAtTheDeadline(t *testing.T) {
+func TestFailedRenewalsAreRetriedUntilDeadline(t *testing.T) {
 	var tm term
 	tm.renewed(0, 6*time.Second)
 	now := tm.next
@@ -67,8 +67,8 @@ func TestMarginIsATenthWithinBounds(t *testing.T) {
 	}
 }
 
-// fakeKeeper grants one lease and answers renewals while answer says so.
-type fakeKeeper struct {
+// fakeLeases grants one lease, and calls answer to decide the result of each renewal.
+type fakeLeases struct {
 	mu      sync.Mutex
 	grants  []error
 	ids     []int64
@@ -78,9 +78,9 @@ type fakeKeeper struct {
 	ttl     time.Duration
 }
 
-func (k *fakeKeeper) historyContext() context.Context { return context.Background() }
+func (k *fakeLeases) historyContext() context.Context { return context.Background() }
 
-func (k *fakeKeeper) Grant(_ context.Context, ttl time.Duration, opts ...Option) (Lease, error) {
+func (k *fakeLeases) Grant(_ context.Context, ttl time.Duration, opts ...Option) (Lease, error) {
 	r, err := newRequest(onGrant, "", nil, opts)
 	if err != nil {
 		return Lease{}, err
@@ -93,7 +93,7 @@ func (k *fakeKeeper) Grant(_ context.Context, ttl time.Duration, opts ...Option)
 	return Lease{ID: r.lease, TTL: ttl}, err
 }
 
-func (k *fakeKeeper) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
+func (k *fakeLeases) KeepAliveOnce(ctx context.Context, id int64) (Lease, error) {
 	k.mu.Lock()
 	k.renewed = append(k.renewed, time.Now())
 	k.mu.Unlock()
@@ -105,7 +105,7 @@ func (k *fakeKeeper) KeepAliveOnce(ctx context.Context, id int64) (Lease, error)
 	return Lease{ID: id, TTL: k.ttl}, nil
 }
 
-func (k *fakeKeeper) Revoke(context.Context, int64) error {
+func (k *fakeLeases) Revoke(context.Context, int64) error {
 	if len(k.revoked) == 0 {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (k *fakeKeeper) Revoke(context.Context, int64) error {
 	return err
 }
 
-func openSession(t *testing.T, k *fakeKeeper, now func() time.Duration, opts ...SessionOption) *Session {
+func openSession(t *testing.T, k *fakeLeases, now func() time.Duration, opts ...SessionOption) *Session {
 	t.Helper()
 	s, err := newSession(t.Context(), nil, k, slog.New(slog.DiscardHandler), now, opts)
 	if err != nil {
@@ -130,7 +130,7 @@ func since(start time.Time) func() time.Duration {
 
 func TestSessionLivesWhileRenewalsAreAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &fakeKeeper{}
+		k := &fakeLeases{}
 		s := openSession(t, k, since(time.Now()), WithTTL(9*time.Second))
 		time.Sleep(time.Hour)
 		if s.Err() != nil || s.Context().Err() != nil {
@@ -147,7 +147,7 @@ func TestSessionLivesWhileRenewalsAreAnswered(t *testing.T) {
 func TestSessionContextEndsAtTheLocalDeadlineBeforeTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		k := &fakeKeeper{answer: func(ctx context.Context) error {
+		k := &fakeLeases{answer: func(ctx context.Context) error {
 			<-ctx.Done() // members that never answer
 			return ctx.Err()
 		}}
@@ -168,9 +168,9 @@ func TestSessionContextEndsAtTheLocalDeadlineBeforeTheLease(t *testing.T) {
 	})
 }
 
-func TestSessionLostToADenialSaysSo(t *testing.T) {
+func TestSessionLossReportsDenial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := openSession(t, &fakeKeeper{answer: func(context.Context) error { return ErrUnauthenticated }}, since(time.Now()))
+		s := openSession(t, &fakeLeases{answer: func(context.Context) error { return ErrUnauthenticated }}, since(time.Now()))
 		<-s.Done()
 		if err := s.Err(); !errors.Is(err, ErrSessionLost) || !errors.Is(err, ErrUnauthenticated) {
 			t.Errorf("got %v; want ErrSessionLost and ErrUnauthenticated", err)
@@ -178,11 +178,11 @@ func TestSessionLostToADenialSaysSo(t *testing.T) {
 	})
 }
 
-func TestSlowAnswerCountsFromItsSending(t *testing.T) {
+func TestSlowRenewalCountsFromSendTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		var first atomic.Bool
-		k := &fakeKeeper{answer: func(ctx context.Context) error {
+		k := &fakeLeases{answer: func(ctx context.Context) error {
 			if first.CompareAndSwap(false, true) {
 				return wait(ctx, 2*time.Second, nil) // sent at 10/3 s
 			}
@@ -200,14 +200,14 @@ func TestSlowAnswerCountsFromItsSending(t *testing.T) {
 func TestSessionThatSleptThroughItsLeaseEndsSoonAfterWaking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		var asleep time.Duration // what CLOCK_BOOTTIME counts and timers don't
+		var asleep time.Duration // time suspended: CLOCK_BOOTTIME counts it, timers do not
 		var mu sync.Mutex
 		now := func() time.Duration {
 			mu.Lock()
 			defer mu.Unlock()
 			return time.Since(start) + asleep
 		}
-		k := &fakeKeeper{}
+		k := &fakeLeases{}
 		s := openSession(t, k, now, WithTTL(10*time.Second))
 		time.Sleep(time.Second)
 		mu.Lock()
@@ -221,12 +221,12 @@ func TestSessionThatSleptThroughItsLeaseEndsSoonAfterWaking(t *testing.T) {
 	})
 }
 
-func TestErrLooksAtTheClockItself(t *testing.T) {
+func TestSessionErrChecksClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		jump := time.Duration(0)
 		var mu sync.Mutex
-		s := openSession(t, &fakeKeeper{}, func() time.Duration {
+		s := openSession(t, &fakeLeases{}, func() time.Duration {
 			mu.Lock()
 			defer mu.Unlock()
 			return time.Since(start) + jump
@@ -244,8 +244,8 @@ func TestAnAnswerAfterTheDeadlineDoesNotReviveASession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		var jump atomic.Int64
-		k := &fakeKeeper{answer: func(context.Context) error {
-			time.Sleep(time.Millisecond) // between two looks at the clock
+		k := &fakeLeases{answer: func(context.Context) error {
+			time.Sleep(time.Millisecond) // between two checks of the clock
 			jump.Store(int64(6 * time.Second))
 			return nil
 		}}
@@ -257,7 +257,7 @@ func TestAnAnswerAfterTheDeadlineDoesNotReviveASession(t *testing.T) {
 	})
 }
 
-func TestContextsOfASessionLookAtTheClockThemselves(t *testing.T) {
+func TestSessionContextsCheckClock(t *testing.T) {
 	for name, of := range map[string]func(*Session) context.Context{
 		"its own":    (*Session).Context,
 		"a handle's": func(s *Session) context.Context { ctx, _ := s.Derive(); return ctx },
@@ -270,7 +270,7 @@ func TestContextsOfASessionLookAtTheClockThemselves(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			var jump atomic.Int64
-			s := openSession(t, &fakeKeeper{}, func() time.Duration { return time.Since(start) + time.Duration(jump.Load()) })
+			s := openSession(t, &fakeLeases{}, func() time.Duration { return time.Since(start) + time.Duration(jump.Load()) })
 			ctx := of(s)
 			child, cancel := context.WithCancel(ctx)
 			defer cancel()
@@ -279,13 +279,14 @@ func TestContextsOfASessionLookAtTheClockThemselves(t *testing.T) {
 			}
 			jump.Store(int64(time.Minute))
 			if name == "used by call" {
-				err := (&failover{}).Invoke(ctx, pb.KV_Put_FullMethodName, nil, nil) // has no member to send to
+				// has no member to send to
+				err := (&failover{}).Invoke(ctx, pb.KV_Put_FullMethodName, nil, nil)
 				if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrSessionLost) || errors.Is(err, ErrUnknownOutcome) {
 					t.Errorf("call: %v; want it canceled for the lost session", err)
 				}
 				return
 			}
-			// No timer has had its turn yet.
+			// No timer has fired yet.
 			if ctx.Err() == nil || !errors.Is(context.Cause(ctx), ErrSessionLost) || child.Err() == nil {
 				t.Errorf("%s: Err() is %v, cause %v, a child's %v; want all ended by ErrSessionLost", name, ctx.Err(), context.Cause(ctx), child.Err())
 			}
@@ -296,7 +297,7 @@ func TestContextsOfASessionLookAtTheClockThemselves(t *testing.T) {
 func TestSessionIsLostAtOnceWhenTheLeaseIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		k := &fakeKeeper{answer: func(context.Context) error { return ErrLeaseNotFound }}
+		k := &fakeLeases{answer: func(context.Context) error { return ErrLeaseNotFound }}
 		s := openSession(t, k, since(start), WithTTL(9*time.Second))
 		<-s.Done()
 		if took := time.Since(start); took != 3*time.Second || !errors.Is(s.Err(), ErrSessionLost) {
@@ -305,10 +306,10 @@ func TestSessionIsLostAtOnceWhenTheLeaseIsGone(t *testing.T) {
 	})
 }
 
-func TestSessionOutlivesAnswersThatStayAwayForAWhile(t *testing.T) {
+func TestSessionSurvivesShortOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		k := &fakeKeeper{answer: func(context.Context) error {
+		k := &fakeLeases{answer: func(context.Context) error {
 			if d := time.Since(start); d > 3*time.Second && d < 8*time.Second {
 				return status.Error(codes.Unavailable, "etcdserver: no leader")
 			}
@@ -322,11 +323,11 @@ func TestSessionOutlivesAnswersThatStayAwayForAWhile(t *testing.T) {
 	})
 }
 
-// An overloaded cluster answers, but late: to give a renewal up and ask again
-// would put it at the end of the line each time.
-func TestSessionLivesOnAnswersThatTakeHalfItsTTL(t *testing.T) {
+// An overloaded cluster responds late. Canceling and resending a renewal would move it to the back
+// of the server's queue each time.
+func TestSessionSurvivesRenewalsTakingHalfTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &fakeKeeper{answer: func(ctx context.Context) error { return wait(ctx, 4*time.Second, nil) }}
+		k := &fakeLeases{answer: func(ctx context.Context) error { return wait(ctx, 4*time.Second, nil) }}
 		s := openSession(t, k, since(time.Now()), WithTTL(9*time.Second))
 		time.Sleep(time.Minute)
 		if err := s.Err(); err != nil {
@@ -342,12 +343,12 @@ func TestSessionLivesOnAnswersThatTakeHalfItsTTL(t *testing.T) {
 
 func TestGrantOfUnknownOutcomeIsRepeatedUnderTheSameID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &fakeKeeper{grants: []error{ErrUnknownOutcome, ErrLeaseExists}}
+		k := &fakeLeases{grants: []error{ErrUnknownOutcome, ErrLeaseExists}}
 		s := openSession(t, k, since(time.Now()))
 		if len(k.ids) != 2 || k.ids[0] != k.ids[1] || s.Lease() != k.ids[0] || k.ids[0] <= 0 {
 			t.Errorf("granted under %v, session has %d; want one id", k.ids, s.Lease())
 		}
-		k = &fakeKeeper{grants: []error{ErrLeaseExists}}
+		k = &fakeLeases{grants: []error{ErrLeaseExists}}
 		if _, err := newSession(t.Context(), nil, k, nil, since(time.Now()), nil); !errors.Is(err, ErrLeaseExists) {
 			t.Errorf("lease of somebody else: got %v; want ErrLeaseExists", err)
 		}
@@ -356,7 +357,7 @@ func TestGrantOfUnknownOutcomeIsRepeatedUnderTheSameID(t *testing.T) {
 
 func TestCloseRevokesUntilTheOutcomeIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &fakeKeeper{revoked: []error{ErrUnknownOutcome, ErrUnknownOutcome, ErrLeaseNotFound, errors.New("called once more")}}
+		k := &fakeLeases{revoked: []error{ErrUnknownOutcome, ErrUnknownOutcome, ErrLeaseNotFound, errors.New("called once more")}}
 		s := openSession(t, k, since(time.Now()))
 		for range 2 {
 			if err := s.Close(t.Context()); err != nil {
@@ -371,7 +372,7 @@ func TestCloseRevokesUntilTheOutcomeIsKnown(t *testing.T) {
 
 func TestOrphanLeavesTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &fakeKeeper{revoked: []error{errors.New("revoked")}, ttl: 5 * time.Second}
+		k := &fakeLeases{revoked: []error{errors.New("revoked")}, ttl: 5 * time.Second}
 		s := openSession(t, k, since(time.Now()), WithSessionLease(42))
 		if s.Lease() != 42 || s.TTL() != 5*time.Second {
 			t.Errorf("lease %d with TTL %v; want 42 and 5s", s.Lease(), s.TTL())

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestAnAuthoritysFileMayHaveAByteOrderMark(t *testing.T) {
+func TestCAFileMayHaveByteOrderMark(t *testing.T) {
 	a, err := pki.NewAuthority("test", time.Hour)
 	if err != nil {
 		t.Fatal(err)

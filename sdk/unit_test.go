@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-func TestEndpointsAreTakenApart(t *testing.T) {
+func TestParseEndpoint(t *testing.T) {
 	for s, want := range map[string]endpoint{
 		"h:1":             {network: "tcp", addr: "h:1"},
 		"http://h:1/":     {network: "tcp", addr: "h:1"},
@@ -41,7 +41,7 @@ func TestEndpointsAreTakenApart(t *testing.T) {
 	}
 }
 
-func TestEndpointsAreReadAsPeopleWriteThem(t *testing.T) {
+func TestParseEndpointsAcceptsCommonForms(t *testing.T) {
 	for _, tc := range []struct{ list, want string }{
 		{"a:1,b:2", "a:1 b:2"},
 		{" a:1, b:2 ,\tc:3\r\n", "a:1 b:2 c:3"},
@@ -76,9 +76,10 @@ func TestEndpointsAreReadAsPeopleWriteThem(t *testing.T) {
 	}
 }
 
-// A client's endpoints may come from a variable or a file as they are.
-func TestClientReadsEndpointsAsPeopleWriteThem(t *testing.T) {
-	c, err := Open(t.Context(), Config{Endpoints: []string{" a:1", "HTTP://b:2, c:3,", "", "unix:///run/a,b"}}) // connects to none of them
+// Config.Endpoints accepts unprocessed values from a variable or a file.
+func TestOpenAcceptsEndpointLists(t *testing.T) {
+	// connects to none of them
+	c, err := Open(t.Context(), Config{Endpoints: []string{" a:1", "HTTP://b:2, c:3,", "", "unix:///run/a,b"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +138,7 @@ func TestConfigNamesTheFieldThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestOptionThatDoesNotApplyIsRefusedByName(t *testing.T) {
+func TestInapplicableOptionIsRejected(t *testing.T) {
 	c := openFake(t, Config{}, answering(1))
 	_, err := c.Put(t.Context(), "k", nil, WithLimit(1))
 	if !errors.Is(err, ErrInvalid) || err.Error() != "sdk: invalid argument: WithLimit doesn't apply to put; remove it" {
@@ -161,7 +162,7 @@ func TestOptionThatDoesNotApplyIsRefusedByName(t *testing.T) {
 	}
 }
 
-func TestPrefixEndIsTheFirstKeyAfter(t *testing.T) {
+func TestPrefixEnd(t *testing.T) {
 	for prefix, want := range map[string]string{"a": "b", "a\xff": "b", "\xff\xff": "\x00", "": "\x00", "az": "a{"} {
 		if got := string(prefixEnd([]byte(prefix))); got != want {
 			t.Errorf("prefix %q: got %q; want %q", prefix, got, want)
@@ -169,7 +170,7 @@ func TestPrefixEndIsTheFirstKeyAfter(t *testing.T) {
 	}
 }
 
-func TestJudgeRepeatsOnlyWhatIsSafe(t *testing.T) {
+func TestClassifyRetriesOnlySafeCalls(t *testing.T) {
 	plain := func(c codes.Code, msg string) error { return status.Error(c, msg) }
 	for _, tc := range []struct {
 		err        error
@@ -190,7 +191,8 @@ func TestJudgeRepeatsOnlyWhatIsSafe(t *testing.T) {
 		{rpctypes.ErrGRPCNoSpace, true, false, final},
 		{rpctypes.ErrGRPCNoLeader, true, false, tryNext},
 		{rpctypes.ErrGRPCNotSupportedForLearner, true, false, tryNext},
-		{rpctypes.ErrGRPCUnhealthy, true, false, final}, // a change of the members that was not proposed
+		// a membership change that was not proposed
+		{rpctypes.ErrGRPCUnhealthy, true, false, final},
 		{rpctypes.ErrGRPCLeaderChanged, true, false, unknown},
 		{rpctypes.ErrGRPCTimeout, true, false, unknown},
 		{rpctypes.ErrGRPCInvalidAuthToken, true, false, reauthenticate},

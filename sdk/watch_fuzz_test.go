@@ -10,9 +10,10 @@ import (
 	"github.com/musterhq/muster/internal/testutil/fuzzrand"
 )
 
-// FuzzWatchStreams delivers one history as members may: from any point at or before the one asked for, in fragments cut
-// anywhere, progress reported in between, from members that lag, over streams that break. What is yielded is the history,
-// every event once, in whole revisions, and progress never promises more than has been yielded.
+// FuzzWatchStreams delivers one history in every way that members may: starting at or before the
+// requested revision, in arbitrary fragments, with interleaved progress, from lagging members, and
+// over streams that break. The watch must yield every event once, in complete revisions, and never
+// report progress beyond the events that it has yielded.
 func FuzzWatchStreams(f *testing.F) {
 	const created, events, fragment, last, progress, cut = 0, 1, 2, 3, 4, 5
 	f.Add(int64(0), []byte{created, 3, events, 9, progress, 0, cut, 0, created, 9, events, 40})
@@ -39,7 +40,7 @@ func FuzzWatchStreams(f *testing.F) {
 		d := fuzzrand.ScriptOf(script, 400)
 		w := &watcher{req: &request{progress: true, fragment: true}, next: start}
 		begun := -1       // the first event that is wanted
-		at, open := -1, 0 // what is sent next on this stream, and from where its fragments have come
+		at, open := -1, 0 // the next event to send, and the start of its fragments
 		send := func(r *pb.WatchResponse, rev int64) {
 			r.Header = &pb.ResponseHeader{Revision: rev}
 			b, ok := w.accept(r)
@@ -69,7 +70,7 @@ func FuzzWatchStreams(f *testing.F) {
 				if at >= 0 {
 					continue
 				}
-				member := first + arg%(lastRev-first+1) // how far this member is
+				member := first + arg%(lastRev-first+1) // this member's revision
 				asked := w.next
 				if asked == 0 {
 					asked = member + 1
@@ -78,7 +79,7 @@ func FuzzWatchStreams(f *testing.F) {
 					begun = from(asked)
 				}
 				at = from(asked)
-				if w.next > 0 { // a member may begin too early, at a revision's beginning
+				if w.next > 0 { // a member may start at an earlier revision
 					at = from(max(asked-arg%3, first))
 				}
 				open = at
@@ -105,11 +106,12 @@ func FuzzWatchStreams(f *testing.F) {
 				if at < len(history) {
 					rev = history[at].Kv.ModRevision - 1
 				}
-				if !fragmented || len(w.parts) > 0 { // between fragments it isn't about them
+				// progress between fragments does not cover them
+				if !fragmented || len(w.parts) > 0 {
 					send(&pb.WatchResponse{}, rev)
 				}
 			case cut:
-				at, w.parts = -1, nil // as run begins
+				at, w.parts = -1, nil // reset as watcher.run does
 			}
 		}
 		for i, key := range yielded {
@@ -120,7 +122,7 @@ func FuzzWatchStreams(f *testing.F) {
 		if begun < 0 {
 			return
 		}
-		// A member that is up to date brings the rest.
+		// An up-to-date member delivers the rest.
 		w.parts = nil
 		if i := from(w.next); w.next > 0 && i < len(history) {
 			send(&pb.WatchResponse{Events: history[i:]}, lastRev)

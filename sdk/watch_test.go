@@ -21,7 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// scripted serves the n-th watch stream with the n-th script; each gets the create request, already answered.
+// scripted serves the n-th watch stream with the n-th script; each gets the create request, already
+// answered.
 func scripted(created int64, scripts ...func(*pb.WatchCreateRequest, pb.Watch_WatchServer) error) *fakeMember {
 	var n atomic.Int64
 	return &fakeMember{watch: func(s pb.Watch_WatchServer) error {
@@ -60,7 +61,7 @@ func TestWatchResumesAfterTheLastYieldedRevision(t *testing.T) {
 		m := scripted(4,
 			func(r *pb.WatchCreateRequest, _ pb.Watch_WatchServer) error {
 				starts = append(starts, r.GetStartRevision())
-				return errBroken // nothing but the start: 4
+				return errBroken // only the start revision, 4, is known
 			},
 			func(r *pb.WatchCreateRequest, s pb.Watch_WatchServer) error {
 				starts = append(starts, r.GetStartRevision())
@@ -68,7 +69,8 @@ func TestWatchResumesAfterTheLastYieldedRevision(t *testing.T) {
 			},
 			func(r *pb.WatchCreateRequest, s pb.Watch_WatchServer) error {
 				starts = append(starts, r.GetStartRevision())
-				// A progress notice moves the start on; what was had is sent again.
+				// A progress notification advances the start revision. Earlier events are sent
+				// again.
 				progress := &pb.WatchResponse{Header: &pb.ResponseHeader{Revision: 9}}
 				return errors.Join(s.Send(events(6, 7)), s.Send(progress), errBroken)
 			},
@@ -130,7 +132,7 @@ func TestFragmentsAreYieldedAsOneBatch(t *testing.T) {
 	})
 }
 
-func TestWatchEndsWithTheReasonThatIsFinal(t *testing.T) {
+func TestWatchEndsWithPermanentError(t *testing.T) {
 	cancel := func(compact int64, reason string) *pb.WatchResponse {
 		return &pb.WatchResponse{Canceled: true, CompactRevision: compact, CancelReason: reason}
 	}
@@ -183,7 +185,7 @@ func TestWatchLeavesMembersWithoutLeader(t *testing.T) {
 	})
 }
 
-func TestSilentWatchIsAskedAndThenMoved(t *testing.T) {
+func TestSilentWatchIsProbedThenMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		stuck := scripted(4, func(_ *pb.WatchCreateRequest, s pb.Watch_WatchServer) error {
@@ -317,15 +319,15 @@ func only(t *testing.T, s iter.Seq2[WatchBatch, error]) iter.Seq[WatchBatch] {
 	}
 }
 
-// mute is a connection over which, once asked, nothing comes any more though it stays open.
-type mute struct {
+// mutedConn is a connection that stays open but can be made to receive nothing.
+type mutedConn struct {
 	net.Conn
 	on     *atomic.Bool
 	closed chan struct{}
 	once   sync.Once
 }
 
-func (c *mute) Read(p []byte) (int, error) {
+func (c *mutedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if c.on.Load() {
 		<-c.closed
@@ -334,7 +336,7 @@ func (c *mute) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *mute) Close() error {
+func (c *mutedConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }
@@ -364,7 +366,7 @@ func TestWatchLeavesADeadConnectionWithinThirteenSeconds(t *testing.T) {
 					return nil, ctx.Err()
 				}
 				conn, err := dead.dial(ctx)
-				return &mute{Conn: conn, on: &silent, closed: make(chan struct{})}, err
+				return &mutedConn{Conn: conn, on: &silent, closed: make(chan struct{})}, err
 			},
 		})
 		if err != nil {

@@ -77,7 +77,7 @@ func (r *rig) put(c *Client) error {
 	return err
 }
 
-// hold has the member count the queue with the given number of ready items, and then sends a wait.
+// hold makes the member count the given number of ready items, and then sends a wait.
 func (r *rig) hold(producer, consumer *Client, ready int) <-chan error {
 	for i := range ready - 1 {
 		_, err := r.store.Put(r.Context(), fmt.Sprint("q/ready/old", i), nil)
@@ -124,7 +124,7 @@ func TestAPutGoesToAHeldWait(t *testing.T) {
 	})
 }
 
-func TestAWaitGetsASeatUnlessAPutMayServeIt(t *testing.T) {
+func TestWaitGetsKeyUnlessPutCanServeIt(t *testing.T) {
 	for name, test := range map[string]func(*rig, *Client) <-chan error{
 		"no put in time": func(r *rig, c *Client) <-chan error { return r.hold(c, c, 1) },
 		"more items than seats": func(r *rig, c *Client) <-chan error {
@@ -148,7 +148,7 @@ func TestAWaitGetsASeatUnlessAPutMayServeIt(t *testing.T) {
 	}
 }
 
-func TestNothingIsHandedToAConsumerWhoseMarkHasChanged(t *testing.T) {
+func TestChangedMarkerPreventsAssignment(t *testing.T) {
 	for name, op := range map[string]sdk.Op{"deleted": sdk.OpDelete("q/marks/m"), "rewritten": sdk.OpPut("q/marks/m", nil)} {
 		run(t, func(r *rig) {
 			c := open(r.T, r.store)
@@ -164,7 +164,7 @@ func TestNothingIsHandedToAConsumerWhoseMarkHasChanged(t *testing.T) {
 	}
 }
 
-func TestABrokenStreamLeavesItsRequestsInDoubt(t *testing.T) {
+func TestBrokenStreamYieldsUnknownOutcome(t *testing.T) {
 	run(t, func(r *rig) {
 		conns := make(chan net.Conn, 10)
 		store, err := sdk.Open(r.Context(), sdk.Config{Endpoints: []string{"member:1"}, Dial: func(ctx context.Context, addr string) (net.Conn, error) {
@@ -201,7 +201,7 @@ func TestAnIdleStreamEnds(t *testing.T) {
 	})
 }
 
-func TestAServerWithoutTheServiceIsLeftAlone(t *testing.T) {
+func TestClientBacksOffFromServerWithoutService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, membertest.Open(t).Client(t))
 		c.mu.Lock()

@@ -26,17 +26,17 @@ func TestBarrier(t *testing.T) {
 			name string
 			test func(*testing.T, *sdk.Client)
 		}{
-			{"who waits goes on once it is lowered and nobody holds it", opens},
-			{"waiting never ends well because time ran out", expires},
+			{"Wait returns once the barrier is lowered and not held", opens},
+			{"a timeout is an error", expires},
 			{"a dead holder doesn't keep it up", dies},
-			{"a party begins with the last one and ends with the last one", rounds},
+			{"a round starts and ends with its last participant", rounds},
 			{"a participant that gives up before the start is replaced", replaced},
-			{"those inside are told of one that was lost", breaks},
+			{"a lost participant breaks the round", breaks},
 			{"participants have to agree on their number", size},
 		} {
 			t.Run(tc.name, func(t *testing.T) { tc.test(t, c) })
 		}
-		t.Run("who was lost isn't told how the next party ended", func(t *testing.T) { overtaken(t, cluster, c) })
+		t.Run("a lost participant does not get the next round's result", func(t *testing.T) { overtaken(t, cluster, c) })
 	})
 }
 
@@ -45,7 +45,7 @@ func opens(t *testing.T, c *sdk.Client) {
 	if err := b.Wait(t.Context()); err != nil {
 		t.Fatalf("a barrier that was never raised: %v", err)
 	}
-	for range 2 { // raising twice is raising once
+	for range 2 { // Raise is idempotent
 		if err := b.Raise(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ func opens(t *testing.T, c *sdk.Client) {
 	for range 3 {
 		waiting.Go(func() {
 			if err := b.Wait(t.Context()); err != nil || !released.Load() {
-				t.Errorf("went on with %v while the barrier was up: %v", err, !released.Load())
+				t.Errorf("Wait returned %v while the barrier was closed: %v", err, !released.Load())
 			}
 		})
 	}
@@ -106,7 +106,8 @@ func dies(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// rounds has more participants than a party takes, so that the next one gathers while one is inside.
+// rounds uses more participants than fit in a round, so that the next round gathers while one is
+// inside.
 func rounds(t *testing.T, c *sdk.Client) {
 	const n, participants, times = 3, 6, 4
 	var inside, left atomic.Int32
@@ -141,7 +142,7 @@ func rounds(t *testing.T, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "rounds", 0)
 }
 
-// entered is what came of Enter.
+// entered is the result of Enter.
 type entered struct {
 	in  *barrier.Inside
 	err error
@@ -180,7 +181,7 @@ func replaced(t *testing.T, c *sdk.Client) {
 			t.Fatal(e.err)
 		}
 		wg.Go(func() {
-			for range 2 { // again is harmless
+			for range 2 { // a repeated call is harmless
 				if err := e.in.Leave(t.Context()); err != nil {
 					t.Error(err)
 				}
@@ -220,7 +221,8 @@ func overtaken(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		t.Fatal(e.err, l.err)
 	}
 	leaving := make(chan error, 1)
-	cut.AtRequest("overtaken/\x12\x0aovertaken0\x18") // the watch that it starts once it has said that it is done
+	// the watch that it starts after marking itself done
+	cut.AtRequest("overtaken/\x12\x0aovertaken0\x18")
 	go func() { leaving <- l.in.Leave(t.Context()) }()
 	cut.Await()
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {

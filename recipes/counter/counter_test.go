@@ -21,11 +21,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestCounter(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
-		t.Run("it is the sum, and every addition has a sum of its own", func(t *testing.T) { sums(t, c) })
-		t.Run("what can't be added changes nothing", func(t *testing.T) { refusals(t, c) })
+		t.Run("each addition returns a unique sum", func(t *testing.T) { sums(t, c) })
+		t.Run("a failed addition changes nothing", func(t *testing.T) { refusals(t, c) })
 		t.Run("a lost answer doesn't count twice", func(t *testing.T) { lostAnswers(t, cluster, c) })
 		t.Run("a lost session adds nothing", func(t *testing.T) { lostSession(t, c) })
-		t.Run("what was added isn't denied when the session is lost before the answer comes", func(t *testing.T) { inDoubt(t, cluster, c) })
+		t.Run("the outcome is unknown if the session is lost before the response", func(t *testing.T) { inDoubt(t, cluster, c) })
 	})
 }
 
@@ -43,7 +43,7 @@ func sums(t *testing.T, c *sdk.Client) {
 						t.Error(err)
 					}
 					if _, twice := seen.LoadOrStore(sum, true); twice {
-						t.Errorf("two additions came to %d", sum)
+						t.Errorf("two additions returned %d", sum)
 					}
 				}
 			})
@@ -65,7 +65,7 @@ func refusals(t *testing.T, c *sdk.Client) {
 	if _, err := n.Add(t.Context(), 1); !errors.Is(err, counter.ErrOverflow) {
 		t.Errorf("got %v; want ErrOverflow", err)
 	}
-	// What others put there counts, also for an overflow.
+	// Values written by other clients count, including for overflow.
 	put := func(value string) {
 		t.Helper()
 		if _, err := c.Put(t.Context(), "refusals", []byte(value)); err != nil {
@@ -91,7 +91,7 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 		if got, err := n.Add(t.Context(), 1); err != nil || got != i+1 {
 			t.Fatalf("got %d, %v; want %d", got, err, i+1)
 		}
-		if i%5 == 0 { // somebody else adds and takes away, so that conditions fail
+		if i%5 == 0 { // another client adds and subtracts, so that conditions fail
 			other := counter.New(recipetest.Session(t, c), "lost answers")
 			if _, err := other.Add(t.Context(), 7); err != nil {
 				t.Fatal(err)

@@ -114,13 +114,15 @@ func failover(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	}
 }
 
-// phantom: etcd's own Campaign never looks at its key again and believes itself elected.
+// phantom checks that a candidate whose key is gone is not elected. etcd's Campaign omits this
+// check.
 func phantom(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	first := <-campaign(t.Context(), election.New(recipetest.Session(t, c), "phantom"), "a")
 	if first.err != nil {
 		t.Fatal(first.err)
 	}
-	s := recipetest.Session(t, c, sdk.WithTTL(time.Hour)) // the next renewal is far: only the check of the key can tell
+	// no renewal is due, so only the key check detects the loss
+	s := recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 	second := campaign(t.Context(), election.New(s, "phantom"), "b")
 	recipetest.AwaitKeys(t, c, "phantom", 2)
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {
@@ -148,7 +150,7 @@ func proclaim(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 			t.Errorf("leader %+v, %v; want value %s under the same token", l, err, v)
 		}
 	}
-	// A change behind the leader's back is overwritten, not mistaken for the own.
+	// Proclaim overwrites another client's change instead of mistaking it for its own.
 	if _, err := c.Put(t.Context(), w.l.Key(), []byte("x"), sdk.WithIgnoreLease()); err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +219,7 @@ func observeCompacted(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 			t.Fatal(err)
 		}
 		if ev.Leader == nil {
-			// While the observer is here the history it would watch from is dropped.
+			// Compact the history that the observer would watch next.
 			if w := <-campaign(t.Context(), election.New(recipetest.Session(t, c), "compacted"), "a"); w.err != nil {
 				t.Fatal(w.err)
 			}

@@ -21,7 +21,7 @@ func TestGroup(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
 		t.Run("a watcher sees each change as a view", func(t *testing.T) { views(t, c) })
-		t.Run("a watcher goes on after a compaction", func(t *testing.T) { compacted(t, c) })
+		t.Run("a watcher continues after a compaction", func(t *testing.T) { compacted(t, c) })
 	})
 }
 
@@ -86,7 +86,7 @@ func views(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// compacted has history compacted over what a watcher has not seen yet.
+// compacted compacts changes that a watcher has not seen yet.
 func compacted(t *testing.T, c *sdk.Client) {
 	g, s := group.New(c, "compacted"), recipetest.Session(t, c)
 	join(t, g, s, "a")
@@ -104,7 +104,7 @@ func compacted(t *testing.T, c *sdk.Client) {
 			return
 		}
 		first = false
-		// The watch begins when this body is left, behind the compaction.
+		// The watch starts when this loop body returns, after the compaction.
 		join(t, g, s, "b")
 		join(t, g, s, "c")
 		r, err := c.Get(ctx, "compacted/", sdk.WithPrefix())

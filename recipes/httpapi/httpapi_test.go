@@ -75,7 +75,7 @@ func TestAnExpiredHolderCannotTouchItsSuccessor(t *testing.T) {
 	r.awaitKeys("l/", 1)
 }
 
-func TestAStreamSaysWhenItsHoldEndsAndAStoppingServerLeavesTheLease(t *testing.T) {
+func TestStreamReportsLostHoldAndShutdownKeepsLease(t *testing.T) {
 	r := newRig(t)
 	deleted, kept := r.stream("POST locks/deleted?ttl=4"), r.stream("POST locks/kept")
 	must(r.client.Delete(r.ctx, deleted.next("acquired").Key))

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig is a real member with the API mounted, as one user sees it.
+// rig is a real member with the API mounted, accessed as one user.
 type rig struct {
 	*testing.T
 	ctx       context.Context
@@ -57,7 +57,7 @@ func newRig(t *testing.T) rig {
 	return rig{T: t, ctx: ctx, url: s.ClientURLs()[0], client: client, api: <-mounted}
 }
 
-// answer has the fields of all answers and events.
+// answer has the fields of all responses and events.
 type answer struct {
 	Error, ID, Lease, Key, Value                         string
 	Base64                                               []byte `json:"value_base64"`

@@ -44,7 +44,7 @@ func TestAnUnrelatedKeyIsNamed(t *testing.T) {
 	}
 }
 
-func TestACrowdWaitsOutsideTheStoreAndIsServed(t *testing.T) {
+func TestExcessWaitersQueueInMemory(t *testing.T) {
 	const inStore, crowd = 256, 270
 	r := newRig(t)
 	first := r.want(200, "POST locks/a?ttl=1h")

@@ -26,7 +26,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer l.Unlock(ctx)
-	// What is in the store is written under the guard, and while the lock can be relied on.
+	// The guard and the lock's context keep the write from succeeding after the lock is lost.
 	r, err := c.Txn(l.Context(), sdk.Txn{If: l.Guard(), Then: []sdk.Op{sdk.OpPut("jobs/nightly-state", []byte("running"))}})
 	if err != nil {
 		log.Fatal(err)

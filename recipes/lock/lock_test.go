@@ -37,7 +37,7 @@ func all(t *testing.T, cluster *mustertest.Cluster) {
 		{"TryLockDoesNotWait", tryLock},
 		{"CanceledWaiterLeavesTheQueue", canceledWaiter},
 		{"LostSessionNeverYieldsALock", lostSession},
-		{"HolderIsToldOfALostSession", holderTold},
+		{"HolderIsToldOfALostSession", holderNotified},
 		{"DeletedKeyFailsVerifyAndGuard", deletedKey},
 		{"WaiterWhoseKeyWasDeletedGetsNoLock", deletedWaiter},
 		{"UnlockIsIdempotent", unlockTwice},
@@ -46,13 +46,14 @@ func all(t *testing.T, cluster *mustertest.Cluster) {
 		{"SurvivesLostAnswers", lostAnswers},
 		{"IsGivenBackWithoutSpace", noSpace},
 		{"LateCopyOfARequestLeavesNoKey", lateCopy},
-		{"WaiterThatCannotGiveUpInTimeGoesOnTrying", lateGivingUp},
+		{"WaiterThatCannotGiveUpInTimeGoesOnTrying", lateWithdrawal},
 	} {
 		t.Run(tc.name, func(t *testing.T) { tc.test(t, cluster, c) })
 	}
 }
 
-// exclusion adds to a counter without a transaction, from goroutines on shared and on separate sessions.
+// exclusion adds to a counter without a transaction, from goroutines on shared and on separate
+// sessions.
 func exclusion(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	const sessions, goroutines, rounds = 3, 3, 4
 	var inside atomic.Int32
@@ -151,7 +152,7 @@ func tryLock(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	if _, err := m.TryLock(t.Context()); !errors.Is(err, lock.ErrLocked) {
 		t.Errorf("second: %v; want ErrLocked", err)
 	}
-	recipetest.AwaitKeys(t, c, "try", 1) // the refused one left no key
+	recipetest.AwaitKeys(t, c, "try", 1) // the failed TryLock left no key
 	if err := l.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -179,7 +180,7 @@ func canceledWaiter(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "cancel", 1)
 }
 
-func TestAWaiterBehindOneThatLeavesGoesOnWaiting(t *testing.T) {
+func TestWaiterKeepsWaitingWhenPredecessorCancels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := membertest.Open(t).Client(t)
 		held, err := lock.NewMutex(recipetest.Session(t, c), "middle").Lock(t.Context())
@@ -192,7 +193,7 @@ func TestAWaiterBehindOneThatLeavesGoesOnWaiting(t *testing.T) {
 				_, err := lock.NewMutex(s, "middle").Lock(ctx)
 				done <- err
 			}()
-			<-time.After(time.Second) // on the bubble's clock: it now watches the key before its own
+			<-time.After(time.Second) // virtual time: it now watches its predecessor
 			return done
 		}
 		ctx, giveUp := context.WithCancel(t.Context())
@@ -235,7 +236,7 @@ func lostSession(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 		t.Errorf("afterwards: %v; want ErrSessionLost", err)
 	}
 
-	// The next renewal is far away: it is the refused lock that shows it.
+	// No renewal is due, so the failed Lock call must detect the loss.
 	s = recipetest.Session(t, c, sdk.WithTTL(time.Hour))
 	if err := c.Revoke(t.Context(), s.Lease()); err != nil {
 		t.Fatal(err)
@@ -245,7 +246,7 @@ func lostSession(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	}
 }
 
-func holderTold(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
+func holderNotified(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	s := recipetest.Session(t, c, sdk.WithTTL(2*time.Second))
 	l, err := lock.NewMutex(s, "told").Lock(t.Context())
 	if err != nil {
@@ -358,7 +359,7 @@ func sessionKey(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	}
 }
 
-// interop has etcd's client wait for ours, and ours for etcd's.
+// interop checks that etcd's mutex and this one exclude each other.
 func interop(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	ec, err := clientv3.New(clientv3.Config{Endpoints: cluster.Endpoints()})
 	if err != nil {

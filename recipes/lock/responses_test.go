@@ -19,9 +19,9 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// Answers that are lost on their way, and requests that arrive late.
+// This file tests lost responses and delayed requests.
 
-// cutter loses the answers to what it is armed for: the request gets through, then the connection breaks.
+// cutter loses selected responses: the request gets through, and then the connection breaks.
 type cutter struct {
 	net.Conn
 	armed *atomic.Int32
@@ -48,7 +48,7 @@ func through(cluster *mustertest.Cluster, wrap func(net.Conn) net.Conn) *sdk.Cli
 	}})
 }
 
-// cuttable is a mutex, and how many answers about it are still to be lost.
+// cuttable returns a mutex and the number of its responses that are still to be lost.
 func cuttable(t *testing.T, cluster *mustertest.Cluster) (*lock.Mutex, *atomic.Int32) {
 	armed := new(atomic.Int32)
 	armed.Store(-1 << 20)
@@ -56,7 +56,7 @@ func cuttable(t *testing.T, cluster *mustertest.Cluster) (*lock.Mutex, *atomic.I
 	return lock.NewMutex(recipetest.Session(t, faulty), "cut"), armed
 }
 
-// lostAnswers breaks the connection when the answer to the acquiring transaction arrives: it names the own key.
+// lostAnswers breaks the connection when the response to the acquiring transaction arrives.
 func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	m, armed := cuttable(t, cluster)
 	armed.Store(3)
@@ -81,7 +81,8 @@ func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "cut", 1)
 }
 
-// noSpace has a holder, the answer to whose first try was lost, give its lock back while nothing may be written any more.
+// noSpace releases a lock in a full store after the response to its first acquisition attempt was
+// lost.
 func noSpace(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	m, armed := cuttable(t, cluster)
 	armed.Store(1)
@@ -113,19 +114,19 @@ func noSpace(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "cut", 0)
 }
 
-// parking holds a request back: when it is armed, what is written from the first mention of the lock on is kept, and
-// the connection is dead to the client, while the member's side of it stays open.
-type parking struct {
+// delayingConn holds back a request. Once armed, it buffers all writes from the first mention of
+// the lock, and appears broken to the client while the member's side stays open.
+type delayingConn struct {
 	net.Conn
 	armed *atomic.Bool
-	held  chan *parking // gets the connection that was parked
+	held  chan *delayingConn // gets the connection that was parked
 
 	mu     sync.Mutex
 	parked bool
 	bytes  []byte
 }
 
-func (p *parking) Write(b []byte) (int, error) {
+func (p *delayingConn) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.parked && strings.Contains(string(b), "late/") && p.armed.CompareAndSwap(true, false) {
@@ -140,7 +141,7 @@ func (p *parking) Write(b []byte) (int, error) {
 	return p.Conn.Write(b)
 }
 
-func (p *parking) Close() error {
+func (p *delayingConn) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.parked {
@@ -149,8 +150,8 @@ func (p *parking) Close() error {
 	return p.Conn.Close()
 }
 
-// deliver lets the member have what was held back, and returns once it has answered.
-func (p *parking) deliver(t *testing.T) {
+// deliver sends the buffered data to the member and waits for its response.
+func (p *delayingConn) deliver(t *testing.T) {
 	t.Helper()
 	if err := p.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
@@ -176,8 +177,8 @@ func (p *parking) deliver(t *testing.T) {
 	}
 }
 
-// lateCopy has the acquiring transaction executed once more after everything is over: by a member that was stopped
-// with it in hand, say. Its session lives on, so what it leaves would stand in the way of everybody else.
+// lateCopy executes the acquiring transaction again after the unlock, as a suspended member might.
+// The session is still alive, so a remaining key would block all other clients.
 func lateCopy(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	for name, use := range map[string]func(*testing.T, *lock.Mutex){
 		"lock and unlock": func(t *testing.T, m *lock.Mutex) {
@@ -204,8 +205,8 @@ func lateCopy(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var armed atomic.Bool
-			held := make(chan *parking, 1)
-			faulty := through(cluster, func(conn net.Conn) net.Conn { return &parking{Conn: conn, armed: &armed, held: held} })
+			held := make(chan *delayingConn, 1)
+			faulty := through(cluster, func(conn net.Conn) net.Conn { return &delayingConn{Conn: conn, armed: &armed, held: held} })
 			s := recipetest.Session(t, faulty)
 			armed.Store(true)
 			use(t, lock.NewMutex(s, "late"))
@@ -225,17 +226,17 @@ func lateCopy(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	}
 }
 
-// deaf keeps from the member what is sent of a lock while it is armed, and nothing else.
-type deaf struct {
+// droppingConn drops requests about a lock while it is armed.
+type droppingConn struct {
 	net.Conn
 	armed *atomic.Bool
 }
 
-func (d *deaf) Write(b []byte) (int, error) {
+func (d *droppingConn) Write(b []byte) (int, error) {
 	if !d.armed.Load() {
 		return d.Conn.Write(b)
 	}
-	const header, data = 9, 0 // of HTTP/2's frames: size, and the type
+	const header, data = 9, 0 // HTTP/2 frame header size, DATA frame type
 	var heard []byte
 	for rest := b; len(rest) > 0; {
 		n := len(rest)
@@ -251,12 +252,12 @@ func (d *deaf) Write(b []byte) (int, error) {
 	return len(b), err
 }
 
-// lateGivingUp has a waiter lose patience while nothing it says of the lock is heard, for longer than its lease lives. Its
-// session lives on, with the key: it would stand in the way of everybody else.
-func lateGivingUp(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
+// lateWithdrawal cancels a waiter while its requests about the lock are dropped for longer than its
+// TTL. The session is still alive, so a remaining key would block all other clients.
+func lateWithdrawal(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	t.Parallel()
 	var armed atomic.Bool
-	faulty := through(cluster, func(conn net.Conn) net.Conn { return &deaf{conn, &armed} })
+	faulty := through(cluster, func(conn net.Conn) net.Conn { return &droppingConn{conn, &armed} })
 	holder, err := lock.NewMutex(recipetest.Session(t, c), "deaf").Lock(t.Context())
 	if err != nil {
 		t.Fatal(err)

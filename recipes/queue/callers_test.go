@@ -65,7 +65,7 @@ func TestCallsOfDifferentUsersShareNothing(t *testing.T) {
 	}
 }
 
-func TestABusyProducerLearnsThatItsLoginIsGone(t *testing.T) {
+func TestBusyProducerReportsRevokedLogin(t *testing.T) {
 	runAuthenticated(t, "deleted user", func(r *rig, m *membertest.Member) {
 		q := queue.New(m.Login(r.T, "a"), "q")
 		for range 30 {

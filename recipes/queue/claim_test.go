@@ -37,7 +37,7 @@ func TestAClaim(t *testing.T) {
 			r.takes(w, 1, "a2")
 		}, opts...)
 	}
-	run(t, "in strict order yields to what has come before its last item", func(r *rig) {
+	run(t, "in strict order yields to items inserted before its last one", func(r *rig) {
 		w := r.join(r.mine)
 		put(r.T, r.other, queue.Message{Value: []byte("a"), Priority: 2}, text("b"), text("c"), text("d"))
 		r.At(claiming, recipetest.Before(r.putUrgent))
@@ -45,7 +45,7 @@ func TestAClaim(t *testing.T) {
 		r.At(claiming, recipetest.Before(func() { r.takes(w, 1, "b1") }))
 		r.takes(w, 2, "c1d1")
 	}, queue.WithStrictOrder())
-	run(t, "uses a look at the queue for 10 ms", func(r *rig) {
+	run(t, "caches the ready items for 10 ms", func(r *rig) {
 		w := r.join(r.mine)
 		r.put("abcdefghij")
 		r.takes(w, 2, "a1b1")
@@ -56,7 +56,7 @@ func TestAClaim(t *testing.T) {
 		pass(time.Millisecond)
 		r.takes(w, 1, "u1")
 	})
-	run(t, "uses it for 100 ms when others compete", func(r *rig) {
+	run(t, "caches them for 100 ms when others compete", func(r *rig) {
 		w, rival := r.join(r.mine), r.join(r.other)
 		r.put("abc")
 		r.At(claiming, recipetest.Before(func() { r.takes(rival, 1, "a1") }))
@@ -65,7 +65,7 @@ func TestAClaim(t *testing.T) {
 		pass(100 * time.Millisecond)
 		r.takes(w, 1, "c1")
 	})
-	run(t, "whose answer is lost asks until it knows what it got", func(r *rig) {
+	run(t, "with a lost response retries until the result is known", func(r *rig) {
 		w, rival := r.join(r.mine), r.join(r.other)
 		r.put("aBcd")
 		r.At(claiming, func(send func() error) error {
@@ -79,13 +79,13 @@ func TestAClaim(t *testing.T) {
 		}
 		r.ready("d0")
 	})
-	run(t, "in doubt leaves alone what another call of its consumer got", func(r *rig) {
+	run(t, "with an unknown outcome ignores items of another call", func(r *rig) {
 		w := r.join(r.mine)
 		r.put("a")
 		r.At(claiming, recipetest.After(recipetest.LoseRequest, func() { r.takes(w, 1, "a1") }))
 		r.takes(w, 1, "")
 	})
-	run(t, "leaves alone what another call in doubt has found first", func(r *rig) {
+	run(t, "ignores items that another call resolved first", func(r *rig) {
 		w := r.join(r.mine)
 		r.put("a")
 		executed := make(chan struct{})
@@ -105,7 +105,7 @@ func TestAClaim(t *testing.T) {
 		r.is((<-late)(), nil)
 		r.ready("b0c0")
 	})
-	run(t, "whose caller has left gives back what it got", func(r *rig) {
+	run(t, "that is canceled releases its items", func(r *rig) {
 		w := r.join(r.mine)
 		r.put("ab")
 		r.At(claiming, recipetest.LoseResponse)

@@ -26,10 +26,10 @@ func TestAConsumer(t *testing.T) {
 		_, err = r.mine.Join(r.Context(), left.session)
 		r.is(err, sdk.ErrSessionClosed)
 	})
-	run(t, "that closes gives back its own items, seen or not, and leaves no key", func(r *rig) {
+	run(t, "that closes releases all its items and leaves no key", func(r *rig) {
 		w, item := r.holding()
 		twin := join(r.T, r.other, w.session)
-		pass(moment) // it is the next keeper
+		pass(moment) // it becomes the dispatcher
 		r.put("b")
 		twins := claim(r.T, twin)
 		w.Close()
@@ -45,7 +45,8 @@ func TestAConsumer(t *testing.T) {
 		r.wait(w, 1)
 		r.put("c")
 		r.ready("")
-		r.At("del q/marks/", recipetest.Before(func() { <-time.After(moment) })) // time to hand over at a seat that stands
+		// leaves time to assign an item to a remaining slot
+		r.At("del q/marks/", recipetest.Before(func() { <-time.After(moment) }))
 		w.Close()
 		twin.Close()
 		r.ready("a0c0")
@@ -54,7 +55,7 @@ func TestAConsumer(t *testing.T) {
 		w.Close()
 		r.equal(r.Count(""), 0)
 	})
-	run(t, "forgets what is settled, and then makes no calls", func(r *rig) {
+	run(t, "forgets settled items, and then makes no calls", func(r *rig) {
 		w := r.join(r.mine)
 		r.wait(w, 1).giveUp()
 		pass(moment)
@@ -76,14 +77,14 @@ func TestAConsumer(t *testing.T) {
 			pass(moment)
 		})
 	}
-	run(t, "learns of its lease's end from a try", func(r *rig) {
+	run(t, "detects its lease's end in TryClaim", func(r *rig) {
 		w := r.join(r.mine)
 		r.put("a")
 		r.revoke(w)
 		_, err := w.TryClaim(r.Context(), 1)
 		r.is(err, sdk.ErrSessionLost)
 	})
-	run(t, "that can't give back leaves that to the keeper", func(r *rig) {
+	run(t, "that cannot release its items leaves them to the dispatcher", func(r *rig) {
 		r.join(r.other)
 		w, _ := r.holding()
 		r.wait(w, 1)

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestLookingAtTheQueue(t *testing.T) {
-	run(t, "lists page after page, without what is done meanwhile", func(r *rig) {
+func TestPeekAndStats(t *testing.T) {
+	run(t, "lists all pages and omits items acked meanwhile", func(r *rig) {
 		w := r.join(r.other)
 		r.put("A" + strings.Repeat("b", 59) + "C")
 		r.At("Range q/items/", recipetest.Before(func() { ack(r.T, claim(r.T, w.Consumer)) }))

@@ -13,8 +13,8 @@ import (
 
 const orphaned = "its consumer's session ended"
 
-func TestTheKeeper(t *testing.T) {
-	// Each thing happens while the keeper's hand-over of "a" is on its way.
+func TestDispatcher(t *testing.T) {
+	// Each event happens while the dispatcher's assignment of "a" is in flight.
 	for _, tc := range []struct {
 		name      string
 		meanwhile func(*rig, *worker)
@@ -22,7 +22,7 @@ func TestTheKeeper(t *testing.T) {
 		seats     int
 	}{
 		{"that another has taken", func(r *rig, w *worker) { r.takes(w, 1, "a1") }, "", 1},
-		{"at a seat that was left", func(r *rig, _ *worker) { r.remove("q/waiting/") }, "a0", 0},
+		{"to a slot that was given up", func(r *rig, _ *worker) { r.remove("q/waiting/") }, "a0", 0},
 		{"to a consumer without a key", func(r *rig, _ *worker) { r.remove("q/marks/") }, "a0", 0},
 		{"out of strict order", func(r *rig, _ *worker) { r.putUrgent() }, "a0", 0},
 	} {
@@ -84,7 +84,7 @@ func TestTheKeeper(t *testing.T) {
 	}
 	for _, call := range []string{"Range q/held/", "get q/waiting/"} {
 		run(t, "sees a mark go that stood before its last "+call, func(r *rig) {
-			r.stopKeeper()
+			r.stallDispatcher()
 			r.join(r.mine)
 			w := r.join(r.other)
 			r.put("a")
@@ -95,7 +95,7 @@ func TestTheKeeper(t *testing.T) {
 			r.ready("a1" + orphaned)
 		})
 	}
-	run(t, "goes on after failures", func(r *rig) {
+	run(t, "continues after failures", func(r *rig) {
 		r.join(r.mine)
 		dies, w := r.join(r.other), r.join(r.other)
 		r.put("a")
@@ -110,7 +110,7 @@ func TestTheKeeper(t *testing.T) {
 		dies.Close()
 		r.equal(len(r.keys("q/keepers/")), len(keeper)-1)
 	})
-	run(t, "doesn't forget a failure over what it hears at the same time", func(r *rig) {
+	run(t, "does not lose a failure among concurrent events", func(r *rig) {
 		hear := r.BlockWatches()
 		r.join(r.mine)
 		w, idle := r.join(r.other), r.join(r.other)
@@ -122,14 +122,14 @@ func TestTheKeeper(t *testing.T) {
 		hear()
 		r.ready("a1" + orphaned)
 	})
-	run(t, "makes way when it is denied, and lines up again", func(r *rig) {
+	run(t, "resigns when it is denied, and campaigns again", func(r *rig) {
 		r.At("Watch", recipetest.Deny)
 		r.join(r.mine)
 		r.equal(len(r.keys("q/keepers/")), 0)
 		pass(time.Second)
 		r.equal(len(r.keys("q/keepers/")), 1)
 	})
-	run(t, "doesn't return what was acked meanwhile", func(r *rig) {
+	run(t, "does not requeue an item that was acked meanwhile", func(r *rig) {
 		r.join(r.mine)
 		w := r.join(r.other)
 		r.put("ab")
@@ -138,8 +138,8 @@ func TestTheKeeper(t *testing.T) {
 		r.revoke(w)
 		r.ready("b1" + orphaned)
 	})
-	run(t, "is stood in for by who tries to claim", func(r *rig) {
-		r.stopKeeper()
+	run(t, "is replaced by a caller of TryClaim", func(r *rig) {
+		r.stallDispatcher()
 		w, held := r.holding()
 		put(r.T, r.other, queue.Message{Delay: time.Hour})
 		dead := []*worker{r.join(r.other), r.join(r.other)}
@@ -158,8 +158,8 @@ func TestTheKeeper(t *testing.T) {
 	})
 }
 
-func TestTheKeeperServesInOrderBeyondWhatItRemembers(t *testing.T) {
-	run(t, "more items than seats, then more seats than items", func(r *rig) {
+func TestDispatcherKeepsOrderBeyondItsCache(t *testing.T) {
+	run(t, "more items than slots, then more slots than items", func(r *rig) {
 		w := r.join(r.other)
 		first := r.wait(w, 1)
 		r.put(strings.Repeat("a", 200) + "b")

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Stored is like Peek, but leaves out the items that a keeper has yet to move to ready/.
+// Stored is like Peek, but omits the items that the dispatcher has yet to move to ready/.
 func (q *Queue) Stored(ctx context.Context) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		r, err := q.client.Get(ctx, q.key(ready), sdk.WithPrefix())
@@ -22,7 +22,7 @@ func (q *Queue) Stored(ctx context.Context) iter.Seq2[Entry, error] {
 	}
 }
 
-// Remembered is how many items the consumer keeps in memory.
+// Remembered returns the number of items that the consumer keeps in memory.
 func (c *Consumer) Remembered() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestAckTellsWhoHasDoneTheItem(t *testing.T) {
+func TestAckOutcomes(t *testing.T) {
 	nothing := func(*rig, *worker) {}
 	returned := func(r *rig, w *worker) {
 		r.revoke(w)
@@ -56,7 +56,7 @@ func TestAnItem(t *testing.T) {
 		w.Close()
 		empty(r.T, r.other)
 	})
-	run(t, "keeps who acks it for five seconds, and Close no longer", func(r *rig) {
+	run(t, "blocks Ack and Close for at most five seconds", func(r *rig) {
 		w, item := r.holding()
 		r.At(acking, slices.Repeat([]recipetest.Fault{recipetest.Busy}, 100)...)
 		began := time.Now()

@@ -20,7 +20,8 @@ import (
 // pairing matches a transaction in which the member writes a new item as a claim.
 const pairing = `put q/items/\S+ put q/held/`
 
-// busy is a rig whose member has the dispatch service. The wire carries that service's transactions.
+// busy is a rig whose member has the dispatch service. The wire carries that service's
+// transactions.
 type busy struct {
 	*rig
 	member *membertest.Member
@@ -80,7 +81,7 @@ func (b *busy) produce(n int) {
 	}
 }
 
-// drained stops the workers, and wants each item to have been handled once and no key to be left.
+// drained stops the workers, and checks that each item was handled once and that no key is left.
 func (b *busy) drained(stop func()) {
 	b.Helper()
 	pass(moment)
@@ -92,7 +93,7 @@ func (b *busy) drained(stop func()) {
 		}
 	}
 	for _, kv := range b.keys("q/") {
-		if kv.Lease == 0 || kv.Key > "q/j" { // a put that was made void leaves a key under items/
+		if kv.Lease == 0 || kv.Key > "q/j" { // a lost put leaves a tombstone under items/
 			b.Errorf("%s is left", kv.Key)
 		}
 	}
@@ -120,7 +121,7 @@ func TestTheMemberDispatchesABusyQueue(t *testing.T) {
 	})
 }
 
-func TestFaultsOfTheMembersTransactionsLoseAndDoubleNothing(t *testing.T) {
+func TestMemberFaultsLoseAndDuplicateNoItems(t *testing.T) {
 	for name, call := range map[string]string{"pair": pairing, "ack": acking, "seat": sitting} {
 		for kind, fault := range map[string]recipetest.Fault{
 			"lost request": recipetest.LoseRequest, "lost answer": recipetest.LoseResponse,

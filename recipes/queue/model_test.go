@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Delays and work times end early in a step, so the model is exact at each step's end although leases end up to 2 s late.
+// Delays and work times end early in a step, so the model is exact at each step's end although
+// leases end up to 2 s late.
 const (
 	stepTime    = 10 * time.Second
 	delayTime   = 12 * time.Second
@@ -29,7 +30,7 @@ const (
 	maxDepth    = 6
 )
 
-// job is an item as the model has it.
+// job is the model's state of an item.
 type job struct {
 	id, value string
 	priority  int8
@@ -62,14 +63,14 @@ type firstPut struct {
 	at time.Time
 }
 
-// model is a queue and what it should hold.
+// model is a queue and its expected state.
 type model struct {
 	t       *testing.T
 	h       *modeltest.History
 	client  *sdk.Client
 	wire    *recipetest.Wire
 	queue   *queue.Queue // behind the wire
-	seen    *queue.Queue // as an operator has it
+	seen    *queue.Queue // an operator's view, without faults
 	strict  bool
 	jobs    []*job     // in the order of their puts
 	claims  []*claimed // neither acked nor nacked
@@ -77,7 +78,7 @@ type model struct {
 	workers [3]*worker
 }
 
-// in lists the jobs of some places in the order of service.
+// in returns the jobs in the given states, in delivery order.
 func (m *model) in(places ...string) []*job {
 	jobs := slices.DeleteFunc(slices.Clone(m.jobs), func(j *job) bool { return !slices.Contains(places, j.place) })
 	slices.SortStableFunc(jobs, func(a, b *job) int { return cmp.Compare(b.priority, a.priority) })
@@ -133,7 +134,7 @@ func (m *model) put(s modeltest.Step) error {
 	return nil
 }
 
-// took notes a claim that was made in the step that began at a time.
+// took records a claim that was made in the step that began at the given time.
 func (m *model) took(w *worker, item *queue.Item, at time.Time, among []*job) error {
 	i := slices.IndexFunc(among, func(j *job) bool { return j.id == item.ID })
 	if i < 0 {
@@ -170,7 +171,7 @@ func (m *model) settle(s modeltest.Step) error {
 	if c.holds() {
 		j, want = c.job, nil
 	} else {
-		m.wire.ClearFaults() // in doubt it couldn't tell its own ack from another's
+		m.wire.ClearFaults() // after a lost response it could not tell its ack from another's
 	}
 	if s[2]%5 == 0 {
 		m.h.Say("attempt %d at %.3s is extended", c.Attempt, c.Value)
@@ -215,8 +216,8 @@ func (m *model) replace(i int, dies bool) (err error) {
 	return err
 }
 
-// bury replays or drops the first dead letter, or all.
-func (m *model) bury(replay, all bool) error {
+// removeDead replays or drops the first dead letter, or all of them.
+func (m *model) removeDead(replay, all bool) error {
 	dead, ids, do, place := m.in("dead"), []string(nil), m.queue.Drop, "gone"
 	if !all && len(dead) > 0 {
 		dead, ids = dead[:1], []string{dead[0].id}
@@ -244,7 +245,7 @@ func (m *model) step(s modeltest.Step) error {
 	case op < 6:
 		return m.replace(i, s[2]%3 > 0)
 	case op < 7:
-		return m.bury(s[2]%3 > 0, s[3]%2 == 0)
+		return m.removeDead(s[2]%3 > 0, s[3]%2 == 0)
 	case op < 11 && len(m.claims) > 0:
 		return m.settle(s)
 	case op < 14:
@@ -268,7 +269,7 @@ func (m *model) step(s modeltest.Step) error {
 	return nil
 }
 
-// pass lets a step's time go by, in which waiting workers get what is ready.
+// pass advances the clock by one step, during which waiting workers receive ready items.
 func (m *model) pass() (err error) {
 	began := time.Now()
 	<-time.After(stepTime)
@@ -385,7 +386,7 @@ func playQueue(t *testing.T, h *modeltest.History) (err error) {
 	return err
 }
 
-func TestItemsGoWhereTheModelSays(t *testing.T) {
+func TestQueueMatchesTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 70, Runs: 8, BugRuns: 12}, playQueue, simbug.NeverDead, simbug.LateAck, simbug.BackAtOnce, simbug.ReplayedWorn, simbug.DedupShort)
 }
 

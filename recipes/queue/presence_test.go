@@ -148,7 +148,7 @@ func TestAnOffer(t *testing.T) {
 
 func TestTheClaimersLimitOfAttemptsApplies(t *testing.T) {
 	for name, giveBack := range map[string]func(*rig, *worker, *queue.Item){
-		"to the keeper": func(r *rig, w *worker, _ *queue.Item) { r.revoke(w) },
+		"to the dispatcher": func(r *rig, w *worker, _ *queue.Item) { r.revoke(w) },
 		"after Resume": func(r *rig, w *worker, item *queue.Item) {
 			item.Detach()
 			resumed, err := r.other.Resume(r.Context(), w.session, item.ID)
@@ -167,9 +167,9 @@ func TestTheClaimersLimitOfAttemptsApplies(t *testing.T) {
 	}
 }
 
-func TestReadersSeeItemsThatNoKeeperHasReturned(t *testing.T) {
+func TestReadersSeeItemsNotYetRequeued(t *testing.T) {
 	run(t, "due and orphaned", func(r *rig) {
-		r.stopKeeper()
+		r.stallDispatcher()
 		last, dies, lives := r.join(queue.New(r.store, "q", queue.WithMaxAttempts(1))), r.join(r.other), r.join(r.other)
 		r.put("abc" + strings.Repeat("d", 31))
 		for i, w := range []*worker{last, dies, lives} {
@@ -193,8 +193,8 @@ func TestReadersSeeItemsThatNoKeeperHasReturned(t *testing.T) {
 }
 
 func TestManyWaiters(t *testing.T) {
-	run(t, "do not all replace a stalled keeper", func(r *rig) {
-		r.stopKeeper()
+	run(t, "do not all replace a stalled dispatcher", func(r *rig) {
+		r.stallDispatcher()
 		w := r.join(r.mine)
 		r.wait(w, 1)
 		r.put(strings.Repeat("a", 300))

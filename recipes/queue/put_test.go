@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestPutFindsOutWhatBecameOfIt(t *testing.T) {
+func TestPutResolvesUnknownOutcome(t *testing.T) {
 	for name, fault := range map[string]recipetest.Fault{"answer lost": recipetest.LoseResponse, "request lost": recipetest.LoseRequest, "lease ended": recipetest.LeaseGone} {
 		run(t, name, func(r *rig) {
 			r.At(putting, fault, fault, recipetest.Pass)
@@ -43,7 +43,7 @@ func TestPutFindsOutWhatBecameOfIt(t *testing.T) {
 			}
 		}
 	})
-	run(t, "or says that it can't", func(r *rig) {
+	run(t, "or reports that it cannot", func(r *rig) {
 		for _, call := range []string{"LeaseGrant", putting, "Watch"} {
 			r.At(putting, recipetest.LoseResponse)
 			r.At(call, recipetest.Deny)
@@ -60,7 +60,7 @@ func TestPutFindsOutWhatBecameOfIt(t *testing.T) {
 
 func TestPut(t *testing.T) {
 	keyed := func(s string) queue.Message { return queue.Message{Value: []byte(s), DedupID: s} }
-	run(t, "puts 30 messages or 1 MiB at once, and tells which are in", func(r *rig) {
+	run(t, "puts 30 messages or 1 MiB at once, and returns the IDs of those added", func(r *rig) {
 		half, more := queue.Message{Value: make([]byte, 1<<19)}, queue.Message{Value: make([]byte, 1<<20+1)}
 		for in, ms := range map[int][]queue.Message{30: make([]queue.Message, 31), 2: {half, half, text("a")}, 1: {more, {}}} {
 			r.At(putting, recipetest.Pass, recipetest.Deny)
@@ -89,7 +89,7 @@ func TestPut(t *testing.T) {
 		l, err := r.store.TimeToLive(r.Context(), r.keys("q/dedup/")[0].Lease, false)
 		r.equal(err == nil && l.Granted >= 300*time.Second && l.Granted <= 330*time.Second, true)
 	})
-	run(t, "needs room for all that is new, and no more", func(r *rig) {
+	run(t, "needs room only for new messages", func(r *rig) {
 		first := put(r.T, r.other, keyed("a"))
 		for _, ms := range [][]queue.Message{{{}, {}, {}}, {keyed("x"), keyed("y"), keyed("z")}} {
 			_, err := r.mine.Put(r.Context(), ms...)
@@ -101,7 +101,7 @@ func TestPut(t *testing.T) {
 		_, err := r.mine.Put(r.Context(), keyed("a"))
 		r.is(err, sdk.ErrPermissionDenied)
 	}, queue.WithMaxDepth(3))
-	run(t, "leaves the last place to who is faster", func(r *rig) {
+	run(t, "loses the last free place to a faster producer", func(r *rig) {
 		r.put("a")
 		r.At(putting, recipetest.Before(func() { r.put("b") }))
 		_, err := r.mine.Put(r.Context(), text("c"))
@@ -135,14 +135,14 @@ func TestPut(t *testing.T) {
 		put(r.T, r.mine, text("b"))
 		r.ready("a0a0a0a0b0")
 	})
-	run(t, "in strict order comes behind all that is in", func(r *rig) {
+	run(t, "in strict order follows all existing items", func(r *rig) {
 		put(r.T, r.mine, text("a"))
 		r.put("b")
 		r.put("c")
 		put(r.T, r.mine, text("d"))
 		r.ready("a0b0c0d0")
 	}, queue.WithStrictOrder())
-	run(t, "fails with what it needs first", func(r *rig) {
+	run(t, "fails if a preparatory call fails", func(r *rig) {
 		for i, m := range []queue.Message{{}, {Delay: 1}, keyed("a")} {
 			r.At([]string{"q/last", "Lease", "Lease"}[i], recipetest.Deny)
 			_, err := r.mine.Put(r.Context(), m)

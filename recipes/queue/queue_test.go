@@ -32,18 +32,18 @@ func TestQueue(t *testing.T) {
 			{"serves by priority and then in order", order},
 			{"serves one consumer in order, however fast it is", inTurn},
 			{"strict order holds for many consumers", strictOrder},
-			{"a delayed item is never early and comes by itself", delay},
-			{"what has a de-duplication ID is put once", deduplicated},
+			{"a delayed item becomes ready on time and never early", delay},
+			{"a message with a deduplication ID is put once", deduplicated},
 			{"a bound holds for all producers together", bound},
-			{"what fails too often is a dead letter until it is replayed", deadLetters},
-			{"the dead give back what they held", lost},
+			{"an item that fails too often is a dead letter until it is replayed", deadLetters},
+			{"the items of dead consumers are requeued", lost},
 			{"an item that takes too long is taken away", overdue},
-			{"a consumer that closes gives back without an attempt", closing},
+			{"Close releases items without counting an attempt", closing},
 			{"a waiter that gives up takes nothing with it", givingUp},
 		} {
 			together.Go(func() { t.Run(tc.name, func(t *testing.T) { tc.test(t, c) }) })
 		}
-		t.Run("who can't know whether it acked an item isn't told that it did", func(t *testing.T) { inDoubt(t, cluster, c) })
+		t.Run("an ack with an unknown outcome does not report success", func(t *testing.T) { inDoubt(t, cluster, c) })
 		t.Run("nothing is lost, doubled or done again while sessions die and answers are lost", func(t *testing.T) { randomized(t, cluster) })
 	})
 }
@@ -87,7 +87,7 @@ func ack(t *testing.T, item *queue.Item) {
 	}
 }
 
-// empty checks that nothing is left of a queue.
+// empty checks that the queue has no items.
 func empty(t *testing.T, q *queue.Queue) {
 	t.Helper()
 	if s, err := q.Stats(t.Context()); err != nil || s.Ready+s.Working+s.Delayed+s.Dead != 0 {
@@ -95,7 +95,7 @@ func empty(t *testing.T, q *queue.Queue) {
 	}
 }
 
-// inTurn has one consumer serve faster than it looks at the queue anew.
+// inTurn checks the order for one consumer that claims faster than its window expires.
 func inTurn(t *testing.T, c *sdk.Client) {
 	const n = 50
 	q := queue.New(c, "turn")
@@ -142,7 +142,7 @@ func order(t *testing.T, c *sdk.Client) {
 	for _, item := range some {
 		got = append(got, string(item.Value))
 		ack(t, item)
-		ack(t, item) // again is harmless
+		ack(t, item) // a repeated ack is harmless
 	}
 	if want := []string{"soon", "a", "b", "c", "late"}; !slices.Equal(got, want) || !slices.Equal(peeked, want) {
 		t.Errorf("served %v, peeked at %v; want %v", got, peeked, want)
@@ -153,7 +153,7 @@ func order(t *testing.T, c *sdk.Client) {
 	empty(t, q)
 }
 
-// strictOrder has the order of claims, which their tokens tell, held against the order of puts.
+// strictOrder compares the order of claims, as given by their tokens, with the order of puts.
 func strictOrder(t *testing.T, c *sdk.Client) {
 	const n, consumers = 60, 4
 	producers := []*queue.Queue{queue.New(c, "strict", queue.WithStrictOrder()), queue.New(c, "strict", queue.WithStrictOrder())}
@@ -338,7 +338,7 @@ func lost(t *testing.T, c *sdk.Client) {
 	empty(t, q)
 }
 
-// inDoubt has an ack lost on its way, and another consumer ack the item before it is repeated.
+// inDoubt loses an ack, and lets another consumer ack the item before the retry.
 func inDoubt(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	faulty, cut := recipetest.Cuttable(cluster)
 	s := recipetest.Session(t, faulty, sdk.WithTTL(time.Hour))

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// lossy breaks now and then when an answer arrives, which is lost then.
+// lossy is a connection that breaks at random when a response arrives.
 type lossy struct {
 	net.Conn
 	calm *atomic.Bool
@@ -32,17 +32,17 @@ func (l lossy) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ledger is what is known of each value.
+// ledger records the known state of each value.
 type ledger struct {
 	t  *testing.T
 	mu sync.Mutex
-	// put: it is in for sure. done: an ack succeeded.
+	// put holds the values whose Put succeeded, and done those whose Ack succeeded.
 	put, done map[string]bool
 	claims    int
 }
 
-// randomized has producers and consumers work while answers are lost and sessions end, and holds what they saw against the
-// promises: what was put is done, and once it is done nobody gets it again, also not under another ID.
+// randomized runs producers and consumers while responses are lost and sessions end. It checks that
+// every item is eventually acked and is never delivered afterwards, even under another ID.
 func randomized(t *testing.T, cluster *mustertest.Cluster) {
 	const producers, consumers, each = 3, 5, 60
 	var calm atomic.Bool
@@ -85,7 +85,8 @@ func randomized(t *testing.T, cluster *mustertest.Cluster) {
 	producing.Wait()
 	calm.Store(true)
 	q := queue.New(cluster.Client(), "random", queue.WithMaxAttempts(0))
-	w := join(t, q, recipetest.Session(t, cluster.Client())) // somebody who lives keeps house
+	// a stable consumer serves as the dispatcher
+	w := join(t, q, recipetest.Session(t, cluster.Client()))
 	_ = w
 	for {
 		s, err := q.Stats(t.Context())
@@ -131,7 +132,8 @@ func (l *ledger) consume(ctx context.Context, c *sdk.Client) {
 	}
 	if rand.IntN(2) == 0 {
 		_, _ = w.ClaimUpTo(ctx, 2)
-		_ = c.Revoke(context.WithoutCancel(ctx), s.Lease()) // as if it had died, with items in hand
+		// simulate a crash while items are claimed
+		_ = c.Revoke(context.WithoutCancel(ctx), s.Lease())
 	}
 }
 
@@ -141,16 +143,17 @@ func (l *ledger) work(item *queue.Item) {
 	l.claims++
 	done := l.done[value]
 	l.mu.Unlock()
-	// A claim whose answer took longer than its session lived is worth nothing, and says so.
+	// A claim whose response arrived after its session ended is invalid, and Verify must report
+	// that.
 	if done && item.Verify(l.t.Context()) == nil {
-		l.t.Errorf("%s (%s) was done and came again", value, item.ID)
+		l.t.Errorf("%s (%s) was delivered after its ack", value, item.ID)
 	}
 	switch rand.IntN(8) {
 	case 0:
 		if err := item.Nack(l.t.Context(), 0, "again"); err != nil && !errors.Is(err, sdk.ErrUnavailable) {
 			l.t.Errorf("nack: %v", err)
 		}
-	case 1: // forgotten: it goes back when the consumer ends
+	case 1: // left unsettled, so it is requeued when the consumer ends
 	default:
 		l.mu.Lock()
 		defer l.mu.Unlock()

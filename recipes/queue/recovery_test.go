@@ -41,23 +41,23 @@ func TestWorkContinuesAfterARestoreToLowerRevisions(t *testing.T) {
 	})
 }
 
-func TestWithoutAKeeper(t *testing.T) {
+func TestWithoutDispatcher(t *testing.T) {
 	run(t, "a new consumer gets a due item before the backlog", func(r *rig) {
-		r.stopKeeper()
+		r.stallDispatcher()
 		put(r.T, r.other, queue.Message{Value: []byte("u"), Priority: 1, Delay: 2 * time.Second})
 		r.put("ab")
 		pass(5 * time.Second)
 		r.takes(r.join(r.mine), 1, "u1")
 	})
 	run(t, "an expired last attempt takes no room", func(r *rig) {
-		r.stopKeeper()
+		r.stallDispatcher()
 		w, _ := r.holding()
 		r.revoke(w)
 		r.put("b")
 	}, queue.WithMaxAttempts(1), queue.WithMaxDepth(1))
 }
 
-func TestTheKeeperHalvesAHandOverThatIsTooLarge(t *testing.T) {
+func TestDispatcherHalvesOversizedBatch(t *testing.T) {
 	run(t, "thirty items", func(r *rig) {
 		r.join(r.mine)
 		w := r.join(r.other)

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Calls as a wire names them.
+// Patterns that match calls on a recipetest.Wire.
 const (
 	putting  = "put q/items/"
 	looking  = "Range q/ready/"
@@ -23,10 +23,11 @@ const (
 	sitting  = "put q/waiting/"
 	handing  = `del q/ready/\S+ del q/waiting/`
 	acking   = "del q/items/"
-	freeing  = `del q/held/\S+ put` // by the keeper, or by who gives an item back
+	freeing  = `del q/held/\S+ put` // by the dispatcher, or by a consumer that releases an item
 )
 
-// rig is the queue "q" of a member in a bubble, as two clients have it: one behind a wire with faults, and another.
+// rig is the queue "q" on a member in a synctest bubble. It has two clients, one of which is behind
+// a fault-injecting wire.
 type rig struct {
 	*testing.T
 	*recipetest.Wire
@@ -45,7 +46,7 @@ func run(t *testing.T, name string, test func(*rig), opts ...queue.Option) {
 	})
 }
 
-// moment is time for a few repetitions of a call, and less than a waiter leaves to the keeper.
+// moment is long enough for a few retries, and shorter than takeoverDelay.
 const moment = 400 * time.Millisecond
 
 func pass(d time.Duration) {
@@ -95,24 +96,25 @@ func (r *rig) compact() {
 	r.is(r.store.Compact(r.Context(), r.set("x", "")), nil)
 }
 
-// stopKeeper puts one who does nothing first in the line of keepers.
-func (r *rig) stopKeeper() {
+// stallDispatcher makes an inactive candidate the dispatcher.
+func (r *rig) stallDispatcher() {
 	s := recipetest.Session(r.T, r.store, sdk.WithTTL(time.Hour))
 	_, err := r.store.Put(r.Context(), "q/keepers/stopped", nil, sdk.WithLease(s.Lease()))
 	r.is(err, nil)
 }
 
-// join makes a consumer; the first is the keeper.
+// join adds a consumer. The first one becomes the dispatcher.
 func (r *rig) join(q *queue.Queue) *worker {
 	defer synctest.Wait()
 	s := recipetest.Session(r.T, r.store, sdk.WithTTL(time.Hour))
 	return &worker{Consumer: join(r.T, q, s), session: s}
 }
 
-// revoke ends a worker's lease, which it doesn't learn by itself.
+// revoke revokes a worker's lease without notifying its session.
 func (r *rig) revoke(w *worker) { r.is(r.store.Revoke(r.Context(), w.session.Lease()), nil) }
 
-// put has the other client put a message for each letter. That of a capital is too long to move with its place.
+// put uses the other client to put a message for each letter. An upper-case letter gets a value too
+// long to be stored inline.
 func (r *rig) put(letters string) []string {
 	var ms []queue.Message
 	for _, c := range letters {
@@ -127,7 +129,7 @@ func (r *rig) put(letters string) []string {
 
 func (r *rig) putUrgent() { put(r.T, r.other, queue.Message{Value: []byte("u"), Priority: 1}) }
 
-// show writes each item's letter and attempt.
+// show formats each item's letter and attempt.
 func show(items []*queue.Item) (s string) {
 	for _, i := range items {
 		s += fmt.Sprintf("%.1s%d", i.Value, i.Attempt)
@@ -135,7 +137,7 @@ func show(items []*queue.Item) (s string) {
 	return s
 }
 
-// takes tries to claim n items.
+// takes calls TryClaim for n items and checks the result.
 func (r *rig) takes(w *worker, n int, want string) []*queue.Item {
 	r.Helper()
 	items, err := w.TryClaim(r.within(time.Minute), n)
@@ -144,7 +146,7 @@ func (r *rig) takes(w *worker, n int, want string) []*queue.Item {
 	return items
 }
 
-// holding has a new worker behind the wire claim the new item "a".
+// holding puts the item "a" and claims it with a new worker behind the wire.
 func (r *rig) holding() (*worker, *queue.Item) {
 	w := r.join(r.mine)
 	r.put("a")
@@ -152,7 +154,7 @@ func (r *rig) holding() (*worker, *queue.Item) {
 	return w, r.takes(w, 1, "a1")[0]
 }
 
-// lists wants each entry's letter, attempts and reason.
+// lists checks each entry's letter, attempts and reason.
 func (r *rig) lists(entries iter.Seq2[queue.Entry, error], want string) {
 	r.Helper()
 	var got strings.Builder
@@ -163,7 +165,7 @@ func (r *rig) lists(entries iter.Seq2[queue.Entry, error], want string) {
 	r.equal(got.String(), want)
 }
 
-// ready wants these items to be ready in a moment.
+// ready waits a moment and checks the ready items.
 func (r *rig) ready(want string) {
 	r.Helper()
 	pass(moment)
@@ -189,7 +191,7 @@ func (r *rig) wait(w *worker, n int) *waiter {
 	return call
 }
 
-// ends wants a wait to be over in a moment.
+// ends checks that a wait ends within a moment with the given result.
 func (r *rig) ends(w *waiter, items string, err error) {
 	r.Helper()
 	pass(moment)

@@ -13,7 +13,7 @@ import (
 )
 
 func TestAWaiter(t *testing.T) {
-	// kept runs a test of a worker behind the wire, while another is the keeper.
+	// kept runs a test with a worker behind the wire, while another worker is the dispatcher.
 	kept := func(name string, test func(*rig, *worker)) {
 		run(t, name, func(r *rig) {
 			r.compact()
@@ -23,14 +23,14 @@ func TestAWaiter(t *testing.T) {
 			r.equal(len(r.keys("q/waiting/")), 0)
 		})
 	}
-	kept("takes more with what it is handed", func(r *rig, w *worker) {
+	kept("claims more items after an assignment", func(r *rig, w *worker) {
 		call := r.wait(w, 2)
 		r.At("Range q/items/", recipetest.Busy)
 		r.put("Abc")
 		r.ends(call, "A1b1", nil)
 		r.ready("c0")
 	})
-	kept("has a seat of its own, and shares one watch", func(r *rig, w *worker) {
+	kept("has its own slot, and shares one watch", func(r *rig, w *worker) {
 		var calls []*waiter
 		for range 35 {
 			calls = append(calls, r.wait(w, 1))
@@ -43,7 +43,7 @@ func TestAWaiter(t *testing.T) {
 		r.equal(r.Count("(Watch|Range) q/held/"), 1)
 		r.ready("a0")
 	})
-	kept("competes only once it has found items there and nobody waiting", func(r *rig, w *worker) {
+	kept("competes only after it has found items and no other waiter", func(r *rig, w *worker) {
 		call := r.wait(w, 1)
 		r.put("abc")
 		r.ends(call, "a1", nil)
@@ -59,15 +59,15 @@ func TestAWaiter(t *testing.T) {
 		r.ends(call, "", sdk.ErrPermissionDenied)
 		r.ready("A0")
 	})
-	kept("is told that it may not sit down", func(r *rig, w *worker) {
+	kept("fails if it may not create a slot", func(r *rig, w *worker) {
 		r.At(sitting, recipetest.Deny)
 		r.ends(r.wait(w, 1), "", sdk.ErrPermissionDenied)
 	})
-	kept("that gives up clears its seat", func(r *rig, w *worker) {
+	kept("that gives up deletes its slot", func(r *rig, w *worker) {
 		r.At("del q/waiting/", recipetest.Deny)
 		r.wait(w, 1).giveUp()
 	})
-	kept("that has given up gives back what it hears of later", func(r *rig, w *worker) {
+	kept("that has given up releases later assignments", func(r *rig, w *worker) {
 		hear := r.BlockWatches()
 		call := r.wait(w, 1)
 		r.put("a")
@@ -89,7 +89,7 @@ func TestAWaiter(t *testing.T) {
 			r.ready(strings.Repeat("a0", len(handed)))
 		})
 	}
-	kept("finds what was handed over before a compaction, and keeps what it had", func(r *rig, w *worker) {
+	kept("finds assignments from before a compaction and keeps earlier ones", func(r *rig, w *worker) {
 		var held []*queue.Item
 		for _, compacted := range []bool{false, true, true, false} {
 			calls := []*waiter{r.wait(w, 1), r.wait(w, 1)}
@@ -113,7 +113,7 @@ func TestAWaiter(t *testing.T) {
 			ack(r.T, item)
 		}
 	})
-	kept("is told that it may not watch, and the next goes on from there", func(r *rig, w *worker) {
+	kept("fails if it may not watch, and the next waiter resumes the watch", func(r *rig, w *worker) {
 		first := r.wait(w, 1)
 		r.put("a")
 		r.ends(first, "a1", nil)
@@ -141,8 +141,8 @@ func TestAWaiter(t *testing.T) {
 		r.is(w.session.Close(r.Context()), nil)
 		r.ends(call, "", sdk.ErrSessionClosed)
 	})
-	run(t, "hands out what a stopped keeper leaves for a second", func(r *rig) {
-		r.stopKeeper()
+	run(t, "dispatches items that a stalled dispatcher leaves for a second", func(r *rig) {
+		r.stallDispatcher()
 		w := r.join(r.mine)
 		first := r.wait(w, 1)
 		r.put("aab")

@@ -28,7 +28,7 @@ func letters(lanes ...[]sdk.KV) (s string) {
 	return strings.TrimSpace(s)
 }
 
-func TestAWindowKeepsWhatWasNotTriedOfItsLastLook(t *testing.T) {
+func TestWindowKeepsUntriedItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w window
 		take := func(n int, fresh, want string) pick {
@@ -52,7 +52,7 @@ func TestAWindowKeepsWhatWasNotTriedOfItsLastLook(t *testing.T) {
 	})
 }
 
-func TestAWindowSpreadsWhileOthersAreFaster(t *testing.T) {
+func TestWindowSpreadsUnderContention(t *testing.T) {
 	var w window
 	for _, want := range []int{1, 3, 7, 15, 31, 63, 127, 128, 128} {
 		if w.recordResult(pick{}, nil, 1, 1); w.spread != want {

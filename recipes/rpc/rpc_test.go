@@ -22,12 +22,12 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// The tests hold etcd's own services to the same.
+// The same tests run against etcd's services.
 func TestServices(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
-		t.Run("a lock stands in the same line as the recipe's", func(t *testing.T) { locks(t, c) })
-		t.Run("who goes away while waiting leaves the line", func(t *testing.T) { goneWaiter(t, c) })
+		t.Run("a lock shares its queue with package lock", func(t *testing.T) { locks(t, c) })
+		t.Run("a disconnected waiter leaves the queue", func(t *testing.T) { goneWaiter(t, c) })
 		t.Run("an election is the same as the recipe's", func(t *testing.T) { elections(t, c) })
 		t.Run("refusals have etcd's texts", func(t *testing.T) { refusals(t, c) })
 	})
@@ -77,7 +77,7 @@ func locks(t *testing.T, c *sdk.Client) {
 	if _, err := service.Unlock(t.Context(), &pbl.UnlockRequest{Key: got.r.GetKey()}); err != nil {
 		t.Fatal(err)
 	}
-	// Without a lease it gets one of a minute, which nobody renews.
+	// A call without a lease gets a one-minute lease that is not renewed.
 	own, err := service.Lock(t.Context(), &pbl.LockRequest{Name: []byte("locks")})
 	if err != nil {
 		t.Fatal(err)

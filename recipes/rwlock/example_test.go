@@ -26,7 +26,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer w.Unlock(ctx)
-	// Nobody reads meanwhile; should the lock have been lost, nothing is written.
+	// No reader holds the lock now. If the lock has been lost, the guard rejects the write.
 	r, err := c.Txn(w.Context(), sdk.Txn{If: w.Guard(), Then: []sdk.Op{sdk.OpPut("catalog-size", []byte("7"))}})
 	if err != nil {
 		log.Fatal(err)

@@ -27,9 +27,9 @@ func TestRWLock(t *testing.T) {
 		c := cluster.Client()
 		t.Run("a writer excludes all and readers share", func(t *testing.T) { exclusion(t, c) })
 		t.Run("a waiting writer holds up later readers", func(t *testing.T) { order(t, c) })
-		t.Run("a lost session is told and passes the lock on", func(t *testing.T) { lost(t, c) })
+		t.Run("a lost session is reported and releases the lock", func(t *testing.T) { lost(t, c) })
 		t.Run("a lost answer leaves no reader behind", func(t *testing.T) { lostAnswers(t, cluster, c) })
-		t.Run("etcd's RWMutex stands in the same line", func(t *testing.T) { interop(t, cluster, c) })
+		t.Run("etcd's RWMutex shares the queue", func(t *testing.T) { interop(t, cluster, c) })
 	})
 }
 
@@ -150,7 +150,7 @@ func lost(t *testing.T, c *sdk.Client) {
 	}
 }
 
-// lostAnswers has the requests to enter repeated, in all four ways.
+// lostAnswers makes each of the four locking methods retry its request.
 func lostAnswers(t *testing.T, cluster *mustertest.Cluster, c *sdk.Client) {
 	faulty, lose := recipetest.Lossy(cluster)
 	m := rwlock.New(recipetest.Session(t, faulty), "answers")

@@ -12,10 +12,11 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-func TestWhatHappensBetweenEnteringAndTheFirstLookIsHeeded(t *testing.T) {
+func TestChangesBeforeFirstReadAreNoticed(t *testing.T) {
 	recipetest.OnEach(t, func(t *testing.T, cluster *mustertest.Cluster) {
 		c := cluster.Client()
-		// pausing acquires one of two permits, and returns at the first call that matches. That waits for resume.
+		// pausing starts to acquire one of two permits, and blocks the first matching call until
+		// resume.
 		pausing := func(t *testing.T, name, call string) (_ <-chan *semaphore.Permit, resume func()) {
 			t.Helper()
 			wired, wire := recipetest.Wired(t, func(ctx context.Context, _ string) (net.Conn, error) {

@@ -27,10 +27,10 @@ func TestSemaphore(t *testing.T) {
 			name string
 			test func(*testing.T, *sdk.Client)
 		}{
-			{"never more permits are out than there are", bound},
+			{"permits never exceed the limit", bound},
 			{"a request for many is not overtaken", order},
-			{"everybody has to agree on the limit", limits},
-			{"a changed limit is in force for those who wait", resize},
+			{"all clients must agree on the limit", limits},
+			{"a changed limit applies to waiters", resize},
 			{"a waiter that gives up lets those behind it pass", givingUp},
 			{"a holder that died gives its permits back", lost},
 		} {
@@ -172,7 +172,8 @@ func resize(t *testing.T, c *sdk.Client) {
 	for _, w := range waiting[:2] {
 		out = append(out, <-w)
 	}
-	// Two of three have to come back before anybody gets one of two, whichever they are.
+	// With the limit lowered to two, any two of the three permits must be released before another
+	// is granted.
 	set(2)
 	release(t, out[0])
 	select {
@@ -196,7 +197,7 @@ func givingUp(t *testing.T, c *sdk.Client) {
 	recipetest.AwaitKeys(t, c, "giving up", 3)
 	cancel()
 	if p := <-both; p != nil {
-		t.Error("permits for who gave up")
+		t.Error("a canceled waiter got permits")
 	}
 	release(t, <-behind)
 	release(t, held)

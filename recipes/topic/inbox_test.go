@@ -51,7 +51,7 @@ func TestCompetingPublishersGetTheNumbersOfTheirMessages(t *testing.T) {
 				})
 			}
 			publishers.Wait()
-			all, _ := r.told(topic.FromRevision(1))
+			all, _ := r.collect(topic.FromRevision(1))
 			r.equal(slices.EqualFunc(all, want, func(m topic.Message, v string) bool { return string(m.Value) == v }), true)
 			r.equal(r.count("t/inbox/")+r.count("t/receipts/")-r.count("t/receipts/-dead"), int64(1))
 			if kept > 0 {
@@ -69,7 +69,7 @@ func TestAPublicationInTheInbox(t *testing.T) {
 				r.abandon(x)
 				r.At(call, fault)
 				r.equal(publish(r.T, r.mine, "a", "b"), int64(3))
-				r.tells(topic.FromOldest(), "1:x 2:a 3:b")
+				r.expect(topic.FromOldest(), "1:x 2:a 3:b")
 				pass(time.Minute)
 				r.equal(r.count("t/"), int64(4))
 			})
@@ -82,7 +82,7 @@ func TestAPublicationInTheInbox(t *testing.T) {
 		publish(r.T, r.mine, "a")
 		r.equal((<-late)() != nil, true)
 		r.publish("b")
-		r.tells(topic.FromOldest(), "1:x 2:a 3:b")
+		r.expect(topic.FromOldest(), "1:x 2:a 3:b")
 	})
 	run(t, "is withdrawn when its caller gives up", func(r *rig) {
 		r.abandon(x)
@@ -110,7 +110,7 @@ func TestSubscribeWaitsUntilItCanReadItsCursor(t *testing.T) {
 		r.publish("a")
 		r.At("Range t/cursors/", recipetest.Busy, recipetest.Busy)
 		r.At("Range t/tail", recipetest.Busy)
-		r.tells(topic.FromCursor("c"), "1:a")
+		r.expect(topic.FromCursor("c"), "1:a")
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 // kept is how many messages the topic keeps.
 const kept = 4
 
-// feed is the topic as the model has it: all that was ever published.
+// feed is the model of a topic: every message ever published.
 type feed struct {
 	client *sdk.Client
 	topic  *topic.Topic
@@ -29,12 +29,12 @@ type feed struct {
 	all    [4]*subscriber
 }
 
-// subscriber is told what is published.
+// subscriber is the model's state of one subscription.
 type subscriber struct {
 	from  string
-	last  int64 // the number of what it was told last; -1: it has yet to be told any
-	first int64 // what it has to be told first, unless that was trimmed
-	slow  bool  // it is at its first message still
+	last  int64 // the last number received; -1 if none
+	first int64 // the first number expected, unless it was trimmed
+	slow  bool  // still handling its first message
 	turn  chan struct{}
 	end   context.CancelFunc
 
@@ -45,7 +45,7 @@ type subscriber struct {
 
 func (f *feed) last() int64 { return int64(len(f.revs)) }
 
-// oldest is the first that is kept. The last batch stays whole, however large.
+// oldest returns the first retained number. The last batch is retained whole, however large.
 func (f *feed) oldest() int64 {
 	if f.last() <= kept {
 		return 1
@@ -78,7 +78,7 @@ func (f *feed) subscribe(t *testing.T, from string, start topic.Start, first int
 	return s
 }
 
-// check holds what a subscriber was told since the last time against what was published.
+// check compares the messages that a subscriber received since the last check with those published.
 func (f *feed) check(s *subscriber) error {
 	s.mu.Lock()
 	got, err := s.got, s.err
@@ -94,20 +94,20 @@ func (f *feed) check(s *subscriber) error {
 		}
 		switch {
 		case m.Missed != 0 && m.Seq >= f.oldest():
-			return fmt.Errorf("it was told that %d, which is kept, is missed", m.Seq)
+			return fmt.Errorf("gap includes retained message %d", m.Seq)
 		case m.Missed > 0 && m.Missed != m.Seq-next+1:
-			return fmt.Errorf("it was told that %d up to %d are missed, and %d was the next", m.Missed, m.Seq, next)
+			return fmt.Errorf("gap of %d ends at %d, but the next message was %d", m.Missed, m.Seq, next)
 		case m.Missed < 0 && s.last >= 0:
-			return fmt.Errorf("it was told that unknown ones up to %d are missed, and %d was the last", m.Seq, s.last)
+			return fmt.Errorf("gap of unknown size ends at %d, but the last message was %d", m.Seq, s.last)
 		case m.Missed == 0 && m.Seq != next:
-			return fmt.Errorf("it was told %d, and %d was the next", m.Seq, next)
+			return fmt.Errorf("received %d, want %d", m.Seq, next)
 		case m.Missed == 0 && (m.Seq > f.last() || string(m.Value) != fmt.Sprint(m.Seq) || m.Revision != f.revs[m.Seq-1]):
-			return fmt.Errorf("it was told %d as %q of revision %d", m.Seq, m.Value, m.Revision)
+			return fmt.Errorf("received %d as %q of revision %d", m.Seq, m.Value, m.Revision)
 		}
 		s.last = m.Seq
 	}
 	if want := f.last(); !s.slow && s.last < want && want >= s.first {
-		return fmt.Errorf("it was told up to %d, and %d is the last", s.last, want)
+		return fmt.Errorf("received up to %d, want %d", s.last, want)
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func (f *feed) join(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 	case 2:
 		if f.last() > 0 {
 			after := int64(s[3]) % f.last()
-			// The whole of a revision comes after it, or nothing.
+			// The subscription starts at a revision boundary.
 			first = int64(slices.IndexFunc(f.revs, func(r int64) bool { return r > f.revs[after] })) + 1
 			if first == 0 {
 				first = f.last() + 1
@@ -180,7 +180,7 @@ func (f *feed) step(t *testing.T, h *modeltest.History, s modeltest.Step) error 
 	case op < 6 || who == nil:
 		return f.join(t, h, s)
 	case op == 6 && who.last > 0 && who.last >= f.oldest():
-		// What it handled last, or the one before that in the same batch.
+		// Save the last message handled, or its predecessor in the same batch.
 		f.saved = topic.Message{Seq: who.last, Revision: f.revs[who.last-1]}
 		if before := who.last - 1; before > 0 && f.revs[before-1] == f.saved.Revision {
 			f.saved.Seq = before
@@ -224,6 +224,6 @@ func playTopic(t *testing.T, h *modeltest.History) (err error) {
 	return err
 }
 
-func TestSubscribersAreToldWhatTheModelHas(t *testing.T) {
+func TestSubscribersMatchTheModel(t *testing.T) {
 	modeltest.Check(t, modeltest.Size{Steps: 60, Runs: 15}, playTopic, simbug.GapUntold, simbug.CursorCutsBatch)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestPublishFindsOutWhatBecameOfIt(t *testing.T) {
+func TestPublishResolvesUnknownOutcome(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
 		fault     recipetest.Fault
@@ -37,7 +37,7 @@ func TestPublishFindsOutWhatBecameOfIt(t *testing.T) {
 			r.is(err, tc.err)
 			r.equal(seq, tc.seq)
 			publish(r.T, r.mine, "d")
-			r.tells(topic.FromRevision(1), tc.log)
+			r.expect(topic.FromRevision(1), tc.log)
 		}, topic.WithMaxCount(3), topic.WithMaxAge(time.Hour))
 	}
 	run(t, "answer lost, then the topic is deleted", func(r *rig) {
@@ -46,7 +46,7 @@ func TestPublishFindsOutWhatBecameOfIt(t *testing.T) {
 		r.remove("t/")
 		r.equal(publish(r.T, r.mine, "b"), int64(1))
 	})
-	run(t, "request lost, and the topic begun anew is as long", func(r *rig) {
+	run(t, "request lost, and the recreated topic is as long", func(r *rig) {
 		publish(r.T, r.mine, "a")
 		r.remove("t/")
 		r.publish("x")
@@ -91,16 +91,16 @@ func TestMessagesAreKeptForTheirAgeAndATenth(t *testing.T) {
 		pass(10 * time.Second)
 		r.publish("c")
 		pass(29 * time.Second)
-		r.tells(topic.FromOldest(), "1:a 2:b 3:c")
+		r.expect(topic.FromOldest(), "1:a 2:b 3:c")
 		pass(4 * time.Second)
-		r.tells(topic.FromOldest(), "3:c")
+		r.expect(topic.FromOldest(), "3:c")
 		pass(8 * time.Second)
 		r.publish("d")
-		r.tells(topic.FromOldest(), "4:d")
+		r.expect(topic.FromOldest(), "4:d")
 	}, topic.WithMaxAge(40*time.Second))
 }
 
-func TestTheTighterBoundDecidesWhatIsKept(t *testing.T) {
+func TestTighterLimitDecidesRetention(t *testing.T) {
 	for _, tc := range []struct {
 		name         string
 		count, bytes int64

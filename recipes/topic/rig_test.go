@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// rig is the topic "t" of a member in a bubble, as two clients have it: one behind a wire with faults, and another.
+// rig is the topic "t" on a member in a synctest bubble. It has two clients, one of which is behind
+// a fault-injecting wire.
 type rig struct {
 	*testing.T
 	*recipetest.Wire
@@ -52,7 +53,8 @@ func (r *rig) is(got, want error) {
 	}
 }
 
-// publish has the other client publish each word as a batch, a message a letter. It returns the last message.
+// publish uses the other client to publish each word as a batch with one message per letter. It
+// returns the last message.
 func (r *rig) publish(words string) (m topic.Message) {
 	for word := range strings.FieldsSeq(words) {
 		m.Seq = publish(r.T, r.other, strings.Split(word, "")...)
@@ -71,15 +73,16 @@ func (r *rig) remove(prefix string) {
 	r.is(err, nil)
 }
 
-// compact leaves nothing of the topic's history.
+// compact compacts all of the topic's history.
 func (r *rig) compact() {
 	r.set("x", "")
 	r.set("x", "")
 	r.is(r.store.Compact(r.Context(), revision(r.T, r.store)), nil)
 }
 
-// told is all that a subscriber is told within two seconds, and the error that ends it earlier.
-func (r *rig) told(from topic.Start) (all []topic.Message, end error) {
+// collect returns the messages that a subscriber receives within two seconds, and any error that
+// ends it earlier.
+func (r *rig) collect(from topic.Start) (all []topic.Message, end error) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer time.AfterFunc(2*time.Second, cancel).Stop()
 	defer cancel()
@@ -94,16 +97,17 @@ func (r *rig) told(from topic.Start) (all []topic.Message, end error) {
 	return all, end
 }
 
-func (r *rig) tells(from topic.Start, want string) []topic.Message {
+func (r *rig) expect(from topic.Start, want string) []topic.Message {
 	r.Helper()
-	all, err := r.told(from)
+	all, err := r.collect(from)
 	r.is(err, context.Canceled)
 	r.equal(show(all), want)
 	return all
 }
 
-// away does something in a second from now, while subscribers hear nothing, and compacts it out of the history.
-func (r *rig) away(do func()) {
+// whileDisconnected calls do after a second, while watches are blocked, and then compacts the
+// history.
+func (r *rig) whileDisconnected(do func()) {
 	time.AfterFunc(time.Second, func() {
 		defer r.BlockWatches()()
 		<-time.After(time.Millisecond)

@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// Each case has a subscriber begin after "1:a 2:b", of which the history has nothing any more. Three messages are kept.
-func TestWhoFellBehindCompactionIsToldWhatIsKeptAndWhatIsNot(t *testing.T) {
+// In each case a subscriber starts after "1:a 2:b", which have been compacted. The topic retains
+// three messages.
+func TestSubscriberBehindCompactionGetsMessagesAndGaps(t *testing.T) {
 	for _, tc := range []struct {
 		name                  string
 		anew                  bool
@@ -43,9 +44,9 @@ func TestWhoFellBehindCompactionIsToldWhatIsKeptAndWhatIsNot(t *testing.T) {
 			}
 			r.compact()
 			for from, want := range map[topic.Start]string{topic.FromMessage(seen): tc.byMessage, topic.FromRevision(seen.Revision): tc.byRevision} {
-				all := r.tells(from, want)
+				all := r.expect(from, want)
 				for i, m := range all {
-					r.tells(topic.FromMessage(m), show(all[i+1:]))
+					r.expect(topic.FromMessage(m), show(all[i+1:]))
 					r.equal(read(r.T, r.mine, from, i+1), show(all[:i+1]))
 				}
 				if len(all) > 1 && all[0].Missed != 0 {
@@ -59,36 +60,36 @@ func TestWhoFellBehindCompactionIsToldWhatIsKeptAndWhatIsNot(t *testing.T) {
 func TestASubscription(t *testing.T) {
 	run(t, "from now has nothing older after a compaction", func(r *rig) {
 		r.publish("a b")
-		r.away(func() { r.publish("c") })
-		r.tells(topic.FromNow(), "3:c")
+		r.whileDisconnected(func() { r.publish("c") })
+		r.expect(topic.FromNow(), "3:c")
 	})
 	run(t, "of an empty topic begins with the first message", func(r *rig) {
 		r.At("Range t/tail", recipetest.After(recipetest.Pass, func() { r.publish("a") }))
-		r.tells(topic.FromOldest(), "1:a")
+		r.expect(topic.FromOldest(), "1:a")
 	})
 	run(t, "without a saved cursor begins with the oldest, and no gap", func(r *rig) {
 		r.is(r.mine.Save(r.Context(), "another", r.publish("a b")), nil)
-		r.tells(topic.FromCursor("c"), "2:b")
+		r.expect(topic.FromCursor("c"), "2:b")
 	}, topic.WithMaxCount(1))
-	run(t, "reads as of one revision and goes on behind it", func(r *rig) {
+	run(t, "reads as of one revision and continues after it", func(r *rig) {
 		r.publish("a")
 		r.At("Range t/log", recipetest.Before(func() { r.publish("b c") }))
-		r.tells(topic.FromOldest(), "1:a 2:b 3:c")
+		r.expect(topic.FromOldest(), "1:a 2:b 3:c")
 	}, topic.WithMaxCount(1))
 	run(t, "looks for a gap as of that revision", func(r *rig) {
 		seen := r.publish("a")
 		r.publish("b")
 		r.compact()
 		r.At("Range t/log", recipetest.Before(func() { r.publish("c") }))
-		r.tells(topic.FromRevision(seen.Revision), "2:b 3:c")
+		r.expect(topic.FromRevision(seen.Revision), "2:b 3:c")
 	}, topic.WithMaxCount(2))
-	run(t, "is told of a gap once", func(r *rig) {
+	run(t, "reports a gap once", func(r *rig) {
 		seen := r.publish("a")
 		r.publish("b")
 		r.remove("t/log/")
 		r.compact()
-		r.away(func() { r.publish("c") })
-		r.tells(topic.FromMessage(seen), "2:-1 3:c")
+		r.whileDisconnected(func() { r.publish("c") })
+		r.expect(topic.FromMessage(seen), "2:-1 3:c")
 	})
 	for _, aged := range []bool{false, true} {
 		run(t, fmt.Sprintf("goes on within a batch after a compaction between pages, aged %t", aged), func(r *rig) {
@@ -99,42 +100,42 @@ func TestASubscription(t *testing.T) {
 				}
 				r.compact()
 			}))
-			all, _ := r.told(topic.FromOldest())
+			all, _ := r.collect(topic.FromOldest())
 			r.equal(show(all[31:]), map[bool]string{false: "32:a 33:a 34:a", true: "32:a 34:-2"}[aged])
 		})
 	}
-	run(t, "goes on after a gap within a batch that the history has", func(r *rig) {
+	run(t, "continues after a gap within an uncompacted batch", func(r *rig) {
 		seen := r.publish("a")
 		r.compact()
 		r.publish("bc d")
-		all := r.tells(topic.FromMessage(seen), "2:-1 3:c 4:d")
-		r.tells(topic.FromMessage(all[0]), "3:c 4:d")
+		all := r.expect(topic.FromMessage(seen), "2:-1 3:c 4:d")
+		r.expect(topic.FromMessage(all[0]), "3:c 4:d")
 	}, topic.WithMaxCount(2))
-	run(t, "follows a topic that is begun anew again and again", func(r *rig) {
+	run(t, "follows a topic that is recreated repeatedly", func(r *rig) {
 		seen := r.publish("a")
 		for _, batch := range []string{"b", "cd", "e"} {
 			r.remove("t/")
 			r.publish(batch)
 		}
-		r.tells(topic.FromMessage(seen), "1:b 1:c 2:d 1:e")
+		r.expect(topic.FromMessage(seen), "1:b 1:c 2:d 1:e")
 	})
 	run(t, "begins again with a topic that is shorter than it was", func(r *rig) {
 		seen := r.publish("a")
 		seen.Seq++ // as after a restore
 		r.compact()
-		r.tells(topic.FromMessage(seen), "0:--1 1:a")
+		r.expect(topic.FromMessage(seen), "0:--1 1:a")
 	})
 	run(t, "takes a cursor up to the store's revision", func(r *rig) {
 		for ahead, want := range []error{context.Canceled, topic.ErrAhead} {
 			r.At("Put", recipetest.LoseRequest)
 			r.is(r.mine.Save(r.Context(), "c", topic.Message{Seq: 1, Revision: revision(r.T, r.store) + 1 + int64(ahead)}), nil)
-			_, err := r.told(topic.FromCursor("c"))
+			_, err := r.collect(topic.FromCursor("c"))
 			r.is(err, want)
 		}
 		r.At("Put", recipetest.Deny)
 		r.is(r.mine.Save(r.Context(), "c", topic.Message{}), sdk.ErrPermissionDenied)
 	})
-	run(t, "ends with what it is denied", func(r *rig) {
+	run(t, "ends with a permission error", func(r *rig) {
 		seen := r.publish("a")
 		r.publish("b")
 		r.compact()
@@ -143,7 +144,7 @@ func TestASubscription(t *testing.T) {
 			"Watch": topic.FromNow(), "t/log/0+1$": topic.FromRevision(seen.Revision),
 		} {
 			r.At(call, recipetest.Deny)
-			all, err := r.told(from)
+			all, err := r.collect(from)
 			r.equal(show(all), "")
 			r.is(err, sdk.ErrPermissionDenied)
 		}
@@ -152,7 +153,7 @@ func TestASubscription(t *testing.T) {
 		r.publish("a")
 		for _, key := range []string{"t/log/x", "t/tail", "t/cursors/c"} {
 			r.set(key, "?")
-			if _, err := r.told(topic.FromCursor("c")); !strings.Contains(fmt.Sprint(err), key) {
+			if _, err := r.collect(topic.FromCursor("c")); !strings.Contains(fmt.Sprint(err), key) {
 				r.Errorf("%s: %v", key, err)
 			}
 		}

@@ -26,13 +26,13 @@ func TestTopic(t *testing.T) {
 			name string
 			test func(*testing.T, *sdk.Client)
 		}{
-			{"everybody sees the same in the same order", totalOrder},
-			{"a cursor goes on where it was saved, within a batch too", cursors},
+			{"all subscribers see the same messages in the same order", totalOrder},
+			{"a cursor resumes where it was saved, within a batch too", cursors},
 			{"trimming leaves the last by count and by bytes", trimming},
-			{"who fell behind trimming and compaction is told of the gap", gaps},
+			{"a subscriber behind trimming and compaction gets a gap", gaps},
 			{"compaction alone loses nothing", compaction},
-			{"a topic that was deleted begins anew for its subscribers", anew},
-			{"a cursor of another store's future is refused", ahead},
+			{"a topic that was deleted restarts for its subscribers", recreated},
+			{"a cursor ahead of the store is rejected", ahead},
 		} {
 			t.Run(tc.name, func(t *testing.T) { tc.test(t, c) })
 		}
@@ -53,7 +53,7 @@ func publish(t *testing.T, to *topic.Topic, values ...string) int64 {
 	return seq
 }
 
-// read returns what a subscription yields first.
+// read returns the first n results of a subscription.
 func read(t *testing.T, from *topic.Topic, start topic.Start, n int) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -230,7 +230,7 @@ func compaction(t *testing.T, c *sdk.Client) {
 	}
 }
 
-func anew(t *testing.T, c *sdk.Client) {
+func recreated(t *testing.T, c *sdk.Client) {
 	to := topic.New(c, "anew")
 	publish(t, to, "a", "b", "c")
 	if err := to.Save(t.Context(), "me", topic.Message{Seq: 3, Revision: revision(t, c)}); err != nil {

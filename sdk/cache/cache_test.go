@@ -55,7 +55,7 @@ func keys(v *cache.View, prefix string) (out []string) {
 
 func TestCache(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
-	client := cluster.Open(sdk.Config{Timeout: time.Minute}) // a restart takes its time on a busy machine
+	client := cluster.Open(sdk.Config{Timeout: time.Minute}) // a restart is slow on a busy machine
 
 	t.Run("ReadsBackWhatWasWritten", func(t *testing.T) {
 		put(t, client, "own/b/1", "x")
@@ -83,7 +83,8 @@ func TestCache(t *testing.T) {
 		c := open(t, cache.Config{Client: client, Prefix: "still/"})
 		wait(t, c, 0)
 		rev := put(t, client, "elsewhere", "x")
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // a quiet watch tells by itself after 30 s only
+		// an idle watch requests progress only after 30 s
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		if v, err := c.Wait(ctx, rev); err != nil || v.Len() != 0 {
 			t.Errorf("got %v, %v", v, err)

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/sdk/cache"
 )
 
-// script is a store with one key, in reach or not.
+// script is a Source with one key, which can be made unreachable.
 type script struct {
 	mu    sync.Mutex
 	away  bool
@@ -61,7 +61,7 @@ func (s *script) Revision(context.Context) (int64, error) {
 	return s.rev, nil
 }
 
-// onDisk leaves a copy of the key with a value in a file.
+// onDisk writes a cache file in which the key has the given value.
 func onDisk(t *testing.T, file, value string) {
 	t.Helper()
 	c := open(t, cache.Config{Source: &script{rev: 100, value: value}, File: file})
@@ -77,7 +77,7 @@ func value(v *cache.View) string {
 	return string(kv.Value)
 }
 
-func TestACopyOnDiskIsThereWithoutTheStoreUntilThatIsBack(t *testing.T) {
+func TestFileIsServedUntilStoreIsReachable(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "copy")
 	onDisk(t, file, "old")
 	store := &script{away: true}
@@ -86,7 +86,8 @@ func TestACopyOnDiskIsThereWithoutTheStoreUntilThatIsBack(t *testing.T) {
 	if value(first) != "old" || first.Rev() != 100 || c.Staleness() <= 0 {
 		t.Fatalf("begins with %q, stale for %v", value(first), c.Staleness())
 	}
-	// A restored store has lower revisions, and the copy doesn't answer for a write to it.
+	// A restored store has lower revisions, so the file's data must not satisfy a Wait for a new
+	// write.
 	store.set(false, 50, "restored")
 	if v := wait(t, c, 50); value(v) != "restored" || v.Rev() != 50 {
 		t.Errorf("after the store is back: %q at revision %d", value(v), v.Rev())
@@ -98,7 +99,7 @@ func TestACopyOnDiskIsThereWithoutTheStoreUntilThatIsBack(t *testing.T) {
 	}
 }
 
-func TestACopyOnDiskThatMustNotBeUsedIsLeftAside(t *testing.T) {
+func TestUnusableFileIsIgnored(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		spoil func(file string) error
@@ -141,7 +142,7 @@ func TestACopyOnDiskThatMustNotBeUsedIsLeftAside(t *testing.T) {
 	}
 }
 
-func TestAFullDiskLeavesTheCopyBefore(t *testing.T) {
+func TestFullDiskKeepsPreviousFile(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("/dev/full is Linux's")
 	}

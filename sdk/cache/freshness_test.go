@@ -70,26 +70,26 @@ func TestNewHistoryIsListedAndSaved(t *testing.T) {
 	})
 }
 
-// deafStore answers reads, but its watches deliver nothing.
-type deafStore struct {
+// stalledStore serves reads, but its watches deliver nothing.
+type stalledStore struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
 	rev atomic.Int64
 }
 
-func (s *deafStore) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (s *stalledStore) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
 	rev := s.rev.Load()
 	return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: rev}, Kvs: []*mvccpb.KeyValue{{Key: []byte("k"), ModRevision: rev}}}, nil
 }
 
-func (*deafStore) Watch(s pb.Watch_WatchServer) error {
+func (*stalledStore) Watch(s pb.Watch_WatchServer) error {
 	<-s.Context().Done()
 	return nil
 }
 
 func TestStuckWatchIsStaleAndListedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store, l := new(deafStore), bufconn.Listen(1<<16)
+		store, l := new(stalledStore), bufconn.Listen(1<<16)
 		store.rev.Store(5)
 		server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
 		pb.RegisterKVServer(server, store)
@@ -110,7 +110,7 @@ func TestStuckWatchIsStaleAndListedAgain(t *testing.T) {
 	})
 }
 
-func TestWritesElsewhereLeaveACopyCurrent(t *testing.T) {
+func TestWritesOutsidePrefixKeepCacheCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := membertest.Open(t).Client(t)
 		c := open(t, cache.Config{Client: client, Prefix: "k"})
@@ -139,7 +139,7 @@ func ageAfterCrash(t *testing.T, file string) (age time.Duration, content string
 	return c.Staleness(), value(c.View())
 }
 
-func TestFileTellsItsTrueAge(t *testing.T) {
+func TestFileRecordsItsAge(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "copy")
 	synctest.Test(t, func(t *testing.T) {
 		store := &script{rev: 5, value: "v"}

@@ -41,7 +41,7 @@ func TestALeaseIsSharedWhileItCoversTheTime(t *testing.T) {
 		if lease(11, 10, 17) != second {
 			t.Error("the lease that replaces a revoked one isn't shared")
 		}
-		// By the server's clock less is left than by this one.
+		// The server's clock shows less remaining time than the local one.
 		wire.At("LeaseTimeToLive", recipetest.Before(func() { <-time.After(2 * time.Second) }))
 		wire.At("LeaseGrant", recipetest.LoseResponse)
 		if lease(16, 10, 17) == second {

@@ -18,7 +18,7 @@ func disableJitter(t *testing.T) {
 	t.Cleanup(func() { random = old })
 }
 
-func TestADutyIsTriedUntilItIsDecided(t *testing.T) {
+func TestFinalizerRetriesUntilDone(t *testing.T) {
 	disableJitter(t)
 	passing := slices.Repeat([]error{sdk.ErrUnavailable, sdk.ErrNoLeader, sdk.ErrUnknownOutcome, sdk.ErrTooManyRequests}, 2)
 	synctest.Test(t, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestADutyIsTriedUntilItIsDecided(t *testing.T) {
 	})
 }
 
-func TestPatienceEndsOnlyWhatHasNoDeadline(t *testing.T) {
+func TestDefaultTimeoutAppliesOnlyWithoutDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		long, cancel := context.WithTimeout(t.Context(), time.Minute)

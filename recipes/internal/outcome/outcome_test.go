@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestAnErrorAfterADoubtLeavesTheOutcomeOpen(t *testing.T) {
+func TestErrorAfterUnknownOutcomeStaysUnknown(t *testing.T) {
 	disableJitter(t)
 	lost, busy := sdk.ErrUnknownOutcome, sdk.ErrTooManyRequests
 	for _, tc := range []struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/waitkey"
 )
 
-func TestOneUsersBacklogIsBoundedAndDelaysNobodyElse(t *testing.T) {
+func TestBacklogIsBoundedPerUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var flood, other atomic.Int64
 		resume := make(chan struct{})

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/recipes/internal/waitqueue"
 )
 
-func TestALostGrantDoesNotAffectWaitersInOtherLines(t *testing.T) {
+func TestLostGrantDoesNotAffectOtherQueues(t *testing.T) {
 	for _, marked := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			m, ctx := membertest.Open(t), t.Context()

@@ -22,7 +22,7 @@ func (p *Waiter) DelayCreation() func(context.Context) (bool, error) {
 	}
 }
 
-func TestAPulseRemembersASuspension(t *testing.T) {
+func TestStallDetectorRemembersSuspension(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startStallDetector()
 		defer p.stop()

@@ -71,7 +71,7 @@ func countKeys(t *testing.T, c *sdk.Client, prefix string) int64 {
 	return must(c.Get(t.Context(), prefix, sdk.WithPrefix()))(t).Count
 }
 
-func TestAHolderIsToldWhenItsKeyIsDeleted(t *testing.T) {
+func TestKeyDeletionEndsHolderContext(t *testing.T) {
 	forEachRecipe(t, func(t *testing.T, m *membertest.Member, r recipe) {
 		c := m.Client(t)
 		s := recipetest.Session(t, c)
@@ -229,7 +229,7 @@ func TestAnUncontendedLockTakesTwoCalls(t *testing.T) {
 	})
 }
 
-func TestANestedSemaphoreRefusesOnlyWhatItBlocksForever(t *testing.T) {
+func TestNestedSemaphoreFailsOnlyUnsatisfiableRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		defer synctest.Wait() // for the revocation of a short lease
 		c := membertest.Open(t).Client(t)
@@ -246,7 +246,7 @@ func TestANestedSemaphoreRefusesOnlyWhatItBlocksForever(t *testing.T) {
 	})
 }
 
-func TestAnUnrelatedKeyDoesNotKeepAPartyInside(t *testing.T) {
+func TestUnrelatedKeyDoesNotBlockBarrierLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := membertest.Open(t).Client(t)
 		inside := must(barrier.NewDouble(recipetest.Session(t, c), "job", 1).Enter(t.Context()))(t)

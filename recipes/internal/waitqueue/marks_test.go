@@ -80,7 +80,7 @@ func TestAMarkFromAnotherHistoryIsIgnored(t *testing.T) {
 	})
 }
 
-func TestAHolderWithoutItsGrantIsToldBeforeOrWhenItsKeyGoes(t *testing.T) {
+func TestHolderWithoutGrantNoticesKeyDeletion(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			m, ctx := membertest.Open(t), t.Context()

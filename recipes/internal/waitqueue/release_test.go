@@ -19,8 +19,9 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// A deferred release mostly comes when the work's time is over. The session lives on, so nothing else would ever free what is held.
-func TestWhatIsHeldIsGivenBackAlthoughTheContextHasEnded(t *testing.T) {
+// A deferred release often runs after its context has ended. The session is still alive, so the key
+// would otherwise remain.
+func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 	client := mustertest.Start(t, 1).Client()
 	session := recipetest.Session(t, client)
 	work := func(t *testing.T) *queue.Item {
@@ -108,8 +109,9 @@ func TestWhatIsHeldIsGivenBackAlthoughTheContextHasEnded(t *testing.T) {
 	}
 }
 
-// While no member can be told, the caller isn't kept, and the release comes as soon as one can.
-func TestAReleaseGoesOnInTheBackground(t *testing.T) {
+// During an outage a release does not block its caller, and completes when a member is reachable
+// again.
+func TestReleaseContinuesInBackground(t *testing.T) {
 	cluster := mustertest.Start(t, 1)
 	client := cluster.Client()
 	session := recipetest.Session(t, client, sdk.WithTTL(time.Minute))

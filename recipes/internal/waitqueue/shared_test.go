@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-func TestWhoLeavesWhileItsSharedKeyIsCreatedTakesItAlong(t *testing.T) {
+func TestCancelDuringCreationDeletesSharedKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, wire := recipetest.Wired(t, membertest.Open(t).Dial)
 		cfg := waitqueue.Config{Session: recipetest.Session(t, c), Prefix: "l/", Shared: true}

@@ -51,7 +51,7 @@ func wantKeys(t *testing.T, c *sdk.Client, prefix string, want int64) {
 	}
 }
 
-func TestAWaiterThatIsCutOffStepsAsideAndRejoins(t *testing.T) {
+func TestDisconnectedWaiterExpiresAndRejoins(t *testing.T) {
 	forEachRecipe(t, func(t *testing.T, m *membertest.Member, r recipe) {
 		if !r.waits {
 			return

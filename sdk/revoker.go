@@ -12,7 +12,8 @@ import (
 const (
 	// revokeInterval is the delay between failed background revocations.
 	revokeInterval = 250 * time.Millisecond
-	// lateGrant is how long a grant without a reply is given to commit after a revocation missed it.
+	// lateGrant is how long a grant without a reply is given to commit after a revocation missed
+	// it.
 	lateGrant = 7 * time.Second
 )
 

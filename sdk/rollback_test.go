@@ -20,7 +20,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// reportingMember reports one history in Status, and another in calls for which a member catches up.
+// reportingMember reports one history in Status, and another in calls for which a member catches
+// up.
 type reportingMember struct {
 	pb.UnimplementedMaintenanceServer
 	pb.UnimplementedAuthServer

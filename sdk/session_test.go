@@ -350,7 +350,7 @@ func TestGrantOfUnknownOutcomeIsRepeatedUnderTheSameID(t *testing.T) {
 		}
 		k = &fakeLeases{grants: []error{ErrLeaseExists}}
 		if _, err := newSession(t.Context(), nil, k, nil, since(time.Now()), nil); !errors.Is(err, ErrLeaseExists) {
-			t.Errorf("lease of somebody else: got %v; want ErrLeaseExists", err)
+			t.Errorf("lease ID in use: got %v; want ErrLeaseExists", err)
 		}
 	})
 }

@@ -48,7 +48,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		if !ok {
 			return revision, err
 		}
-		// A request that ctx interrupts fails like one in an outage, even if the cluster is healthy.
+		// A request that ctx interrupts fails like one in an outage, even if the cluster is
+		// healthy.
 		switch {
 		case ctx.Err() != nil && u.rev != 0 && !errors.Is(again.reason, errConflict):
 			last = &notApplied{ctx.Err()} // the cluster has just answered the read
@@ -57,7 +58,8 @@ func Update(ctx context.Context, c *Client, keys []string, change func(values ma
 		case ctx.Err() == nil || u.rev != 0 || last == nil:
 			last = again
 		}
-		// Contenders must spread over several round trips, or their claims keep displacing each other.
+		// Contenders must spread over several round trips, or their claims keep displacing each
+		// other.
 		backoff.Raise(2 * min(time.Since(began), 100*time.Millisecond))
 		if !backoff.Wait(ctx) {
 			return 0, last.giveUp(ctx)

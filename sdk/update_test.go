@@ -241,7 +241,8 @@ func TestUpdateDoesNotBlameAHealthyClusterForItsDeadline(t *testing.T) {
 			return nil
 		})
 		must(c.Put(t.Context(), "n", []byte("0")))
-		for _, limit := range []time.Duration{time.Second / 2, 3 * time.Second / 2} { // in the read, in the claim
+		// in the read, in the claim
+		for _, limit := range []time.Duration{time.Second / 2, 3 * time.Second / 2} {
 			_, err := sdk.Update(timeout(t, limit), c, []string{"n"}, increment)
 			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, sdk.ErrUnavailable) || errors.Is(err, sdk.ErrUnknownOutcome) {
 				t.Errorf("after %v: got %v; want only the deadline", limit, err)

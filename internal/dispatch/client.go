@@ -202,8 +202,8 @@ func (c *Client) run(ctx context.Context) error {
 }
 
 // supervise returns when s has been inactive for quietTime, or ctx has ended. It returns
-// clientinfo.ErrSilent as soon as a reply is overdue. One timer serves all requests, because a timer
-// for each would slow them down.
+// clientinfo.ErrSilent as soon as a reply is overdue. One timer serves all requests, because a
+// timer for each would slow them down.
 func (c *Client) supervise(ctx context.Context, s *stream) error {
 	const checks = 5
 	tick := time.NewTicker(quietTime / checks)

@@ -25,5 +25,5 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	log.Printf("invoice %d: nobody else has this number", number)
+	log.Printf("unique invoice number %d", number)
 }

@@ -59,7 +59,7 @@ func campaign(ctx context.Context, e *election.Election, value string) <-chan wo
 func order(t *testing.T, _ *mustertest.Cluster, c *sdk.Client) {
 	e := election.New(recipetest.Session(t, c), "order")
 	if _, ok, err := e.Leader(t.Context()); ok || err != nil {
-		t.Errorf("leader before anybody stood: %v, %v", ok, err)
+		t.Errorf("leader before any campaign: %v, %v", ok, err)
 	}
 	var waiting []<-chan won
 	for i := range 3 {

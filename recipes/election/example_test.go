@@ -45,7 +45,7 @@ func ExampleObserver_Observe() {
 			return
 		}
 		if ev.Leader == nil {
-			fmt.Println("nobody leads")
+			fmt.Println("no leader")
 			continue
 		}
 		fmt.Printf("%s leads\n", ev.Leader.Value)

@@ -202,7 +202,7 @@ func TestWaiterKeepsWaitingWhenPredecessorCancels(t *testing.T) {
 		<-second
 		select {
 		case err := <-third:
-			t.Fatalf("the third was let in beside the holder (%v)", err)
+			t.Fatalf("the third waiter acquired a held lock (%v)", err)
 		case <-time.After(time.Minute):
 		}
 		if err := held.Unlock(t.Context()); err != nil {

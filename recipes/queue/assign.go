@@ -194,7 +194,8 @@ func (q *Queue) substitute(ctx context.Context, first *sdk.KV) (again bool) {
 	case err != nil || !ok:
 		return err != nil
 	case now.Key == first.Key && now.ModRevision == first.ModRevision:
-		_ = (&dispatcher{Queue: q, isSubstitute: true}).dispatch(ctx) // the next check shows a failure
+		// the next check shows a failure
+		_ = (&dispatcher{Queue: q, isSubstitute: true}).dispatch(ctx)
 	}
 	*first = now
 	return true

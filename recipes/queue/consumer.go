@@ -111,9 +111,9 @@ func (c *Consumer) beginWork() (over func()) {
 // closeTime bounds how long Close waits for the store.
 const closeTime = 5 * time.Second
 
-// Close releases the items that are claimed and not acked, without counting the attempt. It waits for 5 s at
-// most; during an outage the rest continues in the background until the session ends. It may be
-// called again.
+// Close releases the items that are claimed and not acked, without counting the attempt. It waits
+// for 5 s at most; during an outage the rest continues in the background until the session ends. It
+// may be called again.
 //
 //nolint:contextcheck // the cleanup lasts as long as the session
 func (c *Consumer) Close() {

@@ -118,7 +118,8 @@ func (q *Queue) Drop(ctx context.Context, ids ...string) (int, error) {
 // removeDead deletes keys under dead/, each in one transaction with the operation that then
 // returns.
 func (q *Queue) removeDead(ctx context.Context, ids []string, then func(string, state) sdk.Op) (n int, err error) {
-	if _, err := q.requeueOrphans(ctx, q.knowsLimit); err != nil { // dead letters may still be under held/
+	// dead letters may still be under held/
+	if _, err := q.requeueOrphans(ctx, q.knowsLimit); err != nil {
 		return 0, q.describe(err)
 	}
 	if len(ids) == 0 {

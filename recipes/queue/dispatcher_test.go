@@ -37,7 +37,7 @@ func TestDispatcher(t *testing.T) {
 		}, queue.WithStrictOrder())
 	}
 	for calls, opts := range map[int][]queue.Option{1: nil, 3: {queue.WithStrictOrder()}} {
-		run(t, fmt.Sprintf("hands two items over in %d calls, and looks only for what it lacks", calls), func(r *rig) {
+		run(t, fmt.Sprintf("assigns two items in %d calls, and reads only when necessary", calls), func(r *rig) {
 			r.join(r.mine)
 			w := r.join(r.other)
 			r.Count("")
@@ -62,7 +62,7 @@ func TestDispatcher(t *testing.T) {
 			case <-calls[1].done:
 				i = 1
 			case <-time.After(moment):
-				r.Fatal("nobody is served")
+				r.Fatal("no waiter was served")
 			}
 			served[i], calls[i] = true, r.wait(ws[i], 1)
 		}

@@ -52,7 +52,7 @@ func TestAWaiter(t *testing.T) {
 		r.ends(r.wait(w, 1), "c1", nil)
 		r.equal(r.Count(sitting), 0)
 	})
-	kept("gives back an item whose value it is denied", func(r *rig, w *worker) {
+	kept("releases an item whose value it may not read", func(r *rig, w *worker) {
 		call := r.wait(w, 1)
 		r.At("Range q/items/", recipetest.Deny)
 		r.put("A")

@@ -91,7 +91,7 @@ func TestWork(t *testing.T) {
 		r.is(reported, broken)
 		r.equal(strings.Contains(reported.Error(), "work_test.go"), true)
 	}, queue.WithMaxAttempts(2))
-	run(t, "leaves alone an item that the handler has given back", func(r *rig) {
+	run(t, "ignores an item that the handler has nacked", func(r *rig) {
 		p := r.work(1, func(ctx context.Context, item *queue.Item) error { return item.Nack(ctx, time.Hour, "later") })
 		r.put("a")
 		pass(moment)

@@ -1,12 +1,15 @@
 // Package rpc serves etcd's lock and election services, v3lockpb.Lock and v3electionpb.Election,
-// for gRPC clients in any language. They share their wait queues with the packages lock and election, with etcdctl and with `muster ctl lock`.
+// for gRPC clients in any language. They share their wait queues with the packages lock and
+// election, with etcdctl and with `muster ctl lock`.
 //
 //	rpc.Register(grpcServer, func(context.Context) (*sdk.Client, error) { return client, nil })
 //
 // # Permissions
 //
-// The services make all requests with the call's context, which a member executes with the caller's permissions. A caller can therefore do only what it could do with the keys directly. The marks described below are written, and
-// abandoned keys deleted, in the name of the waiter's user. Writing or deleting a mark requires permission to write its key.
+// The services make all requests with the call's context, which a member executes with the caller's
+// permissions. A caller can therefore do only what it could do with the keys directly. The marks
+// described below are written, and abandoned keys deleted, in the name of the waiter's user.
+// Writing or deleting a mark requires permission to write its key.
 //
 // A call that waits at a member has its user's current permissions, so other changes of users and
 // roles do not affect it. It fails within about a second if its user loses the permission, is
@@ -15,7 +18,10 @@
 //
 // # Guarantees
 //
-// As in etcd, a lease has one key per wait queue, so locking twice with it is the same as locking once. The lock lasts until Unlock or until the lease ends. The server renews the lease while a call waits; afterwards the client must renew it. A client that disconnects while it waits leaves the queue. Unlike etcd's Campaign, a call succeeds only after a quorum has confirmed its key.
+// As in etcd, a lease has one key per wait queue, so locking twice with it is the same as locking
+// once. The lock lasts until Unlock or until the lease ends. The server renews the lease while a
+// call waits; afterwards the client must renew it. A client that disconnects while it waits leaves
+// the queue. Unlike etcd's Campaign, a call succeeds only after a quorum has confirmed its key.
 //
 // # Abandoned calls
 //
@@ -48,7 +54,8 @@
 // loses its key. And etcd's client-side Campaign does not check its key after waiting, so it does
 // not notice that a key that it adopted was withdrawn. Use a new lease for such retries.
 //
-// Errors have etcd's texts. A missing lease has the code NotFound, as in the KV service; etcd's services return Unknown.
+// Errors have etcd's texts. A missing lease has the code NotFound, as in the KV service; etcd's
+// services return Unknown.
 //
 // The .proto files have etcd's package, names and numbers; `make proto` generates the code.
 package rpc

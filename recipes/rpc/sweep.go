@@ -11,8 +11,8 @@ import (
 // calls [Register] should run it with the same client. The client must be able to read
 // _muster/waiting/.
 //
-// userOf returns the user of a call, and actAs returns a context whose requests run as that user. If
-// both are nil, the client itself needs permission to write the waiters' keys. actAs is also
+// userOf returns the user of a call, and actAs returns a context whose requests run as that user.
+// If both are nil, the client itself needs permission to write the waiters' keys. actAs is also
 // called for the user root, to withdraw the key of a waiting call that has lost its permission.
 func Sweep(
 	ctx context.Context, c *sdk.Client, userOf func(context.Context) string, actAs func(context.Context, string) context.Context,

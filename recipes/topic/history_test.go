@@ -142,7 +142,8 @@ func TestAStoredCursorMissesNothingAfterARestore(t *testing.T) {
 }
 
 func TestAPositionWithoutAHistoryGetsAGapAfterARestore(t *testing.T) {
-	for _, since := range []string{"", "xyz"} { // the topic is shorter, or trimmed up to the position
+	// the topic is shorter, or trimmed up to the position
+	for _, since := range []string{"", "xyz"} {
 		synctest.Test(t, func(t *testing.T) {
 			m := membertest.Open(t)
 			prices := topic.New(m.Client(t), "t")

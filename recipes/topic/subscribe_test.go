@@ -16,7 +16,7 @@ import (
 func TestSubscriberBehindCompactionGetsMessagesAndGaps(t *testing.T) {
 	for _, tc := range []struct {
 		name                  string
-		anew                  bool
+		recreated             bool
 		published             string
 		aged                  bool
 		byMessage, byRevision string
@@ -27,15 +27,15 @@ func TestSubscriberBehindCompactionGetsMessagesAndGaps(t *testing.T) {
 		{name: "all just kept", published: "c de", byMessage: "3:c 4:d 5:e", byRevision: "2:--1 3:c 4:d 5:e"},
 		{name: "one trimmed", published: "cd e f", byMessage: "3:-1 4:d 5:e 6:f", byRevision: "3:--1 4:d 5:e 6:f"},
 		{name: "the only one aged", published: "c", aged: true, byMessage: "3:-1", byRevision: "3:--1"},
-		{name: "deleted", anew: true},
-		{name: "anew and shorter", anew: true, published: "x", byMessage: "1:x", byRevision: "1:x"},
-		{name: "anew and as long", anew: true, published: "x y", byMessage: "1:x 2:y", byRevision: "1:x 2:y"},
-		{name: "anew and trimmed", anew: true, published: "wx yz", byMessage: "1:-1 2:x 3:y 4:z", byRevision: "1:--1 2:x 3:y 4:z"},
-		{name: "anew and aged", anew: true, published: "x", aged: true, byMessage: "1:-1", byRevision: "1:--1"},
+		{name: "deleted", recreated: true},
+		{name: "recreated and shorter", recreated: true, published: "x", byMessage: "1:x", byRevision: "1:x"},
+		{name: "recreated and as long", recreated: true, published: "x y", byMessage: "1:x 2:y", byRevision: "1:x 2:y"},
+		{name: "recreated and trimmed", recreated: true, published: "wx yz", byMessage: "1:-1 2:x 3:y 4:z", byRevision: "1:--1 2:x 3:y 4:z"},
+		{name: "recreated and aged", recreated: true, published: "x", aged: true, byMessage: "1:-1", byRevision: "1:--1"},
 	} {
 		run(t, tc.name, func(r *rig) {
 			seen := r.publish("a b")
-			if tc.anew {
+			if tc.recreated {
 				r.remove("t/")
 			}
 			r.publish(tc.published)

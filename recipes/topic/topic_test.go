@@ -231,12 +231,12 @@ func compaction(t *testing.T, c *sdk.Client) {
 }
 
 func recreated(t *testing.T, c *sdk.Client) {
-	to := topic.New(c, "anew")
+	to := topic.New(c, "recreated")
 	publish(t, to, "a", "b", "c")
 	if err := to.Save(t.Context(), "me", topic.Message{Seq: 3, Revision: revision(t, c)}); err != nil {
 		t.Fatal(err)
 	}
-	for _, what := range []string{"anew/log/", "anew/tail"} {
+	for _, what := range []string{"recreated/log/", "recreated/tail"} {
 		if _, err := c.Delete(t.Context(), what, sdk.WithPrefix()); err != nil {
 			t.Fatal(err)
 		}

@@ -158,7 +158,7 @@ func TestFullDiskKeepsPreviousFile(t *testing.T) {
 	}
 	c.Close()
 	if !strings.Contains(log.String(), "no space left") {
-		t.Errorf("the log doesn't tell:\n%s", log.String())
+		t.Errorf("the log lacks the warning:\n%s", log.String())
 	}
 	if got := fmt.Sprint(value(open(t, cache.Config{Source: &script{away: true}, File: file}).View())); got != "old" {
 		t.Errorf("the file has %q", got)

@@ -101,7 +101,8 @@ func (f *Feed) lastConfirmed() time.Time {
 	return f.mu.confirmed
 }
 
-// recordResponse records a response of the watch. While the watch is catching up, that proves nothing.
+// recordResponse records a response of the watch. While the watch is catching up, that proves
+// nothing.
 func (f *Feed) recordResponse() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

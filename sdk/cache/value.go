@@ -140,7 +140,7 @@ type valueMirror[T any] struct {
 	last    sdk.Event // the last one that was committed
 }
 
-func (m *valueMirror[T]) Begin(reset bool)    { m.listing, m.pending = reset, nil }
+func (m *valueMirror[T]) Begin(reset bool)   { m.listing, m.pending = reset, nil }
 func (m *valueMirror[T]) Apply(ev sdk.Event) { m.pending = append(m.pending, ev) }
 
 func (m *valueMirror[T]) Commit(int64) {

@@ -100,7 +100,7 @@ func TestHolderWithoutGrantNoticesKeyDeletion(t *testing.T) {
 			case <-l.Context().Done():
 				wantKeys(t, root, "job/", keys)
 			case <-time.After(limit):
-				t.Errorf("key deleted: %v; the holder was not told", deleted)
+				t.Errorf("key deleted: %v; the holder was not notified", deleted)
 			}
 		})
 	}

@@ -83,7 +83,7 @@ func TestReleaseSucceedsWithEndedContext(t *testing.T) {
 			}
 			cancel()
 			if err := release(ctx); err != nil {
-				t.Errorf("got %v; want nil, since a member was there to be told", err)
+				t.Errorf("got %v; want nil, since a member was reachable", err)
 			}
 			if name == "announcement" {
 				if r := must(client.Get(t.Context(), under))(t); r.Count != 0 {

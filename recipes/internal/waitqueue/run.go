@@ -92,8 +92,8 @@ func (t Task) attempt(ctx context.Context) (started bool, lost, err error) {
 }
 
 // release deletes the key, and returns an error if it was already gone: the watch of a held key
-// starts late and may lag. It makes one attempt, because a retry could not tell which request deleted the
-// key. If that attempt fails, the key goes with the session.
+// starts late and may lag. It makes one attempt, because a retry could not tell which request
+// deleted the key. If that attempt fails, the key goes with the session.
 func (h *Held) release(ctx context.Context) error {
 	h.End()
 	defer h.waiter.awaitRevocation()

@@ -9,47 +9,47 @@ import (
 	"github.com/musterhq/muster/core/transport"
 )
 
-// addresses is what a member knows of where the others are: core/transport's
-// rules, without its connections.
+// addresses holds the peer addresses that a member knows. It follows the rules of core/transport
+// without modeling connections.
 type addresses struct {
-	peers map[uint64][]string // as the members' list has them
-	said  map[uint64][]string // where senders said they are: strangers, and those that moved
-	own   []string            // what others are told
-	ids   []uint64            // scratch of greet
+	peers     map[uint64][]string // from the member list
+	announced map[uint64][]string // URLs announced by unlisted or moved senders
+	self      []string            // URLs that this member announces
+	ids       []uint64            // scratch space for greet
 
-	found []*member // by dial, while what it goes by is
-	as    int       // network.changes then
+	dialed  []*member // cached results of dial
+	version int       // value of network.changes when the cache was filled
 }
 
-// updatePeers follows the members' list; see transport.SetPeers.
+// updatePeers reloads the peer addresses from the member list. See transport.SetPeers.
 func (m *member) updatePeers() {
-	m.known.peers, m.known.found = m.n.Peers(), nil
+	m.known.peers, m.known.dialed = m.n.Peers(), nil
 	if own := m.known.peers[m.id]; own != nil {
-		m.known.own = own
+		m.known.self = own
 	}
-	maps.DeleteFunc(m.known.said, func(id uint64, _ []string) bool { return m.n.Standing(id) == transport.Removed })
+	maps.DeleteFunc(m.known.announced, func(id uint64, _ []string) bool { return m.n.Standing(id) == transport.Removed })
 }
 
-// dial finds the host at which a member is, nil if nobody answers there.
+// dial returns the running host of the member with ID to, or nil if no known URL leads to it.
 func (m *member) dial(to uint64) *member {
 	k, n := &m.known, &m.w.net
-	if k.as != n.changes {
-		k.found, k.as = nil, n.changes
+	if k.version != n.changes {
+		k.dialed, k.version = nil, n.changes
 	}
-	for _, r := range k.found {
+	for _, r := range k.dialed {
 		if r.id == to && m.sharesCluster(r) {
 			return r
 		}
 	}
 	r := m.lookUp(to)
-	if r != nil && !slices.Contains(k.found, r) {
-		k.found = append(k.found, r)
+	if r != nil && !slices.Contains(k.dialed, r) {
+		k.dialed = append(k.dialed, r)
 	}
 	return r
 }
 
 func (m *member) lookUp(to uint64) *member {
-	for _, urls := range [...][]string{m.known.peers[to], m.known.said[to]} {
+	for _, urls := range [...][]string{m.known.peers[to], m.known.announced[to]} {
 		for _, u := range urls {
 			if r := m.w.net.at[u]; r != nil && r.id == to && m.sharesCluster(r) {
 				return r
@@ -61,26 +61,27 @@ func (m *member) lookUp(to uint64) *member {
 
 func (m *member) sharesCluster(r *member) bool { return r.up() && r.n.ClusterID == m.n.ClusterID }
 
-// lookOut has this member find those of its peers that came back as another cluster's.
-func (m *member) lookOut() {
+// probeForeignPeers contacts the peers that restarted as members of a different cluster, and stops
+// those that detect the conflict.
+func (m *member) probeForeignPeers() {
 	for _, r := range m.w.members {
-		if !r.up() || m.sharesCluster(r) || m.w.now < r.pause || !m.w.net.reaches(m, r) {
+		if !r.up() || m.sharesCluster(r) || m.w.now < r.pausedUntil || !m.w.net.reaches(m, r) {
 			continue
 		}
 		if !slices.ContainsFunc(m.known.peers[r.id], func(u string) bool { return m.w.net.at[u] == r }) {
 			continue
 		}
-		if err := r.n.Sought(context.Background(), m.known.own); err != nil {
+		if err := r.n.Sought(context.Background(), m.known.self); err != nil {
 			m.w.stats.Seen["second founding stopped"]++
 			r.crash(killed)
-			r.id = 0 // a supervisor starts it again and again
+			r.id = 0 // its supervisor keeps restarting it
 			r.startIn(m.w.between(10*time.Millisecond, time.Second))
 		}
 	}
 }
 
-// connectedSince is when both ends were there, on this member's clock. That a link
-// is cut shows only in what is not heard any more.
+// connectedSince returns the time, on this member's clock, since which both ends have been running.
+// It ignores cut links, which a member notices only through missing messages.
 func (m *member) connectedSince(id uint64) (time.Duration, bool) {
 	r := m.dial(id)
 	if r == nil {
@@ -89,7 +90,8 @@ func (m *member) connectedSince(id uint64) (time.Duration, bool) {
 	return m.clockAt(max(m.boot, r.boot)), true
 }
 
-// admits decides over a sender as a transport does over a connection.
+// admits reports whether the transport would accept a connection from the sender. If so, it records
+// the sender's URLs.
 func (m *member) admits(from uint64, urls []string) bool {
 	switch m.n.Standing(from) {
 	case transport.Removed:
@@ -99,15 +101,15 @@ func (m *member) admits(from uint64, urls []string) bool {
 			return false
 		}
 	}
-	m.known.said[from] = urls
+	m.known.announced[from] = urls
 	return true
 }
 
-// greet says hello to everybody this member knows, as a transport does that is not
-// connected: who was removed hears of it even if it has nothing to say.
+// greet sends a hello to every known peer, as a disconnected transport does, so that a removed
+// member learns of its removal even if it has no messages to send.
 func (m *member) greet() {
-	life := m.life
-	for _, known := range [...]map[uint64][]string{m.known.peers, m.known.said} {
+	life := m.incarnation
+	for _, known := range [...]map[uint64][]string{m.known.peers, m.known.announced} {
 		ids := m.known.ids[:0]
 		for id := range known {
 			ids = append(ids, id)
@@ -116,25 +118,25 @@ func (m *member) greet() {
 		m.known.ids = ids
 		for _, id := range ids {
 			r := m.dial(id)
-			if r == nil || r == m || m.w.now < r.pause || m.life != life || !m.w.net.reaches(m, r) {
+			if r == nil || r == m || m.w.now < r.pausedUntil || m.incarnation != life || !m.w.net.reaches(m, r) {
 				continue
 			}
-			if !r.admits(m.id, m.known.own) && r.n.Standing(m.id) == transport.Removed {
-				m.expelled(r)
+			if !r.admits(m.id, m.known.self) && r.n.Standing(m.id) == transport.Removed {
+				m.handleRemovalNotice(r)
 			}
 		}
 	}
 }
 
-// expelled is what a sender learns from one that knows of its removal.
-func (m *member) expelled(by *member) {
+// handleRemovalNotice stops m after the member by has reported that m was removed.
+func (m *member) handleRemovalNotice(by *member) {
 	if !m.up() {
 		return
 	}
-	if !m.w.truth.roster.isRemoved(m.id) {
+	if !m.w.oracle.roster.isRemoved(m.id) {
 		m.w.fail("%s says that %s was removed, which it was not", by.name, m.name)
 	}
-	m.outlawed = m.life
+	m.removalNotified = m.incarnation
 	m.leave()
 }
 
@@ -147,8 +149,8 @@ func (n *network) listen(url string, m *member) {
 	}
 }
 
-// leave frees a URL.
-func (n *network) leave(url string, m *member) {
+// unlisten releases a URL.
+func (n *network) unlisten(url string, m *member) {
 	n.changes++
 	if n.at[url] == m {
 		delete(n.at, url)
@@ -156,7 +158,7 @@ func (n *network) leave(url string, m *member) {
 	m.urls = slices.DeleteFunc(m.urls, func(u string) bool { return u == url })
 }
 
-// reaches reports whether a question from one host gets to another and the answer back.
+// reaches reports whether the links between two hosts are intact in both directions.
 func (n *network) reaches(from, to *member) bool {
 	return from == to || !n.links[from.slot][to.slot].cut && !n.links[to.slot][from.slot].cut
 }

@@ -13,18 +13,18 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// client runs one operation after another on members of its choice.
+// A client runs one operation at a time against randomly chosen members.
 type client struct {
-	w    *World
-	id   int
-	at   int // slot of the member it talks to
-	ops  int
-	last string // what it is doing, for the report, and
-	to   string // to which key, if to one
-	done bool   // served once after the faults ended
-	end  bool   // asks for nothing more
+	w        *World
+	id       int
+	at       int // slot of the member in use
+	ops      int
+	lastOp   string // current operation, for failure reports
+	lastKey  string // key of the current operation, if any
+	done     bool   // an operation succeeded after the faults ended
+	stopping bool   // stop after the next successful operation
 
-	floor int64 // what had been acknowledged or shown to anybody when its operation began
+	minRev int64 // highest revision acknowledged or read when the operation began
 
 	lease    int64
 	leaseTTL time.Duration
@@ -33,30 +33,30 @@ type client struct {
 const (
 	opTimeout = 4 * time.Second
 	keysAlive = 6  // keys in use at a time
-	opsPerKey = 60 // then a new generation of keys: keeps histories checkable
+	opsPerKey = 60 // bounds each key's history, so that it can be checked
 )
 
 func newClient(w *World, id int) *client {
-	c := &client{w: w, id: id, at: w.anyone().slot}
+	c := &client{w: w, id: id, at: w.randomHost().slot}
 	w.after(w.between(0, 500*time.Millisecond), c.next)
 	return c
 }
 
-// finish has the client prove that it is served again, then stop. Every other one comes back
-// once when its lease has run out: if that is suspect, it is trusted again.
+// finish makes the client stop after one more successful operation. Every second client also renews
+// its lease once after the TTL has passed, which clears the suspicion if the lease is suspect.
 func (c *client) finish() {
-	c.end = true
+	c.stopping = true
 	if c.id%2 == 0 {
-		c.w.after(c.leaseTTL+4*time.Second, c.comeBack)
+		c.w.after(c.leaseTTL+4*time.Second, c.renewLate)
 	}
 }
 
-func (c *client) comeBack() {
-	m, lid := c.w.anyone(), c.lease
+func (c *client) renewLate() {
+	m, lid := c.w.randomHost(), c.lease
 	if lid == 0 || !m.up() {
 		return
 	}
-	called, id := c.w.now, m.drawID()
+	called, id := c.w.now, m.newID()
 	c.w.leases.of(lid).lastTry = called
 	m.waiting[id] = func(o outcome) {
 		if o.err == nil {
@@ -72,11 +72,11 @@ func (c *client) next() {
 		return
 	}
 	if w.chance(0.05) {
-		c.at = w.anyone().slot
+		c.at = w.randomHost().slot
 	}
 	m := w.members[c.at]
 	if !m.up() {
-		c.at = w.anyone().slot
+		c.at = w.randomHost().slot
 		w.after(w.between(50*time.Millisecond, 300*time.Millisecond), c.next)
 		return
 	}
@@ -86,12 +86,12 @@ func (c *client) next() {
 	c.ops++
 	value := numbered("c", c.id, c.ops)
 	switch x := w.rng.IntN(100); {
-	case c.end:
+	case c.stopping:
 		c.write(m, key, opRecord{kind: opPut, value: value})
 	case w.opts.leasesOnly && x < 80:
 		c.leaseOp(m, value)
 	case w.opts.users && x < 25:
-		c.users(m, value)
+		c.authOp(m, value)
 	case w.opts.quotas && x >= 10 && x < 50:
 		c.quotaOp(m, value)
 	case x < 30:
@@ -117,14 +117,14 @@ func (c *client) next() {
 	}
 }
 
-// numbered is what, a-b; one is made for every operation.
+// numbered returns what followed by "a-b". It avoids fmt because every operation calls it.
 func numbered(what string, a, b int) string {
 	var buf [48]byte
 	return string(strconv.AppendInt(append(strconv.AppendInt(append(buf[:0], what...), int64(a), 10), '-'), int64(b), 10))
 }
 
-// guess is a value for a compare-and-swap to expect: what the member has now,
-// perhaps stale.
+// guess returns the expected value for a compare-and-swap: the member's current value, which may be
+// stale.
 func (c *client) guess(m *member, key string) string {
 	if r, ok := m.n.View().KV.Get([]byte(key)); ok {
 		return string(r.Value())
@@ -132,15 +132,15 @@ func (c *client) guess(m *member, key string) string {
 	return ""
 }
 
-// call runs one operation: start hands it to the member under an id, by which
-// its outcome comes back. The result says whether there was one in time.
+// call runs one operation. start submits it to the member under the given ID. finish receives the
+// outcome and whether it arrived before the timeout.
 func (c *client) call(m *member, what, key string, start func(id uint64), finish func(outcome, bool)) {
 	w := c.w
-	c.last, c.to = what, key
+	c.lastOp, c.lastKey = what, key
 	over := false
-	c.floor = max(w.acked, w.shown)
-	if rev := m.n.View().KV.Rev(); m.n.Step.CaughtUp() && rev < m.missed {
-		w.fail("%s would answer from its own state at revision %d, but %d had been acknowledged before it started", m.name, rev, m.missed)
+	c.minRev = max(w.acked, w.shown)
+	if rev := m.n.View().KV.Rev(); m.n.Step.CaughtUp() && rev < m.startRev {
+		w.fail("%s would serve local reads at revision %d, but %d had been acknowledged before it started", m.name, rev, m.startRev)
 	}
 	end := func(o outcome, known bool) {
 		if over {
@@ -151,44 +151,44 @@ func (c *client) call(m *member, what, key string, start func(id uint64), finish
 			w.stats.Unknown++
 		}
 		if o.err == node.ErrTooManyRequests { //nolint:errorlint // bare
-			w.fail("a %s was refused on %s for too many requests, which there are not", what, m.name)
+			w.fail("%s on %s failed with ErrTooManyRequests, but the member is not overloaded", what, m.name)
 		}
 		finish(o, known)
 		if known && o.err == nil {
-			c.done = c.end
+			c.done = c.stopping
 			w.acked = max(w.acked, o.res.Rev)
 		}
 		think := w.between(0, w.shape.think)
 		if o.err != nil || !known {
 			think += 100 * time.Millisecond
-			c.at = w.anyone().slot
+			c.at = w.randomHost().slot
 		}
 		w.after(think, c.next)
 	}
-	m.do(m.life, func() {
-		id := m.drawID()
+	m.do(m.incarnation, func() {
+		id := m.newID()
 		m.waiting[id] = func(o outcome) { w.after(w.between(0, time.Millisecond), func() { end(o, true) }) }
 		start(id)
 	})
-	w.agenda.addLater(w.now+opTimeout, func() { end(outcome{}, false) })
+	w.queue.addTimeout(w.now+opTimeout, func() { end(outcome{}, false) })
 }
 
-// propose hands one command to a member.
+// propose submits one command to the member.
 func (m *member) propose(id uint64, kind machine.Kind, req proto.Message) {
-	m.hand(id, kind, m.w.truth.ask(commandID{m.id, id}, req))
+	m.proposeEncoded(id, kind, m.w.oracle.submit(commandID{m.id, id}, req))
 }
 
-// hand is propose for an encoded request. What not all members know yet is refused, as
-// Node.Propose does.
-func (m *member) hand(id uint64, kind machine.Kind, body []byte) {
+// proposeEncoded is like propose for an encoded request. Like Node.Propose, it rejects commands
+// that need a higher feature level than the cluster has.
+func (m *member) proposeEncoded(id uint64, kind machine.Kind, body []byte) {
 	if m.n.View().Level < kind.Since() {
 		m.complete(id, outcome{err: machine.ErrMixedReleases})
 		return
 	}
-	m.handCommand(m.commandOf(id, kind, body))
+	m.submitCommand(m.commandOf(id, kind, body))
 }
 
-// read asks for a linearizable read as Node.ReadBarrier does.
+// read starts a linearizable read, as Node.ReadBarrier does.
 func (m *member) read(id uint64) {
 	if m.solo {
 		m.complete(id, outcome{})
@@ -201,10 +201,10 @@ func (c *client) read(m *member, key string) {
 	h := c.w.begin(key, opRecord{kind: opGet})
 	c.call(m, "get", key, m.read, func(o outcome, known bool) {
 		if !known || o.err != nil {
-			c.w.drop(h) // a read without an answer says nothing
+			c.w.drop(h) // a failed read does not constrain the history
 			return
 		}
-		c.w.truth.read(c.w, m, o.view, c.floor, []string{key})
+		c.w.oracle.read(c.w, m, o.view, c.minRev, []string{key})
 		value := ""
 		if r, ok := o.view.KV.Get([]byte(key)); ok {
 			value = string(r.Value())
@@ -223,15 +223,14 @@ func (c *client) readAll(m *member, generation int) {
 		for i := range keysAlive {
 			keys = append(keys, numbered("k", generation, i), txnKeys[i])
 		}
-		c.w.truth.read(c.w, m, o.view, c.floor, keys)
+		c.w.oracle.read(c.w, m, o.view, c.minRev, keys)
 	})
 }
 
-// txnKeys are written by transactions alone.
+// txnKeys are the keys that only transactions write.
 var txnKeys = [keysAlive]string{"t0", "t1", "t2", "t3", "t4", "t5"}
 
-// txn changes several keys in one revision; truth and specification check what
-// comes of it.
+// txn changes several keys in one revision. The oracle checks the result.
 func (c *client) txn(m *member, value string) {
 	w := c.w
 	key := func() []byte { return []byte(txnKeys[w.rng.IntN(keysAlive)]) }
@@ -240,7 +239,7 @@ func (c *client) txn(m *member, value string) {
 	}
 	del := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("t0"), RangeEnd: []byte("t2"), PrevKv: true}}}
 	all := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("t"), RangeEnd: []byte("u")}}}
-	// A revision that may be compacted: that all members have to see alike.
+	// This revision may be compacted. All members must agree on whether it is.
 	past := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{
 		Key: []byte("t"), RangeEnd: []byte("u"), Revision: max(0, w.acked-w.rng.Int64N(60)),
 	}}}
@@ -296,7 +295,7 @@ func (c *client) write(m *member, key string, op opRecord) {
 			if resp.GetSucceeded() {
 				result = "won"
 			} else if len(resp.GetResponses()) == 0 {
-				c.w.fail("a txn was acknowledged without its answer")
+				c.w.fail("a txn was acknowledged without a response")
 			} else if kvs := resp.GetResponses()[0].GetResponseRange().GetKvs(); len(kvs) > 0 {
 				result = "lost to " + string(kvs[0].GetValue())
 			}
@@ -305,7 +304,7 @@ func (c *client) write(m *member, key string, op opRecord) {
 	})
 }
 
-// neverHappened reports errors after which the command certainly has no effect.
+// neverHappened reports whether err guarantees that the command had no effect.
 func neverHappened(err error) bool {
 	return err == node.ErrNoLeader || err == node.ErrTooManyRequests || err == machine.ErrMixedReleases //nolint:errorlint // the stepper returns these bare
 }
@@ -344,7 +343,7 @@ func (c *client) leaseOp(m *member, value string) {
 		lid := c.lease
 		switch {
 		case lid%3 == 0 && c.ops%3 == 0:
-			c.lineUp(m, lid, value)
+			c.toggleLock(m, lid, value)
 			return
 		case c.ops%2 == 0:
 			c.register(m, lid, value)
@@ -355,7 +354,7 @@ func (c *client) leaseOp(m *member, value string) {
 		}, func(outcome, bool) {})
 	case w.chance(0.3):
 		lid := c.lease
-		c.call(m, "take a key from its lease", "", func(id uint64) {
+		c.call(m, "detach key from lease", "", func(id uint64) {
 			m.propose(id, machine.Put, &pb.PutRequest{Key: c.leaseKey(lid), Value: []byte(value)})
 		}, func(outcome, bool) {})
 	case w.chance(0.3):
@@ -371,8 +370,8 @@ func (c *client) leaseOp(m *member, value string) {
 	}
 }
 
-// register writes what a registrar does: an instance and its health, if nobody else has changed the one, and under
-// another lease than before if that was lost.
+// register imitates a registrar: it writes an instance key and a health key, unless the instance
+// key has changed since it was read. If the previous lease was lost, the keys move to the new one.
 func (c *client) register(m *member, lid int64, value string) {
 	key := fmt.Appendf(nil, "lease/of-%d", c.id)
 	health := append(bytes.Clone(key), "/health"...)
@@ -389,11 +388,12 @@ func (c *client) register(m *member, lid int64, value string) {
 	}, func(outcome, bool) {})
 }
 
-// lineUp does what locks do: it takes a place in a line under the lease and reads who is first. Who has a place gives it up.
-func (c *client) lineUp(m *member, lid int64, value string) {
+// toggleLock imitates a lock: it joins the wait queue under the lease and reads the first waiter.
+// If the client is already queued, it leaves the queue instead.
+func (c *client) toggleLock(m *member, lid int64, value string) {
 	key := fmt.Appendf(nil, "lock/%x", lid)
 	first := rangeOp(&pb.RangeRequest{Key: []byte("lock/"), RangeEnd: []byte("lock0"), Limit: 1, SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND})
-	c.call(m, "stand in line", "", func(id uint64) {
+	c.call(m, "toggle lock", "", func(id uint64) {
 		m.propose(id, machine.Txn, &pb.TxnRequest{
 			Compare: []*pb.Compare{{Key: key, Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}},
 			Success: []*pb.RequestOp{putOp(key, value, lid), first},
@@ -410,7 +410,7 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// leaseKey is one of several that a lease may take with it.
+// leaseKey returns one of several keys to attach to the lease.
 func (c *client) leaseKey(lid int64) []byte {
 	kind := "lease"
 	if lid%3 == 0 && c.ops%3 == 0 {

@@ -8,10 +8,9 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// insist has the operator ask for a change until it is carried out, or refused for
-// having been.
-func insist(w *World, c membership.Change, then func()) {
-	again := func() { w.after(100*time.Millisecond, func() { insist(w, c, then) }) }
+// requestUntilApplied retries a change until it is applied, or is rejected because it already was.
+func requestUntilApplied(w *World, c membership.Change, then func()) {
+	again := func() { w.after(100*time.Millisecond, func() { requestUntilApplied(w, c, then) }) }
 	via := w.operator.via()
 	if via == nil {
 		again()
@@ -33,7 +32,7 @@ func insist(w *World, c membership.Change, then func()) {
 	})
 }
 
-// admit adds a host on a URL and starts it beside that.
+// admit adds a member at url and starts its host concurrently.
 func admit(w *World, url string, learner bool, then func(id uint64)) {
 	via := w.operator.via()
 	if via == nil {
@@ -52,17 +51,18 @@ func admit(w *World, url string, learner bool, then func(id uint64)) {
 	c.Member = membership.Member{ID: via.n.FreshID([]string{url}, via.cfg.Wall()), PeerURLs: []string{url}, IsLearner: learner}
 	w.operator.names[c.Member.ID] = host.cfg.Name
 	host.startIn(10 * time.Millisecond)
-	insist(w, c, func() { then(c.Member.ID) })
+	requestUntilApplied(w, c, func() { then(c.Member.ID) })
 }
 
-// founder is a member of the initial cluster; its host may be down before it knows its id.
-func founder(w *World, slot int) membership.Member {
+// initialMember returns a member of the initial cluster, even if its host is down and has no ID
+// yet.
+func initialMember(w *World, slot int) membership.Member {
 	m := w.members[slot]
 	return membership.Member{ID: membership.MemberID(m.cfg.InitialCluster[m.cfg.Name], m.cfg.Token, 0)}
 }
 
-// checkpoints has every member take one.
-func checkpoints(w *World) {
+// checkpointAll makes every member write a checkpoint.
+func checkpointAll(w *World) {
 	for _, m := range w.members {
 		if m.up() {
 			m.save(m.n.View())
@@ -70,8 +70,8 @@ func checkpoints(w *World) {
 	}
 }
 
-// TestEveryCrashPointOfMembershipChanges plays joining, promotion, removal,
-// replacement and refusals once for every I/O of one of the members concerned.
+// TestEveryCrashPointOfMembershipChanges runs joins, promotions, removals, replacements and
+// rejected changes with a crash at every I/O of an affected member.
 func TestEveryCrashPointOfMembershipChanges(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return
@@ -79,32 +79,32 @@ func TestEveryCrashPointOfMembershipChanges(t *testing.T) {
 	nothing := func(uint64) {}
 	joining := func(w *World) {
 		admit(w, "http://new:2380", true, func(id uint64) {
-			w.after(100*time.Millisecond, func() { checkpoints(w) })
-			insist(w, membership.Change{Op: membership.Promote, Member: membership.Member{ID: id}}, func() { checkpoints(w) })
+			w.after(100*time.Millisecond, func() { checkpointAll(w) })
+			requestUntilApplied(w, membership.Change{Op: membership.Promote, Member: membership.Member{ID: id}}, func() { checkpointAll(w) })
 		})
 	}
 	removal := func(slot int) func(*World) {
 		return func(w *World) {
-			insist(w, membership.Change{Op: membership.Remove, Member: founder(w, slot)}, func() { checkpoints(w) })
+			requestUntilApplied(w, membership.Change{Op: membership.Remove, Member: initialMember(w, slot)}, func() { checkpointAll(w) })
 		}
 	}
 	replacement := func(w *World) {
 		old := w.members[2]
 		old.retire()
-		insist(w, membership.Change{Op: membership.Remove, Member: founder(w, 2)}, func() {
+		requestUntilApplied(w, membership.Change{Op: membership.Remove, Member: initialMember(w, 2)}, func() {
 			admit(w, "http://m2:2380", false, nothing)
-			w.after(500*time.Millisecond, func() { checkpoints(w) })
+			w.after(500*time.Millisecond, func() { checkpointAll(w) })
 		})
 	}
 	moving := func(w *World) {
 		m := w.members[1]
 		w.net.listen("http://moved:2380", m)
-		c := membership.Change{Op: membership.UpdatePeer, Member: founder(w, 1)}
+		c := membership.Change{Op: membership.UpdatePeer, Member: initialMember(w, 1)}
 		c.Member.PeerURLs = []string{"http://moved:2380"}
-		insist(w, c, func() { w.net.leave("http://m1:2380", m) })
+		requestUntilApplied(w, c, func() { w.net.unlisten("http://m1:2380", m) })
 	}
-	// All members refuse what the leader lets pass, and a second change comes
-	// while the first is under way.
+	// The leader proposes a change that all members reject, and a second change arrives while the
+	// first is pending.
 	refused := func(w *World) {
 		c := membership.Change{Op: membership.AddVoter, Member: membership.Member{ID: 99, PeerURLs: []string{"http://m1:2380"}}}
 		for i := range 20 {
@@ -121,7 +121,7 @@ func TestEveryCrashPointOfMembershipChanges(t *testing.T) {
 		name          string
 		members, slot int
 		script        func(*World)
-		must          string // what must have come about
+		must          string // event that must have occurred
 	}{
 		{"joiner", 3, 3, joining, "members changed"},
 		{"leader of a joiner", 1, 0, joining, "members changed"},
@@ -142,7 +142,7 @@ func TestEveryCrashPointOfMembershipChanges(t *testing.T) {
 				},
 			}, c.slot, 15, func(w *World) {
 				if w.stats.Seen[c.must] == 0 {
-					t.Errorf("it came to no %q: %v", c.must, w.stats.Seen)
+					t.Errorf("event %q did not occur: %v", c.must, w.stats.Seen)
 				}
 			})
 		})

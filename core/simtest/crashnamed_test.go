@@ -11,14 +11,13 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// lostExpiry is a script in which the leader is cut off when it has proposed an
-// expiry, and renewals of that lease wait: to be confirmed by a quorum that is not
-// heard any more, or, if the followers' disks stall before that, for the outcome of
-// the expiry, which the next leader inherits.
+// lostExpiry is a script that isolates the leader after it has proposed a lease expiry. Renewals of
+// the lease then wait either for an unreachable quorum or, if the followers' disks stalled earlier,
+// for the result of the expiry, which the next leader inherits.
 type lostExpiry struct {
 	stall    bool
 	granted  bool
-	answered int // of renewals
+	answered int // number of renewals that got a response
 }
 
 const (
@@ -33,7 +32,8 @@ func (s *lostExpiry) play(w *World) {
 	campaign(w)
 	cut, first := 2450*time.Millisecond, 2500*time.Millisecond
 	if s.stall {
-		cut, first = 3200*time.Millisecond, 2700*time.Millisecond // or they renew the lease
+		// earlier renewals would extend the lease
+		cut, first = 3200*time.Millisecond, 2700*time.Millisecond
 		slow := func(d time.Duration) func() {
 			return func() { w.members[1].slow, w.members[2].slow = d, d }
 		}
@@ -44,7 +44,7 @@ func (s *lostExpiry) play(w *World) {
 		if !l.up() {
 			return
 		}
-		ticket, called := l.drawID(), w.now
+		ticket, called := l.newID(), w.now
 		l.waiting[ticket] = func(o outcome) {
 			then(o)
 			if o.err == nil {
@@ -67,7 +67,7 @@ func (s *lostExpiry) play(w *World) {
 	w.after(6*time.Second, w.net.repair)
 }
 
-func TestALeaderThatLosesLeadershipWithExpiriesProposedKeepsNobodyWaiting(t *testing.T) {
+func TestDeposedLeaderAnswersRenewalsOfExpiringLease(t *testing.T) {
 	for _, stall := range []bool{false, true} {
 		s := lostExpiry{stall: stall}
 		w := prepare(t, Options{Seed: 9, Members: 3, Clients: 2, Duration: 9 * time.Second, shape: small(), script: s.play})
@@ -83,17 +83,17 @@ func (s *lostExpiry) check(t *testing.T, w *World) {
 	if !s.granted || s.answered != renewals {
 		t.Errorf("granted: %v; %d of %d renewals were answered", s.granted, s.answered, renewals)
 	}
-	if w.leases.of(lostLease).gone == 0 {
-		t.Error("the lease lives on")
+	if w.leases.of(lostLease).endedAt == 0 {
+		t.Error("the lease did not expire")
 	}
 }
 
 // fullDisk is a script in which a member has no room for a checkpoint, and later none
 // for its log.
 type fullDisk struct {
-	saved   bool // the checkpoint that had no room
-	lived   bool // the member went on without it
-	stopped bool // when its log could not grow
+	saved   bool // the checkpoint succeeded despite the full disk
+	lived   bool // the member survived the failed checkpoint
+	stopped bool // the member stopped when its log could not grow
 }
 
 func (s *fullDisk) play(w *World) {
@@ -101,27 +101,26 @@ func (s *fullDisk) play(w *World) {
 	m := w.members[0]
 	campaign(w)
 	w.after(500*time.Millisecond, func() {
-		m.fill(100)
+		m.fillDisk(100)
 		if m.up() {
-			life, failed := m.life, w.stats.Seen["checkpoint failed"]
+			life, failed := m.incarnation, w.stats.Seen["checkpoint failed"]
 			m.save(m.n.View())
-			s.saved, s.lived = w.stats.Seen["checkpoint failed"] == failed, m.life == life
+			s.saved, s.lived = w.stats.Seen["checkpoint failed"] == failed, m.incarnation == life
 		}
 		if m.up() {
-			m.release() // before the log needs room
+			m.freeDisk() // before the log needs room
 		}
 	})
-	w.after(600*time.Millisecond, m.release)
-	w.after(650*time.Millisecond, func() { checkpoints(w) })
-	w.after(700*time.Millisecond, func() { m.fill(10) })
+	w.after(600*time.Millisecond, m.freeDisk)
+	w.after(650*time.Millisecond, func() { checkpointAll(w) })
+	w.after(700*time.Millisecond, func() { m.fillDisk(10) })
 	w.after(2500*time.Millisecond, func() {
 		s.stopped = !m.up()
-		m.release()
+		m.freeDisk()
 	})
 }
 
-// A full disk fails checkpoints, which the member survives, and log writes,
-// which it does not; with room again it comes back with all it acknowledged.
+// Once space is available again, the member must restart with everything that it acknowledged.
 func TestAFullDiskFailsCheckpointsAndStopsTheMemberOnlyWhenTheLogCannotGrow(t *testing.T) {
 	for _, members := range []int{1, 3} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
@@ -138,16 +137,16 @@ func TestAFullDiskFailsCheckpointsAndStopsTheMemberOnlyWhenTheLogCannotGrow(t *t
 func (s *fullDisk) check(t *testing.T) {
 	t.Helper()
 	if s.saved || !s.lived {
-		t.Errorf("without room a checkpoint was written: %v, and the member went on: %v", s.saved, s.lived)
+		t.Errorf("with a full disk: checkpoint written = %v, member survived = %v", s.saved, s.lived)
 	}
 	if !s.stopped {
-		t.Error("the member went on although its log could not grow")
+		t.Error("the member kept running although its log could not grow")
 	}
 }
 
-// TestEveryCrashPointOfNamedScripts plays what has gone wrong elsewhere, with a power
-// cut at every I/O of a member concerned. (Others of these are among the workloads of
-// TestEveryCrashPoint and the membership changes.)
+// TestEveryCrashPointOfNamedScripts runs scenarios that caused bugs in other systems, with a power
+// cut at every I/O of an affected member. TestEveryCrashPoint and the membership tests cover more
+// of them.
 func TestEveryCrashPointOfNamedScripts(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return

@@ -13,14 +13,14 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// small is a cluster whose segments, window and budgets are so small that every
-// path through the disk is taken within a second or two.
+// small returns a shape with segments, log window and budgets so small that a run exercises every
+// disk code path within two seconds.
 func small() *shape {
 	return &shape{think: 200 * time.Millisecond, segmentBytes: 4 << 10, keepBytes: 1, checkpoints: 0.001, drift: 0, streamBudget: 4 << 10, leaseTTL: 2, learners: 1}
 }
 
-// workload cuts segments, takes checkpoints, releases log, has a follower miss
-// so much that it is sent a checkpoint, and restarts a member.
+// workload returns a script that cuts segments, writes checkpoints, releases the log, makes a
+// follower lag until it needs a checkpoint, and restarts a member.
 func workload(restart int) func(*World) {
 	return func(w *World) {
 		at := func(t time.Duration, f func()) { w.after(t, f) }
@@ -46,9 +46,8 @@ func workload(restart int) func(*World) {
 	}
 }
 
-// TestEveryCrashPoint plays the workload once for every I/O of one member that a
-// crash could fall on, recovery included, and for every way in which a crash
-// treats what was not synced.
+// TestEveryCrashPoint runs the workload with a crash at every I/O of one member, including
+// recovery, in every crash mode.
 func TestEveryCrashPoint(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return
@@ -70,10 +69,9 @@ func TestEveryCrashPoint(t *testing.T) {
 	}
 }
 
-// crashEverywhere plays a plan without a power cut, which check looks at, and then
-// with one before each change of a member's disk and in every way; and with one
-// more in the recovery from it. All of them with make sim-crash, one in so many
-// otherwise.
+// crashEverywhere runs a script without a power cut and passes the result to check. It then reruns
+// it in every crash mode with a cut before each disk change, and with a second cut during recovery.
+// It tests every stride-th point, or all of them under make sim-crash.
 func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*World)) {
 	t.Helper()
 	plain, err := crashAt(t, opts, slot, powerCut{})
@@ -92,7 +90,7 @@ func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*W
 		runs++
 		w, err := crashAt(t, opts, slot, c)
 		if err != nil {
-			t.Fatalf("a crash (%v) at I/O %d of %d, once more after %d (0: not): %v", c.mode, c.at, total, c.again, err)
+			t.Fatalf("a crash (%v) at I/O %d of %d, and again after %d (0: never): %v", c.mode, c.at, total, c.again, err)
 		}
 		if w.members[slot].disk.cutAt == c.at {
 			t.Fatalf("no crash came at I/O %d of %d", c.at, total)
@@ -115,24 +113,24 @@ func crashEverywhere(t *testing.T, opts Options, slot, stride int, check func(*W
 	t.Logf("%d runs over %d crash points", runs, total)
 }
 
-// recoveryChanges is how many changes a recovery makes to the disk (18 to 31), and some more.
+// recoveryChanges exceeds the number of disk changes that a recovery makes (18 to 31).
 const recoveryChanges = 32
 
-// powerCut is when a member's power goes, and when again: before the at-th change
-// to its disk, and after that many more.
+// A powerCut specifies the disk change before which the power fails, and after how many more
+// changes it fails again.
 type powerCut struct {
 	at, again int
 	mode      crashMode
 }
 
-// crashAt plays a plan with a power cut.
+// crashAt runs a script with a power cut.
 func crashAt(t *testing.T, opts Options, slot int, cut powerCut) (*World, error) {
 	t.Helper()
 	w := prepare(t, opts)
 	script := opts.script
 	w.mode = &cut.mode
 	w.opts.script = func(w *World) { script(w) }
-	w.transfer, w.noBreaks, w.operator.patience = 50*time.Millisecond, true, 500*time.Millisecond
+	w.transfer, w.noBreaks, w.operator.timeout = 50*time.Millisecond, true, 500*time.Millisecond
 	w.onMember = func(m *member) {
 		if m.slot == slot {
 			m.disk.cutAt, m.disk.cutAgain = cut.at, cut.again
@@ -165,11 +163,11 @@ func TestACrashBetweenInstallingACheckpointAndResettingTheLogIsSurvived(t *testi
 	}
 }
 
-// A checkpoint takes longer to send than the window takes to move on: the log
-// after it is held, so one checkpoint is enough.
+// The log window advances faster than a checkpoint can be sent. The leader retains the log after
+// the checkpoint, so one checkpoint is enough.
 func TestOneCheckpointIsEnoughForAFollowerBeyondTheWindow(t *testing.T) {
 	shape := small()
-	shape.keepBytes = 1 << 10 // some round trips' worth
+	shape.keepBytes = 1 << 10 // a few round trips of entries
 	w := prepare(t, Options{
 		Seed: 5, Members: 3, Clients: 4, Duration: 5 * time.Second, think: 10 * time.Millisecond, shape: shape,
 		script: func(w *World) {
@@ -179,7 +177,7 @@ func TestOneCheckpointIsEnoughForAFollowerBeyondTheWindow(t *testing.T) {
 			for i := range 600 {
 				w.after(150*time.Millisecond+time.Duration(i)*5*time.Millisecond, func() {
 					l := w.members[0]
-					l.propose(l.drawID(), machine.Put, &pb.PutRequest{Key: fmt.Appendf(nil, "w%d", i), Value: []byte("x")})
+					l.propose(l.newID(), machine.Put, &pb.PutRequest{Key: fmt.Appendf(nil, "w%d", i), Value: []byte("x")})
 				})
 			}
 		},
@@ -194,7 +192,7 @@ func TestOneCheckpointIsEnoughForAFollowerBeyondTheWindow(t *testing.T) {
 	}
 }
 
-// prepare makes a world for a test that has a plan.
+// prepare creates a world for a scripted test.
 func prepare(t *testing.T, opts Options) *World {
 	t.Helper()
 	w := newWorld(t, opts)
@@ -205,6 +203,6 @@ func prepare(t *testing.T, opts Options) *World {
 func (w *World) run() error {
 	w.guard(w.init)
 	w.guard(w.play)
-	_, err := w.finished()
+	_, err := w.result()
 	return err
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// snapshotOfARun is what `muster ctl snapshot save` gets from a member that has
-// worked for a while.
+// snapshotOfARun returns the output of `muster ctl snapshot save` for a member that has run for a
+// while.
 func snapshotOfARun(t *testing.T) ([]byte, *machine.View) {
 	t.Helper()
 	var file bytes.Buffer
@@ -33,7 +33,7 @@ func snapshotOfARun(t *testing.T) ([]byte, *machine.View) {
 			for i := range 20 {
 				w.after(time.Duration(100+i)*time.Millisecond, func() {
 					m := w.members[0]
-					m.propose(m.drawID(), machine.Put, &pb.PutRequest{Key: fmt.Appendf(nil, "s%d", i), Value: bytes.Repeat([]byte("x"), 300)})
+					m.propose(m.newID(), machine.Put, &pb.PutRequest{Key: fmt.Appendf(nil, "s%d", i), Value: bytes.Repeat([]byte("x"), 300)})
 				})
 			}
 			w.after(1900*time.Millisecond, func() {
@@ -62,9 +62,9 @@ func put(t *testing.T, fs vfs.FS, name string, b []byte) {
 	}
 }
 
-// TestEveryCrashPointOfARestore cuts the power at each I/O of `muster ctl
-// snapshot restore`. A restore that was reported done is whole; one that was not
-// has left nothing that passes for a restored member.
+// TestEveryCrashPointOfARestore cuts the power at each I/O of `muster ctl snapshot restore`. A
+// restore that reported success must be complete. Any other must leave nothing that looks like a
+// restored member.
 func TestEveryCrashPointOfARestore(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return
@@ -133,14 +133,15 @@ func TestEveryCrashPointOfARestore(t *testing.T) {
 				}
 				refused++
 			case cluster == restored && at != rev:
-				t.Fatalf("cut at I/O %d (%v): half of the data was taken for all: revision %d instead of %d", cut, mode, at, rev)
+				t.Fatalf("cut at I/O %d (%v): an incomplete restore was accepted: revision %d instead of %d", cut, mode, at, rev)
 			case cluster != restored && missing == nil:
-				t.Fatalf("cut at I/O %d (%v): a cluster was founded in what the restore left", cut, mode)
+				t.Fatalf("cut at I/O %d (%v): a new cluster was bootstrapped in the incomplete restore", cut, mode)
 			}
-			// The operator restores into what is left, as the refusal says, unless a member has been made of it.
+			// Unless the directory holds a complete member, the operator restores into it again, as
+			// the error message advises.
 			disk = disk.Crash(w.rng, vfs.CrashKeep)
 			if err := begin(disk); openErr == nil != errors.Is(err, restore.ErrDirInUse) || openErr != nil && err != nil {
-				t.Fatalf("cut at I/O %d (%v): restoring over what is left: %v", cut, mode, err)
+				t.Fatalf("cut at I/O %d (%v): restoring over the incomplete restore: %v", cut, mode, err)
 			}
 			if openErr == nil {
 				continue

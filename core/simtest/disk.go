@@ -11,11 +11,11 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// crashMode is a vfs.CrashMode or killed.
+// A crashMode is a vfs.CrashMode or killed.
 type crashMode int8
 
-// killed: the process ends, its machine goes on. What was written and not
-// synced is there, and may still be lost by a later power cut.
+// killed means that the process dies but the machine keeps running. Unsynced writes remain visible,
+// but a later power cut may still lose them.
 const killed crashMode = -1
 
 func (c crashMode) String() string {
@@ -37,40 +37,40 @@ var (
 	errEIO      = &os.PathError{Op: "simulated", Path: "disk", Err: syscall.EIO}
 )
 
-// disk is what is wrong with a member's disk, or soon will be.
+// disk holds the current and scheduled faults of a member's disk.
 type disk struct {
-	changes int // I/Os so far that a crash could fall on, over all lives
-	// cutAt is the number of the change before which the power goes; 0: none.
+	changes int // number of mutating operations, over all incarnations
+	// cutAt is the number of the mutating operation before which the power fails, or 0.
 	cutAt int
-	// cutAgain is after how many more changes it goes once more; 0: never. That
-	// does happen, also when faults have ended: recovering is also what comes then.
-	cutAgain int
-	relapse  bool // cutAt is that
-	// fail says what becomes of the next operation it returns an error for.
+	// cutAgain is the number of further operations after which the power fails again, or 0. The
+	// second cut happens even after the faults have ended, because recovery may run then.
+	cutAgain  int
+	secondCut bool // cutAt refers to the second cut
+	// fail, if set, is called for each operation until it returns an error, which is injected.
 	fail func(vfs.Op) error
-	// hurt: a fault has struck in this life, so the member may give up.
-	hurt bool
-	full bool
-	// damaged: a file was changed behind the member's back. mirror is the disk before.
+	// faulted is set if a fault was injected in this incarnation, which allows the member to exit.
+	faulted bool
+	full    bool
+	// damaged is set if a file was corrupted. mirror is a copy of the disk from before that.
 	damaged bool
 	mirror  *vfs.Mem
-	rotten  rot
+	flipped bitFlip
 }
 
-// rot is one bit that was flipped.
-type rot struct {
+// A bitFlip records one flipped bit.
+type bitFlip struct {
 	name   string
 	at     int64
-	around [16]byte // as it is now
+	around [16]byte // file contents at the offset after the flip
 	mask   byte
 }
 
-// renew begins another life.
-func (d *disk) renew() {
-	d.hurt = d.full
+// resetFaulted prepares the disk for the member's next incarnation.
+func (d *disk) resetFaulted() {
+	d.faulted = d.full
 }
 
-// inject decides over one operation.
+// inject returns the error to inject into op, or nil.
 func (m *member) inject(op vfs.Op) error {
 	if m.dead {
 		return errPowerCut
@@ -79,26 +79,26 @@ func (m *member) inject(op vfs.Op) error {
 	if op.Kind.Changes() {
 		if d.changes++; d.changes == d.cutAt {
 			m.dead = true
-			d.cutAt, d.relapse = 0, false
+			d.cutAt, d.secondCut = 0, false
 			if d.cutAgain > 0 {
-				d.cutAt, d.cutAgain, d.relapse = d.changes+d.cutAgain, 0, true
+				d.cutAt, d.cutAgain, d.secondCut = d.changes+d.cutAgain, 0, true
 			}
 			return errPowerCut
 		}
 	}
 	if d.fail != nil {
 		if err := d.fail(op); err != nil {
-			d.fail, d.hurt = nil, true
+			d.fail, d.faulted = nil, true
 			return err
 		}
 	}
 	return nil
 }
 
-// lose leaves of the disk what a crash leaves.
-func (m *member) lose(mode crashMode) {
+// crashDisk discards the data that a crash in the given mode loses.
+func (m *member) crashDisk(mode crashMode) {
 	m.dead = false
-	m.disk.renew()
+	m.disk.resetFaulted()
 	if mode == killed {
 		m.mem.Kill()
 		return
@@ -106,7 +106,7 @@ func (m *member) lose(mode crashMode) {
 	m.mem = m.mem.Crash(m.w.rng, vfs.CrashMode(mode))
 }
 
-// failNext has the next operation of a kind fail.
+// failNext makes the next operation of the given kind fail if its path contains in.
 func (m *member) failNext(kind vfs.Kind, in string, err error) {
 	m.disk.fail = func(op vfs.Op) error {
 		if op.Kind == kind && strings.Contains(op.Name, in) {
@@ -116,8 +116,8 @@ func (m *member) failNext(kind vfs.Kind, in string, err error) {
 	}
 }
 
-// fill leaves the disk with room for so many bytes more; release takes that back.
-func (m *member) fill(room int64) {
+// fillDisk limits the free space to room bytes until freeDisk is called.
+func (m *member) fillDisk(room int64) {
 	const huge = 1 << 50
 	m.mem.SetCapacity(huge)
 	free, err := m.mem.Free("/")
@@ -125,18 +125,17 @@ func (m *member) fill(room int64) {
 		m.w.fail("%s: %v", m.name, err)
 	}
 	m.mem.SetCapacity(huge - int64(free) + room)
-	m.disk.full, m.disk.hurt = true, true
+	m.disk.full, m.disk.faulted = true, true
 }
 
-func (m *member) release() {
+func (m *member) freeDisk() {
 	m.mem.SetCapacity(0)
 	m.disk.full = false
 }
 
-// rot flips a bit of a file at rest where the loss can be told from a crash: in
-// a checkpoint, or in a part of the log that a later segment vouches for. The
-// member must be down.
-func (m *member) rot() bool {
+// corruptFile flips a bit where corruption can be distinguished from a crash: in a checkpoint, or
+// in a log segment other than the last. It reports whether it did. The member must be down.
+func (m *member) corruptFile() bool {
 	w := m.w
 	var names []string
 	if ns, err := m.mem.ReadDir("data/checkpoints"); err == nil {
@@ -157,10 +156,10 @@ func (m *member) rot() bool {
 		return false
 	}
 	if m.disk.damaged {
-		return false // one at a time: see mended
+		return false // one corruption at a time; see repairFile
 	}
 	m.disk.mirror = m.mem.Crash(w.rng, vfs.CrashKeep)
-	r := rot{name: names[w.rng.IntN(len(names))], mask: 1 << w.rng.IntN(8)}
+	r := bitFlip{name: names[w.rng.IntN(len(names))], mask: 1 << w.rng.IntN(8)}
 	done := false
 	m.patch(r.name, func(f vfs.File, size int64) error {
 		if done = size > 0; !done {
@@ -169,28 +168,29 @@ func (m *member) rot() bool {
 		r.at = w.rng.Int64N(size)
 		return r.flip(f)
 	})
-	m.disk.damaged, m.disk.rotten = done, r
+	m.disk.damaged, m.disk.flipped = done, r
 	return done
 }
 
-// mended ends a damage that a start survived, so that the next one is again the only one.
-func (m *member) mended() {
+// repairFile undoes a corruption that the member survived at startup, so that at most one exists at
+// a time.
+func (m *member) repairFile() {
 	m.disk.damaged, m.disk.mirror = false, nil
-	r := m.disk.rotten
-	m.disk.rotten = rot{}
+	r := m.disk.flipped
+	m.disk.flipped = bitFlip{}
 	if _, err := m.mem.Stat(r.name); r.name == "" || err != nil {
 		return
 	}
 	m.patch(r.name, func(f vfs.File, _ int64) error {
 		var now [16]byte
 		if n, _ := f.ReadAt(now[:], r.at); n == 0 || now != r.around {
-			return nil // written anew since
+			return nil // the file has been rewritten
 		}
 		return r.flip(f)
 	})
 }
 
-func (r *rot) flip(f vfs.File) error {
+func (r *bitFlip) flip(f vfs.File) error {
 	var b [1]byte
 	if _, err := f.ReadAt(b[:], r.at); err != nil {
 		return err
@@ -206,7 +206,7 @@ func (r *rot) flip(f vfs.File) error {
 	return err
 }
 
-// patch changes a file behind its owner's back.
+// patch modifies a file directly, bypassing the member and fault injection.
 func (m *member) patch(name string, do func(f vfs.File, size int64) error) {
 	f, err := m.mem.OpenFile(name, os.O_RDWR, 0)
 	if err != nil {

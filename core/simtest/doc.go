@@ -1,62 +1,69 @@
-// Package simtest is the deterministic simulator. It runs whole clusters from a seed: real steppers, logs, checkpoints,
-// machines and watch hubs over a simulated network, disk and clock, in one goroutine and virtual time. DESIGN.md has
-// the commands.
+// Package simtest is the deterministic simulator. It runs whole clusters from a seed: real
+// steppers, logs, checkpoints, machines and watch hubs over a simulated network, disk and clock, in
+// one goroutine and virtual time. DESIGN.md has the commands.
 //
 // # Main types
 //
-//   - [World] holds the virtual time, the event queue, the members, the network and the clients. [Run] plays one seed
-//     and returns what it found.
-//   - member is one node.Member on a vfs.Mem, which loses unsynced data in a crash. A crash may come between any two
-//     I/Os.
+//   - [World] holds the virtual time, the event queue, the members, the network and the clients.
+//     [Run] plays one seed and returns the first violation.
+//   - member is one node.Member on a vfs.Mem, which loses unsynced data in a crash. A crash may
+//     come between any two I/Os.
 //   - client runs one operation at a time and records call, return and result.
-//   - operator adds, promotes, moves, removes and replaces members. joining.go simulates what core/node's goroutines
-//     and a supervisor do around that; addresses.go simulates core/transport's rules for addresses and removed members.
-//   - truth is the committed history; its roster is the membership.
+//   - operator adds, promotes, moves, removes and replaces members. joining.go simulates the
+//     related work of core/node's goroutines and of a process supervisor; addresses.go simulates
+//     core/transport's rules for addresses and removed members.
+//   - oracle records the committed history, and its roster records the membership.
 //
 // # What is checked
 //
-//   - core/spec executes every committed entry too. Revisions, replies and refusals must agree, and periodically the
-//     whole state, leases included.
-//   - Every member applies the same entries and events and has the same running hash at each index. Every value is
-//     written once.
-//   - State survives a restart: everything that a view exports equals what went into its checkpoint (kept.go).
-//     Revisions that are not compacted keep their contents.
-//   - One run in four is a rolling upgrade from the last release (upgrade.go). No member may meet an unknown command,
-//     and all new features must work at the end.
-//   - The history ID is that of the first committed BeginHistory, and arrives in the entry that raises the level.
-//   - Every key's history is linearizable (porcupine, with Horn and Kroening's per-key partition), including operations
-//     with unknown outcome. A read of one or many keys shows a committed state, no older than anything acknowledged or
-//     read before it began.
-//   - A member serves local reads only once it has everything that was acknowledged before it started.
-//   - Watchers of all keys and of ranges get every revision's events once, in order, complete and with the right
-//     previous value, across crashes, checkpoint installs and moves to other members. A new stream resumes from the
-//     last progress notification. The server cancels a watcher only for a real compaction, and no event follows any
-//     cancellation.
-//   - A lease never ends before its last answered renewal plus its TTL on the fastest allowed clock. An unrenewed lease
-//     ends soon after the faults stop, with all keys in one revision. In runs with mild faults (keeper.go), a lease
-//     that is renewed through a healthy majority survives.
-//   - All members accept or refuse a membership change alike, by etcd's rules, and its caller is told the outcome.
-//     Member lists and raft's voters match the history at every index, checkpoints included. raft drops no change
-//     silently, and no id is reused. Learners don't campaign and are promoted only when they have data. A removed
-//     member stops, and learns of its removal on its next start.
-//   - A damaged file is refused, or another is used in its place. A failed checkpoint stops no member.
+//   - core/spec executes every committed entry too. Revisions, responses and errors must agree, and
+//     periodically the whole state, leases included.
+//   - Every member applies the same entries and events and has the same running hash at each index.
+//     Every value is written once.
+//   - State survives a restart: everything that a view exports equals the checkpointed state
+//     (durability.go). Revisions that are not compacted keep their contents.
+//   - One run in four is a rolling upgrade from the last release (upgrade.go). No member may
+//     receive an unknown command, and all new features must work at the end.
+//   - The history ID is that of the first committed BeginHistory, and arrives in the entry that
+//     raises the level.
+//   - Every key's history is linearizable (porcupine, with Horn and Kroening's per-key partition),
+//     including operations with unknown outcome. A read of one or many keys shows a committed
+//     state, no older than anything acknowledged or read before it began.
+//   - A member serves local reads only once it has everything that was acknowledged before it
+//     started.
+//   - Watchers of all keys and of ranges get every revision's events once, in order, complete and
+//     with the right previous value, across crashes, checkpoint installs and moves to other
+//     members. A new stream resumes from the last progress notification. The server cancels a
+//     watcher only for a real compaction, and no event follows any cancellation.
+//   - A lease never ends before its last answered renewal plus its TTL on the fastest allowed
+//     clock. An unrenewed lease ends soon after the faults stop, with all keys in one revision. In
+//     runs with mild faults (mild.go), a lease that is renewed through a healthy majority survives.
+//   - All members agree on whether a membership change is valid under etcd's rules, and the caller
+//     receives that outcome. Member lists and raft's voters match the history at every index,
+//     checkpoints included. raft drops no change silently, and no id is reused. Learners don't
+//     campaign and are promoted only when they have data. A removed member stops, and learns of its
+//     removal on its next start.
+//   - A corrupt file is rejected, or another is used in its place. A failed checkpoint stops no
+//     member.
 //   - Once faults stop, every member catches up and every client is served.
 //
 // # Determinism
 //
-// The same seed gives the same run. All randomness comes from one generator plus one per fault, raft's own
-// (crypto/rand) is seeded through testing/cryptotest, and nothing depends on map order or real time. A hash over every
-// step and message verifies this. A process runs one simulation at a time.
+// The same seed gives the same run. All randomness comes from one generator plus one per fault,
+// raft's own (crypto/rand) is seeded through testing/cryptotest, and nothing depends on map order
+// or real time. A hash over every step and message verifies this. A process runs one simulation at
+// a time.
 //
-// A failing seed prints a command that replays it and one that shrinks it: to fewer members, clients and watchers, less
-// time, and only the necessary faults, which are printed as a script.
+// A failing seed prints a command that replays it and one that shrinks it: to fewer members,
+// clients and watchers, less time, and only the necessary faults, which are printed as a script.
 //
 // # Not simulated
 //
-//   - The goroutines of node.Node, the transport's connections and gRPC. They have their own tests, and internal/test/e2e.
-//   - A member that loses its disk and returns under the same id, except in scripted tests. In random runs it is
-//     replaced or joins by itself.
-//   - Misdirected writes to the log; only checkpoints suffer them. At the log's end such a write looks like an unsynced
-//     tail, and raft can't recover from that.
+//   - The goroutines of node.Node, the transport's connections and gRPC. They have their own tests,
+//     and internal/test/e2e.
+//   - A member that loses its disk and returns under the same id, except in scripted tests. In
+//     random runs it is replaced or rejoins automatically.
+//   - Misdirected writes to the log; only checkpoints suffer them. At the log's end such a write
+//     looks like an unsynced tail, and raft can't recover from that.
 //   - Jumps of the monotonic clock, which kernels don't allow. Clocks do drift and pause.
 package simtest

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// faultKind is one kind of bad luck. do reports whether it came about.
+// A faultKind is one kind of fault. do injects it and reports whether it took effect.
 type faultKind struct {
 	name   string
 	weight int
@@ -51,13 +51,13 @@ func faultKinds() []faultKind {
 			return true
 		}},
 		{"full disk", 3, func(w *World, m *member) bool {
-			m.fill(w.rng.Int64N(64 << 10))
-			w.after(w.between(500*time.Millisecond, 5*time.Second), m.release)
+			m.fillDisk(w.rng.Int64N(64 << 10))
+			w.after(w.between(500*time.Millisecond, 5*time.Second), m.freeDisk)
 			return true
 		}},
 		{"bit rot at rest", 3, func(w *World, m *member) bool {
 			w.crashFor(m, w.between(10*time.Millisecond, time.Second))
-			return m.rot()
+			return m.corruptFile()
 		}},
 		{"misdirected checkpoint write", 2, func(w *World, m *member) bool {
 			if !m.up() || m.disk.damaged {
@@ -66,7 +66,7 @@ func faultKinds() []faultKind {
 			m.failNext(vfs.OpWrite, "checkpoints", &vfs.Misdirected{Off: w.rng.Int64N(8 << 10)})
 			m.disk.mirror, m.disk.damaged = m.mem.Crash(w.rng, vfs.CrashKeep), true
 			m.save(m.n.View())
-			life := m.life
+			life := m.incarnation
 			m.do(life, func() { w.crashFor(m, time.Second) })
 			return true
 		}},
@@ -77,8 +77,8 @@ func faultKinds() []faultKind {
 			w.after(w.between(500*time.Millisecond, 8*time.Second), w.net.repair)
 			return true
 		}},
-		{"partial partition", 5, func(w *World, m *member) bool { // both reach the rest
-			o := w.anyone()
+		{"partial partition", 5, func(w *World, m *member) bool { // both can still reach the others
+			o := w.randomHost()
 			if o == m {
 				return false
 			}
@@ -87,7 +87,7 @@ func faultKinds() []faultKind {
 			return true
 		}},
 		{"one-way cut", 6, func(w *World, _ *member) bool {
-			i, j := w.anyone(), w.anyone()
+			i, j := w.randomHost(), w.randomHost()
 			if i == j {
 				return false
 			}
@@ -111,19 +111,19 @@ func faultKinds() []faultKind {
 				return false
 			}
 			d := w.between(100*time.Millisecond, 6*time.Second)
-			m.pause = max(m.pause, w.now+d)
-			life := m.life
+			m.pausedUntil = max(m.pausedUntil, w.now+d)
+			life := m.incarnation
 			w.after(d, func() { m.wake(life) })
 			return true
 		}},
 		{"leader pauses and is cut off", 3, func(w *World, _ *member) bool {
 			l := w.leader()
-			if l == nil || w.now < l.pause {
+			if l == nil || w.now < l.pausedUntil {
 				return false
 			}
-			// When it wakes it takes itself for the leader until it notices.
-			d, life := w.between(2*time.Second, 6*time.Second), l.life
-			l.pause = w.now + d
+			// After resuming, it acts as leader until it learns of the new term.
+			d, life := w.between(2*time.Second, 6*time.Second), l.incarnation
+			l.pausedUntil = w.now + d
 			w.cutOff(l.slot)
 			w.after(d, func() { l.wake(life) })
 			w.after(d+2*time.Second, w.net.repair)
@@ -149,12 +149,12 @@ func faultKinds() []faultKind {
 			return true
 		}},
 		{"checkpoint at a bad moment", 6, func(w *World, m *member) bool {
-			m.do(m.life, m.checkpoint)
+			m.do(m.incarnation, m.checkpoint)
 			return m.up()
 		}},
 		{"leader transfer", 4, func(w *World, _ *member) bool {
 			l := w.leader()
-			if l == nil || w.now < l.pause {
+			if l == nil || w.now < l.pausedUntil {
 				return false
 			}
 			l.step(func(s *node.Stepper) {
@@ -174,20 +174,20 @@ func diskFault(kind vfs.Kind, err error) func(*World, *member) bool {
 	}
 }
 
-// inflicted is a fault that came about.
-type inflicted struct {
+// An injectedFault records a fault that took effect.
+type injectedFault struct {
 	number int
 	at     time.Duration
 	kind   string
 	member string
 }
 
-func (f inflicted) String() string {
+func (f injectedFault) String() string {
 	return fmt.Sprintf("%4d at %v: %s, %s", f.number, f.at.Round(time.Millisecond), f.kind, f.member)
 }
 
-// nextFault does something bad now and schedules the next one. Each draws from a
-// generator of its own: when some are left out, the others stay what they are.
+// nextFault injects a fault and schedules the next one. Each fault uses its own random generator,
+// so that omitting some faults does not change the others.
 func (w *World) nextFault() {
 	if w.calm || w.failure != nil {
 		return
@@ -198,12 +198,12 @@ func (w *World) nextFault() {
 	defer func() { w.rng = rng }()
 	w.rng = rand.New(rand.NewPCG(w.opts.Seed, 1<<32+uint64(number)))
 	delay := w.between(200*time.Millisecond, 4*time.Second)
-	m := w.anyone()
+	m := w.randomHost()
 	if l := w.leader(); w.chance(0.4) && l != nil {
-		m = l // what happens to the leader is more interesting
+		m = l // faults on the leader find more bugs
 	}
 	if k := w.drawFault(); w.opts.Faults == nil || slices.Contains(w.opts.Faults, number) {
-		w.inflict(number, m, k)
+		w.injectFault(number, m, k)
 	}
 	w.after(delay, w.nextFault)
 }
@@ -235,7 +235,7 @@ func (w *World) draw(kinds []faultKind) faultKind {
 	panic("unreachable")
 }
 
-func (w *World) inflict(number int, m *member, k faultKind) {
+func (w *World) injectFault(number int, m *member, k faultKind) {
 	if slices.Contains(w.opts.Without, k.name) {
 		return
 	}
@@ -243,7 +243,7 @@ func (w *World) inflict(number int, m *member, k faultKind) {
 	w.log.Info("fault", "kind", k.name, "member", m.name, "at", w.now)
 	if k.do(w, m) {
 		w.stats.Faults[k.name]++
-		w.inflicted = append(w.inflicted, inflicted{number, w.now, k.name, m.name})
+		w.injected = append(w.injected, injectedFault{number, w.now, k.name, m.name})
 	}
 }
 
@@ -263,8 +263,8 @@ func (w *World) cutOff(slot int) {
 	}
 }
 
-// partition splits the members into two sides that do not hear each other. False:
-// all are on one.
+// partition splits the members randomly into two groups that cannot communicate. It returns false
+// if one group is empty.
 func (w *World) partition() (split bool) {
 	side := make([]bool, len(w.members))
 	for i := range side {
@@ -286,14 +286,14 @@ func (w *World) heal() {
 	w.net.repair()
 	for _, m := range w.hosts() {
 		m.slow, m.lag, m.disk.fail = 0, 0, nil
-		if w.mode == nil && !m.disk.relapse { // a plan's comes, be it now
+		if w.mode == nil && !m.disk.secondCut { // a scripted power cut stays armed
 			m.disk.cutAt = 0
 		}
-		m.release()
+		m.freeDisk()
 		m.runAs(machine.Latest)
-		if m.pause > w.now {
-			m.pause = w.now
-			m.wake(m.life)
+		if m.pausedUntil > w.now {
+			m.pausedUntil = w.now
+			m.wake(m.incarnation)
 		}
 		if !m.up() {
 			m.startIn(0)
@@ -301,24 +301,24 @@ func (w *World) heal() {
 	}
 }
 
-// settled reports whether the calm cluster has recovered in every respect.
+// settled reports whether the cluster has fully recovered after the faults ended.
 func (w *World) settled() bool { return w.unsettled() == "" }
 
 func (w *World) unsettled() string {
 	var left []string
 	for _, c := range w.clients {
 		if !c.done {
-			left = append(left, fmt.Sprintf("client %d is not served (%s %s)", c.id, c.last, c.to))
+			left = append(left, fmt.Sprintf("client %d is not served (%s %s)", c.id, c.lastOp, c.lastKey))
 		}
 	}
 	left = append(left, w.unsettledMembers()...)
 	for _, x := range w.watches {
-		if rev := x.owed(int64(len(w.truth.events))); rev != 0 {
+		if rev := x.firstMissing(int64(len(w.oracle.events))); rev != 0 {
 			left = append(left, fmt.Sprintf("%s on %s did not see revision %d", x.name, x.where(), rev))
 		}
 	}
-	if n := len(w.truth.spec.Leases()); n > 0 {
-		left = append(left, fmt.Sprintf("%d leases live on", n))
+	if n := len(w.oracle.spec.Leases()); n > 0 {
+		left = append(left, fmt.Sprintf("%d leases have not expired", n))
 	}
 	return strings.Join(left, "; ")
 }

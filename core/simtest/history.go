@@ -19,19 +19,20 @@ const (
 
 func (k opKind) String() string { return [...]string{"get", "put", "delete", "cas"}[k] }
 
-// opRecord is what a client asked of one key.
+// An opRecord is a client's operation on one key.
 type opRecord struct {
 	kind          opKind
 	expect, value string
 }
 
-// opResult is what it was told. Unknown: nothing, so anything may have happened.
+// An opResult is the response to an operation. If unknown is set, no response arrived and the
+// operation may or may not have taken effect.
 type opResult struct {
 	text    string
 	unknown bool
 }
 
-// call is one operation on its way; see World.history.
+// A call is one operation in World.history.
 type call struct {
 	key      string
 	op       opRecord
@@ -80,7 +81,7 @@ var register = porcupine.Model{
 	},
 }
 
-// checkHistories holds every key's history to the model.
+// checkHistories checks that the history of every key is linearizable.
 func (w *World) checkHistories() error {
 	type history struct {
 		key string

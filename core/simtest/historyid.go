@@ -6,9 +6,9 @@ import (
 	"github.com/musterhq/muster/core/machine"
 )
 
-// committedHistory is the first BeginHistory command in the log, which alone has an effect.
+// committedHistory records the first BeginHistory command in the log. Later ones have no effect.
 type committedHistory struct {
-	index uint64 // 0: none yet
+	index uint64 // 0 until one is committed
 	body  []byte
 }
 

@@ -13,11 +13,10 @@ import (
 	"github.com/musterhq/muster/core/node/join"
 )
 
-// How a host comes into the cluster and leaves it: what core/node's goroutines
-// and the operator's supervisor do around a node.Member.
+// This file simulates how a host joins and leaves the cluster: the work that core/node's goroutines
+// and a process supervisor do around a node.Member.
 
-// newHost adds a host that is to join: url is where it will be reached, name
-// what its flags call it, peers whom it is told of.
+// newHost adds a host that will join the cluster with the given peer URL, name and initial peers.
 func (w *World) newHost(url, name string, peers map[string][]string) *member {
 	m := newMember(w, len(w.members))
 	w.members = append(w.members, m)
@@ -25,31 +24,31 @@ func (w *World) newHost(url, name string, peers map[string][]string) *member {
 	m.cfg.Name, m.cfg.Join, m.cfg.InitialCluster = name, true, peers
 	m.cfg.InitialCluster[name] = []string{url}
 	w.net.listen(url, m)
-	m.newcomer()
+	m.chooseRelease()
 	if w.onMember != nil {
 		w.onMember(m)
 	}
 	return m
 }
 
-// ask is how a joiner learns about the cluster from the host at a URL.
-func (m *member) ask(_ context.Context, url string) ([]byte, error) {
+// queryPeer returns the cluster information that the host at url reports to a joining member.
+func (m *member) queryPeer(_ context.Context, url string) ([]byte, error) {
 	r := m.w.net.at[url]
 	switch {
-	case m.w.opts.older && r != nil && r.life == 0:
-		return r.predecessor()
-	case r == nil || m.w.now < r.pause || !m.w.net.reaches(m, r):
-		return nil, errNobody
+	case m.w.opts.older && r != nil && r.incarnation == 0:
+		return r.olderClusterInfo()
+	case r == nil || m.w.now < r.pausedUntil || !m.w.net.reaches(m, r):
+		return nil, errNoResponse
 	case r.up():
 		return r.n.Info()
-	case r.visits():
+	case r.isSelfJoining():
 		return join.VisitorInfo(r.cfg.Visitor, r.cfg.JoinPeers[0])
 	}
-	return nil, errNobody
+	return nil, errNoResponse
 }
 
-// predecessor is what a member of an older cluster says, whose URLs are this host's.
-func (m *member) predecessor() ([]byte, error) {
+// olderClusterInfo returns the response of a member of an older cluster that uses this host's URLs.
+func (m *member) olderClusterInfo() ([]byte, error) {
 	const token = "older"
 	info := join.Info{Version: 3, ClusterID: 1, Self: membership.MemberID(m.urls, token, 0), Index: 1000, Settled: true}
 	for _, p := range m.w.members {
@@ -58,33 +57,35 @@ func (m *member) predecessor() ([]byte, error) {
 	return json.Marshal(info)
 }
 
-var errNobody = errors.New("nobody answers")
+var errNoResponse = errors.New("no response")
 
-// notJoined reports whether a member could not be opened because the cluster
-// does not let it in, or not yet.
-func (m *member) notJoined(err error) bool {
+// handleJoinError reports whether err means that the cluster has not admitted the member. If so, it
+// retires the host or schedules another attempt.
+func (m *member) handleJoinError(err error) bool {
 	w := m.w
 	switch {
 	case errors.Is(err, node.ErrRemoved):
-		if !w.truth.roster.isRemoved(m.id) {
-			w.fail("%s takes itself for removed, which it was not: %v", m.name, err)
+		if !w.oracle.roster.isRemoved(m.id) {
+			w.fail("%s wrongly reports that it was removed: %v", m.name, err)
 		}
 		w.stats.Seen["start after removal refused"]++
 		m.retire()
-	case m.visits(): // its supervisor is in place of the loop in which it looks for the cluster
+	case m.isSelfJoining(): // restarts stand in for the discovery loop
 		w.stats.Seen["looked for the cluster"]++
-		if via := w.operator.via(); via != nil && (w.calm || w.chance(0.1)) { // those it knew may have moved
-			m.cfg.JoinPeers = w.operator.list(via, m.urls[0])
+		// the known peers may have moved
+		if via := w.operator.via(); via != nil && (w.calm || w.chance(0.1)) {
+			m.cfg.JoinPeers = w.operator.joinURLs(via, m.urls[0])
 		}
 		m.mem.Kill()
 		m.startIn(w.between(100*time.Millisecond, 500*time.Millisecond))
 	case m.id != 0:
 		return false
 	case errors.Is(err, join.ErrNoPeer), errors.Is(err, join.ErrNotAdded), errors.Is(err, join.ErrTooFewPeers), errors.Is(err, join.ErrLostData):
-		// Cut off, or too early: the supervisor tries again.
+		// The host is partitioned or started too early, so the supervisor retries.
 		w.stats.Seen["join refused"]++
-		if errors.Is(err, join.ErrNoPeer) || w.calm { // who answers may have been removed, and not know
-			w.operator.correct(m)
+		// the responder may be unaware of its own removal
+		if errors.Is(err, join.ErrNoPeer) || w.calm {
+			w.operator.refreshPeers(m)
 		}
 		m.mem.Kill()
 		m.startIn(w.between(100*time.Millisecond, 2*time.Second))
@@ -94,13 +95,13 @@ func (m *member) notJoined(err error) bool {
 	return true
 }
 
-// introduce tells the cluster this member's name; see Node.publishSelf.
-func (m *member) introduce(life int) {
-	if m.life != life || !m.up() || m.named {
+// publishName publishes this member's name to the cluster. See Node.publishSelf.
+func (m *member) publishName(life int) {
+	if m.incarnation != life || !m.up() || m.named {
 		return
 	}
 	m.do(life, func() {
-		id := m.drawID()
+		id := m.newID()
 		m.waiting[id] = func(o outcome) {
 			if o.err != nil {
 				return
@@ -109,66 +110,66 @@ func (m *member) introduce(life int) {
 				m.named = m.named || p.ID == m.id && p.Name == m.cfg.Name
 			}
 			if m.named && len(m.cfg.JoinPeers) > 0 {
-				m.seekVote(life)
+				m.promoteSelf(life)
 			}
-			if m.named || m.mute {
+			if m.named || m.withholdName {
 				return
 			}
 			m.w.after(0, func() {
 				m.do(life, func() {
-					m.hand(m.drawID(), machine.MemberAttributes, machine.EncodeMemberAttributes(m.id, m.cfg.Name, m.cfg.ClientURLs))
+					m.proposeEncoded(m.newID(), machine.MemberAttributes, machine.EncodeMemberAttributes(m.id, m.cfg.Name, m.cfg.ClientURLs))
 				})
 			})
 		}
 		m.read(id)
 	})
-	m.w.after(time.Second, func() { m.introduce(life) })
+	m.w.after(time.Second, func() { m.publishName(life) })
 }
 
-// leave ends a removed member an election time-out later; see Node.leave.
+// leave stops a removed member after an election timeout. See Node.leave.
 func (m *member) leave() {
-	if m.leaving == m.life {
+	if m.leaving == m.incarnation {
 		return
 	}
-	m.leaving = m.life
-	life, stays := m.life, 0
+	m.leaving = m.incarnation
+	life, stays := m.incarnation, 0
 	var stay func()
 	stay = func() {
-		if stays++; m.n.MayBeNeeded() && m.outlawed != life && stays < 30 {
+		if stays++; m.n.MayBeNeeded() && m.removalNotified != life && stays < 30 {
 			m.w.after(electionTicks*tick, func() { m.do(life, stay) })
 			return
 		}
-		m.left()
+		m.closeRemoved()
 	}
 	m.w.after(electionTicks*tick, func() { m.do(life, stay) })
 }
 
-// left ends a removed member as Node.Close does. Some supervisors start it once
-// more, and it must find out.
-func (m *member) left() {
+// closeRemoved stops a removed member as Node.Close does. Sometimes the supervisor restarts it, and
+// the member must then detect its removal.
+func (m *member) closeRemoved() {
 	w := m.w
 	w.note('x', m.slot, nil)
 	w.stats.Seen["removed member stopped"]++
-	w.kept.note(w, m, m.n.View())
+	w.saved.record(w, m, m.n.View())
 	err := m.n.SaveFinal(context.Background())
 	if m.dead {
 		m.die(err)
 		return
 	}
-	if err != nil && !m.disk.hurt {
+	if err != nil && !m.disk.faulted {
 		w.fail("%s cannot write its last checkpoint: %v", m.name, err)
 		return
 	}
 	err = m.n.Release()
 	m.stop()
-	if err != nil && !m.dead && !m.disk.hurt {
+	if err != nil && !m.dead && !m.disk.faulted {
 		w.fail("%s: %v", m.name, err)
 		return
 	}
-	if m.dead || m.disk.hurt || w.chance(0.4) && m.departures < 3 {
+	if m.dead || m.disk.faulted || w.chance(0.4) && m.departures < 3 {
 		m.departures++
 		if m.dead {
-			m.lose(w.crashMode())
+			m.crashDisk(w.crashMode())
 		} else {
 			m.mem.Kill()
 		}
@@ -178,33 +179,33 @@ func (m *member) left() {
 	m.retire()
 }
 
-// retire ends a host for good.
+// retire shuts a host down permanently.
 func (m *member) retire() {
 	m.crash(killed)
-	m.gone, m.goneSince = true, m.w.now
+	m.retired, m.retiredAt = true, m.w.now
 	for len(m.urls) > 0 {
-		m.w.net.leave(m.urls[0], m)
+		m.w.net.unlisten(m.urls[0], m)
 	}
 }
 
-// hosts are those that are not gone for good.
+// hosts returns the hosts that have not been retired.
 func (w *World) hosts() []*member {
 	var all []*member
 	for _, m := range w.members {
-		if !m.gone {
+		if !m.retired {
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
-// anyone is a host drawn at random.
-func (w *World) anyone() *member {
+// randomHost returns a random host that has not been retired.
+func (w *World) randomHost() *member {
 	all := w.hosts()
 	return all[w.rng.IntN(len(all))]
 }
 
-// memberOf finds the host that is a member, nil if none ever was.
+// memberOf returns the host with the given member ID, or nil if there is none.
 func (w *World) memberOf(id uint64) *member {
 	for _, m := range w.members {
 		if m.id == id {
@@ -214,34 +215,34 @@ func (w *World) memberOf(id uint64) *member {
 	return nil
 }
 
-// unsettledMembers says what is still missing of a membership that all agree on.
+// unsettledMembers describes each way in which the members have not yet converged.
 func (w *World) unsettledMembers() (left []string) {
-	for _, p := range w.truth.roster.members {
+	for _, p := range w.oracle.roster.members {
 		m := w.memberOf(p.ID)
 		switch {
-		case m == nil || m.gone:
-			left = append(left, fmt.Sprintf("member %x of %v is not there", p.ID, p.PeerURLs))
+		case m == nil || m.retired:
+			left = append(left, fmt.Sprintf("member %x at %v has no host", p.ID, p.PeerURLs))
 		case !m.up():
 			left = append(left, m.name+" is down")
-		case m.n.View().Index < w.truth.applies:
-			left = append(left, fmt.Sprintf("%s applied %d of %d", m.name, m.n.View().Index, w.truth.applies))
+		case m.n.View().Index < w.oracle.lastIndex:
+			left = append(left, fmt.Sprintf("%s applied %d of %d", m.name, m.n.View().Index, w.oracle.lastIndex))
 		case p.Name != m.cfg.Name:
-			left = append(left, m.name+" is not known by its name")
+			left = append(left, m.name+" has not published its name")
 		case m.n.View().Level != machine.Latest:
-			left = append(left, fmt.Sprintf("%s is at feature level %d, though all speak %d", m.name, m.n.View().Level, machine.Latest))
+			left = append(left, fmt.Sprintf("%s is at feature level %d, but all members support %d", m.name, m.n.View().Level, machine.Latest))
 		}
 	}
 	for _, m := range w.hosts() {
-		if m.up() && w.truth.roster.lookup(m.id) == nil && m.canHear() {
-			left = append(left, m.name+" was removed and runs on")
+		if m.up() && w.oracle.roster.lookup(m.id) == nil && m.canReachMember() {
+			left = append(left, m.name+" was removed but is still running")
 		}
 	}
 	return left
 }
 
-// canHear reports whether somebody this member knows could tell it of its removal.
-func (m *member) canHear() bool {
-	for _, p := range m.w.truth.roster.members {
+// canReachMember reports whether m can dial a current member, which could notify it of its removal.
+func (m *member) canReachMember() bool {
+	for _, p := range m.w.oracle.roster.members {
 		if r := m.dial(p.ID); r != nil {
 			return true
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// loseDisk has a host come back with its old flags and an empty disk, for a while.
-// Taking its id, it would vote a second time.
+// loseDisk restarts a host temporarily with its old flags and an empty disk. It must not reuse its
+// ID, or it could vote twice.
 func (m *member) loseDisk(after time.Duration) {
 	id := m.id
 	m.crash(killed)
@@ -21,12 +21,12 @@ func (m *member) loseDisk(after time.Duration) {
 			m.w.fail("%s took its id again after it lost its disk", m.name)
 		}
 		m.retire()
-		m.id = id // the operator knows whom to remove
+		m.id = id // so that the operator can remove it
 	})
 }
 
-// restartAll has two members killed and started in a network that is whole, of which
-// b stands for election, and beside them a third one that has lost its disk.
+// restartAll repairs the network, restarts a and b, and makes b campaign. It also restarts loser
+// with an empty disk.
 func restartAll(w *World, a, b, loser *member) {
 	a.crash(killed)
 	b.crash(killed)
@@ -37,9 +37,9 @@ func restartAll(w *World, a, b, loser *member) {
 	w.after(60*time.Millisecond, func() { b.step(func(s *node.Stepper) { s.Campaign() }) })
 }
 
-// yetToReplay has all members of a cluster killed, and one of them loses its disk. It
-// asks the others in the moment in which they have loaded their checkpoints, from
-// before it told its name, and not replayed their logs.
+// yetToReplay kills all members, and one of them loses its disk. That member queries the others
+// after they have loaded checkpoints that predate its name, but before they have replayed their
+// logs.
 func yetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 2, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax, o.shape.checkpoints = true, 0
@@ -54,10 +54,11 @@ func yetToReplay(o *Options) {
 		w.after(2600*time.Millisecond, func() {
 			j := w.newHost("http://h1:2380", "m2", map[string][]string{a.cfg.Name: a.urls, b.cfg.Name: b.urls})
 			j.startIn(0)
-			w.after(2400*time.Millisecond, func() { w.cutOff(b.slot) }) // so that only two have what comes next
+			// only two members get the next entries
+			w.after(2400*time.Millisecond, func() { w.cutOff(b.slot) })
 			w.after(3400*time.Millisecond, func() {
 				if !j.named {
-					w.fail("%s runs under no name", j.name)
+					w.fail("%s is running without a published name", j.name)
 				}
 				restartAll(w, a, b, j)
 			})
@@ -65,10 +66,11 @@ func yetToReplay(o *Options) {
 	}
 }
 
-func TestAMemberThatHasYetToReplayItsLogVouchesForNobody(t *testing.T) { played(t, yetToReplay) }
+func TestMemberDoesNotConfirmJoinBeforeReplay(t *testing.T) { mustRun(t, yetToReplay) }
 
-// foundersYetToReplay is the same of a founder. They have no checkpoint but the first, which holds no names.
-func foundersYetToReplay(o *Options) {
+// initialYetToReplay is like yetToReplay for an initial member. The members have only the first
+// checkpoint, which holds no names.
+func initialYetToReplay(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.checkpoints = 0
 	o.script = func(w *World) {
@@ -81,14 +83,14 @@ func foundersYetToReplay(o *Options) {
 	}
 }
 
-func TestAFounderThatLostItsDiskDoesNotFoundTheClusterAgain(t *testing.T) {
-	played(t, foundersYetToReplay)
+func TestWipedInitialMemberDoesNotBootstrapAgain(t *testing.T) {
+	mustRun(t, initialYetToReplay)
 }
 
-// The list is of four voters. The change that two of them have in their logs and do
-// not know to be committed makes them three, and two of those went on without them.
-func TestOfFourVotersThoseThatLagDoNotCount(t *testing.T) {
-	played(t, func(o *Options) {
+// The member list has four voters. Two of them do not know that a change to three voters is
+// committed, and two of those three have made progress without them.
+func TestLaggingVotersCannotConfirmJoin(t *testing.T) {
+	mustRun(t, func(o *Options) {
 		o.Seed = 2
 		o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 9, 14*time.Second, small(), 20*time.Millisecond
 		o.script = func(w *World) {
@@ -106,15 +108,15 @@ func TestOfFourVotersThoseThatLagDoNotCount(t *testing.T) {
 					l.lo, l.hi = 300*time.Millisecond, 301*time.Millisecond
 				}
 				j.startIn(400 * time.Millisecond)
-				w.after(400*time.Millisecond, func() { soonAsItTellsItsName(w, a, b, c, j) })
+				w.after(400*time.Millisecond, func() { afterNamePublished(w, a, b, c, j) })
 			})
 		}
 	})
 }
 
-func soonAsItTellsItsName(w *World, a, b, c, j *member) {
+func afterNamePublished(w *World, a, b, c, j *member) {
 	if len(j.waiting) == 0 || !j.up() || j.n.View().Index == 0 || j.named {
-		w.after(time.Millisecond, func() { soonAsItTellsItsName(w, a, b, c, j) })
+		w.after(time.Millisecond, func() { afterNamePublished(w, a, b, c, j) })
 		return
 	}
 	cut := func() {
@@ -134,9 +136,9 @@ func soonAsItTellsItsName(w *World, a, b, c, j *member) {
 	w.after(6*time.Second, func() { a.startIn(0) })
 }
 
-// foundingAgain has a member found a cluster alone and two others join it; then it loses
-// its disk, and its supervisor starts it by its first command again and again.
-func foundingAgain(o *Options) {
+// bootstrapAgain bootstraps a single-member cluster and lets two members join. The first member
+// then loses its disk and is restarted repeatedly with its original command.
+func bootstrapAgain(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 1, 3, 14*time.Second, small(), 20*time.Millisecond
 	o.shape.lax, o.shape.checkpoints = true, 0
 	o.script = func(w *World) {
@@ -157,7 +159,7 @@ func foundingAgain(o *Options) {
 		w.after(8*time.Second, func() {
 			for _, m := range w.members {
 				if !m.named {
-					w.fail("%s runs under no name", m.name)
+					w.fail("%s is running without a published name", m.name)
 				}
 			}
 			a.crash(killed)
@@ -166,41 +168,42 @@ func foundingAgain(o *Options) {
 		})
 		w.after(12*time.Second, func() {
 			if a.up() || w.stats.Seen["second founding stopped"] != 1 || w.stats.Seen["join refused"] == 0 {
-				w.fail("%s founded a cluster again, or was not refused later: %v", a.name, w.stats.Seen)
+				w.fail("%s bootstrapped a cluster again, or was not rejected later: %v", a.name, w.stats.Seen)
 			}
 			a.retire()
-			a.id = id // the operator knows whom to remove
+			a.id = id // so that the operator can remove it
 		})
 	}
 }
 
-func TestAMemberThatFoundedAloneFoundsNothingOnceOthersKnowIt(t *testing.T) { played(t, foundingAgain) }
+func TestWipedSoleInitialMemberDoesNotBootstrapAgain(t *testing.T) { mustRun(t, bootstrapAgain) }
 
-// whereAnOlderOneRuns founds a cluster member by member on the URLs of one that still
-// runs: each new member finds members of both.
-func whereAnOlderOneRuns(o *Options) {
+// overOlderCluster bootstraps a cluster, one member at a time, on the URLs of a running cluster, so
+// each new member finds members of both.
+func overOlderCluster(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 6*time.Second, small(), 20*time.Millisecond
 	o.older, o.script = true, func(w *World) { campaign(w) }
 }
 
-func TestAClusterIsFoundedWhereAnOlderOneStillRuns(t *testing.T) {
-	w := played(t, whereAnOlderOneRuns)
+func TestBootstrapOnURLsOfRunningCluster(t *testing.T) {
+	w := mustRun(t, overOlderCluster)
 	if w.acked == 0 {
 		t.Error("nothing was written")
 	}
 }
 
-// beforeItsName has a host lose its disk when the leader has had answers from it and nobody knows its name, and come back by
-// the same command. The others may have been killed meanwhile: they know only what is on their disks.
-func beforeItsName(w *World, m *member, othersKilled bool) {
+// loseDiskUnnamed wipes and restarts a host that has responded to the leader but has not published
+// its name. If othersKilled is set, the other members restart too, and so know only their persisted
+// state.
+func loseDiskUnnamed(w *World, m *member, othersKilled bool) {
 	if !m.up() || m.written < 3 {
-		w.after(time.Millisecond, func() { beforeItsName(w, m, othersKilled) })
+		w.after(time.Millisecond, func() { loseDiskUnnamed(w, m, othersKilled) })
 		return
 	}
 	w.after(20*time.Millisecond, func() {
-		for _, p := range w.truth.roster.members {
+		for _, p := range w.oracle.roster.members {
 			if p.ID == m.id && p.Name != "" {
-				w.fail("%s has told its name already", m.name)
+				w.fail("%s has already published its name", m.name)
 			}
 		}
 		w.stats.Seen["nameless disk lost"]++
@@ -214,7 +217,7 @@ func beforeItsName(w *World, m *member, othersKilled bool) {
 	})
 }
 
-// addedAndLost adds a voter by hand, of which the host loses its disk within its first second.
+// addedAndLost adds a voter whose host loses its disk within its first second.
 func addedAndLost(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 2+int(o.Seed)%2, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax = true
@@ -228,28 +231,28 @@ func addedAndLost(o *Options) {
 				peers[m.cfg.Name] = m.urls
 			}
 			j := w.newHost("http://h1:2380", "j", peers)
-			j.mute = true
+			j.withholdName = true
 			j.startIn(200 * time.Millisecond)
-			beforeItsName(w, j, true)
+			loseDiskUnnamed(w, j, true)
 		})
 	}
 }
 
-// foundedAndLost is the same of a founder, whom the others have heard.
-func foundedAndLost(o *Options) {
+// bootstrappedAndLost is like addedAndLost for an initial member that has contacted the others.
+func bootstrappedAndLost(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = 3, 3, 12*time.Second, small(), 20*time.Millisecond
 	o.shape.lax = true
 	o.script = func(w *World) {
 		campaign(w)
-		w.members[2].mute = true
-		beforeItsName(w, w.members[2], false)
+		w.members[2].withholdName = true
+		loseDiskUnnamed(w, w.members[2], false)
 	}
 }
 
-// Its second life has an empty log, and the leader counts on what the first one had.
-func TestWhoLosesItsDiskBeforeItToldItsNameDoesNotComeBackWithoutIt(t *testing.T) {
-	for name, kind := range map[string]func(*Options){"added": addedAndLost, "added to three": func(o *Options) { o.Seed = 2; addedAndLost(o) }, "founder": foundedAndLost} {
-		if w := played(t, kind); w.stats.Seen["nameless disk lost"] != 1 {
+// The restarted member has an empty log, but the leader relies on the entries that it acknowledged.
+func TestWipedUnnamedMemberCannotReuseItsID(t *testing.T) {
+	for name, kind := range map[string]func(*Options){"added": addedAndLost, "added to three": func(o *Options) { o.Seed = 2; addedAndLost(o) }, "founder": bootstrappedAndLost} {
+		if w := mustRun(t, kind); w.stats.Seen["nameless disk lost"] != 1 {
 			t.Errorf("%s: no disk was lost in time", name)
 		}
 	}

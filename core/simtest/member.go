@@ -28,75 +28,75 @@ import (
 const (
 	tick          = 100 * time.Millisecond
 	electionTicks = 10
-	lookoutTicks  = 2 // between two looks for a lost peer, see core/transport
+	probeTicks    = 2 // interval between probes for a lost peer; see core/transport
 	wallOrigin    = int64(1_700_000_000_000_000_000)
 )
 
-// member is one simulated host: a disk that may lose what was not synced, a
-// clock of its own, and the node.Member that lives on them.
+// A member is one simulated host: a disk that can lose unsynced data, a clock, and the node.Member
+// that runs on them.
 type member struct {
 	w    *World
 	slot int
 	name string
 	id   uint64 // 0 until it has joined
 	cfg  node.Config
-	urls []string // where it is reached
+	urls []string // URLs on which it listens
 
-	gone       bool // for good,
-	goneSince  time.Duration
-	departures int // how often it stopped because it was removed
+	retired    bool // shut down permanently
+	retiredAt  time.Duration
+	departures int // number of restarts after its removal
 
 	mem  *vfs.Mem
 	disk disk
-	dead bool // the power is gone
+	dead bool // the power has failed
 
-	installed  uint64 // the last checkpoint from a leader
-	savesSince int    // checkpoints of its own since that
-	lacks      bool   // one was damaged, and none has taken its place
+	installed  uint64 // index of the last checkpoint received from a leader
+	savesSince int    // local checkpoints written since then
+	needsSpare bool   // a corrupt checkpoint has not been replaced yet
 
-	rate     float64       // of its monotonic clock
-	boot     time.Duration // world time its clock counts from
-	skew     int64         // of its wall clock
-	answered uint64        // the last term whose leader heard it
-	late     bool          // it may be of the last release when the cluster has left that behind
-	slow     time.Duration // extra disk latency
-	lag      time.Duration // extra time to apply entries
-	pause    time.Duration // stands still until then
-	ill      bool          // see keeper.go
+	rate        float64       // speed of its monotonic clock
+	boot        time.Duration // world time at which its monotonic clock started
+	skew        int64         // offset of its wall clock
+	answered    uint64        // last term in which the leader received a response from it
+	late        bool          // may still run the last release after the feature level is raised
+	slow        time.Duration // extra disk latency
+	lag         time.Duration // extra time to apply entries
+	pausedUntil time.Duration // paused until this time
+	faulty      bool          // see mild.go
 
-	life     int // changes with every crash: events of an earlier life are void
-	n        *node.Member
-	hub      *watch.Hub
-	nextID   uint64
-	writes   []*replica.AppendTask
-	spare    []*replica.AppendTask // memory of the last ones
-	writing  bool
-	began    time.Duration // when the write began that is under way
-	applies  []*replica.ApplyTask
-	applying bool
-	waiting  map[uint64]func(outcome)
-	held     []func() // what arrived while it was paused
-	jobs     jobs
+	incarnation int // incremented by each start and stop, which invalidates pending events
+	n           *node.Member
+	hub         *watch.Hub
+	nextID      uint64
+	writes      []*replica.AppendTask
+	spare       []*replica.AppendTask // reusable buffer for writes
+	writing     bool
+	writeStart  time.Duration // start time of the current write
+	applies     []*replica.ApplyTask
+	applying    bool
+	waiting     map[uint64]func(outcome)
+	held        []func() // events that arrived while it was paused
+	jobs        jobs
 
-	known    addresses
-	solo     bool // see Stepper.Solo
-	named    bool // the cluster knows its name
-	ticks    int
-	leaving  int             // the life that ends because it was removed,
-	outlawed int             // and in which it heard so from another
-	written  uint64          // highest log index on its disk, checkpoints included
-	seen     listing         // what was compared last
-	missed   int64           // the highest revision that anybody had heard of when it started
-	mute     bool            // it is yet to tell its name
-	tokens   map[string]bool // who logged in, as it was told
+	known           addresses
+	solo            bool // see Stepper.Solo
+	named           bool // its name has been published
+	ticks           int
+	leaving         int             // incarnation that is stopping because of a removal
+	removalNotified int             // incarnation in which a peer reported the removal
+	written         uint64          // highest log index on its disk, checkpoints included
+	seen            listing         // member list at the last check
+	startRev        int64           // highest revision known to any client when it started
+	withholdName    bool            // do not publish its name
+	tokens          map[string]bool // tokens of the logins that it has applied
 }
 
-// outcome is what a caller on a member learns.
+// An outcome is the result of a request to a member.
 type outcome struct {
 	res     machine.Result
-	applied bool // the result came out of the log
+	applied bool // the command was committed and applied
 	err     error
-	view    *machine.View // as the outcome came
+	view    *machine.View // the member's state at completion
 }
 
 func newMember(w *World, slot int) *member {
@@ -105,28 +105,28 @@ func newMember(w *World, slot int) *member {
 	m.cfg = node.Config{
 		Name: m.name, Dir: "data", Token: "sim", Tick: tick, ElectionTicks: electionTicks,
 		FlushBytes: 1, SegmentBytes: w.shape.segmentBytes, KeepBytes: w.shape.keepBytes, NoSync: w.opts.LoseSyncs,
-		Machine:          machine.Config{Settings: w.flags(slot), ChunkBytes: 2 << 10, LoggedIn: m.loggedIn},
-		Leases:           lease.Config{CheckpointInterval: w.noteLeases()},
+		Machine:          machine.Config{Settings: w.settings(slot), ChunkBytes: 2 << 10, LoggedIn: m.loggedIn},
+		Leases:           lease.Config{CheckpointInterval: w.leaseCheckpointInterval()},
 		Suspects:         suspects(w.shape.keep),
 		NoStrictReconfig: w.shape.lax,
 		HealthInterval:   time.Second,
 		ConnectedSince:   m.connectedSince,
 		Logger:           w.log.With("member", m.name),
 		Wall:             func() time.Time { return time.Unix(0, m.wall()) },
-		// One attempt to join or to found ends with the first round of questions: the
-		// next one is the supervisor's, in virtual time.
-		Ask: m.ask, RequestTimeout: time.Nanosecond, Introduce: m.applyAt, SeekOnce: true, Admits: true,
+		// An attempt to join or bootstrap ends after one round of requests. The supervisor retries
+		// in virtual time.
+		Ask: m.queryPeer, RequestTimeout: time.Nanosecond, Introduce: m.requestAdmission, SeekOnce: true, Admits: true,
 	}
 	return m
 }
 
-// found prepares the members of the initial cluster.
-func (w *World) found() {
+// bootstrap creates the members of the initial cluster.
+func (w *World) bootstrap() {
 	cluster := map[string][]string{}
 	for i := range w.opts.Members {
 		cluster[fmt.Sprintf("m%d", i)] = []string{fmt.Sprintf("http://m%d:2380", i)}
 	}
-	var founders []membership.Member
+	var initial []membership.Member
 	for i := range w.opts.Members {
 		m := newMember(w, i)
 		m.cfg.InitialCluster = cluster
@@ -135,86 +135,87 @@ func (w *World) found() {
 		urls := cluster[m.name]
 		w.net.listen(urls[0], m)
 		id := membership.MemberID(urls, m.cfg.Token, 0)
-		founders = append(founders, membership.Member{ID: id, PeerURLs: urls})
+		initial = append(initial, membership.Member{ID: id, PeerURLs: urls})
 		w.operator.names[id] = m.name
 	}
-	slices.SortFunc(founders, func(a, b membership.Member) int { return cmp.Compare(a.ID, b.ID) })
-	w.truth.roster.found(founders, int(w.shape.learners))
+	slices.SortFunc(initial, func(a, b membership.Member) int { return cmp.Compare(a.ID, b.ID) })
+	w.oracle.roster.bootstrap(initial, int(w.shape.learners))
 }
 
 func (m *member) wall() int64 { return wallOrigin + int64(m.w.now) + m.skew }
 
 func (m *member) up() bool { return m.n != nil }
 
-// start opens the member on what its disk holds.
+// start opens the member from the contents of its disk.
 func (m *member) start() {
-	m.life++
+	m.incarnation++
 	m.w.note('s', m.slot, nil)
 	m.boot = m.w.now
 	m.waiting = map[uint64]func(outcome){}
 	m.cfg.FS = vfs.NewFault(m.mem, m.inject)
-	m.known = addresses{said: map[uint64][]string{}}
+	m.known = addresses{announced: map[uint64][]string{}}
 	m.named, m.solo, m.seen = false, false, listing{}
-	m.missed = max(m.w.acked, m.w.shown)
+	m.startRev = max(m.w.acked, m.w.shown)
 	n, err := node.OpenMember(context.Background(), m.cfg, func(n *node.Member) node.Hub {
 		v := n.View()
 		m.hub = watch.NewHub(v.KV.Rev(), func() *mvcc.View { return n.View().KV }, watch.Config{StreamBudget: m.w.shape.streamBudget})
 		return &tap{m}
 	}, func(first uint64) func() uint64 {
 		m.nextID = first
-		return m.drawID
+		return m.newID
 	})
 	if err != nil {
-		m.notStarted(err)
+		m.handleStartError(err)
 		return
 	}
 	m.n, m.id = n, n.ID
 	if m.disk.damaged {
-		m.mended()
+		m.repairFile()
 	}
 	m.w.log.Info("start", "member", m.name, "at", m.w.now, "applied", n.View().Index)
-	m.w.truth.listed(m.w, m)
-	m.w.kept.loaded(m.w, m)
+	m.w.oracle.checkMembers(m.w, m)
+	m.w.saved.checkLoaded(m.w, m)
 	m.updatePeers()
-	m.jobs = m.newJobs(m.life)
+	m.jobs = m.newJobs(m.incarnation)
 	m.scheduleTick()
-	if m.lacks = n.Checkpoints.NeedsSpare(); m.lacks {
+	if m.needsSpare = n.Checkpoints.NeedsSpare(); m.needsSpare {
 		m.checkpoint()
 	}
 	lead := func() { m.step(func(s *node.Stepper) { s.Campaign() }) }
 	switch {
 	case n.Founding():
-		life := m.life
+		life := m.incarnation
 		m.w.after(bootstrap.Time, func() { m.do(life, lead) })
 	case len(n.View().Members) == 1:
 		lead()
 	}
-	m.introduce(m.life)
+	m.publishName(m.incarnation)
 }
 
-// notStarted is what becomes of a member that could not be opened: it may be
-// the disk's fault, and then it is tried again.
-func (m *member) notStarted(err error) {
+// handleStartError handles a failure to open the member. If an injected fault explains the error,
+// it schedules another start. Otherwise it fails the run.
+func (m *member) handleStartError(err error) {
 	switch {
 	case m.tooOld(err):
 	case m.dead:
-		m.lose(m.w.crashMode())
-	case m.disk.damaged && m.savesSince > 0 && !m.lacks && m.w.stats.Faults["misdirected checkpoint write"] == 0 && errors.Is(err, checkpoint.ErrCorrupt):
-		// (A misdirected write may strike a later checkpoint than it was meant for.)
-		m.w.fail("%s cannot start, though one checkpoint of two is whole: %v", m.name, err)
+		m.crashDisk(m.w.crashMode())
+	case m.disk.damaged && m.savesSince > 0 && !m.needsSpare && m.w.stats.Faults["misdirected checkpoint write"] == 0 && errors.Is(err, checkpoint.ErrCorrupt):
+		// Runs with misdirected writes are exempt: such a write may hit a later checkpoint than
+		// intended.
+		m.w.fail("%s cannot start, although one of its two checkpoints is intact: %v", m.name, err)
 		return
 	case m.disk.damaged && (errors.Is(err, checkpoint.ErrCorrupt) || errors.Is(err, wal.ErrCorrupt) || m.savesSince == 0 && (errors.Is(err, node.ErrLogGap) || errors.Is(err, node.ErrNoCheckpoint))):
-		// Refused, as it must be. (A gap: the log was started over after a
-		// checkpoint from the leader, so no older one can stand in for that.)
-		// The operator brings the file back from the mirror.
+		// The member correctly rejected the corrupt file, and the operator restores the mirror. A
+		// log gap is possible if the log was reset after a checkpoint from the leader, because an
+		// older checkpoint cannot replace that one.
 		m.w.stats.Seen["damage refused"]++
-		m.mem, m.disk.damaged, m.disk.rotten = m.disk.mirror, false, rot{}
+		m.mem, m.disk.damaged, m.disk.flipped = m.disk.mirror, false, bitFlip{}
 		if !m.disk.full {
-			m.mem.SetCapacity(0) // it may have been full when the mirror was taken
+			m.mem.SetCapacity(0) // the mirror may have been taken while the disk was full
 		}
-	case m.notJoined(err):
+	case m.handleJoinError(err):
 		return
-	case m.disk.hurt:
+	case m.disk.faulted:
 	default:
 		m.w.fail("%s cannot start: %v", m.name, err)
 		return
@@ -223,23 +224,23 @@ func (m *member) notStarted(err error) {
 	m.startIn(m.w.between(10*time.Millisecond, time.Second))
 }
 
-// startIn starts the member after a while, unless something else did.
+// startIn starts the member after d, unless it has been started or retired by then.
 func (m *member) startIn(d time.Duration) {
-	life := m.life
+	life := m.incarnation
 	m.w.after(d, func() {
-		if m.life == life && !m.up() && !m.gone {
-			m.disk.renew()
+		if m.incarnation == life && !m.up() && !m.retired {
+			m.disk.resetFaulted()
 			m.start()
 		}
 	})
 }
 
-func (m *member) drawID() uint64 {
+func (m *member) newID() uint64 {
 	m.nextID++
 	return m.nextID - 1
 }
 
-// crash stops the member; its disk keeps what the mode leaves.
+// crash stops the member and loses unsynced data according to mode.
 func (m *member) crash(mode crashMode) {
 	if !m.up() {
 		return
@@ -247,17 +248,17 @@ func (m *member) crash(mode crashMode) {
 	m.w.log.Info("crash", "member", m.name, "at", m.w.now, "mode", mode.String())
 	m.w.note('c', m.slot, []byte(mode.String()))
 	m.stop()
-	m.lose(mode)
+	m.crashDisk(mode)
 }
 
-// stop ends the process; what becomes of its disk is another matter.
+// stop ends the process without touching its disk.
 func (m *member) stop() {
-	m.life++
+	m.incarnation++
 	m.hub.Close()
 	m.n = nil
 	m.writes, m.applies, m.writing, m.applying, m.held = nil, nil, false, false, nil
-	m.pause, m.solo = 0, false
-	m.waiting = nil // callers learn nothing: their time-outs tell them
+	m.pausedUntil, m.solo = 0, false
+	m.waiting = nil // pending callers time out
 }
 
 func (m *member) close() {
@@ -267,19 +268,19 @@ func (m *member) close() {
 	}
 }
 
-// die ends the member because it gave up by itself, as a failed disk makes it,
-// and starts it again a little later.
+// die handles a fatal error in the member, such as a disk failure, and restarts it shortly
+// afterwards. An error that no injected fault explains fails the run.
 func (m *member) die(err error) {
 	if m.tooOld(err) {
 		return
 	}
-	if !m.dead && !m.disk.hurt {
-		m.w.fail("%s stopped by itself: %v", m.name, err)
+	if !m.dead && !m.disk.faulted {
+		m.w.fail("%s stopped unexpectedly: %v", m.name, err)
 		return
 	}
 	mode := m.w.crashMode()
 	if !m.dead && m.w.chance(0.5) {
-		mode = killed // the process ended; its machine lives on
+		mode = killed // only the process exits
 	}
 	m.crash(mode)
 	m.startIn(m.w.between(10*time.Millisecond, 3*time.Second))
@@ -291,51 +292,52 @@ func (m *member) clockAt(at time.Duration) time.Duration {
 	return time.Second + time.Duration(float64(at-m.boot)*m.rate)
 }
 
-// do runs f as part of this life, later if the member stands still.
+// do runs f if the member is still in the given incarnation. If it is paused, f runs when it
+// resumes.
 func (m *member) do(life int, f func()) {
-	if m.life != life || !m.up() || m.w.failure != nil {
+	if m.incarnation != life || !m.up() || m.w.failure != nil {
 		return
 	}
-	if m.w.now < m.pause {
+	if m.w.now < m.pausedUntil {
 		m.held = append(m.held, f)
 		return
 	}
 	f()
 }
 
-// wake lets a paused member go on with all that piled up.
+// wake resumes a paused member and runs the events that arrived in the meantime.
 func (m *member) wake(life int) {
-	if m.life != life || !m.up() || m.w.now < m.pause {
+	if m.incarnation != life || !m.up() || m.w.now < m.pausedUntil {
 		return
 	}
 	held := m.held
 	m.held = nil
-	// They came by different connections: nobody knows which is read first.
+	// The events arrived on different connections, so they may be read in any order.
 	m.w.rng.Shuffle(len(held), func(i, j int) { held[i], held[j] = held[j], held[i] })
 	for _, f := range held {
 		m.do(life, f)
 	}
 }
 
-// jobs are what a member does over and over in one life, each made once.
+// jobs holds a member's recurring callbacks, which are allocated once per incarnation.
 type jobs struct{ tick, write, apply func() }
 
 func (m *member) newJobs(life int) jobs {
 	write, apply := m.write, m.apply
 	return jobs{
 		tick: func() {
-			if m.life != life || !m.up() {
+			if m.incarnation != life || !m.up() {
 				return
 			}
 			// A paused process misses its ticks, as a ticker drops them.
-			if m.w.now >= m.pause {
+			if m.w.now >= m.pausedUntil {
 				m.step((*node.Stepper).Tick)
-				if m.ticks++; m.ticks%electionTicks == 0 && m.life == life {
+				if m.ticks++; m.ticks%electionTicks == 0 && m.incarnation == life {
 					m.checkVoters()
 					m.greet()
 				}
-				if m.ticks%lookoutTicks == 0 && m.life == life && m.up() {
-					m.lookOut()
+				if m.ticks%probeTicks == 0 && m.incarnation == life && m.up() {
+					m.probeForeignPeers()
 				}
 			}
 			m.scheduleTick()
@@ -349,7 +351,7 @@ func (m *member) scheduleTick() {
 	m.w.after(time.Duration(float64(tick)/m.rate), m.jobs.tick)
 }
 
-// step lets the stepper do something and carries out what comes of it.
+// step calls f on the stepper and carries out the resulting effects.
 func (m *member) step(f func(*node.Stepper)) {
 	if !m.up() || m.w.failure != nil {
 		return
@@ -357,7 +359,7 @@ func (m *member) step(f func(*node.Stepper)) {
 	m.n.Step.SetTime(m.clock(), m.wall())
 	f(m.n.Step)
 	eff := m.n.Step.Take()
-	m.w.raising(eff.Append)
+	m.w.noteLevelRaises(eff.Append)
 	m.writes = append(m.writes, eff.Append...)
 	m.applies = append(m.applies, eff.Apply...)
 	for i := range eff.Send {
@@ -386,12 +388,13 @@ func (m *member) step(f func(*node.Stepper)) {
 	m.startApply()
 }
 
-// complete answers a caller, which must not have the member do anything right away.
+// complete delivers an outcome to the waiting callback, which must not call into the member
+// synchronously.
 func (m *member) complete(id uint64, o outcome) {
 	if f := m.waiting[id]; f != nil {
 		delete(m.waiting, id)
-		if _, command := m.w.truth.asked[commandID{m.id, id}]; command && o.err == nil && !o.applied {
-			m.w.fail("%s reports command %d as done, which it has not applied", m.name, id)
+		if _, command := m.w.oracle.requests[commandID{m.id, id}]; command && o.err == nil && !o.applied {
+			m.w.fail("%s reports command %d as done before applying it", m.name, id)
 		}
 		o.view = m.n.View()
 		m.w.note('d', m.slot, o.res.Body)
@@ -400,24 +403,24 @@ func (m *member) complete(id uint64, o outcome) {
 }
 
 func (m *member) receive(from *member, urls []string, frame []byte) {
-	life := from.life
-	if m.w.now < m.pause {
-		m.do(m.life, func() { m.take(from, life, urls, frame) })
+	life := from.incarnation
+	if m.w.now < m.pausedUntil {
+		m.do(m.incarnation, func() { m.handleFrame(from, life, urls, frame) })
 		return
 	}
-	m.take(from, life, urls, frame)
+	m.handleFrame(from, life, urls, frame)
 }
 
-// take reads a frame, if there is anybody to read it, and if its sender belongs
-// to the cluster. A sender that does not is told so, if it is still there.
-func (m *member) take(from *member, life int, urls []string, frame []byte) {
+// handleFrame processes a frame if the member is running and admits the sender. A removed sender
+// that is still running is notified of its removal.
+func (m *member) handleFrame(from *member, life int, urls []string, frame []byte) {
 	if !m.up() {
 		return
 	}
 	m.w.note('r', m.slot, frame)
 	if !m.admits(from.id, urls) {
-		if m.n.Standing(from.id) == transport.Removed && from.life == life {
-			from.expelled(m)
+		if m.n.Standing(from.id) == transport.Removed && from.incarnation == life {
+			from.handleRemovalNotice(m)
 		}
 		return
 	}
@@ -433,12 +436,12 @@ func (m *member) take(from *member, life int, urls []string, frame []byte) {
 	m.step(func(s *node.Stepper) { s.Receive(id, msg) })
 }
 
-// startWrite has the disk carry out everything queued, after a while.
+// startWrite schedules a write of all queued tasks after a random disk latency.
 func (m *member) startWrite() {
 	if m.writing || len(m.writes) == 0 {
 		return
 	}
-	m.writing, m.began = true, m.w.now
+	m.writing, m.writeStart = true, m.w.now
 	m.w.after(m.w.between(50*time.Microsecond, time.Millisecond)+m.slow, m.jobs.write)
 }
 
@@ -479,7 +482,8 @@ func (m *member) startApply() {
 	m.applying = true
 	takes := m.lag + m.w.between(10*time.Microsecond, 500*time.Microsecond)
 	if m.applies[0].Restore != nil || m.w.chance(0.005) {
-		takes = m.w.between(time.Millisecond, 400*time.Millisecond) // loading a checkpoint, or much to do
+		// a checkpoint load or a slow apply
+		takes = m.w.between(time.Millisecond, 400*time.Millisecond)
 	}
 	m.w.after(takes, m.jobs.apply)
 }
@@ -488,22 +492,22 @@ func (m *member) apply() {
 	t := m.applies[0]
 	m.applies = slices.Delete(m.applies, 0, 1)
 	m.w.note('a', m.slot, nil)
-	m.w.truth.applying(m.w, m, t)
+	m.w.oracle.applying(m.w, m, t)
 	done, results, err := m.n.Apply(t)
 	if err != nil {
 		m.die(err)
 		return
 	}
 	m.applying = false
-	m.w.truth.applied(m.w, m)
-	m.w.truth.listed(m.w, m)
+	m.w.oracle.applied(m.w, m)
+	m.w.oracle.checkMembers(m.w, m)
 	if t.Restore != nil {
-		m.w.kept.loaded(m.w, m)
+		m.w.saved.checkLoaded(m.w, m)
 	}
 	m.w.leases.applied(m.w, done)
 	outcomes := make([]outcome, len(results))
 	for i, r := range results {
-		m.w.truth.answered(m.w, m, &r)
+		m.w.oracle.checkResult(m.w, m, &r)
 		outcomes[i] = outcome{res: r, err: r.Err, applied: true}
 	}
 	m.step(func(s *node.Stepper) { s.ApplyFinished(done) })

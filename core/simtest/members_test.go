@@ -15,14 +15,14 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// campaign has the first member become leader at once.
+// campaign makes the first member start an election immediately.
 func campaign(w *World) {
 	w.after(5*time.Millisecond, func() { w.members[0].step(func(s *node.Stepper) { s.Campaign() }) })
 }
 
-// A frame may come twice: a change that was taken must not be taken again, nor
-// must its copy have the asking member told that it was refused.
-func TestACopyOfAForwardedChangeIsNeitherTakenNorCalledRefused(t *testing.T) {
+// A frame may be duplicated. The duplicate of an accepted change must neither be applied again nor
+// be reported to the sender as rejected.
+func TestDuplicateForwardedChangeIsIgnored(t *testing.T) {
 	var asked *request
 	w := prepare(t, Options{
 		Seed: 1, Members: 3, Clients: 1, Duration: 3 * time.Second, shape: small(),
@@ -45,13 +45,13 @@ func TestACopyOfAForwardedChangeIsNeitherTakenNorCalledRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if asked == nil || !asked.accepted() {
-		t.Fatalf("the change came to %+v", asked)
+		t.Fatalf("change result = %+v", asked)
 	}
 }
 
-// The removed member goes on answering for a moment: what it acknowledged last
-// must be seen by reads of the one that is alone now, even if that applies slowly.
-func TestALoneMemberReadsWhatTheRemovedOneAcknowledged(t *testing.T) {
+// A removed member keeps serving briefly. Reads on the remaining member must see the last writes
+// that it acknowledged, even if the remaining member applies slowly.
+func TestLastMemberReadsWritesOfRemovedMember(t *testing.T) {
 	removed, reads := false, 0
 	w := prepare(t, Options{
 		Seed: 1, Members: 2, Clients: 1, Duration: 3 * time.Second, shape: small(), think: 10 * time.Second,
@@ -65,17 +65,17 @@ func TestALoneMemberReadsWhatTheRemovedOneAcknowledged(t *testing.T) {
 			})
 			w.after(at+5*time.Millisecond, func() {
 				leaves := w.members[1]
-				id := leaves.drawID()
+				id := leaves.newID()
 				leaves.waiting[id] = func(o outcome) { w.acked = max(w.acked, o.res.Rev) }
 				leaves.propose(id, machine.Put, &pb.PutRequest{Key: []byte("last"), Value: []byte("word")})
 			})
 			for i := range 60 {
 				w.after(at+time.Duration(i)*time.Millisecond, func() {
 					alone, floor := w.members[0], w.acked
-					id := alone.drawID()
+					id := alone.newID()
 					alone.waiting[id] = func(o outcome) {
 						reads++
-						w.truth.read(w, alone, o.view, floor, []string{"last"})
+						w.oracle.read(w, alone, o.view, floor, []string{"last"})
 					}
 					alone.read(id)
 				})
@@ -90,10 +90,10 @@ func TestALoneMemberReadsWhatTheRemovedOneAcknowledged(t *testing.T) {
 	}
 }
 
-// raft makes an empty entry of a change that comes before the one before it is
-// applied, or before its leader has applied its term's first entry, and tells
-// nobody. The truth fails a run with such an entry; and every caller has an answer.
-func TestChangesThatRaftWouldRefuseAreRefusedByNameOrWait(t *testing.T) {
+// raft silently replaces a change with an empty entry if the previous change, or the first entry of
+// the leader's term, has not been applied. The oracle fails a run that has such an entry, and every
+// caller must get a response.
+func TestChangesThatRaftWouldDropFailOrWait(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 8, Members: 3, Clients: 2, Duration: 6 * time.Second, shape: small(),
 		script: func(w *World) {
@@ -112,7 +112,7 @@ func TestChangesThatRaftWouldRefuseAreRefusedByNameOrWait(t *testing.T) {
 					m.lag = 30 * time.Millisecond
 				}
 			})
-			for i := range 40 { // while the first leads, and while the next one begins
+			for i := range 40 { // spans the first leader's term and the start of the next
 				w.after(1100*time.Millisecond+time.Duration(i)*5*time.Millisecond, func() { ask(i) })
 				w.after(2500*time.Millisecond+time.Duration(i)*40*time.Millisecond, func() { ask(100 + i) })
 			}
@@ -135,19 +135,18 @@ func TestChangesThatRaftWouldRefuseAreRefusedByNameOrWait(t *testing.T) {
 			outcomes[q.err.Error()]++
 		}
 	}
-	// Three were asked of the leader that died.
+	// Three requests went to the leader that crashed.
 	if outcomes["accepted"] < 5 || outcomes["under way"] < 50 || outcomes["unknown"] > 3 {
-		t.Fatalf("the changes came to %v", outcomes)
+		t.Fatalf("change results = %v", outcomes)
 	}
 	t.Log(outcomes)
 }
 
-// freedURL has a host start on a removed member's URL before it is added, while the
-// only peer it reaches lags: to that one the removed member, which has not told its
-// name, looks like one that was added and never ran.
+// freedURL starts a host on a removed member's URL before the host is added. The only peer that it
+// reaches is lagging, and still lists the removed, unnamed member as added but never started.
 func freedURL(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape = 3, 2, 15*time.Second, small()
-	o.shape.lax = true // or the removal would be refused while so few have told their names
+	o.shape.lax = true // strict checks would reject the removal while so few members have names
 	o.script = func(w *World) {
 		leaves, lags, stays := w.members[0], w.members[1], w.members[2]
 		url, name := leaves.urls[0], leaves.cfg.Name
@@ -169,8 +168,8 @@ func freedURL(o *Options) {
 	}
 }
 
-// played is the world in which a run of this kind has ended well.
-func played(t *testing.T, kind func(*Options)) *World {
+// mustRun runs the given scenario, requires it to pass, and returns its world.
+func mustRun(t *testing.T, kind func(*Options)) *World {
 	t.Helper()
 	opts := Options{Seed: 1}
 	kind(&opts)
@@ -181,26 +180,25 @@ func played(t *testing.T, kind func(*Options)) *World {
 	return w
 }
 
-// Taking the id, the new host would vote a second time, and entries would be lost.
+// If the new host took the ID, it could vote twice and entries would be lost.
 func TestAHostOnARemovedMembersURLDoesNotTakeItsID(t *testing.T) {
-	w := played(t, freedURL)
+	w := mustRun(t, freedURL)
 	if host := w.members[3]; host.id != 7 {
 		t.Fatalf("the host is %x after it was added as 7", host.id)
 	}
 }
 
-// As in seed 1795380361950358950: the one that stays loses its power as soon as its
-// list shows that the other is removed, and the other is gone. It could find out from
-// nobody that this was committed.
-func TestTheMemberThatStaysRemembersThatItIsAlone(t *testing.T) {
-	for _, stays := range []int{0, 1} { // the leader, or the one that it hands over to
+// Found by seed 1795380361950358950. The remaining member loses power as soon as it applies the
+// removal of the other, which is gone. No peer can confirm that the removal was committed.
+func TestLastVoterRemembersRemovalAfterPowerCut(t *testing.T) {
+	for _, stays := range []int{0, 1} { // the leader, or the target of its leadership transfer
 		w := prepare(t, Options{
 			Seed: 1, Members: 2, Clients: 1, Duration: 3 * time.Second, shape: small(), think: 10 * time.Second,
 			script: func(w *World) {
 				campaign(w)
 				w.after(2*time.Second, func() {
 					m, leaves := w.members[stays], w.members[1-stays]
-					insist(w, membership.Change{Op: membership.Remove, Member: membership.Member{ID: leaves.id}}, func() {})
+					requestUntilApplied(w, membership.Change{Op: membership.Remove, Member: membership.Member{ID: leaves.id}}, func() {})
 					onceListed(w, m, func(p membership.Member) bool { return p.ID == leaves.id }, false, func() {
 						leaves.retire()
 						m.crash(crashMode(vfs.CrashDrop))
@@ -215,9 +213,9 @@ func TestTheMemberThatStaysRemembersThatItIsAlone(t *testing.T) {
 	}
 }
 
-// As in seed 1797616356441283596: a learner hears of the removal while the one that stays
-// still writes down that it is committed, and turns the removed one away.
-func TestNobodyHearsOfARemovalBeforeTheMemberThatStaysIsSureOfIt(t *testing.T) {
+// Found by seed 1797616356441283596. A learner learns of the removal while the remaining voter is
+// still persisting the commit index, and rejects the removed member.
+func TestRemovalIsNotAnnouncedBeforeCommitIsDurable(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 1, Members: 2, Clients: 1, Duration: 5 * time.Second, shape: small(), think: 10 * time.Second,
 		script: func(w *World) {
@@ -247,8 +245,8 @@ func TestNobodyHearsOfARemovalBeforeTheMemberThatStaysIsSureOfIt(t *testing.T) {
 	}
 }
 
-// overtaken has a member apply the addition of a learner so slowly that a checkpoint
-// overtakes it, in which the learner is a voter.
+// overtaken delays a member's apply of a learner's addition until it has received a checkpoint in
+// which the learner is a voter.
 func overtaken(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape = 3, 3, 10*time.Second, small()
 	o.think = 20 * time.Millisecond
@@ -283,17 +281,17 @@ func overtaken(o *Options) {
 	}
 }
 
-// As in seed 1795380361950353418.
-func TestAChangeThatACheckpointOvertookIsNotMadeAgain(t *testing.T) {
-	w := played(t, overtaken)
+// Found by seed 1795380361950353418.
+func TestChangeOlderThanCheckpointIsNotReapplied(t *testing.T) {
+	w := mustRun(t, overtaken)
 	if n := w.stats.Seen["checkpoint installed"]; n < 2 {
 		t.Fatalf("%d checkpoints were installed, want one on the new host and one on the member that lags", n)
 	}
 }
 
-// As in seed 1795385918138070330: a leader that stood still has heard nobody for a
-// while. It must not take a member that serves for one that is down.
-func TestALeaderThatStoodStillRemovesNobody(t *testing.T) {
+// Found by seed 1795385918138070330. A leader that was paused has no recent messages from its
+// peers. It must not conclude that a healthy member is down.
+func TestPausedLeaderDoesNotRemoveHealthyMember(t *testing.T) {
 	var asked *request
 	w := prepare(t, Options{
 		Seed: 1, Members: 3, Clients: 1, Duration: 8 * time.Second, shape: small(),
@@ -302,8 +300,8 @@ func TestALeaderThatStoodStillRemovesNobody(t *testing.T) {
 			w.after(3*time.Second, func() {
 				l, other := w.members[0], w.members[1]
 				w.cutOff(l.slot)
-				l.pause = w.now + 3*time.Second
-				life := l.life
+				l.pausedUntil = w.now + 3*time.Second
+				life := l.incarnation
 				w.operator.request(l, membership.Change{Op: membership.Remove, Member: membership.Member{ID: other.id}}, func(q *request) { asked = q })
 				w.after(3*time.Second, func() { l.wake(life) })
 				w.after(4*time.Second, w.net.repair)
@@ -314,13 +312,13 @@ func TestALeaderThatStoodStillRemovesNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	if asked == nil || !errors.Is(asked.err, node.ErrUnhealthy) {
-		t.Fatalf("the request came to %+v, want ErrUnhealthy", asked)
+		t.Fatalf("request result = %+v, want ErrUnhealthy", asked)
 	}
 }
 
-// As in seed 1795404939319584473: a leader that stood still knows how far a learner
-// was, and not that it is gone. With its vote the leader would be alone of two.
-func TestALeaderThatStoodStillPromotesNobodyThatIsGone(t *testing.T) {
+// Found by seed 1795404939319584473. A leader that was paused knows a learner's progress, but not
+// that the learner is gone. Promoting it would leave one live voter of two.
+func TestPausedLeaderDoesNotPromoteDeadLearner(t *testing.T) {
 	var asked *request
 	w := prepare(t, Options{
 		Seed: 1, Members: 1, Clients: 1, Duration: 8 * time.Second, shape: small(),
@@ -329,11 +327,12 @@ func TestALeaderThatStoodStillPromotesNobodyThatIsGone(t *testing.T) {
 			w.after(time.Second, func() {
 				admit(w, "http://new:2380", true, func(id uint64) {
 					w.after(2*time.Second, func() {
-						l.pause = w.now + 3*time.Second
-						life := l.life
+						l.pausedUntil = w.now + 3*time.Second
+						life := l.incarnation
 						w.after(3*time.Second, func() { l.wake(life) })
 						w.operator.request(l, membership.Change{Op: membership.Promote, Member: membership.Member{ID: id}}, func(q *request) { asked = q })
-						w.after(time.Second, w.memberOf(id).retire) // the leader is yet to read what it sent
+						// before the leader reads its messages
+						w.after(time.Second, w.memberOf(id).retire)
 					})
 				})
 			})
@@ -343,16 +342,16 @@ func TestALeaderThatStoodStillPromotesNobodyThatIsGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if asked == nil || !errors.Is(asked.err, node.ErrLearnerNotReady) {
-		t.Fatalf("the request came to %+v, want ErrLearnerNotReady", asked)
+		t.Fatalf("request result = %+v, want ErrLearnerNotReady", asked)
 	}
 }
 
-// As in seed 1795386514697609844: the one of two that lags loses its power when the
-// checkpoint is on its disk and the leader has not heard so. It comes back where the
-// leader stands, and nothing can be committed without it: the same checkpoint is offered again.
-func TestAMemberThatIsOfferedWhatItHasSaysWhereItStands(t *testing.T) {
+// Found by seed 1795386514697609844. The lagging member of two loses power after storing a
+// checkpoint but before acknowledging it. It restarts at the leader's index, nothing can be
+// committed without it, and the leader offers the same checkpoint again.
+func TestMemberAcknowledgesCheckpointItAlreadyHas(t *testing.T) {
 	s := small()
-	s.lax = true // the third one is removed while the second is away
+	s.lax = true // allows removing the third member while the second is down
 	w := prepare(t, Options{
 		Seed: 1, Members: 3, Clients: 2, Duration: 8 * time.Second, shape: s,
 		script: func(w *World) {
@@ -390,8 +389,8 @@ func TestAMemberThatIsOfferedWhatItHasSaysWhereItStands(t *testing.T) {
 	}
 }
 
-// onceListed goes on as soon as a member's list has a member like that, or has none any
-// more. The answer to a change comes later, if at all.
+// onceListed calls then as soon as the presence of a matching entry in m's member list equals
+// listed. The response to the change arrives later, if at all.
 func onceListed(w *World, m *member, is func(membership.Member) bool, listed bool, then func()) {
 	if slices.ContainsFunc(m.n.View().Members, is) != listed {
 		w.after(10*time.Microsecond, func() { onceListed(w, m, is, listed, then) })
@@ -400,11 +399,11 @@ func onceListed(w *World, m *member, is func(membership.Member) bool, listed boo
 	then()
 }
 
-// moving is a cluster of three that loses its leader, member 0, as soon as its list shows
-// that member 1 has moved, which is gone from where it was. (An answer would come later.)
+// moving is a three-member scenario. The leader, member 0, is lost as soon as it applies member 1's
+// new URL, before it responds. Member 1 no longer listens on its old URL.
 type moving struct {
-	lags    int  // the follower that has not heard of it
-	restart bool // both lose their power, too, and come back
+	lags    int  // the follower that has not received the change
+	restart bool // both followers also lose power and restart
 }
 
 func (c moving) play(o *Options) {
@@ -416,7 +415,7 @@ func (c moving) play(o *Options) {
 		was, moved := moves.urls[0], false
 		fall := func() {
 			moved = true
-			w.net.leave(was, moves)
+			w.net.unlisten(was, moves)
 			w.net.repair()
 			leads.crash(killed)
 			for _, m := range w.members[1:] {
@@ -437,33 +436,33 @@ func (c moving) play(o *Options) {
 	}
 }
 
-// mustBeLedWithout wants something to have been done, and another leader to be there, at a
-// time after the one that did it was lost. It comes back then.
+// mustBeLedWithout requires that, at the given time, *done is set and a member other than lost is
+// the leader. It then restarts lost.
 func mustBeLedWithout(w *World, lost *member, at time.Duration, done *bool) {
 	w.after(at, func() {
 		if !*done || w.leader() == nil {
-			w.fail("it was done: %v; there is a leader: %v", *done, w.leader() != nil)
+			w.fail("change done = %v, has leader = %v", *done, w.leader() != nil)
 		}
 		lost.startIn(0)
 	})
 }
 
-// As in seed 1795412641844833767: of those who are left nobody knows that the move is
-// committed. It stands in the log of one of them, who must find the other, or be found.
-func TestAMemberWhoseMoveStandsInTheLogIsFound(t *testing.T) {
+// Found by seed 1795412641844833767. Neither surviving member knows that the URL change is
+// committed, and only one has it in its log. They must still find each other.
+func TestMemberIsReachedAtUncommittedPeerURL(t *testing.T) {
 	for name, c := range map[string]moving{
 		"by the one that has it":               {lags: 1},
 		"by the one that has it, restarted":    {lags: 1, restart: true},
 		"by the one that lags":                 {lags: 2},
 		"by the one that lags, both restarted": {lags: 2, restart: true},
 	} {
-		t.Run(name, func(t *testing.T) { played(t, c.play) })
+		t.Run(name, func(t *testing.T) { mustRun(t, c.play) })
 	}
 }
 
-// As in seed 1795391964691929025: a voter was added that no host is, and with it the
-// quorum went, while a learner's host is lost as well.
-func TestTheOperatorRestoresTheQuorumBeforeItRemovesAnybody(t *testing.T) {
+// Found by seed 1795391964691929025. Adding a voter without a host lost the quorum, and a learner's
+// host is lost as well.
+func TestOperatorRestoresQuorumBeforeRemoving(t *testing.T) {
 	w := prepare(t, Options{
 		Seed: 1, Members: 1, Clients: 1, Duration: 6 * time.Second, shape: small(),
 		script: func(w *World) {
@@ -488,17 +487,17 @@ func TestTheOperatorRestoresTheQuorumBeforeItRemovesAnybody(t *testing.T) {
 	if err := w.run(); err != nil {
 		t.Fatal(err)
 	}
-	if w.memberOf(7) == nil || w.truth.roster.lookup(5) != nil {
-		t.Fatalf("the members are %+v", w.truth.roster.members)
+	if w.memberOf(7) == nil || w.oracle.roster.lookup(5) != nil {
+		t.Fatalf("the members are %+v", w.oracle.roster.members)
 	}
 }
 
-// A change counts where it is applied, and those who are left know it from their logs
-// only: as soon as it is acknowledged, most of them must be sure to apply it, even if
-// the leader is lost at that moment, they lose their power, and who was removed is gone.
+// A change takes effect when it is applied, and the surviving members know it only from their logs.
+// Once it is acknowledged, a majority must be certain to apply it, even if the leader is lost
+// immediately, the others lose power, and the removed member is gone.
 func TestAnAcknowledgedChangeCountsAfterAPowerCutWithoutTheLeader(t *testing.T) {
-	for name, c := range map[string]unled{"promotion": {2, promotesLast}, "removal": {4, removesLast}} {
-		t.Run(name, func(t *testing.T) { played(t, c.play) })
+	for name, c := range map[string]leaderLost{"promotion": {2, promotesLast}, "removal": {4, removesLast}} {
+		t.Run(name, func(t *testing.T) { mustRun(t, c.play) })
 	}
 }
 
@@ -510,15 +509,15 @@ func removesLast(w *World) membership.Change {
 	return membership.Change{Op: membership.Remove, Member: membership.Member{ID: w.members[len(w.members)-1].id}}
 }
 
-// unled is a cluster that loses its leader as soon as that has acknowledged a change.
-type unled struct {
-	members int // with two, there is a learner
+// leaderLost is a scenario in which the leader is lost right after it acknowledges a change.
+type leaderLost struct {
+	members int // with two voters, a learner is added
 	change  func(w *World) membership.Change
 }
 
-func (c unled) play(o *Options) {
+func (c leaderLost) play(o *Options) {
 	o.Members, o.Clients, o.Duration, o.shape, o.think = c.members, 1, 16*time.Second, small(), time.Minute
-	o.shape.lax = true // nobody has been there for long
+	o.shape.lax = true // no member has been connected long enough for strict checks
 	o.script = func(w *World) {
 		campaign(w)
 		a, accepted := w.members[0], false
@@ -547,10 +546,10 @@ func (c unled) play(o *Options) {
 	}
 }
 
-// As in seed 1795414957838888623: the only one that answers a joiner was removed and
-// cannot hear of it, and those whom it names have moved.
-func TestTheOperatorCorrectsTheFlagsOfAHostThatIsNotLetIn(t *testing.T) {
-	w := played(t, func(o *Options) {
+// Found by seed 1795414957838888623. The only member that responds to a joining host is unaware of
+// its own removal, and the members that it lists have moved.
+func TestOperatorRefreshesPeersOfRejectedHost(t *testing.T) {
+	w := mustRun(t, func(o *Options) {
 		o.Members, o.Clients, o.Duration, o.shape = 3, 1, 12*time.Second, small()
 		o.shape.lax = true
 		o.script = func(w *World) {
@@ -558,7 +557,7 @@ func TestTheOperatorCorrectsTheFlagsOfAHostThatIsNotLetIn(t *testing.T) {
 			campaign(w)
 			w.after(time.Second, func() { w.cutOff(c.slot) })
 			w.after(1100*time.Millisecond, func() {
-				insist(w, membership.Change{Op: membership.Remove, Member: membership.Member{ID: c.id}}, func() {
+				requestUntilApplied(w, membership.Change{Op: membership.Remove, Member: membership.Member{ID: c.id}}, func() {
 					depart(w, a, "http://h10:2380", func() {
 						depart(w, b, "http://h11:2380", func() {
 							w.net.repair()
@@ -573,16 +572,16 @@ func TestTheOperatorCorrectsTheFlagsOfAHostThatIsNotLetIn(t *testing.T) {
 		}
 	})
 	if w.memberOf(7) == nil {
-		t.Fatalf("the members are %+v", w.truth.roster.members)
+		t.Fatalf("the members are %+v", w.oracle.roster.members)
 	}
 }
 
-// depart moves a member and leaves its URL.
+// depart changes a member's peer URL and releases the old one.
 func depart(w *World, m *member, url string, then func()) {
 	was := m.urls[0]
 	w.net.listen(url, m)
-	insist(w, membership.Change{Op: membership.UpdatePeer, Member: membership.Member{ID: m.id, PeerURLs: []string{url}}}, func() {
-		w.net.leave(was, m)
+	requestUntilApplied(w, membership.Change{Op: membership.UpdatePeer, Member: membership.Member{ID: m.id, PeerURLs: []string{url}}}, func() {
+		w.net.unlisten(was, m)
 		then()
 	})
 }

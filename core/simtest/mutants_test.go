@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/simbug"
 )
 
-// mutant says within how many seeds a bug must be found, and in what kind of run
-// if not in any. Seeds count from 1; the test prints how many each bug needed.
+// A mutant gives the number of seeds within which a bug must be found and, optionally, restricts
+// the kind of run. Seeds start at 1. The test prints how many each bug needed.
 type mutant struct {
 	seeds  uint64
 	narrow func(*Options)
@@ -58,7 +58,7 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.IDReuse:            {seeds: 20},
 	simbug.ChangeAtProposal:   {seeds: 40, narrow: only("add voter", "remove", "crash", "partition", "one-way cut", "leader pauses and is cut off")},
 	simbug.ChangeAckEarly:     {seeds: 10},
-	simbug.ChangeUnconfirmed:  {seeds: 5, narrow: unled{4, removesLast}.play},
+	simbug.ChangeUnconfirmed:  {seeds: 5, narrow: leaderLost{4, removesLast}.play},
 	simbug.ChangeToldRefused:  {seeds: 10},
 	simbug.ChangeTwice:        {seeds: 60, narrow: only("bad network", "update peer URLs")},
 	simbug.SecondChange:       {seeds: 10},
@@ -67,17 +67,17 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.RefusedCounts:      {seeds: 20},
 	simbug.ConfStale:          {seeds: 10},
 	simbug.ChangeFromPast:     {seeds: 5, narrow: overtaken},
-	simbug.VouchEarly:         {seeds: 5, narrow: foundersYetToReplay},
+	simbug.VouchEarly:         {seeds: 5, narrow: initialYetToReplay},
 	simbug.MoveUnseen:         {seeds: 5, narrow: moving{lags: 1}.play},
 	simbug.JoinUnvouched:      {seeds: 5, narrow: freedURL},
 	simbug.ClaimForgotten:     {seeds: 5, narrow: addedAndLost},
-	simbug.MetForgotten:       {seeds: 5, narrow: foundedAndLost},
+	simbug.MetForgotten:       {seeds: 5, narrow: bootstrappedAndLost},
 	simbug.TailUnsynced:       {seeds: 20, narrow: cutWhileStarting},
 	simbug.OneCheckpoint:      {seeds: 20, narrow: damaging},
 	simbug.ReadUnapplied:      {seeds: 20},
-	simbug.ClockRunsOn:        {seeds: 60, narrow: busyOnes},
-	simbug.FoundAgain:         {seeds: 5, narrow: foundingAgain},
-	simbug.OlderStops:         {seeds: 5, narrow: whereAnOlderOneRuns},
+	simbug.ClockRunsOn:        {seeds: 60, narrow: busyRuns},
+	simbug.FoundAgain:         {seeds: 5, narrow: bootstrapAgain},
+	simbug.OlderStops:         {seeds: 5, narrow: overOlderCluster},
 	simbug.ServeEarly:         {seeds: 5},
 	simbug.SoloEarly:          {seeds: 200, narrow: comingAndGoing},
 	simbug.IndexAhead:         {seeds: 5},
@@ -101,10 +101,10 @@ var mutants = map[simbug.Bug]mutant{
 	simbug.OldLeaderExpires:   {seeds: 20},
 	simbug.NoExtension:        {seeds: 10},
 	simbug.ExpireLate:         {seeds: 20},
-	simbug.LeadsWithoutDisk:   {seeds: 20, narrow: mildOnes},
-	simbug.ExpireUnheard:      {seeds: 20, narrow: mildOnes},
-	simbug.AskOnce:            {seeds: 20, narrow: mildOnes},
-	simbug.RefuseInHandOver:   {seeds: 20, narrow: mildOnes},
+	simbug.LeadsWithoutDisk:   {seeds: 20, narrow: mildRuns},
+	simbug.ExpireUnheard:      {seeds: 20, narrow: mildRuns},
+	simbug.AskOnce:            {seeds: 20, narrow: mildRuns},
+	simbug.RefuseInHandOver:   {seeds: 20, narrow: mildRuns},
 	simbug.AccessForgotten:    {seeds: 5, narrow: withUsers},
 	simbug.QuotasLost:         {seeds: 10, narrow: withQuotas},
 	simbug.QuotaGross:         {seeds: 5, narrow: withQuotas},
@@ -122,11 +122,11 @@ func only(kinds ...string) func(*Options) {
 	}
 }
 
-func mildOnes(o *Options) { o.mild, o.Clients = true, 2 }
+func mildRuns(o *Options) { o.mild, o.Clients = true, 2 }
 
-// busyOnes have so much to apply, again and again, that renewals are given up before they are answered.
-func busyOnes(o *Options) {
-	mildOnes(o)
+// busyRuns repeatedly delays applies so long that renewals time out.
+func busyRuns(o *Options) {
+	mildRuns(o)
 	o.kinds, o.Duration = []string{"much to apply"}, 3*time.Minute
 }
 
@@ -137,7 +137,7 @@ func sendingCheckpoints(o *Options) {
 
 func damaging(o *Options) {
 	only("bit rot at rest", "misdirected checkpoint write", "checkpoint at a bad moment")(o)
-	o.shape, o.Duration = small(), 3*time.Minute // most of a file's bytes mean nothing
+	o.shape, o.Duration = small(), 3*time.Minute // most bytes of a file are unused
 }
 
 func cutWhileInstalling(o *Options) {
@@ -166,13 +166,14 @@ func upgrading(o *Options) {
 	o.upgrading = true
 }
 
-// manyLeases run out while leadership is handed over in vain, at the end of the faults.
+// manyLeases makes many leases expire during the failing leadership transfer that follows the
+// faults.
 func manyLeases(o *Options) {
 	only("leader transfer")(o)
 	o.leasesOnly, o.Clients = true, 12
 }
 
-// powerCuts fall on logs of small segments that are written to in bursts.
+// powerCuts cuts the power during bursts of writes to logs with small segments.
 func powerCuts(o *Options) {
 	only("power cut between I/Os", "crash of all", "slow disk")(o)
 	o.shape = small()
@@ -185,13 +186,13 @@ func pausedLeaders(o *Options) {
 	o.leasesOnly = true
 }
 
-// TestMutants switches every known bug on and wants it found. In short mode the
-// ones that need many seeds are left out.
+// TestMutants enables each known bug in turn and requires the simulator to find it. Short mode
+// skips the bugs that need many seeds.
 func TestMutants(t *testing.T) {
 	for _, bug := range simbug.Simulated() {
 		m, ok := mutants[bug]
 		if !ok {
-			t.Errorf("%s stands in no table", bug)
+			t.Errorf("%s has no entry in mutants", bug)
 			continue
 		}
 		if testing.Short() && m.seeds > 20 {
@@ -218,7 +219,7 @@ func TestMutants(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("not found within %d seeds: the simulator is blind to it", m.seeds)
+			t.Errorf("not found within %d seeds", m.seeds)
 		})
 	}
 }

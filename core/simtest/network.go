@@ -6,60 +6,60 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// link is the way from one member to another.
+// A link is the one-way connection from one member to another.
 type link struct {
 	cut       bool
 	drop      float64
-	loseNext  bool // the next message that raft does not repeat
+	loseNext  bool // drop the next non-raft message
 	duplicate float64
 	lo, hi    time.Duration
 }
 
 type network struct {
 	w     *World
-	links [][]link // by slots
+	links [][]link // indexed by sender and receiver slot
 	spare []*delivery
 
-	at      map[string]*member // who listens at a URL
-	changes int                // of that
+	at      map[string]*member // listener of each URL
+	changes int                // number of changes to at
 }
 
-// delivery is a frame on its way. There are so many that they are used again.
+// A delivery is a frame in transit. Deliveries are pooled to reduce allocation.
 type delivery struct {
 	n        *network
 	from, to *member
-	urls     []string // where the sender says it is
+	urls     []string // URLs that the sender announces
 	frame    []byte
 	lives    int
-	arrive   func() // its method, made once
+	arrive   func() // the end method, bound once
 }
 
 func (n *network) init(w *World) { n.w, n.at = w, map[string]*member{} }
 
-// grow connects one more host.
+// grow adds links for one more host.
 func (n *network) grow() {
 	n.links = append(n.links, make([]link, len(n.links)))
 	for i := range n.links {
-		n.links[i] = append(n.links[i], good())
+		n.links[i] = append(n.links[i], healthyLink())
 	}
 	for j := range n.links {
-		n.links[len(n.links)-1][j] = good()
+		n.links[len(n.links)-1][j] = healthyLink()
 	}
 }
 
-func good() link { return link{lo: 100 * time.Microsecond, hi: 2 * time.Millisecond} }
+func healthyLink() link { return link{lo: 100 * time.Microsecond, hi: 2 * time.Millisecond} }
 
-// repair makes all links good.
+// repair removes the faults of all links.
 func (n *network) repair() {
 	for i := range n.links {
 		for j := range n.links[i] {
-			n.links[i][j] = good()
+			n.links[i][j] = healthyLink()
 		}
 	}
 }
 
-// loseNone takes back what is yet to be lost.
-func (n *network) loseNone() {
+// cancelDrops clears loseNext on all links.
+func (n *network) cancelDrops() {
 	for i := range n.links {
 		for j := range n.links[i] {
 			n.links[i][j].loseNext = false
@@ -67,7 +67,7 @@ func (n *network) loseNone() {
 	}
 }
 
-// send delivers a frame after a while, or twice, or never.
+// send schedules the delivery of a frame, which may be dropped or duplicated.
 func (n *network) send(sender, receiver *member, frame []byte) {
 	from, to := sender.slot, receiver.slot
 	w, l := n.w, &n.links[from][to]
@@ -78,7 +78,7 @@ func (n *network) send(sender, receiver *member, frame []byte) {
 	}
 	if l.loseNext && !node.IsRaft(frame) {
 		l.loseNext = false
-		w.quiet = max(w.quiet, w.now+recovery) // only now has it happened
+		w.quiet = max(w.quiet, w.now+recovery) // recovery starts at the actual loss
 		return
 	}
 	copies := 1
@@ -87,8 +87,8 @@ func (n *network) send(sender, receiver *member, frame []byte) {
 	}
 	for range copies {
 		d := n.delivery()
-		d.from, d.to, d.frame, d.urls = sender, receiver, frame, sender.known.own
-		d.lives = sender.life + receiver.life
+		d.from, d.to, d.frame, d.urls = sender, receiver, frame, sender.known.self
+		d.lives = sender.incarnation + receiver.incarnation
 		w.after(w.between(l.lo, l.hi), d.arrive)
 	}
 }
@@ -104,11 +104,11 @@ func (n *network) delivery() *delivery {
 	return d
 }
 
-// end hands the frame over, unless the link was cut meanwhile. What is under way
-// does not outlive the connection, hence neither process.
+// end delivers the frame, unless the link was cut or either process restarted while it was in
+// transit.
 func (d *delivery) end() {
 	n, from, to, urls, frame := d.n, d.from, d.to, d.urls, d.frame
-	alive := !n.links[from.slot][to.slot].cut && from.life+to.life == d.lives
+	alive := !n.links[from.slot][to.slot].cut && from.incarnation+to.incarnation == d.lives
 	d.frame = nil
 	n.spare = append(n.spare, d)
 	if alive {
@@ -116,7 +116,7 @@ func (d *delivery) end() {
 	}
 }
 
-// frames is memory for frames, which nobody keeps for long.
+// frames allocates short-lived frames from shared chunks.
 type frames struct{ chunk []byte }
 
 func (f *frames) encode(m *node.Message) ([]byte, error) {

@@ -12,44 +12,43 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// operator changes who belongs to the cluster, through members of its choice and
-// knowing what they show. Its work stands among the kinds of fault: changes must
-// go well beside everything else that happens.
+// The operator changes the cluster's membership through random members, using only their possibly
+// stale views. Its actions are scheduled as faults, so they overlap with all other faults.
 type operator struct {
 	w        *World
 	requests []*request
 	pending  int               // requests without an outcome
-	names    map[uint64]string // of the hosts it set up, by the ids they were added under
-	replaced *member           // is to be replaced and may be dead
-	patience time.Duration     // how long it waits for an answer
+	names    map[uint64]string // names of the hosts that it added, by member ID
+	replaced *member           // host being replaced, which may be dead
+	timeout  time.Duration     // request timeout
 }
 
-// request is one change it asked for.
+// A request is one membership change that the operator requested.
 type request struct {
 	via     string
 	id      commandID
 	change  membership.Change
-	known   bool  // there was an answer,
-	applied bool  // from the log rather than instead of it,
-	err     error // and it was this
+	known   bool  // a response arrived
+	applied bool  // the response came from applying the change
+	err     error // error in the response
 }
 
-// refused: nothing was proposed, says the answer.
+// refused reports whether the response guarantees that the change was not proposed.
 func (q *request) refused() bool {
 	return q.known && !q.applied && q.err != nil && !errors.Is(q.err, node.ErrLeaderChanged)
 }
 
-// accepted: it was carried out.
+// accepted reports whether the change was applied successfully.
 func (q *request) accepted() bool { return q.known && q.applied && q.err == nil }
 
 // requestTimeout is core/node's default.
 const requestTimeout = 7 * time.Second
 
 func (op *operator) init(w *World) {
-	op.w, op.names, op.patience = w, map[uint64]string{}, cmp.Or(op.patience, requestTimeout)
+	op.w, op.names, op.timeout = w, map[uint64]string{}, cmp.Or(op.timeout, requestTimeout)
 }
 
-// request asks for a change through a member, as Node.changeOnce does.
+// request submits a change through a member, as Node.changeOnce does.
 func (op *operator) request(via *member, c membership.Change, then func(*request)) {
 	w := op.w
 	q := &request{via: via.name, change: c}
@@ -65,14 +64,14 @@ func (op *operator) request(via *member, c membership.Change, then func(*request
 		q.known, q.applied, q.err = known, o.applied, o.err
 		w.log.Info("answer", "at", w.now, "change", fmt.Sprintf("%+v", c), "known", known, "applied", o.applied, "error", o.err)
 		if known {
-			w.truth.roster.told(w, q)
+			w.oracle.roster.checkResponse(w, q)
 		}
 		if then != nil {
 			then(q)
 		}
 	}
-	via.do(via.life, func() {
-		id := via.drawID()
+	via.do(via.incarnation, func() {
+		id := via.newID()
 		q.id = commandID{via.id, id}
 		cc, err := machine.ConfChangeContext(machine.Command{ID: id, Member: via.id}, c)
 		if err != nil {
@@ -80,21 +79,21 @@ func (op *operator) request(via *member, c membership.Change, then func(*request
 			return
 		}
 		via.waiting[id] = func(o outcome) {
-			op.confirm(via, via.life, c, o, func() { w.after(w.between(0, time.Millisecond), func() { end(o, true) }) })
+			op.confirm(via, via.incarnation, c, o, func() { w.after(w.between(0, time.Millisecond), func() { end(o, true) }) })
 		}
-		via.step(func(s *node.Stepper) { s.ChangeMembers(id, via.clock()+op.patience, cc.GetContext()) })
+		via.step(func(s *node.Stepper) { s.ChangeMembers(id, via.clock()+op.timeout, cc.GetContext()) })
 	})
-	w.after(op.patience, func() { end(outcome{}, false) })
+	w.after(op.timeout, func() { end(outcome{}, false) })
 }
 
-// confirm is what Node.confirm does between a change's outcome and the answer.
+// confirm simulates Node.confirm, which runs between applying a change and responding.
 func (op *operator) confirm(via *member, life int, c membership.Change, o outcome, then func()) {
-	if !node.NeedsConfirmation(c) || !o.applied || o.err != nil || via.life == life && via.n.Removed() {
+	if !node.NeedsConfirmation(c) || !o.applied || o.err != nil || via.incarnation == life && via.n.Removed() {
 		then()
 		return
 	}
 	via.do(life, func() {
-		id := via.drawID()
+		id := via.newID()
 		via.waiting[id] = func(confirmed outcome) {
 			if confirmed.err == nil {
 				then()
@@ -102,22 +101,22 @@ func (op *operator) confirm(via *member, life int, c membership.Change, o outcom
 			}
 			op.w.after(tick, func() { op.confirm(via, life, c, o, then) })
 		}
-		via.hand(id, machine.Noop, nil)
+		via.proposeEncoded(id, machine.Noop, nil)
 	})
 }
 
-// judge holds what callers were told to the history once more, now that it is complete.
-func (op *operator) judge() {
+// checkResponses checks all responses again, against the complete history.
+func (op *operator) checkResponses() {
 	for _, q := range op.requests {
-		op.w.truth.roster.told(op.w, q)
+		op.w.oracle.roster.checkResponse(op.w, q)
 	}
 }
 
-// via draws a member that serves, nil if there is none; the operator goes by its list.
+// via returns a random member that is serving, or nil if there is none.
 func (op *operator) via() *member {
 	var up []*member
 	for _, m := range op.w.members {
-		if m.up() && op.w.now >= m.pause && m.n.View().Index > 0 {
+		if m.up() && op.w.now >= m.pausedUntil && m.n.View().Index > 0 {
 			up = append(up, m)
 		}
 	}
@@ -127,20 +126,20 @@ func (op *operator) via() *member {
 	return up[op.w.rng.IntN(len(up))]
 }
 
-// freshURL is one that nobody had before.
+// freshURL returns a peer URL that has never been used.
 func (w *World) freshURL() string {
 	w.urls++
 	return fmt.Sprintf("http://h%d:2380", w.urls)
 }
 
-// most is how many members a cluster may grow to.
-func (w *World) most() int { return w.opts.Members + 2 }
+// maxMembers returns the size to which the cluster may grow.
+func (w *World) maxMembers() int { return w.opts.Members + 2 }
 
-// add brings up a host and adds it, in this order or at the same time.
+// add requests a new member and starts its host, possibly before the change is committed.
 func (op *operator) add(via *member, url, name string, learner bool) bool {
 	w := op.w
 	v := via.n.View()
-	if len(v.Members) >= w.most() || len(w.members) >= maxHosts || !learner && !op.mayAddVoter() {
+	if len(v.Members) >= w.maxMembers() || len(w.members) >= maxHosts || !learner && !op.mayAddVoter() {
 		return false
 	}
 	peers := op.peersOf(via, name)
@@ -164,15 +163,15 @@ func (op *operator) add(via *member, url, name string, learner bool) bool {
 	return true
 }
 
-// mayAddVoter: without strict checks nobody but the operator minds that the voter
-// added before has not come up. With two such of four, and a change that cannot be
-// committed in the logs of the others, nobody could vouch for either.
+// mayAddVoter reports whether another voter can be added safely. Without strict checks, only the
+// operator ensures that the previously added voter has started. If two of four voters had not, and
+// the others had an uncommitted change in their logs, neither could ever join.
 func (op *operator) mayAddVoter() bool {
 	coming := func(p membership.Member) bool { return !p.IsLearner && op.w.memberOf(p.ID) == nil }
-	return !op.w.shape.lax || op.pending == 0 && !slices.ContainsFunc(op.w.truth.roster.members, coming)
+	return !op.w.shape.lax || op.pending == 0 && !slices.ContainsFunc(op.w.oracle.roster.members, coming)
 }
 
-// peersOf is what a host's flags say of the others, by what a member shows.
+// peersOf returns the initial peers for the host called name, taken from the member list of via.
 func (op *operator) peersOf(via *member, name string) map[string][]string {
 	peers := map[string][]string{}
 	for _, p := range via.n.View().Members {
@@ -183,8 +182,8 @@ func (op *operator) peersOf(via *member, name string) map[string][]string {
 	return peers
 }
 
-// correct gives a host that finds nobody, or is not let in, the flags of today.
-func (op *operator) correct(host *member) {
+// refreshPeers updates the initial peers of a host that cannot reach or join the cluster.
+func (op *operator) refreshPeers(host *member) {
 	if via := op.via(); via != nil {
 		own := host.cfg.InitialCluster[host.cfg.Name]
 		host.cfg.InitialCluster = op.peersOf(via, host.cfg.Name)
@@ -192,11 +191,11 @@ func (op *operator) correct(host *member) {
 	}
 }
 
-// maxHosts bounds how many hosts a run uses up.
+// maxHosts limits the number of hosts that a run creates.
 const maxHosts = 24
 
-// listed draws a member that a list shows and that a condition holds for.
-func (op *operator) listed(via *member, fits func(membership.Member) bool) (membership.Member, bool) {
+// pickMember returns a random entry of via's member list that satisfies fits.
+func (op *operator) pickMember(via *member, fits func(membership.Member) bool) (membership.Member, bool) {
 	all := slices.DeleteFunc(slices.Clone(via.n.View().Members), func(m membership.Member) bool { return !fits(m) })
 	if len(all) == 0 {
 		return membership.Member{}, false
@@ -206,14 +205,14 @@ func (op *operator) listed(via *member, fits func(membership.Member) bool) (memb
 
 func anyMember(membership.Member) bool { return true }
 
-// notJustLost: what a leader says of a member whose host was lost a moment ago may be
-// what was true before, and a vote for it could cost the quorum.
+// notJustLost reports whether p's host has not been retired in the last five seconds. The leader
+// may still consider such a member healthy, and promoting it could lose the quorum.
 func (op *operator) notJustLost(p membership.Member) bool {
 	host := op.w.memberOf(p.ID)
-	return host == nil || !host.gone || op.w.now-host.goneSince > 5*time.Second
+	return host == nil || !host.retired || op.w.now-host.retiredAt > 5*time.Second
 }
 
-// operations are the kinds of membership change that a run draws from.
+// operations returns the kinds of membership change that a run chooses from.
 func operations() []faultKind {
 	kind := func(name string, weight int, do func(op *operator, via *member) bool) faultKind {
 		return faultKind{name, weight, func(w *World, _ *member) bool {
@@ -233,51 +232,52 @@ func operations() []faultKind {
 		kind("promote", 9, (*operator).promote),
 		kind("remove", 6, (*operator).remove),
 		kind("replace", 5, (*operator).replace),
-		kind("join by itself", 3, (*operator).welcome),
-		kind("lost disk, joins by itself", 5, (*operator).renew),
+		kind("join by itself", 3, (*operator).startSelfJoiner),
+		kind("lost disk, joins by itself", 5, (*operator).wipeAndRejoin),
 		kind("update peer URLs", 4, (*operator).move),
-		kind("bad change", 3, (*operator).nonsense),
-		kind("two changes at once", 3, (*operator).both),
-		kind("changes while the leader changes", 3, (*operator).meanwhile),
+		kind("bad change", 3, (*operator).requestInvalid),
+		kind("two changes at once", 3, (*operator).requestTwo),
+		kind("changes while the leader changes", 3, (*operator).requestDuringTransfer),
 	}
 }
 
-// hostName names the next host.
+// hostName returns the name for the next host.
 func (w *World) hostName() string { return fmt.Sprintf("m%d", len(w.members)) }
 
 func (op *operator) promote(via *member) bool {
-	m, ok := op.listed(via, func(p membership.Member) bool { return p.IsLearner && op.notJustLost(p) })
+	m, ok := op.pickMember(via, func(p membership.Member) bool { return p.IsLearner && op.notJustLost(p) })
 	if ok {
 		op.request(via, membership.Change{Op: membership.Promote, Member: membership.Member{ID: m.ID}}, nil)
 	}
 	return ok
 }
 
-// remove takes a member out; a cluster that has shrunk is rather left to grow, and
-// one of which a host is lost needs the others: the leader may not have noticed yet.
+// remove removes a random member, but rarely if the cluster is below its initial size. While a
+// member's host is lost, it removes no other member, because the leader may not have noticed the
+// loss.
 func (op *operator) remove(via *member) bool {
 	if len(via.n.View().Members) < op.w.opts.Members && op.w.chance(0.8) {
 		return false
 	}
-	lost := func(p membership.Member) bool { host := op.w.memberOf(p.ID); return host != nil && host.gone }
-	m, ok := op.listed(via, anyMember)
-	if !ok || !lost(m) && slices.ContainsFunc(op.w.truth.roster.members, lost) {
+	lost := func(p membership.Member) bool { host := op.w.memberOf(p.ID); return host != nil && host.retired }
+	m, ok := op.pickMember(via, anyMember)
+	if !ok || !lost(m) && slices.ContainsFunc(op.w.oracle.roster.members, lost) {
 		return false
 	}
 	op.request(via, membership.Change{Op: membership.Remove, Member: membership.Member{ID: m.ID}}, nil)
 	return true
 }
 
-// replace takes a member out, which may have lost its disk, and adds another one,
-// perhaps on the same machine.
+// replace removes a member, which may have lost its disk, and adds a new one, possibly on the same
+// machine.
 func (op *operator) replace(via *member) bool {
 	w := op.w
 	if op.replaced != nil || len(w.members) >= maxHosts {
 		return false
 	}
-	m, ok := op.listed(via, anyMember)
+	m, ok := op.pickMember(via, anyMember)
 	host := w.memberOf(m.ID)
-	if !ok || host == nil || host.gone || w.truth.roster.voters() < 3 && !m.IsLearner {
+	if !ok || host == nil || host.retired || w.oracle.roster.voters() < 3 && !m.IsLearner {
 		return false
 	}
 	op.replaced = host
@@ -288,33 +288,33 @@ func (op *operator) replace(via *member) bool {
 	return true
 }
 
-// canLose reports whether a host may be gone for good: if no change is under way
-// that could count on it, and, should it vote, enough others are there. Without
-// strict checks nobody would mind the next change either.
+// canLose reports whether host can be retired without losing the quorum: no pending change may
+// depend on it and, if it is a voter, a majority must remain. It is always false without strict
+// checks, because the next change could then lose the quorum.
 func (op *operator) canLose(host *member) bool {
 	w := op.w
 	underWay := func(q *request) bool {
-		_, committed := w.truth.roster.verdicts[q.id]
+		_, committed := w.oracle.roster.verdicts[q.id]
 		return !committed && !q.refused()
 	}
 	if w.shape.lax || slices.ContainsFunc(op.requests, underWay) {
 		return false
 	}
 	there := 0
-	for _, p := range w.truth.roster.members {
-		if m := w.memberOf(p.ID); !p.IsLearner && m != nil && !m.gone && m != host {
+	for _, p := range w.oracle.roster.members {
+		if m := w.memberOf(p.ID); !p.IsLearner && m != nil && !m.retired && m != host {
 			there++
 		}
 	}
-	p := w.truth.roster.lookup(host.id)
-	return p == nil || p.IsLearner || there > w.truth.roster.voters()/2
+	p := w.oracle.roster.lookup(host.id)
+	return p == nil || p.IsLearner || there > w.oracle.roster.voters()/2
 }
 
 func (op *operator) replaceStep(host *member, m membership.Member, tries int) {
 	w := op.w
 	again := func() {
 		if tries == 0 || w.calm {
-			op.replaced = nil // what is dead and still listed is put right in the end
+			op.replaced = nil // cleanUp removes the member later if it is dead
 			return
 		}
 		w.after(time.Second, func() { op.replaceStep(host, m, tries-1) })
@@ -341,13 +341,13 @@ func (op *operator) replaceStep(host *member, m membership.Member, tries int) {
 	})
 }
 
-// move changes where a member is reached. Its host answers at both places until a
-// while after that is agreed on.
+// move changes a member's peer URL. The host listens on both URLs until shortly after the change is
+// committed.
 func (op *operator) move(via *member) bool {
 	w := op.w
-	m, ok := op.listed(via, anyMember)
+	m, ok := op.pickMember(via, anyMember)
 	host := w.memberOf(m.ID)
-	if !ok || host == nil || host.gone {
+	if !ok || host == nil || host.retired {
 		return false
 	}
 	url := w.freshURL()
@@ -357,20 +357,20 @@ func (op *operator) move(via *member) bool {
 		case q.accepted():
 			w.after(w.between(0, 3*time.Second), func() {
 				for _, old := range m.PeerURLs {
-					w.net.leave(old, host)
+					w.net.unlisten(old, host)
 				}
 			})
 		case q.refused(), q.applied:
-			w.net.leave(url, host)
+			w.net.unlisten(url, host)
 		}
 	})
 	return true
 }
 
-// nonsense asks for what must be refused, by the leader or by every member alike.
-func (op *operator) nonsense(via *member) bool {
+// requestInvalid requests a change that the leader, or else every member, must reject.
+func (op *operator) requestInvalid(via *member) bool {
 	w := op.w
-	m, ok := op.listed(via, op.notJustLost) // it may be a learner
+	m, ok := op.pickMember(via, op.notJustLost) // it may be a learner, which can be promoted
 	if !ok {
 		return false
 	}
@@ -381,7 +381,7 @@ func (op *operator) nonsense(via *member) bool {
 	fresh := membership.Member{ID: via.n.FreshID(m.PeerURLs, via.cfg.Wall()), PeerURLs: m.PeerURLs}
 	changes := []membership.Change{
 		{Op: membership.AddVoter, Member: membership.Member{ID: removed, PeerURLs: []string{w.freshURL()}}},
-		{Op: membership.AddLearner, Member: fresh}, // no voter: the URL may be free by then
+		{Op: membership.AddLearner, Member: fresh}, // not a voter, because the URL may become free
 		{Op: membership.Promote, Member: membership.Member{ID: m.ID}},
 		{Op: membership.Remove, Member: membership.Member{ID: removed}},
 		{Op: membership.UpdatePeer, Member: membership.Member{ID: removed, PeerURLs: []string{w.freshURL()}}},
@@ -393,10 +393,10 @@ func (op *operator) nonsense(via *member) bool {
 	return true
 }
 
-// both asks two members for a change each, at the same moment.
-func (op *operator) both(via *member) bool {
+// requestTwo submits two changes at the same time.
+func (op *operator) requestTwo(via *member) bool {
 	other := op.via()
-	kinds := []func(*operator, *member) bool{(*operator).promote, (*operator).remove, (*operator).move, (*operator).nonsense}
+	kinds := []func(*operator, *member) bool{(*operator).promote, (*operator).remove, (*operator).move, (*operator).requestInvalid}
 	first := kinds[op.w.rng.IntN(len(kinds))](op, via)
 	if other == nil || !other.up() {
 		return first
@@ -404,12 +404,12 @@ func (op *operator) both(via *member) bool {
 	return kinds[op.w.rng.IntN(len(kinds))](op, other) && first
 }
 
-// meanwhile has leadership handed over and asks for changes while that goes on:
-// a new leader must take none before it has caught up with itself.
-func (op *operator) meanwhile(*member) bool {
+// requestDuringTransfer requests changes during a leadership transfer. The new leader must accept
+// none before it has applied the first entry of its term.
+func (op *operator) requestDuringTransfer(*member) bool {
 	w := op.w
 	l := w.leader()
-	if l == nil || w.now < l.pause {
+	if l == nil || w.now < l.pausedUntil {
 		return false
 	}
 	l.step(func(s *node.Stepper) {
@@ -420,19 +420,19 @@ func (op *operator) meanwhile(*member) bool {
 	for range 5 {
 		w.after(w.between(0, 200*time.Millisecond), func() {
 			if via := op.via(); via != nil && !w.calm {
-				op.nonsense(via)
+				op.requestInvalid(via)
 			}
 		})
 	}
 	return true
 }
 
-// tidy ends what the operator left undone: members that are listed and have no
-// host are removed, also what nonsense let in because it was none by then. If that
-// cost the quorum, a host is brought up instead. It goes on until the cluster is whole.
-func (op *operator) tidy() {
+// cleanUp runs every second and removes members that have no host, including any that
+// requestInvalid added because its change had become valid. If there is no leader, it starts a host
+// for such a member instead, to restore the quorum.
+func (op *operator) cleanUp() {
 	w := op.w
-	w.after(time.Second, op.tidy)
+	w.after(time.Second, op.cleanUp)
 	if op.pending > 0 {
 		return
 	}
@@ -440,22 +440,22 @@ func (op *operator) tidy() {
 	if via == nil {
 		return
 	}
-	for _, p := range w.truth.roster.members { // first: without a leader nobody can be removed
+	for _, p := range w.oracle.roster.members { // a removal needs a leader
 		if w.leader() == nil && w.memberOf(p.ID) == nil && w.net.at[p.PeerURLs[0]] == nil {
 			op.names[p.ID] = w.hostName()
 			w.newHost(p.PeerURLs[0], op.names[p.ID], op.peersOf(via, op.names[p.ID])).start()
 			return
 		}
 	}
-	for _, p := range w.truth.roster.members {
-		if host := w.memberOf(p.ID); host == nil && !op.comes(p) || host != nil && host.gone {
+	for _, p := range w.oracle.roster.members {
+		if host := w.memberOf(p.ID); host == nil && !op.isJoining(p) || host != nil && host.retired {
 			op.request(via, membership.Change{Op: membership.Remove, Member: membership.Member{ID: p.ID}}, nil)
 			return
 		}
 	}
 }
 
-// comes reports whether a host is about to join as a member that was added.
-func (op *operator) comes(p membership.Member) bool {
-	return slices.ContainsFunc(p.PeerURLs, func(u string) bool { m := op.w.net.at[u]; return m != nil && !m.gone && m.id == 0 })
+// isJoining reports whether a host is about to join as the added member p.
+func (op *operator) isJoining(p membership.Member) bool {
+	return slices.ContainsFunc(p.PeerURLs, func(u string) bool { m := op.w.net.at[u]; return m != nil && !m.retired && m.id == 0 })
 }

@@ -61,9 +61,9 @@ func (c *client) quotaOp(m *member, value string) {
 	c.call(m, "quota", "", func(id uint64) { m.propose(id, kind, req) }, func(outcome, bool) {})
 }
 
-// changeQuota has the specification carry out SetQuota or RemoveQuota. The answer has no response:
+// changeQuota applies SetQuota or RemoveQuota to the specification. The answer has no response;
 // compareQuotas checks the result.
-func (t *truth) changeQuota(kind machine.Kind, body []byte) answer {
+func (t *oracle) changeQuota(kind machine.Kind, body []byte) answer {
 	q, err := machine.ParseQuota(body)
 	if err != nil {
 		panic(fmt.Sprintf("simtest: a client sent an unreadable quota: %v", err))
@@ -84,7 +84,7 @@ func (t *truth) changeQuota(kind machine.Kind, body []byte) answer {
 }
 
 // compareQuotas checks the limits and use on a member that is at the specification's index.
-func (t *truth) compareQuotas(w *World, m *member) {
+func (t *oracle) compareQuotas(w *World, m *member) {
 	got := m.n.View().Quotas
 	same := len(got) == len(t.spec.Quotas())
 	for _, q := range got {

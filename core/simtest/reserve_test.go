@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/vfs"
 )
 
-// fullStore is a script that fills a small quota, and then the reserve. The specification has no
-// quota, so it is told only the writes that must pass: any other write that passes, on any member,
-// makes that member differ from it.
+// fullStore is a script that fills a small quota and then the reserve. The specification has no
+// quota, so it receives only the writes that must succeed. A member that accepts any other write
+// diverges from it.
 type fullStore struct {
 	*World
 	mode   crashMode
@@ -24,7 +24,8 @@ type fullStore struct {
 
 const (
 	smallQuota = 16 << 10
-	// Twelve values of this size fit in the part of the reserve for health, and sixteen in all of it.
+	// Twelve values of this size fit in the part of the reserve for health, and sixteen in all of
+	// it.
 	largeValue  = 62 << 10
 	healthKey   = "/muster/v1/health/default/web/a"
 	overrideKey = "/muster/v1/ovr/default/web/a"
@@ -40,13 +41,13 @@ func (s *fullStore) await(what string, done func() bool) bool {
 	return s.failure == nil
 }
 
-// command has the leader propose something, and requires its result.
+// command proposes a command on the leader and requires the given result.
 func (s *fullStore) command(what string, want error, send func(l *member, id uint64)) {
 	if !s.await("a leader", func() bool { return s.leader() != nil }) {
 		return
 	}
 	l, answered := s.leader(), false
-	id := l.drawID()
+	id := l.newID()
 	l.waiting[id] = func(o outcome) {
 		if answered = true; !errors.Is(o.err, want) {
 			s.fail("%s: got %v, want %v", what, o.err, want)
@@ -65,7 +66,7 @@ func (s *fullStore) put(key string, size int, want error) {
 		} else if body, err := proto.Marshal(req); err != nil {
 			s.fail("encode a put: %v", err)
 		} else {
-			l.hand(id, machine.Put, body)
+			l.proposeEncoded(id, machine.Put, body)
 		}
 	})
 }
@@ -75,7 +76,7 @@ func (s *fullStore) converge(level machine.Level) {
 	s.until(s.now + time.Second)
 	s.await("the members to agree", func() bool {
 		for _, m := range s.members {
-			if !m.up() || m.n.View().Index < s.truth.applies || m.n.View().Level != level {
+			if !m.up() || m.n.View().Index < s.oracle.lastIndex || m.n.View().Level != level {
 				return false
 			}
 		}
@@ -97,13 +98,13 @@ func (s *fullStore) play(w *World) {
 	s.converge(machine.AutoCompactionLevel - 1)
 	s.put("fill", smallQuota-1<<10, nil)
 	s.put("more", 4<<10, machine.ErrNoSpace)
-	s.put(healthKey, 8, machine.ErrNoSpace) // a replay after the upgrade must refuse it too
+	s.put(healthKey, 8, machine.ErrNoSpace) // a replay after the upgrade must reject it too
 	for _, m := range w.members {
 		m.runAs(machine.Latest)
 	}
 	s.converge(machine.Latest)
 	s.command("the retention", nil, func(l *member, id uint64) {
-		l.hand(id, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode())
+		l.proposeEncoded(id, machine.SetSettings, machine.Settings{AutoCompaction: 1}.Encode())
 	})
 	for i := range 12 {
 		s.put(healthKey, largeValue, nil)
@@ -111,14 +112,14 @@ func (s *fullStore) play(w *World) {
 		case 1: // from the log
 			s.restart(w.members...)
 		case 4: // from a checkpoint
-			checkpoints(w)
+			checkpointAll(w)
 			s.restart(w.members...)
 		case 6: // from the leader's checkpoint
 			if l := w.leader(); l != nil {
 				w.cutOff((l.slot + 1) % len(w.members))
 			}
 		case 8, 9, 10:
-			checkpoints(w)
+			checkpointAll(w)
 		}
 	}
 	w.net.repair()

@@ -15,16 +15,16 @@ import (
 	"github.com/musterhq/muster/core/membership"
 )
 
-// roster is who belongs to the cluster by the committed history, by rules of its
-// own (etcd's). Every member's list is held to it.
+// A roster is the membership according to the committed history. It implements etcd's rules
+// independently, and every member's list is checked against it.
 type roster struct {
-	members     []membership.Member // by id; replaced, never modified
-	removed     []uint64            // in order; likewise
+	members     []membership.Member // sorted by ID; copied on write
+	removed     []uint64            // sorted; copied on write
 	maxLearners int
 
-	past     []rosterAt          // each state, and from which index on it stood
-	verdicts map[commandID]error // what became of each change that was committed
-	added    map[uint64]bool     // ids ever added: none comes twice
+	past     []rosterAt          // every state, with the index at which it began
+	verdicts map[commandID]error // result of each committed change
+	added    map[uint64]bool     // all IDs ever added, to detect reuse
 }
 
 type rosterAt struct {
@@ -33,19 +33,19 @@ type rosterAt struct {
 	removed []uint64
 }
 
-// found begins with the initial cluster, which stands at index 1.
-func (r *roster) found(members []membership.Member, maxLearners int) {
+// bootstrap records the initial cluster at index 1.
+func (r *roster) bootstrap(members []membership.Member, maxLearners int) {
 	r.members, r.maxLearners = members, maxLearners
 	r.verdicts, r.added = map[commandID]error{}, map[uint64]bool{}
 	for _, m := range members {
 		r.added[m.ID] = true
 	}
-	r.keep(1)
+	r.record(1)
 }
 
-func (r *roster) keep(index uint64) { r.past = append(r.past, rosterAt{index, r.members, r.removed}) }
+func (r *roster) record(index uint64) { r.past = append(r.past, rosterAt{index, r.members, r.removed}) }
 
-// at is who belonged to the cluster after an index.
+// at returns the membership after the entry at index.
 func (r *roster) at(index uint64) rosterAt {
 	i := sort.Search(len(r.past), func(i int) bool { return r.past[i].index > index })
 	return r.past[i-1]
@@ -72,9 +72,9 @@ func (r *roster) voters() int {
 	return n
 }
 
-// change carries out a committed configuration change and returns the refusal, if any.
+// change applies a committed configuration change, or returns the reason why it is invalid.
 func (r *roster) change(index uint64, c membership.Change) error {
-	err := r.judge(c)
+	err := r.validate(c)
 	if err != nil {
 		return err
 	}
@@ -101,11 +101,11 @@ func (r *roster) change(index uint64, c membership.Change) error {
 		r.removed = slices.Sorted(slices.Values(append(slices.Clone(r.removed), c.Member.ID)))
 	}
 	r.members = members
-	r.keep(index)
+	r.record(index)
 	return nil
 }
 
-func (r *roster) judge(c membership.Change) error {
+func (r *roster) validate(c membership.Change) error {
 	id, m := c.Member.ID, r.lookup(c.Member.ID)
 	adds := c.Op == membership.AddVoter || c.Op == membership.AddLearner
 	taken := slices.ContainsFunc(r.members, func(o membership.Member) bool {
@@ -130,24 +130,24 @@ func (r *roster) judge(c membership.Change) error {
 	return nil
 }
 
-// introduced notes that a member told its name.
-func (r *roster) introduced(index uint64, body []byte) error {
+// setAttributes records the name and client URLs that a member published.
+func (r *roster) setAttributes(index uint64, body []byte) error {
 	var req membershippb.ClusterMemberAttrSetRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
 		return err
 	}
 	i := slices.IndexFunc(r.members, func(m membership.Member) bool { return m.ID == req.GetMember_ID() })
 	if i < 0 {
-		return nil // it was removed meanwhile
+		return nil // the member has been removed
 	}
 	r.members = slices.Clone(r.members)
 	r.members[i].Name, r.members[i].ClientURLs = req.GetMemberAttributes().GetName(), req.GetMemberAttributes().GetClientUrls()
-	r.keep(index)
+	r.record(index)
 	return nil
 }
 
-// reconfigure carries out a configuration change that nobody applied before.
-func (t *truth) reconfigure(w *World, m *member, e *raftpb.Entry) {
+// reconfigure applies a configuration change that no member has applied before.
+func (t *oracle) reconfigure(w *World, m *member, e *raftpb.Entry) {
 	cc := new(raftpb.ConfChangeV2)
 	var c machine.ChangeCommand
 	err := proto.Unmarshal(e.GetData(), cc)
@@ -160,7 +160,7 @@ func (t *truth) reconfigure(w *World, m *member, e *raftpb.Entry) {
 	}
 	id := commandID{c.Member, c.ID}
 	if _, again := t.roster.verdicts[id]; again {
-		w.fail("%s: the change %v of member %x stands in the log twice, again at %d", m.name, c.Change, c.Member, e.GetIndex())
+		w.fail("%s: the change %v of member %x appears in the log twice, again at %d", m.name, c.Change, c.Member, e.GetIndex())
 	}
 	wasThere := t.roster.added[c.Change.Member.ID]
 	verdict := t.roster.change(e.GetIndex(), c.Change)
@@ -173,18 +173,18 @@ func (t *truth) reconfigure(w *World, m *member, e *raftpb.Entry) {
 	w.stats.Seen["members changed"]++
 	adds := c.Change.Op == membership.AddVoter || c.Change.Op == membership.AddLearner
 	if adds && wasThere {
-		w.fail("%s: id %x came back at index %d", m.name, c.Change.Member.ID, e.GetIndex())
+		w.fail("%s: id %x was reused at index %d", m.name, c.Change.Member.ID, e.GetIndex())
 	}
 	if host := w.memberOf(c.Change.Member.ID); c.Change.Op == membership.Promote && (host == nil || host.written == 0) {
-		w.fail("%s: a learner that has nothing of the log was promoted at index %d", m.name, e.GetIndex())
+		w.fail("%s: a learner with an empty log was promoted at index %d", m.name, e.GetIndex())
 	}
 }
 
-// listed holds a member's list, and what raft makes of it, to the committed one.
-func (t *truth) listed(w *World, m *member) {
+// checkMembers compares a member's list and its raft configuration with the committed membership.
+func (t *oracle) checkMembers(w *World, m *member) {
 	v := m.n.View()
 	if v.Index == 0 {
-		return // it is yet to be brought up
+		return // the member has no state yet
 	}
 	seen := listing{v.ConfState, len(v.RemovedMembers), nil}
 	if len(v.Members) > 0 {
@@ -196,7 +196,7 @@ func (t *truth) listed(w *World, m *member) {
 	m.seen = seen
 	want := t.roster.at(v.Index)
 	if !slices.EqualFunc(v.Members, want.members, sameMember) || !slices.Equal(v.RemovedMembers, want.removed) {
-		w.fail("%s has members %+v and %x removed after index %d, by the history they are %+v and %x",
+		w.fail("%s has members %+v and %x removed after index %d, but the history has %+v and %x",
 			m.name, v.Members, v.RemovedMembers, v.Index, want.members, want.removed)
 		return
 	}
@@ -209,13 +209,12 @@ func (t *truth) listed(w *World, m *member) {
 		}
 	}
 	if cs := v.ConfState; !slices.Equal(cs.GetVoters(), voters) || !slices.Equal(cs.GetLearners(), learners) || len(cs.GetVotersOutgoing()) > 0 {
-		w.fail("%s has raft's voters at %x and learners %x after index %d, by the history they are %x and %x",
+		w.fail("%s has raft's voters at %x and learners %x after index %d, but the history has %x and %x",
 			m.name, cs.GetVoters(), cs.GetLearners(), v.Index, voters, learners)
 	}
 }
 
-// checkVoters holds the votes that raft counts to the member's list, if nothing is
-// under way between the two.
+// checkVoters compares raft's voters with the member's list, if no write or apply is pending.
 func (m *member) checkVoters() {
 	if !m.up() || m.writing || m.applying || len(m.writes)+len(m.applies) > 0 {
 		return
@@ -225,8 +224,8 @@ func (m *member) checkVoters() {
 	}
 }
 
-// checkRole: a learner never stands for election. By raft it is what the newest
-// checkpoint on its disk says, loaded or not.
+// checkRole checks that a learner never campaigns. raft takes the membership from the newest
+// checkpoint on disk, even if it has not been loaded yet.
 func (m *member) checkRole() {
 	if m.n.Step.Role() == raft.StateFollower {
 		return
@@ -234,7 +233,7 @@ func (m *member) checkRole() {
 	members := m.n.View().Members
 	for _, t := range m.applies {
 		if t.Restore != nil {
-			members = m.w.truth.roster.at(t.Restore.GetMetadata().GetIndex()).members
+			members = m.w.oracle.roster.at(t.Restore.GetMetadata().GetIndex()).members
 		}
 	}
 	for _, p := range members {
@@ -244,8 +243,8 @@ func (m *member) checkRole() {
 	}
 }
 
-// listing tells whether a member's list is the one that was compared last:
-// views share what did not change.
+// A listing identifies a member list cheaply, so that an unchanged list is not checked again. It
+// relies on views sharing unchanged data.
 type listing struct {
 	conf    *raftpb.ConfState
 	removed int
@@ -257,18 +256,18 @@ func sameMember(a, b membership.Member) bool {
 		slices.Equal(a.PeerURLs, b.PeerURLs) && slices.Equal(a.ClientURLs, b.ClientURLs)
 }
 
-// told holds what a caller heard of a change to what became of it.
-func (r *roster) told(w *World, q *request) {
+// checkResponse compares the response to a change with the change's committed result.
+func (r *roster) checkResponse(w *World, q *request) {
 	verdict, committed := r.verdicts[q.id]
 	switch {
 	case !q.known:
 	case q.applied && !committed:
 		w.fail("%s answers the change %+v, which was never committed, with %v", q.via, q.change, q.err)
 	case q.applied && (verdict == nil) != (q.err == nil), q.applied && verdict != nil && !errors.Is(q.err, verdict):
-		w.fail("%s answers the change %+v with %v, by the history it is %v", q.via, q.change, q.err, verdict)
+		w.fail("%s answers the change %+v with %v, but the history has %v", q.via, q.change, q.err, verdict)
 	case !q.applied && q.err == nil:
 		w.fail("%s acknowledged the change %+v before it was applied", q.via, q.change)
 	case !q.applied && q.refused() && committed:
-		w.fail("%s refused the change %+v with %v, but it was carried out", q.via, q.change, q.err)
+		w.fail("%s refused the change %+v with %v, but it was committed", q.via, q.change, q.err)
 	}
 }

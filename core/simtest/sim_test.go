@@ -21,31 +21,32 @@ var (
 	watchersFlag = flag.Int("watchers", 0, "watchers (default 3)")
 	durationFlag = flag.Duration("duration", 0, "virtual time with faults (default 1m)")
 	withoutFlag  = flag.String("without", "", "kinds of fault to leave out, separated by commas")
-	faultsFlag   = flag.String("faults", "", "only these of the faults, by their numbers, separated by commas; - for none")
-	quotasFlag   = flag.Bool("quotas", false, "with small quotas on prefixes, which change all the time")
-	usersFlag    = flag.Bool("users", false, "with users, whose permissions change all the time")
+	faultsFlag   = flag.String("faults", "", "comma-separated numbers of the faults to inject, or - for none")
+	quotasFlag   = flag.Bool("quotas", false, "use small, frequently changing prefix quotas")
+	usersFlag    = flag.Bool("users", false, "enable authentication with frequently changing permissions")
 	shrinkFlag   = flag.Bool("shrink", false, "look for the smallest run in which the seed fails")
 	everyFlag    = flag.Bool("every", false, "crash at every single I/O (make sim-crash)")
-	soakFlag     = flag.Duration("soak", 0, "run fresh seeds for so long (make sim-soak TIME=8h)")
-	workerFlag   = flag.Bool("worker", false, "be one of a soak's processes")
+	soakFlag     = flag.Duration("soak", 0, "run fresh seeds for this duration (make sim-soak TIME=8h)")
+	workerFlag   = flag.Bool("worker", false, "run as a worker process of a soak")
 )
 
-// A run leaves a hundred times as much garbage as it keeps memory: with the usual
-// setting a third of the time would go into collecting it.
+// A run allocates a hundred times as much memory as it retains. With the default GC settings,
+// collection would take a third of the time.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(1000)
 	os.Exit(m.Run())
 }
 
-// fixedSeeds and mildSeeds are what `make test` plays. A seed that once failed joins regressions.
+// fixedSeeds and mildSeeds are the numbers of seeds that `make test` runs. Add seeds that have
+// failed to regressions.
 const (
 	fixedSeeds = 50
-	mildSeeds  = 10 // see keeper.go
+	mildSeeds  = 10 // see mild.go
 )
 
-// regressions are seeds that showed a bug, with what it was.
+// regressions lists seeds that once exposed a bug.
 var regressions = []uint64{
-	1795364121365042878, // a read error on the start counter had command ids given out again
+	1795364121365042878, // a read error on the start counter caused command IDs to be reused
 }
 
 func replay(seed uint64) string {
@@ -56,7 +57,7 @@ func replay(seed uint64) string {
 	return fmt.Sprintf("replay with: make sim SEED=%[1]d%[2]s\nshrink with: make sim-shrink SEED=%[1]d%[2]s", seed, args)
 }
 
-func TestFixedSeedsKeepEveryPromise(t *testing.T) {
+func TestFixedSeeds(t *testing.T) {
 	if *seedFlag != 0 || *soakFlag != 0 {
 		return
 	}
@@ -84,10 +85,10 @@ func TestFixedSeedsKeepEveryPromise(t *testing.T) {
 	report(t, len(seeds), total, time.Since(began))
 }
 
-// withUsers is a run in which permissions change while members come and go.
+// withUsers configures a run in which permissions change during the faults.
 func withUsers(o *Options) { o.Members, o.users = 3, true }
 
-func TestUsersHoldEverywhereWhateverHappensToTheMembers(t *testing.T) {
+func TestPermissionsAreEnforcedUnderFaults(t *testing.T) {
 	for seed := range uint64(6) {
 		opts := Options{Seed: seed + 1}
 		withUsers(&opts)
@@ -106,7 +107,7 @@ func TestSeed(t *testing.T) {
 	if *shrinkFlag {
 		return
 	}
-	opts := flagged()
+	opts := optionsFromFlags()
 	opts.Verbose = testing.Verbose()
 	stats, err := Run(t, opts)
 	if err != nil {
@@ -115,8 +116,8 @@ func TestSeed(t *testing.T) {
 	report(t, 1, stats, 0)
 }
 
-// flagged is the run that the command line asks for.
-func flagged() Options {
+// optionsFromFlags returns the options given on the command line.
+func optionsFromFlags() Options {
 	opts := Options{
 		Seed: *seedFlag, Members: *membersFlag, Clients: *clientsFlag, Watchers: *watchersFlag, Duration: *durationFlag,
 		quotas: *quotasFlag,
@@ -147,7 +148,7 @@ func TestShrink(t *testing.T) {
 	if !*shrinkFlag {
 		return
 	}
-	best, script, failure := shrink(t, flagged())
+	best, script, failure := shrink(t, optionsFromFlags())
 	fmt.Printf("make sim SEED=%d ARGS='%s'\n%d faults, by their numbers:\n", best.Seed, arguments(best), len(script))
 	for _, f := range script {
 		fmt.Println(f)
@@ -155,14 +156,14 @@ func TestShrink(t *testing.T) {
 	fmt.Println(failure)
 }
 
-// shrink makes a failing run smaller, step by step, as long as it fails.
-func shrink(t *testing.T, best Options) (_ Options, script []inflicted, failure error) {
+// shrink reduces a failing run step by step for as long as it still fails.
+func shrink(t *testing.T, best Options) (_ Options, script []injectedFault, failure error) {
 	t.Helper()
-	try := func(opts Options) (script []inflicted, err error) {
+	try := func(opts Options) (script []injectedFault, err error) {
 		t.Run("try", func(t *testing.T) {
 			w := newWorld(t, opts)
 			err = w.run()
-			script = w.inflicted
+			script = w.injected
 		})
 		return script, err
 	}
@@ -181,23 +182,23 @@ func shrink(t *testing.T, best Options) (_ Options, script []inflicted, failure 
 	return best, script, failure
 }
 
-func TestAFailingRunIsShrunkToTheFaultsItTakes(t *testing.T) {
+func TestFailingRunShrinksToNecessaryFaults(t *testing.T) {
 	best, script, failure := shrink(t, Options{Seed: 5, Members: 5, Duration: 20 * time.Second, LoseSyncs: true})
 	if len(script) > 2 || !strings.Contains(arguments(best), "-faults=") {
 		t.Errorf("the smallest run has %d faults: %v\n%s\n%v", len(script), script, arguments(best), failure)
 	}
 	again := newWorld(t, best)
-	what := func(err error) string { // without a panic's trace, which has addresses
+	what := func(err error) string { // omits a panic's stack trace, which contains addresses
 		text, _, _ := strings.Cut(err.Error(), "\n")
 		return text
 	}
 	if err := again.run(); err == nil || what(err) != what(failure) {
-		t.Errorf("it ends with %v, and the next time with %v", failure, err)
+		t.Errorf("the run failed with %v, but its replay with %v", failure, err)
 	}
 }
 
-// reductions are the next smaller runs, the ones that save most first.
-func reductions(o Options, script []inflicted) []Options {
+// reductions returns the next smaller runs to try, largest reduction first.
+func reductions(o Options, script []injectedFault) []Options {
 	var out []Options
 	with := func(change func(*Options)) {
 		smaller := o
@@ -260,7 +261,7 @@ func arguments(o Options) string {
 	return strings.Join(args, " ")
 }
 
-// Every step of a run, down to the bytes of its messages, follows from the seed.
+// The seed determines every step of a run, including the bytes of its messages.
 func TestSameSeedGivesTheSameRun(t *testing.T) {
 	for seed := range uint64(6) {
 		var first Stats
@@ -280,8 +281,7 @@ func TestSameSeedGivesTheSameRun(t *testing.T) {
 	}
 }
 
-// A log that acknowledges before it syncs is the bug that this simulator
-// exists to find.
+// The simulator must detect a log that acknowledges writes before syncing them.
 func TestLostSyncsAreFoundWithinTenSeeds(t *testing.T) {
 	for seed := range uint64(10) {
 		var err error
@@ -293,7 +293,7 @@ func TestLostSyncsAreFoundWithinTenSeeds(t *testing.T) {
 			return
 		}
 	}
-	t.Fatal("ten seeds passed although the log never syncs: the simulator is blind")
+	t.Fatal("ten seeds passed although the log never syncs")
 }
 
 func report(t *testing.T, seeds int, s Stats, took time.Duration) {
@@ -301,7 +301,7 @@ func report(t *testing.T, seeds int, s Stats, took time.Duration) {
 	fmt.Print(summary(seeds, s, took))
 }
 
-// summary says what runs did and checked, in a few lines.
+// summary describes the activity and checks of the runs in a few lines.
 func summary(seeds int, s Stats, took time.Duration) string {
 	faults := int64(0)
 	for _, n := range s.Faults {

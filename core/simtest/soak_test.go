@@ -22,23 +22,22 @@ import (
 	"time"
 )
 
-// seedLimit is how long a seed may take before its process is given up: hundreds
-// of times what the slowest needs.
+// seedLimit is how long a seed may run before its process is killed. It is hundreds of times the
+// duration of the slowest seed.
 const seedLimit = 5 * time.Minute
 
-// workerMemory is what one process may fill before it collects garbage: a few
-// seeds' worth, of which next to nothing is still in use then.
+// workerMemory is the heap size at which a worker collects garbage. It is enough for a few seeds,
+// and almost all of it is garbage by then.
 const workerMemory = 256 << 20
 
-// TestSoak plays fresh seeds for a while, in one process per core: simulations
-// share crypto/rand, so there is one per process. It ends early, and with the
-// same report, when it is interrupted.
+// TestSoak runs fresh seeds for a given time. It uses one process per core, because simulations in
+// one process would share crypto/rand. If interrupted, it stops early and still prints its report.
 func TestSoak(t *testing.T) {
 	if *soakFlag == 0 {
 		return
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // a second Ctrl-C is not waited for
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	ctx, cancel := context.WithTimeout(ctx, *soakFlag)
 	defer cancel()
 	s := newSoak(uint64(time.Now().UnixNano()), os.Stderr)
@@ -49,7 +48,7 @@ func TestSoak(t *testing.T) {
 	}
 }
 
-// soak hands seeds out to processes and gathers what became of them.
+// A soak distributes seeds to worker processes and collects their results.
 type soak struct {
 	began   time.Time
 	first   uint64
@@ -59,14 +58,14 @@ type soak struct {
 	mu struct {
 		sync.Mutex
 		drawn    uint64
-		seeds    int // played to their end
+		seeds    int // number of completed seeds
 		total    Stats
 		cpu      time.Duration
 		failures []string
 	}
 }
 
-// verdict is what a process says of a seed, one line of JSON each.
+// A verdict is a worker's result for one seed, sent as one line of JSON.
 type verdict struct {
 	Seed    uint64
 	Stats   Stats
@@ -78,18 +77,19 @@ func newSoak(first uint64, log io.Writer) *soak {
 		exe, err := os.Executable()
 		cmd := exec.Command(exe, "-test.run=^TestSoakWorker$", "-test.timeout=0", "-worker", fmt.Sprint("-users=", *usersFlag), fmt.Sprint("-quotas=", *quotasFlag))
 		cmd.Err = cmp.Or(cmd.Err, err)
-		cmd.Env = append(os.Environ(), "GOMAXPROCS=1") // or their collectors would get in each other's way
+		// keeps the workers' garbage collectors from competing
+		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		return cmd
 	}}
 }
 
-// run keeps so many processes busy until ctx ends, and says every so often how it goes.
+// run keeps the given number of workers busy until ctx is done, and reports progress periodically.
 func (s *soak) run(ctx context.Context, processes int, every time.Duration) {
 	fmt.Fprintf(s.log, "soak: %d processes, seeds from %d on; Ctrl-C ends it with its report\n", processes, s.first)
 	var workers sync.WaitGroup
 	for range processes {
 		workers.Go(func() {
-			// Each plays one seed at least; a process that died has a successor.
+			// Each worker runs at least one seed, and is replaced if it dies.
 			for s.process(ctx) && ctx.Err() == nil {
 			}
 		})
@@ -108,7 +108,7 @@ func (s *soak) run(ctx context.Context, processes int, every time.Duration) {
 	}
 }
 
-// process has one process play seed after seed. False: it cannot be started.
+// process starts one worker and feeds it seeds. It returns false if the worker cannot be started.
 func (s *soak) process(ctx context.Context) bool {
 	var stderr bytes.Buffer
 	cmd := s.command()
@@ -178,7 +178,7 @@ func (s *soak) progress() {
 		time.Since(s.began).Round(time.Second), s.mu.seeds, s.mu.total.Simulated.Hours(), len(s.mu.failures))
 }
 
-// report says what was done and checked, and what failed.
+// report returns the statistics and failures of the soak.
 func (s *soak) report() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -195,17 +195,17 @@ func (s *soak) report() string {
 	return b.String()
 }
 
-// TestSoakWorker is the other half of TestSoak: it plays the seeds that come in,
-// one a line, until there are no more.
+// TestSoakWorker is the worker process of TestSoak. It reads one seed per line and runs it, until
+// the input ends.
 func TestSoakWorker(t *testing.T) {
 	if !*workerFlag {
 		return
 	}
 	useHugePages()
-	// What a seed leaves behind is best collected when there is much of it.
+	// Collecting garbage rarely, in large amounts, is cheapest.
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(workerMemory)
-	// They are meant for the parent, which lets the last seed end.
+	// The parent handles these signals and lets the current seed finish.
 	signal.Ignore(os.Interrupt, syscall.SIGTERM)
 	out := json.NewEncoder(os.Stdout)
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
@@ -230,13 +230,14 @@ func TestSoakWorker(t *testing.T) {
 	}
 }
 
-// useHugePages asks the kernel for huge pages where the heap is going to be: in a
-// virtual machine, an eighth of a seed's time went into looking up small ones.
+// useHugePages requests huge pages for the future heap. In a virtual machine, page table lookups
+// otherwise take an eighth of the time.
 func useHugePages() {
 	const madvHugepage = 14 // in Linux; package syscall lacks the name
 	if runtime.GOOS == "linux" {
-		_ = syscall.Madvise(make([]byte, workerMemory), madvHugepage) // or all stays as it is
-		runtime.GC()                                                  // gives the room back to the heap
+		_ = syscall.Madvise(make([]byte, workerMemory), madvHugepage) // best effort
+		// returns the memory to the heap
+		runtime.GC()
 	}
 }
 

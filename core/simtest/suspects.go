@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// Keys below lease/ are the simulator's registrations: if two clients' leases run out at once, they are kept for a while. Those
-// below lock/ may never be.
+// Keys below lease/ are the simulator's registrations. If the leases of two clients expire
+// together, they are kept as suspect for a while. Leases with keys below lock/ must never be kept.
 
 const suspectMark = "lease/suspect/"
 
@@ -23,8 +23,9 @@ func suspects(keep time.Duration) node.SuspectConfig {
 	}
 }
 
-// suspect has the specification keep leases, or trust them again.
-func (t *truth) suspect(w *World, body []byte, term uint64) {
+// suspect applies a LeaseSuspect command to the specification, marking leases as suspect or
+// clearing the mark.
+func (t *oracle) suspect(w *World, body []byte, term uint64) {
 	s, err := machine.ParseSuspicion(body)
 	if err != nil || s.Term != term {
 		return
@@ -37,17 +38,18 @@ func (t *truth) suspect(w *World, body []byte, term uint64) {
 			continue
 		}
 		w.stats.Seen["leases kept as suspect"]++
-		if f := w.leases.of(id); w.now < f.kept || f.mustLive {
-			w.fail("lease %x became suspect although it was promised until %v", id, f.kept)
+		if f := w.leases.of(id); w.now < f.validUntil || f.mustLive {
+			w.fail("lease %x became suspect although it was promised until %v", id, f.validUntil)
 		}
 		for _, key := range t.spec.LeaseKeys(id) {
 			if bytes.HasPrefix(key, []byte("lock/")) {
-				w.fail("lease %x is kept though %s hangs on it", id, key)
+				w.fail("lease %x is kept although %s is attached to it", id, key)
 			}
 		}
 	}
 	w.stats.Seen["suspect leases renewed"] += int64(len(before))
 }
 
-// isMark tells keys that are written by the members themselves, whose values may repeat.
+// isMark reports whether key is a suspect marker. Members write these keys, and their values may
+// repeat.
 func isMark(key string) bool { return strings.HasPrefix(key, suspectMark) }

@@ -13,15 +13,15 @@ import (
 	"github.com/musterhq/muster/core/replica"
 )
 
-// Two releases side by side. In one run of four the members begin as ones of the last
-// release, which speaks a lower feature level, and are upgraded one after another while
-// all else happens. Some are put back for a while, and some hosts that join are of the
-// last release. Those may come too late, as may founders that have never served: then they
-// must be refused, and are upgraded. No other member may ever meet what it doesn't know.
+// In one run in four, the members start on the last release, which supports a lower feature level,
+// and are upgraded one at a time during the other faults. Some are rolled back for a while, and
+// some joining hosts run the last release. Such members, and initial members that have never
+// served, may start after the level was raised. They must then be rejected, and are upgraded. No
+// other member may ever encounter an unknown command or format.
 
-// upgrade is what happens to a member's release. It draws from a generator of its own.
+// upgrade holds the state of a rolling upgrade. It uses its own random generator.
 type upgrade struct {
-	rng    *rand.Rand     // nil: all are of this release
+	rng    *rand.Rand     // nil if all members run the current release
 	raises map[raise]bool // proposals to raise the feature level
 }
 
@@ -45,7 +45,7 @@ func (w *World) planUpgrade() {
 	}
 }
 
-// upgradeLater plans when a member of the last release gets this one.
+// upgradeLater schedules the member's upgrade to the current release, and sometimes a rollback.
 func (m *member) upgradeLater() {
 	w, u := m.w, &m.w.upgrade
 	w.after(time.Duration(u.rng.Int64N(int64(w.opts.Duration))), func() {
@@ -60,17 +60,17 @@ func (m *member) upgradeLater() {
 	})
 }
 
-// newcomer decides of which release a host is that is to join.
-func (m *member) newcomer() {
+// chooseRelease picks the release of a joining host.
+func (m *member) chooseRelease() {
 	if rng := m.w.upgrade.rng; rng != nil && !m.w.calm && rng.IntN(3) == 0 {
 		m.cfg.Machine.Speaks, m.late = m.w.lastRelease(), true
 		m.upgradeLater()
 	}
 }
 
-// runAs stops a member and starts it again as one of another release.
+// runAs restarts the member as a release that supports the given feature level.
 func (m *member) runAs(speaks machine.Level) {
-	if m.gone || m.w.calm && speaks != machine.Latest || m.speaks() == speaks {
+	if m.retired || m.w.calm && speaks != machine.Latest || m.speaks() == speaks {
 		return
 	}
 	m.w.stats.Seen["another release started"]++
@@ -83,9 +83,9 @@ func (m *member) runAs(speaks machine.Level) {
 
 func (m *member) speaks() machine.Level { return cmp.Or(m.cfg.Machine.Speaks, machine.Latest) }
 
-// raising looks for proposals to raise the feature level among new entries. Members that have never served may be left
-// behind: they have no name, and haven't answered the leader.
-func (w *World) raising(tasks []*replica.AppendTask) {
+// noteLevelRaises scans new entries for proposals to raise the feature level. Such a proposal may
+// leave behind members that have neither published a name nor responded to the leader.
+func (w *World) noteLevelRaises(tasks []*replica.AppendTask) {
 	if w.upgrade.rng == nil {
 		return
 	}
@@ -113,13 +113,13 @@ func raises(e *raftpb.Entry) bool {
 
 func (w *World) leaveBehind(term uint64) {
 	for _, m := range w.members {
-		known := w.truth.roster.lookup(m.id)
+		known := w.oracle.roster.lookup(m.id)
 		m.late = m.late || known != nil && known.Name == "" && m.answered < term
 	}
 }
 
-// tooOld reports whether a member could not start or go on because the cluster has left
-// the last release behind, and has it upgraded.
+// tooOld reports whether err means that the cluster's feature level is too high for the member's
+// release. If so, it upgrades the member.
 func (m *member) tooOld(err error) bool {
 	if !m.late || m.speaks() != m.w.lastRelease() ||
 		!errors.Is(err, machine.ErrNewerCheckpoint) && !errors.Is(err, machine.ErrUnknownCommand) && !errors.Is(err, join.ErrTooOld) {

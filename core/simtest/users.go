@@ -13,39 +13,40 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// In runs with users, root turns them on and goes on changing what the user eve may
-// write, who tries all the time. All other commands are root's.
+// In runs with users, root enables authentication and keeps changing the write permissions of the
+// user eve, while eve keeps trying to write. All other commands run as root.
 
 const (
 	eve      = "eve"
 	evesRole = "hers"
 )
 
-// evesKeys are open to her by turns.
+// evesKeys are the keys for which eve's permissions are granted and revoked.
 var evesKeys = [2]string{"eve/a", "eve/b"}
 
-// logIn has eve given a token. That is refused if users have changed since her password was looked at.
+// logIn requests a token for eve. The login must fail if the auth revision has changed since the
+// password was checked.
 func (c *client) logIn(m *member, revision uint64, token string) {
 	c.call(m, "log in", "", func(id uint64) {
-		m.handCommand(&machine.Command{Kind: machine.Authenticate, ID: id, Member: m.id, User: eve, AuthRevision: revision, Body: []byte(token)})
+		m.submitCommand(&machine.Command{Kind: machine.Authenticate, ID: id, Member: m.id, User: eve, AuthRevision: revision, Body: []byte(token)})
 	}, func(o outcome, known bool) {
-		if known && o.applied && (o.err == nil) != c.w.truth.tokens[token] || known && o.err == nil && !m.tokens[token] {
-			c.w.fail("%s logs eve in with users of revision %d: %v; it knows of that: %v", m.name, revision, o.err, m.tokens[token])
+		if known && o.applied && (o.err == nil) != c.w.oracle.tokens[token] || known && o.err == nil && !m.tokens[token] {
+			c.w.fail("%s: unexpected result of eve's login at auth revision %d: %v (token recorded: %v)", m.name, revision, o.err, m.tokens[token])
 		}
 	})
 }
 
-// loggedIn is told of each login that a member applies.
+// loggedIn is called for each login that the member applies.
 func (m *member) loggedIn(l machine.Login) {
 	token := string(l.Digest)
 	m.tokens[token] = true
-	if good, known := m.w.truth.tokens[token]; known && !good {
-		m.w.fail("%s lets %s in, whose login came too late", m.name, l.User)
+	if good, known := m.w.oracle.tokens[token]; known && !good {
+		m.w.fail("%s accepted a stale login of %s", m.name, l.User)
 	}
 }
 
-// users is what a client does in such a run now and then.
-func (c *client) users(m *member, value string) {
+// authOp logs in as eve, writes as eve, or changes users and roles.
+func (c *client) authOp(m *member, value string) {
 	view := m.n.View()
 	if view.Auth.Enabled && c.w.chance(0.2) {
 		c.logIn(m, view.Auth.Revision, value)
@@ -54,18 +55,18 @@ func (c *client) users(m *member, value string) {
 	if view.Auth.Enabled && c.w.chance(0.6) {
 		key := evesKeys[c.w.rng.IntN(len(evesKeys))]
 		c.call(m, "put by eve", "", func(id uint64) {
-			body := c.w.truth.ask(commandID{m.id, id}, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
-			m.handCommand(&machine.Command{Kind: machine.Put, ID: id, Member: m.id, User: eve, AuthRevision: view.Auth.Revision, Body: body})
+			body := c.w.oracle.submit(commandID{m.id, id}, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
+			m.submitCommand(&machine.Command{Kind: machine.Put, ID: id, Member: m.id, User: eve, AuthRevision: view.Auth.Revision, Body: body})
 		}, func(outcome, bool) {})
 		return
 	}
-	req := c.change(view.Auth)
+	req := c.nextAuthChange(view.Auth)
 	c.call(m, "change users", "", func(id uint64) { m.propose(id, machine.AuthChange, req) }, func(outcome, bool) {})
 }
 
-// change is the next one on the way to a cluster with users, and then one of eve's
-// permissions. The view may lag: then it is refused, by all alike.
-func (c *client) change(s *auth.State) *pb.InternalRaftRequest {
+// nextAuthChange returns the next step towards enabling authentication or, once it is enabled, a
+// change to eve's permissions. If s is stale, all members must reject the change.
+func (c *client) nextAuthChange(s *auth.State) *pb.InternalRaftRequest {
 	key := []byte(evesKeys[c.w.rng.IntN(len(evesKeys))])
 	switch {
 	case s.User(auth.Root) == nil:
@@ -90,14 +91,14 @@ func (c *client) change(s *auth.State) *pb.InternalRaftRequest {
 	}}
 }
 
-// handCommand gives a member a command as it stands.
-func (m *member) handCommand(c *machine.Command) {
+// submitCommand submits a complete command to the member.
+func (m *member) submitCommand(c *machine.Command) {
 	b := node.NewBatch(256, m.clock()+opTimeout)
 	b.Add(c)
 	m.step(func(s *node.Stepper) { s.Submit(b) })
 }
 
-// commandOf is a command of root's where there are users, whatever happens to them meanwhile.
+// commandOf builds a command. In runs with users, it runs as root at any auth revision.
 func (m *member) commandOf(id uint64, kind machine.Kind, body []byte) *machine.Command {
 	c := &machine.Command{Kind: kind, ID: id, Member: m.id, Body: body}
 	if m.w.opts.users {
@@ -106,29 +107,30 @@ func (m *member) commandOf(id uint64, kind machine.Kind, body []byte) *machine.C
 	return c
 }
 
-// authorized carries out a change of users and roles, and holds eve to them. They are
-// followed here from the log alone, never by way of a checkpoint; what a request touches
-// is for the machine's own tests. done tells that there is nothing left for the specification.
-func (t *truth) authorized(by machine.Command, req proto.Message) (_ answer, done bool) {
+// authorized applies changes to users and roles, and checks the permissions of other requests. The
+// oracle's auth state comes only from the log, never from a checkpoint. The machine's own tests
+// cover which keys a request touches. done reports that the request must not be passed to the
+// specification.
+func (t *oracle) authorized(by machine.Command, req proto.Message) (_ answer, done bool) {
 	if r, ok := req.(*pb.InternalRaftRequest); ok {
 		next, err := t.users.Apply(r)
 		if err == nil {
 			t.users = next
 		}
-		return answer{&pb.AuthEnableResponse{}, named(by, err)}, true
+		return answer{&pb.AuthEnableResponse{}, withUser(by, err)}, true
 	}
 	access, err := t.users.Access(by.User, by.AuthRevision)
 	if r, ok := req.(*pb.PutRequest); ok && err == nil {
 		err = access.Write(r.Key, nil)
 	}
 	if err != nil {
-		return answer{err: named(by, err)}, true
+		return answer{err: withUser(by, err)}, true
 	}
 	return answer{}, false
 }
 
-// named says whom a refusal is for.
-func named(by machine.Command, err error) error {
+// withUser prefixes a non-nil error with the name of the command's user.
+func withUser(by machine.Command, err error) error {
 	if err != nil {
 		err = fmt.Errorf("%s: %w", by.User, err)
 	}

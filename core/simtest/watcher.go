@@ -14,36 +14,36 @@ import (
 	"github.com/musterhq/muster/core/watch"
 )
 
-// watcher follows all keys, or a range of them, from a revision on, on one member
-// after another, and holds every response to the truth.
+// A watcher watches all keys or a range of keys, moves between members, and checks every response
+// against the oracle.
 type watcher struct {
-	w      *World
-	name   string
-	at     *member
-	life   int
-	stream *watch.Stream
-	past   *watch.Stream // the one before, whose watcher is cancelled: nothing more may come
-	next   int64         // first revision it has not seen
-	slow   bool
-	choosy bool      // each stream of it is for a range of keys
-	keys   [2][]byte // that range
-	prevKV bool
-	got    []change // scratch of events
-	wanted []change // scratch of committed
-	again  func()   // poll, made once
+	w           *World
+	name        string
+	at          *member
+	incarnation int
+	stream      *watch.Stream
+	past        *watch.Stream // previous stream, which must deliver nothing after its cancellation
+	next        int64         // first revision it has not seen
+	slow        bool
+	ranged      bool      // each stream watches a random key range
+	keys        [2][]byte // current key range
+	prevKV      bool
+	got         []change // scratch space for events
+	wanted      []change // scratch space for committed
+	again       func()   // the poll method, bound once
 }
 
 func newWatcher(w *World, i int) *watcher {
-	x := &watcher{w: w, name: fmt.Sprintf("watcher %d", i), next: 2, slow: i == 2, choosy: i == 1, prevKV: i != 1, keys: everything}
+	x := &watcher{w: w, name: fmt.Sprintf("watcher %d", i), next: 2, slow: i == 2, ranged: i == 1, prevKV: i != 1, keys: everything}
 	x.again = x.poll
 	w.after(w.between(time.Millisecond, time.Second), x.again)
 	return x
 }
 
-// where says which member it is on.
+// where describes the watcher's current member for failure reports.
 func (x *watcher) where() string {
 	if x.stream == nil || !x.at.up() {
-		return "nobody"
+		return "no member"
 	}
 	return fmt.Sprintf("%s, which is at revision %d,", x.at.name, x.at.n.View().KV.Rev())
 }
@@ -55,23 +55,24 @@ func (x *watcher) poll() {
 		wait = w.between(time.Second, 5*time.Second)
 	}
 	w.after(wait, x.again)
-	// One that was removed and can't hear of it has no leader: its callers go elsewhere in time.
-	if orphan := w.calm && x.at != nil && w.truth.roster.lookup(x.at.id) == nil; x.stream != nil && (x.at.life != x.life || w.chance(0.005) || orphan) {
+	// A member that is unaware of its removal has no leader, so its clients eventually move to
+	// another.
+	if orphan := w.calm && x.at != nil && w.oracle.roster.lookup(x.at.id) == nil; x.stream != nil && (x.at.incarnation != x.incarnation || w.chance(0.005) || orphan) {
 		x.cancel()
 	}
-	x.silence()
+	x.checkSilent()
 	if x.stream == nil {
-		m := w.anyone()
-		if !m.up() || w.now < m.pause {
+		m := w.randomHost()
+		if !m.up() || w.now < m.pausedUntil {
 			return
 		}
-		x.at, x.life, x.stream = m, m.life, m.hub.NewStream()
-		if x.choosy {
+		x.at, x.incarnation, x.stream = m, m.incarnation, m.hub.NewStream()
+		if x.ranged {
 			x.keys = ranges[w.rng.IntN(len(ranges))]
 		}
 		x.stream.Watch(watch.Request{Key: x.keys[0], End: x.keys[1], StartRev: x.next, Progress: true, PrevKV: x.prevKV})
 	}
-	if w.now < x.at.pause {
+	if w.now < x.at.pausedUntil {
 		return
 	}
 	if w.chance(0.2) {
@@ -88,17 +89,18 @@ func (x *watcher) poll() {
 		if !ok || err != nil {
 			return
 		}
-		x.take(r)
+		x.handleResponse(r)
 	}
 }
 
-// cancel ends the watcher, and what waits for it: the next one gets that again.
+// cancel cancels the watch and discards pending responses. The next stream delivers those events
+// again.
 func (x *watcher) cancel() {
-	x.quit()
+	x.retireStream()
 	x.past.Cancel(0)
 	for canceled := false; ; {
 		r, ok, err := x.past.Poll(context.Background())
-		if !ok || err != nil { // a member that went down has closed the stream
+		if !ok || err != nil { // a stopped member has closed the stream
 			return
 		}
 		if canceled && !r.Canceled {
@@ -108,17 +110,16 @@ func (x *watcher) cancel() {
 	}
 }
 
-// quit leaves a stream whose watcher is cancelled. It stays for a while: one that was
-// told that its watch has ended must not hear more of it.
-func (x *watcher) quit() {
+// retireStream keeps the cancelled stream as x.past, to check that it delivers nothing more.
+func (x *watcher) retireStream() {
 	if x.past != nil {
 		x.past.Close()
 	}
 	x.past, x.stream = x.stream, nil
 }
 
-// silence fails if anything comes after a cancellation was confirmed.
-func (x *watcher) silence() {
+// checkSilent fails the run if a response arrives after a confirmed cancellation.
+func (x *watcher) checkSilent() {
 	if x.past == nil {
 		return
 	}
@@ -127,24 +128,25 @@ func (x *watcher) silence() {
 	}
 }
 
-func (x *watcher) take(r watch.Response) {
+func (x *watcher) handleResponse(r watch.Response) {
 	w := x.w
 	w.note('w', x.at.slot, binary.LittleEndian.AppendUint64(nil, uint64(r.Rev)))
 	switch {
 	case r.Canceled && r.CompactRev > 0:
-		if r.CompactRev <= x.next || r.CompactRev > w.truth.compact {
+		if r.CompactRev <= x.next || r.CompactRev > w.oracle.compact {
 			w.fail("%s on %s: cancelled as compacted at %d though it asked from %d and the cluster is compacted at %d",
-				x.name, x.at.name, r.CompactRev, x.next, w.truth.compact)
+				x.name, x.at.name, r.CompactRev, x.next, w.oracle.compact)
 		}
 		x.next = r.CompactRev
-		x.quit()
-		x.life = -1
+		x.retireStream()
+		x.incarnation = -1
 	case r.Canceled:
 		w.fail("%s on %s: cancelled: %v", x.name, x.at.name, r.Err)
 	case len(r.Events) == 0 && !r.Created:
-		// Progress: everything up to Rev has been delivered, so the next stream may begin there.
-		newest := int64(max(2, len(w.truth.events))) - 1
-		if rev := x.owed(r.Rev + 1); rev != 0 {
+		// A progress notification means that everything up to Rev has been delivered, so the next
+		// stream can resume after it.
+		newest := int64(max(2, len(w.oracle.events))) - 1
+		if rev := x.firstMissing(r.Rev + 1); rev != 0 {
 			w.fail("%s on %s: progress says %d, but revision %d was not delivered", x.name, x.at.name, r.Rev, rev)
 		} else if r.Rev < x.next-1 || r.Rev > newest {
 			w.fail("%s on %s: progress says %d, but it had everything before %d, and the newest is %d", x.name, x.at.name, r.Rev, x.next, newest)
@@ -161,7 +163,7 @@ func (x *watcher) events(evs []*watch.Encoded) {
 		rev := evs[0].Rev
 		got := x.got[:0]
 		for len(evs) > 0 && evs[0].Rev == rev {
-			c, err := w.truth.decode(rev, evs[0].Wire)
+			c, err := w.oracle.decode(rev, evs[0].Wire)
 			if err != nil {
 				w.fail("%s: %v", x.name, err)
 				return
@@ -175,7 +177,7 @@ func (x *watcher) events(evs []*watch.Encoded) {
 			w.fail("%s on %s: revision %d again, it had everything before %d", x.name, x.at.name, rev, x.next)
 			return
 		}
-		if missed := x.owed(rev); missed != 0 {
+		if missed := x.firstMissing(rev); missed != 0 {
 			w.fail("%s on %s: got revision %d, missed %d", x.name, x.at.name, rev, missed)
 			return
 		}
@@ -184,28 +186,28 @@ func (x *watcher) events(evs []*watch.Encoded) {
 			w.fail("%s on %s: revision %d brought %v, which is not what was committed", x.name, x.at.name, rev, got)
 			return
 		}
-		if x.prevKV && !x.prevRight(got, committed) {
+		if x.prevKV && !x.checkPrev(got, committed) {
 			return
 		}
 		x.next = rev + 1
 	}
 }
 
-// The ranges that a choosy watcher draws from: of single keys, of one client's, of
-// those that belong to leases and of all.
+// A ranged watcher picks one of these ranges: a single key, some transaction keys, the clients'
+// keys, the leased keys, or all keys.
 var (
 	everything = [2][]byte{{0}, {0}}
 	ranges     = [][2][]byte{{[]byte("t2"), nil}, {[]byte("t0"), []byte("t3")}, {[]byte("k"), []byte("l")}, {[]byte("lease/"), []byte("lease0")}, everything}
 )
 
-// committed is what was committed at a revision of what the watcher is for, valid
-// until the next call.
+// committed returns the changes at rev that are in the watcher's range. The result is valid until
+// the next call.
 func (x *watcher) committed(rev int64) []change {
-	if rev >= int64(len(x.w.truth.events)) {
+	if rev >= int64(len(x.w.oracle.events)) {
 		return nil
 	}
-	all := x.w.truth.events[rev]
-	if !x.choosy {
+	all := x.w.oracle.events[rev]
+	if !x.ranged {
 		return all
 	}
 	x.wanted = x.wanted[:0]
@@ -225,10 +227,10 @@ func (x *watcher) wants(key []byte) bool {
 	return bytes.Compare(key, from) >= 0 && (end[0] == 0 || bytes.Compare(key, end) < 0)
 }
 
-// owed is the first revision before end that should have come and did not, 0 if
-// there is none.
-func (x *watcher) owed(end int64) int64 {
-	for rev := x.next; rev < min(end, int64(len(x.w.truth.events))); rev++ {
+// firstMissing returns the first revision before end that should have been delivered but was not,
+// or 0.
+func (x *watcher) firstMissing(end int64) int64 {
+	for rev := x.next; rev < min(end, int64(len(x.w.oracle.events))); rev++ {
 		if len(x.committed(rev)) > 0 {
 			return rev
 		}
@@ -236,12 +238,12 @@ func (x *watcher) owed(end int64) int64 {
 	return 0
 }
 
-// prevRight holds what events say was before them to the truth; where that may
-// be compacted they may keep silent.
-func (x *watcher) prevRight(got, committed []change) bool {
+// checkPrev reports whether the events carry the correct previous values. An event may omit a
+// previous value that may have been compacted.
+func (x *watcher) checkPrev(got, committed []change) bool {
 	for i, c := range got {
 		want := committed[i].prev
-		if string(c.prev) != string(want) && (c.prev != nil || c.rev > x.w.truth.compact) {
+		if string(c.prev) != string(want) && (c.prev != nil || c.rev > x.w.oracle.compact) {
 			x.w.fail("%s on %s: revision %d says that %s was %q before, it was %q", x.name, x.at.name, c.rev, c.key, c.prev, want)
 			return false
 		}
@@ -249,15 +251,14 @@ func (x *watcher) prevRight(got, committed []change) bool {
 	return true
 }
 
-// seenWire is an event that came to a watcher before.
+// A seenWire caches the decoded form of an event.
 type seenWire struct {
-	wire []byte
-	is   change
+	wire    []byte
+	decoded change
 }
 
-// decode is decodeChange for each event only once: all watchers get it in the
-// same words.
-func (t *truth) decode(rev int64, wire []byte) (change, error) {
+// decode is decodeChange with a cache. All watchers receive the same encoding of an event.
+func (t *oracle) decode(rev int64, wire []byte) (change, error) {
 	if rev < 0 || rev >= int64(len(t.events)) {
 		return decodeChange(wire)
 	}
@@ -266,7 +267,7 @@ func (t *truth) decode(rev int64, wire []byte) (change, error) {
 	}
 	for i := range t.wires[rev] {
 		if s := &t.wires[rev][i]; bytes.Equal(s.wire, wire) {
-			return s.is, nil
+			return s.decoded, nil
 		}
 	}
 	c, err := decodeChange(wire)
@@ -276,7 +277,7 @@ func (t *truth) decode(rev int64, wire []byte) (change, error) {
 	return c, err
 }
 
-// decodeChange reads one event as it goes into a WatchResponse: tag, length, mvccpb.Event.
+// decodeChange decodes one event as encoded in a WatchResponse: tag, length, mvccpb.Event.
 func decodeChange(wire []byte) (change, error) {
 	_, n := binary.Uvarint(wire)
 	_, m := binary.Uvarint(wire[n:])

@@ -16,8 +16,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Options choose what a run is like. The zero value of each field but Seed has
-// a default, most of them drawn from the seed. Equal options give equal runs.
+// Options configures a run. Every field except Seed has a default, which is usually derived from
+// the seed. Equal options produce identical runs.
 type Options struct {
 	Seed     uint64
 	Members  int           // 1, 3 or 5
@@ -26,54 +26,55 @@ type Options struct {
 	Watchers int           // default 3
 	NoFaults bool
 	Without  []string // kinds of fault to leave out
-	Faults   []int    // only these of the faults there would be, by their numbers; nil: all
+	Faults   []int    // numbers of the faults to inject; nil means all
 
-	// LoseSyncs reintroduces a bug: the log acknowledges writes it has not
-	// synced. A run must notice.
+	// LoseSyncs introduces a bug that the run must detect: the log acknowledges unsynced writes.
 	LoseSyncs bool
-	Verbose   bool // log every member's log to stderr
+	Verbose   bool // write all members' logs to stderr
 
-	// script replaces the random faults by a plan.
+	// script replaces the random faults.
 	script func(*World)
 	think  time.Duration // see shape
 	shape  *shape
-	// leasesOnly has clients do little but grant and renew.
+	// leasesOnly makes clients mostly grant and renew leases.
 	leasesOnly bool
-	// older: until a founder has started, a member of an older cluster answers at its peer URL.
+	// older makes a member of an older cluster respond at the peer URL of each initial member that
+	// has not started yet.
 	older bool
-	// upgrading: the members begin as ones of the last release, whatever the seed says.
+	// upgrading forces a rolling upgrade from the last release, regardless of the seed.
 	upgrading bool
-	// users has them turned on, and their permissions changed all the time.
+	// users enables authentication and keeps changing permissions.
 	users bool
-	// quotas has clients set quotas on prefixes and write against them.
+	// quotas makes clients set prefix quotas and write against them.
 	quotas bool
-	// kinds of fault to draw from, if not from all.
+	// kinds, if not nil, restricts the kinds of fault.
 	kinds []string
-	mild  bool // see keeper.go
+	mild  bool // see mild.go
 	trace bool // see Stats.Trace
 }
 
-// shape is the part of a cluster's configuration that differs from seed to
-// seed, so that some runs cut segments, send checkpoints and drift more than others,
-// and are under more load.
+// shape is the part of the configuration that varies by seed, so that runs differ in load, clock
+// drift, and how often they cut segments and send checkpoints.
 type shape struct {
-	think        time.Duration // the longest pause of a client between two operations
+	think        time.Duration // longest pause between a client's operations
 	segmentBytes int64
 	keepBytes    int
-	checkpoints  float64 // chance of one after an apply
-	drift        float64 // clock rates lie within 1 ± drift
+	checkpoints  float64 // probability of a checkpoint after an apply
+	drift        float64 // clock rates are within 1 ± drift
 	streamBudget int
-	leaseTTL     int64 // the longest, seconds
-	learners     int64 // at most
-	churn        bool  // the members change all the time
-	lax          bool  // changes of the members are not held against etcd's strict rules
-	// keep is for how long suspect leases are kept: less than they live, about as long, or much longer.
+	leaseTTL     int64 // maximum, in seconds
+	learners     int64 // maximum number of learners
+	churn        bool  // membership changes are frequent
+	lax          bool  // disable etcd's strict reconfiguration checks
+	// keep is how long suspect leases are kept. It may be shorter than, close to, or much longer
+	// than their TTL.
 	keep time.Duration
 }
 
 func (w *World) drawShape() shape {
 	return shape{
-		think:        []time.Duration{200, 400, 400, 800, 800, 800, 800, 800, 800, 800, 800, 800}[w.rng.IntN(12)] * time.Millisecond, // see DESIGN.md, "Hours"
+		// see "Client load" in DESIGN.md
+		think:        []time.Duration{200, 400, 400, 800, 800, 800, 800, 800, 800, 800, 800, 800}[w.rng.IntN(12)] * time.Millisecond,
 		segmentBytes: []int64{4 << 10, 16 << 10, 64 << 10}[w.rng.IntN(3)],
 		keepBytes:    []int{1, 1 << 10, 8 << 10}[w.rng.IntN(3)],
 		checkpoints:  []float64{0.001, 0.003, 0.03}[w.rng.IntN(3)],
@@ -87,21 +88,21 @@ func (w *World) drawShape() shape {
 	}
 }
 
-// Stats says what a run did.
+// Stats counts the activity and checks of a run.
 type Stats struct {
 	Simulated time.Duration
 	Steps     int64
 	Messages  int64
-	Ops       int64            // client operations, of them
-	Unknown   int64            // without a known outcome
-	Events    int64            // delivered to watchers
-	Reads     int64            // of them held to the committed history
-	Replayed  int64            // log entries held to the specification
-	States    int64            // whole states held to the specification's
-	Histories int64            // of single keys, held to linearizability
-	Faults    map[string]int64 // inflicted, by kind
-	Seen      map[string]int64 // other things worth telling that happened
-	Trace     uint64           // hash over all that happened, if the options ask for it
+	Ops       int64            // client operations
+	Unknown   int64            // operations with an unknown outcome
+	Events    int64            // events delivered to watchers
+	Reads     int64            // reads checked against the committed history
+	Replayed  int64            // log entries applied to the specification
+	States    int64            // full states compared with the specification
+	Histories int64            // key histories checked for linearizability
+	Faults    map[string]int64 // injected faults, by kind
+	Seen      map[string]int64 // other notable events, by name
+	Trace     uint64           // hash of all events, if tracing is enabled
 }
 
 func (s *Stats) add(o Stats) {
@@ -127,53 +128,53 @@ func sums(a, b map[string]int64) map[string]int64 {
 	return all
 }
 
-// World is one simulated cluster with its surroundings.
+// A World is one simulated cluster with its network, disks and clients.
 type World struct {
-	opts      Options
-	shape     shape
-	rng       *rand.Rand
-	now       time.Duration
-	agenda    agenda
-	members   []*member
-	net       network
-	urls      int // given out to hosts that were added
-	operator  operator
-	upgrade   upgrade
-	kept      kept
-	frames    frames
-	kinds     []faultKind // what drawFault draws from
-	changes   []faultKind // of the members alone
-	clients   []*client
-	watches   []*watcher
-	faults    int           // that were drawn
-	quiet     time.Duration // in a mild run: until when nobody else may fall ill,
-	busy      time.Duration // and answers may take long
-	inflicted []inflicted
-	truth     truth
-	history   []*call
-	leases    leaseBook
-	log       *slog.Logger
-	stats     Stats
-	trace     uint64
-	acked     int64 // highest revision that a client was told of
-	shown     int64 // highest one that a linearizable read showed
-	failure   error
-	calm      bool // faults are over
+	opts     Options
+	shape    shape
+	rng      *rand.Rand
+	now      time.Duration
+	queue    eventQueue
+	members  []*member
+	net      network
+	urls     int // number of URLs that freshURL has returned
+	operator operator
+	upgrade  upgrade
+	saved    savedStates
+	frames   frames
+	kinds    []faultKind // faults that drawFault chooses from
+	changes  []faultKind // membership changes only
+	clients  []*client
+	watches  []*watcher
+	faults   int           // number of faults drawn
+	quiet    time.Duration // mild runs: no new fault before this time
+	busy     time.Duration // mild runs: responses may be slow until this time
+	injected []injectedFault
+	oracle   oracle
+	history  []*call
+	leases   leaseChecker
+	log      *slog.Logger
+	stats    Stats
+	trace    uint64
+	acked    int64 // highest revision acknowledged to a client
+	shown    int64 // highest revision that a linearizable read returned
+	failure  error
+	calm     bool // the faults have ended
 
-	mode      *crashMode    // a plan's: how every crash is
-	onMember  func(*member) // before it is started for the first time
-	transfer  time.Duration // how long it takes to send a checkpoint, if not random
-	noBreaks  bool          // no such transfer breaks off
-	onInstall func(*member) // a plan's: a checkpoint is on disk, raft has not heard of it
+	mode      *crashMode    // if set, the mode of every crash
+	onMember  func(*member) // called before a member first starts
+	transfer  time.Duration // duration of a checkpoint transfer; 0 means random
+	noBreaks  bool          // checkpoint transfers are never truncated
+	onInstall func(*member) // called when a received checkpoint is on disk, before raft sees it
 }
 
-// Run plays one seed. The error names the first violated promise.
+// Run simulates one seed. The error describes the first violated invariant.
 func Run(t *testing.T, opts Options) (Stats, error) {
 	t.Helper()
 	w := newWorld(t, opts)
 	w.guard(w.init)
 	w.guard(w.play)
-	return w.finished()
+	return w.result()
 }
 
 func newWorld(t *testing.T, opts Options) *World {
@@ -181,8 +182,8 @@ func newWorld(t *testing.T, opts Options) *World {
 	return &World{opts: opts, rng: rand.New(rand.NewPCG(opts.Seed, 0x6d7573746572))}
 }
 
-// finished ends a run and judges it.
-func (w *World) finished() (Stats, error) {
+// result stops the members, checks linearizability and returns the result of the run.
+func (w *World) result() (Stats, error) {
 	for _, m := range w.members {
 		m.close()
 	}
@@ -194,7 +195,7 @@ func (w *World) finished() (Stats, error) {
 	return w.stats, w.failure
 }
 
-// guard makes a panic of the members' code a failure of the run.
+// guard calls f and turns a panic into a failure of the run.
 func (w *World) guard(f func()) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -223,19 +224,19 @@ func (w *World) init() {
 		w.shape = *w.opts.shape
 	}
 	w.shape.think, w.shape.keep = cmp.Or(w.opts.think, w.shape.think), cmp.Or(w.shape.keep, 12*time.Second)
-	if mild(w.opts) {
-		w.mildly()
+	if isMild(w.opts) {
+		w.initMild()
 	}
 	w.log = slog.New(slog.DiscardHandler)
 	if w.opts.Verbose {
 		w.log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	}
-	w.truth.init()
-	w.kept = kept{}
+	w.oracle.init()
+	w.saved = savedStates{}
 	w.leases.init()
 	w.net.init(w)
 	w.operator.init(w)
-	w.found()
+	w.bootstrap()
 	w.planUpgrade()
 	w.planAlarm()
 	for _, m := range w.members {
@@ -252,7 +253,7 @@ func (w *World) init() {
 	}
 }
 
-// play runs the faulty part, then a calm one in which everything must recover.
+// play runs the fault phase, followed by a fault-free phase in which the cluster must recover.
 func (w *World) play() {
 	switch {
 	case w.opts.script != nil:
@@ -263,12 +264,12 @@ func (w *World) play() {
 	w.until(w.opts.Duration)
 	w.calm = true
 	w.heal()
-	w.handOverInVain()
+	w.startFailingTransfer()
 	for _, c := range w.clients {
 		c.finish()
 	}
-	w.operator.tidy()
-	// Long enough for elections, checkpoints and the last leases to run out.
+	w.operator.cleanUp()
+	// The deadline allows for elections, checkpoint transfers and the expiry of the last leases.
 	deadline, led := w.now+calmTime+w.shape.keep, w.now
 	for w.failure == nil && w.now < deadline && !w.settled() {
 		w.until(w.now + time.Second)
@@ -277,27 +278,27 @@ func (w *World) play() {
 		}
 		w.leases.check(w, led)
 	}
-	w.operator.judge()
+	w.operator.checkResponses()
 	if w.failure == nil && !w.settled() {
 		w.fail("not settled %v after the faults ended: %s", calmTime+w.shape.keep, w.unsettled())
 	}
 }
 
 const (
-	calmTime = 48 * time.Second // and for as long as suspect leases are kept
-	maxSteps = 250_000          // ten times what the busiest run takes
+	calmTime = 48 * time.Second // extended by shape.keep
+	maxSteps = 250_000          // ten times the steps of the busiest run
 )
 
 // until handles events up to a point in virtual time.
 func (w *World) until(end time.Duration) {
 	for w.failure == nil {
-		e, ok := w.agenda.next(end)
+		e, ok := w.queue.next(end)
 		if !ok {
 			break
 		}
 		w.now = e.at
 		if w.stats.Steps++; w.stats.Steps > maxSteps {
-			w.fail("more than %d steps: the members keep each other busy", maxSteps)
+			w.fail("more than %d steps: the members appear to be in a livelock", maxSteps)
 			return
 		}
 		e.do()
@@ -305,10 +306,11 @@ func (w *World) until(end time.Duration) {
 	w.now = max(w.now, end)
 }
 
-// after schedules do; equal times keep the order of scheduling.
-func (w *World) after(d time.Duration, do func()) { w.agenda.add(w.now+d, do) }
+// after schedules do to run after d. Events with equal times run in the order in which they were
+// scheduled.
+func (w *World) after(d time.Duration, do func()) { w.queue.add(w.now+d, do) }
 
-// note takes something that happened into the trace, by which two runs are compared.
+// note adds an event to the trace hash, which is used to compare runs.
 func (w *World) note(kind byte, slot int, bytes []byte) {
 	if !w.opts.trace {
 		return
@@ -316,18 +318,18 @@ func (w *World) note(kind byte, slot int, bytes []byte) {
 	w.trace = mix(mix(mix(w.trace, uint64(kind)<<8|uint64(slot)), uint64(w.now)), xxhash.Sum64(bytes))
 }
 
-// mix is a bijection of either argument for a given other one.
+// mix combines two hashes. It is a bijection in either argument when the other is fixed.
 func mix(h, x uint64) uint64 {
 	const odd, odder = 0x9E3779B185EBCA87, 0xC2B2AE3D27D4EB4F
 	return bits.RotateLeft64(h+x*odder, 31) * odd
 }
 
-// between draws a duration.
+// between returns a random duration in [lo, hi].
 func (w *World) between(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(w.rng.Int64N(int64(hi-lo)+1))
 }
 
-// chance is true with probability p.
+// chance returns true with probability p.
 func (w *World) chance(p float64) bool { return w.rng.Float64() < p }
 
 func (w *World) fail(format string, args ...any) {

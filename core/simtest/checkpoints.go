@@ -12,31 +12,28 @@ import (
 	"github.com/musterhq/muster/core/node/snapshot"
 )
 
-// How a member's checkpoints come about: its own, and those a leader sends.
-
-// checkpoint saves the view published now, a while later: writing takes time, and
-// entries are applied meanwhile.
+// checkpoint saves the current view after a random delay, during which more entries may be applied.
 func (m *member) checkpoint() {
-	v, life := m.n.View(), m.life
+	v, life := m.n.View(), m.incarnation
 	m.w.after(m.w.between(0, 50*time.Millisecond), func() { m.do(life, func() { m.save(v) }) })
 }
 
-// save writes a view and lets the log go that it covers. That a checkpoint
-// fails is not the member's end; that the log does is.
+// save writes a checkpoint and releases the log that it covers. A member survives a failed
+// checkpoint, but not a failure of the log.
 func (m *member) save(v *machine.View) {
 	m.w.stats.Seen["checkpoint"]++
 	m.w.note('p', m.slot, nil)
-	m.w.kept.note(m.w, m, v)
+	m.w.saved.record(m.w, m, v)
 	before := m.n.Checkpoints.Oldest()
 	err := m.n.Save(context.Background(), v, nil)
 	if err != nil && !m.dead {
 		m.w.stats.Seen["checkpoint failed"]++
-		if !m.disk.hurt {
+		if !m.disk.faulted {
 			m.w.fail("%s: checkpoint: %v", m.name, err)
 		}
 		return
 	}
-	m.lacks = m.n.Checkpoints.NeedsSpare() || m.lacks && m.disk.damaged
+	m.needsSpare = m.n.Checkpoints.NeedsSpare() || m.needsSpare && m.disk.damaged
 	if m.n.Checkpoints.Oldest() != before && v.Index > m.installed {
 		m.savesSince++
 	}
@@ -49,7 +46,7 @@ func (m *member) save(v *machine.View) {
 }
 
 func (m *member) sendSnapshot(announce *raftpb.Message) {
-	r, life := m.dial(announce.GetTo()), m.life
+	r, life := m.dial(announce.GetTo()), m.incarnation
 	report := func(ok bool) {
 		m.do(life, func() { m.step(func(s *node.Stepper) { s.SnapshotSent(announce.GetTo(), ok) }) })
 	}
@@ -65,11 +62,11 @@ func (m *member) sendSnapshot(announce *raftpb.Message) {
 	}
 	m.w.after(takes, func() {
 		from := m.id
-		if l := m.w.net.links[m.slot][r.slot]; l.cut || m.w.chance(l.drop) || !r.up() || r.w.now < r.pause || m.life != life || !m.up() || !r.admits(m.id, m.known.own) {
+		if l := m.w.net.links[m.slot][r.slot]; l.cut || m.w.chance(l.drop) || !r.up() || r.w.now < r.pausedUntil || m.incarnation != life || !m.up() || !r.admits(m.id, m.known.self) {
 			report(false)
 			return
 		}
-		m.w.kept.note(m.w, m, v)
+		m.w.saved.record(m.w, m, v)
 		var body bytes.Buffer
 		if err := snapshot.Write(&body, v); err != nil {
 			m.w.fail("write a checkpoint for %s: %v", r.name, err)
@@ -80,11 +77,11 @@ func (m *member) sendSnapshot(announce *raftpb.Message) {
 	})
 }
 
-// install takes a checkpoint from a peer and reports whether it is in place.
+// install stores a checkpoint from a peer and reports whether it succeeded.
 func (m *member) install(from uint64, announce *raftpb.Message, body []byte) bool {
 	m.w.note('i', m.slot, body)
-	news := !m.n.Has(announce)
-	if news {
+	isNew := !m.n.Has(announce)
+	if isNew {
 		m.savesSince = 0
 	}
 	if !m.w.noBreaks && m.w.chance(0.1) {
@@ -96,7 +93,7 @@ func (m *member) install(from uint64, announce *raftpb.Message, body []byte) boo
 		m.die(err)
 	case err == nil:
 		m.w.stats.Seen["checkpoint received"]++
-		if news {
+		if isNew {
 			m.installed = announce.GetSnapshot().GetMetadata().GetIndex()
 		}
 		if f := m.w.onInstall; f != nil {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestALeaseThatIsRenewedThroughAHealthyMajorityLives(t *testing.T) {
+func TestLeaseRenewedThroughHealthyMajoritySurvives(t *testing.T) {
 	seeds := uint64(20)
 	if testing.Short() {
 		seeds = 3

@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// voters are the hosts that vote by what has been committed.
+// votersNow returns the hosts that are voters according to the committed history.
 func (w *World) votersNow() (hosts []*member) {
-	for _, p := range w.truth.roster.members {
-		if m := w.memberOf(p.ID); m != nil && !m.gone && !p.IsLearner {
+	for _, p := range w.oracle.roster.members {
+		if m := w.memberOf(p.ID); m != nil && !m.retired && !p.IsLearner {
 			hosts = append(hosts, m)
 		}
 	}
 	return hosts
 }
 
-// joiningByThemselves has every host in turn lose its disk, under load and whatever faults the
-// seed has, and come back with the same name, URL and list.
-func joiningByThemselves(seed uint64, faults bool) func(*Options) {
+// selfJoining wipes the disk of each host in turn, under load and the seed's faults, and restarts
+// it with the same name, URL and --join list.
+func selfJoining(seed uint64, faults bool) func(*Options) {
 	return func(o *Options) {
 		o.Seed, o.Members, o.Clients, o.Duration, o.shape, o.think = seed, 3, 4, 60*time.Second, small(), 50*time.Millisecond
 		list := []string{"http://m0:2380", "http://m1:2380", "http://m2:2380"}
@@ -34,13 +34,13 @@ func joiningByThemselves(seed uint64, faults bool) func(*Options) {
 					return
 				}
 				host := w.net.at[list[i%3]]
-				// A member is ready when its promotion is acknowledged, and the next one's turn comes then.
+				// The next host is wiped only after the previous promotion has been acknowledged.
 				if voters := w.votersNow(); w.operator.pending > 0 || len(voters) < 3 || !slices.Contains(voters, host) || !w.operator.canLose(host) {
 					w.after(500*time.Millisecond, func() { lose(i) })
 					return
 				}
 				host.retire()
-				next := w.newVisitor(list[i%3], host.cfg.Name, list...)
+				next := w.newSelfJoiner(list[i%3], host.cfg.Name, list...)
 				next.startIn(w.between(0, 2*time.Second))
 				w.stats.Seen["disk lost"]++
 				w.after(4*time.Second, func() { lose(i + 1) })
@@ -50,20 +50,20 @@ func joiningByThemselves(seed uint64, faults bool) func(*Options) {
 	}
 }
 
-func TestAHostThatLostItsDiskTakesItsPlaceAgainByItself(t *testing.T) {
-	w := played(t, joiningByThemselves(1, false))
+func TestWipedHostRejoinsAutomatically(t *testing.T) {
+	w := mustRun(t, selfJoining(1, false))
 	if w.stats.Seen["disk lost"] < 4 || len(w.votersNow()) != 3 {
 		t.Errorf("%d voters after %v", len(w.votersNow()), w.stats.Seen)
 	}
 }
 
-var visitorSeeds = flag.Uint64("visitor-seeds", 5, "how many seeds to play with hosts that join by themselves")
+var visitorSeeds = flag.Uint64("visitor-seeds", 5, "number of seeds to run with self-joining hosts")
 
-func TestHostsJoinByThemselvesBesideEveryFault(t *testing.T) {
+func TestHostsSelfJoinUnderFaults(t *testing.T) {
 	lost := int64(0)
 	for seed := range *visitorSeeds {
 		opts := Options{}
-		joiningByThemselves(seed+1000, true)(&opts)
+		selfJoining(seed+1000, true)(&opts)
 		w := prepare(t, opts)
 		if err := w.run(); err != nil {
 			t.Errorf("seed %d: %v", opts.Seed, err)
@@ -75,19 +75,20 @@ func TestHostsJoinByThemselvesBesideEveryFault(t *testing.T) {
 	}
 }
 
-// The first of the list founds the cluster, once it has heard from all that they have no data.
-func TestHostsWithoutDataFoundOneClusterAndNoSecond(t *testing.T) {
+// The first host in the list bootstraps the cluster after all others have reported that they have
+// no data.
+func TestEmptyHostsBootstrapExactlyOneCluster(t *testing.T) {
 	list := []string{"http://m0:2380", "http://h1:2380", "http://h2:2380"}
 	w := prepare(t, Options{
 		Seed: 1, Members: 1, Clients: 1, Duration: 25 * time.Second, shape: small(), think: 20 * time.Millisecond,
 		script: func(w *World) {
 			first := w.members[0]
-			w.newVisitor(list[1], "h1", list...).startIn(2 * time.Second)
+			w.newSelfJoiner(list[1], "h1", list...).startIn(2 * time.Second)
 			w.after(3*time.Second, func() {
 				if first.up() {
-					w.fail("%s founded a cluster while it knew nothing of another", first.name)
+					w.fail("%s bootstrapped a cluster without knowing the state of another host", first.name)
 				}
-				w.newVisitor(list[2], "h2", list...).startIn(0)
+				w.newSelfJoiner(list[2], "h2", list...).startIn(0)
 			})
 		},
 	})

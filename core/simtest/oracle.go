@@ -22,65 +22,65 @@ import (
 	"github.com/musterhq/muster/core/spec"
 )
 
-// truth is the committed history as the first member to apply it saw it, held
-// to the specification. Every other member, every reader and every watcher is
-// held to it.
-type truth struct {
-	events  [][]change // by revision
-	applies uint64     // highest index applied anywhere
-	term    uint64     // of the entry there
-	compact int64      // highest compacted revision
-	keys    map[string][]change
-	written map[string]int64 // revision by written value: each is written once
+// The oracle records the committed history as seen by the first member to apply each entry, and
+// checks it against the specification. All other members, reads and watchers are checked against
+// the oracle.
+type oracle struct {
+	events    [][]change // by revision
+	lastIndex uint64     // highest index applied anywhere
+	term      uint64     // term of the entry at that index
+	compact   int64      // highest compacted revision
+	keys      map[string][]change
+	written   map[string]int64 // revision of each written value, to detect duplicates
 
-	told []change // scratch of notified
-	got  []change // scratch of compareState
-	body []byte   // scratch of answered
+	scratch []change // scratch space for notified
+	got     []change // scratch space for compareState
+	body    []byte   // scratch space for checkResult
 
 	wires [][]seenWire // by revision
 
-	spec    *spec.State
-	users   *auth.State
-	tokens  map[string]bool // whether their logins were good
-	roster  roster
-	history committedHistory
-	entries []entry              // by index
-	asked   map[commandID]asked  // what clients want
-	answers map[commandID]answer // what the specification answers to that
+	spec     *spec.State
+	users    *auth.State
+	tokens   map[string]bool // whether the login of each token was valid
+	roster   roster
+	history  committedHistory
+	entries  []entry                        // by index
+	requests map[commandID]submittedRequest // requests that clients submitted
+	answers  map[commandID]answer           // the specification's answers to them
 }
 
-// answer is a response or a refusal.
+// An answer is a response or an error.
 type answer struct {
 	resp proto.Message
 	err  error
 }
 
-// entry is what is known of a log index.
+// An entry holds the oracle's record of one log index.
 type entry struct {
-	applied bool   // by somebody
-	data    []byte // what stands there then
+	applied bool   // applied by at least one member
+	data    []byte // contents of the applied entry
 	hashed  bool
-	hash    uint64 // the running hash of whoever was the first to publish it
+	hash    uint64 // running hash of the first member to publish this index
 }
 
-// entry is the one at an index.
-func (t *truth) entry(index uint64) *entry {
+// entry returns the record for index, creating it if necessary.
+func (t *oracle) entry(index uint64) *entry {
 	if n := int(index) + 1; n > len(t.entries) {
 		t.entries = slices.Grow(t.entries, n-len(t.entries))[:n]
 	}
 	return &t.entries[index]
 }
 
-// commandID: ids are unique to a member.
+// A commandID identifies a command. IDs are unique only within a member.
 type commandID struct{ member, id uint64 }
 
-// change is one event, reduced to what a watcher is told.
+// A change is an event, reduced to the fields that a watcher receives.
 type change struct {
 	rev        int64
 	key, value []byte
 	deleted    bool
 	lease      int64
-	prev       []byte // value before, nil if there was none or it is not known
+	prev       []byte // previous value, or nil if absent or unknown
 	created    int64
 	version    int64
 }
@@ -97,29 +97,29 @@ func (c change) equal(o change) bool {
 		c.lease == o.lease && c.created == o.created && c.version == o.version
 }
 
-func (t *truth) init() {
+func (t *oracle) init() {
 	t.keys, t.written = map[string][]change{}, map[string]int64{}
-	t.asked, t.answers = map[commandID]asked{}, map[commandID]answer{}
+	t.requests, t.answers = map[commandID]submittedRequest{}, map[commandID]answer{}
 	t.spec, t.users, t.tokens = spec.New(), auth.New(), map[string]bool{}
 }
 
-// notified takes what a member is about to tell its watchers.
-func (t *truth) notified(w *World, m *member, rev int64, events []mvcc.Event) {
+// notified records or checks the events that a member is about to send to its watchers.
+func (t *oracle) notified(w *World, m *member, rev int64, events []mvcc.Event) {
 	for len(events) > 0 {
 		rev := events[0].Rev
-		cs := t.told[:0]
+		cs := t.scratch[:0]
 		for len(events) > 0 && events[0].Rev == rev {
 			cs = append(cs, changeOfEvent(&events[0]))
 			events = events[1:]
 		}
-		t.told = cs
+		t.scratch = cs
 		for int64(len(t.events)) <= rev {
 			t.events = append(t.events, nil)
 		}
 		if t.events[rev] == nil {
 			cs = cloneChanges(cs)
 			t.events[rev] = cs
-			t.first(w, m, cs)
+			t.recordRevision(w, m, cs)
 			continue
 		}
 		if !equalChanges(t.events[rev], cs) {
@@ -127,21 +127,21 @@ func (t *truth) notified(w *World, m *member, rev int64, events []mvcc.Event) {
 			return
 		}
 	}
-	if last := int64(len(t.events)) - 1; m.n.View().Index == t.applies && last > rev {
-		w.fail("%s is at revision %d, but index %d had led to %d", m.name, rev, t.applies, last)
+	if last := int64(len(t.events)) - 1; m.n.View().Index == t.lastIndex && last > rev {
+		w.fail("%s is at revision %d, but index %d had led to %d", m.name, rev, t.lastIndex, last)
 	}
 }
 
-// first takes a revision that nobody has seen before into the keys' histories.
-func (t *truth) first(w *World, m *member, cs []change) {
+// recordRevision checks the changes of a new revision and adds them to the keys' histories.
+func (t *oracle) recordRevision(w *World, m *member, cs []change) {
 	for i, c := range cs {
 		key := string(c.key)
-		was := t.at(key, c.rev-1)
+		prev := t.at(key, c.rev-1)
 		switch {
-		case (was == nil) != (c.prev == nil), was != nil && !bytes.Equal(was.value, c.prev):
-			w.fail("%s: revision %d says that %s was %q before, it was %v", m.name, c.rev, key, c.prev, was)
-		case c.deleted && was == nil && !slices.ContainsFunc(cs[:i], func(o change) bool { return string(o.key) == key }):
-			w.fail("%s: revision %d deletes %s, which is not there", m.name, c.rev, key)
+		case (prev == nil) != (c.prev == nil), prev != nil && !bytes.Equal(prev.value, c.prev):
+			w.fail("%s: revision %d says that %s was %q before, it was %v", m.name, c.rev, key, c.prev, prev)
+		case c.deleted && prev == nil && !slices.ContainsFunc(cs[:i], func(o change) bool { return string(o.key) == key }):
+			w.fail("%s: revision %d deletes %s, which does not exist", m.name, c.rev, key)
 		}
 		if !c.deleted {
 			id := key + "=" + string(c.value)
@@ -154,8 +154,8 @@ func (t *truth) first(w *World, m *member, cs []change) {
 	}
 }
 
-// at is what a key was at a revision, nil if it was not there.
-func (t *truth) at(key string, rev int64) *change {
+// at returns the state of key at rev, or nil if it did not exist.
+func (t *oracle) at(key string, rev int64) *change {
 	h := t.keys[key]
 	i := sort.Search(len(h), func(i int) bool { return h[i].rev > rev })
 	if i == 0 || h[i-1].deleted {
@@ -166,26 +166,26 @@ func (t *truth) at(key string, rev int64) *change {
 
 func equalChanges(a, b []change) bool { return slices.EqualFunc(a, b, change.equal) }
 
-// applying sees a task before a member carries it out: the entries must be those
-// of all others, and the first to come is carried out by the specification.
-func (t *truth) applying(w *World, m *member, task *replica.ApplyTask) {
+// applying is called before a member applies a task. It applies new entries to the specification
+// and checks that the others match the entries that other members applied.
+func (t *oracle) applying(w *World, m *member, task *replica.ApplyTask) {
 	for _, e := range task.Entries {
 		index := e.GetIndex()
 		at := t.entry(index)
 		if at.applied {
 			if !bytes.Equal(at.data, e.GetData()) {
-				w.fail("%s applies another entry at index %d than a member before it", m.name, index)
+				w.fail("%s applies a different entry at index %d than another member did", m.name, index)
 			}
 			continue
 		}
-		if index <= t.applies {
-			w.fail("%s applies index %d, which nobody had, after %d", m.name, index, t.applies)
+		if index <= t.lastIndex {
+			w.fail("%s is the first to apply index %d, but %d has already been applied", m.name, index, t.lastIndex)
 		}
 		if e.GetType() == raftpb.EntryType_EntryNormal && len(e.GetData()) == 0 && e.GetTerm() == t.term {
-			w.fail("%s: index %d is empty and not the first of term %d: raft made nothing of a change", m.name, index, t.term)
+			w.fail("%s: index %d is empty and not the first of term %d: raft dropped a configuration change", m.name, index, t.term)
 		}
 		at.applied, at.data = true, bytes.Clone(e.GetData())
-		t.applies, t.term = index, e.GetTerm()
+		t.lastIndex, t.term = index, e.GetTerm()
 		if e.GetType() == raftpb.EntryType_EntryNormal {
 			t.replay(w, m, e)
 		} else {
@@ -194,8 +194,8 @@ func (t *truth) applying(w *World, m *member, task *replica.ApplyTask) {
 	}
 }
 
-// replay has the specification carry out an entry.
-func (t *truth) replay(w *World, m *member, e *raftpb.Entry) {
+// replay applies an entry to the specification.
+func (t *oracle) replay(w *World, m *member, e *raftpb.Entry) {
 	w.stats.Replayed++
 	for c, err := range machine.Commands(e.GetData()) {
 		if err != nil {
@@ -203,35 +203,35 @@ func (t *truth) replay(w *World, m *member, e *raftpb.Entry) {
 			return
 		}
 		if c.Kind == machine.MemberAttributes {
-			if err := t.roster.introduced(e.GetIndex(), c.Decode().Body); err != nil {
+			if err := t.roster.setAttributes(e.GetIndex(), c.Decode().Body); err != nil {
 				w.fail("%s: entry %d: %v", m.name, e.GetIndex(), err)
 			}
 		}
 		if c.Kind == machine.BeginHistory {
 			t.history.begin(e.GetIndex(), c.Decode().Body)
 		}
-		t.carryOut(w, e.GetTerm(), &c)
+		t.applyCommand(w, e.GetTerm(), &c)
 	}
 }
 
-// asked is a request that was handed to a member.
-type asked struct {
+// A submittedRequest is a request that was submitted to a member.
+type submittedRequest struct {
 	req  proto.Message
-	body []byte // as it is encoded
+	body []byte // encoding of req
 }
 
-// ask encodes a request that a member is about to be handed.
-func (t *truth) ask(id commandID, req proto.Message) []byte {
+// submit records a request that is about to be proposed and returns its encoding.
+func (t *oracle) submit(id commandID, req proto.Message) []byte {
 	body, err := proto.Marshal(req)
 	if err != nil {
 		panic(err)
 	}
-	t.asked[id] = asked{req, body}
+	t.requests[id] = submittedRequest{req, body}
 	return body
 }
 
-// carryOut has the specification do what a command says, and keeps its answer.
-func (t *truth) carryOut(w *World, term uint64, c *machine.Encoded) {
+// applyCommand applies a command to the specification and records the answer.
+func (t *oracle) applyCommand(w *World, term uint64, c *machine.Encoded) {
 	body := c.Decode().Body
 	if c.Kind == machine.LeaseExpire {
 		t.expire(body, term)
@@ -247,9 +247,9 @@ func (t *truth) carryOut(w *World, term uint64, c *machine.Encoded) {
 		return
 	}
 	id := commandID{c.Member, c.ID}
-	a, ok := t.asked[id]
+	a, ok := t.requests[id]
 	if !ok {
-		return // what members tell each other
+		return // an internal command
 	}
 	if !bytes.Equal(a.body, body) {
 		w.fail("the log has %x for command %d of member %x, which was %v", body, c.ID, c.Member, a.req)
@@ -273,8 +273,8 @@ func (t *truth) carryOut(w *World, term uint64, c *machine.Encoded) {
 	}
 }
 
-// expire carries out an expiry if it was proposed in the term of its entry.
-func (t *truth) expire(body []byte, term uint64) {
+// expire applies a lease expiry, unless it was proposed in a different term than that of its entry.
+func (t *oracle) expire(body []byte, term uint64) {
 	var of uint64
 	var ids []int64
 	for len(body) > 0 {
@@ -302,9 +302,9 @@ func (t *truth) expire(body []byte, term uint64) {
 	}
 }
 
-// applied compares a member with what others had at that index, and with the
-// specification where that stands there too.
-func (t *truth) applied(w *World, m *member) {
+// applied compares a member's hash with that of other members at the same index. If the
+// specification is at that index, it compares the member with it too.
+func (t *oracle) applied(w *World, m *member) {
 	v := m.n.View()
 	at := t.entry(v.Index)
 	if at.hashed && at.hash != v.Hash {
@@ -312,11 +312,11 @@ func (t *truth) applied(w *World, m *member) {
 	}
 	at.hashed, at.hash = true, v.Hash
 	t.history.check(w, m)
-	if v.Index != t.applies {
+	if v.Index != t.lastIndex {
 		return
 	}
 	if rev := v.KV.Rev(); rev != t.spec.Rev() || v.KV.CompactRev() != t.spec.CompactRev() {
-		w.fail("%s is at revision %d (compacted %d) after index %d, by the specification it is %d (%d)",
+		w.fail("%s is at revision %d (compacted %d) after index %d, but the specification is at %d (%d)",
 			m.name, rev, v.KV.CompactRev(), v.Index, t.spec.Rev(), t.spec.CompactRev())
 		return
 	}
@@ -325,8 +325,9 @@ func (t *truth) applied(w *World, m *member) {
 	}
 }
 
-// compareState holds a member that stands where the specification stands to it, key by key.
-func (t *truth) compareState(w *World, m *member) {
+// compareState compares a member with the specification, key by key. Both must be at the same
+// index.
+func (t *oracle) compareState(w *World, m *member) {
 	w.stats.States++
 	got := t.got[:0]
 	err := m.n.View().KV.RangeEach(mvcc.RangeOptions{Key: []byte{0}, End: []byte{0}}, func(r mvcc.Record) bool {
@@ -341,7 +342,7 @@ func (t *truth) compareState(w *World, m *member) {
 			(i == 0 || bytes.Compare(got[i-1].key, got[i].key) < 0)
 	}
 	if !same {
-		w.fail("%s holds %v after index %d, by the specification %v", m.name, got, m.n.View().Index, t.spec.Keys())
+		w.fail("%s holds %v after index %d, but the specification has %v", m.name, got, m.n.View().Index, t.spec.Keys())
 	}
 	leases := m.n.View().Leases
 	same = leases.Len() == len(t.spec.Leases())
@@ -349,22 +350,22 @@ func (t *truth) compareState(w *World, m *member) {
 		ttl, ok := t.spec.Lease(l.ID)
 		same = same && ok && ttl == l.TTL && t.spec.Suspects()[l.ID] == l.Suspect && slices.EqualFunc(leases.Keys(l.ID), t.spec.LeaseKeys(l.ID), bytes.Equal)
 	}
-	t.past(w, m)
+	t.checkOldRevision(w, m)
 	t.compareQuotas(w, m)
 	if !same {
-		w.fail("%s holds other leases after index %d than the specification: %v", m.name, m.n.View().Index, t.spec.Leases())
+		w.fail("%s holds different leases after index %d than the specification: %v", m.name, m.n.View().Index, t.spec.Leases())
 	}
 }
 
-// answered holds the result of a command to the specification's.
-func (t *truth) answered(w *World, m *member, res *machine.Result) {
+// checkResult compares the result of a command with the specification's answer.
+func (t *oracle) checkResult(w *World, m *member, res *machine.Result) {
 	id := commandID{m.id, res.ID}
 	want, ok := t.answers[id]
 	if !ok {
 		return
 	}
 	delete(t.answers, id)
-	if !sameRefusal(res.Err, want.err) {
+	if !sameError(res.Err, want.err) {
 		w.fail("%s answers a command with (%x, %v), the specification with (%v, %v)", m.name, res.Body, res.Err, want.resp, want.err)
 		return
 	}
@@ -374,7 +375,7 @@ func (t *truth) answered(w *World, m *member, res *machine.Result) {
 	withoutHeader(want.resp)
 	var err error
 	if t.body, err = (proto.MarshalOptions{}).MarshalAppend(t.body[:0], want.resp); err == nil && bytes.Equal(t.body, res.Body) {
-		return // nearly always; but an encoding is not the only one
+		return // fast path; equal messages can also have different encodings
 	}
 	got := want.resp.ProtoReflect().New().Interface()
 	if err := proto.Unmarshal(res.Body, got); err != nil {
@@ -386,10 +387,10 @@ func (t *truth) answered(w *World, m *member, res *machine.Result) {
 	}
 }
 
-// sameRefusal holds a member's error to the one that etcd has for it.
-func sameRefusal(got, want error) bool {
-	if was := errors.Unwrap(want); was != nil { // of users and roles: by the name we have for it
-		return errors.Is(got, was)
+// sameError reports whether a member's error corresponds to the specification's etcd error.
+func sameError(got, want error) bool {
+	if cause := errors.Unwrap(want); cause != nil { // auth errors wrap Muster's own sentinels
+		return errors.Is(got, cause)
 	}
 	for _, pair := range [...]struct{ ours, etcds error }{
 		{nil, nil},
@@ -420,12 +421,12 @@ func withoutHeader(resp proto.Message) {
 	}
 }
 
-// read holds what a view shows of some keys to the committed history.
-func (t *truth) read(w *World, m *member, view *machine.View, floor int64, keys []string) {
+// read checks the values of keys in a view against the committed history.
+func (t *oracle) read(w *World, m *member, view *machine.View, minRev int64, keys []string) {
 	w.stats.Reads++
 	rev := view.KV.Rev()
-	if rev < floor {
-		w.fail("%s: a linearizable read shows revision %d, but %d had been acknowledged or shown before it began", m.name, rev, floor)
+	if rev < minRev {
+		w.fail("%s: a linearizable read shows revision %d, but %d had been acknowledged or shown before it began", m.name, rev, minRev)
 		return
 	}
 	w.shown = max(w.shown, rev)
@@ -439,7 +440,7 @@ func (t *truth) read(w *World, m *member, view *machine.View, floor int64, keys 
 	}
 }
 
-// changeOfEvent shares the event's memory.
+// changeOfEvent converts an event. The result shares the event's memory.
 func changeOfEvent(e *mvcc.Event) change {
 	c := changeOf(e.KV)
 	c.rev, c.deleted = e.Rev, e.Delete
@@ -449,7 +450,7 @@ func changeOfEvent(e *mvcc.Event) change {
 	return c
 }
 
-// cloneChanges has memory of its own, one piece of it for all they say.
+// cloneChanges returns a deep copy of cs, with all byte slices in one allocation.
 func cloneChanges(cs []change) []change {
 	size := 0
 	for i := range cs {
@@ -487,11 +488,11 @@ func changeOfKV(kv *mvccpb.KeyValue, deleted bool) change {
 	}
 }
 
-// tap lets the truth see what a member tells its watchers.
+// A tap passes a member's watch events to the oracle before the hub receives them.
 type tap struct{ m *member }
 
 func (t *tap) Notify(rev int64, events []mvcc.Event) {
-	t.m.w.truth.notified(t.m.w, t.m, rev, events)
+	t.m.w.oracle.notified(t.m.w, t.m, rev, events)
 	t.m.hub.Notify(rev, events)
 }
 

@@ -16,45 +16,44 @@ import (
 	"github.com/musterhq/muster/core/node"
 )
 
-// What could be read before a restart is there after it: of each state that goes into
-// a checkpoint it is written down what a reader sees, and whoever loads one must show
-// the same. That goes by all that machine.View exports, so what is added to it is held
-// to this rule without a word here.
+// This file checks that state survives a restart. The visible state is recorded whenever a
+// checkpoint is written, and a member that loads the checkpoint must show the same state. The check
+// uses reflection, so it covers new exported fields of machine.View automatically.
 
-// kept is what was to be seen of each state that was put into a checkpoint, by index.
-type kept map[uint64]string
+// savedStates maps the index of each checkpoint to its visible state.
+type savedStates map[uint64]string
 
-func (k kept) note(w *World, m *member, v *machine.View) {
+func (k savedStates) record(w *World, m *member, v *machine.View) {
 	if v.Index == 0 {
-		return // it has joined and was not brought up: there is no state yet, and no checkpoint
+		return // the member has joined but has no state yet
 	}
 	seen := visible(v)
 	if before, ok := k[v.Index]; ok && before != seen {
-		w.fail("%s shows at index %d what another member did not:%s", m.name, v.Index, differences(seen, before))
+		w.fail("%s differs from another member at index %d:%s", m.name, v.Index, differences(seen, before))
 	}
 	k[v.Index] = seen
 }
 
-// loaded holds a state that came out of a checkpoint to the one that went into it.
-func (k kept) loaded(w *World, m *member) {
+// checkLoaded compares the state loaded from a checkpoint with the state that was saved.
+func (k savedStates) checkLoaded(w *World, m *member) {
 	v := m.n.View()
 	if before, ok := k[v.Index]; ok {
 		w.stats.Seen["loaded checkpoint compared"]++
 		if seen := visible(v); seen != before {
-			w.fail("%s shows another state at index %d than went into the checkpoint:%s", m.name, v.Index, differences(seen, before))
+			w.fail("%s loaded a state at index %d that differs from the checkpointed state:%s", m.name, v.Index, differences(seen, before))
 		}
 	}
 }
 
-// visible is all that a view lets anybody see, but for the keys' values, of which it has a hash.
+// visible formats everything that a view exposes. Keys and values are represented by a hash.
 func visible(v *machine.View) string {
 	var b strings.Builder
 	fields := reflect.ValueOf(v).Elem()
 	for i := range fields.NumField() {
 		switch f := fields.Type().Field(i); {
 		case !f.IsExported(), f.Name == "KV", f.Name == "Leases":
-		case f.Name == "Diverged": // since the start, and not replicated
-		case f.Name == "ConfState": // roster holds it to the history; encodings of one differ
+		case f.Name == "Diverged": // local to the process, not replicated
+		case f.Name == "ConfState": // checked by roster; its encoding varies
 		default:
 			fmt.Fprintf(&b, "%s: %+v\n", f.Name, fields.Field(i).Interface())
 		}
@@ -68,7 +67,7 @@ func visible(v *machine.View) string {
 	return b.String()
 }
 
-// differences are the lines that two texts don't share.
+// differences returns the lines that occur in only one of the two texts.
 func differences(got, want string) (d string) {
 	for _, side := range []struct{ sign, text, other string }{{"+", got, want}, {"-", want, got}} {
 		for line := range strings.Lines(side.text) {
@@ -80,9 +79,9 @@ func differences(got, want string) (d string) {
 	return d
 }
 
-// past holds what a member shows of an old revision to the committed history: every
-// version that wasn't compacted is there, the compacted revision's own included.
-func (t *truth) past(w *World, m *member) {
+// checkOldRevision compares a member's contents at an old revision with the committed history.
+// Every revision from the compaction revision on must be intact.
+func (t *oracle) checkOldRevision(w *World, m *member) {
 	v := m.n.View()
 	rev := max(v.KV.CompactRev(), 1)
 	if v.Index%32 == 0 {
@@ -108,15 +107,15 @@ func (t *truth) past(w *World, m *member) {
 	}
 }
 
-// planAlarm has an alarm raised by hand at some moment, and perhaps disarmed. Nothing
-// follows from one of its type, so it can stand for long.
+// planAlarm schedules an alarm at a random time and, in half of the runs, its deactivation. The
+// alarm's type has no effect, so it can stay active for a long time.
 func (w *World) planAlarm() {
 	rng := rand.New(rand.NewPCG(w.opts.Seed, 0x616c61726d))
 	order := func(action pb.AlarmRequest_AlarmAction) func() {
 		return func() {
 			body, err := proto.Marshal(&pb.AlarmRequest{Action: action, MemberID: 7, Alarm: 7})
 			if m := w.members[0]; err == nil && m.up() {
-				m.do(m.life, func() { m.hand(m.drawID(), machine.Alarm, body) })
+				m.do(m.incarnation, func() { m.proposeEncoded(m.newID(), machine.Alarm, body) })
 			}
 		}
 	}
@@ -126,9 +125,9 @@ func (w *World) planAlarm() {
 	}
 }
 
-// handOverInVain has the leader try to hand over to a member that doesn't hear it. What
-// it proposes meanwhile is refused by raft, its own commands included.
-func (w *World) handOverInVain() {
+// startFailingTransfer makes the leader transfer leadership to an unreachable member. During the
+// transfer raft drops all proposals, including the leader's own.
+func (w *World) startFailingTransfer() {
 	l := w.leader()
 	if l == nil {
 		return
@@ -141,12 +140,14 @@ func (w *World) handOverInVain() {
 	}
 }
 
-// noteLeases is how often remaining times of leases are written down: in every other run
-// as often as these short ones need, or none ever would be.
-func (w *World) noteLeases() time.Duration { return time.Duration(w.opts.Seed%2) * 2 * time.Second }
+// leaseCheckpointInterval returns how often remaining TTLs are checkpointed. Every second run uses
+// a short interval, because the simulator's leases expire before the default one.
+func (w *World) leaseCheckpointInterval() time.Duration {
+	return time.Duration(w.opts.Seed%2) * 2 * time.Second
+}
 
-// flags are a member's settings. Each has another quota, which no run reaches: so the
-// cluster's is the last leader's, and not what a member would begin with.
-func (w *World) flags(slot int) machine.Settings {
+// settings returns a member's settings. Each member has a different quota, which no run reaches, so
+// the cluster's quota (the last leader's) differs from a member's initial one.
+func (w *World) settings(slot int) machine.Settings {
 	return machine.Settings{Quota: 1<<30 + int64(slot), MinLeaseTTL: 2, MaxLearners: w.shape.learners}
 }

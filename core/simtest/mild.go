@@ -1,0 +1,226 @@
+package simtest
+
+import (
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/raft/v3"
+
+	"github.com/musterhq/muster/core/machine"
+	"github.com/musterhq/muster/core/node"
+)
+
+// In a mild run, at most one member or link is faulty at a time (or two of five members), and
+// sometimes all members are slow to apply. A lease that is renewed through a healthy member must
+// then survive, whatever happens to the leader, and its holder must get a response before it would
+// have to give the lease up. Other runs check only acknowledged renewals, because there a lease
+// lost to a fault cannot be distinguished from a lease lost to a bug.
+
+// A leaseHolder is a client that depends on one lease, like the holder of a lock. Like etcd's
+// client, it renews every third of the TTL, with one renewal in flight.
+type leaseHolder struct {
+	w     *World
+	lease int64
+	ttl   time.Duration
+}
+
+// renewTimeout is how long a leaseHolder waits for a response. Members use the same timeout.
+const renewTimeout = 7 * time.Second
+
+// isMild reports whether o selects a mild run. One in eight of the large seeds that soaks use is
+// mild. The small seeds that the mutation gate counts never are.
+func isMild(o Options) bool {
+	return o.mild || o.Seed > 1<<32 && o.Seed%8 == 0 && o.script == nil && o.kinds == nil && !o.NoFaults
+}
+
+// initMild prepares a mild run.
+func (w *World) initMild() {
+	w.opts.Members = max(w.opts.Members, 3) // enough to tolerate one fault
+	w.kinds, w.shape.churn = mildFaults(), false
+	if only := w.opts.kinds; only != nil {
+		w.kinds = slices.DeleteFunc(w.kinds, func(k faultKind) bool { return !slices.Contains(only, k.name) })
+	}
+	for i := range 3 {
+		k := &leaseHolder{w: w, lease: int64(i+1) << 48, ttl: 8 * time.Second}
+		w.after(3*time.Second, k.grant)
+	}
+}
+
+// healthyMember returns a random running member that has no fault.
+func (w *World) healthyMember() *member {
+	for {
+		if m := w.randomHost(); !m.faulty && m.up() {
+			return m
+		}
+	}
+}
+
+func (k *leaseHolder) grant() {
+	k.lease++ // the previous grant may have succeeded
+	f := k.w.leases.of(k.lease)
+	f.ttl, f.lastTry = k.ttl, k.w.now
+	k.send(func(m *member, id uint64) {
+		m.propose(id, machine.LeaseGrant, &pb.LeaseGrantRequest{ID: k.lease, TTL: int64(k.ttl / time.Second)})
+	}, k.grant)
+}
+
+func (k *leaseHolder) renew() {
+	k.w.leases.of(k.lease).lastTry = k.w.now
+	k.send(func(m *member, id uint64) {
+		m.step(func(s *node.Stepper) { s.Renew(id, k.lease) })
+	}, k.renew)
+}
+
+// send runs one request and schedules the next renewal if it succeeds. It calls again if the
+// request fails or times out, or if the member becomes faulty.
+func (k *leaseHolder) send(start func(*member, uint64), again func()) {
+	w := k.w
+	f := w.leases.of(k.lease)
+	if w.calm {
+		f.mustLive = false // the lease may expire now
+		return
+	}
+	m, called, over := w.healthyMember(), w.now, false
+	life, id := m.incarnation, m.newID()
+	m.waiting[id] = func(o outcome) {
+		if over {
+			return
+		}
+		over = true
+		if o.err != nil {
+			if !f.mustLive {
+				again = k.grant // the grant was acknowledged too late
+			}
+			w.after(500*time.Millisecond, again)
+			return
+		}
+		f.mustLive = !o.applied // true after a renewal, but not after the grant
+		w.leases.promised(w, k.lease, k.ttl, called)
+		w.after(k.ttl/3, k.renew)
+	}
+	var look func()
+	look = func() {
+		if f.mustLive && w.now > max(f.validUntil, w.busy) {
+			w.fail("the holder of lease %x got no response from healthy members for %v", k.lease, k.ttl)
+		}
+		switch {
+		case over:
+		case m.incarnation != life || m.faulty || w.now-called > renewTimeout || w.calm:
+			over = true
+			again()
+		default:
+			w.after(tick, look)
+		}
+	}
+	w.after(tick, look)
+	start(m, id)
+}
+
+// writeNow proposes a write on m, which must not reject it even if there is briefly no leader.
+func (w *World) writeNow(m *member) {
+	if !m.up() {
+		return
+	}
+	id := m.newID()
+	m.waiting[id] = func(o outcome) {
+		if neverHappened(o.err) {
+			w.fail("a write on %s during a leadership transfer failed with %v", m.name, o.err)
+		}
+	}
+	m.proposeEncoded(id, machine.Noop, nil)
+}
+
+// mustNotLead fails the run if m still leads in term although a disk write has been stuck long
+// enough for the healthy members to elect another leader.
+func (m *member) mustNotLead(term uint64) {
+	if hangs := m.w.now - m.writeStart; m.writing && hangs > 3*electionTicks*tick && m.n.Step.Term() == term && m.n.Step.Role() == raft.StateLeader {
+		m.w.fail("%s is still the leader although a disk write has been stuck for %v", m.name, hangs)
+	}
+}
+
+// markFaulty marks the member as unreliable for d.
+func (m *member) markFaulty(d time.Duration) {
+	m.faulty = true
+	m.w.after(d, func() { m.faulty = false })
+}
+
+// recovery is the fault-free interval between two mild faults.
+const recovery = 3 * time.Second
+
+// mildFaults returns faults that take effect only after the cluster has recovered from the previous
+// one.
+func mildFaults() []faultKind {
+	one := func(name string, weight int, from, to time.Duration, do func(w *World, m *member, d time.Duration)) faultKind {
+		return faultKind{name, weight, func(w *World, m *member) bool {
+			if w.now < w.quiet || !m.up() {
+				return false
+			}
+			d := w.between(from, to)
+			w.quiet = w.now + d + recovery
+			w.net.cancelDrops()
+			m.markFaulty(d)
+			do(w, m, d)
+			if len(w.members) > 4 && w.chance(0.5) { // five members tolerate two failures
+				another := w.healthyMember()
+				another.markFaulty(d)
+				w.crashFor(another, d)
+			}
+			return true
+		}}
+	}
+	return []faultKind{
+		one("disk hangs", 6, 4*time.Second, 15*time.Second, func(w *World, m *member, d time.Duration) {
+			m.slow = d // delays the next write by d
+			w.after(200*time.Millisecond, func() { m.slow = 0 })
+			life := m.incarnation
+			w.after(time.Second, func() { // a leader elected later has had no time to step down
+				m.do(life, func() {
+					term := m.n.Step.Term()
+					w.after(3*time.Second, func() { m.do(life, func() { m.mustNotLead(term) }) })
+				})
+			})
+		}),
+		one("one message lost", 6, time.Millisecond, 2*time.Millisecond, func(w *World, m *member, _ time.Duration) {
+			m.faulty = false // clients of this member must not be affected
+			for _, o := range w.members {
+				if o != m {
+					w.net.links[o.slot][m.slot].loseNext, w.net.links[m.slot][o.slot].loseNext = w.chance(0.5), w.chance(0.5)
+				}
+			}
+		}),
+		one("much to apply", 5, 5*time.Second, 14*time.Second, func(w *World, one *member, d time.Duration) {
+			one.faulty, w.busy = false, w.now+d+12*time.Second
+			for _, m := range w.members {
+				m.lag = d // delays each member's next apply
+			}
+			w.writeNow(one) // triggers that apply
+			w.after(100*time.Millisecond, func() {
+				for _, m := range w.members {
+					m.lag = 0
+				}
+			})
+		}),
+		one("short crash", 2, 100*time.Millisecond, 3*time.Second, func(w *World, m *member, d time.Duration) { w.crashFor(m, d) }),
+		one("short pause", 3, 100*time.Millisecond, 6*time.Second, func(w *World, m *member, d time.Duration) {
+			m.pausedUntil = w.now + d
+			life := m.incarnation
+			w.after(d, func() { m.wake(life) })
+		}),
+		one("hand-over", 3, time.Millisecond, 2*time.Millisecond, func(w *World, m *member, _ time.Duration) {
+			m.faulty = false
+			l := w.leader()
+			if l == nil {
+				return
+			}
+			l.step(func(s *node.Stepper) {
+				if to := s.BestFollower(); to != 0 {
+					s.TransferLeader(to)
+				}
+			})
+			for _, m := range w.members {
+				w.writeNow(m)
+			}
+		}),
+	}
+}

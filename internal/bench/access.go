@@ -18,17 +18,17 @@ import (
 
 const authMethod = "/etcdserverpb.Auth/"
 
-// credentials are the flags for servers that don't serve everybody.
+// credentials holds the flags for servers that require TLS or authentication.
 type credentials struct{ ca, cert, key, user string }
 
 func (c *credentials) addFlags(f *pflag.FlagSet) {
-	f.StringVar(&c.ca, "cacert", "", "authorities to verify the servers with, which then speak TLS")
+	f.StringVar(&c.ca, "cacert", "", "CA certificates for verifying the servers; enables TLS")
 	f.StringVar(&c.cert, "cert", "", "client certificate")
-	f.StringVar(&c.key, "key", "", "its key")
-	f.StringVar(&c.user, "user", "", "name:password; all calls carry the token of one login")
+	f.StringVar(&c.key, "key", "", "private key of the client certificate")
+	f.StringVar(&c.user, "user", "", "name:password; logs in once and sends the token with every call")
 }
 
-// access is what they come to at a server.
+// access loads the TLS configuration and, if a user is given, logs in at addr.
 func (c *credentials) access(ctx context.Context, addr string, secure bool) (a h2load.Access, err error) {
 	if secure || c.ca+c.cert+c.key != "" {
 		if a.TLS, err = sdk.LoadTLS(c.ca, c.cert, c.key); err != nil {
@@ -47,20 +47,20 @@ func (c *credentials) access(ctx context.Context, addr string, secure bool) (a h
 
 func logIn(ctx context.Context, addr string, t *tls.Config, name, password string) (token string, err error) {
 	var r pb.AuthenticateResponse
-	err = calls(ctx, addr, h2load.Access{TLS: t}, call{"Authenticate", &pb.AuthenticateRequest{Name: name, Password: password}, &r})
+	err = callAuth(ctx, addr, h2load.Access{TLS: t}, authCall{"Authenticate", &pb.AuthenticateRequest{Name: name, Password: password}, &r})
 	if err != nil {
 		return "", fmt.Errorf("--user: %w", err)
 	}
 	return r.Token, nil
 }
 
-// call is one of the Auth service.
-type call struct {
+// An authCall is one call to the Auth service.
+type authCall struct {
 	method         string
-	request, reply proto.Message // no reply: it isn't looked at
+	request, reply proto.Message // a nil reply discards the response
 }
 
-func calls(ctx context.Context, addr string, a h2load.Access, all ...call) error {
+func callAuth(ctx context.Context, addr string, a h2load.Access, all ...authCall) error {
 	c, err := h2load.Dial(ctx, addr, a)
 	if err != nil {
 		return err

@@ -21,15 +21,15 @@ import (
 
 func usagef(format string, args ...any) error { return config.Usage(fmt.Errorf(format, args...)) }
 
-// Command is "muster bench".
+// Command returns the "muster bench" command.
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Measure a server: throughput, latencies, and what an operation costs it",
-		Long: `Measure a server: throughput, latencies, and what an operation costs it.
+		Short: "Measure a server's throughput, latency and cost per operation",
+		Long: `Measure a server's throughput, latency and cost per operation.
 
-Processor time and memory are those of the process that listens on the endpoint, found
-by itself if that is on this machine. Ctrl-C prints what was measured so far.`,
+If the endpoint is on this machine, the CPU time and memory of the process that listens
+on it are measured too. Ctrl-C stops the run and prints the results so far.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -39,7 +39,7 @@ by itself if that is on this machine. Ctrl-C prints what was measured so far.`,
 	return cmd
 }
 
-// options are the flags that the gRPC loads share.
+// options holds the flags that the gRPC loads share.
 type options struct {
 	endpoints  []string
 	conns      int
@@ -52,29 +52,29 @@ type options struct {
 	output     string
 	credentials
 
-	addrs  []string // of the endpoints
+	addrs  []string // host:port of each endpoint
 	access h2load.Access
 }
 
-// addFlags declares them. of names the kind of operation.
+// addFlags declares the shared flags. of names the operations in usage strings, such as "puts".
 func (o *options) addFlags(f *pflag.FlagSet, of string) {
-	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "the servers; connections take turns")
-	f.IntVar(&o.conns, "conns", 100, "connections")
+	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
+	f.IntVar(&o.conns, "conns", 100, "number of connections")
 	o.credentials.addFlags(f)
-	f.IntVar(&o.clients, "clients", 1000, "clients over all connections, each with one operation outstanding")
+	f.IntVar(&o.clients, "clients", 1000, "total number of clients, each with one operation in flight")
 	o.addRunFlags(f, 100000, of)
 }
 
-// addRunFlags declares what every load has.
+// addRunFlags declares the flags that every load has.
 func (o *options) addRunFlags(f *pflag.FlagSet, total int, of string) {
-	f.IntVar(&o.total, "total", total, of+" until the end (0: as long as --duration says)")
-	f.DurationVar(&o.duration, "duration", 0, "how long to run; alone, it stands instead of --total")
-	f.Uint64Var(&o.seed, "seed", 1, "what random choices begin from")
+	f.IntVar(&o.total, "total", total, "number of "+of+" (0: run for --duration)")
+	f.DurationVar(&o.duration, "duration", 0, "how long to run; overrides the default of --total")
+	f.Uint64Var(&o.seed, "seed", 1, "random seed")
 	f.IntSliceVar(&o.serverPIDs, "server-pid", nil, "processes to measure (default: those that listen on local endpoints)")
-	f.StringVarP(&o.output, "write-out", "w", "simple", "simple or json")
+	f.StringVarP(&o.output, "write-out", "w", "simple", "output format: simple or json")
 }
 
-// resolve checks the flags and derives what follows from them.
+// resolve validates the flags and sets addrs and access.
 func (o *options) resolve(cmd *cobra.Command) (err error) {
 	f := cmd.Flags()
 	if o.output != "simple" && o.output != "json" {
@@ -84,7 +84,7 @@ func (o *options) resolve(cmd *cobra.Command) (err error) {
 		o.total = 0
 	}
 	if o.total <= 0 && o.duration <= 0 {
-		return usagef("neither --total nor --duration: give one")
+		return usagef("set --total or --duration")
 	}
 	if f.Lookup("clients") != nil && (o.conns < 1 || o.clients < o.conns) {
 		return usagef("--clients %d on --conns %d: use at least one connection, and at least one client each", o.clients, o.conns)
@@ -113,7 +113,7 @@ func (o *options) resolve(cmd *cobra.Command) (err error) {
 	return err
 }
 
-// address is an endpoint's host:port, and whether it is one of https.
+// address returns an endpoint's host:port and whether it uses https.
 func address(endpoint string) (addr string, secure bool, err error) {
 	addr = endpoint
 	if strings.Contains(endpoint, "://") {
@@ -129,7 +129,7 @@ func address(endpoint string) (addr string, secure bool, err error) {
 	return addr, secure, nil
 }
 
-// load is what the options say of a load.
+// load returns the h2load configuration for calling method.
 func (o *options) load(method string) h2load.Config {
 	return h2load.Config{
 		Addrs: o.addrs, Access: o.access, Conns: o.conns, Clients: o.clients, Method: method,
@@ -137,12 +137,12 @@ func (o *options) load(method string) h2load.Config {
 	}
 }
 
-// interruptible is the command's context, ended by Ctrl-C too.
+// interruptible returns a context that is also cancelled by SIGINT and SIGTERM.
 func interruptible(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 }
 
-// measure runs a load under the meter and prints what it found.
+// measure runs a load, measures its cost and prints the result.
 func (o *options) measure(cmd *cobra.Command, name string, cfg h2load.Config) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -160,7 +160,7 @@ func (o *options) measure(cmd *cobra.Command, name string, cfg h2load.Config) er
 	return errors.Join(err, o.print(ctx, cmd, m.result(name, &r)))
 }
 
-// print prints a result. Failed operations are an error.
+// print prints a result. It returns an error if any operation failed.
 func (o *options) print(ctx context.Context, cmd *cobra.Command, r *result) error {
 	r.Connections, r.Clients = o.conns, o.clients
 	if ctx.Err() != nil {
@@ -170,12 +170,11 @@ func (o *options) print(ctx context.Context, cmd *cobra.Command, r *result) erro
 		return err
 	}
 	if r.Failed > 0 {
-		return fmt.Errorf("bench %s: %d operations failed, most often: %s", r.Load, r.Failed, r.FirstError)
+		return fmt.Errorf("bench %s: %d operations failed; most frequent error: %s", r.Load, r.Failed, r.FirstError)
 	}
 	return nil
 }
 
-// isTerminal tells whether w shows to somebody.
 func isTerminal(w any) bool {
 	f, ok := w.(*os.File)
 	if !ok {

@@ -17,11 +17,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// serve starts the real program.
+// serve starts a server from the real binary.
 func serve(t *testing.T) *serverProcess {
 	t.Helper()
 	if program == "" {
-		t.Skip("left out with -short: needs the program")
+		t.Skip("skipped with -short: needs the muster binary")
 	}
 	s, err := newServer(kindMuster, program, filepath.Join(t.TempDir(), "server"), -1)
 	if err != nil {
@@ -50,19 +50,19 @@ func bench(ctx context.Context, args ...string) (string, error) {
 	return out.String(), err
 }
 
-func TestLoadsComeOverTLSAsAUser(t *testing.T) {
+func TestLoadsUseTLSAndAuthentication(t *testing.T) {
 	if program == "" {
-		t.Skip("left out with -short: needs the program")
+		t.Skip("skipped with -short: needs the muster binary")
 	}
 	s, err := newServer(kindMuster, program, filepath.Join(t.TempDir(), "server"), -1)
 	if err == nil {
-		err = s.speakTLS()
+		err = s.enableTLS()
 	}
 	if err == nil {
 		_, err = s.start(t.Context())
 	}
 	if err == nil {
-		err = s.turnUsersOn(t.Context())
+		err = s.enableAuth(t.Context())
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestLoadsComeOverTLSAsAUser(t *testing.T) {
 			t.Errorf("%s: %v\n%s", load, err, out)
 		}
 		if out, err := bench(t.Context(), args[:len(args)-2]...); err == nil || !strings.Contains(err.Error(), "user name is empty") {
-			t.Errorf("%s by nobody: %v\n%s", load, err, out)
+			t.Errorf("%s without credentials: %v\n%s", load, err, out)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func TestEveryLoadRunsAgainstTheProgram(t *testing.T) {
 			t.Errorf("%s %v: got %+v, want %d operations", c.name, c.args, r, c.want)
 		}
 		if len(r.ServerPIDs) != 1 || r.ServerPIDs[0] != s.pid() || r.ServerMicros <= 0 || r.GeneratorMicros <= 0 || r.ServerResident <= 0 {
-			t.Errorf("%s %v: the server's costs aren't found, its pid is %d: %+v", c.name, c.args, s.pid(), r)
+			t.Errorf("%s %v: the server (pid %d) was not measured: %+v", c.name, c.args, s.pid(), r)
 		}
 	}
 }
@@ -120,24 +120,24 @@ func TestTheGeneratorIsClearlyCheaperThanTheServer(t *testing.T) {
 	s := serve(t)
 	for _, load := range []string{"put", "range"} {
 		var r result
-		for try := range 5 { // what else the machine does may cost either of them more for a while
+		for try := range 5 { // other load on the machine can distort one attempt
 			out, err := bench(t.Context(), load, "--endpoints", s.addr, "--total", "20000", "-w", "json")
 			if err != nil || json.Unmarshal([]byte(out), &r) != nil {
 				t.Fatalf("%s: %v\n%s", load, err, out)
 			}
-			if !r.generatorTooDear() {
+			if !r.generatorTooCostly() {
 				break
 			}
 			t.Logf("%s, try %d: generator %.2f µs, server %.2f µs an operation", load, try+1, r.GeneratorMicros, r.ServerMicros)
 		}
-		if r.generatorTooDear() {
+		if r.generatorTooCostly() {
 			t.Errorf("%s: the generator is never clearly cheaper", load)
 		}
 	}
 }
 
-// dnsReady waits until DNS has its first look at the registry: until then it
-// answers SERVFAIL, beside a member that serves.
+// dnsReady waits until the DNS server has loaded the registry. Until then it returns SERVFAIL, even
+// if the member is ready.
 func dnsReady(t *testing.T, server string) {
 	t.Helper()
 	q := new(dns.Msg).SetQuestion("muster.internal.", dns.TypeSOA)
@@ -171,7 +171,7 @@ func TestTheRegistryIsMeasured(t *testing.T) {
 	}
 }
 
-func TestAnEndedContextPrintsWhatWasMeasured(t *testing.T) {
+func TestCancelPrintsPartialResults(t *testing.T) {
 	s := serve(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	c, err := sdk.Open(ctx, sdk.Config{Endpoints: []string{s.addr}})
@@ -192,16 +192,16 @@ func TestAnEndedContextPrintsWhatWasMeasured(t *testing.T) {
 	}
 }
 
-func TestRefusedOperationsAreAnErrorByName(t *testing.T) {
+func TestFailedOperationsReturnServerError(t *testing.T) {
 	s := serve(t)
 	const tooLarge = "4000000"
 	out, err := bench(t.Context(), "put", "--endpoints", s.addr, "--conns", "1", "--clients", "2", "--total", "3", "--val-size", tooLarge)
-	if err == nil || !strings.Contains(err.Error(), "3 operations failed, most often: ") || !strings.Contains(out, "0 in ") {
+	if err == nil || !strings.Contains(err.Error(), "3 operations failed; most frequent error: ") || !strings.Contains(out, "0 in ") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
 
-func TestMistakesInFlagsExitWithTwo(t *testing.T) {
+func TestInvalidFlagsAreUsageErrors(t *testing.T) {
 	for _, args := range [][]string{
 		{"put", "--nonesuch"},
 		{"put", "--total", "0"},
@@ -240,7 +240,7 @@ func TestMistakesInFlagsExitWithTwo(t *testing.T) {
 	}
 }
 
-func TestAServerThatIsNotThereIsNamed(t *testing.T) {
+func TestErrorNamesUnreachableServer(t *testing.T) {
 	for _, load := range []string{"put", "range", "lease", "watch"} {
 		_, err := bench(t.Context(), load, "--endpoints", "127.0.0.1:1", "--total", "1")
 		if err == nil || !strings.Contains(err.Error(), "127.0.0.1:1") {
@@ -249,11 +249,11 @@ func TestAServerThatIsNotThereIsNamed(t *testing.T) {
 	}
 }
 
-// TestComparisonOfTheProgramWithItself lets the program stand in for etcd, as it does
-// under that name.
+// TestComparisonOfTheProgramWithItself uses the muster binary as etcd, which it emulates when it is
+// run under that name.
 func TestComparisonOfTheProgramWithItself(t *testing.T) {
 	if program == "" {
-		t.Skip("left out with -short: needs the program")
+		t.Skip("skipped with -short: needs the muster binary")
 	}
 	dir := t.TempDir()
 	etcd := filepath.Join(dir, "etcd")
@@ -264,7 +264,7 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 	c := comparison{
 		binaries: map[string]string{kindEtcd: etcd, kindMuster: program}, generator: program, rounds: 1, dir: dir, output: "markdown",
 		size:  sizes{keys: 200, puts: 2000, reads: 2000, keepAlives: 1000, watchPuts: 5, million: 1000, objects: 1000, clients: 10, turn: 20 * time.Millisecond, idle: 20 * time.Millisecond},
-		parts: []string{partPlain, partSecured, partMillion, partLists, "light", "crowd", partThree, "idle", "footprint"}, cores: pin(), log: &log, found: findings{},
+		parts: []string{partPlain, partSecured, partMillion, partLists, "light", "crowd", partThree, "idle", "footprint"}, cores: pin(), log: &log, results: measurements{},
 	}
 	cmd := compareCommand()
 	cmd.SetOut(&out)
@@ -283,7 +283,7 @@ func TestComparisonOfTheProgramWithItself(t *testing.T) {
 		}
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
-		t.Errorf("folders are left behind: %v, %v", left, err)
+		t.Errorf("directories were left behind: %v, %v", left, err)
 	}
 }
 
@@ -292,7 +292,7 @@ func TestTheComparisonWithConsulHasAllItsFigures(t *testing.T) {
 	if err != nil || program == "" {
 		t.Skip("needs the programs, and this machine has no consul: conda-forge has one")
 	}
-	// The program itself: it starts itself again to ask questions.
+	// Use the real binary, because the command executes itself to send queries.
 	out, err := exec.CommandContext(t.Context(), program, "bench", "compare-discovery", "--consul", consul, "--rounds=1", "--instances=50", "--registrations=3",
 		"--questions=500", "--watchers=10", "--changes=2", "-w=markdown").Output()
 	if err != nil || bytes.Count(out, []byte("\n| ")) != 7 || bytes.Contains(out, []byte("NaN")) {
@@ -302,7 +302,7 @@ func TestTheComparisonWithConsulHasAllItsFigures(t *testing.T) {
 
 func TestSoakReportsMemoryAndSyncs(t *testing.T) {
 	if program == "" {
-		t.Skip("left out with -short: needs the program")
+		t.Skip("skipped with -short: needs the muster binary")
 	}
 	out, err := bench(t.Context(), "soak-memory", "--muster", program, "--dir", t.TempDir(), "--duration", "1300ms", "--conns", "4", "--clients", "40",
 		"--key-space-size", "100", "--keep-revisions", "10", "-w", "json")

@@ -26,11 +26,11 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// comparison is `bench compare`: its flags, and what it found so far.
+// A comparison holds the flags and results of `bench compare`.
 type comparison struct {
-	binaries  map[string]string // by kind
-	generator string            // this program
-	muster    string            // Muster's
+	binaries  map[string]string // by kind of server
+	generator string            // path of this executable
+	muster    string            // path of the Muster binary under test
 	rounds    int
 	quick     bool
 	size      sizes
@@ -39,15 +39,15 @@ type comparison struct {
 	cores     pinning
 	parts     []string
 	log       io.Writer
-	found     findings
-	mayFail   float64 // the share of operations
+	results   measurements
+	mayFail   float64 // fraction of operations that may fail
 }
 
-// sizes are how much of everything; quick ones only show that it works.
+// sizes sets the scale of a comparison.
 type sizes struct {
 	keys, puts, reads, keepAlives, watchPuts int
 	million, objects                         int
-	clients                                  int // of grpc-go, at most
+	clients                                  int // maximum number of grpc-go clients
 	settle, turn, idle                       time.Duration
 }
 
@@ -66,30 +66,30 @@ func quickSize() sizes {
 }
 
 func compareCommand() *cobra.Command {
-	c := comparison{binaries: map[string]string{}, found: findings{}}
+	c := comparison{binaries: map[string]string{}, results: measurements{}}
 	var etcd string
 	var turn, idle time.Duration
 	cmd := &cobra.Command{
 		Use:   "compare --etcd PATH",
-		Short: "The same loads on etcd and on Muster, in turn, with medians and ratios",
-		Long: `The same loads on etcd and on Muster, in turn, with medians and ratios.
+		Short: "Run the same loads on etcd and Muster and compare the medians",
+		Long: `Run the same loads on etcd and Muster and compare the medians.
 
-Each server runs alone, with its shipped settings, in a fresh folder on the same disk, on the
-first core; the generator, this program, on the second. Rounds alternate between the servers.
-Three rounds of the default parts take some 25 minutes. Give the machine nothing else to do.
+Each server runs alone, with default settings, in a new directory on the same disk, on the
+first core. The load generator runs on the second. Rounds alternate between the servers.
+Three rounds of the default parts take about 25 minutes. Keep the machine otherwise idle.
 
 Parts with Muster's own generator:
   plain        put, range, keep-alive and watch from 1000 clients
   secured      put, range and keep-alive over TLS, as a user
   million      a million keys: memory, restarts, a page
-  lists        lists of Kubernetes' objects
+  lists        lists of Kubernetes objects
 Parts with ordinary grpc-go clients:
   light        one client, ten clients with pauses, 500 watches, 500 keep-alives
   crowd        put, range and keep-alive from 1000 clients
-  crowd-tls    their puts and reads over TLS, as a user with a role
+  crowd-tls    the puts and reads of crowd over TLS, as a user with a role
   three        puts and reads on three members, which share the servers' core
-  idle         a member that nobody asks
-  idle-three   three such members
+  idle         one idle member
+  idle-three   three idle members
   footprint    memory of idle connections and of 100,000 keys`,
 		Example: "  make bench-etcd\n  muster bench compare --etcd bin/bench-etcd-server -w markdown",
 		Args:    cobra.NoArgs,
@@ -109,24 +109,24 @@ Parts with ordinary grpc-go clients:
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&etcd, "etcd", "", "etcd's server, as built from internal/bench/etcdserver")
+	f.StringVar(&etcd, "etcd", "", "path of the etcd binary, built from internal/bench/etcdserver")
 	c.addTo(f)
-	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "what to measure: any of the parts above")
+	f.StringSliceVar(&c.parts, "parts", []string{partPlain, partSecured, partMillion, partLists}, "parts to run, from the lists above")
 	f.DurationVar(&turn, "turn", 0, "how long each load of grpc-go clients runs (default 5s)")
 	f.DurationVar(&idle, "idle", 0, "how long idle members are measured (default 1m)")
-	f.BoolVar(&c.quick, "quick", false, "a short run that shows that everything works; its figures mean little")
-	f.StringVar(&c.dir, "dir", "", "where the servers' folders are made; on a disk whose syncs are real (default: the temporary folder)")
-	f.StringVarP(&c.output, "write-out", "w", "simple", "simple, markdown or json")
+	f.BoolVar(&c.quick, "quick", false, "run a short smoke test, with unreliable results")
+	f.StringVar(&c.dir, "dir", "", "parent of the data directories, on a disk that honors fsync (default: the temporary directory)")
+	f.StringVarP(&c.output, "write-out", "w", "simple", "output format: simple, markdown or json")
 	return cmd
 }
 
-// addTo adds the flags of all comparisons.
+// addTo declares the flags that all comparisons share.
 func (c *comparison) addTo(f *pflag.FlagSet) {
-	f.StringVar(&c.muster, "muster", "", "Muster's program (default: this one)")
-	f.IntVar(&c.rounds, "rounds", 3, "how often everything is measured; medians are printed")
+	f.StringVar(&c.muster, "muster", "", "path of the muster binary (default: this executable)")
+	f.IntVar(&c.rounds, "rounds", 3, "number of rounds; the medians are printed")
 }
 
-// prepare finds this program, and a core for it and one for the servers.
+// prepare locates this executable and picks one core for the generator and one for the servers.
 func (c *comparison) prepare(cmd *cobra.Command) (err error) {
 	c.generator, err = os.Executable()
 	c.muster = cmp.Or(c.muster, c.generator)
@@ -149,7 +149,7 @@ func (c *comparison) validate() error {
 		return usagef("--rounds %d: use 1 or more", c.rounds)
 	}
 	if c.binaries[kindEtcd] == "" {
-		return usagef("--etcd is missing: give etcd's server (make bench-etcd builds and gives it)")
+		return usagef("--etcd is required: pass the path of an etcd binary, or run make bench-etcd")
 	}
 	for kind, path := range c.binaries {
 		if _, err := exec.LookPath(path); err != nil {
@@ -168,29 +168,28 @@ const (
 
 var parts = map[string]func(context.Context, *run) error{
 	partPlain: hotLoads, partSecured: securedLoads, partMillion: millionKeys, partLists: lists, partCrowdTLS: securedCrowdLoads,
-	"light": lightLoads, "crowd": crowdLoads, partThree: threeLoads, "idle": idling, partIdleThree: idling, "footprint": footprint,
+	"light": lightLoads, "crowd": crowdLoads, partThree: threeLoads, "idle": idleLoad, partIdleThree: idleLoad, "footprint": footprint,
 }
 
-// run measures round after round and prints what it has, also when something failed or
-// Ctrl-C ended it.
+// run measures all rounds and prints the results, even after an error or an interrupt.
 func (c *comparison) run(cmd *cobra.Command) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	if c.cores.server < 0 {
-		fmt.Fprintln(c.log, "warning: fewer than two cores to choose: servers and generator share what there is")
+		fmt.Fprintln(c.log, "warning: cannot pin two cores; the servers and the generator share the CPU")
 	}
 	err := c.measure(ctx)
 	if ctx.Err() != nil {
-		err = errors.New("bench compare: interrupted; what is printed was measured until then")
+		err = errors.New("bench compare: interrupted; the results are partial")
 	}
-	return errors.Join(c.found.write(cmd.OutOrStdout(), c.output, c.environment()), err)
+	return errors.Join(c.results.write(cmd.OutOrStdout(), c.output, c.environment()), err)
 }
 
 func (c *comparison) measure(ctx context.Context) error {
 	for round := 1; round <= c.rounds; round++ {
 		for _, part := range c.parts {
 			for _, kind := range []string{kindEtcd, kindMuster} {
-				if err := c.alone(ctx, kind, round, part); err != nil {
+				if err := c.runPart(ctx, kind, round, part); err != nil {
 					return fmt.Errorf("bench compare: round %d, %s: %w", round, kind, err)
 				}
 			}
@@ -199,7 +198,7 @@ func (c *comparison) measure(ctx context.Context) error {
 	return nil
 }
 
-// environment says where the figures were taken.
+// environment returns the heading lines that describe the servers and the setup.
 func (c *comparison) environment() []string {
 	var lines []string
 	for _, kind := range []string{kindEtcd, kindMuster} {
@@ -207,7 +206,7 @@ func (c *comparison) environment() []string {
 		if kind == kindMuster {
 			args = []string{"version"}
 		}
-		// Its absence in a heading is no reason to lose the figures.
+		// A missing version must not prevent printing the results.
 		out, _ := exec.Command(c.binaries[kind], args...).Output()
 		first, _, _ := strings.Cut(string(out), "\n")
 		lines = append(lines, first)
@@ -223,16 +222,16 @@ func (c *comparison) environment() []string {
 	return append(lines, fmt.Sprintf("%s; medians of %d rounds%s", where, c.rounds, size))
 }
 
-// run is one server's part of a round.
+// A run is one part of one round, against one kind of server.
 type run struct {
 	*comparison
-	*serverProcess // the first of members
+	*serverProcess // members[0]
 	members        []*serverProcess
 	round          int
 }
 
-// alone starts a server in a fresh folder, measures, and takes all away.
-func (c *comparison) alone(ctx context.Context, kind string, round int, part string) (err error) {
+// runPart starts a fresh cluster in a temporary directory, runs one part, and removes the cluster.
+func (c *comparison) runPart(ctx context.Context, kind string, round int, part string) (err error) {
 	dir, err := os.MkdirTemp(c.dir, "muster-bench-")
 	if err != nil {
 		return err
@@ -247,7 +246,7 @@ func (c *comparison) alone(ctx context.Context, kind string, round int, part str
 		return err
 	}
 	if part == partSecured || part == partCrowdTLS {
-		if err := members[0].speakTLS(); err != nil {
+		if err := members[0].enableTLS(); err != nil {
 			return err
 		}
 	}
@@ -265,15 +264,15 @@ func (c *comparison) alone(ctx context.Context, kind string, round int, part str
 	return parts[part](ctx, &run{comparison: c, serverProcess: members[0], members: members, round: round})
 }
 
-// say tells what is being done.
-func (r *run) say(what string) {
+// logStep prints a progress message.
+func (r *run) logStep(what string) {
 	fmt.Fprintf(r.log, "round %d/%d %-6s %s\n", r.round, r.rounds, r.kind, what)
 }
 
-// note takes down a figure.
-func (r *run) note(m metric, v float64) { r.found.add(m, r.kind, v) }
+// record adds a measurement to the results.
+func (r *run) record(m metric, v float64) { r.results.add(m, r.kind, v) }
 
-// load runs one of this program's loads on the server.
+// load runs a bench subcommand against the members.
 func (r *run) load(ctx context.Context, args ...string) (*result, error) {
 	args = slices.Concat(args, r.clientFlags)
 	for _, s := range r.members {
@@ -282,15 +281,15 @@ func (r *run) load(ctx context.Context, args ...string) (*result, error) {
 	return r.generate(ctx, args...)
 }
 
-// generate runs one of this program's loads on the generator's core.
+// generate runs a bench subcommand in a child process on the generator's core.
 func (c *comparison) generate(ctx context.Context, args ...string) (*result, error) {
 	args = append([]string{"bench", "-w", "json"}, args...)
 	cmd := exec.CommandContext(ctx, c.generator, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
-	cmd.SysProcAttr, cmd.Env = ownGroup(), shippedEnviron(os.Environ())
-	var out, said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &said
+	cmd.SysProcAttr, cmd.Env = ownGroup(), defaultEnviron(os.Environ())
+	var out, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &stderr
 	var err error
 	if c.cores.generator < 0 {
 		err = cmd.Start()
@@ -301,12 +300,12 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 		err = cmd.Wait()
 	}
 	var res result
-	unread := json.Unmarshal(out.Bytes(), &res)
-	if err != nil && (unread != nil || float64(res.Failed) > c.mayFail*float64(res.Operations)) {
-		return nil, fmt.Errorf("load %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(said.Bytes()))
+	parseErr := json.Unmarshal(out.Bytes(), &res)
+	if err != nil && (parseErr != nil || float64(res.Failed) > c.mayFail*float64(res.Operations)) {
+		return nil, fmt.Errorf("load %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
 	}
-	if unread != nil {
-		return nil, fmt.Errorf("load %s: its output: %w", strings.Join(args, " "), unread)
+	if parseErr != nil {
+		return nil, fmt.Errorf("load %s: cannot parse its output: %w", strings.Join(args, " "), parseErr)
 	}
 	if res.Interrupted || ctx.Err() != nil {
 		return nil, fmt.Errorf("load %s: %w", strings.Join(args, " "), context.Cause(ctx))
@@ -314,18 +313,20 @@ func (c *comparison) generate(ctx context.Context, args ...string) (*result, err
 	return &res, nil
 }
 
-// warmUpSeed is no round's, so that a warm-up doesn't read ahead what is measured.
+// warmUpSeed differs from the seed of every round, so that the warm-up does not prefetch the keys
+// that are measured.
 const warmUpSeed = "1000000"
 
-// warmed runs a load of n operations, after a tenth of it that isn't counted.
-func (r *run) warmed(ctx context.Context, n int, args ...string) (*result, error) {
+// loadAfterWarmUp runs a load of n operations after an unmeasured warm-up of n/10.
+func (r *run) loadAfterWarmUp(ctx context.Context, n int, args ...string) (*result, error) {
 	if _, err := r.load(ctx, append(args, "--seed", warmUpSeed, "--total", strconv.Itoa(max(n/10, 1)))...); err != nil {
 		return nil, err
 	}
 	return r.load(ctx, append(args, "--seed", strconv.Itoa(r.round), "--total", strconv.Itoa(n))...)
 }
 
-// hotLoad is one of the loads that issue and reference name: 100 connections, 1000 clients, 8 B keys, 256 B values.
+// A hotLoad is one of the standard loads: 100 connections, 1000 clients, 8-byte keys and 256-byte
+// values.
 type hotLoad struct {
 	name, unit string
 	n          int
@@ -334,21 +335,21 @@ type hotLoad struct {
 }
 
 func hotLoads(ctx context.Context, r *run) error {
-	return r.hot(ctx, "", "put", "range", "lease", "watch")
+	return r.runHotLoads(ctx, "", "put", "range", "lease", "watch")
 }
 
-// securedLoads are those of a service that is used on a network.
+// securedLoads runs the standard loads over TLS with authentication enabled.
 func securedLoads(ctx context.Context, r *run) error {
-	if err := r.turnUsersOn(ctx); err != nil {
+	if err := r.enableAuth(ctx); err != nil {
 		return err
 	}
-	return r.hot(ctx, " over TLS, as a user", "put", "range", "lease")
+	return r.runHotLoads(ctx, " over TLS, as a user", "put", "range", "lease")
 }
 
-func (r *run) hot(ctx context.Context, how string, commands ...string) error {
+func (r *run) runHotLoads(ctx context.Context, how string, commands ...string) error {
 	size := r.size
 	space := []string{"--key-space-size", strconv.Itoa(size.keys)}
-	r.say(fmt.Sprintf("fill with %d keys", size.keys))
+	r.logStep(fmt.Sprintf("fill with %d keys", size.keys))
 	if _, err := r.load(ctx, append([]string{"put", "--sequential-keys", "--total", strconv.Itoa(size.keys)}, space...)...); err != nil {
 		return err
 	}
@@ -363,37 +364,37 @@ func (r *run) hot(ctx context.Context, how string, commands ...string) error {
 			continue
 		}
 		l.name += how
-		r.say(l.name)
-		res, err := r.warmed(ctx, l.n, l.args...)
+		r.logStep(l.name)
+		res, err := r.loadAfterWarmUp(ctx, l.n, l.args...)
 		if err != nil {
 			return err
 		}
 		if res.ServerMicros == 0 {
-			return fmt.Errorf("%s: the server's processor time is unknown: %s", l.name, res.Note)
+			return fmt.Errorf("%s: cannot measure the server's CPU time: %s", l.name, res.Note)
 		}
-		r.note(metric{name: l.name, what: "server CPU a " + l.unit, unit: "µs", target: l.target}, res.ServerMicros)
-		r.note(metric{name: l.name, what: "rate", unit: "/s"}, res.PerSecond)
-		r.note(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
-		r.note(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
-		r.note(metric{name: l.name, what: generatorCPU, unit: "µs"}, res.GeneratorMicros)
+		r.record(metric{name: l.name, what: "server CPU a " + l.unit, unit: "µs", target: l.target}, res.ServerMicros)
+		r.record(metric{name: l.name, what: "rate", unit: "/s"}, res.PerSecond)
+		r.record(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
+		r.record(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
+		r.record(metric{name: l.name, what: generatorCPU, unit: "µs"}, res.GeneratorMicros)
 	}
 	return r.stop(syscall.SIGTERM)
 }
 
-// generatorCPU is a load's own cost, held against the server's when printing.
+// generatorCPU names the generator's own cost, which the report compares with the server's.
 const generatorCPU = "generator CPU"
 
-// millionKeys measures what many keys cost: memory, restarts, a page.
+// millionKeys measures memory, restart time and the latency of one page with a large store.
 func millionKeys(ctx context.Context, r *run) error {
 	size := r.size
 	name := fmt.Sprintf("%d keys × 100 B", size.million)
-	r.say("load " + name)
+	r.logStep("load " + name)
 	n := strconv.Itoa(size.million)
 	res, err := r.load(ctx, "put", "--sequential-keys", "--total", n, "--key-space-size", n, "--val-size", "100")
 	if err != nil {
 		return err
 	}
-	r.note(metric{name: name, what: "load", unit: "/s"}, res.PerSecond)
+	r.record(metric{name: name, what: "load", unit: "/s"}, res.PerSecond)
 	if !retry.Sleep(ctx, size.settle) {
 		return ctx.Err()
 	}
@@ -401,21 +402,21 @@ func millionKeys(ctx context.Context, r *run) error {
 	if err != nil {
 		return err
 	}
-	r.note(metric{name: name, what: "resident memory", unit: "MiB", target: 0.8}, mebi(mem.Resident))
+	r.record(metric{name: name, what: "resident memory", unit: "MiB", target: 0.8}, mebi(mem.Resident))
 
-	r.say("range limit=100")
+	r.logStep("range limit=100")
 	page := []string{"range", "", "--from-key", "--limit", "100", "--conns", "1", "--clients", "1"}
-	if res, err = r.warmed(ctx, 50, page...); err != nil {
+	if res, err = r.loadAfterWarmUp(ctx, 50, page...); err != nil {
 		return err
 	}
-	r.note(metric{name: name, what: "range limit=100, median", unit: "ms", target: 0.05}, res.Latency.P50)
+	r.record(metric{name: name, what: "range limit=100, median", unit: "ms", target: 0.05}, res.Latency.P50)
 
-	// Killed first: what an orderly stop writes would help it.
+	// SIGKILL comes first, because the checkpoint of a clean shutdown would speed up that restart.
 	for _, end := range []struct {
 		sig  syscall.Signal
 		name string
 	}{{syscall.SIGKILL, "SIGKILL"}, {syscall.SIGTERM, "SIGTERM"}} {
-		r.say("restart after " + end.name)
+		r.logStep("restart after " + end.name)
 		if err := r.stop(end.sig); err != nil {
 			return err
 		}
@@ -423,21 +424,22 @@ func millionKeys(ctx context.Context, r *run) error {
 		if err != nil {
 			return err
 		}
-		r.note(metric{name: name, what: "restart after " + end.name, unit: "ms", target: 0.5}, millis(took))
+		r.record(metric{name: name, what: "restart after " + end.name, unit: "ms", target: 0.5}, millis(took))
 	}
 	return r.stop(syscall.SIGTERM)
 }
 
-// lists measures what Kubernetes' API server does to its store: its clients' lists by pages, and what fills its watch cache, which is
-// a list by large pages, or streamed by releases that ask for that.
+// lists measures the list requests of the Kubernetes API server: paginated lists for its clients,
+// and the large pages or streamed list (in newer releases) that fill its watch cache.
 func lists(ctx context.Context, r *run) error {
 	n := r.size.objects
 	all, name := strconv.Itoa(n), fmt.Sprintf("%d objects × 4 KB", n)
-	r.say("load " + name)
+	r.logStep("load " + name)
 	if _, err := r.load(ctx, "put", "--sequential-keys", "--total", all, "--key-space-size", all, "--val-size", "4096"); err != nil {
 		return err
 	}
-	if err := r.stop(syscall.SIGTERM); err != nil { // what loading left in memory would hide what lists take
+	// memory left from loading would hide the cost of lists
+	if err := r.stop(syscall.SIGTERM); err != nil {
 		return err
 	}
 	if _, err := r.start(ctx); err != nil {
@@ -452,15 +454,15 @@ func lists(ctx context.Context, r *run) error {
 		{"a watch cache's start, pages of 10000", max(n/10000, 1), []string{"--limit", "10000"}},
 		{"a list streamed", 1, []string{"", "--from-key", "--stream"}},
 	} {
-		r.say(l.what)
+		r.logStep(l.what)
 		const times = 3
 		args := append([]string{"range", "--conns", "1", "--clients", "1", "--key-space-size", all, "--total", strconv.Itoa(times * l.pages)}, l.args...)
 		res, err := r.load(ctx, args...)
 		if err != nil {
 			return err
 		}
-		r.note(metric{name: name, what: "server CPU of " + l.what, unit: "ms", target: 1}, res.ServerMicros*float64(l.pages)/1000)
-		r.note(metric{name: name, what: "memory of " + l.what, unit: "MiB"}, mebi(res.ServerAdded))
+		r.record(metric{name: name, what: "server CPU of " + l.what, unit: "ms", target: 1}, res.ServerMicros*float64(l.pages)/1000)
+		r.record(metric{name: name, what: "memory of " + l.what, unit: "MiB"}, mebi(res.ServerAdded))
 	}
 	return r.stop(syscall.SIGTERM)
 }

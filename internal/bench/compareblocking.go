@@ -16,7 +16,7 @@ import (
 )
 
 func compareBlockingCommand() *cobra.Command {
-	c := registryComparison{comparison: comparison{binaries: map[string]string{}, found: findings{}}}
+	c := registryComparison{comparison: comparison{binaries: map[string]string{}, results: measurements{}}}
 	var consul string
 	cmd := &cobra.Command{
 		Use:   "compare-blocking --consul PATH",
@@ -24,23 +24,23 @@ func compareBlockingCommand() *cobra.Command {
 		Long: `Compare blocking queries on Consul and on the agent's Consul port. Many clients wait on /v1/health/service while one instance changes.
 
 Both sides get the same requests and one core. Consul is a single server that answers the clients itself. Muster is a member and an agent,
-and the processor time of both is counted.`,
+and the CPU time of both is counted.`,
 		Example: "  muster bench compare-blocking --consul $(command -v consul)",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if min(c.rounds, c.instances, c.watchers, c.changes) < 1 {
-				return usagef("--rounds, --instances, --watchers and --changes are 1 or more")
+				return usagef("--rounds, --instances, --watchers and --changes must be at least 1")
 			}
 			return c.run(cmd, consul, fmt.Sprintf("a service of %d instances", c.instances), c.measureBlocking)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&consul, "consul", "", "Consul's program")
+	f.StringVar(&consul, "consul", "", "path of the consul binary")
 	c.addTo(f)
-	f.IntVar(&c.instances, "instances", 10, "instances of the service")
-	f.IntVar(&c.watchers, "watchers", 1000, "connections that wait for the service")
-	f.IntVar(&c.changes, "changes", 10, "changes of the service")
-	f.StringVarP(&c.output, "write-out", "w", "simple", "simple or markdown")
+	f.IntVar(&c.instances, "instances", 10, "number of instances of the service")
+	f.IntVar(&c.watchers, "watchers", 1000, "number of concurrent blocking queries")
+	f.IntVar(&c.changes, "changes", 10, "number of changes to the service")
+	f.StringVarP(&c.output, "write-out", "w", "simple", "output format: simple or markdown")
 	return cmd
 }
 
@@ -73,11 +73,11 @@ func (c *registryComparison) measureBlocking(ctx context.Context, kind string) (
 	if err != nil {
 		return err
 	}
-	// Without compression, because the two sides begin it at different sizes.
+	// Compression is disabled because the two sides enable it at different response sizes.
 	transport := &http.Transport{MaxIdleConnsPerHost: c.watchers + 1, DisableCompression: true}
 	defer transport.CloseIdleConnections()
-	d := &directory{serverProcess: servers[len(servers)-1], client: &http.Client{Transport: transport}, consulAPI: true}
-	d.ready = d.leads
+	d := &registryServer{serverProcess: servers[len(servers)-1], client: &http.Client{Transport: transport}, consulAPI: true}
+	d.ready = d.checkLeader
 	for _, s := range servers {
 		defer func() { err = errors.Join(err, s.stop(syscall.SIGKILL)) }()
 		if _, err := s.start(ctx); err != nil {
@@ -93,12 +93,12 @@ func (c *registryComparison) measureBlocking(ctx context.Context, kind string) (
 	if err != nil {
 		return err
 	}
-	if err := c.follow(ctx, d); err != nil {
+	if err := c.measureFanOut(ctx, d); err != nil {
 		return err
 	}
 	after, err := processorTime(servers)
 	answers := c.watchers * (c.changes + 1)
-	c.found.add(metric{name: "one answer", what: "processor time", unit: "µs"}, kind, float64((after-before).Microseconds())/float64(answers))
+	c.results.add(metric{name: "one answer", what: "processor time", unit: "µs"}, kind, float64((after-before).Microseconds())/float64(answers))
 	return err
 }
 

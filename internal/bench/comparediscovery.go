@@ -25,42 +25,42 @@ import (
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
 
-// registryComparison is `bench compare-discovery`.
+// A registryComparison holds the flags of `bench compare-discovery` and `bench compare-blocking`.
 type registryComparison struct {
 	comparison
-	instances, registrations, questions, watchers, changes int
+	instances, registrations, queries, watchers, changes int
 }
 
 const kindConsul = "consul"
 
 func compareDiscoveryCommand() *cobra.Command {
-	c := registryComparison{comparison: comparison{binaries: map[string]string{}, found: findings{}, mayFail: 0.01}}
+	c := registryComparison{comparison: comparison{binaries: map[string]string{}, results: measurements{}, mayFail: 0.01}}
 	var consul string
 	cmd := &cobra.Command{
 		Use:   "compare-discovery --consul PATH",
-		Short: "What people do with a registry, on a Consul server and on a member, in turn",
-		Long: `What people do with a registry, on a Consul server and on a member, in turn, with medians and ratios: register an instance over
-HTTP until DNS answers with it, ask DNS, follow a service over HTTP from many places, and keep many instances.
+		Short: "Run the same registry workloads on Consul and Muster",
+		Long: `Run the same registry workloads on a Consul server and a Muster member, and compare the medians: time from an HTTP
+registration to the DNS answer, CPU time per DNS query, watch latency with many watchers, and memory per instance.
 
-Each server runs alone on the first core, with its data on disk. All is measured beside --instances that are there already.`,
+Each server runs alone on the first core, with its data on disk. The registry is preloaded with --instances instances.`,
 		Example: "  muster bench compare-discovery --consul $(command -v consul) -w markdown",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if min(c.rounds, c.instances, c.registrations, c.questions, c.watchers, c.changes) < 1 {
-				return usagef("--rounds, --instances, --registrations, --questions, --watchers and --changes are 1 or more")
+			if min(c.rounds, c.instances, c.registrations, c.queries, c.watchers, c.changes) < 1 {
+				return usagef("--rounds, --instances, --registrations, --questions, --watchers and --changes must be at least 1")
 			}
 			return c.run(cmd, consul, fmt.Sprintf("beside %d instances", c.instances), c.measure)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&consul, "consul", "", "Consul's program")
+	f.StringVar(&consul, "consul", "", "path of the consul binary")
 	c.addTo(f)
-	f.IntVar(&c.instances, "instances", 10_000, "instances that are there already")
-	f.IntVar(&c.registrations, "registrations", 500, "registrations that are followed until DNS answers, one after the other")
-	f.IntVar(&c.questions, "questions", 100_000, "questions to DNS")
-	f.IntVar(&c.watchers, "watchers", 1000, "connections that follow one service")
-	f.IntVar(&c.changes, "changes", 10, "changes of that service")
-	f.StringVarP(&c.output, "write-out", "w", "simple", "simple or markdown")
+	f.IntVar(&c.instances, "instances", 10_000, "number of instances to preload")
+	f.IntVar(&c.registrations, "registrations", 500, "number of sequential registrations, each timed until DNS returns it")
+	f.IntVar(&c.queries, "questions", 100_000, "number of DNS queries")
+	f.IntVar(&c.watchers, "watchers", 1000, "number of connections that watch one service")
+	f.IntVar(&c.changes, "changes", 10, "number of changes to the watched service")
+	f.StringVarP(&c.output, "write-out", "w", "simple", "output format: simple or markdown")
 	return cmd
 }
 
@@ -74,7 +74,7 @@ func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, mea
 	}
 	consul, err := exec.LookPath(consul)
 	if err != nil {
-		return usagef("--consul: %w: give Consul's program; conda-forge has one that is built from source", err)
+		return usagef("--consul: %w: pass the path of a consul binary, such as conda-forge's", err)
 	}
 	c.binaries[kindConsul], c.binaries[kindMuster] = consul, c.muster
 	ctx, stop := interruptible(cmd)
@@ -90,7 +90,7 @@ func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, mea
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s; medians of %d rounds\n\n", heading, c.rounds)
 	t := newTable(&b, c.output, "what", "figure", "Consul", "Muster", "Muster / Consul")
-	for _, r := range c.found.rows(kindConsul) {
+	for _, r := range c.results.rows(kindConsul) {
 		t.row(r.Load, r.Figure+", "+r.Unit, figure(r.Other), figure(r.Muster), fmt.Sprintf("%.3f", r.Ratio))
 	}
 	t.end()
@@ -98,17 +98,17 @@ func (c *registryComparison) run(cmd *cobra.Command, consul, heading string, mea
 	return err
 }
 
-// directory is a server as services see it.
-type directory struct {
+// A registryServer is a Consul or Muster server with a client for its registry API.
+type registryServer struct {
 	*serverProcess
 	client *http.Client
-	domain string // what follows a service's name in DNS
-	lease  string // Muster's, of what is there already
+	domain string // DNS suffix of service names
+	lease  string // Muster only: lease of the preloaded instances
 	// consulAPI is set for Consul, and for the Consul port of Muster's agent.
 	consulAPI bool
 }
 
-// measure starts one server, does everything once, and takes it away.
+// measure starts one server, runs every part once, and removes the server.
 func (c *registryComparison) measure(ctx context.Context, kind string) (err error) {
 	dir, err := os.MkdirTemp("", "muster-bench-")
 	if err != nil {
@@ -117,7 +117,7 @@ func (c *registryComparison) measure(ctx context.Context, kind string) (err erro
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	transport := &http.Transport{MaxIdleConnsPerHost: c.watchers}
 	defer transport.CloseIdleConnections()
-	d := &directory{client: &http.Client{Transport: transport}, domain: ".svc.muster.internal"}
+	d := &registryServer{client: &http.Client{Transport: transport}, domain: ".svc.muster.internal"}
 	if kind == kindMuster {
 		d.serverProcess, err = newServer(kind, c.binaries[kind], dir, c.cores.server)
 		if err == nil {
@@ -132,7 +132,7 @@ func (c *registryComparison) measure(ctx context.Context, kind string) (err erro
 	}
 	defer func() { err = errors.Join(err, d.remove()) }()
 	if kind == kindConsul {
-		d.ready = d.leads
+		d.ready = d.checkLeader
 	}
 	if _, err := d.start(ctx); err != nil {
 		return err
@@ -143,7 +143,7 @@ func (c *registryComparison) measure(ctx context.Context, kind string) (err erro
 	if err := d.awaitAnswer(ctx, "web"); err != nil {
 		return err
 	}
-	for _, part := range []func(context.Context, *directory) error{c.keep, c.ask, c.follow, c.announce} {
+	for _, part := range []func(context.Context, *registryServer) error{c.measureHeap, c.measureDNS, c.measureFanOut, c.measureRegistration} {
 		if err := part(ctx, d); err != nil {
 			return err
 		}
@@ -151,7 +151,8 @@ func (c *registryComparison) measure(ctx context.Context, kind string) (err erro
 	return nil
 }
 
-// newConsul prepares a server of one, with its state on disk and quick elections, as its makers advise for production.
+// newConsul prepares a single Consul server with its state on disk and the raft timing that
+// HashiCorp recommends for production.
 func newConsul(binary, dir string, core int) (*serverProcess, error) {
 	addrs, err := freeAddrs(4)
 	if err != nil {
@@ -183,7 +184,7 @@ func newConsul(binary, dir string, core int) (*serverProcess, error) {
 	return &serverProcess{kind: kindConsul, args: []string{binary, "agent", "-config-file", file}, addr: addrs[0], dns: addrs[1], dir: dir, core: core}, nil
 }
 
-func (d *directory) leads(ctx context.Context) error {
+func (d *registryServer) checkLeader(ctx context.Context) error {
 	leader, err := d.do(ctx, http.MethodGet, "/v1/status/leader", nil)
 	if err == nil && len(leader) <= len(`""`) {
 		err = errors.New("there is no leader yet")
@@ -191,7 +192,7 @@ func (d *directory) leads(ctx context.Context) error {
 	return err
 }
 
-func (d *directory) do(ctx context.Context, method, path string, body any) ([]byte, error) {
+func (d *registryServer) do(ctx context.Context, method, path string, body any) ([]byte, error) {
 	b, err := json.Marshal(body)
 	if err != nil {
 		return nil, err
@@ -212,8 +213,8 @@ func (d *directory) do(ctx context.Context, method, path string, body any) ([]by
 	return answer, err
 }
 
-// register is what a service does when it starts.
-func (d *directory) register(ctx context.Context, svc, id string, port int) error {
+// register registers one instance, as a starting service would.
+func (d *registryServer) register(ctx context.Context, svc, id string, port int) error {
 	var err error
 	if d.consulAPI {
 		_, err = d.do(ctx, http.MethodPut, "/v1/agent/service/register", map[string]any{
@@ -227,8 +228,8 @@ func (d *directory) register(ctx context.Context, svc, id string, port int) erro
 	return err
 }
 
-// fill registers the n-th instance of many, as its host's agent would.
-func (d *directory) fill(ctx context.Context, n int) error {
+// fill registers the nth preloaded instance, as its host's agent would.
+func (d *registryServer) fill(ctx context.Context, n int) error {
 	const aService, aHost = 50, 50
 	svc, id, host, port := fmt.Sprintf("svc-%d", n/aService), fmt.Sprintf("i-%d", n), n/aHost, 1+n%65535
 	ip := fmt.Sprintf("10.1.%d.%d", host/250, 1+host%250)
@@ -246,8 +247,8 @@ func (d *directory) fill(ctx context.Context, n int) error {
 	return err
 }
 
-// keep measures what many instances take.
-func (c *registryComparison) keep(ctx context.Context, d *directory) error {
+// measureHeap preloads the instances and measures the heap per instance.
+func (c *registryComparison) measureHeap(ctx context.Context, d *registryServer) error {
 	if d.kind == kindMuster {
 		b, err := d.do(ctx, http.MethodPut, "/v1/services/first/instances/one", map[string]any{"endpoints": []any{map[string]any{"addr": "10.0.0.1", "port": 1}}, "ttl": 3600})
 		var grant struct{ Lease string }
@@ -282,45 +283,46 @@ func (c *registryComparison) keep(ctx context.Context, d *directory) error {
 	if err != nil {
 		return err
 	}
-	c.found.add(metric{name: "keep instances", what: "heap an instance", unit: "bytes"}, d.kind, (after-before)/float64(c.instances))
+	c.results.add(metric{name: "keep instances", what: "heap an instance", unit: "bytes"}, d.kind, (after-before)/float64(c.instances))
 	return nil
 }
 
-// heap is what the server's heap holds after a collection.
-func (d *directory) heap(ctx context.Context) (float64, error) {
+// heap returns the server's heap size after a garbage collection.
+func (d *registryServer) heap(ctx context.Context) (float64, error) {
 	b, err := d.do(ctx, http.MethodGet, "/debug/pprof/heap?gc=1&debug=1", nil)
 	if err != nil {
 		return 0, err
 	}
 	_, rest, found := strings.Cut(string(b), "# HeapAlloc = ")
 	if !found {
-		return 0, errors.New("the heap's profile has no HeapAlloc")
+		return 0, errors.New("the heap profile has no HeapAlloc")
 	}
 	n, _, _ := strings.Cut(rest, "\n")
 	return strconv.ParseFloat(n, 64)
 }
 
-// ask measures what a question to DNS costs.
-func (c *registryComparison) ask(ctx context.Context, d *directory) error {
+// measureDNS measures the CPU time of a DNS query.
+func (c *registryComparison) measureDNS(ctx context.Context, d *registryServer) error {
 	args := []string{"dns", "web" + d.domain, "--server", d.dns, "--server-pid", strconv.Itoa(d.pid()), "--total"}
-	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.questions/10, 1)))...); err != nil { // a warm-up
+	// warm-up
+	if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.queries/10, 1)))...); err != nil {
 		return err
 	}
-	res, err := c.generate(ctx, append(args, strconv.Itoa(c.questions))...)
+	res, err := c.generate(ctx, append(args, strconv.Itoa(c.queries))...)
 	if err != nil {
 		return err
 	}
-	c.found.add(metric{name: "ask DNS", what: "server CPU a question", unit: "µs"}, d.kind, res.ServerMicros)
+	c.results.add(metric{name: "ask DNS", what: "server CPU a question", unit: "µs"}, d.kind, res.ServerMicros)
 	return nil
 }
 
-func (c *registryComparison) note(name, kind string, h *histogram.Histogram) {
-	c.found.add(metric{name: name, what: "p50", unit: "ms"}, kind, millis(h.Quantile(0.5)))
-	c.found.add(metric{name: name, what: "p99", unit: "ms"}, kind, millis(h.Quantile(0.99)))
+func (c *registryComparison) recordLatency(name, kind string, h *histogram.Histogram) {
+	c.results.add(metric{name: name, what: "p50", unit: "ms"}, kind, millis(h.Quantile(0.5)))
+	c.results.add(metric{name: name, what: "p99", unit: "ms"}, kind, millis(h.Quantile(0.99)))
 }
 
-// announce measures how long it takes from registering until DNS answers.
-func (c *registryComparison) announce(ctx context.Context, d *directory) error {
+// measureRegistration measures the time from registering an instance until DNS returns it.
+func (c *registryComparison) measureRegistration(ctx context.Context, d *registryServer) error {
 	var h histogram.Histogram
 	for n := range c.registrations {
 		svc := fmt.Sprintf("new-%d", n)
@@ -333,12 +335,12 @@ func (c *registryComparison) announce(ctx context.Context, d *directory) error {
 		}
 		h.Add(time.Since(began))
 	}
-	c.note("register until DNS answers", d.kind, &h)
+	c.recordLatency("register until DNS answers", d.kind, &h)
 	return nil
 }
 
-// awaitAnswer asks DNS for a service until it has an address.
-func (d *directory) awaitAnswer(ctx context.Context, svc string) error {
+// awaitAnswer queries DNS until the service has an address.
+func (d *registryServer) awaitAnswer(ctx context.Context, svc string) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	client := dns.Client{Timeout: time.Second}
@@ -348,21 +350,21 @@ func (d *directory) awaitAnswer(ctx context.Context, svc string) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("DNS doesn't answer for %s: %w", svc, errors.Join(err, ctx.Err()))
+			return fmt.Errorf("no DNS answer for %s: %w", svc, errors.Join(err, ctx.Err()))
 		}
 	}
 }
 
-// news is one change that all followers wait for; the port tells it from the others.
-type news struct {
+// An update is one change that all watchers wait for, identified by its port.
+type update struct {
 	port  string
 	began time.Time
 	left  atomic.Int64
 	all   chan struct{}
 }
 
-// follow measures how long it takes until all who follow a service have been told that it has changed.
-func (c *registryComparison) follow(ctx context.Context, d *directory) error {
+// measureFanOut measures how long a change to a service takes to reach each of its watchers.
+func (c *registryComparison) measureFanOut(ctx context.Context, d *registryServer) error {
 	if err := d.register(ctx, "watched", "one", 1000); err != nil {
 		return err
 	}
@@ -370,14 +372,14 @@ func (c *registryComparison) follow(ctx context.Context, d *directory) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel(nil)
-	var now atomic.Pointer[news]
+	var now atomic.Pointer[update]
 	var mu sync.Mutex
 	var h histogram.Histogram
 	var ready sync.WaitGroup
 	ready.Add(c.watchers)
 	for range c.watchers {
 		wg.Go(func() {
-			var last *news
+			var last *update
 			first := true
 			err := d.watch(ctx, "watched", func(text []byte) {
 				if first {
@@ -403,7 +405,7 @@ func (c *registryComparison) follow(ctx context.Context, d *directory) error {
 	ready.Wait()
 	for k := range c.changes {
 		port := 1001 + k
-		n := &news{port: fmt.Sprintf(`"port":%d`, port), began: time.Now(), all: make(chan struct{})}
+		n := &update{port: fmt.Sprintf(`"port":%d`, port), began: time.Now(), all: make(chan struct{})}
 		n.left.Store(int64(c.watchers))
 		now.Store(n)
 		if err := d.register(ctx, "watched", "one", port); err != nil {
@@ -415,12 +417,12 @@ func (c *registryComparison) follow(ctx context.Context, d *directory) error {
 			return context.Cause(ctx)
 		}
 	}
-	c.note(fmt.Sprintf("tell %d that follow a service", c.watchers), d.kind, &h)
+	c.recordLatency(fmt.Sprintf("tell %d that follow a service", c.watchers), d.kind, &h)
 	return nil
 }
 
-// watch hands over what the server says of a service, at first and then at each change, until ctx ends.
-func (d *directory) watch(ctx context.Context, svc string, saw func([]byte)) error {
+// watch calls saw with the service's initial state and after each change, until ctx is done.
+func (d *registryServer) watch(ctx context.Context, svc string, saw func([]byte)) error {
 	path := "/v1/services/" + svc
 	for index := ""; ; {
 		if d.consulAPI {
@@ -430,7 +432,8 @@ func (d *directory) watch(ctx context.Context, svc string, saw func([]byte)) err
 		if err != nil {
 			return err
 		}
-		q.Header.Set("Accept", "text/event-stream") // Consul has one answer a request
+		// Consul ignores this and responds once per request
+		q.Header.Set("Accept", "text/event-stream")
 		r, err := d.client.Do(q)
 		if err != nil {
 			return err

@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// dnsComparison is `bench compare-dns`.
+// A dnsComparison holds the flags of `bench compare-dns`.
 type dnsComparison struct {
 	comparison
 	total int
@@ -33,19 +33,21 @@ const (
 	musterDNS    = "Muster"
 )
 
-// dnsTarget is what a query may cost Muster, as a share of what it costs CoreDNS' cache.
+// dnsTarget is the goal for Muster's CPU time per query, as a fraction of that of CoreDNS with its
+// cache.
 const dnsTarget = 0.15
 
 func compareDNSCommand() *cobra.Command {
-	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, mayFail: 0.01}} // datagrams get lost
+	// UDP may lose packets
+	c := dnsComparison{comparison: comparison{binaries: map[string]string{}, mayFail: 0.01}}
 	var coredns string
 	cmd := &cobra.Command{
 		Use:   "compare-dns --coredns PATH",
-		Short: "The same questions to CoreDNS and to Muster, in turn, with medians and ratios",
-		Long: `The same questions to CoreDNS and to Muster, in turn, with medians and ratios.
+		Short: "Send the same queries to CoreDNS and Muster and compare the medians",
+		Long: `Send the same queries to CoreDNS and Muster and compare the medians.
 
 The service has three instances. CoreDNS answers from a zone file, without and with its cache.
-Each server runs alone on the first core; the generator, this program, on the second.`,
+Each server runs alone on the first core. The load generator runs on the second.`,
 		Example: "  make bench-dns\n  muster bench compare-dns --coredns bin/bench-coredns -w markdown",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -58,29 +60,29 @@ Each server runs alone on the first core; the generator, this program, on the se
 			case c.rounds < 1 || c.total < 1:
 				return usagef("--rounds %d and --total %d: use 1 or more", c.rounds, c.total)
 			case coredns == "":
-				return usagef("--coredns is missing: give CoreDNS (make bench-dns builds and gives it)")
+				return usagef("--coredns is required: pass the path of a CoreDNS binary, or run make bench-dns")
 			}
 			c.binaries[coreDNSFile], c.binaries[coreDNSCache], c.binaries[musterDNS] = coredns, coredns, c.muster
 			return c.run(cmd)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&coredns, "coredns", "", "CoreDNS, as built from internal/bench/corednsserver")
+	f.StringVar(&coredns, "coredns", "", "path of the CoreDNS binary, built from internal/bench/corednsserver")
 	c.addTo(f)
-	f.IntVar(&c.total, "total", 500000, "questions of each type a round")
-	f.StringVarP(&c.output, "write-out", "w", "simple", "simple or markdown")
+	f.IntVar(&c.total, "total", 500000, "number of queries of each type per round")
+	f.StringVarP(&c.output, "write-out", "w", "simple", "output format: simple or markdown")
 	return cmd
 }
 
-// dnsCosts are what a query cost each server, in each round.
+// dnsCosts holds the CPU time per query of each round.
 type dnsCosts map[dnsCost][]float64
 
 type dnsCost struct {
 	question, kind string
-	own            bool // outside the kernel alone
+	userOnly       bool // excludes time in the kernel
 }
 
-// medians are those of the servers, in the order of the table's columns.
+// medians returns the median cost of each server, in the order of the table's columns.
 func (c dnsCosts) medians(question string, own bool) (all [3]float64) {
 	for i, kind := range []string{coreDNSFile, coreDNSCache, musterDNS} {
 		all[i] = median(c[dnsCost{question, kind, own}])
@@ -88,7 +90,7 @@ func (c dnsCosts) medians(question string, own bool) (all [3]float64) {
 	return all
 }
 
-// questions are the loads: what is asked for by whom.
+// questions lists the queries to measure.
 var questions = []struct{ name, qtype string }{
 	{"web.svc.muster.internal", "A"},
 	{"_http._tcp.web.svc.muster.internal", "SRV"},
@@ -124,7 +126,7 @@ func (c *dnsComparison) run(cmd *cobra.Command) error {
 	return err
 }
 
-// measure starts one server, asks it everything, and takes it away.
+// measure starts one server, measures every query, and removes the server.
 func (c *dnsComparison) measure(ctx context.Context, kind string, costs dnsCosts) (err error) {
 	dir, err := os.MkdirTemp("", "muster-bench-")
 	if err != nil {
@@ -154,7 +156,8 @@ func (c *dnsComparison) measure(ctx context.Context, kind string, costs dnsCosts
 	}
 	for _, q := range questions {
 		args := []string{"dns", q.name, "--type", q.qtype, "--server", s.dns, "--server-pid", strconv.Itoa(s.pid()), "--total"}
-		if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.total/10, 1)))...); err != nil { // a warm-up
+		// warm-up
+		if _, err := c.generate(ctx, append(args, strconv.Itoa(max(c.total/10, 1)))...); err != nil {
 			return err
 		}
 		res, err := c.generate(ctx, append(args, strconv.Itoa(c.total))...)
@@ -169,7 +172,7 @@ func (c *dnsComparison) measure(ctx context.Context, kind string, costs dnsCosts
 	return nil
 }
 
-// webInstances are the addresses of the service that is asked for.
+// webInstances are the addresses of the queried service.
 var webInstances = []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
 
 func registerWeb(ctx context.Context, endpoint string) (err error) {
@@ -187,7 +190,7 @@ func registerWeb(ctx context.Context, endpoint string) (err error) {
 	return discovery.NewRegistry(discovery.RegistryConfig{Store: client}).Register(ctx, 0, all...)
 }
 
-// newCoreDNS prepares one that answers what Muster would, from a zone file.
+// newCoreDNS prepares a CoreDNS server with a zone file that holds the same records as Muster.
 func newCoreDNS(binary, dir string, core int, cached bool) (*serverProcess, error) {
 	path, err := exec.LookPath(binary)
 	if err != nil {
@@ -229,7 +232,7 @@ func newCoreDNS(binary, dir string, core int, cached bool) (*serverProcess, erro
 	return s, nil
 }
 
-// countWeb asks for the service's addresses.
+// countWeb returns the number of addresses that DNS reports for the service.
 func (s *serverProcess) countWeb(ctx context.Context) (int, error) {
 	client := dns.Client{Timeout: time.Second}
 	m, _, err := client.ExchangeContext(ctx, new(dns.Msg).SetQuestion("web.svc.muster.internal.", dns.TypeA), s.dns)
@@ -247,7 +250,7 @@ func (s *serverProcess) awaitWeb(ctx context.Context) error {
 			return nil
 		}
 		if !retry.Sleep(ctx, 10*time.Millisecond) {
-			return fmt.Errorf("%s doesn't know the service: %w", s.kind, ctx.Err())
+			return fmt.Errorf("%s does not resolve the service: %w", s.kind, ctx.Err())
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// grpcLoad is a load of ordinary clients, with the share of etcd's processor time that it should cost at most.
+// A grpcLoad is a load from grpc-go clients. target is the goal for Muster's CPU time, as a
+// fraction of etcd's.
 type grpcLoad struct {
 	name, operation string
 	conns, clients  int
@@ -25,9 +26,9 @@ func (l grpcLoad) args(size sizes, d time.Duration) []string {
 		l.operation, min(l.conns, size.clients), min(l.clients, size.clients), l.period, d, size.keys))
 }
 
-// lightLoads are what most clusters see.
+// lightLoads runs the light loads that are typical of most clusters.
 func lightLoads(ctx context.Context, r *run) error {
-	return r.ordinary(ctx,
+	return r.runGRPCLoads(ctx,
 		grpcLoad{"put, one client", "put", 1, 1, 0, 0.6},
 		grpcLoad{"put, ten clients with pauses", "put", 10, 10, 100 * time.Millisecond, 0},
 		grpcLoad{"linearizable read, ten clients with pauses", "range", 10, 10, 100 * time.Millisecond, 0},
@@ -36,56 +37,56 @@ func lightLoads(ctx context.Context, r *run) error {
 }
 
 func crowdLoads(ctx context.Context, r *run) error {
-	return r.ordinary(ctx,
+	return r.runGRPCLoads(ctx,
 		grpcLoad{"put, 1000 grpc-go clients", "put", 100, 1000, 0, 0.34},
 		grpcLoad{"linearizable read, 1000 grpc-go clients", "range", 100, 1000, 0, 0.27},
 		grpcLoad{"keep-alive, 1000 grpc-go clients, a new stream each time", "keepalive-once", 100, 1000, 0, 0.4})
 }
 
 func securedCrowdLoads(ctx context.Context, r *run) error {
-	if err := r.turnUsersOn(ctx); err != nil {
+	if err := r.enableAuth(ctx); err != nil {
 		return err
 	}
-	return r.ordinary(ctx,
+	return r.runGRPCLoads(ctx,
 		grpcLoad{"over TLS as a user: put, 1000 grpc-go clients", "put", 100, 1000, 0, 0.17},
 		grpcLoad{"over TLS as a user: linearizable read, 1000 grpc-go clients", "range", 100, 1000, 0, 0.13})
 }
 
 func threeLoads(ctx context.Context, r *run) error {
-	return r.ordinary(ctx,
+	return r.runGRPCLoads(ctx,
 		grpcLoad{"three members: put, one client", "put", 1, 1, 0, 0},
 		grpcLoad{"three members: linearizable read, ten clients with pauses", "range", 10, 10, 100 * time.Millisecond, 0},
 		grpcLoad{"three members: linearizable read, 1000 grpc-go clients", "range", 100, 1000, 0, 0.35})
 }
 
-func (r *run) ordinary(ctx context.Context, loads ...grpcLoad) error {
-	if !retry.Sleep(ctx, r.size.turn) { // a server's start is not measured
+func (r *run) runGRPCLoads(ctx context.Context, loads ...grpcLoad) error {
+	if !retry.Sleep(ctx, r.size.turn) { // lets startup work finish
 		return ctx.Err()
 	}
 	for _, l := range loads {
-		r.say(l.name)
+		r.logStep(l.name)
 		res, err := r.load(ctx, l.args(r.size, r.size.turn)...)
 		if err != nil {
 			return err
 		}
 		if res.ServerMicros == 0 {
-			return fmt.Errorf("%s: the server's processor time is unknown: %s", l.name, res.Note)
+			return fmt.Errorf("%s: cannot measure the server's CPU time: %s", l.name, res.Note)
 		}
-		r.note(metric{name: l.name, what: "server CPU", unit: "µs", target: l.target}, res.ServerMicros)
-		r.note(metric{name: l.name, what: "wake-ups", unit: "an operation"}, res.ServerWakeUps)
-		r.note(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
-		r.note(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
+		r.record(metric{name: l.name, what: "server CPU", unit: "µs", target: l.target}, res.ServerMicros)
+		r.record(metric{name: l.name, what: "wake-ups", unit: "an operation"}, res.ServerWakeUps)
+		r.record(metric{name: l.name, what: "p50", unit: "ms"}, res.Latency.P50)
+		r.record(metric{name: l.name, what: "p99", unit: "ms"}, res.Latency.P99)
 	}
 	return nil
 }
 
-// idling measures members that nobody asks anything.
-func idling(ctx context.Context, r *run) error {
+// idleLoad measures members that receive no requests.
+func idleLoad(ctx context.Context, r *run) error {
 	name := "an idle member"
 	if len(r.members) > 1 {
 		name = "three idle members"
 	}
-	r.say(name)
+	r.logStep(name)
 	if !retry.Sleep(ctx, r.size.turn) {
 		return ctx.Err()
 	}
@@ -93,22 +94,22 @@ func idling(ctx context.Context, r *run) error {
 	if err != nil {
 		return err
 	}
-	r.note(metric{name: name, what: "server CPU", unit: "µs/s", target: 0.25}, res.ServerMicros/res.Seconds)
-	r.note(metric{name: name, what: "wake-ups", unit: "/s"}, res.ServerWakeUps/res.Seconds)
+	r.record(metric{name: name, what: "server CPU", unit: "µs/s", target: 0.25}, res.ServerMicros/res.Seconds)
+	r.record(metric{name: name, what: "wake-ups", unit: "/s"}, res.ServerWakeUps/res.Seconds)
 	return nil
 }
 
 // footprint measures the memory of connections, and of keys before and after a restart.
 func footprint(ctx context.Context, r *run) error {
-	r.say("idle connections")
+	r.logStep("idle connections")
 	res, err := r.load(ctx, grpcLoad{operation: "idle", conns: 1000, clients: 1000}.args(r.size, r.size.turn)...)
 	if err != nil {
 		return err
 	}
-	r.note(metric{name: "an idle connection", what: "resident memory", unit: "KiB", target: 0.6}, float64(res.ServerAdded)/1024/float64(res.Connections))
+	r.record(metric{name: "an idle connection", what: "resident memory", unit: "KiB", target: 0.6}, float64(res.ServerAdded)/1024/float64(res.Connections))
 
 	name := fmt.Sprintf("%d keys × 256 B", r.size.keys)
-	r.say(name)
+	r.logStep(name)
 	restart := func() error {
 		if err := r.stop(syscall.SIGTERM); err != nil {
 			return err
@@ -120,7 +121,7 @@ func footprint(ctx context.Context, r *run) error {
 		retry.Sleep(ctx, r.size.turn)
 		mem, err := process.MemoryOf(r.pid())
 		if err = errors.Join(ctx.Err(), err); err == nil {
-			r.note(metric{name: name, what: what, unit: "MiB", target: 0.7}, mebi(mem.Resident))
+			r.record(metric{name: name, what: what, unit: "MiB", target: 0.7}, mebi(mem.Resident))
 		}
 		return err
 	}

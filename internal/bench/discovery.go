@@ -17,29 +17,29 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// registryLoad is the options of discovery.
+// registryLoad holds the flags of `bench discovery`.
 type registryLoad struct {
 	recipeLoad
-	server, zone                           string
-	instances, each, watchers, updateCount int
+	server, zone                                 string
+	instances, perService, watchers, updateCount int
 }
 
 func discoveryCommand() *cobra.Command {
 	var l registryLoad
 	cmd := &cobra.Command{
 		Use:   "discovery",
-		Short: "Register beside many instances: until DNS knows, until all watchers do, and memory",
-		Long: `Fill the registry, then measure two things, one after the other: from registering an instance until DNS answers with it; and
-from a change of a service until each of its watchers is told. The memory of an instance is what the member's heap has grown by,
-the store's record and the member's own catalog included; a member tells it if it runs with --enable-pprof. What was registered is removed in the end.`,
+		Short: "Measure registration latency, watch latency and memory in a large registry",
+		Long: `Fill the registry, then measure the time from registering an instance until DNS returns it, and the time
+from changing a service until each watcher receives the change. Memory per instance is the growth of the member's heap,
+including the stored record and the catalog; it requires a member with --enable-pprof. All instances are removed afterwards.`,
 		Example: "  muster bench discovery --instances 100000 --watchers 10000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := l.o.resolve(cmd); err != nil {
 				return err
 			}
-			if l.instances < 1 || l.each < 1 || l.watchers < 1 || l.updateCount < 1 || l.o.conns < 1 || l.o.total < 1 {
-				return usagef("--instances, --per-service, --watchers, --updates, --conns and --total are 1 or more")
+			if l.instances < 1 || l.perService < 1 || l.watchers < 1 || l.updateCount < 1 || l.o.conns < 1 || l.o.total < 1 {
+				return usagef("--instances, --per-service, --watchers, --updates, --conns and --total must be at least 1")
 			}
 			var err error
 			if l.server, err = resolveServer(cmd, l.server); err != nil {
@@ -49,15 +49,15 @@ the store's record and the member's own catalog included; a member tells it if i
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&l.o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "the servers; connections take turns")
-	f.StringVar(&l.server, "server", "127.0.0.1:8600", "the DNS server")
-	f.StringVar(&l.zone, "zone", discovery.DefaultZone, "its zone")
-	f.IntVar(&l.o.conns, "conns", 10, "connections, shared by the watchers")
-	l.o.addRunFlags(f, 1000, "registrations, one after the other,")
-	f.IntVar(&l.instances, "instances", 100_000, "instances that are there already")
-	f.IntVar(&l.each, "per-service", 50, "how many of them a service has")
-	f.IntVar(&l.watchers, "watchers", 10_000, "watchers of one service")
-	f.IntVar(&l.updateCount, "updates", 20, "changes of that service")
+	f.StringSliceVar(&l.o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
+	f.StringVar(&l.server, "server", "127.0.0.1:8600", "address of the DNS server")
+	f.StringVar(&l.zone, "zone", discovery.DefaultZone, "DNS zone of the registry")
+	f.IntVar(&l.o.conns, "conns", 10, "number of connections, shared by the watchers")
+	l.o.addRunFlags(f, 1000, "sequential registrations")
+	f.IntVar(&l.instances, "instances", 100_000, "number of instances to preload")
+	f.IntVar(&l.perService, "per-service", 50, "number of preloaded instances per service")
+	f.IntVar(&l.watchers, "watchers", 10_000, "number of watchers of one service")
+	f.IntVar(&l.updateCount, "updates", 20, "number of changes to the watched service")
 	return cmd
 }
 
@@ -82,21 +82,21 @@ func (l *registryLoad) run(cmd *cobra.Command) (err error) {
 		return err
 	}
 	after := l.heap(ctx)
-	answered, err := l.untilDNSKnows(ctx, registry, lease.ID)
+	answered, err := l.measureDNS(ctx, registry, lease.ID)
 	if err != nil {
 		return err
 	}
 	if after > 0 && before > 0 {
 		answered.Note = fmt.Sprintf("beside %d instances, each of which takes %.0f bytes of the member's heap", l.instances, (after-before)/float64(l.instances))
 	}
-	told, err := l.untilWatchersKnow(ctx, registry, store, lease.ID)
+	notified, err := l.measureWatchers(ctx, registry, store, lease.ID)
 	if err != nil {
 		return err
 	}
-	return errors.Join(l.o.print(ctx, cmd, answered), l.o.print(ctx, cmd, told))
+	return errors.Join(l.o.print(ctx, cmd, answered), l.o.print(ctx, cmd, notified))
 }
 
-// heap is what the first member's heap holds after a collection, 0 if it doesn't tell.
+// heap returns the first member's heap size after a garbage collection, or 0 if it is unavailable.
 func (l *registryLoad) heap(ctx context.Context) float64 {
 	const name = "go_memstats_heap_alloc_bytes"
 	s := newScraper(l.o.addrs[0])
@@ -120,7 +120,7 @@ func (l *registryLoad) heap(ctx context.Context) float64 {
 	return m[name]
 }
 
-// benchInstance is one of 2,000 hosts'.
+// benchInstance returns a registration on one of 2,000 hosts.
 func benchInstance(svc, id string, n int) discovery.Registration {
 	host := n % 2000
 	return discovery.Registration{Instance: discovery.Instance{
@@ -134,7 +134,7 @@ func (l *registryLoad) fill(ctx context.Context, registry *discovery.Registry, l
 	for i := 0; i < l.instances; {
 		regs := make([]discovery.Registration, 0, batch)
 		for ; i < l.instances && len(regs) < batch; i++ {
-			regs = append(regs, benchInstance(fmt.Sprintf("svc-%d", i/l.each), fmt.Sprintf("i-%d", i), i))
+			regs = append(regs, benchInstance(fmt.Sprintf("svc-%d", i/l.perService), fmt.Sprintf("i-%d", i), i))
 		}
 		if err := registry.Register(ctx, lease, regs...); err != nil {
 			return err
@@ -143,8 +143,8 @@ func (l *registryLoad) fill(ctx context.Context, registry *discovery.Registry, l
 	return nil
 }
 
-// untilDNSKnows registers instances of new services, and asks for each until it is there.
-func (l *registryLoad) untilDNSKnows(ctx context.Context, registry *discovery.Registry, lease int64) (*result, error) {
+// measureDNS registers instances of new services and queries DNS for each until it appears.
+func (l *registryLoad) measureDNS(ctx context.Context, registry *discovery.Registry, lease int64) (*result, error) {
 	client := dns.Client{Timeout: time.Second}
 	conn, err := client.DialContext(ctx, l.server)
 	if err != nil {
@@ -175,18 +175,19 @@ func (l *registryLoad) untilDNSKnows(ctx context.Context, registry *discovery.Re
 	})
 }
 
-// untilWatchersKnow changes a service that all watch; the next change waits until all have been told.
-func (l *registryLoad) untilWatchersKnow(ctx context.Context, registry *discovery.Registry, store *discovery.Noted, lease int64) (*result, error) {
+// measureWatchers repeatedly changes a watched service. Each change waits until all watchers have
+// received the previous one.
+func (l *registryLoad) measureWatchers(ctx context.Context, registry *discovery.Registry, store *discovery.Noted, lease int64) (*result, error) {
 	l.o.total = l.updateCount * l.watchers
 	prefix := discovery.Ref{NS: "bench", Svc: "watched"}.InstanceKey()
-	var began, told atomic.Int64
+	var began, notified atomic.Int64
 	all := make(chan struct{}, 1)
 	var watchers, ready sync.WaitGroup
 	watching, unwatch := context.WithCancel(ctx)
 	defer watchers.Wait()
 	defer unwatch()
 	change := func(ctx context.Context, n int) {
-		told.Store(0)
+		notified.Store(0)
 		began.Store(int64(time.Since(l.base)))
 		if err := registry.Register(ctx, lease, benchInstance("watched", "one", n)); err != nil {
 			l.fail(ctx, err)
@@ -211,14 +212,14 @@ func (l *registryLoad) untilWatchersKnow(ctx context.Context, registry *discover
 						l.fail(watching, err)
 						break
 					}
-					if first { // what was there before
+					if first { // the initial registration
 						first = false
 						ready.Done()
 						continue
 					}
 					if len(b.Events) > 0 {
 						l.add(time.Since(l.base) - time.Duration(began.Load()))
-						if told.Add(1) == int64(l.watchers) {
+						if notified.Add(1) == int64(l.watchers) {
 							all <- struct{}{}
 						}
 					}

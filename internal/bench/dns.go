@@ -22,7 +22,7 @@ func dnsCommand() *cobra.Command {
 	var cfg dnsload.Config
 	cmd := &cobra.Command{
 		Use:     "dns NAME...",
-		Short:   "Ask DNS questions over UDP",
+		Short:   "Send DNS queries over UDP",
 		Example: "  muster bench dns web.svc.muster.internal --type SRV --server 127.0.0.1:8600",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,21 +42,21 @@ func dnsCommand() *cobra.Command {
 				return err
 			}
 			cfg.Addr, o.addrs = addr, []string{addr}
-			return o.ask(cmd, cfg)
+			return o.measureDNS(cmd, cfg)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&server, "server", "127.0.0.1:8600", "the DNS server")
-	f.StringSliceVar(&types, "type", []string{"A"}, "record types, each asked of every name")
-	f.IntVar(&o.conns, "conns", 4, "sockets")
-	f.IntVar(&cfg.Window, "window", 32, "questions outstanding on a socket")
-	f.DurationVar(&cfg.Timeout, "timeout", time.Second, "when an unanswered question counts as lost")
-	f.Uint16Var(&cfg.UDPSize, "udp-size", 1232, "EDNS message size to state (0: no EDNS)")
-	o.addRunFlags(f, 100000, "questions")
+	f.StringVar(&server, "server", "127.0.0.1:8600", "address of the DNS server")
+	f.StringSliceVar(&types, "type", []string{"A"}, "record types to query for every name")
+	f.IntVar(&o.conns, "conns", 4, "number of sockets")
+	f.IntVar(&cfg.Window, "window", 32, "queries in flight per socket")
+	f.DurationVar(&cfg.Timeout, "timeout", time.Second, "time after which an unanswered query counts as lost")
+	f.Uint16Var(&cfg.UDPSize, "udp-size", 1232, "EDNS message size to advertise (0: no EDNS)")
+	o.addRunFlags(f, 100000, "queries")
 	return cmd
 }
 
-// resolveServer is the address of a server given by name or address.
+// resolveServer resolves host:port to ip:port.
 func resolveServer(cmd *cobra.Command, server string) (string, error) {
 	host, port, err := net.SplitHostPort(server)
 	if err != nil {
@@ -72,9 +72,9 @@ func resolveServer(cmd *cobra.Command, server string) (string, error) {
 	return net.JoinHostPort(ips[0], port), nil
 }
 
-// ask runs the load under the meter and prints what it found. A lost question is a
-// failed one; so is any answer but NOERROR and NXDOMAIN.
-func (o *options) ask(cmd *cobra.Command, cfg dnsload.Config) error {
+// measureDNS runs a DNS load and prints the result. Lost queries and response codes other than
+// NOERROR and NXDOMAIN count as failures.
+func (o *options) measureDNS(cmd *cobra.Command, cfg dnsload.Config) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
 	m, err := newMeter(o)

@@ -1,19 +1,19 @@
-// Package bench is `muster bench`: loads on a server, what they cost it, and the same
-// loads on etcd and Muster in turn.
+// Package bench implements `muster bench`, which generates load, measures its cost to a server, and
+// compares Muster with etcd, Consul and CoreDNS.
 //
-// Each load prints throughput, latencies, errors, and, if the server runs on this machine,
-// the processor time that an operation cost it beside what it cost the generator: figures
-// of a generator that isn't clearly cheaper than the server are the generator's own, and
-// the report says so. Loads over gRPC go through h2load or grpcload, over DNS through dnsload.
+// Each load prints throughput, latencies and errors. If the server runs on this machine, it also
+// prints the CPU time per operation of the server and of the load generator. The report warns if
+// the generator is not clearly cheaper than the server, because the generator may then be the
+// bottleneck. gRPC loads use h2load or grpcload, and DNS loads use dnsload.
 //
-// `bench compare` starts each server in turn in a fresh folder, on one core, and runs
-// this very program's loads on another, over plain text and over TLS with users; so what it prints can be repeated by hand, load by
-// load. `bench soak-memory` holds a server to its promise about memory and log syncs.
+// `bench compare` starts each server in a new directory on one core, and runs this program's
+// subcommands on another core, so each load can be repeated by hand. `bench soak-memory` checks a
+// server's memory use and log sync latency against their limits.
 //
-// `bench queue` and `bench topic` go through the SDK and its recipes, beside who does the same: etcd's own recipe in a
-// program of its own, and plain watches.
+// `bench queue` and `bench topic` use the SDK's recipes. They are compared with etcd's queue
+// recipe, which runs in a separate program, and with plain watches.
 //
-// Main types: options are the flags that loads share, meter takes the costs, result is
-// what is printed, serverProcess is a server under measurement. Nothing here outlives its
-// command: goroutines, processes and folders end with it, Ctrl-C included.
+// The main types are options (shared flags), meter (cost measurement), result (the report) and
+// serverProcess (a server under test). Every command cleans up its goroutines, processes and
+// directories, even when it is interrupted.
 package bench

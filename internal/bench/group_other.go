@@ -4,5 +4,5 @@ package bench
 
 import "syscall"
 
-// ownGroup keeps a terminal's signals from a child, where there is such a thing.
+// ownGroup returns nil, because this system has no process groups.
 func ownGroup() *syscall.SysProcAttr { return nil }

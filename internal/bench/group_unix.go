@@ -4,5 +4,5 @@ package bench
 
 import "syscall"
 
-// ownGroup keeps a terminal's signals from a child.
+// ownGroup puts a child in its own process group, so that it receives no signals from the terminal.
 func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

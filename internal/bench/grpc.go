@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/bench/grpcload"
 )
 
-// grpcLoads are the operations of `bench grpc`.
+// grpcLoads implements the operations of `bench grpc`.
 type grpcLoads struct {
 	options
 	puts
@@ -23,22 +23,22 @@ func grpcCommand() *cobra.Command {
 	var l grpcLoads
 	cmd := &cobra.Command{
 		Use:   "grpc LOAD",
-		Short: "Loads from ordinary grpc-go clients, light ones too",
-		Long: `Loads from ordinary grpc-go clients. The other commands' generator fills packets as no application does, which spares the server.
+		Short: "Generate light or heavy load with standard grpc-go clients",
+		Long: `Generate load with standard grpc-go clients. The other commands batch more requests per packet than applications do, which lowers the server's cost.
 
   put, range       a put, or a linearizable read, of one key
   keepalive        a renewal on the client's own stream; the lease lasts three periods, or a minute without --period
   keepalive-once   a renewal on a new stream
   watch            a put of the key that the client watches, until the event arrives
-  idle             open connections for --duration; the memory is what they add, and the costs are those of the whole time`,
+  idle             open connections for --duration; reports the memory that they add and the total CPU time`,
 		Example: "  muster bench grpc put --conns 1 --clients 1 --duration 5s\n  muster bench grpc keepalive --conns 500 --clients 500 --period 3s --duration 30s",
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(cmd *cobra.Command, args []string) error { return l.run(cmd, args[0]) },
 	}
 	l.options.addFlags(cmd.Flags(), "operations")
 	l.puts.addFlags(cmd.Flags())
-	cmd.Flags().IntVar(&l.valueSize, "val-size", 256, "bytes of a value")
-	cmd.Flags().DurationVar(&l.period, "period", 0, "time from one operation of a client to its next (0: as fast as answers come)")
+	cmd.Flags().IntVar(&l.valueSize, "val-size", 256, "value size in bytes")
+	cmd.Flags().DurationVar(&l.period, "period", 0, "interval between the operations of each client (0: no delay)")
 	return cmd
 }
 

@@ -9,19 +9,19 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// keyspace is the keys that a load uses: numbers in decimal, with leading zeros, so that
-// they sort as they count and can be read.
+// A keyspace is the set of keys that a load uses. Keys are zero-padded decimal numbers, so they are
+// readable and sort numerically.
 type keyspace struct {
-	size       int // of a key, in bytes
+	size       int // key size in bytes
 	keys       int
 	sequential bool
-	next       atomic.Int64 // if sequential, over all connections
+	next       atomic.Int64 // next sequential key, shared by all connections
 }
 
 func (k *keyspace) addFlags(f *pflag.FlagSet) {
-	f.IntVar(&k.size, "key-size", 8, "bytes of a key")
+	f.IntVar(&k.size, "key-size", 8, "key size in bytes")
 	f.IntVar(&k.keys, "key-space-size", 100000, "number of different keys")
-	f.BoolVar(&k.sequential, "sequential-keys", false, "use keys in order, beginning again at the end, instead of random ones")
+	f.BoolVar(&k.sequential, "sequential-keys", false, "cycle through the keys in order instead of choosing them randomly")
 }
 
 func (k *keyspace) validate() error {
@@ -39,10 +39,10 @@ func (k *keyspace) validate() error {
 	return nil
 }
 
-// maxKey keeps a request's parts in their places; no use of keys is anywhere near.
+// maxKey limits the key size. It is far above any practical size.
 const maxKey = 64 << 10
 
-// set writes a key's digits into place.
+// set writes n into key as zero-padded decimal digits.
 func (k *keyspace) set(key []byte, n int) {
 	for i := len(key) - 1; i >= 0; i-- {
 		key[i] = byte('0' + n%10)
@@ -50,7 +50,7 @@ func (k *keyspace) set(key []byte, n int) {
 	}
 }
 
-// chooser makes a connection's function that picks keys.
+// chooser returns a function that picks key numbers for one connection.
 func (k *keyspace) chooser(seed uint64, conn int) func() int {
 	if k.sequential {
 		return func() int { return int((k.next.Add(1) - 1) % int64(k.keys)) }
@@ -59,13 +59,13 @@ func (k *keyspace) chooser(seed uint64, conn int) func() int {
 	return func() int { return rng.IntN(k.keys) }
 }
 
-// Field numbers of etcd's messages, as far as they are written or read here by hand.
+// Field numbers of the etcd messages that are encoded by hand.
 const (
 	fieldKey      = 1
 	fieldPutValue = 2
 )
 
-// putRequest is a PutRequest with a key of zeros, and where its key lies.
+// putRequest returns an encoded PutRequest with an all-zero key, and the offset of the key.
 func putRequest(keySize int, value []byte) (message []byte, keyAt int) {
 	message = protowire.AppendTag(nil, fieldKey, protowire.BytesType)
 	message = protowire.AppendVarint(message, uint64(keySize))
@@ -75,7 +75,7 @@ func putRequest(keySize int, value []byte) (message []byte, keyAt int) {
 	return protowire.AppendBytes(message, value), keyAt
 }
 
-// randomValue is printable and doesn't repeat.
+// randomValue returns size random printable bytes.
 func randomValue(size int, seed uint64) []byte {
 	rng := rand.New(rand.NewPCG(seed, 1<<63))
 	b := make([]byte, size)
@@ -85,8 +85,8 @@ func randomValue(size int, seed uint64) []byte {
 	return b
 }
 
-// prefixEnd is the first key after all that begin with prefix: "\x00" for none, etcd's
-// way to say all.
+// prefixEnd returns the first key after all keys with the prefix. If there is none it returns
+// "\x00", which etcd treats as the end of the key space.
 func prefixEnd(prefix string) string {
 	b := []byte(prefix)
 	for i := len(b) - 1; i >= 0; i-- {

@@ -25,7 +25,7 @@ func leaseCommand() *cobra.Command {
 	var ttl int64
 	cmd := &cobra.Command{
 		Use:   "lease",
-		Short: "Keep leases alive: each client one lease, on a stream of its own",
+		Short: "Renew leases, with one lease and one stream per client",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := o.resolve(cmd); err != nil {
@@ -38,14 +38,14 @@ func leaseCommand() *cobra.Command {
 		},
 	}
 	o.addFlags(cmd.Flags(), "keep-alives")
-	cmd.Flags().Float64Var(&o.rate, "rate", 0, "keep-alives a second at most (0: as fast as answers come)")
-	cmd.Flags().Int64Var(&ttl, "ttl", 600, "seconds a lease lives unless kept alive")
+	cmd.Flags().Float64Var(&o.rate, "rate", 0, "maximum keep-alives per second (0: unlimited)")
+	cmd.Flags().Int64Var(&ttl, "ttl", 600, "lease TTL in seconds")
 	return cmd
 }
 
-// keepAlive grants a lease a client, keeps all alive, and revokes them.
+// keepAlive grants one lease per client, renews the leases, and revokes them.
 func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
-	// A range of ids that nobody else uses.
+	// A random base avoids collisions with other lease IDs.
 	base := rand.Int64N(1<<62) + 1
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -58,7 +58,7 @@ func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
 		return fmt.Errorf("grant leases: %w", err)
 	}
 	defer func() {
-		// Even after Ctrl-C: nobody wants a thousand leases left behind.
+		// Revoke the leases even after an interrupt.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		if rerr := o.eachLease(ctx, revokeMethod, func(dst []byte, i int64) []byte {
@@ -78,7 +78,7 @@ func (o *options) keepAlive(cmd *cobra.Command, ttl int64) (err error) {
 		}
 	}
 	cfg.Receive = func(int) func(int, []byte, time.Duration) error {
-		return func(_ int, msg []byte, _ time.Duration) error { return stillAlive(msg) }
+		return func(_ int, msg []byte, _ time.Duration) error { return checkTTL(msg) }
 	}
 	return o.measure(cmd, "lease keep-alive", cfg)
 }
@@ -102,10 +102,10 @@ func (o *options) eachLease(ctx context.Context, method string, request func(dst
 	}
 }
 
-var errLeaseGone = errors.New("the lease is gone")
+var errLeaseGone = errors.New("the lease has expired or was revoked")
 
-// stillAlive looks for a TTL above zero in a LeaseKeepAliveResponse.
-func stillAlive(msg []byte) error {
+// checkTTL returns an error unless an encoded LeaseKeepAliveResponse has a positive TTL.
+func checkTTL(msg []byte) error {
 	const fieldTTL = 3
 	for len(msg) > 0 {
 		num, typ, n := protowire.ConsumeTag(msg)

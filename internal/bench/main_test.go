@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/cluster"
 )
 
-// program is the program under test, "" with -short; TestMain sets it once.
+// program is the path of the binary under test, or "" with -short. TestMain sets it.
 var program string
 
 func TestMain(m *testing.M) {

@@ -9,28 +9,28 @@ import (
 	"text/tabwriter"
 )
 
-// metric is a figure that both servers have.
+// A metric is a quantity that is measured on both servers.
 type metric struct {
 	name, what, unit string
-	target           float64 // Muster's share of etcd's at most; 0: none is set
+	target           float64 // maximum ratio of Muster to etcd, or 0 for none
 }
 
-// findings are the figures of all rounds, in the order they were first found.
-type findings map[metric]*figures
+// measurements holds the values of all rounds and the order in which metrics were first recorded.
+type measurements map[metric]*figures
 
 type figures struct {
 	order  int
 	values map[string][]float64 // by kind of server
 }
 
-func (f findings) add(m metric, kind string, v float64) {
+func (f measurements) add(m metric, kind string, v float64) {
 	if f[m] == nil {
 		f[m] = &figures{order: len(f), values: map[string][]float64{}}
 	}
 	f[m].values[kind] = append(f[m].values[kind], v)
 }
 
-// median of at least one value.
+// median returns the median of v, which must not be empty.
 func median(v []float64) float64 {
 	v = slices.Sorted(slices.Values(v))
 	if n := len(v); n%2 == 0 {
@@ -39,7 +39,7 @@ func median(v []float64) float64 {
 	return v[len(v)/2]
 }
 
-// row is a figure as it is printed.
+// A row is one line of the comparison table.
 type row struct {
 	Load    string  `json:"load"`
 	Figure  string  `json:"figure"`
@@ -48,11 +48,11 @@ type row struct {
 	Muster  float64 `json:"muster"`
 	Ratio   float64 `json:"ratio"`
 	Target  float64 `json:"target,omitempty"`
-	Verdict string  `json:"verdict,omitempty"` // ok or MISSED, for a target
+	Verdict string  `json:"verdict,omitempty"` // "ok" or "MISSED", if there is a target
 }
 
-// rows are those that both Muster and the other server have figures for.
-func (f findings) rows(other string) []row {
+// rows returns a row for each metric that was measured on both Muster and the other server.
+func (f measurements) rows(other string) []row {
 	var rows []row
 	metrics := make([]metric, len(f))
 	for m, fig := range f {
@@ -78,7 +78,7 @@ func (f findings) rows(other string) []row {
 	return rows
 }
 
-// share is what a generator cost of what the server did, at worst.
+// A share is the generator's CPU time for one load, as a fraction of each server's.
 type share struct {
 	Load           string  `json:"load"`
 	Etcd           float64 `json:"of_etcds"`
@@ -86,7 +86,7 @@ type share struct {
 	ClearlyCheaper bool    `json:"clearly_cheaper"`
 }
 
-// shares hold each load's generator against the servers.
+// shares compares the generator's cost with the servers' for each load.
 func shares(rows []row) []share {
 	var all []share
 	server := map[string]row{}
@@ -107,8 +107,8 @@ func shares(rows []row) []share {
 	return all
 }
 
-// write prints the table, and what the generator cost.
-func (f findings) write(w io.Writer, format string, environment []string) error {
+// write prints the comparison table and the generator's relative cost.
+func (f measurements) write(w io.Writer, format string, environment []string) error {
 	rows := f.rows(kindEtcd)
 	if format == "json" {
 		return json.NewEncoder(w).Encode(struct {
@@ -149,7 +149,7 @@ func (f findings) write(w io.Writer, format string, environment []string) error 
 	return err
 }
 
-// figure prints with three digits or more.
+// figure formats v with at least three significant digits.
 func figure(v float64) string {
 	switch {
 	case v >= 100:
@@ -161,7 +161,7 @@ func figure(v float64) string {
 	}
 }
 
-// table prints in columns, or in markdown.
+// A table prints aligned columns or Markdown.
 type table struct {
 	b        *strings.Builder
 	tabs     *tabwriter.Writer
@@ -185,5 +185,5 @@ func (t *table) row(cells ...string) {
 	fmt.Fprintln(t.tabs, strings.Join(cells, "\t"))
 }
 
-// end writes what is held back for the columns' widths; a strings.Builder doesn't fail.
+// end flushes the table. Writing to a strings.Builder cannot fail.
 func (t *table) end() { _ = t.tabs.Flush() }

@@ -13,18 +13,17 @@ import (
 	"github.com/musterhq/muster/internal/bench/process"
 )
 
-// meter takes what a load costs: the servers' processor time and memory, and this
-// process's time.
+// A meter measures the CPU time and memory of the servers, and the CPU time of this process.
 type meter struct {
-	pids         []int // empty: the servers aren't here
+	pids         []int // empty if the servers are not local
 	server, self time.Duration
-	user, kernel uint64 // the servers' time in ticks
+	user, kernel uint64 // the servers' CPU time in clock ticks
 	woken        int64
-	resident     int64 // when it began
+	resident     int64 // resident memory at the start
 	err          error
 }
 
-// newMeter finds the servers' processes. Servers elsewhere are measured from outside only.
+// newMeter finds the servers' processes. If a server is remote, only the generator is measured.
 func newMeter(o *options) (*meter, error) {
 	m := &meter{pids: o.serverPIDs}
 	if len(m.pids) > 0 {
@@ -46,7 +45,7 @@ func newMeter(o *options) (*meter, error) {
 		}
 		pid, err := process.Listener(port)
 		if err != nil {
-			return &meter{}, nil // another user's, or nobody: then connecting says so
+			return &meter{}, nil // another user's process, or no listener, which the dial reports
 		}
 		if !slices.Contains(m.pids, pid) {
 			m.pids = append(m.pids, pid)
@@ -55,7 +54,7 @@ func newMeter(o *options) (*meter, error) {
 	return m, nil
 }
 
-// isLocal tells whether a host is this machine's loopback or one of its addresses.
+// isLocal reports whether host is a loopback address or an address of this machine.
 func isLocal(host string) bool {
 	ip := net.ParseIP(host)
 	if host == "localhost" || ip.IsLoopback() {
@@ -79,11 +78,11 @@ func (m *meter) cpu() (server, self time.Duration) {
 		}
 		server += d
 	}
-	self, _ = process.CPU(os.Getpid()) // where it can't be read, the servers' can't either
+	self, _ = process.CPU(os.Getpid()) // an error here also occurs for the servers
 	return server, self
 }
 
-// ticks are the servers', outside and inside the kernel.
+// ticks returns the servers' user and kernel time in clock ticks.
 func (m *meter) ticks() (user, kernel uint64) {
 	for _, pid := range m.pids {
 		u, k, err := process.Ticks(pid)
@@ -108,7 +107,7 @@ func (m *meter) wakeUps() (total int64) {
 
 func (m *meter) begin() {
 	for _, pid := range m.pids {
-		_ = process.ResetPeak(pid) // another user's: then its peak is that of its whole life
+		_ = process.ResetPeak(pid) // on failure, the peak covers the whole process lifetime
 	}
 	m.resident = m.memory().Resident
 	m.server, m.self = m.cpu()
@@ -124,7 +123,7 @@ func (m *meter) end() {
 	m.woken = m.wakeUps() - m.woken
 }
 
-// memory is that of all servers.
+// memory returns the total memory of the servers.
 func (m *meter) memory() (total process.Memory) {
 	for _, pid := range m.pids {
 		one, err := process.MemoryOf(pid)
@@ -137,7 +136,7 @@ func (m *meter) memory() (total process.Memory) {
 	return total
 }
 
-// result puts a load's report and its costs together.
+// result combines a load's report with the measured costs.
 func (m *meter) result(name string, r *h2load.Report) *result {
 	res := &result{
 		Load: name, Operations: r.Done, Failed: r.Failed(), Errors: r.Errors, FirstError: r.FirstError(),
@@ -148,7 +147,7 @@ func (m *meter) result(name string, r *h2load.Report) *result {
 	return res
 }
 
-// costs adds what the servers and the generator took for the result's operations.
+// costs adds the per-operation costs of the servers and the generator to res.
 func (m *meter) costs(res *result) {
 	res.GeneratorMicros = perOperation(m.self, res.Operations)
 	if len(m.pids) == 0 {
@@ -156,7 +155,7 @@ func (m *meter) costs(res *result) {
 	}
 	mem := m.memory()
 	if m.err != nil {
-		res.Note = "the server's costs are unknown: " + m.err.Error()
+		res.Note = "cannot measure the server: " + m.err.Error()
 		return
 	}
 	res.ServerMicros = perOperation(m.server, res.Operations)
@@ -169,9 +168,9 @@ func perOperation(d time.Duration, n uint64) float64 {
 	return float64(d) / float64(time.Microsecond) / float64(max(n, 1))
 }
 
-// progress writes a line on a terminal and rewrites it.
+// progress maintains a status line on a terminal.
 type progress struct {
-	w     io.Writer // nil: nobody looks
+	w     io.Writer // nil if the output is not a terminal
 	name  string
 	o     *options
 	start time.Time

@@ -4,7 +4,7 @@ import "github.com/spf13/cobra"
 
 const putMethod = "/etcdserverpb.KV/Put"
 
-// puts are what put and the other loads write.
+// puts describes the keys and values that a load writes.
 type puts struct {
 	keyspace
 	valueSize int
@@ -17,7 +17,7 @@ func (p *puts) validate() error {
 	return p.keyspace.validate()
 }
 
-// requests makes a connection's puts.
+// requests returns an h2load.Config.Next function that generates puts.
 func (p *puts) requests(seed uint64) func(conn int) func(client int, dst []byte) []byte {
 	message, keyAt := putRequest(p.size, randomValue(p.valueSize, seed))
 	return func(conn int) func(int, []byte) []byte {
@@ -52,8 +52,8 @@ func putCommand() *cobra.Command {
 		},
 	}
 	o.addFlags(cmd.Flags(), "puts")
-	cmd.Flags().Float64Var(&o.rate, "rate", 0, "puts a second at most (0: as fast as answers come)")
+	cmd.Flags().Float64Var(&o.rate, "rate", 0, "maximum puts per second (0: unlimited)")
 	p.addFlags(cmd.Flags())
-	cmd.Flags().IntVar(&p.valueSize, "val-size", 256, "bytes of a value")
+	cmd.Flags().IntVar(&p.valueSize, "val-size", 256, "value size in bytes")
 	return cmd
 }

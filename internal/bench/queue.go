@@ -15,23 +15,23 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// queueLoad is the options of queue.
+// queueLoad holds the flags of `bench queue`.
 type queueLoad struct {
 	recipeLoad
 	producers, consumers, batch int
 	valueSize                   int
-	theirs                      string
+	etcdProgram                 string
 }
 
 func queueCommand() *cobra.Command {
 	var q queueLoad
 	cmd := &cobra.Command{
 		Use:   "queue",
-		Short: "Put items into a queue and have them done",
-		Long: `Put items into a queue and have them done by consumers that have a session each.
+		Short: "Produce and consume queue items",
+		Long: `Put items into a queue and consume them, with one session per consumer.
 
-An operation is one item that was put, claimed and acked; its latency counts from before the put. With --etcd-recipes the same is
-done afterwards by etcd's client with etcd's own recipe, on the same servers; 'make bench-recipes' builds that program.`,
+An operation is one item that was put, claimed and acked; its latency counts from before the put. With --etcd-recipes, the same load then
+runs with etcd's client and queue recipe on the same servers; 'make bench-recipes' builds that program.`,
 		Example: "  muster bench queue --consumers 50\n  muster bench queue --etcd-recipes bin/bench-etcd-recipes --total 2000",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -39,34 +39,34 @@ done afterwards by etcd's client with etcd's own recipe, on the same servers; 'm
 				return err
 			}
 			if q.producers < 1 || q.consumers < 1 || q.batch < 1 || q.o.conns < 1 || q.valueSize < stampSize {
-				return usagef("--producers, --consumers, --batch and --conns are 1 or more, --val-size %d or more", stampSize)
+				return usagef("--producers, --consumers, --batch and --conns must be at least 1, and --val-size at least %d", stampSize)
 			}
 			return q.run(cmd)
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&q.o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "the servers; connections take turns")
-	f.IntVar(&q.o.conns, "conns", 10, "connections, shared by producers and consumers")
+	f.StringSliceVar(&q.o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
+	f.IntVar(&q.o.conns, "conns", 10, "number of connections, shared by producers and consumers")
 	q.o.addRunFlags(f, 20000, "items")
-	f.IntVar(&q.producers, "producers", 10, "producers, each with one put outstanding")
-	f.IntVar(&q.consumers, "consumers", 50, "consumers")
-	f.IntVar(&q.batch, "batch", 1, "items that a consumer claims at once, at most")
-	f.IntVar(&q.valueSize, "val-size", 256, "bytes of an item")
-	f.StringVar(&q.theirs, "etcd-recipes", "", "program that does the same with etcd's recipe")
+	f.IntVar(&q.producers, "producers", 10, "number of producers, each with one put in flight")
+	f.IntVar(&q.consumers, "consumers", 50, "number of consumers")
+	f.IntVar(&q.batch, "batch", 1, "maximum number of items that a consumer claims at once")
+	f.IntVar(&q.valueSize, "val-size", 256, "item size in bytes")
+	f.StringVar(&q.etcdProgram, "etcd-recipes", "", "program that runs the same load with etcd's recipe")
 	return cmd
 }
 
 func (q *queueLoad) run(cmd *cobra.Command) error {
 	ctx, stop := interruptible(cmd)
 	defer stop()
-	ours, err := q.ours(ctx)
-	if err != nil || q.theirs == "" {
+	ours, err := q.measureQueue(ctx)
+	if err != nil || q.etcdProgram == "" {
 		if err == nil {
 			err = q.o.print(ctx, cmd, ours)
 		}
 		return err
 	}
-	theirs, err := q.beside(ctx, "etcd's recipe", q.theirs, "-endpoints", strings.Join(q.o.addrs, ","), "-conns", strconv.Itoa(q.o.conns),
+	theirs, err := q.measureProgram(ctx, "etcd's recipe", q.etcdProgram, "-endpoints", strings.Join(q.o.addrs, ","), "-conns", strconv.Itoa(q.o.conns),
 		"-producers", strconv.Itoa(q.producers), "-consumers", strconv.Itoa(q.consumers), "-total", strconv.Itoa(q.o.total),
 		"-duration", q.o.duration.String(), "-val-size", strconv.Itoa(q.valueSize))
 	if err != nil {
@@ -75,7 +75,7 @@ func (q *queueLoad) run(cmd *cobra.Command) error {
 	return q.compare(ctx, cmd, ours, theirs)
 }
 
-func (q *queueLoad) ours(ctx context.Context) (*result, error) {
+func (q *queueLoad) measureQueue(ctx context.Context) (*result, error) {
 	closeAll, err := q.open(ctx)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (q *queueLoad) ours(ctx context.Context) (*result, error) {
 	defer func() {
 		cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
-		_, _ = q.client(0).Delete(cleaning, name+"/", sdk.WithPrefix()) // a bench's server can be thrown away
+		_, _ = q.client(0).Delete(cleaning, name+"/", sdk.WithPrefix()) // best-effort cleanup
 	}()
 	var consumers []*queue.Consumer
 	var sessions []*sdk.Session
@@ -94,7 +94,7 @@ func (q *queueLoad) ours(ctx context.Context) (*result, error) {
 			if i < len(consumers) {
 				consumers[i].Close()
 			}
-			_ = s.Close(context.WithoutCancel(ctx)) // else its lease ends by itself
+			_ = s.Close(context.WithoutCancel(ctx)) // on failure, the lease expires
 		}
 	}()
 	join := func(ctx context.Context) error {
@@ -146,7 +146,7 @@ func (q *queueLoad) consume(ctx context.Context, c *queue.Consumer) {
 				q.fail(ctx, err)
 				return
 			}
-			q.took(item.Value)
+			q.recordStamp(item.Value)
 		}
 	}
 }

@@ -12,7 +12,7 @@ const (
 	streamMethod = "/etcdserverpb.KV/RangeStream"
 )
 
-// ranges are the options of range.
+// ranges holds the flags and arguments of `bench range`.
 type ranges struct {
 	keyspace
 	consistency   string
@@ -38,21 +38,22 @@ func (r *ranges) resolve(args []string) error {
 	switch {
 	case !r.prefix && !r.fromKey:
 	case r.prefix && r.fromKey || r.rangeEnd != "":
-		return usagef("--prefix, --from-key and an end of the range exclude each other: give one")
+		return usagef("--prefix, --from-key and RANGE-END are mutually exclusive")
 	case !r.explicit:
-		return usagef("--prefix and --from-key need a key: give one")
+		return usagef("--prefix and --from-key require a KEY argument")
 	case r.prefix:
 		r.rangeEnd = prefixEnd(r.key)
 	default:
 		r.rangeEnd = "\x00"
 	}
 	if r.explicit && r.key == "" {
-		r.key = "\x00" // all keys begin after it; an empty key is refused
+		r.key = "\x00" // the smallest key; the server rejects an empty key
 	}
 	return r.validate()
 }
 
-// requests makes a connection's ranges: the one asked for, single random keys, or with a limit pages of the key space.
+// requests returns an h2load.Config.Next function that reads the given range. Without one, it reads
+// random single keys or, if there is a limit, consecutive pages of the key space.
 func (r *ranges) requests(seed uint64) (func(conn int) func(client int, dst []byte) []byte, error) {
 	pages := !r.explicit && r.limit > 0
 	if pages {
@@ -81,7 +82,8 @@ func (r *ranges) requests(seed uint64) (func(conn int) func(client int, dst []by
 			dst = append(dst, message...)
 			n := choose()
 			if pages {
-				n = n * int(r.limit) % r.keys // each page is a list's next, if they divide the key space
+				// consecutive pages, if the limit divides the key space
+				n = n * int(r.limit) % r.keys
 			}
 			r.set(dst[at:at+r.size], n)
 			return dst
@@ -95,7 +97,7 @@ func rangeCommand() *cobra.Command {
 	var stream bool
 	cmd := &cobra.Command{
 		Use:   "range [KEY [RANGE-END]]",
-		Short: "Read keys: random single ones of those that put wrote, all of them by pages, or the range given",
+		Short: "Read random keys written by bench put, pages of them, or a given range",
 		Example: `  muster bench range --consistency s
   muster bench range "" --from-key --limit 100 --clients 1 --conns 1 --total 50
   muster bench range --limit 500 --clients 1 --conns 1 --total 200
@@ -121,14 +123,14 @@ func rangeCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	o.addFlags(f, "ranges")
-	f.Float64Var(&o.rate, "rate", 0, "ranges a second at most (0: as fast as answers come)")
+	f.Float64Var(&o.rate, "rate", 0, "maximum reads per second (0: unlimited)")
 	r.addFlags(f)
 	f.StringVar(&r.consistency, "consistency", "l", "l: linearizable, s: serializable")
-	f.Int64Var(&r.limit, "limit", 0, "most keys to return (0: all); without KEY, of each page")
-	f.BoolVar(&stream, "stream", false, "have each range streamed in parts")
+	f.Int64Var(&r.limit, "limit", 0, "maximum number of keys to return (0: all); without KEY, the page size")
+	f.BoolVar(&stream, "stream", false, "stream each response in chunks")
 	f.BoolVar(&r.prefix, "prefix", false, "read all keys that begin with KEY")
 	f.BoolVar(&r.fromKey, "from-key", false, "read all keys from KEY on")
-	f.BoolVar(&r.countOnly, "count-only", false, "only count")
+	f.BoolVar(&r.countOnly, "count-only", false, "return only the number of keys")
 	f.BoolVar(&r.keysOnly, "keys-only", false, "leave out the values")
 	return cmd
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// recipeLoad is a load that goes through the SDK, as a program's would. So the generator costs more than the server here,
-// and the comparison is with others who do the same.
+// A recipeLoad is a load that uses the SDK, as an application would. The generator then costs more
+// than the server, so its results are only compared with those of similar clients.
 type recipeLoad struct {
 	o       options
 	clients []*sdk.Client
@@ -29,10 +29,10 @@ type recipeLoad struct {
 	done    int
 	latency histogram.Histogram
 	errors  map[string]uint64
-	end     context.CancelFunc // once all is done
+	end     context.CancelFunc // ends the measurement
 }
 
-// open makes a client for each connection.
+// open creates one SDK client per connection.
 func (l *recipeLoad) open(ctx context.Context) (closeAll func(), err error) {
 	l.clients = nil
 	closeAll = func() {
@@ -53,15 +53,15 @@ func (l *recipeLoad) open(ctx context.Context) (closeAll func(), err error) {
 
 func (l *recipeLoad) client(i int) *sdk.Client { return l.clients[i%len(l.clients)] }
 
-// stamped is a value that begins with the time.
+// stamped returns a copy of value with the current time in its first bytes.
 func (l *recipeLoad) stamped(value []byte) []byte {
 	out := append([]byte(nil), value...)
 	binary.BigEndian.PutUint64(out, uint64(time.Since(l.base)))
 	return out
 }
 
-// took counts an operation by its stamp.
-func (l *recipeLoad) took(value []byte) {
+// recordStamp counts an operation, taking its start time from the stamp in value.
+func (l *recipeLoad) recordStamp(value []byte) {
 	l.add(time.Since(l.base) - time.Duration(binary.BigEndian.Uint64(value)))
 }
 
@@ -84,7 +84,8 @@ func (l *recipeLoad) fail(ctx context.Context, err error) {
 	l.end()
 }
 
-// measure runs work, which ends when its context does, and makes a result of what was counted.
+// measure calls prepare and then work, which must return when its context is done. It returns the
+// result of the operations that work recorded.
 func (l *recipeLoad) measure(ctx context.Context, name string, prepare func(context.Context) error, work func(context.Context)) (*result, error) {
 	m, err := newMeter(&l.o)
 	if err != nil {
@@ -108,8 +109,9 @@ func (l *recipeLoad) measure(ctx context.Context, name string, prepare func(cont
 	return m.result(name, r), nil
 }
 
-// beside runs another program's load of the same kind on the same servers; it prints its result as JSON.
-func (l *recipeLoad) beside(ctx context.Context, name, program string, args ...string) (*result, error) {
+// measureProgram runs another program's load against the same servers. The program must print its
+// result as JSON.
+func (l *recipeLoad) measureProgram(ctx context.Context, name, program string, args ...string) (*result, error) {
 	m, err := newMeter(&l.o)
 	if err != nil {
 		return nil, err
@@ -132,7 +134,7 @@ func (l *recipeLoad) beside(ctx context.Context, name, program string, args ...s
 	return r, nil
 }
 
-// compare prints two results and how they relate.
+// compare prints two results and their ratios.
 func (l *recipeLoad) compare(ctx context.Context, cmd *cobra.Command, ours, theirs *result) error {
 	err := errors.Join(l.o.print(ctx, cmd, ours), l.o.print(ctx, cmd, theirs))
 	if err == nil && l.o.output == "simple" && theirs.PerSecond > 0 && theirs.ServerMicros > 0 {

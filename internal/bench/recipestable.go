@@ -30,11 +30,12 @@ const (
 	tableRow        = "%-58s %10s %14s %14s %12s %12s  %-28s %s\n"
 )
 
-// recipesTable measures the recipes against their goals on a member of its own.
+// recipesTable implements `bench recipes`, which starts a member and measures the recipes against
+// their goals.
 type recipesTable struct {
-	duration time.Duration
-	parts    []string
-	theirs   string
+	duration    time.Duration
+	parts       []string
+	etcdProgram string
 
 	out     io.Writer
 	member  *serverProcess
@@ -48,7 +49,7 @@ func recipesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recipes",
 		Short: "Measure queues, topics and locks against their goals",
-		Long: `Start a member in a temporary folder, and measure queues, topics and locks on it.
+		Long: `Start a member in a temporary directory, and measure queues, topics and locks on it.
 
 Queues have 10 producers and are consumed with queue.Work. Their baseline is plain puts by 60 goroutines. The part "queue" gives
 each producer, each fiftieth of the workers and each goroutine of the baseline its own client; in "shared" all use one. The lock is
@@ -67,8 +68,8 @@ in which the member batches the requests of a busy queue.`,
 	}
 	f := cmd.Flags()
 	f.DurationVar(&t.duration, "duration", 3*time.Second, "how long each row is measured")
-	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"}, "what to measure")
-	f.StringVar(&t.theirs, "etcd-recipes", "", "program that compares the lock with etcd's; without it that row is left out")
+	f.StringSliceVar(&t.parts, "parts", []string{"queue", "shared", "topic", "lock"}, "parts to run")
+	f.StringVar(&t.etcdProgram, "etcd-recipes", "", "program that compares the lock with etcd's; without it that row is left out")
 	return cmd
 }
 
@@ -80,7 +81,7 @@ func (t *recipesTable) run(ctx context.Context) error {
 		"lock":   t.lock,
 	}
 	if t.duration <= 0 || slices.ContainsFunc(t.parts, func(name string) bool { return parts[name] == nil }) {
-		return usagef("--duration is more than 0, and --parts are some of queue, shared, topic and lock")
+		return usagef("--duration must be positive, and --parts must be among queue, shared, topic and lock")
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -90,7 +91,7 @@ func (t *recipesTable) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // a temporary folder
+	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
 	if t.member, err = newServer(kindMuster, self, dir, -1); err != nil {
 		return err
 	}
@@ -115,22 +116,22 @@ func (t *recipesTable) run(ctx context.Context) error {
 	return nil
 }
 
-// crowd is the goroutines of one load.
-type crowd struct {
+// A loadGroup holds the goroutines of one load.
+type loadGroup struct {
 	ctx  context.Context
 	stop context.CancelCauseFunc
 	wg   sync.WaitGroup
-	done atomic.Int64 // operations
+	done atomic.Int64 // completed operations
 }
 
-func newCrowd(ctx context.Context) *crowd {
-	c := &crowd{}
+func newLoadGroup(ctx context.Context) *loadGroup {
+	c := &loadGroup{}
 	c.ctx, c.stop = context.WithCancelCause(ctx)
 	return c
 }
 
 // repeat calls op in a new goroutine until the load ends. An error ends the load.
-func (c *crowd) repeat(op func(context.Context) error) {
+func (c *loadGroup) repeat(op func(context.Context) error) {
 	c.wg.Go(func() {
 		for c.ctx.Err() == nil {
 			if err := op(c.ctx); err != nil {
@@ -140,24 +141,24 @@ func (c *crowd) repeat(op func(context.Context) error) {
 	})
 }
 
-func (c *crowd) close() {
+func (c *loadGroup) close() {
 	c.stop(nil)
 	c.wg.Wait()
 }
 
 // run lets the load run for d, and returns its error if it ends earlier.
-func (c *crowd) run(d time.Duration) error {
+func (c *loadGroup) run(d time.Duration) error {
 	retry.Sleep(c.ctx, d)
 	return context.Cause(c.ctx)
 }
 
-// rates holds the results of a load: operations a second and, per operation, the clients' Txn calls, the
-// revisions, the watch events, and the microseconds of processor time of the member and the clients
-// together. Revisions include the transactions that the member makes for a queue's clients.
+// rates holds the results of a load: operations per second and, per operation, the clients' Txn
+// calls, revisions, watch events, and the combined CPU microseconds of the member and the clients.
+// Revisions include the transactions that the member runs on behalf of queue clients.
 type rates struct{ perSecond, txns, revisions, events, cpu float64 }
 
 // sample measures a running load after a warm-up.
-func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
+func (t *recipesTable) sample(ctx context.Context, c *loadGroup) (rates, error) {
 	const txns, events = `grpc_server_started_total{grpc_method="Txn"`, "etcd_debugging_mvcc_events_total"
 	const revision = "etcd_debugging_mvcc_current_revision"
 	var total [2]struct{ done, txns, revisions, events, cpu float64 }
@@ -172,7 +173,7 @@ func (t *recipesTable) sample(ctx context.Context, c *crowd) (rates, error) {
 		}
 		at[i], total[i].done, total[i].events = time.Now(), float64(c.done.Load()), m[events]
 		for _, pid := range []int{t.member.pid(), os.Getpid()} {
-			used, _ := process.CPU(pid) // 0 where it is unknown
+			used, _ := process.CPU(pid) // 0 if unavailable
 			total[i].cpu += float64(used.Microseconds())
 		}
 		total[i].revisions = m[revision]
@@ -198,7 +199,7 @@ func (t *recipesTable) print(load string, r rates, result, goal string) {
 }
 
 func (t *recipesTable) puts(ctx context.Context, clients []*sdk.Client) (rates, error) {
-	c := newCrowd(ctx)
+	c := newLoadGroup(ctx)
 	defer c.close()
 	for i := range tableClients {
 		key := fmt.Sprint("bench/put/", i)
@@ -238,7 +239,7 @@ func (t *recipesTable) queues(ctx context.Context, label string, clients []*sdk.
 
 // queue measures one queue. If it has many workers, it is measured again after the member stalled.
 func (t *recipesTable) queue(ctx context.Context, clients []*sdk.Client, workers int) (steady, stalled rates, err error) {
-	c := newCrowd(ctx)
+	c := newLoadGroup(ctx)
 	defer c.close()
 	name := fmt.Sprintf("bench/queue-%d-%d", len(clients), workers)
 	var queues []*queue.Queue
@@ -270,7 +271,7 @@ func (t *recipesTable) queue(ctx context.Context, clients []*sdk.Client, workers
 }
 
 func (t *recipesTable) topic(ctx context.Context) error {
-	c := newCrowd(ctx)
+	c := newLoadGroup(ctx)
 	defer c.close()
 	for _, client := range t.clients[:tablePublishers] {
 		to := topic.New(client, "bench/topic", topic.WithMaxCount(10_000))
@@ -282,26 +283,26 @@ func (t *recipesTable) topic(ctx context.Context) error {
 	}
 	r, err := t.sample(ctx, c)
 	if err == nil {
-		// The member makes no transactions for a topic, so the calls are all of them, including those
-		// that only read or whose conditions fail.
+		// The member runs no transactions of its own for a topic, so the clients' calls are the
+		// total, including read-only and failed transactions.
 		t.print("topic, 50 publishers, separate clients", r, fmt.Sprintf("%.2f transactions a message", r.txns), "≤ 2")
 	}
 	return err
 }
 
 func (t *recipesTable) lock(ctx context.Context) error {
-	if t.theirs == "" {
+	if t.etcdProgram == "" {
 		return nil
 	}
-	cmd := exec.CommandContext(ctx, t.theirs, "-locks", "-endpoints", t.member.addr, "-duration", (2 * t.duration).String())
+	cmd := exec.CommandContext(ctx, t.etcdProgram, "-locks", "-endpoints", t.member.addr, "-duration", (2 * t.duration).String())
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return fmt.Errorf("%s: %w", t.theirs, err)
+		return fmt.Errorf("%s: %w", t.etcdProgram, err)
 	}
 	var median struct{ Ours, Theirs time.Duration }
 	if err := json.Unmarshal(out, &median); err != nil {
-		return fmt.Errorf("%s printed %q: %w", t.theirs, out, err)
+		return fmt.Errorf("%s printed %q: %w", t.etcdProgram, out, err)
 	}
 	_, err = fmt.Fprintf(t.out, tableRow, "uncontended lock and unlock", fmt.Sprintf("%.0f", 1/median.Ours.Seconds()), "", "", "", "",
 		fmt.Sprintf("%.2f × the time of etcd's", float64(median.Ours)/float64(median.Theirs)), "≤ 1.1")

@@ -100,7 +100,7 @@ func TestDeliveriesAreCountedAndTimed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := f.receive(canceled, &h, 0); err == nil {
-		t.Error("a canceled watch is no error")
+		t.Error("a canceled watch did not return an error")
 	}
 }
 
@@ -110,24 +110,24 @@ func FuzzReceiveTakesAnyBytes(f *testing.F) {
 		fan := &fanout{woken: make(chan struct{}, 1)}
 		var h histogram.Histogram
 		_ = fan.receive(a, &h, 0)
-		_ = stillAlive(b)
+		_ = checkTTL(b)
 	})
 }
 
-func TestALeaseWithoutTTLIsGone(t *testing.T) {
+func TestKeepAliveWithoutTTLFails(t *testing.T) {
 	for ttl, alive := range map[int64]bool{60: true, 0: false} {
 		b, err := proto.Marshal(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{Revision: 9}, ID: 5, TTL: ttl})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := stillAlive(b) == nil; got != alive {
+		if got := checkTTL(b) == nil; got != alive {
 			t.Errorf("TTL %d: alive %v", ttl, got)
 		}
 	}
 }
 
-func TestFindingsAreMediansHeldToTheirTargets(t *testing.T) {
-	f := findings{}
+func TestMediansAreComparedWithTargets(t *testing.T) {
+	f := measurements{}
 	put := metric{name: "put", what: "server CPU a put", unit: "µs", target: 0.55}
 	for i, v := range []float64{50, 90, 60} {
 		f.add(put, kindEtcd, v)
@@ -180,11 +180,11 @@ unwanted 2
 		}
 	}
 	if d := cumulative(nil).add(h, h); d.count() != 0 || d.quantile(0.99) != 0 {
-		t.Errorf("nothing between two equal scrapes, got %v", d)
+		t.Errorf("want no difference between equal scrapes, got %v", d)
 	}
 }
 
-func TestSyncsBesideCheckpointsAreTold(t *testing.T) {
+func TestSyncsDuringCheckpointsAreReportedSeparately(t *testing.T) {
 	at := func(ms int, syncs, slow, finished, took float64, resident int64) observation {
 		return observation{
 			at: time.Duration(ms) * time.Millisecond, resident: resident, live: 10 << 20, checkpoints: finished, checkpointsTook: took,
@@ -199,7 +199,7 @@ func TestSyncsBesideCheckpointsAreTold(t *testing.T) {
 		at(1250, 500, 100, 1, 0.4, 200<<20),
 	}
 	r := seen.report(&result{})
-	// The earliest it can have begun is 350 ms: three windows.
+	// The checkpoint began at 350 ms at the earliest, so it overlaps three intervals.
 	if r.Checkpoints != 1 || r.Beside.Count != 300 || r.Otherwise.Count != 100 || r.Otherwise.P99 > 1 || r.Beside.P99 < 10 || r.SyncsOK {
 		t.Errorf("report %+v", r)
 	}

@@ -12,21 +12,21 @@ import (
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
 
-// result is what a load found; its JSON form is -w json's.
+// A result is the report of a load. -w json prints its JSON encoding.
 type result struct {
 	Load        string            `json:"load"`
 	Connections int               `json:"connections"`
 	Clients     int               `json:"clients,omitempty"`
 	Interrupted bool              `json:"interrupted,omitempty"`
-	Operations  uint64            `json:"operations"` // that succeeded
+	Operations  uint64            `json:"operations"` // successful operations
 	Failed      uint64            `json:"failed"`
 	Errors      map[string]uint64 `json:"errors,omitempty"`
-	FirstError  string            `json:"-"` // the most frequent
+	FirstError  string            `json:"-"` // the most frequent error
 	Seconds     float64           `json:"seconds"`
 	PerSecond   float64           `json:"operations_per_second"`
 	ReplyBytes  uint64            `json:"reply_bytes"`
 	Latency     latency           `json:"latency_ms"`
-	// What an operation cost; the servers' is 0 where they aren't on this machine.
+	// Costs per operation. The server's fields are zero if it is not on this machine.
 	ServerMicros    float64 `json:"server_cpu_us_per_operation,omitempty"`
 	ServerWakeUps   float64 `json:"server_wake_ups_per_operation,omitempty"`
 	KernelShare     float64 `json:"server_cpu_share_in_kernel,omitempty"`
@@ -34,11 +34,12 @@ type result struct {
 	ServerPIDs      []int   `json:"server_pids,omitempty"`
 	ServerResident  int64   `json:"server_resident_bytes,omitempty"`
 	ServerPeak      int64   `json:"server_peak_resident_bytes,omitempty"`
-	ServerAdded     int64   `json:"server_added_bytes,omitempty"` // at the peak, to what was resident before
-	Note            string  `json:"note,omitempty"`
+	// peak minus initial resident memory
+	ServerAdded int64  `json:"server_added_bytes,omitempty"`
+	Note        string `json:"note,omitempty"`
 }
 
-// latency in milliseconds.
+// latency holds latency statistics in milliseconds.
 type latency struct {
 	Mean float64 `json:"mean"`
 	P50  float64 `json:"p50"`
@@ -57,12 +58,12 @@ func (l *latency) from(h *histogram.Histogram) {
 	}
 }
 
-// cheapEnough is the share of the server's processor time beyond which a generator isn't
+// cheapEnough is the largest ratio of generator to server CPU time at which the generator counts as
 // clearly cheaper.
 const cheapEnough = 0.5
 
-// generatorTooDear tells whether the figures may be the generator's own.
-func (r *result) generatorTooDear() bool {
+// generatorTooCostly reports whether the generator may be the bottleneck.
+func (r *result) generatorTooCostly() bool {
 	return r.ServerMicros > 0 && r.GeneratorMicros > cheapEnough*r.ServerMicros
 }
 
@@ -80,7 +81,7 @@ func (r *result) write(w io.Writer, format string) error {
 	}
 	fmt.Fprintf(&b, " %d connections\n", r.Connections)
 	if r.Interrupted {
-		line("interrupted", "what follows was measured until then")
+		line("interrupted", "the results are partial")
 	}
 	line("operations", "%d in %.2f s, %d failed", r.Operations, r.Seconds, r.Failed)
 	for _, what := range slices.Sorted(maps.Keys(r.Errors)) {
@@ -111,7 +112,7 @@ func (r *result) generatorShare() string {
 	switch {
 	case r.ServerMicros == 0:
 		return ""
-	case r.generatorTooDear():
+	case r.generatorTooCostly():
 		return fmt.Sprintf(", %.2f × the server's: NOT clearly cheaper, so these figures may be the generator's own", r.GeneratorMicros/r.ServerMicros)
 	default:
 		return fmt.Sprintf(", %.2f × the server's", r.GeneratorMicros/r.ServerMicros)

@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// scrape is what /metrics said at one moment: a value by metric, labels included.
+// A scrape is one reading of /metrics, keyed by metric name and labels.
 type scrape map[string]float64
 
 // scraper reads a server's /metrics.
@@ -28,7 +28,7 @@ func newScraper(addr string) *scraper {
 
 func (s *scraper) close() { s.client.CloseIdleConnections() }
 
-// read reads the metrics whose names begin with one of prefixes.
+// read returns the metrics whose names start with one of prefixes.
 func (s *scraper) read(ctx context.Context, prefixes ...string) (scrape, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url, nil)
 	if err != nil {
@@ -45,7 +45,7 @@ func (s *scraper) read(ctx context.Context, prefixes ...string) (scrape, error) 
 	return parseMetrics(resp.Body, prefixes)
 }
 
-// parseMetrics reads Prometheus' text form.
+// parseMetrics parses the Prometheus text format.
 func parseMetrics(r io.Reader, prefixes []string) (scrape, error) {
 	found := scrape{}
 	lines := bufio.NewScanner(r)
@@ -66,7 +66,7 @@ func parseMetrics(r io.Reader, prefixes []string) (scrape, error) {
 	return found, lines.Err()
 }
 
-// bucketsOf reads a histogram: how many were at most each bound, in the order of bounds.
+// bucketsOf returns the buckets of a histogram, sorted by upper bound.
 func (s scrape) bucketsOf(name string) cumulative {
 	var c cumulative
 	for key, v := range s {
@@ -74,7 +74,7 @@ func (s scrape) bucketsOf(name string) cumulative {
 		if !ok {
 			continue
 		}
-		bound, err := strconv.ParseFloat(strings.TrimSuffix(rest, `"}`), 64) // "+Inf" too
+		bound, err := strconv.ParseFloat(strings.TrimSuffix(rest, `"}`), 64) // also parses "+Inf"
 		if err == nil {
 			c = append(c, bucket{bound, v})
 		}
@@ -83,13 +83,13 @@ func (s scrape) bucketsOf(name string) cumulative {
 	return c
 }
 
-// cumulative is a histogram as Prometheus has it.
+// cumulative is a Prometheus histogram, whose bucket counts are cumulative.
 type cumulative []bucket
 
-// bucket says how many values were at most a bound.
+// A bucket counts the values that are at most bound.
 type bucket struct{ bound, count float64 }
 
-// count is how many values there are.
+// count returns the total number of values.
 func (c cumulative) count() float64 {
 	if len(c) == 0 {
 		return 0
@@ -97,7 +97,7 @@ func (c cumulative) count() float64 {
 	return c[len(c)-1].count
 }
 
-// add adds what came between two scrapes.
+// add adds the difference between two scrapes to c and returns the sum.
 func (c cumulative) add(before, after cumulative) cumulative {
 	if c == nil {
 		c = make(cumulative, len(after))
@@ -111,8 +111,8 @@ func (c cumulative) add(before, after cumulative) cumulative {
 	return c
 }
 
-// quantile is interpolated within its bucket, as Prometheus does; above the last bound it
-// is that bound.
+// quantile interpolates within a bucket, as Prometheus does. Results are capped at the last finite
+// bound.
 func (c cumulative) quantile(q float64) float64 {
 	rank := q * c.count()
 	var low bucket

@@ -13,11 +13,11 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// The user that the loads come as: a program's, not root, who isn't held to anything.
+// The loads run as an ordinary user, because root bypasses permission checks.
 const benchUser, benchPassword = "bench", "bench's"
 
-// speakTLS has a server that isn't started yet speak TLS alone.
-func (s *serverProcess) speakTLS() error {
+// enableTLS configures the server to accept only TLS. It must be called before start.
+func (s *serverProcess) enableTLS() error {
 	ca, cert, key := filepath.Join(s.dir, "ca.crt"), filepath.Join(s.dir, "server.crt"), filepath.Join(s.dir, "server.key")
 	authority, err := pki.NewAuthority("bench", 24*time.Hour)
 	if err != nil {
@@ -39,19 +39,19 @@ func (s *serverProcess) speakTLS() error {
 	return err
 }
 
-// turnUsersOn makes a user for the loads, who may write all keys.
-func (s *serverProcess) turnUsersOn(ctx context.Context) error {
+// enableAuth enables authentication and creates a user that can read and write all keys.
+func (s *serverProcess) enableAuth(ctx context.Context) error {
 	everything := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte{0}, RangeEnd: []byte{0}}
-	err := calls(ctx, s.addr, s.access,
-		call{"UserAdd", &pb.AuthUserAddRequest{Name: "root", Password: benchPassword}, nil},
-		call{"UserGrantRole", &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}, nil},
-		call{"RoleAdd", &pb.AuthRoleAddRequest{Name: benchUser}, nil},
-		call{"RoleGrantPermission", &pb.AuthRoleGrantPermissionRequest{Name: benchUser, Perm: everything}, nil},
-		call{"UserAdd", &pb.AuthUserAddRequest{Name: benchUser, Password: benchPassword}, nil},
-		call{"UserGrantRole", &pb.AuthUserGrantRoleRequest{User: benchUser, Role: benchUser}, nil},
-		call{"AuthEnable", &pb.AuthEnableRequest{}, nil})
+	err := callAuth(ctx, s.addr, s.access,
+		authCall{"UserAdd", &pb.AuthUserAddRequest{Name: "root", Password: benchPassword}, nil},
+		authCall{"UserGrantRole", &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}, nil},
+		authCall{"RoleAdd", &pb.AuthRoleAddRequest{Name: benchUser}, nil},
+		authCall{"RoleGrantPermission", &pb.AuthRoleGrantPermissionRequest{Name: benchUser, Perm: everything}, nil},
+		authCall{"UserAdd", &pb.AuthUserAddRequest{Name: benchUser, Password: benchPassword}, nil},
+		authCall{"UserGrantRole", &pb.AuthUserGrantRoleRequest{User: benchUser, Role: benchUser}, nil},
+		authCall{"AuthEnable", &pb.AuthEnableRequest{}, nil})
 	if err != nil {
-		return fmt.Errorf("turn %s's users on: %w", s.kind, err)
+		return fmt.Errorf("enable authentication on %s: %w", s.kind, err)
 	}
 	s.clientFlags = append(s.clientFlags, "--user", benchUser+":"+benchPassword)
 	return nil

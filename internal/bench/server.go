@@ -21,21 +21,21 @@ import (
 	"github.com/musterhq/muster/internal/bench/process"
 )
 
-// serverProcess is a server under measurement: one member with its shipped settings, in a
-// folder of its own, with ports that nobody else uses.
+// A serverProcess is a server under test. It runs with default settings, in its own directory and
+// on free ports.
 type serverProcess struct {
-	kind    string // etcd or muster
+	kind    string // such as kindEtcd or kindMuster
 	args    []string
-	addr    string // of clients
-	dns     string // muster's and CoreDNS'
+	addr    string // client address
+	dns     string // DNS address
 	dir     string
-	core    int                         // -1: any
-	ready   func(context.Context) error // asks the first question; nil: ask
+	core    int                         // -1 if not pinned
+	ready   func(context.Context) error // readiness probe; nil means a linearizable read
 	cmd     *exec.Cmd
-	exited  chan struct{} // closed once cmd has ended
-	waitErr error         // then: how
+	exited  chan struct{} // closed when cmd has exited
+	waitErr error         // valid once exited is closed
 
-	// What its clients need, and the loads as flags: nothing, unless it is secured.
+	// Credentials for clients, directly and as bench flags. Both are empty without TLS.
 	access      h2load.Access
 	clientFlags []string
 }
@@ -45,7 +45,7 @@ const (
 	kindMuster = "muster"
 )
 
-// newServer prepares a server; dir is made anew.
+// newServer prepares a single-member cluster in dir.
 func newServer(kind, binary, dir string, core int) (*serverProcess, error) {
 	members, err := newCluster(kind, binary, dir, core, 1)
 	if err != nil {
@@ -54,15 +54,16 @@ func newServer(kind, binary, dir string, core int) (*serverProcess, error) {
 	return members[0], nil
 }
 
-// newCluster prepares n members of one cluster. The first has the folder dir, the others folders in it.
+// newCluster prepares n members of one cluster. The first uses dir, and the others use
+// subdirectories of it.
 func newCluster(kind, binary, dir string, core, n int) (members []*serverProcess, err error) {
 	addrs, err := freeAddrs(3 * n)
 	if err != nil {
 		return nil, err
 	}
-	var founders []string
+	var initial []string
 	for i, peer := range addrs[n : 2*n] {
-		founders = append(founders, fmt.Sprintf("m%d=http://%s", i, peer))
+		initial = append(initial, fmt.Sprintf("m%d=http://%s", i, peer))
 	}
 	for i := range n {
 		name, client, peer := fmt.Sprint("m", i), "http://"+addrs[i], "http://"+addrs[n+i]
@@ -76,7 +77,7 @@ func newCluster(kind, binary, dir string, core, n int) (members []*serverProcess
 		s.args = []string{
 			binary, "--data-dir", filepath.Join(s.dir, "data"), "--name", name,
 			"--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(founders, ","),
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(initial, ","),
 		}
 		if kind == kindMuster {
 			s.args = append(slices.Insert(s.args, 1, "server"), "--dns-listen", s.dns)
@@ -86,7 +87,7 @@ func newCluster(kind, binary, dir string, core, n int) (members []*serverProcess
 	return members, nil
 }
 
-// freeAddrs are loopback addresses that nobody listens on.
+// freeAddrs returns n loopback addresses with unused ports.
 func freeAddrs(n int) ([]string, error) {
 	var addrs []string
 	for range n {
@@ -100,8 +101,8 @@ func freeAddrs(n int) ([]string, error) {
 	return addrs, nil
 }
 
-// shippedEnviron is the environment without what would change a server's settings.
-func shippedEnviron(environ []string) []string {
+// defaultEnviron returns environ without the variables that would change a server's settings.
+func defaultEnviron(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(v string) bool {
 		return slices.ContainsFunc([]string{"ETCD_", "MUSTER_", "GOGC=", "GOMAXPROCS=", "GOMEMLIMIT=", "GODEBUG="}, func(p string) bool {
 			return strings.HasPrefix(v, p)
@@ -109,20 +110,20 @@ func shippedEnviron(environ []string) []string {
 	})
 }
 
-// startTimeout is how long a server may take to its first answer.
+// startTimeout limits the time until a server's first response.
 const startTimeout = 3 * time.Minute
 
-// start starts the server and says how long its first linearizable answer took.
+// start starts the server and returns the time until its first successful probe.
 func (s *serverProcess) start(ctx context.Context) (time.Duration, error) {
 	log, err := os.OpenFile(s.logFile(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return 0, err
 	}
 	defer log.Close()
-	// Not bound to ctx: stop ends it, orderly.
+	// The process is not bound to ctx, so that stop can shut it down cleanly.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), s.args[0], s.args[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.Env = log, log, shippedEnviron(os.Environ())
-	// A group of its own: Ctrl-C is for this program, which then stops the server.
+	cmd.Stdout, cmd.Stderr, cmd.Env = log, log, defaultEnviron(os.Environ())
+	// Ctrl-C must reach only this program, which then stops the server.
 	cmd.SysProcAttr = ownGroup()
 	began := time.Now()
 	if s.core < 0 {
@@ -141,7 +142,7 @@ func (s *serverProcess) start(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
-		err := s.ask(ctx)
+		err := s.probe(ctx)
 		if err == nil {
 			return time.Since(began), nil
 		}
@@ -150,16 +151,16 @@ func (s *serverProcess) start(ctx context.Context) (time.Duration, error) {
 		case <-pause.C:
 			continue
 		case <-s.exited:
-			err = fmt.Errorf("it ended: %w", errors.Join(s.waitErr, errors.New(s.lastLog())))
+			err = fmt.Errorf("the process exited: %w", errors.Join(s.waitErr, errors.New(s.lastLog())))
 		case <-ctx.Done():
 		}
 		pause.Stop()
-		return 0, fmt.Errorf("%s gave no first answer: %w", s.kind, err)
+		return 0, fmt.Errorf("%s did not become ready: %w", s.kind, err)
 	}
 }
 
-// ask makes one linearizable read, or what else the server is there for.
-func (s *serverProcess) ask(ctx context.Context) error {
+// probe checks once whether the server is ready.
+func (s *serverProcess) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if s.ready != nil {
@@ -180,7 +181,7 @@ func (s *serverProcess) ask(ctx context.Context) error {
 
 func (s *serverProcess) logFile() string { return filepath.Join(s.dir, s.kind+".log") }
 
-// lastLog is the end of what the server said.
+// lastLog returns the last line of the server's log.
 func (s *serverProcess) lastLog() string {
 	b, err := os.ReadFile(s.logFile())
 	if err != nil {
@@ -193,11 +194,11 @@ func (s *serverProcess) lastLog() string {
 	return string(b)
 }
 
-// stopTimeout is how long a server may take to end when asked.
+// stopTimeout is how long stop waits before it kills the server.
 const stopTimeout = time.Minute
 
-// stop ends the server by a signal and waits for its end. It does nothing to one that
-// isn't running.
+// stop sends a signal to the server and waits for it to exit. It does nothing if the server is not
+// running.
 func (s *serverProcess) stop(sig syscall.Signal) error {
 	if s.cmd == nil {
 		return nil
@@ -214,22 +215,22 @@ func (s *serverProcess) stop(sig syscall.Signal) error {
 	case <-t.C:
 		_ = s.cmd.Process.Kill()
 		<-s.exited
-		return fmt.Errorf("stop %s: still there %v after %v; killed", s.kind, stopTimeout, sig)
+		return fmt.Errorf("stop %s: still running %v after %v; killed", s.kind, stopTimeout, sig)
 	}
 }
 
-// remove ends the server without ceremony and deletes its folder.
+// remove kills the server and deletes its directory.
 func (s *serverProcess) remove() error {
 	return errors.Join(s.stop(syscall.SIGKILL), os.RemoveAll(s.dir))
 }
 
 func (s *serverProcess) pid() int { return s.cmd.Process.Pid }
 
-// pinning is which core the server has for itself, and which the generator: -1 means any.
+// pinning holds the cores of the server and the generator, or -1 if they are not pinned.
 type pinning struct{ server, generator int }
 
-// pin chooses two cores. With only one, or where cores can't be chosen, nobody has one
-// to itself.
+// pin chooses two cores. It pins nothing if there is only one core or the system lacks CPU
+// affinity.
 func pin() pinning {
 	cores, err := process.Cores()
 	if err != nil || len(cores) < 2 {

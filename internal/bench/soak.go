@@ -22,13 +22,13 @@ import (
 const (
 	compactMethod = "/etcdserverpb.KV/Compact"
 
-	// What the server promises.
+	// The limits that the server must meet.
 	headroom     = 256 << 20
 	timesLive    = 2
 	syncP99Limit = 10 * time.Millisecond
 )
 
-// soak is `bench soak-memory`.
+// soak holds the flags of `bench soak-memory`.
 type soak struct {
 	options
 	puts
@@ -42,13 +42,13 @@ func soakCommand() *cobra.Command {
 	var s soak
 	cmd := &cobra.Command{
 		Use:   "soak-memory",
-		Short: "Memory and log syncs under overwrites of which some are long-lived, with steady compaction",
-		Long: fmt.Sprintf(`Memory and log syncs under overwrites of which some are long-lived, with steady compaction.
+		Short: "Check memory use and log sync latency under sustained writes and compaction",
+		Long: fmt.Sprintf(`Check memory use and log sync latency under sustained writes and compaction.
 
-Starts a server of its own with its shipped settings, overwrites a set of keys while a share of the puts
-makes new keys that stay, and compacts every second. The server keeps its promise if its resident memory
+Starts a server with default settings, overwrites a set of keys while a fraction of the puts
+creates permanent keys, and compacts every second. The server passes if its resident memory
 was never above %d × live bytes + %d MiB, and if the p99 of log syncs while a checkpoint is written is at
-most %v. Live bytes are what the server counts as in use, kept history included.`, timesLive, headroom>>20, syncP99Limit),
+most %v. Live bytes are the size in use that the server reports, including uncompacted history.`, timesLive, headroom>>20, syncP99Limit),
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := s.resolve(cmd); err != nil {
@@ -58,19 +58,19 @@ most %v. Live bytes are what the server counts as in use, kept history included.
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&s.binary, "muster", "", "Muster's program (default: this one)")
-	f.StringVar(&s.dir, "dir", "", "where the server's folder is made; on a disk whose syncs are real (default: the temporary folder)")
+	f.StringVar(&s.binary, "muster", "", "path of the muster binary (default: this executable)")
+	f.StringVar(&s.dir, "dir", "", "parent of the data directory, on a disk that honors fsync (default: the temporary directory)")
 	f.DurationVar(&s.duration, "duration", 10*time.Minute, "how long to run")
-	f.IntVar(&s.conns, "conns", 100, "connections")
-	f.IntVar(&s.clients, "clients", 1000, "clients over all connections, each with one put outstanding")
-	f.Float64Var(&s.rate, "rate", 0, "puts a second at most (0: as fast as answers come)")
-	f.Float64Var(&s.longLived, "long-lived", 1, "percent of puts that make a new key, which stays")
-	f.Int64Var(&s.keep, "keep-revisions", 10000, "revisions that compaction leaves")
-	f.Uint64Var(&s.seed, "seed", 1, "what random choices begin from")
-	f.IntVar(&s.size, "key-size", 8, "bytes of a key")
+	f.IntVar(&s.conns, "conns", 100, "number of connections")
+	f.IntVar(&s.clients, "clients", 1000, "total number of clients, each with one put in flight")
+	f.Float64Var(&s.rate, "rate", 0, "maximum puts per second (0: unlimited)")
+	f.Float64Var(&s.longLived, "long-lived", 1, "percentage of puts that create a permanent key")
+	f.Int64Var(&s.keep, "keep-revisions", 10000, "number of revisions that compaction keeps")
+	f.Uint64Var(&s.seed, "seed", 1, "random seed")
+	f.IntVar(&s.size, "key-size", 8, "key size in bytes")
 	f.IntVar(&s.keys, "key-space-size", 100000, "number of keys that are overwritten")
-	f.IntVar(&s.valueSize, "val-size", 256, "bytes of a value")
-	f.StringVarP(&s.output, "write-out", "w", "simple", "simple or json")
+	f.IntVar(&s.valueSize, "val-size", 256, "value size in bytes")
+	f.StringVarP(&s.output, "write-out", "w", "simple", "output format: simple or json")
 	return cmd
 }
 
@@ -88,7 +88,7 @@ func (s *soak) resolve(cmd *cobra.Command) error {
 	return errors.Join(s.options.resolve(cmd), s.puts.validate())
 }
 
-// requests overwrites random keys, and now and then makes a new one.
+// requests generates puts that overwrite random keys or, occasionally, create a new key.
 func (s *soak) requests() func(conn int) func(client int, dst []byte) []byte {
 	message, keyAt := putRequest(s.size, randomValue(s.valueSize, s.seed))
 	var fresh atomic.Int64
@@ -100,7 +100,7 @@ func (s *soak) requests() func(conn int) func(client int, dst []byte) []byte {
 			key := dst[at : at+s.size]
 			if rng.Float64()*100 < s.longLived {
 				s.set(key, int(fresh.Add(1)))
-				key[0] = 'n' // apart from those that are overwritten
+				key[0] = 'n' // distinct from the overwritten keys
 			} else {
 				s.set(key, rng.IntN(s.keys))
 			}
@@ -109,7 +109,7 @@ func (s *soak) requests() func(conn int) func(client int, dst []byte) []byte {
 	}
 }
 
-// run starts the server, loads it, watches it, and prints what it saw.
+// run starts the server, observes it under load, and prints the report.
 func (s *soak) run(cmd *cobra.Command) (err error) {
 	ctx, stop := interruptible(cmd)
 	defer stop()
@@ -162,7 +162,7 @@ func (s *soak) run(cmd *cobra.Command) (err error) {
 		return err
 	}
 	if load.Failed > 0 {
-		return fmt.Errorf("bench soak-memory: %d puts failed, most often: %s", load.Failed, load.FirstError)
+		return fmt.Errorf("bench soak-memory: %d puts failed; most frequent error: %s", load.Failed, load.FirstError)
 	}
 	return server.stop(syscall.SIGTERM)
 }
@@ -174,7 +174,8 @@ const (
 	metricKeys       = "etcd_debugging_mvcc_keys_total"
 )
 
-// observe looks at once, then four times a second, and a last time when the load is done. It compacts every second.
+// observe samples the server immediately, four times a second, and once more when the load is done.
+// It compacts every second.
 func (s *soak) observe(ctx context.Context, server *serverProcess, done <-chan struct{}, p *progress) (observations, error) {
 	const pause, compactEvery = 250 * time.Millisecond, 4
 	metrics := newScraper(server.addr)
@@ -221,7 +222,7 @@ func (s *soak) observe(ctx context.Context, server *serverProcess, done <-chan s
 	}
 }
 
-// compact leaves the revisions to be kept and says which is the current one.
+// compact compacts all but the last s.keep revisions and returns the current revision.
 func (s *soak) compact(ctx context.Context, c *h2load.Client) (int64, error) {
 	request, err := proto.Marshal(&pb.RangeRequest{Key: []byte("0"), Serializable: true, CountOnly: true})
 	if err != nil {

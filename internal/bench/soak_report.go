@@ -7,28 +7,28 @@ import (
 	"time"
 )
 
-// observation is the server at one moment.
+// An observation is one sample of the server's state.
 type observation struct {
 	at              time.Duration
 	resident, live  int64
 	keys            int64
 	syncs           cumulative
 	checkpoints     float64 // finished so far
-	checkpointsTook float64 // seconds, all together
+	checkpointsTook float64 // their total duration in seconds
 }
 
 type observations []observation
 
-// beside tells for each time between two observations whether a checkpoint was being
-// written in it. That is known once it is finished, from how long it took.
-func (o observations) beside() []bool {
+// duringCheckpoint reports, for the interval that ends at each observation, whether a checkpoint
+// may have been in progress. It infers each checkpoint's start from its duration.
+func (o observations) duringCheckpoint() []bool {
 	in := make([]bool, len(o))
 	for i := 1; i < len(o); i++ {
 		if o[i].checkpoints == o[i-1].checkpoints {
 			continue
 		}
 		took := time.Duration((o[i].checkpointsTook - o[i-1].checkpointsTook) * float64(time.Second))
-		began := o[i-1].at - took // at the earliest
+		began := o[i-1].at - took // earliest possible start
 		for j := i; j > 0 && o[j].at >= began; j-- {
 			in[j] = true
 		}
@@ -36,29 +36,31 @@ func (o observations) beside() []bool {
 	return in
 }
 
-// soakReport is what is printed.
+// A soakReport is the output of `bench soak-memory`.
 type soakReport struct {
-	Load        *result `json:"load"`
-	Keys        int64   `json:"keys"`
-	Live        int64   `json:"live_bytes"`          // at the end
-	Resident    int64   `json:"resident_bytes"`      // at the end
-	Peak        int64   `json:"peak_resident_bytes"` // of those seen
-	Worst       int64   `json:"worst_excess_bytes"`  // of resident memory over the limit at its moment; negative is below
-	WorstAt     float64 `json:"worst_at_seconds"`    // when
-	WorstLive   int64   `json:"live_bytes_at_worst"` // and how much was live then
-	MemoryOK    bool    `json:"memory_ok"`           //
-	Checkpoints int     `json:"checkpoints"`         // finished
+	Load     *result `json:"load"`
+	Keys     int64   `json:"keys"`
+	Live     int64   `json:"live_bytes"`          // at the end
+	Resident int64   `json:"resident_bytes"`      // at the end
+	Peak     int64   `json:"peak_resident_bytes"` // maximum over all samples
+	// Worst is the largest excess of resident memory over the limit. It is negative if memory
+	// stayed below the limit.
+	Worst       int64   `json:"worst_excess_bytes"`
+	WorstAt     float64 `json:"worst_at_seconds"`    // time of that sample
+	WorstLive   int64   `json:"live_bytes_at_worst"` // live bytes in that sample
+	MemoryOK    bool    `json:"memory_ok"`
+	Checkpoints int     `json:"checkpoints"` // number completed
 	Beside      syncs   `json:"syncs_beside_checkpoint"`
 	Otherwise   syncs   `json:"syncs_otherwise"`
-	SyncsOK     bool    `json:"syncs_ok"` // false too if there was no checkpoint
+	SyncsOK     bool    `json:"syncs_ok"` // false if there was no checkpoint
 }
 
-// syncs of the log.
+// syncs summarizes the latency of log syncs.
 type syncs struct {
 	Count int64   `json:"count"`
 	P50   float64 `json:"p50_ms"`
 	P99   float64 `json:"p99_ms"`
-	Most  float64 `json:"max_ms"` // at most
+	Most  float64 `json:"max_ms"` // upper bound
 }
 
 func syncsOf(c cumulative) syncs {
@@ -69,7 +71,7 @@ func syncsOf(c cumulative) syncs {
 func (o observations) report(load *result) *soakReport {
 	r := &soakReport{Load: load, MemoryOK: len(o) > 0}
 	var beside, otherwise cumulative
-	in := o.beside()
+	in := o.duringCheckpoint()
 	for i, at := range o {
 		excess := at.resident - (timesLive*at.live + headroom)
 		if i == 0 || excess > r.Worst {
@@ -120,7 +122,7 @@ log syncs:         beside %d checkpoints: %d, p50 %.2f ms, p99 %.2f, max ≤ %.0
 
 func (r *soakReport) syncVerdict(verdict func(bool) string) string {
 	if r.Checkpoints == 0 {
-		return "unknown, there was no checkpoint: give it a longer --duration"
+		return "unknown, there was no checkpoint: use a longer --duration"
 	}
 	return verdict(r.SyncsOK)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/sdk"
 )
 
-// topicLoad is the options of topic.
+// topicLoad holds the flags of `bench topic`.
 type topicLoad struct {
 	recipeLoad
 	subscribers, valueSize int
@@ -22,7 +22,7 @@ func topicCommand() *cobra.Command {
 	var t topicLoad
 	cmd := &cobra.Command{
 		Use:   "topic",
-		Short: "Publish to many subscribers, beside plain watches of a key",
+		Short: "Publish to many subscribers, and compare with plain watches",
 		Long: `Publish to many subscribers, and then do the same with plain puts and watches of one key.
 
 An operation is one message delivered to one subscriber; its latency counts from before it was published.`,
@@ -33,17 +33,17 @@ An operation is one message delivered to one subscriber; its latency counts from
 				return err
 			}
 			if t.subscribers < 1 || t.o.conns < 1 || t.valueSize < stampSize {
-				return usagef("--subscribers and --conns are 1 or more, --val-size %d or more", stampSize)
+				return usagef("--subscribers and --conns must be at least 1, and --val-size at least %d", stampSize)
 			}
 			return t.run(cmd)
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&t.o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "the servers; connections take turns")
-	f.IntVar(&t.o.conns, "conns", 10, "connections, shared by the subscribers")
+	f.StringSliceVar(&t.o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
+	f.IntVar(&t.o.conns, "conns", 10, "number of connections, shared by the subscribers")
 	t.o.addRunFlags(f, 200, "messages")
-	f.IntVar(&t.subscribers, "subscribers", 1000, "subscribers")
-	f.IntVar(&t.valueSize, "val-size", 256, "bytes of a message")
+	f.IntVar(&t.subscribers, "subscribers", 1000, "number of subscribers")
+	f.IntVar(&t.valueSize, "val-size", 256, "message size in bytes")
 	return cmd
 }
 
@@ -56,7 +56,7 @@ func (t *topicLoad) run(cmd *cobra.Command) error {
 	}
 	defer closeAll()
 	if t.o.total > 0 {
-		t.o.total *= t.subscribers // of deliveries
+		t.o.total *= t.subscribers // count deliveries, not messages
 	}
 	name := fmt.Sprintf("bench/topic-%x", time.Now().UnixNano())
 	to := topic.New(t.client(0), name, topic.WithMaxCount(100))
@@ -96,7 +96,8 @@ func (t *topicLoad) run(cmd *cobra.Command) error {
 	return t.compare(ctx, cmd, published, watched)
 }
 
-// fanOut has all subscribers receive what is sent. Each has got a first message before the measurement begins.
+// fanOut measures the delivery of messages to all subscribers. The measurement starts after each
+// subscriber has received an initial message.
 func (t *topicLoad) fanOut(ctx context.Context, name string, receive func(context.Context, *sdk.Client, func([]byte)) error, send func(context.Context, []byte) error) (*result, error) {
 	value := randomValue(t.valueSize, t.o.seed)
 	var subscribers, ready sync.WaitGroup
@@ -115,7 +116,7 @@ func (t *topicLoad) fanOut(ctx context.Context, name string, receive func(contex
 						ready.Done()
 						return
 					}
-					t.took(value)
+					t.recordStamp(value)
 				})
 				if err != nil {
 					t.fail(ctx, err)

@@ -20,7 +20,7 @@ import (
 
 const watchMethod = "/etcdserverpb.Watch/Watch"
 
-// watches are the options of watch.
+// watches holds the flags of `bench watch`.
 type watches struct {
 	puts
 	watchers, keys int
@@ -32,12 +32,12 @@ func watchCommand() *cobra.Command {
 	var w watches
 	cmd := &cobra.Command{
 		Use:   "watch",
-		Short: "Fan out: put keys that many watch, and count deliveries",
-		Long: `Fan out: put keys that many watch, and count deliveries.
+		Short: "Put keys that have many watchers and measure event delivery",
+		Long: `Put keys that have many watchers and measure event delivery.
 
 An operation is one event delivered to one watcher; its latency counts from before the put.
-Watchers of a connection share a stream. A put waits until all but --window of those before
-it have been delivered to everybody.`,
+Watchers of a connection share a stream. A put waits while --window earlier puts have not yet
+been delivered to all their watchers.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := o.resolve(cmd); err != nil {
@@ -50,17 +50,17 @@ it have been delivered to everybody.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "the servers; connections take turns")
+	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "server endpoints, assigned to connections round-robin")
 	o.credentials.addFlags(f)
-	// As etcd's own benchmark spreads them: ten streams of a hundred watchers.
-	f.IntVar(&o.conns, "conns", 10, "connections of watchers")
+	// The default matches etcd's benchmark: ten streams of a hundred watchers.
+	f.IntVar(&o.conns, "conns", 10, "number of connections, shared by the watchers")
 	o.addRunFlags(f, 1000, "puts")
-	f.IntVar(&w.watchers, "watchers", 1000, "watchers over all connections")
-	f.IntVar(&w.keys, "watch-keys", 1, "keys that are watched; each watcher watches one, and each put writes one")
-	f.IntVar(&w.window, "window", 16, "puts that may not be delivered yet")
-	f.Float64Var(&o.rate, "rate", 0, "puts a second at most (0: as the window allows)")
-	f.IntVar(&w.size, "key-size", 8, "bytes of a key")
-	f.IntVar(&w.valueSize, "val-size", 256, "bytes of a value")
+	f.IntVar(&w.watchers, "watchers", 1000, "total number of watchers")
+	f.IntVar(&w.keys, "watch-keys", 1, "number of watched keys; each watcher watches one, and each put writes one")
+	f.IntVar(&w.window, "window", 16, "maximum number of undelivered puts")
+	f.Float64Var(&o.rate, "rate", 0, "maximum puts per second (0: limited only by --window)")
+	f.IntVar(&w.size, "key-size", 8, "key size in bytes")
+	f.IntVar(&w.valueSize, "val-size", 256, "value size in bytes")
 	return cmd
 }
 
@@ -72,23 +72,23 @@ func (w *watches) resolve(o *options) error {
 		return usagef("--conns %d, --window %d: use 1 or more", o.conns, w.window)
 	}
 	if w.valueSize < stampSize {
-		return usagef("--val-size %d: use %d or more, the time of the put is in there", w.valueSize, stampSize)
+		return usagef("--val-size %d: use %d or more, because each value holds a timestamp", w.valueSize, stampSize)
 	}
 	o.conns = min(o.conns, w.watchers)
 	w.keyspace.keys = w.keys
 	return w.puts.validate()
 }
 
-// stampSize is how much of a value the time of its put takes.
+// stampSize is the size of the timestamp at the start of a value.
 const stampSize = 8
 
-// fanout is what the watchers' connections share with the one that puts.
+// fanout is the state that the watchers' connections share with the writer.
 type fanout struct {
 	base      time.Time
 	created   atomic.Int64
 	delivered atomic.Int64
-	wanted    atomic.Int64  // of delivered: when to wake
-	woken     chan struct{} // holds one
+	wanted    atomic.Int64  // counter value at which to wake the writer
+	woken     chan struct{} // has capacity 1
 	bytes     []uint64      // by connection
 	latency   []*histogram.Histogram
 }
@@ -100,7 +100,7 @@ func (f *fanout) wake() {
 	}
 }
 
-// wait waits until n of a counter, or until silence says that no more are coming.
+// wait blocks until counter reaches n. It fails if the counter makes no progress for ten seconds.
 func (f *fanout) wait(ctx context.Context, counter *atomic.Int64, n int64, broken <-chan error) error {
 	const silence = 10 * time.Second
 	f.wanted.Store(n)
@@ -122,7 +122,7 @@ func (f *fanout) wait(ctx context.Context, counter *atomic.Int64, n int64, broke
 		case <-f.woken:
 		case <-t.C:
 			if counter.Load() == before {
-				return fmt.Errorf("nothing came for %v: %d of %d", silence, before, n)
+				return fmt.Errorf("no response for %v after receiving %d of %d", silence, before, n)
 			}
 			t.Reset(silence)
 		}
@@ -184,7 +184,7 @@ func (w *watches) run(cmd *cobra.Command, o *options) error {
 	return errors.Join(err, o.print(ctx, cmd, m.result("watch", r)))
 }
 
-// put puts one key after the other, within the window, and waits for all deliveries.
+// put writes keys sequentially, staying within the window, and waits for all deliveries.
 func (w *watches) put(ctx context.Context, o *options, f *fanout, broken <-chan error, p *progress) error {
 	c, err := h2load.Dial(ctx, o.addrs[0], o.access)
 	if err != nil {
@@ -216,7 +216,7 @@ func (w *watches) put(ctx context.Context, o *options, f *fanout, broken <-chan 
 	return f.wait(ctx, &f.delivered, int64(n)*each, broken)
 }
 
-// watching is the load that the watchers are: a stream a connection.
+// watching returns the watchers' load configuration, with one stream per connection.
 func (w *watches) watching(o *options, f *fanout) h2load.Config {
 	count := func(conn int) int {
 		n := w.watchers / o.conns
@@ -237,7 +237,7 @@ func (w *watches) watching(o *options, f *fanout) h2load.Config {
 					RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: key}},
 				})
 				if err != nil {
-					panic(err) // bytes can't fail to encode
+					panic(err) // this message always encodes
 				}
 				return b
 			}
@@ -246,7 +246,7 @@ func (w *watches) watching(o *options, f *fanout) h2load.Config {
 			latency := f.latency[conn]
 			var at, now time.Duration
 			return func(_ int, msg []byte, batch time.Duration) error {
-				if batch != at { // one look at the clock for all that came together
+				if batch != at { // read the clock once per batch
 					at, now = batch, time.Since(f.base)
 				}
 				return f.receive(msg, latency, now)
@@ -255,7 +255,7 @@ func (w *watches) watching(o *options, f *fanout) h2load.Config {
 	}
 }
 
-// receive reads a WatchResponse.
+// receive processes an encoded WatchResponse.
 func (f *fanout) receive(msg []byte, latency *histogram.Histogram, now time.Duration) error {
 	const fieldCreated, fieldCanceled, fieldEvents = 3, 4, 11
 	var events int64
@@ -290,7 +290,7 @@ func (f *fanout) receive(msg []byte, latency *histogram.Histogram, now time.Dura
 	return nil
 }
 
-// stamp finds when an event's put was sent.
+// stamp returns the time at which an event's put was sent.
 func stamp(event []byte) (time.Duration, bool) {
 	const fieldKV, fieldValue = 2, 5
 	kv, ok := bytesField(event, fieldKV)
@@ -304,7 +304,7 @@ func stamp(event []byte) (time.Duration, bool) {
 	return time.Duration(binary.BigEndian.Uint64(value)), true
 }
 
-// bytesField finds a field of a message.
+// bytesField returns the first length-delimited field of msg with the given number.
 func bytesField(msg []byte, want protowire.Number) ([]byte, bool) {
 	for len(msg) > 0 {
 		num, typ, n := protowire.ConsumeTag(msg)

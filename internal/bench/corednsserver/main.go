@@ -1,5 +1,5 @@
-// Command corednsserver is CoreDNS with the plugins that Muster's DNS is measured against and tried with: file, cache,
-// forward and etcd.
+// Command corednsserver is CoreDNS with the plugins that Muster's DNS benchmarks and tests use:
+// file, cache, forward and etcd.
 package main
 
 import (
@@ -15,7 +15,7 @@ import (
 )
 
 func main() {
-	// In the order in which a query passes them.
+	// Queries pass through the plugins in this order.
 	dnsserver.Directives = []string{"bind", "errors", "cache", "file", "etcd", "forward"}
 	coremain.Run()
 }

@@ -18,11 +18,11 @@ import (
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
 
-// Config says what to ask, of whom, and for how long.
+// Config describes a load.
 type Config struct {
 	// Addr is the server, ip:port.
 	Addr string
-	// Names and Types are asked in turn, every name with every type. Types may be empty: A.
+	// Every name is queried with every type, round-robin. Types defaults to A.
 	Names []string
 	Types []uint16
 	// Connections is the number of sockets, each with a goroutine; 0 means 4. The server
@@ -30,17 +30,16 @@ type Config struct {
 	Connections int
 	// Window is how many queries a connection keeps in flight; 0 means 32.
 	Window int
-	// Total ends the run after so many queries, Duration after a time; at least one is
-	// needed, the first reached counts.
+	// Total and Duration end the run when either is reached. At least one is required.
 	Total    int
 	Duration time.Duration
-	// Timeout is when an unanswered query is counted as lost; 0 means 1 s.
+	// Timeout is the time after which an unanswered query counts as lost; 0 means 1 s.
 	Timeout time.Duration
-	// UDPSize is stated in an OPT record; 0 sends none.
+	// UDPSize is advertised in an OPT record; 0 omits the record.
 	UDPSize uint16
 }
 
-// Report is what a run found.
+// A Report holds the results of a run.
 type Report struct {
 	Sent, Received, Lost uint64
 	Truncated            uint64
@@ -48,21 +47,21 @@ type Report struct {
 	Rcodes map[string]uint64
 	// Answers counts records in the replies' answer sections.
 	Answers uint64
-	// Bytes are of replies, without UDP and IP headers.
+	// Bytes is the total size of the replies, without UDP and IP headers.
 	Bytes   uint64
 	Elapsed time.Duration
 	Latency histogram.Histogram
 }
 
-// QPS is the rate of replies.
+// QPS returns the number of replies per second.
 func (r *Report) QPS() float64 { return float64(r.Received) / r.Elapsed.Seconds() }
 
 func (cfg *Config) setDefaults() error {
 	if len(cfg.Names) == 0 {
-		return errors.New("dnsload: no names: give at least one to ask for")
+		return errors.New("dnsload: at least one name is required")
 	}
 	if cfg.Total <= 0 && cfg.Duration <= 0 {
-		return errors.New("dnsload: neither a number of queries nor a duration: give one")
+		return errors.New("dnsload: Total or Duration is required")
 	}
 	if cfg.Connections == 0 {
 		cfg.Connections = 4
@@ -82,11 +81,11 @@ func (cfg *Config) setDefaults() error {
 	return nil
 }
 
-// maxWindow leaves each slot of a connection 64 ids in turn, so that a late reply isn't
-// taken for a newer query's.
+// maxWindow leaves at least 64 query IDs per slot, so that a late reply is not mistaken for the
+// reply to a newer query.
 const maxWindow = 1024
 
-// Run asks and waits for the end. Cancelling ctx ends it early, without an error.
+// Run executes a load and waits for it to finish. Cancelling ctx ends it early without an error.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return Report{}, err
@@ -112,7 +111,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 
 	workers := make([]*worker, cfg.Connections)
 	for i := range workers {
-		c, err := mmsg.Dial(context.WithoutCancel(ctx), addr) // UDP: nothing to wait for
+		c, err := mmsg.Dial(context.WithoutCancel(ctx), addr) // a UDP dial does not block
 		if err != nil {
 			for _, w := range workers[:i] {
 				_ = w.conn.Close()
@@ -138,7 +137,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	return r, errors.Join(errs...)
 }
 
-// pack makes the queries, ids zero.
+// pack encodes the queries, with ID 0.
 func pack(cfg *Config) ([][]byte, error) {
 	var queries [][]byte
 	for _, name := range cfg.Names {
@@ -159,7 +158,7 @@ func pack(cfg *Config) ([][]byte, error) {
 	return queries, nil
 }
 
-// slot is one place in a connection's window.
+// A slot is one entry of a connection's window.
 type slot struct {
 	id   uint16
 	busy bool
@@ -174,17 +173,18 @@ type worker struct {
 	left    *atomic.Int64
 	slots   []slot
 	free    []uint16
-	ended   bool // no more is to be sent
+	ended   bool // send no more queries
 
 	sent, received, lost, truncated, answers, bytes uint64
 	rcodes                                          [16]uint64
 	latency                                         histogram.Histogram
 }
 
-// maxQuery holds any query pack makes: header, name, type, class, OPT.
+// maxQuery is the maximum size of a packed query: header, name, type, class and OPT.
 const maxQuery = 12 + 255 + 4 + 11
 
-// maxReply is the longest reply received whole; only its header is looked at anyway.
+// maxReply is the size of a receive buffer. Truncation is harmless, because only the header is
+// parsed.
 const maxReply = 4096
 
 func (w *worker) run(ctx context.Context) error {
@@ -207,9 +207,9 @@ func (w *worker) run(ctx context.Context) error {
 		}
 		busy := len(w.slots) - len(w.free)
 		if ctx.Err() != nil || busy == 0 {
-			return nil // what is in flight at the end of time is neither received nor lost
+			return nil // queries still in flight count as neither received nor lost
 		}
-		// Moving a deadline costs; so it is moved twice in a time-out.
+		// Setting a deadline is expensive, so it is moved only twice per timeout.
 		if deadline.Sub(now) < w.cfg.Timeout/2 {
 			deadline = now.Add(w.cfg.Timeout)
 			_ = w.conn.SetReadDeadline(deadline)
@@ -226,7 +226,7 @@ func (w *worker) run(ctx context.Context) error {
 			w.expire(now)
 		case errors.Is(err, net.ErrClosed):
 			return err
-		default: // refused: nobody listens there now
+		default: // connection refused
 			w.expire(now.Add(w.cfg.Timeout))
 			if w.received == 0 {
 				return fmt.Errorf("dnsload: receive from %s: %w", w.cfg.Addr, err)
@@ -246,7 +246,7 @@ func (w *worker) send(b *mmsg.Batch, now time.Time) error {
 		at := w.free[len(w.free)-1]
 		w.free = w.free[:len(w.free)-1]
 		s := &w.slots[at]
-		s.id += uint16(len(w.slots)) // keeps id modulo window, unless it wraps
+		s.id += uint16(len(w.slots)) // preserves id modulo the window size, unless it wraps
 		if int(s.id)%len(w.slots) != int(at) {
 			s.id = at
 		}
@@ -273,7 +273,7 @@ func (w *worker) receive(b *mmsg.Batch, n int, now time.Time) {
 		at := int(id) % len(w.slots)
 		s := &w.slots[at]
 		if !s.busy || s.id != id {
-			continue // late: it has been counted as lost
+			continue // already counted as lost
 		}
 		s.busy = false
 		w.free = append(w.free, uint16(at))
@@ -288,7 +288,7 @@ func (w *worker) receive(b *mmsg.Batch, n int, now time.Time) {
 	}
 }
 
-// expire gives up on queries sent a time-out ago.
+// expire counts the queries that have timed out as lost.
 func (w *worker) expire(now time.Time) {
 	for i := range w.slots {
 		if s := &w.slots[i]; s.busy && now.Sub(s.sent) >= w.cfg.Timeout {

@@ -12,7 +12,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// server answers every query but each lose-th (0: all), with NXDOMAIN for other than A.
+// server starts a DNS server that drops every lose-th query (none if lose is 0) and returns
+// NXDOMAIN for types other than A.
 func server(t *testing.T, lose int) string {
 	t.Helper()
 	pc, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -59,7 +60,7 @@ func TestRunSendsTheTotalAndCountsEveryReply(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A loaded machine may drop datagrams at the test's server; none may go uncounted.
+		// A loaded machine may drop datagrams, but every query must be counted.
 		if r.Sent != 2001 || r.Received+r.Lost != 2001 || r.Latency.Count() != r.Received {
 			t.Errorf("%+v: sent %d, received %d, lost %d, timed %d", cfg, r.Sent, r.Received, r.Lost, r.Latency.Count())
 		}
@@ -95,7 +96,7 @@ func TestDurationAndCancellationEndARun(t *testing.T) {
 	}
 }
 
-func TestConfigurationsThatCanNotRunAreRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	for _, cfg := range []Config{
 		{Addr: "127.0.0.1:53", Total: 1},
 		{Addr: "127.0.0.1:53", Names: []string{"a."}},

@@ -1,10 +1,10 @@
-// Package dnsload asks a DNS server questions as fast as it answers, over UDP, and
-// reports rate, latencies, response codes and losses.
+// Package dnsload sends DNS queries over UDP as fast as a server answers them, and reports the
+// rate, latencies, response codes and losses.
 //
-// It is meant to cost much less than what it measures, on the same machine: queries are
-// packed once and only given an id, sockets send and receive in batches, replies are
-// looked at no further than their header. Each connection keeps a window of queries in
-// flight (closed loop), so the server is never flooded and loss means loss.
+// It is designed to use much less CPU than the server: queries are packed once, sockets send and
+// receive in batches, and only the header of a reply is parsed. Each connection keeps a fixed
+// window of queries in flight (a closed loop), so the generator does not cause losses by flooding
+// the server.
 //
-// Run is safe for concurrent use; its goroutines, one a connection, end before it returns.
+// Run is safe for concurrent use, and its goroutines exit before it returns.
 package dnsload

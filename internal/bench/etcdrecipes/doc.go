@@ -1,4 +1,4 @@
-// Package etcdrecipes is tests alone: etcd's own queue and lock, for `muster bench queue` and `recipes` to measure ours
-// beside them. etcd's client enters none of our binaries, so the program is this package's test binary, which `make
-// bench-recipes` builds.
+// Package etcdrecipes runs etcd's queue and lock recipes as baselines for `muster bench queue` and
+// `muster bench recipes`. It contains only tests, because no Muster binary may link etcd's client.
+// `make bench-recipes` builds the test binary, which serves as the program.
 package etcdrecipes

@@ -59,7 +59,7 @@ func compareLocks(ctx context.Context, endpoint string, d time.Duration) (lockTi
 	var times [2][]time.Duration
 	for end := time.Now().Add(d); len(times[0]) == 0 || time.Now().Before(end); {
 		for i, cycle := range cycles {
-			for range 20 { // in runs, so that each pays for its own background work
+			for range 20 { // batches attribute background work to the right lock
 				began := time.Now()
 				if err := cycle(); err != nil {
 					return lockTimes{}, err

@@ -19,25 +19,25 @@ import (
 	"github.com/musterhq/muster/sdk/mustertest"
 )
 
-// load is what `muster bench queue` asks for.
+// load holds the parameters that `muster bench queue` passes.
 type load struct {
 	endpoints                   string
 	conns, producers, consumers int
-	total                       int64 // 0: as long as duration says
+	total                       int64 // 0 means run for duration
 	duration                    time.Duration
 	size                        int
 }
 
-// TestMain is the program if it is told where the servers are.
+// TestMain runs the benchmark instead of the tests if endpoints are given.
 func TestMain(m *testing.M) {
 	var l load
-	flag.StringVar(&l.endpoints, "endpoints", "", "the servers")
+	flag.StringVar(&l.endpoints, "endpoints", "", "server endpoints")
 	flag.IntVar(&l.conns, "conns", 10, "connections")
 	flag.IntVar(&l.producers, "producers", 10, "producers")
 	flag.IntVar(&l.consumers, "consumers", 50, "consumers")
-	flag.Int64Var(&l.total, "total", 2000, "items; 0: as long as -duration says")
-	flag.DurationVar(&l.duration, "duration", 0, "how long to run; 0: until all is done")
-	flag.IntVar(&l.size, "val-size", 256, "bytes of an item")
+	flag.Int64Var(&l.total, "total", 2000, "number of items; 0 means run for -duration")
+	flag.DurationVar(&l.duration, "duration", 0, "how long to run; 0 means until -total is reached")
+	flag.IntVar(&l.size, "val-size", 256, "item size in bytes")
 	locks := flag.Bool("locks", false, "compare locks instead of running the queue")
 	flag.Parse()
 	if l.endpoints == "" {
@@ -67,7 +67,7 @@ func TestEtcdsQueueDoesTheSameLoad(t *testing.T) {
 	}
 }
 
-// result has the fields of muster bench's own that can be told here.
+// result holds the subset of muster bench's result fields that this program can measure.
 type result struct {
 	Operations int                `json:"operations"`
 	Seconds    float64            `json:"seconds"`
@@ -82,7 +82,7 @@ func (l load) run() (result, error) {
 		if err != nil {
 			return result{}, err
 		}
-		clients = append(clients, c) // they end with the process: the recipe's consumers take no context
+		clients = append(clients, c) // never closed: the recipe's consumers cannot be cancelled
 	}
 	name := fmt.Sprintf("bench/etcd-queue-%x", time.Now().UnixNano())
 	began := time.Now()

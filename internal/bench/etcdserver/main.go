@@ -1,5 +1,6 @@
-// Command etcdserver is etcd itself, built for `muster bench compare` to measure Muster against and for the
-// differential tests. Its first argument may be etcdutl's command snapshot, which restores what both save.
+// Command etcdserver is etcd, built for `muster bench compare` and the differential tests. If its
+// first argument is "snapshot", it runs that etcdutl command, which restores snapshots from either
+// server.
 package main
 
 import (

@@ -1,5 +1,6 @@
-// Package grpcload drives a server with ordinary grpc-go clients, as applications do: a goroutine for each client, and small packets.
-// It costs as much as the server that it measures, so its rates are lower bounds. The server's costs are those that users see.
+// Package grpcload generates load with standard grpc-go clients, as applications do, with one
+// goroutine per client and small packets. It uses as much CPU as the server, so its rates are lower
+// bounds, but the server's cost per operation is realistic.
 package grpcload
 
 import (
@@ -20,11 +21,12 @@ import (
 	"github.com/musterhq/muster/internal/retry"
 )
 
-// Client prepares client number i and returns its operation.
+// A Client prepares client number i and returns its operation.
 type Client func(ctx context.Context, conn *grpc.ClientConn, i int) (operation func() error, err error)
 
-// Run repeats each client's operation until cfg's total or duration is reached, or ctx ends. A client begins one operation each period,
-// if that isn't 0. Without a Client the connections stay idle. The first error ends the load.
+// Run repeats each client's operation until cfg's total or duration is reached, or ctx is done. If
+// period is not 0, each client starts one operation per period. If client is nil, the connections
+// stay idle. The first error ends the load.
 func Run(ctx context.Context, cfg h2load.Config, period time.Duration, client Client) (report h2load.Report, err error) {
 	calls, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -56,7 +58,7 @@ func Run(ctx context.Context, cfg h2load.Config, period time.Duration, client Cl
 	cfg.Begin()
 	defer cfg.End()
 	if err = repeat(ctx, &cfg, period, operations, &report); ctx.Err() != nil {
-		err = nil // what was measured until then counts
+		err = nil // report the partial results
 	}
 	return report, err
 }

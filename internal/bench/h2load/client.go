@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// Client makes single calls, one after the other, on one connection.
+// A Client makes sequential unary calls on one connection.
 type Client struct {
-	cfg     Config // of its one session
+	cfg     Config // configuration of its session
 	worker  *worker
 	request []byte
 	reply   []byte
 	got     bool
 }
 
-// Dial connects to a server, host:port.
+// Dial connects to the server at addr (host:port).
 func Dial(ctx context.Context, addr string, access Access) (*Client, error) {
 	c := &Client{}
 	c.cfg = Config{
@@ -43,11 +43,11 @@ func Dial(ctx context.Context, addr string, access Access) (*Client, error) {
 	return c, nil
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *Client) Close() { c.worker.conn.Close() }
 
-// Call makes a unary call and returns the reply message, valid until the next call. After
-// a context's end or a broken connection the Client is of no more use.
+// Call makes a unary call and returns the reply, which is valid until the next call. The Client is
+// unusable after a context is cancelled or the connection fails.
 func (c *Client) Call(ctx context.Context, method string, request []byte) ([]byte, error) {
 	s := c.worker.session
 	switch first, again := requestHeaders(&c.cfg, method); {
@@ -72,5 +72,5 @@ func (c *Client) Call(ctx context.Context, method string, request []byte) ([]byt
 	return c.reply, nil
 }
 
-// ErrRefused is wrapped where a call was answered with an error.
+// ErrRefused is wrapped by the error of a call that the server answered with an error.
 var ErrRefused = errors.New("refused")

@@ -14,56 +14,56 @@ import (
 
 var errUnsupported = errors.ErrUnsupported
 
-// maxMessage bounds a reply that is looked at.
+// maxMessage is the size limit of a parsed reply.
 const maxMessage = 1 << 30
 
-// Access is what a server wants to see that doesn't serve everybody.
+// Access holds the credentials for a server that requires TLS or authentication.
 type Access struct {
-	// TLS, if set, is how connections are secured.
+	// TLS, if set, enables TLS on the connections.
 	TLS *tls.Config
-	// Token, if set, goes with each call: what Authenticate gave.
+	// Token, if set, is the token from Authenticate to send with each call.
 	Token string
 }
 
-// Config says what to call, how often and of whom.
+// Config describes a load.
 type Config struct {
-	// Addrs are the servers, host:port; connections take turns.
+	// Addrs lists the servers as host:port. They are assigned to connections round-robin.
 	Addrs []string
 	Access
-	// Conns is the number of connections, Clients of calls outstanding over all of them.
-	// 0 means 1, and as many clients as connections.
+	// Conns is the number of connections (default 1). Clients is the total number of calls in
+	// flight (default Conns).
 	Conns, Clients int
 	// Method is the path, such as "/etcdserverpb.KV/Put".
 	Method string
-	// Next makes, for a connection, the function that appends a client's next request
-	// message. It is called from one goroutine a connection.
+	// Next returns, for one connection, a function that appends a client's next request to dst.
+	// That function is called only from the connection's goroutine.
 	Next func(conn int) func(client int, dst []byte) []byte
-	// Receive makes, for a connection, the function that sees each reply message; at is
-	// the time since the run's beginning. An error counts as the call's. msg is valid
-	// during the call only. nil: replies are counted unseen.
+	// Receive returns, for one connection, a function that is called with each reply and the time
+	// since the start of the run. An error marks the call as failed. msg must not be retained. If
+	// Receive is nil, replies are counted without being parsed.
 	Receive func(conn int) func(client int, msg []byte, at time.Duration) error
-	// Stream keeps one stream a client, on which each message is answered by a message.
+	// Stream keeps one stream open per client, on which each request gets one reply.
 	Stream bool
-	// Push, with Stream, expects messages without asking for them: each client opens a
-	// stream, sends its Opening messages, and receives until the context ends.
+	// Push implies Stream and expects unsolicited messages. Each client opens a stream, sends its
+	// Opening messages, and receives until the context is done.
 	Push bool
-	// Opening is the number of messages that a connection's streams begin with; nil means 1.
+	// Opening returns the number of initial messages on a connection's streams. nil means 1.
 	Opening func(conn int) int
-	// Total ends the run after so many calls, Duration after a time; the first reached
-	// counts, and 0 is no limit. Calls outstanding then are waited for.
+	// Total and Duration end the run when either is reached; 0 means no limit. Run then waits for
+	// the calls in flight.
 	Total    int
 	Duration time.Duration
-	// Rate is calls a second over all connections; 0 is as fast as answers come.
+	// Rate is the total number of calls per second; 0 means unlimited.
 	Rate float64
 	// Timeout is how long a server may be silent; 0 means 30 s.
 	Timeout time.Duration
-	// Begin is called when all connections stand, End when the last answer has come.
+	// Begin is called when all connections are established, and End after the last reply.
 	Begin, End func()
-	// Progress is told now and then how many calls were answered.
+	// Progress is called periodically with the number of successful calls.
 	Progress func(done int64)
 }
 
-// authority is what calls state; servers of one cluster don't look at it.
+// authority returns the :authority header for all calls. The servers ignore it.
 func (cfg *Config) authority() string { return cfg.Addrs[0] }
 
 func (cfg *Config) setDefaults() error {
@@ -75,16 +75,16 @@ func (cfg *Config) setDefaults() error {
 		cfg.Clients = cfg.Conns
 	}
 	if cfg.Clients < cfg.Conns {
-		return fmt.Errorf("h2load: %d clients can't use %d connections: use at least one a connection", cfg.Clients, cfg.Conns)
+		return fmt.Errorf("h2load: %d clients can't use %d connections: use at least one client per connection", cfg.Clients, cfg.Conns)
 	}
 	if cfg.Push {
 		cfg.Stream, cfg.Total = true, cfg.Clients
 	}
 	if cfg.Total <= 0 && cfg.Duration <= 0 {
-		return errors.New("h2load: neither a number of calls nor a duration: give one")
+		return errors.New("h2load: Total or Duration is required")
 	}
 	if cfg.Rate < 0 || cfg.Timeout < 0 {
-		return errors.New("h2load: a rate or a time-out below zero: use 0 for none")
+		return errors.New("h2load: Rate and Timeout must not be negative")
 	}
 	if cfg.Timeout == 0 {
 		cfg.Timeout = 30 * time.Second
@@ -92,19 +92,19 @@ func (cfg *Config) setDefaults() error {
 	return nil
 }
 
-// Report is what a run found.
+// A Report holds the results of a run.
 type Report struct {
-	// Begun are calls that were sent, Done those that succeeded.
+	// Begun counts the calls that were sent, and Done those that succeeded.
 	Begun, Done uint64
-	// Errors counts failed calls by what the server said.
+	// Errors counts failed calls by error message.
 	Errors map[string]uint64
-	// Bytes are of reply messages, their prefixes included.
+	// Bytes is the total size of the replies, including their gRPC prefixes.
 	Bytes   uint64
 	Elapsed time.Duration
 	Latency histogram.Histogram
 }
 
-// Failed is the number of failed calls.
+// Failed returns the number of failed calls.
 func (r *Report) Failed() (n uint64) {
 	for _, k := range r.Errors {
 		n += k
@@ -112,7 +112,7 @@ func (r *Report) Failed() (n uint64) {
 	return n
 }
 
-// FirstError names the most frequent failure, "" without any.
+// FirstError returns the most frequent error message, or "" if there is none.
 func (r *Report) FirstError() string {
 	var names []string
 	for name := range r.Errors {
@@ -125,7 +125,7 @@ func (r *Report) FirstError() string {
 	return names[0]
 }
 
-// PerSecond is the rate of successful calls.
+// PerSecond returns the rate of successful calls.
 func (r *Report) PerSecond() float64 {
 	if r.Elapsed <= 0 {
 		return 0

@@ -12,17 +12,16 @@ import (
 
 const (
 	frameHeader   = 9
-	messagePrefix = 5 // gRPC: compressed or not, length
-	// defaultMaxFrame and defaultWindow are what RFC 9113 begins with.
+	messagePrefix = 5 // gRPC compression flag and length
+	// defaultMaxFrame and defaultWindow are the initial values in RFC 9113.
 	defaultMaxFrame = 16384
 	defaultWindow   = 65535
-	// ourWindow is what a server may send us, a stream and a connection, until told of more.
+	// ourWindow is the receive window of each stream and of the connection.
 	ourWindow = 16 << 20
 	maxStream = 1<<31 - 1
 )
 
-// ErrProtocol is wrapped where a peer breaks HTTP/2's or gRPC's rules, or isn't speaking
-// them at all.
+// ErrProtocol is wrapped by errors for peers that violate HTTP/2 or gRPC, or use another protocol.
 var ErrProtocol = errors.New("not a gRPC server, or a broken one")
 
 func protocolError(format string, args ...any) error {
@@ -43,7 +42,7 @@ func appendWindowUpdate(b []byte, stream uint32, n int64) []byte {
 	return binary.BigEndian.AppendUint32(appendFrame(b, 4, http2.FrameWindowUpdate, 0, stream), uint32(n))
 }
 
-// openingBytes are a client's first: the preface, its settings, and the connection's window.
+// openingBytes returns the client preface, the settings, and the connection's window update.
 func openingBytes() []byte {
 	b := append([]byte(nil), http2.ClientPreface...)
 	b = appendFrame(b, 12, http2.FrameSettings, 0, 0)
@@ -52,10 +51,10 @@ func openingBytes() []byte {
 	return appendWindowUpdate(b, 0, ourWindow-defaultWindow)
 }
 
-// requestHeaders encodes a call's header block: first is for a connection's first call,
-// and teaches the server's table; next is for all after it, and only points there.
+// requestHeaders encodes the header blocks of a method. first, for a connection's first call, adds
+// the fields to the server's dynamic table. next, for all later calls, only refers to them.
 func requestHeaders(cfg *Config, method string) (first, next []byte) {
-	// RFC 7541, appendix A: entries of the static table, and where ours begin.
+	// Static table indexes and the first dynamic index, from RFC 7541, appendix A.
 	const (
 		staticAuthority, staticPOST, staticPath, staticHTTP = 1, 3, 4, 6
 		staticContentType, staticUserAgent                  = 31, 58
@@ -65,7 +64,7 @@ func requestHeaders(cfg *Config, method string) (first, next []byte) {
 	first = append(first, indexed|staticPOST, indexed|staticHTTP)
 	next = append(next, first...)
 	type field struct {
-		static      byte // 0: the name is spelled
+		static      byte // 0 for a literal name
 		name, value string
 	}
 	fields := []field{
@@ -90,7 +89,7 @@ func requestHeaders(cfg *Config, method string) (first, next []byte) {
 	return first, next
 }
 
-// withPath is a later call's header block with another path, spelled and not remembered.
+// withPath returns a copy of the header block next with another path, as a non-indexed literal.
 func withPath(next []byte, method string) []byte {
 	const pathAt, literalPath = 2, 4
 	b := append([]byte(nil), next[:pathAt]...)
@@ -98,7 +97,7 @@ func withPath(next []byte, method string) []byte {
 	return append(b, next[pathAt+1:]...)
 }
 
-// appendHpackString appends a string as it is, without Huffman's code.
+// appendHpackString appends a string literal without Huffman coding.
 func appendHpackString(b []byte, s string) []byte {
 	const prefix = 127
 	if len(s) < prefix {
@@ -112,22 +111,22 @@ func appendHpackString(b []byte, s string) []byte {
 	return append(append(b, byte(n)), s...)
 }
 
-// answer is what a reply's header block says.
-type answer struct {
+// A replyHeader holds the relevant fields of a response header block.
+type replyHeader struct {
 	http    int // :status, 0 in trailers
 	hasCode bool
 	code    int // grpc-status
 	message string
 }
 
-// headerReader decodes header blocks. A block that only points into tables means the
-// same as long as no other block has changed them, so a few of those are remembered.
+// A headerReader decodes header blocks. It caches a few blocks that consist only of table
+// references, because their meaning is fixed until another block changes the table.
 type headerReader struct {
 	dec   *hpack.Decoder
-	now   answer
+	now   replyHeader
 	known [3]struct {
 		block []byte
-		means answer
+		means replyHeader
 	}
 	used, next int
 }
@@ -148,20 +147,20 @@ func newHeaderReader() *headerReader {
 	return h
 }
 
-func (h *headerReader) read(block []byte) (answer, error) {
+func (h *headerReader) read(block []byte) (replyHeader, error) {
 	for i := range h.used {
 		if k := &h.known[i]; string(k.block) == string(block) {
 			return k.means, nil
 		}
 	}
-	h.now = answer{}
+	h.now = replyHeader{}
 	if _, err := h.dec.Write(block); err != nil {
 		return h.now, protocolError("headers: %w", err)
 	}
 	if err := h.dec.Close(); err != nil {
 		return h.now, protocolError("headers: %w", err)
 	}
-	if !onlyPoints(block) {
+	if !isIndexedOnly(block) {
 		h.used, h.next = 0, 0
 		return h.now, nil
 	}
@@ -172,8 +171,8 @@ func (h *headerReader) read(block []byte) (answer, error) {
 	return h.now, nil
 }
 
-// onlyPoints tells whether a block consists of one-byte references to table entries.
-func onlyPoints(block []byte) bool {
+// isIndexedOnly reports whether a block consists of one-byte references to table entries.
+func isIndexedOnly(block []byte) bool {
 	for _, b := range block {
 		if b <= 0x80 || b == 0xff {
 			return false

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// store answers as a server might.
+// store is a fake KV and Lease server.
 type store struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
@@ -80,7 +80,7 @@ func open(t *testing.T, s *store, opts ...grpc.ServerOption) string {
 
 const putMethod, rangeMethod = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
 
-// always sends one message.
+// always returns a Next function that always sends m.
 func always(m proto.Message) func(int) func(int, []byte) []byte {
 	b, err := proto.Marshal(m)
 	if err != nil {
@@ -111,7 +111,7 @@ func TestEveryCallIsMadeOnceAndAnswered(t *testing.T) {
 	}
 }
 
-func TestRefusalsAreCountedByWhatTheServerSaid(t *testing.T) {
+func TestErrorsAreCountedByMessage(t *testing.T) {
 	var n atomic.Int64
 	s := &store{put: func(*pb.PutRequest) error {
 		if n.Add(1)%4 == 0 {
@@ -123,11 +123,11 @@ func TestRefusalsAreCountedByWhatTheServerSaid(t *testing.T) {
 		Addrs: []string{open(t, s)}, Clients: 10, Method: putMethod, Total: 400, Next: always(&pb.PutRequest{}),
 	})
 	if err != nil || r.Done != 300 || r.Failed() != 100 || r.FirstError() != "ResourceExhausted: database space exceeded" {
-		t.Errorf("done %d, errors %v, %v; want 300 and 100 refusals by name", r.Done, r.Errors, err)
+		t.Errorf("done %d, errors %v, %v; want 300 and 100 failures with the server's message", r.Done, r.Errors, err)
 	}
 }
 
-func TestAnUnknownMethodIsRefusedByName(t *testing.T) {
+func TestUnknownMethodReportsStatus(t *testing.T) {
 	r, err := Run(t.Context(), Config{
 		Addrs: []string{open(t, &store{})}, Method: "/etcdserverpb.KV/Nonesuch", Total: 3, Next: always(&pb.PutRequest{}),
 	})
@@ -174,7 +174,7 @@ func TestMoreBytesThanOurWindowsAreReceived(t *testing.T) {
 	}
 }
 
-// large streams ten messages of a size to whoever calls.
+// large streams ten messages of the given size in response to any call.
 type large struct{ size int }
 
 func (l *large) serve(_ any, st grpc.ServerStream) error {
@@ -190,7 +190,7 @@ func (l *large) serve(_ any, st grpc.ServerStream) error {
 	return nil
 }
 
-func TestAStreamCarriesACallAfterTheOther(t *testing.T) {
+func TestStreamCarriesSequentialCalls(t *testing.T) {
 	r, err := Run(t.Context(), Config{
 		Addrs: []string{open(t, &store{})}, Conns: 2, Clients: 6, Method: "/etcdserverpb.Lease/LeaseKeepAlive",
 		Stream: true, Total: 600, Next: always(&pb.LeaseKeepAliveRequest{ID: 7}),
@@ -238,14 +238,14 @@ func TestAConnectionKeepsToTheServersStreamLimit(t *testing.T) {
 	}
 }
 
-func TestARateIsKept(t *testing.T) {
+func TestRateLimit(t *testing.T) {
 	r, err := Run(t.Context(), Config{
 		Addrs: []string{open(t, &store{})}, Conns: 2, Clients: 20, Method: putMethod, Total: 100, Rate: 400, Next: always(&pb.PutRequest{}),
 	})
 	if err != nil || r.Done != 100 {
 		t.Fatalf("done %d, %v", r.Done, err)
 	}
-	// The last is due 99/400 s after the first.
+	// The last call is due 99/400 s after the first.
 	if want := 247 * time.Millisecond; r.Elapsed < want {
 		t.Errorf("100 calls at 400 a second took %v, want at least %v", r.Elapsed, want)
 	}
@@ -280,7 +280,7 @@ func TestCancellingReportsWhatWasMeasured(t *testing.T) {
 	}
 }
 
-func TestASilentServerIsGivenUp(t *testing.T) {
+func TestSilentServerTimesOut(t *testing.T) {
 	hang := make(chan struct{})
 	s := &store{put: func(*pb.PutRequest) error { <-hang; return nil }}
 	addr := open(t, s)
@@ -293,7 +293,7 @@ func TestASilentServerIsGivenUp(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotAGRPCServerIsNamed(t *testing.T) {
+func TestNonGRPCServerIsAnError(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -317,7 +317,7 @@ func TestWhatIsNotAGRPCServerIsNamed(t *testing.T) {
 	}
 }
 
-func TestAServerThatIsNotThereIsAnError(t *testing.T) {
+func TestUnreachableServerIsAnError(t *testing.T) {
 	_, err := Run(t.Context(), Config{Addrs: []string{"127.0.0.1:1"}, Conns: 2, Method: putMethod, Total: 1, Next: always(&pb.PutRequest{})})
 	if err == nil || !strings.Contains(err.Error(), "connect to 127.0.0.1:1") {
 		t.Errorf("%v", err)
@@ -346,11 +346,11 @@ func TestAClientCallsSeveralMethods(t *testing.T) {
 		t.Errorf("unknown method: %v", err)
 	}
 	if _, err := c.Call(t.Context(), putMethod, nil); err != nil {
-		t.Errorf("after a refusal: %v", err)
+		t.Errorf("after a failed call: %v", err)
 	}
 }
 
-func TestConfigurationsThatCanNotRunAreRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	for _, cfg := range []Config{
 		{Total: 1},
 		{Addrs: []string{"127.0.0.1:1"}},

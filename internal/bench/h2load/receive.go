@@ -8,16 +8,16 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// feed works off the frames that are whole and says how many bytes they were. The caller
-// presents the rest again, with more. An error is the connection's end.
+// feed processes the complete frames in b and returns their total size. The caller must pass the
+// remaining bytes again in the next call. An error is fatal to the connection.
 func (s *session) feed(b []byte, now time.Duration) (used int, err error) {
 	before := s.stats.done
 	for len(b)-used >= frameHeader {
 		h := b[used:]
 		length := int(h[0])<<16 | int(h[1])<<8 | int(h[2])
 		t := http2.FrameType(h[3])
-		if length > defaultMaxFrame || !s.settled && t != http2.FrameSettings {
-			return used, protocolError("its first bytes or a frame's length don't fit: %q", h[:frameHeader])
+		if length > defaultMaxFrame || !s.gotSettings && t != http2.FrameSettings {
+			return used, protocolError("invalid preface or frame length: %q", h[:frameHeader])
 		}
 		if len(h) < frameHeader+length {
 			break
@@ -28,9 +28,9 @@ func (s *session) feed(b []byte, now time.Duration) (used int, err error) {
 		}
 		used += frameHeader + length
 	}
-	if s.unreturned > ourWindow/2 {
-		s.out = appendWindowUpdate(s.out, 0, s.unreturned)
-		s.unreturned = 0
+	if s.unacked > ourWindow/2 {
+		s.out = appendWindowUpdate(s.out, 0, s.unacked)
+		s.unacked = 0
 	}
 	if n := s.stats.done - before; n > 0 {
 		s.load.done.Add(int64(n))
@@ -63,7 +63,7 @@ func (s *session) frame(t http2.FrameType, flags http2.Flags, id uint32, p []byt
 		return s.replyHeaders(flags, id, p, now)
 	case http2.FrameContinuation:
 		if s.blockStream == 0 || len(s.block) > 1<<20 {
-			return protocolError("a CONTINUATION of nothing, or without end")
+			return protocolError("unexpected or oversized CONTINUATION frame")
 		}
 		s.block = append(s.block, p...)
 		if flags.Has(http2.FlagContinuationEndHeaders) {
@@ -110,7 +110,7 @@ func (s *session) frame(t http2.FrameType, flags http2.Flags, id uint32, p []byt
 	case http2.FramePushPromise:
 		return protocolError("a PUSH_PROMISE frame")
 	}
-	return nil // other types are extensions, to be ignored
+	return nil // unknown frame types must be ignored
 }
 
 func (s *session) settings(flags http2.Flags, p []byte) error {
@@ -137,20 +137,20 @@ func (s *session) settings(flags http2.Flags, p []byte) error {
 			}
 		case http2.SettingMaxFrameSize:
 			if v < defaultMaxFrame || v > 1<<24-1 {
-				return protocolError("a largest frame of %d bytes", v)
+				return protocolError("invalid maximum frame size %d", v)
 			}
 			s.maxFrame = int(v)
 		}
 	}
-	s.settled = true
+	s.gotSettings = true
 	s.out = appendFrame(s.out, 0, http2.FrameSettings, http2.FlagSettingsAck, 0)
 	s.unblock()
 	return nil
 }
 
-// unpad takes off a frame's padding.
+// unpad removes a frame's padding.
 func unpad(flags http2.Flags, p []byte) ([]byte, error) {
-	if !flags.Has(http2.FlagDataPadded) { // the same bit in HEADERS
+	if !flags.Has(http2.FlagDataPadded) { // HEADERS uses the same flag bit
 		return p, nil
 	}
 	if len(p) == 0 || int(p[0]) >= len(p) {
@@ -160,11 +160,11 @@ func unpad(flags http2.Flags, p []byte) ([]byte, error) {
 }
 
 func (s *session) data(flags http2.Flags, id uint32, p []byte, now time.Duration) error {
-	s.unreturned += int64(len(p))
+	s.unacked += int64(len(p))
 	s.stats.bytes += uint64(len(p))
 	sl := s.slot(id)
 	if sl == nil {
-		return nil // it has ended
+		return nil // the stream has ended
 	}
 	if sl.unread += int64(len(p)); sl.unread > ourWindow/2 {
 		s.out = appendWindowUpdate(s.out, id, sl.unread)
@@ -185,7 +185,7 @@ func (s *session) data(flags http2.Flags, id uint32, p []byte, now time.Duration
 	return nil
 }
 
-// messages finds the messages in a stream's bytes.
+// messages splits a stream's data into gRPC messages and handles each.
 func (s *session) messages(sl *slot, p []byte, now time.Duration) error {
 	joined := len(sl.partial) > 0
 	if joined {
@@ -196,7 +196,7 @@ func (s *session) messages(sl *slot, p []byte, now time.Duration) error {
 	for len(p) >= messagePrefix {
 		n := int(binary.BigEndian.Uint32(p[1:]))
 		if p[0] != 0 {
-			return fmt.Errorf("the server compresses: %w", errUnsupported)
+			return fmt.Errorf("the server sent a compressed message: %w", errUnsupported)
 		}
 		if n > maxMessage {
 			return protocolError("a message of %d bytes", n)
@@ -217,13 +217,13 @@ func (s *session) messages(sl *slot, p []byte, now time.Duration) error {
 			}
 		case s.cfg.Stream:
 			s.answered(sl, now, failure)
-		case failure != "": // a unary call's answer is complete with its trailers
+		case failure != "": // a unary call completes only with its trailers
 			sl.failed = true
 			s.stats.fail(failure)
 		}
 		p = p[messagePrefix+n:]
 	}
-	if !joined || len(p) < before { // else it is all there already, and may be long
+	if !joined || len(p) < before { // otherwise partial already holds p, which may be large
 		sl.partial = append(sl.partial[:0], p...)
 	}
 	return nil
@@ -254,7 +254,7 @@ func (s *session) replyHeaders(flags http2.Flags, id uint32, block []byte, now t
 		failure = fmt.Sprintf("%s: %s", codeName(a.code), a.message)
 	}
 	if failure == "" && sl.failed {
-		sl.waiting = false // counted already
+		sl.waiting = false // already counted as a failure
 		s.idle = append(s.idle, sl.client)
 	}
 	s.end(sl, now, failure)

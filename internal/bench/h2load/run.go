@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// Run calls and waits for the end. Cancelling ctx ends it early, without an error; what
-// was measured until then is reported. With an error too, of a connection that broke.
+// Run executes a load and waits for it to finish. Cancelling ctx ends it early without an error.
+// The report holds the partial results after a cancellation or a connection error.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return Report{}, err
@@ -49,7 +49,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 		cfg.Begin()
 	}
 	start := time.Now()
-	end := time.AfterFunc(cfg.durationOrEver(), func() { l.stop.Store(true) })
+	end := time.AfterFunc(cfg.durationOrForever(), func() { l.stop.Store(true) })
 	defer end.Stop()
 	progressed := make(chan struct{})
 	watching, cancel := context.WithCancel(ctx)
@@ -73,8 +73,8 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	return r, firstOf(errs)
 }
 
-// firstOf is the first error, and how many there are of its like: a hundred connections
-// that are refused need saying once.
+// firstOf returns the first non-nil error, annotated with the number of failed connections if there
+// are several.
 func firstOf(errs []error) error {
 	var first error
 	n := 0
@@ -92,14 +92,14 @@ func firstOf(errs []error) error {
 	return first
 }
 
-func (cfg *Config) durationOrEver() time.Duration {
+func (cfg *Config) durationOrForever() time.Duration {
 	if cfg.Duration > 0 {
 		return cfg.Duration
 	}
-	return timeless
+	return forever
 }
 
-// report tells progress four times a second.
+// report calls progress four times a second until ctx is done.
 func (l *load) report(ctx context.Context, progress func(int64)) {
 	if progress == nil {
 		return
@@ -116,17 +116,17 @@ func (l *load) report(ctx context.Context, progress func(int64)) {
 	}
 }
 
-// worker moves a session's bytes. Its session is its goroutine's.
+// A worker performs the network I/O of one session, which only the worker's goroutine may use.
 type worker struct {
 	cfg     *Config
 	conn    net.Conn
 	session *session
 	start   time.Time
 	buf     []byte
-	have    int // bytes of buf that are not worked off yet
+	have    int // unprocessed bytes in buf
 }
 
-// readBuffer holds several of the largest frames.
+// readBuffer is the size of the read buffer, enough for several maximum-size frames.
 const readBuffer = 128 << 10
 
 // dial connects and waits for the server's settings.
@@ -145,7 +145,7 @@ func dial(ctx context.Context, cfg *Config, number, clients int, l *load) (*work
 	}
 	w := &worker{cfg: cfg, conn: conn, session: newSession(cfg, number, clients, l), start: time.Now(), buf: make([]byte, readBuffer)}
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	for !w.session.settled && err == nil {
+	for !w.session.gotSettings && err == nil {
 		if err = w.flush(); err == nil {
 			err = w.read()
 		}
@@ -161,7 +161,8 @@ func secure(ctx context.Context, conn net.Conn, t *tls.Config) (net.Conn, error)
 	t = t.Clone()
 	t.NextProtos = []string{"h2"}
 	if t.ServerName == "" {
-		t.ServerName, _, _ = net.SplitHostPort(conn.RemoteAddr().String()) // it has one: it is connected
+		// a connected address always parses
+		t.ServerName, _, _ = net.SplitHostPort(conn.RemoteAddr().String())
 	}
 	c := tls.Client(conn, t)
 	if err := c.HandshakeContext(ctx); err != nil {
@@ -180,7 +181,7 @@ func (w *worker) flush() error {
 	return err
 }
 
-// read waits for bytes and works them off.
+// read reads from the connection and feeds the session.
 func (w *worker) read() error {
 	n, err := w.conn.Read(w.buf[w.have:])
 	w.have += n
@@ -192,12 +193,12 @@ func (w *worker) read() error {
 	return err
 }
 
-// run calls until none may begin and all are answered.
+// run makes calls until the load has stopped and all calls are answered.
 func (w *worker) run(ctx context.Context, start time.Time) error {
 	defer context.AfterFunc(ctx, func() { _ = w.conn.SetReadDeadline(time.Unix(1, 0)) })()
 	s := w.session
 	w.start = start
-	var heard, deadline time.Duration
+	var lastRead, deadline time.Duration
 	for {
 		now := time.Since(start)
 		next, err := s.pump(now)
@@ -213,7 +214,7 @@ func (w *worker) run(ctx context.Context, start time.Time) error {
 		if !s.waiting() && s.goingAway {
 			return w.failed(errors.New("the server is going away"))
 		}
-		// Moving a deadline costs; so that of a silent server is moved twice in a time-out.
+		// Setting a deadline is expensive, so the idle deadline is moved only twice per timeout.
 		if wake := min(next, now+w.cfg.Timeout); wake == next || deadline < now+w.cfg.Timeout/2 {
 			deadline = wake
 			_ = w.conn.SetReadDeadline(start.Add(deadline))
@@ -223,20 +224,20 @@ func (w *worker) run(ctx context.Context, start time.Time) error {
 		}
 		switch err := w.read(); {
 		case err == nil:
-			heard = time.Since(start)
+			lastRead = time.Since(start)
 		case ctx.Err() != nil:
 			return nil
 		case !errors.Is(err, os.ErrDeadlineExceeded):
 			return w.failed(err)
 		case !s.waiting() || w.cfg.Push:
-			heard = time.Since(start)
-		case time.Since(start)-heard >= w.cfg.Timeout:
+			lastRead = time.Since(start)
+		case time.Since(start)-lastRead >= w.cfg.Timeout:
 			return w.failed(fmt.Errorf("no answer for %v", w.cfg.Timeout))
 		}
 	}
 }
 
-// failed names the server, and counts the calls that nobody will answer now.
+// failed counts the calls in flight as failures and adds the server's address to err.
 func (w *worker) failed(err error) error {
 	for range len(w.session.stream) - len(w.session.idle) {
 		w.session.stats.fail("connection broke")

@@ -11,64 +11,64 @@ import (
 	"github.com/musterhq/muster/internal/bench/histogram"
 )
 
-// session is one connection's state: feed it what came, write what it put into out.
-// It is one goroutine's.
+// A session is the state of one connection. The caller passes received bytes to feed and sends the
+// bytes in out. It is not safe for concurrent use.
 //
-// Invariant: every client is in exactly one of idle, a slot, or (a stream's client that
-// waits for pushed messages only) nowhere.
+// Every client is either in idle or in a slot with a call in flight, unless it only waits for
+// pushed messages.
 type session struct {
 	cfg     *Config
-	number  int // of the connection
+	number  int // index of the connection
 	load    *load
 	next    func(client int, dst []byte) []byte
 	receive func(client int, msg []byte, at time.Duration) error
 
-	// slots are the calls in flight, at (id/2) modulo their number: a ring twice as large
-	// as needed or more, in which an id whose place is taken is passed over.
+	// slots holds the calls in flight, indexed by (id/2) modulo its length. It has at least twice
+	// the necessary size, and a stream ID whose slot is occupied is skipped.
 	slots  []slot
 	active int
 	nextID uint32
-	idle   []int    // clients that may begin
-	stream []uint32 // by client: the stream that it keeps, 0 none yet
-	begun  int      // for pacing: calls begun
+	idle   []int    // clients that can start a call
+	stream []uint32 // open stream of each client, or 0
+	begun  int      // calls started, for rate limiting
 
 	out []byte
-	// A header block in several frames.
+	// A header block that spans several frames.
 	block       []byte
 	blockStream uint32
 	blockFlags  http2.Flags
 
-	first, again []byte // header blocks
+	first, again []byte // header blocks of the first and later calls
 	headers      *headerReader
 
-	settled      bool // the server's settings have come
+	gotSettings  bool // the server's settings have arrived
 	goingAway    bool
 	maxFrame     int
 	maxStreams   int
 	streamWindow int64
-	window       int64    // what we may send on the connection
-	blocked      []uint32 // streams whose message waits for a window, in order
-	unreturned   int64    // received, not yet given back to the server's window
+	window       int64    // send window of the connection
+	blocked      []uint32 // streams blocked by flow control, in order
+	unacked      int64    // bytes received since the last window update
 
 	stats stats
 }
 
-// slot is a call in flight, or a stream that is kept open.
+// A slot is a call in flight or an open stream.
 type slot struct {
-	id      uint32 // 0: free
+	id      uint32 // 0 if the slot is free
 	client  int
 	sent    time.Duration
-	waiting bool // for an answer
-	half    bool // we have ended our side, once pending is out
-	failed  bool // the answer came, and receive didn't like it
+	waiting bool // a reply is outstanding
+	half    bool // end the stream after sending pending
+	failed  bool // receive rejected the reply
 	http    int
 	window  int64
-	pending []byte // of a message that waits for a window
-	partial []byte // of a message that hasn't come whole
-	unread  int64  // received, not yet given back
+	pending []byte // request bytes blocked by flow control
+	partial []byte // incomplete reply message
+	unread  int64  // bytes received since the last window update
 }
 
-// stats is what a session has counted.
+// stats holds a session's counters.
 type stats struct {
 	begun, done uint64
 	bytes       uint64
@@ -76,7 +76,7 @@ type stats struct {
 	latency     histogram.Histogram
 }
 
-// maxFailures is how many different failures are told apart.
+// maxFailures is the number of distinct error messages that are counted separately.
 const maxFailures = 16
 
 func (s *stats) fail(what string) {
@@ -86,15 +86,15 @@ func (s *stats) fail(what string) {
 	s.errors[what]++
 }
 
-// load is what all sessions of a run share.
+// load is the state that all sessions of a run share.
 type load struct {
-	left atomic.Int64 // calls that may still begin
-	done atomic.Int64 // for progress
-	stop atomic.Bool  // none may begin
+	left atomic.Int64 // calls that remain to be started
+	done atomic.Int64 // successful calls, for progress reports
+	stop atomic.Bool  // start no more calls
 }
 
-// timeless is later than any run.
-const timeless = time.Duration(1<<63 - 1)
+// forever is longer than any run.
+const forever = time.Duration(1<<63 - 1)
 
 func newSession(cfg *Config, number, clients int, l *load) *session {
 	ring := 1
@@ -122,8 +122,8 @@ func newSession(cfg *Config, number, clients int, l *load) *session {
 	return s
 }
 
-// pump begins what may begin at a time and returns when to come again, timeless if only
-// an answer changes anything.
+// pump starts the calls that are due and returns the time of the next one, or forever if it must
+// wait for a reply.
 func (s *session) pump(now time.Duration) (time.Duration, error) {
 	for len(s.idle) > 0 && !s.load.stop.Load() && !s.goingAway {
 		client := s.idle[len(s.idle)-1]
@@ -132,7 +132,7 @@ func (s *session) pump(now time.Duration) (time.Duration, error) {
 		}
 		from := now
 		if s.cfg.Rate > 0 {
-			// The connections take turns.
+			// The connections' schedules are interleaved.
 			due := time.Duration((float64(s.begun)*float64(s.cfg.Conns) + float64(s.number)) / s.cfg.Rate * float64(time.Second))
 			if due > now {
 				return due, nil
@@ -150,14 +150,13 @@ func (s *session) pump(now time.Duration) (time.Duration, error) {
 			return 0, err
 		}
 	}
-	return timeless, nil
+	return forever, nil
 }
 
-// waiting tells whether answers are outstanding. Streams that wait for pushed messages
-// are, always.
+// waiting reports whether any reply is outstanding. It is always true for open push streams.
 func (s *session) waiting() bool { return len(s.idle) < len(s.stream) }
 
-// begin makes a client's call.
+// begin starts a client's call.
 func (s *session) begin(client int, at time.Duration) error {
 	if id := s.stream[client]; id != 0 {
 		sl := s.slot(id)
@@ -166,14 +165,14 @@ func (s *session) begin(client int, at time.Duration) error {
 		return nil
 	}
 	if s.nextID > maxStream-uint32(2*len(s.slots)) {
-		return fmt.Errorf("a connection's %d calls are used up: use more connections, or a smaller total", maxStream/2)
+		return fmt.Errorf("a connection has exhausted its %d stream IDs: use more connections, or a smaller total", maxStream/2)
 	}
-	for s.slots[s.place(s.nextID)].id != 0 {
+	for s.slots[s.slotIndex(s.nextID)].id != 0 {
 		s.nextID += 2
 	}
 	id := s.nextID
 	s.nextID += 2
-	sl := &s.slots[s.place(id)]
+	sl := &s.slots[s.slotIndex(id)]
 	*sl = slot{
 		id: id, client: client, sent: at, waiting: true, half: !s.cfg.Stream,
 		window: s.streamWindow, pending: sl.pending[:0], partial: sl.partial[:0],
@@ -195,18 +194,18 @@ func (s *session) begin(client int, at time.Duration) error {
 	return nil
 }
 
-func (s *session) place(id uint32) uint32 { return id >> 1 & uint32(len(s.slots)-1) }
+func (s *session) slotIndex(id uint32) uint32 { return id >> 1 & uint32(len(s.slots)-1) }
 
-// slot of a stream, nil if it has ended.
+// slot returns the slot of a stream, or nil if the stream has ended.
 func (s *session) slot(id uint32) *slot {
-	if sl := &s.slots[s.place(id)]; id != 0 && sl.id == id {
+	if sl := &s.slots[s.slotIndex(id)]; id != 0 && sl.id == id {
 		return sl
 	}
 	return nil
 }
 
-// message sends a client's next message. It is written in place, and taken out again if
-// it doesn't fit into one frame or into the windows.
+// message sends a client's next message. It encodes the message directly into out, and moves it to
+// pending if it exceeds the frame size or a window.
 func (s *session) message(sl *slot) {
 	at := len(s.out)
 	flags := http2.Flags(0)
@@ -233,13 +232,13 @@ func (s *session) message(sl *slot) {
 	s.unblock()
 }
 
-// unblock sends of waiting messages what the windows allow.
+// unblock sends as much of the blocked messages as the windows allow.
 func (s *session) unblock() {
 	still := s.blocked[:0]
 	for _, id := range s.blocked {
 		sl := s.slot(id)
 		if sl == nil {
-			continue // it has ended
+			continue // the stream has ended
 		}
 		sent := 0
 		for sent < len(sl.pending) {
@@ -265,7 +264,7 @@ func (s *session) unblock() {
 	s.blocked = still
 }
 
-// answered takes note of a client's answer and lets it begin again.
+// answered records the result of a call and marks its client as idle.
 func (s *session) answered(sl *slot, now time.Duration, failure string) {
 	if !sl.waiting {
 		return
@@ -280,7 +279,7 @@ func (s *session) answered(sl *slot, now time.Duration, failure string) {
 	s.idle = append(s.idle, sl.client)
 }
 
-// end forgets a stream.
+// end finishes a stream and frees its slot.
 func (s *session) end(sl *slot, now time.Duration, failure string) {
 	if s.cfg.Stream {
 		s.stream[sl.client] = 0
@@ -291,7 +290,7 @@ func (s *session) end(sl *slot, now time.Duration, failure string) {
 			s.stats.fail(failure)
 		}
 	}
-	if len(sl.pending) > 0 { // the answer didn't need the whole request
+	if len(sl.pending) > 0 { // the server replied before the request was complete
 		s.out = appendFrame(s.out, 4, http2.FrameRSTStream, 0, sl.id)
 		s.out = binary.BigEndian.AppendUint32(s.out, uint32(http2.ErrCodeCancel))
 	}

@@ -1,6 +1,5 @@
-// Package histogram counts durations in buckets a thirty-second of a power of two wide,
-// so that a quantile is at most 3 % off whatever the magnitude, and adding costs a few
-// nanoseconds and no memory.
+// Package histogram counts durations in 32 buckets per power of two. Quantiles are accurate to 3 %
+// at any magnitude, and adding a value takes a few nanoseconds and does not allocate.
 //
-// A Histogram belongs to one goroutine; those of several are merged once they have ended.
+// A Histogram is not safe for concurrent use. Use one per goroutine and merge them afterwards.
 package histogram

@@ -18,7 +18,8 @@ const (
 	mantissa    = 5 // log2 of perDoubling
 )
 
-// bucket of d nanoseconds: below 32 exact, above by the five bits after the leading one.
+// bucket returns the bucket of d. Values below 32 ns are exact, and larger values are grouped by
+// the five bits after their leading one.
 func bucket(d time.Duration) int {
 	v := uint64(max(d, 0))
 	if v < perDoubling {
@@ -28,7 +29,7 @@ func bucket(d time.Duration) int {
 	return (exp+1)*perDoubling + int(v>>exp) - perDoubling
 }
 
-// upper is the largest duration of a bucket.
+// upper returns the largest duration in bucket b.
 func upper(b int) time.Duration {
 	if b < perDoubling {
 		return time.Duration(b)
@@ -45,7 +46,7 @@ func (h *Histogram) Add(d time.Duration) {
 	h.max = max(h.max, d)
 }
 
-// Merge adds all that o counted.
+// Merge adds the counts of o to h.
 func (h *Histogram) Merge(o *Histogram) {
 	for i, n := range o.buckets {
 		h.buckets[i] += n
@@ -55,11 +56,13 @@ func (h *Histogram) Merge(o *Histogram) {
 	h.max = max(h.max, o.max)
 }
 
-// Count is how many durations were added, Max the largest.
-func (h *Histogram) Count() uint64      { return h.n }
+// Count returns the number of durations.
+func (h *Histogram) Count() uint64 { return h.n }
+
+// Max returns the largest duration.
 func (h *Histogram) Max() time.Duration { return h.max }
 
-// Mean is their average, 0 without any.
+// Mean returns the average duration, or 0 if h is empty.
 func (h *Histogram) Mean() time.Duration {
 	if h.n == 0 {
 		return 0
@@ -67,7 +70,7 @@ func (h *Histogram) Mean() time.Duration {
 	return h.sum / time.Duration(h.n)
 }
 
-// Quantile is a duration that the share q (0 to 1) of all didn't exceed, 0 without any.
+// Quantile returns an upper bound on the q-quantile (0 to 1), or 0 if h is empty.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	if h.n == 0 {
 		return 0

@@ -45,12 +45,12 @@ func TestBucketsTileTheDurations(t *testing.T) {
 			t.Errorf("%d is above its bucket's end %d", d, upper(b))
 		}
 		if b > 0 && upper(b-1) >= max(d, 0) {
-			t.Errorf("%d belongs into the bucket before, which ends at %d", d, upper(b-1))
+			t.Errorf("%d belongs in the previous bucket, which ends at %d", d, upper(b-1))
 		}
 	}
 }
 
-func TestAnEmptyHistogramSaysZero(t *testing.T) {
+func TestEmptyHistogramReturnsZero(t *testing.T) {
 	var h Histogram
 	if h.Quantile(0.5) != 0 || h.Mean() != 0 || h.Max() != 0 || h.Count() != 0 {
 		t.Error("an empty histogram isn't all zeros")

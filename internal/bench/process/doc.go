@@ -1,8 +1,7 @@
-// Package process looks at other processes of this machine, and starts them on chosen
-// cores: how much processor time and memory one took, and which one listens on a port.
+// Package process reads the CPU time and memory of local processes, finds the process that listens
+// on a port, and starts processes on a chosen core.
 //
-// Processor time is the kernel's own count in nanoseconds (a process's POSIX clock), that
-// of threads that have ended included; clock ticks of 10 ms would be too coarse for short
-// runs. Everything here is a function of the moment: there is no state, and each function
-// may be called from any goroutine. It needs Linux; elsewhere each call says so.
+// CPU time comes from the process's POSIX clock, which has nanosecond resolution and includes
+// exited threads. The 10 ms clock ticks would be too coarse for short runs. All functions are safe
+// for concurrent use. They require Linux, and return errors.ErrUnsupported elsewhere.
 package process

@@ -16,40 +16,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CPU is the processor time that a process has taken so far, in user and kernel.
+// CPU returns the user and kernel CPU time that a process has used.
 func CPU(pid int) (time.Duration, error) {
-	// The clock id that clock_getcpuclockid(3) makes: the process's number, inverted, and
+	// This is the clock ID that clock_getcpuclockid(3) returns: the inverted PID combined with
 	// CPUCLOCK_SCHED.
 	const sched = 2
 	var ts unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|sched), &ts); err != nil {
-		return 0, fmt.Errorf("processor time of process %d: %w", pid, err)
+		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
 	return time.Duration(ts.Nano()), nil
 }
 
-// Ticks is the processor time that a process has taken so far outside and inside the kernel, in clock ticks of 10 ms. It is coarse,
-// and tells shares of longer runs only.
+// Ticks returns the user and kernel CPU time of a process in clock ticks of 10 ms. It is only
+// precise enough to compute ratios over long runs.
 func Ticks(pid int) (user, kernel uint64, err error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return 0, 0, fmt.Errorf("processor time of process %d: %w", pid, err)
+		return 0, 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
-	// The program's name stands in parentheses, and may hold anything.
+	// The command name is in parentheses and may contain any character.
 	fields := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 	if len(fields) < 13 {
-		return 0, 0, fmt.Errorf("processor time of process %d: %q is too short", pid, b)
+		return 0, 0, fmt.Errorf("CPU time of process %d: %q is too short", pid, b)
 	}
 	user, err = strconv.ParseUint(fields[11], 10, 64)
 	kernel, kernelErr := strconv.ParseUint(fields[12], 10, 64)
 	return user, kernel, errors.Join(err, kernelErr)
 }
 
-// WakeUps counts how often the living threads of a process have gone to sleep.
+// WakeUps returns the number of voluntary context switches of a process's live threads.
 func WakeUps(pid int) (total int64, err error) {
 	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	for _, thread := range threads {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name())) // it may have ended meanwhile
+		// the thread may have exited
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/status", pid, thread.Name()))
 		_, count, _ := strings.Cut(string(status), "\nvoluntary_ctxt_switches:")
 		var n int64
 		if _, err := fmt.Sscan(count, &n); err == nil {
@@ -59,10 +60,10 @@ func WakeUps(pid int) (total int64, err error) {
 	return total, err
 }
 
-// Memory of a process in bytes: resident now, and the most there ever was.
+// Memory holds the current and peak resident memory of a process, in bytes.
 type Memory struct{ Resident, Peak int64 }
 
-// MemoryOf reads a process's memory.
+// MemoryOf returns the memory use of a process.
 func MemoryOf(pid int) (Memory, error) {
 	var m Memory
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -87,21 +88,20 @@ func MemoryOf(pid int) (Memory, error) {
 		*into = kb << 10
 	}
 	if m.Resident == 0 {
-		return m, fmt.Errorf("memory of process %d: it has ended", pid)
+		return m, fmt.Errorf("memory of process %d: the process has exited", pid)
 	}
 	return m, nil
 }
 
-// ResetPeak makes the peak of a process's memory what is resident now.
+// ResetPeak resets the peak memory of a process to its current resident size.
 func ResetPeak(pid int) error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 }
 
-// ErrNoListener is wrapped where no process is found behind a port: nobody listens there,
-// or another user's process does.
+// ErrNoListener means that a port has no listener, or that the listener belongs to another user.
 var ErrNoListener = errors.New("no process found")
 
-// Listener finds the process of this machine that listens on a TCP port.
+// Listener returns the ID of the local process that listens on a TCP port.
 func Listener(port int) (pid int, err error) {
 	sockets := map[string]bool{}
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
@@ -110,22 +110,22 @@ func Listener(port int) (pid int, err error) {
 		}
 	}
 	if len(sockets) == 0 {
-		return 0, fmt.Errorf("port %d: %w: nobody listens there", port, ErrNoListener)
+		return 0, fmt.Errorf("port %d: %w: the port has no listener", port, ErrNoListener)
 	}
 	fds, err := filepath.Glob("/proc/[0-9]*/fd/*")
 	if err != nil {
 		return 0, err
 	}
 	for _, fd := range fds {
-		// Descriptors come and go meanwhile, and others' are not ours to read.
+		// Readlink fails for descriptors that have been closed or belong to other users.
 		if target, err := os.Readlink(fd); err == nil && sockets[target] {
 			return strconv.Atoi(strings.Split(fd, "/")[2])
 		}
 	}
-	return 0, fmt.Errorf("port %d: %w: the listener is another user's", port, ErrNoListener)
+	return 0, fmt.Errorf("port %d: %w: the listener belongs to another user", port, ErrNoListener)
 }
 
-// listening adds the sockets of a table that listen on port, as /proc/*/fd spells them.
+// listening adds the table's sockets that listen on port, named as in /proc/*/fd.
 func listening(table string, port int, sockets map[string]bool) error {
 	f, err := os.Open(table)
 	if err != nil {
@@ -144,7 +144,7 @@ func listening(table string, port int, sockets map[string]bool) error {
 	return lines.Err()
 }
 
-// Cores lists those that this process may run on.
+// Cores returns the cores on which this process may run.
 func Cores() ([]int, error) {
 	var set unix.CPUSet
 	if err := unix.SchedGetaffinity(os.Getpid(), &set); err != nil {
@@ -159,8 +159,8 @@ func Cores() ([]int, error) {
 	return cores, nil
 }
 
-// StartOn starts cmd on one core. A child inherits the cores of the thread that made it,
-// so that the program finds itself on one core from its first instruction.
+// StartOn starts cmd pinned to one core. The child inherits the affinity of the calling thread, so
+// it is pinned from its first instruction.
 func StartOn(cmd *exec.Cmd, core int) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -174,8 +174,8 @@ func StartOn(cmd *exec.Cmd, core int) error {
 	}
 	err := cmd.Start()
 	if back := unix.SchedSetaffinity(0, &before); back != nil {
-		// This thread can't be used for anything else: it ends with its goroutine, which
-		// stays locked to it.
+		// The thread is still pinned and must not be reused. An extra lock makes it exit with its
+		// goroutine.
 		runtime.LockOSThread()
 		err = errors.Join(err, fmt.Errorf("cores of this thread: %w", back))
 	}

@@ -47,23 +47,23 @@ func TestTicksAddUpToTheProcessorTime(t *testing.T) {
 }
 
 func TestAnUnknownProcessIsAnError(t *testing.T) {
-	const pid = 1 << 22 // above the kernel's largest
+	const pid = 1 << 22 // above the kernel's maximum PID
 	if _, err := CPU(pid); err == nil {
-		t.Error("it had processor time")
+		t.Error("got the CPU time of an unknown process")
 	}
 	if _, err := MemoryOf(pid); err == nil {
-		t.Error("it had memory")
+		t.Error("got the memory of an unknown process")
 	}
 }
 
-func TestMemoryIsThatOfTheProcess(t *testing.T) {
+func TestMemoryOf(t *testing.T) {
 	m, err := MemoryOf(os.Getpid())
 	if err != nil || m.Resident < 1<<20 || m.Peak < m.Resident/2 {
 		t.Errorf("memory of this process: %+v, %v", m, err)
 	}
 }
 
-func TestThePeakOfMemoryCanBeginAnew(t *testing.T) {
+func TestResetPeak(t *testing.T) {
 	func() {
 		big := make([]byte, 64<<20)
 		for i := 0; i < len(big); i += 4096 {
@@ -86,7 +86,7 @@ func TestTheListenerOfAPortIsFound(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:0", "[::1]:0"} {
 		ln, err := net.Listen("tcp", addr)
 		if err != nil {
-			t.Logf("%s: %v", addr, err) // no IPv6 here
+			t.Logf("%s: %v", addr, err) // IPv6 is unavailable
 			continue
 		}
 		port := ln.Addr().(*net.TCPAddr).Port
